@@ -228,6 +228,7 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 		return nil
 	}
 	defer t.store.rows.clear(t)
+	defer t.removeHashFiles()
 	t.truncations.Add(1) // also when it fails: part of it may have gone
 	if err := t.removeAllRows(); err != nil {
 		return fmt.Errorf("store: truncate %s: %w", t.def.Load().QualifiedName(), err)

@@ -81,13 +81,21 @@ func (s *Store) ContentID(id schema.TableID) uint64 {
 		lines = append(lines, fmt.Sprint(fileName(f), " ", f.StoredBytes(), m.Partitions(), m.Rows, m.Columns, m.MinTimestamp, m.MaxTimestamp))
 	}
 	slices.Sort(lines) // files that are equally new have no order
-	def := t.def.Load()
+	return max(1, fingerprint(append(lines, columnLines(t.def.Load())...)))
+}
+
+// columnLines describes all of a table's definition that the hashes of its rows depend on.
+func columnLines(def *schema.Table) (lines []string) {
 	for _, columns := range [][]*schema.Column{def.PartitionKey, def.Clustering, def.Statics, def.Regulars} {
 		for _, c := range columns {
 			lines = append(lines, fmt.Sprintf("%q %s %d", c.Name, c.Type, c.DroppedMicros))
 		}
 	}
-	return max(1, crc64.Checksum([]byte(strings.Join(lines, "\n")), crc64.MakeTable(crc64.ECMA)))
+	return lines
+}
+
+func fingerprint(lines []string) uint64 {
+	return crc64.Checksum([]byte(strings.Join(lines, "\n")), crc64.MakeTable(crc64.ECMA))
 }
 
 // InFilesOnly tells whether no memtable has rows of these ranges.
@@ -103,14 +111,25 @@ func (s *Store) InFilesOnly(id schema.TableID, grids []Grid) bool {
 	defer v.release()
 	for _, g := range v.memory() {
 		for i := range grids {
-			start, end := row.RangeBounds(grids[i].Range)
-			ps := g.memtable.Range(t.def.Load().WithDropped(), start, end, row.Filter{Slices: row.AllRows()})
-			p, err := ps.Next()
-			_ = ps.Close() // of memory
-			if p != nil || err != nil {
+			if some, err := g.prefixesIn(t.def.Load().WithDropped(), grids[i].Range, 1); len(some) > 0 || err != nil {
 				return false
 			}
 		}
 	}
 	return true
+}
+
+// prefixesIn returns the token prefixes of the memtable's first partitions in a range.
+func (g *tableMemtable) prefixesIn(def *schema.Table, r token.Range, countMax int) (out []uint64, err error) {
+	start, end := row.RangeBounds(r)
+	ps := g.memtable.Range(def, start, end, row.Filter{Slices: row.AllRows()})
+	defer func() { _ = ps.Close() }() // of memory
+	for len(out) < countMax {
+		p, err := ps.Next()
+		if p == nil || err != nil {
+			return out, err
+		}
+		out = append(out, p.Key().Prefix)
+	}
+	return out, nil
 }

@@ -48,6 +48,9 @@ func (s *Store) Cleanup(ctx context.Context, id schema.TableID, ranges []token.R
 		case err != nil:
 			return sum, fmt.Errorf("store: keep ranges of %s: %w", t.def.Load().QualifiedName(), err)
 		case step.done:
+			if sum.Freed > 0 {
+				t.removeHashFiles() // nobody would replace those of the ranges that are gone
+			}
 			return sum, errors.Join(step.damaged...)
 		case step.busy != nil:
 			select {

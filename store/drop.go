@@ -212,7 +212,7 @@ func (t *table) retire() (*view, commitlog.Position) {
 func (t *table) removeDir() error {
 	var errs []error
 	for _, dir := range t.dirs {
-		if err := vfs.RemoveAll(t.store.opts.FS, dir+"/"+indexesName); err != nil {
+		if err := errors.Join(vfs.RemoveAll(t.store.opts.FS, dir+"/"+indexesName), vfs.RemoveAll(t.store.opts.FS, dir+"/"+hashesName)); err != nil {
 			errs = append(errs, err)
 		}
 		if err := t.store.removeEmpty(dir); err != nil {

@@ -2,9 +2,13 @@ package store
 
 import (
 	"bytes"
+	"cmp"
 	"context"
+	"encoding/binary"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -90,6 +94,8 @@ type HashRequest struct {
 	// BlockBytes is about how many bytes one hash of a large partition covers; 0: a
 	// partition has one hash only.
 	BlockBytes int
+	// Full reads all rows, also those whose hashes are saved.
+	Full bool
 }
 
 // Hashes are the hashes of a table's data, one for each leaf of a Grid.
@@ -98,6 +104,8 @@ type Hashes struct {
 	Partitions      int64
 	Bytes           int64 // of rows
 	LargePartitions []LargePartition
+	// ReadPartitions and ReadBytes count what was read. The rest came from saved hashes.
+	ReadPartitions, ReadBytes int64
 	// Expires and Deleted say until when the hashes are valid if nothing is written: see
 	// row.Hasher.
 	Expires, Deleted int64
@@ -109,84 +117,150 @@ type LargePartition struct {
 	Blocks []row.Block
 }
 
-// HoldAt tells whether a request with another Now or GCBefore would get the same hashes.
-func (h *Hashes) HoldAt(q *HashRequest) bool {
-	if h.Expires != 0 && h.Expires <= q.Now {
-		return false
+// AppendTo encodes p, for messages and for files.
+func (p *LargePartition) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(field.AppendBlock(dst, p.Key), uint64(len(p.Blocks)))
+	for _, b := range p.Blocks {
+		dst = field.AppendBlock(field.AppendBlock(dst, b.End.Order), b.End.Values)
+		dst = binary.BigEndian.AppendUint64(dst, b.Sum)
 	}
-	return h.Deleted == 0 || q.GCBefore.Most() <= h.Deleted
+	return dst
 }
 
-// Hash reads a range once and returns a hash for each leaf. Replicas with the same rows
-// have the same hashes, even if their files differ. Blocks that it reads do not go into the
-// cache.
+// ReadLargePartition reads what AppendTo wrote.
+func ReadLargePartition(r *field.Reader) LargePartition {
+	p := LargePartition{Key: r.Block()}
+	for n := r.Count(10); n > 0; n-- {
+		var b row.Block
+		b.End.Order, b.End.Values, b.Sum = r.Block(), r.Block(), r.Fixed()
+		p.Blocks = append(p.Blocks, b)
+	}
+	return p
+}
+
+// HoldAt tells whether a request with another Now or GCBefore would get the same hashes.
+func (h *Hashes) HoldAt(q *HashRequest) bool {
+	return holds(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
+}
+
+// holds tells whether a hash is still valid at later times. row.Hasher gave expires and deleted.
+func holds(expires, deleted, now, gcBefore int64) bool {
+	return (expires == 0 || now < expires) && (deleted == 0 || gcBefore <= deleted)
+}
+
+// Hash returns a hash for each leaf. Replicas with the same rows have the same hashes, even
+// if their files differ. Of large ranges it saves the hash of each partition, and reads
+// only those again that may have changed: see savedHashes.
 func (s *Store) Hash(ctx context.Context, q *HashRequest) (out *Hashes, err error) {
 	s.opts.Background(func() { out, err = s.hash(ctx, q) })
 	return out, err
 }
 
 func (s *Store) hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
-	n := 0
-	for i := range q.Grids {
-		n += max(1, q.Grids[i].Leaves)
+	t := s.table(q.Table.ID)
+	if t == nil {
+		return nil, errDropped(q.Table.ID)
 	}
-	out := &Hashes{Leaves: make([]uint64, n)}
-	hasher := row.Hasher{BlockBytes: q.BlockBytes}
-	from := 0
+	h := &hashing{t: t, q: q, out: &Hashes{}, hasher: row.Hasher{BlockBytes: q.BlockBytes}}
 	for i := range q.Grids {
-		g := &q.Grids[i]
-		to := from + max(1, g.Leaves)
-		if err := s.hashGrid(ctx, q, g, &hasher, out, out.Leaves[from:to]); err != nil {
+		throttled := h.out.ReadBytes
+		err := h.hashGrid(ctx, &q.Grids[i])
+		if err == nil && s.opts.CompactionThrottle != nil && h.out.ReadBytes > throttled {
+			err = s.opts.CompactionThrottle(ctx, h.out.ReadBytes-throttled) // holding no memory of writers
+		}
+		if err != nil {
 			return nil, err
 		}
-		from = to
 	}
-	out.Bytes, out.Expires, out.Deleted = hasher.Bytes, hasher.Expires, hasher.Deleted
-	return out, nil
+	return h.out, nil
 }
 
-func (s *Store) hashGrid(ctx context.Context, q *HashRequest, g *Grid, hasher *row.Hasher, out *Hashes, leaves []uint64) error {
-	ps, err := s.ReadRange(q.Table, g.Range, q.Now, Sequential)
+// hashing is a HashRequest that is worked on.
+type hashing struct {
+	t      *table
+	q      *HashRequest
+	out    *Hashes
+	hasher row.Hasher
+	v      *view // of the current grid
+}
+
+// partitionHash is the hash of a partition, or the sum of several with the same token.
+type partitionHash struct {
+	sum               uint64
+	partitions, bytes int64
+	expires, deleted  int64 // see row.Hasher
+	large             []LargePartition
+}
+
+func (p *partitionHash) add(o *partitionHash) {
+	p.sum, p.partitions, p.bytes = p.sum+o.sum, p.partitions+o.partitions, p.bytes+o.bytes
+	p.expires, p.deleted = row.Earlier(p.expires, o.expires), row.Earlier(p.deleted, o.deleted)
+	p.large = append(p.large, o.large...)
+}
+
+// hashGrid appends the leaves of a grid to the result.
+func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
+	if h.v = h.t.acquireView(); h.v == nil {
+		return errDropped(h.t.id)
+	}
+	defer h.v.release()
+	out, first, width := h.out, len(h.out.Leaves), g.width()
+	out.Leaves = append(out.Leaves, make([]uint64, max(1, g.Leaves))...)
+	count := func(k row.Key, p *partitionHash) {
+		out.Leaves[first+g.leaf(k, width, h.t.store.opts.Partitioner)] += p.sum
+		out.Partitions, out.Bytes = out.Partitions+p.partitions, out.Bytes+p.bytes
+		out.Expires, out.Deleted = row.Earlier(out.Expires, p.expires), row.Earlier(out.Deleted, p.deleted)
+		out.LargePartitions = append(out.LargePartitions, p.large...)
+	}
+	if !h.isWorthSaving(g.Range) {
+		return h.read(ctx, g.Range, Sequential, count)
+	}
+	saved, err := h.updateSaved(ctx, spanOf(g.Range))
 	if err != nil {
 		return err
 	}
-	purged := row.PurgePartitions(ps, &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
-	width := g.width()
-	throttled := hasher.Bytes
+	for i := range saved.entries {
+		count(row.Key{Prefix: saved.entries[i].prefix}, &saved.entries[i].partitionHash)
+	}
+	return nil
+}
+
+// read makes the hash of each partition in a range. visit must not keep its arguments.
+func (h *hashing) read(ctx context.Context, r token.Range, mode ReadMode, visit func(row.Key, *partitionHash)) (err error) {
+	q := h.q
+	h.v.refs.Add(1) // for the partitions
+	purged := row.PurgePartitions(h.t.readView(rangeCommand(q.Table, r, q.Now), h.v, mode), &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
+	defer func() { err = cmp.Or(err, purged.Close()) }()
+	var one partitionHash
 	for {
 		p, err := purged.Next()
-		if err == nil {
-			err = ctx.Err()
-		}
-		if p == nil || err != nil {
-			if closeErr := purged.Close(); err == nil {
-				err = closeErr
-			}
-			if err == nil && s.opts.CompactionThrottle != nil && hasher.Bytes > throttled {
-				err = s.opts.CompactionThrottle(ctx, hasher.Bytes-throttled) // holding no memory of writers
-			}
+		if err = cmp.Or(err, ctx.Err()); p == nil || err != nil {
 			return err
 		}
-		leaf := g.leaf(p.Key(), width, s.opts.Partitioner)
-		sum, err := hasher.Partition(q.Table, p, q.Now)
+		sum, err := h.hasher.Partition(q.Table, p, q.Now)
 		if err != nil {
-			_ = purged.Close()
 			return err
 		}
-		if len(hasher.Blocks) > 0 {
-			out.LargePartitions = append(out.LargePartitions, LargePartition{bytes.Clone(p.Key().Bytes), hasher.Blocks})
+		one = partitionHash{sum: sum, partitions: 1, bytes: h.hasher.Bytes, expires: h.hasher.Expires, deleted: h.hasher.Deleted}
+		if len(h.hasher.Blocks) > 0 {
+			one.large = []LargePartition{{bytes.Clone(p.Key().Bytes), h.hasher.Blocks}}
 		}
-		leaves[leaf] += sum
-		out.Partitions++
+		h.out.ReadPartitions++
+		h.out.ReadBytes += one.bytes
+		visit(p.Key(), &one)
 	}
+}
+
+func rangeCommand(t *schema.Table, r token.Range, now int64) *row.Command {
+	c := &row.Command{Table: t, Now: now, Filter: row.Filter{Slices: row.AllRows()}}
+	c.Start, c.End = row.RangeBounds(r)
+	return c
 }
 
 // ReadRange reads everything that a table has in a range. The range must not cross the end
 // of the ring.
 func (s *Store) ReadRange(t *schema.Table, r token.Range, now int64, mode ReadMode) (row.Partitions, error) {
-	c := &row.Command{Table: t, Now: now, Filter: row.Filter{Slices: row.AllRows()}}
-	c.Start, c.End = row.RangeBounds(r)
-	return s.Read(c, mode)
+	return s.Read(rangeCommand(t, r, now), mode)
 }
 
 // MemtableSize returns how many partitions of a table are in memtables, and their size.

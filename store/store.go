@@ -117,6 +117,8 @@ type Store struct {
 	rows   *rowCache    // nil: there is no row cache
 	graphs graphCache
 
+	hashLimits hashLimits
+
 	// memtableSwitch is held for reading while a write is added to the log and assigned to
 	// memtables, and for writing while a memtable is replaced. So when a memtable is
 	// replaced, all log records up to that moment belong to the old one.
@@ -182,7 +184,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	}
 	s := &Store{opts: opts, compactionWake: make(chan struct{}, 1), indexWake: make(chan struct{}, 1), schemaMutex: newCancellableMutex(), snapshotMutex: newCancellableMutex(), snapshotSharers: sharedSnapshotLock{mutex: newCancellableMutex()}, began: time.Now()}
 	s.memtableSwitch, s.counterIDMutex = newSharedMutex(), newCancellableMutex()
-	s.memtablePools = memtable.NewPools()
+	s.memtablePools, s.hashLimits = memtable.NewPools(), defaultHashLimits
 	s.mayExpireSnapshots.Store(true) // until somebody has looked
 	s.backups.Store(opts.Backups)
 	s.compactors.workersMax = max(1, opts.Compactors)

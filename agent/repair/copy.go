@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/field"
 	"helenus/agent/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 )

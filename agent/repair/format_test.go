@@ -25,7 +25,8 @@ func messages() []wire.Message {
 	return []wire.Message{
 		&sizeRequest{about: a, Ranges: []token.Range{some, {}}},
 		&sizeAnswer{Sizes: []size{{5, 1 << 33}, {}}},
-		&hashRequest{about: a, Grids: []store.Grid{{Range: some, Leaves: 300}, {Leaves: 1}}, Each: true},
+		&hashRequest{about: a, Grids: []store.Grid{{Range: some, Leaves: 300}, {Leaves: 1}}, Each: true, Full: true},
+		&hashRequest{about: a, Grids: []store.Grid{{Leaves: 1}}, Each: true},
 		&hashAnswer{Sum: [16]byte{9}, Partitions: 5, Bytes: 300, Leaves: []byte("8 bytes.")},
 		&rowsRequest{about: a, Ranges: []token.Range{some}, Behind: []byte("key")},
 		&rowsRequest{about: a, Key: []byte("key"), After: []byte("order"), AfterValues: []byte("values")},

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"sync"
 
-	"helenus/agent/field"
 	"helenus/internal/cql/schema"
+	"helenus/internal/field"
 	"helenus/internal/token"
 	"helenus/store/row"
 )

@@ -1,14 +1,13 @@
 package repair
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
-	"helenus/agent/field"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store"
@@ -85,14 +84,18 @@ type hashRequest struct {
 	Grids []store.Grid
 	// Each asks for the hash of each leaf, and not just for one of all.
 	Each bool
+	// Full asks for each leaf, too, and has the replica read all its rows.
+	Full bool
 }
 
 // AppendTo implements wire.Message.
 func (m *hashRequest) AppendTo(dst []byte) []byte {
 	dst = m.appendTo(dst)
 	var each byte
-	if m.Each {
+	if m.Full {
 		each = 1
+	} else if m.Each {
+		each = 2
 	}
 	dst = types.AppendUnsignedVInt(append(dst, each), uint64(len(m.Grids)))
 	for _, g := range m.Grids {
@@ -107,7 +110,7 @@ func (m *hashRequest) Decode(b []byte) error {
 	*m = hashRequest{}
 	m.read(&r)
 	if each := r.Take(1); each != nil {
-		m.Each = each[0] != 0
+		m.Each, m.Full = each[0] != 0, each[0] == 1
 	}
 	leaves := uint64(0)
 	for n := r.Count(19); n > 0; n-- {
@@ -161,11 +164,7 @@ type blocksAnswer struct{ Large []store.LargePartition }
 func (m *blocksAnswer) AppendTo(dst []byte) []byte {
 	dst = types.AppendUnsignedVInt(dst, uint64(len(m.Large)))
 	for _, one := range m.Large {
-		dst = types.AppendUnsignedVInt(field.AppendBlock(dst, one.Key), uint64(len(one.Blocks)))
-		for _, b := range one.Blocks {
-			dst = field.AppendBlock(field.AppendBlock(dst, b.End.Order), b.End.Values)
-			dst = binary.BigEndian.AppendUint64(dst, b.Sum)
-		}
+		dst = one.AppendTo(dst)
 	}
 	return dst
 }
@@ -175,13 +174,7 @@ func (m *blocksAnswer) Decode(b []byte) error {
 	r := field.Read(b)
 	*m = blocksAnswer{}
 	for n := r.Count(2); n > 0; n-- {
-		one := store.LargePartition{Key: r.Block()}
-		for n := r.Count(10); n > 0; n-- {
-			var b row.Block
-			b.End.Order, b.End.Values, b.Sum = r.Block(), r.Block(), r.Fixed()
-			one.Blocks = append(one.Blocks, b)
-		}
-		m.Large = append(m.Large, one)
+		m.Large = append(m.Large, store.ReadLargePartition(&r))
 	}
 	return r.Done("repair: blocks")
 }

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"time"
 
-	"helenus/agent/field"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/pause"
 	"helenus/store"
 	"helenus/store/vfs"

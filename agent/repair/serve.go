@@ -168,13 +168,13 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*hashRequest)
 	key := *m
-	key.Each = false
+	key.Each, key.Full = false, false
 	name := string(key.AppendTo(nil))
 	t := r.opts.States.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}
-	question := &store.HashRequest{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now), BlockBytes: r.blockBytes}
+	question := &store.HashRequest{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now), BlockBytes: r.blockBytes, Full: m.Full}
 	touched := r.opts.Store.ChangeCount(m.Table, m.Grids) // before anything is read
 	if known := r.known.of(m, touched, question); known != nil && !m.Each {
 		r.stats.KnownBytes.Add(known.Bytes)
@@ -204,8 +204,9 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 		binary.BigEndian.PutUint64(answer.Sum[8:], h2)
 		h.Leaves, h.LargePartitions = nil, nil
 		r.known.note(m, touched, &hashAnswer{Sum: answer.Sum, Partitions: h.Partitions, Bytes: h.Bytes}, h)
-		r.stats.HashedBytes.Add(h.Bytes)
-		r.stats.HashedPartitions.Add(h.Partitions)
+		r.stats.HashedBytes.Add(h.ReadBytes)
+		r.stats.HashedPartitions.Add(h.ReadPartitions)
+		r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
 	}
 	r.kept.put(name, answer)
 	if m.Each {

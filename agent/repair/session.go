@@ -364,7 +364,7 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 		return errNoTable
 	}
 	ask := func(i int, each bool) error {
-		err := x.r.ask(ctx, x.to[i], verbHash, &hashRequest{about: x.of(table), Grids: s.grids, Each: each}, &answers[i])
+		err := x.r.ask(ctx, x.to[i], verbHash, &hashRequest{about: x.of(table), Grids: s.grids, Each: each, Full: x.s.Full}, &answers[i])
 		if err == nil && each && len(answers[i].Leaves) != 8*s.leaves {
 			err = errors.New("hashes of other leaves")
 		}

@@ -4,9 +4,9 @@ import (
 	"fmt"
 
 	"helenus"
-	"helenus/agent/field"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 )

@@ -25,10 +25,9 @@ const blocksMax = 64 << 10
 
 // wide is how far the blocks of a partition are.
 type wide struct {
-	began int64 // Hasher.Bytes before it
-	in    bool  // it is long enough, and a block has begun
-	sum   uint64
-	open  Deletion
+	in   bool // it is long enough, and a block has begun
+	sum  uint64
+	open Deletion
 }
 
 // block adds a row or marker, which is encoded in b.
@@ -44,7 +43,7 @@ func (h *Hasher) block(u *Unfiltered, b []byte) {
 		w.open = u.Marker.After
 		return
 	}
-	if !w.in && h.Bytes-w.began+int64(len(h.buf)) < largeBlocks*int64(h.BlockBytes) || w.in && !h.ends(u.Row, len(b)) {
+	if !w.in && h.Bytes+int64(len(h.buf)) < largeBlocks*int64(h.BlockBytes) || w.in && !h.ends(u.Row, len(b)) {
 		return
 	}
 	if !w.in {

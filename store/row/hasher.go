@@ -15,9 +15,9 @@ const hashBytes = 32 << 10
 type Hasher struct {
 	buf []byte
 	sum uint64
-	// Bytes is how much has been hashed.
+	// Bytes is the size of the last partition.
 	Bytes int64
-	// Of all that has been hashed: the first second in which something of it expires, and
+	// Of the last partition: the first second in which something of it expires, and
 	// the second in which the oldest deletion was made, or what has expired was written. Zero:
 	// there is none.
 	Expires, Deleted int64
@@ -33,15 +33,16 @@ func (h *Hasher) date(localTime int64, ttl int32, now int64) {
 	switch {
 	case localTime == NoDeletionTime:
 	case ttl > 0 && localTime > now:
-		h.Expires = earlier(h.Expires, localTime)
+		h.Expires = Earlier(h.Expires, localTime)
 	default:
-		h.Deleted = earlier(h.Deleted, localTime-int64(ttl))
+		h.Deleted = Earlier(h.Deleted, localTime-int64(ttl))
 	}
 }
 
-func earlier(a, b int64) int64 {
-	if a == 0 {
-		return b
+// Earlier returns the earlier of two seconds, where 0 stands for none.
+func Earlier(a, b int64) int64 {
+	if a == 0 || b == 0 {
+		return a + b
 	}
 	return min(a, b)
 }
@@ -61,7 +62,8 @@ func (h *Hasher) row(r *Row, now int64) {
 // now.
 func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, error) {
 	e := Encoding{Table: t}
-	h.sum, h.Blocks, h.wide = 0, nil, wide{began: h.Bytes, open: Live()}
+	h.sum, h.Blocks, h.wide = 0, nil, wide{open: Live()}
+	h.Bytes, h.Expires, h.Deleted = 0, 0, 0
 	h.buf = appendBlock(h.buf[:0], p.Key().Bytes)
 	h.buf = e.appendDeletion(h.buf, p.Deletion())
 	h.date(p.Deletion().LocalTime, 0, now)

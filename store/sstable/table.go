@@ -61,6 +61,7 @@ type Table struct {
 	damage     atomic.Pointer[error]
 	unreadable error // see OpenUnreadable; there are no data, index and view
 
+	fingerprint    atomic.Uint64 // 0: not made yet
 	falsePositives atomic.Uint64 // of the filter
 	labels         chan struct{} // holds one while somebody changes what follows, which takes a disk's time
 	level          atomic.Int32

@@ -1,4 +1,4 @@
-// Package field writes and reads the fields of messages between nodes.
+// Package field writes and reads the fields of messages between nodes, and of small files.
 //
 // The main type is Reader. docs/format lists the fields of each message.
 package field

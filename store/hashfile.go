@@ -1,0 +1,160 @@
+package store
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"strconv"
+	"strings"
+
+	"helenus/internal/cql/types"
+	"helenus/internal/field"
+	"helenus/store/vfs"
+)
+
+// The files of savedHashes; docs/format/hashes.md has their bytes. They are not synced: a
+// file that a crash has damaged counts as missing.
+
+const (
+	hashesName = "hashes" // their folder, below the first one of the table
+	// hashFileFormat begins each file. It changes with the format, and with what row.Hasher
+	// makes of the same rows.
+	hashFileFormat   = "helenus partition hashes 1\n"
+	hashFileBytesMax = 64 << 20
+)
+
+func (t *table) hashesDir() string { return t.dirs[0] + "/" + hashesName }
+
+func (t *table) hashFile(s span) string {
+	return fmt.Sprintf("%s/%016x-%016x", t.hashesDir(), s.first, s.last)
+}
+
+func parseHashFile(name string) (s span, ok bool) {
+	first, last, _ := strings.Cut(name, "-")
+	var errs [2]error
+	s.first, errs[0] = strconv.ParseUint(first, 16, 64)
+	s.last, errs[1] = strconv.ParseUint(last, 16, 64)
+	return s, errs == [2]error{}
+}
+
+// loadHashFiles reads the files that overlap a span, in the order of their first tokens. It
+// removes those that it cannot read.
+func (t *table) loadHashFiles(wanted span) (out []*savedHashes) {
+	fsys := t.store.opts.FS
+	names, _ := fsys.List(t.hashesDir()) // without them all rows are read
+	for _, name := range names {
+		s, ok := parseHashFile(name)
+		if !ok || !s.overlaps(wanted) {
+			continue
+		}
+		one := new(savedHashes)
+		text, err := vfs.ReadFile(fsys, t.hashFile(s), hashFileBytesMax)
+		if err == nil {
+			err = one.decode(text)
+		}
+		if err == nil && one.span == s {
+			out = append(out, one)
+			continue
+		}
+		t.store.opts.Log.Debug("saved hashes cannot be read; the rows are read again", "file", t.hashFile(s), "error", err)
+		_ = fsys.Remove(t.hashFile(s)) // else it is tried again
+	}
+	return out
+}
+
+// saveHashFile writes next in place of the old files. What they have outside of its span stays.
+func (t *table) saveHashFile(next *savedHashes, old []*savedHashes) {
+	fsys, wanted := t.store.opts.FS, []*savedHashes{next}
+	for _, o := range old {
+		_ = fsys.Remove(t.hashFile(o.span)) // a file that stays is still true
+		if o.first < next.first {
+			wanted = append(wanted, o.within(span{o.first, next.first - 1}))
+		}
+		if o.last > next.last {
+			wanted = append(wanted, o.within(span{next.last + 1, o.last}))
+		}
+	}
+	for _, one := range wanted {
+		if err := t.writeHashFile(one); err != nil {
+			_ = fsys.Remove(t.hashFile(one.span))
+			t.store.opts.Log.Warn("the hashes of partitions were not saved; the next repair reads their rows again", "file", t.hashFile(one.span), "error", err)
+			return
+		}
+	}
+}
+
+func (t *table) writeHashFile(s *savedHashes) error {
+	if err := t.store.opts.FS.MkdirAll(t.hashesDir()); err != nil {
+		return err
+	}
+	f, err := t.store.opts.FS.Create(t.hashFile(s.span))
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(s.encode())
+	return cmp.Or(err, f.Close())
+}
+
+// removeHashFiles frees the space of all saved hashes.
+func (t *table) removeHashFiles() {
+	if err := vfs.RemoveAll(t.store.opts.FS, t.hashesDir()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		t.store.opts.Log.Warn("cannot remove saved hashes", "folder", t.hashesDir(), "error", err)
+	}
+}
+
+func (s *savedHashes) encode() []byte {
+	out := append(make([]byte, 0, 128+24*len(s.entries)), hashFileFormat...)
+	for _, n := range []uint64{s.first, s.last, s.definition, uint64(s.now), uint64(s.gcBefore)} {
+		out = binary.BigEndian.AppendUint64(out, n)
+	}
+	out = types.AppendUnsignedVInt(out, uint64(len(s.files)))
+	for _, id := range s.files {
+		out = binary.BigEndian.AppendUint64(out, id)
+	}
+	out = types.AppendUnsignedVInt(out, uint64(len(s.entries)))
+	before := s.first
+	for i := range s.entries {
+		e := &s.entries[i]
+		out = binary.BigEndian.AppendUint64(out, e.sum)
+		for _, n := range [...]uint64{e.prefix - before, e.sources, uint64(e.partitions), uint64(e.bytes), uint64(e.expires), uint64(e.deleted), uint64(len(e.large))} {
+			out = types.AppendUnsignedVInt(out, n)
+		}
+		for _, large := range e.large {
+			out = large.AppendTo(out)
+		}
+		before = e.prefix
+	}
+	return binary.BigEndian.AppendUint32(out, crc32.ChecksumIEEE(out))
+}
+
+var errHashFile = errors.New("the file is damaged, or of another release")
+
+func (s *savedHashes) decode(text []byte) error {
+	body := len(text) - 4
+	if body < len(hashFileFormat) || string(text[:len(hashFileFormat)]) != hashFileFormat || binary.BigEndian.Uint32(text[body:]) != crc32.ChecksumIEEE(text[:body]) {
+		return errHashFile
+	}
+	in := field.Read(text[len(hashFileFormat):body])
+	*s = savedHashes{span: span{in.Fixed(), in.Fixed()}, definition: in.Fixed(), now: int64(in.Fixed()), gcBefore: int64(in.Fixed())}
+	for n := in.Count(8); n > 0; n-- {
+		s.files = append(s.files, in.Fixed())
+	}
+	s.entries = make([]savedHash, in.Count(15))
+	before := s.first
+	for i := range s.entries {
+		e := &s.entries[i]
+		e.sum, e.prefix, e.sources = in.Fixed(), before+in.Number(), in.Number()
+		e.partitions, e.bytes, e.expires, e.deleted = in.Positive(), in.Positive(), int64(in.Number()), int64(in.Number())
+		for n := in.Count(2); n > 0; n-- {
+			e.large = append(e.large, ReadLargePartition(&in))
+		}
+		if e.prefix < before || e.prefix == before && i > 0 || e.prefix > s.last {
+			return errHashFile
+		}
+		before = e.prefix
+	}
+	return in.Done("saved hashes")
+}

@@ -1,0 +1,291 @@
+package store
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"math"
+	"math/bits"
+	"slices"
+
+	"helenus/internal/token"
+	"helenus/store/row"
+	"helenus/store/sstable"
+)
+
+// savedHashes are the hashes of the partitions in a span of tokens, each with the files that
+// it was made of. SSTables never change. So a hash still holds if its partition lies in the
+// same files and in no memtable, and nothing of it has expired or may be purged since.
+//
+// That test needs no help from writes, flushes or compactions, and no crash can mislead it.
+// Saved hashes may be lost at any time: then the rows are read again.
+type savedHashes struct {
+	span
+	definition    uint64   // the fingerprint of the columns and of the size of blocks
+	now, gcBefore int64    // of the request that made them; gcBefore is the latest in the span
+	files         []uint64 // the fingerprints of all SSTables that reached into the span
+	entries       []savedHash
+}
+
+// savedHash is an entry for each token that a file or a memtable has.
+type savedHash struct {
+	prefix  uint64
+	sources uint64 // inMemtable, and the fileBit of each file that has the token
+	stale   bool   // the rows must be read
+	partitionHash
+}
+
+const inMemtable = 1
+
+// fileBit is the bit of a file in savedHash.sources. Files from the 63rd on share one: when
+// one of them goes, the partitions of all are read again.
+func fileBit(i int) uint64 { return 1 << min(i+1, 63) }
+
+// span is the token prefixes from first to last, both included.
+type span struct{ first, last uint64 }
+
+func spanOf(r token.Range) span {
+	s := span{r.Left.Prefix + 1, r.Right.Prefix}
+	if r.Right.IsMin() {
+		s.last = math.MaxUint64
+	}
+	return s
+}
+
+// tokens is the reverse of spanOf. No key has the prefix 0.
+func (s span) tokens() token.Range {
+	return token.Range{Left: token.Token{Prefix: s.first - 1}, Right: token.Token{Prefix: s.last}}
+}
+
+func (s span) overlaps(o span) bool { return s.first <= o.last && o.first <= s.last }
+
+// hashLimits say which ranges get saved hashes. Tests set smaller ones.
+type hashLimits struct {
+	rangeBytesMin     int64 // less is read in no time
+	partitionBytesMin int64 // an entry takes about 20 bytes
+	seekBytes         int64 // to go to a partition costs as much as to read so many bytes
+}
+
+var defaultHashLimits = hashLimits{rangeBytesMin: 1 << 20, partitionBytesMin: 200, seekBytes: 24 << 10}
+
+// savedEntriesMax bounds the memory for one range. Repairs ask for an eighth of that.
+const savedEntriesMax = 256 << 10
+
+// isWorthSaving tells whether saved hashes are used for a range. They are not while a file is
+// damaged: a repair must meet the damage.
+func (h *hashing) isWorthSaving(r token.Range) bool {
+	s := h.t.store
+	if _, ok := s.opts.Partitioner.(token.Murmur3Partitioner); !ok { // other tokens are longer than a prefix
+		return false
+	}
+	if r.Left.Prefix >= spanOf(r).last {
+		return false
+	}
+	var partitions, bytes int64
+	for _, f := range h.v.files {
+		if f.Damage() != nil {
+			return false
+		}
+		if reaches(f, r) {
+			n := f.EstimateKeys(r)
+			partitions, bytes = partitions+n, bytes+n*(f.DataBytes()/max(1, f.Keys()))
+		}
+	}
+	return partitions <= savedEntriesMax && bytes >= max(s.hashLimits.rangeBytesMin, partitions*s.hashLimits.partitionBytesMin)
+}
+
+// updateSaved returns the hashes of a span as they are now, and saves them.
+func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error) {
+	next := &savedHashes{span: s, now: h.q.Now, gcBefore: h.q.GCBefore.MostBetween(s.first, s.last),
+		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes)))}
+	var files []*sstable.Table
+	for _, f := range h.v.files {
+		if reaches(f, s.tokens()) {
+			files, next.files = append(files, f), append(next.files, f.Fingerprint())
+		}
+	}
+	old := h.t.loadHashFiles(s)
+	for _, piece := range h.usablePieces(old, next) {
+		entries, err := h.carryOver(piece, files)
+		if err != nil {
+			return nil, err
+		}
+		next.entries = append(next.entries, entries...)
+	}
+	if err := h.addMemtables(next); err != nil {
+		return nil, err
+	}
+	stale := staleRuns(next.entries, h.t.store.hashLimits.seekBytes)
+	for _, run := range stale {
+		if err := h.readAgain(ctx, next.entries[run.from:run.to], run.mode); err != nil {
+			return nil, err
+		}
+	}
+	if len(stale) == 0 && len(old) == 1 && old[0].span == s && slices.Equal(old[0].files, next.files) {
+		return next, nil // the file on the disk says the same
+	}
+	// A write that came during the read may be part of a hash, and a crash may take it back.
+	late := *next
+	if err := h.addMemtables(&late); err != nil {
+		return nil, err
+	}
+	h.t.saveHashFile(&late, old)
+	return next, nil
+}
+
+// usablePieces cuts next's span into pieces, in order. Each is a part of one of old, or has no
+// files and no entries.
+func (h *hashing) usablePieces(old []*savedHashes, next *savedHashes) (out []*savedHashes) {
+	rest := next.span
+	for _, o := range old {
+		if !o.overlaps(rest) {
+			continue
+		}
+		both := span{max(o.first, rest.first), min(o.last, rest.last)}
+		// A hash leaves out what had expired or could be purged. With an earlier time that counts again.
+		if h.q.Full || o.definition != next.definition || o.now > next.now || o.gcBefore > h.q.GCBefore.LeastBetween(both.first, both.last) {
+			continue
+		}
+		if both.first > rest.first {
+			out = append(out, &savedHashes{span: span{rest.first, both.first - 1}})
+		}
+		if out = append(out, o.within(both)); both.last == rest.last {
+			return out
+		}
+		rest.first = both.last + 1
+	}
+	return append(out, &savedHashes{span: rest})
+}
+
+// within returns a part of s, which shares its entries.
+func (s *savedHashes) within(part span) *savedHashes {
+	from, _ := slices.BinarySearchFunc(s.entries, part.first, comparePrefix)
+	to, found := slices.BinarySearchFunc(s.entries, part.last, comparePrefix)
+	if found {
+		to++
+	}
+	out := *s
+	out.span, out.entries = part, s.entries[from:to]
+	return &out
+}
+
+func comparePrefix(e savedHash, prefix uint64) int { return cmp.Compare(e.prefix, prefix) }
+
+// carryOver makes entries for the files of now from those of a piece. They are stale where a
+// file has come or gone, or time has passed.
+func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) (entries []savedHash, err error) {
+	var bitNow [64]uint64 // for each bit of the piece
+	gone, kept := uint64(inMemtable), make([]bool, len(files))
+	for old, id := range piece.files {
+		i := slices.IndexFunc(files, func(f *sstable.Table) bool { return f.Fingerprint() == id })
+		if i < 0 {
+			gone |= fileBit(old)
+			continue
+		}
+		bitNow[bits.TrailingZeros64(fileBit(old))] |= fileBit(i)
+		kept[i] = true
+	}
+	entries = slices.Clone(piece.entries)
+	for i := range entries {
+		e := &entries[i]
+		e.stale = e.sources&gone != 0 || !holds(e.expires, e.deleted, h.q.Now, h.q.GCBefore.AtPrefix(e.prefix))
+		sources := uint64(0)
+		for rest := e.sources; rest != 0; rest &= rest - 1 {
+			sources |= bitNow[bits.TrailingZeros64(rest)]
+		}
+		e.sources = sources
+	}
+	entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
+	var prefixes []uint64
+	for i, f := range files {
+		if kept[i] {
+			continue
+		}
+		if prefixes, err = f.AppendPrefixes(prefixes[:0], piece.first, piece.last); err != nil {
+			return nil, err
+		}
+		entries = withSource(entries, prefixes, fileBit(i))
+	}
+	return entries, nil
+}
+
+// addMemtables marks the partitions that memtables have. It gives s a new slice of entries if
+// there are any.
+func (h *hashing) addMemtables(s *savedHashes) error {
+	for _, g := range h.v.memory() {
+		prefixes, err := g.prefixesIn(h.q.Table, s.tokens(), math.MaxInt)
+		if err != nil {
+			return err
+		}
+		s.entries = withSource(s.entries, prefixes, inMemtable)
+	}
+	return nil
+}
+
+// withSource returns a copy of entries in which some ascending prefixes have one more source,
+// and are stale.
+func withSource(entries []savedHash, prefixes []uint64, source uint64) []savedHash {
+	if len(prefixes) == 0 {
+		return entries
+	}
+	out := make([]savedHash, 0, len(entries)+len(prefixes))
+	for _, prefix := range prefixes {
+		n := 0
+		for n < len(entries) && entries[n].prefix <= prefix {
+			n++
+		}
+		out, entries = append(out, entries[:n]...), entries[n:]
+		if len(out) == 0 || out[len(out)-1].prefix != prefix {
+			out = append(out, savedHash{prefix: prefix})
+		}
+		e := &out[len(out)-1]
+		e.sources, e.stale = e.sources|source, true
+	}
+	return append(out, entries...)
+}
+
+// staleRun is the entries from one up to, and without, another. They are read at once.
+type staleRun struct {
+	from, to int
+	mode     ReadMode
+}
+
+// sequentialEntriesMin is the length of a run from which on it pays to read ahead.
+const sequentialEntriesMin = 64
+
+// staleRuns covers all stale entries. A run includes entries that hold where it is cheaper to
+// read them than to go around them.
+func staleRuns(entries []savedHash, seekBytes int64) (out []staleRun) {
+	between := int64(0) // bytes since the last stale entry
+	for i := range entries {
+		if !entries[i].stale {
+			between += entries[i].bytes
+			continue
+		}
+		if len(out) == 0 || between > seekBytes {
+			out = append(out, staleRun{from: i, mode: Blocking})
+		}
+		run := &out[len(out)-1]
+		run.to, between = i+1, 0
+		if run.to-run.from >= sequentialEntriesMin || len(entries[i].large) > 0 {
+			run.mode = Sequential
+		}
+	}
+	return out
+}
+
+// readAgain makes the hashes of some neighbouring entries from their rows. A partition that has
+// no entry was written a moment ago, and is left out.
+func (h *hashing) readAgain(ctx context.Context, entries []savedHash, mode ReadMode) error {
+	for i := range entries {
+		entries[i].partitionHash = partitionHash{}
+	}
+	return h.read(ctx, span{entries[0].prefix, entries[len(entries)-1].prefix}.tokens(), mode, func(k row.Key, p *partitionHash) {
+		for entries[0].prefix < k.Prefix {
+			entries = entries[1:]
+		}
+		if entries[0].prefix == k.Prefix {
+			entries[0].add(p)
+		}
+	})
+}

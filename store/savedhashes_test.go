@@ -1,0 +1,266 @@
+package store
+
+import (
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"math"
+	"math/rand/v2"
+	"reflect"
+	"strings"
+	"testing"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/token"
+	"helenus/store/commitlog"
+	"helenus/store/sstable"
+	"helenus/store/vfs"
+)
+
+// hashed is a store that saves the hashes of every range, however small.
+type hashed struct {
+	*testing.T
+	r     *rand.Rand
+	disk  *vfs.Mem
+	s     *Store
+	def   *schema.Table
+	epoch uint64
+	q     HashRequest
+}
+
+func newHashed(t *testing.T, seed uint64) *hashed {
+	h := &hashed{T: t, r: rand.New(rand.NewPCG(seed, 5)), disk: vfs.NewMem(), def: definition(t, 0, 0), epoch: 1}
+	h.q = HashRequest{Grids: []Grid{{Leaves: 64}}, Now: 102, GCBefore: token.Times{Plus: 99}, BlockBytes: 40}
+	h.open()
+	t.Cleanup(func() { must(t, h.s.Close()) })
+	return h
+}
+
+func (h *hashed) open() {
+	o := tiny(h.disk, commitlog.Periodic, rand.New(rand.NewPCG(h.r.Uint64(), 0)))
+	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 16<<20, 4<<20 // the test alone flushes
+	s, err := Open(o, schemaOf(h.def), h.epoch)
+	must(h, err)
+	h.s, s.hashLimits = s, hashLimits{seekBytes: 100}
+}
+
+func (h *hashed) write(text string) {
+	must(h, <-apply(h.s, mutate(h, []*schema.Table{h.def}, text)).done)
+}
+
+func (h *hashed) flush() { must(h, h.s.Flush(h.Context(), h.def.ID)) }
+
+// check compares hashes with those that a read of all rows gives, and returns how many
+// partitions were read.
+func (h *hashed) check(when string) int64 {
+	h.Helper()
+	h.q.Table = h.def
+	got, err := h.s.Hash(h.Context(), &h.q)
+	must(h, err)
+	limits := h.s.hashLimits
+	h.s.hashLimits.rangeBytesMin = math.MaxInt64
+	want, err := h.s.Hash(h.Context(), &h.q)
+	must(h, err)
+	h.s.hashLimits = limits
+	read := got.ReadPartitions
+	got.ReadPartitions, got.ReadBytes = want.ReadPartitions, want.ReadBytes
+	if fmt.Sprint(got) != fmt.Sprint(want) {
+		h.Fatalf("%s: saved hashes give\n%v\nthe rows give\n%v", when, got, want)
+	}
+	return read
+}
+
+// crash cuts the power. With loseFile, somebody removes an SSTable before the next start.
+func (h *hashed) crash(loseFile bool) {
+	image, dir := h.disk.Crash(h.r), h.s.DataDirs(h.def.ID)[0]
+	must(h, h.s.Close())
+	must(h, sstable.Recover(image, dir))
+	sets, _, err := sstable.List(image, dir)
+	must(h, err)
+	if loseFile && len(sets) > 0 {
+		names, err := image.List(dir)
+		must(h, err)
+		lost := sets[h.r.IntN(len(sets))]
+		for _, name := range names {
+			if strings.HasPrefix(name, lost.String()+"-") {
+				must(h, image.Remove(dir+"/"+name))
+			}
+		}
+	}
+	must(h, image.SyncDir(dir))
+	h.disk = image
+	h.open()
+}
+
+// keepHashFiles makes the files of hashes outlive the next crash, as they do after a while.
+func (h *hashed) keepHashFiles() {
+	dir := h.s.table(h.def.ID).hashesDir()
+	for _, name := range h.hashFiles() {
+		text, err := vfs.ReadFile(h.disk, dir+"/"+name, hashFileBytesMax)
+		must(h, err)
+		must(h, vfs.WriteFile(h.disk, dir+"/"+name, text))
+	}
+}
+
+func (h *hashed) hashFiles() []string {
+	names, _ := h.disk.List(h.s.table(h.def.ID).hashesDir())
+	return names
+}
+
+func (h *hashed) alter(def *schema.Table) {
+	h.def, h.epoch = def, h.epoch+1
+	must(h, h.s.SetSchema(schemaOf(def), h.epoch))
+}
+
+// step does something by chance, and says what.
+func (h *hashed) step(w *words) string {
+	switch n := h.r.IntN(40); {
+	case n < 10:
+		h.flush()
+		return "a flush"
+	case n < 11:
+		must(h, h.s.Compact(h.Context(), h.def.ID))
+		return "a compaction"
+	case n < 15:
+		if n > 11 {
+			h.keepHashFiles()
+		}
+		h.crash(n > 12)
+		return "a crash"
+	case n < 20:
+		h.q.Now, h.q.GCBefore.Plus = 102+h.r.Int64N(10), 99+h.r.Int64N(4)
+		return "other times"
+	case n < 24:
+		left := h.r.Uint64() >> h.r.IntN(3)
+		h.q.Grids = []Grid{{Range: token.Range{Left: token.Token{Prefix: left}, Right: token.Token{Prefix: left + 1 + h.r.Uint64N(^left)}}, Leaves: 1 + h.r.IntN(50)}}
+		if n > 21 {
+			h.q.Grids[0].Range = token.Range{}
+		}
+		return "another range"
+	case n < 25 && h.def.Column("x") == nil:
+		h.alter(withColumn(h.def, "x"))
+		return "a new column"
+	case n < 25:
+		h.alter(withoutColumn(h.def, "x"))
+		return "a dropped column"
+	}
+	extra := ""
+	if h.def.Column("x") != nil {
+		extra = "x"
+	}
+	for range 1 + h.r.IntN(12) {
+		_, rows, _ := strings.Cut(w.say(extra), "\n")
+		if h.r.IntN(10) == 0 {
+			rows = fmt.Sprintf(" del=%d/%d", w.ts(), deletedSecond)
+		} else {
+			rows = "\n" + rows
+		}
+		h.write(fmt.Sprintf("partition %d%s", h.r.IntN(40), rows))
+	}
+	return "writes"
+}
+
+// TestSavedHashesAreTrue: whatever happens to a table, saved hashes give what its rows give.
+func TestSavedHashesAreTrue(t *testing.T) {
+	for seed := range uint64(12) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			h := newHashed(t, seed)
+			w := &words{r: h.r, ordered: seed%2 == 0, filler: 200}
+			for i := range 200 {
+				if did := h.step(w); h.r.IntN(3) > 0 {
+					h.check(fmt.Sprintf("step %d, %s", i, did))
+				}
+			}
+		})
+	}
+}
+
+// TestOnlyChangesAreRead: of a range with saved hashes, only partitions that may have changed
+// are read.
+func TestOnlyChangesAreRead(t *testing.T) {
+	h := newHashed(t, 1)
+	h.s.hashLimits.seekBytes = 0
+	reads := func(when string, want int64) {
+		t.Helper()
+		if got := h.check(when); got != want {
+			t.Errorf("%s: %d partitions were read, want %d", when, got, want)
+		}
+	}
+	for k := range 300 {
+		h.write(fmt.Sprintf("partition %d\nrow a,1 live=5 v=1@5", k))
+	}
+	h.flush()
+	reads("at first", 300)
+	reads("again", 0)
+	h.write("partition 7\nrow a,1 v=2@6")
+	h.write("partition 1000\nrow a,1 live=6!10/110")
+	reads("two in memory", 2)
+	h.flush()
+	reads("two in a new file", 2)
+	h.keepHashFiles()
+	h.crash(false)
+	h.s.hashLimits.seekBytes = 0
+	reads("after a crash", 0)
+	whole, half := h.q.Grids, token.Token{Prefix: 1 << 63}
+	h.write("partition 8\nrow a,1 v=2@6")
+	h.flush()
+	h.q.Grids = []Grid{{Range: token.Range{Right: half}, Leaves: 5}, {Range: token.Range{Left: half}, Leaves: 9}}
+	reads("in two halves", 1)
+	h.q.Grids, h.q.Now = whole, 110
+	reads("one has expired", 1)
+	if names := h.hashFiles(); len(names) != 1 {
+		t.Errorf("one range has the files %v", names)
+	}
+	h.q.Full = true
+	reads("all are asked for", 301)
+	must(t, h.s.Truncate(t.Context(), h.def.ID))
+	if names := h.hashFiles(); len(names) != 0 {
+		t.Errorf("TRUNCATE has left %v", names)
+	}
+}
+
+// TestHashesOfManyFiles: there are more files than bits for them, and they go one by one.
+func TestHashesOfManyFiles(t *testing.T) {
+	h := newHashed(t, 1)
+	for k := range 75 {
+		h.write(fmt.Sprintf("partition %d\nrow a,%d live=%d", k/2, k, k+1))
+		h.flush()
+	}
+	for i := range 20 {
+		h.check(fmt.Sprint(i, " files are lost"))
+		h.keepHashFiles()
+		h.crash(true)
+	}
+}
+
+// TestHashesMeetDamage: saved hashes do not hide a file that is known to be damaged.
+func TestHashesMeetDamage(t *testing.T) {
+	h := newHashed(t, 1)
+	h.write("partition 1\nrow a,1 live=5")
+	h.flush()
+	h.check("at first")
+	for f := range h.s.readableFiles(h.def.ID) {
+		f.NoteDamage(sstable.ErrCorrupt)
+	}
+	if h.check("damaged") != 1 {
+		t.Error("the rows were not read")
+	}
+}
+
+// FuzzHashFile: no file makes the reader panic, and what it takes is written back the same.
+func FuzzHashFile(f *testing.F) {
+	one := savedHashes{span: span{1, 90}, files: []uint64{7}, entries: []savedHash{{prefix: 5, sources: 2,
+		partitionHash: partitionHash{sum: 9, partitions: 1, bytes: 300, deleted: 100, large: []LargePartition{{Key: []byte("k")}}}}}}
+	text := one.encode()
+	f.Add(text[:len(text)-4])
+	f.Fuzz(func(t *testing.T, body []byte) {
+		var first, second savedHashes
+		if first.decode(binary.BigEndian.AppendUint32(body[:len(body):len(body)], crc32.ChecksumIEEE(body))) != nil {
+			return
+		}
+		must(t, second.decode(first.encode()))
+		if !reflect.DeepEqual(first, second) {
+			t.Errorf("%+v became %+v", first, second)
+		}
+	})
+}
