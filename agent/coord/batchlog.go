@@ -2,6 +2,7 @@ package coord
 
 import (
 	"encoding/binary"
+	"slices"
 	"sync"
 	"time"
 
@@ -225,18 +226,75 @@ func (b *loggedBatch) decideLocked(enough bool) {
 	}
 }
 
-// removeFromLog has the batch removed from the batch log. A node that does not hear of it
-// writes the batch again, which changes nothing.
+// removeFromLog has the batch removed from the batch log.
 func (b *loggedBatch) removeFromLog() {
-	c := b.c
-	state := c.opts.States.State()
-	removal := appendBatchRemoval(nil, state.Schema.Find("system", "batches"), c.opts.Clock.Now(), c.opts.Clock.Micros(), b.id)
 	for i := range b.nodes {
-		k := &batchlogNode{c: c, node: b.nodes[i].node}
-		if k.node.HostID == c.opts.Self {
-			c.streaming.Go(func() { k.sendMutation(state.Epoch, removal, 0) }) // WriteDone must not write
-			continue
+		n := b.nodes[i].node
+		if n.HostID == b.c.opts.Self {
+			n = nil
 		}
-		k.sendMutation(state.Epoch, removal, c.timeouts().Write)
+		b.c.finishedBatches.add(b.c, n, b.id)
+	}
+}
+
+// finishedBatches collects the ids of batches and changes of views that have been written,
+// and are still in system.batches of some node. One mutation removes many of them. If one is
+// not removed, it is written again, which changes nothing.
+type finishedBatches struct {
+	mu       sync.Mutex // guards what follows
+	removals []batchRemoval
+}
+
+// batchRemoval is what one node may remove.
+type batchRemoval struct {
+	node *ring.Node // nil: this one
+	ids  [][16]byte
+}
+
+const (
+	removalDelay  = 50 * time.Millisecond
+	removalIDsMax = 1024 // in one mutation
+)
+
+func (x *finishedBatches) add(c *Coordinator, node *ring.Node, id [16]byte) {
+	x.mu.Lock()
+	first := len(x.removals) == 0
+	i := slices.IndexFunc(x.removals, func(r batchRemoval) bool { return r.node == node })
+	if i < 0 {
+		i, x.removals = len(x.removals), append(x.removals, batchRemoval{node: node})
+	}
+	x.removals[i].ids = append(x.removals[i].ids, id)
+	x.mu.Unlock()
+	if first {
+		c.streaming.Go(func() { // WriteDone must not write
+			select {
+			case <-time.After(removalDelay):
+			case <-c.closed:
+			}
+			x.remove(c)
+		})
+	}
+}
+
+func (x *finishedBatches) remove(c *Coordinator) {
+	defer c.opts.Panics.Contain("coord")
+	x.mu.Lock()
+	removals := x.removals
+	x.removals = nil
+	x.mu.Unlock()
+	s := c.opts.States.State()
+	for _, r := range removals {
+		for ids := range slices.Chunk(r.ids, removalIDsMax) {
+			mutation := appendBatchRemoval(nil, s.Schema.Find("system", "batches"), c.opts.Clock.Now(), c.opts.Clock.Micros(), ids...)
+			if r.node != nil {
+				(&batchlogNode{c: c, node: r.node}).sendMutation(s.Epoch, mutation, c.timeouts().Write)
+				continue
+			}
+			done := make(localEnd, 1)
+			c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Owner: done})
+			if err := <-done; err != nil {
+				c.opts.Log.Debug("finished batches stay in system.batches, and are written again", "error", err)
+			}
+		}
 	}
 }

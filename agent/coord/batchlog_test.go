@@ -138,6 +138,28 @@ func TestBatchLog(t *testing.T) {
 	})
 }
 
+// TestBatchesRemovedTogether: finished batches leave the log together, also more than one
+// mutation takes.
+func TestBatchesRemovedTogether(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+		for i := range removalIDsMax + 5 {
+			if err := c.batch(0, helenus.All, i, i+1); err != nil {
+				t.Fatal(err)
+			}
+		}
+		synctest.Wait()
+		if n := c.kept(1); n <= removalIDsMax {
+			t.Errorf("a keeper has %d batches left before any time has passed", n)
+		}
+		time.Sleep(time.Second)
+		for i := range c.all {
+			if n := c.kept(i); n != 0 {
+				t.Errorf("node %d keeps %d batches that are done", i, n)
+			}
+		}
+	})
+}
+
 // TestTruncatedBatch: a batch that is written again does not bring back what TRUNCATE
 // has removed, and the rest of it is written: also when its coordinator's clock was ahead.
 func TestTruncatedBatch(t *testing.T) {

@@ -93,14 +93,14 @@ type Coordinator struct {
 	reads  sync.Pool // *localRead
 
 	// For reads from several nodes.
-	replicatedReads     sync.Pool           // *replicatedRead
-	partReadPool        sync.Pool           // *partRead
-	latencies           tableLatencies      // of reads
-	repairs             tableLatencies      // of read repairs
-	streams             atomic.Int32        // reads that have a goroutine
-	finishedViewUpdates finishedViewUpdates // to be removed from system.batches
-	streaming           sync.WaitGroup      // requests that run on goroutines of their own
-	closed              chan struct{}
+	replicatedReads sync.Pool       // *replicatedRead
+	partReadPool    sync.Pool       // *partRead
+	latencies       tableLatencies  // of reads
+	repairs         tableLatencies  // of read repairs
+	streams         atomic.Int32    // reads that have a goroutine
+	finishedBatches finishedBatches // to be removed from system.batches
+	streaming       sync.WaitGroup  // requests that run on goroutines of their own
+	closed          chan struct{}
 
 	batchlogMutex chan struct{} // held by whoever changes batches in this node's system.batches
 	handedOver    atomic.Uint64 // writes handed over to other nodes after this node left the cluster

@@ -67,51 +67,7 @@ func (t *viewUpdate) WriteDone(*Write) {
 // settled removes changes from system.batches that the views have.
 func (t *viewUpdate) settled(reached bool) {
 	if reached {
-		t.c.finishedViewUpdates.add(t.c, t.id)
-	}
-}
-
-// finishedViewUpdates collects the ids of changes that the views have and that are still in
-// system.batches. They are removed there many at a time. If one is not removed, it is
-// written again, which changes nothing.
-type finishedViewUpdates struct {
-	mu  sync.Mutex // guards what follows
-	ids [][16]byte
-}
-
-const forgetEvery = 50 * time.Millisecond
-
-func (x *finishedViewUpdates) add(c *Coordinator, id [16]byte) {
-	x.mu.Lock()
-	x.ids = append(x.ids, id)
-	n := len(x.ids)
-	x.mu.Unlock()
-	if n == 1 {
-		c.streaming.Go(func() { // WriteDone must not write
-			select {
-			case <-time.After(forgetEvery):
-			case <-c.closed:
-			}
-			x.remove(c)
-		})
-	}
-}
-
-func (x *finishedViewUpdates) remove(c *Coordinator) {
-	defer c.opts.Panics.Contain("coord")
-	x.mu.Lock()
-	ids := x.ids
-	x.ids = nil
-	x.mu.Unlock()
-	if len(ids) == 0 {
-		return
-	}
-	s := c.opts.States.State()
-	removal := appendBatchRemoval(nil, s.Schema.Find("system", "batches"), c.opts.Clock.Now(), c.opts.Clock.Micros(), ids...)
-	done := make(localEnd, 1)
-	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: removal, Owner: done})
-	if err := <-done; err != nil {
-		c.opts.Log.Debug("updates that views have stay in system.batches, and are written again", "error", err)
+		t.c.finishedBatches.add(t.c, nil, t.id)
 	}
 }
 
