@@ -19,7 +19,7 @@ import (
 // This file stores the entries of secondary indexes where the rows are. Each memtable has a
 // second memtable with entries. Each SSTable has a set of files of the same name in
 // indexes/<index>/ below its folder. Entries can be computed from the rows. If some are
-// missing, reads scan the rows instead until indexLoop has made them.
+// missing or damaged, reads scan the rows instead until indexLoop has made them.
 
 // indexesName is the folder for index entries in a table's folder.
 const indexesName = "indexes"
@@ -161,7 +161,7 @@ func (t *table) openEntrySet(f *sstable.Table, x *index.Index) error {
 		return err
 	}
 	set, err := sstable.Open(sstable.OpenOptions{FS: s.opts.FS, Dir: dir, Descriptor: f.Descriptor(), Table: x.Table,
-		Partitioner: index.Partitioner{}, Cache: s.cache})
+		Partitioner: index.Partitioner{}, Cache: s.cache, Damaged: t.entriesDamaged})
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
 			s.opts.Log.Warn("cannot open the entries of an index; they are made again", "index", x.Name, "file", fileName(f), "error", err)
@@ -169,23 +169,34 @@ func (t *table) openEntrySet(f *sstable.Table, x *index.Index) error {
 		return err
 	}
 	t.entries.mu.Lock()
-	defer t.entries.mu.Unlock()
 	if t.entries.of == nil {
 		t.entries.of = map[*sstable.Table]map[string]*sstable.Table{}
 	}
 	if t.entries.of[f] == nil {
 		t.entries.of[f] = map[string]*sstable.Table{}
 	}
+	damaged := t.entries.of[f][x.Name]
 	t.entries.of[f][x.Name] = set
-	return nil
+	t.entries.mu.Unlock()
+	if damaged == nil {
+		return nil
+	}
+	s.graphs.forget(damaged)
+	return damaged.Unref()
+}
+
+// entriesDamaged is called once for each set of entries when some part of it cannot be read.
+func (t *table) entriesDamaged(set *sstable.Table, err error) {
+	t.store.opts.Log.Warn("the entries of an index are damaged; they are made again", "file", fileName(set), "error", err)
+	t.store.wakeIndexing()
 }
 
 // entriesOf returns the entries of one index for a file, with a reference. It returns nil
-// if there are none.
+// if there are none, or if they are damaged.
 func (t *table) entriesOf(f *sstable.Table, x *index.Index) *sstable.Table {
 	t.entries.mu.Lock()
 	defer t.entries.mu.Unlock()
-	if set := t.entries.of[f][x.Name]; set != nil && set.Ref() {
+	if set := t.entries.of[f][x.Name]; set != nil && set.Damage() == nil && set.Ref() {
 		return set
 	}
 	return nil

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -12,6 +13,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/sstable"
 	"helenus/store/vfs"
 )
 
@@ -262,6 +264,59 @@ func TestManyEntries(t *testing.T) {
 			t.Errorf("%s: %d rows, want %d", text, got, want)
 		}
 		t.Logf("%s: %d rows in %v", text, got, time.Since(began))
+	}
+	must(t, h.s.Close())
+}
+
+// TestDamagedEntries: once a read has found that the entries of an index are damaged,
+// reads look through the rows, and the entries are made again.
+func TestDamagedEntries(t *testing.T) {
+	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 34)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1, manual: true}
+	next := *h.def
+	next.Indexes = testIndexes[:1]
+	h.def = next.Finish()
+	open := func() {
+		var err error
+		h.s, err = Open(h.options(), schemaOf(h.def), h.epoch)
+		must(t, err)
+	}
+	open()
+	must(t, <-apply(h.s, mutate(t, []*schema.Table{h.def}, "partition 1\nrow a,1 v=2@1\n")).done)
+	must(t, h.s.Flush(context.Background(), h.def.ID))
+	must(t, h.s.table(h.def.ID).makeEntries(context.Background()))
+	entries := func() *sstable.Table {
+		table := h.s.table(h.def.ID)
+		v := table.acquireView()
+		defer v.release()
+		set := table.entriesOf(v.files[0], (*table.indexes.Load())[0])
+		if set != nil {
+			must(t, set.Unref())
+		}
+		return set
+	}
+	name := fileName(entries())
+	must(t, h.s.Close())
+	b, err := vfs.ReadFile(h.mem, name, 1<<20)
+	must(t, err)
+	b[len(b)/2] ^= 1
+	must(t, vfs.WriteFile(h.mem, name, b))
+
+	open()
+	c := everything(h.def)
+	c.Predicates = []row.Predicate{{Column: h.def.Column("v"), Values: [][]byte{number(2)}}}
+	read := func() (row.Partitions, error) { return h.s.Read(c, Blocking) }
+	ps, err := read()
+	must(t, err)
+	_, err = ps.Next()
+	if err = errors.Join(err, ps.Close()); !errors.Is(err, sstable.ErrCorrupt) {
+		t.Fatalf("the read that finds the damage: %v", err)
+	}
+	if rowsOf(t, h.def, read, c) == "" {
+		t.Error("the next read does not find the row")
+	}
+	must(t, h.s.table(h.def.ID).makeEntries(context.Background()))
+	if set := entries(); set == nil || set.Verify(true) != nil || rowsOf(t, h.def, read, c) == "" {
+		t.Error("the entries were not made again")
 	}
 	must(t, h.s.Close())
 }
