@@ -216,6 +216,7 @@ func TestMistakes(t *testing.T) {
 		{"an option that no table has", "table_properties_disallowed: [comment, coment]", `"coment" is no option of a table`},
 		{"datacenters of nobody", "network_authorizer: CassandraNetworkAuthorizer", "CassandraNetworkAuthorizer can't be used with AllowAllAuthenticator"},
 		{"addresses of nobody", "cidr_authorizer: CassandraCIDRAuthorizer", "CassandraCIDRAuthorizer can't be used with AllowAllAuthenticator"},
+		{"a kind of query to refuse", "intersect_filtering_query_enabled: false", "false would not protect this node; it starts with true"},
 		{"a size to refuse", "partition_size_fail_threshold: 5MiB", "not supported yet: 5mib would not protect this node; it starts without it"},
 		{"a smaller limit", "max_value_size: 1MiB", "would not protect this node; it starts with 256MiB"},
 		{"a larger reserve", "min_free_space_per_drive: 5GiB", "would not protect this node; it starts with 50MiB"},

@@ -228,7 +228,7 @@ func forbidden(name string, field *bool) *setting {
 func notBuilt() []*setting {
 	var all []*setting
 	for value, names := range map[string]string{
-		"true": `bulk_load_enabled vector_type_enabled`,
+		"true": `bulk_load_enabled intersect_filtering_query_enabled vector_type_enabled`,
 		"false": `data_disk_usage_keyspace_wide_protection_enabled read_thresholds_enabled snapshot_on_duplicate_row_detection
 			snapshot_on_repaired_data_mismatch`,
 		"disabled": "corrupted_tombstone_strategy",
