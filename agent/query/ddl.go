@@ -40,6 +40,9 @@ const commitTimeout = 10 * time.Second
 // own; changes of the schema are few.
 func (d *definition) execute(x *execution) {
 	change, err := x.guardProperties(d.change(x))
+	if err == nil {
+		err = refuseDroppedCounter(x.state.Schema, change)
+	}
 	if err != nil {
 		x.fail(err)
 		return
@@ -71,6 +74,31 @@ func (d *definition) execute(x *execution) {
 		}
 		x.finish()
 	})
+}
+
+// refuseDroppedCounter refuses to add a counter column that was dropped: its old parts could
+// count again. meta.Apply cannot refuse it, because logs of earlier releases may hold such a
+// change.
+func refuseDroppedCounter(s *schema.Schema, change meta.Change) error {
+	add, ok := change.(meta.AddColumns)
+	if extend, is := change.(meta.ExtendTable); is {
+		add, ok = extend.AddColumns, true
+	}
+	if !ok {
+		return nil
+	}
+	t := s.Find(add.Keyspace, add.Table)
+	if t == nil {
+		return nil
+	}
+	for _, c := range add.Columns {
+		for _, d := range t.Dropped {
+			if d.Name == c.Name && d.Type.Kind == types.Counter && c.Type.Kind == types.Counter && t.Column(c.Name) == nil {
+				return helenus.Invalid("Cannot re-add previously dropped counter column %s", c.Name)
+			}
+		}
+	}
+	return nil
 }
 
 // shown is the change as clients are told: a function that was there before is updated.
