@@ -98,7 +98,11 @@ func ofCollection(name string) func(args []*types.Type, _ *types.Type) (*Functio
 
 func toJSON(args []*types.Type, _ *types.Type) (*Function, error) {
 	return &Function{Args: args, Ret: types.Native(types.Text), call: func(_ *Env, v [][]byte) ([]byte, error) {
-		return args[0].AppendJSON(nil, v[0]), nil
+		value := v[0]
+		if k := args[0].Kind; len(value) == 0 && len(args[0].Elems) == 0 && k != types.Text && k != types.ASCII && k != types.Blob {
+			value = nil // the empty value of a number, a time or an id counts as null
+		}
+		return args[0].AppendJSON(nil, value), nil
 	}}, nil
 }
 
