@@ -195,11 +195,11 @@ func TestTracing(t *testing.T) {
 		if res, err := c.Query(h.Context(), "void"); err != nil || res.HasTracing {
 			h.Errorf("traced without asking: %v", err)
 		}
-		want := []string{"QUERY: Execute CQL3 query: warn", "executing", "end",
-			"EXECUTE: Execute CQL3 prepared query: prepared statement 766f6964", "executing", "end",
-			"BATCH: Execute batch of CQL3 queries: ", "executing", "end",
-			"EXECUTE: Execute CQL3 prepared query: prepared statement 7761726e", "executing", "end",
-			"QUERY: Execute CQL3 query: void " + strings.Repeat("x", tracedTextMax-len("void ")), "executing", "end"}
+		want := []string{"QUERY: Execute CQL3 query: warn", "Request received", "executing", "end",
+			"EXECUTE: Execute CQL3 prepared query: prepared statement 766f6964", "Request received", "executing", "end",
+			"BATCH: Execute batch of CQL3 queries: ", "Request received", "executing", "end",
+			"EXECUTE: Execute CQL3 prepared query: prepared statement 7761726e", "Request received", "executing", "end",
+			"QUERY: Execute CQL3 query: void " + strings.Repeat("x", tracedTextMax-len("void ")), "Request received", "executing", "end"}
 		if !slices.Equal(h.tracer.said, want) {
 			h.Errorf("traced %q,\nwant %q", h.tracer.said, want)
 		}

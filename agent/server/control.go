@@ -95,6 +95,7 @@ func (k *call) trace(asked bool) {
 		parameters["page_size"] = strconv.Itoa(int(d.Params.PageSize))
 	}
 	t, end := k.conn.server.opts.Tracer.Begin(k.conn.session.Client.Addr(), d.Op.String(), request, parameters)
+	t.Event("Request received") // drivers expect an event in every trace, also where no replica is asked
 	k.request.Trace, k.traced = t, end
 	if asked {
 		k.extras.Tracing, k.extras.HasTracing = t.ID, true
