@@ -216,7 +216,6 @@ func TestMistakes(t *testing.T) {
 		{"an option that no table has", "table_properties_disallowed: [comment, coment]", `"coment" is no option of a table`},
 		{"datacenters of nobody", "network_authorizer: CassandraNetworkAuthorizer", "CassandraNetworkAuthorizer can't be used with AllowAllAuthenticator"},
 		{"addresses of nobody", "cidr_authorizer: CassandraCIDRAuthorizer", "CassandraCIDRAuthorizer can't be used with AllowAllAuthenticator"},
-		{"a kind of query to refuse", "intersect_filtering_query_enabled: false", "false would not protect this node; it starts with true"},
 		{"a size to refuse", "partition_size_fail_threshold: 5MiB", "not supported yet: 5mib would not protect this node; it starts without it"},
 		{"a smaller limit", "max_value_size: 1MiB", "would not protect this node; it starts with 256MiB"},
 		{"a larger reserve", "min_free_space_per_drive: 5GiB", "would not protect this node; it starts with 50MiB"},
@@ -325,6 +324,16 @@ func TestIgnoredAndSupportedAreApart(t *testing.T) {
 	for _, n := range strings.Fields(ignoredNames) {
 		if supported[n] {
 			t.Errorf("%s is supported and ignored", n)
+		}
+	}
+}
+
+// TestIntersectFiltering: this guardrail is not built, so a node that is to have it does not start.
+func TestIntersectFiltering(t *testing.T) {
+	for value, starts := range map[string]bool{"true": true, "false": false} {
+		_, err := Load(Sources{FileName: "f", File: []byte("intersect_filtering_query_enabled: " + value)})
+		if (err == nil) != starts {
+			t.Errorf("%s: %v", value, err)
 		}
 	}
 }
