@@ -17,7 +17,7 @@ func TestClients(t *testing.T) {
 		t.Skip("SKIP: runs with HELENUS_CLIENTS=1 (fetches cqlsh and drivers from the public registries at first use)")
 	}
 	python := pythonOf(t)
-	n := theNode(t)
+	n := theNode(t, "")
 	t.Run("python", func(t *testing.T) { n.suite(t, "python", python, "driver_suite.py") })
 	t.Run("gocql", func(t *testing.T) { n.suite(t, "gocql", "go", "test", "-count=1", "-v", ".") })
 	t.Run("gocql1", func(t *testing.T) { n.suite(t, "gocql1", "go", "test", "-count=1", "-v", ".") })

@@ -26,7 +26,7 @@ func TestFlightsKilled(t *testing.T) {
 		t.Skip("SKIP: loads 336,776 flights while the node is killed; HELENUS_FLIGHTS says how often, with HELENUS_CLIENTS=1")
 	}
 	python := pythonOf(t)
-	n := theNode(t)
+	n := theNode(t, "")
 	dir := t.TempDir()
 	source := filepath.Join(dir, "flights.csv")
 	if got := flights(t, python, source, flightsCount+1); got != flightsCount {

@@ -31,13 +31,13 @@ type node struct {
 	worded func(text string) string
 }
 
-// theNode is the one HELENUS_CQL names, or an agent built here.
-func theNode(t *testing.T) *node {
+// theNode is the one HELENUS_CQL names, or an agent built here with more settings.
+func theNode(t *testing.T, settings string) *node {
 	t.Helper()
 	if addr := os.Getenv("HELENUS_CQL"); addr != "" {
 		return &node{addr: addr, restart: os.Getenv("HELENUS_RESTART")}
 	}
-	return newAgent(t, "").serve(t)
+	return newAgent(t, settings).serve(t)
 }
 
 // serve runs an agent until the test ends.

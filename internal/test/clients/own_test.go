@@ -20,7 +20,7 @@ func TestGocqlsOwn(t *testing.T) {
 		t.Skip("SKIP: runs with HELENUS_GOCQL=1 (gocql's own tests; with HELENUS_PEER=1 on a Cassandra, too)")
 	}
 	binary := ownTests(t)
-	t.Run("here", func(t *testing.T) { runOwn(t, binary, theNode(t).addr, 0) })
+	t.Run("here", func(t *testing.T) { runOwn(t, binary, theNode(t, "user_defined_functions_enabled: true\n").addr, 0) })
 	t.Run("cassandra", func(t *testing.T) {
 		opt := peer.Options{Heap: "700m", YAML: "materialized_views_enabled: true\nuser_defined_functions_enabled: true\n"}
 		runOwn(t, binary, peer.CQL(t, opt), 1)

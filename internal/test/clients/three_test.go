@@ -72,7 +72,7 @@ func TestThreeNodesStories(t *testing.T) {
 	if os.Getenv("HELENUS_CLIENTS") != "1" || os.Getenv("HELENUS_CQL") == "" {
 		t.Skip("SKIP: runs with HELENUS_CLIENTS=1 and HELENUS_CQL=host:port, a node of three")
 	}
-	n := theNode(t)
+	n := theNode(t, "")
 	out := peer.Clients(t).Cqlsh(t, strings.Split(n.addr, ":")[0], strings.Split(n.addr, ":")[1], "-e", "SELECT peer FROM system.peers")
 	if n.others = anAddress.FindAllString(out, -1); len(n.others) != 2 {
 		t.Skipf("SKIP: %s is no node of three: %q", n.addr, n.others)
