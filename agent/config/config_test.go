@@ -327,3 +327,13 @@ func TestIgnoredAndSupportedAreApart(t *testing.T) {
 		}
 	}
 }
+
+// TestIntersectFiltering: this guardrail is not built, so a node that is to have it does not start.
+func TestIntersectFiltering(t *testing.T) {
+	for value, starts := range map[string]bool{"true": true, "false": false} {
+		_, err := Load(Sources{FileName: "f", File: []byte("intersect_filtering_query_enabled: " + value)})
+		if (err == nil) != starts {
+			t.Errorf("%s: %v", value, err)
+		}
+	}
+}
