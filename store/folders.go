@@ -123,8 +123,8 @@ func (s *Store) markOf(dir string, where map[string]string) (string, error) {
 	}
 	for _, known := range where {
 		if known == dir {
-			return "", fmt.Errorf("the folder %s had data of this node and is empty: is its disk mounted? If it is lost for ever, remove its line from %s/%s",
-				dir, s.opts.DataDir, marksName)
+			return "", fmt.Errorf("the folder %s had data of this node and lacks its file %s: is its disk mounted? If that file or the folder is lost for ever, remove its line from %s/%s",
+				dir, markName, s.opts.DataDir, marksName)
 		}
 	}
 	var chance [8]byte

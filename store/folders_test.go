@@ -104,7 +104,7 @@ func TestMissingFolder(t *testing.T) {
 		}
 	}
 	must(t, vfs.RemoveAll(mem, "c"))
-	if got := open(1, "data", "log", "b", "c", "d"); !strings.Contains(got, "c had data of this node and is empty: is its disk mounted?") {
+	if got := open(1, "data", "log", "b", "c", "d"); !strings.Contains(got, "c had data of this node and lacks its file node_folder: is its disk mounted?") {
 		t.Errorf("an empty folder: %q", got)
 	}
 }
