@@ -364,10 +364,8 @@ func newList(a *args) any {
 func newMap(a *args) any {
 	d := newDict(false)
 	if from, ok := append(a.list, nil)[0].(*dict); ok && from.values != nil {
-		a.room(96 * len(from.keys))
-		for i, k := range from.keys {
-			d.put(k, from.values[i])
-		}
+		a.room(96*len(from.keys) + size(from))
+		d.putAll(from.keys, from.values)
 	}
 	return d
 }
@@ -375,10 +373,9 @@ func newMap(a *args) any {
 func newSet(a *args) any {
 	d := newDict(true)
 	if len(a.list) > 0 && rank(a.list[0]) == 0 {
-		for _, v := range a.all(0) {
-			a.room(64)
-			d.put(v, nil)
-		}
+		items := a.all(0)
+		a.room(64*len(items) + size(a.any(0)))
+		d.putAll(items, nil)
 	}
 	return d
 }

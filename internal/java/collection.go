@@ -2,6 +2,7 @@ package java
 
 import (
 	"cmp"
+	"maps"
 	"math/big"
 	"slices"
 
@@ -17,8 +18,18 @@ func (a *args) place(l *list, i int) int {
 	return n
 }
 
-func find(l *list, v any) int {
-	return slices.IndexFunc(l.items, func(x any) bool { return equal(x, v) })
+// find is the place of the first argument among items, or -1.
+func (a *args) find(items []any) int {
+	v := a.any(0)
+	for i, x := range items {
+		if a.err = cmp.Or(a.err, a.f.step(1), a.f.read(x, v)); a.err != nil {
+			break
+		}
+		if equal(x, v) {
+			return i
+		}
+	}
+	return -1
 }
 
 func (a *args) all(i int) []any {
@@ -57,7 +68,7 @@ var listMethods = map[string]method{
 		} else {
 			a.err = cmp.Or(a.err, throw("IndexOutOfBoundsException", "Index: %d, Size: %d", i, len(l.items)))
 		}
-		a.room(len(l.items) / 64)
+		a.err = cmp.Or(a.err, a.f.step(len(l.items)/64))
 		return nil
 	}),
 	"addAll": of(func(l *list, a *args) any { l.items = append(l.items, a.all(0)...); return true }),
@@ -68,17 +79,18 @@ var listMethods = map[string]method{
 				return nil
 			}
 			old := l.items[i]
+			a.err = a.f.step(len(l.items) / 64)
 			l.items = slices.Delete(l.items, i, i+1)
 			return old
 		}
-		i := find(l, a.any(0))
+		i := a.find(l.items)
 		if i >= 0 {
 			l.items = slices.Delete(l.items, i, i+1)
 		}
 		return i >= 0
 	}),
-	"contains": of(func(l *list, a *args) any { a.room(len(l.items)); return find(l, a.any(0)) >= 0 }),
-	"indexOf":  of(func(l *list, a *args) any { a.room(len(l.items)); return int32(find(l, a.any(0))) }),
+	"contains": of(func(l *list, a *args) any { return a.find(l.items) >= 0 }),
+	"indexOf":  of(func(l *list, a *args) any { return int32(a.find(l.items)) }),
 	"iterator": func(on any, a *args) any { items, err := iterate(a.f, on); a.err = err; return &iterator{items} },
 }
 
@@ -95,29 +107,24 @@ var dictMethods = map[string]method{
 		return len(d.keys) > n
 	}),
 	"addAll": of(func(d *dict, a *args) any {
-		n := len(d.keys)
-		for _, v := range a.all(0) {
-			a.room(64)
-			d.put(v, nil)
-		}
+		n, items := len(d.keys), a.all(0)
+		a.room(64*len(items) + size(a.any(0)))
+		d.putAll(items, nil)
 		return len(d.keys) > n
 	}),
 	"put": of(func(d *dict, a *args) any { a.room(96 + size(a.any(0))); return d.put(a.any(0), a.any(1)) }),
 	"get": of(func(d *dict, a *args) any { v, _ := d.get(a.any(0)); return v }),
 	"remove": of(func(d *dict, a *args) any {
-		a.room(len(d.keys))
+		a.err = a.f.step(len(d.keys) / 4)
 		v, ok := d.remove(a.any(0))
 		if d.values == nil {
 			return ok
 		}
 		return v
 	}),
-	"contains":    of(func(d *dict, a *args) any { _, ok := d.get(a.any(0)); return ok }),
-	"containsKey": of(func(d *dict, a *args) any { _, ok := d.get(a.any(0)); return ok }),
-	"containsValue": of(func(d *dict, a *args) any {
-		a.room(len(d.keys))
-		return slices.ContainsFunc(d.values, func(v any) bool { return equal(v, a.any(0)) })
-	}),
+	"contains":      of(func(d *dict, a *args) any { _, ok := d.get(a.any(0)); return ok }),
+	"containsKey":   of(func(d *dict, a *args) any { _, ok := d.get(a.any(0)); return ok }),
+	"containsValue": of(func(d *dict, a *args) any { return a.find(d.values) >= 0 }),
 	"getOrDefault": of(func(d *dict, a *args) any {
 		if v, ok := d.get(a.any(0)); ok {
 			return v
@@ -127,7 +134,7 @@ var dictMethods = map[string]method{
 	"putIfAbsent": of(func(d *dict, a *args) any {
 		v, _ := d.get(a.any(0))
 		if v == nil {
-			a.room(96)
+			a.room(96 + size(a.any(0)))
 			d.put(a.any(0), a.any(1))
 		}
 		return v
@@ -138,19 +145,13 @@ var dictMethods = map[string]method{
 			a.err = cmp.Or(a.err, wrongType(a.any(0), "Map"))
 			return nil
 		}
-		a.room(96 * len(from.keys))
-		for i, k := range from.keys {
-			d.put(k, from.values[i])
-		}
+		a.room(96*len(from.keys) + size(from))
+		d.putAll(from.keys, from.values)
 		return nil
 	}),
 	"keySet": of(func(d *dict, a *args) any {
 		a.room(64 * len(d.keys))
-		out := newDict(true)
-		for _, k := range d.keys {
-			out.put(k, nil)
-		}
-		return out
+		return &dict{keys: slices.Clone(d.keys), at: maps.Clone(d.at)}
 	}),
 	"values":   of(func(d *dict, a *args) any { a.room(16 * len(d.keys)); return &list{items: slices.Clone(d.values)} }),
 	"entrySet": of(func(d *dict, a *args) any { a.room(48 * len(d.keys)); return &list{items: entries(d)} }),

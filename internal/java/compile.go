@@ -377,11 +377,11 @@ func (c *compiler) throws() statement {
 	return func(f *frame) (flow, error) {
 		message := ""
 		if len(args) > 0 {
-			v, err := args[0](f)
+			v, err := evaluate(f, args[:1])
 			if err != nil {
 				return onward, err
 			}
-			message = text(v)
+			message = text(v[0])
 		}
 		return onward, throw(class, "%s", message)
 	}

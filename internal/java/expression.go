@@ -365,7 +365,7 @@ func evaluate(f *frame, args []expression) ([]any, error) {
 		}
 		values[i] = v
 	}
-	return values, nil
+	return values, f.read(values...)
 }
 
 func (c *compiler) creation() expression {

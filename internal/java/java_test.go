@@ -169,6 +169,44 @@ func TestEndsAlone(t *testing.T) {
 	}
 }
 
+// A value that holds itself, or holds another one many times, is larger than any limit.
+func TestValuesWithoutEnd(t *testing.T) {
+	values := []string{
+		"List l = new ArrayList(); l.add(l);",
+		"Map m = new HashMap(); List l = new ArrayList(); l.add(m); m.put(1, l);",
+		"List l = new ArrayList(); for (int i = 0; i < 60; i++) { Object[] x = new Object[2]; x[0] = l; x[1] = l; l = new ArrayList(); l.add(x); }",
+		"Object l = new BigDecimal(\"1e2000000000\");",
+	}
+	uses := []string{"l.toString();", "l.hashCode();", "l.equals(l);", "boolean b = l == l;", "String s = \"\" + l;", "String.valueOf(l);",
+		"new HashSet().add(l);", "new StringBuilder().append(l);", "if (a > 0) throw new RuntimeException(l);", "if (a > 0) return l;"}
+	for _, value := range values {
+		for _, use := range uses {
+			if _, err := call(t, "a int -> int", value+use+" return a;", "1"); !errors.Is(err, ErrBytes) && !errors.Is(err, ErrSteps) {
+				t.Errorf("%s %s: %v, want a limit", value, use, err)
+			}
+		}
+	}
+	const grows = "Set s = new HashSet(); s.addAll(Arrays.asList(s, Arrays.asList(s))); return s.size();"
+	if got, err := call(t, "a int -> int", grows, "1"); got != "2" {
+		t.Errorf("a set that takes itself has the size %s, %v", got, err)
+	}
+}
+
+// Reading a large value takes steps by its size, also where nothing is made.
+func TestReadingTakesSteps(t *testing.T) {
+	for _, use := range []string{`s.contains("y")`, `s.equals(s)`, `m.get(s)`, `s.matches("y")`, `b.length()`, `l.contains("y")`} {
+		body := `String s = "x".repeat(10000); Map m = new HashMap(); StringBuilder b = new StringBuilder(s); List l = Arrays.asList(s, s);
+			for (int i = 0; i < 400; i++) ` + use + "; return 1;"
+		f, err := Compile(body, Signature{Returns: types.Native(types.Int)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := f.Call(nil, Limits{Steps: 20_000, Bytes: 1 << 20}); !errors.Is(err, ErrSteps) {
+			t.Errorf("%s: %v, want %v", use, err, ErrSteps)
+		}
+	}
+}
+
 func FuzzCompile(f *testing.F) {
 	f.Add("int b = a; for (Integer x : new int[]{1}) { b += x; } return b + \"x\".length();")
 	f.Add("return ((Map<String, List<Integer>>) a).get(1)[2]++ ? -a.b(c) : d -> e;")

@@ -69,6 +69,16 @@ func of[T any](call func(on T, a *args) any) method {
 	return func(on any, a *args) any { return call(on.(T), a) }
 }
 
+// reading marks a method that goes through all of the value it is called on.
+func reading(call method) method {
+	return func(on any, a *args) any {
+		if a.err = a.f.read(on); a.err != nil {
+			return nil
+		}
+		return call(on, a)
+	}
+}
+
 // invoke calls a method.
 func invoke(f *frame, on any, name string, list []any) (any, error) {
 	class := className(on)
@@ -81,6 +91,11 @@ func invoke(f *frame, on any, name string, list []any) (any, error) {
 	}
 	if call == nil {
 		return nil, throw("NoSuchMethodError", "%s.%s is not supported here", class, name)
+	}
+	if class == "String" || class == "BigInteger" || class == "BigDecimal" {
+		if err := f.read(on); err != nil {
+			return nil, err
+		}
 	}
 	a := &args{f: f, list: list}
 	v := call(on, a)
@@ -99,14 +114,14 @@ var methodNames = func() map[string]bool {
 
 var methods = map[string]map[string]method{
 	"Object": {
-		"equals":   func(on any, a *args) any { return equal(on, a.any(0)) },
-		"toString": func(on any, a *args) any { a.room(size(on)); return text(on) },
-		"hashCode": func(on any, a *args) any { a.room(size(on)); return hash(on) },
-		"compareTo": func(on any, a *args) any {
+		"equals":   reading(func(on any, a *args) any { return equal(on, a.any(0)) }),
+		"toString": reading(func(on any, a *args) any { a.room(size(on)); return text(on) }),
+		"hashCode": reading(func(on any, a *args) any { a.room(size(on)); return hash(on) }),
+		"compareTo": reading(func(on any, a *args) any {
 			n, err := compare(on, a.any(0))
 			a.err = cmp.Or(a.err, err)
 			return n
-		},
+		}),
 	},
 	"Number": {
 		"intValue":    func(on any, _ *args) any { v, _ := converted(plain(on), "int"); return v },
@@ -141,14 +156,14 @@ var methods = map[string]map[string]method{
 	},
 	"StringBuilder": {
 		"append":    of(func(b *builder, a *args) any { s := text(a.any(0)); a.room(len(s)); b.b = append(b.b, s...); return b }),
-		"length":    of(func(b *builder, _ *args) any { return int32(len(utf16.Encode([]rune(string(b.b))))) }),
+		"length":    reading(of(func(b *builder, _ *args) any { return int32(len(utf16.Encode([]rune(string(b.b))))) })),
 		"setLength": of(func(b *builder, a *args) any { b.b = b.b[:max(0, min(a.int(0), len(b.b)))]; return nil }),
-		"reverse": of(func(b *builder, _ *args) any {
+		"reverse": reading(of(func(b *builder, _ *args) any {
 			r := []rune(string(b.b))
 			slices.Reverse(r)
 			b.b = []byte(string(r))
 			return b
-		}),
+		})),
 		"insert": of(func(b *builder, a *args) any {
 			s := text(a.any(1))
 			a.room(len(s) + len(b.b))
@@ -246,7 +261,7 @@ func compare(a, b any) (int32, error) {
 }
 
 var stringMethods = map[string]method{
-	"length":  of(func(s string, a *args) any { a.room(len(s) / 64); return int32(len(utf16.Encode([]rune(s)))) }),
+	"length":  of(func(s string, _ *args) any { return int32(len(utf16.Encode([]rune(s)))) }),
 	"isEmpty": of(func(s string, _ *args) any { return s == "" }),
 	"isBlank": of(func(s string, _ *args) any { return strings.TrimSpace(s) == "" }),
 	"charAt": of(func(s string, a *args) any {
@@ -255,7 +270,6 @@ var stringMethods = map[string]method{
 			a.err = cmp.Or(a.err, throw("StringIndexOutOfBoundsException", "index %d, length %d", i, len(u)))
 			return nil
 		}
-		a.room(len(s) / 64)
 		return char(u[i])
 	}),
 	"substring": of(func(s string, a *args) any {
@@ -299,7 +313,7 @@ var stringMethods = map[string]method{
 		return strings.ReplaceAll(s, from, to)
 	}),
 	"replaceAll": of(func(s string, a *args) any {
-		re, to := pattern(a, 0), dollars.ReplaceAllString(a.text(1), "$${$1}")
+		re, to := pattern(a, s), dollars.ReplaceAllString(a.text(1), "$${$1}")
 		a.room(len(s) * (1 + len(to)))
 		if re == nil || a.err != nil {
 			return nil
@@ -307,11 +321,11 @@ var stringMethods = map[string]method{
 		return re.ReplaceAllString(s, to)
 	}),
 	"matches": of(func(s string, a *args) any {
-		re := pattern(a, 0)
+		re := pattern(a, s)
 		return re != nil && len(re.FindString(s)) == len(s) && re.MatchString(s)
 	}),
 	"split": of(func(s string, a *args) any {
-		re := pattern(a, 0)
+		re := pattern(a, s)
 		a.room(len(s) * 16)
 		if re == nil || a.err != nil {
 			return nil
@@ -345,11 +359,12 @@ func index(s string, at int) int32 {
 	return int32(len(utf16.Encode([]rune(s[:at]))))
 }
 
-// pattern compiles a regular expression; it takes linear time, so there are no
-// references back.
-func pattern(a *args, i int) *regexp.Regexp {
-	s := a.text(i)
+// pattern compiles the first argument as a regular expression, and counts a search with
+// it. A search takes linear time, so there are no references back.
+func pattern(a *args, searched string) *regexp.Regexp {
+	s := a.text(0)
 	a.room(1000 + 100*len(s))
+	a.err = cmp.Or(a.err, a.f.step(len(s)*len(searched)/64))
 	if a.err != nil {
 		return nil
 	}

@@ -175,11 +175,8 @@ func calculate(f *frame, op string, a, b any) (any, error) {
 	}
 	ra, rb := rank(a), rank(b)
 	if op == "==" || op == "!=" {
-		same := equal(a, b)
-		if ra > 0 && rb > 0 {
-			same = compareNumbers(a, b) == 0
-		}
-		return same == (op == "=="), nil
+		same, err := identical(f, a, b)
+		return same == (op == "=="), err
 	}
 	if x, ok := a.(bool); ok {
 		if y, ok := b.(bool); ok {
@@ -228,6 +225,20 @@ func calculate(f *frame, op string, a, b any) (any, error) {
 		return int32(n), err
 	}
 	return n, err
+}
+
+// identical is a == b.
+func identical(f *frame, a, b any) (bool, error) {
+	switch {
+	case a == nil || b == nil:
+		return a == nil && b == nil, nil
+	case rank(a) > 0 && rank(b) > 0:
+		return compareNumbers(a, b) == 0, nil
+	}
+	if err := f.read(a, b); err != nil {
+		return false, err
+	}
+	return equal(a, b), nil
 }
 
 // compareNumbers is -1, 0 or 1; 2 when one is no number.

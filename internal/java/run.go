@@ -60,6 +60,19 @@ func (f *frame) room(n int) error {
 	return f.step(1 + n/64)
 }
 
+// read counts the work of going through values with all that they hold. It stands before
+// whatever prints, compares or converts them: those have no limits of their own.
+func (f *frame) read(values ...any) error {
+	total := 0
+	for _, v := range values {
+		total = sizeBehind(total, v, nestingMax)
+	}
+	if total > sizeMax {
+		return ErrBytes
+	}
+	return f.step(total / 64)
+}
+
 // expression computes a value.
 type expression func(f *frame) (any, error)
 
@@ -93,5 +106,5 @@ func (p *Program) run(args []any, limits Limits) (any, error) {
 	if how != returned {
 		return nil, throw("IllegalStateException", "the body ends without return")
 	}
-	return f.result, nil
+	return f.result, f.read(f.result)
 }

@@ -56,8 +56,25 @@ func newDict(set bool) *dict {
 // key is equal for equal values.
 func key(v any) string { return className(v) + "\x00" + text(v) }
 
-func (d *dict) put(k, v any) (old any) {
-	id := key(k)
+func (d *dict) put(k, v any) (old any) { return d.putAs(key(k), k, v) }
+
+// putAll takes keys with their values; a set has none. The keys may hold d itself, so all
+// of them are read before d changes.
+func (d *dict) putAll(keys, values []any) {
+	ids := make([]string, len(keys))
+	for i, k := range keys {
+		ids[i] = key(k)
+	}
+	for i, k := range keys {
+		var v any
+		if values != nil {
+			v = values[i]
+		}
+		d.putAs(ids[i], k, v)
+	}
+}
+
+func (d *dict) putAs(id string, k, v any) (old any) {
 	if i, ok := d.at[id]; ok {
 		if d.values != nil {
 			old, d.values[i] = d.values[i], v
@@ -89,9 +106,12 @@ func (d *dict) remove(k any) (v any, ok bool) {
 	if d.values != nil {
 		v, d.values = d.values[i], slices.Delete(d.values, i, i+1)
 	}
-	clear(d.at)
-	for j, k := range d.keys {
-		d.at[key(k)] = j
+	for id, j := range d.at {
+		if j == i {
+			delete(d.at, id)
+		} else if j > i {
+			d.at[id] = j - 1
+		}
 	}
 	return v, true
 }
@@ -187,6 +207,8 @@ func text(v any) string {
 		return "/" + v.String()
 	case types.DurationValue:
 		return v.String()
+	case *iterator, *context:
+		return className(v)
 	}
 	return fmt.Sprint(v)
 }
@@ -249,23 +271,50 @@ func iterate(f *frame, v any) ([]any, error) {
 	return nil, wrongType(v, "Iterable")
 }
 
-// size is a rough number of bytes, of what a value itself holds.
-func size(v any) int {
+// A value larger than sizeMax, or nested deeper than nestingMax, is beyond all limits.
+const (
+	sizeMax    = 64 << 20
+	nestingMax = 200
+)
+
+// size is a rough number of bytes that a value has when it is written out. What it holds
+// twice counts twice, and a value that holds itself has more than sizeMax.
+func size(v any) int { return sizeBehind(0, v, nestingMax) }
+
+// sizeBehind adds the size of v to total. It stops counting beyond sizeMax.
+func sizeBehind(total int, v any, depth int) int {
+	var parts [2][]any
 	switch v := v.(type) {
 	case string:
-		return len(v)
+		return total + len(v)
+	case buffer:
+		return total + len(v)
 	case *builder:
-		return len(v.b)
+		return total + len(v.b)
 	case *big.Int:
-		return v.BitLen()/8 + 8
+		return total + v.BitLen()/8 + 8
 	case *inf.Dec:
-		return v.UnscaledBig().BitLen()/8 + 16
+		return total + v.UnscaledBig().BitLen()/8 + 16 + max(int(v.Scale()), -int(v.Scale()))
 	case *list:
-		return 16 * len(v.items)
+		parts[0] = v.items
 	case *dict:
-		return 64 * len(v.keys)
+		parts[0], parts[1] = v.keys, v.values
+	case *record:
+		parts[0] = v.fields
+	case *entry:
+		parts[0] = []any{v.key, v.value}
+	default:
+		return total + 12
 	}
-	return 16
+	if depth == 0 {
+		return total + sizeMax + 1
+	}
+	for _, items := range parts {
+		for i := 0; i < len(items) && total <= sizeMax; i++ {
+			total = sizeBehind(total+4, items[i], depth-1)
+		}
+	}
+	return total
 }
 
 func equal(a, b any) bool {
