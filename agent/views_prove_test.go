@@ -109,6 +109,30 @@ func TestViewsFollowTheirTable(t *testing.T) {
 	r.cql("DROP MATERIALIZED VIEW ks.some", "INSERT INTO ks.t (k, \"C c\", v) VALUES (1, 1, 1)", "DROP MATERIALIZED VIEW ks.all_of_it", "DROP TABLE ks.t")
 }
 
+// TestViewsAfterDeletedRanges: a write that comes after a newer deletion of its range or
+// partition shows in no view.
+func TestViewsAfterDeletedRanges(t *testing.T) {
+	r := start(t, vfs.NewMem())
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, PRIMARY KEY (k, c))",
+		"CREATE MATERIALIZED VIEW ks.same AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL PRIMARY KEY (c, k)",
+		"DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = 1", "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k = 2 AND c > 0",
+		"INSERT INTO ks.t (k, c, v) VALUES (1, 1, 0) USING TIMESTAMP 10", "INSERT INTO ks.t (k, c, v) VALUES (1, 2, 0) USING TIMESTAMP 30",
+		"INSERT INTO ks.t (k, c, v) VALUES (2, 0, 0) USING TIMESTAMP 10", "UPDATE ks.t USING TIMESTAMP 10 SET v = 0 WHERE k = 2 AND c = 3")
+	r.viewsBuilt()
+	r.wants("SELECT c, k FROM ks.same WHERE c IN (0, 1, 2, 3)", "0 2\n2 1\n")
+}
+
+// TestViewConditions: values may be computed, and several columns may be compared at once.
+func TestViewConditions(t *testing.T) {
+	r := start(t, vfs.NewMem())
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, a int, b int, PRIMARY KEY (k, a, b))",
+		"CREATE MATERIALIZED VIEW ks.v AS SELECT * FROM ks.t WHERE k > abs((int)-1) AND (a, b) = (1, 2) PRIMARY KEY (a, b, k)",
+		"INSERT INTO ks.t (k, a, b) VALUES (1, 1, 2)", "INSERT INTO ks.t (k, a, b) VALUES (2, 1, 2)", "INSERT INTO ks.t (k, a, b) VALUES (3, 1, 3)")
+	r.viewsBuilt()
+	r.wants("SELECT k FROM ks.v WHERE a = 1", "2\n")
+	r.wants("SELECT where_clause FROM system_schema.views", "'k > abs((int)-1) AND a = 1 AND b = 2'\n")
+}
+
 // TestViewsOfManyRows: a new view gets what its table has, also where a partition is read
 // in several pieces.
 func TestViewsOfManyRows(t *testing.T) {

@@ -89,8 +89,12 @@ func viewOrder(base *schema.Table, s *parse.CreateTable) (out []meta.Order, err 
 
 // viewConditions evaluates the values of a view's WHERE clause.
 func (c *compiler) viewConditions(base *schema.Table, relations []parse.Relation) (out []schema.Condition, err error) {
+	relations = splitTuples(relations)
 	for i := range relations {
 		r := &relations[i]
+		if r.Kind == parse.TokenRelation {
+			return nil, helenus.Invalid("Cannot use token relation when defining a materialized view")
+		}
 		if r.Kind != parse.ColumnRelation {
 			return nil, helenus.Invalid("Relations of a materialized view must be on single columns (got %s)", parse.RelationsString(relations[i:i+1]))
 		}
@@ -107,13 +111,9 @@ func (c *compiler) viewConditions(base *schema.Table, relations []parse.Relation
 				if e == nil {
 					continue
 				}
-				value, err := c.Term(e, expr.SpecOf(base, col))
+				constant, err := c.viewConstant(e, expr.SpecOf(base, col))
 				if err != nil {
 					return nil, err
-				}
-				constant, ok := value.(expr.ConstExpr)
-				if !ok || constant == nil {
-					return nil, helenus.Invalid("The WHERE clause of a materialized view takes only constants (got %s)", parse.ExprString(e))
 				}
 				cond.Values = append(cond.Values, string(constant))
 			}
@@ -124,6 +124,36 @@ func (c *compiler) viewConditions(base *schema.Table, relations []parse.Relation
 		out = append(out, cond)
 	}
 	return out, nil
+}
+
+// splitTuples makes a relation for each column of (a, b) = (1, 2), and leaves others as they are.
+func splitTuples(relations []parse.Relation) (out []parse.Relation) {
+	for _, r := range relations {
+		tuple, ok := r.Value.(*parse.TupleLit)
+		if r.Kind != parse.TupleRelation || r.Op != parse.Eq || !ok || len(tuple.Elems) != len(r.Columns) {
+			out = append(out, r)
+			continue
+		}
+		for i, value := range tuple.Elems {
+			out = append(out, parse.Relation{Kind: parse.ColumnRelation, Columns: r.Columns[i : i+1], Op: parse.Eq, Value: value})
+		}
+	}
+	return out
+}
+
+// viewConstant evaluates a value of a view's WHERE clause, once for all nodes. It refuses functions
+// of users, which may change or go.
+func (c *compiler) viewConstant(e parse.Expr, to ColumnSpec) ([]byte, error) {
+	value, err := c.Term(e, to)
+	if err != nil {
+		return nil, err
+	}
+	if len(c.Used) == 0 {
+		if v, err := value.Eval(&expr.Env{Node: c.Node}, nil); err != nil || v.Bytes != nil {
+			return v.Bytes, err
+		}
+	}
+	return nil, helenus.Invalid("The WHERE clause of a materialized view takes only constants (got %s)", parse.ExprString(e))
 }
 
 func (c *compiler) planAlterView(s *parse.AlterView) (statement, error) {

@@ -27,7 +27,6 @@ type Feed struct {
 	update  row.Update
 	command row.Command
 	keys    [1]row.Key
-	reads   bool
 
 	arena   row.Arena
 	met     version // the partition as it was
@@ -54,7 +53,7 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 
 // touched finds the rows of which the update says something.
 func (f *Feed) touched() error {
-	slices, ranges := []row.Slice(nil), !f.update.Deletion().IsLive()
+	var slices []row.Slice
 	for {
 		u, err := f.update.Next()
 		if err != nil {
@@ -67,7 +66,6 @@ func (f *Feed) touched() error {
 			slices = append(slices, row.RowSlice(f.base, u.Row.Clustering))
 			continue
 		}
-		ranges = true
 		at := row.Clustering{Order: f.arena.Bytes(u.Marker.Bound.Order), Values: f.arena.Bytes(u.Marker.Bound.Values)}
 		if n := len(slices); n > 0 && !u.Marker.Before.IsLive() {
 			s := &slices[n-1]
@@ -81,17 +79,13 @@ func (f *Feed) touched() error {
 		slices = row.AllRows()
 	}
 	f.command.Filter.Slices = slices
-	// A view with the same columns in its key needs to know only which rows are deleted.
-	f.reads = len(slices) > 0 && ranges
-	for _, v := range f.views {
-		f.reads = f.reads || len(slices) > 0 && v.View.Added != ""
-	}
 	return nil
 }
 
-// Command reads the rows that the update meets; nil if they do not matter.
+// Command reads the rows that the update meets; nil if it meets none. Every view needs that:
+// a range that was deleted earlier may hide a row which no view has seen yet.
 func (f *Feed) Command() *row.Command {
-	if !f.reads {
+	if len(f.command.Filter.Slices) == 0 {
 		return nil
 	}
 	return &f.command
