@@ -406,6 +406,9 @@ func (c *compiler) planAlterType(s *parse.AlterType) (statement, error) {
 		return show(meta.AddField{Keyspace: ks, Type: s.Name.Name, IfExists: s.IfExists, IfNotExists: s.IfField,
 			Field: meta.ColumnDef{Name: s.Field.Name, Type: t}})
 	case parse.RenameFields:
+		if err := c.checkRenamedFields(ks, s.Name.Name); err != nil {
+			return nil, err
+		}
 		m := meta.RenameFields{Keyspace: ks, Type: s.Name.Name, IfExists: s.IfExists, IfFieldExists: s.IfField}
 		for _, r := range s.Renames {
 			m.Renames = append(m.Renames, meta.Rename(r))

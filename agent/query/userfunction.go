@@ -50,7 +50,7 @@ func (c *compiler) planCreateFunction(s *parse.CreateFunction) (statement, error
 	if err != nil {
 		return nil, err
 	}
-	f := schema.Function{Keyspace: ks, Name: s.Name.Name, CalledOnNullInput: s.CalledOnNullInput, Language: s.Language, Body: s.Body}
+	f := schema.Function{Keyspace: ks, Name: s.Name.Name, CalledOnNullInput: s.CalledOnNullInput, Language: strings.ToLower(s.Language), Body: s.Body}
 	switch {
 	case s.IfNotExists && s.OrReplace:
 		return nil, helenus.Invalid("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
@@ -94,6 +94,9 @@ func (c *compiler) planCreateAggregate(s *parse.CreateAggregate) (statement, err
 	if s.IfNotExists && s.OrReplace {
 		return nil, helenus.Invalid("Cannot use both 'OR REPLACE' and 'IF NOT EXISTS' directives")
 	}
+	if !functionNames.MatchString(a.Name) {
+		return nil, helenus.Invalid("Aggregate name '%s' is invalid", a.Name)
+	}
 	if a.Args, err = argumentTypes("Argument", s.Args...); err != nil {
 		return nil, err
 	}
@@ -117,8 +120,8 @@ func (c *compiler) planCreateAggregate(s *parse.CreateAggregate) (statement, err
 
 // initialState evaluates INITCOND.
 func (c *compiler) initialState(a *schema.Aggregate, s *parse.CreateAggregate) error {
-	if s.InitCond == nil {
-		return nil
+	if other := a.StateType.Keyspace; s.InitCond == nil || other != "" && other != a.Keyspace {
+		return nil // the metadata refuses a type of another keyspace
 	}
 	before := c.Keyspace
 	defer func() { c.Keyspace = before }()
@@ -139,6 +142,26 @@ func (c *compiler) initialState(a *schema.Aggregate, s *parse.CreateAggregate) e
 		return helenus.Invalid("INITCOND must not be empty for all types except TEXT, ASCII, BLOB")
 	}
 	a.Initial, a.InitialText = v.Bytes, t.FormatLiteral(v.Bytes)
+	return nil
+}
+
+// checkRenamedFields refuses to rename fields of a type that an INITCOND spells out.
+func (c *compiler) checkRenamedFields(keyspace, name string) error {
+	ks := c.Schema.Keyspaces[keyspace]
+	if ks == nil {
+		return nil
+	}
+	var users []string
+	for _, a := range ks.SortedAggregates() {
+		uses := false
+		schema.Uses(a.StateType, func(used string) { uses = uses || used == name })
+		if uses && a.Initial != nil {
+			users = append(users, keyspace+"."+a.Name)
+		}
+	}
+	if users != nil {
+		return helenus.Invalid("Cannot alter user type %s.%s as it is still used in INITCOND by aggregates %s", keyspace, name, strings.Join(users, ", "))
+	}
 	return nil
 }
 

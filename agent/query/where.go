@@ -502,11 +502,18 @@ func (c *compiler) elementRelation(w *where, r *parse.Relation) error {
 // maskedColumns returns the restricted columns that have a mask.
 func (w *where) maskedColumns() (names []string) {
 	for _, col := range w.table.AllColumns() {
-		if col.Mask != nil && w.held(col) != free {
+		if col.Mask != nil && w.looksAt(col) {
 			names = append(names, col.Name)
 		}
 	}
 	return names
+}
+
+// looksAt tells whether any relation depends on the values of a column.
+func (w *where) looksAt(col *schema.Column) bool {
+	on := func(f filter) bool { return f.column == col }
+	return w.held(col) != free || slices.ContainsFunc(w.filters, on) || slices.ContainsFunc(w.excluded, on) ||
+		col.Kind == schema.PartitionKey && w.token != nil
 }
 
 func (w *where) masked() bool { return w.table.HasMasks && len(w.maskedColumns()) > 0 }
