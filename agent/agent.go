@@ -298,7 +298,7 @@ func (a *Agent) makeRequestPath(p token.Partitioner) {
 	a.clients = a.budget.Child("native transport", a.cfg.InFlightBytesMax)
 	a.server = server.New(server.Options{
 		Engine: a.engine, State: &a.applied, Peers: (*clientPeers)(a), Self: a.cluster.Self(), Auth: authenticator, Tracer: (*tracer)(a), Sampled: (*tracer)(a).sampled, Log: a.operate.Logger(operate.LogCQL),
-		Panics: a.panics, Budget: a.clients,
+		Panics: a.panics, Budget: a.clients, PreparedText: a.engine.PreparedText,
 		FrameBytesMax: int(a.cfg.FrameBytesMax), InFlightBytes: int(min(a.cfg.InFlightPerAddrBytesMax, connectionBytesMax)), Limits: operate.ClientLimits(&a.cfg),
 		TLS: a.clientTLS.source(), TLSOptional: a.cfg.ClientTLS.Optional,
 	})

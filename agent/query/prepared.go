@@ -44,6 +44,14 @@ func (c *preparedCache) get(id []byte) *Prepared {
 	return e.Value.(*Prepared)
 }
 
+// PreparedText returns the text of a prepared statement; "" if the node does not know it.
+func (e *Engine) PreparedText(id []byte) string {
+	if p := e.prepared.get(id); p != nil {
+		return p.text
+	}
+	return ""
+}
+
 func (c *preparedCache) put(p *Prepared) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

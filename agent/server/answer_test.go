@@ -196,7 +196,7 @@ func TestTracing(t *testing.T) {
 			h.Errorf("traced without asking: %v", err)
 		}
 		want := []string{"QUERY: Execute CQL3 query: warn", "executing", "end",
-			"EXECUTE: Execute CQL3 prepared query: prepared statement 766f6964", "executing", "end",
+			"EXECUTE: Execute CQL3 prepared query: its text", "executing", "end",
 			"BATCH: Execute batch of CQL3 queries: ", "executing", "end",
 			"EXECUTE: Execute CQL3 prepared query: prepared statement 7761726e", "executing", "end",
 			"QUERY: Execute CQL3 query: void " + strings.Repeat("x", tracedTextMax-len("void ")), "executing", "end"}

@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"fmt"
 	"strconv"
 	"strings"
@@ -72,6 +73,11 @@ func (c *conn) register(e proto.Envelope, q *proto.Request) {
 // have all the data that was written.
 const tracedTextMax = 4 << 10
 
+// tracedText is what a trace shows of a statement. Others may read it, so it has no password.
+func tracedText[T string | []byte](text T) string {
+	return parse.HidePassword(strings.ToValidUTF8(string(text[:min(len(text), tracedTextMax)]), ""))
+}
+
 // trace begins a tracing session for the request, whose end is the answer. A client
 // that asked for it is told the session's id.
 func (k *call) trace(asked bool) {
@@ -87,9 +93,11 @@ func (k *call) trace(asked bool) {
 	case proto.OpExecute:
 		request = "Execute CQL3 prepared query"
 		parameters["query"] = fmt.Sprintf("prepared statement %x", d.ID)
+		if textOf := k.conn.server.opts.PreparedText; textOf != nil {
+			parameters["query"] = cmp.Or(tracedText(textOf(d.ID)), parameters["query"])
+		}
 	default:
-		begin := strings.ToValidUTF8(string(d.Text[:min(len(d.Text), tracedTextMax)]), "")
-		parameters["query"] = parse.HidePassword(begin) // others may read the trace
+		parameters["query"] = tracedText(d.Text)
 	}
 	if d.Params.PageSize > 0 {
 		parameters["page_size"] = strconv.Itoa(int(d.Params.PageSize))

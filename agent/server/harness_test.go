@@ -311,7 +311,8 @@ func inBubble(t *testing.T, change func(*Options), f func(h *harness)) {
 		h := &harness{T: t, ln: newMemListener(), engine: &fakeEngine{}, state: newFakeState(), tracer: &fakeTracer{},
 			budget: budget.New("native", 64<<20), ended: make(chan error, 1)}
 		opts := Options{Engine: h.engine, State: h.state, Tracer: h.tracer, Log: slog.New(slog.NewTextHandler(io.Discard, nil)),
-			Budget: h.budget, FrameBytesMax: 1 << 20, InFlightBytes: 32 << 20}
+			Budget: h.budget, FrameBytesMax: 1 << 20, InFlightBytes: 32 << 20,
+			PreparedText: func(id []byte) string { return map[string]string{"void": "its text"}[string(id)] }}
 		if change != nil {
 			change(&opts)
 		}

@@ -56,6 +56,8 @@ type Options struct {
 	Self   helenus.HostID // never told of to its own clients
 	Auth   Authenticator  // nil: nobody is asked who he is
 	Tracer Tracer
+	// PreparedText gives the text of a prepared statement for its trace; "" if it is unknown. It may be nil.
+	PreparedText func(id []byte) string
 	// Sampled tells, now and then, that a request is to be traced whose client did
 	// not ask; nil: never.
 	Sampled func() bool
