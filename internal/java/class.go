@@ -95,7 +95,7 @@ var mathClass = &class{
 			}
 			return math.Copysign(1, x)
 		}),
-		"pow": ofFloats(math.Pow), "atan2": ofFloats(math.Atan2), "hypot": ofFloats(math.Hypot),
+		"pow": ofFloats(math.Pow), "atan2": ofFloats(math.Atan2), "hypot": ofFloats(math.Hypot), "copySign": ofFloats(math.Copysign),
 		"floorMod": static(func(a *args) any { return floorMod(a) }),
 		"floorDiv": static(func(a *args) any {
 			m := floorMod(a)
@@ -227,6 +227,7 @@ var classes = func() map[string]*class {
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(func(a *args) any { return big.NewInt(integer(a.any(0))) })}},
 		"BigDecimal": {constants: map[string]any{"ZERO": inf.NewDec(0, 0), "ONE": inf.NewDec(1, 0), "TEN": inf.NewDec(10, 0)},
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(decimalOf)}},
+		"ByteBuffer":   {functions: map[string]func(*frame, []any) (any, error){"allocate": static(allocate), "wrap": static(wrap)}},
 		"RoundingMode": {constants: make(map[string]any)},
 		"Objects": {functions: map[string]func(*frame, []any) (any, error){
 			"equals": static(func(a *args) any { return equal(a.any(0), a.any(1)) }),
@@ -244,6 +245,23 @@ var classes = func() map[string]*class {
 	}
 	return all
 }()
+
+func allocate(a *args) any {
+	n := a.int(0)
+	if a.room(max(n, 0)); n < 0 || a.err != nil {
+		a.err = cmp.Or(a.err, throw("IllegalArgumentException", "capacity < 0: (%d < 0)", n))
+		return nil
+	}
+	return make(buffer, n)
+}
+
+func wrap(a *args) any {
+	out := buffer{}
+	for _, v := range a.all(0) {
+		out = append(out, byte(integer(v)))
+	}
+	return out
+}
 
 func boolean(a *args) any {
 	if b, ok := a.any(0).(bool); ok {

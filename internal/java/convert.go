@@ -6,6 +6,7 @@ import (
 	"math/big"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"gopkg.in/inf.v0"
@@ -75,7 +76,7 @@ func (p *Function) Call(values [][]byte, limits Limits) ([]byte, error) {
 
 // fromCQL makes a Java value of a valid value.
 func fromCQL(t *types.Type, b []byte) any {
-	if b == nil || len(b) == 0 && t.Kind != types.Text && t.Kind != types.ASCII && t.Kind != types.Blob {
+	if b == nil || len(b) == 0 && t.Kind != types.Tuple && t.Kind != types.UDT && t.Kind != types.Text && t.Kind != types.ASCII && t.Kind != types.Blob {
 		return nil
 	}
 	switch t.Kind {
@@ -255,7 +256,7 @@ func (a *args) field(r *record) int {
 		i = int(n)
 	}
 	if i < 0 || i >= len(r.fields) {
-		a.err = cmp.Or(a.err, throw("IllegalArgumentException", "%s is not a field defined in this value", text(v)))
+		a.err = cmp.Or(a.err, throw("IllegalArgumentException", "%s is not a field defined in this UDT", text(v)))
 		return 0
 	}
 	return i
@@ -263,6 +264,55 @@ func (a *args) field(r *record) int {
 
 // zeros are what the getters of primitives give for null.
 var zeros = map[string]any{"Int": int32(0), "Long": int64(0), "Short": int16(0), "Byte": int8(0), "Float": float32(0), "Double": float64(0), "Bool": false, "Time": int64(0)}
+
+// absent is what a getter gives for null: zero, an empty collection, or null.
+func absent(getter string) any {
+	switch getter {
+	case "List":
+		return &list{}
+	case "Set", "Map":
+		return newDict(getter == "Set")
+	}
+	return zeros[getter]
+}
+
+// literal prints a value inside a tuple or a user type, as Cassandra's classes do: in CQL without spaces.
+func literal(t *types.Type, v any) string {
+	join := func(items []any, each func(i int) string) string {
+		parts := make([]string, len(items))
+		for i := range items {
+			parts[i] = each(i)
+		}
+		return strings.Join(parts, ",")
+	}
+	switch x := v.(type) {
+	case nil:
+		return "NULL"
+	case *record:
+		if x.typ.Kind == types.Tuple {
+			return "(" + join(x.fields, func(i int) string { return literal(x.typ.Elems[i], x.fields[i]) }) + ")"
+		}
+		return "{" + join(x.fields, func(i int) string {
+			return types.QuoteName(x.typ.FieldNames[i]) + ":" + literal(x.typ.Elems[i], x.fields[i])
+		}) + "}"
+	case *list:
+		if len(t.Elems) == 1 {
+			return "[" + join(x.items, func(i int) string { return literal(t.Elems[0], x.items[i]) }) + "]"
+		}
+	case *dict:
+		if len(t.Elems) == 1 {
+			return "{" + join(x.keys, func(i int) string { return literal(t.Elems[0], x.keys[i]) }) + "}"
+		}
+		if len(t.Elems) == 2 && x.values != nil {
+			return "{" + join(x.keys, func(i int) string { return literal(t.Elems[0], x.keys[i]) + ":" + literal(t.Elems[1], x.values[i]) }) + "}"
+		}
+	default:
+		if b, err := toCQL(t, v); err == nil {
+			return t.FormatLiteral(b)
+		}
+	}
+	return text(v)
+}
 
 var recordMethods = func() map[string]method {
 	all := map[string]method{
@@ -274,7 +324,7 @@ var recordMethods = func() map[string]method {
 		all["get"+name] = of(func(r *record, a *args) any {
 			v := r.fields[a.field(r)]
 			if v == nil {
-				return zeros[name]
+				return absent(name)
 			}
 			return v
 		})

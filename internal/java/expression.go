@@ -287,6 +287,9 @@ func (c *compiler) word() (expression, *place) {
 		return c.creation(), nil
 	}
 	start := c.at
+	if name, ok := c.classLiteral(); ok {
+		return constant(name), nil
+	}
 	name := c.name()
 	if v := c.find(name); v != nil {
 		slot, typ := v.slot, v.typ
@@ -328,6 +331,19 @@ func (c *compiler) word() (expression, *place) {
 		return nil, nil
 	}
 	return calls(args, call), nil
+}
+
+// classLiteral takes String.class and its like, which the getters of tuples and user types want.
+// They need no more than a name here. Without success nothing is taken.
+func (c *compiler) classLiteral() (string, bool) {
+	for n := 0; c.peek(n).kind == word && c.peek(n+1).text == "."; n += 2 {
+		if t := c.peek(n + 2); t.kind == word && t.text == "class" {
+			name := c.peek(n).text
+			c.at += n + 3
+			return name, true
+		}
+	}
+	return "", false
 }
 
 // arguments takes what is left of (a, b).

@@ -174,7 +174,7 @@ func TestValuesWithoutEnd(t *testing.T) {
 	values := []string{
 		"List l = new ArrayList(); l.add(l);",
 		"Map m = new HashMap(); List l = new ArrayList(); l.add(m); m.put(1, l);",
-		"List l = new ArrayList(); for (int i = 0; i < 60; i++) { Object[] x = new Object[2]; x[0] = l; x[1] = l; l = new ArrayList(); l.add(x); }",
+		"List l = Arrays.asList(\"x\".repeat(100000)); for (int i = 0; i < 60; i++) { Object[] x = new Object[2]; x[0] = l; x[1] = l; l = new ArrayList(); l.add(x); }",
 		"Object l = new BigDecimal(\"1e2000000000\");",
 	}
 	uses := []string{"l.toString();", "l.hashCode();", "l.equals(l);", "boolean b = l == l;", "String s = \"\" + l;", "String.valueOf(l);",

@@ -339,6 +339,16 @@ var stringMethods = map[string]method{
 		}
 		return l
 	}),
+	"getBytes": of(func(s string, a *args) any {
+		if a.room(16 * len(s)); a.err != nil {
+			return nil
+		}
+		l := &list{array: true}
+		for _, b := range []byte(s) {
+			l.items = append(l.items, int8(b))
+		}
+		return l
+	}),
 	"toCharArray": of(func(s string, a *args) any {
 		a.room(16 * len(s))
 		l := &list{array: true}

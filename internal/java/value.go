@@ -196,7 +196,7 @@ func text(v any) string {
 	case *entry:
 		return text(v.key) + "=" + text(v.value)
 	case *record:
-		return "(" + joined(v.fields, ", ") + ")"
+		return literal(v.typ, v)
 	case date:
 		return time.UnixMilli(int64(v)).UTC().Format("Mon Jan 02 15:04:05 UTC 2006")
 	case localDate:
