@@ -98,7 +98,6 @@ func (c *compiler) groupColumn(p *selectPlan, e parse.Expr) (*schema.Column, err
 		return nil, err
 	}
 	f, _ := c.Resolve(e, nil, in)
-	_, ofColumn := args[0].(*parse.Column)
 	switch {
 	case len(alone.Columns) == 0:
 		return nil, helenus.Invalid("GROUP BY functions must have one clustering column name as parameter")
@@ -110,11 +109,29 @@ func (c *compiler) groupColumn(p *selectPlan, e parse.Expr) (*schema.Column, err
 		return nil, helenus.Invalid("GROUP BY functions accept only one clustering column as parameter, got: %s", strings.Join(names, ","))
 	case alone.Columns[0].Kind != schema.Clustering:
 		return nil, helenus.Invalid("Group by functions are only supported on clustering columns, got %s", alone.Columns[0].Name)
-	case !f.Monotonic || !ofColumn:
+	case !c.monotonic(e, in):
 		return nil, helenus.Invalid("Only monotonic functions are supported in the GROUP BY clause. Got: %s ", partlyApplied(f, name, args))
 	}
 	p.group.by = &groupFunction{by: by, slot: p.Slot(alone.Columns[0])}
 	return alone.Columns[0], nil
+}
+
+// monotonic tells whether an expression keeps the order of its column: it is the column, or a
+// function that keeps the order of its first argument and has constants for the others.
+func (c *compiler) monotonic(e parse.Expr, in *expr.Scope) bool {
+	if _, ok := e.(*parse.Column); ok {
+		return true
+	}
+	_, args := expr.Calls(e)
+	if len(args) == 0 || slices.ContainsFunc(args[1:], hasColumn) {
+		return false
+	}
+	f, _ := c.Resolve(e, nil, in)
+	return f != nil && f.Monotonic && c.monotonic(args[0], in)
+}
+
+func hasColumn(e parse.Expr) bool {
+	return expr.Anywhere(e, func(e parse.Expr) bool { _, ok := e.(*parse.Column); return ok })
 }
 
 // partlyApplied returns a function's signature, with constant arguments marked.
@@ -122,7 +139,7 @@ func partlyApplied(f *expr.Function, name string, args []parse.Expr) string {
 	var params []string
 	for i, t := range f.Args {
 		text := t.String()
-		if _, ok := args[i].(*parse.Column); !ok {
+		if !hasColumn(args[i]) {
 			text += "(constant)"
 		}
 		params = append(params, text)

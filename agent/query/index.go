@@ -54,6 +54,11 @@ func (c *compiler) planCreateIndex(s *parse.CreateIndex) (statement, error) {
 		return nil, err
 	}
 	target := s.Targets[0]
+	if t := c.Schema.Find(ks, s.Table.Name); t != nil { // else the metadata says that it is missing
+		if col := t.Column(target.Column); col != nil && durations(col.Type) != "" {
+			return nil, helenus.Invalid("Secondary indexes are not supported on %s", durations(col.Type))
+		}
+	}
 	return define("UPDATED", "TABLE", ks, s.Table.Name, meta.CreateIndex{Keyspace: ks, Table: s.Table.Name, IfNotExists: s.IfNotExists,
 		Index: schema.Index{Name: s.Name, Column: target.Column, Part: indexParts[target.Kind], Using: using, Custom: custom, Options: options}}), nil
 }

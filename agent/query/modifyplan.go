@@ -326,7 +326,7 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 	switch a.Op {
 	case parse.Set:
 		v, err := c.Term(a.Value, to)
-		p.addOperation(col, &setColumn{col: col, value: v})
+		p.addOperation(col, &setColumn{col: col, value: ranked(p.table, col, v)})
 		return err
 	case parse.SetElement:
 		return c.setElement(p, col, a, to)
@@ -354,6 +354,9 @@ func (c *compiler) operation(p *modifyPlan, col *schema.Column, a *parse.Assignm
 			return helenus.Invalid("Value for a map substraction has to be a set, but was: '%s'", c.Text(a.Value)) //nolint:misspell // Cassandra's own spelling
 		}
 		to.Type = types.SetOf(col.Type.Elems[0], false)
+	}
+	if set, ok := a.Value.(*parse.SetLit); ok && len(set.Elems) > 0 && to.Type.Kind == types.Map {
+		return helenus.Invalid("Value for a map addition has to be a map, but was: '%s'", c.Text(a.Value))
 	}
 	v, err := c.Term(a.Value, to)
 	if err != nil {
@@ -426,7 +429,7 @@ func (c *compiler) setField(p *modifyPlan, col *schema.Column, a *parse.Assignme
 		return helenus.Invalid("Invalid operation (%s.%s = %s) for frozen UDT column %s", col.Name, a.Field, c.Text(a.Value), col.Name)
 	}
 	if col.Type.Kind != types.UDT {
-		return helenus.Invalid("Invalid operation (%s.%s = %s) for column %s", col.Name, a.Field, c.Text(a.Value), col.Name)
+		return helenus.Invalid("Invalid operation (%s.%s = %s) for non-UDT column %s", col.Name, a.Field, c.Text(a.Value), col.Name)
 	}
 	i := slices.Index(col.Type.FieldNames, a.Field)
 	if i < 0 {

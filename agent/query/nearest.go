@@ -119,11 +119,52 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 	if len(v.Bytes) == 0 {
 		return helenus.Invalid("Unsupported null value for column %s", n.column.Name)
 	}
-	if _, ok := n.similarity.Likeness(v.Bytes, v.Bytes); !ok {
-		return helenus.Invalid("Zero vectors cannot be indexed or queried with cosine similarity")
+	if err := checkVector(n.similarity, v.Bytes); err != nil {
+		return err
 	}
 	r.command.Nearest = &row.Nearest{Column: n.column, To: v.Bytes, Rows: r.rowsMax}
 	return nil
+}
+
+// componentMax bounds the numbers in a vector that an index ranks: sums of their squares fit into a float.
+const componentMax = 1e17
+
+// checkVector refuses a vector that an index cannot rank.
+func checkVector(by graph.Similarity, v []byte) error {
+	for i := 0; i+4 <= len(v); i += 4 {
+		if x := math.Float32frombits(binary.BigEndian.Uint32(v[i:])); !(x >= -componentMax && x <= componentMax) {
+			return helenus.Invalid("Vectors with an index take only finite numbers up to %g, but vector[%d] is %g", componentMax, i/4, x)
+		}
+	}
+	if _, ok := by.Likeness(v, v); !ok {
+		return helenus.Invalid("Zero vectors cannot be indexed or queried with cosine similarity")
+	}
+	return nil
+}
+
+// rankedVector is a value that is written to a column with a vector index.
+type rankedVector struct {
+	value expr.Expr
+	by    graph.Similarity
+}
+
+// Eval implements expr.Expr.
+func (e *rankedVector) Eval(x *expr.Env, r *expr.Row) (Value, error) {
+	v, err := e.value.Eval(x, r)
+	if err == nil && len(v.Bytes) > 0 {
+		err = checkVector(e.by, v.Bytes)
+	}
+	return v, err
+}
+
+// ranked makes a value for a column refuse what the column's vector index, if any, would never find.
+func ranked(t *schema.Table, col *schema.Column, value expr.Expr) expr.Expr {
+	if x := vectorIndex(t, col.Name); x != nil && col.Type.Kind == types.Vector && col.Type.Elems[0].Kind == types.Float {
+		if by, err := graph.ParseSimilarity(x.Similarity()); err == nil {
+			return &rankedVector{value, by}
+		}
+	}
+	return value
 }
 
 // keepIfNear keeps the current row if it may be among the nearest.

@@ -286,17 +286,19 @@ func (w *where) checkGaps(filtering bool) error {
 	for i := w.prefix; i < len(w.clustering); i++ {
 		ch, sl := &w.clustering[i], w.slices[i]
 		col, before := w.table.Clustering[i], w.table.Clustering[w.prefix]
-		if w.tupleEqualities[i] != nil {
-			return errGap(col, before)
+		if r := w.tupleEqualities[i]; r != nil {
+			if !filtering {
+				return w.errBehind(col, before)
+			}
+			if err := w.tupleToFilters(r); err != nil {
+				return err
+			}
 		}
 		if ch.empty() && (sl == nil || i == w.prefix) {
 			continue
 		}
 		if !filtering {
-			if w.held(before) == bySlice {
-				return helenus.Invalid("Clustering column \"%s\" cannot be restricted (preceding column \"%s\" is restricted by a non-EQ relation)", col.Name, before.Name)
-			}
-			return errGap(col, before)
+			return w.errBehind(col, before)
 		}
 		w.toFilter(col, ch)
 		w.sliceToFilters(col, sl)
@@ -313,11 +315,23 @@ func (w *where) checkGaps(filtering bool) error {
 	}
 	w.excluded = slices.DeleteFunc(w.excluded, func(f filter) bool { return f.column.Position != w.prefix })
 	for _, t := range w.tupleSlices {
-		if t.first > w.prefix {
-			return errGap(w.table.Clustering[t.first], w.table.Clustering[w.prefix])
+		switch {
+		case t.first <= w.prefix:
+		case filtering:
+			return helenus.Invalid("Multi-column slice restrictions cannot be used for filtering.")
+		default:
+			return w.errBehind(w.table.Clustering[t.first], w.table.Clustering[w.prefix])
 		}
 	}
 	return nil
+}
+
+// errBehind returns the error for a restriction of col behind a column without = or IN.
+func (w *where) errBehind(col, before *schema.Column) error {
+	if w.held(before) == bySlice {
+		return helenus.Invalid("Clustering column \"%s\" cannot be restricted (preceding column \"%s\" is restricted by a non-EQ relation)", col.Name, before.Name)
+	}
+	return errGap(col, before)
 }
 
 func errGap(col, before *schema.Column) error {

@@ -223,7 +223,7 @@ func (w *where) combinations(x *execution, n int) ([][][]byte, error) {
 		width := 1
 		if run := w.tupleEqualities[i]; run != nil {
 			var err error
-			if tuples, err = run.evaluate(x, w); err != nil {
+			if tuples, err = run.evaluate(&x.Env, w.table); err != nil {
 				return nil, err
 			}
 			width = len(run.types)

@@ -112,6 +112,37 @@ func (w *where) placeTupleSlice(r *tupleRelation, columns []*schema.Column) erro
 	return nil
 }
 
+// tupleToFilters makes filters of = or IN that follows a column without either. IN may have one column only.
+func (w *where) tupleToFilters(r *tupleRelation) error {
+	if r.op == parse.In && len(r.types) > 1 {
+		return helenus.Invalid("Multicolumn IN filters are not supported")
+	}
+	for i := range r.types {
+		col := w.table.Clustering[r.first+i]
+		values := &tupleColumn{relation: r, table: w.table, at: i}
+		w.filters = append(w.filters, filter{column: col, op: parse.In, choice: choice{list: values, in: r.op == parse.In}})
+	}
+	w.tupleEqualities[r.first] = nil
+	return nil
+}
+
+// tupleColumn is the list of the values that a relation has for one of its columns.
+type tupleColumn struct {
+	relation *tupleRelation
+	table    *schema.Table
+	at       int
+}
+
+// Eval implements expr.Expr.
+func (e *tupleColumn) Eval(x *expr.Env, _ *expr.Row) (Value, error) {
+	tuples, err := e.relation.evaluate(x, e.table)
+	values := make([][]byte, len(tuples))
+	for i, tuple := range tuples {
+		values[i] = tuple[e.at]
+	}
+	return Value{Bytes: types.EncodeCollection(types.ListOf(e.relation.types[e.at], false), values)}, err
+}
+
 // wholes tells whether expressions stand for whole tuples. For a relation of one column,
 // the type of the marker shows it.
 func (r *tupleRelation) wholes() bool {
@@ -158,14 +189,14 @@ func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole Colu
 }
 
 // evaluate returns the right sides, each as a list of components.
-func (r *tupleRelation) evaluate(x *execution, w *where) ([][][]byte, error) {
+func (r *tupleRelation) evaluate(x *expr.Env, t *schema.Table) ([][][]byte, error) {
 	var out [][][]byte
 	if r.list != nil {
-		v, err := r.list.Eval(&x.Env, nil)
+		v, err := r.list.Eval(x, nil)
 		if err != nil {
 			return nil, err
 		}
-		if err := r.missing(w, v); err != nil {
+		if err := r.missing(t, v); err != nil {
 			return nil, err
 		}
 		for it := types.ListElements(v.Bytes); ; {
@@ -179,19 +210,19 @@ func (r *tupleRelation) evaluate(x *execution, w *where) ([][][]byte, error) {
 	for _, exprs := range r.rows {
 		var tuple [][]byte
 		for _, e := range exprs {
-			v, err := e.Eval(&x.Env, nil)
+			v, err := e.Eval(x, nil)
 			if err != nil {
 				return nil, err
 			}
 			if m, ok := e.(*expr.MarkerExpr); ok && m.Typ.Kind == types.Tuple && len(exprs) == 1 {
-				if err := r.missing(w, v); err != nil {
+				if err := r.missing(t, v); err != nil {
 					return nil, err
 				}
 				tuple = expr.FieldsOf(v.Bytes)
 				break
 			}
 			if v.Unset {
-				return nil, helenus.Invalid("Invalid unset value for column %s", w.table.Clustering[r.first+len(tuple)].Name)
+				return nil, helenus.Invalid("Invalid unset value for column %s", t.Clustering[r.first+len(tuple)].Name)
 			}
 			tuple = append(tuple, v.Bytes)
 		}
@@ -200,7 +231,7 @@ func (r *tupleRelation) evaluate(x *execution, w *where) ([][][]byte, error) {
 	for _, tuple := range out {
 		for i := range r.types {
 			if i >= len(tuple) || tuple[i] == nil {
-				return nil, helenus.Invalid("Invalid null value in condition for column %s", w.table.Clustering[r.first+i].Name)
+				return nil, helenus.Invalid("Invalid null value in condition for column %s", t.Clustering[r.first+i].Name)
 			}
 		}
 	}
@@ -208,9 +239,9 @@ func (r *tupleRelation) evaluate(x *execution, w *where) ([][][]byte, error) {
 }
 
 // missing refuses null and unset in place of a tuple or a list of tuples.
-func (r *tupleRelation) missing(w *where, v Value) error {
+func (r *tupleRelation) missing(t *schema.Table, v Value) error {
 	var names []string
-	for _, col := range w.table.Clustering[r.first : r.first+len(r.types)] {
+	for _, col := range t.Clustering[r.first : r.first+len(r.types)] {
 		names = append(names, col.Name)
 	}
 	switch {
@@ -225,7 +256,7 @@ func (r *tupleRelation) missing(w *where, v Value) error {
 // spans returns the spans of a comparison. (a, b) > (x, y) consists of a > x and of a = x,
 // b > y. If the columns sort in different directions, these cannot be joined into one span.
 func (r *tupleRelation) spans(x *execution, w *where) ([]span, error) {
-	rights, err := r.evaluate(x, w)
+	rights, err := r.evaluate(&x.Env, w.table)
 	if err != nil {
 		return nil, err
 	}

@@ -95,6 +95,8 @@ func compressRatio(options, out map[string]string) error {
 	switch {
 	case err != nil:
 		return config(`For input string: "%s"`, text)
+	case f < 0:
+		return config("Invalid negative min_compress_ratio")
 	case f != 0 && !(f >= 1):
 		return config("min_compress_ratio can either be 0 or greater than or equal to 1")
 	}

@@ -153,12 +153,12 @@ func checkIndex(t *schema.Table, x *schema.Index) error {
 		return invalid("Cannot create secondary index on the only partition key column %s", x.Column)
 	case col.Type.Kind == types.Duration:
 		return invalid("Secondary indexes are not supported on duration columns")
-	case col.Type.Kind == types.UDT && col.Type.IsMultiCell():
-		return invalid("Cannot create index on non-frozen UDT column %s", x.Column)
 	case x.Part == "full" && !(collection && col.Type.Frozen):
 		return invalid("full() indexes can only be created on frozen collections")
 	case !collection && x.Part != "":
 		return invalid("Cannot create %s() index on %s. Non-collection columns only support simple indexes", x.Part, x.Column)
+	case col.Type.Kind == types.UDT && col.Type.IsMultiCell():
+		return invalid("Cannot create index on non-frozen UDT column %s", x.Column)
 	case collection && col.Type.Frozen && x.Part != "full":
 		return invalid("Cannot create %s() index on frozen column %s. Frozen collections are immutable and must be fully indexed by using the 'full(%s)' modifier",
 			part, x.Column, x.Column)

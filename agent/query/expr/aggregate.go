@@ -29,7 +29,7 @@ type aggregateState struct {
 	value []byte   // min, max
 	sum   *big.Int // sum and avg of whole numbers
 	dec   *inf.Dec // sum of decimals, or their running average
-	float float64  // of floats
+	float floatSum // of floats
 	begun bool     // an aggregate of a user has its first state in value
 }
 
@@ -131,9 +131,9 @@ func (a *aggregateState) add(v []byte) error {
 			}
 			a.dec.Add(a.dec, n)
 		case float32:
-			a.float += float64(n)
+			a.float.add(float64(n))
 		case float64:
-			a.float += n
+			a.float.add(n)
 		default:
 			a.sum.Add(a.sum, big.NewInt(Signed(v)))
 		}
@@ -167,11 +167,10 @@ func (a *aggregateState) result() []byte {
 	divide := spec.name == "avg" && a.count > 0
 	switch spec.typ.Kind {
 	case types.Float, types.Double:
-		f := a.float
 		if divide {
-			f /= float64(a.count)
+			return encodeFloat(spec.typ, a.float.average(a.count))
 		}
-		return encodeFloat(spec.typ, f)
+		return encodeFloat(spec.typ, a.float.total())
 	case types.Decimal:
 		b, _ := types.Encode(spec.typ, a.dec)
 		return b

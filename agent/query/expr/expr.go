@@ -487,9 +487,12 @@ func fieldIndex(t *types.Type, name string) (int, error) {
 }
 
 // ResolveType turns a type as written into a type, looking user types up in the
-// keyspace in use.
+// keyspace of the statement's table, else in the one in use.
 func (c *Compiler) ResolveType(e parse.TypeExpr) (*types.Type, error) {
 	return e.Resolve(func(ks, name string) (*types.Type, error) {
+		if ks == "" && c.Target != nil {
+			ks = c.Target.Keyspace
+		}
 		if ks == "" {
 			ks = c.Keyspace
 		}

@@ -133,7 +133,7 @@ func blobConversion(name string) *Function {
 	plain := strings.ReplaceAll(name, "_", "")
 	if t := strings.TrimPrefix(plain, "blobas"); t != plain {
 		if typ, err := types.ParseName(t, nil); err == nil && typ.Kind != types.Blob {
-			return &Function{Args: []*types.Type{types.Native(types.Blob)}, Ret: typ, call: func(_ *Env, a [][]byte) ([]byte, error) {
+			return &Function{name: name, Args: []*types.Type{types.Native(types.Blob)}, Ret: typ, call: func(_ *Env, a [][]byte) ([]byte, error) {
 				if a[0] != nil {
 					if err := typ.Validate(a[0]); err != nil {
 						return nil, helenus.Invalid("In call to function %s, value 0x%x is not a valid binary representation for type %s", FunctionText(name), a[0], typ)

@@ -79,9 +79,6 @@ func masked(t *types.Type) []byte {
 // maskText replaces the characters whose places hides names, by * or another.
 func maskText(name string, hides func(i, begin, end int) bool) func([]*types.Type, *types.Type) (*Function, error) {
 	return masking(func(_ *types.Type, v [][]byte) ([]byte, error) {
-		if v[0] == nil {
-			return nil, nil
-		}
 		padding := uint16('*')
 		if len(v) > 3 && v[3] != nil {
 			units := utf16.Encode([]rune(string(v[3])))
@@ -90,6 +87,9 @@ func maskText(name string, hides func(i, begin, end int) bool) func([]*types.Typ
 					FunctionText(name), v[3], len(units))
 			}
 			padding = units[0]
+		}
+		if v[0] == nil {
+			return nil, nil
 		}
 		count := func(b []byte) int {
 			if len(b) != 4 {

@@ -254,8 +254,8 @@ type cellInfoExpr struct {
 	part Expr
 	// slice tells that the part is one: without elements it has no cells either.
 	slice bool
-	// cells is the part that tells which cells are meant; nil: all.
-	cells *portion
+	// cells are the parts that tell which cells are meant: those that are in all of them.
+	cells []*portion
 }
 
 var cellInfoNames = [...]string{parse.WriteTime: "writetime", parse.MaxWriteTime: "maxwritetime", parse.TTL: "ttl"}
@@ -295,8 +295,8 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 		if p, t, err = c.portionOf(x, t, s); err != nil {
 			return nil, nil, err
 		}
-		if several && out.cells == nil {
-			out.cells = &p
+		if several {
+			out.cells = append(out.cells, &p)
 		}
 	}
 	out.list = col.IsComplex() && t.IsMultiCell()
@@ -320,17 +320,17 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 			return Value{}, err
 		}
 	}
-	var only boundPortion
-	if e.cells != nil {
+	only := make([]boundPortion, len(e.cells))
+	for i, p := range e.cells {
 		var err error
-		if only, err = e.cells.bind(x); err != nil {
+		if only[i], err = p.bind(x); err != nil {
 			return Value{}, err
 		}
 	}
 	var each [][]byte
 	var newest int64
 	for _, c := range Cells(from, col) {
-		if !c.IsLive(r.Now) || (e.cells != nil && !only.holds(c.Path)) {
+		if !c.IsLive(r.Now) || slices.ContainsFunc(only, func(p boundPortion) bool { return !p.holds(c.Path) }) {
 			continue
 		}
 		if c.Timestamp > newest || each == nil {

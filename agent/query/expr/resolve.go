@@ -137,13 +137,25 @@ func (c *Compiler) resolveAnew(e parse.Expr, want *types.Type, s *Scope) (*Funct
 			}
 		}
 	}
-	if users := c.userFunctions(e, s); len(users) > 0 {
-		f, err := c.choose(e, append(users, functions[name]...), want, s)
-		if f != nil && f.keyspace != "" && err == nil {
-			c.Used = append(c.Used, f.used)
-		}
-		return f, err
+	users := c.userFunctions(e, s)
+	if len(users) == 0 {
+		return c.builtIn(e, want, s)
 	}
+	f, err := c.choose(e, append(users, functions[name]...), want, s)
+	if err != nil && len(functions[name]) == 0 { // a function that is made for the call may fit
+		if made, unfit := c.builtIn(e, want, s); made != nil && unfit == nil {
+			return made, nil
+		}
+	}
+	if f != nil && f.keyspace != "" && err == nil {
+		c.Used = append(c.Used, f.used)
+	}
+	return f, err
+}
+
+// builtIn is Resolve among the functions that come with the server.
+func (c *Compiler) builtIn(e parse.Expr, want *types.Type, s *Scope) (*Function, error) {
+	name, args := Calls(e)
 	if table := c.Target; name == "token" && (s != nil || table != nil) {
 		if s != nil {
 			table = s.Table
@@ -249,10 +261,10 @@ func (c *Compiler) generic(name string, fam *family, args []parse.Expr, want *ty
 
 // vectorOf is the type of an argument that is to be a vector.
 func (c *Compiler) vectorOf(a parse.Expr, args []parse.Expr, s *Scope) *types.Type {
-	if list, ok := a.(*parse.ListLit); ok {
-		return types.VectorOf(types.Native(types.Float), len(list.Elems))
-	}
 	for _, e := range append([]parse.Expr{a}, args...) {
+		if list, ok := e.(*parse.ListLit); ok {
+			return types.VectorOf(types.Native(types.Float), len(list.Elems))
+		}
 		if t, err := c.Known(e, s); err == nil && t != nil {
 			return t
 		}
