@@ -461,12 +461,15 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	w := p.where
 	d := row.Deletion{Timestamp: m.timestamp, LocalTime: m.now}
+	// As in Cassandra, what a conditional batch writes survives the batch's deletions of partitions
+	// and ranges, but not those of single rows and values.
+	wide := d
 	if m.conditional != nil {
-		d.Timestamp--
+		wide.Timestamp--
 	}
 	switch {
 	case !w.restrictsRows():
-		m.builder.DeletePartition(d)
+		m.builder.DeletePartition(wide)
 		return nil
 	case w.prefix == len(w.clustering):
 		rows, err := w.combinations(x, w.prefix)
@@ -482,7 +485,7 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	}
 	spans, err := w.spans(x)
 	for _, s := range spans {
-		m.builder.DeleteRange(s.start.components, !s.start.after, s.end.components, s.end.after, d)
+		m.builder.DeleteRange(s.start.components, !s.start.after, s.end.components, s.end.after, wide)
 	}
 	return err
 }

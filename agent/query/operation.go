@@ -38,7 +38,7 @@ func (o *setColumn) apply(x *execution, m *modifyRun) error {
 		return nil
 	}
 	at := m.timestamp
-	if !o.removal || m.conditional != nil {
+	if !o.removal {
 		at--
 	}
 	m.builder.DeleteComplex(o.col, row.Deletion{Timestamp: at, LocalTime: x.nowSeconds})
@@ -240,10 +240,6 @@ func (m *modifyRun) cell(col *schema.Column, path, value []byte) {
 	switch {
 	case value == nil:
 		c.Flags, c.LocalTime = row.Tombstone, m.now
-		if m.conditional != nil {
-			// A conditional write's own values must survive its own deletions.
-			c.Timestamp--
-		}
 	case m.ttl > 0:
 		c.Flags, c.TTL, c.LocalTime = row.Expiring, m.ttl, m.now+int64(m.ttl)
 	}
