@@ -54,7 +54,7 @@ func showsHashes(s statement) bool {
 func (x *execution) checkPermissions(s statement) error {
 	switch s := s.(type) {
 	case *selectPlan:
-		err := x.checkTablePermission(meta.MaySelect, s.Table)
+		err := x.checkTablePermission(meta.MaySelect, x.grantedOn(meta.MaySelect, s.Table))
 		if err == nil {
 			err = x.checkFunctionPermissions(&s.functionCalls)
 		}
@@ -108,6 +108,15 @@ func (x *execution) checkTablePermission(p meta.Permissions, t *schema.Table) er
 		return nil
 	}
 	return x.checkPermission(p, meta.TableResource(t.Keyspace, t.Name))
+}
+
+// grantedOn returns the table whose grants decide about a permission. Those of a table hold for its
+// views, as in Cassandra; a grant on the view itself is enough, too.
+func (x *execution) grantedOn(p meta.Permissions, t *schema.Table) *schema.Table {
+	if t.View == nil || x.rights().MayTable(p, t.Keyspace, t.Name) {
+		return t
+	}
+	return cmp.Or(x.state.Schema.Table(t.View.Base), t)
 }
 
 // isOpen tells whether everybody may read a table. These are the system tables that drivers
@@ -184,11 +193,13 @@ func (x *execution) checkMaskedColumns(p *selectPlan) error {
 	if !p.Masked && !p.where.masked() {
 		return nil
 	}
-	on := meta.TableResource(p.Table.Keyspace, p.Table.Name)
-	x.Masked = !x.rights().May(meta.MayUnmask, on)
-	if !x.Masked || !p.where.masked() || x.rights().May(meta.MaySelectMasked, on) {
+	may := func(permission meta.Permissions) bool {
+		return x.rights().May(permission, meta.TableResource(p.Table.Keyspace, x.grantedOn(permission, p.Table).Name))
+	}
+	x.Masked = !may(meta.MayUnmask)
+	if !x.Masked || !p.where.masked() || may(meta.MaySelectMasked) {
 		return nil
 	}
-	return unauthorized("User %s has no UNMASK nor SELECT_MASKED permission on table %s, cannot query masked columns %s",
+	return unauthorized("User %s has no UNMASK nor SELECT_MASKED permission on table %s, cannot query masked columns [%s]",
 		x.req.Session.User, p.Table.QualifiedName(), strings.Join(p.where.maskedColumns(), ", "))
 }

@@ -201,6 +201,9 @@ func (p *functionCalls) current(state *meta.State) bool {
 // the functions.
 func (x *execution) checkFunctionPermissions(p *functionCalls) error {
 	for i := range p.used {
+		if p.used[i].Mask {
+			continue
+		}
 		on := meta.Resource("")
 		if f := p.used[i].Function; f != nil {
 			on = meta.FunctionResource(f.Keyspace, f.Name, f.Args)

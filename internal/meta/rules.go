@@ -321,7 +321,7 @@ func (c ExtendTable) apply(s *State) (*State, error) {
 	t := *next.Schema.Find(c.Keyspace, c.Table)
 	t.Finish() // columns of its own
 	applyRules(&t, slices.DeleteFunc(slices.Clone(c.Rules), func(r ColumnRule) bool { return before.Column(r.Column) != nil }))
-	return next.withTable(&t)
+	return next.withBase(&t)
 }
 
 func (c AlterColumn) apply(s *State) (*State, error) {
@@ -342,7 +342,7 @@ func (c AlterColumn) apply(s *State) (*State, error) {
 	}
 	t.Finish()
 	applyRules(t, []ColumnRule{rule})
-	return s.withTable(t)
+	return s.withBase(t)
 }
 
 func (c DropCompactStorage) apply(s *State) (*State, error) {

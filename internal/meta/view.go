@@ -285,7 +285,7 @@ func (c CreateView) columns(t, base *schema.Table) error {
 }
 
 func viewColumn(c *schema.Column) *schema.Column {
-	return &schema.Column{ID: c.ID, Name: c.Name, Kind: schema.Regular, Type: c.Type}
+	return &schema.Column{ID: c.ID, Name: c.Name, Kind: schema.Regular, Type: c.Type, Mask: c.Mask}
 }
 
 // key makes the view's key.
@@ -419,7 +419,7 @@ func (s *State) view(keyspace, name string, ifExists bool) (*schema.Table, error
 }
 
 // withBase puts an altered table in its place, and gives its views the columns that
-// they share with it.
+// they share with it, and their masks.
 func (s *State) withBase(t *schema.Table) (*State, error) {
 	next, err := s.withTable(t)
 	if err != nil {
@@ -437,6 +437,12 @@ func (s *State) withBase(t *schema.Table) (*State, error) {
 				of.Name = schema.HiddenName(col.Name)
 			}
 			v.Regulars = append(slices.Clone(v.Regulars), of)
+		}
+		v.Finish() // columns of its own
+		for _, col := range slices.Concat(v.PartitionKey, v.Clustering, v.Regulars) {
+			if of := t.ColumnByID(col.ID); of != nil {
+				col.Mask = of.Mask
+			}
 		}
 		if next, err = next.withTable(&v); err != nil {
 			return nil, err

@@ -112,7 +112,11 @@ func (c *Compiler) masking(col *schema.Column, x Expr, s *Scope) (Expr, error) {
 		}
 		call.Args = append(call.Args, given(col.Name, value, col.Mask.Types[i]))
 	}
+	before := len(c.Used)
 	f, err := c.Resolve(call, nil, nil)
+	for i := before; i < len(c.Used); i++ {
+		c.Used[i].Mask = true
+	}
 	if err != nil || f == nil {
 		return nil, helenus.Invalid("The mask %s of column %s cannot be applied", col.Mask, col.Name)
 	}

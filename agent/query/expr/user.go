@@ -23,6 +23,7 @@ type Used struct {
 	Keyspace  string
 	Function  *schema.Function // nil: it is an aggregate
 	Aggregate *schema.Aggregate
+	Mask      bool // a column's mask calls it, so the role needs no permission for it
 }
 
 // Current tells whether it is still defined as it was.
