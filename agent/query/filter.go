@@ -93,7 +93,7 @@ func (w *where) selectivityOf(f *filter) (n int) {
 		return 0
 	case operators[f.op].Late():
 		return 0
-	case f.op == parse.NotIn:
+	case f.op == parse.NotIn || f.op == parse.Neq:
 		return 1
 	case isSlice(f.op) || f.op == parse.Like:
 		n = 2

@@ -116,7 +116,7 @@ func (f *filter) servedBy(x *schema.Index) bool {
 		return !f.choice.in && sasi.Split == fold.Whole && !operators[f.op].Excludes()
 	}
 	switch {
-	case f.op == parse.Like || operators[f.op].Excludes():
+	case f.op == parse.Like || f.op == parse.Neq || operators[f.op].Excludes():
 		return false
 	case isSlice(f.op):
 		return x.Custom && f.column.Type.Kind != types.Text

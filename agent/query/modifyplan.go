@@ -274,7 +274,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	}
 	switch {
 	case whole && p.verb != verbDelete:
-		if len(w.tupleSlices) > 0 || len(w.excluded) > 0 || slices.ContainsFunc(w.slices, func(s *slice) bool { return s != nil }) {
+		if len(w.tupleSlices) > 0 || w.excludes() || slices.ContainsFunc(w.slices, func(s *slice) bool { return s != nil }) {
 			return nil, helenus.Invalid("Slice restrictions are not supported on the clustering columns in %s statements", p.verb)
 		}
 		if w.prefix < len(w.clustering) {

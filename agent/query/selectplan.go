@@ -314,7 +314,7 @@ func (w *where) checkGaps(filtering bool) error {
 		w.filters = append(w.filters, f)
 	}
 	w.excluded = slices.DeleteFunc(w.excluded, func(f filter) bool { return f.column.Position != w.prefix })
-	for _, t := range w.tupleSlices {
+	for _, t := range slices.Concat(w.tupleSlices, w.excludedTuples) {
 		switch {
 		case t.first <= w.prefix:
 		case filtering:

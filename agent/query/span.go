@@ -301,32 +301,42 @@ func (w *where) spans(x *execution) ([]span, error) {
 		out = normalise(intersect(out, normalise(more)))
 	}
 	for i := range w.excluded {
-		left, err := w.spansExcluding(x, &w.excluded[i], prefixes)
+		values, err := w.excluded[i].choice.candidates(x, w.excluded[i].column)
 		if err != nil {
 			return nil, err
 		}
-		out = normalise(intersect(out, normalise(left)))
+		out = normalise(intersect(out, w.spansExcluding(x, prefixes, oneColumnTuples(x, values))))
+	}
+	for _, r := range w.excludedTuples {
+		tuples, err := r.evaluate(&x.Env, w.table)
+		if err != nil {
+			return nil, err
+		}
+		before, err := w.combinations(x, r.first)
+		if err != nil {
+			return nil, err
+		}
+		out = normalise(intersect(out, w.spansExcluding(x, before, tuples)))
 	}
 	return out, nil
 }
 
-// spansExcluding returns the spans that remain when some values of the column after the
+// spansExcluding returns the spans that remain when some values of the columns after the
 // prefixes are excluded.
-func (w *where) spansExcluding(x *execution, f *filter, prefixes [][][]byte) (out []span, err error) {
-	values, err := f.choice.candidates(x, f.column)
-	if err != nil {
-		return nil, err
-	}
+func (w *where) spansExcluding(x *execution, prefixes, tuples [][][]byte) (out []span) {
 	for _, p := range prefixes {
+		var gone []span
+		for _, tuple := range tuples {
+			gone = append(gone, w.spanOfPrefix(x, append(append(x.components(len(p)+len(tuple)), p...), tuple...)))
+		}
 		left := w.spanOfPrefix(x, p)
-		for _, v := range values {
-			gone := w.spanOfPrefix(x, append(append(x.components(len(p)+1), p...), v))
-			out = append(out, span{left.start, gone.start})
-			left.start = gone.end
+		for _, g := range normalise(gone) {
+			out = append(out, span{left.start, g.start})
+			left.start = g.end
 		}
 		out = append(out, left)
 	}
-	return out, nil
+	return normalise(out)
 }
 
 // rowSlices appends the spans in the form that commands use.

@@ -24,7 +24,7 @@ type tupleRelation struct {
 }
 
 func (c *compiler) tupleRelation(w *where, r *parse.Relation) error {
-	if r.Op == parse.Neq || r.Op == parse.NotIn {
+	if r.Op == parse.Neq {
 		return helenus.Invalid("Unsupported %q relation: %s", operatorText(r.Op), c.tupleText(r))
 	}
 	out := &tupleRelation{op: r.Op}
@@ -74,9 +74,13 @@ func (c *compiler) tupleText(r *parse.Relation) string {
 func (w *where) placeTuple(r *tupleRelation) error {
 	columns := w.table.Clustering[r.first : r.first+len(r.types)]
 	for _, col := range columns {
-		if by := w.held(col); by != free && (by != bySlice || !isSlice(r.op)) {
+		if by := w.held(col); by != free && (by != bySlice || !isSlice(r.op) && r.op != parse.NotIn) {
 			return errHeld(by, col.Name)
 		}
+	}
+	if r.op == parse.NotIn {
+		w.excludedTuples = append(w.excludedTuples, r)
+		return nil
 	}
 	if isSlice(r.op) {
 		return w.placeTupleSlice(r, columns)
@@ -155,7 +159,7 @@ func (r *tupleRelation) wholes() bool {
 }
 
 func (c *compiler) tupleValues(out *tupleRelation, r *parse.Relation, whole ColumnSpec, t *schema.Table) error {
-	if m, ok := r.Value.(*parse.BindMarker); ok && r.Op == parse.In {
+	if m, ok := r.Value.(*parse.BindMarker); ok && (r.Op == parse.In || r.Op == parse.NotIn) {
 		out.list = c.Marker(m, expr.Part("in"+whole.Name, whole, types.ListOf(whole.Type, false)))
 		return nil
 	}

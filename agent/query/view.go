@@ -89,6 +89,7 @@ func viewOrder(base *schema.Table, s *parse.CreateTable) (out []meta.Order, err 
 
 // viewConditions evaluates the values of a view's WHERE clause.
 func (c *compiler) viewConditions(base *schema.Table, relations []parse.Relation) (out []schema.Condition, err error) {
+	c.Target = base
 	relations = splitTuples(relations)
 	for i := range relations {
 		r := &relations[i]

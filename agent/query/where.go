@@ -41,7 +41,8 @@ type where struct {
 	slices          []*slice
 	tupleSlices     []*tupleRelation // slices of several columns, as in (b, c) > ?
 	filters         []filter
-	excluded        []filter // clustering columns with != or NOT IN
+	excluded        []filter         // clustering columns with != or NOT IN
+	excludedTuples  []*tupleRelation // (b, c) NOT IN ?
 	// prefix is how many clustering columns, from the first on, are restricted by = or IN.
 	// The column after them may have a slice.
 	prefix  int
@@ -50,8 +51,11 @@ type where struct {
 
 // restrictsRows tells whether some relation selects rows of a partition. Filters do not count.
 func (w *where) restrictsRows() bool {
-	return w.prefix > 0 || len(w.tupleSlices) > 0 || len(w.excluded) > 0 || (len(w.slices) > 0 && w.slices[0] != nil)
+	return w.prefix > 0 || len(w.tupleSlices) > 0 || w.excludes() || (len(w.slices) > 0 && w.slices[0] != nil)
 }
+
+// excludes tells whether some relation names rows that are left out.
+func (w *where) excludes() bool { return len(w.excluded) > 0 || len(w.excludedTuples) > 0 }
 
 // wholeKey tells whether all columns of the partition key are restricted by = or IN.
 func (w *where) wholeKey() bool { return w.keySet == len(w.key) }
@@ -487,7 +491,7 @@ func (c *compiler) elementRelation(w *where, r *parse.Relation) error {
 		return helenus.Invalid("Column %s cannot be used as a map", col.Name)
 	case !col.Type.IsMultiCell():
 		return helenus.Invalid("Map-entry equality predicates on frozen map column %s are not supported", col.Name)
-	case r.Op != parse.Eq:
+	case r.Op != parse.Eq && r.Op != parse.Neq:
 		return helenus.Invalid("Only EQ relations are supported on map entries")
 	}
 	k, err := c.Term(r.Key, expr.Part("key("+col.Name+")", expr.SpecOf(w.table, col), col.Type.Elems[0]))
@@ -513,6 +517,7 @@ func (w *where) maskedColumns() (names []string) {
 func (w *where) looksAt(col *schema.Column) bool {
 	on := func(f filter) bool { return f.column == col }
 	return w.held(col) != free || slices.ContainsFunc(w.filters, on) || slices.ContainsFunc(w.excluded, on) ||
+		col.Kind == schema.Clustering && slices.ContainsFunc(w.excludedTuples, func(r *tupleRelation) bool { return r.covers(col) }) ||
 		col.Kind == schema.PartitionKey && w.token != nil
 }
 
