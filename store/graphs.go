@@ -77,7 +77,7 @@ type vertexWriter struct {
 func (t *table) writeGraphs(ctx context.Context, x *index.Index, f *sstable.Table) error {
 	def := t.def.Load()
 	ps := f.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{Sequential: true, Table: def})
-	v := &vertexWriter{ctx: ctx, t: t, x: x, rows: vectorRows{ps: ps, column: def.ColumnByID(x.Vectors.Column)}}
+	v := &vertexWriter{ctx: ctx, t: t, x: x, rows: vectorRows{ps: ps, table: def, column: def.ColumnByID(x.Vectors.Column)}}
 	if v.rows.column == nil {
 		return ps.Close()
 	}

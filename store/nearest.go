@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/store/graph"
 	"helenus/store/index"
 	"helenus/store/row"
@@ -167,11 +168,7 @@ func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err e
 
 // considerRow keeps a row if it is among the best.
 func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
-	from := r
-	if n.c.Nearest.Column.Kind == schema.Static {
-		from = p.StaticRow()
-	}
-	likeness, ok := n.similarity.Likeness(vectorOf(from, n.c.Nearest.Column, n.c.Now), n.c.Nearest.To)
+	likeness, ok := n.similarity.Likeness(vectorOf(n.c.Table, n.c.Nearest.Column, p, r, n.c.Now), n.c.Nearest.To)
 	if !ok || n.full() && likeness <= n.best[len(n.best)-1].likeness {
 		return
 	}
@@ -188,8 +185,25 @@ func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
 	}
 }
 
-// vectorOf returns the value of a column that consists of one cell.
-func vectorOf(r *row.Row, col *schema.Column, now int64) []byte {
+// vectorOf returns the vector that a row of a partition has in a column of any kind. For the
+// partition key and static columns r may be nil.
+func vectorOf(t *schema.Table, col *schema.Column, p row.Partition, r *row.Row, now int64) []byte {
+	switch col.Kind {
+	case schema.PartitionKey:
+		if parts := types.SplitKey(nil, p.Key().Bytes, len(t.PartitionKey)); col.Position < len(parts) {
+			return parts[col.Position]
+		}
+		return nil
+	case schema.Clustering:
+		values := row.ReadValues(t.ClusteringTypes(), len(t.Clustering), r.Clustering.Values)
+		for range col.Position {
+			values.Next()
+		}
+		v, _ := values.Next()
+		return v
+	case schema.Static:
+		r = p.StaticRow()
+	}
 	if r == nil {
 		return nil
 	}
@@ -263,7 +277,7 @@ func (c *candidates) searchGraphs(set *sstable.Table) error {
 
 // compareAll compares all vectors of a memtable, or of a file without a graph.
 func (c *candidates) compareAll(ps row.Partitions) error {
-	rows := vectorRows{ps: ps, column: c.n.c.Nearest.Column}
+	rows := vectorRows{ps: ps, table: c.n.c.Table, column: c.n.c.Nearest.Column}
 	var found []ranked
 	more := false
 	for {
@@ -289,6 +303,7 @@ func (c *candidates) compareAll(ps row.Partitions) error {
 // vectorRows iterates over the rows that have a vector.
 type vectorRows struct {
 	ps     row.Partitions
+	table  *schema.Table
 	column *schema.Column
 	p      row.Partition
 	key    row.Key // of the row returned last
@@ -306,8 +321,8 @@ func (r *vectorRows) next() ([]byte, error) {
 				return nil, err
 			}
 			r.key, r.order = p.Key(), nil
-			if r.column.Kind == schema.Static {
-				if v := vectorOf(p.StaticRow(), r.column, 0); v != nil {
+			if r.column.Kind == schema.Static || r.column.Kind == schema.PartitionKey {
+				if v := vectorOf(r.table, r.column, p, nil, 0); v != nil {
 					return v, nil
 				}
 				continue
@@ -321,7 +336,7 @@ func (r *vectorRows) next() ([]byte, error) {
 		case u == nil:
 			r.p = nil
 		case u.Row != nil:
-			if v := vectorOf(u.Row, r.column, 0); v != nil {
+			if v := vectorOf(r.table, r.column, r.p, u.Row, 0); v != nil {
 				r.order = u.Row.Clustering.Order
 				return v, nil
 			}
