@@ -145,9 +145,18 @@ func (c *compiler) keyspaceOf(n parse.QualifiedName) (string, error) {
 	return c.Keyspace, nil
 }
 
+// withoutTransactions are options that DESCRIBE of Cassandra 6 prints for every table or keyspace,
+// with the values that ask for nothing.
+var withoutTransactions = map[string][]string{"transactional_mode": {"off"}, "transactional_migration_from": {"none"}, "fast_path": {"keyspace", "simple"}}
+
+// properties returns options for the metadata. It leaves out those of withoutTransactions, so that
+// a schema of Cassandra 6 can be loaded.
 func properties(in []parse.Property) []meta.Property {
 	var out []meta.Property
 	for _, p := range in {
+		if !p.IsMap && slices.Contains(withoutTransactions[p.Name], p.Value.Text) {
+			continue
+		}
 		m := meta.Property{Name: p.Name, Text: p.Value.Text, IsMap: p.IsMap}
 		if p.IsMap {
 			m.Map = make(map[string]string, len(p.Map))

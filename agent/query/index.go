@@ -111,7 +111,7 @@ func (f *filter) servedBy(x *schema.Index) bool {
 		case f.op == parse.Like:
 			return isText
 		case isSlice(f.op):
-			return !isText && sasi.Mode != "CONTAINS"
+			return (!isText || strings.EqualFold(x.Options["is_literal"], "false")) && sasi.Mode != "CONTAINS"
 		}
 		return !f.choice.in && sasi.Split == fold.Whole && !operators[f.op].Excludes()
 	}
