@@ -227,8 +227,9 @@ var classes = func() map[string]*class {
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(func(a *args) any { return big.NewInt(integer(a.any(0))) })}},
 		"BigDecimal": {constants: map[string]any{"ZERO": inf.NewDec(0, 0), "ONE": inf.NewDec(1, 0), "TEN": inf.NewDec(10, 0)},
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(decimalOf)}},
-		"ByteBuffer":   {functions: map[string]func(*frame, []any) (any, error){"allocate": static(allocate), "wrap": static(wrap)}},
-		"RoundingMode": {constants: make(map[string]any)},
+		"ByteBuffer":       {functions: map[string]func(*frame, []any) (any, error){"allocate": static(allocate), "wrap": static(wrap)}},
+		"StandardCharsets": {constants: map[string]any{"UTF_8": "UTF-8"}},
+		"RoundingMode":     {constants: make(map[string]any)},
 		"Objects": {functions: map[string]func(*frame, []any) (any, error){
 			"equals": static(func(a *args) any { return equal(a.any(0), a.any(1)) }),
 			"isNull": static(func(a *args) any { return a.any(0) == nil }), "nonNull": static(func(a *args) any { return a.any(0) != nil }),

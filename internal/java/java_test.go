@@ -114,6 +114,7 @@ func TestBodies(t *testing.T) {
 		{"a timestamp -> bigint", "return a.getTime();", []string{"1970-01-02"}, "86400000"},
 		{"a int -> boolean", "return !(a > 3) && a != 2 || a instanceof Long;", []string{"3"}, "true"},
 		{"a int -> int", "final int[] x = new int[] {1, 2, 3}; x[1] += a; return x[1] + x.length;", []string{"5"}, "10"},
+		{"a text -> int", "return a.getBytes(java.nio.charset.StandardCharsets.UTF_8).length;", []string{"né"}, "3"},
 		{"a int -> int", "/* a */ return // b\n a\n;", []string{"5"}, "5"},
 	} {
 		got, err := call(t, c.signature, c.body, c.args...)

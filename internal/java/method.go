@@ -340,6 +340,9 @@ var stringMethods = map[string]method{
 		return l
 	}),
 	"getBytes": of(func(s string, a *args) any {
+		if len(a.list) > 0 && !strings.EqualFold(a.text(0), "UTF-8") {
+			a.err = cmp.Or(a.err, throw("IllegalArgumentException", "getBytes has only UTF-8 here"))
+		}
 		if a.room(16 * len(s)); a.err != nil {
 			return nil
 		}
