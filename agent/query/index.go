@@ -54,6 +54,11 @@ func (c *compiler) planCreateIndex(s *parse.CreateIndex) (statement, error) {
 		return nil, err
 	}
 	target := s.Targets[0]
+	if t := c.Schema.Find(ks, s.Table.Name); t != nil { // else the metadata says that it is missing
+		if col := t.Column(target.Column); col != nil && durations(col.Type) != "" {
+			return nil, helenus.Invalid("Secondary indexes are not supported on %s", durations(col.Type))
+		}
+	}
 	return define("UPDATED", "TABLE", ks, s.Table.Name, meta.CreateIndex{Keyspace: ks, Table: s.Table.Name, IfNotExists: s.IfNotExists,
 		Index: schema.Index{Name: s.Name, Column: target.Column, Part: indexParts[target.Kind], Using: using, Custom: custom, Options: options}}), nil
 }
@@ -106,12 +111,12 @@ func (f *filter) servedBy(x *schema.Index) bool {
 		case f.op == parse.Like:
 			return isText
 		case isSlice(f.op):
-			return !isText && sasi.Mode != "CONTAINS"
+			return (!isText || strings.EqualFold(x.Options["is_literal"], "false")) && sasi.Mode != "CONTAINS"
 		}
 		return !f.choice.in && sasi.Split == fold.Whole && !operators[f.op].Excludes()
 	}
 	switch {
-	case f.op == parse.Like || operators[f.op].Excludes():
+	case f.op == parse.Like || f.op == parse.Neq || operators[f.op].Excludes():
 		return false
 	case isSlice(f.op):
 		return x.Custom && f.column.Type.Kind != types.Text

@@ -196,7 +196,7 @@ func TestTracing(t *testing.T) {
 			h.Errorf("traced without asking: %v", err)
 		}
 		want := []string{"QUERY: Execute CQL3 query: warn", "Request received", "executing", "end",
-			"EXECUTE: Execute CQL3 prepared query: prepared statement 766f6964", "Request received", "executing", "end",
+			"EXECUTE: Execute CQL3 prepared query: its text", "Request received", "executing", "end",
 			"BATCH: Execute batch of CQL3 queries: ", "Request received", "executing", "end",
 			"EXECUTE: Execute CQL3 prepared query: prepared statement 7761726e", "Request received", "executing", "end",
 			"QUERY: Execute CQL3 query: void " + strings.Repeat("x", tracedTextMax-len("void ")), "Request received", "executing", "end"}

@@ -95,7 +95,7 @@ var mathClass = &class{
 			}
 			return math.Copysign(1, x)
 		}),
-		"pow": ofFloats(math.Pow), "atan2": ofFloats(math.Atan2), "hypot": ofFloats(math.Hypot),
+		"pow": ofFloats(math.Pow), "atan2": ofFloats(math.Atan2), "hypot": ofFloats(math.Hypot), "copySign": ofFloats(math.Copysign),
 		"floorMod": static(func(a *args) any { return floorMod(a) }),
 		"floorDiv": static(func(a *args) any {
 			m := floorMod(a)
@@ -227,7 +227,9 @@ var classes = func() map[string]*class {
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(func(a *args) any { return big.NewInt(integer(a.any(0))) })}},
 		"BigDecimal": {constants: map[string]any{"ZERO": inf.NewDec(0, 0), "ONE": inf.NewDec(1, 0), "TEN": inf.NewDec(10, 0)},
 			functions: map[string]func(*frame, []any) (any, error){"valueOf": static(decimalOf)}},
-		"RoundingMode": {constants: make(map[string]any)},
+		"ByteBuffer":       {functions: map[string]func(*frame, []any) (any, error){"allocate": static(allocate), "wrap": static(wrap)}},
+		"StandardCharsets": {constants: map[string]any{"UTF_8": "UTF-8"}},
+		"RoundingMode":     {constants: make(map[string]any)},
 		"Objects": {functions: map[string]func(*frame, []any) (any, error){
 			"equals": static(func(a *args) any { return equal(a.any(0), a.any(1)) }),
 			"isNull": static(func(a *args) any { return a.any(0) == nil }), "nonNull": static(func(a *args) any { return a.any(0) != nil }),
@@ -244,6 +246,23 @@ var classes = func() map[string]*class {
 	}
 	return all
 }()
+
+func allocate(a *args) any {
+	n := a.int(0)
+	if a.room(max(n, 0)); n < 0 || a.err != nil {
+		a.err = cmp.Or(a.err, throw("IllegalArgumentException", "capacity < 0: (%d < 0)", n))
+		return nil
+	}
+	return make(buffer, n)
+}
+
+func wrap(a *args) any {
+	out := buffer{}
+	for _, v := range a.all(0) {
+		out = append(out, byte(integer(v)))
+	}
+	return out
+}
 
 func boolean(a *args) any {
 	if b, ok := a.any(0).(bool); ok {
@@ -364,10 +383,8 @@ func newList(a *args) any {
 func newMap(a *args) any {
 	d := newDict(false)
 	if from, ok := append(a.list, nil)[0].(*dict); ok && from.values != nil {
-		a.room(96 * len(from.keys))
-		for i, k := range from.keys {
-			d.put(k, from.values[i])
-		}
+		a.room(96*len(from.keys) + size(from))
+		d.putAll(from.keys, from.values)
 	}
 	return d
 }
@@ -375,10 +392,9 @@ func newMap(a *args) any {
 func newSet(a *args) any {
 	d := newDict(true)
 	if len(a.list) > 0 && rank(a.list[0]) == 0 {
-		for _, v := range a.all(0) {
-			a.room(64)
-			d.put(v, nil)
-		}
+		items := a.all(0)
+		a.room(64*len(items) + size(a.any(0)))
+		d.putAll(items, nil)
 	}
 	return d
 }
