@@ -311,6 +311,21 @@ var (
 	}, "|"))
 )
 
+// differsByTable tells that answers differ as they are meant to for this kind of table:
+// docs/cql.md has the reasons.
+func (c *chance) differsByTable(text, ours, real string) bool {
+	switch {
+	case c.compact && strings.Contains(ours, "Some clustering keys are missing"):
+		return true
+	case ours == "error 0x2200: ...\n" && !strings.Contains(real, "error") && strings.Contains(text, "0x"): // bytes for a tuple
+		return slices.ContainsFunc(c.columns, func(col chanceColumn) bool { return strings.Contains(col.typ.String(), "tuple<") })
+	}
+	return (c.conditional || c.counting || c.wild) && calculatedTime.MatchString(text) // each node chose its own
+}
+
+// calculatedTime is a timestamp as the operand of a function or an operator.
+var calculatedTime = regexp.MustCompile(`(?i)([-+*/%(] *(max)?writetime\(|writetime\([^)]*\) *[-+*/%])`)
+
 // errorIn is the first error in an answer, without its values.
 func errorIn(answer string) string {
 	_, text, _ := strings.Cut(answer, "error ")
@@ -403,7 +418,7 @@ func (p *pair) world(seed uint64) {
 			before = append(before, a)
 			continue
 		}
-		if unequal.MatchString(real) || unequal.MatchString(ours) || faulty(a.text) || half {
+		if unequal.MatchString(real) || unequal.MatchString(ours) || faulty(a.text) || half || c.differsByTable(a.text, ours, real) {
 			p.count(&p.known.sum.meant)
 			if isSelect(a.text) || !half && strings.Contains(ours, "error") && strings.Contains(real, "error") {
 				continue
