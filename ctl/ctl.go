@@ -145,7 +145,7 @@ func (c *command) root() *cobra.Command {
 			c.output = "json"
 		}
 		if c.env.member == "" && c.selection.given() {
-			return c.onMembers(cmd.Context())
+			return c.onMembers(cmd)
 		}
 		return nil
 	}

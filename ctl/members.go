@@ -22,6 +22,8 @@ type selection struct {
 	all         bool
 	datacenters []string
 	racks       []string
+	// oneByOne tells whether the members must carry out a command one after the other.
+	oneByOne func(*cobra.Command) bool
 }
 
 func (s *selection) given() bool { return s.all || len(s.datacenters)+len(s.racks) > 0 }
@@ -78,6 +80,14 @@ func compareAddresses(a, b string) int {
 // membersAtOnce bounds how many nodes carry out a command at the same time.
 const membersAtOnce = 16
 
+// atOnce is how many members carry out a command at the same time.
+func (s *selection) atOnce(cmd *cobra.Command) int {
+	if s.oneByOne(cmd) {
+		return 1
+	}
+	return membersAtOnce
+}
+
 // outcome is what one member's command has printed, and its exit code.
 type outcome struct {
 	member   report.Member
@@ -87,12 +97,13 @@ type outcome struct {
 
 // onMembers runs the command line for each selected member, and shows what each says.
 // One that fails does not stop the others. The exit code is the worst.
-func (c *command) onMembers(ctx context.Context) error {
+func (c *command) onMembers(cmd *cobra.Command) error {
+	ctx := cmd.Context()
 	members, err := c.selection.members(ctx, c.node())
 	if err != nil {
 		return err
 	}
-	slots := make(chan struct{}, membersAtOnce)
+	slots := make(chan struct{}, c.selection.atOnce(cmd))
 	ends := make([]chan *outcome, len(members))
 	for i, m := range members {
 		ends[i] = make(chan *outcome, 1)

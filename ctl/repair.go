@@ -26,9 +26,7 @@ func (c *command) repair() *cobra.Command {
 			of := tables(args)
 			r.Keyspace, r.Tables = of.Keyspace, of.Tables
 			r.Hosts, r.Datacenters = listed(r.Hosts), listed(r.Datacenters)
-			if c.selection.all && !r.Local && len(r.Hosts)+len(r.Datacenters) == 0 && r.StartToken+r.EndToken == "" {
-				r.Primary = true // else all replicas of a range would begin to repair it
-			}
+			r.Primary = takesPrimaryRanges(r, &c.selection)
 			n := c.node()
 			job, err := operation.Repair.Ask(cmd.Context(), n, r)
 			if err == nil {
@@ -40,6 +38,8 @@ func (c *command) repair() *cobra.Command {
 			return c.show(job, func(w io.Writer) { fmt.Fprintf(w, "Repair of %s completed: %s\n", job.Target, job.Summary) })
 		},
 	}
+	// Two repairs of one range cannot run at the same time.
+	c.selection.oneByOne = func(run *cobra.Command) bool { return run == cmd && !takesPrimaryRanges(r, &c.selection) }
 	cmd.Long = cmd.Short + `.
 
 All data of the ranges is compared. What has not changed since the last time is read
@@ -48,7 +48,7 @@ replicas of all datacenters take part lets deleted rows go for good: -local, -dc
 -force and -skip-paxos mend what they find and prove nothing.`
 	f := cmd.Flags()
 	f.BoolVar(&r.Full, "full", false, "also read what has not changed since the last repair: finds files that have gone bad")
-	f.BoolVar(&r.Primary, "partitioner-range", false, "only ranges of which the node is the first replica (-pr): for a repair on each node")
+	f.BoolVar(&r.Primary, "partitioner-range", false, "only ranges of which the node is the first replica, with -local in its datacenter (-pr): for a repair on each node")
 	f.StringVar(&r.StartToken, "start-token", "", "the range begins behind this token (-st)")
 	f.StringVar(&r.EndToken, "end-token", "", "the range ends with this token (-et)")
 	f.StringArrayVar(&r.Datacenters, "in-dc", nil, "only replicas in these datacenters (-dc)")
@@ -68,6 +68,14 @@ replicas of all datacenters take part lets deleted rows go for good: -local, -dc
 	f.IntVarP(&r.Jobs, "job-threads", "j", 0, "how many sets of ranges are compared at once, from 1 to 4; the node decides if nobody says")
 	cmd.AddCommand(c.schedules()...)
 	return cmd
+}
+
+// takesPrimaryRanges tells whether each node repairs only the ranges of which it is the first
+// replica. Selected nodes do so by themselves where that leaves out no range. As in nodetool,
+// -st and -et count instead of -pr.
+func takesPrimaryRanges(r report.RepairRequest, s *selection) bool {
+	whole := s.given() && len(s.racks) == 0 && (len(s.datacenters) == 0 || r.Local)
+	return whole && len(r.Hosts)+len(r.Datacenters) == 0 || r.Primary && r.StartToken+r.EndToken == ""
 }
 
 // listed takes lists apart that were written with commas.

@@ -100,7 +100,7 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 }
 
 // sessionsOf checks a request, with nodetool's words where it has them.
-func (a *Actions) sessionsOf(r report.RepairRequest) (out []repair.Session, err error) {
+func (a *Actions) sessionsOf(r report.RepairRequest) ([]repair.Session, error) {
 	state := a.cluster.State()
 	me := state.Node(a.cluster.Self())
 	if me == nil {
@@ -113,6 +113,11 @@ func (a *Actions) sessionsOf(r report.RepairRequest) (out []repair.Session, err 
 	if err != nil {
 		return nil, err
 	}
+	return planSessions(state, me, a.gossip.Alive, tables, r)
+}
+
+// planSessions returns a session for each set of replicas of each keyspace.
+func planSessions(state *meta.State, me *meta.Node, alive func(helenus.HostID) bool, tables []*schema.Table, r report.RepairRequest) (out []repair.Session, err error) {
 	part, err := token.ParseRange(state.Partitioner, r.StartToken, r.EndToken)
 	if err != nil {
 		return nil, report.Errorf(report.Invalid, "%v", err)
@@ -129,17 +134,18 @@ func (a *Actions) sessionsOf(r report.RepairRequest) (out []repair.Session, err 
 			}
 			continue
 		}
-		mine := func(arc ring.RangeReplicas) bool {
-			if r.Primary {
-				return arc.Replicas[0].HostID == me.HostID
+		mine := func(arc ring.RangeReplicas) bool { return repairs(me, arc.Replicas, r) }
+		if r.Keyspace != "" && r.StartToken+r.EndToken != "" && !r.Primary {
+			others := func(arc ring.RangeReplicas) bool { return len(arc.Replicas) > 1 && !mine(arc) }
+			if foreign := repair.Group(placement, []token.Range{part}, others); len(foreign) > 0 {
+				return nil, errForeignRange(state.Partitioner, keyspace, foreign[0])
 			}
-			return slices.ContainsFunc(arc.Replicas, func(n *ring.Node) bool { return n.HostID == me.HostID })
 		}
 		for _, arcs := range repair.Group(placement, []token.Range{part}, mine) {
 			s := repair.Session{Tables: of[keyspace], Ranges: arcs.Ranges, Full: r.Full || r.Validate, Preview: r.Preview || r.Validate, Parallel: parallelOf(r),
 				SkipRounds: r.SkipPaxos, OnlyRounds: r.PaxosOnly}
 			for _, n := range arcs.Replicas {
-				if a.takesPart(n, me, r) {
+				if takesPart(n, me, alive, r) {
 					s.Replicas = append(s.Replicas, n.HostID)
 				}
 			}
@@ -151,7 +157,36 @@ func (a *Actions) sessionsOf(r report.RepairRequest) (out []repair.Session, err 
 			}
 		}
 	}
+	if len(out) == 0 && len(r.Hosts) > 0 {
+		return nil, errNoSharedRange(r.Hosts)
+	}
 	return out, nil
+}
+
+// repairs tells whether a node repairs a range with these replicas. With -pr it must be their
+// first one; with -local, too, the first one in its datacenter, so that the nodes of a
+// datacenter together repair all its ranges.
+func repairs(me *meta.Node, replicas []*ring.Node, r report.RepairRequest) bool {
+	for _, n := range replicas {
+		if n.HostID == me.HostID {
+			return true
+		}
+		if r.Primary && (!r.Local || n.Datacenter == me.Datacenter) {
+			return false
+		}
+	}
+	return false
+}
+
+func errForeignRange(p token.Partitioner, keyspace string, foreign repair.Arcs) error {
+	one := foreign.Ranges[0]
+	return report.Errorf(report.Invalid, "this node is no replica of (%s,%s] in keyspace %s, which is part of the range: repair that on %s, or the whole range with --all",
+		p.Format(one.Left), p.Format(one.Right), keyspace, foreign.Replicas[0].Endpoint.Addr())
+}
+
+func errNoSharedRange(hosts []string) error {
+	return report.Errorf(report.Invalid, "Specified hosts %s do not share range needed for repair. Either restrict repair ranges with -st/-et options, or specify one of the neighbors that share this range with this node",
+		strings.Join(hosts, ","))
 }
 
 func parallelOf(r report.RepairRequest) repair.Parallel {
@@ -164,9 +199,9 @@ func parallelOf(r report.RepairRequest) repair.Parallel {
 	return repair.AllAtOnce
 }
 
-func (a *Actions) takesPart(n *ring.Node, me *meta.Node, r report.RepairRequest) bool {
+func takesPart(n *ring.Node, me *meta.Node, alive func(helenus.HostID) bool, r report.RepairRequest) bool {
 	switch {
-	case r.Force && n.HostID != me.HostID && !a.gossip.Alive(n.HostID):
+	case r.Force && n.HostID != me.HostID && !alive(n.HostID):
 		return false
 	case r.Local && n.Datacenter != me.Datacenter:
 		return false
@@ -201,18 +236,17 @@ func checkRepair(state *meta.State, me *meta.Node, r report.RepairRequest) error
 	case len(r.Hosts) > 0 && !self:
 		return report.Errorf(report.Invalid, "The current host must be part of the repair")
 	case len(r.Hosts) == 1:
-		return report.Errorf(report.Invalid, "Specified hosts %s do not share range needed for repair. Either restrict repair ranges with -st/-et options, or specify one of the neighbors that share this range with this node",
-			strings.Join(r.Hosts, ","))
+		return errNoSharedRange(r.Hosts)
 	case len(r.Datacenters) > 0 && !slices.Contains(r.Datacenters, string(me.Datacenter)):
 		return report.Errorf(report.Invalid, "the local data center must be part of the repair; requested %s", strings.Join(r.Datacenters, ","))
 	case r.Primary && (len(r.Hosts) > 0 || len(r.Datacenters) > 0):
 		return report.Errorf(report.Invalid, "Primary range repair should be performed on all nodes in the cluster.")
-	case r.Primary && r.StartToken+r.EndToken != "":
-		return report.Errorf(report.Invalid, "-pr and -st or -et cannot be combined: name the range, or let the node take those of which it is the first replica")
 	case r.Pull && len(r.Hosts) != 2:
 		return report.Errorf(report.Invalid, "Pull repair can only be performed between two hosts. Please specify two hosts, one of which must be this host.")
 	case r.SkipPaxos && r.PaxosOnly:
 		return report.Errorf(report.Invalid, "-skip-paxos and -paxos-only cannot be combined")
+	case r.PaxosOnly && (r.Preview || r.Validate):
+		return report.Errorf(report.Invalid, "-paxos-only cannot be combined with --preview or --validate: it finishes conditional writes, and they change nothing")
 	case r.Jobs < 0 || r.Jobs > 4:
 		return report.Errorf(report.Invalid, "jobs is a number from 1 to 4, or 0: as the node decides")
 	case r.Sequential && r.DCParallel:

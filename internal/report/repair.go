@@ -4,7 +4,8 @@ package report
 type RepairRequest struct {
 	Keyspace string   `json:"keyspace,omitempty"` // empty: all that have replicas
 	Tables   []string `json:"tables,omitempty"`
-	// Primary leaves out ranges of which other nodes are the first replica.
+	// Primary leaves out ranges of which other nodes are the first replica; with Local,
+	// the first one in this node's datacenter.
 	Primary    bool   `json:"primary,omitempty"`
 	StartToken string `json:"start_token,omitempty"` // outside
 	EndToken   string `json:"end_token,omitempty"`   // inside
