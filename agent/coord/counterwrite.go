@@ -155,12 +155,21 @@ func (p *counterPartition) clientError(err error) error {
 	switch kind := wire.KindOf(err); {
 	case errors.Is(err, replica.ErrTooLate), kind == wire.Timeout, kind == wire.Unreachable:
 		return writeTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
+	case len(p.op.w.Targets) > 1 && invitesRetry(err): // the other partitions of the batch may be counted
+		return writeTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
 	case kind == wire.Overloaded:
 		return helenus.Errorf(helenus.CodeOverloaded, "The replica that leads this update of counters is overloaded: %s", cause(err))
 	case kind == 0 && isForClient(err) && replica.ReasonOf(err) == replica.ReasonUnknown:
 		return err
 	}
 	return writeFailure(p.request.Level, helenus.WriteCounter, 0, blockFor, []helenus.Failure{{From: p.leader.Endpoint, Reason: replica.ReasonOf(err)}})
+}
+
+// invitesRetry tells whether the client's error would say that nothing was written. Drivers
+// send such a request again by themselves.
+func invitesRetry(err error) bool {
+	told, ok := errors.AsType[*helenus.Error](err)
+	return wire.KindOf(err) == wire.Overloaded || ok && (told.Code == helenus.CodeUnavailable || told.Code == helenus.CodeOverloaded)
 }
 
 // ledCounterWrite is an update of counters that this node leads.

@@ -185,6 +185,23 @@ func TestCountedOnce(t *testing.T) {
 	})
 }
 
+// TestCounterBatchInvitesNoRetry: one partition of a batch is refused while others may be
+// counted. Drivers repeat what is Unavailable or Overloaded, so the client gets a time-out.
+func TestCounterBatchInvitesNoRetry(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}}, func(c *nodes) {
+		for _, refusal := range []error{helenus.Unavailable(helenus.Quorum, 2, 1), &wire.Error{Kind: wire.Overloaded}, helenus.Errorf(helenus.CodeOverloaded, "busy")} {
+			for _, partitions := range []int{1, 2} {
+				op := &counterWrite{c: c.all[0].coord, w: &Write{Targets: make([]Target, partitions)}}
+				p := counterPartition{op: op, target: Target{placement: c.state.Placement("ks")}, request: CountRequest{Level: helenus.Quorum}}
+				told, _ := errors.AsType[*helenus.Error](p.clientError(refusal))
+				if (told.Code == helenus.CodeWriteTimeout) != (partitions > 1) {
+					t.Errorf("%d partitions, %v: the client is told %v", partitions, refusal, told)
+				}
+			}
+		}
+	})
+}
+
 func TestCountAnswer(t *testing.T) {
 	for _, e := range []*helenus.Error{nil, {Code: helenus.CodeWriteFailure, Consistency: helenus.Quorum, Required: 2, Alive: 1, WriteType: helenus.WriteCounter,
 		Message: "no", Failures: []helenus.Failure{{From: netip.MustParseAddrPort("127.0.0.3:7000"), Reason: 2}}}} {
