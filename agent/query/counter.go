@@ -1,6 +1,7 @@
 package query
 
 import (
+	"math"
 	"slices"
 
 	"helenus"
@@ -36,6 +37,9 @@ func (o *addToCounter) apply(x *execution, m *modifyRun) error {
 		n, ok := types.ReadBigInt(v.Bytes)
 		if !ok {
 			return helenus.Invalid("Invalid null value for counter increment")
+		}
+		if t.minus && n == math.MinInt64 {
+			return helenus.Invalid("The negation of %d overflows supported counter precision (signed 8 bytes integer)", n)
 		}
 		if t.minus {
 			n = -n

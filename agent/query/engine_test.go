@@ -183,6 +183,11 @@ func TestBatchSize(t *testing.T) {
 			t.Errorf("%d bytes for %d keys: warnings %q, error %v", c.bytes, c.keys, got.warnings, got.err)
 		}
 	}
+	mustRun(t, to, "CREATE TABLE twin (k int PRIMARY KEY)")
+	twoTables := strings.Replace(text(60<<10, 1), "APPLY", "INSERT INTO twin (k) VALUES (0) APPLY", 1)
+	if got := mustRun(t, to, twoTables); len(got.warnings) > 0 {
+		t.Errorf("one key in two tables: warnings %q", got.warnings)
+	}
 }
 
 // A paging state is read with suspicion: it comes from a client.

@@ -493,8 +493,7 @@ func (m *modifyRun) warnBatch(x *execution) error {
 	if m.kind == helenus.WriteBatch {
 		m.warnOfNoGrace(x)
 	}
-	partitions := m.builder.Len()
-	if partitions < 2 {
+	if m.changesOnePartition() {
 		return nil
 	}
 	l := &x.engine.opts.Limits
@@ -512,11 +511,36 @@ func (m *modifyRun) warnBatch(x *execution) error {
 	if size > l.BatchWarnBytes {
 		x.warn(fmt.Sprintf("Batch for %s is of size %d, exceeding specified threshold of %d by %d.", names, size, l.BatchWarnBytes, size-l.BatchWarnBytes))
 	}
-	if m.kind == helenus.WriteUnloggedBatch && partitions > l.UnloggedBatchWarn {
+	if m.kind == helenus.WriteBatch || m.builder.Len() <= l.UnloggedBatchWarn {
+		return nil
+	}
+	if partitions := m.countKeys(); partitions > l.UnloggedBatchWarn {
 		x.warn(fmt.Sprintf("Unlogged batch covering %d partitions detected against %s. You should use a logged batch for atomicity, "+
 			"or asynchronous writes for performance.", partitions, tableList(tables)))
 	}
 	return nil
+}
+
+// changesOnePartition tells whether all changes have one keyspace and one partition key. Their
+// tables may differ: they have the same replicas, which apply them as one write.
+func (m *modifyRun) changesOnePartition() bool {
+	for i := 1; i < m.builder.Len(); i++ {
+		first, firstKey := m.builder.Partition(0)
+		if t, key := m.builder.Partition(i); t.Keyspace != first.Keyspace || !bytes.Equal(key, firstKey) {
+			return false
+		}
+	}
+	return true
+}
+
+// countKeys returns how many different partition keys the changes have.
+func (m *modifyRun) countKeys() int {
+	keys := map[string]bool{}
+	for i := range m.builder.Len() {
+		_, key := m.builder.Partition(i)
+		keys[string(key)] = true
+	}
+	return len(keys)
 }
 
 // warnOfNoGrace warns of tables whose part of a logged batch may not be written if the
