@@ -32,6 +32,8 @@ func (n *near) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, er
 	}
 	_ = c.Close() // err says more
 	switch {
+	case ctx.Err() != nil: // a node that is paused or cut off has refused nothing
+		return nil, err
 	case !withoutTLS(err):
 		return nil, &wire.Error{Kind: wire.Refused, To: wire.Target{Addr: at}, Reason: "no encrypted connection: " + err.Error()}
 	case !n.cfg.NodeTLS.Optional:

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"helenus/agent/config"
+	"helenus/agent/wire"
 	"helenus/internal/certificate"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
@@ -165,5 +167,36 @@ func TestWhomToEncrypt(t *testing.T) {
 				t.Errorf("%s: in clear to %v: %v, want %v", internode, places[i].Rack, got, want[i])
 			}
 		}
+	}
+}
+
+// silentNet connects to a peer that ends the caller's time when the handshake begins, and
+// never answers.
+type silentNet struct {
+	located
+	timeOver func()
+}
+
+func (s *silentNet) Dial(context.Context, string) (net.Conn, error) {
+	near, far := net.Pipe()
+	go func() {
+		_, _ = far.Read(make([]byte, 1))
+		s.timeOver()
+	}()
+	return near, nil
+}
+
+// TestSilentPeerRefusesNothing: a paused node accepts connections and does not answer the
+// handshake. It cannot be reached; nothing is wrong with its certificates.
+func TestSilentPeerRefusesNothing(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	n := &silentNet{timeOver: cancel}
+	a := onNet(t, n, &n.located, "", nil)
+	a.cfg.NodeTLS.Internode = config.EncryptAll
+	a.outboundTLS.config.Store(&tls.Config{MinVersion: tls.VersionTLS13})
+	a.outboundTLS.looked.Store(time.Now().Unix())
+	if _, err := (*near)(a).dialSecured(ctx, netip.MustParseAddrPort("10.0.0.9:7000")); err == nil || wire.KindOf(err) == wire.Refused {
+		t.Errorf("the error is %v", err)
 	}
 }
