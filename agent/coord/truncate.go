@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"helenus"
 	"helenus/agent/replica"
@@ -28,13 +29,15 @@ func (c *Coordinator) Truncate(ctx context.Context, state *meta.State, t *schema
 	}
 	if !p.InEveryQuorum(c.alive) {
 		nodes := p.Topology.Nodes()
-		live := 0
+		var down []string
 		for _, n := range nodes {
-			if c.alive(n) {
-				live++
+			if !c.alive(n) {
+				down = append(down, n.Endpoint.Addr().String())
 			}
 		}
-		return helenus.Unavailable(helenus.Quorum, len(nodes), live)
+		err := helenus.Unavailable(helenus.Quorum, len(nodes), len(nodes)-len(down))
+		err.Message += ": the nodes that are down could acknowledge writes among themselves. Start some of " + strings.Join(down, ", ")
+		return err
 	}
 	state, err := decide(ctx)
 	if err != nil {

@@ -43,6 +43,18 @@ func TestMends(t *testing.T) {
 	})
 }
 
+// TestSilentReplica: a replica is gone and nobody has noticed yet. The error says what to do.
+func TestSilentReplica(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.all[2].stop()
+		c.all[2].done.Wait()
+		_, err := c.all[0].repairs.Run(context.Background(), c.session())
+		if want := "replica 127.0.0.3 does not answer: repair again when it is back"; !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%v, want %q", err, want)
+		}
+	})
+}
+
 // TestMendsAnything: whatever lies where, all replicas end with the same, and a second
 // repair finds nothing.
 func TestMendsAnything(t *testing.T) {

@@ -353,6 +353,8 @@ func (x *session) failed(i int, err error) error {
 		return err
 	case replica.ReasonOf(err) == replica.ReasonStale:
 		return helenus.Invalid("the replicas changed while the repair ran, or somebody ended it: repair again (%s)", err.Error())
+	case wire.KindOf(err) == wire.Unreachable || wire.KindOf(err) == wire.Timeout:
+		return fmt.Errorf("replica %s does not answer: repair again when it is back (%w)", x.to[i].Addr.Addr(), err)
 	}
 	return fmt.Errorf("replica %s: %w", x.to[i].Addr.Addr(), err)
 }

@@ -176,8 +176,12 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 				"ctl movement shows how far it is", t.QualifiedName(), s.Movement.Began, s.Movement.Phase)
 		}
 		if other := s.repairOf(id, r.Ranges); other != nil {
-			return nil, helenus.Invalid("table %s is being repaired in some of these ranges already, by node %s (repair %s): wait until that has ended, or cancel it",
-				t.QualifiedName(), other.Host, other.ID)
+			by := other.Host.String()
+			if n := s.Node(other.Host); n != nil {
+				by = n.Broadcast.Addr().String()
+			}
+			return nil, helenus.Invalid("table %s is being repaired in some of these ranges already, by node %s: wait until that has ended, or cancel it (ctl repair_admin cancel -f -s %s)",
+				t.QualifiedName(), by, other.ID)
 		}
 	}
 	n := s.clone()

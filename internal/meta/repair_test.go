@@ -85,7 +85,7 @@ func TestRepairsRefused(t *testing.T) {
 	refused(s, stranger, "no member")
 	refused(s, lost, "does not exist")
 	running := must(t, s, repairOf(1, 1000, arc(100, 200)))
-	refused(running, repairOf(2, 1000, arc(150, 160)), "being repaired in some of these ranges already")
+	refused(running, repairOf(2, 1000, arc(150, 160)), "being repaired in some of these ranges already, by node "+s.Node(running.Repairs[0].Host).Broadcast.Addr().String())
 	refused(running, repairOf(1, 1000, arc(300, 310)), "id of its own")
 	must(t, running, repairOf(2, 1000, arc(200, 100)))
 }
