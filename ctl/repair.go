@@ -38,8 +38,7 @@ func (c *command) repair() *cobra.Command {
 			return c.show(job, func(w io.Writer) { fmt.Fprintf(w, "Repair of %s completed: %s\n", job.Target, job.Summary) })
 		},
 	}
-	// Two repairs of one range cannot run at the same time.
-	c.selection.oneByOne = func(run *cobra.Command) bool { return run == cmd && !takesPrimaryRanges(r, &c.selection) }
+	c.selection.oneByOne = func(run *cobra.Command) bool { return run == cmd && sharesRanges(r, &c.selection) }
 	cmd.Long = cmd.Short + `.
 
 All data of the ranges is compared. What has not changed since the last time is read
@@ -76,6 +75,12 @@ replicas of all datacenters take part lets deleted rows go for good: -local, -dc
 func takesPrimaryRanges(r report.RepairRequest, s *selection) bool {
 	whole := s.given() && len(s.racks) == 0 && (len(s.datacenters) == 0 || r.Local)
 	return whole && len(r.Hosts)+len(r.Datacenters) == 0 || r.Primary && r.StartToken+r.EndToken == ""
+}
+
+// sharesRanges tells whether two selected nodes may repair the same range. The cluster allows
+// one repair of a range at a time, even if each stays in a datacenter of its own.
+func sharesRanges(r report.RepairRequest, s *selection) bool {
+	return !takesPrimaryRanges(r, s) || r.Local && len(s.datacenters) != 1
 }
 
 // listed takes lists apart that were written with commas.

@@ -40,7 +40,7 @@ func TestRepairOnSeveralMembers(t *testing.T) {
 		primary bool
 	}{
 		{"--all", 4, true},
-		{"--all -local", 4, true},
+		{"--all -local", 1, true},
 		{"--all -st 1 -et 5", 4, true},
 		{"--dc dc1 -local", 3, true},
 		{"--dc dc1 -pr", 3, true},
