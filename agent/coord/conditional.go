@@ -96,6 +96,9 @@ func (r *paxosRun) attempt(op *CAS) (again bool, err error) {
 	if update == nil {
 		return r.confirmFound(f)
 	}
+	if !f.applied && len(f.update) > carriedBytesMax {
+		return true, r.applyFound(f)
+	}
 	if !f.applied {
 		if update, err = mergeUpdates(f.update, update, r.command.Table, r.c.opts.Partitioner); err != nil {
 			return false, err
@@ -107,6 +110,29 @@ func (r *paxosRun) attempt(op *CAS) (again bool, err error) {
 		return again, err
 	}
 	return false, r.waitForCommit(r.ballot, update, newest, op.Consistency)
+}
+
+// carriedBytesMax limits the update that a proposal takes over from the round before it. On a
+// busy partition each round may find the last one not applied yet. Without a limit each would
+// carry all before it.
+const carriedBytesMax = 8 << 10
+
+// applyFound has a majority apply the round that was found, so that the next attempt need not
+// carry it (rule 9). This attempt must not leave it out: a replica that applies it now may have
+// given another coordinator a promise, and rows without it.
+func (r *paxosRun) applyFound(f *roundSummary) error {
+	if !f.decided {
+		if again, err := r.propose(f, f.update, f.newest); again || err != nil {
+			return err
+		}
+		f.ballot = r.ballot
+	}
+	r.trace.Event("Applying the round before: it is too large to carry")
+	if r.commitAndWait(f.ballot, f.update, f.newest, quorumOf(r.serial)) != nil {
+		return r.errTimeout()
+	}
+	r.appliedBallot = f.ballot
+	return nil
 }
 
 // finishEarlierRound ends a statement if one of its own earlier rounds has taken effect
@@ -175,9 +201,7 @@ func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, le
 		r.commit(b, update, newest, level, func(error) {})
 		return nil
 	}
-	done := make(chan error, 1)
-	r.commit(b, update, newest, level, func(err error) { done <- err })
-	err := <-done
+	err := r.commitAndWait(b, update, newest, level)
 	var told *helenus.Error
 	if errors.As(err, &told) && told.Code == helenus.CodeUnavailable { // it would say that nothing was written
 		r.commit(b, update, newest, helenus.Any, func(error) {})

@@ -31,8 +31,6 @@ func (c *Coordinator) Finish(t *schema.Table, key []byte) (err error) {
 			}
 			f.ballot = r.ballot
 		}
-		done := make(chan error, 1)
-		r.commit(f.ballot, f.update, f.newest, helenus.All, func(err error) { done <- err })
-		return <-done
+		return r.commitAndWait(f.ballot, f.update, f.newest, helenus.All)
 	}
 }

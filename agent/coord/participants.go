@@ -49,10 +49,7 @@ func (c *Coordinator) findParticipants(state *meta.State, keyspace string, key r
 	if p == nil {
 		return e, helenus.Invalid("keyspace %s does not exist", keyspace)
 	}
-	quorum, local := helenus.Quorum, c.opts.Datacenter
-	if serial == helenus.LocalSerial {
-		quorum = helenus.LocalQuorum
-	}
+	quorum, local := quorumOf(serial), c.opts.Datacenter
 	takesPart := func(n *ring.Node) bool { return serial != helenus.LocalSerial || n.Datacenter == local }
 	tok := c.opts.Partitioner.Token(key.Bytes)
 	e.sets = [2][]*ring.Node{p.Replicas(tok), p.SecondWriteSet(tok)}
@@ -168,4 +165,12 @@ func (p *poll) next(before time.Time) *paxosCall {
 func (p *poll) heard(v *paxosCall) *paxosCall {
 	p.open = p.open.minus(v.votes)
 	return v
+}
+
+// quorumOf returns the plain consistency level that needs the same replicas as a serial one.
+func quorumOf(serial helenus.Consistency) helenus.Consistency {
+	if serial == helenus.LocalSerial {
+		return helenus.LocalQuorum
+	}
+	return helenus.Quorum
 }

@@ -40,6 +40,10 @@ type paxosRun struct {
 	contentions       int
 	enlarged          int // how often the limit on rows in answers was raised
 
+	// appliedBallot is a round that a majority has applied. Promises of replicas that have not
+	// do not count.
+	appliedBallot paxos.Ballot
+
 	// The result of the last poll.
 	received votes
 	failures []helenus.Failure
@@ -154,6 +158,8 @@ func (r *paxosRun) promises(p *poll) (answers []*paxos.Answer, stale bool, refus
 		case v.answer.Refused:
 			refused++
 			r.latest = max(r.latest, v.answer.Ballot.Micros())
+		case r.appliedBallot.After(v.answer.Ballot), r.appliedBallot == v.answer.Ballot && v.answer.Open:
+			// As if the answer was lost: with it the round would have to be carried.
 		default:
 			answers = append(answers, &v.answer)
 			r.received = r.received.plus(v.votes)
@@ -286,4 +292,11 @@ func (r *paxosRun) commit(b paxos.Ballot, update []byte, newest int64, level hel
 		m.write.Stamp, m.write.decided = newest, true
 	}
 	r.c.startWrite(&m.write)
+}
+
+// commitAndWait is commit for a caller that waits for its end.
+func (r *paxosRun) commitAndWait(b paxos.Ballot, update []byte, newest int64, level helenus.Consistency) error {
+	done := make(chan error, 1)
+	r.commit(b, update, newest, level, func(err error) { done <- err })
+	return <-done
 }

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -107,4 +108,44 @@ func readsFinish(c *counters) {
 	if len(c.told) < 5 {
 		c.Errorf("both reads were to succeed: %+v", c.told)
 	}
+}
+
+// largeRow writes a row of its own with a value of rowBytes.
+type largeRow struct {
+	*adding
+	row, rowBytes int
+}
+
+// Mutation implements CASOwner.
+func (o largeRow) Mutation(micros int64) ([]byte, error) {
+	w, _ := o.c.newWrite(helenus.Quorum, "ks", fmt.Sprintf("partition %d\nrow %d live=%d v=%s@%[3]d", o.k, o.row, micros, strings.Repeat("x", o.rowBytes)))
+	return w.Mutation, nil
+}
+
+// TestRoundsDoNotGrow: the coordinator's own replica answers first and applies nothing, so each
+// round finds the one before not applied. Proposals stay small, and no row is lost.
+func TestRoundsDoNotGrow(t *testing.T) {
+	const rows, rowBytes = 20, 3000
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, latency: time.Millisecond}, func(c *nodes) {
+		k := c.key(0)
+		resume := c.all[0].disk.pause()
+		for i := range rows {
+			a := &adding{c: c, k: k, done: make(chan error, 1)}
+			c.all[0].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial, Consistency: helenus.Any, Done: largeRow{a, i, rowBytes}})
+			if err := <-a.done; err != nil {
+				t.Errorf("row %d: %v", i, err)
+			}
+		}
+		r := c.all[0].coord.newPaxosRun(c.state, helenus.Serial, c.command("ks", k), nil)
+		if f, err := r.prepare(); err != nil {
+			t.Error(err)
+		} else if len(f.update) > carriedBytesMax+2*rowBytes {
+			t.Errorf("the last round has %d bytes", len(f.update))
+		}
+		text, err := c.read(0, helenus.Serial, c.command("ks", k))
+		if got := strings.Count(text, strings.Repeat("x", rowBytes)); got != rows || err != nil {
+			t.Errorf("%d rows of %d are there: %v", got, rows, err)
+		}
+		resume()
+	})
 }
