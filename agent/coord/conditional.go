@@ -96,7 +96,7 @@ func (r *paxosRun) attempt(op *CAS) (again bool, err error) {
 	if update == nil {
 		return r.confirmFound(f)
 	}
-	if !f.applied && len(f.update) > carriedBytesMax {
+	if !f.applied && len(f.update) > carriedBytesMax(len(update)) {
 		return true, r.applyFound(f)
 	}
 	if !f.applied {
@@ -114,8 +114,8 @@ func (r *paxosRun) attempt(op *CAS) (again bool, err error) {
 
 // carriedBytesMax limits the update that a proposal takes over from the round before it. On a
 // busy partition each round may find the last one not applied yet. Without a limit each would
-// carry all before it.
-const carriedBytesMax = 8 << 10
+// carry all before it. A few updates like the statement's own cost less than further trips.
+func carriedBytesMax(ownBytes int) int { return min(max(8<<10, 3*ownBytes), 1<<20) }
 
 // applyFound has a majority apply the round that was found, so that the next attempt need not
 // carry it (rule 9). This attempt must not leave it out: a replica that applies it now may have

@@ -139,7 +139,7 @@ func TestRoundsDoNotGrow(t *testing.T) {
 		r := c.all[0].coord.newPaxosRun(c.state, helenus.Serial, c.command("ks", k), nil)
 		if f, err := r.prepare(); err != nil {
 			t.Error(err)
-		} else if len(f.update) > carriedBytesMax+2*rowBytes {
+		} else if len(f.update) > 5*rowBytes {
 			t.Errorf("the last round has %d bytes", len(f.update))
 		}
 		text, err := c.read(0, helenus.Serial, c.command("ks", k))
