@@ -67,3 +67,10 @@ func TestRepairOnSeveralMembers(t *testing.T) {
 		})
 	}
 }
+
+// TestRangeCountsInsteadOfPrimary: nodetool repairs the whole range then.
+func TestRangeCountsInsteadOfPrimary(t *testing.T) {
+	if takesPrimaryRanges(report.RepairRequest{Primary: true, StartToken: "1", EndToken: "5"}, &selection{}) {
+		t.Error("-pr leaves out parts of the range")
+	}
+}
