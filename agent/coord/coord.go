@@ -181,7 +181,7 @@ func (c *Coordinator) Read(r *Read) {
 		r.Done.ReadDone(r)
 		return
 	}
-	r.began = c.deadlines.now()
+	r.began, r.apart = c.deadlines.now(), false
 	c.startRead(r)
 }
 

@@ -22,6 +22,9 @@ type rangeParts struct {
 	end     row.Bound
 	done    bool
 	scratch [2]contacts
+	// apart joins only ranges that have the same replicas. Otherwise a part may have just
+	// enough replicas, and none that could answer in place of one that has died.
+	apart bool
 }
 
 // splitRange begins to split the range of a command.
@@ -72,6 +75,9 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 	for a.at < a.last {
 		// If the next range has too few live replicas, the read fails when it gets there.
 		if err := a.chooseContacts(&a.scratch[0], a.at+1); err != nil || !a.c.intersect(&a.scratch[1], to, &a.scratch[0], a.p, a.cl) {
+			break
+		}
+		if a.apart && len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
 			break
 		}
 		to.nodes = append(to.nodes[:0], a.scratch[1].nodes...)

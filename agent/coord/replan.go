@@ -2,6 +2,7 @@ package coord
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"helenus"
@@ -117,9 +118,15 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 	return false
 }
 
-// retryRead plans a read again if its replicas have changed. It returns false if err is
-// final.
+// retryRead plans a read again if its replicas have changed, or once if it reads a range
+// and has met a dead replica. It returns false if err is final.
 func (c *Coordinator) retryRead(r *Read, err error) bool {
+	if err != nil && r.Command.Keys == nil && !r.apart && metDeadReplica(err) {
+		r.apart, r.Tombstones = true, 0
+		r.Trace.Event("Planning the read again: a replica is down")
+		c.startRead(r)
+		return true
+	}
 	if !c.isStale(err) {
 		return false
 	}
@@ -138,4 +145,10 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 	})
 	return true
+}
+
+// metDeadReplica tells whether a read has failed at a replica that could not be reached.
+func metDeadReplica(err error) bool {
+	var e *helenus.Error
+	return errors.As(err, &e) && slices.ContainsFunc(e.Failures, func(f helenus.Failure) bool { return f.Reason == replica.ReasonNodeDown })
 }

@@ -153,6 +153,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 		c.stats.Unavailable.Add(1)
 		return false, helenus.Unavailable(x.r.Consistency, ring.BlockFor(x.r.Consistency, x.p.Strategy, c.opts.Datacenter), 0)
 	}
+	x.rangeParts.apart = x.r.apart
 	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
 	x.small = false
 	who := &x.contacts

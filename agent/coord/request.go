@@ -73,6 +73,7 @@ type Read struct {
 	Took       time.Duration // set at the end; 0: it was not measured
 
 	began time.Duration // of deadlines.now
+	apart bool          // see rangeParts.apart
 }
 
 // ReadOwner takes the rows of a read.
