@@ -2,6 +2,7 @@ package meta
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -130,7 +131,8 @@ func checkNode(s *State, n *Node) error {
 			continue
 		}
 		if other.Broadcast == n.Broadcast && !mayMove {
-			return fmt.Errorf("meta: address %s belongs to node %s; a new node that shall take its place says so by replace_address_first_boot", n.Broadcast, other.HostID)
+			return fmt.Errorf("meta: address %s belongs to node %s%s", n.Broadcast, other.HostID,
+				cmp.Or(s.wayOutOfJoining(other), "; a new node that shall take its place says so by replace_address_first_boot"))
 		}
 		for _, t := range n.Tokens {
 			if slices.Contains(other.Tokens, t) {

@@ -144,8 +144,11 @@ func (s *State) replaceable(node *Node) (*Node, error) {
 	switch {
 	case dead == nil:
 		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is no member", node.HostID, node.Replaces)
+	case dead.State == ring.Joining:
+		return nil, fmt.Errorf("meta: node %s cannot replace %s%s", node.HostID, node.Replaces, s.wayOutOfJoining(dead))
 	case dead.State != ring.Normal:
-		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is %s", node.HostID, node.Replaces, strings.ToLower(dead.State.String()))
+		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is %s: take that back first (ctl movement abort)",
+			node.HostID, node.Replaces, strings.ToLower(dead.State.String()))
 	case !samePlace(dead, node):
 		return nil, fmt.Errorf("meta: node %s is in datacenter %s, rack %s, and %s, which it replaces, is in %s, %s: the new node must be in the same",
 			node.HostID, node.Datacenter, node.Rack, node.Replaces, dead.Datacenter, dead.Rack)
@@ -157,6 +160,18 @@ func (s *State) replaceable(node *Node) (*Node, error) {
 		}
 	}
 	return dead, nil
+}
+
+// wayOutOfJoining ends a sentence about a node that was lost while it joined, and says how
+// to get rid of it. It is empty for other nodes.
+func (s *State) wayOutOfJoining(n *Node) string {
+	switch {
+	case n.State != ring.Joining:
+		return ""
+	case s.Movement != nil && s.Movement.Changes(n.HostID):
+		return ", which is joining: if it is lost, take its joining back first (ctl movement abort)"
+	}
+	return fmt.Sprintf(", which is joining: if it is lost, remove it first (ctl removenode %s)", n.HostID)
 }
 
 func samePlace(a, b *Node) bool { return a.Datacenter == b.Datacenter && a.Rack == b.Rack }
