@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/wire"
 	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 )
@@ -91,6 +92,37 @@ func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch
 		return 0, Failed(ReasonStale, "the replicas have changed in epoch %d, and the request was planned in epoch %d", e, planned)
 	}
 	return counter, nil
+}
+
+// AsWrite runs a change of the store that is no mutation behind the fence, like a write that
+// was planned in an epoch.
+func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
+	counter, err := r.admit(planned, writersEpoch)
+	if err != nil {
+		return err
+	}
+	defer r.fence.leave(counter)
+	return change()
+}
+
+// plannedIn returns the epoch by which the fence judges another node's mutation. A node that
+// has left learns no newer metadata, and still hands its hints over, as batches. Their keeper
+// finds the replicas itself, so only a truncation makes them stale.
+func (r *Replica) plannedIn(m *Mutation, from helenus.HostID) meta.Epoch {
+	if r.opts.States == nil {
+		return m.Epoch
+	}
+	s := r.opts.States.State()
+	if m.Epoch >= s.WritersEpoch || s.Node(from) != nil || m.Epoch < r.LastTruncation() {
+		return m.Epoch
+	}
+	planned, batches := s.WritersEpoch, s.Schema.Find("system", "batches")
+	eachPartition(m.Bytes, func(id schema.TableID, _ []byte) {
+		if batches == nil || id != batches.ID {
+			planned = m.Epoch
+		}
+	})
+	return planned
 }
 
 func readersEpoch(s *meta.State) meta.Epoch { return s.ReadersEpoch }

@@ -192,7 +192,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	if s == nil {
 		s = &servedWrite{r: r}
 	}
-	s.request, s.write.Epoch, s.write.Mutation, s.write.Began, s.write.Owner = q, m.Epoch, m.Bytes, m.Began, s
+	s.request, s.write.Epoch, s.write.Mutation, s.write.Began, s.write.Owner = q, r.plannedIn(m, q.From), m.Bytes, m.Began, s
 	s.write.Stamp, s.write.Restamped, s.write.Decided = m.Stamp, m.Restamped, m.Decided
 	r.Write(&s.write)
 }
