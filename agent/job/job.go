@@ -75,6 +75,7 @@ type entry struct {
 // Progress is how the work tells how far it is. Its methods may be called from
 // any goroutine.
 type Progress struct {
+	id          string
 	done, total atomic.Int64
 	unit        atomic.Pointer[string]
 	said        atomic.Pointer[string]
@@ -82,6 +83,9 @@ type Progress struct {
 	mu      sync.Mutex // guards what follows, and is held while the job is cancelled
 	refusal string     // why it cannot be cancelled; empty: it can
 }
+
+// ID is that of the job. It stays the same when the job begins again after a restart.
+func (p *Progress) ID() string { return p.id }
 
 // Begin says how much there is to do, and in which unit.
 func (p *Progress) Begin(total int64, unit string) {
@@ -187,7 +191,7 @@ func (j *Journal) Resume() {
 
 func (j *Journal) start(e *entry, run work) (report.Job, error) {
 	ctx, cancel := context.WithCancel(j.ctx)
-	e.progress, e.cancel = &Progress{}, cancel
+	e.progress, e.cancel = &Progress{id: e.job.ID}, cancel
 	e.job.State, e.job.Started = report.Running, time.Now().UTC().Truncate(time.Millisecond)
 	if err := j.admit(e); err != nil {
 		cancel()

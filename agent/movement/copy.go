@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"helenus"
 	"helenus/agent/stream"
@@ -39,17 +40,13 @@ func (m *Mover) copies(ctx context.Context, s *meta.State) {
 	defer m.progress.end()
 	defer m.setWaiting(nil)
 	m.opts.Log.Info("this node copies data", "movement", began)
-	if err := m.cursor.open(began); err != nil {
-		m.opts.Log.Warn("what this node had copied before its restart is not known, all is copied again", "error", err)
-	}
-	left := slices.DeleteFunc(m.units(s), func(u unit) bool { return m.cursor.has(u.table.ID, u.copy.Range) })
-	o := order{epoch: began, lossy: s.Movement.Lossy, cursor: &m.cursor, damaged: map[origin]bool{}}
+	left := m.rest(&m.cursor, began, m.units(s))
+	o := order{epoch: began, lossy: s.Movement.Lossy, cursor: &m.cursor, damaged: map[origin]bool{}, tell: m.setWaiting}
 	for len(left) > 0 && ctx.Err() == nil {
 		var err error
 		known := len(o.damaged)
 		if left, err = m.round(ctx, o, left); err != nil && ctx.Err() == nil {
 			m.opts.Log.Warn("not all data could be copied yet, it is tried again", "movement", began, "copies", len(left), "error", err)
-			m.setWaiting(err)
 			wait := retryAfter
 			if stream.IsDamaged(err) && len(o.damaged) == known { // nobody else has the data
 				wait = damagedRetryAfter
@@ -63,6 +60,14 @@ func (m *Mover) copies(ctx context.Context, s *meta.State) {
 	}
 }
 
+// rest opens a cursor, and returns the units that it does not have.
+func (m *Mover) rest(c *cursor, began meta.Epoch, units []unit) []unit {
+	if err := c.open(began); err != nil {
+		m.opts.Log.Warn("what this node had copied before its restart is not known, all is copied again", "error", err)
+	}
+	return slices.DeleteFunc(units, func(u unit) bool { return c.has(u.table.ID, u.copy.Range) })
+}
+
 // order is what holds for all copies that are made together.
 type order struct {
 	epoch  meta.Epoch // that sources must have applied
@@ -70,6 +75,9 @@ type order struct {
 	cursor *cursor    // notes what is copied; nil: nobody does
 	// damaged are sources with a damaged file. They are asked only for what others cannot give.
 	damaged map[origin]bool
+	// tell gets the first failure of a round at once, as the round may go on for hours, and nil
+	// when data comes in a round without a failure.
+	tell func(error)
 }
 
 // origin is a table at a source.
@@ -112,6 +120,8 @@ type batch struct {
 // still to be copied.
 func (m *Mover) round(ctx context.Context, o order, units []unit) (left []unit, err error) {
 	batches, failed, err := m.plan(o, units)
+	news := &roundNews{tell: o.tell}
+	news.failed(err)
 	sources := map[int]int{} // of each unit, that are still to give their data
 	for _, b := range batches {
 		for _, i := range b.units {
@@ -139,13 +149,16 @@ func (m *Mover) round(ctx context.Context, o order, units []unit) (left []unit, 
 		if err = errors.Join(err, r.err); o.cursor != nil {
 			err = errors.Join(err, o.cursor.add(r.table.ID, done))
 		}
+		if ctx.Err() == nil {
+			news.failed(err)
+		}
 	}
 	for _, b := range batches {
 		if running == fetchesMax {
 			end()
 		}
 		running++
-		go func() { results <- result{b, m.fetch(ctx, o, b)} }()
+		go func() { results <- result{b, m.fetch(ctx, o, b, news.came)} }()
 	}
 	for running > 0 {
 		end()
@@ -158,7 +171,32 @@ func (m *Mover) round(ctx context.Context, o order, units []unit) (left []unit, 
 	return left, err
 }
 
-func (m *Mover) fetch(ctx context.Context, o order, b *batch) error {
+// roundNews keeps a failure of one copy in view while others go on.
+type roundNews struct {
+	tell func(error)
+
+	mu      sync.Mutex // guards what follows, and is held while tell runs
+	failure error
+}
+
+func (n *roundNews) failed(err error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if err != nil && n.failure == nil {
+		n.failure = err
+		n.tell(err)
+	}
+}
+
+func (n *roundNews) came() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.failure == nil {
+		n.tell(nil)
+	}
+}
+
+func (m *Mover) fetch(ctx context.Context, o order, b *batch, came func()) error {
 	c := stream.Copy{From: wire.Target{ID: b.from.HostID, Addr: b.from.Endpoint}, Epoch: o.epoch, Table: b.table, Ranges: token.Normalize(b.ranges)}
 	var total, done int64
 	err := m.take(ctx, c, func(n int64) {
@@ -167,7 +205,7 @@ func (m *Mover) fetch(ctx context.Context, o order, b *batch) error {
 	}, func(n int64) {
 		done += n
 		m.progress.done.Add(n)
-		m.setWaiting(nil)
+		came()
 	})
 	if err != nil { // nothing of it is kept
 		m.progress.done.Add(-done)

@@ -17,14 +17,15 @@ import (
 	"helenus/store/vfs"
 )
 
-// cursor is what this node has copied for one movement. It is on disk, so that a node
+// cursor is what this node has copied for one movement or rebuild. It is on disk, so that a node
 // that restarts in the middle copies only the rest. docs/format/movement.md has its file.
 // Only the goroutine that copies uses it.
 type cursor struct {
 	fs   vfs.FS
 	name string
+	job  string // of a rebuild; what another one has copied does not count
 
-	began  meta.Epoch // the movement; data of another one does not count
+	began  meta.Epoch // when the writers last changed; older data does not count
 	copied map[schema.TableID][]token.Range
 }
 
@@ -37,6 +38,7 @@ const (
 type cursorFile struct {
 	Version int                    `json:"version"`
 	Began   uint64                 `json:"began"`
+	Job     string                 `json:"job,omitempty"`
 	Copied  map[string][][2][]byte `json:"copied"` // by table id
 }
 
@@ -58,7 +60,7 @@ func (c *cursor) open(began meta.Epoch) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", c.name, err)
 	}
-	if meta.Epoch(f.Began) != began || f.Version != cursorVersion {
+	if meta.Epoch(f.Began) != began || f.Job != c.job || f.Version != cursorVersion {
 		return nil
 	}
 	for text, ranges := range f.Copied {
@@ -111,7 +113,7 @@ func (c *cursor) add(id schema.TableID, ranges []token.Range) error {
 		return nil
 	}
 	c.copied[id] = token.Normalize(append(c.copied[id], ranges...))
-	f := cursorFile{Version: cursorVersion, Began: uint64(c.began), Copied: map[string][][2][]byte{}}
+	f := cursorFile{Version: cursorVersion, Began: uint64(c.began), Job: c.job, Copied: map[string][][2][]byte{}}
 	for id, ranges := range c.copied {
 		var out [][2][]byte
 		for _, r := range ranges {

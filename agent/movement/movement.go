@@ -125,8 +125,8 @@ func (m *Mover) Progress() (done, total int64) {
 	return m.progress.done.Load(), m.progress.total.Load()
 }
 
-// Waiting says why this node's last copies for a movement have failed; nil: none has, or
-// data has come since.
+// Waiting says why some of this node's copies for a movement have failed; nil: none has, or
+// they are tried again and data comes.
 func (m *Mover) Waiting() error {
 	if why := m.waiting.Load(); why != nil {
 		return *why

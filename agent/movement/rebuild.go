@@ -2,6 +2,7 @@ package movement
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -19,6 +20,10 @@ type Rebuild struct {
 	Keyspace string        // empty: all
 	Ranges   []token.Range // nil: all that the node is a replica of
 	From     func(*ring.Node) bool
+	// Job names the rebuild, so that it copies only the rest after a restart. Empty: it has no name.
+	Job string
+	// Tell is told what operators should know about it. It may be nil.
+	Tell func(string)
 }
 
 const (
@@ -30,11 +35,14 @@ const (
 )
 
 // Rebuild copies this node's data again. Where ALTER KEYSPACE brings data at the
-// moment, it waits until that has ended, and leaves these keyspaces alone. When replicas
-// change meanwhile it begins anew after that: what is on its way then may be from a node
-// that nobody knows any more, and bring deleted rows back.
+// moment, it waits until that has ended, and leaves the keyspaces alone of which this node
+// had nothing before. When replicas change meanwhile it begins anew after that: what is on its
+// way then may be from a node that nobody knows any more, and bring deleted rows back.
 func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 	came, err := m.settle(ctx)
+	if err == nil {
+		err = m.missed(r, came)
+	}
 	for err == nil {
 		var changed bool
 		if changed, err = m.rebuild(ctx, r, came); !changed {
@@ -68,7 +76,11 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (c
 	defer cancel()
 	m.progress.begin()
 	defer m.progress.end()
-	o := order{epoch: s.Epoch, damaged: map[origin]bool{}}
+	o := order{epoch: s.Epoch, damaged: map[origin]bool{}, tell: func(error) {}} // its job tells
+	if r.Job != "" {
+		o.cursor = &cursor{fs: m.opts.FS, name: m.opts.Cursor + "-again", job: r.Job}
+		units = m.rest(o.cursor, s.WritersEpoch, units)
+	}
 	for fruitless := 0; len(units) > 0; {
 		left, err := m.round(ctx, o, units)
 		if fruitless++; len(left) < len(units) {
@@ -87,12 +99,29 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (c
 	return false, nil
 }
 
-// settle waits until the data of all altered keyspaces has moved, and returns their
-// names.
+// missed is the error of a rebuild that has waited for a keyspace which has not come.
+func (m *Mover) missed(r Rebuild, came map[string]bool) error {
+	s := m.opts.States.State()
+	for _, ks := range s.Schema.Sorted() {
+		if came[ks.Name] && (r.Keyspace == "" || r.Keyspace == ks.Name) && !m.holds(s, ks.Replication) {
+			return helenus.Invalid("keyspace %s has not come to this node: the change of its replication was taken back. Alter the keyspace again", ks.Name)
+		}
+	}
+	return nil
+}
+
+// holds tells whether a replication makes this node a replica of anything.
+func (m *Mover) holds(s *meta.State, r schema.Replication) bool {
+	strategy, err := ring.NewStrategy(r.Class, r.Options)
+	return err == nil && len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
+}
+
+// settle waits until the data of all altered keyspaces has moved, and returns the names of
+// those that are new to this node.
 func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
 	came = map[string]bool{}
 	began := time.Now()
-	for {
+	for seen := (*meta.State)(nil); ; {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
 		waiting := s.Altered
 		if s.Movement != nil {
@@ -102,8 +131,9 @@ func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
 		if len(waiting) == 0 {
 			return came, nil
 		}
-		for _, k := range waiting {
-			came[k.Keyspace] = true
+		if s != seen {
+			seen = s
+			m.noteComing(s, came)
 		}
 		if err := m.Blocked(ctx, s); err != nil && s.Movement == nil && time.Since(began) > blockedTime {
 			return came, err
@@ -116,6 +146,25 @@ func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
 		}
 		if wait.Stop(); ctx.Err() != nil {
 			return came, ctx.Err()
+		}
+	}
+}
+
+// noteComing adds the keyspaces to came that a changed replication brings to this node, and
+// of which it has nothing yet.
+func (m *Mover) noteComing(s *meta.State, came map[string]bool) {
+	before := map[string]schema.Replication{}
+	for _, k := range s.Altered {
+		before[k.Keyspace] = k.Replication
+	}
+	if s.Movement != nil { // its data lies by these still, also if it was altered again
+		for _, k := range s.Movement.Before {
+			before[k.Keyspace] = k.Replication
+		}
+	}
+	for name, was := range before {
+		if ks := s.Schema.Keyspaces[name]; ks != nil && !m.holds(s, was) && m.holds(s, ks.Replication) {
+			came[name] = true
 		}
 	}
 }
@@ -149,6 +198,9 @@ func (m *Mover) again(s *meta.State, r Rebuild, came map[string]bool) (out []uni
 			m.opts.Log.Warn("a keyspace is not rebuilt: no other replica may give its data", "keyspace", ks.Name)
 			without = append(without, ks.Name)
 		}
+	}
+	if len(without) > 0 && r.Tell != nil {
+		r.Tell(fmt.Sprintf("Not rebuilt, as no other replica may give their data: %s.", strings.Join(without, ", ")))
 	}
 	if len(without) > 0 && len(came) == 0 && !slices.ContainsFunc(out, func(u unit) bool { return !meta.IsSystemKeyspace(u.table.Keyspace) }) {
 		return nil, helenus.Invalid("nothing can be rebuilt: no other replica may give data of %s. Name other sources, or load a backup (ctl import)", strings.Join(without, ", "))
