@@ -88,3 +88,7 @@ func ParseConsistency(s string) (Consistency, error) {
 	}
 	return 0, fmt.Errorf("unknown consistency level %q: one of %s", s, strings.Join(consistencyNames[:], ", "))
 }
+
+// ExitRemoved is the exit code of a node that is no member of its cluster any more. It is of
+// no use to start it again with the same folders.
+const ExitRemoved = 4

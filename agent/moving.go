@@ -2,7 +2,9 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"helenus"
@@ -82,6 +84,7 @@ func (a *Agent) awaitData(ctx context.Context) error {
 		}
 		if !told {
 			a.env.Log.Info("this node joins: clients are served when it has its data")
+			a.operate.ShowBootstrap()
 			told = true
 		}
 		select {
@@ -126,4 +129,34 @@ func (a *Agent) whileMember(ctx context.Context) (context.Context, context.Cance
 		}
 	}()
 	return ctx, cancel
+}
+
+// IsRemoved tells whether a node has ended because it is no member of its cluster any more.
+func IsRemoved(err error) bool { return errors.Is(err, cluster.ErrRemoved) }
+
+// mistaken is told that another cluster has a member at this node's address. If this node is
+// alone and empty, it is that member: it has lost its data, and has founded a cluster because
+// it is its own seed. It ends, for the clients of the other cluster would find no table here.
+func (a *Agent) mistaken(expected helenus.HostID) {
+	s := a.cluster.State()
+	if len(s.Nodes) != 1 || s.Node(a.cluster.Self()) == nil ||
+		slices.ContainsFunc(s.Schema.Sorted(), func(ks *schema.Keyspace) bool { return !meta.IsSystemKeyspace(ks.Name) }) {
+		return
+	}
+	select {
+	case a.misplaced <- fmt.Errorf("agent: address %[1]s belongs to node %[2]s of a running cluster, and this node has founded an empty one. If it is that node "+
+		"and has lost its data, empty its data, commit log and hints directories, name other members as seeds, and start it with "+
+		"replace_address_first_boot=%[2]s. Otherwise give it another address, or remove that node there (ctl removenode %[2]s)", a.node.Broadcast, expected):
+	default:
+	}
+}
+
+// watchAddress ends the node when mistaken says so.
+func (a *Agent) watchAddress(ctx context.Context) error {
+	select {
+	case err := <-a.misplaced:
+		return err
+	case <-ctx.Done():
+		return nil
+	}
 }

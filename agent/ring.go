@@ -226,9 +226,10 @@ func (a *Agent) openWire() error {
 		verbs = append(verbs, part.Verbs()...)
 	}
 	var err error
+	a.misplaced = make(chan error, 1)
 	a.wire, err = wire.New(wire.Options{Self: a.self(), Identity: a.identity, Verbs: verbs, Net: (*near)(a), Rand: a.env.Rand,
 		Locate: a.gossip.Locate, Log: a.operate.Logger(operate.LogRing), Panics: a.panics, Budget: a.budget.Child("messages", a.cfg.InFlightBytesMax), Doors: a.gossip.Door, ConnectTimeout: connectTimeout,
-		TLS: a.inboundTLS.source(), Plain: a.mayBePlain, Disowns: a.disowns, IdleMax: idleMax(a.env.OpenFilesMax)})
+		TLS: a.inboundTLS.source(), Plain: a.mayBePlain, Disowns: a.disowns, Mistaken: a.mistaken, IdleMax: idleMax(a.env.OpenFilesMax)})
 	if err != nil {
 		return fmt.Errorf("agent: %w", err)
 	}

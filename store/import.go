@@ -35,6 +35,9 @@ type ImportOptions struct {
 	From func() token.Times
 	// Progress is called with the size of each file that was checked. It may be nil.
 	Progress func(bytes int64)
+	// Admit is called when all files of a folder are checked. It calls ingest, which makes
+	// them part of the table, or refuses them. nil: all are admitted.
+	Admit func(ingest func() error) error
 }
 
 // ImportError lists the folders whose files could not be imported. Those files were not
@@ -139,15 +142,15 @@ func (s *Store) setsIn(dir string) (out []incomingSet, err error) {
 }
 
 // Refresh adds SSTables that an operator has put into the table's own folders since the
-// start. from is that of ImportOptions.
-func (s *Store) Refresh(ctx context.Context, id schema.TableID, from func() token.Times) error {
+// start. Of the options, From and Admit count.
+func (s *Store) Refresh(ctx context.Context, id schema.TableID, o ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
 		return errDropped(id)
 	}
 	sets, err := t.unknownSets(ctx)
 	if err == nil {
-		err = t.importSets(ctx, sets, ImportOptions{KeepRepaired: true, NoVerify: true, From: from})
+		err = t.importSets(ctx, sets, ImportOptions{KeepRepaired: true, NoVerify: true, From: o.From, Admit: o.Admit})
 	}
 	if err != nil {
 		return fmt.Errorf("store: refresh %s: %w", t.def.Load().QualifiedName(), err)
@@ -210,8 +213,10 @@ func (t *table) importSets(ctx context.Context, sets []incomingSet, o ImportOpti
 			s.opts.Background(func() { err = t.importSet(in, x, o) })
 		}
 	}
-	if err == nil {
-		err = s.Ingest(ctx, in)
+	if ingest := func() error { return s.Ingest(ctx, in) }; err == nil && o.Admit != nil {
+		err = o.Admit(ingest)
+	} else if err == nil {
+		err = ingest()
 	}
 	if err != nil {
 		return errors.Join(err, in.Discard())

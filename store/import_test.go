@@ -183,8 +183,8 @@ func TestRefresh(t *testing.T) {
 	}
 	must(t, mem.SyncDir(dir))
 	watching = true
-	must(t, s.Refresh(ctx, def.ID, nil))
-	must(t, s.Refresh(ctx, def.ID, nil))
+	must(t, s.Refresh(ctx, def.ID, ImportOptions{}))
+	must(t, s.Refresh(ctx, def.ID, ImportOptions{}))
 	watching = false
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:1 7:8 8:9]" || s.Facts()[0].Files != 3 {
 		t.Fatalf("%s in %d files", got, s.Facts()[0].Files)
@@ -209,7 +209,7 @@ func TestRefreshOfTakenNumbers(t *testing.T) {
 			must(t, s.Flush(ctx, def.ID))
 		}
 		must(t, put(t, s, def, 1, 1))
-		if err := s.Refresh(ctx, def.ID, nil); err != nil {
+		if err := s.Refresh(ctx, def.ID, ImportOptions{}); err != nil {
 			t.Errorf("after %d flushes: %v", flushes, err)
 		}
 		if got := fmt.Sprint(values(t, s, def)); got != "map[1:1 6:7 7:8 8:9]" {

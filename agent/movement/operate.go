@@ -27,9 +27,9 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force, lossy boo
 		func(s *meta.State) bool { return s.Node(host) == nil })
 }
 
-// Joined waits until this node owns its tokens. The error is why it never will, or, of
-// a node for which no data moves yet, why it has to wait.
-func (m *Mover) Joined(ctx context.Context) error {
+// Joined waits until this node owns its tokens. The error is why it never will; with
+// impatient also why it has to wait before any data moves for it.
+func (m *Mover) Joined(ctx context.Context, impatient bool) error {
 	for {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
 		n := s.Node(m.opts.Self)
@@ -39,7 +39,7 @@ func (m *Mover) Joined(ctx context.Context) error {
 		case n.State != ring.Joining:
 			return nil
 		}
-		if s.Movement == nil {
+		if impatient && s.Movement == nil {
 			if err := m.WaitsFor(ctx); err != nil {
 				return err
 			}

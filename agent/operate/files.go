@@ -8,7 +8,9 @@ import (
 
 	"helenus/agent/job"
 	"helenus/agent/movement"
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/report"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -20,6 +22,9 @@ func (a *Actions) cleanup(ctx context.Context, r report.TablesRequest, p *job.Pr
 	tables, err := a.tablesOf(r)
 	if err != nil {
 		return err
+	}
+	if a.cluster.State().Node(a.cluster.Self()) == nil {
+		return a.errNoMember()
 	}
 	if m := a.cluster.State().Movement; m != nil && slices.Contains(m.Waits, a.cluster.Self()) {
 		return report.Errorf(report.Conflict, "this node is getting data, and cannot clean up until it has all; ctl movement shows how far it is")
@@ -60,14 +65,16 @@ func (a *Actions) importFiles(ctx context.Context, r report.ImportRequest, p *jo
 			return report.Errorf(report.Invalid, "the directory %q must begin with a slash: it is looked for on the node's machine", dir)
 		}
 	}
-	o := store.ImportOptions{KeepLevel: r.KeepLevel, KeepRepaired: r.KeepRepaired, Copy: r.Copy, NoVerify: r.NoVerify, Rows: r.Rows, Progress: p.Add}
-	if placement := a.cluster.State().Placement(r.Keyspace); !r.AnyTokens && placement.Strategy != nil {
+	s := a.cluster.State()
+	o, err := a.importOptions(s, t, r.BringBackDeleted)
+	if err != nil {
+		return err
+	}
+	o.KeepLevel, o.KeepRepaired, o.Copy, o.NoVerify, o.Rows, o.Progress = r.KeepLevel, r.KeepRepaired, r.Copy, r.NoVerify, r.Rows, p.Add
+	if placement := s.Placement(r.Keyspace); !r.AnyTokens && placement.Strategy != nil {
 		if _, local := placement.Strategy.(ring.Local); !local {
 			o.Owned = append([]token.Range{}, movement.Owned(placement, a.cluster.Self())...)
 		}
-	}
-	if !r.BringBackDeleted {
-		o.From = a.takesFrom(t)
 	}
 	p.Begin(a.store.ImportBytes(r.Directories), "bytes")
 	err = a.store.Import(ctx, t.ID, r.Directories, o)
@@ -84,16 +91,32 @@ func (a *Actions) refresh(ctx context.Context, r report.RefreshRequest) (report.
 	if err != nil {
 		return report.Empty{}, err
 	}
-	from := a.takesFrom(t)
-	if r.BringBackDeleted {
-		from = nil
+	o, err := a.importOptions(a.cluster.State(), t, r.BringBackDeleted)
+	if err != nil {
+		return report.Empty{}, err
 	}
-	return report.Empty{}, a.store.Refresh(ctx, t.ID, from)
+	return report.Empty{}, a.store.Refresh(ctx, t.ID, o)
 }
 
-// takesFrom has the store refuse files with rows whose tombstones may be gone.
-func (a *Actions) takesFrom(t *schema.Table) func() token.Times {
-	return func() token.Times { return a.cluster.State().TakesFrom(t) }
+// importOptions have the store refuse files with rows whose tombstones may be gone, and all
+// files while the table's data moves: a new replica may have made its copy already, and this
+// node would delete the rows afterwards.
+func (a *Actions) importOptions(s *meta.State, t *schema.Table, bringBackDeleted bool) (o store.ImportOptions, err error) {
+	if p := s.Placement(t.Keyspace); p != nil && p.OtherRing() != nil {
+		return o, report.Errorf(report.Conflict, "table %s takes no files while its data moves (since epoch %d), because new replicas would not get them: "+
+			"wait until that has ended; ctl movement shows how far it is", t.QualifiedName(), s.Movement.Began)
+	}
+	if !bringBackDeleted {
+		o.From = func() token.Times { return a.cluster.State().TakesFrom(t) }
+	}
+	o.Admit = func(ingest func() error) error {
+		err := a.replica.AsWrite(s.Epoch, ingest)
+		if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
+			return report.Errorf(report.Conflict, "the replicas have changed while the files were checked: try again when no data moves (ctl movement)")
+		}
+		return err
+	}
+	return o, nil
 }
 
 func (a *Actions) importTable(keyspace, table string) (*schema.Table, error) {

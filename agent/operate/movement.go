@@ -35,6 +35,9 @@ func (a *Actions) ThrottleStream(ctx context.Context, far bool, bytes int64) err
 
 // decommission takes this node out of the cluster.
 func (a *Actions) decommission(ctx context.Context, r report.LeaveRequest, p *job.Progress) error {
+	if a.cluster.State().Node(a.cluster.Self()) == nil {
+		return a.errNoMember()
+	}
 	if err := a.coord.ReplayBatches(ctx); err != nil { // each batch has another keeper
 		a.log.Warn("some batches that this node keeps for others could not be written before it leaves", "error", err)
 	}
@@ -63,11 +66,21 @@ const (
 
 // resumeBootstrap waits until this node has its data. Copying goes on by itself after
 // every interruption, so there is nothing to be begun.
-func (a *Actions) resumeBootstrap(ctx context.Context, _ report.ResumeRequest, _ *job.Progress) error {
+func (a *Actions) resumeBootstrap(ctx context.Context, _ report.ResumeRequest, p *job.Progress) error {
 	if n := a.cluster.State().Node(a.cluster.Self()); n != nil && n.State != ring.Joining {
 		return report.Errorf(report.Conflict, "Node is already bootstrapped.")
 	}
-	return refusal(a.parts.Mover.Joined(ctx))
+	return measured(ctx, p, a.copiedFor(a.cluster.Self()), func() error { return a.parts.Mover.Joined(ctx, true) })
+}
+
+// ShowBootstrap lists a job that tells how far this node is with getting its first data.
+func (a *Actions) ShowBootstrap() {
+	_, err := a.journal.Start("bootstrap", "this node", func(ctx context.Context, p *job.Progress) error {
+		return a.changeRing(ctx, p, a.cluster.Self(), func() error { return a.parts.Mover.Joined(ctx, false) })
+	})
+	if err != nil {
+		a.log.Warn("ctl jobs does not show how far this node has joined", "error", err)
+	}
 }
 
 // removeNode takes a dead node out of the cluster.
@@ -108,7 +121,7 @@ func (a *Actions) relocation(r report.MoveRequest) (meta.Relocation, error) {
 	state := a.cluster.State()
 	me := state.Node(a.cluster.Self())
 	if me == nil || len(r.To) != 1 {
-		return meta.Relocation{}, errNoMember()
+		return meta.Relocation{}, a.errNoMember()
 	}
 	to, err := state.Partitioner.Parse(r.To[0])
 	if err != nil {

@@ -67,7 +67,7 @@ func (a *Actions) status(ctx context.Context, r report.KeyspaceRequest) (report.
 func (a *Actions) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, error) {
 	state := a.cluster.State()
 	if !state.Founded() {
-		return report.Ring{}, errNoMember()
+		return report.Ring{}, a.errNoMember()
 	}
 	owns, err := ownership(state, r.Keyspace)
 	if err != nil {
@@ -116,8 +116,11 @@ func errNotServing() error {
 	return report.Errorf(report.Overloaded, "the node does not serve clients yet")
 }
 
-// errNoMember is the answer of a node that is in no cluster yet.
-func errNoMember() error {
+// errNoMember is the answer of a node that is in no cluster yet, or any more.
+func (a *Actions) errNoMember() error {
+	if m := a.draining.Load(); m != nil && *m == report.Decommissioned {
+		return report.Errorf(report.Conflict, "this node has left the cluster: stop it. With empty data, commit log and hints directories it joins again as a new node")
+	}
 	return report.Errorf(report.Overloaded, "the node is not a member of a cluster yet")
 }
 
@@ -199,7 +202,7 @@ func (a *Actions) info(context.Context, report.Empty) (report.Info, error) {
 	state := a.cluster.State()
 	self := state.Node(a.cluster.Self())
 	if self == nil {
-		return report.Info{}, errNoMember()
+		return report.Info{}, a.errNoMember()
 	}
 	c := a.store.CacheStats()
 	heap, limit := heapBytes()
@@ -242,7 +245,7 @@ func (a *Actions) describeCluster(context.Context, report.Empty) (report.Cluster
 	state := a.cluster.State()
 	out := report.Cluster{Name: state.ClusterName, Snitch: snitchPackage + a.parts.Snitch, DynamicSnitch: a.parts.DynamicSnitch}
 	if !state.Founded() {
-		return out, errNoMember()
+		return out, a.errNoMember()
 	}
 	out.Partitioner = state.Partitioner.Name()
 	counts := map[string]*report.DatacenterCount{}
@@ -294,7 +297,7 @@ func (a *Actions) describeCluster(context.Context, report.Empty) (report.Cluster
 
 func (a *Actions) endpoints(_ context.Context, r report.KeyRequest) (report.Endpoints, error) {
 	if !a.cluster.State().Founded() {
-		return report.Endpoints{}, errNoMember()
+		return report.Endpoints{}, a.errNoMember()
 	}
 	state := a.cluster.State()
 	switch ks := state.Schema.Keyspaces[r.Keyspace]; {

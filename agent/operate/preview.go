@@ -33,6 +33,9 @@ func (a *Actions) ringOperations() operation.Handlers {
 
 // preview tells what a change of the ring would do, or why it would be refused.
 func (a *Actions) preview(ctx context.Context, r report.PreviewRequest) (report.Preview, error) {
+	if a.cluster.State().Node(a.cluster.Self()) == nil {
+		return report.Preview{}, a.errNoMember()
+	}
 	c := meta.BeginMovement{Force: r.Force, Lossy: r.LoseWrites}
 	switch {
 	case len(r.Dead) > 0:

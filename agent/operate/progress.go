@@ -49,9 +49,14 @@ func (a *Actions) changeRing(ctx context.Context, p *job.Progress, host helenus.
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
+	return measured(ctx, p, a.copiedFor(host), change)
+}
+
+// copiedFor measures how much all nodes have copied for the movement of a member.
+func (a *Actions) copiedFor(host helenus.HostID) func(context.Context) (done, total int64) {
 	var receivers []report.Receiver
 	copied := map[string]int64{} // by host id, as each has last said
-	return measured(ctx, p, func(ctx context.Context) (done, total int64) {
+	return func(ctx context.Context) (done, total int64) {
 		s := a.cluster.State()
 		if s.Movement == nil || !s.Movement.Changes(host) {
 			return 0, 0
@@ -69,7 +74,7 @@ func (a *Actions) changeRing(ctx context.Context, p *job.Progress, host helenus.
 			done, total = done+copied[r.HostID], total+r.Bytes
 		}
 		return done, total
-	}, change)
+	}
 }
 
 // streamingView is system_views.streaming: a row for each copy of a table on its way.

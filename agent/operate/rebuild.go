@@ -23,6 +23,7 @@ func (a *Actions) rebuild(ctx context.Context, r report.RebuildRequest, p *job.P
 		return err
 	}
 	copies, _ := a.parts.Mover.PreviewRebuild(what) // what speaks against it may pass; else Rebuild says it
+	what.Job, what.Tell = p.ID(), p.Say
 	expected := a.gifts(ctx, copies).Bytes
 	return measured(ctx, p, func(context.Context) (done, total int64) {
 		done, total = a.parts.Mover.Progress()
@@ -48,7 +49,7 @@ func (a *Actions) rebuildOf(r report.RebuildRequest) (what movement.Rebuild, err
 	state := a.cluster.State()
 	me := state.Node(a.cluster.Self())
 	if me == nil {
-		return what, errNoMember()
+		return what, a.errNoMember()
 	}
 	known := map[string]bool{}
 	for _, dc := range state.Topology.Datacenters() {

@@ -104,7 +104,7 @@ func (a *Actions) sessionsOf(r report.RepairRequest) (out []repair.Session, err 
 	state := a.cluster.State()
 	me := state.Node(a.cluster.Self())
 	if me == nil {
-		return nil, errNoMember()
+		return nil, a.errNoMember()
 	}
 	if err := checkRepair(state, me, r); err != nil {
 		return nil, err

@@ -127,6 +127,10 @@ func (w *Wire) readHello(socket net.Conn) (*inbound, error) {
 	}
 	me := w.hello(h.lane, helenus.HostID{})
 	answer := answerHello(&me, &h)
+	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) && w.opts.Mistaken != nil &&
+		(nc != socket || w.opts.Plain(h.from)) {
+		w.opts.Mistaken(h.to)
+	}
 	if answer.status == statusWelcome && nc == socket && !w.opts.Plain(h.from) {
 		answer = welcome{status: statusPlain, feature: me.feature, from: me.from, reason: plainRefused}
 	}

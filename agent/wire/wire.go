@@ -73,6 +73,9 @@ type Options struct {
 	// Disowns says why a certificate is not the one of the host that has shown it; empty:
 	// it is. Nil: whoever has any certificate may be any host.
 	Disowns func(shown *x509.Certificate, host helenus.HostID) (reason string)
+	// Mistaken is told that a node which was refused as one of another cluster expects a member
+	// of its own at this node's address. It must not wait. nil: nobody is told.
+	Mistaken func(expected helenus.HostID)
 
 	NoCompression     bool
 	CompressBytes     int           // 4 KiB: shorter messages are sent as they are

@@ -45,6 +45,9 @@ func main() {
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "helenus-agent:", err)
+		if agent.IsRemoved(err) {
+			os.Exit(helenus.ExitRemoved)
+		}
 		os.Exit(1)
 	}
 }
