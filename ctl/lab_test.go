@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"testing"
 
+	"helenus"
 	"helenus/internal/operation"
 	"helenus/internal/report"
 	"helenus/internal/test/testagent"
@@ -46,6 +47,9 @@ func playAgent(mode string) int {
 		fmt.Println("FATAL: the disk is made of cheese")
 		return 3
 	}
+	if exists(filepath.Join(me.dir, "data", "removed")) {
+		return helenus.ExitRemoved
+	}
 	stop := make(chan os.Signal, 1)
 	if mode == "deaf" { // before anybody can find that it serves, and end it
 		signal.Ignore(syscall.SIGTERM)
@@ -66,6 +70,9 @@ func playAgent(mode string) int {
 	go func() {
 		_ = http.ListenAndServe(at.admin(), http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/v1/ready" {
+				if os.Remove(filepath.Join(me.dir, "ending")) == nil {
+					os.Exit(0)
+				}
 				_ = json.NewEncoder(w).Encode(report.Ready{PID: os.Getpid(), CQLAddress: at.cql(), HostID: fmt.Sprint("host", me.number)})
 				return
 			}
@@ -410,6 +417,41 @@ func TestNodeThatLeft(t *testing.T) {
 	b.wants(b.ctl("up --node 3", 0), "is up: 3 nodes")
 	if exists(mark) {
 		t.Error("node 3 has kept what it was")
+	}
+	b.ctl("down", 0)
+}
+
+// TestNodeThatWasRemoved: a node that was taken out while it was down does not keep the lab from starting.
+func TestNodeThatWasRemoved(t *testing.T) {
+	b := benchOfSeveral(t, "serve")
+	b.ctl("up --nodes 3", 0)
+	remove := func() {
+		b.ctl("down --node 3", 0)
+		mark := filepath.Join(lab{b.dir}.node(3).dir, "data", "removed")
+		if err := errors.Join(os.MkdirAll(filepath.Dir(mark), 0o755), os.WriteFile(mark, nil, 0o644)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	remove()
+	b.wants(b.ctl("up", 0), "2 nodes", "left")
+	b.wants(b.ctl("up --node 3", 0), "is up: 3 nodes")
+	remove()
+	b.wants(b.ctl("up --node 3", 1), "lets it join as a new one")
+	b.wants(b.ctl("up --node 3", 0), "is up: 3 nodes")
+	b.ctl("down", 0)
+}
+
+// TestNodeThatIsEnding: ctl rolling runs ctl up when a node answers no more, which is before its process ends.
+func TestNodeThatIsEnding(t *testing.T) {
+	b := benchOfSeveral(t, "serve")
+	b.ctl("up --nodes 2", 0)
+	before := b.process(2)
+	if err := os.WriteFile(filepath.Join(lab{b.dir}.node(2).dir, "ending"), nil, 0o644); err != nil {
+		t.Fatal(err)
+	}
+	b.wants(b.ctl("up", 0), "is up: 2 nodes")
+	if b.process(2).PID == before.PID {
+		t.Error("node 2 was not started again")
 	}
 	b.ctl("down", 0)
 }

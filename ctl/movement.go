@@ -148,7 +148,7 @@ func movementLayout(w io.Writer, m report.DataMovement) {
 	line("Replication", m.Keyspaces)
 	line("Still copying", m.Waits)
 	if m.TotalBytes > 0 {
-		fmt.Fprintf(w, "%-13s: %s of %s\n", "Copied here", bytesFor(m.DoneBytes, true), bytesFor(m.TotalBytes, true))
+		fmt.Fprintf(w, "%-13s: %s of %s\n", "Copied here", bytesFor(m.DoneBytes, true), bytesFor(max(m.TotalBytes, m.ExpectedBytes), true))
 	}
 	if m.ETASeconds != nil {
 		fmt.Fprintf(w, "%-13s: about %s\n", "Time left", overview.Long(time.Duration(*m.ETASeconds)*time.Second))

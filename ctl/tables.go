@@ -82,10 +82,11 @@ func follow(ctx context.Context, n operation.Node, job report.Job, tell func(rep
 			return job, fmt.Errorf("job %s goes on; see ctl jobs: %w", job.ID, ctx.Err())
 		case <-ticker.C:
 		}
-		var err error
-		if job, err = operation.Job.Ask(ctx, n, report.JobRequest{ID: job.ID}); err != nil {
-			return job, err
+		next, err := operation.Job.Ask(ctx, n, report.JobRequest{ID: job.ID})
+		if err != nil {
+			return job, fmt.Errorf("%w\nJob %s (%s) has begun and may go on: see ctl jobs, and ctl movement on any node", err, job.ID, job.Kind)
 		}
+		job = next
 	}
 	if job.State == report.Done {
 		return job, nil

@@ -100,6 +100,18 @@ func (c *command) runUp(ctx context.Context, f *upFlags) error {
 			return err
 		}
 	}
+	for {
+		// This ends: a node that was ending is started next, and one that has left is not.
+		err := c.startLab(ctx, l, f)
+		all := !f.single() && !f.given.Changed("nodes")
+		if !errors.As(err, new(wasEndingError)) && !(all && errors.As(err, new(leftError))) {
+			return err
+		}
+	}
+}
+
+// startLab starts the nodes that are wanted and do not run, and waits for them.
+func (c *command) startLab(ctx context.Context, l lab, f *upFlags) error {
 	nodes, err := c.planUp(l, f)
 	if err != nil {
 		return err
@@ -130,7 +142,9 @@ func (c *command) runUp(ctx context.Context, f *upFlags) error {
 			}
 		}
 	}
-	if err := c.awaitUp(ctx, patience, nodes); err != nil {
+	if err := c.awaitUp(ctx, patience, nodes); errors.As(err, new(wasEndingError)) {
+		return err
+	} else if err != nil {
 		return c.halfUp(l, nodes, c.takeOut(ctx, nodes, err))
 	}
 	return c.showUp(l, nodes, false)

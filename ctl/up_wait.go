@@ -1,18 +1,21 @@
 package ctl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"os"
+	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"helenus"
 	"helenus/internal/operation"
 	"helenus/internal/pause"
 	"helenus/internal/report"
@@ -133,8 +136,15 @@ func (c *command) copied(ctx context.Context, nodes []*upNode) (bytes int64) {
 // waiting does not help.
 type strangerError struct{ error }
 
-// leftError says that a node has left the cluster, and only waits to be ended.
+// leftError says that a node has left the cluster.
 type leftError struct{ error }
+
+// Unwrap is the error as operators get it.
+func (e leftError) Unwrap() error { return e.error }
+
+// wasEndingError says that a node which seemed to run was about to end. A node stops
+// answering some time before its process is gone.
+type wasEndingError struct{ error }
 
 // hasLeft asks a running node whether it still belongs to the cluster.
 func (n *upNode) hasLeft(ctx context.Context, c *command) bool {
@@ -168,6 +178,11 @@ func (n *upNode) retire(ctx context.Context) error {
 	if err := end(ctx, []*upNode{n}, syscall.SIGTERM, time.Minute); err != nil {
 		return err
 	}
+	return n.noteLeft()
+}
+
+// noteLeft keeps a node that has ended from being started again as what it was.
+func (n *upNode) noteLeft() error {
 	n.left, n.wanted, n.already = true, false, false
 	if err := os.WriteFile(n.leftFile(), nil, 0o644); err != nil {
 		return fmt.Errorf("note that node %d has left: %w", n.number, err)
@@ -280,15 +295,18 @@ func (c *command) settled(ctx context.Context, member *upNode, nodes []*upNode) 
 
 // gone is the error of a node whose process has ended.
 func (n *upNode) gone() error {
+	if n.process.alive() {
+		return nil
+	}
 	how := "by itself"
-	select {
-	case err := <-n.fate:
-		if err != nil {
-			how = err.Error()
+	if n.fate == nil {
+		if n.wanted {
+			return wasEndingError{n.ended(how)}
 		}
-	default:
-		if n.process.alive() {
-			return nil
+	} else if err := <-n.fate; err != nil {
+		how = err.Error()
+		if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() == helenus.ExitRemoved {
+			return cmp.Or(n.noteLeft(), error(leftError{blocked("node %[1]d is no member of the cluster any more; ctl up --node %[1]d lets it join as a new one", n.number)}))
 		}
 	}
 	return errors.Join(n.ended(how), n.forget())
