@@ -1,0 +1,246 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/meta"
+	"helenus/internal/report"
+)
+
+// What operators and clients do while the ring changes.
+
+// addSlowly starts one more node, and returns while it copies large.t.
+func (r *ring) addSlowly() *Node {
+	r.throttle("4KiB/s")
+	n := r.add()
+	r.RunUntil(time.Minute, func() bool { return n.State() != nil && n.State().Movement != nil })
+	r.RunFor(2 * time.Second)
+	return n
+}
+
+// snapshotOf takes a snapshot of large.t, and returns the request that imports it into a table.
+func (r *ring) snapshotOf(n *Node, into string) string {
+	r.operate(n, "/snapshots", `{"name": "kept", "keyspaces": ["large"]}`)
+	for _, name := range everyFile(r.t.(*testing.T), n.Disk(), "/data/large") {
+		if dir, _, ok := strings.Cut(name, "/snapshots/kept/"); ok && strings.Contains(dir, "/t-") {
+			return fmt.Sprintf(`{"keyspace": "large", "table": %q, "directories": [%q], "copy": true, "any_tokens": true}`, into, dir+"/snapshots/kept")
+		}
+	}
+	r.Errorf("%s has no snapshot", n.name)
+	return ""
+}
+
+// TestImportWhileDataMoves: a new replica would never get the rows of the files, so they are
+// refused. That holds also for an import that began before the movement.
+func TestImportWhileDataMoves(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *ring) {
+		const rows = 100
+		r.fillLarge(1, rows)
+		r.define("CREATE TABLE large.restored (k int PRIMARY KEY, v text)")
+		first := r.nodes[0]
+		request := r.snapshotOf(first, "restored")
+		first.Hold("Statistics.db")
+		early := told[report.Job](r, first, "/import", request)
+		r.addSlowly()
+		first.Hold()
+		r.ends(first, early, "the replicas have changed")
+		r.ends(first, told[report.Job](r, first, "/import", request), "takes no files while its data moves")
+		r.says(first, "/refresh", `{"keyspace": "large", "table": "restored"}`, "takes no files while its data moves")
+		r.operate(first, "/movement/abort", "{}")
+		r.ends(first, told[report.Job](r, first, "/import", request), "")
+		if got := r.count(first, helenus.One, "SELECT k FROM large.restored"); got != rows {
+			r.Errorf("%d rows were imported, want %d", got, rows)
+		}
+		r.RunFor(5 * time.Second)
+	})
+}
+
+// TestScanMeetsDeadReplica: neighbouring ranges are read from the replicas that they have in
+// common. One of these has died, and nobody knows yet.
+func TestScanMeetsDeadReplica(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 5, Racks: 1}, func(r *ring) {
+		const rows = 20
+		r.fillLarge(3, rows)
+		r.kill(r.nodes[4])
+		for _, n := range r.nodes[:4] {
+			for _, cl := range []helenus.Consistency{helenus.Quorum, helenus.One} {
+				if got := r.count(n, cl, "SELECT k FROM large.t"); got != rows {
+					r.Errorf("%d rows at %s by %s, want %d", got, cl, n.name, rows)
+				}
+			}
+		}
+	})
+}
+
+// TestRebuildBesideAlter: a rebuild fails when the data for which it waits does not come. It
+// copies what the node had before, and has lost, although the keyspace is altered.
+func TestRebuildBesideAlter(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Datacenters: 2, Settings: map[string]string{"hinted_handoff_enabled": "false"}}, func(r *ring) {
+		const rows = 30
+		in := func(dc helenus.Datacenter) *Node {
+			return r.nodes[1+slices.IndexFunc(r.nodes[1:], func(n *Node) bool { return n.options.Datacenter == dc })]
+		}
+		lacks, far := in("dc1"), in("dc2")
+		const replication = " KEYSPACE large WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 2"
+		r.define("CREATE"+replication+"}", "CREATE TABLE large.t (k int PRIMARY KEY, v text)")
+		r.stop(lacks)
+		for i := range rows {
+			r.must(r.nodes[0], helenus.One, fmt.Sprintf("INSERT INTO large.t (k, v) VALUES (%d, '%x')", i, r.Rand().Perm(2000)))
+		}
+		r.back(lacks)
+		r.throttle("1KiB/s")
+		r.define("ALTER" + replication + ", 'dc2': 2}")
+		waits, copies := told[report.Job](r, far, "/rebuild", "{}"), told[report.Job](r, lacks, "/rebuild", "{}")
+		r.RunFor(2 * time.Second)
+		r.operate(far, "/movement/abort", "{}")
+		r.throttle("0KiB/s")
+		r.ends(far, waits, "keyspace large has not come to this node")
+		r.ends(lacks, copies, "")
+		r.stop(r.nodes[0])
+		if got := r.count(lacks, helenus.One, "SELECT k FROM large.t"); got != rows {
+			r.Errorf("%d rows after the rebuild, want %d", got, rows)
+		}
+	})
+}
+
+// TestFailedCopyIsShownAtOnce: operators learn that some data has no source while other data
+// still comes, which may take hours.
+func TestFailedCopyIsShownAtOnce(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *ring) {
+		r.fillLarge(3, 300)
+		r.define("CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}", WorkloadTable("one.r"))
+		n := r.addSlowly()
+		r.die(r.nodes[2])
+		r.RunFor(time.Minute)
+		if m := told[report.DataMovement](r, n, "/movement", ""); !strings.Contains(m.Blocked, address(2)) {
+			r.Errorf("the dead source is not named: %+v", m)
+		}
+	})
+}
+
+// TestJoiningIsAJob: ctl jobs shows how far a new node is. Once it has left, it says so.
+func TestJoiningIsAJob(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *ring) {
+		r.fillLarge(3, 200)
+		n := r.addSlowly()
+		jobs := told[report.Jobs](r, n, "/jobs", "").Jobs
+		if len(jobs) != 1 || jobs[0].Kind != "bootstrap" {
+			r.Errorf("jobs of a joining node: %+v", jobs)
+			return
+		}
+		r.underWay(n, jobs[0])
+		r.throttle("0KiB/s")
+		r.ends(n, jobs[0], "")
+		r.atRest(time.Minute)
+		r.ends(n, told[report.Job](r, n, "/decommission", "{}"), "")
+		for _, path := range []string{"/decommission", "/cleanup", "/rebuild"} {
+			r.ends(n, told[report.Job](r, n, path, "{}"), "has left the cluster")
+		}
+		r.removed(n)
+	})
+}
+
+// TestRebuildCopiesTheRest: after a restart a rebuild leaves out what it has copied. The next
+// rebuild copies everything.
+func TestRebuildCopiesTheRest(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *ring) {
+		r.fillLarge(3, 3)
+		r.define("CREATE TABLE large.early (k int PRIMARY KEY) WITH compaction = {'class': 'SizeTieredCompactionStrategy', 'enabled': false}",
+			"INSERT INTO large.early (k) VALUES (1)",
+			"CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}", WorkloadTable("one.r"))
+		n := r.nodes[1]
+		files := func() int {
+			return len(slices.DeleteFunc(everyFile(t, n.Disk(), "/data/large"), func(name string) bool {
+				return !strings.Contains(name, "/early-") || !strings.HasSuffix(name, "Data.db")
+			}))
+		}
+		r.do("operator", func(*Actor) error { return n.Flush(context.Background(), "large", "early") })
+		n.Hold("/large/t-")
+		job := told[report.Job](r, n, "/rebuild", "{}")
+		if r.RunFor(3 * time.Second); files() != 3 {
+			r.Errorf("large.early has %d files, want its own and two copies", files())
+		}
+		r.kill(n)
+		n.Hold()
+		r.back(n)
+		r.ends(n, job, "")
+		if files() != 3 {
+			r.Errorf("large.early was copied again: %d files", files())
+		}
+		r.says(n, "/jobs/"+job.ID, "", "Not rebuilt", "one")
+		r.ends(n, told[report.Job](r, n, "/rebuild", "{}"), "")
+		if files() != 5 {
+			r.Errorf("the next rebuild has left large.early out: %d files", files())
+		}
+	})
+}
+
+// TestHintsOutliveTheNextMovement: a node that has left hands its hints over also when the
+// replicas have changed again, of which it hears nothing.
+func TestHintsOutliveTheNextMovement(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *ring) {
+		r.define("CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}", WorkloadTable("one.r"))
+		asker, away, keeper := r.nodes[0], r.nodes[1], r.nodes[3]
+		r.operate(keeper, "/hints/settings", `{"paused": true}`)
+		r.hintsFor(away, keeper, "one.r", helenus.Any)
+		r.back(away)
+		r.ends(keeper, told[report.Job](r, keeper, "/decommission", "{}"), "")
+		r.forget(keeper)
+		r.define("ALTER KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}")
+		r.atRest(time.Minute)
+		r.operate(keeper, "/hints/settings", `{"paused": false}`)
+		r.RunFor(time.Minute)
+		if got := r.count(asker, helenus.All, "SELECT k FROM one.r"); got != hintedRows {
+			r.Errorf("%d of %d hints have come", got, hintedRows)
+		}
+		r.removed(keeper)
+	})
+}
+
+// TestSeedThatLostItsData: it founds a cluster, as it is its own only seed. It ends when the
+// others look for the member that it was.
+func TestSeedThatLostItsData(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *ring) {
+		lost := r.nodes[0]
+		was, o := lost.HostID(), lost.options
+		r.lose(lost)
+		o.Name, o.Disk, o.Seeds = "empty", nil, []string{o.Address}
+		if err := r.Readdress([]*Node{lost}, []string{address(100)}, nil); err != nil {
+			t.Fatal(err)
+		}
+		n, err := r.NewNode(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.do("operator", func(*Actor) error { return n.Start() })
+		r.RunFor(30 * time.Second)
+		r.do("operator", func(*Actor) error {
+			if err := n.Stop(); err == nil || !strings.Contains(err.Error(), "replace_address_first_boot="+was.String()) {
+				return fmt.Errorf("the node has not ended by itself, with the way out: %w", err)
+			}
+			return nil
+		})
+	})
+}
+
+// TestJoinerThatLostItsData: a new node at its address is told how to get rid of it.
+func TestJoinerThatLostItsData(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *ring) {
+		r.fillLarge(1, 100)
+		s := r.addSlowly().State()
+		lost := s.Nodes[slices.IndexFunc(s.Nodes, func(n *meta.Node) bool { return n.HostID != r.nodes[0].HostID() })]
+		node := *lost
+		node.HostID[0]++
+		for _, c := range []meta.Join{{Node: node}, {Node: node, Replaces: lost.HostID}} {
+			if _, err := meta.Apply(s, c); err == nil || !strings.Contains(err.Error(), "ctl movement abort") {
+				r.Errorf("replaces %s: %v", c.Replaces, err)
+			}
+		}
+	})
+}
