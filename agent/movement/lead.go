@@ -112,6 +112,20 @@ func (m *Mover) WaitsFor(ctx context.Context) error {
 	return m.mayJoin(ctx, m.opts.States.State(), m.opts.Self)
 }
 
+// Held tells why nodes that wait to join have to go on waiting; nil: none has to.
+func (m *Mover) Held(ctx context.Context, s *meta.State) error {
+	var joining []helenus.HostID
+	for _, n := range s.Nodes {
+		if n.State == ring.Joining {
+			joining = append(joining, n.HostID)
+		}
+	}
+	if len(joining) == 0 {
+		return nil
+	}
+	return m.mayJoin(ctx, s, joining...)
+}
+
 // follow begins the movement that brings data to where altered keyspaces want it.
 func (m *Mover) follow(ctx context.Context, s *meta.State) {
 	if len(s.Altered) == 0 || s != m.opts.States.State() {

@@ -1,6 +1,7 @@
 package operate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -184,8 +185,10 @@ func (a *Actions) dataMovement(ctx context.Context, _ report.Empty) (report.Data
 	for _, k := range s.Altered {
 		out.Altered = append(out.Altered, k.Keyspace)
 	}
-	if err := a.parts.Mover.Blocked(ctx, s); err != nil && s.Movement == nil {
-		out.Blocked = err.Error()
+	if s.Movement == nil {
+		if err := cmp.Or(a.parts.Mover.Held(ctx, s), a.parts.Mover.Blocked(ctx, s)); err != nil {
+			out.Blocked = err.Error()
+		}
 	}
 	if m := s.Movement; m != nil {
 		out.DoneBytes, out.TotalBytes = a.parts.Mover.Progress()

@@ -244,3 +244,16 @@ func TestJoinerThatLostItsData(t *testing.T) {
 		}
 	})
 }
+
+// TestWaitingJoinerIsShown: every node says why a new one cannot begin to copy.
+func TestWaitingJoinerIsShown(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *ring) {
+		r.fillLarge(1, 1)
+		lost := r.nodes[2]
+		r.lose(lost)
+		r.RunFor(convicted)
+		r.replace(lost, false)
+		r.RunFor(15 * time.Second)
+		r.says(r.nodes[0], "/movement", "", "data of keyspace large would be lost")
+	})
+}
