@@ -242,7 +242,8 @@ func (a *Agent) openJournal() (err error) {
 // makeAdmin lets operators reach the parts of the node.
 func (a *Agent) makeAdmin() error {
 	err := a.operate.Connect(operate.Parts{Cluster: a.cluster, Store: a.store, Gossip: a.gossip, Hints: a.hints, Wire: a.wire, Replica: a.replica, Coord: a.coord,
-		Engine: a.engine, Panics: a.panics, Server: a.server, Journal: a.journal, Mover: a.mover, Stream: a.stream, Repairs: a.repairs, Commit: (*metadata)(a).Commit, ClientBudget: a.clients, Snitch: a.snitch(), DynamicSnitch: a.dynamic != nil, Generation: a.generation,
+		Engine: a.engine, Panics: a.panics, Server: a.server, Journal: a.journal, Mover: a.mover, Stream: a.stream, Repairs: a.repairs, Commit: (*metadata)(a).Commit,
+		Allocate: allocateTokens(a.cfg.AllocateRF, a.env.Rand, a.env.Log), ClientBudget: a.clients, Snitch: a.snitch(), DynamicSnitch: a.dynamic != nil, Generation: a.generation,
 		PeerSchema: a.peerSchema, Say: a.say, Leave: a.leave, Member: a.member, Trace: (*tracer)(a).Begin, Repaired: func() string { return a.scheduler.Line() }})
 	if err == nil {
 		table := a.operate.Table()

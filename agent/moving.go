@@ -47,7 +47,7 @@ func (a *Agent) openRepair(p token.Partitioner) error {
 
 // moveTokens gives members other tokens, if their data fits there.
 func (a *Agent) moveTokens(ctx context.Context, to []meta.Relocation) error {
-	begun, err := a.mover.Preview(meta.BeginMovement{Moving: to})
+	begun, err := a.mover.Preview(a.applied.State(), meta.BeginMovement{Moving: to})
 	if err == nil {
 		err = a.operate.Room(ctx, begun)
 	}

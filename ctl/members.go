@@ -30,7 +30,7 @@ func (s *selection) given() bool { return s.all || len(s.datacenters)+len(s.rack
 
 // ofOneNode are the verbs that no selection goes with: they ask no node, are about the
 // whole cluster, or change the ring, which is done for one node after the other.
-var ofOneNode = strings.Fields("up down top clusters stress cql balance rolling man help completion metadata decommission removenode assassinate move movement")
+var ofOneNode = strings.Fields("up down top clusters stress cql balance rolling man help completion metadata decommission removenode assassinate move movement replication datacenter")
 
 // addSelection gives the flags of selections to all verbs that ask one node.
 func (c *command) addSelection(root *cobra.Command) {

@@ -15,7 +15,7 @@ import (
 
 // movement are the verbs that change the ring and move data.
 func (c *command) movement() []*cobra.Command {
-	return []*cobra.Command{c.decommission(), c.removeNode(), c.move(), c.rebuild(), c.bootstrap(), c.showMovement()}
+	return []*cobra.Command{c.decommission(), c.removeNode(), c.move(), c.rebuild(), c.bootstrap(), c.showMovement(), c.replication(), c.datacenter()}
 }
 
 func (c *command) decommission() *cobra.Command {
@@ -88,14 +88,7 @@ func (c *command) rebuild() *cobra.Command {
 		}
 		return r, atMost(1)(nil, args)
 	}
-	cmd := awaits(c, operation.Rebuild, arguments[report.RebuildRequest]{"[<source datacenter>]", parse})
-	c.addDryRun(cmd, func(args []string) (report.Preview, error) {
-		r, err := parse(args)
-		if err != nil {
-			return report.Preview{}, err
-		}
-		return operation.RebuildPlan.Ask(cmd.Context(), c.node(), r)
-	})
+	cmd := awaitsOrPreviews(c, operation.Rebuild, operation.RebuildPlan, arguments[report.RebuildRequest]{"[<source datacenter>]", parse})
 	cmd.Long = `Copy this node's data again from the other replicas, of one datacenter or of all.
 
 A node of a new datacenter needs it no more: ALTER KEYSPACE brings the data by
@@ -120,6 +113,16 @@ itself when the node or the one that it copies from was interrupted, and what wa
 copied before is not copied again; this command only tells when it is done, or why
 it cannot begin.`
 	cmd.AddCommand(resume)
+	var r report.JoinRequest
+	cmd.Long = `A new node joins by itself when it is started. With --dry-run a member tells
+beforehand how much data new nodes would get, and so how much disk they need:
+
+  ctl bootstrap --dry-run --racks rack1,rack2,rack3
+  ctl bootstrap --dry-run --replace 10.0.0.7`
+	cmd.Flags().StringVar(&r.Datacenter, "datacenter", "", "of the new nodes (default: that of the node that is asked)")
+	cmd.Flags().StringSliceVar(&r.Racks, "racks", nil, "the rack of each new node (default: one node, in the rack of the node that is asked)")
+	cmd.Flags().StringVar(&r.Replaces, "replace", "", "the address or host id of the member that one new node would replace")
+	c.addDryRun(cmd, func([]string) (report.Preview, error) { return operation.JoinPlan.Ask(cmd.Context(), c.node(), r) })
 	return cmd
 }
 

@@ -26,10 +26,20 @@ func TestWordsOfMovements(t *testing.T) {
 		}),
 		operation.Preview.By(func(context.Context, report.PreviewRequest) (report.Preview, error) { return preview, nil }),
 		operation.RebuildPlan.By(func(context.Context, report.RebuildRequest) (report.Preview, error) { return preview, nil }),
+		operation.JoinPlan.By(func(_ context.Context, r report.JoinRequest) (report.Preview, error) {
+			return report.Preview{Receivers: []report.Receiver{{Address: strings.Join(r.Racks, "+")}}}, nil
+		}),
+		operation.AddDatacenterPlan.By(func(_ context.Context, r report.DatacenterRequest) (report.Preview, error) {
+			return report.Preview{Receivers: []report.Receiver{{Address: r.Name, Ranges: r.Factor}}}, nil
+		}),
 	}
 	for _, tt := range []struct{ line, want string }{
 		{"rebuild --dry-run", "free during free afterwards a 1 1 GiB 10 GiB 7 GiB 9 GiB"},
 		{"assassinate 10.0.0.7 --dry-run", "in 40 s or more"},
+		{"bootstrap --dry-run --racks r1,r2", "r1+r2 0"},
+		{"datacenter add dc2 --rf 5 --dry-run", "dc2 5"},
+		{"datacenter remove", "name one datacenter"},
+		{"replication shop", "ctl replication shop dc1:3"},
 		{"removenode status", "Leaving : 10.0.0.7"},
 		{"removenode force", "ctl movement abort"},
 		{"balance run --leave 10.0.0.7 --dry-run", "a run moves tokens"},

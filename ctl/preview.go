@@ -51,6 +51,19 @@ func (c *command) addPreviews(root *cobra.Command) {
 	}
 }
 
+// awaitsOrPreviews is awaits for a job whose --dry-run asks plan with the same request.
+func awaitsOrPreviews[Request any](c *command, o operation.Operation[Request, report.Job], plan operation.Operation[Request, report.Preview], a arguments[Request]) *cobra.Command {
+	cmd := awaits(c, o, a)
+	c.addDryRun(cmd, func(args []string) (report.Preview, error) {
+		request, err := a.parse(args)
+		if err != nil {
+			return report.Preview{}, err
+		}
+		return plan.Ask(cmd.Context(), c.node(), request)
+	})
+	return cmd
+}
+
 // addDryRun gives a verb the flag with which it only shows a preview.
 func (c *command) addDryRun(cmd *cobra.Command, preview func(args []string) (report.Preview, error)) {
 	dryRun, run := false, cmd.RunE

@@ -70,9 +70,13 @@ func (m *Mover) Move(ctx context.Context, to []meta.Relocation) error {
 // would be refused. Before, it waits for the end of an earlier change: until all nodes know of
 // it, and have deleted what they gave away.
 func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, error) {
+	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c, c.Lossy) })
+}
+
+func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, error)) (*meta.State, error) {
 	for told := false; ; told = true {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
-		next, err := m.possible(s, c, c.Lossy)
+		next, err := try(s)
 		if err == nil || !m.passes(s, err) {
 			return next, err
 		}
@@ -110,9 +114,15 @@ func (m *Mover) carryOut(ctx context.Context, c meta.BeginMovement, done func(*m
 		return err
 	}
 	began := s.WritersEpoch
+	return m.awaitEnd(ctx, began, func(s *meta.State) bool { return s.Movement != nil && s.Movement.Began == began }, done)
+}
+
+// awaitEnd waits until a change that was decided in an epoch runs no more. done tells
+// whether it was carried out.
+func (m *Mover) awaitEnd(ctx context.Context, decided meta.Epoch, runs, done func(*meta.State) bool) error {
 	for {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
-		if s.Epoch >= began && (s.Movement == nil || s.Movement.Began != began) {
+		if s.Epoch >= decided && !runs(s) {
 			if !done(s) {
 				return ErrAborted
 			}
@@ -124,6 +134,35 @@ func (m *Mover) carryOut(ctx context.Context, c meta.BeginMovement, done func(*m
 			return ctx.Err()
 		}
 	}
+}
+
+// LeaveTogether takes several members out of the cluster by one movement. Members that have
+// died together must leave together: each would wait for the others to take its data.
+func (m *Mover) LeaveTogether(ctx context.Context, c meta.BeginMovement) error {
+	return m.carryOut(ctx, c, func(s *meta.State) bool {
+		return !slices.ContainsFunc(c.Leaving, func(id helenus.HostID) bool { return s.Node(id) != nil })
+	})
+}
+
+// Replicate gives a keyspace another replication and waits until the data has followed.
+func (m *Mover) Replicate(ctx context.Context, c meta.AlterKeyspace) error {
+	if _, err := m.ReadyToReplicate(ctx, c); err != nil {
+		return err
+	}
+	s, err := m.opts.Commit(ctx, c)
+	if err != nil {
+		return err
+	}
+	want := s.Schema.Keyspaces[c.Name].Replication.Key()
+	return m.awaitEnd(ctx, s.Epoch, func(s *meta.State) bool { return s.Replicates(c.Name) }, func(s *meta.State) bool {
+		ks := s.Schema.Keyspaces[c.Name]
+		return ks == nil || ks.Replication.Key() == want
+	})
+}
+
+// ReadyToReplicate is Ready for keyspaces that get another replication.
+func (m *Mover) ReadyToReplicate(ctx context.Context, changes ...meta.AlterKeyspace) (*meta.State, error) {
+	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.PreviewReplication(s, changes...) })
 }
 
 // Blocked tells why the data of altered keyspaces cannot begin to move; nil when it
@@ -147,7 +186,7 @@ func (m *Mover) possible(s *meta.State, c meta.Change, lossy bool) (*meta.State,
 		return nil, err
 	}
 	for _, id := range next.Movement.Waits {
-		if !m.opts.Alive(id) {
+		if !m.opts.Alive(id) && !isImagined(id) {
 			return nil, helenus.Invalid("node %s must get data and is down: start it, or remove it (ctl removenode %s). Nodes that are lost together leave together (ctl assassinate)", next.Node(id).Broadcast.Addr(), id)
 		}
 	}

@@ -1,7 +1,6 @@
 package movement
 
 import (
-	"context"
 	"slices"
 
 	"helenus"
@@ -9,11 +8,39 @@ import (
 	"helenus/internal/ring"
 )
 
-// Preview is the State in which a change of the ring has begun, or the error with which
-// it would be refused. Nothing is changed.
-func (m *Mover) Preview(c meta.BeginMovement) (*meta.State, error) {
-	return m.possible(m.opts.States.State(), c, c.Lossy)
+// Preview is the State in which a change of the ring has begun after s, or the error with
+// which it would be refused. Nothing is changed.
+func (m *Mover) Preview(s *meta.State, c meta.BeginMovement) (*meta.State, error) {
+	return m.possible(s, c, c.Lossy)
 }
+
+// PreviewReplication is Preview for keyspaces that get another replication. The State has no
+// new movement if their data is where it belongs.
+func (m *Mover) PreviewReplication(s *meta.State, changes ...meta.AlterKeyspace) (*meta.State, error) {
+	s, err := Altered(s, changes)
+	if err != nil || len(s.Altered) == 0 {
+		return s, err
+	}
+	return m.possible(s, meta.BeginReplication{}, false)
+}
+
+// Altered is the State after some keyspaces were altered, and before their data moves.
+func Altered(s *meta.State, changes []meta.AlterKeyspace) (_ *meta.State, err error) {
+	for _, c := range changes {
+		if s, err = meta.Apply(s, c); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+// ImaginedHost is the host id of a node that joins only in a preview. No real one begins
+// with so many zeros.
+func ImaginedHost(n uint16) helenus.HostID {
+	return helenus.HostID{13: 1, 14: byte(n >> 8), 15: byte(n)}
+}
+
+func isImagined(id helenus.HostID) bool { return id == ImaginedHost(uint16(id[14])<<8|uint16(id[15])) }
 
 // PreviewRebuild is what a rebuild would copy, or the error with which it would fail.
 func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error) {
@@ -39,13 +66,4 @@ func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error)
 func (m *Mover) Senders(c *ring.RangeFetch) []*ring.Node {
 	nodes, _ := m.sources(c, true) // never fails where loss is allowed
 	return nodes
-}
-
-// LeaveDead takes members out of the cluster that are gone for good, whatever is lost.
-// Members that die together must leave together: each would wait for the others to take
-// its data.
-func (m *Mover) LeaveDead(ctx context.Context, hosts []helenus.HostID) error {
-	return m.carryOut(ctx, meta.BeginMovement{Leaving: hosts, Force: true, Lossy: true}, func(s *meta.State) bool {
-		return !slices.ContainsFunc(hosts, func(id helenus.HostID) bool { return s.Node(id) != nil })
-	})
 }

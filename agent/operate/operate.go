@@ -35,6 +35,7 @@ import (
 	"helenus/internal/metrics"
 	"helenus/internal/operation"
 	"helenus/internal/report"
+	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/vfs"
 )
@@ -73,6 +74,8 @@ type Parts struct {
 	Mover   *movement.Mover
 	Stream  *stream.Stream
 	Repairs *repair.Repairs
+	// Allocate chooses tokens for a node that joins; nil: they are random.
+	Allocate func(*meta.State, meta.Node, int) []token.Token
 	// Commit decides a change of the metadata.
 	Commit func(context.Context, meta.Change) (*meta.State, error)
 

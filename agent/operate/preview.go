@@ -26,6 +26,13 @@ func (a *Actions) ringOperations() operation.Handlers {
 		operation.AbortMovement.By(a.abortMovement),
 		operation.Preview.By(a.preview),
 		operation.RebuildPlan.By(a.previewRebuild),
+		operation.JoinPlan.By(a.previewJoin),
+		job.Handle(a.journal, operation.Replicate, a.replicate),
+		operation.ReplicatePlan.By(a.previewReplicate),
+		job.Handle(a.journal, operation.AddDatacenter, a.addDatacenter),
+		operation.AddDatacenterPlan.By(a.previewAddDatacenter),
+		job.Handle(a.journal, operation.RemoveDatacenter, a.removeDatacenter),
+		operation.RemoveDatacenterPlan.By(a.previewRemoveDatacenter),
 		operation.Spare.By(a.spare),
 		job.Handle(a.journal, operation.Assassinate, a.assassinate),
 	}
@@ -59,7 +66,7 @@ func (a *Actions) preview(ctx context.Context, r report.PreviewRequest) (report.
 		}
 		c.Leaving = []helenus.HostID{helenus.HostID(id)}
 	}
-	next, err := a.parts.Mover.Preview(c)
+	next, err := a.parts.Mover.Preview(a.cluster.State(), c)
 	if err != nil {
 		return report.Preview{}, refusal(err)
 	}
@@ -123,7 +130,9 @@ func (a *Actions) assassinate(ctx context.Context, r report.AssassinateRequest, 
 		return err
 	}
 	a.log.Warn("an operator removes dead nodes and accepts that data is lost", "nodes", strings.Join(r.Addresses, ", "))
-	return a.changeRing(ctx, p, hosts[0], func() error { return a.parts.Mover.LeaveDead(ctx, hosts) })
+	return a.changeRing(ctx, p, hosts[0], func() error {
+		return a.parts.Mover.LeaveTogether(ctx, meta.BeginMovement{Leaving: hosts, Force: true, Lossy: true})
+	})
 }
 
 // deadMembers finds the members at some addresses, which must all be dead.

@@ -43,6 +43,7 @@ func measured(ctx context.Context, p *job.Progress, measure func(context.Context
 }
 
 // changeRing runs the part of a job that begins the movement of a member and waits for its end.
+// The zero host stands for a movement of keyspaces that get another replication.
 func (a *Actions) changeRing(ctx context.Context, p *job.Progress, host helenus.HostID, change func() error) error {
 	p.RefuseCancel("the cluster would go on moving the data. Take the movement back: ctl movement abort")
 	defer p.RefuseCancel("")
@@ -58,7 +59,7 @@ func (a *Actions) copiedFor(host helenus.HostID) func(context.Context) (done, to
 	copied := map[string]int64{} // by host id, as each has last said
 	return func(ctx context.Context) (done, total int64) {
 		s := a.cluster.State()
-		if s.Movement == nil || !s.Movement.Changes(host) {
+		if s.Movement == nil || !s.Movement.Changes(host) && (host != helenus.HostID{} || len(s.Movement.Before) == 0) {
 			return 0, 0
 		}
 		if receivers == nil {

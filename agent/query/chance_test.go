@@ -317,6 +317,8 @@ func (c *chance) differsByTable(text, ours, real string) bool {
 	switch {
 	case c.compact && strings.Contains(ours, "Some clustering keys are missing"):
 		return true
+	case strings.Contains(text, " JSON ") && strings.Contains(ours, "\n false | ") && strings.HasSuffix(real, "error 0x2200: ...\n"): // values that are not written
+		return true
 	case ours == "error 0x2200: ...\n" && !strings.Contains(real, "error") && strings.Contains(text, "0x"): // bytes for a tuple
 		return slices.ContainsFunc(c.columns, func(col chanceColumn) bool { return strings.Contains(col.typ.String(), "tuple<") })
 	}

@@ -53,6 +53,17 @@ func (s *State) replicationBefore(ks *schema.Keyspace) schema.Replication {
 	return s.replicationOf(ks)
 }
 
+// Replicates tells whether a keyspace's data is on its way to other replicas, or waits for that,
+// because its replication has changed.
+func (s *State) Replicates(keyspace string) bool {
+	_, waits := findReplication(s.Altered, keyspace)
+	if waits || s.Movement == nil {
+		return waits
+	}
+	_, moves := findReplication(s.Movement.Before, keyspace)
+	return moves
+}
+
 func findReplication(in []KeyspaceReplication, keyspace string) (int, bool) {
 	return slices.BinarySearchFunc(in, keyspace, func(r KeyspaceReplication, name string) int { return strings.Compare(r.Keyspace, name) })
 }

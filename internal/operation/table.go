@@ -49,6 +49,18 @@ var (
 	AbortMovement = change[report.Empty, report.DataMovement]("abort_movement", "/movement/abort", "Take the movement of data back.")
 )
 
+// Changes of replication, and what new nodes would get. A job takes one keyspace after the
+// other; asked again, it does what is left.
+var (
+	Replicate            = job[report.ReplicationRequest]("replication", "/replication", "Give a keyspace other replication factors, and move its data.")
+	ReplicatePlan        = query[report.ReplicationRequest, report.Preview]("replication_plan", "/replication/preview", "Which nodes would get how much data by other replication factors.")
+	AddDatacenter        = job[report.DatacenterRequest]("datacenter_add", "/datacenter/add", "Give a datacenter replicas of keyspaces, and copy their data there.")
+	AddDatacenterPlan    = query[report.DatacenterRequest, report.Preview]("datacenter_add_plan", "/datacenter/add/preview", "How much data the nodes of a datacenter would get.")
+	RemoveDatacenter     = job[report.DatacenterRequest]("datacenter_remove", "/datacenter/remove", "Take a datacenter out of all keyspaces, and its nodes out of the cluster.")
+	RemoveDatacenterPlan = query[report.DatacenterRequest, report.Preview]("datacenter_remove_plan", "/datacenter/remove/preview", "Which nodes would get how much data when a datacenter goes.")
+	JoinPlan             = query[report.JoinRequest, report.Preview]("bootstrap_plan", "/bootstrap/preview", "How much data new nodes would get.")
+)
+
 // Balancing the ring. The cluster goes on when the node that was asked dies.
 var (
 	BalanceRun    = change[report.BalanceRequest, report.Balancing]("balance_run", "/balance/run", "Move tokens until the ring is balanced.").within(balanceDeadline)

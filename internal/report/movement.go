@@ -38,6 +38,37 @@ type MoveRequest struct {
 // Target says for people what is meant.
 func (r MoveRequest) Target() string { return "this node to token " + strings.Join(r.To, ", ") }
 
+// ReplicationRequest gives a keyspace other replication factors.
+type ReplicationRequest struct {
+	Keyspace string `json:"keyspace"`
+	// Factors is a number for SimpleStrategy, or dc1:3,dc2:2 for NetworkTopologyStrategy.
+	Factors string `json:"factors"`
+}
+
+// Target says for people what is meant.
+func (r ReplicationRequest) Target() string { return r.Keyspace + " to " + r.Factors }
+
+// DatacenterRequest adds a datacenter to keyspaces, or removes it from the cluster.
+type DatacenterRequest struct {
+	Name string `json:"name"`
+	// Keyspaces get replicas there; empty: all with NetworkTopologyStrategy that have none.
+	Keyspaces []string `json:"keyspaces,omitempty"`
+	// Factor is how many; 0: as many as the keyspace has at most in another datacenter.
+	Factor int `json:"factor,omitempty"`
+	// Force removes it although clients are connected to it.
+	Force bool `json:"force,omitempty"`
+}
+
+// Target says for people what is meant.
+func (r DatacenterRequest) Target() string { return "datacenter " + r.Name }
+
+// JoinRequest describes nodes that might join. They have as many tokens as the node that is asked.
+type JoinRequest struct {
+	Datacenter string   `json:"datacenter,omitempty"` // empty: that of the node that is asked
+	Racks      []string `json:"racks,omitempty"`      // one for each new node
+	Replaces   string   `json:"replaces,omitempty"`   // instead: address or host id of a member
+}
+
 // RebuildRequest asks the node to copy its data again from other replicas.
 type RebuildRequest struct {
 	Datacenter   string   `json:"datacenter,omitempty"`    // whose nodes give it; empty: all
