@@ -11,6 +11,7 @@ import (
 	"helenus/internal/field"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/sstable"
 )
 
 // Grid divides a range of tokens into leaves of equal width. Replicas compare one hash for
@@ -213,7 +214,7 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 		out.LargePartitions = append(out.LargePartitions, p.large...)
 	}
 	if !h.isWorthSaving(g.Range) {
-		return h.read(ctx, g.Range, Sequential, count)
+		return h.read(ctx, g.Range, h.v.runs, Sequential, count)
 	}
 	saved, err := h.updateSaved(ctx, spanOf(g.Range))
 	if err != nil {
@@ -225,11 +226,12 @@ func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
 	return nil
 }
 
-// read makes the hash of each partition in a range. visit must not keep its arguments.
-func (h *hashing) read(ctx context.Context, r token.Range, mode ReadMode, visit func(row.Key, *partitionHash)) (err error) {
+// read makes the hash of each partition that memtables and some files have in a range. visit
+// must not keep its arguments.
+func (h *hashing) read(ctx context.Context, r token.Range, files *sstable.Runs, mode ReadMode, visit func(row.Key, *partitionHash)) (err error) {
 	q := h.q
-	h.v.refs.Add(1) // for the partitions
-	purged := row.PurgePartitions(h.t.readView(rangeCommand(q.Table, r, q.Now), h.v, mode), &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
+	all := reading{t: h.t, c: rangeCommand(q.Table, r, q.Now), v: h.v, mode: mode}
+	purged := row.PurgePartitions(all.merge(all.c.Start, files), &row.Purger{Table: q.Table, Now: q.Now, GCBefore: q.GCBefore})
 	defer func() { err = cmp.Or(err, purged.Close()) }()
 	var one partitionHash
 	for {

@@ -17,7 +17,7 @@ import (
 
 func (w *warmed) hashes(leaves int) []uint64 {
 	w.t.Helper()
-	h, err := w.store.Hash(context.Background(), &store.HashRequest{Table: w.def, Grids: []store.Grid{{Leaves: leaves}}, Now: 100, GCBefore: token.Times{Plus: 50}})
+	h, err := w.store.Hash(context.Background(), &store.HashRequest{Table: w.def, Grids: []store.Grid{{Leaves: leaves}}, Now: 100, GCBefore: token.Times{Plus: 50}, Full: true})
 	if err != nil {
 		w.t.Fatal(err)
 	}

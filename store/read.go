@@ -211,13 +211,17 @@ func (r *scanReading) scan() {
 	start := r.c.Start
 	resumed := len(r.c.After) > 0 && start.HasKey && start.Inclusive
 	start.Inclusive = start.Inclusive && !resumed
+	r.ps, r.resume = r.merge(start, r.v.runs), resumed
+}
+
+// merge returns what the memtables and some files have from start to the command's end.
+func (r *reading) merge(start row.Bound, files *sstable.Runs) row.Partitions {
 	var from []row.Partitions
 	for _, g := range r.v.memory() {
 		from = append(from, g.memtable.Range(r.c.Table, start, r.c.End, r.c.Filter))
 	}
-	from = append(from, r.v.runs.Range(start, r.c.End, &r.c.Filter, r.options())...)
-	r.ps = row.MergePartitions(r.t.store.opts.Partitioner.CompareTie, r.c.Filter.Reversed, from...)
-	r.resume = resumed
+	from = append(from, files.Range(start, r.c.End, &r.c.Filter, r.options())...)
+	return row.MergePartitions(r.t.store.opts.Partitioner.CompareTie, r.c.Filter.Reversed, from...)
 }
 
 // keyReading returns the partitions of a list of keys, each when it is asked for. It is

@@ -66,7 +66,7 @@ type hashLimits struct {
 	seekBytes         int64 // to go to a partition costs as much as to read so many bytes
 }
 
-var defaultHashLimits = hashLimits{rangeBytesMin: 1 << 20, partitionBytesMin: 200, seekBytes: 24 << 10}
+var defaultHashLimits = hashLimits{rangeBytesMin: 1 << 20, partitionBytesMin: 200, seekBytes: 4 << 10}
 
 // savedEntriesMax bounds the memory for one range. Repairs ask for an eighth of that.
 const savedEntriesMax = 256 << 10
@@ -104,32 +104,32 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 			files, next.files = append(files, f), append(next.files, f.Fingerprint())
 		}
 	}
-	old := h.t.loadHashFiles(s)
+	old, read := h.t.loadHashFiles(s), false
 	for _, piece := range h.usablePieces(old, next) {
-		entries, err := h.carryOver(piece, files)
+		entries, fresh, err := h.carryOver(piece, files)
 		if err != nil {
 			return nil, err
 		}
-		next.entries = append(next.entries, entries...)
-	}
-	if err := h.addMemtables(next); err != nil {
-		return nil, err
-	}
-	stale := staleRuns(next.entries, h.t.store.hashLimits.seekBytes)
-	for _, run := range stale {
-		if err := h.readAgain(ctx, next.entries[run.from:run.to], run.mode); err != nil {
+		read = read || slices.ContainsFunc(entries, func(e savedHash) bool { return e.stale })
+		if err := h.readStale(ctx, entries, files, fresh); err != nil {
 			return nil, err
 		}
+		if next.entries != nil {
+			entries = append(next.entries, entries...)
+		}
+		next.entries = entries
 	}
-	if len(stale) == 0 && len(old) == 1 && old[0].span == s && slices.Equal(old[0].files, next.files) {
+	if !read && len(old) == 1 && old[0].span == s && slices.Equal(old[0].files, next.files) {
 		return next, nil // the file on the disk says the same
 	}
 	// A write that came during the read may be part of a hash, and a crash may take it back.
-	late := *next
-	if err := h.addMemtables(&late); err != nil {
+	late, err := h.inMemtables(s)
+	if err != nil {
 		return nil, err
 	}
-	h.t.saveHashFile(&late, old)
+	saved := *next
+	saved.entries = withSources(next.entries, late)
+	h.t.saveHashFile(&saved, old)
 	return next, nil
 }
 
@@ -171,9 +171,10 @@ func (s *savedHashes) within(part span) *savedHashes {
 
 func comparePrefix(e savedHash, prefix uint64) int { return cmp.Compare(e.prefix, prefix) }
 
-// carryOver makes entries for the files of now from those of a piece. They are stale where a
-// file has come or gone, or time has passed.
-func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) (entries []savedHash, err error) {
+// carryOver makes entries for the files and memtables of now from those of a piece. They are
+// stale where a source has come or gone, or time has passed. fresh are the sources that the
+// piece did not know.
+func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) (entries []savedHash, fresh uint64, err error) {
 	var bitNow [64]uint64 // for each bit of the piece
 	gone, kept := uint64(inMemtable), make([]bool, len(files))
 	for old, id := range piece.files {
@@ -196,52 +197,87 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) (entries
 		e.sources = sources
 	}
 	entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
+	added, err := h.inMemtables(piece.span)
+	fresh = inMemtable
 	var prefixes []uint64
-	for i, f := range files {
-		if kept[i] {
-			continue
+	for i := 0; i < len(files) && err == nil; i++ {
+		if !kept[i] {
+			prefixes, err = files[i].AppendPrefixes(prefixes[:0], piece.first, piece.last)
+			added, fresh = addSource(added, prefixes, fileBit(i)), fresh|fileBit(i)
 		}
-		if prefixes, err = f.AppendPrefixes(prefixes[:0], piece.first, piece.last); err != nil {
-			return nil, err
-		}
-		entries = withSource(entries, prefixes, fileBit(i))
 	}
-	return entries, nil
+	return withSources(entries, added), fresh, err
 }
 
-// addMemtables marks the partitions that memtables have. It gives s a new slice of entries if
-// there are any.
-func (h *hashing) addMemtables(s *savedHashes) error {
+// tokenSources says where a token lies.
+type tokenSources struct{ prefix, sources uint64 }
+
+// inMemtables lists the tokens that memtables have in a span.
+func (h *hashing) inMemtables(s span) (out []tokenSources, err error) {
 	for _, g := range h.v.memory() {
 		prefixes, err := g.prefixesIn(h.q.Table, s.tokens(), math.MaxInt)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		s.entries = withSource(s.entries, prefixes, inMemtable)
+		out = addSource(out, prefixes, inMemtable)
 	}
-	return nil
+	return out, nil
 }
 
-// withSource returns a copy of entries in which some ascending prefixes have one more source,
-// and are stale.
-func withSource(entries []savedHash, prefixes []uint64, source uint64) []savedHash {
-	if len(prefixes) == 0 {
+// addSource merges the ascending prefixes of one source into a list.
+func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSources {
+	out := make([]tokenSources, 0, len(list)+len(prefixes))
+	for _, prefix := range prefixes {
+		for len(list) > 0 && list[0].prefix <= prefix {
+			out, list = append(out, list[0]), list[1:]
+		}
+		if len(out) == 0 || out[len(out)-1].prefix != prefix {
+			out = append(out, tokenSources{prefix: prefix})
+		}
+		out[len(out)-1].sources |= source
+	}
+	return append(out, list...)
+}
+
+// withSources returns entries in which some tokens have more sources, and are stale. It does not
+// change its argument.
+func withSources(entries []savedHash, added []tokenSources) []savedHash {
+	if len(added) == 0 {
 		return entries
 	}
-	out := make([]savedHash, 0, len(entries)+len(prefixes))
-	for _, prefix := range prefixes {
-		n := 0
-		for n < len(entries) && entries[n].prefix <= prefix {
-			n++
+	out := make([]savedHash, 0, len(entries)+len(added))
+	for _, a := range added {
+		for len(entries) > 0 && entries[0].prefix < a.prefix {
+			out, entries = append(out, entries[0]), entries[1:]
 		}
-		out, entries = append(out, entries[:n]...), entries[n:]
-		if len(out) == 0 || out[len(out)-1].prefix != prefix {
-			out = append(out, savedHash{prefix: prefix})
+		e := savedHash{prefix: a.prefix, sources: a.sources, stale: true}
+		if len(entries) > 0 && entries[0].prefix == a.prefix {
+			e.sources, entries = e.sources|entries[0].sources, entries[1:]
 		}
-		e := &out[len(out)-1]
-		e.sources, e.stale = e.sources|source, true
+		out = append(out, e)
 	}
 	return append(out, entries...)
+}
+
+// readStale makes the hashes of all stale entries. One pass over the fresh sources gives the
+// partitions that lie nowhere else. The others are read from all files, run by run.
+func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*sstable.Table, fresh uint64) error {
+	onlyFresh := func(e *savedHash) bool { return e.stale && e.sources&^fresh == 0 }
+	var some []*sstable.Table
+	for i, f := range files {
+		if fresh&fileBit(i) != 0 {
+			some = append(some, f)
+		}
+	}
+	if err := h.readAgain(ctx, entries, onlyFresh, sstable.NewRuns(some), Sequential); err != nil {
+		return err
+	}
+	for _, run := range staleRuns(entries, h.t.store.hashLimits.seekBytes) {
+		if err := h.readAgain(ctx, entries[run.from:run.to], func(e *savedHash) bool { return e.stale }, h.v.runs, run.mode); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // staleRun is the entries from one up to, and without, another. They are read at once.
@@ -274,18 +310,25 @@ func staleRuns(entries []savedHash, seekBytes int64) (out []staleRun) {
 	return out
 }
 
-// readAgain makes the hashes of some neighbouring entries from their rows. A partition that has
-// no entry was written a moment ago, and is left out.
-func (h *hashing) readAgain(ctx context.Context, entries []savedHash, mode ReadMode) error {
+// readAgain makes the hashes of the wanted ones among some neighbouring entries from their rows.
+// A partition that has no entry was written a moment ago, and is left out.
+func (h *hashing) readAgain(ctx context.Context, entries []savedHash, wanted func(*savedHash) bool, files *sstable.Runs, mode ReadMode) error {
+	var open []*savedHash
 	for i := range entries {
-		entries[i].partitionHash = partitionHash{}
-	}
-	return h.read(ctx, span{entries[0].prefix, entries[len(entries)-1].prefix}.tokens(), mode, func(k row.Key, p *partitionHash) {
-		for entries[0].prefix < k.Prefix {
-			entries = entries[1:]
+		if e := &entries[i]; wanted(e) {
+			e.partitionHash, e.stale = partitionHash{}, false
+			open = append(open, e)
 		}
-		if entries[0].prefix == k.Prefix {
-			entries[0].add(p)
+	}
+	if len(open) == 0 {
+		return nil
+	}
+	return h.read(ctx, span{open[0].prefix, open[len(open)-1].prefix}.tokens(), files, mode, func(k row.Key, p *partitionHash) {
+		for open[0].prefix < k.Prefix {
+			open = open[1:]
+		}
+		if open[0].prefix == k.Prefix {
+			open[0].add(p)
 		}
 	})
 }

@@ -211,8 +211,14 @@ func TestOnlyChangesAreRead(t *testing.T) {
 	if names := h.hashFiles(); len(names) != 1 {
 		t.Errorf("one range has the files %v", names)
 	}
+	for k := range 100 {
+		h.write(fmt.Sprintf("partition %d\nrow a,1 live=5 v=1@5", 2000+k))
+	}
+	h.flush()
+	h.s.hashLimits.seekBytes = 1 << 20
+	reads("new partitions between the old ones", 100)
 	h.q.Full = true
-	reads("all are asked for", 301)
+	reads("all are asked for", 401)
 	must(t, h.s.Truncate(t.Context(), h.def.ID))
 	if names := h.hashFiles(); len(names) != 0 {
 		t.Errorf("TRUNCATE has left %v", names)
