@@ -260,20 +260,26 @@ func withSources(entries []savedHash, added []tokenSources) []savedHash {
 }
 
 // readStale makes the hashes of all stale entries. One pass over the fresh sources gives the
-// partitions that lie nowhere else. The others are read from all files, run by run.
+// partitions that lie nowhere else. The others are read run by run, from the files that have them.
 func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*sstable.Table, fresh uint64) error {
-	onlyFresh := func(e *savedHash) bool { return e.stale && e.sources&^fresh == 0 }
-	var some []*sstable.Table
-	for i, f := range files {
-		if fresh&fileBit(i) != 0 {
-			some = append(some, f)
+	ordered := map[uint64]*sstable.Runs{}
+	filesOf := func(sources uint64) *sstable.Runs {
+		if ordered[sources] == nil {
+			var some []*sstable.Table
+			for i, f := range files {
+				if sources&fileBit(i) != 0 {
+					some = append(some, f)
+				}
+			}
+			ordered[sources] = sstable.NewRuns(some)
 		}
+		return ordered[sources]
 	}
-	if err := h.readAgain(ctx, entries, onlyFresh, sstable.NewRuns(some), Sequential); err != nil {
+	if err := h.readAgain(ctx, entries, fresh, filesOf(fresh), Sequential); err != nil {
 		return err
 	}
 	for _, run := range staleRuns(entries, h.t.store.hashLimits.seekBytes) {
-		if err := h.readAgain(ctx, entries[run.from:run.to], func(e *savedHash) bool { return e.stale }, h.v.runs, run.mode); err != nil {
+		if err := h.readAgain(ctx, entries[run.from:run.to], run.sources, filesOf(run.sources), run.mode); err != nil {
 			return err
 		}
 	}
@@ -283,6 +289,7 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 // staleRun is the entries from one up to, and without, another. They are read at once.
 type staleRun struct {
 	from, to int
+	sources  uint64 // of the stale ones
 	mode     ReadMode
 }
 
@@ -302,7 +309,7 @@ func staleRuns(entries []savedHash, seekBytes int64) (out []staleRun) {
 			out = append(out, staleRun{from: i, mode: Blocking})
 		}
 		run := &out[len(out)-1]
-		run.to, between = i+1, 0
+		run.to, run.sources, between = i+1, run.sources|entries[i].sources, 0
 		if run.to-run.from >= sequentialEntriesMin || len(entries[i].large) > 0 {
 			run.mode = Sequential
 		}
@@ -310,12 +317,12 @@ func staleRuns(entries []savedHash, seekBytes int64) (out []staleRun) {
 	return out
 }
 
-// readAgain makes the hashes of the wanted ones among some neighbouring entries from their rows.
-// A partition that has no entry was written a moment ago, and is left out.
-func (h *hashing) readAgain(ctx context.Context, entries []savedHash, wanted func(*savedHash) bool, files *sstable.Runs, mode ReadMode) error {
+// readAgain makes the hashes of those stale entries that lie only in some sources. files are
+// the SSTables among these. A partition without an entry was written a moment ago, and is left out.
+func (h *hashing) readAgain(ctx context.Context, entries []savedHash, sources uint64, files *sstable.Runs, mode ReadMode) error {
 	var open []*savedHash
 	for i := range entries {
-		if e := &entries[i]; wanted(e) {
+		if e := &entries[i]; e.stale && e.sources&^sources == 0 {
 			e.partitionHash, e.stale = partitionHash{}, false
 			open = append(open, e)
 		}
