@@ -105,11 +105,17 @@ type HashRequest struct {
 	TrustedBefore int64
 	// Exact reads those partitions, too, also where an earlier request has trusted their files.
 	Exact bool
+	// ListChanges asks for Hashes.Changes. Leaves are then made only if no saved hashes are used.
+	ListChanges bool
 }
 
 // Hashes are the hashes of a table's data, one for each leaf of a Grid.
 type Hashes struct {
-	Leaves          []byte // of all grids, a big-endian uint64 each; 0 where there is nothing
+	Sum    uint64 // of the hashes of all partitions
+	Leaves []byte // of all grids, a big-endian uint64 each; 0 where there is nothing
+	// Changes are the tokens whose hashes are not those that were saved. They are nil if there are
+	// many, or if some hashes are trusted. Tokens that are gone are not listed.
+	Changes         []HashChange
 	Partitions      int64
 	Bytes           int64 // of rows
 	LargePartitions []LargePartition
@@ -162,12 +168,26 @@ func holds(expires, deleted, now, gcBefore int64) bool {
 // Hash returns a hash for each leaf. Replicas with the same rows have the same hashes, even
 // if their files differ. Of large ranges it saves the hash of each partition, and reads
 // only those again that may have changed: see savedHashes.
-func (s *Store) Hash(ctx context.Context, q *HashRequest) (out *Hashes, err error) {
-	s.opts.Background(func() { out, err = s.hash(ctx, q) })
-	return out, err
+func (s *Store) Hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
+	var h *hashing
+	var err error
+	s.opts.Background(func() {
+		h, err = s.eachGrid(ctx, q, func(h *hashing, g *Grid) error { return h.hashGrid(ctx, g) })
+	})
+	if err != nil {
+		return nil, err
+	}
+	if h.lacksLeaves {
+		h.out.Leaves = nil
+	}
+	if !h.changesAreUseful() {
+		h.out.Changes = nil
+	}
+	return h.out, nil
 }
 
-func (s *Store) hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
+// eachGrid works on the grids of a request, each with a view of its own.
+func (s *Store) eachGrid(ctx context.Context, q *HashRequest, each func(*hashing, *Grid) error) (*hashing, error) {
 	t := s.table(q.Table.ID)
 	if t == nil {
 		return nil, errDropped(q.Table.ID)
@@ -179,7 +199,15 @@ func (s *Store) hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
 	defer s.hashRooms.Put(h.room)
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
-		err := h.hashGrid(ctx, &q.Grids[i])
+		clear(h.room.details)
+		h.room.details = h.room.details[:0]
+		if h.v = t.acquireView(); h.v == nil {
+			return nil, errDropped(t.id)
+		}
+		err := func() error {
+			defer h.v.release()
+			return each(h, &q.Grids[i])
+		}()
 		if err == nil && s.opts.CompactionThrottle != nil && h.out.ReadBytes > throttled {
 			err = s.opts.CompactionThrottle(ctx, h.out.ReadBytes-throttled) // holding no memory of writers
 		}
@@ -187,7 +215,7 @@ func (s *Store) hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
 			return nil, err
 		}
 	}
-	return h.out, nil
+	return h, nil
 }
 
 // hashing is a HashRequest that is worked on.
@@ -198,6 +226,8 @@ type hashing struct {
 	hasher row.Hasher
 	room   *hashRoom
 	v      *view // of the current grid
+
+	lacksLeaves bool // some grid has none
 }
 
 // partitionHash is the hash of a partition, or the sum of several with the same token.
@@ -216,44 +246,73 @@ func (p *partitionHash) add(o *partitionHash) {
 
 // hashGrid appends the leaves of a grid to the result.
 func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
-	if h.v = h.t.acquireView(); h.v == nil {
-		return errDropped(h.t.id)
-	}
-	defer h.v.release()
-	out, first, width := h.out, len(h.out.Leaves), g.width()
-	out.Leaves = append(out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
-	count := func(k row.Key, p *partitionHash) {
-		addToLeaf(out.Leaves[first:], g.leaf(k, width, h.t.store.opts.Partitioner), p.sum)
-		out.Partitions, out.Bytes = out.Partitions+p.partitions, out.Bytes+p.bytes
-		out.Expires, out.Deleted = row.Earlier(out.Expires, p.expires), row.Earlier(out.Deleted, p.deleted)
-		out.LargePartitions = append(out.LargePartitions, p.large...)
-	}
 	if !h.isWorthSaving(g.Range) {
-		return h.read(ctx, []token.Range{g.Range}, h.v.runs, count)
+		leaves, width := h.newLeaves(g), g.width()
+		return h.read(ctx, []token.Range{g.Range}, h.v.runs, func(k row.Key, p *partitionHash) {
+			addToLeaf(leaves, g.leaf(k, width, h.t.store.opts.Partitioner), p.sum)
+			h.out.add(p)
+			h.noteUnsaved(k.Prefix, p.sum)
+		})
 	}
 	saved, err := h.updateSaved(ctx, spanOf(g.Range))
 	if err != nil {
 		return err
 	}
-	leaves, inverse := out.Leaves[first:], math.MaxUint64/max(width, 1)
-	for i := range saved.entries {
-		e := &saved.entries[i]
-		if out.Trusted = out.Trusted || e.isTrusted(); e.detail != plainHash || width == 0 {
-			p := saved.details.of(e)
-			count(row.Key{Prefix: e.prefix}, &p)
-			continue
-		}
-		// A plain entry needs no call of count. Its leaf is at/width; the multiplication is faster
-		// than a division, and its result may be one too small.
-		at := e.prefix - saved.first
-		leaf, _ := bits.Mul64(at, inverse)
-		if at-leaf*width >= width {
-			leaf++
-		}
-		addToLeaf(leaves, int(leaf), e.sum)
-		out.Partitions, out.Bytes = out.Partitions+1, out.Bytes+int64(e.bytes)
+	h.out.addSaved(saved)
+	if h.q.ListChanges {
+		h.lacksLeaves = true
+	} else {
+		saved.addToLeaves(h.newLeaves(g), g.width())
 	}
 	return nil
+}
+
+// newLeaves appends the empty leaves of a grid to the result, and returns them.
+func (h *hashing) newLeaves(g *Grid) []byte {
+	first := len(h.out.Leaves)
+	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
+	return h.out.Leaves[first:]
+}
+
+// add counts a partition.
+func (h *Hashes) add(p *partitionHash) {
+	h.Sum, h.Partitions, h.Bytes = h.Sum+p.sum, h.Partitions+p.partitions, h.Bytes+p.bytes
+	h.Expires, h.Deleted = row.Earlier(h.Expires, p.expires), row.Earlier(h.Deleted, p.deleted)
+	h.LargePartitions = append(h.LargePartitions, p.large...)
+}
+
+// addSaved counts all partitions of saved hashes.
+func (h *Hashes) addSaved(s *savedHashes) {
+	var sum uint64 // of plain entries
+	var partitions, bytes int64
+	for i := range s.entries {
+		e := &s.entries[i]
+		if e.isTrusted() {
+			h.Trusted = true
+		}
+		if e.detail != plainHash {
+			h.add(&(*s.details)[e.detail-1])
+			continue
+		}
+		sum, partitions, bytes = sum+e.sum, partitions+1, bytes+int64(e.bytes)
+	}
+	h.add(&partitionHash{sum: sum, partitions: partitions, bytes: bytes})
+}
+
+// addToLeaves adds each entry to its leaf. width is that of Grid.
+func (s *savedHashes) addToLeaves(leaves []byte, width uint64) {
+	inverse := math.MaxUint64 / max(width, 1)
+	for i := range s.entries {
+		e, leaf := &s.entries[i], uint64(0)
+		if width > 0 {
+			// The leaf is at/width. A multiplication is faster, and its result may be one too small.
+			at := e.prefix - s.first
+			if leaf, _ = bits.Mul64(at, inverse); at-leaf*width >= width {
+				leaf++
+			}
+		}
+		addToLeaf(leaves, int(leaf), e.sum)
+	}
 }
 
 func addToLeaf(leaves []byte, leaf int, sum uint64) {

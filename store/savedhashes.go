@@ -35,12 +35,13 @@ type savedHash struct {
 	sources uint64 // inMemtable, and the fileBit of each file that has the token
 	sum     uint64
 	bytes   uint32 // of a plain entry
-	detail  uint32 // plainHash, staleHash, or 1 + its place in hashDetails
+	detail  uint32 // plainHash, grownHash, staleHash, or 1 + its place in hashDetails
 }
 
 const (
-	plainHash = 0              // one small partition in which nothing expires or is deleted
-	staleHash = math.MaxUint32 // the rows must be read
+	plainHash = 0                  // one small partition in which nothing expires or is deleted
+	staleHash = math.MaxUint32     // the rows must be read
+	grownHash = math.MaxUint32 - 1 // stale only because sources were added: nothing of its sum is lost
 
 	inMemtable = 1
 )
@@ -79,6 +80,8 @@ func trustedSum(prefix uint64) uint64 { return (prefix ^ prefix>>32) * 0x9e3779b
 
 func (e *savedHash) isTrusted() bool { return e.sum == trustedSum(e.prefix) }
 
+func (e *savedHash) isStale() bool { return e.detail >= grownHash }
+
 // fileBit is the bit of a file in savedHash.sources. Files from the 63rd on share one: when
 // one of them goes, the partitions of all are read again.
 func fileBit(i int) uint64 { return 1 << min(i+1, 63) }
@@ -116,10 +119,7 @@ const savedEntriesMax = 256 << 10
 // damaged: a repair must meet the damage.
 func (h *hashing) isWorthSaving(r token.Range) bool {
 	s := h.t.store
-	if _, ok := s.opts.Partitioner.(token.Murmur3Partitioner); !ok { // other tokens are longer than a prefix
-		return false
-	}
-	if r.Left.Prefix >= spanOf(r).last {
+	if !s.prefixIsToken() || r.Left.Prefix >= spanOf(r).last {
 		return false
 	}
 	var partitions, bytes int64
@@ -135,10 +135,14 @@ func (h *hashing) isWorthSaving(r token.Range) bool {
 	return partitions <= savedEntriesMax && bytes >= max(s.hashLimits.rangeBytesMin, partitions*s.hashLimits.partitionBytesMin)
 }
 
+// prefixIsToken tells whether a prefix is a whole token. Those of other partitioners are longer.
+func (s *Store) prefixIsToken() bool {
+	_, ok := s.opts.Partitioner.(token.Murmur3Partitioner)
+	return ok
+}
+
 // updateSaved returns the hashes of a span as they are now, and saves them.
 func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error) {
-	clear(h.room.details)
-	h.room.details = h.room.details[:0]
 	next := &savedHashes{span: s, details: &h.room.details, now: h.q.Now, gcBefore: h.q.GCBefore.MostBetween(s.first, s.last),
 		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes)))}
 	var files []*sstable.Table
@@ -297,7 +301,7 @@ func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSou
 }
 
 // withSources adds sources to the entries of some tokens. It creates missing entries with the given
-// detail. If detail is staleHash, it also marks the existing ones as stale. It changes both lists.
+// detail. If detail is staleHash, it also marks the existing ones as grown. It changes both lists.
 func withSources(entries []savedHash, added []tokenSources, detail uint32) []savedHash {
 	missing, at := added[:0], 0
 	for _, a := range added {
@@ -305,8 +309,9 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 			at++
 		}
 		if at < len(entries) && entries[at].prefix == a.prefix {
-			if entries[at].sources |= a.sources; detail == staleHash {
-				entries[at].detail = staleHash
+			e := &entries[at]
+			if e.sources |= a.sources; detail == staleHash && e.detail != staleHash {
+				e.detail = grownHash
 			}
 		} else {
 			missing = append(missing, a)
@@ -338,7 +343,7 @@ func (h *hashing) trustRepaired(entries []savedHash, files []*sstable.Table) (so
 		}
 	}
 	for i := 0; i < len(entries) && partitions > 0; i++ {
-		if e := &entries[i]; e.detail == staleHash && e.sources&others == 0 {
+		if e := &entries[i]; e.isStale() && e.sources&others == 0 {
 			h.room.details.set(e, &partitionHash{sum: trustedSum(e.prefix), partitions: 1, bytes: bytes / partitions})
 			some = true
 		}
@@ -355,13 +360,13 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	sources, last := uint64(0), -2
 	for i := range entries {
 		e := &entries[i]
-		if e.detail != staleHash {
+		if !e.isStale() {
 			continue
 		}
 		if last == i-1 {
 			ranges[len(ranges)-1].Right.Prefix = e.prefix
 		} else {
-			ranges = append(ranges, span{e.prefix, e.prefix}.tokens())
+			ranges = append(ranges, PrefixRange(e.prefix))
 		}
 		stale, sources, last = append(stale, e), sources|e.sources, i
 	}
@@ -376,6 +381,7 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	}
 	var sum partitionHash // of stale[0]
 	next := func() {
+		h.noteChange(stale[0], &sum)
 		h.room.details.set(stale[0], &sum)
 		stale, sum = stale[1:], partitionHash{}
 	}

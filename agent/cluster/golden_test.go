@@ -50,15 +50,16 @@ func TestGoldenV1(t *testing.T) {
 	}
 }
 
-// TestGolden reads files as they are written today, at feature level 13, and as
-// they were at levels 12 to 2, kept for ever; those bring the node up to date by
+// TestGolden reads files as they are written today, at feature level 14, and as
+// they were at levels 13 to 2, kept for ever; those bring the node up to date by
 // one change. Made by: HELENUS_REWRITE=1 go test ./agent/cluster -run TestGolden$
 func TestGolden(t *testing.T) {
-	const today = "testdata/v13.txt"
+	const today = "testdata/v14.txt"
 	if os.Getenv("HELENUS_REWRITE") != "" {
 		writeGolden(t, today)
 	}
 	t.Run("today", func(t *testing.T) { readGolden(t, today, 7, 7) })
+	t.Run("level 13", func(t *testing.T) { readGolden(t, "testdata/v13.txt", 8, 7) })
 	t.Run("level 12", func(t *testing.T) { readGolden(t, "testdata/v12.txt", 8, 7) })
 	t.Run("level 11", func(t *testing.T) { readGolden(t, "testdata/v11.txt", 8, 7) })
 	t.Run("level 10", func(t *testing.T) { readGolden(t, "testdata/v10.txt", 8, 7) })

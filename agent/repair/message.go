@@ -1,8 +1,10 @@
 package repair
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
@@ -86,16 +88,22 @@ type hashRequest struct {
 	Each bool
 	// Full asks for each leaf, too, and has the replica read all its rows.
 	Full bool
+	// Changes asks for the one hash, and for the tokens that have changed since the replica
+	// saved its hashes.
+	Changes bool
 }
 
 // AppendTo implements wire.Message.
 func (m *hashRequest) AppendTo(dst []byte) []byte {
 	dst = m.appendTo(dst)
 	var each byte
-	if m.Full {
+	switch {
+	case m.Full:
 		each = 1
-	} else if m.Each {
+	case m.Each:
 		each = 2
+	case m.Changes:
+		each = 3
 	}
 	dst = types.AppendUnsignedVInt(append(dst, each), uint64(len(m.Grids)))
 	for _, g := range m.Grids {
@@ -107,39 +115,73 @@ func (m *hashRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *hashRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	*m = hashRequest{}
 	m.read(&r)
+	return r.Done("repair: a question for hashes")
+}
+
+func (m *hashRequest) read(r *field.Reader) {
+	*m = hashRequest{}
+	m.about.read(r)
 	if each := r.Take(1); each != nil {
-		m.Each, m.Full = each[0] != 0, each[0] == 1
+		m.Each, m.Full, m.Changes = each[0] != 0 && each[0] != 3, each[0] == 1, each[0] == 3
 	}
 	leaves := uint64(0)
 	for n := r.Count(19); n > 0; n-- {
 		g := store.Grid{Range: r.Range()}
 		one := r.Number()
 		if leaves += one; one == 0 || one > leavesMax || leaves > leavesMax {
-			return fmt.Errorf("repair: a question for %d hashes", leaves)
+			r.Fail(fmt.Errorf("it asks for %d", leaves))
+			return
 		}
 		g.Leaves = int(one)
 		m.Grids = append(m.Grids, g)
 	}
-	return r.Done("repair: a question for hashes")
+}
+
+// name is equal for all questions about the same hashes.
+func (m *hashRequest) name() string {
+	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(nil))
 }
 
 // hashAnswer has them.
 type hashAnswer struct {
-	Sum               [16]byte // of all leaves
+	Sum               [16]byte // begins with store.Hashes.Sum; below meta.ChangesLevel, any hash of all leaves
 	Partitions, Bytes int64
-	Leaves            []byte // eight bytes for each, if they were asked for
+	List              []byte // of what was asked for: hashes of leaves or of tokens, or changes
+}
 
-	// These stay at the replica.
-	large   []store.LargePartition
-	trusted bool // see store.Hashes
+// answerOf returns the answer without a list.
+func answerOf(h *store.Hashes) *hashAnswer {
+	a := &hashAnswer{Partitions: h.Partitions, Bytes: h.Bytes}
+	binary.BigEndian.PutUint64(a.Sum[:], h.Sum)
+	return a
+}
+
+const changeBytes = 3 * 8
+
+func appendChanges(dst []byte, changes []store.HashChange) []byte {
+	dst = slices.Grow(dst, changeBytes*len(changes))
+	for _, c := range changes {
+		for _, n := range [...]uint64{c.Prefix, c.Sum, c.Earlier} {
+			dst = binary.BigEndian.AppendUint64(dst, n)
+		}
+	}
+	return dst
+}
+
+// changes reads the list of an answer to hashRequest.Changes.
+func (m *hashAnswer) changes() []store.HashChange {
+	out, r := make([]store.HashChange, len(m.List)/changeBytes), field.Read(m.List)
+	for i := range out {
+		out[i] = store.HashChange{Prefix: r.Fixed(), Sum: r.Fixed(), Earlier: r.Fixed()}
+	}
+	return out
 }
 
 // AppendTo implements wire.Message.
 func (m *hashAnswer) AppendTo(dst []byte) []byte {
 	dst = types.AppendUnsignedVInt(append(dst, m.Sum[:]...), uint64(m.Partitions))
-	return append(types.AppendUnsignedVInt(dst, uint64(m.Bytes)), m.Leaves...)
+	return append(types.AppendUnsignedVInt(dst, uint64(m.Bytes)), m.List...)
 }
 
 // Decode implements wire.Message.
@@ -148,11 +190,45 @@ func (m *hashAnswer) Decode(b []byte) error {
 	*m = hashAnswer{}
 	copy(m.Sum[:], r.Take(uint64(len(m.Sum))))
 	m.Partitions, m.Bytes = r.Positive(), r.Positive()
-	m.Leaves = r.Rest()
-	if len(m.Leaves)%8 != 0 {
+	m.List = r.Rest()
+	if len(m.List)%8 != 0 {
 		return errors.New("repair: half a hash")
 	}
 	return r.Done("repair: hashes")
+}
+
+// tokensRequest asks for the hashes of single tokens, after a question for hashes of the same grids.
+type tokensRequest struct {
+	hashRequest
+	Prefixes []uint64 // ascending
+}
+
+// AppendTo implements wire.Message.
+func (m *tokensRequest) AppendTo(dst []byte) []byte {
+	dst = types.AppendUnsignedVInt(m.hashRequest.AppendTo(dst), uint64(len(m.Prefixes)))
+	for _, prefix := range m.Prefixes {
+		dst = binary.BigEndian.AppendUint64(dst, prefix)
+	}
+	return dst
+}
+
+// Decode implements wire.Message.
+func (m *tokensRequest) Decode(b []byte) error {
+	r := field.Read(b)
+	m.read(&r)
+	count := r.Count(8)
+	if count > leavesMax {
+		return fmt.Errorf("repair: a question for the hashes of %d tokens", count)
+	}
+	m.Prefixes = make([]uint64, count)
+	before := uint64(0) // no key has that prefix
+	for i := range m.Prefixes {
+		if m.Prefixes[i] = r.Fixed(); m.Prefixes[i] <= before {
+			return errors.New("repair: a question for tokens that do not ascend")
+		}
+		before = m.Prefixes[i]
+	}
+	return r.Done("repair: a question for the hashes of tokens")
 }
 
 // blocksRequest asks for the blocks of large partitions, after a question for hashes of the

@@ -134,6 +134,7 @@ type difference struct {
 	ranges []token.Range   // in order
 	leaves []int           // of each range
 	groups [][]int         // replicas, by their number
+	behind []bool          // of each group: another one has all that it has; nil: that is not known
 	apart  map[string]bool // keys of partitions that are mended by their blocks
 }
 

@@ -88,6 +88,7 @@ type Result struct {
 	CopiedBytes         int64 // of files, to replicas that had next to nothing
 	ReadBytes           int64 // of rows that replicas have sent to the node that compares them
 	// Unproven are those of SentRows that the replicas should have had by an earlier repair.
+	// Only a preview counts them.
 	Unproven int64
 	Finished int64 // partitions with a conditional write that some replica had not applied
 	// Proven tells that the metadata now know that all replicas have all that is from

@@ -137,6 +137,6 @@ func readKnown(in *field.Reader) (*knownSum, error) {
 		return nil, err
 	}
 	one.table, one.grids = question.Table, question.Grids
-	one.hashes = &store.Hashes{Partitions: one.answer.Partitions, Bytes: one.answer.Bytes, Expires: int64(in.Fixed()), Deleted: int64(in.Fixed())}
+	one.hashes = &store.Hashes{Expires: int64(in.Fixed()), Deleted: int64(in.Fixed())}
 	return one, nil
 }

@@ -3,7 +3,6 @@ package repair
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -30,6 +29,7 @@ const (
 	verbRounds wire.VerbID = 74
 	verbBlocks wire.VerbID = 75
 	verbCopy   wire.VerbID = 76
+	verbTokens wire.VerbID = 77
 )
 
 const (
@@ -65,6 +65,8 @@ func (r *Repairs) Verbs() []wire.Verb {
 			NewResponse: func() wire.Message { return new(blocksAnswer) }, Handle: r.work(r.blocks)},
 		{ID: verbCopy, Name: "REPAIR_COPY", Lane: wire.Bulk, Timeout: rowsTimeout, NewRequest: func() wire.Message { return new(copyRequest) },
 			NewResponse: func() wire.Message { return new(copyState) }, Handle: r.work(r.copy)},
+		{ID: verbTokens, Name: "REPAIR_TOKENS", Lane: wire.Bulk, Timeout: hashTimeout, NewRequest: func() wire.Message { return new(tokensRequest) },
+			NewResponse: func() wire.Message { return new(hashAnswer) }, Handle: r.work(r.tokens)},
 	}
 }
 
@@ -164,62 +166,97 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 	return out, nil
 }
 
-// hashes answers with one hash of all leaves as a rule; the leaves are kept for a while,
-// as they are asked for when another replica has something else.
-func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, error) {
-	m := q.Message.(*hashRequest)
-	key := *m
-	key.Each, key.Full = false, false
-	name := string(key.AppendTo(nil))
+// hashQuestion is what the store is asked for a question.
+func (r *Repairs) hashQuestion(m *hashRequest) (*store.HashRequest, error) {
 	t := r.opts.States.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}
-	question := &store.HashRequest{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now), BlockBytes: r.blockBytes, Full: m.Full,
-		TrustedBefore: r.opts.States.State().ForeignRepairsBefore(t.ID), Exact: m.Each} // leaves are asked for where replicas differ
+	return &store.HashRequest{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now), BlockBytes: r.blockBytes, Full: m.Full,
+		TrustedBefore: r.opts.States.State().ForeignRepairsBefore(t.ID), ListChanges: m.Changes,
+		Exact: m.Each}, nil // leaves are asked for where replicas differ
+}
+
+// hashes answers with one hash of all partitions as a rule. What it has found is kept for a while,
+// as more is asked for when another replica has something else.
+func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, error) {
+	m := q.Message.(*hashRequest)
+	question, err := r.hashQuestion(m)
+	if err != nil {
+		return nil, err
+	}
 	touched := r.opts.Store.ChangeCount(m.Table, m.Grids) // before anything is read
 	if known := r.known.of(m, touched, question); known != nil && !m.Each {
 		r.stats.KnownBytes.Add(known.Bytes)
 		return known, nil
 	}
-	answer := r.kept.take(name)
-	if answer == nil || answer.trusted && m.Each {
-		select {
-		case r.hashing <- struct{}{}:
-		case <-ctx.Done():
-			return nil, ctx.Err()
-		}
-		defer func() { <-r.hashing }()
-		if err := r.giveWay(ctx); err != nil {
+	h := r.kept.take(m.name())
+	if h == nil || m.Each && (h.Trusted || h.Leaves == nil) {
+		if h, err = r.inTurn(ctx, func() (*store.Hashes, error) {
+			if err := r.giveWay(ctx); err != nil {
+				return nil, err
+			}
+			return r.opts.Store.Hash(ctx, question)
+		}); err != nil {
 			return nil, err
 		}
-		h, err := r.opts.Store.Hash(ctx, question)
-		if err != nil {
-			return nil, err
-		}
-		answer = &hashAnswer{Partitions: h.Partitions, Bytes: h.Bytes, Leaves: h.Leaves, large: h.LargePartitions, trusted: h.Trusted}
-		h1, h2 := token.Murmur3(answer.Leaves)
-		binary.BigEndian.PutUint64(answer.Sum[:], h1)
-		binary.BigEndian.PutUint64(answer.Sum[8:], h2)
-		h.Leaves, h.LargePartitions = nil, nil
-		r.known.note(m, touched, &hashAnswer{Sum: answer.Sum, Partitions: h.Partitions, Bytes: h.Bytes}, h)
-		r.stats.HashedBytes.Add(h.ReadBytes)
-		r.stats.HashedPartitions.Add(h.ReadPartitions)
+		r.known.note(m, touched, answerOf(h), &store.Hashes{Expires: h.Expires, Deleted: h.Deleted})
 		r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
 	}
-	r.kept.put(name, answer)
-	if m.Each {
+	r.kept.put(m.name(), h)
+	answer := answerOf(h)
+	switch {
+	case m.Each:
+		answer.List = h.Leaves
 		return wire.BlockOf(answer), nil
+	case m.Changes:
+		answer.List = appendChanges(nil, h.Changes)
 	}
-	return &hashAnswer{Sum: answer.Sum, Partitions: answer.Partitions, Bytes: answer.Bytes}, nil
+	return answer, nil
+}
+
+// inTurn makes hashes when fewer than hashedMax others are made, and counts what was read.
+func (r *Repairs) inTurn(ctx context.Context, hash func() (*store.Hashes, error)) (*store.Hashes, error) {
+	select {
+	case r.hashing <- struct{}{}:
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	defer func() { <-r.hashing }()
+	h, err := hash()
+	if err == nil {
+		r.stats.HashedBytes.Add(h.ReadBytes)
+		r.stats.HashedPartitions.Add(h.ReadPartitions)
+	}
+	return h, err
+}
+
+// ofTokens ends the name under which the hashes of single tokens are kept.
+const ofTokens = " tokens"
+
+// tokens answers with the hashes of single tokens.
+func (r *Repairs) tokens(ctx context.Context, q *wire.Request) (wire.Message, error) {
+	m := q.Message.(*tokensRequest)
+	question, err := r.hashQuestion(&m.hashRequest)
+	if err != nil {
+		return nil, err
+	}
+	h, err := r.inTurn(ctx, func() (*store.Hashes, error) { return r.opts.Store.HashTokens(ctx, question, m.Prefixes) })
+	if err != nil {
+		return nil, err
+	}
+	if len(h.LargePartitions) > 0 {
+		r.kept.put(m.name()+ofTokens, h)
+	}
+	return &hashAnswer{List: h.Leaves}, nil
 }
 
 // blocks answers for the hashes that it made last.
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
-	m := q.Message.(*blocksRequest)
+	name := q.Message.(*blocksRequest).name()
 	out := &blocksAnswer{}
-	if hashes := r.kept.take(string(m.AppendTo(nil))); hashes != nil {
-		out.Large = hashes.large
+	if hashes := cmp.Or(r.kept.take(name), r.kept.take(name+ofTokens)); hashes != nil {
+		out.Large = hashes.LargePartitions
 	}
 	return out, nil
 }
@@ -250,7 +287,7 @@ var errNoTable = replica.Failed(replica.ReasonSchema, "there is no such table an
 type kept struct {
 	mu    sync.Mutex // guards what follows
 	names []string
-	of    map[string]*hashAnswer
+	of    map[string]*store.Hashes
 	timer *time.Timer
 }
 
@@ -259,20 +296,20 @@ const (
 	keptFor = time.Minute
 )
 
-func (k *kept) take(name string) *hashAnswer {
+func (k *kept) take(name string) *store.Hashes {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.of[name]
 }
 
-func (k *kept) put(name string, a *hashAnswer) {
+func (k *kept) put(name string, a *store.Hashes) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.of[name] == nil {
 		k.names = append(k.names, name)
 	}
 	if k.of == nil {
-		k.of = map[string]*hashAnswer{}
+		k.of = map[string]*store.Hashes{}
 	}
 	k.of[name] = a
 	if len(k.names) > keptMax {

@@ -365,15 +365,10 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 	if t == nil {
 		return errNoTable
 	}
-	ask := func(i int, each bool) error {
-		err := x.r.ask(ctx, x.to[i], verbHash, &hashRequest{about: x.of(table), Grids: s.grids, Each: each, Full: x.s.Full}, &answers[i])
-		if err == nil && each && len(answers[i].Leaves) != 8*s.leaves {
-			err = errors.New("hashes of other leaves")
-		}
-		return x.failed(i, err)
-	}
+	first := hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full} // replicas remember only sums
+	first.Changes = !x.s.Full && x.r.opts.States.State().Level >= meta.ChangesLevel
 	for _, wave := range x.waves {
-		if err := together(len(wave), func(i int) error { return ask(wave[i], x.s.Full) }); err != nil { // replicas remember only sums
+		if err := x.askHashes(ctx, wave, &first, s, answers); err != nil {
 			return err
 		}
 	}
@@ -382,46 +377,75 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 	} else if copied {
 		return x.segment(ctx, table, s)
 	}
-	partitions, first := x.count(answers, s.deep == 0), map[[16]byte]int{}
-	var ones []int                    // a replica for each sum
-	like := make([]int, len(answers)) // the one of them that has the same as a replica
-	for i := range answers {
-		at, ok := first[answers[i].Sum]
-		if !ok {
-			at = i
-			first[answers[i].Sum] = i
-			ones = append(ones, i)
-		}
-		like[i] = at
-	}
+	partitions := x.count(answers, s.deep == 0)
+	ones, like := bySum(answers)
 	if len(ones) == 1 {
 		return nil
 	}
+	if first.Changes {
+		if found, err := x.amongChanges(ctx, &first, answers, ones, like); err != nil {
+			return err
+		} else if found != nil {
+			return x.mendAll(ctx, t, s, found, ones, like)
+		}
+	}
 	if !x.s.Full {
-		if err := together(len(ones), func(i int) error { return ask(ones[i], true) }); err != nil {
+		if err := x.askHashes(ctx, ones, &hashRequest{about: x.of(table), Grids: s.grids, Each: true}, s, answers); err != nil {
 			return err
 		}
 	}
 	hashes := make([][]byte, len(answers))
 	for i := range answers {
-		hashes[i] = answers[like[i]].Leaves // their sums may be others by now, as clients write
+		hashes[i] = answers[like[i]].List // their sums may be others by now, as clients write
 	}
 	found := differences(s.grids, hashes)
-	if partitions > crowded*int64(s.leaves) && s.deep < deepMax {
-		for _, part := range closer(s, found, partitions) {
-			if err := x.segment(ctx, table, &part); err != nil {
-				return err
-			}
-		}
-		return nil
+	if partitions <= crowded*int64(s.leaves) || s.deep == deepMax {
+		return x.mendAll(ctx, t, s, found, ones, like)
 	}
+	for _, part := range closer(s, found, partitions) {
+		if err := x.segment(ctx, table, &part); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// askHashes asks some replicas at the same time.
+func (x *session) askHashes(ctx context.Context, replicas []int, q *hashRequest, s *segment, answers []hashAnswer) error {
+	return together(len(replicas), func(k int) error {
+		i := replicas[k]
+		err := x.r.ask(ctx, x.to[i], verbHash, q, &answers[i])
+		if err == nil && q.Each && len(answers[i].List) != 8*s.leaves {
+			err = errors.New("hashes of other leaves")
+		}
+		return x.failed(i, err)
+	})
+}
+
+// bySum returns one replica for each sum, and for each replica the one of them that has the same.
+func bySum(answers []hashAnswer) (ones, like []int) {
+	for i := range answers {
+		at := slices.IndexFunc(answers, func(a hashAnswer) bool { return a.Sum == answers[i].Sum })
+		if like = append(like, at); at == i {
+			ones = append(ones, i)
+		}
+	}
+	return ones, like
+}
+
+// mendAll mends the differences of a segment.
+func (x *session) mendAll(ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int) error {
 	if err := x.large(ctx, t, s, found, ones, like); err != nil {
 		return err
 	}
 	for _, d := range found {
 		sources := make([]row.Partitions, len(d.groups))
 		for i, group := range d.groups {
-			sources[i] = x.newSource(ctx, t, d, x.reader(group))
+			read := d
+			if d.behind != nil && d.behind[i] {
+				read = &difference{} // no ranges: it gets all that the others have
+			}
+			sources[i] = x.newSource(ctx, t, read, x.reader(group))
 		}
 		if err := x.mend(ctx, t, d.groups, sources); err != nil {
 			return err

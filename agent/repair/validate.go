@@ -13,7 +13,7 @@ import (
 // view say nothing of that: each change writes the old values of its row again.
 func (x *session) unproven(t *schema.Table, mutation []byte) (n int64, err error) {
 	state, p := x.r.opts.States.State(), x.r.opts.Partitioner
-	if t.View != nil || len(state.ProvenTimes(t.ID).Steps) == 0 {
+	if !x.s.Preview || t.View != nil || len(state.ProvenTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}
 	m := row.ReadMutation(mutation)

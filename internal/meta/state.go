@@ -48,10 +48,11 @@ type Level uint32
 // EndMovement that names the phase, replicas that refuse plain writes older than
 // conditional ones, truncations, functions with compact tables, masks, checks and notes,
 // tables that take old backups, from where roles may be used, with indexes that serve LIKE
-// and new replicas that take over Paxos promises, and ChangeReplicas, with copies that say why
-// they are made and indexes of the elements of frozen collections.
+// and new replicas that take over Paxos promises, ChangeReplicas, with copies that say why
+// they are made and indexes of the elements of frozen collections, and repairs that compare only
+// the partitions that have changed.
 const (
-	CurrentLevel     Level = 13
+	CurrentLevel     Level = 14
 	VotersLevel      Level = 2
 	SchemaLevel      Level = 3
 	RolesLevel       Level = 4
@@ -76,6 +77,7 @@ const (
 	MarkLevel        Level = 12
 	DatacenterLevel  Level = 13
 	ElementsLevel    Level = 13
+	ChangesLevel     Level = 14
 )
 
 // ClusterID tells apart clusters that have the same name.
