@@ -84,7 +84,7 @@ func (s *Store) flushLoop(ctx context.Context) {
 			s.resume(ctx)
 		}
 		flushed := false
-		for ctx.Err() == nil && s.Failure() == nil {
+		for ctx.Err() == nil && s.Failure() == nil && s.flushCandidate() != nil {
 			pause.For(ctx, flushPause)
 			t := s.flushCandidate()
 			if t == nil {

@@ -73,7 +73,9 @@ func (t *table) loadHashFiles(wanted span, room *hashRoom) (out []*savedHashes) 
 func (t *table) saveHashFile(next *savedHashes, old []*savedHashes, room *hashRoom) {
 	fsys, wanted := t.store.opts.FS, []*savedHashes{next}
 	for _, o := range old {
-		_ = fsys.Remove(t.hashFile(o.span)) // a file that stays is still true
+		if o.span != next.span {
+			_ = fsys.Remove(t.hashFile(o.span)) // a file that stays is still true
+		}
 		if o.first < next.first {
 			wanted = append(wanted, o.within(span{o.first, next.first - 1}))
 		}
@@ -91,16 +93,26 @@ func (t *table) saveHashFile(next *savedHashes, old []*savedHashes, room *hashRo
 }
 
 func (t *table) writeHashFile(s *savedHashes, room *hashRoom) error {
-	if err := t.store.opts.FS.MkdirAll(t.hashesDir()); err != nil {
-		return err
-	}
-	f, err := t.store.opts.FS.Create(t.hashFile(s.span))
+	room.text = s.encode(room.text)
+	f, err := t.openHashFile(s.span, len(room.text))
 	if err != nil {
 		return err
 	}
-	room.text = s.encode(room.text)
-	_, err = f.Write(room.text)
+	_, err = f.WriteAt(room.text, 0)
 	return cmp.Or(err, f.Close())
+}
+
+// openHashFile returns a file of at most so many bytes. It prefers the old one, whose pages are
+// cached: new pages cost several times more CPU.
+func (t *table) openHashFile(s span, bytes int) (vfs.File, error) {
+	fsys, name := t.store.opts.FS, t.hashFile(s)
+	if info, err := fsys.Stat(name); err == nil && info.Size <= int64(bytes) {
+		return fsys.OpenReadWrite(name)
+	}
+	if err := fsys.MkdirAll(t.hashesDir()); err != nil {
+		return nil, err
+	}
+	return fsys.Create(name)
 }
 
 // removeHashFiles frees the space of all saved hashes.
@@ -122,7 +134,17 @@ func (s *savedHashes) encode(room []byte) []byte {
 	}
 	out = types.AppendUnsignedVInt(out, uint64(len(s.entries)))
 	for i := range s.entries {
-		out = s.appendEntry(out, &s.entries[i])
+		e := &s.entries[i]
+		out = slices.Grow(out, entryHeadBytes)[:len(out)+entryHeadBytes]
+		head := out[len(out)-entryHeadBytes:]
+		binary.BigEndian.PutUint64(head, e.prefix)
+		binary.BigEndian.PutUint64(head[8:], e.sum)
+		if e.detail == plainHash && e.sources != 0 && e.sources < 1<<plainSourceBits && e.bytes < 1<<(32-plainSourceBits) {
+			binary.BigEndian.PutUint32(head[16:], e.bytes<<plainSourceBits|uint32(e.sources))
+		} else {
+			binary.BigEndian.PutUint32(head[16:], 0)
+			out = s.appendDetails(out, e)
+		}
 	}
 	return field.AppendChecksum(out)
 }
@@ -139,13 +161,26 @@ func (s *savedHashes) decode(text []byte) error {
 	}
 	count := in.Count(entryHeadBytes)
 	s.entries = slices.Grow(s.entries[:0], int(count+count/16))[:count] // with room for new partitions
-	before := s.first
+	rest, before := in.Rest(), s.first-1
 	for i := range s.entries {
 		e := &s.entries[i]
-		if s.readEntry(&in, e); e.prefix < before || e.prefix == before && i > 0 || e.prefix > s.last {
+		if len(rest) < entryHeadBytes {
+			return field.ErrFile
+		}
+		plain := binary.BigEndian.Uint32(rest[16:])
+		*e = savedHash{prefix: binary.BigEndian.Uint64(rest), sum: binary.BigEndian.Uint64(rest[8:]), sources: uint64(plain & (1<<plainSourceBits - 1)), bytes: plain >> plainSourceBits}
+		if rest = rest[entryHeadBytes:]; plain == 0 {
+			if rest, err = s.readDetails(rest, e); err != nil {
+				return err
+			}
+		}
+		if e.prefix <= before || e.prefix > s.last {
 			return field.ErrFile
 		}
 		before = e.prefix
+	}
+	if len(rest) > 0 {
+		return field.ErrFile
 	}
 	return in.Done("saved hashes")
 }
@@ -158,12 +193,8 @@ const (
 	plainSourceBits = 16 // the lower bits; the upper ones count the bytes
 )
 
-func (s *savedHashes) appendEntry(out []byte, e *savedHash) []byte {
-	out = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(out, e.prefix), e.sum)
-	if e.detail == plainHash && e.sources != 0 && e.sources < 1<<plainSourceBits && e.bytes < 1<<(32-plainSourceBits) {
-		return binary.BigEndian.AppendUint32(out, e.bytes<<plainSourceBits|uint32(e.sources))
-	}
-	out = binary.BigEndian.AppendUint32(out, 0)
+// appendDetails appends what follows the head of an entry that is not plain.
+func (s *savedHashes) appendDetails(out []byte, e *savedHash) []byte {
 	p := s.details.of(e)
 	for _, n := range [...]uint64{e.sources, uint64(p.partitions), uint64(p.bytes), uint64(p.expires), uint64(p.deleted), uint64(len(p.large))} {
 		out = types.AppendUnsignedVInt(out, n)
@@ -174,22 +205,17 @@ func (s *savedHashes) appendEntry(out []byte, e *savedHash) []byte {
 	return out
 }
 
-func (s *savedHashes) readEntry(in *field.Reader, e *savedHash) {
-	head := in.Take(entryHeadBytes)
-	if len(head) < entryHeadBytes {
-		return
-	}
-	plain := binary.BigEndian.Uint32(head[16:])
-	e.prefix, e.sum = binary.BigEndian.Uint64(head), binary.BigEndian.Uint64(head[8:])
-	if e.sources, e.bytes, e.detail = uint64(plain&(1<<plainSourceBits-1)), plain>>plainSourceBits, plainHash; plain != 0 {
-		return
-	}
+// readDetails reads what appendDetails wrote, and returns the bytes behind it.
+func (s *savedHashes) readDetails(text []byte, e *savedHash) (rest []byte, err error) {
+	in := field.Read(text)
 	e.sources = in.Number()
 	p := partitionHash{sum: e.sum, partitions: in.Positive(), bytes: in.Positive(), expires: int64(in.Number()), deleted: int64(in.Number())}
 	for n := in.Count(2); n > 0; n-- {
-		large := ReadLargePartition(in)
+		large := ReadLargePartition(&in)
 		copied := field.Read(large.AppendTo(nil)) // it outlives the file's bytes
 		p.large = append(p.large, ReadLargePartition(&copied))
 	}
 	s.details.set(e, &p)
+	rest = in.Rest()
+	return rest, in.Done("saved hashes")
 }

@@ -146,7 +146,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 	next := &savedHashes{span: s, details: &h.room.details, now: h.q.Now, gcBefore: h.q.GCBefore.MostBetween(s.first, s.last),
 		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes)))}
 	var files []*sstable.Table
-	for _, f := range h.v.files {
+	for _, f := range slices.Backward(h.v.files) { // the oldest first, so that their bits seldom change
 		if reaches(f, s.tokens()) {
 			files, next.files = append(files, f), append(next.files, f.Fingerprint())
 		}
@@ -238,11 +238,20 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 		bitNow[bits.TrailingZeros64(fileBit(old))] |= fileBit(i)
 		kept[i] = true
 	}
-	entries, emptied := piece.entries, false
+	same := uint64(0) // the bits that stay as they are
+	for i, now := range bitNow {
+		if now == 1<<i {
+			same |= now
+		}
+	}
+	entries, emptied, exact := piece.entries, false, h.q.Exact
 	for i := range entries {
 		e := &entries[i]
-		if e.sources&gone != 0 || h.q.Exact && e.isTrusted() || e.detail != plainHash && !h.holds(e) {
+		if e.sources&gone != 0 || exact && e.isTrusted() || e.detail != plainHash && !h.holds(e) {
 			e.detail = staleHash
+		}
+		if e.sources&^same == 0 && e.sources != 0 {
+			continue
 		}
 		sources := uint64(0)
 		for rest := e.sources; rest != 0; rest &= rest - 1 {

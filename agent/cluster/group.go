@@ -47,8 +47,8 @@ type readState struct {
 }
 
 const (
-	electionTicks    = 15
-	heartbeatTicks   = 3
+	electionTicks    = 5
+	heartbeatTicks   = 1
 	submissionsMax   = 4096
 	raftMessageBytes = 1 << 20
 )

@@ -57,8 +57,8 @@ type outside struct {
 }
 
 const (
-	tickInterval = 100 * time.Millisecond
-	slowTicks    = 10 // of those between two looks at what needs no hurry
+	tickInterval = 300 * time.Millisecond
+	slowTicks    = 3 // of those between two looks at what needs no hurry
 	earlyMax     = 64
 )
 

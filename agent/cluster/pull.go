@@ -288,7 +288,7 @@ func (l *Log) fetch(ctx context.Context, to wire.Target, s *meta.State, h histor
 		case s.Epoch >= least:
 			return s, h, errors.New("it has none yet")
 		default:
-			pause.For(ctx, tickInterval)
+			pause.For(ctx, tickInterval/3)
 		}
 	}
 	return s, h, ctx.Err()

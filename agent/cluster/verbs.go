@@ -19,7 +19,7 @@ const (
 // offTick keeps a time-out from the moments of the loop's ticks, at which most
 // calls begin: of a tick and a time-out at one moment either may come first, and
 // a history that has been simulated would not come again.
-const offTick = tickInterval * 3 / 10
+const offTick = tickInterval / 10
 
 // handler answers a request on the loop, by exactly one call of reply.
 type handler func(from helenus.HostID, m wire.Message, reply func(wire.Message, error))

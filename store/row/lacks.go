@@ -1,6 +1,8 @@
 package row
 
 import (
+	"slices"
+
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 )
@@ -71,7 +73,7 @@ func (l *Lacks) Take(dst []byte, i int) (mutation []byte, some bool) {
 	if !s.some {
 		return dst, false
 	}
-	dst = s.b.Finish(dst)
+	dst = s.b.Finish(slices.Grow(dst, s.size))
 	s.b.Reset()
 	s.some, s.begun, s.size, s.rows = false, false, 0, 0
 	return dst, true
