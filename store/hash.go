@@ -101,13 +101,14 @@ type HashRequest struct {
 	Full bool
 	// TrustedBefore is a time in seconds since 1970. In ranges with saved hashes, Hash trusts the
 	// files with an earlier repairedAt. It does not read a partition that lies only in such files,
-	// but hashes its token, so replicas still notice when one lacks it. 0: it trusts no file.
+	// but hashes its token, so replicas still notice when one lacks it. 0: it trusts no file, and
+	// reads the partitions that an earlier request has trusted.
 	TrustedBefore int64
-	// Exact reads those partitions, too, also where an earlier request has trusted their files.
-	Exact bool
 	// ListChanges asks for Hashes.Changes. Leaves are then made only if no saved hashes are used.
 	ListChanges bool
 }
+
+func (q *HashRequest) trusts() bool { return q.TrustedBefore > 0 && !q.Full }
 
 // Hashes are the hashes of a table's data, one for each leaf of a Grid.
 type Hashes struct {
@@ -155,9 +156,9 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 	return p
 }
 
-// HoldAt tells whether a request with another Now or GCBefore would get the same hashes.
+// HoldAt tells whether a request with another Now, GCBefore or TrustedBefore would get the same hashes.
 func (h *Hashes) HoldAt(q *HashRequest) bool {
-	return holds(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
+	return (!h.Trusted || q.trusts()) && holds(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
 }
 
 // holds tells whether a hash is still valid at later times. row.Hasher gave expires and deleted.

@@ -168,7 +168,7 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		}
 		next.entries = entries
 	}
-	if !changed && len(old) == 1 && old[0].span == s && slices.Equal(old[0].files, next.files) {
+	if !changed && len(old) == 1 && old[0].span == s && len(old[0].entries) == len(next.entries) && slices.Equal(old[0].files, next.files) {
 		return next, nil // the file on the disk says the same
 	}
 	// A write that came during the read may be part of a hash, and a crash may take it back.
@@ -244,7 +244,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			same |= now
 		}
 	}
-	entries, emptied, exact := piece.entries, false, h.q.Exact
+	entries, emptied, exact := piece.entries, false, !h.q.trusts()
 	for i := range entries {
 		e := &entries[i]
 		if e.sources&gone != 0 || exact && e.isTrusted() || e.detail != plainHash && !h.holds(e) {
@@ -340,7 +340,7 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 // trustRepaired gives a trustedSum to the stale entries that lie only in files with a trusted
 // mark. It tells whether there were any.
 func (h *hashing) trustRepaired(entries []savedHash, files []*sstable.Table) (some bool) {
-	if h.q.Full || h.q.Exact {
+	if !h.q.trusts() {
 		return false
 	}
 	others, partitions, bytes := uint64(inMemtable), int64(0), int64(0)

@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 
@@ -63,11 +64,30 @@ func (h *hashed) check(when string) int64 {
 	must(h, err)
 	h.s.hashLimits = limits
 	read := got.ReadPartitions
+	h.checkTokens(want.Sum)
 	got.ReadPartitions, got.ReadBytes = want.ReadPartitions, want.ReadBytes
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		h.Fatalf("%s: saved hashes give\n%v\nthe rows give\n%v", when, got, want)
 	}
 	return read
+}
+
+// checkTokens compares the saved hashes of single tokens with their sum, after a Hash.
+func (h *hashed) checkTokens(sum uint64) {
+	h.Helper()
+	var prefixes []uint64
+	for k := range uint32(2100) {
+		prefixes = append(prefixes, h.s.opts.Partitioner.Prefix(binary.BigEndian.AppendUint32(nil, k)))
+	}
+	slices.Sort(prefixes)
+	got, err := h.s.HashTokens(h.Context(), &h.q, prefixes)
+	must(h, err)
+	for hash := range slices.Chunk(got.Leaves, 8) {
+		sum -= binary.BigEndian.Uint64(hash)
+	}
+	if sum != 0 {
+		h.Fatal("the hashes of all tokens do not add up to the sum")
+	}
 }
 
 // crash cuts the power. With loseFile, somebody removes an SSTable before the next start.

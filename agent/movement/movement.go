@@ -12,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,6 +24,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/vfs"
@@ -168,9 +170,12 @@ func (m *Mover) Run(ctx context.Context) error {
 	for _, part := range []func(context.Context, *meta.State){m.copies, m.leads, m.cleans} {
 		wg.Go(func() {
 			for ctx.Err() == nil {
-				changed := m.opts.States.Changed()
-				part(ctx, m.opts.States.State())
+				changed, s := m.opts.States.Changed(), m.opts.States.State()
+				part(ctx, s)
 				wait := time.NewTimer(lookInterval)
+				if isAtRest(s) {
+					wait.Stop()
+				}
 				select {
 				case <-ctx.Done():
 				case <-changed:
@@ -182,6 +187,12 @@ func (m *Mover) Run(ctx context.Context) error {
 	}
 	wg.Wait()
 	return nil
+}
+
+// isAtRest tells whether nothing can become due before the metadata change.
+func isAtRest(s *meta.State) bool {
+	joins := func(n *meta.Node) bool { return n.State == ring.Joining }
+	return s.Movement == nil && len(s.Altered) == 0 && len(s.Leftovers) == 0 && !slices.ContainsFunc(s.Nodes, joins)
 }
 
 // during gives a context that ends when keep is no longer true of the newest State.

@@ -97,6 +97,9 @@ func (b *Rebalancer) Run(ctx context.Context) error {
 			pause.For(ctx, retryAfter)
 		}
 		wait := time.NewTimer(lookInterval)
+		if b.opts.States.State().Job(Kind) == nil {
+			wait.Stop() // only a change of the metadata brings work
+		}
 		select {
 		case <-ctx.Done():
 		case <-changed:

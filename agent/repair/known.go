@@ -22,7 +22,7 @@ type knownSum struct {
 	grids   []store.Grid
 	answer  *hashAnswer
 	touched uint64        // store.ChangeCount before it was read
-	hashes  *store.Hashes // only Expires and Deleted
+	hashes  *store.Hashes // only what HoldAt needs
 }
 
 // knownMax bounds the answers in each half: of 64 MiB each, they are of 2 TiB.

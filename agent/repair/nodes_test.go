@@ -30,7 +30,7 @@ import (
 
 // nodes is a cluster in one process, each node with a store in memory, a replica and
 // Repairs. Keyspace ks has all rows on all of them; its table t is (k int, c int, v text,
-// s text static, primary key (k, c)).
+// s text static, primary key (k, c)). Its table single is (k int primary key, v text, w text).
 type nodes struct {
 	testing.TB
 	net     *fakenet.Net
@@ -114,7 +114,9 @@ func (c *nodes) found(count int) {
 	changes = append(changes,
 		meta.CreateKeyspace{Name: "ks", Properties: []meta.Property{{Name: "replication", IsMap: true, Map: map[string]string{"class": "SimpleStrategy", "replication_factor": string(rune('0' + count))}}}},
 		meta.CreateTable{ID: schema.TableID{7}, Keyspace: "ks", Name: "t", PartitionKey: []string{"k"}, Clustering: []string{"c"}, KeyClauses: 1,
-			Columns: []meta.ColumnDef{{Name: "k", Type: types.Native(types.Int)}, {Name: "c", Type: types.Native(types.Int)}, {Name: "v", Type: text}, {Name: "s", Type: text, Static: true}}})
+			Columns: []meta.ColumnDef{{Name: "k", Type: types.Native(types.Int)}, {Name: "c", Type: types.Native(types.Int)}, {Name: "v", Type: text}, {Name: "s", Type: text, Static: true}}},
+		meta.CreateTable{ID: schema.TableID{8}, Keyspace: "ks", Name: "single", PartitionKey: []string{"k"}, KeyClauses: 1,
+			Columns: []meta.ColumnDef{{Name: "k", Type: types.Native(types.Int)}, {Name: "v", Type: text}, {Name: "w", Type: text}}})
 	for _, change := range changes {
 		if _, err := c.commit(context.Background(), change); err != nil {
 			c.Fatal(err)

@@ -379,4 +379,15 @@ func TestGoesOnWhereCassandraWas(t *testing.T) {
 		imported(c, 2)
 		repairs(c, "one lacks a partition", false, 1, partitions)
 	})
+	run(t, 3, func(c *nodes) {
+		for i := range 2 { // the third has missed this file
+			c.put(i, "partition 1\nrow 1 del=6/100")
+		}
+		imported(c, -1)
+		if got := c.repair(0, c.session()); got.SentRows != 0 {
+			t.Errorf("a repair that trusts the files: %+v", got)
+		}
+		pause.For(context.Background(), 2*time.Hour)
+		repairs(c, "the repair that lets tombstones go", false, 1, partitions)
+	})
 }

@@ -23,7 +23,7 @@ const savePeriod = 10 * time.Minute
 
 // savedFormat begins the file. It changes with the format, and with what row.Hasher makes of
 // the same rows.
-const savedFormat = "helenus repair hashes 1\n"
+const savedFormat = "helenus repair hashes 2\n"
 
 // savedBytesMax bounds the file: knownMax answers in each half, a hundred bytes each.
 const savedBytesMax = 64 << 20
@@ -51,7 +51,7 @@ func (r *Repairs) saveHashes() error {
 	for _, id := range slices.SortedFunc(maps.Keys(byTable), func(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) }) {
 		content, section, count := r.opts.Store.ContentID(id), []byte(nil), 0
 		for _, one := range byTable[id] {
-			if r.opts.Store.InFilesOnly(id, one.grids) && r.opts.Store.ChangeCount(id, one.grids) == one.touched {
+			if !one.hashes.Trusted && r.opts.Store.InFilesOnly(id, one.grids) && r.opts.Store.ChangeCount(id, one.grids) == one.touched {
 				section = one.appendTo(section)
 				count++
 			}

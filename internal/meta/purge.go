@@ -37,8 +37,8 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	switch s.GCMode(t) {
 	case schema.GCRepair:
 		var proven token.Times
-		if i, ok := s.findProven(t.ID); ok && s.Proven[i].purges {
-			proven = s.Proven[i].Times
+		if i, ok := s.findProven(t.ID); ok {
+			proven = s.Proven[i].purgeable
 		}
 		proven.Plus = -PurgeMargin
 		return proven

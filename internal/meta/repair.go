@@ -78,8 +78,12 @@ type Proven struct {
 	Times token.Times // in seconds since 1970; tables with equal ones share them
 	Since int64       // see RestoreTime
 
-	purges bool // tombstones of the table may be deleted; computed from the other fields
+	// purgeable are those of Times that let tombstones be deleted; computed from the other fields.
+	purgeable token.Times
 }
+
+// purges tells whether tombstones of the table may be deleted in any range.
+func (p *Proven) purges() bool { return len(p.purgeable.Steps) > 0 }
 
 // BeginRepair announces a repair. Tables and ranges may come in any order.
 type BeginRepair struct {

@@ -10,11 +10,11 @@ import (
 )
 
 // Files from a backup may contain rows that were deleted since. That does no harm while the
-// tombstones still exist. So a new or truncated table first keeps all its tombstones. It
-// keeps them until a repair has succeeded that began at least RestoreTime after
-// Proven.Since, the time of the first successful repair. Until then files of any age may be
-// imported, and after that only data that is newer than what is proven. Because the cluster
-// repairs itself, this takes some days.
+// tombstones still exist. So a new or truncated table first keeps all its tombstones. Each
+// range keeps them until a repair of it has succeeded that began more than RestoreTime after
+// Proven.Since, the time of the table's first successful repair. Until the first range is that far,
+// files of any age may be imported, and after that only data that is newer than what is proven.
+// Because the cluster repairs itself, this takes some days.
 
 // RestoreTime is how long after the first repair another one must have begun before
 // tombstones of a table are deleted, in seconds.
@@ -26,13 +26,17 @@ const notSince = -1
 
 // with returns p with other times.
 func (p Proven) with(times token.Times, since int64) Proven {
-	return Proven{Table: p.Table, Times: times, Since: since, purges: since != notSince && times.Most() > since+RestoreTime}
+	next := Proven{Table: p.Table, Times: times, Since: since}
+	if since != notSince {
+		next.purgeable = times.LaterThan(since + RestoreTime)
+	}
+	return next
 }
 
 // TakesFrom returns, for each token of a table, the oldest second from which data may be
 // imported. Older rows may have been deleted, and the tombstones may be gone.
 func (s *State) TakesFrom(t *schema.Table) token.Times {
-	if i, ok := s.findProven(t.ID); ok && s.GCMode(t) == schema.GCRepair && s.Proven[i].purges {
+	if i, ok := s.findProven(t.ID); ok && s.GCMode(t) == schema.GCRepair && s.Proven[i].purges() {
 		return s.Proven[i].Times
 	}
 	return token.Times{}
@@ -79,16 +83,23 @@ func (c *RepairSteps) code(x *coder) {
 	list(x, &c.Begun, codeRepair)
 }
 
-// ForeignRepairsBefore returns when this cluster first repaired a table, in seconds since 1970. A
-// file with an earlier repairedAt got it from another cluster. The result is math.MaxInt64 before
-// the first repair, and 0 once the table refuses old files.
-func (s *State) ForeignRepairsBefore(id schema.TableID) int64 {
-	i, ok := s.findProven(id)
-	switch {
-	case !ok || s.Proven[i].Since == notSince:
-		return math.MaxInt64
-	case s.Proven[i].purges:
+// ForeignRepairsBefore tells a repair which marks of other clusters it may trust: those of files
+// with an earlier repairedAt, in seconds since 1970. That is when this cluster first repaired the
+// table. began is when the repair began.
+//
+// The result is 0 for a repair whose success would let tombstones be deleted. It must read all
+// rows, because a replica may lack a marked file with deletions.
+func (s *State) ForeignRepairsBefore(id schema.TableID, began int64) int64 {
+	if i, ok := s.findProven(id); ok && s.Proven[i].Since != notSince {
+		if p := &s.Proven[i]; !p.purges() && began <= p.Since+RestoreTime {
+			return p.Since
+		}
 		return 0
 	}
-	return s.Proven[i].Since
+	for i := range s.Repairs { // any of them may become the first
+		if r := &s.Repairs[i]; slices.Contains(r.Tables, id) && began > r.Before+RestoreTime {
+			return 0
+		}
+	}
+	return math.MaxInt64
 }

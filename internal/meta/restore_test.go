@@ -39,13 +39,35 @@ func TestRestoreTime(t *testing.T) {
 		if takes, purges := s.TakesFrom(table).At(at), s.GCBefore(table, 0).At(at); takes != step.takes || purges != step.purges {
 			t.Errorf("after %s: takes data from %d, want %d; purges before %d, want %d", step.what, takes, step.takes, purges, step.purges)
 		}
-		if got := s.ForeignRepairsBefore(id); got != step.trusts {
+		if got := s.ForeignRepairsBefore(id, step.before); got != step.trusts {
 			t.Errorf("after %s: repairs before %d count as foreign, want %d", step.what, got, step.trusts)
 		}
 	}
 	s = must(t, s, gcMode("timeout"))
 	if got := s.TakesFrom(s.Schema.Find("ks", "t")); got.Most() != 0 {
 		t.Errorf("where time decides, data is taken from %v", got)
+	}
+}
+
+// TestTrustPurgesNothing: only a repair that trusts no marks lets tombstones of its ranges go.
+func TestTrustPurgesNothing(t *testing.T) {
+	const first, late = 1_000_000, 1_000_000 + RestoreTime + 1
+	s, id := leveled(t, threeNodes(t, "3"), RestoreLevel), schema.TableID{1}
+	s = must(t, s, repairOf(1, first, token.Whole()))
+	if early, late := s.ForeignRepairsBefore(id, late-1), s.ForeignRepairsBefore(id, late); early != math.MaxInt64 || late != 0 {
+		t.Errorf("beside the first repair, an early one trusts marks before %d, a late one before %d", early, late)
+	}
+	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
+	if early, late := s.ForeignRepairsBefore(id, late-1), s.ForeignRepairsBefore(id, late); early != first || late != 0 {
+		t.Errorf("after the first repair, an early one trusts marks before %d, a late one before %d", early, late)
+	}
+	s = must(t, s, repairOf(2, late, token.Range{Left: token.FromInt64(100), Right: token.FromInt64(200)}))
+	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
+	checkState(t, s)
+	for at, want := range map[int64]int64{100: 0, 101: late, 200: late, 201: 0} {
+		if got := s.GCBefore(s.Schema.Find("ks", "t"), 0).At(token.FromInt64(at)); got != want-PurgeMargin {
+			t.Errorf("at token %d tombstones from before %d may go, want %d", at, got, want-PurgeMargin)
+		}
 	}
 }
 

@@ -141,6 +141,24 @@ func (x Times) With(ranges []Range, time int64) Times {
 	return Times{out, x.Plus}
 }
 
+// LaterThan is x with 0 for every step that is not later than a time. It may share x's steps.
+func (x Times) LaterThan(time int64) Times {
+	early := func(s Step) bool { return s.Time != 0 && s.Time+x.Plus <= time }
+	if !slices.ContainsFunc(x.Steps, early) {
+		return x
+	}
+	out, was := Times{Plus: x.Plus}, int64(0)
+	for _, s := range x.Steps {
+		if early(s) {
+			s.Time = 0
+		}
+		if s.Time != was {
+			out.Steps, was = append(out.Steps, s), s.Time
+		}
+	}
+	return out
+}
+
 // Valid tells whether the steps are as With makes them.
 func (x Times) Valid() bool {
 	was := int64(0)
