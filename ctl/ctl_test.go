@@ -279,7 +279,7 @@ func TestArguments(t *testing.T) {
 		{"repair -pr", 0, `[127.0.0.1:7199 {"primary":true}]`, "Repair of all keyspaces completed: 5 partitions compared\n", ""},
 		{"-p 7200 repair -full ks a b -local -seq -force", 0,
 			`[127.0.0.1:7200 {"keyspace":"ks","tables":["a","b"],"local":true,"force":true,"full":true,"sequential":true}]`, "", ""},
-		{"repair ks -st -5 -et 7 -hosts 127.0.0.1,127.0.0.2 -pl -prv -dcpar -os -j 4 -skip-paxos -iuk", 0,
+		{"repair ks -st -5 -et 7 -hosts localhost,127.0.0.2 -pl -prv -dcpar -os -j 4 -skip-paxos -iuk", 0,
 			`[127.0.0.1:7199 {"keyspace":"ks","start_token":"-5","end_token":"7","hosts":["127.0.0.1","127.0.0.2"],"preview":true,"pull":true,"dc_parallel":true,"skip_paxos":true,"jobs":4}]`, "", ""},
 		{"repair -dc a -dc b", 0, `[127.0.0.1:7199 {"datacenters":["a","b"]}]`, "", ""},
 		{"repair -vd ks", 0, `[127.0.0.1:7199 {"keyspace":"ks","validate":true}]`, "", ""},

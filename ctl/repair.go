@@ -1,8 +1,12 @@
 package ctl
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"net"
+	"net/netip"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,7 +29,7 @@ func (c *command) repair() *cobra.Command {
 			}
 			of := tables(args)
 			r.Keyspace, r.Tables = of.Keyspace, of.Tables
-			r.Hosts, r.Datacenters = listed(r.Hosts), listed(r.Datacenters)
+			r.Hosts, r.Datacenters = withAddresses(cmd.Context(), listed(r.Hosts)), listed(r.Datacenters)
 			r.Primary = takesPrimaryRanges(r, &c.selection)
 			n := c.node()
 			job, err := operation.Repair.Ask(cmd.Context(), n, r)
@@ -75,6 +79,29 @@ replicas of all datacenters take part lets deleted rows go for good: -local, -dc
 func takesPrimaryRanges(r report.RepairRequest, s *selection) bool {
 	whole := s.given() && len(s.racks) == 0 && (len(s.datacenters) == 0 || r.Local)
 	return whole && len(r.Hosts)+len(r.Datacenters) == 0 || r.Primary && r.StartToken+r.EndToken == ""
+}
+
+// withAddresses replaces host names by their addresses, IPv4 first. It keeps what has no address:
+// that may be a host id, and the node names what it does not know.
+func withAddresses(ctx context.Context, hosts []string) []string {
+	for i, given := range hosts {
+		name, port, err := net.SplitHostPort(given)
+		if err != nil {
+			name = given
+		}
+		if isHostID := len(name) == 36 && strings.Count(name, "-") == 4 && !strings.Contains(name, "."); isHostID {
+			continue
+		}
+		all, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", name)
+		if len(all) == 0 {
+			continue
+		}
+		first := max(0, slices.IndexFunc(all, func(a netip.Addr) bool { return a.Unmap().Is4() }))
+		if hosts[i] = all[first].Unmap().String(); port != "" {
+			hosts[i] = net.JoinHostPort(hosts[i], port)
+		}
+	}
+	return hosts
 }
 
 // sharesRanges tells whether two selected nodes may repair the same range. The cluster allows
