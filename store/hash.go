@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"math"
 	"math/bits"
+	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -181,9 +182,6 @@ func (s *Store) Hash(ctx context.Context, q *HashRequest) (*Hashes, error) {
 	if h.lacksLeaves {
 		h.out.Leaves = nil
 	}
-	if !h.changesAreUseful() {
-		h.out.Changes = nil
-	}
 	return h.out, nil
 }
 
@@ -198,6 +196,7 @@ func (s *Store) eachGrid(ctx context.Context, q *HashRequest, each func(*hashing
 		h.room = new(hashRoom)
 	}
 	defer s.hashRooms.Put(h.room)
+	h.room.changes = h.room.changes[:0]
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
 		clear(h.room.details)
@@ -215,6 +214,9 @@ func (s *Store) eachGrid(ctx context.Context, q *HashRequest, each func(*hashing
 		if err != nil {
 			return nil, err
 		}
+	}
+	if h.changesAreUseful() {
+		h.out.Changes = slices.Clone(h.room.changes)
 	}
 	return h, nil
 }

@@ -31,11 +31,11 @@ const (
 	earlierBytesMax = 4 << 10
 )
 
-func (h *hashing) listsMore() bool { return h.q.ListChanges && len(h.out.Changes) <= ChangesMax }
+func (h *hashing) listsMore() bool { return h.q.ListChanges && len(h.room.changes) <= ChangesMax }
 
 func (h *hashing) changesAreUseful() bool {
-	n := len(h.out.Changes)
-	return h.t.store.prefixIsToken() && !h.out.Trusted && n <= ChangesMax && int64(n)*partitionsPerChangeMin <= h.out.Partitions
+	n := len(h.room.changes)
+	return n > 0 && h.t.store.prefixIsToken() && !h.out.Trusted && n <= ChangesMax && int64(n)*partitionsPerChangeMin <= h.out.Partitions
 }
 
 // noteChange lists a stale entry if its new hash is another one.
@@ -47,15 +47,15 @@ func (h *hashing) noteChange(e *savedHash, now *partitionHash) {
 	if e.detail == grownHash && !e.isTrusted() && len(h.q.Table.Clustering) == 0 && now.bytes <= earlierBytesMax {
 		c.Earlier = e.sum
 	}
-	h.out.Changes = append(h.out.Changes, c)
+	h.room.changes = append(h.room.changes, c)
 }
 
 // noteUnsaved lists a partition of a range without saved hashes: it may have changed.
 func (h *hashing) noteUnsaved(prefix, sum uint64) {
-	if n := len(h.out.Changes); n > 0 && h.out.Changes[n-1].Prefix == prefix {
-		h.out.Changes[n-1].Sum += sum
+	if n := len(h.room.changes); n > 0 && h.room.changes[n-1].Prefix == prefix {
+		h.room.changes[n-1].Sum += sum
 	} else if h.listsMore() {
-		h.out.Changes = append(h.out.Changes, HashChange{Prefix: prefix, Sum: sum})
+		h.room.changes = append(h.room.changes, HashChange{Prefix: prefix, Sum: sum})
 	}
 }
 

@@ -72,6 +72,7 @@ type hashRoom struct {
 	text    []byte      // of a file
 	entries []savedHash // of the first file
 	details hashDetails
+	changes []HashChange
 }
 
 // trustedSum is the hash of a partition that was not read, as its files are marked as repaired.
@@ -259,9 +260,6 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 		}
 		e.sources, emptied = sources, emptied || sources == 0
 	}
-	if emptied {
-		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
-	}
 	added, err := h.inMemtables(piece.span)
 	var prefixes []uint64
 	for i := 0; i < len(files) && err == nil; i++ {
@@ -270,7 +268,11 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			added = addSource(added, prefixes, fileBit(i))
 		}
 	}
-	return withSources(entries, added, staleHash), err
+	// Entries whose files were compacted keep their sums until now: they tell what has changed.
+	if entries = withSources(entries, added, staleHash); emptied {
+		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
+	}
+	return entries, err
 }
 
 // holds tells whether an entry with details is still valid: nothing in it has expired or may be purged.

@@ -242,6 +242,35 @@ func TestOnlyChangesAreRead(t *testing.T) {
 	}
 }
 
+// TestChangesAreListed: a list has the tokens whose hashes have changed, also after a compaction.
+func TestChangesAreListed(t *testing.T) {
+	h := newHashed(t, 1)
+	h.q.Table, h.q.ListChanges = h.def, true
+	write := func(from, to, v int) {
+		for k := from; k < to; k++ {
+			h.write(fmt.Sprintf("partition %d\nrow a,1 live=5 v=%d@%[2]d", k, v))
+		}
+	}
+	lists := func(when string, want int) {
+		t.Helper()
+		got, err := h.s.Hash(t.Context(), &h.q)
+		if must(t, err); len(got.Changes) != want || got.Leaves != nil {
+			t.Errorf("%s: %d changes, want %d; %d bytes of leaves", when, len(got.Changes), want, len(got.Leaves))
+		}
+	}
+	write(0, 100, 5)
+	h.flush()
+	lists("all are new", 0)
+	write(98, 101, 6)
+	lists("three in memory", 3)
+	write(0, 1, 6)
+	h.flush()
+	must(t, h.s.Compact(t.Context(), h.def.ID))
+	lists("one more, and all were compacted", 1)
+	write(0, 40, 7)
+	lists("too many", 0)
+}
+
 // TestHashesOfManyFiles: there are more files than bits for them, and they go one by one.
 func TestHashesOfManyFiles(t *testing.T) {
 	h := newHashed(t, 1)
