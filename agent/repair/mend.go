@@ -12,7 +12,7 @@ import (
 )
 
 const (
-	sendBytes  = 128 << 10 // about how much of what a replica lacks is sent at once
+	sendBytes  = 256 << 10 // about how much of what a replica lacks is sent at once
 	sendingMax = 8         // mutations that are on their way at once
 )
 

@@ -171,6 +171,7 @@ type Repairs struct {
 	wg        sync.WaitGroup
 	hashing   chan struct{} // holds one for each question for hashes that is worked on
 	comparing chan struct{} // holds one for each session that compares
+	hashed    chan struct{} // holds one when KeepHashes has new hashes to write
 	confirmed atomic.Uint64 // see admit
 	kept      kept
 	// blockBytes is about how long the blocks are that are compared of large partitions.
@@ -189,7 +190,7 @@ type Repairs struct {
 // New makes Repairs; Close ends them.
 func New(opts Options) *Repairs {
 	r := &Repairs{opts: opts, blockBytes: 128 << 10, copyBytes: copyBytesMin, hashing: make(chan struct{}, hashedMax), comparing: make(chan struct{}, comparedMax), running: map[meta.RepairID]bool{}, runs: map[*session]time.Time{},
-		copying: map[string]*copying{}}
+		copying: map[string]*copying{}, hashed: make(chan struct{}, 1)}
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	r.member, r.leaves = context.WithCancel(context.Background())
 	return r

@@ -17,9 +17,14 @@ import (
 	"helenus/store/vfs"
 )
 
-// savePeriod is how often known hashes are written to their file: after a kill, what was
-// read since is read once more.
-const savePeriod = 10 * time.Minute
+// Known hashes are written to their file every savePeriod, and saveDelay after new ones were made:
+// after a kill, what was hashed since is hashed once more. A large file waits longer, by
+// saveDelayEach for each hash.
+const (
+	savePeriod    = 10 * time.Minute
+	saveDelay     = 15 * time.Second
+	saveDelayEach = savePeriod / (2 * knownMax)
+)
 
 // savedFormat begins the file. It changes with the format, and with what row.Hasher makes of
 // the same rows.
@@ -32,7 +37,15 @@ const savedBytesMax = 64 << 20
 // node that starts again need not read what has not changed.
 func (r *Repairs) KeepHashes(ctx context.Context) error {
 	for more := true; more; {
-		more = pause.For(ctx, savePeriod)
+		period := time.NewTimer(savePeriod)
+		select {
+		case <-ctx.Done():
+		case <-period.C:
+		case <-r.hashed:
+			pause.For(ctx, max(saveDelay, saveDelayEach*time.Duration(r.known.count())))
+		}
+		period.Stop()
+		more = ctx.Err() == nil
 		if err := r.saveHashes(); err != nil {
 			r.opts.Log.Warn("the hashes of repaired data were not written; after a restart, the first repair reads all data", "file", r.opts.HashFile, "error", err)
 		}
@@ -69,6 +82,12 @@ func (one *knownSum) appendTo(dst []byte) []byte {
 	question := hashRequest{about: about{Table: one.table}, Grids: one.grids}
 	dst = field.AppendBlock(field.AppendBlock(dst, question.AppendTo(nil)), one.answer.AppendTo(nil))
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(one.hashes.Expires)), uint64(one.hashes.Deleted))
+}
+
+func (k *known) count() int {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return len(k.last) + len(k.older)
 }
 
 // byTable returns all answers by their tables.

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/pause"
 	"helenus/store/vfs"
 )
 
@@ -62,9 +63,7 @@ func (test restartCase) play(c *nodes) {
 		}
 	}
 	c.repair(0, c.session())
-	if err := c.all[1].repairs.saveHashes(); err != nil { // as it does now and then
-		c.Fatal(err)
-	}
+	pause.For(c.Context(), saveDelay)
 	saved, err := vfs.ReadFile(c.all[1].fs, "/data/hashes", 1<<20)
 	if err != nil {
 		c.Fatal(err)

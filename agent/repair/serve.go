@@ -208,6 +208,10 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 		}
 		r.known.note(m, touched, answerOf(h), &store.Hashes{Expires: h.Expires, Deleted: h.Deleted, Trusted: h.Trusted})
 		r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
+		select {
+		case r.hashed <- struct{}{}:
+		default:
+		}
 	}
 	r.kept.put(m.name(), h)
 	answer := answerOf(h)
