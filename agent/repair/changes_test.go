@@ -208,6 +208,30 @@ func TestBehindIsNotRead(t *testing.T) {
 	})
 }
 
+// TestChangesOfManyRanges: one segment has a range with saved hashes and small ones without, as with
+// many tokens. Changes in both are mended, and no leaves are needed for that.
+func TestChangesOfManyRanges(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.fillSingle()
+		s, left := c.session(), token.Token{}
+		s.Ranges = nil
+		for i := range uint64(4) {
+			right := token.Token{Prefix: (i + 1) << 58}
+			s.Ranges, left = append(s.Ranges, token.Range{Left: left, Right: right}), right
+		}
+		s.Ranges = append(s.Ranges, token.Range{Left: left})
+		c.repair(0, s)
+		const missed = 60
+		for k := range missed {
+			c.put(1, singleRow(k, 6))
+		}
+		if got := c.repair(0, s); got.SentRows != 2*missed || got.ReadBytes > missed*singleBytes*3/2 || got.ReadBytes < missed*singleBytes*51/50 {
+			t.Errorf("%+v", got) // of small ranges both versions are read, of the large one only the new one
+		}
+		c.mustBeEqual("after the repair")
+	})
+}
+
 // TestLostFileIsNotAhead: a replica gets a new cell and loses a file with another cell of that row.
 // The other replicas have its earlier version, and are still read.
 func TestLostFileIsNotAhead(t *testing.T) {
