@@ -130,7 +130,7 @@ func (m *hashRequest) read(r *field.Reader) {
 		g := store.Grid{Range: r.Range()}
 		one := r.Number()
 		if leaves += one; one == 0 || one > leavesMax || leaves > leavesMax {
-			r.Fail(fmt.Errorf("it asks for %d", leaves))
+			r.Fail(fmt.Errorf("it names %d leaves; a range needs one at least, and the limit is %d", leaves, leavesMax))
 			return
 		}
 		g.Leaves = int(one)

@@ -365,7 +365,8 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 	if t == nil {
 		return errNoTable
 	}
-	first := hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full} // replicas remember only sums
+	// A full repair asks for the leaves at once, so that no replica answers with a remembered sum.
+	first := hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full}
 	first.Changes = !x.s.Full && x.r.opts.States.State().Level >= meta.ChangesLevel
 	for _, wave := range x.waves {
 		if err := x.askHashes(ctx, wave, &first, s, answers); err != nil {
@@ -422,7 +423,8 @@ func (x *session) askHashes(ctx context.Context, replicas []int, q *hashRequest,
 	})
 }
 
-// bySum returns one replica for each sum, and for each replica the one of them that has the same.
+// bySum groups replicas by their sums. ones has the first replica of each group, and like[i] is the
+// first replica of the group of replica i.
 func bySum(answers []hashAnswer) (ones, like []int) {
 	for i := range answers {
 		at := slices.IndexFunc(answers, func(a hashAnswer) bool { return a.Sum == answers[i].Sum })

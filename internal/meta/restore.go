@@ -83,9 +83,9 @@ func (c *RepairSteps) code(x *coder) {
 	list(x, &c.Begun, codeRepair)
 }
 
-// ForeignRepairsBefore tells a repair which marks of other clusters it may trust: those of files
-// with an earlier repairedAt, in seconds since 1970. That is when this cluster first repaired the
-// table. began is when the repair began.
+// ForeignRepairsBefore returns when this cluster first repaired a table, in seconds since 1970, or
+// math.MaxInt64 if it has not. A file with an earlier repairedAt got it from another cluster, and a
+// repair may trust that mark. began is when this repair began.
 //
 // The result is 0 for a repair whose success would let tombstones be deleted. It must read all
 // rows, because a replica may lack a marked file with deletions.
