@@ -30,7 +30,8 @@ func TestOpenAPI(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defined := regexp.MustCompile(`= (?:query|change|job)\[.*?\]\("([^"]+)"`).FindAllStringSubmatch(string(table), -1)
+	defined := regexp.MustCompile(`= (?:query|change|job)\[.*?\]\(\w+,\s+"([^"]+)"`).
+		FindAllStringSubmatch(string(table), -1)
 	for _, d := range defined {
 		if !strings.Contains(document, `"operationId": "`+d[1]+`"`) {
 			t.Errorf("no function carries out the operation %s", d[1])

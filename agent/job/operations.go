@@ -7,6 +7,7 @@ import (
 
 	"github.com/google/uuid"
 
+	"helenus/internal/assert"
 	"helenus/internal/operation"
 	"helenus/internal/report"
 )
@@ -31,6 +32,7 @@ func Handle[R Request](
 func HandleResumable[R Request](
 	r *Runner, o operation.Operation[R, report.Job], do func(context.Context, R, *Progress) error,
 ) operation.Handler {
+	assert.That(!o.HasSecrets(), "job: the request of %s has a secret, and must not be stored", o.Name)
 	of := func(request R) work {
 		return func(ctx context.Context, p *Progress) error { return do(ctx, request, p) }
 	}

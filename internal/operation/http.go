@@ -24,6 +24,7 @@ type Field struct {
 	Index    int // in the Go type
 	Optional bool
 	InPath   bool
+	Secret   bool // tagged secret:"true"; see Spec.Redact
 }
 
 // Fields lists the fields of a type.
@@ -35,7 +36,8 @@ func Fields(t reflect.Type) []Field {
 		if name == "" || name == "-" {
 			continue
 		}
-		list = append(list, Field{name, i, strings.Contains(options, "omitempty"), f.Tag.Get("in") == "path"})
+		list = append(list, Field{name, i, strings.Contains(options, "omitempty"), f.Tag.Get("in") == "path",
+			f.Tag.Get("secret") == "true"})
 	}
 	return list
 }

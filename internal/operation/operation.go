@@ -1,8 +1,8 @@
 // Package operation defines the admin API: every operation that an operator can run on a node.
 //
-// An Operation has a name, an HTTP path, and request and response types. Subsystems bind operations to functions as
-// Handlers, agent/admin serves those over HTTP, agent/relay forwards them between nodes, and ctl calls them through the
-// Node interface. The OpenAPI document is generated from the same table.
+// An Operation has a name, an HTTP path, the Level that its Caller needs, and request and response types. Subsystems
+// bind operations to functions as Handlers, agent/admin serves those over HTTP, agent/relay forwards them between
+// nodes, and ctl calls them through the Node interface. The OpenAPI document is generated from the same table.
 package operation
 
 import (
@@ -23,6 +23,7 @@ type Spec struct {
 	Name     string // the OpenAPI operation ID, and the kind of its job
 	Path     string // under /v1; {name} is the request field tagged in:"path"
 	Summary  string
+	Level    Level         // what a caller needs
 	Changes  bool          // the operation changes state, and uses POST
 	Job      bool          // the operation starts a job and responds with it
 	Deadline time.Duration // how long the node may take to respond
@@ -33,26 +34,26 @@ type Spec struct {
 // deadlineDefault is enough for any operation that does not write much to disk.
 const deadlineDefault = 30 * time.Second
 
-func define[Request, Response any](name, path, summary string) Operation[Request, Response] {
+func define[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
 	return Operation[Request, Response]{&Spec{Name: name, Path: path, Summary: summary, Deadline: deadlineDefault,
-		Request: reflect.TypeFor[Request](), Response: reflect.TypeFor[Response]()}}
+		Level: level, Request: reflect.TypeFor[Request](), Response: reflect.TypeFor[Response]()}}
 }
 
 // query defines a read-only operation.
-func query[Request, Response any](name, path, summary string) Operation[Request, Response] {
-	return define[Request, Response](name, path, summary)
+func query[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
+	return define[Request, Response](level, name, path, summary)
 }
 
 // change defines an operation that changes state and has finished when it responds.
-func change[Request, Response any](name, path, summary string) Operation[Request, Response] {
-	o := define[Request, Response](name, path, summary)
+func change[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
+	o := define[Request, Response](level, name, path, summary)
 	o.Changes = true
 	return o
 }
 
 // job defines a long operation, which responds with the job that it has started.
-func job[Request any](name, path, summary string) Operation[Request, report.Job] {
-	o := change[Request, report.Job](name, path, summary)
+func job[Request any](level Level, name, path, summary string) Operation[Request, report.Job] {
+	o := change[Request, report.Job](level, name, path, summary)
 	o.Job = true
 	return o
 }

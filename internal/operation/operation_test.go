@@ -65,3 +65,21 @@ func TestHandlers(t *testing.T) {
 type confused struct{}
 
 func (confused) Do(context.Context, *Spec, any) (any, error) { return "?", nil }
+
+func TestRedact(t *testing.T) {
+	type request struct {
+		Name  string `json:"name"`
+		Token string `json:"token" secret:"true"`
+		Key   []byte `json:"key"   secret:"true"`
+		Uses  int    `json:"uses"`
+	}
+	op := change[request, report.Empty](Administer, "x", "/x", "")
+	arguments, problem := op.Redact(request{Name: "a", Token: "hunter2", Key: []byte("k")},
+		report.Errorf(report.NotFound, "no token hunter2"))
+	if arguments != `{"key":"*******","name":"a","token":"*******"}` || problem != "no token *******" {
+		t.Errorf("%s, %s", arguments, problem)
+	}
+	if !op.HasSecrets() || Flush.HasSecrets() {
+		t.Error("HasSecrets does not follow the tags")
+	}
+}
