@@ -23,7 +23,8 @@ type WriteOwner interface {
 // PendingWrite can be reused, which avoids allocations.
 type PendingWrite struct {
 	Mutation []byte // a row.Mutation
-	// Essential marks a small write that a TRUNCATE depends on. It is attempted even when the disk is full.
+	// Essential marks a small write that a TRUNCATE depends on. The store attempts such a write even while it refuses
+	// other writes because the disk is full, so that an operator can still free space.
 	Essential bool
 	Owner     WriteOwner
 	Err       error
@@ -34,7 +35,8 @@ type PendingWrite struct {
 	ids     []commitlog.TableID
 }
 
-// writeTarget is one update of a mutation, with its destination table and memtable.
+// writeTarget is one update of a mutation (a mutation has one update per partition and table), together with the table
+// and the memtable that the update goes to.
 type writeTarget struct {
 	t        *table
 	memtable *tableMemtable
@@ -87,7 +89,7 @@ func (w *PendingWrite) appendToLog() error {
 		}
 	}
 	var err error
-	if w.durable { // selecting a method value instead would allocate
+	if w.durable { // The branch is written out because storing either method in a variable would allocate.
 		_, err = s.log.AppendDurable(w.ids, w, w.Mutation)
 	} else {
 		_, err = s.log.Append(w.ids, w, w.Mutation)
@@ -154,7 +156,8 @@ func (h *health) logError(err error) error {
 	return err
 }
 
-// synced is called by the log with all writes that one sync has made durable.
+// synced is the commit log's callback after each sync. ws are the writes that the sync has made durable, or that have
+// failed if err is not nil.
 func (s *Store) synced(ws []commitlog.Waiter, err error) {
 	if err != nil {
 		s.health.failLog(err)
@@ -162,10 +165,12 @@ func (s *Store) synced(ws []commitlog.Waiter, err error) {
 	for _, w := range ws {
 		s.completeWrite(w, err)
 	}
-	s.memory.wakeFlusher() // once per group, so that the flusher compares up-to-date memtable sizes
+	// Wake the flusher only after the whole group has been applied, so that it compares up-to-date memtable sizes.
+	s.memory.wakeFlusher()
 }
 
-// completeWrite completes one write. A panic in its owner does not affect the other writes of the group.
+// completeWrite applies one synced write and notifies its owner. It recovers from a panic in the owner, so that the
+// other writes that shared the sync still complete.
 func (s *Store) completeWrite(w commitlog.Waiter, err error) {
 	defer s.opts.Panics.Contain("store")
 	w.Synced(err)

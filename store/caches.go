@@ -5,7 +5,7 @@ import "helenus/store/cache"
 // CacheKind names one of the store's caches.
 type CacheKind uint8
 
-// The caches.
+// The kinds of cache. The block cache always exists.
 const (
 	BlockCache CacheKind = iota
 	KeyCache             // exists only if Options.KeyCacheBytes is set; otherwise keys are in the block cache

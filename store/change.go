@@ -39,15 +39,16 @@ func (s *Store) openTables() error {
 		}
 		set.byID[def.ID] = t
 		set.sorted = append(set.sorted, t)
-		s.tables.Store(set) // so that closeParts closes it if a later table fails to open
+		// Publish the set after each table, so that closeParts closes the opened tables if a later one fails to open.
+		s.tables.Store(set)
 	}
 	s.tables.Store(set)
 	return nil
 }
 
-// findLeftOver warns about table directories that belong to no table. Such a directory may be left by a crash just
+// warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be left by a crash just
 // before a drop is recorded, or may hold data that an operator copied in. It is therefore removed only if it is empty.
-func (set *tableSet) findLeftOver(o *Options) {
+func (set *tableSet) warnOfOrphanDirs(o *Options) {
 	for _, f := range o.listTableDirs() {
 		if set.byID[f.ID] != nil {
 			continue
@@ -109,7 +110,7 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 	slices.SortFunc(set.sorted, func(a, b *table) int { return slices.Compare(a.id[:], b.id[:]) })
 	s.tables.Store(set)
 	if len(dropped) > 0 {
-		s.drops.enqueue(s.drops.writeNote(old.schema, epoch, dropped))
+		s.drops.enqueue(s.drops.writeRecord(old.schema, epoch, dropped))
 	}
 	return nil
 }
@@ -148,13 +149,15 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 		if old.byID[def.ID] != nil {
 			continue
 		}
-		s.drops.await(def.ID) // the table may be recreated with the id of one that was just dropped
+		// A new table may have the id of one that was just dropped, so wait until the old files are gone.
+		s.drops.await(def.ID)
 		t, err := openTable(s, def)
 		if err != nil {
 			closeAll(fresh)
 			return nil, err
 		}
-		// Start from a unique value, so that the change counts differ from those of an earlier table with the same id.
+		// Start the change counter at a value that no other table has had. Repair could otherwise mistake this table
+		// for an unchanged earlier table with the same id.
 		t.changeCounters.wholeTable.Store(s.tablesMade.Add(1) << 32)
 		fresh = append(fresh, t)
 	}
@@ -202,15 +205,16 @@ func (t *table) redefine(def *schema.Table) {
 	old := t.def.Load()
 	isGone := func(c *schema.Column) bool { return def.ColumnByID(c.ID) == nil }
 	if v := t.acquireView(); v != nil {
-		for _, g := range v.memory() {
-			g.dropped = g.dropped || slices.ContainsFunc(old.Statics, isGone) ||
+		for _, g := range v.memtables() {
+			g.hasDroppedColumns = g.hasDroppedColumns || slices.ContainsFunc(old.Statics, isGone) ||
 				slices.ContainsFunc(old.Regulars, isGone)
 		}
 		v.release()
 	}
 	t.def.Store(def)
 	t.indexes.SetDefinition(def)
-	if !reflect.DeepEqual(old, def) { // an equal definition only means that the metadata was reloaded
+	// A definition that equals the old one only means that the metadata was reloaded, which changes no rows.
+	if !reflect.DeepEqual(old, def) {
 		t.changeCounters.wholeTable.Add(1)
 	}
 	isBack := func(c *schema.Column) bool { return c.DroppedMicros != math.MinInt64 && old.ColumnByID(c.ID) == nil }
@@ -235,7 +239,7 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 	}
 	defer t.store.rows.clear(t)
 	defer s.hasher.RemoveSaved(t.dirs[0])
-	t.truncations.Add(1) // even if it fails, because some rows may be gone
+	t.truncations.Add(1) // Count the truncation even if it fails, because some rows may be gone by then.
 	if err := t.removeAllRows(); err != nil {
 		return fmt.Errorf("store: truncate %s: %w", t.def.Load().QualifiedName(), err)
 	}

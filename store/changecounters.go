@@ -9,28 +9,31 @@ import (
 	"helenus/store/row"
 )
 
-// changeCounters count changes to a table's rows since the store was opened, per slice of the ring. Repair compares
-// them to find out whether a range has changed. Flushes and compactions do not count.
+// changeCounters count the changes to a table's rows since the store was opened. The token ring is divided into equal
+// slices with one counter each, and wholeTable counts changes that may affect any token, such as a truncation. Repair
+// reads the counters twice to find out whether a range has changed in between. Flushes and compactions change no rows
+// and are not counted.
 type changeCounters struct {
 	wholeTable atomic.Uint64
-	parts      atomic.Pointer[[1 << ringSliceBits]atomic.Uint64] // one counter per slice; nil means all are 0
+	bySlice    atomic.Pointer[[1 << ringSliceBits]atomic.Uint64] // one counter per slice; nil means all are 0
 }
 
 const ringSliceBits = 10
 
-// countChange must be called after the change is visible, so that a reader who sees the new count also sees the change.
+// countChange counts a change to the partition k. It must be called after the change has become visible, so that a
+// reader that sees the new count also sees the change.
 func (c *changeCounters) countChange(k row.Key) {
-	parts := c.parts.Load()
+	parts := c.bySlice.Load()
 	if parts == nil {
-		c.parts.CompareAndSwap(nil, new([1 << ringSliceBits]atomic.Uint64))
-		parts = c.parts.Load()
+		c.bySlice.CompareAndSwap(nil, new([1 << ringSliceBits]atomic.Uint64))
+		parts = c.bySlice.Load()
 	}
 	parts[k.Prefix>>(64-ringSliceBits)].Add(1)
 }
 
 // sumIn returns the sum of the counters for a range that does not wrap around the ring.
 func (c *changeCounters) sumIn(r token.Range) uint64 {
-	parts := c.parts.Load()
+	parts := c.bySlice.Load()
 	if parts == nil {
 		return c.wholeTable.Load()
 	}
@@ -45,8 +48,8 @@ func (c *changeCounters) sumIn(r token.Range) uint64 {
 	return sum
 }
 
-// ChangeCount returns a number that changes whenever a row in the grids' ranges changes. It is 0 after Open, unless
-// commit log replay applied changes.
+// ChangeCount returns a number that changes whenever a row changes in one of the token ranges that grids cover. It is 0
+// after Open, unless commit log replay has applied changes.
 func (s *Store) ChangeCount(id schema.TableID, grids []repairhash.Grid) (sum uint64) {
 	if t := s.table(id); t != nil {
 		for i := range grids {
@@ -82,7 +85,7 @@ func (s *Store) IsFlushed(id schema.TableID, grids []repairhash.Grid) bool {
 		return false
 	}
 	defer v.release()
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		for i := range grids {
 			if some, err := repairhash.PrefixesIn(g.memtable, t.def.Load().WithDropped(), grids[i].Range,
 				1); len(some) > 0 || err != nil {

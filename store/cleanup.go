@@ -19,12 +19,13 @@ type CleanupResult struct {
 	Freed     int64 // bytes on disk
 }
 
-// Cleanup removes a table's partitions outside ranges, after their ownership has moved to other nodes. It flushes, then
-// deletes SSTables that lie entirely outside and rewrites those that lie partly outside. It writes no tombstones. Reads
-// and compactions continue meanwhile, and data that is still in a memtable afterwards is not examined. freed, if not
-// nil, is called with the running total after each step.
+// Cleanup removes the partitions of a table that lie outside the given ranges, which are the ranges that the node still
+// replicates. It flushes the table, deletes the SSTables that lie entirely outside the ranges, and rewrites those that
+// lie partly outside. It writes no tombstones. Reads and compactions continue meanwhile, and rows that are written
+// after the flush are not examined while they are in a memtable. freed, if not nil, is called with the running total
+// after each step.
 //
-// If it fails or ctx is cancelled, the completed steps are not undone.
+// If Cleanup fails or ctx is cancelled, the completed steps are not undone.
 func (s *Store) Cleanup(
 	ctx context.Context, id schema.TableID, ranges []token.Range, freed func(CleanupResult),
 ) (CleanupResult, error) {
@@ -50,7 +51,8 @@ func (s *Store) Cleanup(
 			return sum, fmt.Errorf("store: clean up %s: %w", t.def.Load().QualifiedName(), err)
 		case step.done:
 			if sum.Freed > 0 {
-				s.hasher.RemoveSaved(t.dirs[0]) // saved hashes of the removed ranges would never be replaced
+				// Repair will never hash the removed ranges again, so their saved hashes would stay on disk forever.
+				s.hasher.RemoveSaved(t.dirs[0])
 			}
 			return sum, errors.Join(step.corrupt...)
 		case step.busy != nil:
@@ -84,16 +86,18 @@ func (s *Store) Cleanup(
 	}
 }
 
-// cleanupStep is the next action of a cleanup: run c, wait for busy to finish, or stop if done. If none is set, the
-// caller asks again.
+// cleanupStep says what Cleanup does next: run the compaction c, wait for the compaction busy (which is using an
+// SSTable that needs cleaning), or stop because done is set. If none of the three is set, Cleanup calls nextCleanupStep
+// again.
 type cleanupStep struct {
 	c, busy *compaction
 	done    bool
 	corrupt []error // one for each SSTable that is too corrupt to rewrite
 }
 
-// nextCleanupStep registers the next step of a cleanup: deleting all SSTables that have nothing in ranges, or rewriting
-// one SSTable. tidy records SSTables that lie entirely within ranges.
+// nextCleanupStep chooses the next step of a cleanup and registers it as a compaction. The step either deletes all
+// SSTables that have no partition in ranges, or rewrites one SSTable. The SSTables that turn out to lie entirely within
+// ranges are added to tidy, so that later calls skip them.
 func (t *table) nextCleanupStep(
 	ctx context.Context, ranges []token.Range, tidy map[sstable.Descriptor]bool,
 ) (step cleanupStep, err error) {
@@ -126,7 +130,8 @@ func (t *table) nextCleanupStep(
 		if tidy[f.Descriptor()] {
 			continue
 		}
-		if f.Unreadable() { // its key range is unknown
+		// The key range of an unreadable SSTable is unknown, so it can be neither kept as clean nor deleted.
+		if f.Unreadable() {
 			step.corrupt = append(step.corrupt,
 				fmt.Errorf("%s cannot be cleaned up: %w", f.Descriptor().File(sstable.Data), f.Corruption()))
 			continue

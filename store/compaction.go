@@ -20,16 +20,17 @@ type compaction struct {
 	id         [16]byte // a version 1 UUID
 	def        *schema.Table
 	task       *compact.Task
-	now        compact.State
+	state      compact.State
 	gcBefore   token.Times // the tombstone purge horizon; see Options.GCBefore
 	options    compact.Options
 	files      []*sstable.Table // the inputs; a reference is held on each
 	outputs    []*sstable.Table // the outputs, once open; a reference is held on each
 	bytes      int64            // total size of the inputs
 	written    int64            // total size of the outputs, after success
-	requested  bool             // a caller waits for it and has paused all other compactions
+	requested  bool             // an operator requested it and waits for it; other compactions are paused
 	keepRanges []token.Range    // set for a cleanup: partitions outside these ranges are dropped
-	// set for a scrub: called for each unreadable partition; see compact.Scrub
+	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
+	// compact.Scrub.
 	onLost   func(key []byte, err error) error
 	dir      string // where the outputs are written
 	ended    chan struct{}
@@ -65,8 +66,8 @@ func (s *Store) Compact(ctx context.Context, id schema.TableID) error {
 // picker chooses the SSTables of the next compaction. It returns nil if there is nothing to do.
 type picker func([]compact.Info, compact.State, compact.Options) *compact.Task
 
-// compact runs one compaction that pick chooses, while no other compaction of the table
-// runs. did is false if there was nothing to do.
+// compact pauses the table's other compactions, runs the one compaction that pick chooses, and waits for it to finish.
+// did is false if pick found nothing to do.
 func (t *table) compact(ctx context.Context, pick picker) (did bool, err error) {
 	release, err := t.pauseCompactions(ctx, false)
 	if err != nil {
@@ -125,8 +126,12 @@ func (t *table) pauseAllCompactions() (allow func()) {
 	return allow
 }
 
-// chooseCompaction picks a compaction and registers it. It returns nil if there is nothing to do. If ordered is set,
-// the caller has paused compactions and will wait for the result. Otherwise the caller must be compactLoop.
+// chooseCompaction calls pick to choose a compaction and registers it as running. It returns nil if there is nothing to
+// do.
+//
+// ordered is set for a compaction that an operator requested. The caller has then paused the other compactions, and a
+// lack of disk space is an error. Otherwise the caller must be compactLoop, and a task that has no disk space or no
+// free worker is skipped in favor of the next one that pick offers.
 func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error) {
 	t.mu.Lock()
 	claimed, free := t.pauseCount, ordered || t.pausers == 0
@@ -136,12 +141,13 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 	if v == nil {
 		return nil, nil
 	}
-	defer v.release() // do not pin its memtables during the compaction: writers may be waiting for that memory
+	// Release the view before the compaction runs. It pins memtables, and writers may be waiting for their memory.
+	defer v.release()
 	def := t.def.Load()
 	c := &compaction{
 		t:         t,
 		def:       def,
-		now:       t.situation(v),
+		state:     t.compactionState(v),
 		gcBefore:  t.gcBefore(def),
 		requested: ordered,
 		ended:     make(chan struct{}),
@@ -153,7 +159,7 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 	infos := v.compactionInfos(c.gcBefore, busy)
 	c.dir = t.pickDir()
 	for first := true; ; first = false {
-		if c.task = pick(infos, c.now, c.options); c.task == nil {
+		if c.task = pick(infos, c.state, c.options); c.task == nil {
 			return nil, nil
 		}
 		c.files = filesNamed(v.files, slices.Concat(c.task.Inputs, c.task.Expired))
@@ -171,7 +177,8 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 		if ordered || err == nil && t.store.compactors.hasWorkerFor(c.bytes) {
 			break
 		}
-		markBusy(infos, c.task) // a smaller task may fit
+		// Exclude the SSTables of this task and pick again, because a smaller task may fit.
+		markBusy(infos, c.task)
 	}
 	if !t.registerCompaction(c, claimed) {
 		return nil, nil
@@ -192,7 +199,8 @@ func (t *table) busyLocked() map[*sstable.Table]bool {
 	return busy
 }
 
-// compactionInfos describes the SSTables to the compaction strategy. Corrupt ones count as busy.
+// compactionInfos describes the view's SSTables to the compaction strategy. Corrupt SSTables are reported as busy, so
+// that the strategy does not choose them.
 func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]bool) []compact.Info {
 	var out []compact.Info
 	for _, f := range v.files {
@@ -211,8 +219,9 @@ func markBusy(infos []compact.Info, task *compact.Task) {
 	}
 }
 
-// registerCompaction marks c as running. It returns false if compactions were paused, or another compaction took one of
-// c's inputs, after c was chosen. claimed is the value that pauseCount had before c was chosen.
+// registerCompaction marks c as running and takes a reference on its inputs. c was chosen without holding t.mu, so the
+// choice may be out of date: registerCompaction returns false if compactions have been paused since, or if another
+// compaction has taken one of the inputs. claimed is the value that t.pauseCount had before c was chosen.
 func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -247,9 +256,9 @@ func (c *compaction) unregister() {
 	close(c.ended)
 }
 
-// tableOfResult returns the definition with which the outputs are written. It includes dropped columns if an input has
-// cells for them.
-func (c *compaction) tableOfResult() *schema.Table {
+// outputDefinition returns the definition with which the outputs are written. It includes dropped columns if an input
+// has cells for them.
+func (c *compaction) outputDefinition() *schema.Table {
 	if slices.ContainsFunc(c.files, func(f *sstable.Table) bool { return f.HoldsDropped(c.def) }) {
 		return c.def.WithDropped()
 	}
@@ -296,7 +305,7 @@ func (c *compaction) run(ctx context.Context) error {
 		t.mu.Unlock()
 		switch {
 		case errors.Is(err, sstable.ErrInDoubt):
-			s.health.refuseForever(err)
+			s.health.refuseUntilRestart(err)
 		case stopped && errors.Is(err, context.Canceled):
 			return ErrStopped
 		}
@@ -323,12 +332,12 @@ func (c *compaction) job() *compact.Job {
 	return &compact.Job{
 		FS:               s.opts.FS,
 		Dir:              c.dir,
-		Table:            c.tableOfResult(),
+		Table:            c.outputDefinition(),
 		Partitioner:      s.opts.Partitioner,
 		Inputs:           filesNamed(c.files, c.task.Inputs),
 		Expired:          filesNamed(c.files, c.task.Expired),
 		Outside:          t.outside,
-		Now:              c.now.Now,
+		Now:              c.state.Now,
 		GCBefore:         c.gcBefore,
 		OnlyRepaired:     c.options.OnlyRepaired,
 		NewID:            t.newID,
@@ -380,11 +389,12 @@ func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) 
 	return parsed, err
 }
 
-// gcBefore returns, for each token, the time in Unix seconds before which tombstones may be purged. While SSTables are
-// being imported or streamed into the table, the result is frozen at the value it had when the oldest Incoming started.
+// gcBefore returns the table's purge horizon: for each token, the time in Unix seconds before which tombstones may be
+// purged. While SSTables are being imported or streamed into the table, the horizon stays at the value that it had when
+// the oldest of these transfers started; see Incoming for the reason.
 func (t *table) gcBefore(def *schema.Table) token.Times {
-	// Compute the horizon before looking at the Incomings, so that an Incoming that starts later cannot have an older
-	// horizon.
+	// Compute the current horizon before looking at t.incoming. A transfer that starts after the look then records a
+	// horizon that is at least as recent as the one returned here.
 	now := t.store.opts.gcBefore(def)
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -398,11 +408,11 @@ func (o *Options) gcBefore(def *schema.Table) token.Times {
 	return o.GCBefore(def, o.Now().Unix())
 }
 
-// situation collects what the compaction strategy needs to know besides the SSTables.
-func (t *table) situation(v *view) compact.State {
+// compactionState collects what the compaction strategy needs to know besides the SSTables.
+func (t *table) compactionState(v *view) compact.State {
 	now := t.store.opts.Now().Unix()
 	least := int64(compact.NoMemtable)
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		least = min(least, g.memtable.Stats().MinTimestamp)
 	}
 	t.mu.Lock()
@@ -421,9 +431,9 @@ func (t *table) finishCompaction(job *compact.Job, result *compact.Result, fresh
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
 	for _, f := range fresh {
-		// The table may have been altered since the SSTable was opened. Even if the new schema does not fit, the
-		// SSTable must replace the inputs, because the transaction is committed. Reads supply their own schema and
-		// report any mismatch themselves.
+		// The table may have been altered since the output was opened. The output must replace the inputs even if it
+		// does not match the new definition, because the transaction is already committed. Reads pass their own
+		// definition to the SSTable and report a mismatch themselves.
 		if err := f.SetSchema(t.def.Load()); err != nil {
 			t.store.opts.Log.Error("compaction output does not match the schema", "file", f.Path(), "error", err)
 		}
@@ -451,11 +461,11 @@ func filesNamed(files []*sstable.Table, ds []sstable.Descriptor) []*sstable.Tabl
 	return out
 }
 
-// memory returns all memtables of a view, the active one last.
-func (v *view) memory() []*tableMemtable { return append(slices.Clip(v.flushing), v.active) }
+// memtables returns all memtables of a view, the active one last.
+func (v *view) memtables() []*tableMemtable { return append(slices.Clip(v.flushing), v.active) }
 
-// outside calls look with the table's data at one moment. A compaction uses it to check that a tombstone shadows
-// nothing outside its inputs before purging it.
+// outside calls look with the table's current SSTables and memtables. Before a compaction purges a tombstone, it uses
+// them to check that the tombstone shadows no data outside the compaction's inputs.
 func (t *table) outside(look func(compact.Outside)) {
 	v := t.acquireView()
 	if v == nil { // the table is closed: allow no purging
@@ -468,7 +478,7 @@ func (t *table) outside(look func(compact.Outside)) {
 
 func (v *view) memtableMin(k row.Key) int64 {
 	least := int64(math.MaxInt64)
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		if ts, ok := g.memtable.MinTimestamp(k); ok {
 			least = min(least, ts)
 		}

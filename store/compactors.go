@@ -14,15 +14,15 @@ import (
 	"helenus/store/compact"
 )
 
-// compactionInterval is how often to look for compactions in the absence of flushes. Tombstones become purgeable as
-// time passes.
+// compactionInterval is how often compactLoop looks for work even if nothing has been flushed. New work can appear
+// without a flush, because tombstones become purgeable as time passes.
 const compactionInterval = time.Minute
 
 // largeCompaction is the input size in bytes from which a compaction counts as large. A large compaction may not take
 // the last free worker, so that small compactions do not queue behind it.
 const largeCompaction = 1 << 30
 
-// compactors limits how many background compactions run at once, and lists all that run.
+// compactors tracks the running compactions of all tables, and limits how many background compactions run at once.
 type compactors struct {
 	woken chan struct{} // wakes compactLoop: the SSTables of some table have changed
 
@@ -49,9 +49,9 @@ func (c *compactors) hasWorkerFor(bytes int64) bool {
 }
 
 // SetCompactors sets how many background compactions may run at once. Running compactions are not interrupted.
-func (s *Store) SetCompactors(places int) {
+func (s *Store) SetCompactors(workers int) {
 	s.compactors.mu.Lock()
-	s.compactors.workersMax = max(1, places)
+	s.compactors.workersMax = max(1, workers)
 	s.compactors.mu.Unlock()
 	s.compactors.wake()
 }
@@ -61,15 +61,15 @@ func (c *compactors) pendingBytesIn(data string) (n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.running {
-		if dataOf(r.dir) == data {
+		if dataDirOf(r.dir) == data {
 			n += r.bytes
 		}
 	}
 	return n
 }
 
-// dataOf returns the data directory that contains a table's directory.
-func dataOf(dir string) string { return path.Dir(path.Dir(dir)) }
+// dataDirOf returns the data directory that contains a table's directory.
+func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 
 // checkSpace returns an error if the compaction's output may not fit on the disk along with the output of other
 // compactions and flushes. A full disk would stop all writes.
@@ -82,10 +82,10 @@ func (c *compaction) checkSpace() error {
 	if err != nil {
 		return err
 	}
-	// Limit the space reserved for flushes. A small compaction finishes before flushes need that space, and may even
-	// free some.
+	// Leave space for the flushes that may happen meanwhile, but no more than the size of the compaction itself. A
+	// small compaction finishes before flushes need much space, and may even free some.
 	flushes := min(2*s.opts.MemtableBytes, c.bytes)
-	needed := uint64(c.bytes + s.compactors.pendingBytesIn(dataOf(c.dir)) + flushes)
+	needed := uint64(c.bytes + s.compactors.pendingBytesIn(dataDirOf(c.dir)) + flushes)
 	if u.Free >= needed {
 		return nil
 	}
@@ -239,8 +239,10 @@ func (c *compactors) wake() {
 	}
 }
 
-// compactionPause delays compactLoop so that a concurrent pauseCompactions goes first; otherwise the new compaction
-// would be cancelled at once. It also makes simulations deterministic.
+// compactionPause is how long compactLoop waits after it has been woken. The delay lets a concurrent call of
+// pauseCompactions go first, as when an operator flushes a table and then compacts it. Otherwise the loop would start a
+// background compaction only to have it cancelled at once. The delay also fixes the order of the two goroutines in
+// simulations.
 const compactionPause = 5 * time.Millisecond
 
 // compactLoop starts background compactions as long as there is work and a free worker.

@@ -35,7 +35,7 @@ func TestWorkersForCompactions(t *testing.T) {
 			c.register(&compaction{bytes: bytes, requested: bytes == 0})
 		}
 		if got := c.hasWorkerFor(tt.bytes); got != tt.want {
-			t.Errorf("%d places, %v running: room for %d is %v", tt.places, tt.running, tt.bytes, got)
+			t.Errorf("%d workers, %v running: hasWorkerFor(%d) is %v", tt.places, tt.running, tt.bytes, got)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestCompactionLeavesSpace(t *testing.T) {
 		}
 	}
 	if n := strings.Count(log.String(), "compaction postponed"); n != 1 {
-		t.Errorf("told %d times:\n%s", n, log.String())
+		t.Errorf("logged %d times:\n%s", n, log.String())
 	}
 	if err := s.Compact(ctx, def.ID); err == nil || !strings.Contains(err.Error(), "are free in data/ks/") {
 		t.Errorf("an ordered one: %v", err)

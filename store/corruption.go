@@ -14,10 +14,12 @@ import (
 	"helenus/store/sstable"
 )
 
-// A corrupt SSTable stays in the table. Reads that touch the corrupt part fail, so that the coordinator uses another
-// replica. Compactions skip the SSTable, and keep every tombstone that may shadow data in it. If only its partition
-// index is corrupt, it is rewritten automatically. Otherwise an operator must run Scrub, which rewrites it without the
-// unreadable partitions.
+// This file handles corrupt SSTables. A corrupt SSTable stays in its table. Reads that touch the corrupt part fail, so
+// that the coordinator uses another replica. Compactions skip the SSTable, and keep every tombstone that may shadow
+// data in it.
+//
+// If only the partition index is corrupt, no data is lost and the SSTable is rewritten automatically. Otherwise an
+// operator must run Scrub, which rewrites the SSTable without the unreadable partitions.
 
 // CorruptFile is an SSTable that is partly or entirely unreadable.
 type CorruptFile struct {
@@ -32,7 +34,7 @@ func (s *Store) CorruptFiles() (out []CorruptFile) {
 	for _, t := range s.sortedTables() {
 		v := t.acquireView()
 		if v == nil {
-			continue // it was dropped
+			continue // the table was dropped
 		}
 		for _, f := range v.files {
 			if err := f.Corruption(); err != nil {
@@ -103,7 +105,8 @@ func (t *table) chooseRebuild() (*compaction, error) {
 		c, err := t.chooseCompaction(pickFile(d, "corrupt index"), false)
 		if c != nil {
 			t.rebuilt = append(t.rebuilt, d)
-			// never drop data without an operator's scrub
+			// Fail if a partition turns out to be unreadable. Only a scrub that an operator has requested may drop
+			// data.
 			c.onLost = func(_ []byte, err error) error { return err }
 		}
 		return c, err

@@ -12,10 +12,13 @@ import (
 	"helenus/store/vfs"
 )
 
-// A node increments a counter by reading its own shard and writing a newer one. If it lost the shard, it would restart
-// from 0, and its new shard would overwrite the correct one on all replicas. So a node that loses data continues under
-// a new counter id, whose shards correctly start at 0. The other replicas keep the shards of the old id, and repair
-// restores them.
+// The value of a counter is the sum of its shards, and each shard belongs to one counter id. A node increments a
+// counter by reading its own shard and writing a newer version of it. If the node had lost the shard, for example to a
+// corrupt SSTable, it would count from 0 again, and the wrong shard could overwrite the correct one on the other
+// replicas.
+//
+// A node that loses data therefore continues under a new counter id, whose shards correctly start at 0. The other
+// replicas keep the shards of the old id, and repair copies them back.
 
 // counterIDName is the file that holds the counter id. If it does not exist, the counter id is the host id.
 const counterIDName = "counter_id"
@@ -27,8 +30,11 @@ type counterID struct {
 	id    atomic.Pointer[helenus.HostID] // nil means the host id
 }
 
-// CounterID returns the id of this node's counter shards. Call it after the read of the shard has started. The id
-// changes before a data loss becomes visible, so a read that misses lost data is then never paired with the old id.
+// CounterID returns the id under which this node writes counter shards. host is the node's host id, which serves as the
+// counter id until the first data loss.
+//
+// Call CounterID after starting the read of the counter, not before. The id is renewed before a data loss becomes
+// visible to reads, so this order ensures that a read that misses a lost shard is paired with the new id.
 func (s *Store) CounterID(host helenus.HostID) helenus.HostID {
 	if id := s.counterID.id.Load(); id != nil {
 		return *id

@@ -20,8 +20,9 @@ type Counters struct {
 // now returns the monotonic time since the store was opened, which is cheaper to read than the wall clock.
 func (s *Store) now() time.Duration { return time.Since(s.began) }
 
-// sampledTimer times one operation in timedEvery, and reuses that duration for the following ones. Reading the clock
-// costs a tenth of an in-memory read. It is not safe for concurrent use.
+// sampledTimer measures the duration of one operation out of every timedEvery, and reports that duration for the
+// operations in between. Timing every operation would be too slow: reading the clock costs a tenth of an in-memory
+// read. A sampledTimer is not safe for concurrent use.
 type sampledTimer struct {
 	left uint8 // operations until the next measurement
 	took int64 // nanoseconds
@@ -29,8 +30,8 @@ type sampledTimer struct {
 
 const timedEvery = 8
 
-// begins reports whether the next operation must be timed.
-func (t *sampledTimer) begins() bool {
+// shouldTime reports whether the next operation must be timed.
+func (t *sampledTimer) shouldTime() bool {
 	if t.left > 0 {
 		t.left--
 		return false
@@ -49,7 +50,7 @@ func (s *Store) Finish(ps row.Partitions, err error) error {
 }
 
 // took returns how long the read took, in nanoseconds.
-func (r *keyReading) took() int64 {
+func (r *keyRead) took() int64 {
 	if !r.timed {
 		return r.timer.took
 	}
@@ -83,12 +84,12 @@ func (s *Store) VisitCounters(visit func(*schema.Table, *Counters)) {
 
 func countRead(ps row.Partitions) {
 	switch r := ps.(type) {
-	case *keyReading:
+	case *keyRead:
 		r.t.counters.Reads.Record(r.took())
 		r.t.counters.Files.Record(int64(r.filesRead))
-	case *scanReading:
+	case *rangeRead:
 		r.t.counters.Ranges.Record(int64(r.t.store.now() - r.began))
-	case *watchedReading:
+	case *profiledRead:
 		r.profile.read(r)
 		countRead(r.Partitions)
 	}

@@ -7,7 +7,7 @@ func TestSampledTimer(t *testing.T) {
 	var timer sampledTimer
 	timed := 0
 	for i := range 80 {
-		if timer.begins() {
+		if timer.shouldTime() {
 			timed++
 			if i%timedEvery != 0 {
 				t.Errorf("operation %d is timed", i)

@@ -293,7 +293,7 @@ func (h *history) recover(image *vfs.Mem, seed uint64, acked, issued int) error 
 	return nil
 }
 
-// check opens a file system and tells in which state it is.
+// check opens the store on a file system and returns which state of the history it contains.
 func (h *history) check(fs vfs.FS, seed uint64, acked, issued int) (int, error) {
 	o := h.options(fs, seed)
 	o.CommitLog.GroupWindow, o.ManualCompaction = 0, seed%4 != 0

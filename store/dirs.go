@@ -14,19 +14,20 @@ import (
 	"helenus/store/vfs"
 )
 
-// A node must not start if one of its directories is missing: it would lose rows and resurrect deleted ones. An
-// unmounted disk looks like an empty directory. So every directory but the first contains a marker file, and the first
-// contains the list of all markers.
+// A node must not start if one of its data or commit log directories is missing, because it would lose rows and
+// resurrect deleted ones. An unmounted disk looks like a new, empty directory, so the two cases must be told apart. To
+// that end, every directory except DataDir contains a marker file with a unique value, and DataDir contains the list of
+// all markers.
 const (
-	markName  = "node_folder"  // the host id and a random number
-	marksName = "node_folders" // one line per directory: its marker and its last known path
+	markerName     = "node_folder"  // the host id and a random number
+	markerListName = "node_folders" // one line per directory: its marker and its last known path
 
 	logWitnessName = "commitlog.begun" // in the first directory; see commitlog.Options.Witness
 )
 
-// markEnvelope seals a directory's mark. It also seals each line of the list on its own, so that an
-// operator can remove one.
-var markEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 20}
+// markerEnvelope is the checksummed format of a marker file. Each line of the marker list has an envelope of its own,
+// so that an operator can delete the line of a lost directory without invalidating the others.
+var markerEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 20}
 
 // directories holds the locks on the data and commit log directories.
 type directories struct {
@@ -37,7 +38,8 @@ type directories struct {
 // dataDirs returns all data directories, DataDir first.
 func (o *Options) dataDirs() []string { return append([]string{o.DataDir}, o.MoreDataDirs...) }
 
-// moreDirs returns all directories except DataDir.
+// moreDirs returns the directories that have a marker file: the data directories other than DataDir, and the commit log
+// directory.
 func (o *Options) moreDirs() []string {
 	if slices.Contains(o.dataDirs(), o.LogDir) {
 		return o.MoreDataDirs
@@ -55,29 +57,29 @@ func (d *directories) claim() error {
 		}
 		d.locks = append(d.locks, lock)
 	}
-	list, err := vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+marksName, markEnvelope.MaxBytes)
+	list, err := vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
 	there := !errors.Is(err, fs.ErrNotExist)
 	if err != nil && there {
 		return err
 	}
-	where := map[string]string{} // path by marker
+	where := map[string]string{} // maps each listed marker to the last known path of its directory
 	var marks, now []string
 	for _, line := range strings.Split(strings.TrimSuffix(string(list), "\n"), "\n") {
-		if entry, err := markEnvelope.Unseal([]byte(line + "\n")); err == nil {
+		if entry, err := markerEnvelope.Unseal([]byte(line + "\n")); err == nil {
 			mark, dir, _ := strings.Cut(string(entry), "\t")
 			where[mark] = dir
 			marks = append(marks, mark)
 		} else if there {
-			d.warnOfCorruptMarker(d.opts.DataDir + "/" + marksName)
+			d.warnOfCorruptMarker(d.opts.DataDir + "/" + markerListName)
 		}
 	}
 	for _, dir := range more {
-		mark, err := d.markOf(dir, where)
+		mark, err := d.readOrCreateMarker(dir, where)
 		if err != nil {
 			return err
 		}
 		delete(where, mark)
-		now = append(now, string(markEnvelope.Seal([]byte(mark+"\t"+dir))))
+		now = append(now, string(markerEnvelope.Seal([]byte(mark+"\t"+dir))))
 	}
 	for _, mark := range marks {
 		dir, missing := where[mark]
@@ -88,27 +90,29 @@ func (d *directories) claim() error {
 			"List it in data_file_directories or commitlog_directory "+
 			"and check that its disk is mounted. "+
 			"If it is permanently lost or its files were moved, remove its line from %s/%s", dir, d.opts.DataDir,
-			marksName)
+			markerListName)
 	}
 	if text := strings.Join(now, ""); text != string(list) {
-		return vfs.WriteFile(d.opts.FS, d.opts.DataDir+"/"+marksName, []byte(text))
+		return vfs.WriteFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, []byte(text))
 	}
 	return nil
 }
 
-// markOf reads a directory's marker, or creates one if the directory is new.
-func (d *directories) markOf(dir string, where map[string]string) (string, error) {
-	text, err := markEnvelope.Read(d.opts.FS, dir+"/"+markName)
+// readOrCreateMarker returns the marker of dir, and creates one if the directory is new. where maps the listed markers
+// to their last known paths. It fails if the directory belongs to another node, or if the list shows that the directory
+// should have a marker and it has none.
+func (d *directories) readOrCreateMarker(dir string, where map[string]string) (string, error) {
+	text, err := markerEnvelope.Read(d.opts.FS, dir+"/"+markerName)
 	corrupt := errors.Is(err, vfs.ErrCorrupt)
 	if err != nil && !corrupt && !errors.Is(err, fs.ErrNotExist) {
 		return "", err
 	}
 	mark := string(text)
 	if corrupt { // restore it from the list
-		d.warnOfCorruptMarker(dir + "/" + markName)
+		d.warnOfCorruptMarker(dir + "/" + markerName)
 		for known, at := range where {
 			if at == dir {
-				return known, markEnvelope.Write(d.opts.FS, dir+"/"+markName, []byte(known))
+				return known, markerEnvelope.Write(d.opts.FS, dir+"/"+markerName, []byte(known))
 			}
 		}
 	}
@@ -124,19 +128,20 @@ func (d *directories) markOf(dir string, where map[string]string) (string, error
 		if known == dir {
 			return "", fmt.Errorf("directory %s had data of this node, but its marker file %s is missing: is its "+
 				"disk mounted? If the marker or the directory is permanently lost, remove its line from %s/%s",
-				dir, markName, d.opts.DataDir, marksName)
+				dir, markerName, d.opts.DataDir, markerListName)
 		}
 	}
-	var chance [8]byte
-	d.opts.Rand(chance[:])
-	mark = host + hex.EncodeToString(chance[:])
-	return mark, markEnvelope.Write(d.opts.FS, dir+"/"+markName, []byte(mark))
+	var random [8]byte
+	d.opts.Rand(random[:])
+	mark = host + hex.EncodeToString(random[:])
+	return mark, markerEnvelope.Write(d.opts.FS, dir+"/"+markerName, []byte(mark))
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.
 func OwnerOf(fsys vfs.FS, dir string) (host helenus.HostID) {
-	if mark, err := markEnvelope.Read(fsys, dir+"/"+markName); err == nil && len(mark) >= 2*len(host) {
-		_, _ = hex.Decode(host[:], mark[:2*len(host)]) // the checksum matched, so markOf wrote it
+	if mark, err := markerEnvelope.Read(fsys, dir+"/"+markerName); err == nil && len(mark) >= 2*len(host) {
+		// This cannot fail: the checksum matched, so the marker is as readOrCreateMarker wrote it.
+		_, _ = hex.Decode(host[:], mark[:2*len(host)])
 	}
 	return host
 }

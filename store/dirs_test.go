@@ -40,7 +40,7 @@ func TestMultipleDataDirectories(t *testing.T) {
 		must(t, s.Flush(ctx, def.ID))
 	}
 	if got := used(); got != "2 2 2" {
-		t.Errorf("files by folder: %s", got)
+		t.Errorf("files by directory: %s", got)
 	}
 	must(t, s.Close())
 	s, def = openTiny(t, mem, several)
@@ -48,7 +48,7 @@ func TestMultipleDataDirectories(t *testing.T) {
 	left := strings.Split(used(), " ")
 	slices.Sort(left)
 	if got := strings.Join(left, " "); got != "0 0 1" {
-		t.Errorf("files by folder after a compaction: %s", got)
+		t.Errorf("files by directory after a compaction: %s", got)
 	}
 	if got := values(t, s, def); len(got) != 6 {
 		t.Errorf("%v", got)
@@ -105,6 +105,6 @@ func TestMissingDirectory(t *testing.T) {
 	must(t, vfs.RemoveAll(mem, "c"))
 	if got := open(1, "data", "log", "b", "c", "d"); !strings.Contains(got,
 		"c had data of this node, but its marker file node_folder is missing: is its disk mounted?") {
-		t.Errorf("an empty folder: %q", got)
+		t.Errorf("an empty directory: %q", got)
 	}
 }

@@ -28,7 +28,7 @@ type pendingDrops struct {
 // droppedTable is a table whose files are being removed.
 type droppedTable struct {
 	t       *table
-	note    *dropNote
+	record  *dropRecord
 	removed chan struct{} // closed when its files are removed
 }
 
@@ -36,7 +36,7 @@ type droppedTable struct {
 const dropWorkersMax = 8
 
 // enqueue schedules the removal of tables that are no longer in the tableSet. Store.Close waits for it.
-func (d *pendingDrops) enqueue(n *dropNote) {
+func (d *pendingDrops) enqueue(n *dropRecord) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.pending == nil {
@@ -68,11 +68,11 @@ func (d *pendingDrops) dequeue() *droppedTable {
 
 func (d *pendingDrops) work() {
 	for x := d.dequeue(); x != nil; x = d.dequeue() {
-		if err := x.t.removeDropped(x.note); err != nil {
+		if err := x.t.removeDropped(x.record); err != nil {
 			d.store.opts.Log.Error("cannot remove all files of a dropped table", "dirs", x.t.dirs, "error", err)
 		}
-		if x.note.left.Add(-1) == 0 {
-			d.removeNote(x.note)
+		if x.record.left.Add(-1) == 0 {
+			d.removeRecord(x.record)
 		}
 		d.mu.Lock()
 		delete(d.pending, x.t.id)
@@ -106,15 +106,15 @@ func (d *pendingDrops) awaitAll() {
 
 // removeDropped takes the automatic snapshot of a dropped table and removes its SSTables, log records and directories.
 // If a crash interrupts it, the next start calls it again.
-func (t *table) removeDropped(n *dropNote) error {
+func (t *table) removeDropped(n *dropRecord) error {
 	defer t.pauseAllCompactions()()
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
-	v, upTo := t.retire()
+	v, upTo := t.detachView()
 	if v == nil {
 		return nil
 	}
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		g.writers.Wait()
 	}
 	files, err := t.snapshotDropped(n, v, upTo)
@@ -140,7 +140,7 @@ func (t *table) removeDropped(n *dropNote) error {
 
 // snapshotDropped flushes a dropped table's memtables and takes its automatic snapshot, if that is enabled. It returns
 // all SSTables, those of the view first.
-func (t *table) snapshotDropped(n *dropNote, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
+func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position) ([]*sstable.Table, error) {
 	files := slices.Clone(v.files)
 	if !t.keepsSnapshots() {
 		return files, nil
@@ -150,12 +150,12 @@ func (t *table) snapshotDropped(n *dropNote, v *view, upTo commitlog.Position) (
 			return files, err
 		}
 	}
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		if g.memtable.IsEmpty() {
 			continue
 		}
 		f, err := t.writeMemtable(g, upTo)
-		// snapshot what is on disk: failing here would keep the SSTables from being removed
+		// If the disk is full, snapshot only the SSTables that exist. Failing here would keep them from being removed.
 		if vfs.DiskFull(err) {
 			t.warnOfPartialSnapshot(err)
 			break
@@ -177,9 +177,10 @@ func (t *table) warnOfPartialSnapshot(err error) {
 		"table", t.def.Load().QualifiedName(), "error", err)
 }
 
-// retire detaches the table's view, so that no further read or write can start. All of the table's log records up to
-// the returned position are in the view's memtables, or are about to be applied to them.
-func (t *table) retire() (*view, commitlog.Position) {
+// detachView removes the table's view and returns it, so that no further read or write can start. It also returns the
+// end of the commit log. All of the table's records up to that position are in the view's memtables, or are about to be
+// applied to them.
+func (t *table) detachView() (*view, commitlog.Position) {
 	s := t.store
 	s.memtableSwitch.Lock()
 	defer s.memtableSwitch.Unlock()
@@ -193,8 +194,8 @@ func (t *table) retire() (*view, commitlog.Position) {
 	return v, s.log.Appended()
 }
 
-// removeDir removes the table's index entries and saved hashes, and its directories if they are then empty. Open
-// SSTables, snapshots and an operator's own files keep a directory alive.
+// removeDir removes the table's index entries and saved repair hashes, and then its directories if they are empty. A
+// directory remains if it still contains open SSTables, snapshots or an operator's own files.
 func (t *table) removeDir() error {
 	var errs []error
 	for _, dir := range t.dirs {

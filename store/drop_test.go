@@ -49,7 +49,7 @@ func TestDropInBackground(t *testing.T) {
 		synctest.Wait()
 		select {
 		case err := <-again:
-			t.Errorf("a table was made again in the folder of the old one: %v", err)
+			t.Errorf("a table was created again in the directory of the old one: %v", err)
 		default:
 		}
 		close(release)

@@ -16,38 +16,38 @@ import (
 	"helenus/store/vfs"
 )
 
-// dropNote is a file with the definitions of the tables that one schema change has dropped. It exists until their
-// snapshots are taken and their files removed. After a crash it allows the drop to be completed, although the schema no
-// longer has the tables. See docs/format/folders.md.
-type dropNote struct {
+// dropRecord is a file that holds the definitions of the tables that one schema change has dropped. It exists until
+// their snapshots have been taken and their files removed. If the node crashes before that, the schema no longer has
+// the tables, and the next start uses the definitions in this file to complete the drop. See docs/format/folders.md.
+type dropRecord struct {
 	path    string
-	from    *schema.Schema // contains the tables
+	from    *schema.Schema // a schema that still contains the dropped tables
 	at      time.Time      // when they were dropped
 	tables  []*table
-	resumed bool         // found at startup
+	resumed bool         // the file was found at startup, so a crash has interrupted the drop
 	left    atomic.Int32 // tables that are not removed yet
 }
 
-const dropNotePrefix = "dropping-"
+const dropRecordPrefix = "dropping-"
 
-var dropNoteEnvelope = vfs.Envelope{Kind: "dropping", Version: 1, MaxBytes: 1 << 30}
+var dropRecordEnvelope = vfs.Envelope{Kind: "dropping", Version: 1, MaxBytes: 1 << 30}
 
-// writeNote records a drop on disk. A failure does not stop the drop, which may be the way to free a full disk.
-func (d *pendingDrops) writeNote(from *schema.Schema, epoch uint64, tables []*table) *dropNote {
-	n := &dropNote{
-		path:   fmt.Sprintf("%s/%s%020d", d.store.opts.DataDir, dropNotePrefix, epoch),
+// writeRecord records a drop on disk. A failure does not stop the drop, which may be the way to free a full disk.
+func (d *pendingDrops) writeRecord(from *schema.Schema, epoch uint64, tables []*table) *dropRecord {
+	n := &dropRecord{
+		path:   fmt.Sprintf("%s/%s%020d", d.store.opts.DataDir, dropRecordPrefix, epoch),
 		from:   from,
 		at:     d.store.opts.Now(),
 		tables: tables,
 	}
-	if err := dropNoteEnvelope.Write(d.store.opts.FS, n.path, n.encode()); err != nil {
+	if err := dropRecordEnvelope.Write(d.store.opts.FS, n.path, n.encode()); err != nil {
 		d.store.opts.Log.Warn("cannot record a table drop; a crash now would leave the tables without a snapshot",
 			"error", err)
 	}
 	return n
 }
 
-func (n *dropNote) encode() []byte {
+func (n *dropRecord) encode() []byte {
 	keyspaces := map[string]*schema.Keyspace{}
 	for _, t := range n.tables {
 		def := t.def.Load()
@@ -61,7 +61,7 @@ func (n *dropNote) encode() []byte {
 	return meta.EncodeKeyspaces(binary.BigEndian.AppendUint64(nil, uint64(n.at.UnixMilli())), keyspaces)
 }
 
-func (n *dropNote) decode(b []byte) error {
+func (n *dropRecord) decode(b []byte) error {
 	r := field.Read(b)
 	at := time.UnixMilli(int64(r.Uint64()))
 	keyspaces, err := meta.DecodeKeyspaces(r.Rest())
@@ -72,7 +72,7 @@ func (n *dropNote) decode(b []byte) error {
 	return nil
 }
 
-func (d *pendingDrops) removeNote(n *dropNote) {
+func (d *pendingDrops) removeRecord(n *dropRecord) {
 	err := d.store.opts.FS.Remove(n.path)
 	if err == nil {
 		err = d.store.opts.FS.SyncDir(d.store.opts.DataDir)
@@ -83,25 +83,26 @@ func (d *pendingDrops) removeNote(n *dropNote) {
 	}
 }
 
-// openDropped adds the tables of interrupted drops to set, so that commit log replay restores their rows for the
-// snapshot. resume removes them again.
-func (d *pendingDrops) openDropped(set *tableSet) (notes []*dropNote, err error) {
+// openDropped opens the tables whose drop a crash has interrupted, and adds them to set. Commit log replay then
+// restores their unflushed rows, which belong in the automatic snapshot. After the replay, resume takes the tables out
+// of the set again.
+func (d *pendingDrops) openDropped(set *tableSet) (notes []*dropRecord, err error) {
 	names, err := d.store.opts.FS.List(d.store.opts.DataDir)
 	if err != nil {
 		return nil, err
 	}
-	// newest first: if an id was dropped twice, the last drop counts
+	// Visit the newest record first. If a table id was dropped twice, the definition from the last drop must be used.
 	for _, name := range slices.Backward(names) {
-		if !strings.HasPrefix(name, dropNotePrefix) {
+		if !strings.HasPrefix(name, dropRecordPrefix) {
 			continue
 		}
-		n := &dropNote{path: d.store.opts.DataDir + "/" + name, resumed: true}
-		b, err := dropNoteEnvelope.Read(d.store.opts.FS, n.path)
+		n := &dropRecord{path: d.store.opts.DataDir + "/" + name, resumed: true}
+		b, err := dropRecordEnvelope.Read(d.store.opts.FS, n.path)
 		if err == nil {
 			err = n.decode(b)
 		}
 		if err == nil {
-			err = d.openNoted(n, set)
+			err = d.openRecorded(n, set)
 		}
 		if err != nil && !strings.HasSuffix(name, ".tmp") { // a crash may leave a torn temporary file
 			d.store.opts.Log.Warn("cannot complete an interrupted table drop, keeping its SSTables", "file", n.path,
@@ -112,11 +113,11 @@ func (d *pendingDrops) openDropped(set *tableSet) (notes []*dropNote, err error)
 	return notes, nil
 }
 
-func (d *pendingDrops) openNoted(n *dropNote, set *tableSet) error {
+func (d *pendingDrops) openRecorded(n *dropRecord, set *tableSet) error {
 	var errs []error
 	for _, def := range storedTables(n.from) {
 		if set.byID[def.ID] != nil {
-			continue // it was recreated
+			continue // a table with this id has been created again
 		}
 		t, err := openTable(d.store, def)
 		if err != nil {
@@ -129,7 +130,7 @@ func (d *pendingDrops) openNoted(n *dropNote, set *tableSet) error {
 }
 
 // resume restarts the drops that openDropped found. It runs during Open, so it can modify the tableSet in place.
-func (d *pendingDrops) resume(notes []*dropNote) {
+func (d *pendingDrops) resume(notes []*dropRecord) {
 	set := d.store.tables.Load()
 	for _, n := range notes {
 		for _, t := range n.tables {
@@ -139,7 +140,7 @@ func (d *pendingDrops) resume(notes []*dropNote) {
 	set.sorted = slices.DeleteFunc(set.sorted, func(t *table) bool { return set.byID[t.id] == nil })
 	for _, n := range notes {
 		if len(n.tables) == 0 {
-			d.removeNote(n)
+			d.removeRecord(n)
 		}
 		d.enqueue(n)
 	}

@@ -12,8 +12,8 @@ import (
 	"helenus/store/vfs"
 )
 
-// TestCrashAfterDrop: wherever the node dies once a drop is answered, the next start leaves
-// one snapshot with all rows, and nothing else.
+// TestCrashAfterDrop crashes the node at every point after a drop has been acknowledged. The next start must leave one
+// snapshot with all rows, and no other files.
 func TestCrashAfterDrop(t *testing.T) {
 	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
 	var mu sync.Mutex
@@ -47,7 +47,7 @@ func TestCrashAfterDrop(t *testing.T) {
 		must(t, err)
 		left := slices.DeleteFunc(everyFile(t, m, "data"), func(name string) bool {
 			return strings.Contains(name, snapshot.DirName) ||
-				!strings.Contains(name, "/ks/") && !strings.Contains(name, dropNotePrefix)
+				!strings.Contains(name, "/ks/") && !strings.Contains(name, dropRecordPrefix)
 		})
 		if len(all) != 1 || len(left) > 0 || len(s.Tables()) > 0 {
 			t.Fatalf("crash %d: snapshots %v, %d tables, and left are %v", i, all, len(s.Tables()), left)

@@ -183,7 +183,8 @@ func TestCommitLogOutOfSpace(t *testing.T) {
 		if err := write(3, 1000); !errors.Is(err, syscall.EMFILE) || !errors.Is(s.Failure(), syscall.EMFILE) {
 			t.Fatalf("%v, failure %v", err, s.Failure())
 		}
-		if err := s.Flush(t.Context(), def.ID); !errors.Is(err, syscall.EMFILE) { // the log cannot be told
+		// the commit log cannot record the flush
+		if err := s.Flush(t.Context(), def.ID); !errors.Is(err, syscall.EMFILE) {
 			t.Fatalf("flush: %v", err)
 		}
 		time.Sleep(5 * time.Second)
@@ -455,7 +456,7 @@ func TestWritesResumeAfterFullDisk(t *testing.T) {
 		full.Store(false)
 		u, err := mem.DiskUsage("data")
 		must(t, err)
-		mem.SetCapacity(int64(u.Total) + 1) // somebody makes room
+		mem.SetCapacity(int64(u.Total) + 1) // simulate an operator freeing space
 		time.Sleep(2 * time.Second)
 		last, err := write(n, 300)
 		must(t, err)

@@ -45,7 +45,9 @@ func (t *table) openFiles() error {
 			return err
 		}
 		for _, d := range incomplete {
-			if transfer.WasComplete(s.opts.FS, dir, d) { // only its Data.db is missing: report it as corrupt
+			// The SSTable was once complete and has lost its Data.db. Open it anyway, so that it is reported as
+			// corrupt.
+			if transfer.WasComplete(s.opts.FS, dir, d) {
 				sets = append(sets, d)
 				continue
 			}
@@ -53,7 +55,8 @@ func (t *table) openFiles() error {
 			t.skipSequence(d)
 		}
 		for _, d := range sets {
-			// transaction logs identify SSTables by name alone
+			// Transaction logs identify an SSTable by its name alone, so names must be unique across the data
+			// directories.
 			if same := filesNamed(files, []sstable.Descriptor{d}); len(same) > 0 {
 				return fmt.Errorf("SSTable %s exists in both %s and %s: rename the files of one of them", d,
 					same[0].Dir(), dir)
@@ -157,12 +160,13 @@ func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 	return sstable.Descriptor{Version: sstable.VersionFor(maxLocalTime), ID: t.newID()}
 }
 
-// writeMemtable writes a memtable to a new SSTable. It returns nil if only cells of dropped columns were left. upTo is
-// the commit log position that the memtable covers, or zero during replay.
+// writeMemtable writes a memtable to a new SSTable and opens it. It returns nil if there was nothing to write, because
+// the memtable held only cells of dropped columns. upTo is the commit log position up to which the memtable contains
+// the table's writes; it is zero during replay.
 func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstable.Table, error) {
 	s := t.store
 	started, stats, def := s.opts.Now(), g.memtable.Stats(), t.def.Load()
-	if g.dropped {
+	if g.hasDroppedColumns {
 		def = def.WithDropped()
 	}
 	o := sstable.WriterOptions{
@@ -207,10 +211,11 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstab
 		err = txn.Release()
 	}
 	if err != nil {
-		// The SSTable may reappear at the next start even if the flush is retried. Compactions would not know about it
-		// until then, and could purge tombstones that shadow its rows.
+		// It is unknown whether the transaction took effect, so the SSTable may reappear at the next start even if the
+		// flush is retried. Until then compactions would not know about it, and could purge tombstones that shadow its
+		// rows. The store therefore refuses writes, which also stops background compactions, until a restart.
 		t.releaseFiles(written)
-		s.health.refuseForever(err)
+		s.health.refuseUntilRestart(err)
 		return nil, err
 	}
 	if meta == nil {
@@ -259,7 +264,7 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 	}
 	if err := txn.Commit(remove...); err != nil {
 		if errors.Is(err, sstable.ErrInDoubt) {
-			t.store.health.refuseForever(err)
+			t.store.health.refuseUntilRestart(err)
 		}
 		return err
 	}
@@ -276,8 +281,9 @@ func (t *table) removeFiles(files []*sstable.Table) error {
 	return nil
 }
 
-// txnIDs generates ids for SSTable transactions, which are version 1 UUIDs. Randomness is drawn only once, in Open, to
-// keep simulations deterministic.
+// txnIDs generates the ids of SSTable transactions, which are version 1 UUIDs. The random part comes from one seed that
+// Open draws, plus a counter. Drawing random bytes for each id would make simulations depend on the order in which
+// goroutines run.
 type txnIDs struct {
 	node  [8]byte
 	count uint32
@@ -292,7 +298,8 @@ func (x *txnIDs) next(s *Store) [16]byte {
 	return types.TimeUUIDFromMicros(s.opts.Now().UnixMicro(), node)
 }
 
-// newTxnID returns an id for a transaction that does not hold filesMutex.
+// newTxnID returns an id for an SSTable transaction. Unlike t.transactionIDs, it may be used without holding
+// filesMutex.
 func (t *table) newTxnID() [16]byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -29,7 +29,7 @@ func (s *Store) Flush(ctx context.Context, id schema.TableID) error {
 // FlushAll flushes every table.
 func (s *Store) FlushAll(ctx context.Context) error { return s.flushTables(ctx, s.sortedTables()) }
 
-// FlushTables flushes some tables.
+// FlushTables flushes the tables with the given ids, and skips those that do not exist.
 func (s *Store) FlushTables(ctx context.Context, ids []schema.TableID) error {
 	var tables []*table
 	for _, id := range ids {
@@ -58,8 +58,9 @@ func (s *Store) flushTables(ctx context.Context, tables []*table) error {
 	return errors.Join(errs...)
 }
 
-// flushPause delays flushLoop so that concurrent flushes go first, which may change which memtable is the largest. It
-// also makes simulations deterministic.
+// flushPause is how long flushLoop waits before it chooses a table. This lets flushes that other goroutines have just
+// started switch their memtables first, which may change which memtable is the largest. The delay also fixes the order
+// of these goroutines in simulations.
 const flushPause = time.Millisecond
 
 // flushLoop flushes the largest memtable when memtables exceed their memory limit, the tables that pin the oldest
@@ -78,7 +79,9 @@ func (s *Store) flushLoop(ctx context.Context) {
 			return
 		case <-s.memory.full:
 		case <-tick.C:
-			s.memory.wakeWriter() // a reader may have released a flushed memtable since
+			// A reader may have dropped the last reference to a flushed memtable, which frees memory but wakes no
+			// writer.
+			s.memory.wakeWriter()
 			s.resume(ctx)
 		}
 		flushed := false
@@ -256,7 +259,8 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	if file != nil {
 		t.releaseFiles([]*sstable.Table{file}) // the view holds its own reference
 		if slices.ContainsFunc(t.indexes.All(), func(x *index.Index) bool { return x.Vectors != nil }) {
-			s.indexes.Wake() // have indexLoop build the SSTable's vector graphs, which flushes skip
+			// A flush does not build the graphs of vector indexes, so have indexLoop build them.
+			s.indexes.Wake()
 		}
 	}
 	if err != nil {

@@ -36,7 +36,7 @@ func (t *table) forHashing() repairhash.Table {
 			return repairhash.View{}, errDropped(t.id)
 		}
 		out := repairhash.View{Files: v.runs, Release: v.release}
-		for _, g := range v.memory() {
+		for _, g := range v.memtables() {
 			out.Memtables = append(out.Memtables, g.memtable)
 		}
 		out.Read = func(def *schema.Table, ranges []token.Range, now int64, files *sstable.Runs) row.Partitions {

@@ -23,8 +23,8 @@ type health struct {
 // failure is the reason why the store refuses writes.
 type failure struct {
 	err error
-	// full means that the only problem is a full disk. The failed flush is retried once the available space exceeds
-	// failure.free.
+	// full is set if the failure is temporary, usually because the disk is full. free is the free space in bytes when a
+	// flush failed; the flush is retried only once there is more free space than that.
 	full bool
 	free uint64
 	// stalled means that the commit log could not create a segment. It retries by itself, and writes resume when it
@@ -74,9 +74,9 @@ func isStalled(err error) bool {
 	return errors.As(err, &stalled)
 }
 
-// refuseForever refuses writes until a restart. It is called after an error that leaves the store unable to guarantee
-// durability.
-func (h *health) refuseForever(err error) {
+// refuseUntilRestart refuses writes until a restart. It is called after an error that leaves the store unable to
+// guarantee durability.
+func (h *health) refuseUntilRestart(err error) {
 	h.refuseWrites(&failure{err: err}, "disk write failed, refusing writes; fix the disk and restart the node")
 }
 
@@ -87,7 +87,7 @@ func (h *health) failFlush(err error) {
 		return
 	}
 	if !vfs.DiskFull(err) {
-		h.refuseForever(err)
+		h.refuseUntilRestart(err)
 		return
 	}
 	h.refuseWrites(&failure{err: err, full: true, free: h.opts.freeBytes()},
@@ -95,8 +95,9 @@ func (h *health) failFlush(err error) {
 			"other files")
 }
 
-// IsBulk reports whether a file is an SSTable or a saved repair hash, which must not use the disk reserve. The store's
-// other files are either small or, like a commit log segment, needed to record a DROP or TRUNCATE.
+// IsBulk reports whether a file is an SSTable component or a file of saved repair hashes. These large files must not
+// use the disk reserve (see vfs.Reserve). The store's other files may use it, because they are either small or, like a
+// commit log segment, needed to record a DROP or TRUNCATE.
 func IsBulk(name string) bool {
 	_, _, component := sstable.ParseFile(path.Base(name))
 	return component || path.Base(path.Dir(name)) == repairhash.DirName
@@ -131,7 +132,8 @@ func (h *health) refuseWrites(f *failure, what string) {
 		}
 		if h.failure.CompareAndSwap(old, f) {
 			h.opts.Log.Error(what, "error", f.err)
-			h.memory.setOpen(true) // no flush will free memory for the blocked writers
+			// Release the writers that wait for memtable memory, because no flush will free any.
+			h.memory.setStallDisabled(true)
 			h.notify()
 			return
 		}
@@ -146,7 +148,8 @@ func (s *Store) Failure() error {
 	return nil
 }
 
-// refusal returns the error with which w is refused, or nil. Essential writes are attempted on a full disk.
+// refusal returns the error with which the write w is refused, or nil if it may proceed. A write that is marked
+// Essential is not refused for a temporary failure.
 func (h *health) refusal(w *PendingWrite) error {
 	if f := h.failure.Load(); f != nil && (!f.full || !w.Essential) {
 		return f.err
@@ -176,23 +179,24 @@ func (s *Store) resume(ctx context.Context) {
 	}
 	for _, t := range s.sortedTables() {
 		if err := t.retryDiscardLog(ctx); err != nil {
-			s.health.refuseAgain(f, err)
+			s.health.handleResumeError(f, err)
 			return
 		}
 		if !t.isFlushing() {
 			continue
 		}
-		if !f.stalled && s.opts.freeBytes() <= f.free { // a retry would only fill the disk again
+		// No space has been freed since the flush failed, so a retry would only fill the disk again.
+		if !f.stalled && s.opts.freeBytes() <= f.free {
 			return
 		}
 		if err := t.retryFlush(ctx); err != nil {
-			s.health.refuseAgain(f, err)
+			s.health.handleResumeError(f, err)
 			return
 		}
 	}
-	s.memory.setOpen(false)
+	s.memory.setStallDisabled(false)
 	if !s.health.failure.CompareAndSwap(f, nil) { // a permanent failure occurred meanwhile
-		s.memory.setOpen(true)
+		s.memory.setStallDisabled(true)
 		return
 	}
 	s.opts.Log.Info("disk space is available, accepting writes again")
@@ -216,14 +220,15 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 	return err
 }
 
-// refuseAgain handles an error that occurred while Store.resume was trying to clear the failure f.
-func (h *health) refuseAgain(f *failure, err error) {
+// handleResumeError handles an error that occurred while Store.resume was trying to clear the failure f.
+func (h *health) handleResumeError(f *failure, err error) {
 	switch {
-	case isStalled(err): // the log keeps reporting this until it recovers
+	// There is nothing to record: resume sees the stall in Log.Stalled until the log recovers.
+	case isStalled(err):
 	case vfs.DiskFull(err):
 		h.failure.CompareAndSwap(f, &failure{err: f.err, full: true, free: h.opts.freeBytes()})
 	case !errors.Is(err, context.Canceled):
-		h.refuseForever(err)
+		h.refuseUntilRestart(err)
 	}
 }
 

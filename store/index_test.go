@@ -301,7 +301,7 @@ func TestManyEntries(t *testing.T) {
 		began := time.Now()
 		ps, err := h.s.Read(c, Blocking)
 		must(t, err)
-		if _, ok := ps.(*indexReading); !ok {
+		if _, ok := ps.(*indexRead); !ok {
 			t.Fatalf("%s: read by %T", text, ps)
 		}
 		want := rows
@@ -368,7 +368,7 @@ func TestCorruptIndexEntries(t *testing.T) {
 	must(t, err)
 	_, err = ps.Next()
 	if err = errors.Join(err, ps.Close()); !errors.Is(err, sstable.ErrCorrupt) {
-		t.Fatalf("the read that finds the damage: %v", err)
+		t.Fatalf("the read that finds the corruption: %v", err)
 	}
 	if rowsOf(t, h.def, read, c) == "" {
 		t.Error("the next read does not find the row")

@@ -60,8 +60,9 @@ func (s *Store) indexLoop(ctx context.Context) {
 	}
 }
 
-// buildIndexes runs index.Set.Build on the table's SSTables. Entries cannot be added to an existing memtable, so a
-// memtable that predates an index is flushed first.
+// buildIndexes builds the missing index entries of the table's SSTables; see index.Set.Build. Entries cannot be added
+// for rows that are already in a memtable, so if the active memtable is older than one of the indexes, it is flushed
+// first.
 func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress func(bytes int64)) error {
 	var files []*sstable.Table
 	defer func() { t.releaseFiles(files) }()
@@ -82,16 +83,17 @@ func (t *table) buildIndexes(ctx context.Context, rebuild []string, progress fun
 	}, progress)
 }
 
-// indexReading returns the candidate partitions of an index.Cursor, merged from memtables and SSTables.
-type indexReading struct {
-	reading
+// indexRead is a read that uses a secondary index. The cursor supplies the keys of the partitions that may match, and
+// each partition is then merged from the memtables and SSTables.
+type indexRead struct {
+	readState
 	cursor index.Cursor
 	open   row.Partition
-	err    error // sticky
+	err    error // the first error, which every later call of Next returns
 }
 
-// source describes the read's view to the index.
-func (r *indexReading) source() index.Source {
+// source returns the command, memtables and SSTables of this read in the form that package index takes.
+func (r *indexRead) source() index.Source {
 	memtables := make([]*index.Memtable, 0, len(r.v.flushing)+1)
 	for _, g := range r.v.flushing {
 		memtables = append(memtables, &g.entries)
@@ -112,7 +114,7 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 		v.release()
 		return nil, ErrWouldBlock
 	}
-	r := &indexReading{reading: reading{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+	r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
 	err := r.cursor.OpenNearest(t.indexes, r.source(), func(c *row.Command) (row.Partitions, error) {
 		v := t.acquireView()
 		if v == nil {
@@ -129,7 +131,7 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 }
 
 // Next implements row.Partitions.
-func (r *indexReading) Next() (row.Partition, error) {
+func (r *indexRead) Next() (row.Partition, error) {
 	if err := closePartition(&r.open); err != nil {
 		return nil, err
 	}
@@ -146,7 +148,7 @@ func (r *indexReading) Next() (row.Partition, error) {
 }
 
 // Close implements row.Partitions.
-func (r *indexReading) Close() error {
+func (r *indexRead) Close() error {
 	err := closePartition(&r.open)
 	if r.gathering {
 		err = r.abandon(err)

@@ -58,8 +58,9 @@ func (t *table) forTransfer() *transfer.Table {
 // Incoming is a set of streamed or imported SSTables that will be added to a table together. They are invisible until
 // Ingest. Several goroutines may add SSTables at once.
 //
-// While an Incoming exists, the table purges no tombstone that was not already purgeable at its start, because the
-// SSTables may contain rows that are deleted while they are in transit. So create the Incoming before choosing the
+// A row in these SSTables may be deleted while they are in transit. If the table purged the tombstone before they
+// arrive, the row would come back. So while an Incoming exists, the table purges only tombstones that were already
+// purgeable when the Incoming was created. For this to be safe, create the Incoming before the sender chooses the
 // SSTables to send.
 type Incoming struct {
 	t           *table
@@ -118,7 +119,8 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 			return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
 		}
 	}
-	if err := in.Discard(); err != nil { // the table has its own hard links by now
+	// A failure loses nothing, because the table has its own hard links to the files by now.
+	if err := in.Discard(); err != nil {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
 			"dirs", in.t.dirs, "error", err)
 	}
@@ -162,7 +164,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	}
 	if err != nil {
 		if errors.Is(err, sstable.ErrInDoubt) {
-			s.health.refuseForever(err)
+			s.health.refuseUntilRestart(err)
 		}
 		return err
 	}
@@ -216,12 +218,12 @@ func (t *table) openInTransaction(
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
 // written by Cassandra. Each directory is imported atomically; those that fail are listed in a *transfer.ImportError.
-func (s *Store) Import(ctx context.Context, id schema.TableID, folders []string, o transfer.ImportOptions) error {
+func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
 		return errDropped(id)
 	}
-	for _, dir := range folders {
+	for _, dir := range dirs {
 		if slices.ContainsFunc(t.dirs, func(own string) bool { return path.Clean(own) == path.Clean(dir) }) {
 			return helenus.Invalid("Directory %s is the table's own data directory; use refresh to load new "+
 				"SSTables from it", dir)
@@ -231,10 +233,10 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, folders []string,
 		}
 	}
 	var failed transfer.ImportError
-	for _, dir := range folders {
+	for _, dir := range dirs {
 		sets, err := transfer.List(s.opts.FS, dir)
 		if err == nil {
-			err = t.importSets(ctx, sets, o)
+			err = t.importSSTables(ctx, sets, o)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -251,8 +253,8 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, folders []string,
 }
 
 // ImportBytes returns the size of all files in some directories.
-func (s *Store) ImportBytes(folders []string) (n int64) {
-	for _, dir := range folders {
+func (s *Store) ImportBytes(dirs []string) (n int64) {
+	for _, dir := range dirs {
 		names, _ := s.opts.FS.List(dir) // Import reports unreadable directories
 		for _, name := range names {
 			if info, err := s.opts.FS.Stat(dir + "/" + name); err == nil && !info.IsDir {
@@ -270,9 +272,9 @@ func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.Impor
 	if t == nil {
 		return errDropped(id)
 	}
-	sets, err := t.unknownSets(ctx)
+	sets, err := t.unknownSSTables(ctx)
 	if err == nil {
-		err = t.importSets(ctx, sets, transfer.ImportOptions{NoVerify: true, From: o.From, Admit: o.Admit})
+		err = t.importSSTables(ctx, sets, transfer.ImportOptions{NoVerify: true, From: o.From, Admit: o.Admit})
 	}
 	if err != nil {
 		return fmt.Errorf("store: refresh %s: %w", t.def.Load().QualifiedName(), err)
@@ -280,10 +282,11 @@ func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.Impor
 	return nil
 }
 
-// unknownSets returns the SSTables in the table's directories that the table does not use.
-func (t *table) unknownSets(ctx context.Context) (out []transfer.Location, err error) {
-	// filesMutex excludes flushes. Every other operation that creates or removes SSTables keeps a transaction log in
-	// the directory until the view reflects the change.
+// unknownSSTables returns the SSTables in the table's directories that the table does not use.
+func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, err error) {
+	// An SSTable that the store itself is creating or removing is not in the view either, and must not be mistaken for
+	// an operator's. Holding filesMutex excludes flushes. Every other such operation keeps a transaction log in the
+	// directory until the view reflects its change, so the SSTables that those logs name are left out.
 	if err := t.filesMutex.LockContext(ctx); err != nil {
 		return nil, err
 	}
@@ -319,8 +322,8 @@ func (t *table) unknownSets(ctx context.Context) (out []transfer.Location, err e
 	}), nil
 }
 
-// importSets adds SSTables to the table: all or none.
-func (t *table) importSets(ctx context.Context, sets []transfer.Location, o transfer.ImportOptions) error {
+// importSSTables adds SSTables to the table: all or none.
+func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o transfer.ImportOptions) error {
 	s := t.store
 	if len(sets) == 0 {
 		return nil

@@ -58,7 +58,7 @@ func TestKeyIndexes(t *testing.T) {
 	}
 }
 
-// answerOf reads one command and answers another.
+// answerOf reads the partitions for the command read, and returns the response that they give for the command c.
 func answerOf(t *testing.T, s *Store, read, c *row.Command) []byte {
 	t.Helper()
 	ps, err := s.Read(read, Blocking)

@@ -86,8 +86,8 @@ func TestLevels(t *testing.T) {
 	must(t, s.Close())
 }
 
-// compactAll does what the background would until there is nothing left, and tells how
-// many files it only moved.
+// compactAll runs background compactions until none is needed, and returns how many SSTables were moved to another
+// level without being rewritten.
 func compactAll(t *testing.T, s *Store, def *schema.Table) (moved int) {
 	t.Helper()
 	for {

@@ -82,7 +82,7 @@ func checkLimited(t *testing.T, s *Store, def *schema.Table) (sstables, partitio
 	defer table.releaseFiles(files)
 	for _, f := range files {
 		if f.Corruption() != nil || len(f.Rebuilt()) > 0 {
-			t.Fatalf("%v: damage %v, rebuilt %v", f.Descriptor(), f.Corruption(), f.Rebuilt())
+			t.Fatalf("%v: corruption %v, rebuilt %v", f.Descriptor(), f.Corruption(), f.Rebuilt())
 		}
 		for _, key := range []row.Key{f.FirstKey(), f.LastKey()} {
 			p, err := f.Get(key, &row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{})

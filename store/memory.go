@@ -13,10 +13,10 @@ type memtableMemory struct {
 	limit  int64
 	full   chan struct{} // wakes flushLoop: more than the limit is in use
 
-	mu      sync.Mutex      // guards the fields below
-	waiting []chan struct{} // one per blocked writer, in arrival order
-	closed  bool
-	open    bool // writers do not block, because writes are refused anyway
+	mu            sync.Mutex      // guards the fields below
+	waiting       []chan struct{} // one per blocked writer, in arrival order
+	closed        bool
+	stallDisabled bool // writers do not block, because writes are refused anyway
 }
 
 func (m *memtableMemory) init(b *budget.Budget, limit int64) {
@@ -40,29 +40,30 @@ func (m *memtableMemory) wakeFlusher() {
 // mustStall reports whether writers must wait.
 func (m *memtableMemory) mustStall() bool { return m.budget.Used() > 2*m.limit }
 
-// waitForSpace blocks a writer while more than twice the limit is in use. If it returns true, the writer must call
-// wakeWriter after its write, so that blocked writers proceed one at a time in arrival order.
+// waitForSpace blocks a writer while more than twice the limit is in use, and reports whether it had to wait. A writer
+// that has waited must call wakeWriter after its write. Blocked writers thus wake each other one at a time, in arrival
+// order, instead of all overshooting the limit at once.
 func (m *memtableMemory) waitForSpace() (waited bool) {
 	for m.mustStall() {
 		m.mu.Lock()
-		if m.closed || m.open {
+		if m.closed || m.stallDisabled {
 			m.mu.Unlock()
 			return waited
 		}
-		turn := make(chan struct{})
-		m.waiting = append(m.waiting, turn)
+		woken := make(chan struct{})
+		m.waiting = append(m.waiting, woken)
 		m.mu.Unlock()
 		m.wakeFlusher()
 		if !m.mustStall() { // memory may have been freed just before this writer was queued
 			m.wakeWriter()
 		}
-		<-turn
+		<-woken
 		waited = true
 	}
 	return waited
 }
 
-// wakeWriter lets the first waiting writer check again.
+// wakeWriter wakes the writer that has waited longest, unless memory use is still above twice the limit.
 func (m *memtableMemory) wakeWriter() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -72,7 +73,7 @@ func (m *memtableMemory) wakeWriter() {
 	}
 }
 
-// close unblocks all writers for good.
+// close unblocks all writers, and keeps later ones from blocking.
 func (m *memtableMemory) close() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -80,17 +81,18 @@ func (m *memtableMemory) close() {
 	m.releaseLocked()
 }
 
-// setOpen(true) unblocks all writers until setOpen(false) is called.
-func (m *memtableMemory) setOpen(free bool) {
+// setStallDisabled sets whether writers may proceed however much memory is in use. It also wakes all blocked writers,
+// so that they check again.
+func (m *memtableMemory) setStallDisabled(free bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.open = free
+	m.stallDisabled = free
 	m.releaseLocked()
 }
 
 func (m *memtableMemory) releaseLocked() {
-	for _, turn := range m.waiting {
-		close(turn)
+	for _, woken := range m.waiting {
+		close(woken)
 	}
 	m.waiting = nil
 }

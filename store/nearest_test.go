@@ -133,8 +133,8 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// TestGraphsInMemory: graphs that do not fit into memory together are read in turn, and
-// those of files that are gone take none.
+// TestGraphsInMemory checks that graphs that do not fit into memory together are loaded one after the other, and that
+// the graphs of deleted SSTables use no memory.
 func TestGraphsInMemory(t *testing.T) {
 	const dimension = 16
 	r := rand.New(rand.NewPCG(9, 51))

@@ -30,15 +30,17 @@ func (f *peekedPartition) Next() (*row.Unfiltered, error) {
 	return f.Partition.Next()
 }
 
-// peekFirstRow reads the first row of p. It also returns a timestamp: older data in other sources cannot change that
-// row. The timestamp is math.MinInt64 if any source could change the row. The returned partition must be used instead
-// of p.
-func (r *reading) peekFirstRow(p row.Partition) (row.Partition, int64, error) {
+// peekFirstRow reads the first row of p, which is a partition from one memtable or SSTable. It returns a partition that
+// the caller must use instead of p, and that still yields this row. It also returns a timestamp: a source whose data is
+// all older than that cannot change the result of the read. The timestamp is math.MinInt64 if no source can be ruled
+// out.
+func (r *readState) peekFirstRow(p row.Partition) (row.Partition, int64, error) {
 	u, err := p.Next()
 	if err != nil {
 		return p, 0, err
 	}
-	// earlier elements are referenced by pointer, so append must not move them
+	// Earlier elements of r.peeked are in use through pointers. When the slice is full, start a new one instead of
+	// letting append copy them.
 	if n := len(r.peeked); n < cap(r.peeked) {
 		r.peeked = r.peeked[:n+1]
 	} else {
@@ -52,9 +54,11 @@ func (r *reading) peekFirstRow(p row.Partition) (row.Partition, int64, error) {
 	return f, r.completeSince(u.Row), nil
 }
 
-// withoutOverwritten skips superseded SSTables in a ranges read of a table with one row per partition. It skips only
-// SSTables without tombstones, because repair must see tombstones even if they shadow nothing.
-func (r *reading) withoutOverwritten(parts []row.Partition) ([]row.Partition, error) {
+// withoutOverwritten takes the versions of one partition from several sources, and drops those that newer versions have
+// overwritten completely, so that they need not be decoded. ReadRanges and repair use it on tables without clustering
+// columns. It drops only versions from SSTables without tombstones, because repair must see a tombstone even if it
+// shadows nothing.
+func (r *readState) withoutOverwritten(parts []row.Partition) ([]row.Partition, error) {
 	latest := func(p row.Partition) int64 {
 		if u, ok := p.(*sstable.LazyPartition); ok {
 			return u.MaxTimestamp()
@@ -76,9 +80,10 @@ func (r *reading) withoutOverwritten(parts []row.Partition) ([]row.Partition, er
 	return parts, nil
 }
 
-// completeSince returns the oldest timestamp in a row, provided that the row is live and has all requested columns.
-// Otherwise it returns math.MinInt64.
-func (r *reading) completeSince(u *row.Row) int64 {
+// completeSince returns the oldest timestamp in a row, provided that the row alone can answer the read: it is the only
+// row requested, is live, and has all requested columns. Data older than that timestamp cannot change the row. For any
+// other row it returns math.MinInt64.
+func (r *readState) completeSince(u *row.Row) int64 {
 	if len(r.c.Table.Clustering) > 0 && !isOnlyRow(r.filter.Slices, u.Clustering.Order) {
 		return math.MinInt64
 	}
@@ -105,8 +110,8 @@ func (r *reading) completeSince(u *row.Row) int64 {
 
 func isSelected(mask []bool, column int) bool { return mask == nil || mask[column] }
 
-// isOnlyRow reports whether the slices select exactly the row with this order. An order is the encoded clustering plus
-// one byte, which in a bound means before or after.
+// isOnlyRow reports whether the slices select exactly one row, the one whose Clustering.Order is order. The bounds just
+// before and just after a row differ from the row's Order only in the last byte.
 func isOnlyRow(slices []row.Slice, order []byte) bool {
 	if len(slices) != 1 {
 		return false
@@ -117,9 +122,10 @@ func isOnlyRow(slices []row.Slice, order []byte) bool {
 		string(s.End[:n]) == string(order[:n])
 }
 
-// planFileSkipping finds out whether the read may skip old SSTables: that works only if no statics and no collections
-// are requested.
-func (r *reading) planFileSkipping(t *schema.Table) {
+// planFileSkipping decides whether the read may skip old SSTables, and counts the regular columns that it requests.
+// Skipping is not possible if the read requests a non-frozen collection, because an older SSTable may hold further
+// elements, or a static column, because completeSince looks only at the regular row.
+func (r *readState) planFileSkipping(t *schema.Table) {
 	r.maySkipFiles, r.regularsWanted = true, 0
 	for i := range t.Statics {
 		if isSelected(r.c.Filter.Statics, i) {

@@ -15,7 +15,7 @@ import (
 // Sampler is a metric by which Profile ranks partitions.
 type Sampler uint8
 
-// The samplers.
+// The samplers. Each ranks partitions by the quantity in its comment.
 const (
 	ReadsOf        Sampler = iota // the most reads
 	WritesOf                      // the most writes
@@ -52,9 +52,9 @@ func (s *Store) Profile(
 	}
 	for i := range p.tops {
 		p.tops[i] = spaceSaving{
-			counts:   Sampler(i).counts(),
-			capacity: capacity,
-			places:   map[partitionID]*rankedPartition{},
+			counts:      Sampler(i).counts(),
+			capacity:    capacity,
+			byPartition: map[partitionID]*rankedPartition{},
 		}
 	}
 	if !s.profile.CompareAndSwap(nil, p) {
@@ -72,7 +72,7 @@ func (s *Store) Profile(
 	return p.result(), err
 }
 
-// profile collects the ranking while it runs.
+// profile holds the rankings of a call of Store.Profile that is in progress.
 type profile struct {
 	tables map[schema.TableID]bool
 
@@ -99,8 +99,8 @@ func (p *profile) wrote(table schema.TableID, k row.Key, size int) {
 
 // read records a completed read. Its duration and SSTable count are attributed to each of its keys; nearly always there
 // is only one.
-func (p *profile) read(r *watchedReading) {
-	inner := r.Partitions.(*keyReading)
+func (p *profile) read(r *profiledRead) {
+	inner := r.Partitions.(*keyRead)
 	took := int64(inner.t.store.now() - inner.began)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -141,10 +141,10 @@ func (p *profile) result() (out [samplerCount][]Sample) {
 // Space-Saving, from Metwally, Agrawal, El Abbadi, "Efficient computation of frequent and
 // top-k elements in data streams" (2005).
 type spaceSaving struct {
-	counts   bool
-	capacity int
-	places   map[partitionID]*rankedPartition
-	order    rankHeap // the lowest count first
+	counts      bool
+	capacity    int
+	byPartition map[partitionID]*rankedPartition
+	order       rankHeap // the lowest count first
 }
 
 type rankedPartition struct {
@@ -154,7 +154,7 @@ type rankedPartition struct {
 }
 
 func (t *spaceSaving) add(at partitionID, n int64) {
-	s := t.places[at]
+	s := t.byPartition[at]
 	switch {
 	case s != nil && t.counts:
 		s.count += n
@@ -162,21 +162,21 @@ func (t *spaceSaving) add(at partitionID, n int64) {
 		s.count = max(s.count, n)
 	case len(t.order) < t.capacity:
 		s = &rankedPartition{at: at, count: n}
-		t.places[at] = s
+		t.byPartition[at] = s
 		heap.Push(&t.order, s)
 		return
 	case t.counts:
 		s = t.order[0]
-		delete(t.places, s.at)
+		delete(t.byPartition, s.at)
 		s.at, s.error, s.count = at, s.count, s.count+n
-		t.places[at] = s
+		t.byPartition[at] = s
 	case n <= t.order[0].count:
 		return
 	default:
 		s = t.order[0]
-		delete(t.places, s.at)
+		delete(t.byPartition, s.at)
 		s.at, s.count = at, n
-		t.places[at] = s
+		t.byPartition[at] = s
 	}
 	heap.Fix(&t.order, s.index)
 }
@@ -203,9 +203,9 @@ func (s *rankHeap) Pop() any {
 	return last
 }
 
-// watchedReading counts rows and tombstones of a read for a profile.
-type watchedReading struct {
-	row.Partitions // a *keyReading
+// profiledRead counts rows and tombstones of a read for a profile.
+type profiledRead struct {
+	row.Partitions // a *keyRead
 	profile        *profile
 	seen           []seenPartition
 }
@@ -216,31 +216,31 @@ type seenPartition struct {
 }
 
 // watch wraps a read if the profile includes its table.
-func (p *profile) watch(r *keyReading) row.Partitions {
+func (p *profile) watch(r *keyRead) row.Partitions {
 	if !p.tables[r.t.id] {
 		return r
 	}
-	return &watchedReading{Partitions: r, profile: p}
+	return &profiledRead{Partitions: r, profile: p}
 }
 
 // Next implements row.Partitions.
-func (w *watchedReading) Next() (row.Partition, error) {
+func (w *profiledRead) Next() (row.Partition, error) {
 	p, err := w.Partitions.Next()
 	if p == nil || err != nil {
 		return nil, err
 	}
 	w.seen = append(w.seen, seenPartition{key: string(p.Key().Bytes)})
-	return &watchedPartition{p, w, len(w.seen) - 1}, nil
+	return &profiledPartition{p, w, len(w.seen) - 1}, nil
 }
 
-type watchedPartition struct {
+type profiledPartition struct {
 	row.Partition
-	w  *watchedReading
+	w  *profiledRead
 	at int // index into seen
 }
 
 // Next implements row.Partition.
-func (p *watchedPartition) Next() (*row.Unfiltered, error) {
+func (p *profiledPartition) Next() (*row.Unfiltered, error) {
 	u, err := p.Partition.Next()
 	if u == nil || err != nil {
 		return u, err

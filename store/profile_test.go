@@ -8,11 +8,11 @@ import (
 	"helenus/store/row"
 )
 
-// TestSpaceSaving: what comes often stays, however much comes once, and tells how wrong
-// its count may be.
+// TestSpaceSaving checks that a frequent item stays in the ranking however many items occur only once, and that its
+// error bound is correct.
 func TestSpaceSaving(t *testing.T) {
-	often := spaceSaving{counts: true, capacity: 8, places: map[partitionID]*rankedPartition{}}
-	longest := spaceSaving{capacity: 2, places: map[partitionID]*rankedPartition{}}
+	often := spaceSaving{counts: true, capacity: 8, byPartition: map[partitionID]*rankedPartition{}}
+	longest := spaceSaving{capacity: 2, byPartition: map[partitionID]*rankedPartition{}}
 	for i := range 1000 {
 		often.add(partitionID{key: fmt.Sprint("once", i)}, 1)
 		if i%3 == 0 {
@@ -20,23 +20,24 @@ func TestSpaceSaving(t *testing.T) {
 		}
 		longest.add(partitionID{key: fmt.Sprint(i % 100)}, int64(i%100))
 	}
-	s := often.places[partitionID{key: "often"}]
+	s := often.byPartition[partitionID{key: "often"}]
 	if s == nil || s.count-s.error > 334 || s.count < 334 {
 		t.Errorf("often: %+v", s)
 	}
-	if len(often.order) != 8 || len(often.places) != 8 {
-		t.Errorf("%d places, %d known", len(often.order), len(often.places))
+	if len(often.order) != 8 || len(often.byPartition) != 8 {
+		t.Errorf("%d places, %d known", len(often.order), len(often.byPartition))
 	}
-	if longest.places[partitionID{key: "99"}] == nil || longest.places[partitionID{key: "98"}] == nil {
-		t.Errorf("the longest: %+v", longest.places)
+	if longest.byPartition[partitionID{key: "99"}] == nil || longest.byPartition[partitionID{key: "98"}] == nil {
+		t.Errorf("the longest: %+v", longest.byPartition)
 	}
 }
 
-// A profile tells of the tables asked for, and only of what was done meanwhile.
+// A profile reports only the requested tables, and only the operations that ran while it was being taken.
 func TestProfileOfOtherTables(t *testing.T) {
 	p := &profile{tables: map[schema.TableID]bool{{1}: true}}
 	for i := range p.tops {
-		p.tops[i] = spaceSaving{counts: Sampler(i).counts(), capacity: 4, places: map[partitionID]*rankedPartition{}}
+		p.tops[i] = spaceSaving{counts: Sampler(i).counts(), capacity: 4,
+			byPartition: map[partitionID]*rankedPartition{}}
 	}
 	p.wrote(schema.TableID{1}, row.Key{Bytes: []byte("a")}, 10)
 	p.wrote(schema.TableID{1}, row.Key{Bytes: []byte("a")}, 30)

@@ -14,9 +14,9 @@ import (
 // ReadMode says whether a read may wait for the disk.
 type ReadMode uint8
 
-// The modes. A NonBlocking read runs inline on a network goroutine. It fails with ErrWouldBlock if it needs a block
-// that is not in memory, or more work than row.InlineRows. The caller then restarts it with Blocking on a goroutine
-// that may block.
+// The read modes. A NonBlocking read runs directly on the goroutine that received the request from the network. It
+// fails with ErrWouldBlock if it needs a block that is not in memory, or if it visits more than row.InlineRows rows.
+// The caller then restarts the read in Blocking mode, on a goroutine that is allowed to wait.
 const (
 	NonBlocking ReadMode = iota
 	Blocking
@@ -26,8 +26,9 @@ const (
 // ErrWouldBlock ends a NonBlocking read that needs the disk or takes long.
 var ErrWouldBlock = sstable.ErrWouldBlock
 
-// pagesMax is how many blocks a NonBlocking read may load from the operating system's page cache. That is cheaper than
-// restarting on another goroutine, but delays the caller's other requests.
+// pagesMax is how many blocks a NonBlocking read may load from the operating system's page cache when they are not in
+// the block cache. Loading a few is cheaper than restarting the read on another goroutine, but each load delays the
+// other requests that the calling goroutine serves.
 const pagesMax = 8
 
 // Read starts a command. It returns merged partitions, including tombstones, in the order of Keys or in token order;
@@ -52,13 +53,15 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	return t.readView(c, v, mode), nil
 }
 
-// expectsLong predicts whether a command will exceed the inline budget, based on whether the table's last read of the
-// same kind did. Such a command is not started inline, where its work would be wasted.
+// expectsLong predicts whether a command is too much work for a NonBlocking read (see row.InlineRows). The prediction
+// is that it is if the table's last read of the same kind was. Such a command fails with ErrWouldBlock at once, instead
+// of doing work that the restart would repeat.
 func (t *table) expectsLong(c *row.Command) bool {
 	return t.lastWasLong(c).Load() && (c.Keys == nil || !c.SelectsFewRows())
 }
 
-// lastWasLong returns the flag that records whether the last read of c's kind exceeded the inline budget.
+// lastWasLong returns the flag that records whether the table's last read of the same kind as c was too much work for a
+// NonBlocking read. The two kinds are range scans and reads by key.
 func (t *table) lastWasLong(c *row.Command) *atomic.Bool {
 	if c.Keys == nil {
 		return &t.longScans
@@ -66,18 +69,19 @@ func (t *table) lastWasLong(c *row.Command) *atomic.Bool {
 	return &t.longSlices
 }
 
-// noteLength records for expectsLong whether this read exceeded the inline budget. Only blocking reads update the flag.
-func (r *reading) noteLength() {
+// noteLength records for expectsLong whether this read was too much work for a NonBlocking read. Only Blocking reads
+// update the flag.
+func (r *readState) noteLength() {
 	if r.mode == Blocking {
 		r.t.lastWasLong(r.c).Store(r.meter.Long())
 	}
 }
 
-// startMeter begins to count the work of the read.
-func (r *reading) startMeter() { r.meter.Start(r.c, r.mode == NonBlocking) }
+// startMeter starts to count the rows that the read visits. The meter ends a NonBlocking read that visits too many.
+func (r *readState) startMeter() { r.meter.Start(r.c, r.mode == NonBlocking) }
 
-// metered returns a filter that charges the read's meter.
-func (r *reading) metered(f row.Filter) *row.Filter {
+// metered returns a copy of f that reports the rows it visits to the read's meter.
+func (r *readState) metered(f row.Filter) *row.Filter {
 	f.Meter = &r.meter
 	return &f
 }
@@ -86,22 +90,22 @@ func (r *reading) metered(f row.Filter) *row.Filter {
 func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions {
 	s := t.store
 	if x := t.indexes.For(c); x != nil {
-		r := &indexReading{reading: reading{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+		r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
 		r.startMeter()
 		r.err = r.cursor.Open(t.indexes, x, r.source())
 		return r
 	}
 	if c.Keys == nil {
-		r := &scanReading{reading: reading{t: t, c: c, v: v, mode: mode, began: s.now()}}
+		r := &rangeRead{readState: readState{t: t, c: c, v: v, mode: mode, began: s.now()}}
 		r.startMeter()
 		r.scan()
 		return r
 	}
-	r := s.keyReadings.Get().(*keyReading)
+	r := s.keyReadPool.Get().(*keyRead)
 	r.t, r.c, r.v, r.mode, r.pages, r.filesRead = t, c, v, mode, pagesMax, 0
 	r.startMeter()
 	p := s.profile.Load()
-	if r.timed = r.timer.begins() || mode != NonBlocking || r.timedTable != t || p != nil; r.timed {
+	if r.timed = r.timer.shouldTime() || mode != NonBlocking || r.timedTable != t || p != nil; r.timed {
 		r.began, r.timedTable = s.now(), t
 	}
 	if p != nil {
@@ -110,8 +114,9 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 	return r
 }
 
-// reading is a command that runs on one view of a table's SSTables and memtables.
-type reading struct {
+// readState is the state that all kinds of read share: the command, the view of the table's memtables and SSTables that
+// it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
+type readState struct {
 	t      *table
 	c      *row.Command
 	v      *view
@@ -127,15 +132,15 @@ type reading struct {
 	began     time.Duration // start time, from Store.now
 	filesRead int           // how many SSTables had data
 
-	// gathering is set while parts are open but not yet owned by the merger. If the read is closed in this state, a
-	// panic has interrupted it.
+	// gathering is set while the partitions in parts are open and the merger has not taken ownership of them yet. If
+	// Close finds it set, a panic has interrupted the read, and Close must close the parts itself.
 	gathering bool
 
 	maySkipFiles   bool // see planFileSkipping
 	regularsWanted int  // how many regular columns are requested
 	peeked         []peekedPartition
 	hash           sstable.KeyHash // bloom filter hash of the current key
-	pages          int             // how many blocks may still be read; see pagesMax
+	pages          int             // how many more blocks may be loaded from the page cache; see pagesMax
 
 	// For reads through the row cache.
 	record  memtable.RecordReader
@@ -143,7 +148,7 @@ type reading struct {
 	cached  cachedPartition
 }
 
-func (r *reading) options() sstable.ReadOptions {
+func (r *readState) options() sstable.ReadOptions {
 	return sstable.ReadOptions{
 		NonBlocking: r.mode == NonBlocking,
 		Sequential:  r.mode == Sequential,
@@ -155,7 +160,7 @@ func (r *reading) options() sstable.ReadOptions {
 }
 
 // getPartition returns one partition, or nil if there is no data for it.
-func (r *reading) getPartition(k row.Key) (row.Partition, error) {
+func (r *readState) getPartition(k row.Key) (row.Partition, error) {
 	if r.t.store.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
 		r.filter = r.c.FilterFor(k, r.slices)
 		r.filter.Meter = &r.meter
@@ -167,14 +172,14 @@ func (r *reading) getPartition(k row.Key) (row.Partition, error) {
 }
 
 // gather merges one partition from the memtables and SSTables. It returns nil if there is no data for it.
-func (r *reading) gather(k row.Key) (row.Partition, error) {
+func (r *readState) gather(k row.Key) (row.Partition, error) {
 	r.filter = r.c.FilterFor(k, r.slices)
 	return r.gatherFiltered(k)
 }
 
 // gatherFiltered is like gather, but uses the filter that the caller has already set.
-func (r *reading) gatherFiltered(k row.Key) (row.Partition, error) {
-	if err := r.meter.Spend(1); err != nil { // charge even if no source has the key
+func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
+	if err := r.meter.Spend(1); err != nil { // Count the key as work even if no memtable or SSTable has it.
 		return nil, err
 	}
 	r.filter.Meter = &r.meter
@@ -185,7 +190,9 @@ func (r *reading) gatherFiltered(k row.Key) (row.Partition, error) {
 	return p, err
 }
 
-func (r *reading) gatherParts(k row.Key) (row.Partition, error) {
+// gatherParts collects the versions of partition k from all memtables and from the SSTables in r.parts, and returns
+// their merge. It returns nil if no source has the partition.
+func (r *readState) gatherParts(k row.Key) (row.Partition, error) {
 	for _, g := range r.v.flushing {
 		if err := r.getFrom(g, k); err != nil {
 			return nil, err
@@ -205,7 +212,7 @@ func (r *reading) gatherParts(k row.Key) (row.Partition, error) {
 
 // getFromFiles reads the SSTables in the order of their latest timestamps, newest first. It stops when older SSTables
 // can no longer change the result.
-func (r *reading) getFromFiles(k row.Key) error {
+func (r *readState) getFromFiles(k row.Key) error {
 	r.files = r.v.runs.At(r.files[:0], k)
 	if len(r.files) == 0 {
 		return nil
@@ -237,7 +244,7 @@ func (r *reading) getFromFiles(k row.Key) error {
 	return nil
 }
 
-func (r *reading) getFrom(g *tableMemtable, k row.Key) error {
+func (r *readState) getFrom(g *tableMemtable, k row.Key) error {
 	p, err := g.memtable.Get(r.c.Table, k, r.filter)
 	if err != nil {
 		return r.abandon(err)
@@ -248,8 +255,8 @@ func (r *reading) getFrom(g *tableMemtable, k row.Key) error {
 	return nil
 }
 
-// abandon closes the parts after an error.
-func (r *reading) abandon(err error) error {
+// abandon closes the partitions in r.parts after the error err, and returns err.
+func (r *readState) abandon(err error) error {
 	for _, p := range r.parts {
 		_ = p.Close() // err is the more useful error
 	}
@@ -258,7 +265,7 @@ func (r *reading) abandon(err error) error {
 
 // scan starts a range read. If the previous page ended inside a partition, that partition is read by key, so that its
 // row index can skip the rows that were already returned.
-func (r *scanReading) scan() {
+func (r *rangeRead) scan() {
 	start := r.c.Start
 	resumed := len(r.c.After) > 0 && start.HasKey && start.Inclusive
 	start.Inclusive = start.Inclusive && !resumed
@@ -266,10 +273,10 @@ func (r *scanReading) scan() {
 }
 
 // merge merges the memtables and files from start to the end of the command's range.
-func (r *reading) merge(start row.Bound, files *sstable.Runs) row.Partitions {
+func (r *readState) merge(start row.Bound, files *sstable.Runs) row.Partitions {
 	var from []row.Partitions
 	filter := r.metered(r.c.Filter)
-	for _, g := range r.v.memory() {
+	for _, g := range r.v.memtables() {
 		from = append(from, g.memtable.Range(r.c.Table, start, r.c.End, *filter))
 	}
 	from = append(from, files.Range(start, r.c.End, filter, r.options())...)
@@ -281,21 +288,22 @@ func (r *reading) merge(start row.Bound, files *sstable.Runs) row.Partitions {
 	return row.MergePartitions(r.t.store.opts.Partitioner.CompareTie, r.c.Filter.Reversed, from...)
 }
 
-// keyReading returns the partitions for a list of keys, reading each on demand. It is pooled, so it must be closed
+// keyRead returns the partitions for a list of keys, reading each on demand. It is pooled, so it must be closed
 // exactly once.
-type keyReading struct {
-	reading
+type keyRead struct {
+	readState
 	next int
 	open row.Partition
 
-	// In-memory reads are timed by sampling. timer holds the last sample, which was taken on timedTable.
+	// NonBlocking reads are timed by sampling; see sampledTimer. timer holds the last sample, and timedTable is the
+	// table on which it was taken. timed is set if this read is being measured.
 	timer      sampledTimer
 	timed      bool
 	timedTable *table
 }
 
 // Next implements row.Partitions.
-func (r *keyReading) Next() (row.Partition, error) {
+func (r *keyRead) Next() (row.Partition, error) {
 	if err := closePartition(&r.open); err != nil {
 		return nil, err
 	}
@@ -325,32 +333,32 @@ func closePartition(open *row.Partition) error {
 }
 
 // Close implements row.Partitions.
-func (r *keyReading) Close() error {
+func (r *keyRead) Close() error {
 	err := closePartition(&r.open)
 	s := r.t.store
 	r.noteLength()
 	r.v.release()
 	if r.gathering {
-		return r.abandon(err) // do not return it to the pool
+		return r.abandon(err) // A panic has left the read in an unknown state, so do not return it to the pool.
 	}
 	clear(r.parts)
 	clear(r.peeked)
 	clear(r.files)
 	r.t, r.c, r.v, r.filter, r.meter, r.next = nil, nil, nil, row.Filter{}, row.Meter{}, 0
-	s.keyReadings.Put(r)
+	s.keyReadPool.Put(r)
 	return err
 }
 
-// scanReading returns the partitions of a range.
-type scanReading struct {
-	reading
+// rangeRead returns the partitions of a range.
+type rangeRead struct {
+	readState
 	ps     row.Partitions
-	resume bool          // the partition at Start comes first, by key
+	resume bool          // the partition at the command's Start must still be read by key; see scan
 	first  row.Partition // that partition, while it is open
 }
 
 // Next implements row.Partitions.
-func (r *scanReading) Next() (row.Partition, error) {
+func (r *rangeRead) Next() (row.Partition, error) {
 	if err := closePartition(&r.first); err != nil {
 		return nil, err
 	}
@@ -366,7 +374,7 @@ func (r *scanReading) Next() (row.Partition, error) {
 }
 
 // Close implements row.Partitions.
-func (r *scanReading) Close() error {
+func (r *rangeRead) Close() error {
 	err := closePartition(&r.first)
 	if r.gathering {
 		err = r.abandon(err)

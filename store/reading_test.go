@@ -139,7 +139,7 @@ func (h *history) pages(def *schema.Table) string {
 	}
 }
 
-// backwards reads partition by partition in reverse and turns that round.
+// backwards reads each partition in reverse, and returns the rows in forward order.
 func (h *history) backwards(def *schema.Table) string {
 	var keys []row.Key
 	ps, err := h.store.Read(everything(def), Blocking)

@@ -18,9 +18,9 @@ type RangesReader struct {
 	v      *view // released by Close; nil if the caller releases the view
 }
 
-// ReadRanges returns a reader that the caller must close. ranges must be non-empty and ascending, and must not wrap
-// around the ring. If behind is not empty, it is a key in the first range, and the read resumes after it. now is in
-// Unix seconds.
+// ReadRanges returns a reader of the table's data in ranges. The caller must close it. There must be at least one
+// range, and the ranges must be ascending and must not wrap around the ring. To resume an earlier read, pass the last
+// partition key that it returned as behind; that key must lie in the first range. now is in Unix seconds.
 func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byte, now int64) (*RangesReader, error) {
 	assert.That(len(ranges) > 0, "store: ReadRanges needs at least one range")
 	t := s.table(def.ID)
@@ -50,7 +50,7 @@ func RangesCommand(t *schema.Table, ranges []token.Range, now int64) *row.Comman
 
 // readRanges reads from the memtables of a view and from some of its SSTables.
 func (t *table) readRanges(c *row.Command, ranges []token.Range, v *view, files *sstable.Runs) *RangesReader {
-	all := &reading{t: t, c: c, v: v, mode: Sequential, only: ranges}
+	all := &readState{t: t, c: c, v: v, mode: Sequential, only: ranges}
 	return &RangesReader{ps: all.merge(c.Start, files), p: t.store.opts.Partitioner, ranges: ranges}
 }
 
@@ -66,24 +66,24 @@ func (r *RangesReader) Next() (row.Partition, error) {
 			return nil, nil
 		}
 		k := p.Key()
-		// the command itself stops at the end of the last range
-		for r.done < len(r.ranges)-1 && r.isBehind(k, r.ranges[r.done].Right) {
+		// Skip the ranges that end before k. The last range needs no check, because the command stops at its end.
+		for r.done < len(r.ranges)-1 && r.isAfter(k, r.ranges[r.done].Right) {
 			r.done++
 		}
-		if left := r.ranges[r.done].Left; left.IsMin() || r.isBehind(k, left) {
+		if left := r.ranges[r.done].Left; left.IsMin() || r.isAfter(k, left) {
 			return p, nil
 		}
 	}
 }
 
-func (r *RangesReader) isBehind(k row.Key, t token.Token) bool {
+func (r *RangesReader) isAfter(k row.Key, t token.Token) bool {
 	if k.Prefix != t.Prefix {
 		return k.Prefix > t.Prefix
 	}
 	return t.Less(r.p.Token(k.Bytes))
 }
 
-// Done returns how many ranges lie before the partition that Next returned last.
+// Done returns how many ranges have been read completely, which are those before the partition that Next returned last.
 func (r *RangesReader) Done() int { return r.done }
 
 // Close implements row.Partitions.

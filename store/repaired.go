@@ -11,9 +11,12 @@ import (
 	"helenus/store/sstable"
 )
 
-// MarkRepaired sets repairedAt, as Cassandra does, on each SSTable that was written before the repair watermarks (Unix
-// seconds) of all its keys. Helenus's own repair does not rely on repairedAt. It is set for operators, for
-// only_purge_repaired_tombstones, and in case the SSTables are moved to Cassandra.
+// MarkRepaired sets the repairedAt field of a table's SSTables, as Cassandra's incremental repair does. proven gives,
+// for each token, the time in Unix seconds up to which the token is known to be repaired. An SSTable is marked if it
+// was written before that time for all of its keys.
+//
+// Helenus's own repair does not rely on repairedAt. The field is set for operators, for only_purge_repaired_tombstones,
+// and in case the SSTables are moved to Cassandra.
 func (s *Store) MarkRepaired(ctx context.Context, id schema.TableID, proven token.Times) error {
 	var errs []error
 	for f := range s.readableFiles(id) {
@@ -58,7 +61,8 @@ type PendingRepairs struct {
 	Sessions [][16]byte
 }
 
-// PendingRepairs describes a table's SSTables that are pending repair and overlap ranges. Nil means the whole ring.
+// PendingRepairs describes those SSTables of a table that are pending repair and overlap ranges. Nil ranges mean the
+// whole ring.
 func (s *Store) PendingRepairs(id schema.TableID, ranges []token.Range) (out PendingRepairs) {
 	_ = s.eachPendingRepair(id, ranges, func(f *sstable.Table) error {
 		out.Files++

@@ -16,9 +16,9 @@ import (
 	"helenus/store/vfs"
 )
 
-// replay applies the commit log records that are not in SSTables yet. Memtables that grow too large are flushed along
-// the way. Their records are discarded only at the end, but still before a compaction can see the new SSTables; see
-// flushMemtable.
+// replay applies the commit log records that are not in SSTables yet, and flushes memtables that grow too large along
+// the way. It discards the flushed records from the log only at the end. That is early enough, because compactions have
+// not started yet; flushMemtable explains why the order matters.
 func (s *Store) replay() error {
 	started := s.opts.Now()
 	r := newReplayer(s)
@@ -89,8 +89,9 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 	}
 }
 
-// replayer applies the updates in the commit log. Updates commute, so they are partitioned by token among several
-// workers, which run while the log is being read and verified.
+// replayer applies the updates in the commit log to the memtables. The order in which updates are applied does not
+// matter, because timestamps decide which one wins. They are therefore divided by token among several workers, which
+// run while the log is still being read and verified.
 type replayer struct {
 	s *Store
 	// droppedTables maps each table that is in the log but no longer exists to the position of its last record.
@@ -133,8 +134,8 @@ const (
 	// replayBatchBytes is the size of a batch of updates for one worker. A store with little memtable memory uses
 	// smaller batches and no extra workers.
 	replayBatchBytes = 64 << 10
-	// replayWorkersMax limits the memory for batches, each of which may end with a record
-	// of the largest size.
+	// replayWorkersMax limits the number of workers, and with it the memory for batches. A batch can exceed
+	// replayBatchBytes by the size of the largest possible record.
 	replayWorkersMax = 8
 )
 
@@ -193,7 +194,7 @@ func (r *replayer) replayRecord(rec *commitlog.Record) error {
 	if !sent {
 		return nil
 	}
-	// flush only between records, so that a record is covered entirely or not at all
+	// Flush only between records, so that the SSTable contains either all of a record's updates for its table or none.
 	if !r.diskFull && r.s.memory.mustStall() {
 		if err := r.waitForWorkers(); err != nil {
 			return err
@@ -282,8 +283,9 @@ func (r *replayer) waitForWorkers() error {
 	return r.failure()
 }
 
-// close applies the remaining batches and stops the workers. If succeeded is set, it then makes the memtables readable.
-// That takes extra memory, so large memtables are flushed here rather than while clients wait.
+// close applies the remaining batches and stops the workers. If succeeded is set, it then calls finishReplay for each
+// table to make the replayed rows readable. That takes extra memory, so close flushes again if the memtables have grown
+// past the limit at which writers would block.
 func (r *replayer) close(succeeded bool) error {
 	err := r.waitForWorkers()
 	for i := range r.workers {
@@ -338,8 +340,9 @@ func (r *replayer) undecodable(pos commitlog.Position, number int, update []byte
 	return nil
 }
 
-// flush frees memtable memory during replay. If the disk is full, replay continues in memory, where these rows also
-// were before the restart. The node has to start in order to serve the rows and to free disk space.
+// flush frees memtable memory during replay. A full disk is not an error: replay then continues in memory. The rows
+// fitted there before the restart, and the node has to start so that it can serve them and an operator can free disk
+// space.
 func (r *replayer) flush() error {
 	err := r.flushLargest()
 	if r.diskFull = vfs.DiskFull(err) && r.s.Failure() == nil; r.diskFull {

@@ -24,7 +24,7 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, all bool, done f
 	for _, f := range files {
 		if all || !f.IsCompressedBy(t.def.Load().Options.Compression) {
 			// This does nothing if a compaction has replaced f in the meantime.
-			if _, err := t.compact(ctx, pickAgain(f)); err != nil {
+			if _, err := t.compact(ctx, pickForRewrite(f)); err != nil {
 				return fmt.Errorf("store: rewrite %s: %w", f.Path(), err)
 			}
 		}
@@ -33,8 +33,8 @@ func (s *Store) Rewrite(ctx context.Context, id schema.TableID, all bool, done f
 	return nil
 }
 
-// pickAgain returns a picker that chooses one SSTable, unless it is gone or corrupt.
-func pickAgain(f *sstable.Table) picker {
+// pickForRewrite returns a picker that chooses one SSTable, unless it is gone or corrupt.
+func pickForRewrite(f *sstable.Table) picker {
 	return func(tables []compact.Info, _ compact.State, _ compact.Options) *compact.Task {
 		for i := range tables {
 			if tables[i].ID == f.Descriptor() && !tables[i].Busy {

@@ -20,17 +20,18 @@ import (
 // The cache is never stale. A write evicts its partition before the write becomes visible, and a partition that was
 // written while it was being read is not inserted.
 type rowCache struct {
-	cache *cache.Cache
-	gates [rowGates]rowGate
+	cache   *cache.Cache
+	stripes [writeStripes]writeStripe
 }
 
 const (
-	rowGates       = 256
-	cachedBytesMax = 64 << 10 // reads scan a cached record linearly
+	writeStripes   = 256
+	cachedBytesMax = 64 << 10 // limits the size of a cached partition, which a read has to scan from its start
 )
 
-// rowGate counts the writes to the keys that hash to it, so that a reader can detect a concurrent write.
-type rowGate struct {
+// writeStripe counts the writes to all partitions whose keys hash to it. A reader compares the counters before and
+// after it reads a partition, and caches the partition only if no write has overlapped the read.
+type writeStripe struct {
 	mu      sync.Mutex
 	writing int    // writes that have begun and not ended
 	begun   uint64 // all writes since the start
@@ -57,14 +58,14 @@ func cachedRowsMax(def *schema.Table) int64 {
 	}
 }
 
-func (c *rowCache) gateOf(t *table, key []byte) (cache.Key, *rowGate) {
+func (c *rowCache) stripeOf(t *table, key []byte) (cache.Key, *writeStripe) {
 	hash := sstable.HashKey(key).Sum()
-	return cache.Key{File: t.rowCacheID, Block: hash}, &c.gates[hash%rowGates]
+	return cache.Key{File: t.rowCacheID, Block: hash}, &c.stripes[hash%writeStripes]
 }
 
 // applyWrite removes a partition from the cache and applies a write to it.
 func (c *rowCache) applyWrite(t *table, key []byte, apply func() error) error {
-	at, gate := c.gateOf(t, key)
+	at, gate := c.stripeOf(t, key)
 	gate.mu.Lock()
 	gate.writing++
 	gate.begun++
@@ -83,8 +84,8 @@ func (c *rowCache) clear(t *table) {
 	if c == nil {
 		return
 	}
-	for i := range c.gates {
-		gate := &c.gates[i]
+	for i := range c.stripes {
+		gate := &c.stripes[i]
 		gate.mu.Lock()
 		gate.begun++
 		gate.mu.Unlock()
@@ -110,9 +111,9 @@ func (p *cachedPartition) Close() error {
 
 // getCached reads a partition through the row cache. known is false if the caller must read
 // it without the cache.
-func (r *reading) getCached(k row.Key) (p row.Partition, known bool, err error) {
+func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error) {
 	c := r.t.store.rows
-	at, gate := c.gateOf(r.t, k.Bytes)
+	at, gate := c.stripeOf(r.t, k.Bytes)
 	h, hit := c.cache.Get(at)
 	if !hit {
 		return r.readAndCache(k, at, gate)
@@ -126,7 +127,7 @@ func (r *reading) getCached(k row.Key) (p row.Partition, known bool, err error) 
 	return p, true, err
 }
 
-func (r *reading) openCached(k row.Key, record []byte, h cache.Handle) (row.Partition, error) {
+func (r *readState) openCached(k row.Key, record []byte, h cache.Handle) (row.Partition, error) {
 	p, err := r.record.Open(record, r.c.Table, k.Prefix, r.filter)
 	if err != nil {
 		h.Release()
@@ -157,17 +158,18 @@ func (f *rowLimiter) Next() (*row.Unfiltered, error) {
 
 // readAndCache reads a whole partition and adds it to the cache, unless it was written to
 // in the meantime.
-func (r *reading) readAndCache(k row.Key, at cache.Key, gate *rowGate) (p row.Partition, known bool, err error) {
+func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p row.Partition, known bool, err error) {
 	gate.mu.Lock()
 	begun, writing := gate.begun, gate.writing
 	gate.mu.Unlock()
-	// The definition and the view must be at least as new as the gate's counters. Otherwise the cached partition could
-	// miss earlier writes, and nothing would evict it.
+	// Load the definition and check the view only after reading the counters. If the read's view is no longer the
+	// current one, it may lack writes that completed earlier. The cached partition would then be stale, and no later
+	// write might evict it.
 	def := r.t.def.Load()
-	if writing > 0 || !r.t.isView(r.v) {
+	if writing > 0 || !r.t.isCurrentView(r.v) {
 		return nil, false, nil
 	}
-	whole := reading{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
+	whole := readState{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
 		c: &row.Command{Table: def, Now: r.c.Now, Keys: []row.Key{k}, Filter: row.Filter{Slices: row.AllRows()}}}
 	whole.meter.Start(r.c, r.mode == NonBlocking)
 	full, err := whole.gather(k)
@@ -196,8 +198,9 @@ func (r *reading) readAndCache(k row.Key, at cache.Key, gate *rowGate) (p row.Pa
 	return p, true, err
 }
 
-// insertUnlessWritten caches a record, unless a write has started since the caller read the value begun from the gate.
-func (c *rowCache) insertUnlessWritten(at cache.Key, gate *rowGate, begun uint64, record []byte) {
+// insertUnlessWritten caches a record, unless a write to the stripe has started since the caller began to read the
+// partition. begun is the value that the stripe's counter had at that time.
+func (c *rowCache) insertUnlessWritten(at cache.Key, gate *writeStripe, begun uint64, record []byte) {
 	gate.mu.Lock()
 	defer gate.mu.Unlock()
 	if gate.begun != begun {
@@ -209,8 +212,8 @@ func (c *rowCache) insertUnlessWritten(at cache.Key, gate *rowGate, begun uint64
 	h.Release()
 }
 
-// isView reports whether a view is the current one.
-func (t *table) isView(v *view) bool {
+// isCurrentView reports whether a view is the current one.
+func (t *table) isCurrentView(v *view) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.view == v

@@ -132,7 +132,7 @@ func (h *hashed) alter(def *schema.Table) {
 	must(h, h.s.SetSchema(schemaOf(def), h.epoch))
 }
 
-// step does something by chance, and says what.
+// step performs a random operation and returns its description.
 func (h *hashed) step(w *words) string {
 	switch n := h.r.IntN(40); {
 	case n < 10:

@@ -103,7 +103,7 @@ func TestSnapshots(t *testing.T) {
 	}
 	must(t, s.snapshots.Expire())
 	if names, err := mem.List(dir); err != nil || len(names) != 1 {
-		t.Errorf("an hour later the folders are %q, %v", names, err)
+		t.Errorf("an hour later the directories are %q, %v", names, err)
 	}
 }
 
@@ -221,7 +221,7 @@ func wholeSnapshots(t *testing.T, image *vfs.Mem, all string) error {
 		return err
 	}
 	if left, _ := image.List(dir); len(left) != len(kept) {
-		return fmt.Errorf("%d snapshots, but folders %q", len(kept), left)
+		return fmt.Errorf("%d snapshots, but directories %q", len(kept), left)
 	}
 	return nil
 }

@@ -15,7 +15,8 @@ type SnapshotOptions struct {
 	SkipFlush bool          // omit the rows in memtables
 }
 
-// TakeSnapshot snapshots the tables under a tag, all or none. Tables that were dropped are skipped.
+// TakeSnapshot takes a snapshot of the given tables under the name tag. If it fails, no table has the snapshot. Tables
+// that were dropped are skipped.
 func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.TableID, o SnapshotOptions) error {
 	if err := snapshot.CheckTag(tag); err != nil {
 		return err
@@ -70,7 +71,7 @@ func (t *table) snapshotBeforeCompaction() error {
 		return nil
 	}
 	v := t.acquireView()
-	if v == nil { // dropped
+	if v == nil { // the table was dropped
 		return nil
 	}
 	defer v.release()

@@ -71,7 +71,7 @@ func (s *Store) MemtableSize(id schema.TableID) (partitions, bytes int64) {
 		return 0, 0
 	}
 	defer v.release()
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		partitions += int64(g.memtable.Partitions())
 		bytes += g.memtable.Bytes()
 	}

@@ -41,8 +41,8 @@ type Options struct {
 	Panics       *assert.Panics // recovers panics in requests; if nil, a panic crashes the node
 	// Now returns the current time. Compaction uses it to decide what may be deleted.
 	Now func() time.Time
-	// ExpiryNow is the time by which snapshots expire. It may lag behind Now after a clock jump.
-	// nil: Now.
+	// ExpiryNow returns the time that decides whether a snapshot's TTL has expired. It may lag behind Now after the
+	// clock has jumped. If it is nil, Now is used.
 	ExpiryNow func() time.Time
 	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data
 	// may be purged. If it is nil, that time is now minus gc_grace_seconds.
@@ -58,8 +58,8 @@ type Options struct {
 	KeyCacheBytes int64 // caches the positions of keys in SSTables; if 0, they use the block cache
 	RowCacheBytes int64 // 0: no row cache
 	LogBytesMax   int64 // above this commit log size, the tables in the oldest segment are flushed
-	// ColumnIndexBytes is the distance between two entries in the index of a large
-	// partition. 0: 64 KiB.
+	// ColumnIndexBytes is the number of data bytes between two entries in the row index of a large partition. Zero
+	// means 64 KiB.
 	ColumnIndexBytes int
 	CommitLog        commitlog.Options
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
@@ -78,8 +78,8 @@ type Options struct {
 	Backups bool
 	// SnapshotBeforeCompaction makes a snapshot of a table before each compaction of it.
 	SnapshotBeforeCompaction bool
-	// CompactionThrottle is called before a compaction writes that many more bytes. It may
-	// wait. It may be nil.
+	// CompactionThrottle is called with a number of bytes before a compaction writes them. It may block to limit the
+	// compaction's throughput. It may be nil.
 	CompactionThrottle func(ctx context.Context, bytes int64) error
 	// Compacted is called after each successful compaction. It may be nil.
 	Compacted func(Compacted)
@@ -116,12 +116,12 @@ type Store struct {
 	hasher    *repairhash.Hasher
 	snapshots *snapshot.Catalog
 
-	// memtableSwitch is held for reading while a write is added to the log and assigned to
-	// memtables, and for writing while a memtable is replaced. So when a memtable is
-	// replaced, all log records up to that moment belong to the old one.
+	// memtableSwitch is held for reading while a write is assigned to its memtables and appended to the commit log, and
+	// for writing while a memtable is replaced. This guarantees that every record that is in the log at the time of a
+	// switch goes to the old memtable, so the log can discard those records once that memtable is flushed.
 	memtableSwitch *sharedMutex
 
-	keyReadings   sync.Pool // *keyReading
+	keyReadPool   sync.Pool // *keyRead
 	memtablePools *memtable.Pools
 	began         time.Time
 	profile       atomic.Pointer[profile] // nil: no profile is being taken
@@ -188,7 +188,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if err := s.dirs.claim(); err != nil {
 		return nil, errors.Join(fmt.Errorf("store: %w", err), s.dirs.unlock())
 	}
-	s.keyReadings.New = func() any { return new(keyReading) }
+	s.keyReadPool.New = func() any { return new(keyRead) }
 	s.cache = cache.New(opts.Budget.Child("block cache", opts.CacheBytes))
 	s.keys = s.cache
 	if opts.KeyCacheBytes > 0 {
@@ -250,7 +250,7 @@ func (s *Store) openAll() error {
 	if err != nil {
 		return fmt.Errorf("store: look for unfinished drops: %w", err)
 	}
-	s.tables.Load().findLeftOver(&s.opts)
+	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.OnSynced, lo.Witness = s.synced, s.opts.DataDir+"/"+logWitnessName
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {

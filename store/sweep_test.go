@@ -16,8 +16,8 @@ import (
 	"helenus/store/vfs"
 )
 
-// sweep is a store of which every file is corrupt in turn: rows that are in a file, in the log, overwritten, deleted in
-// another file, deleted in the log, and truncated.
+// sweep is a store whose files are corrupted one at a time. It has rows in an SSTable, rows in the commit log, and rows
+// that were overwritten, deleted in another SSTable, deleted in the commit log, or truncated.
 type sweep struct {
 	t     *testing.T
 	whole *vfs.Mem
@@ -34,7 +34,7 @@ const sweepKeys = 40
 func newSweep(t *testing.T) *sweep {
 	w := &sweep{t: t, whole: vfs.NewMem(), defs: []*schema.Table{definition(t, 0, 0), definition(t, 1, 0)},
 		want: map[string]string{}, old: map[string]string{}}
-	for _, def := range w.defs { // so that damage hits some rows of a file, not all
+	for _, def := range w.defs { // so that corruption affects some rows of a file, not all
 		def.Options.Compression = map[string]string{"class": "LZ4Compressor", "chunk_length_in_kb": "1"}
 	}
 	s := w.open(w.whole, nil)
@@ -151,7 +151,7 @@ func everyFile(t *testing.T, m *vfs.Mem, dir string) (out []string) {
 	return out
 }
 
-// damages are the ways in which a file is hurt.
+// damages returns corrupt versions of a file's contents, by the kind of corruption.
 func damages(b []byte, r *rand.Rand) map[string][]byte {
 	out := map[string][]byte{"emptied": {}, "zeroed": make([]byte, len(b)), "cut": b[:len(b)/2]}
 	for i := range 3 {
@@ -164,17 +164,17 @@ func damages(b []byte, r *rand.Rand) map[string][]byte {
 	return out
 }
 
-// TestCorruptEveryFile: whatever happens to one file, the store opens, names what is corrupt, gives every row that the
-// damage did not hit, and nothing that was deleted or truncated; also after it has compacted the other files, scrubbed,
-// and restarted.
+// TestCorruptEveryFile checks that, whatever happens to one file, the store opens, reports the corrupt file, returns
+// every row that the corruption did not affect, and returns nothing that was deleted or truncated. This must also hold
+// after it has compacted the other SSTables, scrubbed, and restarted.
 func TestCorruptEveryFile(t *testing.T) {
 	w := newSweep(t)
 	r := rand.New(rand.NewPCG(5, 5))
 	defer func() {
-		t.Logf("%d files damaged in %d ways; %d times reads failed, %d times rows of the log were lost", w.files,
+		t.Logf("%d files corrupted in %d ways; %d times reads failed, %d times rows of the log were lost", w.files,
 			w.cases, w.failing, w.losing)
 		if w.failing < 10 || w.losing < 5 {
-			t.Error("too little was damaged")
+			t.Error("too little was corrupted")
 		}
 	}()
 	for _, dir := range []string{"data", "log"} {
@@ -217,7 +217,7 @@ func (w *sweep) damaged(m *vfs.Mem, name, what string) {
 		t.Errorf("%s: %d reads fail, %d rows are lost, and nobody says so: %s", what, failed, lost, log.String())
 	}
 	if failed > 0 != (len(s.CorruptFiles()) > 0) || inLog && failed > 0 {
-		t.Errorf("%s: %d reads fail, and these files are damaged: %v", what, failed, s.CorruptFiles())
+		t.Errorf("%s: %d reads fail, and these files are corrupt: %v", what, failed, s.CorruptFiles())
 	}
 	if strings.Contains(what, "flipped") && lost > 1 {
 		t.Errorf("%s: %d rows are lost", what, lost)
@@ -237,7 +237,7 @@ func (w *sweep) damaged(m *vfs.Mem, name, what string) {
 	must(t, s.Close())
 }
 
-// scrub gives up what cannot be read: that, and no more, may be missing.
+// scrub scrubs all tables. Only the rows that could not be read before may be missing afterwards.
 func (w *sweep) scrub(s *Store, what string, failed int) {
 	said := ""
 	for _, def := range w.defs {
@@ -265,7 +265,7 @@ func (w *sweep) scrub(s *Store, what string, failed int) {
 		w.t.Errorf("%s: %d rows are not right, and the scrub says: %s", what, missing, said)
 	}
 	if missing > failed || len(s.CorruptFiles()) > 0 {
-		w.t.Errorf("%s: after a scrub %d rows are not right, %d could not be read before; damaged: %v", what, missing,
+		w.t.Errorf("%s: after a scrub %d rows are not right, %d could not be read before; corrupt: %v", what, missing,
 			failed, s.CorruptFiles())
 	}
 }

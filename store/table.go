@@ -19,15 +19,16 @@ import (
 
 // table is one table's memtables and SSTables.
 type table struct {
-	longScans, longSlices atomic.Bool // see expectsLong
+	// longScans and longSlices record whether the last range scan and the last read by key were long; see expectsLong.
+	longScans, longSlices atomic.Bool
 
 	store   *Store
 	id      schema.TableID
 	def     atomic.Pointer[schema.Table]
 	indexes *index.Set
 	dirs    []string // its directory in each data directory
-	// isSystem is set for tables in the system keyspace. Their writes are synced even in periodic mode, because other
-	// nodes rely on them.
+	// isSystem is set for tables in the system keyspace. A write to one of them waits for a commit log sync even in
+	// periodic mode, because other nodes rely on this node not to forget it.
 	isSystem bool
 
 	// filesMutex is held while the set of SSTables changes: during a flush or truncation, and at the end of a
@@ -43,11 +44,12 @@ type table struct {
 	incoming []*Incoming // in start order
 	// pausers counts the callers that hold or wait for compactionMutex. Background compactions do not start while it is
 	// above zero.
-	pausers          int
-	pauseCount       uint64 // incremented by each pause, to invalidate a compaction that was chosen before it
-	exclusivePausers int    // how many of the pausers also cancel compactions that an operator requested
+	pausers    int
+	pauseCount uint64 // incremented by each pause, to invalidate a compaction that was chosen before it
+	// exclusivePausers is how many of the pausers cancel all compactions, including those that an operator requested.
+	exclusivePausers int
 
-	rounds compact.Rounds // mu guards it
+	rounds compact.Rounds // state of leveled compaction; guarded by mu
 
 	changeCounters changeCounters
 	counters       Counters
@@ -57,7 +59,7 @@ type table struct {
 	truncations   atomic.Uint64 // how often TRUNCATE removed all rows; changed while holding filesMutex
 	backgroundOff atomic.Bool   // automatic compaction is disabled
 
-	rowCacheID uint64        // names the table in the row cache
+	rowCacheID uint64        // identifies the table in the keys of the row cache
 	sequence   atomic.Uint64 // the number of the newest SSTable
 	updates    sync.Pool     // *timedUpdate
 
@@ -67,7 +69,8 @@ type table struct {
 	transactionIDs txnIDs      // for flushes and truncations; filesMutex guards it
 	compactionIDs  txnIDs      // for compactions; mu guards it
 	dropped        atomic.Bool // if set, releasing the last SSTable also removes the table's directory
-	// flushedInReplay is the position of the last commit log record that an SSTable flushed during replay may contain.
+	// flushedInReplay is set if the table was flushed during commit log replay. It is the position of the last record
+	// that had been replayed at that time; the log may discard the table's records up to there.
 	flushedInReplay commitlog.Position
 	// undiscardedLog is set if a flush wrote its SSTable but failed to discard the log records. It is the position up
 	// to which they must still be discarded. filesMutex guards it.
@@ -92,9 +95,10 @@ type tableMemtable struct {
 	created  time.Time
 	lower    commitlog.Position // the log position before its first record
 	upper    commitlog.Position // the log position at or after its last record; set by switchMemtable
-	// dropped is set if the memtable may hold cells of columns that have since been dropped. filesMutex guards it.
-	dropped bool
-	entries index.Memtable // the index entries for its rows
+	// hasDroppedColumns is set if the memtable may hold cells of columns that have since been dropped. The flush keeps
+	// those that are newer than the drop, in case the column is added again. filesMutex guards it.
+	hasDroppedColumns bool
+	entries           index.Memtable // the index entries for its rows
 }
 
 func (g *tableMemtable) ref() {
@@ -107,10 +111,10 @@ func (g *tableMemtable) unref() {
 	g.entries.Unref()
 }
 
-const ownKeyspace = "system"
+const systemKeyspace = "system"
 
 func newTable(s *Store, def *schema.Table) *table {
-	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), isSystem: def.Keyspace == ownKeyspace}
+	t := &table{store: s, id: def.ID, dirs: s.opts.tableDirs(def), isSystem: def.Keyspace == systemKeyspace}
 	t.updates.New = func() any { return new(timedUpdate) }
 	t.transactionIDs.init(s, 0)
 	t.compactionIDs.init(s, 1)
@@ -151,7 +155,7 @@ func (t *table) newMemtable(lower commitlog.Position) *tableMemtable {
 // index entries.
 func (t *table) newReplayMemtable() *tableMemtable {
 	g := t.newMemtable(commitlog.Position{})
-	g.dropped, g.entries = true, index.Unindexed(g.memtable)
+	g.hasDroppedColumns, g.entries = true, index.Unindexed(g.memtable)
 	return g
 }
 
@@ -190,8 +194,9 @@ func (v *view) release() {
 	v.t.releaseFiles(v.files)
 }
 
-// replaceView publishes the view that make derives from the current one. make runs under t.mu. The table must not be
-// closed. Each view holds a reference on its memtables and SSTables.
+// replaceView publishes a new view of the table. make derives the new view from the current one, and runs with t.mu
+// held. replaceView takes the references that the new view holds on its memtables and SSTables. The table must not be
+// closed.
 func (t *table) replaceView(make func(old *view) *view) {
 	t.mu.Lock()
 	old := t.view
@@ -215,8 +220,9 @@ func (t *table) replaceView(make func(old *view) *view) {
 	old.release()
 }
 
-// pinMemtable returns the memtable for a new write, or nil if the table was dropped. The
-// caller holds Store.memtableSwitch for reading until the record is in the log.
+// pinMemtable returns the active memtable and registers a write with it, so that a flush waits until the write has been
+// applied. It returns nil if the table was dropped. The caller must hold Store.memtableSwitch for reading until the
+// write's record is in the commit log.
 func (t *table) pinMemtable() *tableMemtable {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -228,7 +234,8 @@ func (t *table) pinMemtable() *tableMemtable {
 	return g
 }
 
-// timedUpdate is a pooled update with its own sampling timer.
+// timedUpdate is a reusable decoder of updates. It carries its own sampledTimer, so that concurrent writes need not
+// share one.
 type timedUpdate struct {
 	row.Update
 	timer sampledTimer
@@ -240,7 +247,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 	pooled := t.updates.Get().(*timedUpdate)
 	defer t.updates.Put(pooled)
 	u, timer, began := &pooled.Update, &pooled.timer, time.Duration(0)
-	timed := timer.begins()
+	timed := timer.shouldTime()
 	if timed {
 		began = t.store.now()
 	}

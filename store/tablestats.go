@@ -63,7 +63,7 @@ func (t *table) stats(v *view) TableStats {
 		Flushes:  t.flushes.Load(),
 		Flushing: len(v.flushing),
 	}
-	for _, g := range v.memory() {
+	for _, g := range v.memtables() {
 		m := g.memtable.Stats()
 		out.MemtableCells += m.Cells
 		out.MemtableBytes += m.Used - m.Wasted
@@ -117,8 +117,8 @@ func (t *table) stats(v *view) TableStats {
 	return out
 }
 
-// merge adds an SSTable's histogram to the buckets. All histograms have the same offsets, except that those of old
-// versions may have fewer.
+// merge adds the counts of one SSTable's histogram to the buckets in to, which are sorted by End, and returns the
+// result. All SSTables use the same bucket boundaries, except that old format versions may have fewer buckets.
 func merge(to []SizeBucket, h *sstable.Histogram) []SizeBucket {
 	for i, n := range h.Counts {
 		begin, end := int64(0), int64(math.MaxInt64)

@@ -62,7 +62,7 @@ func (t *table) pendingCompactions() int {
 	}
 	defer v.release()
 	def := t.def.Load()
-	now := t.situation(v)
+	now := t.compactionState(v)
 	options, err := t.store.opts.compactionOptions(def)
 	if err != nil {
 		return n // compactLoop logs this error
@@ -141,7 +141,7 @@ func (s *Store) Verify(ctx context.Context, id schema.TableID, rows bool, done f
 	return errors.Join(errs...)
 }
 
-// DataDirs returns the directories that a table's SSTables may be in.
+// DataDirs returns the directories that may contain SSTables of a table, or nil if the table does not exist.
 func (s *Store) DataDirs(id schema.TableID) []string {
 	if t := s.table(id); t != nil {
 		return t.dirs

@@ -16,7 +16,7 @@ func TestOperatorsCompactions(t *testing.T) {
 	ctx := context.Background()
 	held, release := make(chan struct{}), make(chan struct{})
 	var holding atomic.Bool
-	var told []Compacted
+	var reported []Compacted
 	s, def := openTiny(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
 		if op.Kind == vfs.OpCreate && strings.Contains(op.Name, "_txn_compaction") &&
 			holding.CompareAndSwap(true, false) {
@@ -26,7 +26,7 @@ func TestOperatorsCompactions(t *testing.T) {
 		return vfs.Fault{}
 	}), func(o *Options) {
 		o.ManualCompaction, o.MemtableBytes = false, 64<<20
-		o.Compacted = func(c Compacted) { told = append(told, c) }
+		o.Compacted = func(c Compacted) { reported = append(reported, c) }
 	})
 	s.SetAutoCompaction(def.ID, false)
 	for key := range 2 { // two files make a task
@@ -47,14 +47,14 @@ func TestOperatorsCompactions(t *testing.T) {
 		t.Errorf("%d were stopped", n)
 	}
 	close(release)
-	if err := <-ended; !errors.Is(err, ErrStopped) || s.TableStats()[0].Files != 2 || len(told) != 0 {
-		t.Errorf("%v, %d files, told %v", err, s.TableStats()[0].Files, told)
+	if err := <-ended; !errors.Is(err, ErrStopped) || s.TableStats()[0].Files != 2 || len(reported) != 0 {
+		t.Errorf("%v, %d files, reported %v", err, s.TableStats()[0].Files, reported)
 	}
 	must(t, s.Compact(ctx, def.ID))
 	f := s.TableStats()[0]
-	if len(told) != 1 || told[0].BytesOut != f.FileBytes || told[0].BytesIn <= told[0].BytesOut ||
-		told[0].Table != def.Name {
-		t.Errorf("told %+v, the table has %+v", told, f)
+	if len(reported) != 1 || reported[0].BytesOut != f.FileBytes || reported[0].BytesIn <= reported[0].BytesOut ||
+		reported[0].Table != def.Name {
+		t.Errorf("reported %+v, the table has %+v", reported, f)
 	}
 	if f.Files != 1 || f.Partitions != 2 || f.Flushes != 2 || f.Counters.Writes.Snapshot().Count != 2 ||
 		len(s.PendingCompactions()) != 0 {

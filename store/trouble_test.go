@@ -178,8 +178,8 @@ func TestOrphanedDirectory(t *testing.T) {
 	must(t, s.Close())
 }
 
-// TestMissingDataStopsStart: a removed Data.db is damage; what a crash leaves of files that
-// a refresh was removing is not.
+// TestMissingDataStopsStart checks that a deleted Data.db counts as corruption, but that the files left by a crash
+// while a refresh was removing an SSTable do not.
 func TestMissingDataStopsStart(t *testing.T) {
 	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
 	s, def := openTiny(t, mem, nil)

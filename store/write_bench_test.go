@@ -166,7 +166,7 @@ func (w *bulk) settle(b *testing.B, how func(context.Context, schema.TableID) er
 	}
 }
 
-// spread is splitmix64: numbers to bits that look like chance.
+// spread is splitmix64, which maps consecutive numbers to bits that look random.
 func spread(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9

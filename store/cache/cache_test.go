@@ -95,7 +95,7 @@ func TestAllPinnedFallsBackToTheHeap(t *testing.T) {
 		held = append(held, c.Insert(k, h))
 	}
 	if n := c.Stats().Entries; n != 1 {
-		t.Fatalf("%d entries in room for one", n)
+		t.Fatalf("%d entries in a cache with capacity for one", n)
 	}
 	for i := range held {
 		held[i].Release()

@@ -5,22 +5,24 @@ import (
 	"sync"
 )
 
-// shard is a part of the cache with its own lock. Each slab is divided into blocks of one size class, and eviction
-// within a class uses CLOCK. A class that evicts heavily takes a slab from the class with the fewest hits per slab.
-// This keeps small, hot entries (index segments) from being displaced by large ones (data chunks).
+// shard is a part of the cache with its own lock. Its memory consists of slabs, each of which is divided into blocks of
+// one size class. Within a class, blocks are evicted by the CLOCK algorithm, an approximation of LRU.
+//
+// Slabs move between the classes: a class that evicts heavily takes a slab from the class with the fewest hits per
+// slab. This keeps small, frequently used entries (index segments) from being displaced by large ones (data chunks).
 type shard struct {
 	mu    sync.Mutex
 	cache *Cache
 
 	// entries and slots contain no pointers, so the garbage collector does not scan them.
-	entries map[Key]int32
-	slots   []slot
-	unused  []int32 // indexes of slots no slab owns
-	slabs   []slab
-	free    [slabClasses][]int32
-	hands   [slabClasses]hand
-	thief   int // the last slab considered for reassignment
-	use     [slabClasses]use
+	entries    map[Key]int32
+	slots      []slot
+	unused     []int32 // indexes of slots no slab owns
+	slabs      []slab
+	free       [slabClasses][]int32
+	hands      [slabClasses]hand
+	nextVictim int // the last slab considered for reassignment
+	use        [slabClasses]classUsage
 
 	hits, misses, evictions uint64
 }
@@ -38,14 +40,14 @@ type slot struct {
 	recent bool // the CLOCK reference bit
 }
 
-// use measures how well a size class uses its slabs.
-type use struct {
+// classUsage measures how well a size class uses its slabs; see takeSlabLocked.
+type classUsage struct {
 	slabs int
 	hits  int // recent hits; halved periodically
 }
 
 // worse reports whether u has fewer hits per slab than o.
-func (u use) worse(o use) bool { return u.hits*o.slabs < o.hits*u.slabs }
+func (u classUsage) worse(o classUsage) bool { return u.hits*o.slabs < o.hits*u.slabs }
 
 type slab struct {
 	mem   []byte
@@ -65,7 +67,7 @@ func (s *shard) init(c *Cache) {
 	s.slots, s.unused, s.slabs = nil, nil, nil
 	s.free = [slabClasses][]int32{}
 	s.hands = [slabClasses]hand{}
-	s.use = [slabClasses]use{}
+	s.use = [slabClasses]classUsage{}
 }
 
 // classOf returns the exponent of the block size for size bytes.
@@ -118,12 +120,12 @@ func (s *shard) growLocked(class int) bool {
 		return false
 	}
 	s.slabs = append(s.slabs, slab{mem: mem})
-	s.cutLocked(len(s.slabs)-1, class)
+	s.splitSlabLocked(len(s.slabs)-1, class)
 	return true
 }
 
-// cutLocked divides a slab into blocks of a class.
-func (s *shard) cutLocked(index, class int) {
+// splitSlabLocked divides a slab into blocks of a class.
+func (s *shard) splitSlabLocked(index, class int) {
 	sl := &s.slabs[index]
 	sl.class, sl.slots = class, sl.slots[:0]
 	s.use[class-classMin].slabs++
@@ -208,8 +210,9 @@ func (s *shard) takeSlabLocked(class int) bool {
 		if worst < 0 {
 			break
 		}
-		// A class without hits always gives up a slab. A class without slabs may always take one, because it has had no
-		// chance to get hits.
+		// Normally the other class must have fewer hits per slab than this one. There are two exceptions. A class
+		// without any hits always gives up a slab. A class without any slabs may always take one, because it could not
+		// have had hits.
 		mine, least := s.use[class-classMin], s.use[worst]
 		if mine.slabs > 0 && least.hits > 0 && !least.worse(mine) {
 			break
@@ -225,8 +228,8 @@ func (s *shard) takeSlabLocked(class int) bool {
 // takeFromLocked reassigns one unpinned slab of class from, chosen round-robin.
 func (s *shard) takeFromLocked(from, class int) bool {
 	for range s.slabs {
-		s.thief = (s.thief + 1) % len(s.slabs)
-		sl := &s.slabs[s.thief]
+		s.nextVictim = (s.nextVictim + 1) % len(s.slabs)
+		sl := &s.slabs[s.nextVictim]
 		if sl.class != from || s.pinnedLocked(sl) {
 			continue
 		}
@@ -240,13 +243,13 @@ func (s *shard) takeFromLocked(from, class int) bool {
 		s.use[old].slabs--
 		kept := s.free[old][:0]
 		for _, i := range s.free[old] {
-			if int(s.slots[i].slab) != s.thief {
+			if int(s.slots[i].slab) != s.nextVictim {
 				kept = append(kept, i)
 			}
 		}
 		s.free[old] = kept
 		s.unused = append(s.unused, sl.slots...)
-		s.cutLocked(s.thief, class)
+		s.splitSlabLocked(s.nextVictim, class)
 		return true
 	}
 	return false

@@ -12,16 +12,16 @@ import (
 	"helenus/store/vfs"
 )
 
-// The catalog is a redundant copy of the metadata that would be lost with a corrupt segment: the list of segments and
-// the markers. It is a separate file, rewritten when a segment starts and appended to when a marker becomes durable. It
-// is always written after the segment, so it may be out of date but is never ahead of the log.
+// The catalog is a file that holds a second copy of the metadata that would be lost with a corrupt segment: the list of
+// segments, and the markers that Discard writes. It is rewritten when a segment starts, and appended to when a marker
+// becomes durable. It is always written after the segment, so it may be out of date but is never ahead of the log.
 const (
 	catalogName  = "commitlog-catalog"
 	catalogEntry = 64 // size of an entry in bytes
 
-	entrySegment = 1
-	entryCovered = 2
-	entryDamage  = 3
+	entrySegment    = 1
+	entryCovered    = 2
+	entryCorruption = 3
 
 	catalogBytesMax = 256 << 20
 )
@@ -65,10 +65,10 @@ func appendCoveredEntry(dst []byte, table TableID, upTo Position) []byte {
 	return appendEntry(dst, entryCovered, appendMarker(nil, table, upTo)[1:])
 }
 
-func appendDamageEntry(dst []byte, d Corruption) []byte {
+func appendCorruptionEntry(dst []byte, d Corruption) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, d.Segment)
 	b = binary.LittleEndian.AppendUint32(b, d.From)
-	return appendEntry(dst, entryDamage, binary.LittleEndian.AppendUint32(b, d.To))
+	return appendEntry(dst, entryCorruption, binary.LittleEndian.AppendUint32(b, d.To))
 }
 
 func decodeCatalog(b []byte) catalog {
@@ -78,15 +78,15 @@ func decodeCatalog(b []byte) catalog {
 	}
 	for ; len(b) >= catalogEntry; b = b[catalogEntry:] {
 		e := b[:catalogEntry]
-		if binary.LittleEndian.Uint32(e) != crc32.Checksum(e[4:], castagnoli) || !c.take(e[4], e[5:]) {
+		if binary.LittleEndian.Uint32(e) != crc32.Checksum(e[4:], castagnoli) || !c.applyEntry(e[4], e[5:]) {
 			c.bad++
 		}
 	}
 	return c
 }
 
-// take applies one entry. It returns false if the entry is invalid.
-func (c *catalog) take(kind byte, b []byte) bool {
+// applyEntry applies one entry. It returns false if the entry is invalid.
+func (c *catalog) applyEntry(kind byte, b []byte) bool {
 	u32, u64 := binary.LittleEndian.Uint32, binary.LittleEndian.Uint64
 	switch kind {
 	case entrySegment:
@@ -105,7 +105,7 @@ func (c *catalog) take(kind byte, b []byte) bool {
 			c.covered[table] = upTo
 		}
 		return true
-	case entryDamage:
+	case entryCorruption:
 		c.corruptions = append(c.corruptions, Corruption{Segment: u64(b), From: u32(b[8:]), To: u32(b[12:])})
 		return true
 	}
@@ -123,7 +123,8 @@ func (c *catalog) newest() *catalogSegment {
 	return out
 }
 
-// reaches reports whether a marker proves that a record at or after pos in the same segment was durable.
+// reaches reports whether a marker in the catalog refers to a position at or after pos in the same segment. If so, the
+// segment was durable at least up to pos.
 func (c *catalog) reaches(pos Position) bool {
 	for _, upTo := range c.covered {
 		if upTo.Segment == pos.Segment && upTo.Offset >= pos.Offset {
@@ -180,7 +181,7 @@ func (l *Log) writeCatalog(segments []*segment, firstLive uint64) error {
 	l.catalog.corruptions = slices.DeleteFunc(l.catalog.corruptions,
 		func(d Corruption) bool { return d.Segment < firstLive })
 	for _, d := range l.catalog.corruptions {
-		b = appendDamageEntry(b, d)
+		b = appendCorruptionEntry(b, d)
 	}
 	if l.catalogFile != nil {
 		err := l.catalogFile.Close()

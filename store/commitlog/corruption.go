@@ -16,8 +16,8 @@ type Corruption struct {
 	From, To uint32 // offsets in the file
 	File     string // empty if the file is missing
 	Reason   string
-	// Unconfirmed is set if there is no evidence that the range was ever synced. It may be a torn tail of writes that
-	// were never acknowledged.
+	// Unconfirmed is set if there is no evidence that the range was ever synced. It may then be the remains of a write
+	// that a power failure interrupted, and that was never acknowledged.
 	Unconfirmed bool
 	// Recovered is set if nothing was lost because a redundant copy exists.
 	Recovered bool

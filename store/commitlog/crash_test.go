@@ -71,7 +71,7 @@ func crashHistory(t *testing.T, mode commitlog.Mode, seed uint64) {
 	must(t, l.Close())
 	must(t, m.check(all, true))
 	if len(stats.Corruptions) > 0 {
-		t.Fatalf("a closed log is damaged: %v", stats.Corruptions)
+		t.Fatalf("a closed log is corrupt: %v", stats.Corruptions)
 	}
 	if mode != commitlog.Periodic && ops < 80 {
 		t.Fatalf("only %d operations", ops)

@@ -2,10 +2,12 @@ package commitlog
 
 import "fmt"
 
-// Discard records that the table's records at or before upTo no longer need replay, because they were flushed or the
-// table was truncated or dropped. It appends a marker, which becomes durable with the next group. If w is not nil, the
-// marker is synced immediately and w is completed afterwards. Segments that no table needs are recycled, oldest first,
-// when the next segment starts. Like Append, Discard may block waiting for a buffer.
+// Discard records that the table's records at or before upTo no longer need to be replayed, because they were flushed
+// or the table was truncated or dropped. It does so by appending a marker record, which normally becomes durable with
+// the next sync. If w is not nil, Discard starts a sync at once, and w is notified when the marker is durable. Like
+// Append, Discard may block while all buffers are in use.
+//
+// Segments that no table needs any more are recycled, oldest first, when the next segment starts.
 func (l *Log) Discard(table TableID, upTo Position, w Waiter) error {
 	body := appendMarker(make([]byte, 0, markerSize), table, upTo)
 	l.mu.Lock()

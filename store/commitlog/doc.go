@@ -85,8 +85,9 @@ type Options struct {
 	// default is 2 ms. A negative value disables preparation.
 	PreparePause time.Duration
 
-	// Witness, if set, is the path of a marker file outside the log's directory. The log creates it with its first
-	// segment, so that a log which has lost all its files is not mistaken for a new one.
+	// Witness, if set, is the path of a file outside the log's directory. The log creates this file together with its
+	// first segment, as proof that it has existed. A log whose directory has been emptied is then reported as lost,
+	// instead of being mistaken for a new one.
 	Witness string
 
 	// OnSynced completes all waiters of one sync. ws is reused after it returns. It runs on the completer goroutine; it
@@ -103,11 +104,13 @@ const (
 
 	defaultPreparePause = 2 * time.Millisecond
 
-	minBlocks     = 8
-	minBlockSize  = 512
-	maxBlockSize  = 32768
-	maxSegment    = 1 << 30 // offsets must fit comfortably in 32 bits
-	groupsMax     = 4       // one being synced, one filling, two for rolling segments
+	minBlocks    = 8
+	minBlockSize = 512
+	maxBlockSize = 32768
+	maxSegment   = 1 << 30 // offsets must fit comfortably in 32 bits
+	// groupsMax is the number of group buffers: one being synced, one being filled, and two for the switch to a new
+	// segment.
+	groupsMax     = 4
 	tablesMax     = 1<<16 - 1
 	lateNumerator = 3 // Periodic stalls when the oldest unsynced record is 3/2 periods old
 )

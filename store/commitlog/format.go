@@ -31,7 +31,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // segmentHeader is the first block of a segment.
 type segmentHeader struct {
 	id          uint64
-	firstLive   uint64 // segments before it are not part of the log
+	firstLive   uint64 // the oldest segment that was still part of the log when this one started
 	previousEnd uint32 // where segment id-1 ends; 0 if it is not part of the log
 	segmentSize uint32
 	blockSize   uint32

@@ -6,7 +6,8 @@ import (
 )
 
 // group is a batch of records that is written and synced together. It consists of whole blocks of one segment. Log.mu
-// guards it until it is sealed; after that its buffer belongs to the syncer.
+// guards a group while records are added to it. Once it has been sealed, which means closed to further records and
+// queued for writing, its buffer belongs to the syncer goroutine.
 type group struct {
 	seg     *segment
 	start   uint32 // offset of its first block in the segment
@@ -71,15 +72,16 @@ func (g *group) grow(blockSize int) {
 	clear(g.buf[g.at-blockHeaderSize : g.at])
 }
 
-// begins records pos in its block's header if it is the first record that starts in that block.
-func (g *group) begins(pos Position, blockSize int) {
+// noteRecordStart records pos in its block's header if it is the first record that starts in that block.
+func (g *group) noteRecordStart(pos Position, blockSize int) {
 	at := int(pos.Offset - g.start)
 	if first := g.buf[at/blockSize*blockSize+22:]; first[0]|first[1] == 0 {
 		binary.LittleEndian.PutUint16(first, uint16(at%blockSize))
 	}
 }
 
-// keepMarkers removes all records except markers. The group keeps its size, so that no position is assigned twice.
+// keepMarkers removes all records from the group except the markers; see stallLocked. The group keeps its size, so that
+// the positions of the removed records are not given to later ones.
 func (g *group) keepMarkers(blockSize int) {
 	size := len(g.buf)
 	g.buf, g.at = g.buf[:0], 0
@@ -87,7 +89,7 @@ func (g *group) keepMarkers(blockSize int) {
 	for _, m := range g.markers {
 		pos := g.next()
 		g.put(appendFrame(nil, appendMarker(nil, m.table, m.upTo)), blockSize)
-		g.begins(pos, blockSize)
+		g.noteRecordStart(pos, blockSize)
 	}
 	from := len(g.buf)
 	g.buf = g.buf[:size]

@@ -18,14 +18,16 @@ type Log struct {
 	opts Options
 
 	mu sync.Mutex
-	// Guarded by mu:
+	// The following fields are guarded by mu.
 	replayed bool
 	closing  bool       // no more appends are accepted
 	drained  bool       // the closing record is queued, so the syncer may exit
 	err      error      // permanent: a write or sync error, or ErrClosed
 	live     []*segment // oldest first; the last takes appends
-	clean    []*segment // segments that can be recycled once a durable header excludes them
-	files    []*slot    // files available for recycling
+	// clean holds the segments that no table needs. Their files can be recycled once a newer segment's header, which
+	// excludes them from the log, is durable.
+	clean    []*segment
+	files    []*slot // files available for recycling
 	nextSlot int
 	filling  *group   // nil when nothing is buffered
 	queue    []*group // sealed, oldest first
@@ -51,14 +53,14 @@ type Log struct {
 	prepare   chan struct{} // capacity 1; wakes the preparer
 	prepared  chan struct{} // closed when the preparer has returned
 
-	// Owned by the syncer:
+	// The following fields are used only by the syncer goroutine.
 	active      *slot    // the file of the segment being written
 	begun       *segment // the segment being written, once it is fully initialized
 	catalogFile vfs.File
 	witnessed   bool                 // Options.Witness exists
 	covered     map[TableID]Position // per table, the position of its latest durable marker
 
-	found   found // passed from Open to Replay
+	found   openScan // passed from Open to Replay
 	catalog catalog
 }
 
@@ -118,7 +120,7 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	for _, t := range tables {
 		g.seg.dirty[t] = pos.Offset
 	}
-	l.wantLocked(g)
+	l.requestSyncLocked(g)
 	if w != nil && waits {
 		g.waiters = append(g.waiters, w)
 		l.stats.Waiting++
@@ -134,8 +136,9 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	return pos, nil
 }
 
-// MaxPayload returns the largest payload that Append accepts. A client's mutation is at most half a segment. The rest
-// is for data that the node adds, such as view keys or the batchlog row.
+// MaxPayload returns the largest payload that Append accepts, which is 5/8 of a segment. A client's mutation may take
+// at most half a segment. The extra eighth is for data that the node adds to it, such as the keys of view rows or the
+// batchlog row.
 func (l *Log) MaxPayload() int { return l.opts.SegmentSize / 8 * 5 }
 
 func (l *Log) checkSize(payload, size, tables int) error {
@@ -200,7 +203,8 @@ func (l *Log) usableLocked() error {
 	return nil
 }
 
-// lateLocked reports whether Periodic mode has fallen too far behind to acknowledge more writes.
+// lateLocked reports whether the log is in Periodic mode and its oldest unsynced record is more than 1.5 periods old.
+// Appends then block, which limits how many acknowledged writes a crash can lose.
 func (l *Log) lateLocked() bool {
 	if l.opts.Mode != Periodic {
 		return false
@@ -240,8 +244,9 @@ func (l *Log) newGroupLocked() *group {
 	return g
 }
 
-// putDataLocked copies a data record into g. For typical records, copying under the mutex is cheaper than locking again
-// to tell the syncer that the copy is complete.
+// putDataLocked copies a data record into g and returns its position. The copy is made with l.mu held. Copying outside
+// the mutex would require locking it again to tell the syncer that the record is complete, which costs more for typical
+// records.
 func (l *Log) putDataLocked(g *group, size int, tables []TableID, parts [][]byte) Position {
 	head := l.scratch[:frameSize+dataOverhead]
 	binary.LittleEndian.PutUint32(head, uint32(size))
@@ -282,14 +287,14 @@ func (l *Log) appendedLocked(g *group, pos Position, size int) {
 		g.first = time.Now()
 	}
 	g.records++
-	g.begins(pos, l.opts.BlockSize)
+	g.noteRecordStart(pos, l.opts.BlockSize)
 	g.last, l.appended = pos, pos
 	l.stats.Appends++
 	l.stats.Bytes += uint64(size)
 }
 
-// wantLocked wakes the syncer for g, at most once per group.
-func (l *Log) wantLocked(g *group) {
+// requestSyncLocked wakes the syncer for g, at most once per group.
+func (l *Log) requestSyncLocked(g *group) {
 	if !g.wanted {
 		g.wanted = true
 		notify(l.wake)
@@ -408,8 +413,9 @@ func (l *Log) Stats() Stats {
 	return s
 }
 
-// Close syncs buffered records, completes all waiters, and writes the closing record. That record lets replay
-// distinguish corruption of the last group from a torn tail.
+// Close syncs the buffered records, notifies all waiters, and writes a closing record. The closing record proves to the
+// next replay that all earlier records were durable, so that an unreadable record is reported as corruption rather than
+// as a write torn by a crash.
 func (l *Log) Close() error {
 	l.mu.Lock()
 	if l.closing {

@@ -10,8 +10,9 @@ import (
 	"helenus/store/vfs"
 )
 
-// found is the result of Open's directory scan.
-type found struct {
+// openScan is what Open has found in the log's directory: the segments to replay, and the files that are free for
+// reuse.
+type openScan struct {
 	live []foundSegment // oldest first, without gaps
 	free []*slot
 }
@@ -44,14 +45,14 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 	if err := l.findWitness(); err != nil {
 		return nil, fmt.Errorf("commitlog: open: %w", err)
 	}
-	if err := l.survey(); err != nil {
+	if err := l.scanDir(); err != nil {
 		return nil, err
 	}
 	return l, nil
 }
 
-// survey classifies the directory's files as live segments or free files.
-func (l *Log) survey() error {
+// scanDir classifies the directory's files as live segments or free files.
+func (l *Log) scanDir() error {
 	names, err := l.fs.List(l.dir)
 	if err != nil {
 		return fmt.Errorf("commitlog: open: %w", err)
@@ -99,7 +100,8 @@ func (l *Log) readHeader(s *slot) (h segmentHeader, ok bool, err error) {
 	return parseSegmentHeader(buf[:n])
 }
 
-// liveMax limits the number of segments that a bad header can make us look for.
+// liveMax limits the number of live segments. Without it, a bad value of firstLive in a header could make Open look for
+// billions of segments.
 const liveMax = 1 << 16
 
 // chooseLive selects the segments that the newest header declares live. It uses the catalog for segments whose header
@@ -137,8 +139,9 @@ func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) 
 	return headless, nil
 }
 
-// findSegment finds the file of a segment by its header, by the catalog, or by
-// its first block.
+// findSegment finds the file that holds segment id. It looks among the files with a readable header (all) first. Among
+// the files without one (headless), it takes the file that the catalog names, or whose first block belongs to the
+// segment. If there is no such file, the result has a nil slot.
 func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foundSegment, error) {
 	known, listed := l.catalog.segments[id]
 	var out *foundSegment

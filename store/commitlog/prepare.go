@@ -6,11 +6,12 @@ import (
 	"helenus/store/vfs"
 )
 
-// preparePiece is the size of each write that zero-fills a segment file.
+// preparePiece is the size of each write that fills a new segment file with zeros.
 //
-// Syncing an overwritten block is cheaper than syncing a block that was only allocated, because no file system metadata
-// changes. Recycled segment files have been written before. Until such files are available, the preparer zero-fills the
-// next file, pausing between writes so that it never delays the syncer for long.
+// Syncing a block that was written before is cheaper than syncing one that was only allocated, because no file system
+// metadata has to change. Recycled segment files have been written before. While there is no file to recycle, the
+// preparer goroutine therefore fills the next file with zeros in advance. It pauses between writes, so that it never
+// delays the syncer for long.
 const preparePiece = 256 << 10
 
 // runPreparer keeps one file ready. It ignores errors: if no file is ready, the syncer creates one and reports any

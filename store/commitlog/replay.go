@@ -27,7 +27,8 @@ func (r *Record) Table(i int) TableID {
 	return TableID(r.tables[i*len(TableID{}) : (i+1)*len(TableID{})])
 }
 
-// Covered reports whether a marker makes it unnecessary to replay the record's updates of a table.
+// Covered reports whether the record's updates of a table need not be replayed, because the table has discarded the log
+// up to this record or beyond (see Log.Discard).
 func (r *Record) Covered(table TableID) bool {
 	if table != r.asked {
 		r.asked, r.upTo = table, r.covered[table]
@@ -78,7 +79,8 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 			return stats, fmt.Errorf("commitlog: replay: write the catalog: %w", err)
 		}
 	}
-	// The directory entry of a free file may not be durable yet.
+	// Sync the directory before any free file is reused, because a crashed process may have created the file without
+	// doing so.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
@@ -86,7 +88,9 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	return stats, nil
 }
 
-// collect is the first pass. It verifies all data and reads the markers, scanning segments in parallel.
+// collect is the first of Replay's two passes. It verifies all checksums and reads the markers, scanning the segments
+// in parallel. It returns the offset at which each segment's valid data ends, and for each table the position up to
+// which its records have been discarded.
 func (l *Log) collect(stats *ReplayStats) (ends []uint32, covered map[TableID]Position, err error) {
 	stats.Segments = len(l.found.live)
 	all := make([]collected, len(l.found.live))
@@ -204,8 +208,8 @@ func cover(covered map[TableID]Position, table TableID, upTo Position) map[Table
 	return covered
 }
 
-// foundMarker is a marker with its offset. It counts only if it precedes the segment's valid end, which is known only
-// after the scan.
+// foundMarker is a marker and its offset in the segment. A marker counts only if it lies before the end of the
+// segment's valid data, which is known only after the whole segment has been scanned.
 type foundMarker struct {
 	marker
 	at uint32
@@ -224,7 +228,9 @@ func (c *collected) marker(l *Log, seg foundSegment, pos Position, body []byte) 
 	return nil
 }
 
-// deliver is the second pass. It rereads the segments and verifies block checksums again, but not record checksums.
+// deliver is the second of Replay's two passes. It reads the segments again and calls fn for each record that some
+// table still needs. It verifies the block checksums again, but the record checksums only in segments in which the
+// first pass found corruption.
 func (l *Log) deliver(
 	ends []uint32, covered map[TableID]Position, stats *ReplayStats, fn func(*Record) error,
 ) (live []*segment, last Position, err error) {
@@ -280,8 +286,8 @@ func (l *Log) deliver(
 	return live, last, nil
 }
 
-// dirtyTracker records which tables still need a segment. It buffers the entry of the most recent table until flush is
-// called.
+// dirtyTracker fills in segment.dirty during replay, which says which tables still need the segment. Consecutive
+// records usually belong to the same table, so it updates the map only when the table changes or flush is called.
 type dirtyTracker struct {
 	seg    *segment
 	table  TableID
@@ -313,8 +319,8 @@ func (d *dirtyTracker) flush() {
 }
 
 // syncFound syncs the newest segment, whose last records may be only in the page cache after a process crash. It must
-// run before delivery: otherwise one table of a multi-table record could be flushed while the record itself can still
-// be lost.
+// run before any record is replayed. Otherwise a record with updates for several tables could be flushed for one of
+// them and then be lost in a power failure, which would leave the mutation half applied.
 func (l *Log) syncFound() error {
 	if len(l.found.live) == 0 {
 		return nil
@@ -340,7 +346,8 @@ func (l *Log) start(live []*segment, last Position) {
 	defer l.mu.Unlock()
 	l.live, l.appended, l.synced = live, last, last
 	for _, s := range l.found.free {
-		for _, surplus := range l.pooledLocked(s) { // deleted when the next segment starts
+		// Files that do not fit into the pool are deleted when the next segment starts.
+		for _, surplus := range l.addToPoolLocked(s) {
 			l.clean = append(l.clean, &segment{slot: surplus})
 		}
 	}
@@ -349,7 +356,7 @@ func (l *Log) start(live []*segment, last Position) {
 	} else {
 		l.rollLocked()
 	}
-	l.found = found{}
+	l.found = openScan{}
 	l.replayed = true
 	go l.run()
 	go l.runCompleter()

@@ -9,8 +9,8 @@ import (
 	"helenus/store/vfs"
 )
 
-// scanner reads the records of one segment. It resynchronizes after a bad block, since each block header says where its
-// first record starts.
+// scanner reads the records of one segment. After a bad block it continues with the next good one, whose header says
+// where its first record starts.
 type scanner struct {
 	log      *Log
 	seg      foundSegment
@@ -29,12 +29,14 @@ type scanner struct {
 
 // gap is a byte range from which no record can be decoded.
 type gap struct {
-	from   uint32
-	to     uint32
-	block  uint32 // offset of the first bad block
-	solid  uint32 // end of the last bad block that is neither zeroed nor stale; 0 if none
-	group  uint32 // the group that was expected
-	reason string
+	from  uint32
+	to    uint32
+	block uint32 // offset of the first bad block
+	// garbageEnd is the end of the last bad block in the gap that holds garbage, or 0 if none does. A block that is all
+	// zeros or belongs to another segment is not garbage, because that is how an unwritten block looks.
+	garbageEnd uint32
+	group      uint32 // the group that was expected
+	reason     string
 }
 
 const readSize = 256 << 10
@@ -95,7 +97,7 @@ func (s *scanner) block(off uint32, block []byte, fn func(Position, []byte) erro
 	}
 	s.end = off + s.seg.blockSize
 	if s.gap == nil && !s.follows(h) {
-		s.lose(off, off, "block out of order")
+		s.openGap(off, off, "block out of order")
 	}
 	at := off + blockHeaderSize
 	if s.gap != nil {
@@ -107,7 +109,7 @@ func (s *scanner) block(off uint32, block []byte, fn func(Position, []byte) erro
 		body = body[h.first-blockHeaderSize:]
 		s.closeGap(at)
 	}
-	return s.take(off, at, h, body, fn)
+	return s.parseRecords(off, at, h, body, fn)
 }
 
 // follows reports whether a block is a valid successor of the previous one.
@@ -118,23 +120,25 @@ func (s *scanner) follows(h blockHeader) bool {
 	return h.group == s.group+1 && h.flags&flagFirst != 0
 }
 
-// due returns the group that the next block must belong to.
-func (s *scanner) due() uint32 {
+// expectedGroup returns the group that the next block must belong to.
+func (s *scanner) expectedGroup() uint32 {
 	if s.inGroup {
 		return s.group
 	}
 	return s.group + 1
 }
 
-// lose opens a gap, which includes any partially assembled record.
-func (s *scanner) lose(off, block uint32, reason string) {
+// openGap opens a gap, which includes any partially assembled record.
+func (s *scanner) openGap(off, block uint32, reason string) {
 	if len(s.record) > 0 {
 		off = s.recordAt
 		s.record = s.record[:0]
 	}
-	s.gap = &gap{from: off, block: block, group: s.due(), reason: reason}
+	s.gap = &gap{from: off, block: block, group: s.expectedGroup(), reason: reason}
 }
 
+// bad handles a block that fails its checksum or does not belong at this place in the segment. It opens a gap, or
+// extends the one that is open.
 func (s *scanner) bad(off uint32, block []byte) {
 	reason, solid := "block checksum mismatch", true
 	if off >= s.fileSize {
@@ -145,10 +149,10 @@ func (s *scanner) bad(off uint32, block []byte) {
 		reason, solid = fmt.Sprintf("block belongs to segment %d", h.segment), false
 	}
 	if s.gap == nil {
-		s.lose(off, off, reason)
+		s.openGap(off, off, reason)
 	}
 	if solid {
-		s.gap.solid = off + s.seg.blockSize
+		s.gap.garbageEnd = off + s.seg.blockSize
 	}
 }
 
@@ -176,15 +180,16 @@ func (s *scanner) finishSealed(end uint32) {
 	}
 }
 
-// finishNewest determines the end of the newest segment. A group is written only after the previous one is durable, so
-// only the last group can be torn. The segment ends at that group's first gap; gaps in earlier groups are corruption.
+// finishNewest determines where the newest segment ends, which no later header records. A group is written only after
+// the previous one is durable, so a crash can tear only the last group. The segment therefore ends at the first gap in
+// the last group, and any gap in an earlier group is corruption.
 func (s *scanner) finishNewest() {
 	size := s.seg.segmentSize
 	if s.empty(size) {
 		return
 	}
-	if s.gap != nil && (s.gap.solid > 0 || s.gap.from < s.end) {
-		s.closeGap(max(s.gap.solid, s.end))
+	if s.gap != nil && (s.gap.garbageEnd > 0 || s.gap.from < s.end) {
+		s.closeGap(max(s.gap.garbageEnd, s.end))
 	}
 	for i, g := range s.gaps {
 		if g.group < s.group {
@@ -235,8 +240,8 @@ func (s *scanner) addGaps() {
 	}
 }
 
-// take parses the records in a good block, starting at offset at.
-func (s *scanner) take(off, at uint32, h blockHeader, body []byte, fn func(Position, []byte) error) error {
+// parseRecords parses the records in a good block, starting at offset at.
+func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn func(Position, []byte) error) error {
 	for len(body) > 0 && s.gap == nil {
 		if len(s.record) == 0 {
 			s.recordAt = at
@@ -248,7 +253,7 @@ func (s *scanner) take(off, at uint32, h blockHeader, body []byte, fn func(Posit
 			}
 			size := binary.LittleEndian.Uint32(have)
 			if size == 0 || size > s.seg.segmentSize {
-				s.lose(at, off, "invalid record size")
+				s.openGap(at, off, "invalid record size")
 				break
 			}
 			need += int(size)
@@ -270,7 +275,7 @@ func (s *scanner) take(off, at uint32, h blockHeader, body []byte, fn func(Posit
 	}
 	s.group, s.inGroup = h.group, h.flags&flagLast == 0
 	if !s.inGroup && len(s.record) > 0 {
-		s.lose(off, off, "record is truncated at the end of its group")
+		s.openGap(off, off, "record is truncated at the end of its group")
 	}
 	return nil
 }
@@ -282,7 +287,7 @@ func (s *scanner) emit(record []byte, fn func(Position, []byte) error) error {
 	if !s.checked {
 		if reason := checkFrame(record); reason != "" {
 			s.record = s.record[:0]
-			s.lose(s.recordAt, s.recordAt/s.seg.blockSize*s.seg.blockSize, reason)
+			s.openGap(s.recordAt, s.recordAt/s.seg.blockSize*s.seg.blockSize, reason)
 			return nil
 		}
 	}

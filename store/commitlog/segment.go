@@ -37,8 +37,9 @@ func (l *Log) slotPath(number int) string {
 	return filepath.Join(l.dir, fmt.Sprintf(slotPattern, number))
 }
 
-// rollLocked starts the next segment. The syncer assigns it a file when its first group is written. firstLive is fixed
-// here, so that the header never depends on a later marker that might not become durable.
+// rollLocked starts the next segment. The syncer assigns it a file when its first group is written. The segment's
+// firstLive is determined now rather than then. By that time a later marker may have retired more segments, but that
+// marker might never become durable, so the header must not rely on it.
 func (l *Log) rollLocked() {
 	old := l.live[len(l.live)-1]
 	assert.That(old.groups > 0, "commitlog: segment %d left empty", old.id)
@@ -50,8 +51,9 @@ func (l *Log) rollLocked() {
 	l.live = append(l.live, next)
 }
 
-// retireLocked retires up to max of the oldest segments that no table needs. Segments are retired strictly in order. If
-// a newer segment were dropped before an older segment, replay could resurrect data that the newer segment deleted.
+// retireLocked moves up to max of the oldest segments from l.live to l.clean, as long as no table needs them. Segments
+// are retired strictly in order. If a newer segment were dropped before an older one, replay could resurrect data that
+// the newer segment had deleted.
 func (l *Log) retireLocked(max int) {
 	n := 0
 	for n < max && len(l.live[n].dirty) == 0 {
@@ -61,8 +63,9 @@ func (l *Log) retireLocked(max int) {
 	l.live = append(l.live[:0], l.live[n:]...)
 }
 
-// openSegment assigns a file to seg and syncs its header, which durably frees the segments before firstLive. It then
-// updates the catalog. It may be retried after a StalledError.
+// openSegment assigns a file to seg, writes and syncs the segment's header, and updates the catalog. Once the header is
+// durable, the segments before its firstLive are no longer part of the log, so openSegment also frees their files. It
+// may be called again after a StalledError.
 func (l *Log) openSegment(seg *segment) error {
 	if l.active == nil || l.active.seg != seg {
 		if l.active != nil {
@@ -151,7 +154,7 @@ func (l *Log) freeBefore(firstLive uint64) error {
 		case seg.slot == nil: // never written to
 		default:
 			seg.slot.seg = nil
-			surplus = append(surplus, l.pooledLocked(seg.slot)...)
+			surplus = append(surplus, l.addToPoolLocked(seg.slot)...)
 		}
 	}
 	clear(l.clean[len(kept):])
@@ -165,8 +168,9 @@ func (l *Log) freeBefore(firstLive uint64) error {
 	return nil
 }
 
-// pooledLocked adds a free file to the pool, or returns it for deletion if it has the wrong size or the pool is full.
-func (l *Log) pooledLocked(s *slot) (surplus []*slot) {
+// addToPoolLocked adds a free file to the pool, or returns it for deletion if it has the wrong size or the pool is
+// full.
+func (l *Log) addToPoolLocked(s *slot) (surplus []*slot) {
 	if s.size != int64(l.opts.SegmentSize) || len(l.files) >= l.opts.FreeSegmentsMax {
 		return []*slot{s}
 	}

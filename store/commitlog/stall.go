@@ -33,9 +33,11 @@ func stalledBy(err error) error {
 	return err
 }
 
-// stallLocked fails all records that are not yet durable, and rejects appends until a segment can be started. The
-// failed records are removed, because their writers were told that they failed and they must never be replayed. Markers
-// are kept, since the in-memory state already reflects them.
+// stallLocked is called when the group g could not be written because no new segment can be created. It fails all
+// records that are not yet durable, and rejects appends until a segment has been started.
+//
+// The failed records are removed from their groups: their writers have received an error, so they must never be
+// replayed. The markers are kept and written later, because Discard has already updated the in-memory state for them.
 func (l *Log) stallLocked(g *group, err error) {
 	l.sealLocked()
 	l.queue = append([]*group{g}, l.queue...)

@@ -8,8 +8,9 @@ import (
 	"helenus/store/vfs"
 )
 
-// The witness file is written after the first catalog, which is written after the first segment header. So once the
-// witness exists, no crash can leave the log without a segment or a catalog.
+// This file handles the witness file, which proves that the log has existed; see Options.Witness. The witness is
+// written after the first catalog, which is written after the first segment header. So if the witness exists and the
+// log has no segments, that cannot be the result of a crash: the files have been lost.
 
 func (l *Log) findWitness() error {
 	if l.opts.Witness == "" {
@@ -34,7 +35,8 @@ func (l *Log) writeWitness() error {
 // isWiped reports whether the log once had segments but Open found none.
 func (l *Log) isWiped() bool { return len(l.found.live) == 0 && (l.witnessed || l.catalog.exists) }
 
-// resetWiped turns a wiped log into a new one, so that the loss is reported only once.
+// resetWiped removes the catalog and the witness of a log that has lost all its segments. The log then counts as new,
+// so the loss is reported only once.
 func (l *Log) resetWiped() error {
 	var names []string
 	if l.catalog.exists {
@@ -52,6 +54,6 @@ func (l *Log) resetWiped() error {
 		}
 	}
 	l.catalog, l.witnessed = catalog{}, false
-	clear(l.covered) // positions restart too
+	clear(l.covered) // A new log starts again at segment 1, so the old positions would discard new records.
 	return nil
 }

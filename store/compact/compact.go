@@ -28,17 +28,19 @@ type Info struct {
 	MinTimestamp int64
 	MaxTimestamp int64
 	MaxLocalTime int64
-	GCBefore     int64 // tombstones older than this, in Unix seconds, are purgeable for all its keys
-	Level        int
-	Cells        int64   // estimate: mean cells per partition times partition count
-	Droppable    float64 // fraction of cells that are tombstones older than GCBefore
-	Hotness      float64 // reads per second per key
-	Created      int64   // when it was written, in Unix seconds
-	RepairedAt   int64
-	Pending      [16]byte // the pending repair session, if any
-	Full         bool     // see sstable.Table.Full
-	Busy         bool     // part of another task, or corrupt
-	// Samples are the token prefixes of evenly spaced keys.
+	// GCBefore is the time, in Unix seconds, before which tombstones may be purged. It is the minimum over the
+	// SSTable's keys.
+	GCBefore   int64
+	Level      int
+	Cells      int64   // estimate: mean cells per partition times partition count
+	Droppable  float64 // fraction of cells that are tombstones older than GCBefore
+	Hotness    float64 // reads per second per key
+	Created    int64   // when it was written, in Unix seconds
+	RepairedAt int64
+	Pending    [16]byte // the pending repair session, if any
+	Full       bool     // see sstable.Table.Full
+	Busy       bool     // part of another task, or corrupt
+	// Samples are the token prefixes of a sample of the SSTable's keys, taken at regular intervals.
 	Samples []uint64
 }
 
@@ -80,12 +82,12 @@ type Options struct {
 	OnlyRepaired       bool // purge tombstones only in repaired SSTables
 	Strategy           Strategy
 
-	// Leveled compaction.
+	// The following options apply to leveled compaction.
 	TableBytes int64 // target size of an SSTable above level 0
 	Fanout     int   // size ratio between adjacent levels
 	Uplevel    bool  // move a non-overlapping SSTable up a level without rewriting it
 
-	// Time-window compaction.
+	// The following options apply to time-window compaction.
 	WindowSeconds    int64
 	Resolution       float64 // timestamp units per second
 	WindowTombstones bool    // enable single-SSTable tombstone compactions
@@ -167,7 +169,7 @@ func ParseOptions(m map[string]string) (Options, error) {
 			if o.Strategy == UnifiedStrategy {
 				err = o.Unified.parse(k, v)
 			} else {
-				err = o.parseOwn(k, v)
+				err = o.parseStrategyOption(k, v)
 			}
 		}
 		if err != nil {
@@ -208,8 +210,8 @@ var (
 	}
 )
 
-// parseOwn parses an option that is specific to a strategy.
-func (o *Options) parseOwn(k, v string) (err error) {
+// parseStrategyOption parses an option that is specific to a strategy.
+func (o *Options) parseStrategyOption(k, v string) (err error) {
 	switch k {
 	case "sstable_size_in_mb":
 		o.TableBytes, err = strconv.ParseInt(v, 10, 32)
@@ -259,10 +261,11 @@ type Task struct {
 	Inputs  []sstable.Descriptor
 	Expired []sstable.Descriptor
 
-	Level    int32                          // level of the outputs
-	LevelOf  func(writtenBytes int64) int32 // if set, overrides Level, given the bytes already written
-	MaxBytes int64                          // maximum size of each output; 0: no limit
-	Borders  []uint64                       // ascending token prefixes at which outputs are split
-	Move     bool                           // only the level of the input changes
-	from     int                            // the source level of a leveled compaction; otherwise 0
+	Level int32 // level of the outputs
+	// LevelOf, if set, overrides Level. It returns the level of the next output, given the bytes written so far.
+	LevelOf  func(writtenBytes int64) int32
+	MaxBytes int64    // maximum size of each output; 0: no limit
+	Borders  []uint64 // ascending token prefixes at which outputs are split
+	Move     bool     // only the level of the input changes
+	from     int      // the source level of a leveled compaction; otherwise 0
 }

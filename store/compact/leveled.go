@@ -20,11 +20,13 @@ const (
 	levelZeroTasks = 32 // maximum level 0 SSTables in one task
 )
 
-// Rounds counts, for each level, how many compactions have run since that level last received output. If the highest
-// level is starved for a long time because the data has shrunk, its SSTables are pulled into lower levels.
+// Rounds counts, for each level, how many compactions have run since that level last received output. If a table
+// shrinks, its highest level stops receiving output, and the SSTables there would never be compacted again. After
+// starvedRounds compactions such a level counts as starved, and its SSTables are pulled into compactions of lower
+// levels; see withStarved.
 type Rounds [levelCount]int
 
-// Count records that a task has started.
+// Count updates the counts for a task that has started. Only a compaction out of a level above 0 counts.
 func (r *Rounds) Count(t *Task) {
 	if t.from == 0 {
 		return
@@ -66,7 +68,9 @@ func (o *Options) levelBytes(level int) float64 {
 	return math.Pow(float64(o.Fanout), float64(level)) * float64(o.TableBytes)
 }
 
-// pickLeveled checks the highest level first, which minimizes the total work in the long run.
+// pickLeveled returns the next leveled compaction among the SSTables in group, or nil. all are all SSTables of the
+// table. It looks for a level that is over capacity from the highest level down, which minimizes the total work in the
+// long run.
 func pickLeveled(group, all []Info, s State, o Options) *Task {
 	l := levelsOf(group, s)
 	for level := levelCount - 2; level > 0; level-- {
@@ -76,7 +80,7 @@ func pickLeveled(group, all []Info, s State, o Options) *Task {
 		if t := l.sizeTieredZero(s, o); t != nil {
 			return t
 		}
-		if chosen := l.next(level, s); len(chosen) > 0 {
+		if chosen := l.pickFromLevel(level, s); len(chosen) > 0 {
 			chosen = l.withStarved(level+1, chosen, s)
 			t := &Task{
 				Reason:   "level over capacity",
@@ -89,13 +93,13 @@ func pickLeveled(group, all []Info, s State, o Options) *Task {
 			return t
 		}
 	}
-	if chosen, level := l.zero(s, o); len(chosen) > 0 {
+	if chosen, level := l.pickLevelZero(s, o); len(chosen) > 0 {
 		return &Task{Reason: "level 0", Inputs: ids(chosen), Level: int32(level), MaxBytes: o.TableBytes}
 	}
 	if t := l.sizeTieredZero(s, o); t != nil {
 		return t
 	}
-	return l.droppable(all, s, o)
+	return l.pickDroppable(all, s, o)
 }
 
 func bytesOf(tables []Info) (n int64) {
@@ -130,7 +134,7 @@ func (l *levels) sizeTieredZero(s State, o Options) *Task {
 	return nil
 }
 
-// overlapping returns the elements of tables that overlap the combined key range of the SSTables in the first argument.
+// overlapping returns the SSTables in tables that overlap the key range from the smallest to the largest key in some.
 func overlapping(some, tables []Info, s State) (out []Info) {
 	if len(some) == 0 {
 		return nil
@@ -156,9 +160,10 @@ func anyBusy(tables []Info) bool {
 	return slices.ContainsFunc(tables, func(t Info) bool { return t.Busy })
 }
 
-// next picks an SSTable of the level round-robin, starting after the range most recently compacted into the next level.
-// The result also includes the SSTables of the next level that overlap the picked SSTable.
-func (l *levels) next(level int, s State) []Info {
+// pickFromLevel chooses an SSTable of the given level, and returns it together with the SSTables of the next level that
+// overlap it. It goes round-robin through the key space: the search starts after the keys that were most recently
+// compacted into the next level. It returns nil if every choice would include a busy SSTable.
+func (l *levels) pickFromLevel(level int, s State) []Info {
 	tables, start := l[level], 0
 	if above := l[level+1]; len(above) > 0 {
 		newest := slices.MaxFunc(above, func(a, b Info) int {
@@ -196,9 +201,9 @@ func (l *levels) withStarved(into int, chosen []Info, s State) []Info {
 	return chosen
 }
 
-// zero picks the oldest overlapping SSTables of level 0. If together they exceed the target SSTable size, they are
-// compacted into level 1 along with the SSTables they overlap there. Otherwise the output stays in level 0.
-func (l *levels) zero(s State, o Options) (chosen []Info, level int) {
+// pickLevelZero picks the oldest overlapping SSTables of level 0. If together they exceed the target SSTable size, they
+// are compacted into level 1 along with the SSTables they overlap there. Otherwise the output stays in level 0.
+func (l *levels) pickLevelZero(s State, o Options) (chosen []Info, level int) {
 	var busy []Info
 	for _, t := range l[0] {
 		if t.Busy {
@@ -238,8 +243,8 @@ func (l *levels) zero(s State, o Options) (chosen []Info, level int) {
 	return chosen, level
 }
 
-// droppable picks the SSTable with the most droppable tombstones, to be rewritten within its level.
-func (l *levels) droppable(all []Info, s State, o Options) *Task {
+// pickDroppable picks the SSTable with the most droppable tombstones, to be rewritten within its level.
+func (l *levels) pickDroppable(all []Info, s State, o Options) *Task {
 	for level := levelCount - 1; level >= 0; level-- {
 		tables := idleOf(l[level])
 		slices.SortFunc(tables, func(a, b Info) int {

@@ -9,9 +9,11 @@ import (
 	"helenus/store/sstable"
 )
 
-// Pick returns the next compaction under the table's strategy, or nil if none is needed. SSTables of a pending
-// Cassandra repair session are compacted only with each other. Repaired and unrepaired SSTables are kept apart only
-// with only_purge_repaired_tombstones, since Helenus' repair does not depend on that separation.
+// Pick returns the next compaction under the table's strategy, or nil if none is needed.
+//
+// SSTables that belong to an unfinished Cassandra repair session are compacted only with others of the same session.
+// Unlike Cassandra, Pick normally mixes repaired and unrepaired SSTables, because Helenus's repair does not depend on
+// keeping them apart. It keeps them apart only if only_purge_repaired_tombstones is set.
 func Pick(tables []Info, s State, o Options) *Task {
 	if !o.Enabled {
 		return nil
@@ -26,7 +28,9 @@ func Pick(tables []Info, s State, o Options) *Task {
 	return nil
 }
 
-// PickAll returns a major compaction of all idle SSTables in the first repair group that has any, or nil.
+// PickAll returns a major compaction, or nil if there is nothing to compact. The task merges all SSTables that are not
+// busy. If some SSTables must be kept apart because of their repair state (see Pick), it merges only the first such
+// group.
 func PickAll(tables []Info, s State, o Options) *Task {
 	for _, group := range groups(tables, o) {
 		idle := slices.DeleteFunc(slices.Clone(group), func(t Info) bool { return t.Busy })
@@ -41,7 +45,7 @@ func PickAll(tables []Info, s State, o Options) *Task {
 			t.MaxBytes, t.LevelOf = o.TableBytes, o.levelAfter
 		case UnifiedStrategy:
 			if rest := without(idle, expired); len(rest) > 0 {
-				t.Borders = o.sharded(t.Reason, rest, sharesOf(s)).Borders
+				t.Borders = o.sharded(t.Reason, rest, ownedRangesOf(s)).Borders
 			}
 		}
 		return t
@@ -95,6 +99,8 @@ func groups(tables []Info, o Options) [][]Info {
 	return out
 }
 
+// pickIn returns the next compaction among the SSTables in group, which have the same repair state, or nil. all are all
+// SSTables of the table, which decide whether tombstones may be purged.
 func pickIn(group, all []Info, s State, o Options) *Task {
 	idle := slices.DeleteFunc(slices.Clone(group), func(t Info) bool { return t.Busy })
 	expired := fullyExpired(idle, all, s, o)
@@ -174,8 +180,9 @@ next:
 	return out
 }
 
-// hottest trims each bucket to its MaxThreshold most-read SSTables and returns the bucket with the highest read rate.
-// Ties go to the bucket with larger SSTables.
+// hottest returns the SSTables of the bucket that is most worth compacting, or nil if no bucket has MinThreshold
+// SSTables. It takes at most MaxThreshold SSTables from a bucket, and prefers the bucket with the highest total
+// Hotness. Ties go to the bucket with the larger SSTables.
 func hottest(buckets [][]Info, s State, o Options) (best []Info) {
 	var bestHeat float64
 	var bestAverage int64
@@ -200,9 +207,10 @@ func hottest(buckets [][]Info, s State, o Options) (best []Info) {
 	return best
 }
 
-// mergeCount returns the number to compare with a compaction threshold, which is normally the number of SSTables.
-// However, an output that was split at the size limit consists of several similar-sized SSTables, and merging those
-// again would never end. So if any SSTable is full, it returns the maximum overlap depth instead.
+// mergeCount returns how many SSTables the given ones count as, for comparison with a compaction threshold. That is
+// normally their number. But a compaction whose output reaches the SSTable size limit writes several SSTables of
+// similar size, and merging those again and again would never end. So if any SSTable has reached that limit, mergeCount
+// returns the largest number of them that overlap at one key.
 func mergeCount(tables []Info, s State) (n int) {
 	if !slices.ContainsFunc(tables, func(t Info) bool { return t.Full }) {
 		return len(tables)
@@ -224,8 +232,9 @@ func overlap(a, b *Info, s State) bool {
 	return row.CompareKeys(a.First, b.Last, s.Compare) <= 0 && row.CompareKeys(b.First, a.Last, s.Compare) <= 0
 }
 
-// fullyExpired returns the SSTables that can be dropped without being read: all their data is past gc_grace, and
-// everything it might shadow, in the remaining SSTables and in memtables, is newer.
+// fullyExpired returns those candidates that can be dropped without being read. All data in such an SSTable is deleted
+// or expired, and past gc_grace_seconds. In addition, its tombstones shadow nothing: all data in the memtables and in
+// the overlapping SSTables that remain is newer.
 func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	out := slices.DeleteFunc(slices.Clone(candidates), func(t Info) bool {
 		return !t.mayPurge(o) || t.MaxLocalTime >= t.GCBefore || t.MaxTimestamp >= s.MemtableMinTimestamp
@@ -276,11 +285,11 @@ func worthRewriting(t *Info, all []Info, s State, o Options) bool {
 	if len(t.Samples) < 2 {
 		return false
 	}
-	return outsideShare(t, others)*t.Droppable > o.TombstoneThreshold
+	return fractionOutside(t, others)*t.Droppable > o.TombstoneThreshold
 }
 
-// outsideShare estimates the fraction of t's keys that lie outside the key ranges of all others.
-func outsideShare(t *Info, others []Info) float64 {
+// fractionOutside estimates the fraction of t's keys that lie outside the key ranges of all others.
+func fractionOutside(t *Info, others []Info) float64 {
 	outside := 0
 	for _, p := range t.Samples {
 		if !slices.ContainsFunc(others, func(o Info) bool { return o.First.Prefix <= p && p <= o.Last.Prefix }) {

@@ -16,9 +16,12 @@ import (
 	"helenus/store/vfs"
 )
 
-// Outside is a view of the data that a purged tombstone might still shadow. It provides all live SSTables, possibly
-// including the job's inputs, and the lowest memtable timestamp for a key (math.MaxInt64 if none). Tables must be at
-// least as recent as the memtables, so that data flushed in between is not missed.
+// Outside describes the table's data outside a compaction. Before the compaction purges a tombstone, it checks that the
+// tombstone cannot shadow any of this data.
+//
+// MemtableMin returns the lowest timestamp that the memtables hold for a key, or math.MaxInt64 if they do not have the
+// key. Tables are all live SSTables, and may include the job's inputs. Tables must be at least as recent as the
+// memtables, or data that was flushed in between would be in neither.
 type Outside struct {
 	MemtableMin func(row.Key) int64
 	Tables      *sstable.Runs
@@ -32,8 +35,8 @@ type Job struct {
 	Partitioner token.Partitioner
 	// Inputs are merged, and Expired are only removed. The caller must hold references to both.
 	Inputs, Expired []*sstable.Table
-	// Outside calls look with the current view. look must not retain it, since a compaction can run for hours and would
-	// keep memtables and SSTables from being freed.
+	// Outside calls look with the table's current memtables and SSTables. look must not retain them, since a compaction
+	// can run for hours and would keep them from being freed.
 	Outside  func(look func(Outside))
 	Now      int64 // Unix seconds
 	GCBefore token.Times
@@ -222,7 +225,7 @@ func (j *Job) writerOptions(ctx context.Context, txn *sstable.Txn) sstable.Write
 			o.Intervals = append(o.Intervals, m.Intervals...)
 		}
 	}
-	o.Intervals = joined(o.Intervals)
+	o.Intervals = mergeIntervals(o.Intervals)
 	// Size each output's bloom filter for its share of the keys, plus 20% because partition sizes vary.
 	if j.MaxBytes > 0 && bytes > j.MaxBytes {
 		o.Keys = min(o.Keys, int64(1.2*float64(o.Keys)*float64(j.MaxBytes)/float64(bytes))+1)
@@ -247,8 +250,8 @@ func (j *Job) shardsCovered() int {
 	return to - from + 1
 }
 
-// joined sorts intervals and merges those that overlap or touch.
-func joined(in []sstable.Interval) (out []sstable.Interval) {
+// mergeIntervals sorts intervals and merges those that overlap or touch.
+func mergeIntervals(in []sstable.Interval) (out []sstable.Interval) {
 	sort.Slice(in, func(i, k int) bool { return in[i].Start.Less(in[k].Start) })
 	for _, x := range in {
 		if n := len(out); n > 0 && !out[n-1].End.Less(x.Start) {
@@ -293,8 +296,9 @@ func (j *Job) mayPurge() bool {
 	return true
 }
 
-// maxPurgeable returns a function that gives the timestamp below which a key's tombstones shadow nothing outside the
-// compaction. It takes a fresh view for each key, because new SSTables appear while the compaction runs.
+// maxPurgeable returns the function for row.Purger.MaxPurgeable. For a key, it gives the lowest timestamp that the key
+// may have in data outside the compaction; only older tombstones may be purged. It looks at the table's current
+// SSTables for each key, because new ones appear while the compaction runs.
 func (j *Job) maxPurgeable() func(row.Key) int64 {
 	taking := make(map[*sstable.Table]bool)
 	for _, t := range j.old() {

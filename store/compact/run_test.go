@@ -319,18 +319,18 @@ func TestCancelAndThrottle(t *testing.T) {
 		}
 		return nil
 	}
-	told := int64(0)
+	reported := int64(0)
 	j.Progress = func(done, total int64) {
-		if done < told || done > total {
-			t.Errorf("progress %d after %d of %d", done, told, total)
+		if done < reported || done > total {
+			t.Errorf("progress %d after %d of %d", done, reported, total)
 		}
-		told = done
+		reported = done
 	}
 	if _, err := Run(ctx, j); !errors.Is(err, context.Canceled) {
 		t.Fatal(err)
 	}
-	if calls != 3 || told == 0 {
-		t.Fatalf("%d calls, %d told", calls, told)
+	if calls != 3 || reported == 0 {
+		t.Fatalf("%d calls, progress %d", calls, reported)
 	}
 	if names, _ := n.fs.List(dir); len(names) != 9 || n.read(false) != before {
 		t.Fatalf("%v", names)

@@ -14,21 +14,26 @@ import (
 	"helenus/store/row"
 )
 
-// Unified compaction follows Cassandra's UnifiedCompactionStrategy. SSTables are assigned to levels by density: their
-// size divided by the fraction of the node's tokens that they span. A level is compacted when enough of its SSTables
-// overlap: two if it is leveled, more if it is tiered. Output is split into shards that cover equal shares of the
-// node's tokens. Denser output gets more shards, which later compactions can process in parallel.
+// Unified compaction follows Cassandra's UnifiedCompactionStrategy. SSTables are assigned to levels by their density,
+// which is their size divided by the fraction of the node's tokens that they span. A level is compacted when enough of
+// its SSTables overlap: two if the level is configured as leveled, and more if it is tiered.
+//
+// The output is split into shards that cover equal fractions of the node's tokens. Denser output is split into more
+// shards, which later compactions can process in parallel.
 
 // Unified are the options of unified compaction.
 type Unified struct {
-	Scaling     []int   // one per level, the last also for higher levels; negative means leveled, otherwise tiered
+	// Scaling holds scaling_parameters, one per level; the last also applies to all higher levels. A negative value
+	// makes the level leveled, and any other value makes it tiered. See fanout and threshold.
+	Scaling     []int
 	TargetBytes float64 // target_sstable_size
 	MinBytes    float64 // below this size per shard, use fewer than BaseShards
 	BaseShards  int
-	Growth      float64 // 0: constant SSTable size; 1: constant shard count
-	FlushBytes  float64 // flush_size_override; 0: use the observed flush size
-	TablesMax   int     // maximum overlap in one compaction; 0: no limit
-	Inclusion   Inclusion
+	// Growth is sstable_growth. As data grows, 0 keeps the SSTable size constant, and 1 the number of shards.
+	Growth     float64
+	FlushBytes float64 // flush_size_override; 0: use the observed flush size
+	TablesMax  int     // maximum overlap in one compaction; 0: no limit
+	Inclusion  Inclusion
 }
 
 // Inclusion is overlap_inclusion_method. It selects which other SSTables join a set that has reached the overlap
@@ -97,7 +102,9 @@ func (u *Unified) parse(k, v string) (err error) {
 	return err
 }
 
-// parseScaling reads N, L10 (leveled, with a fan factor of 10), T4 (tiered) or a number.
+// parseScaling parses one element of scaling_parameters: Ln (leveled with the fan factor n), Tn (tiered with the fan
+// factor n), N (the same as L2 and T2), or a plain integer. It returns the integer form, in which L10 is -8 and T4 is
+// 2.
 func parseScaling(word string) (int, error) {
 	kind, factor := word[:min(1, len(word))], word[min(1, len(word)):]
 	switch kind {
@@ -124,7 +131,7 @@ func (u *Unified) fanout(level int) int {
 	return 2 + max(w, -w)
 }
 
-// threshold is how many tables must overlap before they are merged.
+// threshold returns how many SSTables of a level must overlap before they are merged.
 func (u *Unified) threshold(level int) int { return 2 + max(0, u.scaling(level)) }
 
 // shards returns the number of shards for output of the given density. It is the base count times a power of two, so
@@ -138,35 +145,41 @@ func (u *Unified) shards(density float64) int {
 	return u.BaseShards << int(min(max(0, doublings), shardDoublingsMax))
 }
 
-// share is a token range that the node owns.
-type share struct {
+// ownedRange is a token range that the node owns.
+type ownedRange struct {
 	first, last uint64  // token prefixes
 	before      float64 // fraction of the node's tokens that precede it
 	size        float64
 }
 
-// shares are the node's token ranges in order. Their sizes add up to 1.
-type shares []share
+// ownedRanges are the token ranges that the node owns, in token order. Their sizes are fractions of all tokens that the
+// node owns, and add up to 1.
+type ownedRanges []ownedRange
 
-func sharesOf(s State) shares {
+func ownedRangesOf(s State) ownedRanges {
 	var owned []token.Range
 	if s.Owned != nil {
 		owned = s.Owned()
 	}
-	if len(owned) == 0 { // the node owns nothing, so its data will soon be moved or removed
+	// A node that owns nothing will soon move or remove its data, so any choice will do. Use the whole ring.
+	if len(owned) == 0 {
 		owned = []token.Range{token.Whole()}
 	}
-	var all shares
+	var all ownedRanges
 	for _, r := range owned {
 		for _, r := range r.Unwrap() {
 			last := r.Right.Prefix
 			if r.Right.IsMin() {
 				last = math.MaxUint64
 			}
-			all = append(all, share{first: r.Left.Prefix, last: last, size: float64(last) - float64(r.Left.Prefix)})
+			all = append(all, ownedRange{
+				first: r.Left.Prefix,
+				last:  last,
+				size:  float64(last) - float64(r.Left.Prefix),
+			})
 		}
 	}
-	slices.SortFunc(all, func(a, b share) int { return cmp.Compare(a.first, b.first) })
+	slices.SortFunc(all, func(a, b ownedRange) int { return cmp.Compare(a.first, b.first) })
 	sum := 0.0
 	for i := range all {
 		all[i].before = sum
@@ -180,7 +193,7 @@ func sharesOf(s State) shares {
 }
 
 // within returns the fraction of the node's tokens between two prefixes.
-func (s shares) within(first, last uint64) (sum float64) {
+func (s ownedRanges) within(first, last uint64) (sum float64) {
 	for _, x := range s {
 		if from, to := max(first, x.first), min(last, x.last); from < to {
 			sum += x.size * (float64(to) - float64(from)) / (float64(x.last) - float64(x.first))
@@ -189,8 +202,9 @@ func (s shares) within(first, last uint64) (sum float64) {
 	return sum
 }
 
-// borders returns the upper bound of each shard except the last.
-func (s shares) borders(shards int) []uint64 {
+// borders divides the node's tokens into the given number of equal shards, and returns the token prefixes at which one
+// shard ends and the next begins.
+func (s ownedRanges) borders(shards int) []uint64 {
 	var out []uint64
 	i := 0
 	for n := 1; n < shards; n++ {
@@ -205,21 +219,23 @@ func (s shares) borders(shards int) []uint64 {
 }
 
 // density returns the total size of the SSTables divided by the fraction of the node's tokens that they span.
-func (s shares) density(tables []Info, keys int64) float64 {
+func (s ownedRanges) density(tables []Info, keys int64) float64 {
 	first, last, own := uint64(math.MaxUint64), uint64(0), int64(0)
 	for i := range tables {
 		first, last = min(first, tables[i].First.Prefix), max(last, tables[i].Last.Prefix)
 		own += tables[i].Keys
 	}
 	span := s.within(first, last)
-	if span < 1e-14 { // a single partition, or only unowned tokens: estimate from the key count
+	// The SSTables hold a single partition, or only tokens that the node does not own. Use their fraction of the keys
+	// instead.
+	if span < 1e-14 {
 		span = float64(max(1, own)) / float64(max(1, keys))
 	}
 	return float64(bytesOf(tables)) / span
 }
 
 // unifiedLevels groups SSTables by level.
-func (o *Options) unifiedLevels(tables []Info, owned shares, s State) (out [][]Info) {
+func (o *Options) unifiedLevels(tables []Info, owned ownedRanges, s State) (out [][]Info) {
 	u, keys := &o.Unified, int64(0)
 	for i := range tables {
 		keys += tables[i].Keys
@@ -228,7 +244,8 @@ func (o *Options) unifiedLevels(tables []Info, owned shares, s State) (out [][]I
 	if flushed == 0 {
 		flushed = s.FlushBytes
 	}
-	// Lower the base so that somewhat smaller flushes also land in level 0.
+	// The levels are multiples of the size of a flushed SSTable. Start somewhat below that size, so that flushes of
+	// varying size all land in level 0.
 	base := max(1<<20, flushed) * (1 - 0.9/float64(u.fanout(0)))
 	for _, t := range tables {
 		density := owned.density([]Info{t}, keys)
@@ -244,7 +261,8 @@ func (o *Options) unifiedLevels(tables []Info, owned shares, s State) (out [][]I
 	return out
 }
 
-// sections returns the maximal sets of mutually overlapping SSTables, in token order.
+// sections returns the maximal sets of SSTables that all overlap each other, in token order. An SSTable that spans a
+// wide range can be in several sections.
 func sections(tables []Info, s State) (out [][]Info) {
 	tables = slices.Clone(tables)
 	slices.SortStableFunc(tables, func(a, b Info) int { return row.CompareKeys(a.First, b.First, s.Compare) })
@@ -263,7 +281,7 @@ func sections(tables []Info, s State) (out [][]Info) {
 	return out
 }
 
-func meet(a, b []Info) bool {
+func intersects(a, b []Info) bool {
 	return slices.ContainsFunc(a, func(t Info) bool { return has(b, t) })
 }
 
@@ -273,16 +291,17 @@ func has(tables []Info, t Info) bool {
 
 func union(a, b []Info) []Info { return append(slices.Clone(a), without(b, a)...) }
 
-// overlaps is a run of sections that one compaction takes together.
-type overlaps struct {
+// overlapSet is a sequence of neighboring sections in one level, whose SSTables are compacted together. tables is the
+// union of the sections.
+type overlapSet struct {
 	level    int
 	sections [][]Info
 	tables   []Info
 	most     int // size of the largest section
 }
 
-// due returns the sets of SSTables in a level that have reached the overlap threshold.
-func (u *Unified) due(level int, tables []Info, s State) (out []overlaps) {
+// overThreshold returns the sets of SSTables in a level that have reached the overlap threshold.
+func (u *Unified) overThreshold(level int, tables []Info, s State) (out []overlapSet) {
 	all, end := sections(tables, s), 0
 	for i := 0; i < len(all); i++ {
 		if len(all[i]) < u.threshold(level) {
@@ -294,7 +313,7 @@ func (u *Unified) due(level int, tables []Info, s State) (out []overlaps) {
 			if u.Inclusion == Transitive {
 				with = taken
 			}
-			return u.Inclusion != None && meet(section, with)
+			return u.Inclusion != None && intersects(section, with)
 		}
 		for ; from > end && joins(all[from-1]); from-- {
 			taken = union(taken, all[from-1])
@@ -306,16 +325,18 @@ func (u *Unified) due(level int, tables []Info, s State) (out []overlaps) {
 		for _, section := range all[from:to] {
 			most = max(most, len(section))
 		}
-		out = append(out, overlaps{level, all[from:to], taken, most})
+		out = append(out, overlapSet{level, all[from:to], taken, most})
 		i, end = to-1, to
 	}
 	return out
 }
 
-// choose returns all SSTables of x, unless compaction is far behind or the overlap exceeds TablesMax. In those cases it
-// returns only the oldest SSTables. When compaction is far behind, it takes as many as would have been merged into one
-// higher level if compaction had kept up.
-func (u *Unified) choose(x *overlaps) []Info {
+// choose returns the SSTables of x to compact. That is normally all of them. It returns only the oldest ones in two
+// cases:
+//   - If more than TablesMax SSTables overlap, it takes no more than that.
+//   - If compaction has fallen far behind, it takes as many as would have ended up in one SSTable of a higher level had
+//     compaction kept up. The output then has the density that this level expects.
+func (u *Unified) choose(x *overlapSet) []Info {
 	f := u.fanout(x.level)
 	limit := x.most
 	if u.TablesMax > 0 {
@@ -354,10 +375,10 @@ func (u *Unified) choose(x *overlaps) []Info {
 
 // pickUnified picks the set with the highest overlap, preferring lower levels on ties.
 func pickUnified(group, all []Info, s State, o Options) *Task {
-	owned, idle := sharesOf(s), idleOf(group)
-	var best *overlaps
+	owned, idle := ownedRangesOf(s), idleOf(group)
+	var best *overlapSet
 	for level, tables := range o.unifiedLevels(idle, owned, s) {
-		for _, x := range o.Unified.due(level, tables, s) {
+		for _, x := range o.Unified.overThreshold(level, tables, s) {
 			if best == nil || x.most > best.most {
 				best = &x
 			}
@@ -373,7 +394,7 @@ func pickUnified(group, all []Info, s State, o Options) *Task {
 }
 
 // sharded returns a task that merges the SSTables and splits the output into shards.
-func (o *Options) sharded(reason string, tables []Info, owned shares) *Task {
+func (o *Options) sharded(reason string, tables []Info, owned ownedRanges) *Task {
 	return &Task{
 		Reason:  reason,
 		Inputs:  ids(tables),

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// degreeMax is the final limit on a vertex's edges. degreeBuildMax is the higher limit during construction, which
-	// makes the expensive pruning less frequent.
+	// degreeMax is the most edges that a vertex has in a finished graph. During construction a vertex may have up to
+	// degreeBuildMax edges, so that the expensive pruning runs less often.
 	degreeMax      = 32
 	degreeBuildMax = 44
 	// exhaustiveMax is the number of vectors up to which a search compares all of them.
@@ -26,23 +26,24 @@ const none = math.MaxUint32
 // Graph is an ANN index over vectors of one dimension. Build it with Add and then Link, or restore it with Load and
 // then FinishLoad. After that it is safe for concurrent calls of Search.
 type Graph struct {
-	similarity Similarity
-	dimension  int
-	width      int // floats per vertex: the dimension, one more for DotProduct, and padding
-	few        int // exhaustiveMax, except in tests
+	similarity    Similarity
+	dimension     int
+	width         int // floats per vertex: the dimension, one more for DotProduct, and padding
+	exhaustiveMax int // the constant exhaustiveMax, except in tests
 
 	n       int
 	vectors []float32
-	// Duplicate vectors form a linked list. For each vertex, same holds the first vertex of its list and next holds its
-	// successor. Only the first vertex has edges, since edges between duplicates would trap a search.
-	same, next []uint32
-	edges      []uint32 // stride entries per vertex
-	degrees    []uint8
-	stride     int      // edge capacity per vertex
-	linked     int      // number of vertices whose edges have been built
-	starts     []uint32 // entry points for searches
-	chosen     int      // the value of linked when starts were chosen
-	squares    float64  // the largest squared norm, to which DotProduct extends all vectors
+	// Vertices with equal vectors form a linked list. For each vertex, firstDuplicate holds the first vertex of its
+	// list, and next holds its successor or none. Only the first vertex has edges. Otherwise the duplicates would be
+	// each other's nearest neighbors, and a search that reached them could not leave.
+	firstDuplicate, next []uint32
+	edges                []uint32 // stride entries per vertex
+	degrees              []uint8
+	stride               int      // edge capacity per vertex
+	linked               int      // number of vertices whose edges have been built
+	entryPoints          []uint32 // entry points for searches
+	chosen               int      // the value of linked when the entry points were last chosen
+	squares              float64  // the largest squared norm of any vector; see equalizeNorms
 
 	searchers sync.Pool
 }
@@ -53,7 +54,12 @@ func New(s Similarity, dimension int) *Graph {
 	if s == DotProduct {
 		width++
 	}
-	return &Graph{similarity: s, dimension: dimension, width: (width + lanes - 1) / lanes * lanes, few: exhaustiveMax}
+	return &Graph{
+		similarity:    s,
+		dimension:     dimension,
+		width:         (width + lanes - 1) / lanes * lanes,
+		exhaustiveMax: exhaustiveMax,
+	}
 }
 
 // Len returns the number of vectors.
@@ -61,7 +67,7 @@ func (g *Graph) Len() int { return g.n }
 
 // Bytes returns the graph's approximate memory use.
 func (g *Graph) Bytes() int64 {
-	return int64(4*cap(g.vectors) + 4*cap(g.same) + 4*cap(g.next) + 4*cap(g.edges) + cap(g.degrees))
+	return int64(4*cap(g.vectors) + 4*cap(g.firstDuplicate) + 4*cap(g.next) + 4*cap(g.edges) + cap(g.degrees))
 }
 
 // VertexBytes returns the approximate memory use per vector.
@@ -139,7 +145,7 @@ func (g *Graph) equalizeNorms() {
 
 // findDuplicates links equal vectors through same and next.
 func (g *Graph) findDuplicates() {
-	g.same, g.next = make([]uint32, g.n), make([]uint32, g.n)
+	g.firstDuplicate, g.next = make([]uint32, g.n), make([]uint32, g.n)
 	seed, firsts, lasts := maphash.MakeSeed(), make(map[uint64]uint32, g.n), map[uint32]uint32{}
 	var key []byte
 	for v := range uint32(g.n) {
@@ -148,7 +154,7 @@ func (g *Graph) findDuplicates() {
 			key = binary.LittleEndian.AppendUint32(key, math.Float32bits(f))
 		}
 		h := maphash.Bytes(seed, key)
-		g.same[v], g.next[v] = v, none
+		g.firstDuplicate[v], g.next[v] = v, none
 		first, have := firsts[h]
 		if !have {
 			firsts[h] = v
@@ -157,7 +163,7 @@ func (g *Graph) findDuplicates() {
 		if distance(g.vector(first), g.vector(v)) != 0 {
 			continue // hash collision
 		}
-		g.same[v] = first
+		g.firstDuplicate[v] = first
 		last, some := lasts[first]
 		if !some {
 			last = first
@@ -166,12 +172,15 @@ func (g *Graph) findDuplicates() {
 	}
 }
 
-// Link builds the edges after all vectors have been added. It calls pause periodically, and stops if that returns an
-// error.
+// Link builds the edges after all vectors have been added. It inserts the vertices one at a time: it searches the graph
+// built so far for the vertex's nearest neighbors, and connects it to some of them in both directions. A graph that is
+// small enough to be searched exhaustively gets no edges.
+//
+// Link calls pause periodically with the number of vertices done, and stops if that returns an error.
 func (g *Graph) Link(pause func(done int) error) error {
 	g.equalizeNorms()
 	g.findDuplicates()
-	if g.n <= g.few {
+	if g.n <= g.exhaustiveMax {
 		return pause(g.n)
 	}
 	g.stride = degreeBuildMax
@@ -184,8 +193,8 @@ func (g *Graph) Link(pause func(done int) error) error {
 			}
 		}
 		g.linked = int(v)
-		if g.same[v] == v {
-			g.chooseStarts()
+		if g.firstDuplicate[v] == v {
+			g.chooseEntryPoints()
 			s.link(g, v)
 		}
 	}
@@ -195,37 +204,40 @@ func (g *Graph) Link(pause func(done int) error) error {
 		}
 	}
 	g.linked, g.chosen = g.n, 0
-	g.chooseStarts()
+	g.chooseEntryPoints()
 	return pause(g.n)
 }
 
 const (
-	// A search begins at the closest of the entry points. spreadStarts of them are evenly spaced, and more are added
-	// for isolated clusters, up to startsMax.
+	// A search begins at the entry points that are closest to its vector. spreadStarts entry points are spaced evenly
+	// over the vertices. More are added for isolated clusters, up to a total of startsMax.
 	spreadStarts = 256
 	startsMax    = 4096
-	// To find isolated clusters, chooseStarts searches for every probeStep-th vertex with a beam width of probeWidth.
+	// To find isolated clusters, chooseEntryPoints searches for every probeStep-th vertex with a beam width of
+	// probeWidth.
 	probeStep  = 16
 	probeWidth = 12
 )
 
-// chooseStarts selects the entry points among the linked vertices, whenever their number has grown by a quarter.
+// chooseEntryPoints selects the entry points among the vertices that have edges. It does nothing unless their number
+// has grown by a quarter since it last did so.
 //
-// All edges of a tight cluster stay inside it, so searches from outside cannot reach it. Such a cluster is detected
-// when a search for one of its vertices ends far away. That vertex becomes an entry point.
-func (g *Graph) chooseStarts() {
+// All edges of a tight cluster of vectors stay inside the cluster, so a search that starts outside cannot reach it. To
+// detect such a cluster, chooseEntryPoints searches for a sample of the vertices. If a search ends much farther from
+// the vertex than its nearest neighbor is, that vertex becomes an entry point.
+func (g *Graph) chooseEntryPoints() {
 	if g.chosen > 0 && g.linked <= g.chosen+g.chosen/4 {
 		return
 	}
-	g.starts, g.chosen = g.starts[:0], g.linked
+	g.entryPoints, g.chosen = g.entryPoints[:0], g.linked
 	step := max(1, g.linked/spreadStarts)
-	for v := 0; v < g.linked && len(g.starts) < spreadStarts; v += step {
-		if g.same[v] == uint32(v) {
-			g.starts = append(g.starts, uint32(v))
+	for v := 0; v < g.linked && len(g.entryPoints) < spreadStarts; v += step {
+		if g.firstDuplicate[v] == uint32(v) {
+			g.entryPoints = append(g.entryPoints, uint32(v))
 		}
 	}
 	s := new(searcher)
-	for v := uint32(0); int(v) < g.linked && len(g.starts) < startsMax; v += probeStep {
+	for v := uint32(0); int(v) < g.linked && len(g.entryPoints) < startsMax; v += probeStep {
 		if g.degrees[v] == 0 {
 			continue
 		}
@@ -234,7 +246,7 @@ func (g *Graph) chooseStarts() {
 			neighbour = min(neighbour, distance(g.vector(v), g.vector(to)))
 		}
 		if s.find(g, g.vector(v), probeWidth); len(s.near) == 0 || s.near[0].distance > 1.5*neighbour {
-			g.starts = append(g.starts, v)
+			g.entryPoints = append(g.entryPoints, v)
 		}
 	}
 }
@@ -244,7 +256,7 @@ func (g *Graph) AppendVertex(dst []byte, v uint32) []byte {
 	for _, f := range g.vector(v) {
 		dst = binary.LittleEndian.AppendUint32(dst, math.Float32bits(f))
 	}
-	dst = binary.LittleEndian.AppendUint32(dst, g.same[v])
+	dst = binary.LittleEndian.AppendUint32(dst, g.firstDuplicate[v])
 	if g.degrees != nil {
 		for _, e := range g.edgesOf(v) {
 			dst = binary.LittleEndian.AppendUint32(dst, e)
@@ -262,7 +274,7 @@ func (g *Graph) Load(b []byte) error {
 		g.vectors = append(g.vectors, math.Float32frombits(binary.LittleEndian.Uint32(b)))
 		b = b[4:]
 	}
-	g.same = append(g.same, binary.LittleEndian.Uint32(b))
+	g.firstDuplicate = append(g.firstDuplicate, binary.LittleEndian.Uint32(b))
 	b = b[4:]
 	g.degrees = append(g.degrees, uint8(len(b)/4))
 	g.stride = degreeMax
@@ -288,11 +300,11 @@ func (g *Graph) FinishLoad() error {
 				return errors.New("graph: edge to a nonexistent vertex")
 			}
 		}
-		first := g.same[v]
+		first := g.firstDuplicate[v]
 		if first == v {
 			continue
 		}
-		if first > v || g.same[first] != first {
+		if first > v || g.firstDuplicate[first] != first {
 			return fmt.Errorf("graph: vertex %d has an invalid duplicate reference to vertex %d", v, first)
 		}
 		last, some := lasts[first]
@@ -306,6 +318,6 @@ func (g *Graph) FinishLoad() error {
 			g.squares += float64(f) * float64(f)
 		}
 	}
-	g.chooseStarts()
+	g.chooseEntryPoints()
 	return nil
 }

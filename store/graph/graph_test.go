@@ -44,7 +44,7 @@ func clustered(r *rand.Rand, n, dimension int) (out [][]byte) {
 
 func build(t testing.TB, s Similarity, dimension int, all [][]byte) *Graph {
 	g := New(s, dimension)
-	g.few = fewTested
+	g.exhaustiveMax = fewTested
 	for _, v := range all {
 		if !g.Add(v) {
 			t.Fatalf("vector %x was refused", v)
@@ -54,7 +54,7 @@ func build(t testing.TB, s Similarity, dimension int, all [][]byte) *Graph {
 		t.Fatal(err)
 	}
 	loaded := New(s, dimension)
-	loaded.few = fewTested
+	loaded.exhaustiveMax = fewTested
 	var b []byte
 	for v := range uint32(g.Len()) {
 		b = g.AppendVertex(b[:0], v)

@@ -8,13 +8,14 @@ import (
 const (
 	// buildWidth is the number of candidates from which a new vertex chooses its edges.
 	buildWidth = 96
-	// searchWidth is the minimum beam width of a search.
+	// searchWidth is the minimum beam width of a search, which is the number of nearest candidates that it keeps.
 	searchWidth = 96
 	// startCount is the number of entry points from which a search begins.
 	startCount = 6
-	// spread is the squared pruning factor (alpha in Vamana). A candidate is dropped if it is this much closer to an
-	// already chosen neighbor than to the vertex, so that edges point in diverse directions.
-	spread = 1.2 * 1.2
+	// pruneFactor is the square of the parameter alpha of the Vamana algorithm. When the edges of a vertex are chosen,
+	// a candidate is dropped if an already chosen neighbor is closer to it than the vertex is, by this factor in
+	// squared distance. The edges thus point in diverse directions.
+	pruneFactor = 1.2 * 1.2
 )
 
 // Neighbor is a search result. A higher Score is more similar.
@@ -60,7 +61,7 @@ func (g *Graph) Search(to []byte, n, from, upTo int) (found []Neighbor, more boo
 		squares += float64(f) * float64(f)
 	}
 	some := upTo - from
-	each := some <= g.few || some < g.n && some*some <= 20*searchWidth*g.n
+	each := some <= g.exhaustiveMax || some < g.n && some*some <= 20*searchWidth*g.n
 	if each {
 		s.compare(g, n, from, upTo)
 	} else {
@@ -93,7 +94,7 @@ func (s *searcher) compare(g *Graph, width, from, upTo int) {
 // find runs a beam search for the vertices nearest to a vector.
 func (s *searcher) find(g *Graph, to []float32, width int) {
 	s.near = s.near[:0]
-	for _, v := range g.starts {
+	for _, v := range g.entryPoints {
 		s.offer(candidate{vertex: v, distance: distance(to, g.vector(v))}, startCount)
 	}
 	if len(s.seen) < g.n {
@@ -124,7 +125,8 @@ func (s *searcher) find(g *Graph, to []float32, width int) {
 	}
 }
 
-// offer inserts m if it is among the width nearest candidates, and returns its position.
+// offer inserts m into s.near, which holds the nearest candidates in order of distance, and at most width of them. It
+// returns the position of m, or len(s.near) if m is too far away to be kept.
 func (s *searcher) offer(m candidate, width int) int {
 	if len(s.near) >= width {
 		if m.distance >= s.near[len(s.near)-1].distance {
@@ -144,7 +146,7 @@ func (s *searcher) offer(m candidate, width int) int {
 
 // link connects v to its neighbors in both directions.
 func (s *searcher) link(g *Graph, v uint32) {
-	if len(g.starts) == 0 {
+	if len(g.entryPoints) == 0 {
 		return
 	}
 	s.find(g, g.vector(v), buildWidth)
@@ -174,7 +176,7 @@ func (s *searcher) choose(g *Graph, v uint32) []uint32 {
 	for i := range s.near {
 		m := &s.near[i]
 		if m.vertex == v || slices.ContainsFunc(s.ends, func(end uint32) bool {
-			return spread*distance(g.vector(end), g.vector(m.vertex)) <= m.distance
+			return pruneFactor*distance(g.vector(end), g.vector(m.vertex)) <= m.distance
 		}) {
 			continue
 		}

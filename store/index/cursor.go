@@ -14,9 +14,9 @@ import (
 )
 
 const (
-	// namedRowsMax is how many rows of a partition are read individually. If there are more candidates, the rest of the
-	// partition is scanned.
-	namedRowsMax = 256
+	// pointReadRowsMax is how many candidate rows of one partition are read individually, each with a slice of its own.
+	// If there are more candidates, the rest of the partition is scanned.
+	pointReadRowsMax = 256
 	// BufferedEntriesMax limits how many entries of a term range are held in memory. A single term's entries are
 	// already in token order, but entries from several terms must be buffered and sorted.
 	BufferedEntriesMax = 20_000
@@ -30,8 +30,9 @@ func (t *Set) For(c *row.Command) *Index {
 	return nil
 }
 
-// indexesFor returns up to n indexes that can serve a range read. It considers only predicates that replicas evaluate,
-// so that all replicas find the same rows. The order follows the predicates, of which the first is the most selective.
+// indexesFor returns up to n indexes that can serve a range read. They are in the order of the command's predicates,
+// the first of which is expected to be the most selective. Only predicates that the replicas evaluate are considered
+// (see row.Command.TestsOnReplica), so that all replicas look for the same rows.
 func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 	if c.Keys != nil || c.Filter.Reversed {
 		return nil
@@ -42,8 +43,10 @@ func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 			continue
 		}
 		for _, x := range t.All() {
-			// With several replicas and no lead predicate, the coordinator does not reread matching partitions. An
-			// index on a clustering column would then miss changes to the static row.
+			// If several replicas are read and the command has no lead predicate (see row.Command.LeadColumn), the
+			// coordinator merges the responses without reading the matching partitions again. Each replica must then
+			// return its static row itself. An index on a clustering column cannot be used, because it has no entry for
+			// a partition in which this replica has only a static row.
 			if !x.Serves(p) || x.OfClustering() && c.MultiReplica && c.LeadColumn() == nil && len(c.Table.Statics) > 0 {
 				continue
 			}
@@ -100,7 +103,7 @@ func (r *Cursor) allRows() *row.Filter {
 	return &row.Filter{Slices: row.AllRows(), Meter: r.from.Meter}
 }
 
-// entryFinder finds the entries that one index has for a read.
+// entryFinder finds the entries of one index that match a read's predicates. spans are the ranges of terms to look for.
 type entryFinder struct {
 	r     *Cursor
 	x     *Index
@@ -109,15 +112,16 @@ type entryFinder struct {
 
 func (r *Cursor) newEntryFinder(x *Index) *entryFinder {
 	f := &entryFinder{r: r, x: x, spans: x.Spans(r.from.Command.Predicates)}
-	if f.countsDeletions() {
+	if f.needsDeletions() {
 		f.spans = append(f.spans, Deleted())
 	}
 	return f
 }
 
-// countsDeletions reports whether partitions with deletions must be returned, too. This is needed if another replica
-// may still return a row that is deleted here, and the coordinator will not reread that row.
-func (f *entryFinder) countsDeletions() bool {
+// needsDeletions reports whether the read must also return the partitions that have a partition or range tombstone,
+// although they have no matching row here. Another replica may have missed the deletion and still return a deleted row.
+// If the coordinator does not read that row again from all replicas, it learns of the deletion only from this response.
+func (f *entryFinder) needsDeletions() bool {
 	return f.x.OfClustering() && f.r.from.Command.MultiReplica && f.r.from.Command.LeadColumn() == nil
 }
 
@@ -136,7 +140,9 @@ func (f *entryFinder) findEntries() (row.Partition, error) {
 	return row.Merge(false, parts...), nil
 }
 
-// entrySources returns the entries of each memtable and SSTable.
+// entrySources opens the matching entries in each memtable and SSTable, and returns iterators that are each in token
+// order. A memtable or SSTable that has no entries for the index is represented by a scan of its rows. The caller must
+// close the iterators, even after an error.
 func (f *entryFinder) entrySources() (parts []row.Partition, err error) {
 	r := f.r
 	filter := row.Filter{Slices: []row.Slice{f.x.From(r.from.Command.Start, r.from.Command.After)}, Meter: r.from.Meter}
@@ -212,8 +218,9 @@ func (s entriesOnDisk) scan(start, end row.Bound, f *row.Filter) row.Partitions 
 	return s.set.Range(start, end, f, s.o)
 }
 
-// appendEntries adds the entries of one source. Entries of single terms are already in token order and are appended to
-// parts. For term ranges, the source is added to the parameter all, which sorts the entries.
+// appendEntries opens the matching entries of one memtable or SSTable. The entries of a single term are already in
+// token order, so an iterator over them is appended to parts. The entries of a range of terms are not, so in that case
+// the source is registered with all, which later sorts the entries of all such sources together.
 func (f *entryFinder) appendEntries(
 	parts []row.Partition, all *sortedEntries, from entrySource, filter row.Filter,
 ) ([]row.Partition, error) {
@@ -227,7 +234,8 @@ func (f *entryFinder) appendEntries(
 			return parts, err
 		}
 		if s, ok := p.(sstable.Skipper); ok {
-			s.SkipBelow(f.r.firstToken(), math.MaxInt) // faster than letting the filter skip them
+			// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
+			s.SkipBelow(f.r.firstToken(), math.MaxInt)
 		}
 		if p != nil {
 			parts = append(parts, p)
@@ -288,8 +296,9 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	r.slices = r.slices[:0]
 	for r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
 		order := r.nextEntry.Order
-		byName = byName && len(order) > 0 // an empty order refers to the whole partition
-		if byName && len(r.slices) < namedRowsMax &&
+		// An entry without a clustering refers to the whole partition, so no rows can be left out.
+		byName = byName && len(order) > 0
+		if byName && len(r.slices) < pointReadRowsMax &&
 			slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
 			r.slices = append(r.slices, row.RowSlice(r.from.Command.Table, row.Clustering{Order: order}))
 		}
@@ -300,9 +309,9 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	if byName {
 		filter.Slices = r.slices
 	}
-	if byName && len(r.slices) == namedRowsMax {
-		last := r.slices[namedRowsMax-1]
-		filter.Slices = slices.Clip(r.slices[:namedRowsMax-1])
+	if byName && len(r.slices) == pointReadRowsMax {
+		last := r.slices[pointReadRowsMax-1]
+		filter.Slices = slices.Clip(r.slices[:pointReadRowsMax-1])
 		for _, s := range within {
 			if len(s.End) > 0 && bytes.Compare(s.End, last.Start) <= 0 {
 				continue

@@ -73,7 +73,8 @@ func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms in
 	return txn.Release()
 }
 
-// Open opens the entries of an SSTable of rows. If some are missing, it requests a Build.
+// Open opens the index entries that belong to f, one of the table's SSTables. If the entries of any index are missing,
+// it calls Storage.Wake, so that they get built.
 func (t *Set) Open(f *sstable.Table) {
 	missing := false
 	for _, x := range t.All() {
@@ -133,8 +134,8 @@ func (t *Set) Entries(f *sstable.Table, x *Index) *sstable.Table {
 	return nil
 }
 
-// Closed must be called when an SSTable of rows is closed. It closes the SSTable's entries, and deletes them if it is
-// obsolete.
+// Closed must be called when f, one of the table's SSTables, is closed. It closes the index entries that belong to f,
+// and deletes them if f is obsolete.
 func (t *Set) Closed(f *sstable.Table, obsolete bool) {
 	t.mu.Lock()
 	sets := t.entries[f]
@@ -222,7 +223,7 @@ func (t *Set) removeDroppedIndexes() {
 	isGone := func(name string) bool {
 		return !slices.ContainsFunc(all, func(x *Index) bool { return x.Name == name })
 	}
-	_ = t.closeEntries(isGone) // their files are removed next
+	_ = t.closeEntries(isGone) // Errors do not matter, because the files are removed next.
 	for _, dir := range t.dirs {
 		names, _ := t.storage.opts.FS.List(dir + "/" + DirName)
 		for _, name := range names {

@@ -19,7 +19,7 @@ type entryBuilder struct {
 	t    *Set
 	x    *Index
 	f    *sstable.Table
-	dir  string // holds the runs
+	dir  string // the temporary directory that holds the sorted runs
 	m    *memtable.Memtable
 	runs []*sstable.Table // sorted entries that did not fit into memory
 	keys int64            // terms in all runs

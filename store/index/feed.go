@@ -7,9 +7,10 @@ import (
 	"helenus/store/row"
 )
 
-// noTerm sorts before all terms. Every SSTable of entries contains it, so that the SSTable exists even if no row has a
-// value.
-var noTerm = []byte{0}
+// placeholderTerm is a reserved term that sorts before all real terms. Every SSTable of entries contains it. An empty
+// SSTable cannot be written, so without this term an SSTable whose rows have no indexed values would look as if its
+// entries had not been built yet.
+var placeholderTerm = []byte{0}
 
 // deletedTerm is a reserved term in indexes on clustering columns. Its entries list the partitions that have a
 // partition or range tombstone. Without them, a replica could not report that it has deleted a row that another replica
@@ -19,7 +20,8 @@ var deletedTerm = []byte{1}
 // feedMax is how many entries are buffered before they are emitted.
 const feedMax = 512
 
-// Feed derives entries from rows and emits them as updates of the index's table. It can be reused.
+// Feed derives the index entries from rows of the indexed table. It emits them as updates of the hidden table that
+// stores the entries (Index.Table). A Feed can be reused.
 type Feed struct {
 	x       *Index
 	to      func(u *row.Update) error
@@ -105,12 +107,13 @@ func (f *Feed) add(term, token, key, order []byte) {
 	f.n++
 }
 
-// Deleted returns the span of the partitions that have a partition or range tombstone.
+// Deleted returns the span that selects deletedTerm, whose entries list the partitions that have a partition or range
+// tombstone.
 func Deleted() Span { return Span{deletedTerm, deletedTerm} }
 
 // Mark emits the placeholder entry that every SSTable of entries has.
 func (f *Feed) Mark() error {
-	f.add(noTerm, f.token[:0], f.key[:0], nil)
+	f.add(placeholderTerm, f.token[:0], f.key[:0], nil)
 	return f.End()
 }
 
@@ -157,8 +160,9 @@ func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
 	return e, true
 }
 
-// From returns the slice of a term's entries that begins at the partition start. For an index on a regular column, a
-// non-nil after moves the beginning to that row of the partition.
+// From returns the slice that selects the entries of a term from the partition start onwards. after, if not nil, is the
+// Clustering.Order of a row in that partition. For an index on a regular column, the slice then begins at the entry of
+// that row.
 func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	if start.Open {
 		return row.Slice{}
@@ -167,7 +171,8 @@ func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	prefix := [][]byte{token}
 	if start.HasKey {
 		prefix = append(prefix, start.Key.Bytes)
-		// entries of other columns may refer to the whole partition
+		// In other kinds of index, an entry may refer to the whole partition. It sorts before the entries of the
+		// partition's rows and must not be skipped.
 		if after != nil && x.kind == schema.Regular {
 			prefix = append(prefix, after)
 		}

@@ -13,9 +13,9 @@ import (
 	"helenus/store/sstable"
 )
 
-// This file builds and caches the graphs of vector indexes. The graphs of an SSTable are stored like other index
-// entries, in an SSTable of their own. Each of its partitions is a vertex, whose row identifies the base row with the
-// vector.
+// This file builds and caches the nearest-neighbor graphs of vector indexes. The graphs for an SSTable are stored like
+// other index entries, in an SSTable of their own. Each partition of that SSTable is one vertex of a graph. Its only
+// row holds the encoded vertex, and its clustering identifies the row of the indexed table that has the vector.
 
 // segmentBytes is the approximate memory limit of one graph. An SSTable with more vectors gets several graphs.
 const segmentBytes = 128 << 20
@@ -27,7 +27,8 @@ func keyOfVertex(graph, vertex uint32) []byte {
 	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32([]byte{vertexKey}, graph), vertex)
 }
 
-// graphSegment is one graph, with the entry for each of its vertices, in token order.
+// graphSegment is one of the graphs of an SSTable. entries[i] identifies the row whose vector is vertex i. The vertices
+// are numbered in token order.
 type graphSegment struct {
 	graph   *graph.Graph
 	entries []Entry
@@ -53,7 +54,8 @@ func (s *graphSegment) bytes() int64 {
 	return n
 }
 
-// vertexWriter reads the rows of an SSTable, builds graphs of their vectors, and returns the vertices as partitions.
+// vertexWriter supplies the partitions of an SSTable of graphs. It reads the rows of the indexed SSTable, builds one
+// graph of their vectors at a time, and returns each vertex as a partition.
 type vertexWriter struct {
 	ctx  context.Context
 	t    *Set
@@ -110,8 +112,8 @@ func (v *vertexWriter) buildGraph() (err error) {
 		return err
 	}
 	v.next = 0
-	room := int(segmentBytes / graph.VertexBytes(v.x.Vectors.Dimension))
-	for v.segment.graph.Len() < room {
+	verticesMax := int(segmentBytes / graph.VertexBytes(v.x.Vectors.Dimension))
+	for v.segment.graph.Len() < verticesMax {
 		value, err := v.rows.next()
 		if err != nil {
 			return err
@@ -148,10 +150,10 @@ func (v *vertexWriter) vertexRow(key []byte, e Entry, vertex []byte) row.Partiti
 
 // vertexPartition is a partition with one row.
 type vertexPartition struct {
-	key   row.Key
-	row   row.Row
-	u     row.Unfiltered
-	given bool
+	key      row.Key
+	row      row.Row
+	u        row.Unfiltered
+	returned bool
 }
 
 // Key implements row.Partition.
@@ -168,10 +170,10 @@ func (p *vertexPartition) Close() error { return nil }
 
 // Next implements row.Partition.
 func (p *vertexPartition) Next() (*row.Unfiltered, error) {
-	if p.given {
+	if p.returned {
 		return nil, nil
 	}
-	p.given, p.u = true, row.Unfiltered{Row: &p.row}
+	p.returned, p.u = true, row.Unfiltered{Row: &p.row}
 	return &p.u, nil
 }
 
@@ -259,7 +261,7 @@ func (g *graphCache) get(of segmentID, x *Index) (*graphSegment, error) {
 func (g *graphCache) keepWithinBudget(of segmentID, h *cachedSegment) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.held[of] != h { // forgotten during the load
+	if g.held[of] != h { // forget has removed the graph while it was loading
 		return
 	}
 	if h.err != nil {
@@ -306,7 +308,8 @@ func (g *graphCache) forget(set *sstable.Table) {
 	}
 }
 
-// verticesIn returns the half-open interval of vertices whose partitions lie in a range.
+// verticesIn returns the vertices [from, upTo) whose partitions lie in a key range. afterStart and beforeEnd compare a
+// key with the two ends of the range.
 func (s *graphSegment) verticesIn(afterStart, beforeEnd func(k row.Key) bool) (from, upTo int) {
 	at := func(is func(row.Key) bool) int {
 		i, _ := slices.BinarySearchFunc(s.entries, true, func(e Entry, _ bool) int {

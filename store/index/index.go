@@ -31,8 +31,8 @@ const termMax = 1 << 10
 
 // Index is a secondary index of one column.
 type Index struct {
-	// Name is the name of the index's directory. It differs if the index is recreated on another column or with other
-	// options.
+	// Name is the name of the directory that holds the index's entries. It includes a hash of the column and the
+	// options, so an index that is recreated with the same name but another definition does not reuse the old entries.
 	Name string
 	// Declared is the index as it was declared.
 	Declared schema.Index
@@ -42,7 +42,7 @@ type Index struct {
 	Vectors *Vectors
 	column  schema.ColumnID
 	kind    schema.ColumnKind
-	at      int // the position of a key column
+	at      int // the column's position in the partition key or clustering, if it is a key column
 	part    string
 	types   []*types.Type // types of the values that make up a term
 	frozen  *types.Type   // for a frozen collection whose elements are indexed, its type; otherwise nil
@@ -89,7 +89,7 @@ func New(t *schema.Table, x *schema.Index) *Index {
 	}
 	if x.IsSASI() {
 		i.likes = &likes{SASI: x.SASI(col.Type)}
-		i.likes.endings = i.likes.Mode == "CONTAINS"
+		i.likes.indexSuffixes = i.likes.Mode == "CONTAINS"
 		fmt.Fprintf(h, " like %s %+v", i.likes.Mode, i.likes.Analysis)
 	}
 	i.Name = fmt.Sprintf("%s-%016x", x.Name, h.Sum64())
@@ -97,7 +97,9 @@ func New(t *schema.Table, x *schema.Index) *Index {
 	return i
 }
 
-// table is the definition of the entries of one index.
+// table returns the definition of the hidden table that holds the entries of one index. Its partition key is the term.
+// Its clustering columns are the token, the partition key and the clustering of the indexed row, so the entries of one
+// term are in token order.
 func table(of *schema.Table, name string, id uint64, vectors bool) *schema.Table {
 	t := &schema.Table{ID: of.ID, Keyspace: of.Keyspace, Name: name, Options: schema.DefaultOptions(), NextColumnID: 4}
 	binary.BigEndian.PutUint64(t.ID[8:], id)
@@ -129,7 +131,7 @@ func (x *Index) Serves(p *row.Predicate) bool {
 		return false
 	}
 	switch {
-	case x.ofTexts():
+	case x.hasTextTerms():
 		return *p.Column.Analysis() == x.likes.Analysis && x.servesText(p)
 	case p.Op == row.Like:
 		return false
@@ -145,24 +147,26 @@ func (x *Index) Serves(p *row.Predicate) bool {
 	return x.part == "" || x.part == "full"
 }
 
-// term appends the term of some values.
+// term appends to dst the term for an indexed value, normalized and truncated to termMax. values has one element, or a
+// key and a value for an index on map entries.
 func (x *Index) term(dst []byte, values ...[]byte) []byte {
 	from := len(dst)
 	if x.folds != 0 {
-		values = [][]byte{x.folds.Fold(values[0])} // entries of maps are not folded
+		// There is only one value here, because indexes on map entries do not normalize text.
+		values = [][]byte{x.folds.Fold(values[0])}
 	}
-	dst = x.whole(dst, values...)
+	dst = x.fullTerm(dst, values...)
 	return dst[:min(len(dst), from+termMax)]
 }
 
-// whole appends the untruncated term of some values.
-func (x *Index) whole(dst []byte, values ...[]byte) []byte {
+// fullTerm appends the untruncated term of some values.
+func (x *Index) fullTerm(dst []byte, values ...[]byte) []byte {
 	return types.AppendClustering(dst, x.types, nil, values)
 }
 
-// eachOf calls found for the terms of one value.
+// eachOf calls found for each term of one column value. It builds the terms in scratch, and returns scratch for reuse.
 func (x *Index) eachOf(v, scratch []byte, found func(term []byte) error) ([]byte, error) {
-	if x.ofTexts() {
+	if x.hasTextTerms() {
 		return x.eachOfText(v, scratch, found)
 	}
 	if x.frozen != nil {
@@ -200,8 +204,9 @@ func (x *Index) eachOfFrozen(collection, scratch []byte, found func(term []byte)
 // Span is an inclusive range of terms. A nil end is unbounded.
 type Span struct{ From, To []byte }
 
-// Spans returns the terms of the rows that may satisfy all predicates. If the index serves several, it uses the first
-// equality or LIKE predicate, or else the intersection of the ranges.
+// Spans returns the ranges of terms whose entries include all rows that may satisfy the predicates. If the index serves
+// several of the predicates, Spans uses the first equality or LIKE predicate. If there is none, it returns the
+// intersection of the range predicates.
 func (x *Index) Spans(ps []row.Predicate) (out []Span) {
 	common, some := Span{}, false
 	for i := range ps {
@@ -209,7 +214,7 @@ func (x *Index) Spans(ps []row.Predicate) (out []Span) {
 		if !x.Serves(p) {
 			continue
 		}
-		if x.ofTexts() {
+		if x.hasTextTerms() {
 			return x.likeSpans(p)
 		}
 		if p.Op == row.Equal || p.Op == row.Contains || p.Op == row.ContainsKey {

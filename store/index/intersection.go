@@ -13,18 +13,18 @@ import (
 const (
 	// indexesPerReadMax is how many indexes one read uses.
 	indexesPerReadMax = 3
-	// sampleEntries is how many entries of a source are sampled to estimate its size. Tokens are uniformly distributed,
-	// so the distance covered gives the density.
+	// sampleEntries is how many entries of a memtable or SSTable are read to estimate how many it has. Tokens are
+	// uniformly distributed, so the token distance that the sample covers gives the number of entries per token.
 	sampleEntries = 64
-	// The cost model: reading a row costs as much as reading entriesPerRowRead entries, and reading an entry as much as
-	// skipping skipsPerEntry entries in an SSTable.
+	// These constants are the cost model for choosing indexes. Reading one row costs as much as reading
+	// entriesPerRowRead entries. Reading one entry costs as much as skipping skipsPerEntry entries in an SSTable.
 	entriesPerRowRead = 16
 	skipsPerEntry     = 16
 )
 
-// findEntries returns the entries of candidate rows. If several indexes can serve the read, their entries are
-// intersected, led by the most selective one. An index with very many entries is left out, because filtering the rows
-// is cheaper.
+// findEntries returns the entries of the rows that may match the read, or nil if there are none. If several indexes can
+// serve the read, it returns the intersection of their entries. An index that has far more matching entries than the
+// most selective one is left out, because reading and filtering the rows is cheaper than going through its entries.
 func (r *Cursor) findEntries() (row.Partition, error) {
 	var single []*entryFinder
 	for _, x := range r.t.indexesFor(r.from.Command, indexesPerReadMax) {
@@ -71,7 +71,7 @@ func chooseIndexes(all []*entryFinder) ([]*entryFinder, error) {
 	}
 	used := []*entryFinder{all[lead]}
 	for i, f := range all {
-		if i != lead && !all[lead].x.OfPartitions() && !f.x.OfPartitions() && !f.countsDeletions() &&
+		if i != lead && !all[lead].x.OfPartitions() && !f.x.OfPartitions() && !f.needsDeletions() &&
 			work[i] < entries[lead]*entriesPerRowRead {
 			used = append(used, f)
 		}
@@ -85,8 +85,9 @@ func (f *entryFinder) hasExactTerms() bool {
 	return !slices.ContainsFunc(f.spans, func(s Span) bool { return !s.Exact() })
 }
 
-// estimate returns the approximate number of entries per token, and the cost of iterating over them in units of entries
-// read. Both are infinite if rows must be scanned.
+// estimate samples the matching entries of the index. It returns the approximate number of entries per token, and the
+// cost per token of iterating over them, where reading one entry costs 1. Both are infinite if some memtable or SSTable
+// has no entries, so that its rows would have to be scanned.
 func (f *entryFinder) estimate() (entries, work float64, err error) {
 	list, err := f.entryList()
 	defer func() { err = errors.Join(err, list.close()) }()
@@ -125,7 +126,7 @@ type entryCursor struct {
 	ended   bool
 }
 
-// read makes the next entry the head, unless there is none.
+// read advances head to the next entry. At the end of the entries it leaves head nil and sets ended.
 func (c *entryCursor) read() error {
 	for c.head = nil; c.head == nil && !c.ended; {
 		u, err := c.source.Next()
@@ -170,7 +171,7 @@ func (c *entryCursor) seekToken(least uint64) (uint64, error) {
 	return c.token, nil
 }
 
-// entryList is the entries of one index.
+// entryList holds the matching entries of one index, as one cursor for each of its sources.
 type entryList []entryCursor
 
 func (f *entryFinder) entryList() (entryList, error) {
@@ -248,7 +249,8 @@ func (c *intersection) Next() (*row.Unfiltered, error) {
 				break
 			}
 			if i == len(c.lists)-1 {
-				c.order = append(c.order, 0) // the immediate successor
+				// Appending a zero byte gives the smallest order that is greater than this entry's.
+				c.order = append(c.order, 0)
 				return first.head, nil
 			}
 		}

@@ -10,25 +10,27 @@ import (
 )
 
 const (
-	// endingMax is the length in bytes at which suffix terms are truncated.
-	endingMax = 24
-	// endingsMax is the length of the longest text whose suffixes are indexed.
-	endingsMax = 1 << 10
+	// suffixBytesMax is the length in bytes at which terms are truncated in an index that includes suffixes. A text has
+	// as many suffixes as characters, so they must be short.
+	suffixBytesMax = 24
+	// suffixedTextBytesMax is the length of the longest text whose suffixes are indexed.
+	suffixedTextBytesMax = 1 << 10
 )
 
-// longTerm is a reserved term whose entries list the rows with a text longer than endingsMax. Every substring search
-// reads all of these rows.
+// longTerm is a reserved term whose entries list the rows with a text longer than suffixedTextBytesMax. Every substring
+// search reads all of these rows.
 var longTerm = []byte{2}
 
-// likes configures an index that serves LIKE. Its terms are the analyzer's output. With endings set (mode CONTAINS),
-// every suffix of a term is indexed, too, so that a substring search becomes a prefix search.
+// likes configures an index that serves LIKE (a SASI index in Cassandra). Its terms are the output of the index's text
+// analyzer. If indexSuffixes is set, as it is in mode CONTAINS, every suffix of a term is indexed too. A search for a
+// substring then becomes a search for the suffixes that begin with it.
 type likes struct {
 	schema.SASI
-	endings bool
+	indexSuffixes bool
 }
 
-// ofTexts reports whether the index has analyzed text terms, as LIKE needs.
-func (x *Index) ofTexts() bool { return x.likes != nil && x.likes.Texts }
+// hasTextTerms reports whether the index has analyzed text terms, as LIKE needs.
+func (x *Index) hasTextTerms() bool { return x.likes != nil && x.likes.Texts }
 
 // servesText does the work of Serves for an index with analyzed text terms.
 func (x *Index) servesText(p *row.Predicate) bool {
@@ -37,7 +39,7 @@ func (x *Index) servesText(p *row.Predicate) bool {
 	}
 	if p.Op == row.Like {
 		pattern := fold.ParsePattern(p.Values[0])
-		return x.likes.endings || !pattern.Leading
+		return x.likes.indexSuffixes || !pattern.Leading
 	}
 	return p.Op == row.Equal && x.likes.Split == fold.Whole
 }
@@ -45,11 +47,11 @@ func (x *Index) servesText(p *row.Predicate) bool {
 // likeTerm appends the term of a text that has been analysed.
 func (x *Index) likeTerm(dst, text []byte) []byte {
 	longest := termMax
-	if x.likes.endings {
-		longest = endingMax
+	if x.likes.indexSuffixes {
+		longest = suffixBytesMax
 	}
 	from := len(dst)
-	dst = x.whole(dst, text)
+	dst = x.fullTerm(dst, text)
 	return dst[:min(len(dst), from+longest)]
 }
 
@@ -61,11 +63,11 @@ func (x *Index) eachOfText(text, scratch []byte, found func(term []byte) error) 
 		err = found(scratch)
 		return err == nil
 	}
-	if x.likes.endings && len(text) > endingsMax {
+	if x.likes.indexSuffixes && len(text) > suffixedTextBytesMax {
 		return scratch, found(longTerm)
 	}
 	x.likes.Terms(text, func(term []byte) bool {
-		if !one(term) || !x.likes.endings {
+		if !one(term) || !x.likes.indexSuffixes {
 			return err == nil
 		}
 		for len(term) > 0 {
@@ -85,7 +87,8 @@ func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
 	if p.Op == row.Like {
 		pattern = fold.ParsePattern(p.Values[0])
 	}
-	var longest []byte // a matching row has every term of the pattern, so search for the longest only
+	// A matching row has every term of the pattern, so it is enough to search for the longest one.
+	var longest []byte
 	some := false
 	x.likes.Terms(pattern.Text, func(text []byte) bool {
 		if !some || len(text) > len(longest) {
@@ -102,7 +105,7 @@ func (x *Index) likeSpans(p *row.Predicate) (out []Span) {
 		t := x.likeTerm(nil, longest)
 		out = append(out, Span{t, t})
 	}
-	if x.likes.endings {
+	if x.likes.indexSuffixes {
 		out = append(out, Span{longTerm, longTerm})
 	}
 	return out

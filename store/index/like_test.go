@@ -75,8 +75,8 @@ func TestLikeMissesNothing(t *testing.T) {
 // TestLongTexts: texts with too many parts are found by one entry.
 func TestLongTexts(t *testing.T) {
 	x := &Index{types: []*types.Type{types.Native(types.Text)},
-		likes: &likes{SASI: schema.SASI{Mode: "CONTAINS", Texts: true}, endings: true}}
-	for n, want := range map[int]int{3: 3, endingsMax: endingsMax, endingsMax + 1: 1} {
+		likes: &likes{SASI: schema.SASI{Mode: "CONTAINS", Texts: true}, indexSuffixes: true}}
+	for n, want := range map[int]int{3: 3, suffixedTextBytesMax: suffixedTextBytesMax, suffixedTextBytesMax + 1: 1} {
 		terms := 0
 		if _, err := x.eachOfText([]byte(strings.Repeat("a", n)), nil,
 			func([]byte) error { terms++; return nil }); err != nil || terms != want {

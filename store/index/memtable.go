@@ -15,14 +15,15 @@ type Memtable struct {
 	entries map[string]*memtable.Memtable // by Index.Name
 }
 
-// Unindexed returns a Memtable for rows that covers no index.
+// Unindexed returns a Memtable that has no entries for any index, so that index reads scan the given rows instead.
 func Unindexed(rows *memtable.Memtable) Memtable { return Memtable{rows: rows} }
 
 // NewMemtable returns a Memtable for rows, which must be empty. The caller holds one reference.
 func (t *Set) NewMemtable(rows *memtable.Memtable) Memtable {
 	g, o := Memtable{rows: rows, entries: map[string]*memtable.Memtable{}}, &t.storage.opts
 	for _, x := range t.All() {
-		if x.Vectors == nil { // vectors in memory are searched exhaustively
+		// A vector index has no entries in memory; a search compares all vectors in the memtable.
+		if x.Vectors == nil {
 			g.indexes = append(g.indexes, x)
 			g.entries[x.Name] = memtable.New(memtable.Options{
 				Partitioner: Partitioner{},

@@ -14,17 +14,19 @@ import (
 )
 
 const (
-	// fewMatching applies when another index selects the rows of a vector search. Up to this many rows are ranked
-	// exhaustively. If more rows match, the graphs are searched instead.
-	fewMatching = 1000
+	// exhaustiveRowsMax applies to a vector search that has a further predicate with an index of its own. If at most
+	// this many rows match that predicate, the search compares all of their vectors. If more rows match, it uses the
+	// graphs instead.
+	exhaustiveRowsMax = 1000
 	// candidatesMax limits the candidates taken from each graph. If they are not enough, all rows are ranked
 	// exhaustively.
 	candidatesMax = 1 << 14
 )
 
-// nearestSearch finds the rows whose vectors are most similar to a given one. Graphs give candidates; memtables and
-// SSTables without a graph are compared row by row. Then the rows themselves are read, because a vector may have been
-// overwritten, and a row may be deleted or not match the other predicates.
+// nearestSearch finds the rows whose vectors are most similar to a given vector. It first collects candidates, by
+// searching the graphs of the SSTables and by comparing every vector in the memtables and in SSTables that have no
+// graph yet. It then reads the row of each candidate, because the vector may have been overwritten, or the row may be
+// deleted or fail the other predicates.
 type nearestSearch struct {
 	t          *Set
 	from       Source
@@ -84,7 +86,7 @@ func (n *nearestSearch) findNearest() error {
 	all := *n.c
 	all.Nearest, all.Limits = nil, row.Limits{}
 	if n.t.For(&all) != nil {
-		if whole, err := n.rankRows(&all, fewMatching); whole || err != nil {
+		if whole, err := n.rankRows(&all, exhaustiveRowsMax); whole || err != nil {
 			return err
 		}
 	}
@@ -132,7 +134,8 @@ func (n *nearestSearch) rankRow(e Entry) error {
 	return err
 }
 
-// rankRows reads rows and keeps the best. whole is false if there are more than rowsMax.
+// rankRows runs the read c and adds the most similar of its rows to n.best. If rowsMax is not 0 and the read has more
+// rows than that, rankRows stops early and returns whole = false.
 func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err error) {
 	ps, err := n.read(c)
 	if err != nil {
@@ -210,7 +213,8 @@ func VectorOf(t *schema.Table, col *schema.Column, p row.Partition, r *row.Row, 
 	return nil
 }
 
-// candidates are the rows that the memtables and SSTables suggest as the most similar.
+// candidates collects the vectors from each memtable and SSTable that are most similar to the one searched for. Their
+// rows have not been read yet, so a candidate may be out of date.
 type candidates struct {
 	n      *nearestSearch
 	wanted int // candidates per source
@@ -244,7 +248,8 @@ func (c *candidates) collect() error {
 	return nil
 }
 
-// addFound adds the candidates of one source, the most similar first.
+// addFound adds the candidates from one memtable, SSTable or graph, which must be sorted with the most similar first.
+// more says whether that source has further candidates.
 func (c *candidates) addFound(found []ranked, more bool) {
 	if len(found) > 0 && more {
 		if last := found[len(found)-1].score; !c.more || last > c.least {

@@ -55,11 +55,11 @@ func (l *rowScan) Next() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// nextMatch returns the order of the partition's next matching row, or nil at the end of the partition. If the read
-// must also return deletions (see countsDeletions), nextMatch only checks whether the partition has a match or a
-// deletion, and records that in the field whole.
+// nextMatch returns the Clustering.Order of the partition's next matching row, or nil at the end of the partition. If
+// the read must also return deletions (see needsDeletions), nextMatch always returns nil. It then sets l.whole if the
+// partition has a matching row or a deletion, so that one entry is produced for the whole partition.
 func (l *rowScan) nextMatch() ([]byte, error) {
-	counts := l.f.countsDeletions()
+	counts := l.f.needsDeletions()
 	l.whole = counts && !l.p.Deletion().IsLive()
 	for !l.whole {
 		u, err := l.p.Next()

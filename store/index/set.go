@@ -79,8 +79,9 @@ type Set struct {
 
 	buildMutex lock.Mutex // held during Build
 
-	mu      sync.Mutex                                   // guards entries
-	entries map[*sstable.Table]map[string]*sstable.Table // by SSTable of rows and Index.Name
+	mu sync.Mutex // guards entries
+	// entries holds the open SSTables of entries. Its keys are the table's SSTable that they index, and Index.Name.
+	entries map[*sstable.Table]map[string]*sstable.Table
 }
 
 // NewSet returns the indexes of a table that is stored in dirs. newTxnID returns unique ids for SSTable transactions.

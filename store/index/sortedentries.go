@@ -17,16 +17,18 @@ type sortedEntries struct {
 	from   []entrySource
 	filter row.Filter // selects the entries that have not been returned yet
 
-	arena row.Arena
-	rows  []row.Clustering // sorted, except for those that were just added
-	next  int
-	isCut bool // there are entries after the last one in rows
-	out   row.Row
-	u     row.Unfiltered
+	arena     row.Arena
+	rows      []row.Clustering // sorted, except for those that were just added
+	next      int
+	truncated bool // there are entries after the last one in rows
+	out       row.Row
+	u         row.Unfiltered
 }
 
+// collect reads the matching entries of all sources that c.filter still selects, and keeps the first BufferedEntriesMax
+// of them in token order.
 func (c *sortedEntries) collect() error {
-	c.arena, c.rows, c.next, c.isCut = row.Arena{}, c.rows[:0], 0, false
+	c.arena, c.rows, c.next, c.truncated = row.Arena{}, c.rows[:0], 0, false
 	for _, from := range c.from {
 		for i := range c.spans {
 			if err := c.collectSpan(from, &c.spans[i]); err != nil {
@@ -68,7 +70,7 @@ func (c *sortedEntries) collectTerm(p row.Partition) error {
 			continue
 		}
 		at := u.Row.Clustering
-		if c.isCut && bytes.Compare(at.Order, c.rows[BufferedEntriesMax-1].Order) >= 0 {
+		if c.truncated && bytes.Compare(at.Order, c.rows[BufferedEntriesMax-1].Order) >= 0 {
 			return nil // the rest of this term sorts after the buffer, too
 		}
 		c.rows = append(c.rows, row.Clustering{Order: c.arena.Bytes(at.Order), Values: c.arena.Bytes(at.Values)})
@@ -85,7 +87,7 @@ func (c *sortedEntries) sort() {
 	if len(c.rows) <= BufferedEntriesMax {
 		return
 	}
-	c.isCut = true
+	c.truncated = true
 	kept := row.Arena{}
 	for i := range c.rows[:BufferedEntriesMax] {
 		r := &c.rows[i]
@@ -101,7 +103,7 @@ func (c *sortedEntries) Close() error { return nil }
 // Next implements row.Partition.
 func (c *sortedEntries) Next() (*row.Unfiltered, error) {
 	if c.next == len(c.rows) {
-		if !c.isCut {
+		if !c.truncated {
 			return nil, nil
 		}
 		last := bytes.Clone(c.rows[len(c.rows)-1].Order)

@@ -38,7 +38,7 @@ func (t *Set) Stats(files []*sstable.Table) (out []Stats) {
 			stats.Files = append(stats.Files,
 				FileStats{Name: f.Path(), Version: string(f.Descriptor().Version), Rows: f.Meta().Rows,
 					FileBytes: f.Bytes(), EntryBytes: set.Bytes(), First: f.FirstKey(), Last: f.LastKey()})
-			_ = set.Unref() // the Set holds another reference
+			_ = set.Unref() // This cannot close the entries, because the Set holds another reference.
 		}
 		out = append(out, stats)
 	}

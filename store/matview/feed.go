@@ -40,7 +40,8 @@ type Feed struct {
 	pieceBytesMax int
 }
 
-// Reset starts on the encoded update b of table base. now is in Unix seconds.
+// Reset prepares the Feed for the encoded update b of the table base, whose materialized views are views. now is in
+// Unix seconds.
 func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p token.Partitioner, now int64) error {
 	f.base, f.views, f.now = base, views, now
 	f.arena.Reset()
@@ -49,11 +50,11 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 	}
 	f.keys[0] = f.update.Key()
 	f.command = row.Command{Table: base, Now: now, Keys: f.keys[:]}
-	return f.touched()
+	return f.setAffectedSlices()
 }
 
-// touched sets the command's slices to the rows that the update affects.
-func (f *Feed) touched() error {
+// setAffectedSlices sets the command's slices to the rows that the update affects.
+func (f *Feed) setAffectedSlices() error {
 	var slices []row.Slice
 	for {
 		u, err := f.update.Next()
@@ -83,8 +84,9 @@ func (f *Feed) touched() error {
 	return nil
 }
 
-// Command returns the read for the rows that the update affects, or nil if there are none. Every kind of view needs
-// this read, because an earlier range deletion may shadow a row that no view has seen yet.
+// Command returns the read that fetches the existing base rows that the update affects, or nil if it affects none. The
+// read is needed even for a view that has the same primary key columns as the base table. A written row may already be
+// shadowed by an earlier range deletion, which the view does not know about if the row did not exist at that time.
 func (f *Feed) Command() *row.Command {
 	if len(f.command.Filter.Slices) == 0 {
 		return nil
@@ -92,7 +94,8 @@ func (f *Feed) Command() *row.Command {
 	return &f.command
 }
 
-// version is a buffered partition: either the existing data or the update.
+// version is a base partition that has been copied into memory: either the data that existed before the update, or the
+// update itself. build walks the two versions side by side in clustering order.
 type version struct {
 	deletion row.Deletion
 	rows     []row.Row
@@ -133,13 +136,14 @@ func (v *version) order() (order []byte, ok bool) {
 	return v.rows[v.next].Clustering.Order, true
 }
 
-// at returns the row with the given order, or nil, and the partition or range deletion that covers it.
+// at advances to the given Clustering.Order, which must not decrease between calls. It returns the row with that order,
+// or nil if there is none, and the newest partition or range deletion that covers the position.
 func (v *version) at(order []byte) (*row.Row, row.Deletion) {
 	for v.marker < len(v.markers) && bytes.Compare(v.markers[v.marker].Bound.Order, order) < 0 {
 		v.open = v.markers[v.marker].After
 		v.marker++
 	}
-	around := stronger(v.deletion, v.open)
+	around := newerDeletion(v.deletion, v.open)
 	if v.next == len(v.rows) || !bytes.Equal(v.rows[v.next].Clustering.Order, order) {
 		return nil, around
 	}
@@ -147,7 +151,7 @@ func (v *version) at(order []byte) (*row.Row, row.Deletion) {
 	return &v.rows[v.next-1], around
 }
 
-func stronger(a, b row.Deletion) row.Deletion {
+func newerDeletion(a, b row.Deletion) row.Deletion {
 	if b.Supersedes(a) {
 		return b
 	}
@@ -157,31 +161,32 @@ func stronger(a, b row.Deletion) row.Deletion {
 // Append appends the mutation that updates the views, or nothing if they do not change. ps is the result of Command, or
 // nil if Command returned nil. Append may be called repeatedly.
 func (f *Feed) Append(dst []byte, ps row.Partitions) ([]byte, error) {
-	if err := f.build(ps, math.MaxInt/rowPieces); err != nil || f.builder.Len() == 0 {
+	if err := f.build(ps, math.MaxInt/rowSplitFactor); err != nil || f.builder.Len() == 0 {
 		return dst, err
 	}
 	return f.builder.Finish(dst), nil
 }
 
-// Pieces is like Append, but splits the changes into mutations of about bytesMax, which may be applied in any order. A
-// row is split only if it exceeds eight times that size. A cell is never split.
+// Pieces is like Append, but splits the view updates into several mutations of about bytesMax each, which may be
+// applied in any order. A row is split across mutations only if it is larger than eight times bytesMax. A cell is never
+// split.
 func (f *Feed) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	if err := f.build(ps, bytesMax); err != nil {
 		return nil, err
 	}
-	f.cut()
+	f.finishPiece()
 	return f.pieces, nil
 }
 
 const (
-	rowPieces = 8
-	// Estimates of the encoding beyond keys and values.
+	rowSplitFactor = 8
+	// These estimate how many bytes the encoding of a row and of a cell takes in addition to its keys and values.
 	rowOverheadBytes  = 64
 	cellOverheadBytes = 24
 )
 
-// cut ends the current piece.
-func (f *Feed) cut() {
+// finishPiece moves the updates in the builder to f.pieces as one mutation, and starts the next mutation.
+func (f *Feed) finishPiece() {
 	if f.builder.Len() > 0 {
 		f.pieces = append(f.pieces, f.builder.Finish(nil))
 	}
@@ -189,7 +194,8 @@ func (f *Feed) cut() {
 	f.builtBytes = 0
 }
 
-// build computes the changes. The last piece is left in the builder.
+// build computes the view updates from the update and the existing rows in ps. It appends a mutation to f.pieces
+// whenever pieceBytesMax is reached, and leaves the remaining updates in f.builder.
 func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 	f.pieces, f.builtBytes, f.pieceBytesMax = nil, 0, pieceBytesMax
 	f.existing.reset()
@@ -224,7 +230,7 @@ func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 
 // change is the change to one row.
 type change struct {
-	existing, written, now *row.Row     // before, in and after the update; nil if absent
+	existing, written, now *row.Row     // the row before the update, in the update, and after it; nil if absent
 	deletion               row.Deletion // the newest deletion that covers the row after the update
 }
 
@@ -234,13 +240,13 @@ func (f *Feed) row(order []byte) error {
 	var around, by row.Deletion
 	c.existing, around = f.existing.at(order)
 	c.written, by = f.written.at(order)
-	c.deletion = stronger(around, by)
+	c.deletion = newerDeletion(around, by)
 	var both [2]*row.Row
 	some := both[:0]
 	for _, r := range []*row.Row{c.existing, c.written} {
 		if r != nil {
 			some = append(some, r)
-			c.deletion = stronger(c.deletion, r.Deletion)
+			c.deletion = newerDeletion(c.deletion, r.Deletion)
 		}
 	}
 	c.now = f.merger.Merge(some, c.deletion)
@@ -262,11 +268,13 @@ func (f *Feed) row(order []byte) error {
 	return nil
 }
 
-// selects tests the view's conditions, which are all on columns of the base table's key.
+// selects reports whether the current base row satisfies the WHERE clause of view v. Apart from IS NOT NULL, the clause
+// restricts only columns of the base table's primary key.
 func (f *Feed) selects(v *schema.Table) bool {
 	for rest := v.View.Where; len(rest) > 0; {
 		var relation []schema.Condition
-		if relation, rest = schema.FirstRelation(rest); relation[0].Operator != schema.IsNotNull && !f.holds(relation) {
+		if relation, rest = schema.FirstRelation(rest); relation[0].Operator != schema.IsNotNull &&
+			!f.satisfies(relation) {
 			return false
 		}
 	}
@@ -282,8 +290,9 @@ var operators = map[string]row.Operator{
 	">=": row.GreaterOrEqual,
 }
 
-// holds evaluates one relation. A multi-column relation compares lexicographically.
-func (f *Feed) holds(relation []schema.Condition) bool {
+// satisfies reports whether the current base row satisfies one relation of a view's WHERE clause. A relation on several
+// columns, such as (a, b) > (1, 2), compares them lexicographically.
+func (f *Feed) satisfies(relation []schema.Condition) bool {
 	for i := range relation[0].Values {
 		order := 0
 		for at := 0; at < len(relation) && order == 0; at++ {
@@ -297,8 +306,8 @@ func (f *Feed) holds(relation []schema.Condition) bool {
 	return false
 }
 
-// component returns the value of a view key column. added is the value to use if col is a regular column in the base
-// table.
+// component returns the current base row's value for col, a column of the base table that is part of a view's primary
+// key. If col is a regular column in the base table, it returns added.
 func (f *Feed) component(col *schema.Column, added []byte) []byte {
 	switch col.Kind {
 	case schema.PartitionKey:
@@ -324,7 +333,7 @@ func (f *Feed) begin(v *schema.Table, added []byte) bool {
 		f.key = append(f.key, f.arena.Bytes(f.component(f.base.Column(col.Name), added)))
 	}
 	if f.builtBytes >= f.pieceBytesMax {
-		f.cut()
+		f.finishPiece()
 	}
 	f.partitionKey = key
 	f.beginRow(v)
@@ -356,9 +365,12 @@ func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 	f.builder.EndRow()
 }
 
-// updateAddedKey updates a view whose primary key includes a regular column of the base table. That column's cell
-// becomes the view row's marker. The row is always written with all its columns, because a newer marker replaces
-// everything written with an older one (see row.Row.Whole).
+// updateAddedKey updates a view whose primary key includes a regular column of the base table, called the added column.
+// The view row takes its liveness (its row marker) from the timestamp and TTL of that column's cell. If the column's
+// value has changed, the view row for the old value is marked as dead.
+//
+// The view row is always written with all of its columns, because in such a view a row with a newer marker replaces
+// everything that was written with an older one (see row.Row.Whole).
 func (f *Feed) updateAddedKey(v *schema.Table, c *change) {
 	added := int32(f.base.Column(v.View.Added).Position)
 	var at []byte // the key value of the view row; nil if there is no such row
@@ -374,7 +386,7 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) {
 		f.builder.EndRow()
 	}
 	for _, r := range []*row.Row{c.existing, c.written} {
-		if old := r.SimpleCell(added); old != nil && old.Flags&row.Tombstone == 0 && !f.same(v, old, at) &&
+		if old := r.SimpleCell(added); old != nil && old.Flags&row.Tombstone == 0 && !f.isSameViewRow(v, old, at) &&
 			f.begin(v, old.Value) {
 			f.builder.Liveness(row.Liveness{Timestamp: old.Timestamp, TTL: row.DeadTTL, LocalTime: f.now})
 			f.builder.EndRow()
@@ -382,8 +394,8 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) {
 	}
 }
 
-// same reports whether the value of cell c maps to the same view row as the key value at.
-func (f *Feed) same(v *schema.Table, c *row.Cell, at []byte) bool {
+// isSameViewRow reports whether the value of cell c maps to the same view row as the key value at.
+func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, at []byte) bool {
 	if at == nil {
 		return false
 	}
@@ -391,8 +403,9 @@ func (f *Feed) same(v *schema.Table, c *row.Cell, at []byte) bool {
 	return bytes.Equal(c.Value, at) || col.Kind == schema.Clustering && col.Type.Compare(c.Value, at) == 0
 }
 
-// cells writes the view row's marker and columns. Every piece of a split row carries the marker, so that the view
-// merges the pieces instead of replacing one with another.
+// cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too
+// large for one mutation, every part of it gets the same marker, so that the view merges the parts instead of replacing
+// one with another.
 func (f *Feed) cells(v *schema.Table, r *row.Row, marker row.Liveness) {
 	f.builder.Liveness(marker)
 	for _, d := range r.Complex {
@@ -403,9 +416,9 @@ func (f *Feed) cells(v *schema.Table, r *row.Row, marker row.Liveness) {
 	for _, cell := range r.Cells {
 		if col := v.ColumnByID(f.base.Regulars[cell.Column].ID); col != nil && col.Kind == schema.Regular {
 			size := cellOverheadBytes + len(cell.Path) + len(cell.Value)
-			if f.builtBytes+size > rowPieces*f.pieceBytesMax {
+			if f.builtBytes+size > rowSplitFactor*f.pieceBytesMax {
 				f.builder.EndRow()
-				f.cut()
+				f.finishPiece()
 				f.beginRow(v)
 				f.builder.Liveness(marker)
 			}

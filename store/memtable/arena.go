@@ -12,22 +12,23 @@ import (
 type ref uint64
 
 const (
-	slabFirst = 64 << 10 // small, so that a rarely written table costs little
-	slabMost  = 1 << 20
-	slabAlign = 8
-	poison    = 0xdb
+	firstSlabBytes = 64 << 10 // The first slab is small, so that a table that is rarely written needs little memory.
+	slabBytesMax   = 1 << 20
+	slabAlign      = 8
+	poison         = 0xdb
 )
 
-// arena is a bump allocator whose memory is freed all at once. The shard's lock serializes writers. Readers follow refs
-// without locking, because data is fully written before a ref to it is published.
+// arena is a bump allocator: it hands out consecutive pieces of large slabs, and frees all of its memory at once. The
+// shard's lock serializes the writers. Readers follow refs without locking, which is safe because data is fully written
+// before a ref to it is published.
 type arena struct {
-	slabs  atomic.Pointer[[]slab] // copy-on-write
-	used   int                    // bytes used in the last slab
-	heap   bool                   // use the Go heap, so that the race detector works in tests
-	budget *budget.Budget
-	total  *atomic.Int64 // shared by all arenas of the memtable
-	mapped int64
-	handed int64
+	slabs     atomic.Pointer[[]slab] // copy-on-write
+	used      int                    // bytes used in the last slab
+	heap      bool                   // use the Go heap, so that the race detector works in tests
+	budget    *budget.Budget
+	total     *atomic.Int64 // the memory of all arenas of the memtable, in bytes
+	mapped    int64
+	allocated int64
 }
 
 type slab struct {
@@ -45,21 +46,21 @@ func (a *arena) alloc(n int) (ref, []byte) {
 	last := len(slabs) - 1
 	at := a.used
 	a.used += size
-	a.handed += int64(size)
+	a.allocated += int64(size)
 	return ref(last)<<32 | ref(at), slabs[last].bytes[at : at+n : at+n]
 }
 
 // grow appends a slab of at least size bytes. The rest of the previous slab, which is smaller than size, is wasted.
 func (a *arena) grow(slabs []slab, size int) []slab {
-	want := slabFirst
+	want := firstSlabBytes
 	if n := len(slabs); n > 0 {
-		want = min(2*len(slabs[n-1].bytes), slabMost)
+		want = min(2*len(slabs[n-1].bytes), slabBytesMax)
 	}
 	a.used = 0
 	if len(slabs) == 0 {
 		a.used = slabAlign // so that no ref is 0
 	}
-	want = max(want, (size+a.used+slabFirst-1)&^(slabFirst-1))
+	want = max(want, (size+a.used+firstSlabBytes-1)&^(firstSlabBytes-1))
 	var s slab
 	if !a.heap {
 		s.bytes = mapSlab(want)
@@ -74,8 +75,8 @@ func (a *arena) grow(slabs []slab, size int) []slab {
 	return slabs
 }
 
-// charge accounts for n bytes until free. It ignores the budget's limit, because a write that is already in the commit
-// log cannot be rejected.
+// charge adds n bytes to the arena's memory use and to the budget, until release or free returns them. It ignores the
+// budget's limit, because a write that is already in the commit log cannot be rejected.
 func (a *arena) charge(n int64) {
 	a.mapped += n
 	a.total.Add(n)

@@ -5,16 +5,19 @@ import (
 	"slices"
 )
 
-// index orders the partitions of a shard by key. It is a two-level B-tree whose leaves contain no pointers, so the
-// garbage collector does not scan them. The root is a flat array that shifts on about every 50th insertion; with a
-// million partitions per shard, that averages roughly 100 bytes per insertion.
+// index orders the partitions of a shard by key. It is a two-level B-tree. The leaves contain no pointers, so the
+// garbage collector does not scan them.
+//
+// The root is a flat array that has to be shifted whenever a leaf splits, which happens on about every 50th insertion.
+// That is cheap enough: even with a million partitions in a shard, it moves roughly 100 bytes per insertion on average.
 type index struct {
 	leaves []*leaf
 	firsts []uint64 // first prefix of each leaf, so that a root search touches no leaves
 	count  int
 }
 
-// leafSize trades the cost of shifting entries on insertion against the size of the root.
+// leafSize is the capacity of a leaf. Larger leaves make insertions shift more entries, and smaller ones make the root
+// larger. leafPushed is how far push fills a leaf.
 const (
 	leafSize   = 128
 	leafPushed = leafSize * 3 / 4
@@ -48,7 +51,7 @@ func (x *index) search(prefix uint64, tie tieFunc) (p position, found bool) {
 	}
 	from := lowerBound(l.prefixes[:l.n], prefix, x.firsts[i], next)
 	if from < l.n && l.prefixes[from] == prefix {
-		if from, found = l.among(from, prefix, tie); found {
+		if from, found = l.searchTies(from, prefix, tie); found {
 			return position{i, from}, true
 		}
 	}
@@ -72,8 +75,8 @@ func (x *index) leafFor(prefix uint64, tie tieFunc) int {
 	return lo - 1
 }
 
-// among searches for the key among the entries with its prefix, starting at i.
-func (l *leaf) among(i int, prefix uint64, tie tieFunc) (at int, found bool) {
+// searchTies searches for the key among the entries with its prefix, starting at i.
+func (l *leaf) searchTies(i int, prefix uint64, tie tieFunc) (at int, found bool) {
 	from, to := i, l.n
 	for from < to {
 		mid := int(uint(from+to) / 2)
@@ -93,9 +96,12 @@ func (l *leaf) among(i int, prefix uint64, tie tieFunc) (at int, found bool) {
 	return from, false
 }
 
-// lowerBound returns the index of the first element of s that is at least x. The parameters first and next bound the
-// values in s. Tokens are usually uniform, so the search starts at an interpolated guess, which tends to hit the right
-// cache line, and gallops from there. The worst case is about 2 log n comparisons.
+// lowerBound returns the index of the first element of the sorted slice s that is at least x. All elements lie between
+// first and next.
+//
+// Tokens are usually uniformly distributed, so the search starts at the position that linear interpolation suggests,
+// which tends to be in the right cache line. From there it takes steps of doubling size until it has passed x, and
+// finishes with a binary search. The worst case is about 2 log n comparisons.
 func lowerBound(s []uint64, x, first, next uint64) int {
 	guess := 0
 	if span := (next - first) >> 32; span > 0 {
@@ -140,7 +146,8 @@ func (x *index) insert(p position, prefix uint64, r ref) {
 		x.leaves, x.firsts = append(x.leaves, new(leaf)), append(x.firsts, prefix)
 	}
 	if p.at == 0 && p.leaf > 0 && x.leaves[p.leaf-1].n < leafSize {
-		p = position{p.leaf - 1, x.leaves[p.leaf-1].n} // append rather than move
+		// The entry belongs between two leaves. Appending it to the first avoids shifting the entries of the second.
+		p = position{p.leaf - 1, x.leaves[p.leaf-1].n}
 	}
 	l := x.leaves[p.leaf]
 	if l.n == leafSize {

@@ -16,7 +16,8 @@ type largeWriter struct {
 	rows     list
 	marks    list
 
-	merges  [2]row.RowMerger // used alternately, since each result is an input to the next merge
+	// merges are used alternately, because the result of one merge is an input of the next and must stay valid.
+	merges  [2]row.RowMerger
 	group   [2]*row.Row
 	scratch row.Scratch
 	data    []byte
@@ -38,12 +39,13 @@ func (w *largeWriter) newLarge(key []byte, base, local int64) (ref, []byte) {
 	setI64(b, recordBase, base)
 	setI64(b, recordLocal, local)
 	putDeletion(b[largeDeletion:], row.Live())
-	w.empty(b)
+	w.resetLists(b)
 	return r, b
 }
 
-// empty gives the record new, empty lists. Existing readers keep the old ones.
-func (w *largeWriter) empty(record []byte) {
+// resetLists gives a large record new, empty lists of rows and markers and an empty static row. Reads in progress keep
+// using the old ones.
+func (w *largeWriter) resetLists(record []byte) {
 	a := &w.s.arena
 	setI64(record, largeRows, int64(newList(a).head))
 	setI64(record, largeMarkers, int64(newList(a).head))
@@ -51,7 +53,9 @@ func (w *largeWriter) empty(record []byte) {
 	setI64(record, largeLiveMarks, 0) // also clears largeDeadMarks
 }
 
-// apply merges p into a large record. Readers see the update atomically, when the sequence number advances.
+// apply merges the partition p into a large record. Everything that it writes carries the record's next sequence
+// number, which readers ignore until apply stores that number in the record's header. Readers therefore see the whole
+// update or none of it.
 func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *Stats) error {
 	w.record, w.e = record, e
 	w.e.Timestamp, w.e.LocalTime, w.e.Form = i64(record, recordBase), i64(record, recordLocal), row.Bare
@@ -59,7 +63,7 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 	a := &w.s.arena
 	if d := p.Deletion(); d.Supersedes(getDeletion(record[largeDeletion:])) {
 		if i64(record, largeGreatest) < d.Timestamp {
-			w.empty(record) // the deletion shadows everything in the partition
+			w.resetLists(record) // the deletion shadows everything in the partition
 		}
 		putDeletion(record[largeDeletion:], d)
 	}
@@ -86,13 +90,13 @@ func (w *largeWriter) apply(record []byte, e row.Encoding, p row.Partition, st *
 			continue
 		}
 		if !open.IsLive() {
-			w.span(&w.start, u.Marker, open)
+			w.deleteRange(&w.start, u.Marker, open)
 		}
 		open = u.Marker.After
 		w.from.Reset()
 		w.from.Marker(&w.start, u.Marker)
 	}
-	w.tidyMarks()
+	w.compactMarks()
 	setI64(record, largeSequence, int64(w.sequence))
 	setI64(record, recordLeast, min(i64(record, recordLeast), st.MinTimestamp))
 	setI64(record, largeGreatest, max(i64(record, largeGreatest), st.MaxTimestamp))
@@ -115,7 +119,7 @@ func (w *largeWriter) height() int {
 }
 
 func (w *largeWriter) putRow(r *row.Row) error {
-	n := w.rows.place(r.Clustering.Order, &w.preds)
+	n := w.rows.findForInsert(r.Clustering.Order, &w.preds)
 	if n != 0 {
 		return w.row(n, r)
 	}
@@ -127,12 +131,14 @@ func (w *largeWriter) putRow(r *row.Row) error {
 	return nil
 }
 
-// row adds a version to a node. It merges the version with earlier ones that are at most twice its size. This keeps
-// both the number of versions and the number of times a byte is copied logarithmic in the row's size.
+// row adds r to node n as the newest version of its row. A version may hold only a change, and refer to an older
+// version (its base) that readers must merge with it. To keep these chains short, row first merges r with the preceding
+// versions for as long as they are at most twice its size. Both the length of a chain and the number of times that a
+// byte is copied are then logarithmic in the size of the row.
 func (w *largeWriter) row(n ref, r *row.Row) error {
 	w.data = w.e.AppendRow(w.data[:0], r)
 	base := w.rows.a.load(n)
-	turn := 0
+	merger := 0
 	for base != 0 && len(w.rows.data(base)) <= 2*len(w.data) {
 		below := w.rows.data(base)
 		u, _, err := w.e.Read(below, &w.scratch)
@@ -141,8 +147,8 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 		}
 		u.Row.Clustering = r.Clustering
 		w.group = [2]*row.Row{u.Row, r}
-		r = w.merges[turn].Merge(w.group[:], row.Live())
-		turn ^= 1
+		r = w.merges[merger].Merge(w.group[:], row.Live())
+		merger ^= 1
 		w.data = w.e.AppendRow(w.data[:0], r)
 		w.s.stats.Wasted += int64(len(below) + versionData)
 		base = w.rows.base(base)
@@ -151,7 +157,8 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 	return nil
 }
 
-// markAt returns the deletions before and after a marker node, as of the current sequence number.
+// markAt returns the range deletions that are open before and after the marker node n, including the changes of the
+// current update. ok is false if the marker has been removed.
 func (w *largeWriter) markAt(n ref) (before, after row.Deletion, ok bool) {
 	v := w.marks.newest(n, w.sequence)
 	if v == 0 || len(w.marks.data(v)) == 0 {
@@ -164,8 +171,9 @@ func (w *largeWriter) markAt(n ref) (before, after row.Deletion, ok bool) {
 	return u.Marker.Before, u.Marker.After, true
 }
 
-// span applies range deletion d between two bounds. Where it overlaps existing range deletions, the newer one wins.
-func (w *largeWriter) span(start, end *row.Marker, d row.Deletion) {
+// deleteRange applies the range deletion d between two bounds. It adds a marker at each bound and updates the markers
+// in between, so that wherever d overlaps an existing range deletion, the newer of the two is open.
+func (w *largeWriter) deleteRange(start, end *row.Marker, d row.Deletion) {
 	open := row.Live()
 	for n := w.marks.before(start.Bound.Order); n != 0; n = w.marks.prev(n) {
 		if _, after, ok := w.markAt(n); ok {
@@ -179,15 +187,15 @@ func (w *largeWriter) span(start, end *row.Marker, d row.Deletion) {
 		if !ok {
 			before, after = open, open
 		}
-		w.mark(n, start, before, stronger(after, d))
+		w.mark(n, start, before, newerDeletion(after, d))
 		open = after
 		n = w.marks.next(n, 0)
 	} else {
-		w.mark(0, start, open, stronger(open, d))
+		w.mark(0, start, open, newerDeletion(open, d))
 	}
 	for ; n != 0 && bytes.Compare(w.marks.order(n), end.Bound.Order) < 0; n = w.marks.next(n, 0) {
 		if before, after, ok := w.markAt(n); ok {
-			w.mark(n, nil, stronger(before, d), stronger(after, d))
+			w.mark(n, nil, newerDeletion(before, d), newerDeletion(after, d))
 			open = after
 		}
 	}
@@ -199,17 +207,19 @@ func (w *largeWriter) span(start, end *row.Marker, d row.Deletion) {
 	} else {
 		n = 0
 	}
-	w.mark(n, end, stronger(before, d), after)
+	w.mark(n, end, newerDeletion(before, d), after)
 }
 
-func stronger(a, b row.Deletion) row.Deletion {
+func newerDeletion(a, b row.Deletion) row.Deletion {
 	if b.Supersedes(a) {
 		return b
 	}
 	return a
 }
 
-// mark sets the deletions before and after a bound, in node n or, if n is 0, in a new node.
+// mark sets the range deletions that are open before and after a position. n is the marker node at that position, or 0
+// to insert a new node at the bound of at. If before equals after, no marker is needed, and an existing one is marked
+// as removed.
 func (w *largeWriter) mark(n ref, at *row.Marker, before, after row.Deletion) {
 	if n == 0 && before == after {
 		return
@@ -235,6 +245,7 @@ func (w *largeWriter) mark(n ref, at *row.Marker, before, after row.Deletion) {
 	w.marks.link(n, &w.preds)
 }
 
+// count adjusts the record's counts of live and removed markers, which decide when compactMarks runs.
 func (w *largeWriter) count(live, dead int32) {
 	for i, d := range [2]int32{live, dead} {
 		b := w.record[largeLiveMarks+4*i:]
@@ -244,9 +255,9 @@ func (w *largeWriter) count(live, dead int32) {
 
 const deadMarksMin = 64
 
-// tidyMarks copies the live markers to a new list once most markers are dead. This happens with queue-like workloads,
-// where each range deletion supersedes the previous one.
-func (w *largeWriter) tidyMarks() {
+// compactMarks copies the live markers to a new list once most of the list consists of removed ones, which every read
+// would have to step over. This happens in queue-like workloads, where each range deletion supersedes the previous one.
+func (w *largeWriter) compactMarks() {
 	live := binary.LittleEndian.Uint32(w.record[largeLiveMarks:])
 	dead := binary.LittleEndian.Uint32(w.record[largeDeadMarks:])
 	if dead < deadMarksMin || dead < live {

@@ -7,8 +7,9 @@ import (
 	"helenus/store/row"
 )
 
-// largeReader is a row.Partition over a snapshot of a large record at one sequence number. It merges the row and marker
-// lists and omits shadowed data.
+// largeReader presents a large record as a row.Partition. It reads a snapshot: only the versions up to the sequence
+// number that the record had when the read began. It interleaves the record's lists of rows and markers, and omits the
+// data that deletions cover.
 type largeReader struct {
 	e        row.Encoding
 	key      row.Key
@@ -23,7 +24,7 @@ type largeReader struct {
 	reversed bool
 	slice    int // index of the current or next slice
 	inside   bool
-	row      ref // next row node; mark is the next marker node
+	row      ref // the next row node in read order; mark is the next marker node
 	mark     ref
 	lastMark ref          // the last marker returned or skipped
 	open     row.Deletion // the range deletion open after lastMark, in read order
@@ -75,7 +76,8 @@ func (r *largeReader) read(n ref, m *row.RowMerger) (*row.Row, error) {
 	r.group = r.group[:0]
 	for v := r.rows.newest(n, r.sequence); v != 0; v = r.rows.base(v) {
 		if len(r.group) == len(r.versions) {
-			// Force a new array, because the rows already read point into the old one.
+			// Grow the slice into a new array, and leave the old one as it is. The rows that were already decoded point
+			// into it.
 			r.versions = append(r.versions[:len(r.versions):len(r.versions)], row.Scratch{})
 		}
 		data := r.rows.data(v)
@@ -133,9 +135,9 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 	for {
 		if !r.inside {
 			if r.slice < 0 || r.slice >= len(r.slices) {
-				return r.closing()
+				return r.closeOpenDeletion()
 			}
-			if u, err := r.enter(); u != nil || err != nil {
+			if u, err := r.enterSlice(); u != nil || err != nil {
 				return u, err
 			}
 		}
@@ -152,7 +154,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 			if err := r.meter.Spend(1); err != nil {
 				return nil, err
 			}
-			if u, err := r.cross(n); u != nil || err != nil {
+			if u, err := r.applyMarker(n); u != nil || err != nil {
 				return u, err
 			}
 			continue
@@ -163,7 +165,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		if err != nil {
 			return nil, err
 		}
-		if active := stronger(r.deletion, r.open); out != nil && !active.IsLive() {
+		if active := newerDeletion(r.deletion, r.open); out != nil && !active.IsLive() {
 			out = r.under.Under(out, active)
 		}
 		if out != nil {
@@ -190,9 +192,9 @@ func (r *largeReader) nearest() (n ref, isMark bool) {
 	return n, isMark
 }
 
-// enter seeks to the first row of the slice. If a range deletion extends into the slice, it returns the marker that
-// opened it.
-func (r *largeReader) enter() (*row.Unfiltered, error) {
+// enterSlice seeks to the first row of the slice. If a range deletion extends into the slice, it returns the marker
+// that opened it.
+func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	r.inside = true
 	near, _ := r.ends()
 	r.row = r.seek(r.rows, near)
@@ -214,7 +216,7 @@ func (r *largeReader) enter() (*row.Unfiltered, error) {
 	}
 	if edge != 0 && (r.lastMark == 0 || r.ahead(r.marks.order(r.lastMark), r.marks.order(edge))) {
 		r.mark = r.step(r.marks, edge)
-		return r.cross(edge)
+		return r.applyMarker(edge)
 	}
 	if r.lastMark != 0 {
 		r.mark = r.step(r.marks, r.lastMark)
@@ -235,7 +237,7 @@ func (r *largeReader) seek(l list, near []byte) ref {
 		return l.before(near)
 	}
 	if n := l.find(near, nil); n != 0 {
-		return l.next(n, 0) // Start may be a row's own Order
+		return l.next(n, 0) // The bound is a row itself, as when a page resumes. That row is excluded.
 	}
 	return l.from(near)
 }
@@ -245,8 +247,9 @@ func (r *largeReader) exists(n ref) bool {
 	return v != 0 && len(r.marks.data(v)) > 0
 }
 
-// cross steps over a marker. It returns nil if the visible deletion does not change there.
-func (r *largeReader) cross(n ref) (*row.Unfiltered, error) {
+// applyMarker advances past the marker node n and returns the marker to yield for it. It returns nil if the node has
+// been removed, or if the open range deletion does not change there because the partition deletion supersedes it.
+func (r *largeReader) applyMarker(n ref) (*row.Unfiltered, error) {
 	if !r.exists(n) {
 		return nil, nil
 	}
@@ -287,8 +290,9 @@ func (r *largeReader) change(n ref, now row.Deletion) *row.Unfiltered {
 	return &r.u
 }
 
-// closing closes a range deletion that is still open after the last slice, at its real end.
-func (r *largeReader) closing() (*row.Unfiltered, error) {
+// closeOpenDeletion is called after the last slice. If a range deletion is still open, it returns a marker that closes
+// it. The marker lies at the next marker node, not at the bound of the slice.
+func (r *largeReader) closeOpenDeletion() (*row.Unfiltered, error) {
 	if r.open.IsLive() {
 		return nil, nil
 	}

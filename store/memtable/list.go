@@ -36,7 +36,7 @@ const (
 	nodeOrder    = 24
 	nodeNext     = 32
 	heightMax    = 14
-	nodeLast     = nodeNext + 8*heightMax // of the head
+	nodeLast     = nodeNext + 8*heightMax // offset in the head node of the last node of each level
 	versionOlder = 8
 	versionBase  = 16
 	versionLen   = 24
@@ -119,8 +119,9 @@ func (l list) find(order []byte, p *preds) ref {
 	return 0
 }
 
-// place is find for the writer, with a fast path for appending.
-func (l list) place(order []byte, p *preds) ref {
+// findForInsert is like find, but may be called only by the writer. If the previous insertion was at the end of the
+// list and order sorts after it, it takes the predecessors from the head node instead of searching.
+func (l list) findForInsert(order []byte, p *preds) ref {
 	head := l.a.from(l.head)
 	last := ref(binary.LittleEndian.Uint64(head[nodeLast:]))
 	if head[nodeAfter] == 0 || last == l.head || bytes.Compare(l.order(last), order) >= 0 {

@@ -12,13 +12,14 @@ import (
 	"helenus/store/row"
 )
 
-// loading holds the records that Load has written to a shard's arena but Settle has not yet indexed. They are in
-// arrival order, and a key may have several. Index insertion causes most of an update's cache misses, so sorting once
-// at the end is much faster.
+// loading holds the records that Load has written to a shard's arena, and that Settle has not yet added to the index.
+// They are in arrival order, and one key may have several records. Inserting into the index causes most of the CPU
+// cache misses of an update, so it is much faster to sort all records once at the end.
 type loading struct {
 	chunks [][]entry // all chunks except the last are full
-	// recent is a direct-mapped cache of recently seen prefixes. Updates that hit it are indexed immediately, so that a
-	// large partition is not held twice, as loose records and as a skiplist.
+	// recent remembers recently seen token prefixes, one per hash slot. An update whose prefix is found here probably
+	// belongs to a partition with many updates, and is merged into the index right away. Otherwise a large partition
+	// would take memory twice: as many separate records, and as the skiplist that Settle builds from them.
 	recent [recentSize]uint64
 
 	sources []row.Partition // scratch space for Settle
@@ -31,11 +32,11 @@ type entry struct {
 }
 
 const (
-	recentSize = 256
-	chunkFirst = 32 // number of entries in the first chunk
-	chunkMost  = 4096
-	groupMax   = 16 // records merged at once
-	bucketSize = 16 // approximate number of entries per sort bucket
+	recentSize        = 256
+	firstChunkEntries = 32 // number of entries in the first chunk
+	chunkEntriesMax   = 4096
+	groupMax          = 16 // records merged at once
+	bucketSize        = 16 // approximate number of entries per sort bucket
 )
 
 // Load is a faster Apply for bulk loading, such as commit log replay. The memtable must not be read until Settle is
@@ -72,9 +73,9 @@ func (s *shard) load(m *Memtable, u *row.Update) error {
 func (l *loading) add(s *shard, e entry) {
 	last := len(l.chunks) - 1
 	if last < 0 || len(l.chunks[last]) == cap(l.chunks[last]) {
-		size := chunkFirst
+		size := firstChunkEntries
 		if last >= 0 {
-			size = min(2*cap(l.chunks[last]), chunkMost)
+			size = min(2*cap(l.chunks[last]), chunkEntriesMax)
 		}
 		l.chunks = append(l.chunks, make([]entry, 0, size))
 		s.arena.charge(int64(size) * int64(unsafe.Sizeof(e)))
@@ -124,7 +125,7 @@ func (s *shard) settle(m *Memtable, t *schema.Table) error {
 			for n < len(same) && string(s.keyAt(same[n].r)) == string(s.keyAt(same[0].r)) {
 				n++
 			}
-			r, err := s.unite(m, t, l, same[:n])
+			r, err := s.mergeAll(m, t, l, same[:n])
 			if err != nil {
 				return err
 			}
@@ -139,8 +140,9 @@ func (s *shard) settle(m *Memtable, t *schema.Table) error {
 
 func (s *shard) keyAt(r ref) []byte { return recordKey(s.arena.from(r)) }
 
-// sort returns the loaded entries and those of x, sorted by prefix. It uses a bucket sort, since tokens are usually
-// uniform.
+// sort returns the loaded entries together with those already in the index x, sorted by token prefix. Tokens are
+// usually uniformly distributed, so it first distributes the entries over buckets of equal token width, and then sorts
+// each small bucket.
 func (l *loading) sort(x *index) []entry {
 	chunks := l.chunks
 	if x.count > 0 {
@@ -189,8 +191,8 @@ func (l *loading) sort(x *index) []entry {
 	return sorted
 }
 
-// unite merges all records of one key into one. At most one of them is large.
-func (s *shard) unite(m *Memtable, t *schema.Table, l *loading, group []entry) (ref, error) {
+// mergeAll merges all records of one key into one. At most one of them is large.
+func (s *shard) mergeAll(m *Memtable, t *schema.Table, l *loading, group []entry) (ref, error) {
 	if len(group) == 1 {
 		return group[0].r, nil
 	}
@@ -256,7 +258,8 @@ func (s *shard) merge(m *Memtable, t *schema.Table, l *loading, group []entry) (
 			return 0, err
 		}
 		s.stats.Wasted += int64(smallKey + len(key) + len(p.body))
-		w.counted.reset(p, &w.st) // already counted; this only collects the timestamps
+		// These rows are already in the shard's statistics. They are counted again only to find their timestamps.
+		w.counted.reset(p, &w.st)
 		if err := w.large.apply(first, row.Encoding{Table: t}, &w.counted, &w.st); err != nil {
 			return 0, err
 		}

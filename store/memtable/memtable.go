@@ -176,8 +176,8 @@ func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Fi
 	return &rd.large, rd.large.readStatic(static)
 }
 
-// pinned is a Partition that holds a reference to its memtable. Unlike its reader it is not pooled, so a second Close
-// cannot affect the reader's next user.
+// pinned is the Partition that Get returns. It holds a reference on the memtable until it is closed. The reader inside
+// it is pooled, but pinned itself is not, so a second Close cannot affect the next user of that reader.
 type pinned struct {
 	row.Partition
 	m      *Memtable
@@ -225,7 +225,7 @@ func (m *Memtable) Stats() Stats {
 		s := &m.shards[i]
 		s.mu.RLock()
 		st.add(&s.stats)
-		st.Used += s.arena.handed
+		st.Used += s.arena.allocated
 		s.mu.RUnlock()
 	}
 	st.Mapped, st.Partitions = m.Bytes(), m.Partitions()

@@ -9,8 +9,9 @@ import "unsafe"
 //go:noescape
 func prefetchLines(p unsafe.Pointer)
 
-// prefetch prefetches the row node at r and its first version, which usually follows it. A partition's rows are
-// scattered across the arena, so each would otherwise be a cache miss.
+// prefetch asks the CPU to load the row node at r, and the row's first version, which usually follows the node in
+// memory. The rows of a partition are scattered across the arena, so reading each of them would otherwise wait for a
+// cache miss.
 func (a *arena) prefetch(r ref) {
 	if r != 0 {
 		prefetchLines(unsafe.Pointer(unsafe.SliceData(a.from(r))))

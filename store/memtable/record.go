@@ -68,9 +68,11 @@ func recordKey(b []byte) []byte {
 	return b[at:end:end]
 }
 
-// appendSmall encodes p as a small record, leaving the minimum timestamp for the caller to set. fits is false if the
-// body exceeds bodyMax. raw, if not nil, is the update that p iterates over; it must have the same bases, and its rows
-// are copied without re-encoding.
+// appendSmall encodes p as a small record. The caller must fill in the record's least timestamp. fits is false if the
+// body would exceed bodyMax bytes.
+//
+// raw, if not nil, is the update that p iterates over, and its bases must be base and local. The rows are then copied
+// from its encoding instead of being encoded again.
 func appendSmall(
 	dst []byte, t *schema.Table, p row.Partition, raw *row.Update, base, local int64, bodyMax int,
 ) (out []byte, fits bool, err error) {
@@ -169,7 +171,8 @@ func (s *smallReader) reset(record []byte, t *schema.Table, prefix uint64, f row
 			return err
 		}
 		s.body = rest
-		if len(u.Row.Cells)+len(u.Row.Complex) > 0 { // else its columns were dropped
+		// The static row is empty if all of its columns have been dropped.
+		if len(u.Row.Cells)+len(u.Row.Complex) > 0 {
 			s.static = u.Row
 		}
 	}

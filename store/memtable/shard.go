@@ -81,7 +81,7 @@ func (s *shard) applyLocked(m *Memtable, u *row.Update) error {
 		_, r := s.index.at(at)
 		record := s.arena.from(r)
 		if record[0] == kindLarge {
-			err = s.enlarge(t, u, record)
+			err = s.applyToLarge(t, u, record)
 		} else {
 			err = s.replace(m, t, u, at, record)
 		}
@@ -108,7 +108,7 @@ func (s *shard) add(m *Memtable, t *schema.Table, u *row.Update, at position) er
 	}
 	base, local := u.Bases()
 	r, large := w.large.newLarge(u.Key().Bytes, base, local)
-	if err := s.enlarge(t, u, large); err != nil {
+	if err := s.applyToLarge(t, u, large); err != nil {
 		return err
 	}
 	s.insert(m, at, u.Key().Prefix, r)
@@ -169,12 +169,12 @@ func (s *shard) replace(m *Memtable, t *schema.Table, u *row.Update, at position
 	if err := w.old.reset(record, t, key.Prefix, all); err != nil {
 		return err
 	}
-	// The old rows are already counted. This only collects their timestamps.
+	// The old rows are already in the shard's statistics. They are counted again only to find their timestamps.
 	w.counted.reset(&w.old, &w.st)
 	if err := w.large.apply(large, row.Encoding{Table: t}, &w.counted, &w.st); err != nil {
 		return err
 	}
-	if err := s.enlarge(t, u, large); err != nil {
+	if err := s.applyToLarge(t, u, large); err != nil {
 		return err
 	}
 	s.stats.Wasted += int64(smallKey + len(key.Bytes) + len(w.old.body))
@@ -182,9 +182,9 @@ func (s *shard) replace(m *Memtable, t *schema.Table, u *row.Update, at position
 	return nil
 }
 
-// enlarge applies an update to a large record. It validates the update first, because a partial application cannot be
-// undone.
-func (s *shard) enlarge(t *schema.Table, u *row.Update, record []byte) error {
+// applyToLarge applies an update to a large record. It validates the update first, because a partial application cannot
+// be undone.
+func (s *shard) applyToLarge(t *schema.Table, u *row.Update, record []byte) error {
 	if err := u.Check(); err != nil {
 		return err
 	}

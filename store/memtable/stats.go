@@ -6,7 +6,7 @@ import (
 	"helenus/store/row"
 )
 
-// Stats describe what was written, including what has been overwritten since.
+// Stats describe everything that was written to a memtable, including the data that later writes have overwritten.
 type Stats struct {
 	Partitions int
 	Updates    int64
@@ -101,7 +101,7 @@ func (s *Stats) add(o *Stats) {
 	s.Wasted += o.Wasted
 }
 
-// counted is a partition whose rows are counted as they are read.
+// counted wraps a partition and adds its rows and deletions to st as they are read.
 type counted struct {
 	row.Partition
 	st *Stats

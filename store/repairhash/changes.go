@@ -8,39 +8,42 @@ import (
 	"helenus/store/row"
 )
 
-// Replicas that were in sync can differ only in partitions that one of them has changed since. So instead of comparing
-// all leaves, each replica lists its changes and then returns its hashes for the tokens that the others listed. See
-// docs/design/repair.md.
+// This file implements a shortcut for repair. Replicas that were in sync at the last repair can differ only in
+// partitions that one of them has changed since. So instead of comparing the hashes of all leaves, each replica lists
+// the tokens whose hashes have changed, and then returns its own hashes for the tokens that the other replicas listed.
+// See docs/design/repair.md.
 
-// Change is a token whose hash differs from the saved one.
+// Change describes a token whose partitions have a different hash than the one that the last repair saved. Prefix is
+// the token and Sum is the current hash.
 type Change struct {
 	Prefix, Sum uint64
-	// Earlier is the hash of an earlier version of a small single-row partition, which the current version fully
-	// supersedes. It is 0 if no such version is known.
+	// Earlier is the hash that the partition had before it was overwritten, or 0 if that is not known. It is set only
+	// for a small partition with a single row. A replica whose hash equals Earlier has only missed the later writes, so
+	// repair can send it the row without comparing the two versions.
 	Earlier uint64
 }
 
 const (
 	// ChangesMax limits Hashes.Changes.
 	ChangesMax = 16 << 10
-	// partitionsPerChangeMin is the minimum ratio of partitions to changes at which changes are listed. Below it, the
-	// list would be hardly shorter than the leaf hashes.
+	// partitionsPerChangeMin limits how many changes are worth listing: they are listed only if there are at least this
+	// many partitions per change. With more changes, the list would be hardly shorter than the leaf hashes.
 	partitionsPerChangeMin = 4
 	// earlierBytesMax is the size of the largest row for which Change.Earlier is set. A replica that has the earlier
 	// version is sent the whole row, not only the cells that differ.
 	earlierBytesMax = 4 << 10
 )
 
-func (h *hashing) listsMore() bool { return h.q.ListChanges && len(h.buf.changes) <= ChangesMax }
+func (h *hashing) shouldListChange() bool { return h.q.ListChanges && len(h.buf.changes) <= ChangesMax }
 
 func (h *hashing) changesAreUseful() bool {
 	n := len(h.buf.changes)
 	return n > 0 && h.prefixIsToken() && n <= ChangesMax && int64(n)*partitionsPerChangeMin <= h.out.Partitions
 }
 
-// noteChange records a Change for a stale entry if its hash has changed.
+// noteChange records a Change if the hash that was just computed for a token differs from the saved hash in e.
 func (h *hashing) noteChange(e *savedHash, now *partitionHash) {
-	if now.sum == e.sum || !h.listsMore() {
+	if now.sum == e.sum || !h.shouldListChange() {
 		return
 	}
 	c := Change{Prefix: e.prefix, Sum: now.sum}
@@ -54,16 +57,17 @@ func (h *hashing) noteChange(e *savedHash, now *partitionHash) {
 func (h *hashing) noteUnsaved(prefix, sum uint64) {
 	if n := len(h.buf.changes); n > 0 && h.buf.changes[n-1].Prefix == prefix {
 		h.buf.changes[n-1].Sum += sum
-	} else if h.listsMore() {
+	} else if h.shouldListChange() {
 		h.buf.changes = append(h.buf.changes, Change{Prefix: prefix, Sum: sum})
 	}
 }
 
-// HashTokens returns the hashes of individual tokens as Leaves, along with their LargePartitions. prefixes must be
-// ascending.
+// HashTokens returns the hashes of individual tokens, which are given as ascending prefixes. The result has one element
+// of Leaves per token, and the LargePartitions of these tokens.
 //
-// It uses saved hashes without validating them, so it ignores writes since the last Hash of these grids. If the saved
-// hashes were lost or replaced meanwhile, the result is wrong: the caller must check it against the Sum of that Hash.
+// HashTokens takes the hashes that the last call of Hash saved for the same grids, and does not check that they are
+// still valid. It therefore ignores later writes. If the saved hashes have been lost or replaced meanwhile, the result
+// is wrong, so the caller must check it against the Sum that Hash returned.
 func (s *Hasher) HashTokens(ctx context.Context, t Table, q *Request, prefixes []uint64) (*Hashes, error) {
 	leaves := make([]byte, 8*len(prefixes))
 	h, err := s.eachGrid(ctx, t, q, func(h *hashing, g *Grid) error {
@@ -81,7 +85,8 @@ func (s *Hasher) HashTokens(ctx context.Context, t Table, q *Request, prefixes [
 	return h.out, nil
 }
 
-// hashTokens visits the hashes of some tokens of a range.
+// hashTokens calls visit with the hash of each of the given tokens in the range r. It uses the saved hashes if the
+// range is large enough to have them, and reads the rows otherwise.
 func (h *hashing) hashTokens(
 	ctx context.Context, r token.Range, prefixes []uint64, visit func(row.Key, *partitionHash),
 ) error {

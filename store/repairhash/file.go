@@ -20,8 +20,8 @@ import (
 
 const DirName = "hashes" // subdirectory of the table's first directory that holds the files
 
-// hashFileEnvelope is the envelope of a hash file. Increase its version if the file format changes, or if row.Hasher
-// starts to compute different hashes for the same rows.
+// hashFileEnvelope is the checksummed format of a file of saved hashes. Increase its version if the file format
+// changes, or if row.Hasher starts to compute different hashes for the same rows.
 var hashFileEnvelope = vfs.Envelope{Kind: "partition-hashes", Version: 1, MaxBytes: 64 << 20}
 
 func (h *hashing) hashFile(s span) string {
@@ -39,7 +39,8 @@ func parseHashFile(name string) (s span, ok bool) {
 // loadHashFiles reads the files that overlap a span, in the order of their first tokens. It removes unreadable files.
 func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 	fsys := h.FS
-	names, _ := fsys.List(h.dir) // on error all rows are read
+	// If the directory cannot be listed, no saved hashes are used and all rows are read.
+	names, _ := fsys.List(h.dir)
 	for _, name := range names {
 		s, ok := parseHashFile(name)
 		if !ok || !s.overlaps(wanted) {
@@ -59,17 +60,19 @@ func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 			continue
 		}
 		h.Log.Debug("cannot read saved repair hashes, rehashing the rows", "file", h.hashFile(s), "error", err)
-		_ = fsys.Remove(h.hashFile(s)) // retried by the next call
+		_ = fsys.Remove(h.hashFile(s)) // If the removal fails, the next call tries again.
 	}
 	return out
 }
 
-// saveHashFile writes next in place of the old files, and preserves their entries outside its span.
+// saveHashFile saves next, replacing the files old that overlap it. The parts of the old files that lie outside the
+// span of next are saved as files of their own.
 func (h *hashing) saveHashFile(next *savedHashes, old []*savedHashes) {
 	fsys, wanted := h.FS, []*savedHashes{next}
 	for _, o := range old {
 		if o.span != next.span {
-			// a leftover file is harmless, because it is validated before use
+			// A file that cannot be removed is harmless, because saved hashes are always validated before they are
+			// used.
 			_ = fsys.Remove(h.hashFile(o.span))
 		}
 		if o.first < next.first {
@@ -199,9 +202,10 @@ func (s *savedHashes) decode(text []byte) error {
 	return in.Done("saved hashes")
 }
 
-// An entry starts with its prefix, its sum, and 32 bits that hold the rest of a plain entry (one small partition
-// without TTLs or tombstones). For other entries these bits are 0 and the details follow. Repair decodes every entry,
-// so the common case has a fixed size.
+// An encoded entry starts with its token prefix, its hash, and a 32-bit word. For a plain entry (one small partition
+// without TTLs or tombstones), the word holds the sources and the partition size, and nothing follows. For any other
+// entry the word is 0 and variable-length details follow. Plain entries have a fixed size because they are the common
+// case, and every repair decodes all entries.
 const (
 	entryHeadBytes  = 8 + 8 + 4
 	plainSourceBits = 16 // the low bits hold the sources, the high bits the size

@@ -52,7 +52,8 @@ type Table struct {
 type View struct {
 	Memtables []*memtable.Memtable
 	Files     *sstable.Runs
-	// Read merges the partitions in ascending ranges from all Memtables and a subset of Files.
+	// Read returns the partitions in ranges, which must be ascending. It merges them from all Memtables and from files,
+	// which is a subset of Files.
 	Read    func(def *schema.Table, ranges []token.Range, now int64, files *sstable.Runs) row.Partitions
 	Release func()
 }
@@ -64,16 +65,17 @@ type Grid struct {
 	Leaves int // at least 1
 }
 
-// width returns the number of token prefixes that a leaf covers, or 0 if there is only one leaf.
+// width returns the number of token prefixes that one leaf covers, or 0 if there is only one leaf. A token's prefix is
+// its first 64 bits; see token.Token.
 func (g *Grid) width() uint64 {
 	if g.Leaves <= 1 {
 		return 0
 	}
-	return g.reach()/uint64(g.Leaves) + 1
+	return g.prefixCount()/uint64(g.Leaves) + 1
 }
 
-// reach returns how many token prefixes lie between the ends of the range.
-func (g *Grid) reach() uint64 {
+// prefixCount returns how many token prefixes lie between the ends of the range.
+func (g *Grid) prefixCount() uint64 {
 	last := ^uint64(0)
 	if !g.Range.Right.IsMin() {
 		last = g.Range.Right.Prefix
@@ -81,13 +83,14 @@ func (g *Grid) reach() uint64 {
 	return last - g.Range.Left.Prefix
 }
 
-// Used returns how many leaves can contain a token. It is less than Leaves only for a very narrow range.
+// Used returns how many of the grid's leaves cover at least one token. It is less than Leaves only if the range is so
+// narrow that the last leaves would lie beyond its end.
 func (g *Grid) Used() int {
 	width := g.width()
 	if width == 0 {
 		return 1
 	}
-	n := int(g.reach()/width) + 1
+	n := int(g.prefixCount()/width) + 1
 	if last := g.start(n-1, width); n > 1 && last == g.Range.Right {
 		n--
 	}
@@ -138,7 +141,7 @@ type Request struct {
 	BlockBytes int
 	// Full ignores saved hashes and reads all rows.
 	Full bool
-	// ListChanges asks for Hashes.Changes. Leaves are then returned only if no saved hashes were used.
+	// ListChanges asks for Hashes.Changes. If it is set and saved hashes were used for any grid, Hashes.Leaves is nil.
 	ListChanges bool
 }
 
@@ -154,7 +157,8 @@ type Hashes struct {
 	LargePartitions []LargePartition
 	// ReadPartitions and ReadBytes count what was read. The rest came from saved hashes.
 	ReadPartitions, ReadBytes int64
-	// Expires and Deleted bound how long the hashes stay valid without writes; see row.Hasher.
+	// Expires and Deleted say when the hashes become invalid even without a write: once Request.Now reaches Expires, a
+	// cell has expired, and once Request.GCBefore passes Deleted, a tombstone has become purgeable. Zero means never.
 	Expires, Deleted int64
 	// Now is Request.Now. The hashes are not valid for an earlier time, when fewer cells had expired.
 	Now int64
@@ -189,11 +193,12 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 
 // ValidAt reports whether a request with another Now or GCBefore would get the same hashes.
 func (h *Hashes) ValidAt(q *Request) bool {
-	return q.Now >= h.Now && holds(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
+	return q.Now >= h.Now && isValidAt(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
 }
 
-// holds reports whether a hash is still valid for now and gcBefore. expires and deleted come from row.Hasher.
-func holds(expires, deleted, now, gcBefore int64) bool {
+// isValidAt reports whether a hash is still valid for a request with the given now and gcBefore: no cell in the hashed
+// data has expired, and no tombstone in it has become purgeable. expires and deleted are as in Hashes.
+func isValidAt(expires, deleted, now, gcBefore int64) bool {
 	return (expires == 0 || now < expires) && (deleted == 0 || gcBefore <= deleted)
 }
 
@@ -263,7 +268,7 @@ type hashing struct {
 	buf    *buffers
 	v      View // view for the current grid
 
-	lacksLeaves bool // some grid produced no leaves
+	lacksLeaves bool // the leaves of some grid were not computed, because of Request.ListChanges
 }
 
 // partitionHash is the hash of a partition, or the sum of several with the same token.
@@ -310,14 +315,14 @@ func (h *hashing) newLeaves(g *Grid) []byte {
 	return h.out.Leaves[first:]
 }
 
-// add counts a partition.
+// add adds a partition's hash and size to the totals.
 func (h *Hashes) add(p *partitionHash) {
 	h.Sum, h.Partitions, h.Bytes = h.Sum+p.sum, h.Partitions+p.partitions, h.Bytes+p.bytes
 	h.Expires, h.Deleted = row.Earlier(h.Expires, p.expires), row.Earlier(h.Deleted, p.deleted)
 	h.LargePartitions = append(h.LargePartitions, p.large...)
 }
 
-// addSaved counts all partitions of saved hashes.
+// addSaved adds the hashes and sizes of all partitions in s to the totals.
 func (h *Hashes) addSaved(s *savedHashes) {
 	var sum uint64 // sum of the plain entries
 	var partitions, bytes int64

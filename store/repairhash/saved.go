@@ -29,23 +29,27 @@ type savedHashes struct {
 	now, gcBefore int64    // from the request that computed them; gcBefore is the maximum in the span
 	files         []uint64 // fingerprints of all SSTables that overlapped the span
 	entries       []savedHash
-	details       *hashDetails // shared by all pieces of one span
+	details       *hashDetails // shared by all savedHashes that are loaded or built for one grid
 }
 
-// savedHash is the entry for one token. Repair iterates over all entries several times, so they are small, and most
-// need no details.
+// savedHash is the saved hash of the partitions with one token. Repair iterates over all entries several times, so an
+// entry is kept small. Most entries are plain, which means that they describe one small partition without TTLs or
+// tombstones. The others refer to an element of hashDetails.
 type savedHash struct {
-	prefix  uint64
-	sources uint64 // inMemtable, and the fileBit of each SSTable that has the token
+	prefix uint64
+	// sources is the set of places that hold the token: the bit inMemtable, and fileBit(i) for SSTable i.
+	sources uint64
 	sum     uint64
 	bytes   uint32 // partition size, for a plain entry
 	detail  uint32 // plainHash, grownHash, staleHash, or 1 + an index into hashDetails
 }
 
 const (
-	plainHash = 0                  // one small partition in which nothing expires or is deleted
-	staleHash = math.MaxUint32     // the rows must be read
-	grownHash = math.MaxUint32 - 1 // stale only because sources were added; sum is that of an earlier version
+	plainHash = 0              // one small partition in which nothing expires or is deleted
+	staleHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
+	// grownHash is like staleHash, except that the only change is a new memtable or SSTable that holds the token. sum
+	// is then still the hash of an earlier version of the partition; see Change.Earlier.
+	grownHash = math.MaxUint32 - 1
 
 	inMemtable = 1
 )
@@ -96,7 +100,8 @@ func spanOf(r token.Range) span {
 	return s
 }
 
-// tokens is the reverse of spanOf. No key has the prefix 0.
+// tokens returns the token range that s covers; it is the inverse of spanOf. No key has the prefix 0, so first-1 does
+// not underflow.
 func (s span) tokens() token.Range {
 	return token.Range{Left: token.Token{Prefix: s.first - 1}, Right: token.Token{Prefix: s.last}}
 }
@@ -111,11 +116,13 @@ type Limits struct {
 
 var DefaultLimits = Limits{RangeBytesMin: 1 << 20, PartitionBytesMin: 200}
 
-// savedEntriesMax bounds the memory for one range. Repair requests ranges of about an eighth of this.
+// savedEntriesMax is the most partitions that a range may have for its hashes to be saved. It bounds the memory for the
+// entries. Repair normally requests ranges with about an eighth as many partitions.
 const savedEntriesMax = 256 << 10
 
-// isWorthSaving reports whether saved hashes are used for a range. They are not while an SSTable is corrupt, because
-// repair must run into the corruption rather than vouch for unreadable rows.
+// isWorthSaving reports whether saved hashes are used for a range; see Limits. They are never used while one of the
+// table's SSTables is corrupt. Repair must then read the rows and fail, instead of reporting saved hashes for rows that
+// can no longer be read.
 func (h *hashing) isWorthSaving(r token.Range) bool {
 	if !h.prefixIsToken() || r.Left.Prefix >= spanOf(r).last {
 		return false
@@ -149,7 +156,8 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		definition: fingerprint(append(columnLines(h.q.Table), fmt.Sprint(h.q.BlockBytes))),
 	}
 	var files []*sstable.Table
-	for _, f := range slices.Backward(h.v.Files.Tables()) { // the oldest first, so that their bits seldom change
+	// List the oldest SSTables first. They change least often, so most keep their index and thus their fileBit.
+	for _, f := range slices.Backward(h.v.Files.Tables()) {
 		if f.Overlaps(s.tokens()) {
 			files, next.files = append(files, f), append(next.files, f.Fingerprint())
 		}
@@ -174,8 +182,9 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 		slices.Equal(old[0].files, next.files) {
 		return next, nil // the saved file is already up to date
 	}
-	// A hash may include a write that arrived during the read, and a crash may lose that write. Marking such tokens as
-	// inMemtable forces the next call to reread them.
+	// A hash may include a write that arrived in a memtable while the rows were being read, and a crash may still lose
+	// that write. So look at the memtables again and add inMemtable to the sources of their tokens, which forces the
+	// next call to reread them.
 	late, err := h.inMemtables(s)
 	if err != nil {
 		return nil, err
@@ -187,7 +196,8 @@ func (h *hashing) updateSaved(ctx context.Context, s span) (*savedHashes, error)
 	return next, nil
 }
 
-// usablePieces splits next's span into consecutive pieces. Each is either a reusable part of old, or empty.
+// usablePieces divides the span of next into consecutive pieces. A piece is either the part of one of the old files
+// that can be reused, or has no entries, in which case all of its partitions will be read.
 func (h *hashing) usablePieces(old []*savedHashes, next *savedHashes) (out []*savedHashes) {
 	rest := next.span
 	for _, o := range old {
@@ -228,8 +238,9 @@ func (s *savedHashes) within(part span) *savedHashes {
 
 func comparePrefix(e savedHash, prefix uint64) int { return cmp.Compare(e.prefix, prefix) }
 
-// carryOver translates the entries of a piece to the current SSTables and memtables. It marks an entry as stale if its
-// sources have changed, or if something in it has expired or become purgeable.
+// carryOver adapts the entries of a piece, which were saved for an earlier set of SSTables, to the current SSTables
+// (files) and memtables. It renumbers the source bits, and adds entries for tokens that are new. It marks an entry as
+// stale if the set of its sources has changed, or if something in its partitions has expired or become purgeable.
 func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]savedHash, error) {
 	var bitNow [64]uint64 // maps each source bit of the piece to its current bits
 	gone, kept := uint64(inMemtable), make([]bool, len(files))
@@ -251,7 +262,7 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 	entries, emptied := piece.entries, false
 	for i := range entries {
 		e := &entries[i]
-		if e.sources&gone != 0 || e.detail != plainHash && !h.holds(e) {
+		if e.sources&gone != 0 || e.detail != plainHash && !h.isStillValid(e) {
 			e.detail = staleHash
 		}
 		if e.sources&^same == 0 && e.sources != 0 {
@@ -271,23 +282,24 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			added = addSource(added, prefixes, fileBit(i))
 		}
 	}
-	// Entries whose SSTables were compacted keep their old sums, so that noteChange can compare them.
+	// Delete the entries that have no sources only after the new sources have been added. An entry whose SSTables were
+	// compacted thus keeps its old hash, which noteChange compares with the new one.
 	if entries = withSources(entries, added, staleHash); emptied {
 		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
 	}
 	return entries, err
 }
 
-// holds reports whether an entry with details is still valid: nothing in it has expired or may be purged.
-func (h *hashing) holds(e *savedHash) bool {
+// isStillValid reports whether an entry with details is still valid: nothing in it has expired or may be purged.
+func (h *hashing) isStillValid(e *savedHash) bool {
 	p := &h.buf.details[e.detail-1]
-	return holds(p.expires, p.deleted, h.q.Now, h.q.GCBefore.AtPrefix(e.prefix))
+	return isValidAt(p.expires, p.deleted, h.q.Now, h.q.GCBefore.AtPrefix(e.prefix))
 }
 
 // tokenSources pairs a token prefix with the set of sources that contain it, encoded like savedHash.sources.
 type tokenSources struct{ prefix, sources uint64 }
 
-// inMemtables lists the tokens that memtables have in a span.
+// inMemtables returns the tokens in a span that occur in any memtable, in ascending order.
 func (h *hashing) inMemtables(s span) (out []tokenSources, err error) {
 	for _, m := range h.v.Memtables {
 		prefixes, err := PrefixesIn(m, h.q.Table, s.tokens(), math.MaxInt)
@@ -299,7 +311,8 @@ func (h *hashing) inMemtables(s span) (out []tokenSources, err error) {
 	return out, nil
 }
 
-// addSource merges the ascending prefixes of one source into a list.
+// addSource returns list with the bit source set for each of prefixes, adding elements where needed. list, prefixes and
+// the result are in ascending order.
 func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSources {
 	out := make([]tokenSources, 0, len(list)+len(prefixes))
 	for _, prefix := range prefixes {
@@ -334,7 +347,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 	}
 	unmoved := len(entries)
 	entries = append(entries, make([]savedHash, len(missing))...)
-	for i, a := range slices.Backward(missing) { // i new entries precede a
+	// Merge the new entries in from the back. i of them sort before a, so the old entries after a move up by i+1.
+	for i, a := range slices.Backward(missing) {
 		for ; unmoved > 0 && entries[unmoved-1].prefix > a.prefix; unmoved-- {
 			entries[unmoved+i] = entries[unmoved-1]
 		}
@@ -343,8 +357,9 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 	return entries
 }
 
-// readStale recomputes all stale entries in one pass over the SSTables that have them, and reports whether there were
-// any. It ignores partitions without an entry, which were written a moment ago.
+// readStale recomputes the hashes of all stale entries in one pass over the SSTables that hold their tokens, and
+// reports whether there were any. It ignores partitions that have no entry; those were written after carryOver looked
+// at the memtables.
 func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*sstable.Table) (read bool, err error) {
 	var ranges []token.Range
 	var stale []*savedHash

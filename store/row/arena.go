@@ -79,7 +79,8 @@ func (r *Row) Size() int {
 	return n + 16*len(r.Complex)
 }
 
-// Equal reports whether two rows have the same content. Orders are derived from the values and are not compared.
+// Equal reports whether two rows have the same content. It does not compare Clustering.Order and Cell.PathOrder, which
+// are derived from the other fields.
 func (r *Row) Equal(s *Row) bool {
 	if r.Static != s.Static || !bytes.Equal(r.Clustering.Values, s.Clustering.Values) || r.Liveness != s.Liveness ||
 		r.Deletion != s.Deletion || len(r.Complex) != len(s.Complex) || len(r.Cells) != len(s.Cells) {

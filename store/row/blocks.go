@@ -8,30 +8,31 @@ import (
 	"helenus/internal/token"
 )
 
-// Block is the hash of a run of consecutive rows in a large partition. Whether a block ends at a row depends only on
-// that row (content-defined chunking), so two replicas have the same blocks except around the rows that differ.
+// Block is the hash of a run of consecutive rows in a large partition, which lets repair find the differing part of
+// such a partition. Whether a block ends at a row depends only on that row (content-defined chunking). Two replicas
+// therefore have the same blocks, except around the rows that differ.
 type Block struct {
 	End Clustering // clustering of the last row; empty for the end of the partition
 	Sum uint64     // the first block's sum also covers the partition header and static row
 }
 
-// largeBlocks is the size, in units of BlockBytes, from which a partition is split into blocks. The rows up to that
-// size form the first block.
+// largeBlocks sets the size from which a partition is divided into blocks, which is largeBlocks times
+// Hasher.BlockBytes. The rows up to that size form the first block.
 const largeBlocks = 8
 
 // blocksMax limits the blocks of a partition. A partition that would have more is hashed only as a whole.
 const blocksMax = 64 << 10
 
-// wide is the state of splitting a partition into blocks.
-type wide struct {
+// blockState is the state of splitting a partition into blocks.
+type blockState struct {
 	in   bool // the partition is large and its first block has ended
 	sum  uint64
 	open Deletion
 }
 
-// block adds a row or marker, whose encoding is b, to the current block.
-func (h *Hasher) block(u *Unfiltered, b []byte) {
-	w := &h.wide
+// addToBlock adds a row or marker, whose encoding is b, to the current block.
+func (h *Hasher) addToBlock(u *Unfiltered, b []byte) {
+	w := &h.blockState
 	if len(h.Blocks) > blocksMax {
 		return
 	}
@@ -42,7 +43,7 @@ func (h *Hasher) block(u *Unfiltered, b []byte) {
 		w.open = u.Marker.After
 		return
 	}
-	if !w.in && h.Bytes+int64(len(h.buf)) < largeBlocks*int64(h.BlockBytes) || w.in && !h.ends(u.Row, len(b)) {
+	if !w.in && h.Bytes+int64(len(h.buf)) < largeBlocks*int64(h.BlockBytes) || w.in && !h.isBlockEnd(u.Row, len(b)) {
 		return
 	}
 	if !w.in {
@@ -51,21 +52,23 @@ func (h *Hasher) block(u *Unfiltered, b []byte) {
 	h.Blocks = append(h.Blocks,
 		Block{Clustering{bytes.Clone(u.Row.Clustering.Order), bytes.Clone(u.Row.Clustering.Values)}, w.sum})
 	w.in, w.sum = true, 0
-	if !w.open.IsLive() { // the open deletion also applies to the next block
+	// A range deletion that is still open also applies to the next block, so it is part of that block's hash.
+	if !w.open.IsLive() {
 		w.sum, _ = token.Murmur3(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil,
 			uint64(w.open.Timestamp)), uint64(w.open.LocalTime)))
 	}
 }
 
-// ends reports whether a block ends at r. On average that happens once every BlockBytes.
-func (h *Hasher) ends(r *Row, size int) bool {
+// isBlockEnd reports whether a block ends at the row r, whose encoding has size bytes. The decision depends on a hash
+// of the row's clustering, with a probability proportional to size, so blocks have BlockBytes on average.
+func (h *Hasher) isBlockEnd(r *Row, size int) bool {
 	h1, _ := token.Murmur3(r.Clustering.Order)
 	return size >= h.BlockBytes || h1 < uint64(size)*(math.MaxUint64/uint64(h.BlockBytes))
 }
 
 func (h *Hasher) endBlocks() {
-	if h.wide.in {
-		h.Blocks = append(h.Blocks, Block{Sum: h.wide.sum})
+	if h.blockState.in {
+		h.Blocks = append(h.Blocks, Block{Sum: h.blockState.sum})
 	}
 	if len(h.Blocks) > blocksMax {
 		h.Blocks = nil

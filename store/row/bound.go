@@ -66,8 +66,8 @@ func (s *Slice) Contains(order []byte) bool {
 		(len(s.End) == 0 || bytes.Compare(order, s.End) < 0)
 }
 
-// SlicesAfter appends to dst the parts of slices that follow the row after, in the direction of the read. It is used to
-// resume a page.
+// SlicesAfter appends to dst the parts of slices that a read has not reached yet when it has returned the row whose
+// Clustering.Order is after. reversed is the direction of the read. It is used to start the next page.
 func SlicesAfter(dst, slices []Slice, after []byte, reversed bool) []Slice {
 	for _, s := range slices {
 		if reversed {
@@ -90,7 +90,8 @@ func SlicesAfter(dst, slices []Slice, after []byte, reversed bool) []Slice {
 	return dst
 }
 
-// Continues reports whether k is the partition in which the command resumes from After.
+// Continues reports whether k is the partition in which the previous page ended, and to which c.After therefore
+// applies.
 func (c *Command) Continues(k Key) bool {
 	if c.After == nil {
 		return false
@@ -106,13 +107,14 @@ func (c *Command) FilterFor(k Key, buf []Slice) Filter {
 	f := c.Filter
 	if c.Continues(k) {
 		f.Slices = SlicesAfter(buf[:0], f.Slices, c.After, f.Reversed)
-		c.nameAfter(f.Slices)
+		c.setAfterValues(f.Slices)
 	}
 	return f
 }
 
-// nameAfter sets the bound values of the slice that resumes from After.
-func (c *Command) nameAfter(slices []Slice) {
+// setAfterValues finds the slice bound that SlicesAfter has moved to c.After, and sets its clustering values to
+// c.AfterValues, if those are known.
+func (c *Command) setAfterValues(slices []Slice) {
 	if c.AfterValues == nil || len(slices) == 0 {
 		return
 	}

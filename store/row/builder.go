@@ -23,8 +23,10 @@ import (
 //	b.EndRow()
 //	mutation = b.Finish(mutation[:0])
 type Builder struct {
-	parts   []builtPart
-	byKey   map[uint64]int32 // hash of table and key to index in parts, plus one; used above scanMax
+	parts []builtPart
+	// byKey maps the hash of a table and a partition key to the partition's index in parts, plus one. It is used only
+	// if there are more than scanMax partitions.
+	byKey   map[uint64]int32
 	rows    []builtRow
 	ranges  []builtRange
 	cells   []Cell
@@ -185,7 +187,7 @@ func (b *Builder) Cell(c *schema.Column, cell Cell) {
 	b.row()
 	cell.Column = int32(c.Position)
 	if c.Type.Kind == types.Counter {
-		cell.Flags |= CounterCell // tombstones included
+		cell.Flags |= CounterCell // A tombstone in a counter column gets the flag, too.
 	}
 	if cell.Path != nil {
 		from := len(b.bytes)

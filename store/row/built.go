@@ -2,8 +2,9 @@ package row
 
 import "bytes"
 
-// builtPartition presents one partition of a sorted Builder as a Partition. It merges rows with the same clustering,
-// makes range tombstones disjoint and drops shadowed data.
+// builtPartition presents the writes that a Builder holds for one partition as a Partition. The Builder must have been
+// sorted. builtPartition merges writes to the same row, turns overlapping range deletions into disjoint range
+// tombstones, and drops the data that any of the deletions covers.
 type builtPartition struct {
 	b            *Builder
 	part         *builtPart
@@ -12,7 +13,8 @@ type builtPartition struct {
 	static       *Row
 	statics      RowMerger
 
-	active []int32 // heap of started ranges, latest deletion first
+	// active is a heap of the ranges that have started, as indexes into b.ranges, with the newest deletion on top.
+	active []int32
 	open   Deletion
 
 	u      Unfiltered
@@ -89,15 +91,15 @@ func (v *builtPartition) Next() (*Unfiltered, error) {
 		if bound == nil {
 			return nil, nil
 		}
-		if v.cross(bound) {
+		if v.applyBound(bound) {
 			v.u = Unfiltered{Marker: &v.marker}
 			return &v.u, nil
 		}
 	}
 }
 
-// nextBound returns the next position at which the open deletion may change: the start of the next range or the end of
-// the winning one.
+// nextBound returns the next position at which the open range deletion may change, or nil if there is none. That is the
+// start of the next range, or the end of the newest range that is currently open, whichever comes first.
 func (v *builtPartition) nextBound() *builtBound {
 	var next *builtBound
 	if len(v.active) > 0 {
@@ -111,8 +113,8 @@ func (v *builtPartition) nextBound() *builtBound {
 	return next
 }
 
-// cross advances past a bound. If the open deletion changes there, it sets v.marker and returns true.
-func (v *builtPartition) cross(at *builtBound) bool {
+// applyBound advances past a bound. If the open deletion changes there, it sets v.marker and returns true.
+func (v *builtPartition) applyBound(at *builtBound) bool {
 	for v.rng < v.rangeTo && bytes.Equal(v.b.ranges[v.rng].start.clustering.Order, at.clustering.Order) {
 		v.active = pushHeap(v.active, int32(v.rng), v.wins)
 		v.rng++

@@ -10,14 +10,15 @@ import (
 	"helenus/internal/field"
 )
 
-// valuesGroup is how many components share one header of a values block.
+// valuesGroup is how many components of a clustering share one header in its encoding; see AppendValues.
 const valuesGroup = 32
 
-// AppendValues appends the values block of a clustering or clustering prefix. ts are the types of the table's
-// clustering columns, and a nil value is null.
+// AppendValues appends a values block, which is the SSTable encoding of the components of a clustering or clustering
+// prefix. ts are the types of the table's clustering columns. A nil value is null.
 //
-// Each group of 32 components starts with an unsigned vint that has two bits per component (bit 2i: empty, bit 2i+1:
-// null). The other components follow, with a length prefix unless their type has a fixed length.
+// Each group of 32 components starts with an unsigned vint that has two bits per component: bit 2i is set if component
+// i is empty, and bit 2i+1 if it is null. The components that are neither follow, each with a length prefix unless its
+// type has a fixed length.
 func AppendValues(dst []byte, ts []*types.Type, values [][]byte) []byte {
 	for from := 0; from < len(values); from += valuesGroup {
 		group := values[from:min(from+valuesGroup, len(values))]
@@ -117,8 +118,8 @@ func (v Values) All(dst [][]byte) ([][]byte, error) {
 	}
 }
 
-// AppendClustering appends both forms of a row's clustering key to dst and
-// returns them as slices of it.
+// AppendClustering encodes a row's clustering key in both forms of a Clustering, Values and Order, and appends them to
+// dst. It returns the extended dst, and a Clustering that points into it.
 func AppendClustering(dst []byte, t *schema.Table, values [][]byte) ([]byte, Clustering) {
 	if len(t.Clustering) == 0 {
 		return dst, Clustering{}
@@ -131,8 +132,8 @@ func AppendClustering(dst []byte, t *schema.Table, values [][]byte) ([]byte, Clu
 	return dst, Clustering{Values: dst[a:b:b], Order: dst[b:c:c]}
 }
 
-// AppendBound is like AppendClustering for the bound before or after all rows with a prefix. An empty prefix matches
-// all rows.
+// AppendBound is like AppendClustering, but encodes a position between rows: the one just before all rows whose
+// clustering begins with prefix or, if after is set, the one just after them. Every row begins with the empty prefix.
 func AppendBound(dst []byte, t *schema.Table, prefix [][]byte, after bool) ([]byte, Clustering) {
 	a := len(dst)
 	dst = AppendValues(dst, t.ClusteringTypes(), prefix)

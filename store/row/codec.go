@@ -41,8 +41,8 @@ const (
 // Form selects which representations of the clustering an encoded row or marker includes.
 type Form uint8
 
-// Only Raw is written to disk or sent to other nodes. Ordered and Bare avoid recomputing byte-comparable forms in
-// memory, and may change between releases.
+// The forms. Only Raw is written to disk or sent to other nodes. Ordered and Bare are for memtables and caches, where
+// they save recomputing Clustering.Order on every read. They may change between releases.
 const (
 	Raw     Form = iota // the values block; Order is computed when decoding
 	Ordered             // the values block and Order
@@ -69,8 +69,9 @@ type Scratch struct {
 	paths      bool   // the row has cells with paths
 }
 
-// before holds the values that cellSameTime and cellSameTTL refer to.
-type before struct {
+// previousTimes holds the timestamp, TTL and local time of the preceding row marker or cell of a row. A cell with the
+// flag cellSameTime or cellSameTTL omits its own values and uses these.
+type previousTimes struct {
 	timestamp, localTime int64
 	ttl                  int32
 }
@@ -121,7 +122,7 @@ func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
 	if !r.Static {
 		dst = e.appendClustering(dst, r.Clustering)
 	}
-	last := before{e.Timestamp, e.LocalTime, 0}
+	last := previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
 		dst = types.AppendVInt(dst, r.Liveness.Timestamp-e.Timestamp)
 		last.timestamp = r.Liveness.Timestamp
@@ -149,7 +150,7 @@ func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
 	return dst
 }
 
-func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, last *before) []byte {
+func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, last *previousTimes) []byte {
 	var flags byte
 	timed := c.Flags&(Tombstone|Expiring) != 0
 	assert.Invariant(c.Flags&(Tombstone|Expiring) != Tombstone|Expiring, "row: cell is both a tombstone and expiring")
@@ -202,9 +203,11 @@ func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, las
 	return dst
 }
 
-// appendRead re-encodes the most recently read row in e's Form. b, rest and s are the input, the remaining bytes and
-// the Scratch of that Read call. Apart from Form, e must be the encoding that read the row. The bytes after the
-// clustering are the same in every form and are copied, unless cells have paths.
+// appendRead appends the row that Read has just decoded, converted to e's Form. b is the input of that Read call, rest
+// the bytes it left over, and s its Scratch. Apart from Form, e must equal the encoding that read the row.
+//
+// The forms differ only in the clustering and in the paths of cells. So unless the row has paths, everything after the
+// clustering is copied from b instead of being encoded again.
 func (e *Encoding) appendRead(dst, b, rest []byte, s *Scratch) []byte {
 	if s.paths {
 		return e.AppendRow(dst, &s.row)
@@ -314,7 +317,7 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 		r.Clustering = e.readOrdered(c, len(e.Table.Clustering), false, false, s)
 	}
 	s.body, s.paths = c.Peek(), false
-	last := before{e.Timestamp, e.LocalTime, 0}
+	last := previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
 		r.Liveness.Timestamp = c.Vint() + e.Timestamp
 		if r.Liveness.IsEmpty() {
@@ -386,7 +389,7 @@ func (e *Encoding) readComplex(c *field.Reader, r *Row) {
 	}
 }
 
-func (e *Encoding) readCells(c *field.Reader, r *Row, last before, s *Scratch) {
+func (e *Encoding) readCells(c *field.Reader, r *Row, last previousTimes, s *Scratch) {
 	n := c.Uvint()
 	for i := uint64(0); i < n && c.OK(); i++ {
 		if len(r.Cells) == cap(r.Cells) {
@@ -417,9 +420,10 @@ func growCells(cells []Cell, n uint64) []Cell {
 	return bigger
 }
 
-// readPlain is the fast path for the most common cell: a short value, a small column ID and the same timestamp as the
-// previous cell. For any other cell, including a malformed one, it consumes nothing and returns false.
-func (e *Encoding) readPlain(c *field.Reader, r *Row, out *Cell, last *before) bool {
+// readPlain is the fast path for the most common kind of cell: a live cell of a simple column that has the same
+// timestamp as the previous cell, and whose column ID and value length each fit in one byte. For any other cell,
+// including a malformed one, it consumes nothing and returns false.
+func (e *Encoding) readPlain(c *field.Reader, r *Row, out *Cell, last *previousTimes) bool {
 	const head = 3 // flags, column, length of the value
 	b := c.Peek()
 	if len(b) < head || b[0] != cellSameTime || b[1] >= 0x80 || b[2] >= 0x80 || len(b) < head+int(b[2]) {
@@ -444,7 +448,7 @@ func (e *Encoding) readPlain(c *field.Reader, r *Row, out *Cell, last *before) b
 }
 
 // readCell reads a cell into out. It returns false on error and if the cell belongs to a dropped column.
-func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *before, s *Scratch) bool {
+func (e *Encoding) readCell(c *field.Reader, static bool, out *Cell, last *previousTimes, s *Scratch) bool {
 	flags := c.Byte()
 	col := e.column(c, static)
 	timed := flags&(cellTombstone|cellExpiring) != 0

@@ -42,7 +42,8 @@ const (
 // predicateElement is set in the operator byte of a predicate on a map element.
 const predicateElement = 0x80
 
-// The last byte of an Order, as written by types.AppendBound and types.AppendClustering.
+// The last byte of a Clustering.Order says whether it is the position before all rows with a prefix, a row, or the
+// position after all rows with a prefix. types.AppendBound and types.AppendClustering write these values.
 const (
 	orderBefore = 0x20
 	orderRow    = 0x38
@@ -312,7 +313,8 @@ func (r *CommandReader) readEdge(c *field.Reader, t *schema.Table) (order, value
 			c.Failf("slice bound has too many components (%d)", n)
 			break
 		}
-		// If this grows the scratch buffer, earlier Orders stay valid in the old one.
+		// readClustering may reallocate the scratch buffer. The bounds that were read earlier stay valid, because they
+		// still point into the old buffer.
 		at := readClustering(c, t, int(n), true, kind == edgeAfter, &r.scratch)
 		return at.Order, at.Values, int(n)
 	default:
@@ -321,7 +323,7 @@ func (r *CommandReader) readEdge(c *field.Reader, t *schema.Table) (order, value
 	return order, nil, 0
 }
 
-// readAfter reads the row from which a partition resumes. Its values are optional.
+// readAfter decodes Command.After, the row after which a page resumes, and Command.AfterValues, which may be absent.
 func readAfter(c *field.Reader, out *Command) {
 	out.After = c.Block()
 	values := c.Block()

@@ -9,14 +9,16 @@ import (
 	"helenus"
 )
 
-// The value of a counter cell is a context, in the format of Cassandra's SSTables. It has one shard for every node that
-// has ever updated the counter, holding the node's ID, a clock and the node's part of the sum. Versions of a counter
-// are merged shard by shard. For the same ID the later clock wins, because that shard includes the node's earlier
-// increments.
+// The value of a counter cell is called a context, and has the format of Cassandra's SSTables. It has one shard for
+// every node that has ever updated the counter. A shard holds the node's ID, a clock, and the node's part of the sum.
+// Two versions of a counter are merged shard by shard. If both have a shard with the same ID, the one with the later
+// clock wins, because it already includes that node's earlier increments.
+//
+// A context is a header followed by the shards, sorted by ID:
 //
 //	count of marks (int16) | marks (uint16 each) | shards: id (16 bytes), clock (8), part (8)
 //
-// A mark gives the index and kind of a shard. Shards are sorted by ID.
+// A mark is the index of a local or global shard; see globalMark. A shard without a mark is a copiedShard.
 
 // shard is one node's part of a counter.
 type shard struct {
@@ -26,19 +28,22 @@ type shard struct {
 	part  int64
 }
 
-// shardKind ranks shards with the same ID: the greater kind wins, regardless of the clocks.
+// shardKind says how a shard was written. If two shards have the same ID, the one of the greater kind wins, regardless
+// of their clocks.
 type shardKind uint8
 
 const (
 	copiedShard shardKind = iota // a copy of another node's shard, from before Cassandra 2.1
-	localShard                   // an increment, as before Cassandra 2.1; local shards with one ID add up
-	globalShard                  // written only by the node that owns it
+	// localShard is an increment rather than a total, so local shards with the same ID are added up. Cassandra stored
+	// such shards before version 2.1.
+	localShard
+	globalShard // written only by the node that owns it
 )
 
 const (
 	markBytes  = 2
 	shardBytes = 32
-	// globalMark is combined with the index in the mark of a global shard.
+	// globalMark is the bit that is set in the mark of a global shard. The mark of a local shard is just its index.
 	globalMark = 1 << 15
 )
 
@@ -88,7 +93,8 @@ func appendShards(dst []shard, context []byte) []shard {
 		return dst
 	}
 	n := int(int16(binary.BigEndian.Uint16(context)))
-	// Streaming negates the count: shards that were local on the sender are copies here.
+	// A negative count means that Cassandra streamed the context from another node. The shards that were local on that
+	// node count as copies here.
 	copied := n < 0
 	n, context = markBytes*max(n, -n), context[markBytes:]
 	if n > len(context) {
@@ -123,7 +129,7 @@ func appendMergedContext(dst, a, b []byte) []byte {
 	n := 0
 	for _, s := range all {
 		if n > 0 && all[n-1].id == s.id {
-			all[n-1] = all[n-1].with(s)
+			all[n-1] = all[n-1].merge(s)
 			continue
 		}
 		all[n] = s
@@ -132,8 +138,8 @@ func appendMergedContext(dst, a, b []byte) []byte {
 	return appendContext(dst, all[:n])
 }
 
-// with merges two shards that have the same ID.
-func (s shard) with(t shard) shard {
+// merge merges two shards that have the same ID.
+func (s shard) merge(t shard) shard {
 	if s.kind == localShard && t.kind == localShard {
 		s.clock, s.part = s.clock+t.clock, s.part+t.part
 		return s
@@ -144,9 +150,9 @@ func (s shard) with(t shard) shard {
 	return s
 }
 
-// mergeCounter merges all versions of the counter cell at the current position of rows. The parameter one may be any of
-// these versions. Versions that the deletion active covers are ignored, and a remaining tombstone wins over every
-// value.
+// mergeCounter merges all versions of one counter cell, which are at the current positions (m.at) of rows. one is any
+// of these versions, and identifies the column. Versions that the deletion active covers are ignored. If one of the
+// others is a tombstone, it wins over every value.
 func (m *RowMerger) mergeCounter(rows []*Row, one *Cell, active Deletion) *Cell {
 	m.counter = *one
 	some := false

@@ -8,9 +8,9 @@ import (
 	"helenus/internal/token"
 )
 
-// AppendCounterDelta appends the cell value for a counter increment. It is a context with one local shard and a zero
-// node ID, so that merging increments sums them. Deltas are never stored: the replica that leads the update converts
-// them to its own shard (see CounterUpdate).
+// AppendCounterDelta appends the cell value that represents a counter increment. The value is a context with one local
+// shard whose node ID is zero, so that merging two increments adds them up. Such a value is never stored. The replica
+// that leads the update first converts it to a new version of its own shard; see CounterUpdate.
 func AppendCounterDelta(dst []byte, delta int64) []byte {
 	return appendContext(dst, []shard{{kind: localShard, clock: 1, part: delta}})
 }
@@ -28,8 +28,9 @@ func counterDelta(c *Cell) (delta int64, ok bool) {
 	return s[0].part, true
 }
 
-// CounterUpdate converts an update with counter increments into one with this node's new shards. Call Reset, execute
-// the read that Command returns, and pass the result to Append. A CounterUpdate may be reused.
+// CounterUpdate converts an update that contains counter increments into one that contains new versions of this node's
+// shards, which can be stored and replicated. That requires the current value of each shard. Call Reset, execute the
+// read that Command returns, and pass the result to Append. A CounterUpdate may be reused.
 type CounterUpdate struct {
 	update  Update
 	command Command
@@ -37,9 +38,9 @@ type CounterUpdate struct {
 	slices  []Slice
 	bytes   []byte
 
-	// State of Append.
-	next      shard // template for new shards; part is not set
-	now       shardsBefore
+	// The following fields are used by Append.
+	next      shard // the id, kind and minimum clock of the shards that Append writes
+	now       existingRows
 	view      View
 	cells     []Cell
 	out       Unfiltered
@@ -48,8 +49,8 @@ type CounterUpdate struct {
 	staticOut *Row // the static row to write, or nil
 }
 
-// shardsBefore iterates over the existing rows in step with the update.
-type shardsBefore struct {
+// existingRows iterates over the rows as they were before the update, in step with the rows of the update.
+type existingRows struct {
 	p   Partition
 	row *Row
 	end bool
@@ -69,10 +70,10 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 		if un == nil {
 			break
 		}
-		if un.Row == nil || !adds(un.Row) {
+		if un.Row == nil || !hasIncrement(un.Row) {
 			continue
 		}
-		if err := u.slice(t, un.Row.Clustering); err != nil {
+		if err := u.addSlice(t, un.Row.Clustering); err != nil {
 			return err
 		}
 	}
@@ -84,7 +85,7 @@ func (u *CounterUpdate) Reset(b []byte, t *schema.Table, p token.Partitioner, no
 	return nil
 }
 
-func adds(r *Row) bool {
+func hasIncrement(r *Row) bool {
 	for i := range r.Cells {
 		if _, ok := counterDelta(&r.Cells[i]); ok {
 			return true
@@ -93,8 +94,8 @@ func adds(r *Row) bool {
 	return false
 }
 
-// slice adds a row to the read.
-func (u *CounterUpdate) slice(t *schema.Table, c Clustering) error {
+// addSlice adds a row to the read.
+func (u *CounterUpdate) addSlice(t *schema.Table, c Clustering) error {
 	if len(t.Clustering) == 0 {
 		u.slices = AllRows()
 		return nil
@@ -114,7 +115,7 @@ func (u *CounterUpdate) slice(t *schema.Table, c Clustering) error {
 
 // Command returns the read of the counters that the update increments, or nil if there are none.
 func (u *CounterUpdate) Command() *Command {
-	if s := u.update.StaticRow(); len(u.slices) == 0 && (s == nil || !adds(s)) {
+	if s := u.update.StaticRow(); len(u.slices) == 0 && (s == nil || !hasIncrement(s)) {
 		return nil
 	}
 	return &u.command
@@ -130,7 +131,7 @@ func (u *CounterUpdate) Table() *schema.Table { return u.update.Table() }
 // result of Command, or nil if Command is nil. Append may be called more than once after Reset.
 func (u *CounterUpdate) Append(dst []byte, ps Partitions, id helenus.HostID, clock int64) ([]byte, error) {
 	u.update.Rewind()
-	u.now, u.next = shardsBefore{}, shard{id: id, kind: globalShard, clock: clock}
+	u.now, u.next = existingRows{}, shard{id: id, kind: globalShard, clock: clock}
 	if ps != nil {
 		u.view.Reset(ps, &u.command, true, nil)
 		p, err := u.view.Next()
@@ -143,13 +144,13 @@ func (u *CounterUpdate) Append(dst []byte, ps Partitions, id helenus.HostID, clo
 	u.cells = u.cells[:0]
 	counted := (*countedPartition)(u)
 	u.staticOut = u.update.StaticRow()
-	if u.staticOut != nil && adds(u.staticOut) {
+	if u.staticOut != nil && hasIncrement(u.staticOut) {
 		var before *Row
 		if u.now.p != nil {
 			before = u.now.p.StaticRow() // valid until Next
 		}
 		u.static = *u.staticOut
-		u.static.Cells = counted.count(u.staticOut.Cells, before)
+		u.static.Cells = counted.applyIncrements(u.staticOut.Cells, before)
 		u.staticOut = &u.static
 	}
 	return AppendUpdate(dst, u.update.Table(), counted)
@@ -173,7 +174,7 @@ func (p *countedPartition) StaticRow() *Row { return p.staticOut }
 // Next implements Partition.
 func (p *countedPartition) Next() (*Unfiltered, error) {
 	un, err := p.update.Next()
-	if err != nil || un == nil || un.Row == nil || !adds(un.Row) {
+	if err != nil || un == nil || un.Row == nil || !hasIncrement(un.Row) {
 		return un, err
 	}
 	before, err := p.now.at(un.Row.Clustering.Order)
@@ -181,13 +182,13 @@ func (p *countedPartition) Next() (*Unfiltered, error) {
 		return nil, err
 	}
 	p.row = *un.Row
-	p.row.Cells = p.count(un.Row.Cells, before)
+	p.row.Cells = p.applyIncrements(un.Row.Cells, before)
 	p.out = Unfiltered{Row: &p.row}
 	return &p.out, nil
 }
 
 // at returns the existing row with this Order, or nil. Calls must be in ascending order.
-func (s *shardsBefore) at(order []byte) (*Row, error) {
+func (s *existingRows) at(order []byte) (*Row, error) {
 	for !s.end {
 		if s.row == nil {
 			un, err := s.p.Next()
@@ -211,8 +212,8 @@ func (s *shardsBefore) at(order []byte) (*Row, error) {
 	return nil, nil
 }
 
-// count replaces each increment in cells with this node's updated shard.
-func (p *countedPartition) count(cells []Cell, before *Row) []Cell {
+// applyIncrements replaces each increment in cells with this node's updated shard.
+func (p *countedPartition) applyIncrements(cells []Cell, before *Row) []Cell {
 	from := len(p.cells)
 	p.cells = append(p.cells, cells...)
 	out := p.cells[from:len(p.cells):len(p.cells)]
@@ -224,7 +225,8 @@ func (p *countedPartition) count(cells []Cell, before *Row) []Cell {
 		s := p.next
 		if c := before.SimpleCell(out[i].Column); c != nil {
 			clock, part := CounterPart(c.Value, s.id)
-			// Using the time as the clock keeps it increasing even if a deletion has reset the counter.
+			// The clock must exceed that of the existing shard. It is also at least the clock that the caller derives
+			// from the current time, so that it keeps increasing even if a deletion has removed the existing shard.
 			s.clock, s.part = max(s.clock, clock+1), part
 		}
 		s.part += delta

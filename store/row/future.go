@@ -7,9 +7,10 @@ import (
 	"slices"
 )
 
-// A conditional write must take effect even if the partition has timestamps from the future. If the whole write took a
-// later timestamp, plain writes to any of its cells would be lost until that time. So a cell gets a later timestamp
-// only if it already has a future timestamp or is covered by a tombstone that has one.
+// This file lets a conditional write (LWT) take effect even if the partition contains timestamps from the future, which
+// a client or a wrong clock can produce. Giving the whole write a timestamp above those would work, but later ordinary
+// writes to any of its cells would then be lost until that time has come. So a cell's timestamp is raised only if the
+// cell it overwrites, or a tombstone that covers it, has a future timestamp.
 
 // FutureParts returns the cells, row markers and tombstones of p whose timestamps are above
 // horizon, without values. p must not be reversed.
@@ -92,16 +93,17 @@ func (f *futureParts) Next() (*Unfiltered, error) {
 // ErrGreatestTimestamp means that a write would need a timestamp above math.MaxInt64.
 var ErrGreatestTimestamp = errors.New("row: no timestamp is greater than the existing one")
 
-// Supersede returns a version of update that wins over existing wherever the two overlap. It
-// changes update, which must not contain cells that its own deletions cover.
+// Supersede returns a version of update that wins over existing wherever the two overlap. It modifies update, which
+// must not contain cells that its own deletions cover.
 //
-// A cell or row marker gets a timestamp just above what would hide it. Deletions of collections,
-// rows, ranges and the partition keep their timestamps, because they also cover cells that do not
-// exist yet; each existing cell that they miss gets a tombstone of its own.
+// Each cell and row marker gets a timestamp just above that of the existing cell or deletion that would otherwise win
+// over it. Deletions of collections, rows, ranges and the partition keep their timestamps, because raising them would
+// also delete cells that are written later. Instead, each existing cell that is too new for such a deletion gets a
+// tombstone of its own.
 func Supersede(update, existing *Buffered) (Partition, error) {
 	missed := &Buffered{PartitionKey: update.PartitionKey, Deleted: Live()}
 	if existing.Static != nil {
-		missed.Static = missedBy(update.Static, update.Deleted, existing.Static)
+		missed.Static = tombstonesForNewer(update.Static, update.Deleted, existing.Static)
 	}
 	at := bufferedCursor{k: update, open: Live()}
 	for _, u := range existing.Rows {
@@ -109,7 +111,7 @@ func Supersede(update, existing *Buffered) (Partition, error) {
 			continue
 		}
 		own, active := at.seek(u.Row.Clustering.Order)
-		if r := missedBy(own, active, u.Row); r != nil {
+		if r := tombstonesForNewer(own, active, u.Row); r != nil {
 			missed.Rows = append(missed.Rows, Unfiltered{Row: r})
 		}
 	}
@@ -133,7 +135,8 @@ type bufferedCursor struct {
 	open Deletion
 }
 
-// seek returns a row, or nil, and the partition or range deletion around it.
+// seek advances to the given Clustering.Order. It returns the row there, or nil if there is none, and the newest
+// partition or range deletion that covers the position.
 func (c *bufferedCursor) seek(order []byte) (*Row, Deletion) {
 	for ; c.next < len(c.k.Rows); c.next++ {
 		u := &c.k.Rows[c.next]
@@ -175,10 +178,11 @@ func (r *Row) deletionOf(column int32, active Deletion) Deletion {
 // noColumn makes deletionOf return the deletion that applies to the row marker.
 const noColumn = -1
 
-// missedBy handles the parts of old that a write is meant to delete, but that are newer than the write's deletions. It
-// returns a row with a tombstone for each such part, or nil if there are none. Each tombstone reuses the timestamp of
-// its target, because a tombstone wins a tie.
-func missedBy(write *Row, active Deletion, old *Row) *Row {
+// tombstonesForNewer finds the parts of the existing row old that a write is meant to delete, but that are newer than
+// the write's deletions. write is the write's version of the row, or nil, and active is its partition or range
+// deletion. The result is a row with a tombstone for each such part, or nil if there are none. Each tombstone has the
+// same timestamp as the cell that it deletes, which is enough because a tombstone wins a tie.
+func tombstonesForNewer(write *Row, active Deletion, old *Row) *Row {
 	out := &Row{Static: old.Static, Clustering: old.Clustering, Liveness: NoLiveness(), Deletion: Live()}
 	if d := write.deletionOf(noColumn, active); !d.IsLive() && old.Liveness.Timestamp > d.Timestamp {
 		out.Liveness = Liveness{Timestamp: old.Liveness.Timestamp, TTL: DeadTTL, LocalTime: d.LocalTime}

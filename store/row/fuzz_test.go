@@ -43,7 +43,7 @@ range >=0x01 <0x02,"" del=5/100`), true)
 			return
 		}
 		if n := cap(u.scratch.row.Cells); n > len(b)+16 {
-			t.Fatalf("room for %d cells of %d bytes", n, len(b))
+			t.Fatalf("capacity for %d cells of %d bytes", n, len(b))
 		}
 		checkAppendRow(t, table, &u)
 		once, err := AppendUpdate(nil, table, &u)

@@ -18,18 +18,20 @@ type Hasher struct {
 	sum uint64
 	// Bytes is the encoded size of the last partition.
 	Bytes int64
-	// Expires is the earliest future expiry in the last partition. Deleted is the time of its oldest deletion, where
-	// expired data counts as deleted when it was written. Both are in seconds, and zero if there is none.
+	// Expires and Deleted say when the hash of the last partition becomes outdated without a write. Expires is the
+	// earliest time at which one of its live cells expires. Deleted is the local time of its oldest tombstone, which
+	// leaves the hash when it is purged; an expired cell counts as a tombstone from the time it was written. Both are
+	// in Unix seconds, and are zero if there is no such time.
 	Expires, Deleted int64
 	// BlockBytes is the target size of the blocks of a large partition; zero disables blocks. Blocks holds the blocks
 	// of the last partition, if it was large.
 	BlockBytes int
 	Blocks     []Block
-	wide       wide
+	blockState blockState
 }
 
-// date updates Expires or Deleted for one cell or deletion.
-func (h *Hasher) date(localTime int64, ttl int32, now int64) {
+// noteLocalTime updates Expires or Deleted for one cell or deletion.
+func (h *Hasher) noteLocalTime(localTime int64, ttl int32, now int64) {
 	switch {
 	case localTime == NoDeletionTime:
 	case ttl > 0 && localTime > now:
@@ -48,24 +50,24 @@ func Earlier(a, b int64) int64 {
 }
 
 func (h *Hasher) row(r *Row, now int64) {
-	h.date(r.Deletion.LocalTime, 0, now)
-	h.date(r.Liveness.LocalTime, r.Liveness.TTL, now)
+	h.noteLocalTime(r.Deletion.LocalTime, 0, now)
+	h.noteLocalTime(r.Liveness.LocalTime, r.Liveness.TTL, now)
 	for _, d := range r.Complex {
-		h.date(d.Deletion.LocalTime, 0, now)
+		h.noteLocalTime(d.Deletion.LocalTime, 0, now)
 	}
 	for i := range r.Cells {
-		h.date(r.Cells[i].LocalTime, r.Cells[i].writtenTTL(), now)
+		h.noteLocalTime(r.Cells[i].LocalTime, r.Cells[i].writtenTTL(), now)
 	}
 }
 
 // Partition consumes p and returns its hash. p must already be merged, and purged as of now (in seconds).
 func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, error) {
 	e := Encoding{Table: t}
-	h.sum, h.Blocks, h.wide = 0, nil, wide{open: Live()}
+	h.sum, h.Blocks, h.blockState = 0, nil, blockState{open: Live()}
 	h.Bytes, h.Expires, h.Deleted = 0, 0, 0
 	h.buf = field.AppendBlock(h.buf[:0], p.Key().Bytes)
 	h.buf = e.appendDeletion(h.buf, p.Deletion())
-	h.date(p.Deletion().LocalTime, 0, now)
+	h.noteLocalTime(p.Deletion().LocalTime, 0, now)
 	if static := p.StaticRow(); static != nil {
 		h.buf = e.AppendRow(h.buf, static)
 		h.row(static, now)
@@ -86,11 +88,11 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 			h.row(u.Row, now)
 		} else {
 			h.buf = e.AppendMarker(h.buf, u.Marker)
-			h.date(u.Marker.Before.LocalTime, 0, now)
-			h.date(u.Marker.After.LocalTime, 0, now)
+			h.noteLocalTime(u.Marker.Before.LocalTime, 0, now)
+			h.noteLocalTime(u.Marker.After.LocalTime, 0, now)
 		}
 		if h.BlockBytes > 0 {
-			h.block(u, h.buf[from:])
+			h.addToBlock(u, h.buf[from:])
 		}
 		if len(h.buf) >= hashBytes {
 			h.mix()
@@ -98,6 +100,7 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 	}
 }
 
+// mix folds the buffered bytes into the partition's hash and empties the buffer.
 func (h *Hasher) mix() {
 	h.sum = mixed(h.sum, h.buf)
 	h.Bytes += int64(len(h.buf))

@@ -8,12 +8,14 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// LeadColumn returns the column on which replicas filter when several of them are read. It returns nil if they can
-// filter only on key columns, which are the same on every replica.
+// LeadColumn returns the one regular or static column by which replicas may filter rows when several replicas are read.
+// It is the column of the first predicate. It returns nil if there is no such column; replicas then filter only by key
+// columns, which are the same on every replica.
 //
-// The newest value of a column is on at least one replica. So if a merged row matches, at least one replica has a value
-// that matches the predicates on the lead column. This does not hold for two columns, whose newest values may be on
-// different replicas. A counter is a sum over replicas and cannot be the lead column.
+// A replica must not drop a row that would match after all responses are merged. Filtering by one column is safe: its
+// newest value is on at least one replica, so if the merged row matches, that replica returns it. Filtering by two
+// columns is not, because their newest values may be on different replicas. A counter cannot be the lead column,
+// because its merged value may be on no single replica.
 func (c *Command) LeadColumn() *schema.Column {
 	if len(c.Predicates) == 0 {
 		return nil
@@ -38,8 +40,8 @@ func (c *Command) TestsOnReplica(i int) bool {
 	}
 }
 
-// WithoutPredicates returns the command for a replica that cannot filter. The limits are removed too, since they count
-// matching rows.
+// WithoutPredicates returns a copy of c for a replica that cannot evaluate the predicates and must return all rows. If
+// c has predicates, the copy has no limits either, because the limits count only matching rows.
 func (c *Command) WithoutPredicates() Command {
 	out := *c
 	if len(c.Predicates) > 0 {
@@ -54,27 +56,29 @@ func (c *Command) TestedLate() bool {
 	return slices.ContainsFunc(c.Predicates, func(p Predicate) bool { return p.Op.Late() })
 }
 
-// lookedMax limits the rows that a replica scans for one response. When few rows match, the replica returns early
+// scannedRowsMax limits the rows that a replica scans for one response. When few rows match, the replica returns early
 // instead of timing out, and the coordinator asks it to continue.
-const lookedMax = 100_000
+const scannedRowsMax = 100_000
 
-// matching filters a replica's partitions by the predicates of a command.
+// predicateFilter filters a replica's partitions by the predicates that the replica evaluates (see TestsOnReplica).
 //
-// If a predicate is on a regular column, it yields only matching rows, each with the latest deletion that covers it.
-// The coordinator then reads by key the rows that not all replicas returned. Otherwise it yields everything in matching
-// partitions, except rows whose clustering does not match.
+// If one of these predicates is on a regular column, the filter yields only the matching rows and no markers. A range
+// deletion that covers a row is attached to that row instead. The coordinator then reads by key the rows that only some
+// replicas returned. If no predicate is on a regular column, the filter yields everything in the matching partitions,
+// except the rows whose clustering does not match.
 //
-// At the scan limit it yields the current row whether or not it matches, so that the response can end there.
-type matching struct {
-	ps     Partitions
-	c      *Command
-	test   tester
-	own    []Predicate // backs test.predicates
-	rows   bool        // yield only matching rows, and no markers
-	dead   int         // tombstones in the data that was filtered out
-	looked int         // rows, markers and partitions scanned
+// When it has scanned scannedMax rows, the filter yields the current row whether or not it matches. The response can
+// then end at that row, and the next request resumes after it.
+type predicateFilter struct {
+	ps         Partitions
+	c          *Command
+	test       evaluator
+	own        []Predicate // backs test.predicates
+	rows       bool        // yield only matching rows, and no markers
+	tombstones int         // tombstones in the data that was filtered out
+	scanned    int         // rows, markers and partitions scanned
 
-	deadMax, lookedMax int
+	tombstonesMax, scannedMax int
 
 	p      Partition
 	peeked peekedPartition
@@ -84,9 +88,9 @@ type matching struct {
 	u      Unfiltered
 }
 
-func (m *matching) reset(ps Partitions, c *Command, o *ResponseOptions) {
-	m.ps, m.c, m.looked, m.dead, m.rows = ps, c, 0, 0, false
-	m.deadMax, m.lookedMax = o.TombstonesMax, cmp.Or(o.LookedMax, lookedMax)
+func (m *predicateFilter) reset(ps Partitions, c *Command, o *ResponseOptions) {
+	m.ps, m.c, m.scanned, m.tombstones, m.rows = ps, c, 0, 0, false
+	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.LookedMax, scannedRowsMax)
 	m.own = m.own[:0]
 	for i, p := range c.Predicates {
 		if c.TestsOnReplica(i) {
@@ -94,20 +98,20 @@ func (m *matching) reset(ps Partitions, c *Command, o *ResponseOptions) {
 			m.rows = m.rows || p.Column.Kind == schema.Regular
 		}
 	}
-	m.test = tester{t: c.Table, now: c.Now, predicates: m.own, parts: m.test.parts}
+	m.test = evaluator{t: c.Table, now: c.Now, predicates: m.own, parts: m.test.parts}
 }
 
 // scanLimitReached reports whether the response must end because too many rows were scanned.
-func (m *matching) scanLimitReached() bool { return m.c != nil && m.looked >= m.lookedMax }
+func (m *predicateFilter) scanLimitReached() bool { return m.c != nil && m.scanned >= m.scannedMax }
 
 // Next implements Partitions.
-func (m *matching) Next() (Partition, error) {
+func (m *predicateFilter) Next() (Partition, error) {
 	for {
 		p, err := m.ps.Next()
 		if p == nil || err != nil {
 			return nil, err
 		}
-		m.looked++
+		m.scanned++
 		m.p, m.open, m.none = p, Live(), !m.test.partition(p.Key(), p.StaticRow())
 		m.peeked = peekedPartition{Partition: (*matchedPartition)(m), ahead: true}
 		if m.peeked.first, err = m.next(); err != nil {
@@ -121,16 +125,16 @@ func (m *matching) Next() (Partition, error) {
 }
 
 // Close implements Partitions.
-func (m *matching) Close() error { return m.ps.Close() }
+func (m *predicateFilter) Close() error { return m.ps.Close() }
 
 // next returns the next row or marker of the partition that passes the filter.
-func (m *matching) next() (*Unfiltered, error) {
+func (m *predicateFilter) next() (*Unfiltered, error) {
 	for !m.none {
 		u, err := m.p.Next()
 		if u == nil || err != nil {
 			return nil, err
 		}
-		m.looked++
+		m.scanned++
 		if u.Marker != nil {
 			if !m.rows {
 				return u, nil
@@ -138,23 +142,24 @@ func (m *matching) next() (*Unfiltered, error) {
 			if m.open = u.Marker.After; m.c.Filter.Reversed {
 				m.open = u.Marker.Before
 			}
-			m.dead++
+			m.tombstones++
 		} else {
 			if m.test.row(u.Row) || m.scanLimitReached() {
-				return m.under(u), nil
+				return m.withOpenDeletion(u), nil
 			}
 			_, dead := u.Row.count(m.c.Now)
-			m.dead += dead
+			m.tombstones += dead
 		}
-		if m.deadMax > 0 && m.dead > m.deadMax {
+		if m.tombstonesMax > 0 && m.tombstones > m.tombstonesMax {
 			return nil, &TombstonesError{Table: m.c.Table.QualifiedName()}
 		}
 	}
 	return nil, nil
 }
 
-// under folds the open range deletion into the row, if markers are being omitted.
-func (m *matching) under(u *Unfiltered) *Unfiltered {
+// withOpenDeletion returns the row u with the open range deletion as its row deletion, if that is the newer one. This
+// keeps the range deletion from being lost when the filter omits markers.
+func (m *predicateFilter) withOpenDeletion(u *Unfiltered) *Unfiltered {
 	if !m.rows || !m.open.Supersedes(u.Row.Deletion) {
 		return u
 	}
@@ -164,11 +169,11 @@ func (m *matching) under(u *Unfiltered) *Unfiltered {
 	return &m.u
 }
 
-// matchedPartition is the current partition of a matching.
-type matchedPartition matching
+// matchedPartition presents the predicateFilter's current partition as a Partition.
+type matchedPartition predicateFilter
 
 func (p *matchedPartition) Key() Key                   { return p.p.Key() }
 func (p *matchedPartition) Deletion() Deletion         { return p.p.Deletion() }
 func (p *matchedPartition) StaticRow() *Row            { return p.p.StaticRow() }
-func (p *matchedPartition) Next() (*Unfiltered, error) { return (*matching)(p).next() }
+func (p *matchedPartition) Next() (*Unfiltered, error) { return (*predicateFilter)(p).next() }
 func (p *matchedPartition) Close() error               { return p.p.Close() }

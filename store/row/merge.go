@@ -23,7 +23,7 @@ type Merger struct {
 	hasStatic bool
 	inputs    []input
 	heap      []int32 // inputs that are not exhausted, ordered by position
-	due       []int32 // inputs whose current item was consumed, and which must advance
+	consumed  []int32 // the inputs whose current row or marker has been used, and which must advance
 	open      Deletion
 
 	static RowMerger
@@ -57,7 +57,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 	m.reversed = reversed
 	m.from = append(m.from[:0], sources...)
 	m.key, m.deletion, m.open = Key{}, Live(), Live()
-	m.inputs, m.heap, m.due, m.group = m.inputs[:0], m.heap[:0], m.due[:0], m.group[:0]
+	m.inputs, m.heap, m.consumed, m.group = m.inputs[:0], m.heap[:0], m.consumed[:0], m.group[:0]
 	for i, p := range m.from {
 		if i == 0 {
 			m.key = p.Key()
@@ -69,7 +69,7 @@ func (m *Merger) begin(reversed bool, sources []Partition) {
 			m.group = append(m.group, s)
 		}
 		m.inputs = append(m.inputs, input{p: p, open: Live()})
-		m.due = append(m.due, int32(i))
+		m.consumed = append(m.consumed, int32(i))
 	}
 	m.hasStatic = len(m.group) > 0 && m.static.Merge(m.group, m.deletion) != nil
 	if m.diff != nil {
@@ -101,7 +101,7 @@ func (m *Merger) Close() error {
 	}
 	clear(m.from)
 	clear(m.inputs)
-	m.from, m.inputs, m.heap, m.due = m.from[:0], m.inputs[:0], m.heap[:0], m.due[:0]
+	m.from, m.inputs, m.heap, m.consumed = m.from[:0], m.inputs[:0], m.heap[:0], m.consumed[:0]
 	return first
 }
 
@@ -115,9 +115,9 @@ func (m *Merger) Next() (*Unfiltered, error) {
 			return nil, nil
 		}
 		m.popGroup()
-		first := m.inputs[m.due[0]].u
+		first := m.inputs[m.consumed[0]].u
 		if first.Marker != nil {
-			if m.cross() {
+			if m.applyMarkers() {
 				m.u = Unfiltered{Marker: &m.marker}
 				return &m.u, nil
 			}
@@ -127,14 +127,14 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		if m.open.Supersedes(active) {
 			active = m.open
 		}
-		if len(m.due) == 1 && active.IsLive() && !m.normalize {
+		if len(m.consumed) == 1 && active.IsLive() && !m.normalize {
 			if m.diff != nil {
 				m.diff.row(m, first.Row, first.Row)
 			}
 			return first, nil
 		}
 		m.group = m.group[:0]
-		for _, i := range m.due {
+		for _, i := range m.consumed {
 			m.group = append(m.group, m.inputs[i].u.Row)
 		}
 		r := m.rows.Merge(m.group, active)
@@ -148,16 +148,16 @@ func (m *Merger) Next() (*Unfiltered, error) {
 	}
 }
 
-// advance moves each input in due to its next item.
+// advance moves each input in m.consumed to its next item.
 func (m *Merger) advance() error {
-	for len(m.due) > 0 {
-		i := m.due[len(m.due)-1]
+	for len(m.consumed) > 0 {
+		i := m.consumed[len(m.consumed)-1]
 		in := &m.inputs[i]
 		u, err := in.p.Next()
 		if err != nil {
 			return err
 		}
-		m.due = m.due[:len(m.due)-1]
+		m.consumed = m.consumed[:len(m.consumed)-1]
 		if u == nil {
 			in.u = nil
 			continue
@@ -168,19 +168,21 @@ func (m *Merger) advance() error {
 	return nil
 }
 
-// popGroup moves every input whose current item sorts first from m.heap to m.due.
+// popGroup moves every input whose current item sorts first from m.heap to m.consumed.
 func (m *Merger) popGroup() {
 	m.pop()
-	order := m.inputs[m.due[0]].order
+	order := m.inputs[m.consumed[0]].order
 	for len(m.heap) > 0 && bytes.Equal(m.inputs[m.heap[0]].order, order) {
 		m.pop()
 	}
 }
 
-// cross consumes the current markers of the inputs in m.due, and reports whether they change the winning deletion.
-func (m *Merger) cross() bool {
-	at := m.inputs[m.due[0]].u.Marker
-	for _, i := range m.due {
+// applyMarkers updates the open range deletion of each input in m.consumed, all of which are at a marker with the same
+// position. If that changes the newest open deletion over all inputs, it stores a marker for the change in m.marker and
+// returns true.
+func (m *Merger) applyMarkers() bool {
+	at := m.inputs[m.consumed[0]].u.Marker
+	for _, i := range m.consumed {
 		in := &m.inputs[i]
 		mk := in.u.Marker
 		if in.open = mk.After; m.reversed {
@@ -197,7 +199,7 @@ func (m *Merger) cross() bool {
 		}
 	}
 	if m.diff != nil {
-		m.diff.cross(m, at, now)
+		m.diff.applyMarkers(m, at, now)
 	}
 	if now == m.open {
 		return false
@@ -218,8 +220,8 @@ func (m *Merger) less(i, j int32) bool {
 	return (d < 0) != m.reversed
 }
 
-// pop moves the top input of m.heap to m.due.
+// pop moves the top input of m.heap to m.consumed.
 func (m *Merger) pop() {
-	m.due = append(m.due, m.heap[0])
+	m.consumed = append(m.consumed, m.heap[0])
 	m.heap = popHeap(m.heap, m.less)
 }

@@ -5,12 +5,12 @@ import (
 	"errors"
 )
 
-// ErrWouldBlock aborts an inline read that needs disk I/O or more work than InlineRows. The caller retries the read on
-// a goroutine that is allowed to block.
+// ErrWouldBlock aborts an inline read, which is a read that runs on the goroutine of a network connection, if it needs
+// disk I/O or more work than InlineRows. The caller retries the read on a goroutine that is allowed to block.
 var ErrWouldBlock = errors.New("the read would block")
 
-// InlineRows is the work that a read may do on the goroutine of a connection, where every other
-// request of that connection waits for it. It takes about a third of a millisecond.
+// InlineRows is how many rows a read may decode on the goroutine of a network connection. All other requests of that
+// connection wait meanwhile, so the limit is low: this much work takes about a third of a millisecond.
 const InlineRows = 1024
 
 // Work returns the cost, in rows, of decoding a row, marker or partition header of the given encoded size.
@@ -25,7 +25,7 @@ type Canceler interface {
 // Meter counts the work of one read. Memtables and SSTables charge it for everything that they
 // decode, so rows that are deleted or filtered out later count too. A nil Meter allows any work.
 type Meter struct {
-	left   int // until the next check
+	left   int // work that remains until the next call of check
 	inline bool
 	long   bool
 	cancel Canceler
@@ -36,8 +36,9 @@ func (m *Meter) Start(c *Command, inline bool) {
 	*m = Meter{left: InlineRows, inline: inline, cancel: c.Cancel}
 }
 
-// Spend charges work. It returns ErrWouldBlock once an inline read has used up its budget. For other
-// reads it asks the command's Canceler after every InlineRows.
+// Spend records that the read has decoded some more rows; see Work. An inline read gets ErrWouldBlock once it exceeds
+// InlineRows. Any other read may continue, but Spend asks the command's Canceler after every InlineRows and returns its
+// error.
 func (m *Meter) Spend(rows int) error {
 	if m == nil {
 		return nil
@@ -70,7 +71,7 @@ const fewRowsMax = 100
 func (c *Command) SelectsFewRows() bool {
 	n := len(c.Table.Clustering)
 	if c.Nearest != nil {
-		return false // vectors are large
+		return false // Vectors are large, so even a few rows are a lot of work.
 	}
 	if n == 0 || c.Limits.Rows > 0 && c.Limits.Rows <= fewRowsMax {
 		return true

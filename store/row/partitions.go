@@ -36,8 +36,9 @@ func MergePartitions(tie func(a, b []byte) int, reversed bool, sources ...Partit
 	return mergePartitions(tie, reversed, nil, sources)
 }
 
-// MergeChosen is like MergePartitions with rows in ascending order. When several sources have a partition, choose
-// selects the versions to merge. It may modify its argument.
+// MergeChosen is like MergePartitions, for rows in ascending order. When several sources have the same partition, it
+// calls choose with their versions and merges only those that choose returns. choose may modify the slice that it is
+// given.
 func MergeChosen(
 	tie func(a, b []byte) int, choose func([]Partition) ([]Partition, error), sources ...Partitions,
 ) Partitions {
@@ -60,7 +61,7 @@ func mergePartitions(
 	m.merger.diff = diff
 	m.current, m.keys = make([]Partition, len(sources)), make([]Key, len(sources))
 	for i := range sources {
-		m.due = append(m.due, int32(i))
+		m.consumed = append(m.consumed, int32(i))
 	}
 	return m
 }
@@ -72,7 +73,7 @@ type partitionsMerger struct {
 	from     []Partitions
 	current  []Partition
 	keys     []Key   // keys of the partitions in current
-	due      []int32 // sources that must advance
+	consumed []int32 // the sources whose current partition has been used, and which must advance
 	heap     []int32
 	group    []Partition
 	merger   Merger
@@ -81,13 +82,13 @@ type partitionsMerger struct {
 
 func (m *partitionsMerger) Next() (Partition, error) {
 	m.finish()
-	for len(m.due) > 0 {
-		i := m.due[len(m.due)-1]
+	for len(m.consumed) > 0 {
+		i := m.consumed[len(m.consumed)-1]
 		p, err := m.from[i].Next()
 		if err != nil {
 			return nil, err
 		}
-		m.due = m.due[:len(m.due)-1]
+		m.consumed = m.consumed[:len(m.consumed)-1]
 		if m.current[i] = p; p != nil {
 			m.keys[i] = p.Key()
 			m.heap = pushHeap(m.heap, i, m.less)
@@ -98,14 +99,14 @@ func (m *partitionsMerger) Next() (Partition, error) {
 	}
 	m.group = m.group[:0]
 	m.pop()
-	key := m.keys[m.due[0]]
+	key := m.keys[m.consumed[0]]
 	for len(m.heap) > 0 && CompareKeys(m.keys[m.heap[0]], key, m.tie) == 0 {
 		m.pop()
 	}
 	if m.merger.diff != nil {
-		return m.all(key), nil
+		return m.mergeWithPlaceholders(key), nil
 	}
-	for _, i := range m.due {
+	for _, i := range m.consumed {
 		m.group = append(m.group, m.current[i])
 	}
 	if len(m.group) > 1 && m.choose != nil {
@@ -118,13 +119,13 @@ func (m *partitionsMerger) Next() (Partition, error) {
 	return m.merger.Reset(m.reversed, m.group), nil
 }
 
-// all merges the partitions of the sources in m.due. It adds an empty placeholder for each source that lacks the key,
-// so that input i of the merger is source i.
-func (m *partitionsMerger) all(key Key) Partition {
+// mergeWithPlaceholders merges the partitions of the sources in m.consumed. It adds an empty placeholder for each
+// source that lacks the key, so that input i of the merger is source i.
+func (m *partitionsMerger) mergeWithPlaceholders(key Key) Partition {
 	for range m.from {
 		m.group = append(m.group, absent(key))
 	}
-	for _, i := range m.due {
+	for _, i := range m.consumed {
 		m.group[i] = m.current[i]
 	}
 	m.open = true
@@ -161,7 +162,7 @@ func (m *partitionsMerger) Close() error {
 			first = err
 		}
 	}
-	m.from, m.heap, m.due = nil, nil, nil
+	m.from, m.heap, m.consumed = nil, nil, nil
 	return first
 }
 
@@ -175,14 +176,15 @@ func (m *partitionsMerger) less(i, j int32) bool {
 	return i < j
 }
 
-// pop moves the top source of m.heap to m.due.
+// pop moves the top source of m.heap to m.consumed.
 func (m *partitionsMerger) pop() {
-	m.due = append(m.due, m.heap[0])
+	m.consumed = append(m.consumed, m.heap[0])
 	m.heap = popHeap(m.heap, m.less)
 }
 
-// Candidates merges the rows that replicas returned for a filtered read, and reports for each whether every replica
-// returned it.
+// Candidates merges the rows that replicas returned for a read with predicates, and reports for each row whether every
+// replica returned it. A row that some replica left out may have a newer version there that does not match, so the
+// coordinator must read it again.
 type Candidates struct {
 	m   partitionsMerger
 	all bool
@@ -196,7 +198,7 @@ func MergeCandidates(tie func(a, b []byte) int, reversed bool, sources ...Partit
 // Next implements Partitions.
 func (f *Candidates) Next() (Partition, error) {
 	p, err := f.m.Next()
-	f.all = len(f.m.due) == len(f.m.from)
+	f.all = len(f.m.consumed) == len(f.m.from)
 	return p, err
 }
 
@@ -204,7 +206,9 @@ func (f *Candidates) Next() (Partition, error) {
 func (f *Candidates) InAllSources() bool { return f.all }
 
 // RowInAllSources reports whether every source has the current row.
-func (f *Candidates) RowInAllSources() bool { return f.all && len(f.m.merger.due) == len(f.m.from) }
+func (f *Candidates) RowInAllSources() bool {
+	return f.all && len(f.m.merger.consumed) == len(f.m.from)
+}
 
 // Close implements Partitions.
 func (f *Candidates) Close() error { return f.m.Close() }

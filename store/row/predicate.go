@@ -60,8 +60,9 @@ func (p *Predicate) check(t *schema.Table) error {
 	return nil
 }
 
-// Late reports whether the operator can be evaluated only on merged rows. No single replica can tell that a collection
-// lacks an element.
+// Late reports whether the operator can be evaluated only after the responses of all replicas have been merged. That
+// applies to NOT CONTAINS and NOT CONTAINS KEY: whether a collection lacks an element depends on the writes and
+// deletions on all replicas.
 func (op Operator) Late() bool { return op == NotContains || op == NotContainsKey }
 
 // Excludes reports whether the operator is a negated membership test.
@@ -246,8 +247,8 @@ func orEmpty(b []byte) []byte {
 	return b
 }
 
-// tester evaluates predicates. For each partition, call partition and then row.
-type tester struct {
+// evaluator evaluates predicates. For each partition, call partition and then row.
+type evaluator struct {
 	t          *schema.Table
 	now        int64
 	predicates []Predicate
@@ -255,7 +256,7 @@ type tester struct {
 }
 
 // partition evaluates the predicates on partition key and static columns.
-func (x *tester) partition(k Key, static *Row) bool {
+func (x *evaluator) partition(k Key, static *Row) bool {
 	split := false
 	for i := range x.predicates {
 		p := &x.predicates[i]
@@ -277,7 +278,7 @@ func (x *tester) partition(k Key, static *Row) bool {
 }
 
 // row evaluates the predicates on clustering and regular columns. r is nil for a partition without rows.
-func (x *tester) row(r *Row) bool {
+func (x *evaluator) row(r *Row) bool {
 	split := false
 	for i := range x.predicates {
 		p := &x.predicates[i]
@@ -302,7 +303,7 @@ func (x *tester) row(r *Row) bool {
 	return true
 }
 
-func (x *tester) split(r *Row) {
+func (x *evaluator) split(r *Row) {
 	x.parts = x.parts[:0]
 	it := ReadValues(x.t.ClusteringTypes(), len(x.t.Clustering), r.Clustering.Values)
 	for v, ok := it.Next(); ok; v, ok = it.Next() {

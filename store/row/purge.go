@@ -8,10 +8,12 @@ import (
 	"helenus/internal/token"
 )
 
-// Purger drops tombstones that are past gc_grace and cannot shadow data elsewhere. Both compaction and reads use it.
+// Purger drops the tombstones that are older than gc_grace_seconds and cannot shadow data elsewhere. Both compactions
+// and reads use it.
 //
-// An expired cell is purged like a tombstone created when the cell was written. Until then it loses its value but
-// remains an expiring cell: as a tombstone it would win over a cell with the same timestamp that expires later.
+// An expired cell is purged like a tombstone that was created when the cell was written. Until then, the Purger drops
+// only its value and leaves it an expiring cell. Turning it into a tombstone would change which version wins: a
+// tombstone beats a cell with the same timestamp that expires later, whereas the expiring cell loses to it.
 type Purger struct {
 	Table *schema.Table
 	// Now decides what has expired. Tombstones created before GCBefore may be purged. Both are in seconds.
@@ -71,8 +73,8 @@ func (x *Purger) purged(d Deletion) Deletion {
 	return d
 }
 
-// touches reports whether r has anything that purging could change.
-func (x *Purger) touches(r *Row) bool {
+// mayChange reports whether r has anything that purging could change.
+func (x *Purger) mayChange(r *Row) bool {
 	if !r.Deletion.IsLive() || len(r.Complex) > 0 || (!r.Liveness.IsEmpty() && !r.Liveness.IsLive(x.Now)) {
 		return true
 	}
@@ -86,7 +88,7 @@ func (x *Purger) touches(r *Row) bool {
 
 // row returns r without its purgeable data, or nil if nothing is left. A modified row is built in buf.
 func (x *Purger) row(r *Row, buf *purgedRow) *Row {
-	if !x.touches(r) {
+	if !x.mayChange(r) {
 		if r.isEmpty() {
 			return nil
 		}
@@ -101,7 +103,9 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 	}
 	if l := r.Liveness; !l.IsEmpty() && !l.IsLive(x.Now) && x.purgeable(l.Timestamp, l.LocalTime) {
 		if r.Whole {
-			return nil // all cells are rewritten if the row is recreated
+			// Drop the cells along with the dead marker. If the row is written again, that write includes all of its
+			// cells.
+			return nil
 		}
 		buf.out.Liveness = NoLiveness()
 	}
@@ -133,8 +137,8 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 	return &buf.out
 }
 
-// leastValue returns the shortest valid replacement for v. It must be valid for the type, because SSTable tools also
-// decode the values of expired cells.
+// leastValue returns the shortest value that can replace v, the value of an expired cell. The replacement must be valid
+// for the type t, because Cassandra's SSTable tools decode the values of expired cells too.
 func leastValue(t *types.Type, v []byte) []byte {
 	switch t.Kind {
 	case types.List, types.Set, types.Map:

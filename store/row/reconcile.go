@@ -5,15 +5,16 @@ import (
 	"math"
 )
 
-// This file decides which of two versions wins. Every rule is a total order, so replicas converge regardless of the
-// order in which they receive writes. Where Cassandra keeps whichever version it saw first, these rules break the tie.
-// No rule depends on the current time: an expired cell wins as if it had not expired.
+// This file decides which of two versions of a cell or row marker wins. Every rule is a total order, so replicas
+// converge regardless of the order in which they receive writes. In some ties Cassandra keeps whichever version it saw
+// first; these rules break those ties too. No rule depends on the current time, so an expired cell is compared as if it
+// had not expired.
 
 // reconcile reports whether b wins over a. Live counters are merged instead; see mergeCounter.
 func reconcile(a, b *Cell) bool {
 	if (a.Flags|b.Flags)&CounterCell != 0 {
-		// A counter tombstone wins regardless of timestamps, because shards written after it cannot be told apart from
-		// those written before.
+		// A counter tombstone wins regardless of timestamps. A shard holds the total of a node's increments, so the
+		// increments made after the deletion cannot be separated from those made before.
 		if ta, tb := a.Flags&Tombstone, b.Flags&Tombstone; ta != tb {
 			return tb != 0
 		}
@@ -31,9 +32,12 @@ func reconcile(a, b *Cell) bool {
 		return d < 0
 	}
 	if a.TTL != b.TTL {
-		return b.TTL < a.TTL // same expiry with a shorter TTL means a later write
+		// Of two cells that expire at the same time, the one with the shorter TTL was written later.
+		return b.TTL < a.TTL
 	}
-	return bytes.Compare(a.Path, b.Path) > 0 // paths may sort as equal yet differ in their bytes
+	// Two paths can sort as equal and still differ in their bytes. Break the tie, so that all replicas keep the same
+	// one.
+	return bytes.Compare(a.Path, b.Path) > 0
 }
 
 // rank breaks timestamp ties: a tombstone beats an expiring cell, which beats a plain one.
@@ -76,8 +80,9 @@ type RowMerger struct {
 	contexts []byte // backs the counter values in out
 }
 
-// Merge merges rows that have the same clustering and removes the data covered by active, the later of the partition
-// and range deletions over them. It returns nil if nothing is left. The result is valid until the next call.
+// Merge merges versions of one row, which must all have the same clustering. active is the newest partition or range
+// deletion that covers the row; Merge removes the data that it deletes. It returns nil if nothing is left. The result
+// is valid until the next call.
 func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	first := rows[0]
 	if first.Whole {
@@ -95,7 +100,8 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	}
 	for _, r := range rows {
 		if bytes.Compare(r.Clustering.Values, m.out.Clustering.Values) < 0 {
-			m.out.Clustering = r.Clustering // equal clusterings may differ in bytes: pick one deterministically
+			// Clusterings that sort as equal may differ in their bytes. Choose the same one on every replica.
+			m.out.Clustering = r.Clustering
 		}
 		if r.Liveness.supersedes(m.out.Liveness) {
 			m.out.Liveness = r.Liveness
@@ -120,7 +126,8 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	return &m.out
 }
 
-// withNewestMarker returns the versions that have the winning row marker.
+// withNewestMarker returns those versions of a row whose row marker is the winning one. In a table that needs markers,
+// the other versions are discarded; see Row.Whole.
 func (m *RowMerger) withNewestMarker(rows []*Row) []*Row {
 	m.newest = append(m.newest[:0], rows[0])
 	for _, r := range rows[1:] {
@@ -231,8 +238,8 @@ func (m *RowMerger) filterCells(cells []Cell, active Deletion) {
 	}
 }
 
-// keepCell appends c unless a deletion covers it. cx is the position in the complex deletions, which are sorted like
-// the cells; the new position is returned.
+// keepCell appends c to the merged row, unless active or a deletion of c's whole column covers it. cx is a cursor into
+// m.out.Complex, which is sorted by column like the cells. keepCell returns the advanced cursor for the next call.
 func (m *RowMerger) keepCell(c *Cell, cx int, active Deletion) int {
 	for cx < len(m.out.Complex) && m.out.Complex[cx].Column < c.Column {
 		cx++

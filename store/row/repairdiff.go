@@ -23,9 +23,11 @@ type RepairDiff struct {
 	values   [][]byte
 
 	key         Key
-	missingOpen int    // number of sources that are missing the open range deletion
-	last        Marker // the most recent position with clustering values; Size is NoSize if none
-	lastBuf     []byte // backs last
+	missingOpen int // number of sources that are missing the open range deletion
+	// last is the most recent row or marker position whose clustering values are known. Its Size is NoSize if there is
+	// none yet. A range tombstone in a mutation needs such values for its bounds.
+	last    Marker
+	lastBuf []byte // backs last
 }
 
 // sourceDiff is the data that one source is missing.
@@ -132,18 +134,18 @@ func (l *RepairDiff) begin(s *sourceDiff) {
 	s.size += len(l.key.Bytes) + 32
 }
 
-// row compares each source's version of a row with merged, which is nil if the row is entirely shadowed. The parameter
-// at may be any of the versions.
+// row adds to each source's diff the parts of the row merged that its own version lacks. merged is nil if deletions
+// cover the whole row. at is any source's version of the row, and supplies the clustering.
 func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 	if l.missingOpen > 0 {
 		l.remember(at.Clustering.Values, len(l.table.Clustering), !m.reversed)
-		l.settleStarts(at.Clustering.Values, m.reversed)
+		l.resolveStarts(at.Clustering.Values, m.reversed)
 	}
 	if merged == nil {
 		return
 	}
 	clear(l.versions)
-	for _, i := range m.due {
+	for _, i := range m.consumed {
 		l.versions[i] = m.inputs[i].u.Row
 	}
 	for i := range l.sources {
@@ -151,14 +153,17 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 	}
 }
 
-// remember records a position that can serve as a range tombstone bound in a mutation.
+// remember stores the position of a row or marker in l.last. If a missing range deletion is still open when the read
+// stops, it ends at that position.
 func (l *RepairDiff) remember(values []byte, size int, after bool) {
 	l.lastBuf = append(l.lastBuf[:0], values...)
 	l.last = Marker{Bound: Clustering{Values: l.lastBuf}, Size: size, AfterPrefix: after}
 }
 
-// settleStarts moves the start of any missing range deletion whose bound has no clustering values to this row.
-func (l *RepairDiff) settleStarts(values []byte, after bool) {
+// resolveStarts handles missing range deletions that began at a slice bound whose clustering values are unknown. Such a
+// bound cannot be written to a mutation, so the deletion is made to start at the first row that follows it, whose
+// values are given.
+func (l *RepairDiff) resolveStarts(values []byte, after bool) {
 	for i := range l.sources {
 		if s := &l.sources[i]; !s.need.IsLive() && !s.known {
 			s.start = Marker{
@@ -171,8 +176,10 @@ func (l *RepairDiff) settleStarts(values []byte, after bool) {
 	}
 }
 
-// cross is called at each marker of any source. now is the deletion that is open after it in the result.
-func (l *RepairDiff) cross(m *Merger, at *Marker, now Deletion) {
+// applyMarkers is called at each position where any source has a marker. now is the range deletion that is open in the
+// merged result from there on. For each source, it ends the range deletion that the source was missing so far, and
+// starts a new one if the source does not have now.
+func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 	for i := range l.sources {
 		s := &l.sources[i]
 		need := now
@@ -236,7 +243,8 @@ func (l *RepairDiff) components(m *Marker) [][]byte {
 	return out
 }
 
-// end finishes the partition at the position where its reader stopped.
+// end is called when the caller moves on from a partition, possibly before its end. It closes the missing range
+// deletions at the last position that was read.
 func (l *RepairDiff) end(m *Merger) {
 	for i := range l.sources {
 		l.close(&l.sources[i], m.reversed, nil)
@@ -315,7 +323,8 @@ func (l *RepairDiff) beginRow(s *sourceDiff, r *Row) {
 	assert.That(err == nil, "row: %v", err)
 	s.b.BeginRow(l.values...)
 	if r.Whole {
-		s.b.Liveness(r.Liveness) // in such tables, cells are valid only with their row marker
+		// In a table that needs markers, cells count only together with their row marker; see Row.Whole.
+		s.b.Liveness(r.Liveness)
 	}
 	s.size += len(r.Clustering.Values) + 16
 }

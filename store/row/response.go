@@ -9,8 +9,8 @@ import (
 	"helenus/internal/token"
 )
 
-// Partition flags in a response, and the bytes that end a partition. No row or marker starts with an end byte. See
-// docs/format/read.md.
+// These are the flags of a partition header in a response, and the bytes that end a partition. An end byte cannot be
+// confused with the flags of a row or marker. See docs/format/read.md.
 const (
 	responseDeletion = 0x01
 	responseStatic   = 0x02
@@ -18,7 +18,9 @@ const (
 	responseEnd    = 0x80
 	responseEndCut = 0x81 // the replica may have more rows
 
-	flagMarkerEdge = 0x10 // marker flag: the marker is at a slice bound and is encoded by its Order
+	// flagMarkerEdge marks a marker that lies at a slice bound whose clustering values are unknown. Such a marker is
+	// encoded by its Clustering.Order.
+	flagMarkerEdge = 0x10
 )
 
 // ResponseOptions select what a Response contains and limit its size.
@@ -34,11 +36,11 @@ type ResponseOptions struct {
 	LookedMax int
 }
 
-// Response is one replica's result for a Command.
+// Response is one replica's result for a Command: the encoded data, a digest of it, or both.
 //
-// It is canonical, so that it does not depend on how the data is spread over memtables and SSTables: it is trimmed to
-// the slices and omits purgeable tombstones and values that were not requested. If two replicas have equal digests,
-// either response alone gives the same result as merging both.
+// A response is canonical, which means that it does not depend on how the data is spread over memtables and SSTables.
+// To that end, range tombstones are trimmed to the slices, and purgeable tombstones and values that were not requested
+// are left out. If two replicas have equal digests, either response alone gives the same result as merging both.
 type Response struct {
 	Data       []byte
 	Digest     [16]byte
@@ -46,15 +48,15 @@ type Response struct {
 	Rows       int  // live rows
 	Tombstones int  // tombstones scanned
 
-	c      *Command
-	o      ResponseOptions
-	purged purgedPartitions
-	match  matching // filters the input if there are predicates
-	purger Purger
-	bare   bool // only simple regular columns are requested; see plan
-	single bool // bare is true and exactly one row is requested
-	wants  int  // number of regular columns requested; set only if bare is true
-	parts  int  // partitions with live data
+	c              *Command
+	o              ResponseOptions
+	purged         purgedPartitions
+	match          predicateFilter // filters the input if there are predicates
+	purger         Purger
+	simpleColumns  bool // only simple regular columns are requested; see plan
+	singleRow      bool // simpleColumns is set and exactly one row is requested
+	regularsWanted int  // number of regular columns requested; used only if singleRow is set
+	parts          int  // partitions with live data
 
 	e      Encoding // encoding of Data
 	hashed []byte   // input of Digest
@@ -63,20 +65,20 @@ type Response struct {
 	form   purgedRow // scratch row for Digest
 
 	// State of the current partition.
-	slices   []Slice
-	after    []byte // buffer for the bound next to a row
-	at       int    // index of the current or next slice
-	entered  bool
-	open     Deletion // range deletion open in the input
-	emitted  Deletion // range deletion open in the output
-	deletion Deletion
-	rows     int
-	nonEmpty bool     // something has been emitted
-	settled  bool     // the row alone determines the digest
-	cover    Deletion // single-row read: the latest range deletion over the row
-	deleted  bool     // single-row read: the row has its own deletion, which supersedes cover
-	cut      bool
-	marker   Marker
+	slices      []Slice
+	after       []byte // buffer for the bound next to a row
+	at          int    // index of the current or next slice
+	entered     bool
+	open        Deletion // range deletion open in the input
+	emitted     Deletion // range deletion open in the output
+	deletion    Deletion
+	rows        int
+	nonEmpty    bool     // something has been emitted
+	rowComplete bool     // single-row read: the row is complete, so the digest omits all deletions
+	cover       Deletion // single-row read: the latest range deletion over the row
+	deleted     bool     // single-row read: the row has its own deletion, which supersedes cover
+	cut         bool
+	marker      Marker
 }
 
 // Reset clears the response for reuse and keeps its buffers.
@@ -84,7 +86,7 @@ func (a *Response) Reset() {
 	a.Data, a.hashed = a.Data[:0], a.hashed[:0]
 	a.Digest, a.More, a.Rows, a.Tombstones = [16]byte{}, false, 0, 0
 	a.c, a.parts, a.purged.ps, a.purged.peeked, a.purger.p = nil, 0, nil, peekedPartition{}, nil
-	a.match.ps, a.match.c, a.match.p, a.match.peeked, a.match.dead = nil, nil, nil, peekedPartition{}, 0
+	a.match.ps, a.match.c, a.match.p, a.match.peeked, a.match.tombstones = nil, nil, nil, peekedPartition{}, 0
 	clear(a.match.own)
 }
 
@@ -122,8 +124,9 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	return nil
 }
 
+// seal finishes the response and computes its digest.
 func (a *Response) seal() {
-	a.Tombstones += a.match.dead
+	a.Tombstones += a.match.tombstones
 	if !a.o.Digest {
 		return
 	}
@@ -153,28 +156,30 @@ func (a *Response) overLimit() bool {
 	return a.o.BytesMax > 0 && n >= a.o.BytesMax
 }
 
-// plan determines whether the store may serve the command from the newest version of a row alone (see newest.go in
-// package store). In that case, how much older data a replica reads depends on its SSTable layout, so that data must be
-// left out of the digest. The digest then omits everything that a complete row shadows, and all deletions of the row
-// except the latest.
+// plan determines whether the command reads a single row and only simple regular columns. The store may serve such a
+// read from the newest SSTables alone, once it has found all requested columns (see newest.go in package store).
+//
+// How much older data a replica sees then depends on its SSTable layout, so that data must not affect the digest. If
+// the row has a live marker and all requested columns, the digest therefore omits all deletions. Otherwise it includes
+// only the newest of the row, range and partition deletions.
 func (a *Response) plan() {
 	t, f := a.c.Table, &a.c.Filter
-	a.bare, a.wants = true, 0
+	a.simpleColumns, a.regularsWanted = true, 0
 	for i := range t.Statics {
 		if wanted(f.Statics, i) {
-			a.bare = false
+			a.simpleColumns = false
 		}
 	}
 	for i, col := range t.Regulars {
 		if wanted(f.Regulars, i) {
-			a.wants++
-			a.bare = a.bare && !col.IsComplex()
+			a.regularsWanted++
+			a.simpleColumns = a.simpleColumns && !col.IsComplex()
 		}
 	}
-	a.single = false
-	if n := len(t.Clustering); a.bare && len(f.Slices) == 1 {
+	a.singleRow = false
+	if n := len(t.Clustering); a.simpleColumns && len(f.Slices) == 1 {
 		s := &f.Slices[0]
-		a.single = n == 0 || s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues)
+		a.singleRow = n == 0 || s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues)
 	}
 }
 
@@ -192,18 +197,19 @@ func (a *Response) partition(p Partition) error {
 		if u == nil {
 			break
 		}
-		more = a.place(u, hashFrom)
+		more = a.emit(u, hashFrom)
 		if n := a.o.TombstonesMax; n > 0 && a.Tombstones > n {
 			return &TombstonesError{Table: a.c.Table.QualifiedName()}
 		}
 	}
 	for !a.cut && a.inSlices() {
-		a.leave()
+		a.leaveSlice()
 	}
 	if a.rows > 0 && a.parts == parts {
 		a.parts++
 	}
-	// at the scan limit, an empty partition records how far the scan got
+	// Leave out a partition that has nothing to report. At the scan limit keep it, because its key tells the
+	// coordinator how far the scan got.
 	if !a.nonEmpty && !a.match.scanLimitReached() {
 		a.Data, a.hashed = a.Data[:dataFrom], a.hashed[:hashFrom]
 		return nil
@@ -216,7 +222,7 @@ func (a *Response) partition(p Partition) error {
 		a.Data = append(a.Data, end)
 	}
 	if a.o.Digest {
-		if d := a.around(); !d.IsLive() {
+		if d := a.digestDeletion(); !d.IsLive() {
 			a.hashed = a.he.appendDeletion(a.hashed, d)
 		}
 		a.hashed = append(a.hashed, end)
@@ -224,12 +230,13 @@ func (a *Response) partition(p Partition) error {
 	return nil
 }
 
-// around returns the deletion that the digest includes in addition to rows and markers.
-func (a *Response) around() Deletion {
+// digestDeletion returns the partition or range deletion that the digest includes at the end of a partition. That is
+// the partition deletion, except in a single-row read, where plan explains the rules.
+func (a *Response) digestDeletion() Deletion {
 	switch {
-	case a.settled || a.deleted:
+	case a.rowComplete || a.deleted:
 		return Live()
-	case a.single && a.cover.Supersedes(a.deletion):
+	case a.singleRow && a.cover.Supersedes(a.deletion):
 		return a.cover
 	}
 	return a.deletion
@@ -239,12 +246,12 @@ func (a *Response) around() Deletion {
 func (a *Response) begin(p Partition) {
 	f := a.c.FilterFor(p.Key(), a.slices)
 	a.slices = append(a.slices[:0], f.Slices...)
-	a.bounds(f.Reversed)
+	a.normalizeBounds(f.Reversed)
 	a.at, a.entered, a.open, a.emitted = 0, false, Live(), Live()
 	if f.Reversed {
 		a.at = len(a.slices) - 1
 	}
-	a.deletion, a.rows, a.settled, a.cut = p.Deletion(), 0, false, false
+	a.deletion, a.rows, a.rowComplete, a.cut = p.Deletion(), 0, false, false
 	a.cover, a.deleted = Live(), false
 	static := p.StaticRow()
 	a.nonEmpty = !a.deletion.IsLive() || static != nil
@@ -276,8 +283,9 @@ func (a *Response) begin(p Partition) {
 	}
 }
 
-// bounds converts a slice bound that names a row, as when resuming a page, into the bound just past that row.
-func (a *Response) bounds(reversed bool) {
+// normalizeBounds handles a slice that starts at a row, as it does when a page resumes after that row. It replaces the
+// start with the position just past the row, in the direction of the read, because a marker can lie only between rows.
+func (a *Response) normalizeBounds(reversed bool) {
 	for i := range a.slices {
 		s := &a.slices[i]
 		end, with := &s.Start, byte(orderAfter)
@@ -309,11 +317,11 @@ func (a *Response) header(k Key, static *Row) {
 
 func (a *Response) inSlices() bool { return a.at >= 0 && a.at < len(a.slices) }
 
-// place emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
-func (a *Response) place(u *Unfiltered, hashFrom int) bool {
+// emit emits a row or marker if it is inside the slices. It returns false once u is past the last slice.
+func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 	order, reversed := u.order(), a.c.Filter.Reversed
 	for a.inSlices() && a.pastSlice(order) {
-		a.leave()
+		a.leaveSlice()
 	}
 	if !a.inSlices() {
 		return false
@@ -324,7 +332,7 @@ func (a *Response) place(u *Unfiltered, hashFrom int) bool {
 	}
 	inside := len(near) == 0 || (bytes.Compare(order, near) > 0) != reversed && !bytes.Equal(order, near)
 	if inside {
-		a.enter()
+		a.enterSlice()
 	}
 	if m := u.Marker; m != nil {
 		if a.open = m.After; reversed {
@@ -350,36 +358,38 @@ func (a *Response) pastSlice(order []byte) bool {
 	return len(s.End) > 0 && bytes.Compare(order, s.End) >= 0
 }
 
-// enter emits a marker at the near bound of the slice if a range deletion is open there.
-func (a *Response) enter() {
+// enterSlice is called when the read is inside the current slice. If a range deletion is open at the bound where the
+// read entered the slice, it emits a marker there. It does nothing after the first call for a slice.
+func (a *Response) enterSlice() {
 	if a.entered {
 		return
 	}
 	a.entered = true
 	s := &a.slices[a.at]
 	if a.c.Filter.Reversed {
-		a.edge(s.End, s.EndValues, s.EndSize, a.open)
+		a.emitBoundMarker(s.End, s.EndValues, s.EndSize, a.open)
 	} else {
-		a.edge(s.Start, s.StartValues, s.StartSize, a.open)
+		a.emitBoundMarker(s.Start, s.StartValues, s.StartSize, a.open)
 	}
 }
 
-// leave closes any open range deletion at the far bound of the slice, and advances to the next slice.
-func (a *Response) leave() {
-	a.enter()
+// leaveSlice ends the current slice and advances to the next one. If a range deletion is open, it emits a marker that
+// closes it at the bound where the read leaves the slice.
+func (a *Response) leaveSlice() {
+	a.enterSlice()
 	s := &a.slices[a.at]
 	a.entered = false
 	if a.c.Filter.Reversed {
-		a.edge(s.Start, s.StartValues, s.StartSize, Live())
+		a.emitBoundMarker(s.Start, s.StartValues, s.StartSize, Live())
 		a.at--
 	} else {
-		a.edge(s.End, s.EndValues, s.EndSize, Live())
+		a.emitBoundMarker(s.End, s.EndValues, s.EndSize, Live())
 		a.at++
 	}
 }
 
-// edge emits a marker at a slice bound. An empty order means that the slice is unbounded on that side.
-func (a *Response) edge(order, values []byte, size int, now Deletion) {
+// emitBoundMarker emits a marker at a slice bound. An empty order means that the slice is unbounded on that side.
+func (a *Response) emitBoundMarker(order, values []byte, size int, now Deletion) {
 	if now == a.emitted {
 		return
 	}
@@ -388,7 +398,8 @@ func (a *Response) edge(order, values []byte, size int, now Deletion) {
 		size = NoSize
 	}
 	if len(order) == 0 {
-		// No deletion is open at the start of a partition, so this is its end.
+		// The slice is unbounded on this side. No range deletion can be open where the read of a partition begins, so
+		// this must be where it ends.
 		bound.Order, size = []byte{orderAfter}, 0
 		if a.c.Filter.Reversed {
 			bound.Order = []byte{orderBefore}
@@ -397,6 +408,8 @@ func (a *Response) edge(order, values []byte, size int, now Deletion) {
 	a.change(bound, size, bound.Order[len(bound.Order)-1] == orderAfter, now)
 }
 
+// change emits a marker at the position at, from which on the range deletion now is open. It does nothing if now is
+// already open in the output.
 func (a *Response) change(at Clustering, size int, after bool, now Deletion) {
 	if now == a.emitted {
 		return
@@ -410,7 +423,7 @@ func (a *Response) change(at Clustering, size int, after bool, now Deletion) {
 	if a.o.Data {
 		a.Data = a.e.appendResponseMarker(a.Data, &a.marker)
 	}
-	if a.single {
+	if a.singleRow {
 		if now.Supersedes(a.cover) {
 			a.cover = now
 		}
@@ -453,13 +466,13 @@ func (a *Response) row(r *Row, hashFrom int) {
 	alone := len(a.c.Table.Clustering) == 0 || onlyRow(a.slices, r.Clustering.Order)
 	if a.o.Digest {
 		out := a.form.digested(r, f.Regulars, a.c.Now)
-		a.deleted = a.single && !out.Deletion.IsLive()
-		if a.single && isComplete(out, f.Regulars, a.wants, a.c.Now) {
+		a.deleted = a.singleRow && !out.Deletion.IsLive()
+		if a.singleRow && isComplete(out, f.Regulars, a.regularsWanted, a.c.Now) {
 			key := binaryBlock(a.hashed[hashFrom:])
 			a.hashed = a.hashed[:hashFrom+key]
 			a.form.out.Deletion, a.form.out.Complex = Live(), nil
 			out.Deletion, out.Complex = Live(), nil
-			a.settled = true
+			a.rowComplete = true
 		}
 		a.hashed = a.he.AppendRow(a.hashed, out)
 	}
@@ -518,7 +531,8 @@ func isComplete(r *Row, mask []bool, wants int, now int64) bool {
 	return have >= wants
 }
 
-// count reports whether r is live and how many tombstones it counts as.
+// count reports whether r is live at time now, and how many tombstones it adds to the read's tombstone count. That is
+// the number of its dead cells, or 1 for a deleted or expired row that has none.
 func (r *Row) count(now int64) (live bool, dead int) {
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {

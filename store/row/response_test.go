@@ -127,10 +127,10 @@ func TestResponses(t *testing.T) {
 		o := ResponseOptions{GCBefore: token.Times{Plus: 90 + r.Int64N(20)}}
 		whole := answer(t, source(), c, o)
 		if got := visibleText(t, answersOf(whole, c), c); got != want {
-			t.Fatalf("seed %d: answered\n%swant\n%s", seed, got, want)
+			t.Fatalf("seed %d: responded\n%swant\n%s", seed, got, want)
 		}
 		if again := answer(t, answersOf(whole, c), c, o); again.Digest != whole.Digest {
-			t.Fatalf("seed %d: an answer of an answer is another", seed)
+			t.Fatalf("seed %d: responding from a response changed the digest", seed)
 		}
 		c.Limits.Rows = r.IntN(3)
 		c.Limits.PerPartition = r.IntN(3)

@@ -47,7 +47,7 @@ func (a *ResponseReader) Reset(b []byte, c *Command, p token.Partitioner) {
 // Next implements Partitions.
 func (a *ResponseReader) Next() (Partition, error) {
 	if a.begun {
-		if err := a.pass(); err != nil {
+		if err := a.skipPartition(); err != nil {
 			return nil, err
 		}
 	}
@@ -65,8 +65,8 @@ func (a *ResponseReader) Next() (Partition, error) {
 	return &a.at, nil
 }
 
-// pass skips the rest of the current partition.
-func (a *ResponseReader) pass() error {
+// skipPartition skips the rest of the current partition.
+func (a *ResponseReader) skipPartition() error {
 	for !a.at.ended {
 		if _, err := a.at.Next(); err != nil {
 			return err
@@ -184,7 +184,7 @@ func (p *responsePartition) next() (*Unfiltered, error) {
 		return nil, err
 	}
 	p.rest = rest
-	return u, p.follow(u)
+	return u, p.checkOrder(u)
 }
 
 // edge reads a marker at a slice bound.
@@ -213,11 +213,11 @@ func (p *responsePartition) edge() (*Unfiltered, error) {
 	}
 	m.AfterPrefix = m.Bound.Order[len(m.Bound.Order)-1] == orderAfter
 	p.rest, p.scratch.u = c.Peek(), Unfiltered{Marker: m}
-	return &p.scratch.u, p.follow(&p.scratch.u)
+	return &p.scratch.u, p.checkOrder(&p.scratch.u)
 }
 
-// follow checks that u is valid after the rows and markers read so far.
-func (p *responsePartition) follow(u *Unfiltered) error {
+// checkOrder checks that u is valid after the rows and markers read so far.
+func (p *responsePartition) checkOrder(u *Unfiltered) error {
 	if u.Row != nil && u.Row.Static {
 		return errors.New("unexpected static row")
 	}

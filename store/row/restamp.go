@@ -5,9 +5,9 @@ import (
 	"helenus/internal/token"
 )
 
-// Restamp returns a copy of a mutation in which every timestamp equal to the parameter from is changed to the parameter
-// to. Overwriting a collection writes a deletion at from-1, which becomes to-1. All other timestamps were set by the
-// client and are kept.
+// Restamp returns a copy of a mutation with a new write timestamp: every timestamp that equals from is replaced with
+// to. A statement that overwrites a collection deletes the old elements at from-1, so that timestamp becomes to-1. Any
+// other timestamp was set explicitly by the client and is kept.
 func Restamp(
 	mutation []byte, from, to int64, find func(schema.TableID) *schema.Table, by token.Partitioner,
 ) ([]byte, error) {

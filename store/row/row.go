@@ -62,9 +62,9 @@ func (l Liveness) IsLive(now int64) bool {
 	return l.Timestamp != NoTimestamp && now < l.LocalTime && l.TTL != DeadTTL
 }
 
-// DeadTTL is the TTL of a row marker that cancels another marker without deleting any cells. It has the same timestamp
-// as the marker that it cancels, and wins over it. Materialized views use it when the base row has moved to another
-// view key, and Supersede uses it for markers with future timestamps.
+// DeadTTL is a special TTL that marks a row marker as dead. A dead marker wins over a live marker with the same
+// timestamp, and so cancels it without deleting any cells. Materialized views write one when a base row has moved to
+// another view key. Supersede writes one to delete a marker that has a future timestamp.
 const DeadTTL = math.MaxInt32
 
 // CellFlags describe the kind of a cell.
@@ -128,8 +128,9 @@ type Clustering struct {
 // Row is a row or the static row of a partition. Iterators reuse their Row, so a caller that retains one must copy it.
 type Row struct {
 	Static bool
-	// Whole is set in tables that require row markers (schema.Table.NeedsMarkers). If two versions have different
-	// markers, the one with the winning marker replaces the other entirely.
+	// Whole is set for the rows of a table in which a row exists only while its marker is live (see
+	// schema.Table.NeedsMarkers), such as some materialized views. Versions of such a row are not merged cell by cell
+	// unless they have the same marker: the version with the winning marker replaces the others entirely.
 	Whole      bool
 	Clustering Clustering
 	Liveness   Liveness
@@ -140,8 +141,8 @@ type Row struct {
 	Cells []Cell
 }
 
-// Marker is a position at which the open range tombstone changes from Before to After. At least one of the two is a
-// real deletion.
+// Marker is a range tombstone boundary: a position between rows at which the open range deletion changes from Before to
+// After. At least one of the two is a real deletion. (It is unrelated to the row marker, which is a Liveness.)
 type Marker struct {
 	// Bound is built by types.AppendBound and has Size components. If the marker lies at a Slice bound whose values are
 	// unknown, Bound has only an Order and Size is NoSize.
@@ -156,7 +157,8 @@ type Marker struct {
 // NoSize is the Size of a Marker whose Bound has only an Order.
 const NoSize = -1
 
-// Unfiltered is a row or a marker; exactly one is set.
+// Unfiltered is an item of a partition, either a row or a range tombstone marker; exactly one of the fields is set. The
+// name is Cassandra's, and means that deleted data has not been filtered out yet.
 type Unfiltered struct {
 	Row    *Row
 	Marker *Marker
@@ -200,13 +202,13 @@ type Slice struct {
 
 // Filter selects the rows and columns to read from each partition.
 type Filter struct {
-	// Slices are disjoint and sorted in clustering order, even if Reversed is set. No slices means only the static row.
-	// See also AllRows.
+	// Slices are disjoint and sorted in clustering order, even if Reversed is set. If there are no slices, only the
+	// static row is read. See also AllRows.
 	Slices   []Slice
 	Reversed bool
-	// Statics and Regulars select columns by storage index; nil selects all. Sources still return row markers,
-	// deletions and the cells of unselected columns, possibly without values. View needs them to decide whether a row
-	// is live, and then drops them.
+	// Statics and Regulars select columns by their index in the table's Statics and Regulars; nil selects all.
+	// Memtables and SSTables still return the cells of unselected columns, possibly without values, as well as all row
+	// markers and deletions. View needs these to decide whether a row is live, and then drops them.
 	Statics  []bool
 	Regulars []bool
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
@@ -229,7 +231,7 @@ type Bound struct {
 type Limits struct {
 	Rows         int
 	PerPartition int
-	Partitions   int // DISTINCT and statics-only reads
+	Partitions   int // used by DISTINCT queries and by reads of only static columns
 }
 
 // Command describes a read of the partitions in Keys or, if Keys is nil, of those between Start and End.
@@ -263,7 +265,8 @@ type Command struct {
 
 	// Cancel is polled during a long read. It may be nil.
 	Cancel Canceler
-	// Costly means that the caller runs user code on the rows, so the read must not run inline.
+	// Costly means that the caller runs user-defined functions on the rows. That may take long, so the read must not
+	// run on the goroutine of a network connection; see InlineRows.
 	Costly bool
 }
 

@@ -61,7 +61,9 @@ func AppendUpdate(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 	return dst, nil
 }
 
-// bases picks a timestamp and a local time as the bases for delta encoding.
+// bases chooses the timestamp and the local time relative to which the other times in a partition are encoded. It takes
+// them from the first item that has any, since the other times are usually close to these. first is the partition's
+// first row or marker, or nil.
 func bases(p Partition, first *Unfiltered) (timestamp, localTime int64) {
 	switch {
 	case !p.Deletion().IsLive():
@@ -242,7 +244,7 @@ func (u *Update) Next() (*Unfiltered, error) {
 		}
 		un, rest, err := u.e.Read(u.rest, &u.scratch)
 		if err == nil {
-			err = u.follow(un)
+			err = u.checkOrder(un)
 		}
 		if err != nil {
 			return nil, wrap("decode update", u.e.Table, err)
@@ -254,16 +256,16 @@ func (u *Update) Next() (*Unfiltered, error) {
 	}
 }
 
-// AppendRow appends the last row returned by Next in the given form, with the update's bases. It is cheaper than
-// Encoding.AppendRow because it usually copies the encoded bytes.
+// AppendRow appends the row that Next returned last, encoded in the given form and relative to the update's Bases. It
+// is cheaper than Encoding.AppendRow, because it can usually copy the bytes that it has just decoded.
 func (u *Update) AppendRow(dst []byte, form Form) []byte {
 	e := u.e
 	e.Form = form
 	return e.appendRead(dst, u.read, u.rest, &u.scratch)
 }
 
-// follow checks that un is valid after the rows and markers read so far.
-func (u *Update) follow(un *Unfiltered) error {
+// checkOrder checks that un is valid after the rows and markers read so far.
+func (u *Update) checkOrder(un *Unfiltered) error {
 	order := un.order()
 	if u.started && bytes.Compare(order, u.last) <= 0 {
 		return errors.New("rows out of order")

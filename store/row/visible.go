@@ -21,27 +21,27 @@ func (e *TombstonesError) Error() string {
 	return fmt.Sprintf("row: read of %s: too many tombstones", e.Table)
 }
 
-// View yields what a client may see at the command's time: live rows that are in the slices, satisfy the predicates and
-// are within the limits, with only their live, selected cells. It skips partitions without live data. It implements
-// Partitions.
+// View filters merged partitions down to what a client may see at the command's time. It yields the live rows that are
+// in the slices, satisfy the predicates and are within the limits, each with only its live cells of the selected
+// columns. It skips partitions without live data. View implements Partitions.
 type View struct {
 	c            *Command
 	staticCounts bool
 	scan         *Scan
 
-	test tester
+	test evaluator
 
-	ps     Partitions
-	p      Partition
-	slices []Slice
-	buf    []Slice
-	slice  int
-	given  int // rows returned from this partition
-	rows   int // rows returned in total
-	parts  int
-	done   bool
-	ahead  *Row
-	static visibleRow
+	ps       Partitions
+	p        Partition
+	slices   []Slice
+	buf      []Slice
+	slice    int
+	returned int // rows returned from this partition
+	rows     int // rows returned in total
+	parts    int
+	done     bool
+	ahead    *Row
+	static   visibleRow
 	// hasStatic is true if the partition has a live static row.
 	hasStatic bool
 	row       visibleRow
@@ -66,11 +66,11 @@ func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	if scan == nil {
 		scan = new(Scan)
 	}
-	// The other fields are set per partition or row. A View is large, so clearing all of it would slow down small
-	// reads.
+	// Reset only the fields that live for the whole read; the others are set for each partition or row. A View is
+	// large, so clearing all of it would slow down small reads.
 	v.c, v.staticCounts, v.scan, v.ps = c, staticCounts, scan, ps
 	v.rows, v.parts, v.done, v.buf = 0, 0, false, v.buf[:0]
-	v.test = tester{t: c.Table, now: c.Now, predicates: c.Predicates, parts: v.test.parts}
+	v.test = evaluator{t: c.Table, now: c.Now, predicates: c.Predicates, parts: v.test.parts}
 }
 
 // Capacity returns the number of cells and slices that the View's buffers can hold, so that a pool can discard large
@@ -113,16 +113,16 @@ func (v *View) begin(p Partition) (bool, error) {
 	if v.c.Continues(p.Key()) {
 		v.buf = f.Slices
 	}
-	v.p, v.slices, v.given, v.ahead, v.slice = p, f.Slices, 0, nil, 0
+	v.p, v.slices, v.returned, v.ahead, v.slice = p, f.Slices, 0, nil, 0
 	if f.Reversed {
 		v.slice = len(v.slices) - 1
 	}
 	v.hasStatic = false
 	if s := p.StaticRow(); s != nil {
-		v.hasStatic = v.show(s, &v.static, v.c.Filter.Statics) != nil
+		v.hasStatic = v.visiblePart(s, &v.static, v.c.Filter.Statics) != nil
 	}
 	if len(v.c.Predicates) > 0 && !v.test.partition(p.Key(), p.StaticRow()) {
-		return false, v.overflow()
+		return false, v.checkTombstoneLimit()
 	}
 	var err error
 	if v.ahead, err = v.nextLive(); err != nil || v.ahead != nil {
@@ -131,12 +131,12 @@ func (v *View) begin(p Partition) (bool, error) {
 	if v.hasStatic && v.staticCounts && !v.c.Continues(p.Key()) && (len(v.c.Predicates) == 0 || v.test.row(nil)) {
 		v.scan.Rows++
 		v.rows++
-		return true, v.overflow()
+		return true, v.checkTombstoneLimit()
 	}
-	return false, v.overflow()
+	return false, v.checkTombstoneLimit()
 }
 
-func (v *View) overflow() error {
+func (v *View) checkTombstoneLimit() error {
 	if v.scan.TombstonesMax > 0 && v.scan.Tombstones > v.scan.TombstonesMax {
 		return &TombstonesError{Table: v.c.Table.QualifiedName()}
 	}
@@ -144,14 +144,14 @@ func (v *View) overflow() error {
 }
 
 func (v *View) nextLive() (*Row, error) {
-	if n := v.c.Limits.PerPartition; n > 0 && v.given >= n {
+	if n := v.c.Limits.PerPartition; n > 0 && v.returned >= n {
 		return nil, nil
 	}
 	if n := v.c.Limits.Rows; n > 0 && v.rows >= n {
 		return nil, nil
 	}
 	for {
-		if err := v.overflow(); err != nil {
+		if err := v.checkTombstoneLimit(); err != nil {
 			return nil, err
 		}
 		if v.slice < 0 || v.slice >= len(v.slices) {
@@ -168,12 +168,12 @@ func (v *View) nextLive() (*Row, error) {
 		if !v.inSlice(u.Row.Clustering.Order) {
 			continue
 		}
-		if r := v.show(u.Row, &v.row, v.c.Filter.Regulars); r != nil {
+		if r := v.visiblePart(u.Row, &v.row, v.c.Filter.Regulars); r != nil {
 			if len(v.c.Predicates) > 0 && !v.test.row(u.Row) {
 				v.scan.Rows++ // scanned, though not returned
 				continue
 			}
-			v.given++
+			v.returned++
 			v.rows++
 			v.scan.Rows++
 			return r, nil
@@ -195,9 +195,9 @@ func (v *View) inSlice(order []byte) bool {
 	return v.slice < len(v.slices) && v.slices[v.slice].Contains(order)
 }
 
-// show returns the visible part of r, or nil if r is not live. Liveness depends on all columns, not only the selected
-// ones.
-func (v *View) show(r *Row, buf *visibleRow, selected []bool) *Row {
+// visiblePart returns r with only its live cells of the selected columns, or nil if the row is not live. A live cell in
+// any column keeps the row alive, even if that column is not selected. The result is built in buf.
+func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	now := v.c.Now
 	live, dead, keep := 0, 0, 0
 	for i := range r.Cells {

@@ -12,9 +12,10 @@ import (
 // to each flushed or streamed SSTable, kept until an operator removes it.
 const BackupsName = "backups"
 
-// Backup links a new SSTable into the backup directory. It must be called before the SSTable becomes live. On error it
-// removes the links that it made and the caller must fail, so that every live SSTable has a backup. After a crash in
-// between, a backup may contain rows that the next start flushes again.
+// Backup hard-links the files of a new SSTable into the backup directory. It must be called before the SSTable becomes
+// live. If it fails, it removes the links that it made, and the caller must not make the SSTable live; this ensures
+// that every live SSTable has a backup. If the node crashes between the two steps, the next start flushes the same rows
+// again, so the backup may contain them twice.
 func Backup(fsys vfs.FS, dir string, d sstable.Descriptor) error {
 	to := dir + "/" + BackupsName
 	names, err := fsys.List(dir)

@@ -47,8 +47,9 @@ type Options struct {
 // A Catalog manages the snapshots of one store. It is safe for concurrent use.
 type Catalog struct {
 	opts Options
-	// mutex is held while snapshots are created, listed or removed. Snapshots of dropped tables hold it in shared mode,
-	// so that a DROP KEYSPACE can sync the snapshots of its tables concurrently.
+	// mutex is a read-write lock that is held while snapshots are created, listed or removed. Snapshots of dropped
+	// tables hold it in shared mode, so that a DROP KEYSPACE can sync the snapshots of all its tables concurrently.
+	// Everything else holds it exclusively.
 	mutex     *semaphore.Weighted
 	mayExpire atomic.Bool // some snapshot may have a TTL
 }
@@ -65,7 +66,7 @@ func NewCatalog(opts Options) *Catalog {
 		opts.ExpiryNow = opts.Now
 	}
 	s := &Catalog{opts: opts, mutex: semaphore.NewWeighted(exclusive)}
-	s.mayExpire.Store(true) // unknown until the first scan
+	s.mayExpire.Store(true) // Whether any snapshot has a TTL is unknown until Expire has looked.
 	return s
 }
 
@@ -263,13 +264,13 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 func (s *Catalog) List() ([]Info, error) {
 	s.lock(exclusive)
 	defer s.unlock(exclusive)
-	folders, err := s.scan()
+	snapshots, err := s.scan()
 	if err != nil {
 		return nil, fmt.Errorf("store: list snapshots: %w", err)
 	}
 	var out []Info
-	for i := range folders {
-		x := &folders[i]
+	for i := range snapshots {
+		x := &snapshots[i]
 		if x.expired(s.opts.ExpiryNow()) {
 			continue // about to be removed
 		}
@@ -323,7 +324,9 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 		}
 	}()
 	created := s.opts.Now().UTC().Truncate(time.Millisecond)
-	longAgo := time.Unix(0, 0).UTC() // expired even if the clock is set back after a crash
+	// Until the snapshot is complete, its manifest says that it expired in 1970. It then counts as expired after a
+	// crash, even if the clock has been set back.
+	longAgo := time.Unix(0, 0).UTC()
 	m := manifest{Files: []string{}, CreatedAt: &created, ExpiresAt: &longAgo}
 	if err := s.opts.FS.MkdirAll(dir); err != nil {
 		return err
@@ -447,10 +450,10 @@ func (s *Catalog) Clear(match func(*Info) bool) error {
 // clearSnapshots does the work of Clear. more reports whether any remaining snapshot has a TTL.
 func (s *Catalog) clearSnapshots(which func(*Info) bool) (more bool, err error) {
 	s.lock(exclusive)
-	folders, err := s.scan()
+	snapshots, err := s.scan()
 	var emptied []TableDirs
-	for i := range folders {
-		x := &folders[i]
+	for i := range snapshots {
+		x := &snapshots[i]
 		if !which(&x.Info) {
 			more = more || !x.Expires.IsZero()
 			continue
@@ -478,7 +481,8 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 	}
 	if err := (&manifest{Files: []string{}, CreatedAt: &longAgo, ExpiresAt: &longAgo}).write(fsys,
 		dirs[0]); err != nil {
-		// The disk may be full, and removing snapshots is how operators free it.
+		// The manifest could not be written, perhaps because the disk is full. Removing snapshots is how operators free
+		// space, so carry on, and delete the manifest instead.
 		if err := fsys.Remove(dirs[0] + "/" + manifestName); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -486,7 +490,8 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 			return err
 		}
 	}
-	for _, dir := range slices.Backward(dirs) { // the manifest goes last
+	// Remove the first directory last, because it holds the manifest.
+	for _, dir := range slices.Backward(dirs) {
 		names, err := fsys.List(dir)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -517,7 +522,9 @@ func (s *Catalog) removeSnapshot(dirs []string) error {
 
 // removeEmptyDirs removes a table's snapshot directory if it is empty, and likewise the directories of a dropped table.
 func (s *Catalog) removeEmptyDirs(of TableDirs) error {
-	exists, release := s.opts.HoldSchema(of.ID) // a table can be created again with the same id
+	// Block schema changes, so that the table cannot be created again with the same id while its directories are
+	// removed.
+	exists, release := s.opts.HoldSchema(of.ID)
 	defer release()
 	s.lock(exclusive)
 	defer s.unlock(exclusive)

@@ -22,25 +22,25 @@ var ErrWouldBlock = row.ErrWouldBlock
 // blockFile is a component that is read in blocks: Data (whose blocks are its compression chunks, if any) or Index.
 // Every block's checksum is verified when it is read from disk.
 type blockFile struct {
-	name      string
-	file      vfs.File
-	memory    vfs.CachedReaderAt // file as a CachedReaderAt; nil if it has no non-blocking reads
-	cache     *cache.Cache
-	number    uint64 // the file's ID in the cache
-	size      int64  // uncompressed size
-	stored    int64  // size on disk
-	blockSize int64
-	sums      blockSums        // when not compressed
-	info      *compressionInfo // when compressed
-	codec     compress.Codec
-	raw       sync.Pool   // *[]byte, for stored chunks
-	onError   func(error) // called with each read error; may be nil
+	name         string
+	file         vfs.File
+	cachedReader vfs.CachedReaderAt // file as a CachedReaderAt; nil if it has no non-blocking reads
+	cache        *cache.Cache
+	number       uint64 // the file's ID in the cache
+	size         int64  // uncompressed size
+	stored       int64  // size on disk
+	blockSize    int64
+	sums         blockSums        // the checksum of each block, if the file is not compressed
+	info         *compressionInfo // the chunk offsets, if the file is compressed; otherwise nil
+	codec        compress.Codec
+	raw          sync.Pool   // *[]byte, for stored chunks
+	onError      func(error) // called with each read error; may be nil
 }
 
 func (f *blockFile) blockLen(i int64) int { return int(min(f.blockSize, f.size-i*f.blockSize)) }
 
-// place returns the file offset and stored size of block i. A compressed chunk's checksum follows it.
-func (f *blockFile) place(i int64) (offset, size int64) {
+// locate returns the file offset and stored size of block i. A compressed chunk's checksum follows it.
+func (f *blockFile) locate(i int64) (offset, size int64) {
 	if f.info == nil {
 		return i * f.blockSize, int64(f.blockLen(i))
 	}
@@ -65,7 +65,7 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 		return h, nil
 	}
 	if o.NonBlocking {
-		if f.memory == nil || o.Pages == nil || *o.Pages <= 0 {
+		if f.cachedReader == nil || o.Pages == nil || *o.Pages <= 0 {
 			return cache.Handle{}, ErrWouldBlock
 		}
 		*o.Pages--
@@ -86,7 +86,7 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 		}
 		return f.unpack(i, dst, dst)
 	}
-	offset, size := f.place(i)
+	offset, size := f.locate(i)
 	if err := f.checkStored(offset, size); err != nil {
 		return err
 	}
@@ -105,7 +105,8 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 	return f.unpack(i, raw, dst)
 }
 
-// spanReader reads ranges of an uncompressed file, bypassing the block cache.
+// spanReader reads byte ranges of an uncompressed file and verifies the checksums of their blocks. It bypasses the
+// block cache.
 type spanReader struct {
 	// ahead enables readahead while requests are nearly sequential.
 	ahead   bool
@@ -141,7 +142,8 @@ func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
 	return r.raw[from-r.from : to-r.from], nil
 }
 
-// checkStored limits how much a corrupt chunk offset table can make us allocate.
+// checkStored rejects an implausible size of a compressed chunk. The size comes from the chunk offsets in
+// CompressionInfo.db, and a corrupt offset must not cause a huge allocation.
 func (f *blockFile) checkStored(offset, size int64) error {
 	if most := int64(f.codec.CompressBound(int(f.blockSize))) + f.blockSize; size <= 0 || size > most {
 		return f.corrupt(offset, fmt.Errorf("invalid compressed chunk size %d", size))
@@ -151,7 +153,7 @@ func (f *blockFile) checkStored(offset, size int64) error {
 
 // unpack verifies a stored block and decompresses it into dst. For an uncompressed file, raw and dst may be the same.
 func (f *blockFile) unpack(i int64, raw, dst []byte) error {
-	offset, size := f.place(i)
+	offset, size := f.locate(i)
 	if f.info == nil {
 		if err := f.sums.check(i, raw); err != nil {
 			return f.corrupt(offset, err)
@@ -196,7 +198,7 @@ func (f *blockFile) readOnce(b []byte, offset int64) error {
 
 func (f *blockFile) readAt(b []byte, offset int64, nonBlocking bool) error {
 	if nonBlocking {
-		if f.memory.ReadCachedAt(b, offset) != nil {
+		if f.cachedReader.ReadCachedAt(b, offset) != nil {
 			return ErrWouldBlock
 		}
 		return nil
@@ -216,9 +218,9 @@ func (f *blockFile) close() error {
 	return f.file.Close()
 }
 
-// window is a cursor that presents a blockFile as contiguous bytes. It returns a slice of the current block if
-// possible, and a copy if the request spans blocks. A slice returned by peek is valid until the next call of any method
-// other than skip.
+// window is a cursor over the uncompressed bytes of a blockFile, which hides the block boundaries from its caller. peek
+// returns a slice of the current block if possible, and a copy if the requested bytes span several blocks. The slice is
+// valid until the next call of any method other than skip.
 type window struct {
 	f      *blockFile
 	buf    []byte
@@ -287,7 +289,8 @@ func (w *window) peek(n int) ([]byte, error) {
 			return w.buf, nil
 		}
 	}
-	// buf may alias joined or a block. Either way, move its bytes to the front of joined.
+	// The bytes span blocks, so collect them in joined. buf may point into joined itself or into a block; append
+	// handles both cases.
 	w.joined = append(w.joined[:0], w.buf...)
 	for len(w.joined) < n {
 		at := w.pos + int64(len(w.joined))
@@ -303,7 +306,8 @@ func (w *window) peek(n int) ([]byte, error) {
 	return w.buf, nil
 }
 
-// more extends the buffer and returns it. ok is false at the end of the file.
+// more returns a longer prefix of the bytes at the current position than the last peek did, for a decoder that ran out
+// of input. ok is false if there are no more bytes in the file.
 func (w *window) more() (b []byte, ok bool, err error) {
 	const step = 512
 	n := min(int64(len(w.buf)+max(step, len(w.buf))), w.left())
@@ -333,7 +337,7 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 	if r.index == i {
 		return r.block, nil
 	}
-	offset, size := f.place(i)
+	offset, size := f.locate(i)
 	if f.info != nil {
 		if err := f.checkStored(offset, size); err != nil {
 			return nil, err

@@ -10,8 +10,9 @@ import (
 	"strings"
 )
 
-// checksumBlock returns a component's checksum block size, which is also its read size if it is uncompressed. It is
-// small for the components that point reads use.
+// checksumBlock returns how many bytes of a component one checksum covers. A block must be read whole to be verified,
+// so this is also the smallest read from an uncompressed component. It is therefore small for Index and Data, which
+// point reads use.
 func checksumBlock(c Component) int64 {
 	switch c {
 	case Index:
@@ -107,13 +108,14 @@ func (s *blockSums) checkAll(b []byte) (offset int64, err error) {
 // See docs/format/checksums.md.
 type checksums map[Component]blockSums
 
-// copies holds the backups, stored in Checksums.db, of the small components without which Data cannot be read.
-type copies map[Component][]byte
+// componentCopies holds the contents of the small components without which Data cannot be read. Checksums.db stores
+// them as a backup, from which Open restores a corrupt original.
+type componentCopies map[Component][]byte
 
 // isCopied reports whether Checksums.db holds a backup of c.
 func isCopied(c Component) bool { return c == Statistics || c == CompressionInfo }
 
-func (c checksums) encode(copied copies) []byte {
+func (c checksums) encode(copied componentCopies) []byte {
 	dst := append([]byte(checksumsMagic), checksumsVersion)
 	names := make([]Component, 0, len(c))
 	for n := range c {
@@ -137,7 +139,7 @@ func (c checksums) encode(copied copies) []byte {
 	return appendU32(dst, crc32.Checksum(dst, castagnoli))
 }
 
-func decodeChecksums(b []byte) (checksums, copies, error) {
+func decodeChecksums(b []byte) (checksums, componentCopies, error) {
 	if len(b) < len(checksumsMagic)+1+2+4 || !bytes.HasPrefix(b, []byte(checksumsMagic)) {
 		return nil, nil, fmt.Errorf("bad magic number")
 	}
@@ -166,7 +168,7 @@ func decodeChecksums(b []byte) (checksums, copies, error) {
 		}
 		c[name] = s
 	}
-	copied := copies{}
+	copied := componentCopies{}
 	for range d.count(uint64(d.u16()), 6) {
 		name := Component(d.block16())
 		copied[name] = d.block32()

@@ -21,7 +21,7 @@ func TestChecksumsGolden(t *testing.T) {
 		}
 		sums[c] = s
 	}
-	got := sums.encode(copies{Statistics: []byte("statistics")})
+	got := sums.encode(componentCopies{Statistics: []byte("statistics")})
 	name := filepath.Join("testdata", "checksums-v3.hex")
 	if testenv.Rewrite() {
 		if err := os.WriteFile(name, []byte(hex.Dump(got)), 0o644); err != nil {

@@ -11,19 +11,20 @@ import (
 
 // collector accumulates an SSTable's statistics (Meta) while it is written.
 type collector struct {
-	meta      Meta
-	drop      dropTimesBuilder
-	keys      sketch
-	cells     int64 // cells in the current partition
-	dead      int64 // tombstones in the current partition
-	sizes     int   // histogram buckets of the previous partition, as search hints
-	counts    int
-	first     bool
-	unbounded bool   // a partition deletion makes the clustering range unbounded
-	minOrder  []byte // Order of the smallest and largest clusterings
-	maxOrder  []byte
-	minSize   int
-	maxSize   int
+	meta       Meta
+	drop       dropTimesBuilder
+	keys       sketch
+	cells      int64 // cells in the current partition
+	tombstones int64 // tombstones in the current partition
+	// lastSizeBucket and lastCellBucket are the histogram buckets of the previous partition; see Histogram.add.
+	lastSizeBucket int
+	lastCellBucket int
+	first          bool
+	unbounded      bool   // a partition deletion makes the clustering range unbounded
+	minOrder       []byte // Order of the smallest and largest clusterings
+	maxOrder       []byte
+	minSize        int
+	maxSize        int
 }
 
 func newCollector() *collector {
@@ -50,7 +51,7 @@ func (c *collector) observe(ts int64, ttl int32, local int64) {
 	if local != row.NoDeletionTime {
 		c.drop.add(local)
 		if ttl == 0 {
-			c.dead++
+			c.tombstones++
 		}
 	}
 }
@@ -62,7 +63,7 @@ func (c *collector) deletion(d row.Deletion) {
 }
 
 func (c *collector) startPartition(key []byte, d row.Deletion) {
-	c.cells, c.dead = 0, 0
+	c.cells, c.tombstones = 0, 0
 	c.keys.add(key)
 	c.deletion(d)
 	if !d.IsLive() {
@@ -71,8 +72,8 @@ func (c *collector) startPartition(key []byte, d row.Deletion) {
 }
 
 func (c *collector) endPartition(size int64) {
-	c.sizes = c.meta.PartitionSizes.add(size, c.sizes)
-	c.counts = c.meta.PartitionCells.add(c.cells, c.counts)
+	c.lastSizeBucket = c.meta.PartitionSizes.add(size, c.lastSizeBucket)
+	c.lastCellBucket = c.meta.PartitionCells.add(c.cells, c.lastCellBucket)
 }
 
 func (c *collector) row(r *row.Row) {
@@ -102,7 +103,8 @@ func (c *collector) row(r *row.Row) {
 	}
 }
 
-// cover extends the covered clustering range. size is the number of components of a bound, or negative for a row.
+// cover extends the SSTable's range of clusterings to include at. If at is a range tombstone bound, size is its number
+// of components. For a row, size is negative.
 func (c *collector) cover(at *row.Clustering, size int) {
 	if c.minOrder == nil || bytes.Compare(at.Order, c.minOrder) < 0 {
 		c.minOrder, c.minSize = append(c.minOrder[:0], at.Order...), size
@@ -114,7 +116,8 @@ func (c *collector) cover(at *row.Clustering, size int) {
 	}
 }
 
-// keepValues stores an encoded values block as a single element. finish splits it into components.
+// keepValues copies the encoded clustering values into old and returns it. The values stay encoded, as the only element
+// of the slice, because they may be replaced at every row. finish splits them into components once.
 func keepValues(old [][]byte, values []byte) [][]byte {
 	if old == nil {
 		old = [][]byte{nil}
@@ -148,8 +151,8 @@ func (c *collector) covered(t *schema.Table, values [][]byte, size int) [][]byte
 	return coveredPrefix(t.ClusteringTypes(), size, values[0])
 }
 
-// coveredPrefix splits a values block into components, up to the first one that is null or too long for the format's
-// 16-bit length.
+// coveredPrefix splits encoded clustering values into components. It stops before the first component that
+// Statistics.db cannot store: one that is null, or too long for a 16-bit length.
 func coveredPrefix(ts []*types.Type, size int, block []byte) (out [][]byte) {
 	vs := row.ReadValues(ts, size, block)
 	for v, ok := vs.Next(); ok && v != nil && len(v) <= math.MaxUint16; v, ok = vs.Next() {
@@ -158,8 +161,9 @@ func coveredPrefix(ts []*types.Type, size int, block []byte) (out [][]byte) {
 	return out
 }
 
-// inherit fills in the statistics that are not collected when partitions are copied without being decoded. Bounds are
-// taken from the source SSTable, and counts are scaled by the fraction of partitions copied.
+// inherit fills in the statistics of an SSTable whose partitions were copied from another SSTable without being
+// decoded, so that their cells were never seen. The minimums and maximums are those of the source. The counts are those
+// of the source, scaled by the fraction of its partitions that was copied.
 func (m *Meta) inherit(from *Meta) {
 	n, all := m.Partitions(), max(from.Partitions(), 1)
 	m.MinTimestamp, m.MaxTimestamp = from.MinTimestamp, from.MaxTimestamp

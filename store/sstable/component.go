@@ -17,7 +17,7 @@ type componentWriter struct {
 	size int64 // written and buffered
 	sums sumWriter
 	err  error
-	// uncached is set if file does its own buffering, in which case buf is unused.
+	// uncached is set if file bypasses the page cache. Such a file does its own buffering, so buf is unused.
 	uncached bool
 }
 
@@ -35,7 +35,7 @@ func createComponent(fs vfs.FS, dir string, d Descriptor, c Component) (*compone
 func (w *componentWriter) write(p []byte) {
 	w.size += int64(len(p))
 	if w.uncached {
-		w.pass(p)
+		w.writeThrough(p)
 		return
 	}
 	w.buf = append(w.buf, p...)
@@ -52,11 +52,11 @@ func (w *componentWriter) bypassCache() {
 }
 
 func (w *componentWriter) flush() {
-	w.pass(w.buf)
+	w.writeThrough(w.buf)
 	w.buf = w.buf[:0]
 }
 
-func (w *componentWriter) pass(p []byte) {
+func (w *componentWriter) writeThrough(p []byte) {
 	if w.err == nil && len(p) > 0 {
 		w.sums.add(p)
 		if _, err := w.file.Write(p); err != nil {
@@ -94,7 +94,7 @@ type dataWriter struct {
 	info   compressionInfo
 	block  int // uncompressed chunk size
 	packed []byte
-	// Rows are appended to pending, and cut writes it out in whole chunks.
+	// pending holds the encoded rows that have not been written yet. flushChunks writes them out in whole chunks.
 	pending []byte
 	done    int64  // uncompressed bytes already written as chunks
 	digest  uint32 // CRC32 of the whole file
@@ -122,7 +122,8 @@ func newDataWriter(out *componentWriter, c Chunking) (*dataWriter, error) {
 	return w, nil
 }
 
-// setChunkSize sets the chunk size and allocates pending with some slack for the row that crosses the boundary.
+// setChunkSize sets the uncompressed chunk size and allocates pending. The buffer is somewhat larger than a chunk,
+// because the row that completes a chunk usually extends beyond it.
 func (w *dataWriter) setChunkSize(chunkBytes int) {
 	w.block, w.pending = chunkBytes, make([]byte, 0, chunkBytes+4<<10)
 }
@@ -130,10 +131,10 @@ func (w *dataWriter) setChunkSize(chunkBytes int) {
 // size returns the uncompressed size.
 func (w *dataWriter) size() int64 { return w.done + int64(len(w.pending)) }
 
-// cut writes out all complete chunks in the pending buffer.
-func (w *dataWriter) cut() {
+// flushChunks writes out all complete chunks in the pending buffer.
+func (w *dataWriter) flushChunks() {
 	if len(w.pending) >= w.block {
-		w.cutBy(w.codec)
+		w.flushChunksWith(w.codec)
 	}
 }
 
@@ -142,7 +143,7 @@ type compressor interface {
 	Compress(dst, src []byte) (int, error)
 }
 
-func (w *dataWriter) cutBy(c compressor) {
+func (w *dataWriter) flushChunksWith(c compressor) {
 	at := 0
 	for ; len(w.pending)-at >= w.block; at += w.block {
 		w.writeChunk(c, w.pending[at:at+w.block])
@@ -164,7 +165,7 @@ func (w *dataWriter) writeChunk(c compressor, chunk []byte) {
 		}
 		stored = w.packed[:n]
 		if int64(n) >= int64(w.info.MaxStored) {
-			stored = w.plain(chunk)
+			stored = w.padUncompressed(chunk)
 		}
 		w.info.offsets = append(w.info.offsets, w.out.size)
 	}
@@ -187,16 +188,17 @@ func (w *dataWriter) appendStored(raw []byte, n int) {
 	w.done += int64(n)
 }
 
-// plain returns a chunk to be stored uncompressed. Readers recognize such chunks by a length of at least MaxStored, so
-// a shorter one is padded with zeros.
-func (w *dataWriter) plain(chunk []byte) []byte {
+// padUncompressed returns the stored form of a chunk that did not compress well enough and is written as it is. Readers
+// recognize an uncompressed chunk by its length, which must be at least MaxStored, so a shorter chunk is padded with
+// zeros.
+func (w *dataWriter) padUncompressed(chunk []byte) []byte {
 	n := max(len(chunk), int(w.info.MaxStored))
 	clear(w.packed[copy(w.packed, chunk):n])
 	return w.packed[:n]
 }
 
 func (w *dataWriter) finish() (blockSums, error) {
-	if w.cut(); len(w.pending) > 0 {
+	if w.flushChunks(); len(w.pending) > 0 {
 		w.writeChunk(w.codec, w.pending)
 	}
 	w.info.dataBytes = w.size()

@@ -13,9 +13,9 @@ import (
 
 // Chunking describes how Data.db is compressed.
 type Chunking struct {
-	Class   string // simple name; empty: not compressed
+	Class   string // the compressor's class name without its package; empty if not compressed
 	Options map[string]string
-	// ChunkBytes is a power of two.
+	// ChunkBytes is the uncompressed size of a chunk. It is a power of two.
 	ChunkBytes int
 	// MaxStored is the compressed size at or above which a chunk is stored uncompressed (min_compress_ratio).
 	MaxStored int32
@@ -42,11 +42,14 @@ func ChunkingOf(options map[string]string) (Chunking, error) {
 		case "chunk_length_in_kb", "chunk_length_kb":
 			var kb int
 			kb, err = strconv.Atoi(v)
-			c.ChunkBytes = min(kb, chunkMax>>10) << 10 // CREATE TABLE accepts much larger chunks
+			// CREATE TABLE accepts larger chunks than the reader does, so cap the size.
+			c.ChunkBytes = min(kb, chunkMax>>10) << 10
 		case "min_compress_ratio":
 			var ratio float64
 			if ratio, err = strconv.ParseFloat(v, 64); err == nil && ratio > 0 {
-				c.MaxStored = -int32(ratio * 1000) // resolved below, when the chunk size is known
+				// MaxStored depends on the chunk size, which may not have been parsed yet. Store the ratio as a
+				// negative number for now; it is converted after the loop.
+				c.MaxStored = -int32(ratio * 1000)
 			}
 		default:
 			if c.Options == nil {
@@ -145,7 +148,8 @@ func decodeCompression(b []byte, storedBytes int64) (*compressionInfo, error) {
 	return c, d.err
 }
 
-// stored returns the offset and size of a chunk's payload, which its checksum follows.
+// stored returns the offset and size of compressed chunk i in a Data file of storedBytes. The size does not include the
+// checksum that follows the chunk.
 func (c *compressionInfo) stored(i int, storedBytes int64) (offset, size int64) {
 	end := storedBytes
 	if i+1 < len(c.offsets) {

@@ -19,8 +19,9 @@ func (t *Table) Corruption() error {
 	return nil
 }
 
-// ReportCorruption records the SSTable's first error and calls OpenOptions.OnCorruption. It ignores corruption of
-// components that can be rebuilt or that only verification reads.
+// ReportCorruption records err as the SSTable's corruption and calls OpenOptions.OnCorruption, unless an error has
+// already been recorded. It ignores corruption of components that reads do not depend on, because they can be rebuilt
+// or are used only for verification.
 func (t *Table) ReportCorruption(err error) {
 	var c *corruptError
 	if t.unreadable == nil && errors.As(err, &c) {
@@ -60,7 +61,8 @@ func OpenUnreadable(o OpenOptions, cause error) *Table {
 	return t
 }
 
-// readSizes reads from Statistics, if possible, what scrub needs to size the new filter and to encode timestamps.
+// readSizes tries to read the partition sizes and the timestamp bases from the Statistics.db of an unreadable SSTable.
+// A scrub uses them to size the bloom filter of its output and to encode timestamps compactly.
 func (t *Table) readSizes() {
 	layout, err := t.o.Descriptor.Version.layout()
 	if err != nil {

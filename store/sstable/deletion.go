@@ -16,8 +16,9 @@ const (
 	liveOA          = 0x80 // in oa, a single byte that means "not deleted"
 )
 
-// appendDeletion encodes the deletion of a partition or index block. Version nb writes the local time, then the
-// timestamp. Version oa writes them in the opposite order, or just liveOA.
+// appendDeletion encodes a deletion as it appears in a partition header or a promoted index. Version nb writes the
+// local deletion time and then the timestamp. Version oa writes them in the opposite order, or writes the single byte
+// liveOA if nothing is deleted.
 func (l layout) appendDeletion(dst []byte, d row.Deletion) []byte {
 	if !l.longDeletionTime {
 		if d.IsLive() {
@@ -41,24 +42,25 @@ func (l layout) deletion(b []byte) (d row.Deletion, size int, err error) {
 			LocalTime: int64(int32(binary.BigEndian.Uint32(b))),
 			Timestamp: int64(binary.BigEndian.Uint64(b[4:])),
 		}
-		return normal(d), deletionSizeMax, checkLocal(d)
+		return normalizeDeletion(d), deletionSizeMax, checkLocal(d)
 	}
 	if len(b) < 1 {
 		return d, 0, nil
 	}
 	if b[0] == liveOA {
-		// Unambiguous: a timestamp with this first byte would be 290,000 years in the past.
+		// This byte cannot begin a real timestamp, which would lie 290,000 years in the past.
 		return row.Live(), 1, nil
 	}
 	if len(b) < deletionSizeMax {
 		return d, 0, nil
 	}
 	d = row.Deletion{Timestamp: int64(binary.BigEndian.Uint64(b)), LocalTime: int64(binary.BigEndian.Uint32(b[8:]))}
-	return normal(d), deletionSizeMax, nil
+	return normalizeDeletion(d), deletionSizeMax, nil
 }
 
-// normal returns the canonical representation of a live deletion.
-func normal(d row.Deletion) row.Deletion {
+// normalizeDeletion returns row.Live() if d has no timestamp, whatever its local time is, and d otherwise. This lets
+// callers compare deletions with ==.
+func normalizeDeletion(d row.Deletion) row.Deletion {
 	if d.Timestamp == row.NoTimestamp {
 		return row.Live()
 	}

@@ -84,9 +84,10 @@ func ParseFile(name string) (Descriptor, Component, bool) {
 	return d, Component(parts[3]), true
 }
 
-// List returns the SSTables in a directory, with sequence IDs first and in ascending order. An SSTable counts if it has
-// a Data file, since other components may be rebuilt. Those without one are returned as incomplete, for logging; they
-// are never deleted. Call Recover first, to clean up after a crash.
+// List returns the SSTables in a directory, those with sequence IDs first and in ascending order. An SSTable is listed
+// in sets if it has a Data file, since Open may be able to rebuild other missing components. Groups of files without a
+// Data file are listed in incomplete, so that the caller can log them; they are never deleted. Call Recover before
+// List, to clean up after a crash.
 func List(fs vfs.FS, dir string) (sets, incomplete []Descriptor, err error) {
 	names, err := fs.List(dir)
 	if err != nil {

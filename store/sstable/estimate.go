@@ -33,7 +33,7 @@ func (t *Table) keysUpTo(prefix uint64) float64 {
 	}
 	// Each sample represents the same number of partitions, except the last, which represents the remainder.
 	each := float64(intervalOf(t.o.Table))
-	// the file was written with a different interval
+	// If the number of samples does not fit the table's interval, the SSTable was written with a different one.
 	if each*float64(len(sampled)-1) >= keys || each*float64(len(sampled)) < keys {
 		each = keys / float64(len(sampled))
 	}

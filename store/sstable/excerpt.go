@@ -32,11 +32,11 @@ type Excerpt struct {
 	dataBytes  int64
 	partitions int64
 
-	of      int    // index of the section whose header is cached; -1 if none
-	header  []byte // the cached section header
-	open    Component
-	file    vfs.File // the open component, other than Data and Statistics
-	content []byte   // a copy of Statistics, which relabeling may replace at any time
+	headerIndex int    // index of the section whose header is cached; -1 if none
+	header      []byte // the cached section header
+	open        Component
+	file        vfs.File // the open component, other than Data and Statistics
+	content     []byte   // Statistics.db is served from this copy, because Relabel may replace the file at any time.
 }
 
 // section is a part of the stream that maps to a contiguous range of one file.
@@ -47,7 +47,8 @@ type section struct {
 	offset int64 // offset in the file
 	size   int64
 
-	// Set only in a partial excerpt.
+	// The remaining fields are set only in a partial excerpt, whose sections are runs of consecutive blocks of Data.
+	// The first and last block may include bytes of partitions outside the requested ranges.
 	first  int64 // index of the first block
 	blocks int64
 	skip   int64 // uncompressed bytes to skip in the first block
@@ -80,15 +81,15 @@ func (t *Table) Excerpt(ranges []token.Range) (*Excerpt, error) {
 	if err != nil || len(spans) == 0 {
 		return nil, err
 	}
-	e := &Excerpt{t: t, of: -1}
+	e := &Excerpt{t: t, headerIndex: -1}
 	for _, s := range spans {
 		e.dataBytes += s.to - s.from
 	}
 	e.partitions = max(1, int64(float64(t.Keys())*float64(e.dataBytes)/float64(t.data.size)))
 	if e.dataBytes == t.data.size {
-		err = e.takeAll()
+		err = e.initWhole()
 	} else {
-		err = e.takeBlocks(spans)
+		err = e.initPartial(spans)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sstable: excerpt of %v: %w", t.o.Descriptor, err)
@@ -105,7 +106,8 @@ func (t *Table) BytesInRanges(ranges []token.Range) (n int64, err error) {
 	return n, err
 }
 
-// spans maps token ranges to ascending spans of Data.
+// spans returns the parts of the uncompressed Data file that hold the partitions in the given token ranges. The spans
+// are in ascending order, and adjacent ones are joined.
 func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 	if t.unreadable != nil {
 		return nil, t.unreadable
@@ -152,8 +154,8 @@ func (t *Table) offsetAfter(at token.Token) (int64, error) {
 	return r.p.start, nil
 }
 
-// takeAll sets up an excerpt of the entire SSTable.
-func (e *Excerpt) takeAll() error {
+// initWhole sets up an excerpt of the entire SSTable.
+func (e *Excerpt) initWhole() error {
 	t := e.t
 	body := append([]byte(t.o.Descriptor.Version), 0)
 	for _, c := range append(slices.Sorted(maps.Keys(t.sums)), Checksums, TOC) {
@@ -184,8 +186,8 @@ func (e *Excerpt) begin(kind byte, body []byte) {
 	}
 }
 
-// takeBlocks sets up a partial excerpt of the blocks that overlap the spans.
-func (e *Excerpt) takeBlocks(spans []span) error {
+// initPartial sets up a partial excerpt of the blocks that overlap the spans.
+func (e *Excerpt) initPartial(spans []span) error {
 	t, f := e.t, e.t.data
 	stats, err := t.statistics()
 	if err != nil {
@@ -206,8 +208,8 @@ func (e *Excerpt) takeBlocks(spans []span) error {
 			x.blocks, x.wanted = (to+f.blockSize-1)/f.blockSize-x.first, to-from
 			x.header = sectionHead + 4*x.blocks + 4
 			var last int64
-			x.offset, _ = f.place(x.first)
-			last, x.size = f.place(x.first + x.blocks - 1)
+			x.offset, _ = f.locate(x.first)
+			last, x.size = f.locate(x.first + x.blocks - 1)
 			x.size += last - x.offset
 			if t.info != nil {
 				x.size += chunkSumSize
@@ -228,7 +230,7 @@ func (e *Excerpt) sectionHeader(x *section) []byte {
 	b = appendU64(appendU32(b, uint32(x.skip)), uint64(x.wanted))
 	for i := x.first; i < x.first+x.blocks; i++ {
 		if f.info != nil {
-			_, size := f.place(i)
+			_, size := f.locate(i)
 			b = appendU32(b, uint32(size))
 		} else {
 			b = appendU32(b, f.sums.sums[i])
@@ -279,7 +281,8 @@ func (e *Excerpt) ReadAt(b []byte, offset int64) (n int, err error) {
 	return n, nil
 }
 
-// read reads from the single header or section that contains offset.
+// read reads stream bytes from offset into b. It stops at the end of the header or section that contains offset, so it
+// may return fewer bytes than len(b).
 func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 	if offset < int64(len(e.head)) {
 		return copy(b, e.head[offset:]), nil
@@ -288,8 +291,8 @@ func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 	x := &e.sections[i]
 	offset -= x.at
 	if offset < x.header {
-		if e.of != i {
-			e.header, e.of = e.sectionHeader(x), i
+		if e.headerIndex != i {
+			e.header, e.headerIndex = e.sectionHeader(x), i
 		}
 		return copy(b, e.header[offset:]), nil
 	}

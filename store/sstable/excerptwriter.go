@@ -11,9 +11,13 @@ import (
 	"helenus/internal/compress"
 )
 
-// ExcerptWriter builds an SSTable from the byte stream of an Excerpt. Rows are not re-encoded. For a partial excerpt,
-// it builds the index, filter and summary, derives the statistics from the source's, and recompresses only the chunks
-// whose boundaries have moved.
+// ExcerptWriter builds an SSTable from the byte stream of an Excerpt, without re-encoding any rows. If the excerpt is a
+// whole SSTable, it writes the components as they arrive. If the excerpt is partial, it builds a new index, filter and
+// summary, and derives the statistics from those of the source. It then has to recompress only the chunks whose
+// boundaries differ from those in the source.
+//
+// The writer is a state machine: step is the function that decodes the next unit of the stream, and need is the size of
+// that unit. Write buffers its input until a whole unit is available.
 type ExcerptWriter struct {
 	// Uncached makes a large Data.db bypass the page cache. Set it before the first Write.
 	Uncached bool
@@ -28,24 +32,25 @@ type ExcerptWriter struct {
 	kind byte
 	set  Descriptor
 
-	// Used for a partial excerpt.
-	w      *Writer
-	walk   walker
-	codec  compress.Codec // nil: not compressed
-	info   compressionInfo
-	block  int
-	left   int64 // Data bytes still expected
-	packed bool  // source chunks can be copied as they are when aligned
-	blocks []uint32
-	next   int // index into blocks
-	last   int // uncompressed size of the section's last block
-	skip   int
-	wanted int64
-	plain  []byte
-	recut  compress.LZ4Recut
-	dense  bool // the last block was barely compressible, and recut has its matches
+	// The following fields are used for a partial excerpt.
+	w            *Writer
+	walk         walker
+	codec        compress.Codec // nil: not compressed
+	info         compressionInfo
+	block        int
+	left         int64 // Data bytes still expected
+	sameChunking bool  // the source and the new file have the same compression parameters
+	blocks       []uint32
+	next         int // index into blocks
+	last         int // uncompressed size of the section's last block
+	skip         int
+	wanted       int64
+	plain        []byte
+	recut        compress.LZ4Recut
+	// dense is set if the last block was barely compressible, and recut holds its LZ4 matches; see writeBlock.
+	dense bool
 
-	// Used for an entire SSTable.
+	// The following fields are used for a whole SSTable.
 	files []incomingFile
 	out   *componentWriter
 	sums  checksums
@@ -145,7 +150,7 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 		c := Component(d.block16())
 		size := d.i64()
 		if _, got, ok := ParseFile(w.set.File(c)); d.err == nil &&
-			(!ok || got != c || size < 0 || !slices.Contains(received[:], c)) {
+			(!ok || got != c || size < 0 || !slices.Contains(streamableComponents[:], c)) {
 			return fmt.Errorf("invalid component %q of %d bytes", c, size)
 		}
 		if err := w.o.Limits.checkComponent(w.set, c, size); err != nil {
@@ -165,8 +170,9 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 	return w.nextFile()
 }
 
-// received lists the components that a streamed SSTable may contain.
-var received = [...]Component{Data, Index, Filter, Summary, Statistics, CompressionInfo, CRC, Digest, Checksums, TOC}
+// streamableComponents lists the components that a streamed SSTable may contain.
+var streamableComponents = [...]Component{Data, Index, Filter, Summary, Statistics, CompressionInfo, CRC, Digest,
+	Checksums, TOC}
 
 const incomingPiece = 64 << 10
 
@@ -231,7 +237,8 @@ func (w *ExcerptWriter) finishWhole() error {
 	}
 	for _, c := range slices.Sorted(maps.Keys(want)) {
 		got := w.sums[c]
-		// Statistics has its own checksums, and may have been relabeled since.
+		// Skip Statistics.db. It has checksums of its own, and Relabel may have changed it without updating
+		// Checksums.db.
 		if c != Statistics && (got.bytes != want[c].bytes || !slices.Equal(got.sums, want[c].sums)) {
 			return fmt.Errorf("%w: checksum mismatch in %s", ErrCorrupt, c)
 		}
@@ -282,7 +289,7 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	}
 	w.w.from = meta
 	to := &w.w.data.info.Chunking
-	w.packed = w.codec != nil && w.w.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
+	w.sameChunking = w.codec != nil && w.w.data.codec != nil && to.Class == w.info.Class && to.ChunkBytes == w.block &&
 		to.MaxStored == w.info.MaxStored
 	if err := w.walk.begin(w.w, meta); err != nil {
 		return err
@@ -331,19 +338,20 @@ func (w *ExcerptWriter) nextBlock() error {
 	case w.next == len(w.blocks):
 		w.expect(sectionHead, w.sectionStart)
 	case w.codec == nil:
-		w.expect(w.blockLen(), w.takeBlock)
+		w.expect(w.blockLen(), w.consumeBlock)
 	default:
 		size := int(w.blocks[w.next])
 		if size < 1 || size > w.codec.CompressBound(w.block)+w.block {
 			return fmt.Errorf("%w: invalid compressed chunk size %d", ErrCorrupt, size)
 		}
-		w.expect(size+chunkSumSize, w.takeBlock)
+		w.expect(size+chunkSumSize, w.consumeBlock)
 	}
 	return nil
 }
 
-// takeBlock consumes one block in the source's stored form.
-func (w *ExcerptWriter) takeBlock(stored []byte) error {
+// consumeBlock verifies one block of the source's Data file, which arrives as it is stored there, and appends the part
+// that belongs to the excerpt to the new SSTable.
+func (w *ExcerptWriter) consumeBlock(stored []byte) error {
 	data := stored
 	if w.codec == nil {
 		if got, want := crc32.Checksum(stored, castagnoli), w.blocks[w.next]; got != want {
@@ -363,7 +371,7 @@ func (w *ExcerptWriter) takeBlock(stored []byte) error {
 	}
 	whole = whole && len(data) == w.block
 	w.skip, w.wanted, w.left = 0, w.wanted-int64(len(data)), w.left-int64(len(data))
-	w.writeBlock(stored, data, w.packed && whole)
+	w.writeBlock(stored, data, w.sameChunking && whole)
 	if err := w.walk.feed(data); err != nil {
 		return err
 	}
@@ -373,25 +381,27 @@ func (w *ExcerptWriter) takeBlock(stored []byte) error {
 	return w.nextBlock()
 }
 
-// writeBlock appends the wanted part of a block to Data. reusable is true if it is a whole chunk with the same
-// compression parameters as the new file.
+// writeBlock appends data, the part of a source block that belongs to the excerpt, to the new Data file. stored is the
+// block as the source stored it. reusable means that data is the whole block and that both files have the same
+// compression parameters. If the new file is also at a chunk boundary, stored is copied without recompression.
 func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
 	to, before := w.w.data, w.dense
 	if w.dense = false; reusable && len(to.pending) == 0 {
 		to.appendStored(stored, len(data))
 		return
 	}
-	// LZ4 spends most of its time searching for matches, and finds few in a barely compressible chunk. So reuse the
-	// matches of the source chunk.
+	// The chunk boundaries differ, so the data must be compressed again. LZ4 spends most of its time searching for
+	// repeated byte sequences (matches), and finds few in a barely compressible chunk. For such a chunk, reuse the
+	// matches that the source's compressor found instead of searching again.
 	if size := len(stored) - chunkSumSize; reusable && w.info.Class == compress.NameLZ4 && size > w.block-w.block/8 &&
 		int64(size) < int64(w.info.MaxStored) {
 		w.recut.Next(stored[:size])
 		w.recut.Tail, w.dense = len(to.pending), true
 	}
 	if to.pending = append(to.pending, data...); before && w.dense {
-		to.cutBy(&w.recut)
+		to.flushChunksWith(&w.recut)
 	} else {
-		to.cut()
+		to.flushChunks()
 	}
 }
 

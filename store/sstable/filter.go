@@ -103,14 +103,17 @@ func (f *bloomFilter) position(base uint64) uint64 {
 	if int64(base) < 0 {
 		base = -base
 	}
-	// Multiplying by the reciprocal is ten times faster than dividing. The quotient may be one too small.
+	// Compute base % size by multiplying with the reciprocal, which is ten times faster than dividing. The quotient may
+	// be one too small, in which case size must be subtracted once more.
 	size := uint64(len(f.words)) * 64
 	quotient, _ := bits.Mul64(base, f.inverse)
 	p := base - quotient*size
 	return min(p, p-size)
 }
 
-// filterBuilder adds keys to a filter. It sets the bits of many keys in one loop, so that their cache misses overlap.
+// filterBuilder adds keys to a bloom filter. It collects the bit positions of many keys and then sets them in one tight
+// loop. Nearly every access to a large filter misses the CPU cache, and this lets the CPU wait for several misses at
+// once.
 type filterBuilder struct {
 	f         *bloomFilter // nil: the table has none
 	positions []uint64
@@ -132,7 +135,7 @@ func (b *filterBuilder) add(key []byte) {
 	}
 }
 
-// filter returns the filter of all keys so far.
+// filter sets the bits that are still pending and returns the filter, which then contains all keys added so far.
 func (b *filterBuilder) filter() *bloomFilter {
 	if b.f != nil {
 		set := b.f.bits.BitSet()

@@ -24,19 +24,19 @@ func (t *Table) CheckSchema() error {
 		return t.schemaMismatch(def, "the partition key has %d columns, expected %d", len(key), len(def.PartitionKey))
 	}
 	for i, c := range def.PartitionKey {
-		if !alike(key[i], c.Type) {
+		if !typesCompatible(key[i], c.Type) {
 			return t.schemaMismatch(def, "key column %s is %s in the file", c.Name, key[i])
 		}
 	}
 	for i, c := range def.Clustering {
-		if ct, _, err := types.ParseClass(h.clustering[i]); err != nil || !alike(ct, c.Type) {
+		if ct, _, err := types.ParseClass(h.clustering[i]); err != nil || !typesCompatible(ct, c.Type) {
 			return t.schemaMismatch(def, "clustering column %s is %s in the file", c.Name, h.clustering[i])
 		}
 	}
 	for _, columns := range [][]headerColumn{h.statics, h.regulars} {
 		for _, hc := range columns {
 			c := def.Column(hc.name)
-			if ct, _, err := types.ParseClass(hc.class); err != nil || c != nil && !alike(ct, c.Type) {
+			if ct, _, err := types.ParseClass(hc.class); err != nil || c != nil && !typesCompatible(ct, c.Type) {
 				return t.schemaMismatch(def, "column %s is %s in the file", hc.name, hc.class)
 			}
 		}
@@ -49,9 +49,9 @@ func (t *Table) schemaMismatch(def *schema.Table, format string, args ...any) er
 		fmt.Sprintf(format, args...))
 }
 
-// alike reports whether two types have compatible values. Fields of user types and tuples are not compared, since a
-// type may have gained fields.
-func alike(a, b *types.Type) bool {
+// typesCompatible reports whether two types have compatible values. Fields of user types and tuples are not compared,
+// since a type may have gained fields.
+func typesCompatible(a, b *types.Type) bool {
 	if a.Kind != b.Kind || a.Dimension != b.Dimension || a.Kind == types.Custom && a.Name != b.Name {
 		return false
 	}
@@ -59,7 +59,7 @@ func alike(a, b *types.Type) bool {
 		return true
 	}
 	for i := range a.Elems {
-		if i < len(b.Elems) && !alike(a.Elems[i], b.Elems[i]) {
+		if i < len(b.Elems) && !typesCompatible(a.Elems[i], b.Elems[i]) {
 			return false
 		}
 	}
@@ -69,7 +69,7 @@ func alike(a, b *types.Type) bool {
 // PendingRemoval returns the SSTables that unfinished transactions in dirs will remove: the inputs of committed
 // transactions and the outputs of uncommitted ones.
 func PendingRemoval(fsys vfs.FS, dirs ...string) (map[Descriptor]bool, error) {
-	return named(fsys, dirs, func(l *txnLog) []Descriptor {
+	return namedByTransactions(fsys, dirs, func(l *txnLog) []Descriptor {
 		if l.committed {
 			return l.remove
 		}
@@ -79,10 +79,10 @@ func PendingRemoval(fsys vfs.FS, dirs ...string) (map[Descriptor]bool, error) {
 
 // InTransaction returns all SSTables that are named by unfinished transactions in dirs.
 func InTransaction(fsys vfs.FS, dirs ...string) (map[Descriptor]bool, error) {
-	return named(fsys, dirs, func(l *txnLog) []Descriptor { return append(l.add, l.remove...) })
+	return namedByTransactions(fsys, dirs, func(l *txnLog) []Descriptor { return append(l.add, l.remove...) })
 }
 
-func named(fsys vfs.FS, dirs []string, of func(*txnLog) []Descriptor) (map[Descriptor]bool, error) {
+func namedByTransactions(fsys vfs.FS, dirs []string, of func(*txnLog) []Descriptor) (map[Descriptor]bool, error) {
 	out := map[Descriptor]bool{}
 	for _, dir := range dirs {
 		names, err := fsys.List(dir)

@@ -17,7 +17,7 @@ type Bases struct {
 	MinTTL       int64
 }
 
-// The epoch of the header's time deltas, 2015-09-22T00:00Z.
+// The serialization header stores its base timestamp and base local time relative to this epoch, 2015-09-22T00:00Z.
 const (
 	epochMicros  = 1442880000000000
 	epochSeconds = 1442880000
@@ -34,7 +34,8 @@ func (b Bases) orDefaults() Bases {
 	return b
 }
 
-// Include lowers b to the minimum of b and d, ignoring values of d that mean "none".
+// Include lowers each field of b to the corresponding field of d, if that is smaller. It ignores the fields of d that
+// hold a placeholder for "no timestamp" or "no deletion time".
 func (b *Bases) Include(d Bases) {
 	if d.MinTimestamp != row.NoTimestamp && d.MinTimestamp != math.MaxInt64 {
 		b.MinTimestamp = min(b.MinTimestamp, d.MinTimestamp)
@@ -116,13 +117,15 @@ func decodeHeader(b []byte) (header, error) {
 
 // fileColumn maps a column of the file to the current schema.
 type fileColumn struct {
-	name        string
-	column      *schema.Column // nil: dropped
-	position    int32          // storage index of column
-	droppedAt   int64          // cells written at or before are skipped; NoTimestamp: none
-	complex     bool           // as written
-	fixedLength int            // value length; -1 if values are length-prefixed
-	pathIsOrder bool           // paths are already byte-comparable
+	name     string
+	column   *schema.Column // nil: dropped
+	position int32          // storage index of column
+	// droppedAt is the timestamp at which a column of this name was last dropped, or NoTimestamp. Cells written at or
+	// before it are skipped.
+	droppedAt   int64
+	complex     bool // the column is a non-frozen collection or user-defined type in the file
+	fixedLength int  // value length; -1 if values are length-prefixed
+	pathIsOrder bool // paths are already byte-comparable
 	counter     bool
 }
 
@@ -131,8 +134,9 @@ type mapping struct {
 	statics, regulars []fileColumn
 }
 
-// resolve checks that the file's column names and types are compatible with t, and maps them to t's columns. older
-// means that t may predate the file, in which case unknown columns are skipped.
+// resolve checks that the file's column names and types are compatible with t, and maps them to t's columns. If older
+// is set, t may be an earlier version of the table than the one with which the file was written. A column that t does
+// not know is then skipped instead of being an error.
 func (h *header) resolve(t *schema.Table, older bool) (*mapping, error) {
 	if len(h.clustering) != len(t.Clustering) {
 		return nil, fmt.Errorf("the file has %d clustering columns, but there are %d in %s", len(h.clustering),
@@ -175,8 +179,8 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 			complex:   ft.IsMultiCell(),
 			counter:   ft.Kind == types.Counter,
 		}
-		// Values of a complex column use the type of the whole column, so they are length-prefixed even if the element
-		// type has a fixed length.
+		// As in Cassandra, the type of the whole column decides whether values have a length prefix. The elements of a
+		// collection therefore always have one, even if the element type has a fixed length.
 		f.fixedLength = ft.FixedLength()
 		for j := range t.Dropped {
 			if t.Dropped[j].Name == hc.name {

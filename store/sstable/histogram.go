@@ -94,7 +94,7 @@ func (d *decoder) histogram() (h Histogram) {
 // droppable (their local deletion times), in at most dropTimesMax bins.
 type DropTimes []DropTime
 
-// DropTime is one bin.
+// DropTime is one bin of DropTimes: Count cells become droppable at about LocalTime, in Unix seconds.
 type DropTime struct {
 	LocalTime int64
 	Count     int64
@@ -124,8 +124,8 @@ func (dt DropTimes) Before(t int64) float64 {
 	return sum
 }
 
-// dropTimesBuilder keeps exact per-minute counts for up to dropTimesSpool distinct minutes, then merges the closest
-// bins.
+// dropTimesBuilder builds a DropTimes. It counts local deletion times exactly, rounded up to the minute. When it has
+// more than dropTimesSpool distinct minutes, it bounds its memory by merging the bins that are closest in time.
 type dropTimesBuilder struct{ counts map[int64]int64 }
 
 func (b *dropTimesBuilder) add(localTime int64) {

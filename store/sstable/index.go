@@ -4,8 +4,10 @@ import (
 	"helenus/store/row"
 )
 
-// indexBlocks builds the promoted index of one partition. For each block of rows it records the offset, the first and
-// last clustering, and the range deletion open at the block's end.
+// indexBlocks builds the promoted index of one partition. The promoted index is Cassandra's name for the row index of a
+// large partition, which is stored in the partition's entry in Index.db. It divides the rows into blocks of about
+// WriterOptions.ColumnIndexBytes. For each block it records the offset, the first and last clustering, and the range
+// deletion that is open at the end of the block.
 type indexBlocks struct {
 	infos   []byte
 	offsets []byte // offset of each block's index entry, as 32-bit integers
@@ -23,7 +25,8 @@ func (b *indexBlocks) start(header int64) {
 	b.header, b.from, b.open, b.any = header, header, row.Live(), false
 }
 
-// appendPrefix encodes a clustering or bound in the IndexInfo format.
+// appendPrefix encodes the clustering of a row or the bound of a marker, as it appears in an entry of the promoted
+// index (Cassandra's IndexInfo).
 func appendPrefix(dst []byte, u *row.Unfiltered) []byte {
 	if u.Row != nil {
 		return append(append(dst, kindRow), u.Row.Clustering.Values...)

@@ -46,8 +46,8 @@ func (t *Table) SetRepairedAt(millis int64) error {
 }
 
 func (t *Table) relabel(change func(*Label)) error {
-	t.labels.Lock()
-	defer t.labels.Unlock()
+	t.labelMutex.Lock()
+	defer t.labelMutex.Unlock()
 	to := Label{t.Level(), t.RepairedAt(), t.PendingRepair()}
 	change(&to)
 	if err := Relabel(t.o.FS, t.o.Dir, t.o.Descriptor, to); err != nil {
@@ -97,7 +97,8 @@ func relabel(fsys vfs.FS, dir string, d Descriptor, to Label) error {
 	if err := vfs.WriteFile(fsys, name, text); err != nil {
 		return err
 	}
-	// A crash before Checksums.db is updated is harmless: Statistics is verified by its own checksums.
+	// Update the checksum and the backup copy in Checksums.db. A crash before that is harmless, because Open verifies
+	// Statistics.db by its internal checksums.
 	name = path(dir, d, Checksums)
 	b, err := vfs.ReadFile(fsys, name, componentBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {

@@ -54,7 +54,8 @@ func (l Limits) filterKeys(chance float64) int64 {
 	return l.component() / 2 * 8 / int64(bitsPerKey)
 }
 
-// fitChunks enlarges the compression chunks until the offsets for dataBytes take at most half of the limit.
+// fitChunks returns c with its chunk size doubled as often as necessary for dataBytes of data. CompressionInfo.db
+// stores one offset per chunk, and these offsets may take at most half of the component size limit.
 func (l Limits) fitChunks(c Chunking, dataBytes int64) Chunking {
 	for c.Class != "" && c.ChunkBytes < chunkMax && dataBytes/int64(c.ChunkBytes)*8 > l.component()/2 {
 		c.ChunkBytes *= 2
@@ -66,12 +67,13 @@ func (l Limits) fitChunks(c Chunking, dataBytes int64) Chunking {
 // Full reports whether a component has reached half of its limit, so that the next partition should go to another
 // SSTable. The other half is left for the last partition, which cannot be split.
 func (w *Writer) Full() bool {
-	// Checksums.db contains a copy of CompressionInfo.db, so it is larger than that file. It is also larger than
-	// CRC.db.
+	// Of the components that grow with the data, only Checksums.db and the summary need checking. Checksums.db is
+	// larger than CRC.db, and than CompressionInfo.db, of which it contains a copy.
 	sums := 8*len(w.data.info.offsets) + 4*len(w.data.out.sums.out.sums) + 4*len(w.index.sums.out.sums)
 	return w.partitions >= w.keysMax || max(int64(sums), w.summary.encodedBytes()) >= w.o.Limits.component()/2
 }
 
-// Full reports whether the SSTable may have been cut because Writer.Full reported true. Merging such SSTables does not
-// reduce their number unless they overlap.
+// Full reports whether one of the SSTable's components has reached half of its size limit, which is when a compaction
+// starts a new SSTable (see Writer.Full). Compacting such SSTables together does not reduce their number unless their
+// keys overlap.
 func (t *Table) Full() bool { return t.largestComponent >= t.o.Limits.component()/2 }

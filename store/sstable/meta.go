@@ -31,8 +31,9 @@ type Meta struct {
 
 	PartitionSizes Histogram // uncompressed bytes
 	PartitionCells Histogram
-	// The minimums and maximums over all cells, row markers and deletions. Data that never expires has the local time
-	// row.NoDeletionTime, so any such cell makes that the maximum.
+	// These are the minimums and maximums over all cells, row markers and deletions. Data that is neither deleted nor
+	// expiring has the local time row.NoDeletionTime, so MaxLocalTime has that value if the SSTable contains any such
+	// cell.
 	MinTimestamp, MaxTimestamp int64
 	MinLocalTime, MaxLocalTime int64
 	MinTTL, MaxTTL             int32
@@ -43,22 +44,24 @@ type Meta struct {
 	// MinClustering and MaxClustering are the components of the smallest and largest clustering. They are empty if the
 	// range is unknown or the SSTable has a partition deletion.
 	MinClustering, MaxClustering [][]byte
-	Columns                      int64 // Cassandra's "total columns set"
+	Columns                      int64 // number of columns that have data, summed over all rows
 	Rows                         int64
-	// Intervals are the commit log ranges that need no replay. They apply only if HostID is this node's.
+	// Intervals are the ranges of the commit log whose writes to this table the SSTable contains, so that Cassandra
+	// need not replay them. They refer to the commit log of the node with the ID HostID.
 	Intervals     []Interval
 	HostID        [16]byte // zero: unknown
 	PendingRepair [16]byte // zero: none
 	Transient     bool
 
-	// Stored only in version oa.
+	// The following three fields are stored only in version oa.
 	HasPartitionDeletions bool
 	FirstKey, LastKey     []byte
 
 	legacyShards bool
 	sketch       []byte
 	header       header
-	labels       struct{ level, pending, transient int } // offsets of Label's fields in STATS
+	// labels holds the offsets of the Label fields within the STATS component, for Relabel to overwrite them.
+	labels struct{ level, pending, transient int }
 }
 
 // Partitions returns the number of partitions.
@@ -333,7 +336,8 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 		m.HasPartitionDeletions = d.flag()
 		m.FirstKey, m.LastKey = d.blockV(), d.blockV()
 		d.float()
-		// Cassandra overestimates the size of each bin above by four bytes, which leaves that many zeros at the end.
+		// Cassandra overestimates the encoded size of each bin of DropTimes by four bytes, so its STATS component ends
+		// with four zero bytes per bin.
 		for range m.DropTimes {
 			if d.err == nil && d.at < len(b) && d.u32() != 0 {
 				d.failf("non-zero padding")

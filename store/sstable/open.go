@@ -24,8 +24,8 @@ func Open(o OpenOptions) (*Table, error) {
 	// Allow two rounds of rebuilding. The first round may remove Checksums.db, after which the SSTable is opened as a
 	// foreign SSTable.
 	for round := 0; round < 2 && errors.Is(err, ErrCorrupt) && !o.ReadOnly; round++ {
-		some, mendErr := rebuild(o)
-		if mendErr != nil || len(some) == 0 {
+		some, rebuildErr := rebuild(o)
+		if rebuildErr != nil || len(some) == 0 {
 			break
 		}
 		rebuilt = append(rebuilt, some...)
@@ -42,7 +42,7 @@ func Open(o OpenOptions) (*Table, error) {
 func open(o OpenOptions) (*Table, error) {
 	t := &Table{o: o}
 	t.refs.Store(1)
-	t.parts = o.Keys.NextFile()
+	t.segmentCacheID = o.Keys.NextFile()
 	if err := t.open(); err != nil {
 		return nil, errors.Join(err, t.closeFiles())
 	}
@@ -117,7 +117,9 @@ func (t *Table) corrupt(c Component, offset int64, err error) error {
 // read returns a whole component, verified if checksums are loaded. It returns nil for an optional file that is absent.
 func (t *Table) read(c Component) ([]byte, error) {
 	b, err := vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, c), t.o.Limits.component())
-	if errors.Is(err, vfs.ErrTooLarge) { // not written by us; a filter or summary is rebuilt within the limit
+	// Helenus never writes such a large component. Reporting it as corrupt has a filter or summary rebuilt within the
+	// limit.
+	if errors.Is(err, vfs.ErrTooLarge) {
 		return nil, t.corrupt(c, -1, err)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
@@ -144,7 +146,7 @@ func (t *Table) read(c Component) ([]byte, error) {
 	return b, nil
 }
 
-func (t *Table) readChecksums() (copies, error) {
+func (t *Table) readChecksums() (componentCopies, error) {
 	b, err := t.read(Checksums)
 	if err != nil || b == nil {
 		return nil, err
@@ -163,8 +165,8 @@ func (t *Table) readChecksums() (copies, error) {
 	return copied, nil
 }
 
-// readMeta reads Statistics. Cassandra's tools rewrite that file, so its internal checksums take precedence over
-// Checksums.db.
+// readMeta reads Statistics.db. It ignores a mismatch with Checksums.db and relies on the file's internal checksums,
+// because Cassandra's offline tools rewrite this file without updating Checksums.db.
 func (t *Table) readMeta() error {
 	b, err := t.read(Statistics)
 	if b == nil {
@@ -191,13 +193,13 @@ func (t *Table) openFile(c Component) (*blockFile, error) {
 		}
 		return nil, err
 	}
-	f.memory, _ = f.file.(vfs.CachedReaderAt)
+	f.cachedReader, _ = f.file.(vfs.CachedReaderAt)
 	if f.stored, err = f.file.Size(); err != nil {
 		return f, err
 	}
 	if want, known := t.sums[c]; known && c == Data && f.stored != want.bytes {
 		t.sizeErr = f.corrupt(-1, fmt.Errorf("file is %d bytes, expected %d", f.stored, want.bytes))
-		f.stored = want.bytes // the blocks that exist remain readable
+		f.stored = want.bytes // Go by the expected size, so that the blocks that do exist remain readable.
 	}
 	f.size = f.stored
 	if f.size == 0 {

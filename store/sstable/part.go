@@ -10,12 +10,12 @@ import (
 	"helenus/store/cache"
 )
 
-// indexSegment is the searchable form of the Index entries between two summary samples. It holds the ascending token
-// prefixes of all keys, followed by their locations, 8 bytes each. The cache stores segments instead of raw Index
-// blocks, so Index is read only to build a segment or for a promoted index.
+// indexSegment is the searchable form of the Index.db entries between two summary samples. It holds the token prefixes
+// of their keys in ascending order, followed by one location per key; each takes 8 bytes. The cache stores segments
+// instead of raw blocks of Index.db, so a lookup reads that file only to build a segment or to search a promoted index.
 //
-// A location is an offset shifted left by one. If the low bit is clear, it is the partition's offset in Data. If it is
-// set, the partition has a promoted index and it is the offset of its entry in Index.
+// A location is a file offset shifted left by one bit. If the low bit is clear, the offset is that of the partition in
+// Data.db. If the bit is set, the partition has a promoted index, and the offset is that of its entry in Index.db.
 type indexSegment []byte
 
 const segmentEntrySize = 16
@@ -24,7 +24,7 @@ func (p indexSegment) len() int { return len(p) / segmentEntrySize }
 
 func (p indexSegment) prefix(i int) uint64 { return binary.LittleEndian.Uint64(p[8*i:]) }
 
-func (p indexSegment) place(i int) (pos int64, inIndex bool) {
+func (p indexSegment) location(i int) (pos int64, inIndex bool) {
 	v := binary.LittleEndian.Uint64(p[len(p)/2+8*i:])
 	return int64(v >> 1), v&1 == 1
 }
@@ -46,12 +46,12 @@ func (p indexSegment) find(prefix uint64) int {
 
 // segmentBuilder builds index segments and holds reusable buffers.
 type segmentBuilder struct {
-	w        window // for segments that are large because of promoted indexes
-	index    spanReader
-	prefixes []uint64
-	places   []uint64
-	starts   []int32  // offsets of all entries; used only by readWanted
-	keys     [][]byte // one for each prefix; only readWanted fills it
+	w         window // reads the segments that promoted indexes make too large for one read
+	index     spanReader
+	prefixes  []uint64
+	locations []uint64
+	starts    []int32  // offsets of all entries; used only by readWanted
+	keys      [][]byte // one for each prefix; only readWanted fills it
 }
 
 // segmentReadBytes is the largest segment that is read from Index in one piece. Most are smaller.
@@ -67,18 +67,18 @@ func (t *Table) segmentEnd(at int) int64 {
 
 // segment returns the segment of the given summary entry, pinned in the cache. It builds the segment on a miss.
 func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
-	k := cache.Key{File: t.parts, Block: uint64(at)}
+	k := cache.Key{File: t.segmentCacheID, Block: uint64(at)}
 	if h, ok := t.o.Keys.Get(k); ok {
 		return h, nil
 	}
 	if nonBlocking {
 		return cache.Handle{}, ErrWouldBlock
 	}
-	m, _ := t.makers.Get().(*segmentBuilder)
+	m, _ := t.segmentBuilders.Get().(*segmentBuilder)
 	if m == nil {
 		m = new(segmentBuilder)
 	}
-	defer t.makers.Put(m)
+	defer t.segmentBuilders.Put(m)
 	if err := m.read(t, at); err != nil {
 		return cache.Handle{}, err
 	}
@@ -88,10 +88,10 @@ func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
 }
 
 func (m *segmentBuilder) read(t *Table, at int) error {
-	m.prefixes, m.places, m.keys = m.prefixes[:0], m.places[:0], m.keys[:0]
+	m.prefixes, m.locations, m.keys = m.prefixes[:0], m.locations[:0], m.keys[:0]
 	from, end := t.summary.offsets[at], t.segmentEnd(at)
 	if end-from > segmentReadBytes {
-		return m.readFar(t, from, end)
+		return m.readLarge(t, from, end)
 	}
 	b, err := m.index.read(t.index, from, end)
 	if err != nil {
@@ -119,14 +119,15 @@ func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) (key []byt
 	return key, m.add(t, start, key, int64(pos), size > 0)
 }
 
-// readWanted is like read, but may omit entries outside the given ranges (see ReadOptions.Only). It always keeps the
-// segment's last entry. It finds each range by binary search, because tokens are expensive to compute.
+// readWanted is like read, but may omit the entries outside the token ranges only (see ReadOptions.Only). It always
+// keeps the segment's last entry. Index.db stores keys, and computing a key's token is expensive, so readWanted finds
+// the start of each range by binary search instead of computing the token of every entry.
 func (m *segmentBuilder) readWanted(t *Table, at int, only []token.Range) error {
 	from, end := t.summary.offsets[at], t.segmentEnd(at)
 	if end-from > segmentReadBytes {
 		return m.read(t, at)
 	}
-	m.prefixes, m.places, m.keys = m.prefixes[:0], m.places[:0], m.keys[:0]
+	m.prefixes, m.locations, m.keys = m.prefixes[:0], m.locations[:0], m.keys[:0]
 	b, err := m.index.read(t.index, from, end)
 	if err != nil {
 		return err
@@ -156,7 +157,7 @@ func (m *segmentBuilder) readWanted(t *Table, at int, only []token.Range) error 
 	return nil
 }
 
-// rangesFrom drops the ascending ranges that end before a prefix.
+// rangesFrom returns the ascending ranges in only, without the leading ones that end before prefix.
 func rangesFrom(only []token.Range, prefix uint64) []token.Range {
 	for len(only) > 0 && only[0].Right.Prefix < prefix && !only[0].Right.IsMin() {
 		only = only[1:]
@@ -173,7 +174,8 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 		if at += 2 + int(binary.BigEndian.Uint16(b[at:])); at >= len(b) {
 			return nil
 		}
-		if at += 1 + bits.LeadingZeros8(^b[at]); at >= len(b) { // the position in Data
+		// Skip the partition's offset in Data, a vint whose first byte gives its length.
+		if at += 1 + bits.LeadingZeros8(^b[at]); at >= len(b) {
 			return nil
 		}
 		if b[at] == 0 { // no promoted index
@@ -189,8 +191,8 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 	return dst
 }
 
-// readFar reads a large segment entry by entry, skipping the promoted indexes.
-func (m *segmentBuilder) readFar(t *Table, from, end int64) error {
+// readLarge reads a large segment entry by entry, skipping the promoted indexes.
+func (m *segmentBuilder) readLarge(t *Table, from, end int64) error {
 	m.w.open(t.index, ReadOptions{Sequential: true})
 	block := t.index.blockSize
 	m.w.ahead.limit((end+block-1)/block*block, segmentReadBytes)
@@ -218,7 +220,7 @@ func (m *segmentBuilder) add(t *Table, start int64, key []byte, dataPos int64, p
 	if promoted {
 		place = uint64(start)<<1 | 1
 	}
-	m.prefixes, m.places = append(m.prefixes, prefix), append(m.places, place)
+	m.prefixes, m.locations = append(m.prefixes, prefix), append(m.locations, place)
 	return nil
 }
 
@@ -226,13 +228,14 @@ func (m *segmentBuilder) encode(dst indexSegment) {
 	for i, v := range m.prefixes {
 		binary.LittleEndian.PutUint64(dst[8*i:], v)
 	}
-	for i, v := range m.places {
+	for i, v := range m.locations {
 		binary.LittleEndian.PutUint64(dst[len(dst)/2+8*i:], v)
 	}
 }
 
-// lookUp searches a segment for a token prefix. The caller must still compare the key. many reports that several keys
-// share the prefix, in which case the caller must walk Index.
+// lookUp searches the segment of summary entry at for a token prefix. If exactly one entry has the prefix, it fills in
+// e and returns found; the caller must still compare the key. If several entries have it, lookUp returns many, and the
+// caller must compare their keys in Index.db with walk.
 func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (found, many bool, err error) {
 	h, err := t.segment(at, p.w.o.NonBlocking)
 	if err != nil {
@@ -247,7 +250,7 @@ func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (foun
 	case i+1 < all.len() && all.prefix(i+1) == prefix:
 		return false, true, nil
 	}
-	pos, inIndex := all.place(i)
+	pos, inIndex := all.location(i)
 	if !inIndex {
 		*e = indexEntry{dataPos: pos}
 		return true, false, nil
@@ -256,9 +259,9 @@ func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (foun
 	return true, false, readEntry(&p.index.w, e, t.data.size)
 }
 
-// find looks up a key in the segment of the given summary entry, and opens its partition. If the key exists, it is in
-// this segment, so comparing for equality is enough.
-func (t *Table) find(p *partition, at int, want wanted) (bool, error) {
+// find looks up a key in the segment of summary entry at. If the key exists, it opens the partition in p and returns
+// true. The caller has chosen the segment with the summary, so the key cannot be in any other.
+func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 	var e indexEntry
 	found, many, err := t.lookUp(p, at, want.key.Prefix, &e)
 	if err != nil || (!found && !many) {
@@ -266,8 +269,8 @@ func (t *Table) find(p *partition, at int, want wanted) (bool, error) {
 	}
 	if found {
 		e.key = want.key.Bytes
-		// The key is checked against Data. A mismatch is either a token collision or, more rarely, corruption; walking
-		// Index distinguishes the two.
+		// The segment holds no keys, so openAt compares the key with the one in Data. A mismatch means that another key
+		// has the same token prefix or, more rarely, that the SSTable is corrupt. Searching Index.db tells which.
 		if err = p.openAt(want.view, &e, want.key.Prefix, want.filter); !errors.Is(err, errKey) {
 			return err == nil, err
 		}
@@ -275,8 +278,9 @@ func (t *Table) find(p *partition, at int, want wanted) (bool, error) {
 	return t.walk(p, at, want)
 }
 
-// walk is the slow path of find, for keys that share a token prefix.
-func (t *Table) walk(p *partition, at int, want wanted) (bool, error) {
+// walk is the slow path of find, for keys that share a token prefix. It reads the segment's entries from Index.db one
+// by one and compares their keys.
+func (t *Table) walk(p *partition, at int, want pointLookup) (bool, error) {
 	w, end := &p.index.w, t.segmentEnd(at)
 	w.seek(t.summary.offsets[at])
 	var e indexEntry

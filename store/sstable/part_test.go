@@ -82,7 +82,7 @@ func TestPartFind(t *testing.T) {
 		var at uint64
 		for range n {
 			at += r.Uint64N(3)
-			m.prefixes, m.places = append(m.prefixes, at), append(m.places, r.Uint64())
+			m.prefixes, m.locations = append(m.prefixes, at), append(m.locations, r.Uint64())
 		}
 		p := make(indexSegment, n*segmentEntrySize)
 		m.encode(p)

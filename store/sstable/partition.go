@@ -14,8 +14,9 @@ import (
 type ReadOptions struct {
 	// NonBlocking makes a read fail with ErrWouldBlock rather than wait for the disk.
 	NonBlocking bool
-	// Pages is the remaining number of blocks that a NonBlocking read may load from the OS page cache, at a few
-	// microseconds each. If it is nil, only the block cache is used.
+	// Pages points to the number of blocks that a NonBlocking read may still load from the operating system's page
+	// cache, and is decremented for each. Such a load takes a few microseconds. If Pages is nil, a NonBlocking read
+	// uses only the block cache.
 	Pages *int
 	// Sequential enables readahead and bypasses the block cache. It is meant for compaction and repair.
 	Sequential bool
@@ -30,15 +31,15 @@ type ReadOptions struct {
 	Table *schema.Table
 }
 
-// partition iterates over one partition of a table, forward or in reverse. It
-// is reused from one partition to the next.
+// partition iterates over the rows of one partition in an SSTable, forward or in reverse. It implements row.Partition,
+// and is reused from one partition to the next.
 type partition struct {
 	t      *Table
 	w      window // over Data
 	d      rowDecoder
 	filter *row.Filter
 	start  int64 // offset of the partition in Data
-	index  promoted
+	index  promotedIndex
 
 	key       []byte
 	anyKey    bool // take the key from Data instead of checking it
@@ -48,15 +49,15 @@ type partition struct {
 	statics   rowDecoder
 
 	slice  int          // index into filter.Slices
-	inside bool         // the slice has been entered
+	inside bool         // the read position has passed the first bound of the current slice
 	open   row.Deletion // the range deletion open at the current position
 	head   head
 	peeked bool
 	err    error
-	clip   row.Unfiltered // a marker at the end of a slice
+	clip   row.Unfiltered // the result of boundMarker
 	marker row.Marker
 
-	// Reverse iteration state: the rows of one index block.
+	// The following fields are used only in reverse iteration, which holds one block of the promoted index in bytes.
 	block  int     // current index block, or -1
 	items  []int32 // where the rows not yet returned start in p.bytes
 	bytes  []byte
@@ -66,7 +67,7 @@ type partition struct {
 var errKey = errors.New("partition key does not match the index")
 
 // openAt positions p at the partition of index entry e. If e has no key, the key is read from Data.
-func (p *partition) openAt(v *view, e *indexEntry, prefix uint64, filter *row.Filter) error {
+func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *row.Filter) error {
 	p.d.mapping, p.d.table, p.statics.mapping, p.statics.table = v.mapping, v.table, v.mapping, v.table
 	p.d.statics, p.d.regulars = filter.Statics, filter.Regulars
 	p.statics.statics, p.statics.regulars = filter.Statics, filter.Regulars
@@ -138,15 +139,16 @@ func (p *partition) readHeader() error {
 	}
 	if u != nil {
 		// The static row must outlive the window's current buffer.
-		p.statics.keep()
+		p.statics.copyCells()
 		p.hasStatic = true
 	}
 	w.skip(h.total)
 	return nil
 }
 
-// keep copies the bytes that the row aliases into the decoder's own buffer.
-func (r *rowDecoder) keep() {
+// copyCells copies the paths and values of the decoded row's cells into the decoder's own buffer, so that they no
+// longer point into the input.
+func (r *rowDecoder) copyCells() {
 	for i := range r.row.Cells {
 		c := &r.row.Cells[i]
 		same := len(c.Path) > 0 && len(c.PathOrder) > 0 && &c.Path[0] == &c.PathOrder[0]
@@ -253,7 +255,8 @@ func (p *partition) release() {
 	p.bytes = nil
 }
 
-// seekSlice uses the index to skip to the start of the slice.
+// seekSlice uses the partition's promoted index, if it has one, to skip forward to the block in which the current slice
+// starts.
 func (p *partition) seekSlice() error {
 	if p.index.count == 0 || p.slice >= len(p.filter.Slices) || len(p.filter.Slices[p.slice].Start) == 0 {
 		return nil
@@ -304,7 +307,8 @@ func (p *partition) take() (*row.Unfiltered, error) {
 	return u, nil
 }
 
-// next iterates forward. Range deletions are clipped to the slice bounds.
+// next returns the next row or marker of a forward read. It skips the items outside the slices, and trims range
+// tombstones to the slice bounds.
 func (p *partition) next() (*row.Unfiltered, error) {
 	for p.slice < len(p.filter.Slices) {
 		s := &p.filter.Slices[p.slice]
@@ -321,7 +325,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 			}
 			p.inside = true
 			if !p.open.IsLive() && len(s.Start) > 0 && !h.end {
-				return p.cut(s.Start, row.Live(), p.open), nil
+				return p.boundMarker(s.Start, row.Live(), p.open), nil
 			}
 		}
 		if h.end && !p.open.IsLive() {
@@ -330,7 +334,7 @@ func (p *partition) next() (*row.Unfiltered, error) {
 		if h.end || (len(s.End) > 0 && bytes.Compare(h.clustering.Order, s.End) >= 0) {
 			p.slice++
 			p.inside = false
-			u := p.cut(s.End, p.open, row.Live())
+			u := p.boundMarker(s.End, p.open, row.Live())
 			if err := p.seekSlice(); err != nil {
 				return nil, err
 			}
@@ -347,7 +351,8 @@ func (p *partition) next() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// skipItem skips the peeked item. Markers are still decoded, to track the open deletion.
+// skipItem skips the row or marker whose header has been peeked. A marker is still decoded, because it changes the open
+// range deletion.
 func (p *partition) skipItem() (*row.Unfiltered, error) {
 	if p.head.flags&flagMarker != 0 {
 		return p.take()
@@ -357,12 +362,14 @@ func (p *partition) skipItem() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// cut returns a synthetic marker at a slice bound, or nil if the open deletion does not change there.
-func (p *partition) cut(at []byte, before, after row.Deletion) *row.Unfiltered {
+// boundMarker returns a marker at the slice bound at, which changes the open range deletion from before to after. Such
+// markers are not in the file; they trim a range tombstone that extends beyond the slice. It returns nil if before and
+// after are equal.
+func (p *partition) boundMarker(at []byte, before, after row.Deletion) *row.Unfiltered {
 	if before == after {
 		return nil
 	}
-	const behind = 0x60 // types.AppendBound's terminator for a bound after its prefix
+	const behind = 0x60 // the last byte of a bound that sorts after all rows with its prefix
 	p.marker = row.Marker{Bound: row.Clustering{Order: at}, Before: before, After: after,
 		AfterPrefix: len(at) > 0 && at[len(at)-1] == behind}
 	p.clip = row.Unfiltered{Marker: &p.marker}

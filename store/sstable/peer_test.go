@@ -159,11 +159,11 @@ func TestPeerAcceptsOurFiles(t *testing.T) {
 		}
 	}
 	d := w.write(NB, w.parse(b.String()))
-	folders, err := filepath.Glob(filepath.Join(c.DataDir(), "ks", "t-*"))
-	if err != nil || len(folders) != 1 {
-		t.Fatalf("%v, %v", folders, err)
+	tableDirs, err := filepath.Glob(filepath.Join(c.DataDir(), "ks", "t-*"))
+	if err != nil || len(tableDirs) != 1 {
+		t.Fatalf("%v, %v", tableDirs, err)
 	}
-	export(w, d, folders[0])
+	export(w, d, tableDirs[0])
 	c.Nodetool(t, "refresh", "ks", "t")
 	rows := 0
 	for _, r := range query("SELECT k, c, v, s FROM ks.t WHERE c < 100 ALLOW FILTERING") {
@@ -183,14 +183,14 @@ func TestPeerAcceptsOurFiles(t *testing.T) {
 	if n := len(query("SELECT c FROM ks.t WHERE k = 39")); n != 40 {
 		t.Fatalf("%d rows after its own compaction", n)
 	}
-	export(w, d, folders[0])
+	export(w, d, tableDirs[0])
 	c.Stop(t)
 	if text, err := c.TryTool("StandaloneVerifier", "-e", "-f", "ks", "t"); err != nil ||
 		strings.Contains(text, "orrupt") {
 		t.Fatalf("verify: %v\n%s", err, text)
 	}
-	finishTransaction(t, c, folders[0], false)
-	finishTransaction(t, c, folders[0], true)
+	finishTransaction(t, c, tableDirs[0], false)
+	finishTransaction(t, c, tableDirs[0], true)
 }
 
 // timed is the real file system with the modification times that REMOVE records need.
@@ -206,9 +206,9 @@ func (timed) ModTime(name string) (time.Time, error) {
 
 // finishTransaction leaves a table directory as a crash before or after a commit would, lets Cassandra recover it, and
 // checks that the right SSTables remain.
-func finishTransaction(t *testing.T, c *peer.Cassandra, folder string, commit bool) {
+func finishTransaction(t *testing.T, c *peer.Cassandra, tableDir string, commit bool) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(folder, "*-big-*"))
+	files, err := filepath.Glob(filepath.Join(tableDir, "*-big-*"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,14 +219,14 @@ func finishTransaction(t *testing.T, c *peer.Cassandra, folder string, commit bo
 	}
 	w := newWorld(t, wideTable)
 	old := w.write(NB, w.parse("partition 1\nrow 1,a v=1@1\n"))
-	export(w, old, folder)
+	export(w, old, tableDir)
 	real := timed{vfs.NewReal()}
-	txn, err := Begin(real, folder, OpCompaction, [16]byte{1, 2, 3, 4, 5, 6, 0x11, 0xf0, 0x81, 9})
+	txn, err := Begin(real, tableDir, OpCompaction, [16]byte{1, 2, 3, 4, 5, 6, 0x11, 0xf0, 0x81, 9})
 	if err != nil {
 		t.Fatal(err)
 	}
 	o := w.options(NB)
-	o.FS, o.Dir, o.Txn = real, folder, txn
+	o.FS, o.Dir, o.Txn = real, tableDir, txn
 	if _, err := Write(o, row.BufferedPartitions(false, w.parse("partition 2\nrow 1,a v=1@1\n")...)); err != nil {
 		t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func finishTransaction(t *testing.T, c *peer.Cassandra, folder string, commit bo
 		left = o.Descriptor
 	}
 	text := c.Tool(t, "StandaloneSSTableUtil", "-c", "ks", "t")
-	files, _ = filepath.Glob(filepath.Join(folder, "*"))
+	files, _ = filepath.Glob(filepath.Join(tableDir, "*"))
 	n := 0
 	for _, f := range files {
 		d, _, ok := ParseFile(filepath.Base(f))

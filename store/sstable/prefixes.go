@@ -6,8 +6,8 @@ import (
 	"hash/crc64"
 )
 
-// AppendPrefixes appends, in ascending order, the token prefixes in [first, last] of the SSTable's keys. It reads only
-// Index and bypasses the cache.
+// AppendPrefixes appends the token prefixes of the SSTable's keys that lie in [first, last], in ascending order. It
+// reads only Index.db, and bypasses the cache.
 func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, error) {
 	if t.unreadable != nil {
 		return dst, t.unreadable
@@ -36,7 +36,8 @@ func (t *Table) Fingerprint() uint64 {
 		return sum
 	}
 	h, m := crc64.New(crc64.MakeTable(crc64.ECMA)), t.meta
-	// Times in Data are delta-encoded, so the checksums alone do not determine them.
+	// Include the timestamp and TTL bounds as well as the checksums of Data. Data stores times relative to a base, so
+	// two SSTables with different times can have identical Data files.
 	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
 	_ = binary.Write(h, binary.BigEndian, t.sums[Data].sums) // writing to a hash cannot fail

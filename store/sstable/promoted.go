@@ -10,7 +10,7 @@ import (
 	"helenus/store/row"
 )
 
-// indexEntry is one partition in Index. key aliases the window it was read from.
+// indexEntry is the entry of one partition in Index.db. key points into the buffer of the window that it was read from.
 type indexEntry struct {
 	key      []byte
 	dataPos  int64
@@ -48,8 +48,10 @@ func readEntry(w *window, e *indexEntry, dataSize int64) error {
 	}
 }
 
-// promoted searches a partition's promoted index in place, without loading all of it.
-type promoted struct {
+// promotedIndex reads the promoted index of one partition, which locates the blocks of its rows (see indexBlocks). The
+// index can be large, so a search reads only the entries that it needs from Index.db. Cassandra calls an entry an
+// IndexInfo.
+type promotedIndex struct {
 	w       window // over Index
 	entry   indexEntry
 	count   int
@@ -59,14 +61,14 @@ type promoted struct {
 	values  [][]byte
 }
 
-// blockInfo is one block of a partition.
+// blockInfo describes one block of a partition's rows, as recorded in the promoted index.
 type blockInfo struct {
 	offset int64 // from the partition's start
 	width  int64
 	open   row.Deletion // the range deletion open at the block's end
 }
 
-func (x *promoted) set(e *indexEntry) {
+func (x *promotedIndex) set(e *indexEntry) {
 	x.entry, x.count = *e, 0
 	x.entry.key = nil
 	if e.size > 0 {
@@ -77,7 +79,7 @@ func (x *promoted) set(e *indexEntry) {
 var errPromoted = errors.New("corrupt promoted index")
 
 // parse reads the promoted index's header, if that has not been done yet.
-func (x *promoted) parse(l layout) error {
+func (x *promotedIndex) parse(l layout) error {
 	if x.count >= 0 {
 		return nil
 	}
@@ -109,7 +111,7 @@ func (x *promoted) parse(l layout) error {
 }
 
 // at returns the bytes of the i-th IndexInfo.
-func (x *promoted) at(i int) ([]byte, error) {
+func (x *promotedIndex) at(i int) ([]byte, error) {
 	x.w.seek(x.offsets + 4*int64(i))
 	n := 8
 	if i == x.count-1 {
@@ -135,7 +137,7 @@ func (x *promoted) at(i int) ([]byte, error) {
 }
 
 // prefix reads a clustering from an IndexInfo and returns its byte-comparable form.
-func (x *promoted) prefix(c *byteCursor, p *partition) ([]byte, error) {
+func (x *promotedIndex) prefix(c *byteCursor, p *partition) ([]byte, error) {
 	ts, reversed := p.d.table.ClusteringTypes(), p.d.table.ClusteringReversed()
 	kind, size := c.byte(), len(ts)
 	after, bound := boundAfter(kind)
@@ -166,7 +168,7 @@ func (x *promoted) prefix(c *byteCursor, p *partition) ([]byte, error) {
 }
 
 // info decodes the offset, width and open deletion of block i.
-func (x *promoted) info(p *partition, i int) (blockInfo, error) {
+func (x *promotedIndex) info(p *partition, i int) (blockInfo, error) {
 	if err := x.parse(p.t.layout); err != nil {
 		return blockInfo{}, err
 	}
@@ -200,7 +202,7 @@ func (x *promoted) info(p *partition, i int) (blockInfo, error) {
 }
 
 // blockFor returns the last block whose first clustering is at or before bound, or 0 if there is none.
-func (x *promoted) blockFor(p *partition, bound []byte) (int, error) {
+func (x *promotedIndex) blockFor(p *partition, bound []byte) (int, error) {
 	if err := x.parse(p.t.layout); err != nil {
 		return 0, err
 	}
@@ -225,7 +227,7 @@ func (x *promoted) blockFor(p *partition, bound []byte) (int, error) {
 }
 
 // blockStart returns the offset of block n and the range deletion open at its start.
-func (x *promoted) blockStart(p *partition, n int) (int64, row.Deletion, error) {
+func (x *promotedIndex) blockStart(p *partition, n int) (int64, row.Deletion, error) {
 	info, err := x.info(p, n)
 	if err != nil || n == 0 {
 		return info.offset, row.Live(), err

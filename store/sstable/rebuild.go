@@ -68,9 +68,10 @@ func (t *Table) rebuildForeign() error {
 	return nil
 }
 
-// trustData returns nil if any corruption in Data is certain to be detected. That is the case if each block is verified
-// when it is read, or if one of Cassandra's checksums confirms the whole file.
-func (t *Table) trustData() error {
+// checkDataVerifiable returns nil if any corruption in Data is certain to be detected, so that it is safe to rebuild
+// other components from it. That is the case if every block has a checksum that is verified on each read. An
+// uncompressed SSTable from Cassandra has none, so its whole Data file must match Digest.crc32 or CRC.db.
+func (t *Table) checkDataVerifiable() error {
 	if !t.foreign || t.info != nil {
 		return nil
 	}
@@ -123,7 +124,7 @@ func (t *Table) rebuildIndex() (err error) {
 	if t.info == nil {
 		t.data.blockSize = t.data.sums.block
 	}
-	if err := t.trustData(); err != nil {
+	if err := t.checkDataVerifiable(); err != nil {
 		return err
 	}
 	w := &Writer{
@@ -164,7 +165,7 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 	p := t.newPartition()
 	p.w.open(t.data, ReadOptions{Sequential: true})
 	defer p.release()
-	// +1 for the end-of-partition flag, which is only peeked
+	// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
 	for at := int64(0); at < t.data.size; at = p.w.pos + 1 {
 		if err := p.openAt(t.view.Load(), &indexEntry{dataPos: at}, 0, allRows()); err != nil {
 			return err
@@ -193,7 +194,7 @@ func (t *Table) replaceFiles(files map[Component][]byte) error {
 }
 
 func (t *Table) writeChecksums() error {
-	copied := copies{}
+	copied := componentCopies{}
 	for c := range t.sums {
 		if !isCopied(c) {
 			continue
@@ -209,7 +210,8 @@ func (t *Table) writeChecksums() error {
 	}
 	b := t.sums.encode(copied)
 	if err := t.o.Limits.checkComponent(t.o.Descriptor, Checksums, int64(len(b))); err != nil {
-		return t.corrupt(Checksums, -1, err) // only this SSTable is unusable; the node starts
+		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
+		return t.corrupt(Checksums, -1, err)
 	}
 	return vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, Checksums), b)
 }

@@ -74,7 +74,7 @@ func TestForeignSSTableIsSalvaged(t *testing.T) {
 			t.Fatal(err)
 		}
 		if saves := printAll(t, w.table, ps) != ""; saves != tt.saves || loses != tt.loses || tab.Corruption() == nil {
-			t.Errorf("%v: saves %t, loses %t, damage %v", tt, saves, loses, tab.Corruption())
+			t.Errorf("%v: saves %t, loses %t, corruption %v", tt, saves, loses, tab.Corruption())
 		}
 	}
 }

@@ -6,8 +6,9 @@ import (
 	"helenus/store/row"
 )
 
-// previous iterates backward. It scans each block forward once to find the row offsets, then decodes the rows from last
-// to first.
+// previous returns the next row or marker of a reversed read. Rows can be delimited only from front to back, so it
+// scans each block of the promoted index forward once to find their offsets. It then decodes the rows from last to
+// first.
 func (p *partition) previous() (*row.Unfiltered, error) {
 	for p.slice >= 0 {
 		s := &p.filter.Slices[p.slice]
@@ -34,7 +35,7 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 			}
 			p.inside = true
 			if !p.open.IsLive() && !atStart && len(s.End) > 0 {
-				return p.cut(s.End, p.open, row.Live()), nil
+				return p.boundMarker(s.End, p.open, row.Live()), nil
 			}
 		}
 		if atStart && !p.open.IsLive() {
@@ -43,7 +44,7 @@ func (p *partition) previous() (*row.Unfiltered, error) {
 		if atStart || (len(s.Start) > 0 && bytes.Compare(h.clustering.Order, s.Start) <= 0) {
 			p.slice--
 			p.inside = false
-			u := p.cut(s.Start, row.Live(), p.open)
+			u := p.boundMarker(s.Start, row.Live(), p.open)
 			if p.slice >= 0 && p.index.count > 0 {
 				// The next slice may end many blocks before this one.
 				p.skipReverse(p.filter.Slices[p.slice].End)
@@ -117,7 +118,7 @@ func (p *partition) loadBlock(n int) error {
 			return p.corrupt(err)
 		}
 		if !ok || at+h.total > len(b) {
-			if err := p.widen(at, &h, ok); err != nil {
+			if err := p.extendWindow(at, &h, ok); err != nil {
 				return err
 			}
 			continue
@@ -135,9 +136,10 @@ func (p *partition) loadBlock(n int) error {
 	return nil
 }
 
-// widen extends the window over the item at the given offset. If the item's size is known, the window then covers the
-// whole item. Otherwise it covers more of the item's header.
-func (p *partition) widen(at int, h *head, known bool) error {
+// extendWindow reads more of the block, because the row or marker at offset at is not completely in the window. If
+// known is set, h holds the item's header, and the window is extended over the whole item. Otherwise the header itself
+// is incomplete, and the window is extended by some more bytes.
+func (p *partition) extendWindow(at int, h *head, known bool) error {
 	if known {
 		_, err := p.w.peek(at + h.total)
 		return err

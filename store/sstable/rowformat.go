@@ -12,7 +12,7 @@ const (
 	flagExtended        = 0x80
 
 	extStatic     = 0x01
-	extShadowable = 0x02 // a row deletion of old materialized views
+	extShadowable = 0x02 // a shadowable row deletion, which old Cassandra versions wrote in materialized views
 )
 
 // The flags of a cell.
@@ -26,16 +26,17 @@ const (
 
 // The kinds of clusterings and bounds.
 const (
-	kindExclEnd                = 0
-	kindInclStart              = 1
-	kindExclEndInclStart       = 2
-	kindStatic                 = 3
-	kindRow                    = 4
-	kindInclEndExclStart       = 5
-	kindInclEnd                = 6
-	kindExclStart              = 7
-	largeSubset                = 64 // from this many columns on, a subset is a list rather than a bitmap
-	indexBlockWidthBase  int64 = 64 << 10
+	kindExclEnd          = 0
+	kindInclStart        = 1
+	kindExclEndInclStart = 2
+	kindStatic           = 3
+	kindRow              = 4
+	kindInclEndExclStart = 5
+	kindInclEnd          = 6
+	kindExclStart        = 7
+	// largeSubset is the number of columns from which a row encodes the columns it has as a list instead of a bitmap.
+	largeSubset               = 64
+	indexBlockWidthBase int64 = 64 << 10
 )
 
 // boundAfter reports whether a bound of the given kind sorts after all rows with its prefix. ok is false if kind is not

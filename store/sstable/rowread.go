@@ -21,7 +21,7 @@ type rowDecoder struct {
 	table   *schema.Table
 	// statics and regulars select columns by storage index; nil selects all.
 	statics, regulars []bool
-	valued            bool // the current column's values are wanted
+	wantValues        bool // the current column's values are wanted
 	unordered         bool // skip computing the byte-comparable form of clusterings
 
 	u          row.Unfiltered
@@ -32,7 +32,8 @@ type rowDecoder struct {
 	present    []bool
 }
 
-// head is the decoded header of a row or marker.
+// head is the decoded header of a row or marker: everything up to its body. It is enough to skip the item, or to
+// compare its position with a slice.
 type head struct {
 	flags      byte
 	kind       byte // bound kind, for a marker
@@ -49,7 +50,8 @@ var (
 	errLeftover = errors.New("trailing bytes in row body")
 )
 
-// byteCursor decodes without copying or allocating errors. bad is set if the input is too short.
+// byteCursor decodes fields from b without copying them. When the input is too short, it sets bad instead of allocating
+// an error.
 type byteCursor struct {
 	b   []byte
 	at  int
@@ -171,7 +173,8 @@ func (r *rowDecoder) clustering(c *byteCursor, size int, h *head) (bool, error) 
 		r.components = append(r.components, v)
 	}
 	if vs.Err() != nil {
-		// Either b is too short or the bytes are corrupt. The caller can tell which once it has supplied all the input.
+		// Either b is too short or the bytes are corrupt. Report the former, so that the caller supplies more input. If
+		// there is no more, the caller reports corruption.
 		return false, nil //nolint:nilerr // see above
 	}
 	n := len(c.b) - c.at - len(vs.Rest())
@@ -307,8 +310,9 @@ func (r *rowDecoder) rowBody(c *byteCursor, h *head) (err error) {
 			continue
 		}
 		f := &columns[i]
-		// Unselected columns can keep a row alive, so only their values are omitted. See row.Filter.
-		r.valued = f.column != nil && (wanted == nil || wanted[f.position])
+		// A live cell in any column keeps the row alive, so the cells of unselected columns are returned too, only
+		// without their values. See row.Filter.
+		r.wantValues = f.column != nil && (wanted == nil || wanted[f.position])
 		if err := r.readColumn(c, f, f.column != nil, h.flags&flagComplexDeletion != 0); err != nil {
 			return fmt.Errorf("column %s: %w", f.name, err)
 		}
@@ -324,6 +328,8 @@ func (r *rowDecoder) ttl(delta uint64) (int32, error) {
 	return int32(v), nil
 }
 
+// readSubset decodes which of the file's n columns the row has, into r.present. If all is set, the row has every column
+// and nothing is encoded. See appendSubset for the encoding.
 func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 	if cap(r.present) < n {
 		r.present = make([]bool, n)
@@ -438,7 +444,7 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 	if !keep || out.Timestamp <= f.droppedAt {
 		return nil
 	}
-	if !r.valued {
+	if !r.wantValues {
 		out.Value = []byte{}
 	}
 	if flags&cellDeleted != 0 {

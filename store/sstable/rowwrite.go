@@ -19,27 +19,27 @@ type rowEncoder struct {
 	present []bool
 	width   int // encoded size of the previous body's length
 
-	regulars, statics []columnForm // initialized lazily
+	regulars, statics []columnInfo // initialized lazily
 }
 
-// columnForm caches the properties of a column's type that are needed for every cell.
-type columnForm struct {
+// columnInfo caches the properties of a column's type that are needed for every cell.
+type columnInfo struct {
 	*schema.Column
 	complex bool
 	fixed   int // value length; negative if values are length-prefixed
 }
 
-func formsOf(columns []*schema.Column) []columnForm {
-	out := make([]columnForm, len(columns))
+func columnInfos(columns []*schema.Column) []columnInfo {
+	out := make([]columnInfo, len(columns))
 	for i, c := range columns {
-		out[i] = columnForm{c, c.IsComplex(), c.Type.FixedLength()}
+		out[i] = columnInfo{c, c.IsComplex(), c.Type.FixedLength()}
 	}
 	return out
 }
 
-func (e *rowEncoder) columns(static bool) []columnForm {
+func (e *rowEncoder) columns(static bool) []columnInfo {
 	if e.regulars == nil {
-		e.regulars, e.statics = formsOf(e.table.Regulars), formsOf(e.table.Statics)
+		e.regulars, e.statics = columnInfos(e.table.Regulars), columnInfos(e.table.Statics)
 	}
 	if static {
 		return e.statics
@@ -47,7 +47,9 @@ func (e *rowEncoder) columns(static bool) []columnForm {
 	return e.regulars
 }
 
-// beginBody reserves space for a body's length, guessing that it needs as many bytes as the previous one.
+// beginBody reserves space for the length that precedes the body of a row or marker, and returns the offset at which
+// the body starts. The length is a vint whose size is not known yet, so beginBody guesses that it is the same as for
+// the previous body.
 func (e *rowEncoder) beginBody(dst []byte) (out []byte, at int) {
 	e.width = max(e.width, 1)
 	return append(dst, make([]byte, e.width)...), len(dst) + e.width
@@ -69,7 +71,8 @@ func (e *rowEncoder) endBody(dst []byte, at int) []byte {
 
 var errLocalTime = errors.New("deletion or expiry time is out of range for the format version")
 
-// localTime appends a delta as Cassandra does: 32 bits, sign-extended.
+// localTime appends a local deletion time as its difference from the base. As in Cassandra, the difference is truncated
+// to 32 bits and then sign-extended.
 func (e *rowEncoder) localTime(dst []byte, t int64) []byte {
 	return appendUvint(dst, uint64(int64(int32(t-e.bases.MinLocalTime))))
 }
@@ -198,7 +201,7 @@ func appendSubset(dst []byte, present []bool, missing int) []byte {
 }
 
 func (e *rowEncoder) appendColumns(
-	dst []byte, r *row.Row, columns []columnForm, complexDeletions bool,
+	dst []byte, r *row.Row, columns []columnInfo, complexDeletions bool,
 ) ([]byte, error) {
 	cells, complexes := r.Cells, r.Complex
 	for i := range columns {
@@ -238,7 +241,7 @@ func (e *rowEncoder) appendColumns(
 	return dst, nil
 }
 
-func (e *rowEncoder) appendCell(dst []byte, col *columnForm, c *row.Cell, l *row.Liveness) ([]byte, error) {
+func (e *rowEncoder) appendCell(dst []byte, col *columnInfo, c *row.Cell, l *row.Liveness) ([]byte, error) {
 	var flags byte
 	expiring := c.Flags&row.Expiring != 0
 	if c.Flags&row.Tombstone != 0 {

@@ -9,17 +9,18 @@ import (
 	"helenus/store/row"
 )
 
-// Runs groups the SSTables of a table into sorted runs, in which key ranges do not overlap, so that a point read checks
-// at most one SSTable per run. It uses as few runs as possible: about one per level under leveled compaction, and one
-// per SSTable if each spans the whole ring. A Runs is immutable and takes no references.
+// Runs groups the SSTables of a table into sorted runs. The key ranges of the SSTables in one run do not overlap, so a
+// point read checks at most one SSTable per run. Runs uses as few runs as possible: about one per level under leveled
+// compaction, and one per SSTable if every SSTable spans the whole ring. A Runs is immutable, and holds no references
+// on the SSTables.
 type Runs struct {
-	tables []*Table // by descending maximum timestamp
-	runs   [][]placed
-	spread bool // every run is a single SSTable, and runs is ordered like tables
+	tables     []*Table // by descending maximum timestamp
+	runs       [][]runEntry
+	singletons bool // every run is a single SSTable, and runs is ordered like tables
 }
 
-// placed is an SSTable with the token prefixes of its first and last keys.
-type placed struct {
+// runEntry is one SSTable in a sorted run, with the token prefixes of its first and last keys.
+type runEntry struct {
 	first, last uint64
 	rank        int // index in Runs.tables
 	t           *Table
@@ -31,11 +32,11 @@ func NewRuns(tables []*Table) *Runs {
 	slices.SortStableFunc(r.tables, func(a, b *Table) int {
 		return cmp.Compare(b.meta.MaxTimestamp, a.meta.MaxTimestamp)
 	})
-	all := make([]placed, len(r.tables))
+	all := make([]runEntry, len(r.tables))
 	for i, t := range r.tables {
-		all[i] = placed{t.FirstKey().Prefix, t.LastKey().Prefix, i, t}
+		all[i] = runEntry{t.FirstKey().Prefix, t.LastKey().Prefix, i, t}
 	}
-	slices.SortFunc(all, func(a, b placed) int {
+	slices.SortFunc(all, func(a, b runEntry) int {
 		return cmp.Or(cmp.Compare(a.first, b.first), cmp.Compare(a.rank, b.rank))
 	})
 	var ends runEnds
@@ -48,10 +49,10 @@ func NewRuns(tables []*Table) *Runs {
 			continue
 		}
 		heap.Push(&ends, runEnd{p.last, len(r.runs)})
-		r.runs = append(r.runs, []placed{p})
+		r.runs = append(r.runs, []runEntry{p})
 	}
-	slices.SortFunc(r.runs, func(a, b []placed) int { return cmp.Compare(a[0].rank, b[0].rank) })
-	r.spread = len(r.runs) == len(r.tables)
+	slices.SortFunc(r.runs, func(a, b []runEntry) int { return cmp.Compare(a[0].rank, b[0].rank) })
+	r.singletons = len(r.runs) == len(r.tables)
 	return r
 }
 
@@ -85,7 +86,7 @@ func (r *Runs) Depth() int { return len(r.runs) }
 
 // At appends the SSTables whose key range covers k, by descending maximum timestamp.
 func (r *Runs) At(dst []*Table, k row.Key) []*Table {
-	if r.spread {
+	if r.singletons {
 		for _, run := range r.runs {
 			if p := &run[0]; p.first <= k.Prefix && k.Prefix <= p.last {
 				dst = append(dst, p.t)
@@ -95,7 +96,7 @@ func (r *Runs) At(dst []*Table, k row.Key) []*Table {
 	}
 	from := len(dst)
 	for _, run := range r.runs {
-		i := reaching(run, k.Prefix)
+		i := firstEndingAtOrAfter(run, k.Prefix)
 		if i == len(run) || run[i].first > k.Prefix {
 			continue
 		}
@@ -107,8 +108,8 @@ func (r *Runs) At(dst []*Table, k row.Key) []*Table {
 	return dst
 }
 
-// reaching returns the index of the first SSTable in run that does not end before prefix.
-func reaching(run []placed, prefix uint64) int {
+// firstEndingAtOrAfter returns the index of the first SSTable in run that does not end before prefix.
+func firstEndingAtOrAfter(run []runEntry, prefix uint64) int {
 	if len(run) == 1 {
 		if run[0].last < prefix {
 			return 1
@@ -122,7 +123,7 @@ func reaching(run []placed, prefix uint64) int {
 func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (out []row.Partitions) {
 	for _, run := range r.runs {
 		if !start.Open {
-			run = run[reaching(run, start.Key.Prefix):]
+			run = run[firstEndingAtOrAfter(run, start.Key.Prefix):]
 		}
 		if !end.Open {
 			run = run[:sort.Search(len(run), func(i int) bool { return run[i].first > end.Key.Prefix })]
@@ -140,7 +141,7 @@ func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (o
 
 // chain concatenates the SSTables of a run, keeping only one iterator open at a time.
 type chain struct {
-	run        []placed
+	run        []runEntry
 	start, end row.Bound
 	filter     *row.Filter
 	o          ReadOptions

@@ -10,19 +10,19 @@ import (
 	"helenus/store/row"
 )
 
-// salvage iterates over the intact partitions of a corrupt SSTable. It reads each partition twice, first to verify it,
-// because rows cannot be retracted once they are returned.
+// salvage iterates over the intact partitions of a corrupt SSTable. It reads each partition twice, the first time only
+// to verify it. Otherwise it could hit corruption after the caller has already written some of the partition's rows.
 type salvage struct {
-	t      *Table
-	view   *view
-	lost   func(key []byte, err error) error
-	p      *partition
-	index  window
-	entry  indexEntry
-	blind  bool  // Index is unusable, so partitions are found by scanning Data
-	at     int64 // Data offset after the last good partition
-	last   []byte
-	opened bool // t was opened just for this iterator
+	t            *Table
+	view         *schemaView
+	lost         func(key []byte, err error) error
+	p            *partition
+	index        window
+	entry        indexEntry
+	withoutIndex bool  // Index is unusable, so partitions are found by scanning Data
+	at           int64 // Data offset after the last good partition
+	last         []byte
+	opened       bool // t was opened just for this iterator
 }
 
 // Salvage returns all intact partitions, decoded with the given schema. It calls lost for each unreadable partition, or
@@ -50,15 +50,16 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 	return nil
 }
 
-// salvageUnreadable salvages an SSTable that Open rejected, provided that its rows can be verified. Open rejects a
-// foreign SSTable for a single bad byte.
+// salvageUnreadable is Salvage for an SSTable that Open rejected. Most of its rows may still be intact, because Open
+// rejects an SSTable from Cassandra for a single bad byte in any component. If the rows cannot be verified by
+// checksums, all of them are reported as lost.
 func (t *Table) salvageUnreadable(of *schema.Table, lost func(key []byte, err error) error) (row.Partitions, error) {
 	rows := &Table{o: t.o}
 	rows.o.Table = of
 	rows.refs.Store(1)
 	err := rows.openRows()
 	if err == nil {
-		err = rows.trustData()
+		err = rows.checkDataVerifiable()
 	}
 	if errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
 		return &salvage{}, errors.Join(lost(nil, t.unreadable), rows.closeFiles())
@@ -88,7 +89,7 @@ func (s *salvage) Next() (row.Partition, error) {
 			err = s.p.corrupt(fmt.Errorf("%w: %x", errIndexOrder, s.p.key))
 		}
 		if err != nil {
-			if err := s.lost(key, err); err != nil || s.blind {
+			if err := s.lost(key, err); err != nil || s.withoutIndex {
 				return nil, err
 			}
 			continue
@@ -108,9 +109,10 @@ func (s *salvage) compare(a, b []byte) int {
 // next locates the next partition, using Index for as long as it is readable.
 func (s *salvage) next() (key []byte, more bool) {
 	if s.t.foreign && s.index.left() == 0 && s.at > s.entry.dataPos {
-		s.blind = true // without checksums, Index may be truncated
+		// Index.db has no checksums here and may have been truncated, so look for more partitions in Data.
+		s.withoutIndex = true
 	}
-	if !s.blind {
+	if !s.withoutIndex {
 		if s.index.left() == 0 {
 			return nil, false
 		}
@@ -119,7 +121,7 @@ func (s *salvage) next() (key []byte, more bool) {
 			s.entry.key = bytes.Clone(s.entry.key)
 			return s.entry.key, true
 		}
-		s.blind = true
+		s.withoutIndex = true
 	}
 	s.entry = indexEntry{dataPos: s.at}
 	return nil, s.at < s.t.data.size

@@ -14,7 +14,7 @@ import (
 type tableRange struct {
 	t      *Table
 	p      *partition
-	view   *view
+	view   *schemaView
 	filter *row.Filter
 	start  row.Bound // becomes Open once a partition after it is found
 	end    row.Bound
@@ -31,13 +31,15 @@ type tableRange struct {
 	segment indexSegment
 	i       int // next entry in the segment
 	handle  cache.Handle
-	own     *segmentBuilder // set for sequential reads, which bypass the cache
+	builder *segmentBuilder // set for sequential reads, which bypass the cache
 	bytes   []byte
-	unread  LazyPartition
+	lazy    LazyPartition
 }
 
-// LazyPartition is a partition whose key comes from Index and whose Data is not read until Next. A sequential Range
-// with Only may return one if the SSTable has no deletions and no static columns.
+// LazyPartition is a partition whose key comes from Index.db, and whose rows are not read from Data.db until Next is
+// called. A caller that finds a newer version of the partition elsewhere can thus skip it for free. A sequential Range
+// with ReadOptions.Only may return a LazyPartition if the SSTable has no deletions and no static columns, since the
+// partition header then holds nothing but the key.
 type LazyPartition struct {
 	r      *tableRange // nil if the current partition is not lazy
 	entry  indexEntry
@@ -77,22 +79,23 @@ func (t *Table) Scan(filter *row.Filter, o ReadOptions) row.Partitions {
 	return t.Range(open, open, filter, o)
 }
 
-// Range reads the partitions between two bounds, in token order. Errors,
-// ErrWouldBlock among them, come from Next. The caller holds a reference until
-// Close.
+// Range returns the partitions between two bounds, in token order. Any error, including ErrWouldBlock, is returned by
+// Next. The caller must hold a reference on t until it has closed the result.
 func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) row.Partitions {
 	if t.unreadable != nil {
 		return &tableRange{t: t, err: t.unreadable}
 	}
 	r := &tableRange{t: t, p: t.partition(o), filter: filter, start: start, end: end, only: o.Only, at: -1}
-	r.p.pooled = false // returned to the pool when the range closes, not each partition
+	// The range reuses p for all partitions, so p goes back to the pool only when the range is closed.
+	r.p.pooled = false
 	if o.Sequential {
-		r.own = &segmentBuilder{index: spanReader{ahead: true}}
+		r.builder = &segmentBuilder{index: spanReader{ahead: true}}
 	}
 	if r.view, r.err = t.viewOf(o.Table); r.err != nil || start.Open {
 		return r
 	}
-	// Keys with this prefix may precede the first summary entry that has it.
+	// Start at the last summary entry with a smaller prefix. Its segment may already contain keys with the start's
+	// prefix.
 	from := max(t.summary.findPrefix(start.Key.Prefix), 0)
 	if start.HasKey {
 		from = max(from, t.summary.find(t.o.Partitioner, start.Key.Prefix, start.Key.Bytes))
@@ -109,7 +112,7 @@ func (r *tableRange) nextSegment() (bool, error) {
 	if r.at+1 >= len(r.t.summary.offsets) {
 		return false, nil
 	}
-	if r.own == nil {
+	if r.builder == nil {
 		h, err := r.t.segment(r.at+1, r.p.w.o.NonBlocking)
 		if err != nil {
 			return false, err
@@ -119,19 +122,19 @@ func (r *tableRange) nextSegment() (bool, error) {
 	} else {
 		var err error
 		if r.only != nil {
-			err = r.own.readWanted(r.t, r.at+1, r.only)
+			err = r.builder.readWanted(r.t, r.at+1, r.only)
 		} else {
-			err = r.own.read(r.t, r.at+1)
+			err = r.builder.read(r.t, r.at+1)
 		}
 		if err != nil {
 			return false, err
 		}
-		n := len(r.own.prefixes) * segmentEntrySize
+		n := len(r.builder.prefixes) * segmentEntrySize
 		if cap(r.bytes) < n {
 			r.bytes = make([]byte, n)
 		}
 		r.segment = r.bytes[:n]
-		r.own.encode(r.segment)
+		r.builder.encode(r.segment)
 	}
 	r.at++
 	r.i = 0
@@ -145,8 +148,8 @@ func (r *tableRange) Next() (row.Partition, error) {
 	for r.err == nil && !r.done {
 		found, err := r.next()
 		if r.err = err; err == nil && found {
-			if r.unread.r != nil {
-				return &r.unread, nil
+			if r.lazy.r != nil {
+				return &r.lazy, nil
 			}
 			return r.p, nil
 		}
@@ -170,14 +173,14 @@ func (r *tableRange) next() (found bool, err error) {
 	if r.only != nil && r.skip(prefix) {
 		return false, nil
 	}
-	pos, inIndex := r.segment.place(r.i)
+	pos, inIndex := r.segment.location(r.i)
 	e := indexEntry{dataPos: pos}
-	if r.unread.r = nil; !inIndex && r.own != nil && len(r.own.keys) > 0 &&
+	if r.lazy.r = nil; !inIndex && r.builder != nil && len(r.builder.keys) > 0 &&
 		r.t.meta.MinLocalTime == row.NoDeletionTime && len(r.t.meta.header.statics) == 0 {
-		e.key = r.own.keys[r.i]
-		r.unread = LazyPartition{r: r, entry: e, prefix: prefix}
+		e.key = r.builder.keys[r.i]
+		r.lazy = LazyPartition{r: r, entry: e, prefix: prefix}
 		r.i++
-		return r.inside(prefix, e.key)
+		return r.checkBounds(prefix, e.key)
 	}
 	if inIndex {
 		r.p.index.w.seek(pos)
@@ -189,10 +192,11 @@ func (r *tableRange) next() (found bool, err error) {
 		return false, err
 	}
 	r.i++
-	return r.inside(prefix, r.p.key)
+	return r.checkBounds(prefix, r.p.key)
 }
 
-// skip advances to the next range of ReadOptions.Only and returns true, unless prefix is in the current one.
+// skip reports whether the partition with this token prefix lies outside the ranges of ReadOptions.Only. If so, it also
+// moves the iterator forward to the start of the next range.
 func (r *tableRange) skip(prefix uint64) bool {
 	if r.only = rangesFrom(r.only, prefix); len(r.only) == 0 {
 		r.done = true
@@ -208,8 +212,8 @@ func (r *tableRange) skip(prefix uint64) bool {
 	return true
 }
 
-// inside checks that keys ascend, and reports whether the current partition is within the bounds.
-func (r *tableRange) inside(prefix uint64, key []byte) (bool, error) {
+// checkBounds checks that keys ascend, and reports whether the current partition is within the bounds.
+func (r *tableRange) checkBounds(prefix uint64, key []byte) (bool, error) {
 	if r.last.any && compareKeys(r.t.o.Partitioner, r.last.prefix, r.last.key, prefix, key) >= 0 {
 		return false, r.p.corrupt(fmt.Errorf("%w: %x", errIndexOrder, key))
 	}

@@ -5,8 +5,8 @@ import (
 	"math/bits"
 )
 
-// sketch is the HyperLogLog++ key cardinality estimator that Cassandra stores in the COMPACTION component to size the
-// bloom filter of compaction output. Helenus writes it for compatibility and never reads it.
+// sketch is a HyperLogLog++ estimator of the number of distinct keys. Cassandra stores one in Statistics.db, and uses
+// it to size the bloom filter of a compaction's output. Helenus writes it for compatibility and never reads it.
 type sketch struct{ registers [1 << sketchBits]uint8 }
 
 const (

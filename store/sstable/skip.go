@@ -6,13 +6,15 @@ import (
 	"helenus/store/row"
 )
 
-// Skipper skips rows without decoding them. The partitions that Get returns implement it. It works only for secondary
-// index tables, which have up to three ascending blob clustering columns, the first 8 bytes long. The read must be
-// forward, with a single slice that has no end.
+// Skipper skips rows without decoding them, which speeds up the intersection of secondary indexes. The partitions that
+// Get returns implement it.
+//
+// It works only for the tables that hold index entries. These have up to three ascending clustering columns of type
+// blob, the first of which is an 8-byte token. The read must be forward, and must have a single slice with no end.
 type Skipper interface {
-	// SkipBelow skips rows whose first clustering value, as a big-endian integer, is below limit. The parameter most
-	// caps the number of rows skipped. It returns the first clustering value of the row that Next will return, and the
-	// number of rows skipped. If ok is false, next is unknown and the caller must use Next.
+	// SkipBelow skips the rows whose first clustering value, read as a big-endian integer, is below limit. It skips no
+	// more than most rows. It returns the first clustering value of the row that Next will return, and the number of
+	// rows skipped. If ok is false, next is unknown and the caller must call Next to find out.
 	SkipBelow(limit uint64, most int) (next uint64, passed int, ok bool)
 }
 
@@ -24,7 +26,7 @@ func (p *partition) SkipBelow(limit uint64, most int) (next uint64, passed int, 
 	for columns := len(p.d.table.Clustering); ; passed++ {
 		next, size := plainRow(p.w.buf, columns)
 		if size == 0 {
-			if next, size = p.peekNumber(); size == 0 {
+			if next, size = p.peekFirstValue(); size == 0 {
 				return 0, passed, false
 			}
 		}
@@ -36,15 +38,17 @@ func (p *partition) SkipBelow(limit uint64, most int) (next uint64, passed int, 
 	}
 }
 
-// plainRow returns the first clustering value and the size of the row at the start of b. The size is 0 unless the whole
-// row is in b and all its lengths are single bytes.
+// plainRow is the fast path of SkipBelow. It returns the first clustering value and the encoded size of the row at the
+// start of b. It handles only a row that lies entirely in b and whose lengths are all encoded in one byte each. For
+// anything else the size is 0.
 func plainRow(b []byte, columns int) (first uint64, size int) {
 	const firstAt = 3 // after the flags, the clustering header and the value's length
 	if len(b) <= firstAt+8 || b[0]&(flagEnd|flagMarker|flagExtended) != 0 || b[1]&0x83 != 0 || b[2] != 8 {
 		return 0, 0
 	}
 	at := firstAt + 8
-	for absent := b[1] >> 2; columns > 0; columns, absent = columns-1, absent>>2 { // the other values, then the body
+	// Skip the other clustering values and then the row's body. Each starts with its length.
+	for absent := b[1] >> 2; columns > 0; columns, absent = columns-1, absent>>2 {
 		if absent&3 != 0 {
 			continue
 		}
@@ -59,11 +63,12 @@ func plainRow(b []byte, columns int) (first uint64, size int) {
 	return binary.BigEndian.Uint64(b[firstAt:]), at
 }
 
-// peekNumber is the slow path of plainRow. The size is 0 if the next item is not a row.
-func (p *partition) peekNumber() (first uint64, size int) {
+// peekFirstValue is like plainRow, but decodes the header of the next item in the general way. The size is 0 if that
+// item is not a row.
+func (p *partition) peekFirstValue() (first uint64, size int) {
 	if !p.peeked && len(p.w.buf) < 256 {
-		// buf may be a short copy that spans two blocks. Dropping it makes the window return to the whole block, where
-		// plainRow works again.
+		// After a row that spans two blocks, buf is a short copy of the bytes around the boundary. Dropping it makes
+		// the window load the whole block again, so that plainRow works for the following rows.
 		p.w.buf = nil
 	}
 	if p.err = p.peek(); p.err != nil || p.head.end || p.head.flags&flagMarker != 0 {

@@ -30,16 +30,17 @@ func intervalOf(t *schema.Table) int64 {
 	return summaryInterval
 }
 
-// summary is an in-memory sample of Index.db that narrows a lookup to one index segment. Its slices contain no
-// pointers, so the garbage collector does not scan them. A lookup reads keys only when prefixes tie.
+// summary is an in-memory sample of Index.db that narrows a lookup down to one index segment. It is stored in flat
+// slices without pointers, so that the garbage collector need not scan it. A lookup compares token prefixes, and looks
+// at the sampled keys only if two prefixes are equal.
 type summary struct {
-	prefixes []uint64 // token prefixes of the sampled keys, ascending
-	offsets  []int64  // their offsets in Index
-	keys     []byte   // the sampled keys, concatenated
-	keyEnds  []uint32
-	first    []byte
-	last     []byte
-	thinned  int // how often sample has doubled the interval
+	prefixes  []uint64 // token prefixes of the sampled keys, ascending
+	offsets   []int64  // their offsets in Index
+	keys      []byte   // the sampled keys, concatenated
+	keyEnds   []uint32
+	first     []byte
+	last      []byte
+	doublings int // how often sample has doubled the interval
 }
 
 // sample is called for each partition, with n counting from 0, and adds one partition per interval to the summary.
@@ -48,13 +49,13 @@ func (s *summary) sample(n, interval int64, limits Limits, prefix uint64, key []
 	if n == 0 {
 		s.first = bytes.Clone(key)
 	}
-	if n%(interval<<s.thinned) != 0 {
+	if n%(interval<<s.doublings) != 0 {
 		return
 	}
 	s.add(prefix, key, offset)
 	const firstAndLast = 2 * (4 + math.MaxUint16)
 	for s.encodedBytes()+firstAndLast > limits.component() && len(s.offsets) > 1 {
-		half := summary{first: s.first, thinned: s.thinned + 1}
+		half := summary{first: s.first, doublings: s.doublings + 1}
 		for i := 0; i < len(s.offsets); i += 2 {
 			half.add(s.prefixes[i], s.key(i), s.offsets[i])
 		}
@@ -96,10 +97,11 @@ func (s *summary) findPrefix(prefix uint64) int {
 	return sort.Search(len(s.prefixes), func(i int) bool { return s.prefixes[i] >= prefix }) - 1
 }
 
-// encode returns the contents of Summary.db. Cassandra rebuilds the summary if the recorded interval differs from the
-// table's min_index_interval, but does not mind a denser sample.
+// encode returns the contents of Summary.db. It records the table's min_index_interval even if the samples were taken
+// more densely than that (see summaryIntervalMax). Cassandra would rebuild a summary that records another interval, but
+// works correctly with extra samples.
 func (s *summary) encode(t *schema.Table) []byte {
-	interval := cmp.Or(t.Options.MinIndexInterval, summaryInterval) << s.thinned
+	interval := cmp.Or(t.Options.MinIndexInterval, summaryInterval) << s.doublings
 	n := len(s.offsets)
 	dst := appendU32(nil, uint32(interval))
 	dst = appendU32(dst, uint32(n))
@@ -120,7 +122,8 @@ func (s *summary) encode(t *schema.Table) []byte {
 
 func decodeSummary(b []byte, p token.Partitioner, indexSize int64) (*summary, error) {
 	d := decoder{all: b}
-	d.u32() // the interval; like the sampling level below, any value works
+	// Skip the sampling interval. Lookups work with any interval, and with any sampling level (skipped below).
+	d.u32()
 	n := int(d.u32())
 	size := d.i64()
 	d.u32()

@@ -44,8 +44,8 @@ type Table struct {
 	o       OpenOptions
 	layout  layout
 	meta    *Meta
-	view    atomic.Pointer[view]
-	other   atomic.Pointer[view] // cached view for the last ReadOptions.Table
+	view    atomic.Pointer[schemaView]
+	other   atomic.Pointer[schemaView] // caches the mapping for the last ReadOptions.Table that differed from view
 	filter  *bloomFilter
 	summary *summary
 	data    *blockFile
@@ -56,28 +56,32 @@ type Table struct {
 
 	largestComponent int64 // size of the largest component that Limits.ComponentBytes applies to
 
-	foreign    bool  // sums were computed from the files and are unverified until adopt
+	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. sums were then computed
+	// from the files as they are, and prove nothing until adopt has verified the files.
+	foreign    bool
 	sizeErr    error // set if Data has the wrong length
 	rebuilt    []Component
 	corruption atomic.Pointer[error]
-	unreadable error // see OpenUnreadable; data, index and view are nil
+	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
+	// then nil.
+	unreadable error
 
 	fingerprint    atomic.Uint64 // 0 until computed
 	falsePositives atomic.Uint64
-	labels         lock.Mutex // serializes changes to level, repaired and pending; held during I/O
+	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
 	repaired       atomic.Int64
 	pending        atomic.Bool // see PendingRepair
 
-	refs       atomic.Int32
-	obsolete   atomic.Pointer[func() error]
-	partitions sync.Pool // *partition
-	parts      uint64    // the cache file ID of the index segments
-	makers     sync.Pool // *segmentBuilder
+	refs            atomic.Int32
+	obsolete        atomic.Pointer[func() error]
+	partitions      sync.Pool // *partition
+	segmentCacheID  uint64    // the cache file ID of the index segments
+	segmentBuilders sync.Pool // *segmentBuilder
 }
 
-// view pairs a schema version with the mapping of the file's columns to it.
-type view struct {
+// schemaView pairs a schema version with the mapping of the file's columns to it.
+type schemaView struct {
 	table   *schema.Table
 	mapping *mapping
 }
@@ -94,17 +98,18 @@ func (t *Table) SetSchema(s *schema.Table) error {
 	return err
 }
 
-// resolve maps the file to a schema. older means that the schema may predate the file and lack some of its columns.
-func (t *Table) resolve(s *schema.Table, older bool) (*view, error) {
+// resolve maps the file's columns to those of the schema s. If older is set, s may be an earlier version of the table
+// than the file was written with, and may lack some of the file's columns.
+func (t *Table) resolve(s *schema.Table, older bool) (*schemaView, error) {
 	m, err := t.meta.header.resolve(s, older)
 	if err != nil {
 		return nil, fmt.Errorf("sstable: %v of %s: %w", t.o.Descriptor, s.QualifiedName(), err)
 	}
-	return &view{s, m}, nil
+	return &schemaView{s, m}, nil
 }
 
-// HoldsDropped reports whether the SSTable may contain cells of a dropped column with timestamps after the drop. Those
-// cells would reappear if the column were added again.
+// HoldsDropped reports whether the SSTable may contain cells of a dropped column whose timestamps are later than the
+// drop. The drop does not delete such cells: they become visible again if the column is added back.
 func (t *Table) HoldsDropped(s *schema.Table) bool {
 	for _, d := range s.Dropped {
 		if s.Column(d.Name) != nil || t.meta.MaxTimestamp <= d.DroppedMicros {
@@ -120,7 +125,7 @@ func (t *Table) HoldsDropped(s *schema.Table) bool {
 }
 
 // viewOf returns the view for schema s, or the current view if s is nil.
-func (t *Table) viewOf(s *schema.Table) (*view, error) {
+func (t *Table) viewOf(s *schema.Table) (*schemaView, error) {
 	v := t.view.Load()
 	if s == nil || v.table == s {
 		return v, nil
@@ -159,7 +164,7 @@ func (t *Table) Unref() error {
 	}
 	err := t.closeFiles()
 	if t.unreadable == nil {
-		t.o.Keys.DropFile(t.parts)
+		t.o.Keys.DropFile(t.segmentCacheID)
 	}
 	remove := t.obsolete.Load()
 	if t.o.Closed != nil {
@@ -171,8 +176,8 @@ func (t *Table) Unref() error {
 	return err
 }
 
-// MarkObsolete makes the last Unref call remove after closing the files. remove is usually Txn.Release of the
-// transaction that replaced the SSTable.
+// MarkObsolete arranges for the SSTable to be deleted: the last call of Unref closes the files and then calls remove.
+// remove is usually the Release method of the transaction that replaced the SSTable.
 func (t *Table) MarkObsolete(remove func() error) { t.obsolete.Store(&remove) }
 
 // Descriptor returns the SSTable's descriptor.
@@ -272,7 +277,7 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 		return nil, err
 	}
 	p := t.partition(o)
-	found, err := t.find(p, at, wanted{key, filter, v})
+	found, err := t.find(p, at, pointLookup{key, filter, v})
 	if err != nil || !found {
 		if err == nil {
 			t.falsePositives.Add(1)
@@ -298,11 +303,11 @@ func (t *Table) newPartition() *partition {
 	return &partition{t: t, d: d, statics: d}
 }
 
-// wanted holds the arguments of a point lookup.
-type wanted struct {
+// pointLookup holds the arguments of a point lookup.
+type pointLookup struct {
 	key    row.Key
 	filter *row.Filter
-	view   *view
+	view   *schemaView
 }
 
 // SampledPrefixes returns the ascending token prefixes of the summary's samples, which approximate the key

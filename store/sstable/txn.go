@@ -88,7 +88,7 @@ const (
 	txnCommit = "COMMIT"
 )
 
-// txnRecord is one line.
+// txnRecord is one line of a transaction log.
 type txnRecord struct {
 	kind    string
 	path    string // the SSTable's path without the component
@@ -159,15 +159,17 @@ func (t *Txn) Commit(remove ...Descriptor) error {
 		return t.wrap("commit", errEnded)
 	}
 	if err := t.recordRemovals(remove); err != nil {
-		// Remove the log now. If SSTables that it names were deleted later, recovery would consider the log corrupt.
+		// Abort right away, which removes the log. The log may already have REMOVE records, and if those SSTables were
+		// later deleted by another transaction, recovery would consider this log corrupt.
 		if abortErr := t.Abort(); abortErr != nil {
 			err = fmt.Errorf("%w; %w: %w", err, ErrInDoubt, abortErr)
 		}
 		return t.wrap("commit", err)
 	}
 	if err := t.write(txnRecord{kind: txnCommit}); err != nil {
-		t.ended = true // Abort would delete SSTables that may be committed
-		_ = t.close()  // report the write error
+		// End the transaction, so that a later Abort cannot delete new SSTables that may have been committed.
+		t.ended = true
+		_ = t.close() // report the write error
 		return t.wrap("commit", fmt.Errorf("%w: %w", ErrInDoubt, err))
 	}
 	t.remove, t.ended = remove, true
@@ -204,7 +206,7 @@ func (t *Txn) removal(d Descriptor) (txnRecord, error) {
 			return r, err
 		}
 		for _, name := range names {
-			// Relabel may have a temporary file here
+			// Do not count temporary files, which a concurrent Relabel may have created.
 			if !strings.HasPrefix(name, d.String()+"-") || isTemporary(name) {
 				continue
 			}
@@ -333,8 +335,9 @@ func recoverTxn(fs vfs.FS, dirs []string, name string) error {
 	if err != nil {
 		return err
 	}
-	// After a process crash, the COMMIT may be only in the page cache or in one copy, so make it durable everywhere.
-	// Also sync the directories, so that files deleted by an earlier attempt cannot reappear after the log is gone.
+	// If only the process crashed, the COMMIT record may still be in the page cache, or in only one copy of the log.
+	// Make it durable in all copies before deleting anything. Also sync the directories, so that files that an earlier
+	// attempt deleted cannot reappear after the log is gone.
 	for _, dir := range copies {
 		if err := completeLog(fs, filepath.Join(dir, name), text, log.committed); err != nil {
 			return err
@@ -346,7 +349,7 @@ func recoverTxn(fs vfs.FS, dirs []string, name string) error {
 		}
 	}
 	if log.torn {
-		if err := log.untouched(fs, dirs); err != nil {
+		if err := log.checkInputsIntact(fs, dirs); err != nil {
 			return err
 		}
 	}
@@ -415,9 +418,10 @@ type txnLog struct {
 	torn        bool // the log ends with an invalid line
 }
 
-// untouched verifies that the SSTables which a torn log lists for removal still have all their files. If not, the
-// invalid line was the COMMIT, and rolling back would lose data.
-func (l *txnLog) untouched(fs vfs.FS, dirs []string) error {
+// checkInputsIntact is called for a log whose last line is invalid. Normally that line was torn by a crash, and the
+// transaction is rolled back. But if an SSTable that the log lists for removal has already lost files, the line was a
+// COMMIT that has since been corrupted. Rolling back would then lose data, so checkInputsIntact returns an error.
+func (l *txnLog) checkInputsIntact(fs vfs.FS, dirs []string) error {
 	var names []string
 	for _, dir := range dirs {
 		some, err := fs.List(dir)

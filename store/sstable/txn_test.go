@@ -207,7 +207,7 @@ func TestCorruptTxnLogDeletesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	if err := Recover(w.fs, dir); !errors.Is(err, ErrCorrupt) {
-		t.Fatal(fmt.Sprint("recovered from a damaged log: ", err))
+		t.Fatal(fmt.Sprint("recovered from a corrupt log: ", err))
 	}
 }
 

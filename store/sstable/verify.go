@@ -13,13 +13,13 @@ import (
 	"helenus/store/vfs"
 )
 
-// foreign lists the components that Cassandra may have written.
-var foreign = [...]Component{Data, Index, Filter, Summary, Statistics, CompressionInfo, CRC, Digest}
+// cassandraComponents lists the components that Cassandra may have written.
+var cassandraComponents = [...]Component{Data, Index, Filter, Summary, Statistics, CompressionInfo, CRC, Digest}
 
 // sumAll computes checksums from the files' current contents.
 func (t *Table) sumAll() error {
 	t.sums = checksums{}
-	for _, c := range foreign {
+	for _, c := range cassandraComponents {
 		f, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
 		if err != nil {
 			continue // required components are checked elsewhere
@@ -36,7 +36,8 @@ func (t *Table) sumAll() error {
 	return nil
 }
 
-// adopt verifies a foreign SSTable, using its own checksums and by reading every row, and then writes its Checksums.db.
+// adopt verifies an SSTable that has no Checksums.db, by checking Cassandra's own checksums and reading every row. It
+// then writes Checksums.db, so that later calls of Open need not verify the SSTable again.
 func (t *Table) adopt() error {
 	if err := t.checkDigest(); err != nil {
 		return err
@@ -83,7 +84,8 @@ func (t *Table) Verify(full bool) error {
 		return t.unreadable
 	}
 	for c, want := range t.sums {
-		if c == Statistics { // may be relabeled, and has its own checksums
+		// Relabel may have changed this file, so verify it by its internal checksums instead.
+		if c == Statistics {
 			b, err := t.statistics()
 			if err == nil {
 				_, err = decodeMeta(b, t.o.Descriptor.Version, t.layout)
@@ -216,7 +218,7 @@ func (t *Table) checkRows() error {
 		if err := p.drain(); err != nil {
 			return err
 		}
-		// +1 for the end-of-partition flag, which is only peeked.
+		// The next partition starts one byte later, because the end-of-partition flag has been peeked but not consumed.
 		next = p.w.pos + 1
 		n++
 		return nil

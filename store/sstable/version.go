@@ -18,8 +18,12 @@ const (
 
 // layout lists the features in which the format versions differ.
 type layout struct {
-	longDeletionTime bool // u32 seconds, deletions timestamp first, LIVE in one byte
-	improvedMinMax   bool // covered slice, key range, token space instead of min and max values
+	// longDeletionTime means that local deletion times are unsigned 32-bit seconds, which reach beyond 2038. It also
+	// changes the encoding of deletions; see appendDeletion.
+	longDeletionTime bool
+	// improvedMinMax means that Statistics.db stores the range of clusterings as a typed slice instead of two lists of
+	// values, and also stores the first and last key and the token space covered.
+	improvedMinMax bool
 }
 
 func (v Version) layout() (layout, error) {
@@ -32,8 +36,8 @@ func (v Version) layout() (layout, error) {
 	return layout{}, fmt.Errorf("unsupported SSTable format version %q (supported: nb, oa)", string(v))
 }
 
-// The maximum local deletion time of each version, in Unix seconds. Larger values are reserved for "no deletion" and
-// "invalid".
+// These are the largest local deletion times that each version can store, in Unix seconds. Cassandra reserves larger
+// values to mean "not deleted" and "invalid".
 const (
 	maxLocalTimeNB = math.MaxInt32 - 1
 	maxLocalTimeOA = math.MaxUint32 - 2

@@ -6,16 +6,17 @@ import (
 	"helenus/store/row"
 )
 
-// walker scans Data bytes that are being copied without re-encoding, and adds their partitions to the writer's index,
-// filter and statistics. It decodes only the clustering of each row.
+// walker parses the bytes of a Data file while an ExcerptWriter copies them, and adds their partitions to the new
+// SSTable's index, filter and statistics. It decodes only the header of each row and skips the cells. The input arrives
+// in arbitrary pieces, so an incomplete header is kept until the next piece.
 type walker struct {
 	w       *Writer
 	d       rowDecoder
 	statics bool // partitions have a static row
 
-	rest []byte // buffered input that is not yet parsed
-	pass int64  // input bytes still to skip
-	at   int64  // Data offset of the next item
+	rest   []byte // buffered input that is not yet parsed
+	toSkip int64  // input bytes still to skip
+	at     int64  // Data offset of the next item
 
 	inside   bool // within a partition
 	static   bool // its static row comes next
@@ -39,13 +40,13 @@ func (k *walker) begin(w *Writer, m *Meta) error {
 
 // feed consumes the next bytes of Data.
 func (k *walker) feed(b []byte) error {
-	if k.pass >= int64(len(b)) {
-		k.pass, k.at = k.pass-int64(len(b)), k.at+int64(len(b))
+	if k.toSkip >= int64(len(b)) {
+		k.toSkip, k.at = k.toSkip-int64(len(b)), k.at+int64(len(b))
 		return nil
 	}
-	k.at += k.pass
-	b = b[k.pass:]
-	k.pass = 0
+	k.at += k.toSkip
+	b = b[k.toSkip:]
+	k.toSkip = 0
 	if len(k.rest) > 0 {
 		k.rest = append(k.rest, b...)
 		b = k.rest
@@ -60,7 +61,7 @@ func (k *walker) feed(b []byte) error {
 		}
 		k.at += min(n, int64(len(b)))
 		if n >= int64(len(b)) {
-			k.pass = n - int64(len(b))
+			k.toSkip = n - int64(len(b))
 			b = nil
 			break
 		}
@@ -73,7 +74,8 @@ func (k *walker) feed(b []byte) error {
 	return nil
 }
 
-// restMax exceeds the size of any partition header, row header or marker.
+// restMax limits the unparsed input that a walker buffers. It is larger than any valid partition header, row header or
+// marker.
 const restMax = 16 << 20
 
 // next parses the item at the start of b and returns its size, which may exceed len(b). It returns 0 if it needs more
@@ -146,7 +148,7 @@ func (k *walker) partition(b []byte) (int64, error) {
 
 // end verifies that the input ended at a partition boundary.
 func (k *walker) end() error {
-	if k.inside || k.pass > 0 || len(k.rest) > 0 {
+	if k.inside || k.toSkip > 0 || len(k.rest) > 0 {
 		return k.w.corrupt(k.at, errShort)
 	}
 	return nil

@@ -26,9 +26,11 @@ type WriterOptions struct {
 	// DataBytes is the uncompressed size of the rows, if it is known in advance; see Limits.
 	DataBytes int64
 	Limits    Limits
-	// Bases are the minimum times in the data, as far as they are known. They affect only the file size.
+	// Bases are the smallest timestamp, local deletion time and TTL in the data, as far as they are known. Wrong values
+	// only make the file larger.
 	Bases Bases
-	// ColumnIndexBytes is the size of an index block within a partition; 0: 64 KiB.
+	// ColumnIndexBytes is the size of the blocks into which the promoted index divides a large partition. Zero means 64
+	// KiB.
 	ColumnIndexBytes int
 	Level            int32
 	RepairedAt       int64
@@ -69,7 +71,7 @@ type Writer struct {
 	keysMax    int64 // see Limits.filterKeys
 	reported   int64
 	sums       checksums
-	copied     copies
+	copied     componentCopies
 	done       bool
 	from       *Meta // the source's metadata if rows are copied; nil if they are encoded
 }
@@ -93,7 +95,7 @@ func NewWriter(o WriterOptions) (*Writer, error) {
 		}
 	}
 	o.Bases = o.Bases.orDefaults()
-	w := &Writer{o: o, layout: l, stats: newCollector(), sums: checksums{}, copied: copies{}}
+	w := &Writer{o: o, layout: l, stats: newCollector(), sums: checksums{}, copied: componentCopies{}}
 	w.rows = rowEncoder{layout: l, bases: o.Bases, table: o.Table, limits: o.Limits}
 	w.keysMax = o.Limits.filterKeys(o.Table.Options.BloomFilterFPChance)
 	w.filter.f = newFilter(min(o.Keys, w.keysMax), o.Table.Options.BloomFilterFPChance)
@@ -173,7 +175,7 @@ func (w *Writer) append(p row.Partition) error {
 		if w.data.pending, err = w.encode(w.data.pending, u, at-previous); err != nil {
 			return err
 		}
-		w.data.cut()
+		w.data.flushChunks()
 		previous, at = at, w.data.size()-start
 		w.block.add(u, at, w)
 	}
@@ -181,7 +183,7 @@ func (w *Writer) append(p row.Partition) error {
 		return err
 	}
 	w.data.pending = append(w.data.pending, flagEnd)
-	w.data.cut()
+	w.data.flushChunks()
 	w.block.end(at+1, w)
 	w.stats.endPartition(at + 1)
 	w.writeEntry(key, start, deletion)
@@ -191,7 +193,7 @@ func (w *Writer) append(p row.Partition) error {
 			File:       w.o.Descriptor,
 			Key:        w.lastKey,
 			SizeBytes:  at + 1,
-			Tombstones: w.stats.dead,
+			Tombstones: w.stats.tombstones,
 		})
 	}
 	return nil
@@ -289,7 +291,8 @@ func (w *Writer) discard() error {
 			return fmt.Errorf("sstable: remove %s: %w", w.o.Descriptor.File(c), err)
 		}
 	}
-	// Otherwise a crash after the transaction ends could bring back an incomplete SSTable.
+	// Make the removal durable. Otherwise a crash after the transaction has ended could bring back the incomplete
+	// files.
 	if err := w.o.FS.SyncDir(w.o.Dir); err != nil {
 		return fmt.Errorf("sstable: sync %s: %w", w.o.Dir, err)
 	}
@@ -306,29 +309,29 @@ func (w *Writer) finish() (*Meta, error) {
 	}
 	meta := w.meta()
 	if f := w.filter.filter(); f != nil {
-		err = w.whole(Filter, f.append(nil))
+		err = w.writeComponent(Filter, f.append(nil))
 	}
 	if err == nil {
-		err = w.whole(Summary, w.summary.encode(w.o.Table))
+		err = w.writeComponent(Summary, w.summary.encode(w.o.Table))
 	}
 	if err == nil {
-		err = w.whole(Statistics, meta.encode(w.o.Descriptor.Version, w.layout, w.o.Table.ClusteringTypes()))
+		err = w.writeComponent(Statistics, meta.encode(w.o.Descriptor.Version, w.layout, w.o.Table.ClusteringTypes()))
 	}
 	if err == nil && w.data.codec != nil {
-		err = w.whole(CompressionInfo, w.data.info.encode())
+		err = w.writeComponent(CompressionInfo, w.data.info.encode())
 	} else if err == nil {
-		err = w.whole(CRC, w.data.crcs)
+		err = w.writeComponent(CRC, w.data.crcs)
 	}
 	if err == nil {
-		err = w.whole(Digest, strconv.AppendUint(nil, uint64(w.data.digest), 10))
+		err = w.writeComponent(Digest, strconv.AppendUint(nil, uint64(w.data.digest), 10))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if err := w.whole(Checksums, w.sums.encode(w.copied)); err != nil {
+	if err := w.writeComponent(Checksums, w.sums.encode(w.copied)); err != nil {
 		return nil, err
 	}
-	if err := w.whole(TOC, w.components()); err != nil {
+	if err := w.writeComponent(TOC, w.components()); err != nil {
 		return nil, err
 	}
 	if err := w.o.FS.SyncDir(w.o.Dir); err != nil {
@@ -369,8 +372,8 @@ func (w *Writer) corrupt(offset int64, err error) error {
 	return &corruptError{w.o.Descriptor.File(Data), offset, err}
 }
 
-// whole writes a small component in one piece.
-func (w *Writer) whole(c Component, content []byte) error {
+// writeComponent writes a small component in one piece.
+func (w *Writer) writeComponent(c Component, content []byte) error {
 	if err := w.o.Limits.checkComponent(w.o.Descriptor, c, int64(len(content))); err != nil {
 		return err
 	}

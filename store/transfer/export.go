@@ -19,8 +19,8 @@ type Export struct {
 	t     *Table
 }
 
-// NewExport selects the parts of files that lie in ranges. It takes over the caller's references to files, also if it
-// fails.
+// NewExport selects the parts of the SSTables in files that lie in ranges. It takes ownership of the caller's
+// references on files, even if it fails.
 func NewExport(ctx context.Context, t *Table, files []*sstable.Table, ranges []token.Range) (*Export, error) {
 	e := &Export{t: t}
 	var kept []*sstable.Table
@@ -66,8 +66,8 @@ func (e *CorruptionError) Unwrap() error { return e.Err }
 // IsCorrupt reports whether err means that an SSTable is corrupt.
 func IsCorrupt(err error) bool { return errors.Is(err, sstable.ErrCorrupt) }
 
-// Check verifies an SSTable's checksums, which the sender otherwise does not. If it is corrupt, Check marks it as such
-// and returns a CorruptionError.
+// Check verifies the checksums of an SSTable that is being sent. Streaming itself leaves that to the receiver. If the
+// SSTable is corrupt, Check marks it as such and returns a *CorruptionError.
 func (e *Export) Check(file *ExportFile) error {
 	f := file.Table()
 	err := f.Corruption()

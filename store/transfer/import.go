@@ -24,14 +24,15 @@ type ImportOptions struct {
 	// Owned are the ranges that this node replicates. An SSTable with a partition outside them is rejected. Nil accepts
 	// all tokens.
 	Owned []token.Range
-	// From returns, for each token, the oldest write time that is accepted, in Unix seconds. Older rows may have been
-	// deleted by tombstones that are already purged. It is called after the table has stopped purging tombstones for
-	// the import. Nil accepts everything.
+	// From returns, for each token, the oldest write time that an imported SSTable may contain, in Unix seconds. An
+	// older row may have been deleted by a tombstone that the table has since purged, and importing the row would bring
+	// it back. From is called once the table has stopped purging tombstones for the duration of the import. If it is
+	// nil, all times are accepted.
 	From func() token.Times
 	// Progress is called with the size of each SSTable that was checked. It may be nil.
 	Progress func(bytes int64)
-	// Admit is called after all SSTables of a directory have been checked. It either calls ingest, which adds them to
-	// the table, or rejects them. Nil admits all.
+	// Admit is called after all SSTables of a directory have been checked. To accept them, it calls ingest, which adds
+	// them to the table. To reject them, it returns an error. If Admit is nil, they are always accepted.
 	Admit func(ingest func() error) error
 }
 
@@ -87,8 +88,9 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 	return out, nil
 }
 
-// Remove deletes an SSTable. It durably deletes lastComponents first and Data.db next, so that the remains after a
-// crash are not mistaken for a corrupt SSTable.
+// Remove deletes the files of an SSTable outside a transaction. It durably deletes lastComponents first, then Data.db,
+// and then the rest. Whatever a crash leaves behind is thus not mistaken for an SSTable that has lost its data; see
+// WasComplete.
 func Remove(fsys vfs.FS, x Location) error {
 	for _, c := range lastComponents {
 		if err := fsys.Remove(x.Dir + "/" + x.Descriptor.File(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -208,7 +210,8 @@ func (t *Table) checkImported(dir string, d sstable.Descriptor, o ImportOptions)
 		o.Progress(f.Bytes())
 	}
 	label := f.Meta().Label()
-	label.RepairedAt, label.PendingRepair = 0, [16]byte{} // another cluster's repairs say nothing about these replicas
+	// Repairs of the cluster that the SSTable comes from say nothing about this cluster's replicas.
+	label.RepairedAt, label.PendingRepair = 0, [16]byte{}
 	if !o.KeepLevel {
 		label.Level = 0
 	}
@@ -229,8 +232,8 @@ func checkAge(f *sstable.Table, from token.Times) error {
 		"TRUNCATE the table first, or add --bring-back-deleted to accept that", at(oldest), at(limit))
 }
 
-// lastComponents are written after all other components of an SSTable. Outside a transaction they are removed first, so
-// a crash never leaves them without Data.db.
+// lastComponents are the components that a writer creates last, and that Remove deletes first. If one of them exists
+// without Data.db after transaction recovery, a crash cannot be the cause.
 var lastComponents = [...]sstable.Component{sstable.Checksums, sstable.TOC}
 
 // WasComplete reports whether an SSTable without a Data.db was once complete, which means that data has been lost.

@@ -33,8 +33,8 @@ func (n *node) sector(i int64) []byte {
 	return slices.Clone(n.data[start:end])
 }
 
-// dirtied saves the content of the sectors that a write is about to change.
-func (n *node) dirtied(off, size int64) {
+// saveSectors saves the content of the sectors that a write is about to change.
+func (n *node) saveSectors(off, size int64) {
 	if size == 0 {
 		return
 	}
@@ -65,7 +65,7 @@ func (n *node) resize(size int64) {
 		n.sizes = slices.Delete(n.sizes, 0, 1)
 	}
 	if size < old {
-		n.dirtied(size, old-size)
+		n.saveSectors(size, old-size)
 		n.data = n.data[:size]
 		return
 	}
@@ -183,7 +183,8 @@ func crashedOps(pending []dirOp, r *rand.Rand) []dirOp {
 	return happened
 }
 
-// versionChooser returns the chooser for one file, with a random bias towards old or new versions.
+// versionChooser returns a function that picks one of count versions of a sector or file length, from 0 (synced) to
+// count-1 (current). Each chooser has its own random bias towards old or new versions, and is used for one file.
 func versionChooser(r *rand.Rand) func(int) int {
 	const always = 8
 	newness := r.IntN(always + 1)
@@ -199,8 +200,9 @@ func versionChooser(r *rand.Rand) func(int) int {
 	}
 }
 
-// imageLocked builds a file system from those names whose parent directories exist. It visits files in name order, so
-// that the result depends only on the chooser.
+// imageLocked builds the file system that a crash leaves, given the directory entries that survived it. It drops the
+// entries whose parent directory did not survive. chooser returns a new versionChooser for each file. Files are visited
+// in name order, so that the result is deterministic.
 func (m *Mem) imageLocked(names map[string]*node, chooser func() func(int) int) *Mem {
 	out := NewMem()
 	out.total = m.total

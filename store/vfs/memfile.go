@@ -44,7 +44,7 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 	if err := f.growLocked("write", off+int64(len(p))); err != nil {
 		return 0, err
 	}
-	f.node.dirtied(off, int64(len(p)))
+	f.node.saveSectors(off, int64(len(p)))
 	return copy(f.node.data[off:], p), nil
 }
 

@@ -13,9 +13,9 @@ import (
 )
 
 // Reserve keeps a preallocated file on each volume, so that a node with a full disk can still make the small writes
-// that it needs to start and to free space. When such a write fails for lack of space, the reserve file is shortened by
-// slightly more than the write needs, and the write is retried. If the whole file were released, whatever filled the
-// disk would consume that space, too.
+// that it needs to start and to free space. When such a write fails for lack of space, the Reserve shortens its file by
+// slightly more than the write needs, and retries the write. This is called a draw. The file is not released all at
+// once, because whatever filled the disk would consume that space too.
 type Reserve struct {
 	fs        FS
 	dirs      []string
@@ -23,7 +23,7 @@ type Reserve struct {
 	bulk      func(name string) bool
 
 	mu     lock.Mutex  // held while a reserve file is resized
-	whole  atomic.Bool // all reserve files have their full size
+	full   atomic.Bool // all reserve files have their full size
 	onDraw atomic.Pointer[func(error)]
 }
 
@@ -39,10 +39,10 @@ func NewReserve(fsys FS, dirs []string, sizeBytes int64, bulk func(name string) 
 // OnDraw sets a function that is called whenever a write uses the reserve. It must not block.
 func (r *Reserve) OnDraw(f func(error)) { r.onDraw.Store(&f) }
 
-// Refill brings the reserve to its full size, or returns why it cannot. It does no I/O if the reserve is known to be
-// whole. The directories must exist.
+// Refill restores the reserve files to their full size, or returns an error that says why it cannot. It does no I/O if
+// nothing has been drawn since the last successful call. The directories must exist.
 func (r *Reserve) Refill() error {
-	if r.whole.Load() {
+	if r.full.Load() {
 		return nil
 	}
 	r.mu.Lock()
@@ -58,7 +58,7 @@ func (r *Reserve) Refill() error {
 		errs = append(errs, err)
 	}
 	err := errors.Join(errs...)
-	r.whole.Store(err == nil)
+	r.full.Store(err == nil)
 	return err
 }
 
@@ -80,11 +80,11 @@ func (r *Reserve) refill(dir string, u Usage) error {
 		if err := f.Truncate(r.sizeBytes); err != nil {
 			return err
 		}
-	// the next write would have to draw on the reserve again
+	// Refill only if some space is left afterwards. Otherwise the next write would have to draw on the reserve again.
 	case size < r.sizeBytes && u.Free < uint64(r.sizeBytes-size+r.step()):
 		return r.shortError(dir, size)
 	}
-	// even at full size, since copying the directory may have made the file sparse
+	// Preallocate even if the file has its full size, because copying the directory may have made it a sparse file.
 	return f.Preallocate(r.sizeBytes)
 }
 
@@ -131,7 +131,7 @@ func (r *Reserve) draw(name string, needBytes, slackBytes int64) bool {
 		return false
 	}
 	size = max(0, size-release)
-	r.whole.Store(false)
+	r.full.Store(false)
 	if f.Truncate(size) != nil {
 		return false
 	}
@@ -242,7 +242,8 @@ func (f *reservedFile) Preallocate(size int64) error {
 			return err
 		}
 		if err = f.File.Preallocate(size); DiskFull(err) {
-			// a failed allocation may keep some space, which the next draw would count twice
+			// A failed allocation may keep part of the space. Release it, because the next draw expects to provide the
+			// whole size.
 			_ = f.Truncate(before)
 		}
 		return err

@@ -17,8 +17,8 @@ func ReadFile(fsys FS, name string, maxBytes int64) ([]byte, error) {
 	return ReadFileInto([]byte{}, fsys, name, maxBytes)
 }
 
-// ReadFileInto is like ReadFile, but reads into room if it has enough capacity.
-func ReadFileInto(room []byte, fsys FS, name string, maxBytes int64) ([]byte, error) {
+// ReadFileInto is like ReadFile, but reads into buf if that has enough capacity.
+func ReadFileInto(buf []byte, fsys FS, name string, maxBytes int64) ([]byte, error) {
 	f, err := fsys.OpenRead(name)
 	if err != nil {
 		return nil, err
@@ -32,7 +32,7 @@ func ReadFileInto(room []byte, fsys FS, name string, maxBytes int64) ([]byte, er
 		err := fmt.Errorf("%w: %d bytes, the limit is %d", ErrTooLarge, size, maxBytes)
 		return nil, &fs.PathError{Op: "read", Path: name, Err: err}
 	}
-	data := slices.Grow(room[:0], int(size))[:size]
+	data := slices.Grow(buf[:0], int(size))[:size]
 	if n, err := f.ReadAt(data, 0); err != nil && !(errors.Is(err, io.EOF) && int64(n) == size) {
 		return nil, err
 	}
