@@ -15,6 +15,7 @@ import (
 
 	"helenus"
 	"helenus/agent/admin"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/catalog"
 	"helenus/agent/certs"
@@ -142,6 +143,7 @@ type Agent struct {
 	coord       *coord.Coordinator
 	tables      *system.Tables
 	tracer      *tracing.Tracer
+	audit       *audit.Log
 	auth        *auth.Guard // nil if authentication is disabled
 	engine      *query.Engine
 	server      *server.Server
@@ -356,6 +358,7 @@ func (a *Agent) Close() error {
 	if a.lineage != nil {
 		errs = append(errs, a.lineage.Close())
 	}
+	errs = append(errs, a.audit.Close())
 	if a.cluster != nil {
 		errs = append(errs, a.cluster.Close())
 	}

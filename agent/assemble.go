@@ -15,6 +15,7 @@ import (
 
 	"helenus"
 	"helenus/agent/admin"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/catalog"
 	"helenus/agent/certs"
@@ -69,7 +70,7 @@ func (a *Agent) assemble(p token.Partitioner) error {
 	for _, step := range []func() error{
 		a.configure,
 		func() error { return a.openCluster(p) },
-		a.openLineage, a.consultPeers, a.openClock, a.openJobs,
+		a.openAudit, a.openLineage, a.consultPeers, a.openClock, a.openJobs,
 		func() error { return a.openStore(p) },
 		a.beginGeneration, a.openNetwork,
 		func() error { return a.openDataPath(p) },
@@ -228,6 +229,24 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		},
 	})
 	return nil
+}
+
+// openAudit starts the audit log. It does not use the disk reserve, because anybody can cause records. The dot in the
+// name of the default directory prevents a clash with a keyspace.
+func (a *Agent) openAudit() (err error) {
+	a.audit, err = audit.Open(audit.Options{
+		FS:         a.plainFS,
+		Settings:   a.cfg.Audit,
+		DefaultDir: a.dataDir() + "/audit.logs",
+		Host:       a.node.Broadcast,
+		IsRole:     func(name string) bool { return a.cluster.State().Roles.Find(name) != nil },
+		Now:        a.env.Now,
+		Log:        a.env.Log,
+	})
+	if err != nil {
+		return err
+	}
+	return a.env.Metrics.Register(a.audit.Metrics()...)
 }
 
 func (a *Agent) openClock() (err error) {

@@ -8,7 +8,11 @@
 // read the environment itself.
 package config
 
-import "time"
+import (
+	"time"
+
+	"helenus/agent/audit"
+)
 
 // Config holds every setting that Helenus implements. In fields marked "auto", zero lets the package that uses the
 // setting choose a value.
@@ -118,6 +122,7 @@ type Config struct {
 	Guardrails              Guardrails
 	Features                Features
 	Policy                  Policy
+	Audit                   audit.Settings
 	ClientTLS               ClientTLS
 	NodeTLS                 NodeTLS
 	AdminAddress            string
@@ -135,6 +140,7 @@ type Config struct {
 	CommitFailurePolicy string
 	listenInterface     string
 	rpcInterface        string
+	auditIgnored        []string // keys of audit_logging_options that are set and have no effect
 }
 
 // ClientTLS configures TLS for client connections (client_encryption_options).
@@ -285,6 +291,7 @@ func network(c *Config) []*setting {
 		class("authorizer", &c.Authorizer, AllowAllAuthorizer, CassandraAuthorizer),
 		class("network_authorizer", &c.NetworkAuthorizer, "AllowAllNetworkAuthorizer", CassandraNetworkAuthorizer),
 		cidrAuthorizer(&c.CIDR),
+		auditOptions(c),
 	}
 }
 
@@ -387,10 +394,6 @@ func refusals() []*setting {
 		only("native_transport_port_ssl", ""),
 		mapping("transparent_data_encryption_options", "chunk_length_kb cipher key_alias iv_length key_provider",
 			only("enabled", "false")),
-		mapping("audit_logging_options",
-			"logger audit_logs_dir included_keyspaces excluded_keyspaces included_categories excluded_categories "+
-				"included_users excluded_users roll_cycle block max_queue_weight max_log_size archive_command "+
-				"max_archive_retries allow_nodetool_archive_command key_value_separator", only("enabled", "false")),
 	}
 }
 

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"helenus/agent/audit"
 )
 
 // load loads a configuration from one file's text and no other source.
@@ -61,6 +63,7 @@ func TestDefaults(t *testing.T) {
 		NodeTLS:      NodeTLS{Internode: EncryptNone, TLS: TLS{KeyFile: "conf/.keystore", ClientAuth: "true"}},
 		AdminAddress: "127.0.0.1", AdminPort: 7199, MetricsPort: 9180, Metrics: true, LogLevel: "info",
 		LogFormat:     LogText,
+		Audit:         audit.DefaultSettings(),
 		Authenticator: AllowAllAuthenticator, Authorizer: AllowAllAuthorizer,
 		NetworkAuthorizer: "AllowAllNetworkAuthorizer",
 		CIDR:              CIDRAuthorizer{Class: "AllowAllCIDRAuthorizer", Mode: MonitorCIDRs},

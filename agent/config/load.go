@@ -69,6 +69,7 @@ func Load(src Sources) (*Loaded, error) {
 	l.readFlags()
 	l.decideSync()
 	l.check()
+	l.checkAudit()
 	if len(l.errs) > 0 {
 		return nil, errors.Join(l.errs...)
 	}

@@ -1,0 +1,76 @@
+package config
+
+import (
+	"slices"
+	"strings"
+
+	"helenus/agent/audit"
+)
+
+// auditOptions defines audit_logging_options. Package audit parses the values, because ctl enableauditlog sets them,
+// too.
+func auditOptions(c *Config) *setting {
+	// These keys matter only to an archive_command or to Cassandra's file formats.
+	ignore := func(key string) func(string) error {
+		return func(string) error {
+			c.auditIgnored = append(c.auditIgnored, key)
+			return nil
+		}
+	}
+	var keys []*setting
+	for _, key := range []string{"max_archive_retries", "allow_nodetool_archive_command", "key_value_separator"} {
+		keys = append(keys, auditKey(key, ignore(key)))
+	}
+	for _, key := range slices.DeleteFunc(audit.Keys(), func(key string) bool { return key == "logger" }) {
+		keys = append(keys, auditKey(key, func(text string) error { return c.Audit.Set(key, text) }))
+	}
+	logger := mapping("logger", "",
+		auditKey("class_name", func(text string) error { return c.Audit.Set("logger", text) }),
+		&setting{name: "parameters", show: func() string { return "ignored" }, set: func(v value) error {
+			if v.node.IsNull() {
+				return nil
+			}
+			return ignore("logger.parameters")("")
+		}})
+	s := mapping("audit_logging_options", "", append(keys, logger)...)
+	set := s.set
+	s.set = func(v value) error {
+		c.Audit, c.auditIgnored = audit.DefaultSettings(), nil
+		return set(v)
+	}
+	return s
+}
+
+// auditKey defines a key whose value is a single value or a list. set is called only if the key is present.
+func auditKey(name string, set func(text string) error) *setting {
+	return &setting{name: name, set: func(v value) error {
+		if v.node.IsNull() {
+			return nil
+		}
+		text, err := v.scalar()
+		if v.node.IsSequence() {
+			var texts []string
+			texts, err = v.list()
+			text = strings.Join(texts, ",")
+		}
+		if err != nil {
+			return err
+		}
+		return set(text)
+	}}
+}
+
+// checkAudit refuses what the optional audit log cannot do. While that log is disabled, this is only worth a note, so
+// that a cassandra.yaml with leftovers still loads.
+func (l *loader) checkAudit() {
+	c, from := &l.config, l.origins["audit_logging_options"].From
+	if err := c.Audit.Check(); err != nil && c.Audit.Enabled {
+		l.fail(from, "audit_logging_options: %v", err)
+	} else if err != nil {
+		l.notes = append(l.notes, from+": audit_logging_options cannot be enabled as written: "+err.Error())
+	}
+	if len(c.auditIgnored) > 0 {
+		l.notes = append(l.notes, from+": ignoring keys of audit_logging_options that do not apply to Helenus: "+
+			strings.Join(c.auditIgnored, ", "))
+	}
+}
