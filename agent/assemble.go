@@ -465,14 +465,17 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 func (a *Agent) openClientPath(p token.Partitioner) {
 	log := a.loggers.For(settings.LogCQL)
 	var authenticator server.Authenticator
-	if a.cfg.Authenticator == config.PasswordAuthenticator {
+	if a.cfg.Authenticator != config.AllowAllAuthenticator {
 		a.auth = auth.New(auth.Options{
-			State:     a.applied.State,
-			Authorize: a.cfg.Authorizer == config.CassandraAuthorizer,
-			Access:    a.access(),
-			Rand:      a.env.Rand,
-			Work:      a.env.Background,
-			HashesMax: runtime.GOMAXPROCS(0) / 4,
+			State:                  a.applied.State,
+			Authorize:              a.cfg.Authorizer == config.CassandraAuthorizer,
+			Access:                 a.access(),
+			Rand:                   a.env.Rand,
+			Work:                   a.env.Background,
+			HashesMax:              runtime.GOMAXPROCS(0) / 4,
+			Mode:                   loginMode(&a.cfg),
+			PasswordInterval:       a.cfg.PasswordUpdateInterval,
+			CertificateValidityMax: a.cfg.ClientTLS.ValidityMax,
 		})
 		authenticator = a.auth
 	}

@@ -192,6 +192,17 @@ func (a *Agent) timeouts() coord.Timeouts {
 	}
 }
 
+// loginMode returns how CQL clients log in if there is an authenticator.
+func loginMode(c *config.Config) auth.Mode {
+	switch c.Authenticator {
+	case config.MutualTLSAuthenticator:
+		return auth.Certificates
+	case config.MutualTLSOrPasswordAuthenticator:
+		return auth.CertificatesOrPasswords
+	}
+	return auth.Passwords
+}
+
 // access returns which network restrictions of roles this node enforces.
 func (a *Agent) access() (out auth.Access) {
 	if a.cfg.NetworkAuthorizer == config.CassandraNetworkAuthorizer {

@@ -171,15 +171,13 @@ func TestRolesChangeAtOnce(t *testing.T) {
 		return &proto.Request{Header: proto.Header{Op: proto.OpBatch}, Batch: []proto.BatchItem{item},
 			Params: proto.Params{Consistency: helenus.One}}
 	}
-	const lacks, gone = "User ann has no MODIFY permission on <table ks.t> or any of its parents", "ann is not permitted to log in"
+	const lacks = "User ann has no MODIFY permission on <table ks.t> or any of its parents"
 	for _, step := range []struct{ statement, want string }{
 		{"LIST ROLES", lacks},
 		{"GRANT MODIFY ON ks.t TO ann", ""},
 		{"REVOKE MODIFY ON ks.t FROM ann", lacks},
 		{"ALTER ROLE ann WITH SUPERUSER = true", ""},
-		{"ALTER ROLE ann WITH LOGIN = false", gone},
-		{"ALTER ROLE ann WITH LOGIN = true", ""},
-		{"DROP ROLE ann", gone},
+		{"ALTER ROLE ann WITH SUPERUSER = false", lacks},
 	} {
 		n.cql(step.statement)
 		for name, req := range map[string]*proto.Request{

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
@@ -89,6 +90,12 @@ func role(t testing.TB, name string) meta.CreateRole {
 	return meta.CreateRole{Name: name, Login: true, Hash: cheap(t, "of "+name)}
 }
 
+// login logs in with a SASL token and returns the name of the role.
+func (n *node) login(from netip.Addr, token []byte) (string, error) {
+	p, err := n.Login(context.Background(), from, token)
+	return p.User, err
+}
+
 var here = netip.MustParseAddr("10.0.0.1")
 
 // TestLogin checks the results and errors that clients get.
@@ -115,7 +122,7 @@ func TestLogin(t *testing.T) {
 		{"", "0100 Authentication ID must not be null"},
 		{"x", "0100 Authentication ID must not be null"},
 	} {
-		got, err := n.Login(here, []byte(c.token))
+		got, err := n.login(here, []byte(c.token))
 		if told := new(helenus.Error); errors.As(err, &told) {
 			got = fmt.Sprintf("%04x %s", int(told.Code), told.Message)
 		}
@@ -131,7 +138,7 @@ func TestPasswordCache(t *testing.T) {
 	login := func(token string, ok bool, hashes int64) {
 		t.Helper()
 		before := n.hashes.Load()
-		if _, err := n.Login(here, []byte(token)); (err == nil) != ok || n.hashes.Load()-before != hashes {
+		if _, err := n.login(here, []byte(token)); (err == nil) != ok || n.hashes.Load()-before != hashes {
 			t.Errorf("%q: %v after %d hashes, want %d", token, err, n.hashes.Load()-before, hashes)
 		}
 	}
@@ -161,7 +168,7 @@ func TestLoginFairness(t *testing.T) {
 		}
 		results := make(chan error, 100)
 		guess := func(from netip.Addr) {
-			_, err := n.Login(from, []byte("\x00ann\x00guess"))
+			_, err := n.login(from, []byte("\x00ann\x00guess"))
 			results <- err
 		}
 		for range 20 {
@@ -185,6 +192,10 @@ func TestLoginFairness(t *testing.T) {
 		close(hold)
 		<-results
 		<-results
+		time.Sleep(time.Minute) // the failures are forgotten, and the next caller removes their lanes
+		if _, err := n.login(here, []byte("\x00ann\x00of ann")); err != nil {
+			t.Fatal(err)
+		}
 		if free := n.gate.slots.TryAcquire(int64(max(1, n.opts.HashesMax))); busy != 19 || len(n.gate.lanes) != 0 ||
 			!free {
 			t.Errorf("%d were sent away, %d lanes are left, all places free: %t", busy, len(n.gate.lanes), free)
@@ -199,7 +210,7 @@ func TestConcurrentLoginsShareHash(t *testing.T) {
 		var all sync.WaitGroup
 		for range 200 {
 			all.Go(func() {
-				if _, err := n.Login(here, []byte("\x00ann\x00of ann")); err != nil {
+				if _, err := n.login(here, []byte("\x00ann\x00of ann")); err != nil {
 					t.Error(err)
 				}
 			})
@@ -229,7 +240,7 @@ func TestHashes(t *testing.T) {
 func (n *node) loginFirst(disk vfs.FS, dir string) error {
 	password, err := vfs.ReadFile(disk, dir+"/"+passwordFile, 100)
 	if err == nil {
-		_, err = n.Login(here, []byte("\x00cassandra\x00"+strings.TrimSpace(string(password))))
+		_, err = n.login(here, []byte("\x00cassandra\x00"+strings.TrimSpace(string(password))))
 	}
 	return err
 }

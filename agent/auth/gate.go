@@ -2,7 +2,9 @@ package auth
 
 import (
 	"context"
+	"maps"
 	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
@@ -10,76 +12,188 @@ import (
 
 	"helenus"
 	"helenus/internal/lock"
+	"helenus/internal/pause"
 )
 
-// gate limits concurrent password hashing, in total and to one caller per host. A host that sends many passwords
-// therefore queues behind itself and does not delay other hosts.
+// gate throttles password checks.
+//
+// A caller first passes through the lanes of its address. A lane admits one caller at a time, and only while it has not
+// used up its allowance of failures. The caller then takes one of the slots, which limit the CPU time spent on hashing.
+// A host that sends many passwords therefore queues behind itself and does not delay other hosts.
+//
+// The wait comes before the password is looked at, and a failure delays the next attempt instead of its own response.
+// So a guesser learns nothing sooner by hanging up or by opening more connections. A success costs nothing, which lets
+// a connection pool reconnect at once. It also refunds nothing, so a guesser cannot restore its allowance by logging in
+// to a role of its own.
+//
+// A lane exists only while it has callers or recent failures. Callers are limited by the number of connections. Each
+// failure is forgotten after a few seconds, and either occupied a slot or came from an address in the passwordCache,
+// whose size is limited.
 type gate struct {
-	slots *semaphore.Weighted // the total limit
+	slots *semaphore.Weighted
 
 	mu    sync.Mutex
-	lanes map[netip.Addr]*lane // guarded by mu; hosts with a waiting or admitted caller
+	lanes map[laneKey]*lane // guarded by mu
+	swept time.Time         // guarded by mu; when unused lanes were last removed
+}
+
+// laneKey says which callers share a lane.
+type laneKey struct {
+	from netip.Prefix
+	// role is set for the lane of a role that has already logged in from this address. Guesses at other roles from the
+	// same address, as behind a NAT, do not delay it.
+	role string
+	// hashing is set for the lane in which authenticated clients hash new passwords. It never has failures.
+	hashing bool
 }
 
 type lane struct {
-	slot  lock.Mutex
-	users int // guarded by gate.mu
+	key   laneKey
+	turn  lock.Mutex
+	users int       // guarded by gate.mu; callers that hold or wait for turn
+	clear time.Time // guarded by gate.mu; when all failures so far are forgotten
+}
+
+// allowance permits burst failures at once, and then one per interval.
+type allowance struct {
+	burst    int
+	interval time.Duration
+}
+
+// allowance returns the limit on a lane's failures. That of a network is several times that of an address, so that one
+// guesser cannot use it up and lock out its neighbors.
+func (k laneKey) allowance() allowance {
+	if k.from.IsValid() && !k.from.IsSingleIP() {
+		return allowance{burst: 100, interval: 250 * time.Millisecond}
+	}
+	return allowance{burst: 10, interval: 2 * time.Second}
 }
 
 // waitMax is how long a caller waits before it gets an Overloaded error.
 const waitMax = 10 * time.Second
 
-func newGate(places int) gate {
-	return gate{slots: semaphore.NewWeighted(int64(places)), lanes: make(map[netip.Addr]*lane)}
+// An IPv6 host can usually choose any address in its subnet, and often any subnet of its site.
+const (
+	subnetBits = 64
+	siteBits   = 48
+)
+
+func newGate(slots int) gate {
+	return gate{slots: semaphore.NewWeighted(int64(slots)), lanes: make(map[laneKey]*lane)}
 }
 
-// hostBits is the IPv6 prefix length that identifies a host. A host can choose the remaining bits freely.
-const hostBits = 64
+// network returns the prefix of an address with at most the given length.
+func network(a netip.Addr, bits int) netip.Prefix {
+	return netip.PrefixFrom(a, min(bits, a.BitLen())).Masked()
+}
 
-// enter waits for the host's slot and then for a global slot. The caller must call leave to release both.
-func (g *gate) enter(from netip.Addr) (leave func(), err error) {
+// loginLanes returns the lanes for a login from an address, narrowest first. All callers take lanes in that order.
+func loginLanes(from netip.Addr) []laneKey {
+	keys := []laneKey{{from: network(from, from.BitLen())}}
 	if from.Is6() {
-		from = netip.PrefixFrom(from, hostBits).Masked().Addr()
+		keys = append(keys, laneKey{from: network(from, subnetBits)}, laneKey{from: network(from, siteBits)})
 	}
-	l := g.join(from)
-	ctx, cancel := context.WithTimeout(context.Background(), waitMax)
-	defer cancel()
-	if l.slot.LockContext(ctx) != nil {
-		g.part(from, l)
-		return nil, errBusy()
+	return keys
+}
+
+// pass is what one caller holds of a gate.
+type pass struct {
+	gate  *gate
+	lanes []*lane
+	slot  bool
+}
+
+// enter waits until the caller is admitted by each of the lanes. Unless it fails, the caller must call leave.
+func (g *gate) enter(ctx context.Context, keys ...laneKey) (*pass, error) {
+	p := &pass{gate: g}
+	for _, key := range keys {
+		l := g.join(key)
+		if l.turn.LockContext(ctx) != nil {
+			g.part(l)
+			p.leave()
+			return nil, errBusy()
+		}
+		p.lanes = append(p.lanes, l)
+		if d := g.delay(l); d > 0 && !pause.For(ctx, d) {
+			p.leave()
+			return nil, errBusy()
+		}
 	}
-	if g.slots.Acquire(ctx, 1) != nil {
-		l.slot.Unlock()
-		g.part(from, l)
-		return nil, errBusy()
+	return p, nil
+}
+
+// takeSlot waits for permission to compute a hash.
+func (p *pass) takeSlot(ctx context.Context) error {
+	if p.slot = p.gate.slots.Acquire(ctx, 1) == nil; !p.slot {
+		return errBusy()
 	}
-	return func() {
-		g.slots.Release(1)
-		l.slot.Unlock()
-		g.part(from, l)
-	}, nil
+	return nil
+}
+
+// fail counts a wrong password against the caller's lanes.
+func (p *pass) fail() {
+	p.gate.mu.Lock()
+	defer p.gate.mu.Unlock()
+	now := time.Now()
+	for _, l := range p.lanes {
+		if l.clear.Before(now) {
+			l.clear = now
+		}
+		l.clear = l.clear.Add(l.key.allowance().interval)
+	}
+}
+
+func (p *pass) leave() {
+	if p.slot {
+		p.gate.slots.Release(1)
+	}
+	for _, l := range slices.Backward(p.lanes) {
+		l.turn.Unlock()
+		p.gate.part(l)
+	}
 }
 
 func errBusy() error {
-	return helenus.Errorf(helenus.CodeOverloaded, "Too many pending password checks; retry later or on another node")
+	return helenus.Errorf(helenus.CodeOverloaded,
+		"Too many failed logins from this address, or too many pending password checks; retry later")
 }
 
-func (g *gate) join(from netip.Addr) *lane {
+// delay returns how long it takes until a lane's allowance permits another failure.
+func (g *gate) delay(l *lane) time.Duration {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	l := g.lanes[from]
+	if l.clear.IsZero() {
+		return 0
+	}
+	a := l.key.allowance()
+	return time.Until(l.clear) - time.Duration(a.burst-1)*a.interval
+}
+
+func (g *gate) join(key laneKey) *lane {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	l := g.lanes[key]
 	if l == nil {
-		l = &lane{}
-		g.lanes[from] = l
+		l = &lane{key: key}
+		g.lanes[key] = l
 	}
 	l.users++
 	return l
 }
 
-func (g *gate) part(from netip.Addr, l *lane) {
+// sweepInterval is the least time between two searches for lanes whose failures have been forgotten.
+const sweepInterval = time.Second
+
+func (g *gate) part(l *lane) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if l.users--; l.users == 0 {
-		delete(g.lanes, from)
+	now := time.Now()
+	unused := func(_ laneKey, l *lane) bool { return l.users == 0 && !l.clear.After(now) }
+	if l.users--; unused(l.key, l) {
+		delete(g.lanes, l.key)
+	}
+	if now.Sub(g.swept) >= sweepInterval {
+		g.swept = now
+		maps.DeleteFunc(g.lanes, unused)
 	}
 }

@@ -1,8 +1,11 @@
 package auth
 
 import (
+	"context"
+	"crypto/x509"
 	"net/netip"
 	"sync/atomic"
+	"time"
 
 	"helenus"
 	"helenus/internal/meta"
@@ -11,6 +14,7 @@ import (
 // Options configures a Guard.
 type Options struct {
 	State func() *meta.State
+	Mode  Mode
 	// Authorize enables permission checks. Without it, any authenticated role may do everything that is not reserved
 	// for superusers.
 	Authorize bool
@@ -21,13 +25,28 @@ type Options struct {
 	Access Access
 	// HashesMax limits concurrent password checks. Values below 1 mean 1.
 	HashesMax int
+	// PasswordInterval is the least time between two changes of a role's password.
+	PasswordInterval time.Duration
+	// CertificateValidityMax, if positive, rejects client certificates that were issued for a longer period.
+	CertificateValidityMax time.Duration
 }
 
-// Guard verifies passwords and resolves the permissions of roles. It is safe for concurrent use.
+// Mode selects how CQL clients log in.
+type Mode uint8
+
+// The modes, with the names of their classes in Cassandra.
+const (
+	Passwords               Mode = iota // PasswordAuthenticator
+	Certificates                        // MutualTlsAuthenticator
+	CertificatesOrPasswords             // MutualTlsWithPasswordFallbackAuthenticator
+)
+
+// Guard authenticates clients and resolves the permissions of roles. It is safe for concurrent use.
 type Guard struct {
 	opts     Options
 	gate     gate
 	verified passwordCache
+	changes  passwordChanges
 	view     atomic.Pointer[view]
 }
 
@@ -38,37 +57,49 @@ func New(opts Options) *Guard {
 	}
 	g := &Guard{opts: opts, gate: newGate(max(1, opts.HashesMax))}
 	g.verified.init(opts.Rand)
+	g.changes.recent = make(map[passwordChange]time.Time)
 	return g
 }
 
-// Class returns the authenticator's class name, which drivers use to select their SASL mechanism.
+// Class returns the class name by which drivers select their SASL mechanism. It is the same in every mode, because only
+// clients that must send a password see it, and some drivers reject names that they do not know.
 func (g *Guard) Class() string { return "org.apache.cassandra.auth.PasswordAuthenticator" }
 
 // Authorizes reports whether permission checks are enabled.
 func (g *Guard) Authorizes() bool { return g.opts.Authorize }
 
-// Login verifies a client's SASL PLAIN token and returns its role. It may block while it waits for and computes a
-// bcrypt hash.
-func (g *Guard) Login(client netip.Addr, token []byte) (role string, err error) {
+// WantsCertificate reports whether a CQL client must log in with LoginCertificate instead of a password. cert is the
+// certificate that it presented, or nil.
+func (g *Guard) WantsCertificate(cert *x509.Certificate) bool {
+	return g.opts.Mode == Certificates || g.opts.Mode == CertificatesOrPasswords && cert != nil
+}
+
+// Login is LoginPassword for the SASL PLAIN token of a CQL client.
+func (g *Guard) Login(ctx context.Context, client netip.Addr, token []byte) (Principal, error) {
 	name, password, err := plain(token)
 	if err != nil {
-		return "", err
+		return Principal{}, err
 	}
-	r := g.opts.State().Roles.Find(name)
+	return g.LoginPassword(ctx, client, name, password)
+}
+
+// LoginPassword verifies the password of a role, regardless of Options.Mode. It fails with BadCredentials, or with
+// Overloaded if the attempt was throttled for waitMax or until ctx was done.
+func (g *Guard) LoginPassword(ctx context.Context, client netip.Addr, name, password string) (Principal, error) {
+	role := g.opts.State().Roles.Find(name)
 	var hash string
-	if r != nil {
-		hash = r.Hash
+	if role != nil {
+		hash = role.Hash
 	}
-	ok, err := g.matches(client, name, hash, password)
-	switch {
-	case err != nil:
-		return "", err
-	case !ok:
-		return "", badCredentials("Provided username %s and/or password are incorrect", name)
-	case !r.Login:
-		return "", badCredentials("%s is not permitted to log in", name)
+	ok, err := g.matches(ctx, client.Unmap().WithZone(""), name, hash, password)
+	if err != nil {
+		return Principal{}, err
 	}
-	return name, nil
+	// The password may have been changed while the attempt waited.
+	if role = g.opts.State().Roles.Find(name); !ok || role == nil || role.Hash != hash {
+		return Principal{}, badCredentials("Provided username %s and/or password are incorrect", name)
+	}
+	return admit(role)
 }
 
 func badCredentials(format string, args ...any) error {

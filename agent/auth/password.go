@@ -1,14 +1,19 @@
 package auth
 
 import (
+	"cmp"
+	"context"
 	"crypto/hmac"
 	"crypto/sha256"
+	"maps"
 	"net/netip"
 	"sync"
+	"time"
 
 	"golang.org/x/crypto/bcrypt"
 
 	"helenus"
+	"helenus/internal/meta"
 )
 
 const (
@@ -25,11 +30,16 @@ const (
 
 // Hash returns the bcrypt hash of a new password.
 func (g *Guard) Hash(client netip.Addr, password string) (hash string, err error) {
-	leave, err := g.gate.enter(client)
+	ctx, cancel := context.WithTimeout(context.Background(), waitMax)
+	defer cancel()
+	pass, err := g.gate.enter(ctx, laneKey{from: network(client, subnetBits), hashing: true})
 	if err != nil {
 		return "", err
 	}
-	defer leave()
+	defer pass.leave()
+	if err := pass.takeSlot(ctx); err != nil {
+		return "", err
+	}
 	var b []byte
 	g.opts.Work(func() { b, err = bcrypt.GenerateFromPassword(cut(password), hashCost) })
 	return string(b), err
@@ -50,27 +60,40 @@ func CheckHash(hash string) error {
 
 func cut(password string) []byte { return []byte(password)[:min(len(password), passwordBytesMax)] }
 
-// matches reports whether password matches hash. A password that matched before is found in a cache. All others go
-// through the gate, so that password guessing can neither exhaust the CPU nor starve other clients.
-func (g *Guard) matches(client netip.Addr, name, hash, password string) (ok bool, err error) {
-	proof := g.verified.proof(name, hash, password)
-	if g.verified.has(name, proof) {
-		return true, nil
+// matches reports whether password matches hash. The cache of verified passwords saves the hashing, but not the wait at
+// the gate: if a correct password were answered sooner, a guesser could take any delay to mean "wrong" and hang up.
+func (g *Guard) matches(ctx context.Context, client netip.Addr, name, hash, password string) (ok bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, waitMax)
+	defer cancel()
+	lanes := loginLanes(client)
+	if g.verified.knows(name, hash, client) {
+		lanes = []laneKey{{from: lanes[0].from, role: name}}
 	}
-	leave, err := g.gate.enter(client)
+	pass, err := g.gate.enter(ctx, lanes...)
 	if err != nil {
 		return false, err
 	}
-	defer leave()
-	if g.verified.has(name, proof) { // verified by another connection while we waited
-		return true, nil
+	defer pass.leave()
+
+	// An address from which the role has logged in need not wait for a slot, so guessers elsewhere cannot delay it.
+	// This is checked again because another connection of the same pool may have logged in meanwhile. All other
+	// addresses wait even for the cache, which keeps a guesser with many addresses to the rate of the slots.
+	proof := g.verified.proof(name, hash, password)
+	known := g.verified.knows(name, hash, client)
+	if known {
+		if g.verified.has(name, proof) {
+			return true, nil
+		}
+		pass.fail() // now, because the guess has been tested even if the wait for a slot fails
 	}
-	against := hash
-	if hash == "" {
-		against = dummyHash
+	if err := pass.takeSlot(ctx); err != nil {
+		return false, err
 	}
-	if ok = g.verify(against, password) && hash != ""; ok {
-		g.verified.add(name, proof)
+	ok = g.verified.has(name, proof) || g.verify(cmp.Or(hash, dummyHash), password) && hash != ""
+	if ok {
+		g.verified.add(name, hash, proof, client)
+	} else if !known {
+		pass.fail()
 	}
 	return ok, nil
 }
@@ -81,30 +104,42 @@ func (g *Guard) verify(hash, password string) (ok bool) {
 	return ok
 }
 
-// knownMax limits the number of cached passwords.
-const knownMax = 1 << 14
+// Limits of the passwordCache.
+const (
+	knownRolesMax = 1 << 14
+	knownHostsMax = 1 << 16 // of all roles together
+	// roleHostsMax keeps one role from taking the space of the others.
+	roleHostsMax = 1 << 12
+)
 
 // proof is an HMAC of a role's name, hash and password under a per-process key. It is cached instead of the password.
 // It is useless outside the process, and stops matching when the role's password changes.
 type proof [sha256.Size]byte
 
-// passwordCache holds the proof of the last verified password of each role.
+// passwordCache remembers the last verified password of each role, and the addresses that have presented it.
 type passwordCache struct {
 	key [sha256.Size]byte
 
-	mu     sync.Mutex
-	proofs map[string]proof // guarded by mu: by role
+	mu    sync.Mutex
+	roles map[string]knownRole // guarded by mu
+	hosts int                  // guarded by mu; the number of hosts in all roles
+}
+
+type knownRole struct {
+	hash  string
+	proof proof
+	hosts map[netip.Addr]bool
 }
 
 func (k *passwordCache) init(rand func([]byte)) {
 	rand(k.key[:])
-	k.proofs = make(map[string]proof)
+	k.roles = make(map[string]knownRole)
 }
 
 func (k *passwordCache) proof(name, hash, password string) (p proof) {
 	h := hmac.New(sha256.New, k.key[:])
-	for _, part := range []string{name, hash, password} {
-		h.Write([]byte(part))
+	for _, part := range [][]byte{[]byte(name), []byte(hash), cut(password)} {
+		h.Write(part)
 		h.Write([]byte{0}) // unambiguous: name and hash contain no zero byte
 	}
 	h.Sum(p[:0])
@@ -114,15 +149,70 @@ func (k *passwordCache) proof(name, hash, password string) (p proof) {
 func (k *passwordCache) has(name string, p proof) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	have, ok := k.proofs[name]
-	return ok && hmac.Equal(have[:], p[:])
+	r, ok := k.roles[name]
+	return ok && hmac.Equal(r.proof[:], p[:])
 }
 
-func (k *passwordCache) add(name string, p proof) {
+// knows reports whether the role has logged in from the address with the password that has this hash.
+func (k *passwordCache) knows(name, hash string, from netip.Addr) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if len(k.proofs) >= knownMax {
-		clear(k.proofs)
+	r := k.roles[name]
+	return r.hash == hash && r.hosts[from]
+}
+
+func (k *passwordCache) add(name, hash string, p proof, from netip.Addr) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	r, ok := k.roles[name]
+	if !ok && len(k.roles) >= knownRolesMax {
+		clear(k.roles)
+		k.hosts = 0
 	}
-	k.proofs[name] = p
+	k.hosts -= len(r.hosts)
+	if r.hash != hash {
+		r = knownRole{hash: hash, hosts: make(map[netip.Addr]bool)}
+	}
+	// When there is no space, an arbitrary address of the same role makes way.
+	limit := min(roleHostsMax, max(1, knownHostsMax-k.hosts))
+	for host := range r.hosts {
+		if len(r.hosts) < limit {
+			break
+		}
+		delete(r.hosts, host)
+	}
+	r.proof, r.hosts[from] = p, true
+	k.roles[name] = r
+	k.hosts += len(r.hosts)
+}
+
+// passwordChanges remembers when passwords were last changed through this node.
+type passwordChanges struct {
+	mu     sync.Mutex
+	recent map[passwordChange]time.Time // guarded by mu
+}
+
+type passwordChange struct {
+	role       string
+	generation meta.Epoch
+	// A role's changes of its own password count separately. Otherwise someone who has stolen the password could keep
+	// an administrator from replacing it.
+	own bool
+}
+
+// AllowPasswordChange counts an attempt of the role named by to change the password of role. It returns an Overloaded
+// error if the previous one was too recent. Every role may change its own password, and each change costs a hash and an
+// entry in the metadata log.
+func (g *Guard) AllowPasswordChange(role *meta.Role, by string) error {
+	c, interval, now := &g.changes, g.opts.PasswordInterval, time.Now()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.recent, func(_ passwordChange, at time.Time) bool { return now.Sub(at) >= interval })
+	key := passwordChange{role.Name, role.Generation, role.Name == by}
+	if _, ok := c.recent[key]; ok {
+		return helenus.Errorf(helenus.CodeOverloaded, "Password for role %s can only be changed every %dms.", role.Name,
+			interval.Milliseconds())
+	}
+	c.recent[key] = now
+	return nil
 }

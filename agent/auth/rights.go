@@ -11,7 +11,6 @@ import (
 type Rights struct {
 	name      string
 	roles     *meta.Roles
-	login     bool
 	superuser bool
 	member    map[string]bool // the role itself and all roles granted to it
 	granted   map[string]meta.Permissions
@@ -46,7 +45,6 @@ func rightsOf(roles *meta.Roles, name string) *Rights {
 	r := &Rights{roles: roles, member: make(map[string]bool), granted: make(map[string]meta.Permissions)}
 	for i, role := range roles.Inherited(name) {
 		if i == 0 {
-			r.login = role.Login
 			r.restrict(role)
 		}
 		r.superuser = r.superuser || role.Superuser
@@ -60,9 +58,6 @@ func rightsOf(roles *meta.Roles, name string) *Rights {
 
 // ValidFor reports whether r was derived from this version of the roles. r may be nil.
 func (r *Rights) ValidFor(roles *meta.Roles) bool { return r != nil && r.roles == roles }
-
-// Login reports whether the role may log in. LOGIN is not inherited.
-func (r *Rights) Login() bool { return r.login }
 
 // Superuser reports whether the role is a superuser, directly or by inheritance.
 func (r *Rights) Superuser() bool { return r.superuser }

@@ -1,5 +1,10 @@
 package config
 
+import (
+	"errors"
+	"fmt"
+)
+
 // CIDRAuthorizer configures how the ACCESS FROM CIDRS restrictions of roles are enforced.
 type CIDRAuthorizer struct {
 	Class      string // AllowAllCIDRAuthorizer (no checks) or CassandraCIDRAuthorizer
@@ -10,13 +15,59 @@ type CIDRAuthorizer struct {
 // MonitorCIDRs is the mode that logs logins from disallowed addresses but accepts them.
 const MonitorCIDRs = "MONITOR"
 
-// cidrAuthorizer accepts either a class with parameters or a bare class name.
 func cidrAuthorizer(c *CIDRAuthorizer) *setting {
-	s := mapping("cidr_authorizer", "",
+	return parameterized("cidr_authorizer",
 		class("class_name", &c.Class, "AllowAllCIDRAuthorizer", CassandraCIDRAuthorizer),
 		mapping("parameters", "cidr_groups_cache_refresh_interval ip_cache_max_size",
 			enum("cidr_authorizer_mode", &c.Mode, MonitorCIDRs, "ENFORCE"),
 			boolean("cidr_checks_for_superusers", &c.Superusers, "false")))
+}
+
+// authenticator defines the setting of that name. Cassandra requires the parameter that names the validator. Here it is
+// optional, since there is only one.
+func authenticator(c *Config) *setting {
+	name := class("class_name", &c.Authenticator, AllowAllAuthenticator, PasswordAuthenticator, MutualTLSAuthenticator,
+		MutualTLSOrPasswordAuthenticator)
+	s := parameterized("authenticator", name,
+		mapping("parameters", "", only("validator_class_name", "SpiffeCertificateValidator")))
+	s.fallback, s.show = name.fallback, name.show
+	// The class has no default inside the mapping, because forgetting it must not turn authentication off.
+	set, setName := s.set, name.set
+	name.fallback = ""
+	name.set = func(v value) error {
+		if v.text == "" && v.node.IsNull() {
+			c.Authenticator = ""
+			return nil
+		}
+		return setName(v)
+	}
+	s.set = func(v value) error {
+		err := set(v)
+		if err == nil && c.Authenticator == "" {
+			err = errors.New("class_name is missing")
+		}
+		return err
+	}
+	return s
+}
+
+// checkAuthenticator returns an error if the authenticator needs client certificates that the node does not ask for.
+func (c *Config) checkAuthenticator() error {
+	t := &c.ClientTLS
+	switch {
+	case c.Authenticator == MutualTLSAuthenticator && (!t.Enabled || t.ClientAuth != "true"):
+		return fmt.Errorf("%s requires client_encryption_options with enabled: true and require_client_auth: true",
+			c.Authenticator)
+	case c.Authenticator == MutualTLSOrPasswordAuthenticator && (!t.Enabled || t.ClientAuth == "false"):
+		return fmt.Errorf("%s requires client_encryption_options with enabled: true and require_client_auth: optional "+
+			"or true", c.Authenticator)
+	}
+	return nil
+}
+
+// parameterized defines a setting that is either a class with parameters or a bare class name.
+func parameterized(name string, class, parameters *setting) *setting {
+	s := mapping(name, "", class, parameters)
 	keys := s.set
 	s.set = func(v value) error {
 		if name, err := v.scalar(); err == nil && name != "" && name[0] != '{' && !v.node.IsMapping() {

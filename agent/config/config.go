@@ -32,19 +32,20 @@ type Config struct {
 	// AcceptStaleData is the confirmation code that lets a node start although its data was rolled back.
 	AcceptStaleData string
 
-	ListenAddress       string
-	BroadcastAddress    string // defaults to ListenAddress
-	RPCAddress          string
-	BroadcastRPCAddress string // defaults to RPCAddress
-	StoragePort         int
-	SSLStoragePort      int
-	NativePort          int
-	StartNative         bool
-	AllowOlderProtocols bool
-	Authenticator       string // AllowAllAuthenticator or PasswordAuthenticator
-	Authorizer          string // AllowAllAuthorizer or CassandraAuthorizer
-	NetworkAuthorizer   string // AllowAllNetworkAuthorizer or CassandraNetworkAuthorizer
-	CIDR                CIDRAuthorizer
+	ListenAddress          string
+	BroadcastAddress       string // defaults to ListenAddress
+	RPCAddress             string
+	BroadcastRPCAddress    string // defaults to RPCAddress
+	StoragePort            int
+	SSLStoragePort         int
+	NativePort             int
+	StartNative            bool
+	AllowOlderProtocols    bool
+	Authenticator          string        // one of the authenticator classes below
+	PasswordUpdateInterval time.Duration // the least time between two changes of a password
+	Authorizer             string        // AllowAllAuthorizer or CassandraAuthorizer
+	NetworkAuthorizer      string        // AllowAllNetworkAuthorizer or CassandraNetworkAuthorizer
+	CIDR                   CIDRAuthorizer
 
 	DataDirectories          []string
 	CommitLogDirectory       string
@@ -145,7 +146,8 @@ type Config struct {
 
 // ClientTLS configures TLS for client connections (client_encryption_options).
 type ClientTLS struct {
-	Enabled bool
+	Enabled     bool
+	ValidityMax time.Duration // a certificate that was issued for longer cannot log in; 0: no limit
 	TLS
 }
 
@@ -224,10 +226,13 @@ const (
 
 // The supported authenticator and authorizer classes.
 const (
-	AllowAllAuthenticator = "AllowAllAuthenticator"
-	PasswordAuthenticator = "PasswordAuthenticator"
-	AllowAllAuthorizer    = "AllowAllAuthorizer"
-	CassandraAuthorizer   = "CassandraAuthorizer"
+	AllowAllAuthenticator            = "AllowAllAuthenticator"
+	PasswordAuthenticator            = "PasswordAuthenticator"
+	MutualTLSAuthenticator           = "MutualTlsAuthenticator"
+	MutualTLSOrPasswordAuthenticator = "MutualTlsWithPasswordFallbackAuthenticator"
+
+	AllowAllAuthorizer  = "AllowAllAuthorizer"
+	CassandraAuthorizer = "CassandraAuthorizer"
 
 	CassandraNetworkAuthorizer = "CassandraNetworkAuthorizer"
 	CassandraCIDRAuthorizer    = "CassandraCIDRAuthorizer"
@@ -287,7 +292,8 @@ func network(c *Config) []*setting {
 		number("metrics_port", &c.MetricsPort, "9180", 0, 65535),
 		enum("log_level", &c.LogLevel, "info", "debug", "warn", "error"),
 		enum("log_format", &c.LogFormat, LogText, LogJSON),
-		class("authenticator", &c.Authenticator, AllowAllAuthenticator, PasswordAuthenticator),
+		authenticator(c),
+		duration("role_password_update_min_interval", &c.PasswordUpdateInterval, "5s"),
 		class("authorizer", &c.Authorizer, AllowAllAuthorizer, CassandraAuthorizer),
 		class("network_authorizer", &c.NetworkAuthorizer, "AllowAllNetworkAuthorizer", CassandraNetworkAuthorizer),
 		cidrAuthorizer(&c.CIDR),
@@ -398,19 +404,19 @@ func refusals() []*setting {
 }
 
 // tlsIgnored lists the TLS keys that are specific to Java and are ignored.
-const tlsIgnored = "algorithm store_type protocol " +
-	"max_certificate_validity_period certificate_validity_warn_threshold"
+const tlsIgnored = "algorithm store_type protocol certificate_validity_warn_threshold"
 
 func clientTLS(t *ClientTLS) *setting {
 	return mapping("client_encryption_options", tlsIgnored, append(tlsKeys(&t.TLS),
 		boolean("enabled", &t.Enabled, "false"),
+		duration("max_certificate_validity_period", &t.ValidityMax, "0m"),
 		enum("require_client_auth", &t.ClientAuth, "false", "optional", "true"))...)
 }
 
 // nodeTLS ignores the key "enabled": as in Cassandra, internode_encryption turns encryption on.
 func nodeTLS(t *NodeTLS) *setting {
 	return mapping("server_encryption_options",
-		"enabled legacy_ssl_storage_port_enabled enable_legacy_ssl_storage_port "+
+		"enabled legacy_ssl_storage_port_enabled enable_legacy_ssl_storage_port max_certificate_validity_period "+
 			tlsIgnored, append(tlsKeys(&t.TLS),
 			enum("internode_encryption", &t.Internode, EncryptNone, EncryptRacks, EncryptDCs, EncryptAll),
 			boolean("require_endpoint_verification", &t.VerifyHost, "false"),

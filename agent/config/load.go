@@ -249,6 +249,9 @@ func (l *loader) check() {
 	if a, err := netip.ParseAddr(c.AdminAddress); c.AdminAddress != "localhost" && (err != nil || !a.IsLoopback()) {
 		l.fail(from("admin_address"), "admin_address %s is not a loopback address", c.AdminAddress)
 	}
+	if err := c.checkAuthenticator(); err != nil {
+		l.fail(from("authenticator"), "%v", err)
+	}
 	if c.Authorizer != AllowAllAuthorizer && c.Authenticator == AllowAllAuthenticator {
 		l.fail(from("authorizer"), "%s can't be used with %s; set authenticator to PasswordAuthenticator", c.Authorizer,
 			c.Authenticator)

@@ -1,7 +1,9 @@
 package query
 
 import (
+	"crypto/x509"
 	"fmt"
+	"net/url"
 	"testing"
 
 	"helenus"
@@ -128,6 +130,7 @@ func hotPath(t testing.TB, authorize bool, text string, values ...Value) func() 
 func logIn(t testing.TB, n *node, s *Session) {
 	for _, c := range []meta.Change{
 		meta.CreateRole{Name: "writers"}, meta.CreateRole{Name: "ann", Login: true},
+		meta.AddIdentity{Identity: "spiffe://test/ann", Role: "ann"},
 		meta.GrantRole{Role: "writers", To: "ann"},
 		meta.GrantPermissions{Role: "writers", Resource: meta.TableResource("q", "t"),
 			Permissions: meta.MaySelect | meta.MayModify},
@@ -137,7 +140,12 @@ func logIn(t testing.TB, n *node, s *Session) {
 		}
 	}
 	n.engine.opts.Auth = auth.New(auth.Options{State: n.meta.State, Authorize: true, Rand: n.engine.opts.Rand})
-	s.User = "ann"
+	var err error
+	s.Principal, err = n.engine.opts.Auth.LoginCertificate(
+		&x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "test", Path: "/ann"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
 }
 
 var hotValues = []Value{{Bytes: []byte("key")}, {Bytes: types.AppendInt(nil, 1)}, {Bytes: []byte("value")},

@@ -107,7 +107,8 @@ func (c *compiler) plan(tree parse.Statement) (statement, error) {
 		return c.planTruncate(s)
 	case *parse.Describe:
 		return c.planDescribe(s)
-	case *parse.Role, *parse.DropRole, *parse.GrantRole, *parse.ListRoles, *parse.GrantPermission,
+	case *parse.AddIdentity, *parse.DropIdentity, *parse.Role, *parse.DropRole, *parse.GrantRole, *parse.ListRoles,
+		*parse.GrantPermission,
 		*parse.ListPermissions:
 		planned, err := roles.Plan(&c.Compiler, tree)
 		return roleStatement{planned}, err

@@ -16,7 +16,7 @@ func (x *execution) rights() *auth.Rights {
 	s := x.req.Session
 	if !s.rights.ValidFor(x.state.Roles) {
 		s.rights = x.engine.opts.Auth.Rights(x.state.Roles, s.User)
-		s.refused = x.engine.opts.Auth.Access(s.rights, s.Client.Addr())
+		s.refused = x.engine.opts.Auth.Check(x.state.Roles, s.Principal, s.Client.Addr())
 	}
 	return s.rights
 }
@@ -31,13 +31,14 @@ func (x *execution) checkLoginAndPermissions(s statement) error {
 		return anonymous()
 	case g == nil:
 		return nil
-	case !x.rights().Login(): // LOGIN was revoked after the session began
-		return unauthorized("%s is not permitted to log in", x.req.Session.User)
+	}
+	rights := x.rights() // also updates Session.refused
+	switch {
 	case x.req.Session.refused != nil:
 		return x.req.Session.refused
 	case g.Authorizes():
 		return x.checkPermissions(s)
-	case showsHashes(s) && !x.rights().Superuser():
+	case showsHashes(s) && !rights.Superuser():
 		return x.errNoPermission(meta.MaySelect, meta.TableResource("system_auth", "roles"))
 	}
 	return nil

@@ -16,12 +16,13 @@ type Session struct {
 	Client   netip.AddrPort
 	Version  int // native protocol version: 4 or 5
 	Keyspace string
-	User     string // empty without authentication
+	// Principal is the login of the connection. It is zero without authentication.
+	auth.Principal
 	// Closed is set when the connection has ended. Long reads then stop.
 	Closed atomic.Bool
 
 	rights  *auth.Rights // cached permissions of User; replaced when out of date
-	refused error        // why User may not connect from this address, or nil
+	refused error        // why the session may run no more statements, or nil
 }
 
 // Verb is what a request asks for.

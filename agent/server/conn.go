@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/auth"
 	"helenus/agent/query"
 	"helenus/internal/assert"
 	"helenus/internal/cql/proto"
@@ -27,7 +28,7 @@ import (
 type conn struct {
 	server          *Server
 	host            *host
-	stopping        <-chan struct{} // closed when the server stops
+	running         context.Context // done when the server stops
 	nc              net.Conn
 	decoder         proto.Decoder
 	request         proto.Request // reused for control messages
@@ -49,13 +50,14 @@ type conn struct {
 	waited func(busy time.Duration) time.Duration
 
 	driver    atomic.Pointer[proto.Startup]
-	keyspace  atomic.Pointer[string] // copy of the session's keyspace, for Clients
-	user      atomic.Pointer[string] // copy of the session's role, for Clients
-	events    atomic.Uint32          // eventBits
-	count     atomic.Uint64          // requests, as of the last flush
-	activity  atomic.Uint64          // incremented on every socket read and write
-	partial   atomic.Bool            // the reader waits for the rest of a request
-	oversized atomic.Bool            // the read buffers are larger than restBytes
+	keyspace  atomic.Pointer[string]         // copy of the session's keyspace, for Clients
+	user      atomic.Pointer[auth.Principal] // copy of the session's login
+	revoked   atomic.Bool                    // that login is no longer valid, and the connection is being closed
+	events    atomic.Uint32                  // eventBits
+	count     atomic.Uint64                  // requests, as of the last flush
+	activity  atomic.Uint64                  // incremented on every socket read and write
+	partial   atomic.Bool                    // the reader waits for the rest of a request
+	oversized atomic.Bool                    // the read buffers are larger than restBytes
 
 	mu        sync.Mutex // guards what follows
 	cond      *sync.Cond // only the reader waits on this
@@ -96,6 +98,7 @@ const (
 func newConn(s *Server, nc net.Conn) *conn {
 	c := &conn{
 		server:  s,
+		running: context.Background(),
 		host:    new(host),
 		nc:      nc,
 		out:     proto.NewWriter(),
@@ -126,7 +129,7 @@ func (c *conn) describe() Client {
 		d.Keyspace = *ks
 	}
 	if user := c.user.Load(); user != nil {
-		d.User = *user
+		d.User = user.User
 	}
 	return d
 }

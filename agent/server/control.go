@@ -44,7 +44,9 @@ func (c *conn) startup(e proto.Envelope, q *proto.Request) {
 	}
 	c.driver.Store(&s)
 	c.throwOnOverload = s.ThrowOnOverload
-	c.welcome(e)
+	if !c.welcome(e) {
+		return
+	}
 	c.mu.Lock()
 	c.out.SetFraming(s.Framing(e.Version))
 	c.out.SetCompression(s.Compression)
@@ -72,7 +74,7 @@ func (c *conn) register(e proto.Envelope, q *proto.Request) {
 // tracedTextMax limits the statement text stored in a trace, in bytes. Statements can contain large literals.
 const tracedTextMax = 4 << 10
 
-// tracedText truncates a statement and masks its passwords, since other roles can read traces.
+// tracedText truncates a statement and masks its passwords, since administrators can read all traces.
 func tracedText[T string | []byte](text T) string {
 	return parse.HidePassword(strings.ToValidUTF8(string(text[:min(len(text), tracedTextMax)]), ""))
 }

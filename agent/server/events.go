@@ -34,7 +34,7 @@ func eventBitOf(t proto.EventType) (eventBits, bool) {
 }
 
 // watch compares each new view of the cluster with the previous one and pushes the differences as events to the
-// registered connections.
+// registered connections. It also ends the connections of dropped roles.
 func (s *Server) watch(ctx context.Context) {
 	seen := s.clusterView()
 	for {
@@ -44,6 +44,9 @@ func (s *Server) watch(ctx context.Context) {
 			peers = s.opts.Peers.Changed()
 		}
 		now := s.clusterView()
+		if now.state.Roles != seen.state.Roles {
+			s.endRevoked(ctx)
+		}
 		for _, e := range ddl.Diff(seen.state.Schema, now.state.Schema) {
 			s.push(schemaEvents, &proto.Event{Type: proto.EventSchema,
 				Schema: proto.SchemaChange{

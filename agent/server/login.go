@@ -1,34 +1,52 @@
 package server
 
 import (
+	"context"
+	"crypto/x509"
 	"errors"
 	"net/netip"
+	"time"
 
 	"helenus"
+	"helenus/agent/auth"
 	"helenus/internal/cql/proto"
+	"helenus/internal/pause"
 )
 
 // Authenticator authenticates clients.
 type Authenticator interface {
 	// Class returns the class name that drivers use to select their SASL mechanism.
 	Class() string
-	// Login verifies the token of an AUTH_RESPONSE and returns the role. It may block, since the client cannot send
-	// other requests yet.
-	Login(client netip.Addr, token []byte) (role string, err error)
+	// WantsCertificate reports whether a client with this certificate, which may be nil, logs in with LoginCertificate.
+	WantsCertificate(*x509.Certificate) bool
+	LoginCertificate(*x509.Certificate) (auth.Principal, error)
+	// Login verifies the token of an AUTH_RESPONSE. It may block, since the client cannot send other requests yet.
+	Login(ctx context.Context, client netip.Addr, token []byte) (auth.Principal, error)
+	// Valid reports whether an earlier login is still valid.
+	Valid(auth.Principal) bool
 }
 
 // preAuthFrameMax limits the frame size until STARTUP and authentication are complete.
 const preAuthFrameMax = 64 << 10
 
-// welcome responds to a valid STARTUP with READY, or with AUTHENTICATE if a login is required.
-func (c *conn) welcome(e proto.Envelope) {
+// welcome responds to a valid STARTUP with READY, or with AUTHENTICATE if a password is required. As in Cassandra 6, a
+// client that logs in with its certificate gets READY, so its driver needs no credentials. welcome returns false if it
+// has rejected the certificate.
+func (c *conn) welcome(e proto.Envelope) bool {
 	if a := c.server.opts.Auth; a != nil {
-		c.unauthenticated = true
-		c.respond(e.Version, e.Stream, proto.OpAuthenticate, proto.AppendAuthenticate(nil, a.Class()))
-		return
+		cert := peerCertificate(c.nc)
+		if !a.WantsCertificate(cert) {
+			c.unauthenticated = true
+			c.respond(e.Version, e.Stream, proto.OpAuthenticate, proto.AppendAuthenticate(nil, a.Class()))
+			return true
+		}
+		if p, err := a.LoginCertificate(cert); !c.finishLogin(e, p, err) {
+			return false
+		}
 	}
 	c.decoder.FrameSizeMax = c.server.opts.FrameBytesMax
 	c.respond(e.Version, e.Stream, proto.OpReady, nil)
+	return true
 }
 
 // login handles an AUTH_RESPONSE. As in Cassandra, a client may retry on the same connection after a failure; forcing
@@ -39,7 +57,23 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 			"Unexpected message AUTH_RESPONSE, this connection needs no authentication"))
 		return
 	}
-	role, err := c.server.opts.Auth.Login(c.session.Client.Addr(), q.Token)
+	if p, err := c.server.opts.Auth.Login(c.running, c.session.Client.Addr(), q.Token); !c.finishLogin(e, p, err) {
+		return
+	}
+	c.decoder.FrameSizeMax = c.server.opts.FrameBytesMax
+	c.respond(e.Version, e.Stream, proto.OpAuthSuccess, proto.AppendToken(nil, nil))
+}
+
+// finishLogin takes the outcome of a login and reports whether it succeeded. If not, it has responded to the client.
+func (c *conn) finishLogin(e proto.Envelope, p auth.Principal, err error) bool {
+	if err == nil {
+		// Publish the login before checking it again, so that either this check or endRevoked sees a concurrent change.
+		c.user.Store(&p)
+		if !c.server.opts.Auth.Valid(p) {
+			c.user.Store(nil)
+			err = helenus.Errorf(helenus.CodeBadCredentials, "%s is not permitted to log in", p.User)
+		}
+	}
 	if err != nil {
 		var told *helenus.Error
 		if !errors.As(err, &told) {
@@ -47,10 +81,32 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 			told = helenus.Errorf(helenus.CodeServer, "internal error while verifying the password")
 		}
 		c.respondError(e.Version, e.Stream, told)
-		return
+		return false
 	}
-	c.session.User, c.unauthenticated = role, false
-	c.user.Store(&role)
-	c.decoder.FrameSizeMax = c.server.opts.FrameBytesMax
-	c.respond(e.Version, e.Stream, proto.OpAuthSuccess, proto.AppendToken(nil, nil))
+	c.session.Principal, c.unauthenticated = p, false
+	return true
+}
+
+// revokedGrace is how long a connection whose login was revoked may stay open to receive its outstanding responses. One
+// of them may be the response to the statement that revoked it.
+const revokedGrace = time.Second
+
+// endRevoked closes the connections whose login is no longer valid. The engine already refuses their requests.
+func (s *Server) endRevoked(ctx context.Context) {
+	for _, c := range s.all() {
+		p := c.user.Load()
+		if p == nil || s.opts.Auth.Valid(*p) || c.revoked.Swap(true) {
+			continue
+		}
+		s.opts.Log.Info("closing client connection: its role or identity was dropped, or its role lost LOGIN",
+			"client", c.session.Client, "role", p.User)
+		s.run.Go(func() {
+			defer c.close()
+			for end := time.Now().Add(revokedGrace); !c.isIdle() && time.Now().Before(end); {
+				if !pause.For(ctx, drainPoll) {
+					return
+				}
+			}
+		})
+	}
 }

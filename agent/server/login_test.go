@@ -3,6 +3,7 @@ package server
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"net/netip"
 	"strings"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/auth"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 )
@@ -20,14 +22,20 @@ type fakeAuth struct{}
 
 func (fakeAuth) Class() string { return "org.apache.cassandra.auth.PasswordAuthenticator" }
 
-func (fakeAuth) Login(_ netip.Addr, token []byte) (string, error) {
+func (fakeAuth) WantsCertificate(*x509.Certificate) bool { return false }
+
+func (fakeAuth) LoginCertificate(*x509.Certificate) (auth.Principal, error) { panic("not wanted") }
+
+func (fakeAuth) Valid(auth.Principal) bool { return true }
+
+func (fakeAuth) Login(_ context.Context, _ netip.Addr, token []byte) (auth.Principal, error) {
 	switch {
 	case bytes.HasSuffix(token, []byte("word")):
-		return "ann", nil
+		return auth.Principal{User: "ann"}, nil
 	case len(token) == 0:
-		return "", errors.New("a secret of the house")
+		return auth.Principal{}, errors.New("a secret of the house")
 	}
-	return "", helenus.Errorf(helenus.CodeBadCredentials, "no")
+	return auth.Principal{}, helenus.Errorf(helenus.CodeBadCredentials, "no")
 }
 
 func withAuth(o *Options) { o.Auth = fakeAuth{} }

@@ -110,7 +110,7 @@ func (c *conn) wait(enter func() bool) bool {
 		timer := time.NewTimer(pause.Backoff{Min: holdMin, Max: holdMax}.Delay(try))
 		select {
 		case <-timer.C:
-		case <-c.stopping:
+		case <-c.running.Done():
 			timer.Stop()
 			return false
 		}

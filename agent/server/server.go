@@ -184,7 +184,7 @@ func (s *Server) accept(ctx context.Context, nc net.Conn) {
 	nc, waited := timeArrivals(nc)
 	c := newConn(s, s.secure(nc))
 	c.waited = waited
-	c.stopping, c.decoder.AtRest = ctx.Done(), restBytes
+	c.running, c.decoder.AtRest = ctx, restBytes
 	if !s.add(c) {
 		s.stats.Refused.Add(1)
 		_ = nc.Close() // nothing has been sent on it

@@ -2,6 +2,7 @@ package server
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"io"
 	"net"
 	"strings"
@@ -75,18 +76,34 @@ func (m *maybeTLS) CloseWrite() error {
 	return net.ErrClosed
 }
 
-// tlsInfo returns the TLS version and cipher suite under their Java names. Call it only after the client has sent a
-// message; before that, the handshake may hold the TLS connection's lock.
-func tlsInfo(nc net.Conn) (version, cipher string) {
+// tlsState returns the state of a connection's TLS session, or false if it is not encrypted. Call it only after the
+// client has sent a message; before that, the handshake may hold the TLS connection's lock.
+func tlsState(nc net.Conn) (tls.ConnectionState, bool) {
 	if m, ok := nc.(*maybeTLS); ok {
 		if c := m.chosen.Load(); c != nil {
 			nc = *c
 		}
 	}
-	t, ok := nc.(*tls.Conn)
+	if t, ok := nc.(*tls.Conn); ok {
+		return t.ConnectionState(), true
+	}
+	return tls.ConnectionState{}, false
+}
+
+// tlsInfo returns the TLS version and cipher suite under their Java names; see tlsState.
+func tlsInfo(nc net.Conn) (version, cipher string) {
+	state, ok := tlsState(nc)
 	if !ok {
 		return "", ""
 	}
-	state := t.ConnectionState()
 	return strings.Replace(tls.VersionName(state.Version), " ", "v", 1), tls.CipherSuiteName(state.CipherSuite)
+}
+
+// peerCertificate returns the client's certificate, or nil if it presented none; see tlsState. Options.TLS must verify
+// every certificate that it asks for.
+func peerCertificate(nc net.Conn) *x509.Certificate {
+	if state, _ := tlsState(nc); len(state.PeerCertificates) > 0 {
+		return state.PeerCertificates[0]
+	}
+	return nil
 }

@@ -19,6 +19,15 @@ func (t *Tables) roles() (out []Record) {
 	return out
 }
 
+func (t *Tables) identities() (out []Record) {
+	roles := t.env.State().Roles
+	for _, name := range roles.Identities() {
+		id, _ := roles.Identity(name)
+		out = append(out, Record{"identity": name, "role": id.Role})
+	}
+	return out
+}
+
 func (t *Tables) roleMembers() (out []Record) {
 	for _, r := range t.env.State().Roles.Sorted() {
 		for _, above := range r.MemberOf {

@@ -82,7 +82,7 @@ func NewTables(env Env) *Tables {
 		"system_auth.role_permissions":               t.rolePermissions,
 		"system_auth.resource_role_permissons_index": t.resourceRoles, //nolint:misspell // Cassandra's own spelling
 		"system_auth.network_permissions":            t.roleDatacenters,
-		"system_auth.identity_to_role":               none,
+		"system_auth.identity_to_role":               t.identities,
 		"system_auth.cidr_groups":                    t.cidrGroups,
 		"system_auth.cidr_permissions":               t.roleGroups,
 	} {
@@ -111,8 +111,6 @@ func (t *Tables) Register(views map[string]func() []Record) {
 		t.sources[name], t.owned[tableID(keyspace, table)] = rows, true
 	}
 }
-
-func none() []Record { return nil }
 
 // Owns reports whether a table is served by this package rather than the store. System table IDs never change, so it
 // does not consult the schema.

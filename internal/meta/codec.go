@@ -30,6 +30,7 @@ var changeTypes = func() map[string]reflect.Type {
 		BeginReplication{}, ChangeReplicas{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
 		CreateRole{}, AlterRole{}, DropRole{}, GrantRole{}, GrantPermissions{}, SetCIDRGroup{},
+		AddIdentity{}, DropIdentity{}, InitPagingKey{},
 		ddl.CreateKeyspace{}, ddl.AlterKeyspace{}, ddl.DropKeyspace{}, ddl.Annotate{},
 		ddl.CreateTable{}, ddl.CopyTable{}, ddl.DropTable{}, ddl.AlterTableOptions{}, ddl.DropCompactStorage{},
 		ddl.AddColumns{}, ddl.DropColumns{}, ddl.RenameColumns{}, ddl.AlterColumn{},
@@ -89,6 +90,7 @@ type encodedState struct {
 	Keyspaces       map[string]*schema.Keyspace // without the local ones
 	RoleList        []*Role                     // sorted by name
 	CIDRGroups      map[string][]netip.Prefix
+	Identities      map[string]Identity `cbor:",omitzero"`
 	Repaired        []encodedWatermark
 	// RepairTimes holds each distinct token.Times once. They are large, and most tables have the same.
 	RepairTimes [][]token.Step
@@ -110,6 +112,9 @@ func EncodeState(dst []byte, s *State) []byte {
 	}
 	if s.Roles != nil && len(s.Roles.groups) > 0 {
 		e.CIDRGroups = s.Roles.groups
+	}
+	if s.Roles != nil && len(s.Roles.identities) > 0 {
+		e.Identities = s.Roles.identities
 	}
 	index := func(times token.Times) uint32 {
 		i := slices.IndexFunc(e.RepairTimes, func(steps []token.Step) bool { return slices.Equal(steps, times.Steps) })
@@ -159,6 +164,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	if len(e.RoleList)+len(e.CIDRGroups) > 0 {
 		s.Roles = s.Roles.clone()
 		maps.Copy(s.Roles.groups, e.CIDRGroups)
+		maps.Copy(s.Roles.identities, e.Identities)
 		for _, role := range e.RoleList {
 			s.Roles.byName[role.Name] = role
 		}

@@ -57,6 +57,7 @@ func everyChange(t testing.TB) []Change {
 		CreateRole{"r", true, true, true, true, hash, []string{"dc"}, []string{"g"}},
 		AlterRole{"r", true, &yes, &no, &hash, &Allowlist{}, &Allowlist{[]string{"g", "h"}}}, AlterRole{Name: "r"},
 		DropRole{"r", true},
+		AddIdentity{"spiffe://a/b", "r", true}, DropIdentity{"spiffe://a/b", true, &hash}, InitPagingKey{PagingKey{1}},
 		GrantRole{"r", "s", true}, GrantPermissions{"r", TableResource("ks", "t"), MaySelect | MaySelectMasked, true},
 		Creation{"r", DropRole{"s", true}},
 		Join{Node{HostID: helenus.HostID{3}, Broadcast: at, Listen: at, Native: at, Datacenter: "dc", Rack: "r",
@@ -245,6 +246,7 @@ func roledState(t testing.TB) *State {
 	for _, c := range []Change{
 		CreateRole{Name: "root", Superuser: true, Login: true, Hash: "$2a$10$x"}, CreateRole{Name: "readers"},
 		Creation{"root", CreateRole{Name: "ann", Login: true}}, GrantRole{Role: "readers", To: "ann"},
+		AddIdentity{Identity: "spiffe://shop/ann", Role: "ann"}, InitPagingKey{PagingKey{1}},
 		GrantPermissions{Role: "readers", Resource: KeyspaceResource("ks"), Permissions: MaySelect},
 		GrantPermissions{Role: "readers", Resource: TableResource("ks", "t"), Permissions: MaySelect | MayModify},
 	} {

@@ -23,6 +23,9 @@ type Role struct {
 	// Both are sorted; empty means no restriction.
 	Datacenters []string
 	Groups      []string
+	// Generation is the epoch at which the role was created or last lost LOGIN. A login is valid for one generation, so
+	// a node ends a connection even if it never sees the epochs in which the role was missing.
+	Generation Epoch `cbor:",omitzero"`
 }
 
 // Grant is the permissions of a role on one resource, without those that it inherits.
@@ -31,11 +34,12 @@ type Grant struct {
 	Permissions Permissions // never empty
 }
 
-// Roles holds all roles and CIDR groups. It is immutable and every change creates a new value, so caches can compare
-// the pointer. A nil *Roles is empty.
+// Roles holds all roles, certificate identities and CIDR groups. It is immutable and every change creates a new value,
+// so caches can compare the pointer. A nil *Roles is empty.
 type Roles struct {
-	byName map[string]*Role
-	groups map[string][]netip.Prefix // each sorted, and not empty
+	byName     map[string]*Role
+	groups     map[string][]netip.Prefix // each sorted, and not empty
+	identities map[string]Identity
 }
 
 // Find returns a role, or nil if there is none of that name.
@@ -101,10 +105,11 @@ func (r *Role) withPermissions(on Resource, p Permissions) *Role {
 
 // clone returns a copy that may be modified until it is published.
 func (r *Roles) clone() *Roles {
-	c := &Roles{make(map[string]*Role), make(map[string][]netip.Prefix)}
+	c := &Roles{make(map[string]*Role), make(map[string][]netip.Prefix), make(map[string]Identity)}
 	if r != nil {
 		maps.Copy(c.byName, r.byName)
 		maps.Copy(c.groups, r.groups)
+		maps.Copy(c.identities, r.identities)
 	}
 	return c
 }
@@ -236,7 +241,7 @@ func (c CreateRole) apply(s *State) (*State, error) {
 		return nil, helenus.Invalid("%s already exists", c.Name)
 	}
 	return s.withRole(&Role{Name: c.Name, Superuser: c.Superuser, Login: c.Login, Hash: c.Hash,
-		Datacenters: sorted(c.Datacenters), Groups: sorted(c.Groups)}), nil
+		Datacenters: sorted(c.Datacenters), Groups: sorted(c.Groups), Generation: s.Epoch + 1}), nil
 }
 
 func (c AlterRole) apply(s *State) (*State, error) {
@@ -253,6 +258,9 @@ func (c AlterRole) apply(s *State) (*State, error) {
 	}
 	if c.Login != nil {
 		role.Login = *c.Login
+	}
+	if old.Login && !role.Login {
+		role.Generation = s.Epoch + 1
 	}
 	if c.Hash != nil {
 		role.Hash = *c.Hash
@@ -285,6 +293,7 @@ func (c DropRole) apply(s *State) (*State, error) {
 	n := s.clone()
 	n.Roles = s.Roles.clone()
 	delete(n.Roles.byName, c.Name)
+	maps.DeleteFunc(n.Roles.identities, func(_ string, id Identity) bool { return id.Role == c.Name })
 	for name, role := range n.Roles.byName {
 		if i := slices.Index(role.MemberOf, c.Name); i >= 0 {
 			member := *role

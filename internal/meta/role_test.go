@@ -46,9 +46,19 @@ func TestRoles(t *testing.T) {
 				"data/ks/t SELECT MODIFY"},
 		{ddl.DropTable{Keyspace: "ks", Name: "t", IfExists: false},
 			"ann(login) in readers on data/system_views/of_another_build SELECT | readers(login $2a$10$y)"},
+		{AddIdentity{Identity: "x", Role: "bob"}, "Can not add identity for non-existent role 'bob'"},
+		{AddIdentity{Role: "ann"}, "An identity must have between 1 and 2048 bytes"},
+		{AddIdentity{Identity: "spiffe://shop/ann", Role: "root"}, "spiffe://shop/ann already exists"},
+		{AddIdentity{Identity: "spiffe://shop/ann", Role: "root", IfNotExists: true}, "nothing"},
+		{DropIdentity{Identity: "x"}, "identity 'x' doesn't exist"},
+		{DropIdentity{Identity: "x", IfExists: true}, "nothing"},
+		{DropIdentity{Identity: "spiffe://shop/ann", Role: new(string)},
+			"identity 'spiffe://shop/ann' was changed concurrently; retry the statement"},
+		{InitPagingKey{PagingKey{2}}, "nothing"},
 		{DropRole{Name: "bob"}, "bob doesn't exist"},
 		{DropRole{Name: "readers"}, "ann(login) on data/system_views/of_another_build SELECT"},
 		{DropRole{Name: "ann"}, ""},
+		{DropIdentity{Identity: "spiffe://shop/ann"}, "identity 'spiffe://shop/ann' doesn't exist"},
 	} {
 		next, err := Apply(s, throughCodecTB(t, c.change))
 		var told *helenus.Error

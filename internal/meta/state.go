@@ -95,6 +95,8 @@ type State struct {
 	// ContentEpoch is the epoch of the last change of schema, replicas or roles, or of the last TRUNCATE.
 	ContentEpoch Epoch
 	Recoveries   []Recovery // oldest first
+	// PagingKey is zero until a node with authentication has started. Like the password hashes, it must not be shown.
+	PagingKey PagingKey `cbor:",omitzero"`
 	// Topology is the ring that reads use.
 	Topology *ring.Topology `cbor:"-"`
 

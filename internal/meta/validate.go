@@ -306,6 +306,11 @@ func (r *Roles) validate() error {
 			return fmt.Errorf("role %s is a member of itself", role.Name)
 		}
 	}
+	for _, name := range r.Identities() {
+		if r.Find(r.identities[name].Role) == nil {
+			return fmt.Errorf("identity %s belongs to an unknown role", name)
+		}
+	}
 	for _, name := range r.CIDRGroups() {
 		if len(r.groups[name]) == 0 || !ascending(r.groups[name], comparePrefixes) {
 			return fmt.Errorf("CIDR group %s is empty or out of order", name)

@@ -1,5 +1,5 @@
-// Package roles implements the statements that manage roles and permissions: CREATE, ALTER and DROP ROLE, GRANT, REVOKE
-// and LIST.
+// Package roles implements the statements that manage roles and permissions: CREATE, ALTER and DROP ROLE, ADD and DROP
+// IDENTITY, GRANT, REVOKE and LIST.
 //
 // Plan returns a Statement. Running it for a Session yields either Rows or a Pending change to the metadata. These
 // statements authorize themselves, because what they need depends on the roles that they name. Package query calls
@@ -7,6 +7,7 @@
 package roles
 
 import (
+	"cmp"
 	"net/netip"
 
 	"helenus"
@@ -69,7 +70,7 @@ func Plan(c *expr.Compiler, tree parse.Statement) (*Statement, error) {
 		}
 	case *parse.ListPermissions:
 		s.resource, err = resource(c, &t.Resource)
-	case *parse.Role, *parse.DropRole, *parse.GrantRole, *parse.ListRoles:
+	case *parse.Role, *parse.DropRole, *parse.GrantRole, *parse.ListRoles, *parse.AddIdentity, *parse.DropIdentity:
 	default:
 		return nil, helenus.Unsupported("this statement")
 	}
@@ -138,6 +139,10 @@ func (s *Statement) Run(x *Session) (rows Rows, pending *Pending, err error) {
 		p.change, p.login, err = x.changeRole(t)
 	case *parse.DropRole:
 		p.change, err = x.dropRole(t)
+	case *parse.AddIdentity:
+		p.change, err = x.addIdentity(t)
+	case *parse.DropIdentity:
+		p.change, err = x.dropIdentity(t)
 	case *parse.GrantRole:
 		p.change, err = x.grantRole(t)
 	case *parse.GrantPermission:
@@ -239,6 +244,11 @@ func (x *Session) changeRole(t *parse.Role) (change meta.Change, login credentia
 		return nil, login, err
 	}
 	if t.Alter {
+		if role := x.State.Roles.Find(t.Name); role != nil && (login.password != nil || o.hash != nil) {
+			if err := x.Auth.AllowPasswordChange(role, x.User); err != nil {
+				return nil, login, err
+			}
+		}
 		return meta.AlterRole{Name: t.Name, IfExists: t.IfExists, Superuser: o.superuser, Login: o.login, Hash: o.hash,
 			Datacenters: o.datacenters, Groups: o.groups}, login, nil
 	}
@@ -392,4 +402,28 @@ func (x *Session) grantRole(t *parse.GrantRole) (meta.Change, error) {
 		return nil, err
 	}
 	return meta.GrantRole{Role: t.Role, To: t.Grantee, Revoke: t.Revoke}, x.needSuperuser(t.Role, what)
+}
+
+// addIdentity authorizes ADD IDENTITY. Whoever holds a certificate with the identity can then act as the role, so this
+// needs the same permission as setting the role's password, in addition to the one that Cassandra requires.
+func (x *Session) addIdentity(t *parse.AddIdentity) (meta.Change, error) {
+	return meta.AddIdentity{Identity: t.Identity, Role: t.Role, IfNotExists: t.IfNotExists}, cmp.Or(
+		x.needRole(meta.MayCreate, meta.AllRoles),
+		x.needSuperuser(t.Role, "bind identities to"),
+		x.needRole(meta.MayAlter, meta.RoleResource(t.Role)))
+}
+
+func (x *Session) dropIdentity(t *parse.DropIdentity) (meta.Change, error) {
+	change := meta.DropIdentity{Identity: t.Identity, IfExists: t.IfExists}
+	if x.Rights.Superuser() {
+		return change, nil
+	}
+	id, exists := x.State.Roles.Identity(t.Identity)
+	change.Role = &id.Role
+	if !exists {
+		return change, x.needRole(meta.MayDrop, meta.AllRoles)
+	}
+	return change, cmp.Or(
+		x.needRole(meta.MayDrop, meta.RoleResource(id.Role)),
+		x.needSuperuser(id.Role, "remove identity bindings from"))
 }

@@ -3,7 +3,7 @@ package parse
 // Statement is one parsed CQL statement. The concrete types are *Use, *Select,
 // *Insert, *Update, *Delete, *Batch, *Truncate, the Create*, Alter* and Drop*
 // structs, *Describe, *Role, *DropRole, *GrantRole, *GrantPermission,
-// *ListRoles, *ListPermissions, *Annotation and *Unsupported.
+// *ListRoles, *ListPermissions, *AddIdentity, *Annotation and *Unsupported.
 //
 // A statement never changes after Parse returned it and may be shared.
 type Statement interface {

@@ -356,7 +356,7 @@ func (p *parser) drop() Statement {
 		s.On = p.table()
 		return s
 	case p.accept(kwIdentity):
-		return p.unsupported("DROP IDENTITY")
+		return &DropIdentity{IfExists: p.ifExists(), Identity: p.identity()}
 	case p.at(tokEOF):
 		p.noViable()
 	}

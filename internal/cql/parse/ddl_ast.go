@@ -301,6 +301,21 @@ type DropRole struct {
 	Name     string
 }
 
+// AddIdentity is ADD IDENTITY identity TO ROLE role.
+type AddIdentity struct {
+	noMarkers
+	IfNotExists bool
+	Identity    string
+	Role        string
+}
+
+// DropIdentity is DROP IDENTITY.
+type DropIdentity struct {
+	noMarkers
+	IfExists bool
+	Identity string
+}
+
 // GrantRole is GRANT role TO role or, with Revoke, REVOKE role FROM role.
 type GrantRole struct {
 	noMarkers

@@ -362,7 +362,7 @@ func (p *parser) statement() Statement {
 	case kwAdd:
 		p.advance()
 		p.expect(kwIdentity)
-		return p.unsupported("ADD IDENTITY")
+		return p.addIdentity()
 	}
 	if s := p.annotation(); s != nil {
 		return s

@@ -13,6 +13,8 @@ func (s *CreateIndex) String() string     { return printed(s) }
 func (s *DropIndex) String() string       { return printed(s) }
 func (s *DropObject) String() string      { return printed(s) }
 func (s *Role) String() string            { return printed(s) }
+func (s *AddIdentity) String() string     { return printed(s) }
+func (s *DropIdentity) String() string    { return printed(s) }
 func (s *DropRole) String() string        { return printed(s) }
 func (s *GrantRole) String() string       { return printed(s) }
 func (s *GrantPermission) String() string { return printed(s) }

@@ -96,6 +96,20 @@ func (s *DropRole) print(w *printer) {
 	w.string(s.Name)
 }
 
+func (s *AddIdentity) print(w *printer) {
+	w.str("ADD IDENTITY ")
+	w.when(s.IfNotExists, ifNotExistsText)
+	w.string(s.Identity)
+	w.str(" TO ROLE ")
+	w.string(s.Role)
+}
+
+func (s *DropIdentity) print(w *printer) {
+	w.str("DROP IDENTITY ")
+	w.when(s.IfExists, ifExistsText)
+	w.string(s.Identity)
+}
+
 // grantWords writes GRANT or REVOKE and returns the word before the role.
 func (w *printer) grantWords(revoke bool) string {
 	if revoke {

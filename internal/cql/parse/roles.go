@@ -28,6 +28,23 @@ func (p *parser) userName() string {
 	return ""
 }
 
+// identity parses a certificate identity: a string, or a word that is not a keyword.
+func (p *parser) identity() string {
+	if p.at(tokQuoted) {
+		p.plain("Quoted strings are are not supported for identity")
+	}
+	return p.userName()
+}
+
+// addIdentity parses what follows ADD IDENTITY.
+func (p *parser) addIdentity() Statement {
+	s := &AddIdentity{IfNotExists: p.ifNotExists(), Identity: p.identity()}
+	p.expect(kwTo)
+	p.expect(kwRole)
+	s.Role = p.roleName()
+	return s
+}
+
 // role parses CREATE or ALTER of a role or user, from ROLE or USER on.
 func (p *parser) role(alter bool) Statement {
 	s := &Role{Alter: alter, User: p.at(kwUser)}
