@@ -19,8 +19,8 @@ import (
 // that end, every directory except DataDir contains a marker file with a unique value, and DataDir contains the list of
 // all markers.
 const (
-	markerName     = "node_folder"  // the host id and a random number
-	markerListName = "node_folders" // one line per directory: its marker and its last known path
+	markerName     = "directory_id"   // the host id and a random number
+	markerListName = "directory_list" // one line per directory: its marker and its last known path
 
 	logWitnessName = "commitlog.begun" // in the first directory; see commitlog.Options.Witness
 )

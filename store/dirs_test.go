@@ -104,7 +104,7 @@ func TestMissingDirectory(t *testing.T) {
 	}
 	must(t, vfs.RemoveAll(mem, "c"))
 	if got := open(1, "data", "log", "b", "c", "d"); !strings.Contains(got,
-		"c had data of this node, but its marker file node_folder is missing: is its disk mounted?") {
+		"c had data of this node, but its marker file directory_id is missing: is its disk mounted?") {
 		t.Errorf("an empty directory: %q", got)
 	}
 }

@@ -18,7 +18,8 @@ import (
 
 // dropRecord is a file that holds the definitions of the tables that one schema change has dropped. It exists until
 // their snapshots have been taken and their files removed. If the node crashes before that, the schema no longer has
-// the tables, and the next start uses the definitions in this file to complete the drop. See docs/format/folders.md.
+// the tables, and the next start uses the definitions in this file to complete the drop. See
+// docs/format/directories.md.
 type dropRecord struct {
 	path    string
 	from    *schema.Schema // a schema that still contains the dropped tables
