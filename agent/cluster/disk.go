@@ -76,6 +76,10 @@ func refusePrerelease(fsys vfs.FS, dir string) error {
 // errCorrupt marks errors about files that are corrupt in both copies.
 var errCorrupt = errors.New("corrupt")
 
+// errUndecodable means that a bug has produced a State that cannot be read back. compact then changes no file, because
+// the node can restart only from the log.
+var errUndecodable = errors.New("would be unreadable")
+
 // DiskBytes returns the approximate size of one copy of the snapshot and the log.
 func (l *Log) DiskBytes() int64 { return l.snapshotBytes.Load() + l.logBytes.Load() }
 
@@ -388,6 +392,9 @@ func (l *Log) append(entries []entry) error {
 func (l *Log) compact(s *meta.State, chain [hashSize]byte) error {
 	if s.Founded() {
 		file := meta.EncodeState(chain[:], s)
+		if _, err := l.cfg.decode(file[hashSize:], l.cfg.Local); err != nil {
+			return fmt.Errorf("cluster: the snapshot of epoch %d %w: %w", s.Epoch, errUndecodable, err)
+		}
 		if err := snapshotEnvelope.Write(l.fs, l.path(snapshotName), file); err != nil {
 			return fmt.Errorf("cluster: %w", err)
 		}

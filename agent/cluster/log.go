@@ -372,11 +372,9 @@ func (l *Log) keep(s *meta.State, h history, entries []entry) error {
 	l.noteReached(s.Epoch)
 	l.publish(s, h)
 	if l.entries >= l.cfg.SnapshotEntries {
-		// Check that the State can be decoded before the snapshot replaces the log. If a bug has made it undecodable,
-		// the node can restart only from the log.
-		if _, err := meta.DecodeState(meta.EncodeState(nil, s), s.LocalKeyspaces()); err != nil && s.Founded() {
+		if err := l.compact(s, h.end().Hash); errors.Is(err, errUndecodable) {
 			l.cfg.Log.Error("metadata snapshot would be unreadable; keeping the log", "epoch", s.Epoch, "error", err)
-		} else if err := l.compact(s, h.end().Hash); err != nil {
+		} else if err != nil {
 			l.fail("a snapshot failed", err)
 		}
 	}

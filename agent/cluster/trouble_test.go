@@ -1,11 +1,14 @@
 package cluster
 
 import (
+	"errors"
 	"syscall"
 	"testing"
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/store/vfs"
 )
 
@@ -74,5 +77,33 @@ func TestVoterResumes(t *testing.T) {
 			b.net.set(func(from, to helenus.Endpoint) bool { return from == other.at || to == other.at })
 			b.commit(leader, createKeyspace(3))
 		})
+	}
+}
+
+// TestUndecodableSnapshotNeverReplacesLog covers the periodic snapshot and the one that follows a full disk.
+func TestUndecodableSnapshotNeverReplacesLog(t *testing.T) {
+	mem, full := vfs.NewMem(), false
+	cfg := testConfig(1)
+	cfg.apply = applyEncoded
+	cfg.decode = func([]byte, []*schema.Keyspace) (*meta.State, error) { return nil, errors.New("a bug") }
+	l := mustOpen(t, vfs.NewFaulty(mem, func(op vfs.Op) (fault vfs.Fault) {
+		if full && op.Kind == vfs.OpWrite {
+			fault.Err = syscall.ENOSPC
+		}
+		return fault
+	}), cfg)
+	defer l.Close()
+	for i := range cfg.SnapshotEntries {
+		mustCommit(t, l, createKeyspace(i))
+	}
+	for _, full = range []bool{true, false} {
+		if _, err := l.Commit(t.Context(), createKeyspace(100)); err == nil {
+			t.Errorf("disk full: %t; the change succeeded", full)
+		}
+	}
+	again := mustOpen(t, mem.CrashNone(), cfg)
+	defer again.Close()
+	if again.State().Epoch != l.State().Epoch {
+		t.Errorf("restarted at epoch %d, want %d", again.State().Epoch, l.State().Epoch)
 	}
 }
