@@ -17,6 +17,8 @@ type Record[Request, Cursor any] struct {
 	Kind   string
 	States meta.Source
 	Commit func(context.Context, meta.Change) (*meta.State, error)
+	// Overwrite makes Update start from zero values if the stored job cannot be decoded, instead of failing.
+	Overwrite bool
 }
 
 // ErrUnchanged is returned by an edit function to make Update succeed without writing.
@@ -44,6 +46,9 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 	for {
 		s := r.States.State()
 		request, cursor, err := r.Load(s)
+		if err != nil && r.Overwrite {
+			request, cursor, err = *new(Request), *new(Cursor), nil
+		}
 		if err == nil {
 			err = edit(&request, &cursor)
 		}

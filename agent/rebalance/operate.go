@@ -3,6 +3,7 @@ package rebalance
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"math/big"
 	"time"
 
@@ -102,9 +103,10 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
 		return report.Balancing{}, report.Errorf(report.Invalid, "load and delay must not be negative")
 	}
-	previous, _ := read(b.opts.States.State()) // Update reports a run that cannot be decoded
-	if err := checkOver(&previous); err != nil {
-		return report.Balancing{}, err
+	if previous, err := read(b.opts.States.State()); err == nil { // store replaces a run that cannot be decoded
+		if err := checkOver(&previous); err != nil {
+			return report.Balancing{}, err
+		}
 	}
 	run := report.Balancing{State: report.BalanceRunning, Request: r, Started: b.opts.Now().UTC().Truncate(time.Second)}
 	p, err := b.plan(ctx, &run)
@@ -112,15 +114,22 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 		return report.Balancing{}, err
 	}
 	run.Planned = len(p.steps)
-	err = b.record.Update(ctx, func(request *report.BalanceRequest, cursor *report.Balancing) error {
+	return run, report.AsConflict(b.store(ctx, run))
+}
+
+// store makes run the latest run, unless another one is in progress. A run that cannot be decoded is replaced,
+// because it can be neither advanced nor aborted.
+func (b *Rebalancer) store(ctx context.Context, run report.Balancing) error {
+	latest := b.record
+	latest.Overwrite = true
+	return latest.Update(ctx, func(request *report.BalanceRequest, cursor *report.Balancing) error {
 		if err := checkOver(cursor); err != nil { // another run may have started during planning
 			return err
 		}
-		*request, *cursor = r, run
+		*request, *cursor = run.Request, run
 		cursor.Request = report.BalanceRequest{}
 		return nil
 	})
-	return run, report.AsConflict(err)
 }
 
 // checkOver returns an error if a run is still in progress.
@@ -136,8 +145,11 @@ func checkOver(run *report.Balancing) error {
 func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, error) {
 	s := b.opts.States.State()
 	run, err := read(s)
-	if err != nil || run.State.Over() {
-		return run, err
+	if err != nil {
+		return run, fmt.Errorf("%w; start a new run with ctl balance run", err)
+	}
+	if run.State.Over() {
+		return run, nil
 	}
 	for _, l := range s.Leftovers {
 		if n := s.Node(l.Host); n != nil {
