@@ -9,6 +9,7 @@ import (
 	"strconv"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/snapshot"
@@ -65,6 +66,7 @@ func (t *table) forTransfer() *transfer.Table {
 type Incoming struct {
 	t           *table
 	staging     *transfer.Staging
+	discarded   bool
 	truncations uint64      // table.truncations at the start
 	gcBefore    token.Times // the tombstone purge horizon at the start
 }
@@ -77,6 +79,7 @@ func (in *Incoming) File(wrote func(bytes int64) error) (*transfer.IncomingFile,
 // Discard removes the staged SSTables and lets the table purge tombstones again. After Ingest it does nothing.
 func (in *Incoming) Discard() error {
 	in.t.mu.Lock()
+	in.discarded = true
 	in.t.incoming = slices.DeleteFunc(in.t.incoming, func(o *Incoming) bool { return o == in })
 	in.t.mu.Unlock()
 	err := in.staging.Discard()
@@ -113,6 +116,7 @@ var ErrTruncated = errors.New("the table was truncated during the transfer")
 //
 // The rows are reconciled with existing ones by timestamp. They bypass the commit log.
 func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
+	assert.That(!in.discarded, "store: Ingest after Discard would report success without adding any SSTable")
 	sets := in.staging.Staged()
 	if len(sets) > 0 {
 		if err := in.t.ingest(ctx, in, sets); err != nil {

@@ -75,6 +75,7 @@ func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, 
 
 // Apply updates the store to match state, and then publishes state.
 func (c *Catalog) Apply(state *meta.State) error {
+	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
 	c.applying.Lock()
 	defer c.applying.Unlock()
 	if c.State().Schema != state.Schema {

@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/agent/wire"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -40,11 +41,13 @@ func (c *Coordinator) Truncate(
 			strings.Join(down, ", ")
 		return err
 	}
-	state, err := decide(ctx)
+	decided, err := decide(ctx)
 	if err != nil {
 		return err
 	}
-	return c.waitUntilTruncated(ctx, state, t)
+	assert.That(decided.Epoch >= state.Epoch, "coord: TRUNCATE was planned at epoch %d, but committed at epoch %d",
+		state.Epoch, decided.Epoch)
+	return c.waitUntilTruncated(ctx, decided, t)
 }
 
 // truncateCall asks a member to confirm that it has removed the data.

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 )
@@ -14,6 +15,7 @@ import (
 // Truncate removes this node's data for all tables that s shows as truncated after the given epoch. As soon as it
 // starts, writes that were planned earlier are rejected. The caller publishes s after Truncate has returned.
 func (r *Replica) Truncate(ctx context.Context, s *meta.State, after meta.Epoch) error {
+	assert.That(s.LastTruncation() > after, "replica: no table was truncated after epoch %d", after)
 	r.truncating.Store(s)
 	if err := r.fence.drain(ctx); err != nil {
 		return err
