@@ -598,6 +598,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Commit:      a.catalog.Commit,
 		Wire:        a.wire,
 		Alive:       a.members.Alive,
+		Dead:        a.members.Dead,
 		Store:       a.store,
 		Streams:     a.stream,
 		Paxos:       a.paxos,

@@ -18,23 +18,12 @@ import (
 	"helenus/store/vfs"
 )
 
-// seeds is how many histories a test runs: few, or HELENUS_SEEDS.
-func seeds(t testing.TB, few uint64) uint64 {
-	if n := testenv.Seeds(0); n > 0 {
-		return n
-	}
-	if testing.Short() {
-		return 1
-	}
-	return few
-}
-
 // TestCrashAfterEveryOperation runs random histories of several tables and,
 // after each operation that changes the file system, reopens what a power cut
 // could leave, and cuts the power again.
 func TestCrashAfterEveryOperation(t *testing.T) {
 	for _, mode := range []commitlog.Mode{commitlog.Group, commitlog.Batch, commitlog.Periodic} {
-		for seed := range seeds(t, 2) {
+		for _, seed := range testenv.SeedList(2) {
 			t.Run(fmt.Sprintf("%s/%d", mode, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					h := newHistory(t, mode, seed)

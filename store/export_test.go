@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/store/commitlog"
 	"helenus/store/row"
@@ -180,7 +181,7 @@ func TestIncomingKeepsTombstones(t *testing.T) {
 func TestCleanup(t *testing.T) {
 	ctx := context.Background()
 	var sum CleanupResult
-	for seed := range seeds(t, 8) {
+	for _, seed := range testenv.SeedList(8) {
 		r, images := rand.New(rand.NewPCG(seed, 31)), rand.New(rand.NewPCG(seed, 32))
 		mem, ranges := vfs.NewMem(), randomRanges(r)
 		var want string

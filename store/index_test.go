@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/row"
@@ -165,7 +166,7 @@ func (h *indexed) compareBy(predicates []row.Predicate, pageMax int) (found int)
 // TestReadsByIndex: wherever rows and their entries lie, and whether there are
 // entries at all, a read by an index finds what a look at all rows finds.
 func TestReadsByIndex(t *testing.T) {
-	for seed := range seeds(t, 6) {
+	for _, seed := range testenv.SeedList(6) {
 		found := 0
 		h := &indexed{t: t, r: rand.New(rand.NewPCG(seed, 31)), mem: vfs.NewMem(), def: definition(t, 0, 864000),
 			epoch: 1, manual: seed%2 == 1}

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/store/commitlog"
 	"helenus/store/row"
@@ -17,7 +18,7 @@ import (
 // TestKeyIndexes: an index of a column of the key finds what a look at all rows finds. Beside other replicas the
 // response is the same byte by byte, with what is deleted, which another one may still have.
 func TestKeyIndexes(t *testing.T) {
-	for seed := range seeds(t, 3) {
+	for _, seed := range testenv.SeedList(3) {
 		r := rand.New(rand.NewPCG(seed, 41))
 		def, err := row.ParseTable("a int, b int | c int, d text desc | v int, w text")
 		must(t, err)

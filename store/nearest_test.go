@@ -11,6 +11,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
 	"helenus/store/graph"
 	"helenus/store/index"
@@ -99,7 +100,7 @@ func likenesses(t testing.TB, s *Store, c *row.Command, to []byte) (out []float3
 // finds, wherever they lie, and with conditions.
 func TestNearest(t *testing.T) {
 	const dimension = 3
-	for seed := range seeds(t, 4) {
+	for _, seed := range testenv.SeedList(4) {
 		r := rand.New(rand.NewPCG(seed, 51))
 		def := vectorTable(t, dimension)
 		o := tiny(vfs.NewMem(), commitlog.Group, r)

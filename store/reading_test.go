@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 )
@@ -17,7 +18,7 @@ import (
 // TestReadsLikeModel: whatever is in memory, on its way to a file, or in files,
 // reads of every shape show what the model has.
 func TestReadsLikeModel(t *testing.T) {
-	for seed := range seeds(t, 4) {
+	for _, seed := range testenv.SeedList(4) {
 		h := newHistory(t, commitlog.Batch, seed)
 		s, err := Open(h.options(h.mem, seed), h.model.first, h.epoch.Load())
 		must(t, err)

@@ -94,10 +94,37 @@ func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error)
 
 // answersAt reports whether a member responds at its registered address.
 func (l *Log) answersAt(ctx context.Context, n *meta.Node) bool {
-	if n.Broadcast == l.cfg.Node.Broadcast || n.Broadcast == l.cfg.Node.Listen {
-		return false // this node has that address now
+	return len(l.silent(ctx, []*meta.Node{n})) == 0
+}
+
+// Unresponsive contacts the given members concurrently, and returns those that do not respond at their registered
+// address within about two seconds. It fails if it cannot tell, because Run has not started or ctx is done.
+func (l *Log) Unresponsive(ctx context.Context, nodes []*meta.Node) ([]helenus.HostID, error) {
+	if l.loop.outside.Load() == nil {
+		return nil, errors.New("cluster: cannot contact other nodes while this node is starting; try again")
 	}
-	a := await(ctx, begin[nodeInfo](l, wire.Target{Addr: n.Broadcast}, verbMeet, l.info()))
-	var refusal *wire.Error
-	return a.err == nil && a.value.Host == n.HostID || errors.As(a.err, &refusal) && refusal.By == n.HostID
+	hosts := l.silent(ctx, nodes)
+	return hosts, ctx.Err()
+}
+
+// silent probes with META_MEET, which a node serves even if it does not know the sender. A refusal counts as a
+// response, because it also proves that the node is running.
+func (l *Log) silent(ctx context.Context, nodes []*meta.Node) (hosts []helenus.HostID) {
+	responses := make([]<-chan response[nodeInfo], len(nodes))
+	for i, n := range nodes {
+		if n.Broadcast != l.cfg.Node.Broadcast && n.Broadcast != l.cfg.Node.Listen { // else this node has the address
+			responses[i] = begin[nodeInfo](l, wire.Target{Addr: n.Broadcast}, verbMeet, l.info())
+		}
+	}
+	for i, n := range nodes {
+		if responses[i] != nil {
+			a := await(ctx, responses[i])
+			var refusal *wire.Error
+			if a.err == nil && a.value.Host == n.HostID || errors.As(a.err, &refusal) && refusal.By == n.HostID {
+				continue
+			}
+		}
+		hosts = append(hosts, n.HostID)
+	}
+	return hosts
 }

@@ -176,15 +176,16 @@ func (d *Directory) AwaitPeers(ctx context.Context) {
 	}
 }
 
-// Running reports whether a member's process is running, for commands that must only be applied to dead nodes. Gossip
-// alone cannot tell: right after its start, this node has not heard from anyone. So a member that looks down is also
-// contacted directly, which takes up to QueryTimeout.
-func (d *Directory) Running(ctx context.Context, id helenus.HostID) bool {
-	if d.Alive(id) {
-		return true
+// Dead returns those of the given members that may be treated as dead. Every decision to remove or replace a node, or
+// to continue without its data, must use it instead of Alive. Gossip alone cannot tell: a node that has just started
+// has not heard from anyone, and an operator can disable gossip on a running node. So the members that look down are
+// also contacted directly, which takes up to two seconds in all.
+func (d *Directory) Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error) {
+	down := slices.DeleteFunc(slices.Clone(nodes), func(n *meta.Node) bool { return d.Alive(n.HostID) })
+	if len(down) == 0 {
+		return nil, nil
 	}
-	_, err := Query(ctx, d, id.String(), operation.Version)
-	return err == nil
+	return d.opts.Cluster.Unresponsive(ctx, down)
 }
 
 // CheckMistaken is called when a node of another cluster expects to find its member with the given ID at this node's

@@ -111,8 +111,18 @@ func (m *Mover) admissible(
 
 // mayJoin returns nil if a movement for the joining nodes can begin, and otherwise the reason.
 func (m *Mover) mayJoin(ctx context.Context, s *meta.State, joining ...helenus.HostID) error {
+	var replaced []*meta.Node
 	for _, id := range joining {
-		if n := s.Node(id); n != nil && s.Node(n.Replaces) != nil && m.opts.Alive(n.Replaces) {
+		if n := s.Node(id); n != nil && s.Node(n.Replaces) != nil {
+			replaced = append(replaced, s.Node(n.Replaces))
+		}
+	}
+	dead, err := m.opts.Dead(ctx, replaced...)
+	if err != nil {
+		return err
+	}
+	for _, id := range joining {
+		if n := s.Node(id); n != nil && s.Node(n.Replaces) != nil && !slices.Contains(dead, n.Replaces) {
 			return helenus.Invalid("node %s cannot replace %s, which is up: stop that node permanently, "+
 				"or wait until it is detected as down", id, n.Replaces)
 		}

@@ -155,7 +155,7 @@ func (l liveness) assassinate(w world) (_ world, ok bool) {
 			hosts = append(hosts, host(n))
 		}
 	}
-	p, err := w.mover().PlanRemoval(w.state, Removal{Change: RemoveNodes(hosts, true), LoseWrites: true})
+	p, err := w.mover().planRemoval(w.state, Removal{Change: RemoveNodes(hosts, true), LoseWrites: true}, allNodes)
 	if err != nil {
 		l.fail(w, "assassinate is refused: %v", err)
 	}

@@ -54,8 +54,11 @@ type Options struct {
 	Self   helenus.HostID
 	States meta.Source
 	// Commit appends a change to the metadata log and returns the resulting state.
-	Commit  func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Alive   func(helenus.HostID) bool
+	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
+	Alive  func(helenus.HostID) bool
+	// Dead returns those of the nodes that look down and do not respond to a direct request either. Only they may be
+	// replaced or declared lost.
+	Dead    func(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
 	Store   Store
 	Streams Streams
 	Paxos   PaxosState

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -54,8 +55,29 @@ type RemovalPlan struct {
 }
 
 // PlanRemoval returns what Remove would do now, or the error with which it would be refused.
-func (m *Mover) PlanRemoval(s *meta.State, r Removal) (*RemovalPlan, error) {
-	return m.planRemoval(s, r, allNodes)
+func (m *Mover) PlanRemoval(ctx context.Context, s *meta.State, r Removal) (*RemovalPlan, error) {
+	dead, err := m.opts.Dead(ctx, s.Nodes...)
+	if err != nil {
+		return nil, err
+	}
+	p, err := m.planRemoval(s, r, among(dead))
+	return p, m.explainRefusal(s, dead, err)
+}
+
+// explainRefusal adds to err that some nodes look down but are not among the dead. Such nodes block a removal even if
+// it may lose writes, which the operator would not expect.
+func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) error {
+	var running []helenus.HostID
+	for _, n := range s.Nodes {
+		if !m.opts.Alive(n.HostID) && !slices.Contains(dead, n.HostID) {
+			running = append(running, n.HostID)
+		}
+	}
+	if err == nil || len(running) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (%w)", helenus.Invalid("cannot declare a node lost that responds although gossip reports "+
+		"it as down: stop %s, or wait until ctl status shows it as up", addressList(s, running)), err)
 }
 
 // planRemoval checks the whole removal before its first step, so that no movement is aborted for a
@@ -180,17 +202,16 @@ func errLastCopy(s *meta.State, list []salvage, cause error) error {
 // A node that goes down after the command has started is never declared lost by it: the movement waits for that node,
 // because the operator has not seen which ranges depend on it.
 func (m *Mover) Remove(ctx context.Context, r Removal) error {
-	var down []helenus.HostID
-	for _, n := range m.opts.States.State().Nodes {
-		if !m.opts.Alive(n.HostID) {
-			down = append(down, n.HostID)
-		}
+	assert.That(r.Change != nil, "movement: a Removal needs a Change")
+	dead, err := m.opts.Dead(ctx, m.opts.States.State().Nodes...)
+	if err != nil {
+		return err
 	}
 	for {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
-		p, err := m.planRemoval(s, r, among(down))
+		p, err := m.planRemoval(s, r, among(dead))
 		if err != nil && !m.isTransient(s, err) {
-			return err
+			return m.explainRefusal(s, dead, err)
 		}
 		var failed error
 		if err == nil {
@@ -246,6 +267,7 @@ func (m *Mover) awaitRemoval(ctx context.Context, r Removal, s *meta.State) erro
 // nodes that are still streaming and the dead nodes that the movement needs. In later phases it asks the live nodes
 // whether they have confirmed the phase.
 func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) (out []helenus.HostID) {
+	assert.That(s.Movement != nil, "movement: WaitingFor needs a movement in progress")
 	confirmed := m.opts.Alive
 	if s.Movement.Phase != meta.Copying {
 		nodes := map[helenus.HostID]bool{}

@@ -35,7 +35,9 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 	for i, c := range joins {
 		if c.Replaces == (helenus.HostID{}) {
 			c.Node.Tokens = a.imaginedTokens(s, c.Node)
-		} else if c.Replaces == me.HostID || a.opts.Members.Alive(c.Replaces) {
+		} else if dead, err := a.opts.Members.Dead(ctx, s.Node(c.Replaces)); err != nil {
+			return report.Preview{}, err
+		} else if len(dead) == 0 {
 			return report.Preview{}, report.Errorf(report.Conflict,
 				"%s is alive, and only a dead node can be replaced: add a node, "+
 					"then remove this one with ctl decommission", r.Replaces)

@@ -81,7 +81,10 @@ func (a *Admin) removeNode(ctx context.Context, r report.RemoveRequest, p *job.P
 		return report.Errorf(report.NotFound, "Host ID not found: %s; ctl status lists the members", r.HostID)
 	case host == a.opts.Members.Self():
 		return report.Errorf(report.Conflict, "Cannot remove self: use decommission")
-	case a.opts.Members.Running(ctx, host):
+	}
+	if dead, err := a.opts.Members.Dead(ctx, n); err != nil {
+		return err
+	} else if len(dead) == 0 {
 		return report.Errorf(report.Conflict,
 			"Node /%s is alive and owns this ID. Use decommission command to remove it from the ring",
 			n.Broadcast.Addr())

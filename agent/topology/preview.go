@@ -128,21 +128,29 @@ func (a *Admin) assassinate(ctx context.Context, r report.AssassinateRequest, p 
 
 // deadMembers resolves addresses to members, which must all be down.
 func (a *Admin) deadMembers(ctx context.Context, addresses []string) ([]helenus.HostID, error) {
-	var hosts []helenus.HostID
+	var nodes []*meta.Node
+	s := a.opts.Members.State()
 	for _, address := range addresses {
-		n := meta.FindNode(a.opts.Members.State(), address)
+		n := meta.FindNode(s, address)
 		switch {
 		case n == nil:
 			return nil, report.Errorf(report.NotFound, "no member has the address %s; ctl status lists them", address)
-		case a.opts.Members.Running(ctx, n.HostID):
-			return nil, report.Errorf(report.Conflict, "%s is alive: remove it with ctl decommission", address)
-		case slices.Contains(hosts, n.HostID):
+		case slices.Contains(nodes, n):
 			return nil, report.Errorf(report.Invalid, "%s is named twice", address)
 		}
-		hosts = append(hosts, n.HostID)
+		nodes = append(nodes, n)
 	}
-	if len(hosts) == 0 {
+	if len(nodes) == 0 {
 		return nil, report.Errorf(report.Invalid, "no node specified")
 	}
-	return hosts, nil
+	dead, err := a.opts.Members.Dead(ctx, nodes...)
+	if err != nil {
+		return nil, err
+	}
+	for i, n := range nodes {
+		if !slices.Contains(dead, n.HostID) {
+			return nil, report.Errorf(report.Conflict, "%s is alive: remove it with ctl decommission", addresses[i])
+		}
+	}
+	return dead, nil
 }

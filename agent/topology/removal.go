@@ -106,7 +106,7 @@ func (a *Admin) remove(
 // previewRemoval is the dry run of a forced removal.
 func (a *Admin) previewRemoval(ctx context.Context, r movement.Removal) (report.Preview, error) {
 	s := a.opts.Members.State()
-	plan, err := a.opts.Mover.PlanRemoval(s, r)
+	plan, err := a.opts.Mover.PlanRemoval(ctx, s, r)
 	if err != nil {
 		return report.Preview{}, report.AsConflict(err)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestChangedAddresses checks that members keep their identity when they restart at other addresses, even if they swap
@@ -24,7 +25,7 @@ func TestChangedAddresses(t *testing.T) {
 			seeds: []string{"10.0.0.12"}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			inCluster(t, seeds(t, 1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+			inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 				r.must(r.nodes[0], helenus.All, "INSERT INTO ks.r (k, v) VALUES ('x', 7)")
 				moved := r.nodes[:test.moves]
 				ids := map[*Node]helenus.HostID{}
@@ -73,7 +74,7 @@ func (n *Node) hostID() (id helenus.HostID) {
 // TestUnresolvedSeeds checks that a seed name that does not resolve does not keep a member from starting, and is used
 // as soon as it resolves.
 func TestUnresolvedSeeds(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.r (k, v) VALUES ('x', 7)")
 		names := []string{"one", "two", "three"}
 		r.stop(r.nodes...)

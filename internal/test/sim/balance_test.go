@@ -34,7 +34,7 @@ func runOf(n *Node) (run report.Balancing) {
 // and lose no acknowledged write.
 func TestBalanceSurvivesLeaderCrash(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 5, Racks: 1}, func(r *testCluster) {
 			r.clients(3, r.Elapsed()+40*time.Second)
 			r.RunFor(3 * time.Second)

@@ -56,7 +56,7 @@ func TestCountersUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, fiveNodes, func(r *testCluster) {
 				r.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
@@ -88,7 +88,7 @@ func TestCountersUnderFaults(t *testing.T) {
 // TestCountersDuringMovement increments counters while nodes join and leave. No update may fail, and each must count
 // once.
 func TestCountersDuringMovement(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define("CREATE TABLE ks.n (k text PRIMARY KEY, v counter)")
 			load := counting{keys: 30}
@@ -126,7 +126,7 @@ func TestLoggedBatchesAreAtomic(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		rounds = 100 * int(hours)
 	}
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
 			r.define("CREATE KEYSPACE one WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 				"CREATE TABLE one.b (k text PRIMARY KEY, v text)")

@@ -14,6 +14,7 @@ import (
 
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
+	"helenus/internal/test/testenv"
 	"helenus/store/vfs"
 )
 
@@ -193,7 +194,7 @@ func TestFaults(t *testing.T) {
 
 // TestNodeFaults checks that clock skew, slow disks, pauses and disk errors take effect.
 func TestNodeFaults(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		synctest.Test(t, func(t *testing.T) {
 			w := New(t, seed)
 			n, err := w.NewNode(Options{Skew: time.Hour})

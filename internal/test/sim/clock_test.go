@@ -6,12 +6,13 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestClockSetBack checks that a node can overwrite its earlier writes after it restarts with a clock that is an hour
 // behind.
 func TestClockSetBack(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 1}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1}, func(r *testCluster) {
 		n := r.nodes[0]
 		r.must(n, helenus.One, "INSERT INTO ks.r (k, v) VALUES ('changed', 1)",
 			"INSERT INTO ks.r (k, v) VALUES ('gone', 1)")
@@ -26,7 +27,7 @@ func TestClockSetBack(t *testing.T) {
 // TestClockAhead checks that a node whose clock is an hour ahead takes its timestamps from the other nodes' clocks, so
 // that they can overwrite its writes.
 func TestClockAhead(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		wrong, right := r.nodes[0], r.nodes[1]
 		changes := func(when string) {
 			r.must(wrong, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('x', 1)",

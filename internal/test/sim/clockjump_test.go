@@ -66,7 +66,7 @@ func (r *testCluster) wantsPresentTimestamp(n *Node, condition string) {
 // deleted afterwards stay deleted, and the repair times do not count when that month has passed.
 func TestDeletesAfterClockJump(t *testing.T) {
 	const rows = 30
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 5}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
 		r.jumpUntilRepaired(month / 2) // the first repair of a table purges nothing
 		r.jumpUntilRepaired(month)
 		r.eachKey(r.nodes, len(r.nodes), "DELETE FROM ks.r WHERE k = 'during%d'")
@@ -99,7 +99,7 @@ func TestDeletesAfterClockJump(t *testing.T) {
 // after a restart.
 func TestConditionalWritesAfterClockJump(t *testing.T) {
 	const keys = 10
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 5}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
 		r.define(stampsTable, "CREATE TABLE ks.l (k int PRIMARY KEY, a int, b int, l list<int>)")
 		r.jumpUntilRepaired(month)
 		r.eachKey(r.nodes, keys, "UPDATE ks.l SET a = 1, l = l + [1] WHERE k = %d IF a = null")
@@ -124,7 +124,7 @@ func TestConditionalWritesAfterClockJump(t *testing.T) {
 // TestStartWithClockAhead: a node starts a day ahead, and is killed just after its clock was
 // corrected. Meanwhile every node reports the skew.
 func TestStartWithClockAhead(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 5}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
 		r.define(stampsTable)
 		wrong := r.nodes[4]
 		r.kill(wrong)
@@ -168,7 +168,7 @@ func (r *testCluster) wantsSkew(at, wrong *Node, skew time.Duration) {
 func TestClockJumps(t *testing.T) {
 	testenv.NeedLong(t)
 	const d = 2 * time.Minute
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 5}, func(r *testCluster) {
 				r.repairEarlier()

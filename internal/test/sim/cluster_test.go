@@ -217,7 +217,7 @@ func (r *testCluster) readNode(ctx context.Context, a *Actor, n *Node, l helenus
 // TestThreeNodes checks that a cluster forms, propagates a schema change, keeps serving while one node is partitioned
 // or down, and that the node catches up afterwards.
 func TestThreeNodes(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			r.do("operator", func(a *Actor) error {
 				for _, n := range r.nodes {
@@ -251,7 +251,7 @@ func TestClusterIsDeterministic(t *testing.T) {
 		})
 		return trace
 	}
-	for _, seed := range seeds(t, 4) {
+	for _, seed := range testenv.SeedList(4) {
 		if a, b := run(seed), run(seed); a != b {
 			t.Fatalf("seed %d: %s", seed, difference(a, b))
 		}
@@ -264,7 +264,7 @@ func TestFaultyCluster(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few, d = 6*hours, 10*time.Minute
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		layout := []Layout{fiveNodes, {Nodes: 5, Racks: 3, Replicas: 1}, {Nodes: 8, Datacenters: 2, Racks: 3},
 			{Nodes: 3, Racks: 3}}[seed%4]
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -282,7 +282,7 @@ func TestFaultyCluster(t *testing.T) {
 // TestHintsAlone checks that hints deliver every missed write as long as no coordinator crashes.
 func TestHintsAlone(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, fiveNodes, func(r *testCluster) {
 				now := r.Elapsed()

@@ -69,7 +69,7 @@ func TestConditionalStatements(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, fiveNodes, func(r *testCluster) {
 				p, now := r.partitions(), r.Elapsed()
@@ -90,7 +90,7 @@ func TestConditionalStatements(t *testing.T) {
 // 3, 1 or 2.
 func TestConditionalStatementsMove(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define(fmt.Sprintf("ALTER KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': %d}",
 				1+(seed+2)%3))

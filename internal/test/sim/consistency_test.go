@@ -30,7 +30,7 @@ func TestConsistencyLevels(t *testing.T) {
 				dead = append(dead, []int{i / 4, i % 4})
 			}
 		}
-		for _, seed := range seeds(t, 1) {
+		for _, seed := range testenv.SeedList(1) {
 			t.Run(fmt.Sprintf("%d nodes, seed %d", s.layout.Nodes, seed), func(t *testing.T) {
 				inCluster(t, seed, s.layout, func(r *testCluster) {
 					m := newMatrix(r, max(s.layout.Datacenters, 1))
@@ -219,7 +219,7 @@ func (m *matrix) enough(cl helenus.Consistency, live map[helenus.Datacenter]int)
 // TestAnyWithoutReplicas checks that a write at ANY succeeds with all replicas down, that a read does not, and that the
 // replicas get the row when they return.
 func TestAnyWithoutReplicas(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
 			replicas, coordinator := r.nodes[:3], r.nodes[3]
 			key := r.keysOf(1, replicas...)[0]

@@ -171,7 +171,7 @@ func checkCorruptNode(t *testing.T, n *Node, c *client.Conn, name, what string) 
 // unaffected.
 func TestCorruptionOnOneReplica(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			victim := r.nodes[1]
 			keys := r.keysOf(6, r.nodes...)
@@ -210,7 +210,7 @@ func TestCorruptionOnOneReplica(t *testing.T) {
 // TestLostMetadata corrupts both copies of one node's metadata files. The node must fetch the metadata from its peers
 // before it opens its tables, so that it loses no write in its commit log.
 func TestLostMetadata(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			victim := r.nodes[1]
 			keys := r.keysOf(4, r.nodes...)

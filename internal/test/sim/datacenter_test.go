@@ -210,7 +210,7 @@ func TestDatacenterLostDuringRemoval(t *testing.T) {
 // each step it kills the node that received the request, and one other.
 func TestDatacenterMigrationUnderLoad(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			r.fillLarge(3, 10) // SimpleStrategy, so it moves because nodes leave
 			for range 3 {
@@ -296,4 +296,32 @@ func TestDryRunOfJoin(t *testing.T) {
 			r.Errorf("the dry runs changed the metadata")
 		}
 	})
+}
+
+// TestRunningDatacenterIsNotDeclaredLost disables gossip in a datacenter, so that its nodes look down although they
+// still serve requests.
+func TestRunningDatacenterIsNotDeclaredLost(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+		const refusal = "responds although gossip reports it as down"
+		first := r.nodes[0]
+		second, other := r.withSecondDatacenter(1)
+		r.runJob(first, "/datacenter/add", addFar, "")
+		r.disableGossip(second, other)
+		r.runJob(first, "/datacenter/remove", `{"name": "dc2", "lose_writes": true}`, refusal)
+		if n := len(first.State().Nodes); n != 5 {
+			r.Errorf("%d members are left, want 5", n)
+		}
+		for _, n := range []*Node{second, other} {
+			admin[report.Empty](r, n, "/gossip/enable", "{}")
+		}
+		r.RunFor(5 * time.Second)
+	})
+}
+
+// disableGossip makes running nodes look down to the others.
+func (r *testCluster) disableGossip(nodes ...*Node) {
+	for _, n := range nodes {
+		admin[report.Empty](r, n, "/gossip/disable", "{}")
+	}
+	r.RunFor(convicted)
 }

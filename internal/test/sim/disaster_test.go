@@ -80,7 +80,7 @@ var operations = []struct {
 func TestDisasters(t *testing.T) {
 	testenv.NeedLong(t)
 	few := max(3, 50*testenv.Soak())
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		op := operations[seed%uint64(len(operations))]
 		t.Run(fmt.Sprint(seed, " ", op.name), func(t *testing.T) {
 			round := seed / uint64(len(operations))

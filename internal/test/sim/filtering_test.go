@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestFilteringWithStaleReplicas lets each replica miss different writes. A filtering query at QUORUM must return
@@ -17,7 +18,7 @@ func TestFilteringWithStaleReplicas(t *testing.T) {
 	if long() {
 		rounds = 40
 	}
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
 			func(r *testCluster) {
 				for i := range rounds {

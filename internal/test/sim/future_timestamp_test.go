@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 var futureTimestampCases = []struct {
@@ -66,7 +67,7 @@ var futureTimestampCases = []struct {
 // future, and later plain writes still change every cell that had no such timestamp.
 func TestFutureTimestampDoesNotSpread(t *testing.T) {
 	const future = "USING TIMESTAMP 4102444800000000" // the year 2100
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 5}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
 		for _, factor := range []int{1, 3} {
 			table := fmt.Sprintf("rf%d.t", factor)
 			r.define(fmt.Sprintf("CREATE KEYSPACE rf%d WITH replication = {'class': 'SimpleStrategy', "+

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // hinting is a cluster of three nodes in which coordinator takes writes while absent is down.
@@ -18,7 +19,7 @@ type hinting struct {
 }
 
 func inHinting(t *testing.T, settings map[string]string, test func(h *hinting)) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3, Settings: settings}, func(r *testCluster) {
 			h := &hinting{testCluster: r, keys: r.keysOf(1000, r.nodes...), coordinator: r.nodes[0], other: r.nodes[1],
 				absent: r.nodes[2]}

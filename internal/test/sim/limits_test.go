@@ -10,12 +10,13 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/proto"
+	"helenus/internal/test/testenv"
 )
 
 // TestTombstoneLimits checks that a read above tombstone_failure_threshold fails immediately with the reason, and that
 // one above tombstone_warn_threshold returns a warning.
 func TestTombstoneLimits(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		settings := map[string]string{"tombstone_warn_threshold": "10", "tombstone_failure_threshold": "30"}
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 3, Settings: settings}, func(r *testCluster) {
 			replicas, coordinator := r.nodes[:3], r.nodes[3]
@@ -58,7 +59,7 @@ func TestTombstoneLimits(t *testing.T) {
 // TestOversizedMutations checks that the coordinator rejects an oversized mutation, alone or in a batch, with an error
 // that names it, and that no replica applies any of it.
 func TestOversizedMutations(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2, Datacenters: 2}, func(r *testCluster) {
 			r.define("CREATE TABLE ks.o (k int PRIMARY KEY, v text)")
 			insert := func(k, bytes int) string {

@@ -12,12 +12,13 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // TestUnreachableSeeds checks that a new node without a reachable seed neither serves clients nor founds a cluster,
 // while an existing member starts alone and serves its own data.
 func TestUnreachableSeeds(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			key := r.keysOf(1, r.nodes...)[0]
 			r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', 7)", key))
@@ -58,7 +59,7 @@ func TestUnreachableSeeds(t *testing.T) {
 // case the old voters follow the recovered node.
 func TestWithoutVoters(t *testing.T) {
 	for _, recovered := range []bool{false, true} {
-		for _, seed := range seeds(t, 1) {
+		for _, seed := range testenv.SeedList(1) {
 			inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) { r.withoutVoters(recovered) })
 		}
 	}
@@ -119,7 +120,7 @@ func (r *testCluster) electorate() (other *Node, voters []*Node) {
 // TestEventsOfARestart checks that a registered client gets exactly one DOWN and one UP event when a node is killed,
 // stopped or loses power, and one event per schema change.
 func TestEventsOfARestart(t *testing.T) {
-	for _, seed := range seeds(t, 3) {
+	for _, seed := range testenv.SeedList(3) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			var listeners []*client.Conn
 			r.RunFor(5 * time.Second) // until all nodes see each other as serving

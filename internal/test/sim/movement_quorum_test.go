@@ -19,7 +19,7 @@ import (
 // off. Breaking any rule of docs/design/movement.md then loses writes.
 func TestMovementsKeepQuorums(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			layout := Layout{Nodes: 4, Racks: 1 + 2*int(seed%2),
 				Settings: map[string]string{"hinted_handoff_enabled": "false"}}

@@ -21,7 +21,7 @@ import (
 // be linearizable, and all changes must complete.
 func TestMovementSteps(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) { r.changeStepByStep() })
 		})

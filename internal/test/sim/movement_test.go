@@ -86,7 +86,7 @@ func (r *testCluster) removed(gone *Node) {
 // TestGrowAndShrink adds a node and immediately decommissions another under load. No acknowledged write may be lost,
 // and no request may fail.
 func TestGrowAndShrink(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.clients(3, r.Elapsed()+40*time.Second)
 			r.RunFor(5 * time.Second)
@@ -119,7 +119,7 @@ func TestMovementsUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 30 * hours
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
 				r.changeUnderFaults(40 * time.Second)

@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/proto"
 	"helenus/internal/report"
+	"helenus/internal/test/testenv"
 )
 
 // TestGeneratedValues runs statements with uuid() and now() in every position on a cluster with more
@@ -17,7 +18,7 @@ func TestGeneratedValues(t *testing.T) {
 	const times = 12
 	for _, rf := range []int{3, 1} {
 		t.Run(fmt.Sprint("RF ", rf), func(t *testing.T) {
-			inCluster(t, seeds(t, 1)[0], Layout{Nodes: 6, Racks: 3}, func(r *testCluster) {
+			inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 6, Racks: 3}, func(r *testCluster) {
 				r.define(fmt.Sprintf("CREATE KEYSPACE g WITH replication = {'class': 'SimpleStrategy', "+
 					"'replication_factor': %d}", rf),
 					"CREATE TABLE g.t (k uuid, c timeuuid, v uuid, l list<timeuuid>, PRIMARY KEY (k, c))",
@@ -79,7 +80,7 @@ func (r *testCluster) verifyOwnership(keyspace string) {
 // TestVerifyReportsForeignPartitions: a node that joins without streaming leaves the others with
 // partitions that they no longer replicate. ctl verify reports them until ctl cleanup has run.
 func TestVerifyReportsForeignPartitions(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 1, Settings: map[string]string{"auto_bootstrap": "false"}},
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1, Settings: map[string]string{"auto_bootstrap": "false"}},
 		func(r *testCluster) {
 			first := r.nodes[0]
 			for i := range 40 {

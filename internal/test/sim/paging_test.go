@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/proto"
+	"helenus/internal/test/testenv"
 )
 
 // page reads one page at QUORUM and returns its rows and paging state.
@@ -31,7 +32,7 @@ func (r *testCluster) page(
 // TestPagingAcrossCoordinators checks that paging returns each live row exactly once and in order, for many page sizes.
 // Some deletes reached only some replicas, nodes restart between pages, and each page uses a different coordinator.
 func TestPagingAcrossCoordinators(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
 			func(r *testCluster) {
 				p := &paging{testCluster: r}

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // TestReadRepairOrWholeWrites writes two rows atomically to one replica and reads one of them. Blocking read repair
@@ -11,7 +12,7 @@ import (
 // monotonic.
 func TestReadRepairOrWholeWrites(t *testing.T) {
 	for readRepair, want := range map[string]string{"BLOCKING": "1 1\n2 0", "NONE": "1 0\n2 0"} {
-		for _, seed := range seeds(t, 1) {
+		for _, seed := range testenv.SeedList(1) {
 			inCluster(t, seed, Layout{Nodes: 3, Racks: 3,
 				Settings: map[string]string{"hinted_handoff_enabled": "false"}}, func(r *testCluster) {
 				first, others := r.nodes[0], r.nodes[1:]

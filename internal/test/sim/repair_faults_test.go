@@ -18,7 +18,7 @@ import (
 // remain.
 func TestRepairsUnderFaults(t *testing.T) {
 	testenv.NeedSoak(t)
-	for _, seed := range seeds(t, 6*testenv.Soak()) {
+	for _, seed := range testenv.SeedList(6 * testenv.Soak()) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
 				func(r *testCluster) { r.repairUnderFaults(40 * time.Second) })

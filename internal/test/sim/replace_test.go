@@ -3,12 +3,12 @@ package sim
 import (
 	"fmt"
 	"maps"
+	"slices"
 	"testing"
 	"time"
 
-	"helenus/internal/test/testenv"
-
 	"helenus"
+	"helenus/internal/test/testenv"
 )
 
 // lose destroys a node with its disk and drops it from the test.
@@ -63,7 +63,7 @@ func TestReplace(t *testing.T) {
 	testenv.NeedLong(t)
 	for _, same := range []bool{true, false} {
 		t.Run(fmt.Sprintf("same address %v", same), func(t *testing.T) {
-			inCluster(t, seeds(t, 1)[0], fiveNodes, func(r *testCluster) {
+			inCluster(t, testenv.SeedList(1)[0], fiveNodes, func(r *testCluster) {
 				r.quorums()
 				r.clients(3, r.Elapsed()+60*time.Second)
 				r.RunFor(5 * time.Second)
@@ -84,4 +84,20 @@ func TestReplace(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestRunningNodeIsNotReplaced checks the leader's own probe. The node looks down in gossip, and its replacement cannot
+// reach it.
+func TestRunningNodeIsNotReplaced(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 6, Racks: 3}, func(r *testCluster) {
+		first := r.nodes[0]
+		victim := r.nodes[slices.IndexFunc(r.nodes, func(n *Node) bool { return !first.State().IsVoter(n.HostID()) })]
+		r.disableGossip(victim)
+		n := r.replace(victim, false)
+		r.Network().Cut(n.Host(), victim.Host(), true)
+		r.RunFor(30 * time.Second)
+		r.adminContains(first, "/movement", "", `"phase":"none"`, "which is up")
+		r.lose(victim)
+		r.awaitStable(time.Minute)
+	})
 }

@@ -33,7 +33,7 @@ func alterTo(factors map[helenus.Datacenter]int) string {
 // TestReplicationChanges changes a keyspace's replication factor from 3 to 1, 3 and 2 under load. No acknowledged write
 // may be lost, no request may fail, and former replicas must delete their data.
 func TestReplicationChanges(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 			r.load.Writes = []helenus.Consistency{helenus.Quorum, helenus.LocalQuorum}
 			r.load.Reads = r.load.Writes
@@ -60,7 +60,7 @@ func TestReplicationChanges(t *testing.T) {
 // over the clients, and then the first datacenter's replicas are dropped.
 func TestDatacenterComesAndGoes(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			r.load.Writes = []helenus.Consistency{helenus.LocalQuorum}
 			r.load.Reads = r.load.Writes
@@ -100,7 +100,7 @@ func TestReplicationUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 30 * hours
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, Layout{Nodes: 4, Racks: 3},
 				func(r *testCluster) { r.alterUnderFaults(50 * time.Second) })
@@ -149,7 +149,7 @@ func (r *testCluster) alters(a *Actor, rnd *rand.Rand, until time.Duration) {
 
 // TestRebuild checks that a rebuild copies missed writes, for which there are no hints, from the other replicas.
 func TestRebuild(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
 			func(r *testCluster) {
 				lacks := r.nodes[2]

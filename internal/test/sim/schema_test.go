@@ -14,12 +14,13 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
+	"helenus/internal/test/testenv"
 )
 
 // TestConcurrentCreateTable creates the same table on three coordinators concurrently and writes to it immediately.
 // There must be one table with all rows, also after a restart of all nodes.
 func TestConcurrentCreateTable(t *testing.T) {
-	for _, seed := range seeds(t, 3) {
+	for _, seed := range testenv.SeedList(3) {
 		inCluster(t, seed, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 			var done atomic.Int64
 			for i, n := range r.nodes {
@@ -86,7 +87,7 @@ func TestConcurrentSchemaChanges(t *testing.T) {
 	if long() {
 		each = 200
 	}
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 			for _, dead := range []*Node{r.nodes[1], nil} {
 				if dead != nil {
@@ -197,7 +198,7 @@ func (r *testCluster) sameSchema(within time.Duration) {
 // TestSchemaCatchesUp checks that a node that was down or partitioned during a schema change gets it soon after it
 // returns.
 func TestSchemaCatchesUp(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, Layout{Nodes: 4, Racks: 2}, func(r *testCluster) {
 			r.define("CREATE TABLE ks.a (k int PRIMARY KEY)")
 			for i := range 2 * len(r.nodes) {
@@ -227,7 +228,7 @@ func TestSchemaCatchesUp(t *testing.T) {
 // TestReaddedColumnIsEmpty checks that the values of a dropped column do not reappear under a new column of the same
 // name: not from memtables, SSTables, the commit log or hints, nor on a replica that missed both changes.
 func TestReaddedColumnIsEmpty(t *testing.T) {
-	for _, seed := range seeds(t, 1) {
+	for _, seed := range testenv.SeedList(1) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define("CREATE TABLE ks.c (k int PRIMARY KEY, v int, w int) WITH compaction = {'class': " +
 				"'SizeTieredCompactionStrategy', 'min_threshold': '2'}")
@@ -290,7 +291,7 @@ func TestReaddedColumnIsEmpty(t *testing.T) {
 // TestStatementsDuringDisagreement checks that statements on other columns work on all nodes while one has not learned
 // of a schema change, and that a prepared statement never returns values under the wrong columns.
 func TestStatementsDuringDisagreement(t *testing.T) {
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		inCluster(t, seed, fiveNodes, func(r *testCluster) {
 			r.define("CREATE TABLE ks.d (k int PRIMARY KEY, b int, m int)")
 			prepared := make([]*client.Prepared, len(r.nodes))

@@ -14,19 +14,6 @@ import (
 	"helenus/store/vfs"
 )
 
-// seeds returns the seeds that a test runs: `few` of them, or HELENUS_SEEDS. With -short, or with HELENUS_SEED alone to
-// replay a run, it returns one.
-func seeds(_ testing.TB, few uint64) (out []uint64) {
-	replays := testenv.Seed(0) == testenv.Seed(1)
-	if (testing.Short() || replays) && testenv.Soak() == 0 {
-		few = 1
-	}
-	for seed := range testenv.Seeds(few) {
-		out = append(out, testenv.Seed(0)+seed)
-	}
-	return out
-}
-
 // world is a single node with writers, for crash tests.
 type world struct {
 	*Sim
@@ -139,7 +126,7 @@ func (w *world) recovered(image *vfs.Mem) error {
 
 // TestSameSeedSameTrace checks that a node's trace depends only on the seed.
 func TestSameSeedSameTrace(t *testing.T) {
-	for _, seed := range seeds(t, 2) {
+	for _, seed := range testenv.SeedList(2) {
 		first := traceOf(t, seed)
 		second := traceOf(t, seed)
 		if first != second {
@@ -191,7 +178,7 @@ func traceOf(t *testing.T, seed uint64) (trace string) {
 // agent recovers from the image. Now and then the run continues from such an image.
 func TestCrashAnywhere(t *testing.T) {
 	for _, mode := range []string{"group", "batch"} {
-		for _, seed := range seeds(t, 1) {
+		for _, seed := range testenv.SeedList(1) {
 			t.Run(fmt.Sprintf("%s/%d", mode, seed), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) { crashAnywhere(t, mode, seed) })
 			})

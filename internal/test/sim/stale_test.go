@@ -11,12 +11,13 @@ import (
 
 	"helenus"
 	"helenus/agent"
+	"helenus/internal/test/testenv"
 	"helenus/store/vfs"
 )
 
 // inFiveNodes runs a test on five nodes with a counter table. The first three nodes passed to the test replicate key.
 func inFiveNodes(t *testing.T, test func(r *testCluster, key string, replicas []*Node)) {
-	inCluster(t, seeds(t, 1)[0], fiveNodes, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], fiveNodes, func(r *testCluster) {
 		r.define("CREATE TABLE ks.n (k text PRIMARY KEY, n counter)")
 		s := r.nodes[0].State()
 		nodes := slices.Clone(r.nodes)
@@ -267,7 +268,7 @@ func TestAcceptStaleData(t *testing.T) {
 // TestClonedClusterCannotFence: a node from a copy of the whole cluster, which has run elsewhere,
 // remembers generations that the originals never had. It must not stop them.
 func TestClonedClusterCannotFence(t *testing.T) {
-	inCluster(t, seeds(t, 1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		run := func(disks []*vfs.Mem) (after []*vfs.Mem) {
 			for i, n := range r.nodes {
 				r.restore(n, disks[i])

@@ -20,7 +20,7 @@ func TestViewsUnderFaults(t *testing.T) {
 	if hours := testenv.Soak(); hours > 0 {
 		few = 60 * hours
 	}
-	for _, seed := range seeds(t, few) {
+	for _, seed := range testenv.SeedList(few) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, fiveNodes, func(r *testCluster) {
 				r.define("CREATE TABLE ks.b (k int, c int, v text, w text, PRIMARY KEY (k, c))",

@@ -80,6 +80,19 @@ func Seed(fallback uint64) uint64 { return number("HELENUS_SEED", fallback) }
 // Seeds returns HELENUS_SEEDS, the number of seeds that a randomized test runs, or else fallback.
 func Seeds(fallback uint64) uint64 { return number("HELENUS_SEEDS", fallback) }
 
+// SeedList returns the consecutive seeds that a randomized test runs, starting at HELENUS_SEED. Their number is
+// HELENUS_SEEDS if that is set. Otherwise it is count, except that -short and a replay with HELENUS_SEED run only one
+// seed unless HELENUS_SOAK is set.
+func SeedList(count uint64) (out []uint64) {
+	if (testing.Short() || os.Getenv("HELENUS_SEED") != "") && Soak() == 0 {
+		count = 1
+	}
+	for i := range Seeds(count) {
+		out = append(out, Seed(0)+i)
+	}
+	return out
+}
+
 // Rewrite reports whether the -rewrite flag asks tests to update their golden files.
 func Rewrite() bool { return flag.Lookup("rewrite").Value.String() == "true" }
 
