@@ -79,8 +79,8 @@ func (c *Catalog) Apply(state *meta.State) error {
 	c.applying.Lock()
 	defer c.applying.Unlock()
 	if c.State().Schema != state.Schema {
-		// A table that was dropped and recreated with the same ID may have different columns now. Its old data must
-		// go while the store can still read it.
+		// Truncate before changing the schema. A table that was dropped and recreated with the same ID may have
+		// different columns now, and its old data must be removed while the store can still read it.
 		if err := c.truncate(state); err != nil {
 			return err
 		}

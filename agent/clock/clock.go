@@ -42,24 +42,26 @@ type Clock struct {
 
 	stamps, ballots series
 	offset          atomic.Int64 // microseconds to add to the machine's clock to get the majority's time
-	drift           atomic.Int64 // the machine's clock minus the monotonic one; written under mu
-	setBack         atomic.Bool  // the machine's clock has jumped back, and no survey has finished since
+	drift           atomic.Int64 // the machine's clock minus the monotonic clock; see driftAt. Written under mu
+	setBack         atomic.Bool  // the machine's clock has jumped back, and the other members have not been asked since
 	failed          atomic.Bool  // the last write of the bounds failed
 
-	mu        sync.Mutex    // guards what follows; never held during I/O
-	raising   chan struct{} // closed when the bounds have been written; nil if no write is in progress
-	running   bool          // Run is running
-	requested chan struct{} // closed when the next survey has ended; nil if none is requested
-	surveying chan struct{} // closed when the survey in progress has ended; nil if there is none
-	samples   []sample      // oldest first
-	members   int           // the number of other members
-	agreed    bool          // see Agreed
-	told      int64         // the offset that was last logged
-	steady    int64         // drift plus offset before a jump forward; see Steady
-	jumped    time.Time     // when that jump was seen, by the monotonic clock; zero if there is none
+	mu           sync.Mutex    // guards what follows; never held during I/O
+	raising      chan struct{} // closed when the bounds have been written; nil if no write is in progress
+	running      bool          // Run is running
+	requested    chan struct{} // closed when the next survey (see Run) has ended; nil if none is requested
+	surveying    chan struct{} // closed when the survey in progress has ended; nil if there is none
+	samples      []sample      // oldest first
+	members      int           // the number of other members
+	agreed       bool          // see Agreed
+	loggedOffset int64         // the offset that was last logged
+	steady       int64         // Steady minus the monotonic clock; it lags behind a forward jump
+	jumped       time.Time     // when a forward jump that Steady has not followed yet was seen; zero if there is none
 }
 
-// series is an increasing sequence of times. A time is issued only after the upper bound on disk covers it.
+// series is an increasing sequence of times: the timestamps or the ballots. last is the latest time that was issued,
+// and bound is the upper bound that is stored on disk. A time beyond the bound is not issued until the bound has been
+// raised, so a restarted node can continue above everything it issued before.
 type series struct{ last, bound atomic.Int64 }
 
 func (s *series) start(at int64) {
@@ -111,8 +113,9 @@ func (c *Clock) behind() time.Duration {
 	return time.Duration(c.stamps.last.Load()-c.machine().UnixMicro()) * time.Microsecond
 }
 
-// StartupWait returns how long to wait until the clock has passed every timestamp that may have been issued before a
-// crash. It returns 0 if the clock is more than reserve behind, which means that it was set back.
+// StartupWait returns how long a starting node must wait until the clock has passed every timestamp that it may have
+// issued before a crash. If the clock is behind by more than reserve, it must have been set back. Waiting could then
+// take arbitrarily long, so the result is 0.
 func (c *Clock) StartupWait() time.Duration {
 	if d := c.behind(); d > 0 && d <= reserve {
 		return d
@@ -157,8 +160,9 @@ func (c *Clock) Ballot(after int64) int64 {
 	}
 }
 
-// Promise raises LastBallot to at least t, and reports whether the new value would survive a crash. Unlike Pass, it
-// accepts a time that is arbitrarily far in the future, because ballots only order Paxos rounds.
+// Promise records that this node has promised a ballot with time t, by raising LastBallot to at least t. It reports
+// whether the new value would survive a crash. Unlike Pass, it accepts a time that is arbitrarily far in the future,
+// because ballots only order Paxos rounds and are never used as write timestamps.
 func (c *Clock) Promise(t int64) bool {
 	for {
 		if last := c.ballots.last.Load(); t <= last || c.ballots.last.CompareAndSwap(last, t) {
@@ -177,12 +181,12 @@ func (c *Clock) coverBallot(t int64) {
 // LastBallot returns the greatest ballot that this node may have issued or promised.
 func (c *Clock) LastBallot() int64 { return c.ballots.last.Load() }
 
-// passMax is how far another node's timestamp may be ahead of the clock for Pass to accept it. The limit keeps one
-// wrong clock from advancing all others.
+// passMax is how far another node's timestamp may be ahead of the clock for Pass to accept it. Without the limit, one
+// node with a wrong clock would push the timestamps of all others into the future.
 const passMax = time.Second
 
-// Pass makes all later timestamps greater than t, a timestamp of another node. It returns false, and does nothing, if t
-// is too far in the future.
+// Pass advances the clock past t, a timestamp from another node, so that all later timestamps are greater. It returns
+// false, and does nothing, if t is too far in the future.
 func (c *Clock) Pass(t int64) bool {
 	for {
 		last, bound := c.stamps.last.Load(), c.stamps.bound.Load()
@@ -216,9 +220,9 @@ func (s *series) nextBound(now int64) int64 {
 	return max(now, s.last.Load()+1) + reserve.Microseconds()
 }
 
-// keepAhead raises the bounds on disk in advance, so that requests need not wait for the write. It also lowers a
-// timestamp bound that a wrong clock has left far ahead, because after a restart timestamps would continue from that
-// bound.
+// keepAhead raises the bounds on disk before they are reached, so that requests need not wait for the write. It also
+// lowers the timestamp bound if a wrong clock has left it far ahead, because timestamps would continue from there after
+// a restart.
 func (c *Clock) keepAhead(first bool) {
 	if c.fs == nil {
 		return
@@ -241,11 +245,14 @@ func (c *Clock) writeBounds() {
 	}
 	done := make(chan struct{})
 	c.raising = done
-	c.compareLocked() // if the clock has just been set, correct for that first
+	// If the machine's clock has just been set, update the offset first, so that the bounds are not based on a wrong
+	// time.
+	c.compareLocked()
 	c.mu.Unlock()
 	now := c.Now().UnixMicro()
 	stamps, ballots := c.stamps.nextBound(now), c.ballots.bound.Load()
-	// The ballot bound can never be lowered, so it follows the clock only while ballots are in use.
+	// The ballot bound must never be lowered, so a wrong clock would leave it too high for good. To limit that risk, it
+	// follows the clock only while ballots are in use.
 	if c.ballots.inUse(now) || c.ballots.last.Load() > ballots {
 		ballots = max(ballots, c.ballots.nextBound(now))
 	}
@@ -257,7 +264,8 @@ func (c *Clock) writeBounds() {
 		c.log.Warn("cannot write the timestamp bound; after a crash with a wrong clock, new writes may lose",
 			"error", err)
 	}
-	// Continue even after an error: the writes that need these timestamps need the disk too.
+	// Raise the bounds in memory even if saving failed. Holding back timestamps would gain nothing, because the writes
+	// that use them need the same disk.
 	c.stamps.bound.Store(stamps)
 	c.ballots.bound.Store(ballots)
 	c.mu.Lock()

@@ -151,7 +151,7 @@ func TestMembersTime(t *testing.T) {
 	})
 }
 
-// asks answers at once.
+// asks is a Messenger that completes each call at once.
 type asks func(to wire.Target, c *wire.Call)
 
 func (f asks) Call(to wire.Target, c *wire.Call) { f(to, c) }
@@ -164,7 +164,7 @@ func TestMajorityOffset(t *testing.T) {
 	}{{nil, 0}, {[]int64{0}, 0}, {[]int64{9 * s}, 9 * s}, {[]int64{0, 9 * s}, 0}, {[]int64{-9 * s, 0, -8 * s}, -8 * s},
 		{[]int64{0, s, -9 * s}, 0},
 		{[]int64{0, 9 * s, 18 * s}, 0}, {[]int64{0, 0, 9 * s, 9 * s}, 0}} {
-		if got := common(test.offsets); got != test.want {
+		if got := majorityOffset(test.offsets); got != test.want {
 			t.Errorf("%v: %d, want %d", test.offsets, got, test.want)
 		}
 	}

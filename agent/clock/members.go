@@ -16,18 +16,19 @@ import (
 const VerbClock wire.VerbID = 80
 
 const (
-	// errorMax is how far the machine's clock may be from the majority's time. Beyond that, the majority's time is
-	// used.
+	// errorMax is how far the machine's clock may be from the time on which most members agree. If it is further off,
+	// the Clock uses the members' time instead.
 	errorMax = 3 * time.Second
 	// interval is the time between two checks of the machine's clock. It is not a multiple of the node's other
 	// intervals, which keeps simulations deterministic. Other members are asked for their time once every period
 	// checks.
 	interval = 487 * time.Millisecond
 	period   = 20
-	// asked is the number of members that a regular round queries. enough is the number of samples to keep.
-	asked   = 4
-	enough  = 16
-	timeout = 871 * time.Millisecond // timeout of one request
+	// queriesPerRound is the number of members that a regular round queries. samplesMax is the number of samples to
+	// keep.
+	queriesPerRound = 4
+	samplesMax      = 16
+	timeout         = 871 * time.Millisecond // timeout of one request
 )
 
 // reading is a time in microseconds since 1970, or 0 if it is unknown.
@@ -60,18 +61,20 @@ type Messenger interface {
 // sample is the last measurement of another member's clock.
 type sample struct {
 	id     helenus.HostID
-	offset int64 // microseconds to be added to the machine's clock
+	offset int64 // the member's clock minus this machine's, in microseconds
 }
 
-// Run compares this node's clock with the members' until ctx ends. Normally it asks a few periodically. After a jump,
-// and while any clock is wrong, it surveys all sampled members, because a majority of old samples would outvote a
-// correction.
+// Run compares this node's clock with those of other members until ctx ends. It keeps a sample of each of a few
+// members' clocks, and normally refreshes only some of them at a time. After a clock jump, and while any clock is
+// wrong, it refreshes all samples at once, which is called a survey. Otherwise a majority of outdated samples would
+// outvote a clock that has just been corrected.
 func (c *Clock) Run(ctx context.Context, w Messenger, members func() []wire.Target) error {
 	c.setRunning(true)
 	defer c.setRunning(false)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	// This comes first so that a Compare at the start of the node always joins the first round.
+	// Write the bounds before the first round. This gives a Compare call during the node's startup time to join that
+	// round.
 	c.keepAhead(true)
 	for tick := 0; ; tick++ {
 		targets, s := c.choose(members(), tick)
@@ -129,9 +132,10 @@ func (c *Clock) requestSurveyLocked() <-chan struct{} {
 }
 
 // awaitSurvey reports whether the machine's clock has just jumped back. If so, it first waits until the other members
-// have been asked for their time, because only their clocks show whether the jump was a correction. A wrong guess would
-// lose writes either way: timestamps that stay ahead shadow later writes, and timestamps that go back are shadowed by
-// earlier writes.
+// have been asked for their time, because only their clocks show whether the jump was a correction or an error.
+//
+// A wrong guess would lose writes either way. If timestamps stay ahead after a correction, they shadow later writes
+// from other nodes. If they follow an erroneous jump, new writes are shadowed by earlier ones.
 func (c *Clock) awaitSurvey() bool {
 	if !c.setBack.Load() && c.drift.Load()-c.driftAt(c.machine()) <= JumpMin.Microseconds() {
 		return false
@@ -148,7 +152,7 @@ func (c *Clock) awaitSurvey() bool {
 	}
 	c.mu.Unlock()
 	if waits {
-		// Run may be waiting for the disk.
+		// Limit the wait, because Run may be stuck writing the bounds to disk.
 		limit := time.NewTimer(2 * timeout)
 		defer limit.Stop()
 		select {
@@ -160,8 +164,11 @@ func (c *Clock) awaitSurvey() bool {
 	return true
 }
 
-// choose returns the members to ask for their time. While there are few samples, it picks members that have not been
-// sampled. Periodically it picks a few members in rotation. In a survey it also picks all sampled members.
+// choose returns the members to ask for their time in this tick, and the survey that the requests belong to, if any. It
+// picks:
+//   - members without a sample, while there are fewer than samplesMax samples;
+//   - once every period ticks, the next few members in rotation;
+//   - all sampled members, if a survey was requested or some sample is far from this node's clock.
 func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *survey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -171,15 +178,15 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 	})
 	c.compareLocked()
 	all := c.requested != nil || slices.ContainsFunc(c.samples, func(s sample) bool { return !near(s.offset, 0) })
-	free, turns := enough-len(c.samples), 0
+	free, turns := samplesMax-len(c.samples), 0
 	if tick%period == 0 {
-		turns = asked
+		turns = queriesPerRound
 	}
 	if !all {
-		free = min(free, asked)
+		free = min(free, queriesPerRound)
 	}
 	for i := range members {
-		to := members[(tick/period*asked+i)%len(members)]
+		to := members[(tick/period*queriesPerRound+i)%len(members)]
 		known := c.findLocked(to.ID) >= 0
 		if i < turns || known && all || !known && free > 0 {
 			if out = append(out, to); !known {
@@ -240,12 +247,13 @@ func (q *timeRequest) CallDone(*wire.Call) {
 	}
 	if m.micros != 0 {
 		c.samples = append(c.samples, next)
-		c.samples = slices.Delete(c.samples, 0, max(0, len(c.samples)-enough))
+		c.samples = slices.Delete(c.samples, 0, max(0, len(c.samples)-samplesMax))
 	}
 	c.compareLocked()
 }
 
-// driftAt returns a reading of the machine's clock minus the monotonic clock. It changes only when the clock is set.
+// driftAt returns the difference between a reading of the machine's clock and the monotonic clock, in microseconds.
+// Both clocks advance at the same rate, so the difference changes only when the machine's clock is set.
 func (c *Clock) driftAt(machine time.Time) int64 {
 	return machine.UnixMicro() - time.Since(c.began).Microseconds()
 }
@@ -269,7 +277,8 @@ func (c *Clock) checkStepLocked() (micros int64) {
 	return machine.UnixMicro()
 }
 
-// offsetsLocked returns the offsets of the samples, followed by 0 for this node.
+// offsetsLocked returns how far each sampled member's clock is ahead of this machine's. The last element is 0, and
+// stands for this node itself.
 func (c *Clock) offsetsLocked() []int64 {
 	offsets := make([]int64, 0, len(c.samples)+1)
 	for _, s := range c.samples {
@@ -282,9 +291,11 @@ func (c *Clock) offsetsLocked() []int64 {
 func (c *Clock) compareLocked() {
 	machine := c.checkStepLocked()
 	offset, votes := majority(c.offsetsLocked())
-	c.agreed = votes > 1 && 2*votes > min(c.members, enough)+1
-	if votes == 0 && c.behind() > errorMax { // no majority, and this node's clock has gone back
-		offset = common(c.offsetsLocked()[:len(c.samples)])
+	c.agreed = votes > 1 && 2*votes > min(c.members, samplesMax)+1
+	// There is no majority that includes this node, and its clock has gone back, so it is probably the wrong one.
+	// Follow the other members if they agree among themselves.
+	if votes == 0 && c.behind() > errorMax {
+		offset = majorityOffset(c.offsetsLocked()[:len(c.samples)])
 	}
 	if near(offset, 0) {
 		offset = 0
@@ -294,10 +305,10 @@ func (c *Clock) compareLocked() {
 	if c.agreed {
 		c.stepBackLocked(machine + offset)
 	}
-	if near(offset, c.told) && (offset == 0) == (c.told == 0) {
+	if near(offset, c.loggedOffset) && (offset == 0) == (c.loggedOffset == 0) {
 		return
 	}
-	c.told = offset
+	c.loggedOffset = offset
 	if ahead := time.Duration(-offset) * time.Microsecond; offset != 0 {
 		c.log.Warn("clock is skewed from most members; using their time for timestamps until it is corrected",
 			"ahead", ahead.Round(time.Millisecond))
@@ -327,8 +338,8 @@ func (c *Clock) stepBackLocked(now int64) {
 // near reports whether two offsets are within the tolerated error.
 func near(a, b int64) bool { return max(a-b, b-a) <= errorMax.Microseconds() }
 
-// common returns the offset on which more than half of the offsets agree, or 0 if there is none.
-func common(offsets []int64) int64 {
+// majorityOffset returns the offset on which more than half of the offsets agree, or 0 if there is none.
+func majorityOffset(offsets []int64) int64 {
 	offset, _ := majority(offsets)
 	return offset
 }

@@ -44,7 +44,7 @@ func (c *Clock) Skews(self helenus.HostID) map[helenus.HostID]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.compareLocked()
-	most := common(c.offsetsLocked())
+	most := majorityOffset(c.offsetsLocked())
 	out := map[helenus.HostID]time.Duration{self: time.Duration(-most) * time.Microsecond}
 	for _, s := range c.samples {
 		out[s.id] = time.Duration(s.offset-most) * time.Microsecond

@@ -22,7 +22,7 @@ import (
 	"helenus/store/vfs"
 )
 
-// inBubble runs a story of some nodes.
+// inBubble runs a scenario with count nodes in virtual time.
 func inBubble(t *testing.T, count int, seed uint64, story func(b *bubble)) {
 	cryptotest.SetGlobalRandom(t, seed)
 	synctest.Test(t, func(t *testing.T) {
@@ -86,9 +86,8 @@ func TestClusterGrows(t *testing.T) {
 	}
 }
 
-// TestJoinThroughStaleMember: a new node that reads the metadata of a member that is
-// behind wants tokens that are taken. It waits until it can know more, and neither
-// asks over and over nor gives up.
+// TestJoinThroughStaleMember checks a new node that reads outdated metadata from a member, and so chooses tokens that
+// are taken. It must wait for newer metadata, without flooding the member with requests and without failing.
 func TestJoinThroughStaleMember(t *testing.T) {
 	inBubble(t, 5, 1, func(b *bubble) {
 		for _, n := range b.nodes {
@@ -281,8 +280,7 @@ func (n *bubbleNet) set(cut func(from, to helenus.Endpoint) bool) {
 	n.cut = cut
 }
 
-// TestRetriedProposal: answers to proposals are lost, and yet each change happens
-// once.
+// TestRetriedProposal checks that each change is applied once, even if responses to proposals are lost.
 func TestRetriedProposal(t *testing.T) {
 	inBubble(t, 4, 5, func(b *bubble) {
 		b.start(all(4)...)
@@ -303,7 +301,7 @@ func TestRetriedProposal(t *testing.T) {
 		b.net.mu.Unlock()
 		next := b.commit(from, createKeyspace(1))
 		if b.net.value(&lost) != 3 || next.Epoch != s.Epoch+1 {
-			t.Errorf("%d answers lost, epoch %d after %d", b.net.value(&lost), next.Epoch, s.Epoch)
+			t.Errorf("%d responses lost, epoch %d after %d", b.net.value(&lost), next.Epoch, s.Epoch)
 		}
 		pass(10 * time.Second)
 		b.equal()
@@ -374,7 +372,7 @@ func TestForeignHistoryIsRejected(t *testing.T) {
 	}
 }
 
-// TestRefusals: who cannot be a member is told why, and nothing changes.
+// TestRefusals checks that a node that cannot become a member gets an error that says why, and changes nothing.
 func TestRefusals(t *testing.T) {
 	for what, c := range map[string]struct {
 		change func(b *bubble, n *testNode)
@@ -437,7 +435,7 @@ type idReader helenus.HostID
 
 func (r idReader) Read(b []byte) (int, error) { return copy(b, r[:]), nil }
 
-// TestMembersRefused: a member that comes back as another is told why.
+// TestMembersRefused checks that a member that restarts with a conflicting configuration gets an error that says why.
 func TestMembersRefused(t *testing.T) {
 	inBubble(t, 3, 8, func(b *bubble) {
 		b.start(0, 1, 2)
@@ -543,8 +541,8 @@ func TestPromiseSurvivesCrash(t *testing.T) {
 	})
 }
 
-// TestRaftStateIsDurableBeforeSending: when a voter tells others of its vote or of entries, a
-// power cut cannot take them back any more.
+// TestRaftStateIsDurableBeforeSending checks that a voter's votes and entries survive a power failure once it has sent
+// messages about them.
 func TestRaftStateIsDurableBeforeSending(t *testing.T) {
 	inBubble(t, 3, 14, func(b *bubble) {
 		votes, entries := 0, 0

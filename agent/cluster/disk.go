@@ -30,7 +30,8 @@ const (
 	logHeaderSize   = len(logHeader)
 	frameHeaderSize = 17 // mark u8, length u32, number u64, crc u32
 	frameTailSize   = 5  // crc u32, mark u8
-	// The marks keep the ends of a frame from being zero; see isTorn.
+	// A frame starts and ends with a non-zero byte. A sector that holds only the first or last bytes of a frame is
+	// therefore never all zeros, which is how isTorn recognizes a sector that was not written.
 	frameMark    = 0xE1
 	frameEndMark = 0x1E
 	sectorSize   = 512
@@ -60,8 +61,8 @@ const importAdvice = "run `ctl drain` with the build that wrote it, because only
 	"move the data and commit log directories away, start this node with empty ones, create the tables again, and " +
 	"load the old SSTables with `ctl import KEYSPACE TABLE DIRECTORY`"
 
-// refusePrerelease fails if a development build from before the first format version wrote the directory. Its
-// files would look corrupt, and the node would replace them. The check comes before anything is written.
+// refusePrerelease fails if the directory was written by a development build from before the first format version. Such
+// files would look corrupt, and the node would overwrite them, so this check runs before anything is written.
 func refusePrerelease(fsys vfs.FS, dir string) error {
 	for _, one := range []string{dir, dir + copySuffix} {
 		b, _ := vfs.ReadFile(fsys, filepath.Join(one, identityName), identityEnvelope.MaxBytes) // Open reports errors
@@ -122,7 +123,7 @@ func (l *Log) saveIdentity(id helenus.HostID) error {
 func (l *Log) recover() error {
 	s, h, err := l.readSnapshot()
 	if err != nil {
-		return l.lose(s, h, err)
+		return l.handleReplayError(s, h, err)
 	}
 	names, err := l.logNames()
 	if err != nil {
@@ -130,25 +131,25 @@ func (l *Log) recover() error {
 	}
 	if len(names) == 0 {
 		if err := l.checkReached(s); err != nil {
-			return l.lose(s, h, err)
+			return l.handleReplayError(s, h, err)
 		}
 		l.publish(s, h)
 		return l.create(s.Epoch + 1)
 	}
 	name := names[0]
 	if err := l.checkNames(names, s); err != nil {
-		return l.lose(s, h, err)
+		return l.handleReplayError(s, h, err)
 	}
 	s, h, rewrite, err := l.replay(name, s, h)
 	if err == nil {
 		err = l.checkReached(s)
 	}
 	if err != nil {
-		return l.lose(s, h, err)
+		return l.handleReplayError(s, h, err)
 	}
 	l.publish(s, h)
 	if rewrite {
-		// vfs cannot truncate the torn tail, so start a new file.
+		// The file ends with a torn write. vfs cannot truncate files, so write a snapshot and start a new log.
 		return l.compact(s, h.end().Hash)
 	}
 	if l.file, err = l.fs.OpenReadWrite(l.path(name)); err != nil {
@@ -216,8 +217,9 @@ func (l *Log) corrupt(name string, at int, format string, args ...any) error {
 	return fmt.Errorf("cluster: %s is %w at byte %d: %s", l.path(name), errCorrupt, at, fmt.Sprintf(format, args...))
 }
 
-// replay applies the log entries that follow s. Entries that the snapshot already covers remain if the node crashed
-// before it removed the old log. rewrite reports a torn tail, which requires a new file.
+// replay applies the entries of a log file to s, the snapshot's State. It skips entries that the snapshot already
+// covers, which remain if the node crashed between writing the snapshot and removing the old log. rewrite is true if
+// the file ends with a torn write, in which case the caller must start a new file.
 func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ history, rewrite bool, err error) {
 	b, err := vfs.ReadFile(l.fs, l.path(name), logSizeMax)
 	if err != nil {
@@ -257,7 +259,9 @@ func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ hi
 
 // follow checks that e continues the hash chain at the given point, and returns the State after it.
 func (l *Log) follow(s *meta.State, at point, e entry) (*meta.State, error) {
-	if err := s.CheckLevel(l.cfg.Node.Level); err != nil { // the entry may use features of that level
+	// Stop if the cluster's feature level is higher than this build supports, because the entry may use features of
+	// that level.
+	if err := s.CheckLevel(l.cfg.Node.Level); err != nil {
 		return nil, err
 	}
 	if e.Hash != link(at.Hash, e.Epoch, e.Payload) {

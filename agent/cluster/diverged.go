@@ -13,9 +13,10 @@ import (
 // node's changes.
 var ErrDiverged = errors.New("this node's metadata has diverged from the cluster's")
 
-// checkHistory returns an error if following a recovered State would undo changes that this node has
-// applied, unless the operator has accepted that. Nothing about the error is stored: if the operator
-// stops the recovered nodes instead, this node starts as before.
+// checkHistory is called before this node adopts a State that may come from `ctl metadata recover` on another node. It
+// returns an error if that would undo changes that this node has applied, unless the operator has accepted the loss.
+// The error leaves no trace on disk, so if the operator stops the recovered nodes instead, this node can start as
+// before.
 func (l *Log) checkHistory(have, recovered *meta.State) error {
 	d := have.DivergenceFrom(recovered)
 	if d == nil {

@@ -23,8 +23,9 @@ const (
 	joinTriesMax = 20          // attempts to register, before asking the seeds again
 )
 
-// begin checks the stored metadata against the configuration. A node without other seeds founds a cluster here, and a
-// sole voter updates its own entry in the metadata. All other nodes do these steps in Run.
+// begin checks the stored metadata against the configuration. It also completes the startup of a node that needs no
+// peers: a new node without other seeds founds a cluster, and a sole voter updates its own entry in the metadata. All
+// other nodes join or update their entry later, in Run.
 func (l *Log) begin() error {
 	s := l.State()
 	switch {
@@ -43,7 +44,7 @@ func (l *Log) begin() error {
 	case s.Partitioner != l.cfg.Partitioner:
 		return fmt.Errorf("cluster: saved partitioner %s != configured %s: the data on disk is sorted by the saved one",
 			s.Partitioner.Name(), l.cfg.Partitioner.Name())
-	case l.decidesAlone():
+	case l.isSoleVoter():
 		return l.decideOwn()
 	}
 	_, err := l.ownChanges(s)
@@ -212,8 +213,8 @@ func (l *Log) enterRound(ctx context.Context) error {
 	if err != nil || ctx.Err() != nil {
 		return err
 	}
-	sights := l.askSeeds(ctx, me)
-	todo, err := planEntry(me, sights)
+	statuses := l.askSeeds(ctx, me)
+	todo, err := planEntry(me, statuses)
 	if err != nil {
 		return err
 	}
@@ -227,11 +228,11 @@ func (l *Log) enterRound(ctx context.Context) error {
 	}
 	switch todo.step {
 	case joins:
-		to := wire.Target{Addr: sights[todo.at].addr}
+		to := wire.Target{Addr: statuses[todo.at].addr}
 		todo.why, err = l.joinBy(ctx, to)
 	case founds:
 		var may bool
-		if may, err = l.askPromises(ctx, me); err == nil && may {
+		if may, err = l.requestPromises(ctx, me); err == nil && may {
 			return l.found()
 		}
 		todo.why = "not enough seeds have agreed yet that this node creates the cluster"
@@ -244,8 +245,8 @@ func (l *Log) enterRound(ctx context.Context) error {
 	return nil
 }
 
-// beginRound starts a round of discovery. If this node promised itself as the founder in the previous round, that
-// promise is released.
+// beginRound starts a round of discovery, in which this node asks all seeds for their state. If this node tried to
+// become the founder in the previous round, it releases the promise that it gave itself then; see promise.
 func (l *Log) beginRound(ctx context.Context) (me *nodeInfo, err error) {
 	me = l.info()
 	_ = l.loop.do(ctx, func() { // fails only while the node is stopping
@@ -293,7 +294,7 @@ func (l *Log) askSeeds(ctx context.Context, me *nodeInfo) []seedStatus {
 			out[i].reason = "does not respond (" + reason(a.err) + ")"
 			continue
 		}
-		out[i].facts = &a.value
+		out[i].info = &a.value
 	}
 	return out
 }
@@ -307,8 +308,9 @@ func reason(err error) string {
 	return err.Error()
 }
 
-// askPromises gives this node's own promise, asks the seeds for theirs, and reports whether a majority has promised.
-func (l *Log) askPromises(ctx context.Context, me *nodeInfo) (bool, error) {
+// requestPromises tries to make this node the founder. The node first promises to support itself, and then asks the
+// seeds for their promises. It reports whether a majority of the seeds has promised.
+func (l *Log) requestPromises(ctx context.Context, me *nodeInfo) (bool, error) {
 	own := *me
 	own.Founding = true
 	var kept promise
@@ -319,8 +321,8 @@ func (l *Log) askPromises(ctx context.Context, me *nodeInfo) (bool, error) {
 	return mayFound(me, l.askSeeds(ctx, &own)), nil
 }
 
-// answerMeet handles a discovery message, from another node or this one, and returns the resulting promise once it is
-// durable. It runs on the loop.
+// answerMeet handles a discovery message, which may come from another node or from this one. It updates this node's
+// promise, makes it durable, and returns it. It runs on the loop.
 func (l *Log) answerMeet(asker *nodeInfo) (promise, error) {
 	e := &l.loop.entry
 	me := l.info()
@@ -385,7 +387,8 @@ func (l *Log) dropPromise() error {
 func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error) {
 	var s *meta.State
 	var h history
-	var least meta.Epoch // the leader's epoch when it last refused this node
+	// the epoch that the next fetch must reach: the leader's, when it last refused this node
+	var least meta.Epoch
 	for range joinTriesMax {
 		limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 		s, h, err = l.fetch(limited, to, s, h, least)
@@ -406,12 +409,14 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 			return err.Error(), nil
 		}
 		if out.Verdict == refused {
-			// Another node took a token or the address first. Try again when the seed has caught up with that.
+			// Probably another node took one of the tokens or the address first. Try again once the seed's metadata
+			// includes that change.
 			l.cfg.Log.Info("registration with the cluster failed; retrying", "reason", out.Message)
 			least, why = out.Epoch, "the cluster did not register this node: "+out.Message
 			continue
 		}
-		// the seed may just have left the cluster
+		// Fetch the State that includes the registration. Limit the wait, because the seed may just have left the
+		// cluster and would then never receive it.
 		limited, cancel = context.WithTimeout(ctx, l.cfg.CommitTimeout)
 		s, h, err = l.fetch(limited, to, s, h, out.Epoch)
 		cancel()
@@ -427,8 +432,8 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 	return why, nil
 }
 
-// joining returns the change that makes this node a member, or a permanent error. If the cluster has user tables, the
-// node must stream its data before it owns its tokens.
+// joining returns the change that makes this node a member, or an error that retrying cannot fix. If the cluster has
+// user tables, the change is a Join, so that the node streams its data before it owns its tokens.
 func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 	if l.cfg.Replaces.given() && s.Node(l.self) == nil {
 		return l.replacing(ctx, s)
@@ -466,8 +471,8 @@ var ErrCloned = errors.New("it runs on a copy of that node's directories")
 // Probe fails if this node has changed its address and its host id still responds at the old one. It
 // then runs on a copy of a live node's directories, and must not take that node's place.
 func (l *Log) Probe(ctx context.Context, w Messenger) error {
-	l.loop.outside.Store(&transport{w, nil})
-	defer l.loop.outside.Store(nil)
+	l.loop.transport.Store(&transport{w, nil})
+	defer l.loop.transport.Store(nil)
 	s := l.State()
 	var responses []<-chan response[nodeInfo]
 	for _, n := range s.Nodes {

@@ -43,7 +43,7 @@ func TestCrashFollowing(t *testing.T) {
 			images = append(images, image{m, acked, op.String()})
 		}
 	})
-	cfg := func() Config { // made anew, since Open fills it
+	cfg := func() Config { // a new one each time, because Open modifies it
 		c := testConfig(2)
 		c.Seeds, c.Node.Broadcast = []helenus.Endpoint{address(9)}, address(8)
 		return c

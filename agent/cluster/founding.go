@@ -12,15 +12,18 @@ import (
 	"helenus/internal/meta"
 )
 
-// Founding a cluster. A new node asks every address in its seed list. It founds a cluster when more than half of the
-// seeds are new, agree with it on the cluster name, the partitioner and the seed list, and have promised not to let any
-// other node found one. Two majorities of the same list overlap, so there is only one founder. The node with the lowest
-// host id asks for the promises.
+// This file decides which node founds a cluster, so that nodes that start together form one cluster and not several.
+//
+// A new node contacts every address in its seed list. If any seed is already in a cluster, the node joins that cluster.
+// Otherwise the seed with the lowest host id asks the others to promise that they will support no other founder. Only
+// seeds that agree on the cluster name, the partitioner and the seed list give a promise. The node founds the cluster
+// once more than half of the seeds have promised. Any two majorities of the same list overlap, so there can be only one
+// founder.
 
 // seedStatus is the result of asking one seed.
 type seedStatus struct {
 	addr   helenus.Endpoint
-	facts  *nodeInfo // nil if it did not respond
+	info   *nodeInfo // nil if it did not respond
 	reason string    // why it did not respond
 }
 
@@ -41,16 +44,18 @@ type plan struct {
 
 // planEntry decides what a new node does, given the seeds' responses. An error means that it can never become a member
 // with its configuration.
-func planEntry(me *nodeInfo, sights []seedStatus) (plan, error) {
+func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 	join := -1
-	for i, s := range sights {
-		if s.facts == nil || s.facts.Cluster == (meta.ClusterID{}) {
+	for i, s := range statuses {
+		if s.info == nil || s.info.Cluster == (meta.ClusterID{}) {
 			continue
 		}
-		if err := sameCluster(me, s.facts, s.addr); err != nil {
+		if err := sameCluster(me, s.info, s.addr); err != nil {
 			return plan{}, err
 		}
-		if join < 0 || s.facts.Epoch > sights[join].facts.Epoch { // a node that has left gets no more updates
+		// Prefer the seed with the newest metadata. A seed that is behind may have left the cluster, and then gets no
+		// more updates.
+		if join < 0 || s.info.Epoch > statuses[join].info.Epoch {
 			join = i
 		}
 	}
@@ -58,21 +63,21 @@ func planEntry(me *nodeInfo, sights []seedStatus) (plan, error) {
 		return plan{step: joins, at: join}, nil
 	}
 	if !slices.Contains(me.Seeds, me.Addr) {
-		return plan{why: "no seed is in a cluster yet, and only a seed can create one: " + missing(me, sights)}, nil
+		return plan{why: "no seed is in a cluster yet, and only a seed can create one: " + missing(me, statuses)}, nil
 	}
 	lowest, agreeing := me.Host, map[helenus.HostID]bool{me.Host: true}
-	for _, s := range sights {
-		if s.facts != nil && disagreement(me, s.facts) == "" {
-			agreeing[s.facts.Host] = true
-			if bytes.Compare(s.facts.Host[:], lowest[:]) < 0 {
-				lowest = s.facts.Host
+	for _, s := range statuses {
+		if s.info != nil && disagreement(me, s.info) == "" {
+			agreeing[s.info.Host] = true
+			if bytes.Compare(s.info.Host[:], lowest[:]) < 0 {
+				lowest = s.info.Host
 			}
 		}
 	}
 	switch {
 	case len(agreeing)*2 <= len(me.Seeds):
 		return plan{why: fmt.Sprintf("%d of %d seeds are ready to create a cluster, and a majority is required: %s",
-			len(agreeing), len(me.Seeds), missing(me, sights))}, nil
+			len(agreeing), len(me.Seeds), missing(me, statuses))}, nil
 	case lowest != me.Host:
 		return plan{why: fmt.Sprintf("node %s, which has the lowest host id of the new seeds, creates the cluster",
 			lowest)}, nil
@@ -116,12 +121,12 @@ func disagreement(a, b *nodeInfo) string {
 }
 
 // missing describes the seeds that a new node is still waiting for.
-func missing(me *nodeInfo, sights []seedStatus) string {
+func missing(me *nodeInfo, statuses []seedStatus) string {
 	var out []string
-	for _, s := range sights {
-		if s.facts == nil {
+	for _, s := range statuses {
+		if s.info == nil {
 			out = append(out, fmt.Sprintf("%s %s", s.addr, s.reason))
-		} else if d := disagreement(me, s.facts); d != "" {
+		} else if d := disagreement(me, s.info); d != "" {
 			out = append(out, fmt.Sprintf("%s %s", s.addr, d))
 		}
 	}
@@ -131,15 +136,17 @@ func missing(me *nodeInfo, sights []seedStatus) string {
 	return "waiting for " + strings.Join(out, "; ")
 }
 
-// promise is a new node's commitment to support only Host as the founder. It is durable, and ends only when that host
-// releases it in a later round, or when the seed list changes.
+// promise is a new node's commitment to support only Host as the founder. It is stored on disk. It ends only when Host
+// releases it, by starting a discovery round later than Round, or when the seed list no longer matches the hash in
+// Seeds.
 type promise struct {
 	Host  helenus.HostID
 	Round uint64
 	Seeds [hashSize]byte
 }
 
-// answerFounding returns a new node's promise after a discovery message. lowest is the lowest host id that it knows.
+// answerFounding returns the promise that a new node holds after a discovery message from asker. have is its promise so
+// far, and lowest is the lowest host id among the candidates for founder that it knows.
 func answerFounding(me *nodeInfo, have promise, asker *nodeInfo, lowest helenus.HostID) promise {
 	switch {
 	case !asker.Founding:
@@ -154,12 +161,12 @@ func answerFounding(me *nodeInfo, have promise, asker *nodeInfo, lowest helenus.
 }
 
 // mayFound reports whether a majority of the seeds have promised to let this node found the cluster.
-func mayFound(me *nodeInfo, sights []seedStatus) bool {
+func mayFound(me *nodeInfo, statuses []seedStatus) bool {
 	promised := map[helenus.HostID]bool{me.Host: true}
-	for _, s := range sights {
-		if s.facts != nil && s.facts.Cluster == (meta.ClusterID{}) && s.facts.Promised == me.Host &&
-			disagreement(me, s.facts) == "" {
-			promised[s.facts.Host] = true
+	for _, s := range statuses {
+		if s.info != nil && s.info.Cluster == (meta.ClusterID{}) && s.info.Promised == me.Host &&
+			disagreement(me, s.info) == "" {
+			promised[s.info.Host] = true
 		}
 	}
 	return len(promised)*2 > len(me.Seeds)

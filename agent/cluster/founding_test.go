@@ -24,7 +24,7 @@ func newFacts(n byte, seeds ...byte) *nodeInfo {
 }
 
 func TestPlanEntry(t *testing.T) {
-	seen := func(f *nodeInfo) seedStatus { return seedStatus{addr: f.Addr, facts: f} }
+	seen := func(f *nodeInfo) seedStatus { return seedStatus{addr: f.Addr, info: f} }
 	silent := func(n byte) seedStatus { return seedStatus{addr: address(n), reason: "does not respond"} }
 	member := func(n byte, change func(*nodeInfo)) seedStatus {
 		f := newFacts(n, 1)
@@ -130,7 +130,7 @@ func TestFoundingPromises(t *testing.T) {
 		lowest := min(c.asker.Host[0], me.Host[0])
 		p = answerFounding(me, p, c.asker, helenus.HostID{lowest})
 		if p.Host != (helenus.HostID{c.want}) {
-			t.Errorf("question %d: promised to %v, want %d", i, p.Host, c.want)
+			t.Errorf("request %d: promised to %v, want %d", i, p.Host, c.want)
 		}
 	}
 	other := ask(1, 9, true)
@@ -145,8 +145,8 @@ func TestFoundingPromises(t *testing.T) {
 	}
 }
 
-// TestOneFounder tries all ways in which questions of three nodes can mix, and
-// checks that never two of them may found.
+// TestOneFounder tries every interleaving of the requests of three nodes, and checks that at most one of them may found
+// a cluster.
 func TestOneFounder(t *testing.T) {
 	var walk func(promises [3]promise, granted [3][3]bool, next [3]int, path string)
 	count := 0

@@ -16,8 +16,9 @@ import (
 	"helenus/store/vfs"
 )
 
-// group is this node's part in a raft group of three or five voters. A group's membership never changes. A voter's raft
-// id is its position in the sorted list, starting at 1. Only the loop uses a group.
+// group is this node's part in a raft group of three or five voters. A group's membership never changes: when the
+// voters change, they start a new group. A voter's raft id is its position in the sorted list of voters, starting at 1.
+// A group is used only on the loop's goroutine.
 type group struct {
 	p      *loop
 	id     meta.GroupID
@@ -66,14 +67,14 @@ func (p *loop) followGroup() {
 		}
 	}
 	if want && p.abstains {
-		p.forgot = s.Group
+		p.lostVotesIn = s.Group
 	}
-	if p.group != nil || !want || p.halted != nil || p.forgot == s.Group {
+	if p.group != nil || !want || p.halted != nil || p.lostVotesIn == s.Group {
 		return
 	}
 	g, err := newGroup(p, s)
 	if errors.Is(err, errCorrupt) {
-		p.forgot = s.Group
+		p.lostVotesIn = s.Group
 		p.l.cfg.Log.Error("both copies of a raft file are corrupt; not voting until the voters form a new raft group",
 			"file", p.l.path(raftName(s.Group)))
 		return
@@ -82,8 +83,8 @@ func (p *loop) followGroup() {
 		p.halt(err)
 		return
 	}
-	if p.forgot != (meta.GroupID{}) {
-		p.forgot = meta.GroupID{}
+	if p.lostVotesIn != (meta.GroupID{}) {
+		p.lostVotesIn = meta.GroupID{}
 		p.l.cfg.Log.Info("resumed voting on metadata")
 	}
 	p.group = g
@@ -96,8 +97,9 @@ func (p *loop) followGroup() {
 	}
 }
 
-// halt stops voting, because raft's state in memory may differ from what is on disk. The node keeps following the log
-// by pulling. If the disk was full, retryWrites makes it a voter again; any other cause needs a restart.
+// halt stops this node from voting after an error, because raft's state in memory may now differ from what is on disk.
+// The node still follows the log by pulling entries from other nodes. If the cause was a full disk, retryWrites resumes
+// voting once there is space. Any other cause needs a restart.
 func (p *loop) halt(err error) {
 	if p.halted != nil {
 		return
@@ -144,8 +146,8 @@ func newGroup(p *loop, s *meta.State) (*group, error) {
 	}
 	first, _ := mem.FirstIndex() // never fails
 	g.applied = first - 1
-	// The node that proposed this group starts an election immediately, because it already has the entry that created
-	// the group.
+	// The node that proposed this group starts an election at once instead of waiting for a timeout. It is the best
+	// candidate, because it is known to have the entry that created the group.
 	if len(p.early) == 0 && p.leadsNext {
 		g.guard(func() { _ = g.node.Campaign() })
 	}
@@ -230,7 +232,7 @@ func (g *group) process() {
 			g.node.Advance(rd)
 			g.pump()
 		}
-		g.shorten()
+		g.compactLog()
 	})
 }
 
@@ -243,7 +245,7 @@ func (g *group) save(rd *raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		r.Base = rd.Snapshot
 	}
-	// The commit index alone is not worth a sync: raft learns it again after a restart.
+	// Skip the write if only the commit index has changed. Raft learns that index again after a restart.
 	if rd.MustSync || r.Base != nil {
 		if err := g.file.save(&r); err != nil {
 			return err
@@ -307,8 +309,8 @@ func decodeRaftEntry(b []byte) (entry, error) {
 	return entry{at.Epoch, at.Hash, b[pointSize:]}, nil
 }
 
-// shorten compacts the raft log. A voter that needs the dropped entries pulls the State instead.
-func (g *group) shorten() {
+// compactLog compacts the raft log. A voter that needs the dropped entries pulls the State instead.
+func (g *group) compactLog() {
 	first, _ := g.mem.FirstIndex() // never fails
 	to := g.applied
 	switch {
@@ -353,7 +355,7 @@ func (g *group) send(m *raftpb.Message) {
 	c := &raftCall{g: g, to: m.GetTo(), snap: m.Snapshot != nil}
 	c.Verb, c.Owner = verbRaft, c
 	c.Request = &raftMessage{Group: g.id, Epoch: l.State().Epoch, Body: m}
-	g.p.outside.Load().wire.Call(l.target(g.host(c.to)), &c.Call)
+	g.p.transport.Load().wire.Call(l.target(g.host(c.to)), &c.Call)
 }
 
 // CallDone implements wire.CallOwner.
@@ -365,7 +367,7 @@ func (c *raftCall) CallDone(*wire.Call) {
 	failed := c.Err != nil
 	g.p.post(func() {
 		if epoch > 0 {
-			g.p.pull.heard(g.p, g.p.l.target(g.host(c.to)), epoch)
+			g.p.pull.noteEpoch(g.p, g.p.l.target(g.host(c.to)), epoch)
 		}
 		if g.p.group != g {
 			return
@@ -393,7 +395,7 @@ func (p *loop) answerRaft(from helenus.HostID, m *raftMessage) *raftResponse {
 		if m.Epoch > s.Epoch && len(p.early) < earlyMax && len(m.Body.GetEntries()) == 0 {
 			p.early = append(p.early, m) // keep it until this node has learned of that group
 		}
-		p.pull.heard(p, p.l.target(from), m.Epoch)
+		p.pull.noteEpoch(p, p.l.target(from), m.Epoch)
 		return out
 	}
 	if g.host(m.Body.GetFrom()) != from || m.Body.GetTo() != g.self || from == p.l.self {
@@ -402,8 +404,10 @@ func (p *loop) answerRaft(from helenus.HostID, m *raftMessage) *raftResponse {
 	}
 	if m.Body.Snapshot != nil {
 		if at := pointOf(m.Body.Snapshot); at.Epoch > s.Epoch {
-			p.pull.heard(p, p.l.target(from), m.Epoch)
-			return out // raft will resend the message, and by then this node will have pulled the State
+			p.pull.noteEpoch(p, p.l.target(from), m.Epoch)
+			// A raft snapshot carries only a position, so this node must pull the State first. Raft will resend the
+			// message.
+			return out
 		}
 	}
 	g.step(m)

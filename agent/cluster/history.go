@@ -44,13 +44,16 @@ func (e entry) change() []byte { return e.Payload[proposalBytes:] }
 
 func payload(id proposalID, change []byte) []byte { return append(id[:], change...) }
 
+// link returns the hash of an entry, given the hash of the previous one. The hashes form a chain, so two logs with the
+// same hash at an epoch have the same entries up to that epoch.
 func link(previous [hashSize]byte, epoch meta.Epoch, payload []byte) [hashSize]byte {
 	b := binary.BigEndian.AppendUint64(previous[:], uint64(epoch))
 	return sha256.Sum256(append(b, payload...))
 }
 
-// history is the tail of the log that is kept in memory, to serve pulls and to recognize retried proposals. It is used
-// as a value: extending it does not affect earlier copies.
+// history is the tail of the log that is kept in memory. It is used to serve pulls from other nodes, and to recognize a
+// retried proposal that has already been committed. It has value semantics: extending a history does not affect earlier
+// copies of it.
 type history struct {
 	base    point
 	entries []entry // the entries after base, without gaps
@@ -100,8 +103,8 @@ func (h history) after(epoch meta.Epoch) (entries []entry, hash [hashSize]byte, 
 	return h.entries[i+1:], h.entries[i].Hash, true
 }
 
-// find searches the entries after base for a proposal. complete is false if the history does not reach back to base. A
-// proposal that is not found may then still have been committed.
+// find searches for a proposal in the entries after the epoch base. complete is false if the history does not reach
+// back that far. In that case, a proposal that is not found may still have been committed.
 func (h history) find(id proposalID, base meta.Epoch) (at meta.Epoch, found, complete bool) {
 	for i := len(h.entries) - 1; i >= 0 && h.entries[i].Epoch > base; i-- {
 		if h.entries[i].proposal() == id {

@@ -8,9 +8,11 @@ import (
 	"helenus"
 )
 
-// The leader's handling of proposals. Only one is in flight at a time, so each is evaluated against a committed State.
+// This file has the leader's handling of proposals. Only one proposal is in flight at a time, so each one is evaluated
+// against a State that is already committed.
 
-var errMany = helenus.Errorf(helenus.CodeOverloaded, "%d metadata changes are already pending: try again later",
+var errTooManyProposals = helenus.Errorf(helenus.CodeOverloaded,
+	"%d metadata changes are already pending: try again later",
 	submissionsMax)
 
 func (g *group) submit(prop *proposal, answer func(*outcome)) {
@@ -18,13 +20,13 @@ func (g *group) submit(prop *proposal, answer func(*outcome)) {
 	case g.node.BasicStatus().RaftState != raft.StateLeader:
 		answer(g.p.redirect())
 	case len(g.queue) >= submissionsMax:
-		answer(g.p.outcomeOf(errMany))
+		answer(g.p.outcomeOf(errTooManyProposals))
 	default:
 		g.queue = append(g.queue, submission{prop: prop, answer: answer})
 	}
 }
 
-// pump advances the proposal at the head of the queue.
+// pump processes the queued proposals in order, until one of them has to wait for raft.
 func (g *group) pump() {
 	if len(g.queue) == 0 {
 		return
@@ -44,8 +46,9 @@ func (g *group) pump() {
 			g.proposed = e.Epoch
 			return
 		}
-		// The proposal adds no entry, so no commit will prove that this node is still the leader and that its State is
-		// the latest. Confirm that with ReadIndex before responding.
+		// The proposal is invalid or has no effect, so it adds no entry. That verdict is correct only if this node's
+		// State is the latest, and there is no commit to prove it. Confirm with raft's ReadIndex that this node is
+		// still the leader before responding.
 		if !g.confirm(head) {
 			return
 		}
@@ -53,8 +56,9 @@ func (g *group) pump() {
 	}
 }
 
-// confirm reports whether this node was the leader after the proposal arrived, and has applied everything committed
-// until then. The first call sends the ReadIndex request.
+// confirm reports whether raft has confirmed that this node was still the leader after the proposal arrived, and this
+// node has applied everything that was committed by then. The first call for a proposal sends the ReadIndex request and
+// returns false.
 func (g *group) confirm(head *submission) bool {
 	if head.confirmed && g.read.asked == g.asked && g.read.index > 0 {
 		return g.applied >= g.read.index

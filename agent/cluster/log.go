@@ -54,8 +54,8 @@ type Config struct {
 	InitialTokens []token.Token // if set, they override NumTokens and Allocate
 	// Allocate chooses the given number of tokens for a new node. If it is nil, they are random.
 	Allocate func(*meta.State, meta.Node, int) []token.Token
-	// JoinWithoutData lets a new node own its tokens immediately even if there are tables (auto_bootstrap: false). It
-	// lacks the rows of its ranges until it is rebuilt.
+	// JoinWithoutData lets a new node own its tokens immediately, without streaming, even if the cluster has tables
+	// (auto_bootstrap: false). The node then lacks the rows of its ranges until it is rebuilt.
 	JoinWithoutData bool
 	// Replaces is the dead member that a new node replaces, or zero. It is ignored once the node is a member.
 	Replaces Replacement
@@ -79,7 +79,7 @@ type Config struct {
 	CommitTimeout   time.Duration // how long Commit waits for a quorum; default 10 s
 	PollInterval    time.Duration // between two pulls from a random member; default 5 s
 
-	// apply and decode let tests of a thousand nodes share the computed States.
+	// apply and decode are replaced by tests of a thousand nodes, so that the nodes share each computed State.
 	apply  func(s *meta.State, change []byte) (*meta.State, error)
 	decode func(b []byte, local []*schema.Keyspace) (*meta.State, error)
 }
@@ -145,9 +145,9 @@ type Log struct {
 	writeMu lock.Mutex
 	file    vfs.File
 	entries int // number of entries in file
-	// snapshotBytes and logBytes are the sizes of the files.
+	// snapshotBytes and logBytes are the sizes of the snapshot file and the log file.
 	snapshotBytes, logBytes atomic.Int64
-	broken                  error // set by a failed write, until writable has rewritten the files
+	broken                  error // set by a failed write; writable clears it if it can rewrite the files
 
 	corruption error // see Corruption
 
@@ -267,12 +267,12 @@ func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
 		l.unlockWrites()
 		return nil, err
 	}
-	if l.decidesAlone() {
+	if l.isSoleVoter() {
 		defer l.unlockWrites()
 		return l.decide(&proposal{Base: l.State().Epoch, Change: change})
 	}
 	l.unlockWrites()
-	return l.commitElsewhere(ctx, change)
+	return l.commitThroughLeader(ctx, change)
 }
 
 func (l *Log) random(b []byte) error {
@@ -294,13 +294,13 @@ func (l *Log) lockWrites(ctx context.Context) error {
 
 func (l *Log) unlockWrites() { l.writeMu.Unlock() }
 
-// decidesAlone reports whether this node is the only voter.
-func (l *Log) decidesAlone() bool { return slices.Equal(l.State().Voters, []helenus.HostID{l.self}) }
+// isSoleVoter reports whether this node is the only voter.
+func (l *Log) isSoleVoter() bool { return slices.Equal(l.State().Voters, []helenus.HostID{l.self}) }
 
-// errUnknown is returned for a proposal that is older than the history in memory. The leader cannot tell whether such a
-// proposal has already been committed.
-var errUnknown = errors.New("cluster: the outcome of the change is unknown because the log was compacted; check it " +
-	"before retrying")
+// errOutcomeUnknown is returned for a proposal that is older than the history in memory. The leader cannot tell whether
+// such a proposal has already been committed.
+var errOutcomeUnknown = errors.New("cluster: the outcome of the change is unknown because the log was " +
+	"compacted; check it before retrying")
 
 // decide commits a proposal as the sole voter. The caller holds writeMu.
 func (l *Log) decide(p *proposal) (*meta.State, error) {
@@ -312,7 +312,7 @@ func (l *Log) decide(p *proposal) (*meta.State, error) {
 		return next, err
 	}
 	pub := l.published.Load()
-	if err := l.keep(next, pub.history.with(e), []entry{e}); err != nil {
+	if err := l.appendAndPublish(next, pub.history.with(e), []entry{e}); err != nil {
 		return nil, err
 	}
 	return next, nil
@@ -327,7 +327,7 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 		return pub.state, entry{}, nil
 	}
 	if !complete {
-		return nil, entry{}, errUnknown
+		return nil, entry{}, errOutcomeUnknown
 	}
 	next, err := l.cfg.apply(pub.state, p.Change)
 	if err != nil || next == pub.state {
@@ -360,11 +360,11 @@ func (l *Log) extend(entries []entry) error {
 	if len(fresh) == 0 {
 		return nil
 	}
-	return l.keep(s, h, fresh)
+	return l.appendAndPublish(s, h, fresh)
 }
 
-// keep makes entries durable and then publishes s, the State after them. The caller holds writeMu.
-func (l *Log) keep(s *meta.State, h history, entries []entry) error {
+// appendAndPublish makes entries durable and then publishes s, the State after them. The caller holds writeMu.
+func (l *Log) appendAndPublish(s *meta.State, h history, entries []entry) error {
 	if err := l.append(entries); err != nil {
 		l.fail("the log may be partially written", err)
 		return l.broken
@@ -439,8 +439,8 @@ func (l *Log) Recover(ctx context.Context) (*meta.State, error) {
 	return s, nil
 }
 
-// majorityDecides reports whether the voters can still commit changes. Only voters know the leader, so it finds out by
-// proposing a no-op change.
+// majorityDecides reports whether the voters can still commit changes. A node that is not a voter does not know whether
+// there is a leader, so it finds out by proposing a change that has no effect.
 func (l *Log) majorityDecides(ctx context.Context) bool {
 	voters := l.State().Voters
 	if alive := slices.DeleteFunc(slices.Clone(voters),

@@ -288,8 +288,7 @@ func TestFailedSyncStopsChanges(t *testing.T) {
 	}
 }
 
-// TestChainIsChecked: an entry that does not follow from the one before is damage
-// in a file, and a lie from elsewhere.
+// TestChainIsChecked checks that an entry that breaks the hash chain is rejected, both in a file and from another node.
 func TestChainIsChecked(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testConfig(1))

@@ -14,35 +14,38 @@ import (
 	"helenus/internal/meta"
 )
 
-// loop is the event loop of a running Log: it drives raft, serves other nodes and pulls. All events, timers included,
-// arrive as functions in one queue, so that simulations are deterministic. It takes writeMu only to append, and never
-// holds mu or statusMu while it does.
+// loop is the event loop of a running Log. It drives raft, serves the requests of other nodes, and pulls entries from
+// them. All events, timers included, arrive as functions in one queue, which makes simulations deterministic.
+//
+// The loop takes Log.writeMu only to append to the log, and never holds mu or statusMu while it does.
 type loop struct {
 	l    *Log
 	wake chan struct{} // capacity 1
 
-	outside atomic.Pointer[transport]
+	transport atomic.Pointer[transport]
 
 	mu      sync.Mutex // guards the next two fields
 	queue   []func()
 	running bool
 
 	// Only the loop's goroutine uses the following fields.
-	ended     bool         // Run is ending, and queued requests are refused
-	diverged  error        // why this node must stop; see checkHistory
-	halted    error        // why this node has stopped voting; see halt
-	forgot    meta.GroupID // the group in which this node has lost its votes, or zero
-	abstains  bool         // it has lost its votes in all existing groups; see abstainName
-	leadsNext bool         // this node proposed the next group, and campaigns in it
-	ticks     uint64
-	group     *group // nil unless this node is one of several voters
-	early     []*raftMessage
-	dead      map[helenus.HostID]time.Time // since when each dead voter has been down
-	pull      puller
-	serve     server
-	choosing  bool // a change of voters is being probed or proposed
-	timer     *time.Timer
-	entry     struct {
+	ended    bool  // Run is ending, and queued requests are refused
+	diverged error // why this node must stop; see checkHistory
+	halted   error // why this node has stopped voting; see halt
+	// the raft group whose votes this node has lost and in which it must not vote; zero if none
+	lostVotesIn meta.GroupID
+	abstains    bool // this node must not vote in any existing group; see abstainName
+	leadsNext   bool // this node proposed the next group, and starts an election in it at once
+	ticks       uint64
+	group       *group // nil unless this node is one of several voters
+	// raft messages for a group that this node has not learned of yet
+	early    []*raftMessage
+	dead     map[helenus.HostID]time.Time // since when each dead voter has been down
+	pull     puller
+	serve    server
+	choosing bool // a change of voters is being probed or proposed
+	timer    *time.Timer
+	entry    struct {
 		round   uint64
 		promise promise
 	}
@@ -103,7 +106,7 @@ func (p *loop) do(ctx context.Context, f func()) error {
 func (l *Log) Run(ctx context.Context, w Messenger, live Liveness) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	l.loop.outside.Store(&transport{w, live})
+	l.loop.transport.Store(&transport{w, live})
 	if err := l.loop.begin(); err != nil {
 		return err
 	}
@@ -125,7 +128,8 @@ func (l *Log) Run(ctx context.Context, w Messenger, live Liveness) error {
 
 func (p *loop) begin() (err error) {
 	p.dead = make(map[helenus.HostID]time.Time)
-	p.entry.round = uint64(time.Now().UnixNano()) // higher than the rounds before a restart
+	// Start from the clock, so that round numbers keep increasing across restarts.
+	p.entry.round = uint64(time.Now().UnixNano())
 	if p.entry.promise, err = p.l.readPromise(); err != nil {
 		return err
 	}
@@ -140,16 +144,16 @@ func (p *loop) begin() (err error) {
 
 // run processes events until ctx ends or the metadata diverges.
 func (p *loop) run(ctx context.Context) error {
-	var chance [8]byte
-	if err := p.l.random(chance[:]); err != nil {
+	var random [8]byte
+	if err := p.l.random(random[:]); err != nil {
 		return err
 	}
 	if err := p.l.dropRaft(p.l.State().Group); err != nil {
 		return err
 	}
 	// Start at a random phase, so that the nodes do not all tick at once.
-	p.ticks = uint64(chance[0])
-	phase := time.Duration(binary.BigEndian.Uint64(chance[:]) % uint64(tickInterval))
+	p.ticks = uint64(random[0])
+	phase := time.Duration(binary.BigEndian.Uint64(random[:]) % uint64(tickInterval))
 	stop := context.AfterFunc(ctx, func() { p.post(func() {}) })
 	defer stop()
 	p.timer = time.AfterFunc(phase, func() { p.post(p.tick) })
@@ -219,14 +223,14 @@ func (l *Log) target(id helenus.HostID) wire.Target {
 }
 
 func (p *loop) alive(id helenus.HostID) bool {
-	o := p.outside.Load()
+	o := p.transport.Load()
 	return id == p.l.self || o == nil || o.live == nil || o.live.Alive(id)
 }
 
 // chooseVoters replaces voters that are dead, leaving or badly spread. Only the leader or sole voter acts.
 func (p *loop) chooseVoters() {
 	l, s := p.l, p.l.State()
-	alone := l.decidesAlone()
+	alone := l.isSoleVoter()
 	if p.choosing {
 		return
 	}
@@ -252,8 +256,8 @@ func (p *loop) chooseVoters() {
 	if want == nil {
 		return
 	}
-	// Gossip reports a dead node as alive for some seconds, and a group with a dead majority cannot be replaced. So
-	// probe the candidates first.
+	// Gossip takes some seconds to notice that a node is dead. If a majority of the new group were dead, it could
+	// commit nothing, not even its own replacement. So probe the candidates first.
 	p.choosing = true
 	p.probe(want, nil, func(answered []helenus.HostID) {
 		p.choosing = false
@@ -306,7 +310,7 @@ func (p *loop) proposeVoters(want []helenus.HostID) {
 func (p *loop) submit(prop *proposal, answer func(*outcome)) {
 	l := p.l
 	l.writeMu.Lock()
-	if l.decidesAlone() {
+	if l.isSoleVoter() {
 		_, err := l.decide(prop)
 		l.unlockWrites()
 		answer(p.outcomeOf(err))

@@ -57,8 +57,8 @@ func emptyLike(m wire.Message) wire.Message {
 	return reflect.New(reflect.TypeOf(m).Elem()).Interface().(wire.Message)
 }
 
-// TestMessagesGolden holds the bytes of the messages.
-// Written anew by: go test ./agent/cluster -run MessagesGolden -rewrite
+// TestMessagesGolden checks the encoding of the messages. To regenerate the golden file, run: go test ./agent/cluster
+// -run MessagesGolden -rewrite
 func TestMessagesGolden(t *testing.T) {
 	const path = "testdata/messages.txt"
 	var now strings.Builder

@@ -12,9 +12,10 @@ import (
 	"helenus/store/vfs"
 )
 
-// A node's metadata is small and cannot be rebuilt from its other files: its identity, the committed changes and its
-// raft votes. So the directory has two copies. The second is written after the first, and a start repairs each file
-// from the better copy, so a voter never forgets a vote because of one bad sector.
+// A node's metadata directory holds its identity, the committed changes and its raft votes. It is small, and cannot be
+// rebuilt from the node's other files, so it is stored twice. Every write goes to the first copy and then to the
+// second. At startup, each file is repaired from its better copy. One bad sector therefore cannot make a voter forget a
+// vote.
 
 // copySuffix is appended to the directory's name for the second copy.
 const copySuffix = "_copy"

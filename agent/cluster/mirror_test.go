@@ -13,8 +13,8 @@ import (
 	"helenus/store/vfs"
 )
 
-// TestSecondCopy damages each file of one copy in turn: nothing is lost, not even a
-// vote, and after the start both copies are equal again.
+// TestSecondCopy corrupts each file of one copy in turn. Nothing may be lost, not even a vote, and both copies must be
+// equal again after the start.
 func TestSecondCopy(t *testing.T) {
 	mem := vfs.NewMem()
 	l := mustOpen(t, mem, testConfig(1))
@@ -81,12 +81,12 @@ func TestSecondCopy(t *testing.T) {
 		}
 	}
 	if damaged < 24 {
-		t.Errorf("only %d damages", damaged)
+		t.Errorf("only %d corruptions were tested", damaged)
 	}
 }
 
-// TestLostVotes: a voter whose votes are damaged in both copies does not vote by what is
-// left. It makes the voters begin anew, and then counts as one again.
+// TestLostVotes checks that a voter whose raft file is corrupt in both copies does not vote with what is left of it. It
+// makes the voters form a new group, and then votes again.
 func TestLostVotes(t *testing.T) {
 	inBubble(t, 3, 7, func(b *bubble) {
 		b.start(all(3)...)

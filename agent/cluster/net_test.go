@@ -29,8 +29,8 @@ type bubbleNet struct {
 	rnd     *rand.Rand
 	nodes   map[helenus.Endpoint]*port // of those that run
 	cut     func(from, to helenus.Endpoint) bool
-	lie     func(to helenus.Endpoint, v wire.VerbID, m wire.Message) // changes an answer
-	sent    func(from *port, m wire.Message)                         // is told of each request
+	lie     func(to helenus.Endpoint, v wire.VerbID, m wire.Message) // modifies a response
+	sent    func(from *port, m wire.Message)                         // is called for each request
 	trace   hash.Hash
 	traffic map[helenus.Endpoint]*traffic
 	quiet   bool // no random delays, which cost time with a thousand nodes
@@ -138,7 +138,7 @@ func (n *bubbleNet) count(at helenus.Endpoint, size int) {
 	t.bytes += size
 }
 
-// deliver hands a request over and brings the answer back.
+// deliver passes a request to its receiver and carries the response back.
 func (n *bubbleNet) deliver(
 	from helenus.Endpoint, self helenus.HostID, cluster wire.ClusterID, body []byte, w *call, back time.Duration,
 ) {

@@ -19,14 +19,14 @@ const (
 	proposeTimeout = 4 * time.Second        // per request; a leader without a quorum steps down sooner
 )
 
-// commitElsewhere sends a change to the leader, and waits until this node has applied it.
-func (l *Log) commitElsewhere(ctx context.Context, change []byte) (*meta.State, error) {
+// commitThroughLeader sends a change to the leader, and waits until this node has applied it.
+func (l *Log) commitThroughLeader(ctx context.Context, change []byte) (*meta.State, error) {
 	s := l.State()
 	if s.Node(l.self) == nil {
 		return nil, helenus.Errorf(helenus.CodeBootstrapping, "this node has not joined a cluster yet: %s",
 			l.Status().Waiting)
 	}
-	if l.loop.outside.Load() == nil {
+	if l.loop.transport.Load() == nil {
 		return nil, helenus.Errorf(helenus.CodeServer,
 			"metadata cannot be changed before this node has started: it is not the only voter")
 	}
@@ -55,12 +55,12 @@ func (l *Log) commitElsewhere(ctx context.Context, change []byte) (*meta.State, 
 	return s, nil
 }
 
-// propose finds the leader among the voters of view() and sends it the proposal, retrying until CommitTimeout. The
-// change is applied at most once, however often it is sent.
+// propose finds the leader and sends it the proposal, retrying until CommitTimeout. view returns the State whose voters
+// are tried. The change is applied at most once, however often it is sent.
 func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State) (outcome, error) {
 	limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 	defer cancel()
-	t := attempt{hint: l.Status().Leader, said: make(map[helenus.HostID]string)}
+	t := attempt{hint: l.Status().Leader, lastResult: make(map[helenus.HostID]string)}
 	for limited.Err() == nil {
 		s := view()
 		for _, id := range l.order(s, t.hint) {
@@ -85,10 +85,10 @@ func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State)
 
 // attempt holds the state that propose keeps between its requests to the voters.
 type attempt struct {
-	hint     helenus.HostID // the presumed leader
-	said     map[helenus.HostID]string
-	followed bool // the last round followed the hint without a pause
-	maybe    bool // a voter may have received the proposal and still commit it
+	hint       helenus.HostID // the presumed leader
+	lastResult map[helenus.HostID]string
+	followed   bool // the last round went straight to the presumed leader; the next one must pause first
+	mayCommit  bool // a voter may have received the proposal and still commit it
 }
 
 // order returns the voters in the order in which to ask them: the presumed leader, the live ones, the rest.
@@ -121,14 +121,14 @@ func (l *Log) proposeTo(
 		t.hint = helenus.HostID{}
 	}
 	if a.err != nil {
-		t.said[id] = reason(a.err)
-		t.maybe = t.maybe || wire.KindOf(a.err) != wire.Refused
+		t.lastResult[id] = reason(a.err)
+		t.mayCommit = t.mayCommit || wire.KindOf(a.err) != wire.Refused
 		return outcome{}, false
 	}
 	l.NotifyEpoch(to, a.value.Epoch)
 	if a.value.Verdict == elsewhere {
-		t.said[id] = "responds but knows no leader"
-		t.maybe = true
+		t.lastResult[id] = "responds but knows no leader"
+		t.mayCommit = true
 		t.hint = a.value.Leader
 		return outcome{}, false
 	}
@@ -140,14 +140,14 @@ func (l *Log) proposeTo(
 func noMajority(s *meta.State, t *attempt) error {
 	var each []string
 	for _, id := range s.Voters {
-		said := t.said[id]
-		if said == "" {
-			said = "was not contacted"
+		result := t.lastResult[id]
+		if result == "" {
+			result = "was not contacted"
 		}
-		each = append(each, fmt.Sprintf("%s %s", id, said))
+		each = append(each, fmt.Sprintf("%s %s", id, result))
 	}
 	after := "nothing was changed"
-	if t.maybe {
+	if t.mayCommit {
 		after = "the change may still commit when they return, so check before retrying"
 	}
 	return helenus.Errorf(helenus.CodeServer,

@@ -16,12 +16,12 @@ import (
 // puller keeps this node up to date with the committed log. It has one request in flight at most: to a node that
 // reported a newer epoch, or periodically to a random member.
 type puller struct {
-	busy    bool
-	polled  time.Time
-	best    meta.Epoch // the highest epoch that another node has reported
-	from    wire.Target
-	coming  *download
-	problem string // why the last response could not be used
+	busy     bool
+	polled   time.Time
+	best     meta.Epoch // the highest epoch that another node has reported
+	from     wire.Target
+	download *download
+	problem  string // why the last response could not be used
 }
 
 // download is a snapshot that is being received in pieces.
@@ -34,11 +34,12 @@ type download struct {
 // NotifyEpoch tells the Log about another node's epoch, and starts a pull if that is newer. It does not block.
 func (l *Log) NotifyEpoch(from wire.Target, e meta.Epoch) {
 	if e > l.State().Epoch {
-		l.loop.post(func() { l.loop.pull.heard(&l.loop, from, e) })
+		l.loop.post(func() { l.loop.pull.noteEpoch(&l.loop, from, e) })
 	}
 }
 
-func (u *puller) heard(p *loop, from wire.Target, e meta.Epoch) {
+// noteEpoch records that another node has epoch e, and pulls from that node if e is newer and no pull is in progress.
+func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
 	s := p.l.State()
 	if e <= s.Epoch || from.ID == p.l.self || s.Node(p.l.self) == nil {
 		return // a new node stores nothing until it is a member
@@ -90,7 +91,7 @@ func (p *loop) randomMember(s *meta.State) (wire.Target, bool) {
 func (u *puller) ask(p *loop, to wire.Target) {
 	u.busy = true
 	req := pullRequest{Have: p.l.published.Load().history.end()}
-	u.coming.next(&req)
+	u.download.next(&req)
 	ask(p.l, to, verbPull, &req, func(a response[pullResponse]) {
 		p.post(func() {
 			u.busy = false
@@ -112,7 +113,7 @@ func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[
 		err = u.use(p, req, &a.value)
 	}
 	if err != nil {
-		u.coming = nil
+		u.download = nil
 		if kind := wire.KindOf(err); kind == wire.Unreachable || kind == wire.Timeout {
 			return // the next tick tries another node
 		}
@@ -124,7 +125,7 @@ func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[
 		return
 	}
 	u.problem = ""
-	if a.value.Epoch > p.l.State().Epoch && (u.coming != nil || p.l.State().Epoch > before) {
+	if a.value.Epoch > p.l.State().Epoch && (u.download != nil || p.l.State().Epoch > before) {
 		u.ask(p, to)
 	}
 }
@@ -132,7 +133,7 @@ func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[
 // use applies a response. If it fails, nothing has changed.
 func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	l := p.l
-	entries, whole, err := l.read(req, a, &u.coming)
+	entries, whole, err := l.read(req, a, &u.download)
 	if err != nil || len(entries) == 0 && whole == nil {
 		return err
 	}
@@ -145,7 +146,7 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	if whole.Epoch <= pub.state.Epoch {
 		return nil
 	}
-	if err := l.checkWhole(pub.state, whole); err != nil {
+	if err := l.checkSnapshot(pub.state, whole); err != nil {
 		return err
 	}
 	if p.diverged = l.checkHistory(pub.state, whole); p.diverged != nil {
@@ -158,8 +159,8 @@ func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
 	return l.adopt(whole, history{base: a.Snapshot})
 }
 
-// checkWhole returns an error if a pulled State cannot be a successor of this node's.
-func (l *Log) checkWhole(have, whole *meta.State) error {
+// checkSnapshot returns an error if a pulled State cannot be a successor of this node's.
+func (l *Log) checkSnapshot(have, whole *meta.State) error {
 	if have.ClusterID != whole.ClusterID {
 		return fmt.Errorf("cluster: the snapshot belongs to cluster %s", helenus.HostID(whole.ClusterID))
 	}
@@ -246,7 +247,8 @@ func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
 		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was recovered or belongs to "+
 			"another cluster; remove the metadata of the wrong one so that it joins again", req.Have.Epoch)
 	}
-	// Reuse the cached snapshot if it helps the requester and the history continues from it.
+	// The requester is too far behind for the history, and needs a snapshot. Reuse the cached one if it is newer than
+	// what the requester has, and if the history still has the entries that follow it.
 	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
 		p.serve = server{pub.history.end(), meta.EncodeState(nil, pub.state)}
 	}

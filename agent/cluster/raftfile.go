@@ -30,7 +30,8 @@ type raftFile struct {
 }
 
 const (
-	raftPrefix      = "raft." // with a hyphen, the name would look like a table's directory
+	// The prefix ends in a dot. With a hyphen before the group's hex id, the name would look like a table's directory.
+	raftPrefix      = "raft."
 	raftMagic       = "HELR"
 	raftVersion     = 1
 	raftHeaderSize  = 4 + 4 + 16
@@ -69,7 +70,8 @@ func (r *raftRecord) decode(b []byte) error {
 
 func raftName(group meta.GroupID) string { return raftPrefix + hex.EncodeToString(group[:]) }
 
-// openRaft opens or creates a group's file. Every group starts at index 1 and term 1, so voters need no bootstrapping.
+// openRaft opens or creates a group's file. A new file starts with the same empty snapshot at index 1 and term 1 on
+// every voter, so the group needs no bootstrap step.
 func (l *Log) openRaft(group meta.GroupID) (*raftFile, *raft.MemoryStorage, error) {
 	f := &raftFile{l: l, name: raftName(group), group: group}
 	all := raftRecord{Base: newRaftSnapshot(1, 1, point{})}
@@ -164,7 +166,8 @@ func memoryOf(r *raftRecord, voters int) *raft.MemoryStorage {
 	base.Metadata.ConfState = conf
 	_ = mem.ApplySnapshot(base) // cannot be out of date: the storage is empty
 	_ = mem.Append(r.Entries)   // always nil
-	// The commit index is saved only along with other changes, so it may lag behind the snapshot.
+	// The commit index is saved only along with other changes, so the stored one may be below the snapshot's index.
+	// Clamp it to the range that raft expects.
 	first := r.Base.GetMetadata().GetIndex()
 	term, vote := max(r.Hard.GetTerm(), r.Base.GetMetadata().GetTerm()), r.Hard.GetVote()
 	commit := min(max(r.Hard.GetCommit(), first), first+uint64(len(r.Entries)))

@@ -31,7 +31,7 @@ func raftHard(term, vote, commit uint64) *raftpb.HardState {
 	return &raftpb.HardState{Term: &term, Vote: &vote, Commit: &commit}
 }
 
-// raftRun writes what a voter might, and tells after each step what is promised.
+// raftRun writes records as a voter would. After each step it calls promised with the state that must now be durable.
 func raftRun(t *testing.T, l *Log, promised func(string)) {
 	t.Helper()
 	f, _, err := l.openRaft(meta.GroupID{7})
@@ -167,7 +167,7 @@ func TestEveryRaftBitFlipIsDetected(t *testing.T) {
 		if got, err := readRaft(raftLog(fs)); err == nil && got != want {
 			t.Fatalf("byte %d: the flip was not noticed", at)
 		} else if err != nil && (!strings.Contains(err.Error(), name) || !errors.Is(err, errCorrupt)) {
-			t.Fatalf("byte %d: not called damaged, or without its name: %v", at, err)
+			t.Fatalf("byte %d: want a corruption error that names the file, got %v", at, err)
 		} else if err == nil {
 			t.Fatalf("byte %d: nobody cared", at)
 		}
@@ -240,7 +240,7 @@ func FuzzRaftStep(f *testing.F) {
 		l.self = s.Voters[0]
 		l.loop.init(l)
 		l.published.Store(&publication{state: s, changed: make(chan struct{})})
-		l.loop.outside.Store(&transport{wire: nowhere{}})
+		l.loop.transport.Store(&transport{wire: nowhere{}})
 		l.loop.followGroup()
 		for _, b := range [][]byte{first, second} {
 			var m raftMessage

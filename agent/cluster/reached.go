@@ -9,9 +9,10 @@ import (
 	"helenus/internal/meta"
 )
 
-// reachedName is a file that records an epoch that was durable in the log. Without it, a truncated log could not be
-// told from a log whose last write was torn by a power failure. The file is written after the log and never synced, so
-// it may be behind or unreadable, but is never ahead.
+// reachedName is a file that records an epoch that was once durable in the log. It shows whether a log that ends early
+// has lost committed entries, which would otherwise look like a harmless torn write from a power failure. The file is
+// written after the log and is never synced. It may therefore be behind the log or unreadable, but is never ahead of
+// it.
 const reachedName = "epoch"
 
 // noteReached records that an epoch is durable in both copies. The caller holds writeMu.

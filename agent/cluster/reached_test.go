@@ -7,7 +7,8 @@ import (
 	"helenus/store/vfs"
 )
 
-// TestBothCopiesTruncated: a lone node does not go back to an older schema, unless it is told to.
+// TestBothCopiesTruncated checks that a single node does not fall back to an older schema unless the operator allows
+// it.
 func TestBothCopiesTruncated(t *testing.T) {
 	mem, cfg := vfs.NewMem(), testConfig(1)
 	l := mustOpen(t, mem, cfg)

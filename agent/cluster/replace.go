@@ -100,7 +100,7 @@ func (l *Log) answersAt(ctx context.Context, n *meta.Node) bool {
 // Unresponsive contacts the given members concurrently, and returns those that do not respond at their registered
 // address within about two seconds. It fails if it cannot tell, because Run has not started or ctx is done.
 func (l *Log) Unresponsive(ctx context.Context, nodes []*meta.Node) ([]helenus.HostID, error) {
-	if l.loop.outside.Load() == nil {
+	if l.loop.transport.Load() == nil {
 		return nil, errors.New("cluster: cannot contact other nodes while this node is starting; try again")
 	}
 	hosts := l.silent(ctx, nodes)

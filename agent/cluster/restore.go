@@ -18,9 +18,10 @@ import (
 	"helenus/store/vfs"
 )
 
-// A node whose metadata is corrupt in both copies discards it and fetches that of the other members. It may have lost
-// raft votes and entries that it has acknowledged, so it does not vote until the voters have formed a new group. A file
-// records that across restarts.
+// A node whose metadata is corrupt in both copies discards it, and fetches the metadata from other members. If the node
+// is a voter, it may have lost votes that it cast and entries that it acknowledged, so voting in the same raft group
+// would be unsafe. It therefore abstains until the voters have formed a new group. The file abstainName records this
+// across restarts.
 
 const (
 	// abstainName is a file that exists while this node must not vote in groups that were formed before it lost its
@@ -28,17 +29,18 @@ const (
 	abstainName = "abstain"
 	abstainText = "This node lost its metadata and does not vote until the voters form a new raft group.\n"
 
-	// restorePatience is how long Restore waits for unresponsive voters, which may be ahead of the others.
-	restorePatience = 15 * time.Second
+	// restoreWait is how long Restore waits for unresponsive voters, which may be ahead of the others.
+	restoreWait = 15 * time.Second
 )
 
 // Corruption returns an error if this node's metadata is corrupt in both copies. The caller must then call Restore
 // before anything else.
 func (l *Log) Corruption() error { return l.corruption }
 
-// lose handles an error from replaying the log. If the log is corrupt and there is another node to restore it from,
-// lose publishes s, the part that was readable, and lets Open succeed so that Restore can run.
-func (l *Log) lose(s *meta.State, h history, cause error) error {
+// handleReplayError decides whether an error from replaying the log is fatal. If the log is corrupt and there is
+// another node to restore it from, it publishes s, the part that was readable, and returns nil. Open then succeeds, so
+// that Restore can run.
+func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 	if !errors.Is(cause, errCorrupt) {
 		return cause
 	}
@@ -55,8 +57,8 @@ func (l *Log) lose(s *meta.State, h history, cause error) error {
 func (l *Log) Restore(ctx context.Context, w Messenger) error {
 	log := l.cfg.Log
 	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruption)
-	l.loop.outside.Store(&transport{w, nil})
-	defer l.loop.outside.Store(nil)
+	l.loop.transport.Store(&transport{w, nil})
+	defer l.loop.transport.Store(nil)
 	s, h, err := l.newest(ctx)
 	if err != nil {
 		return fmt.Errorf("%w, and so is its second copy; %w", l.corruption, err)
@@ -94,36 +96,38 @@ func (l *Log) Restore(ctx context.Context, w Messenger) error {
 func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 	var s *meta.State
 	var h history
-	began, said := time.Now(), map[helenus.Endpoint]string{}
+	began, results := time.Now(), map[helenus.Endpoint]string{}
 	for {
-		clear(said)
-		for at := l.unasked(s, said); at.IsValid(); at = l.unasked(s, said) {
+		clear(results)
+		for at := l.nextSource(s, results); at.IsValid(); at = l.nextSource(s, results) {
 			limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
 			next, chain, err := l.fetch(limited, wire.Target{Addr: at}, s, h, 0)
 			cancel()
-			said[at] = ""
+			results[at] = ""
 			if err != nil {
-				said[at] = reason(err)
+				results[at] = reason(err)
 			} else if s == nil || next.Epoch > s.Epoch {
 				s, h = next, chain
 			}
 		}
-		missing := slices.SortedFunc(maps.Keys(said), helenus.Endpoint.Compare)
-		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return said[at] == "" })
+		missing := slices.SortedFunc(maps.Keys(results), helenus.Endpoint.Compare)
+		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return results[at] == "" })
 		decides := s != nil && slices.Equal(s.Voters, []helenus.HostID{l.self})
-		if s != nil && (len(missing) == 0 || !decides && time.Since(began) >= restorePatience) {
+		if s != nil && (len(missing) == 0 || !decides && time.Since(began) >= restoreWait) {
 			return s, h, nil
 		}
 		if !pause.For(ctx, entryPause) {
-			return nil, h, silence(missing, said, decides)
+			return nil, h, errNoSource(missing, results, decides)
 		}
 	}
 }
 
-func silence(missing []helenus.Endpoint, said map[helenus.Endpoint]string, decides bool) error {
+// errNoSource returns the error for a restore that could not reach the nodes it needed. decides is set if this node was
+// the only voter.
+func errNoSource(missing []helenus.Endpoint, results map[helenus.Endpoint]string, decides bool) error {
 	var each []string
 	for _, at := range missing {
-		each = append(each, fmt.Sprintf("%s: %s", at, cmp.Or(said[at], "no response")))
+		each = append(each, fmt.Sprintf("%s: %s", at, cmp.Or(results[at], "no response")))
 	}
 	text := "other members have a copy: restart this node when they are up"
 	if decides {
@@ -133,9 +137,9 @@ func silence(missing []helenus.Endpoint, said map[helenus.Endpoint]string, decid
 	return fmt.Errorf("%s (%s)", text, strings.Join(each, "; "))
 }
 
-// unasked returns the next address to ask, or the zero address if none is left. s is the latest metadata fetched so
+// nextSource returns the next address to ask, or the zero address if none is left. s is the latest metadata fetched so
 // far, or nil.
-func (l *Log) unasked(s *meta.State, said map[helenus.Endpoint]string) helenus.Endpoint {
+func (l *Log) nextSource(s *meta.State, results map[helenus.Endpoint]string) helenus.Endpoint {
 	var all []helenus.Endpoint
 	everybody := s == nil
 	if everybody {
@@ -149,7 +153,7 @@ func (l *Log) unasked(s *meta.State, said map[helenus.Endpoint]string) helenus.E
 		}
 	}
 	for _, at := range all {
-		if _, asked := said[at]; !asked && at != l.cfg.Node.Broadcast && at != l.cfg.Node.Listen {
+		if _, asked := results[at]; !asked && at != l.cfg.Node.Broadcast && at != l.cfg.Node.Listen {
 			return at
 		}
 	}
@@ -179,9 +183,10 @@ func (l *Log) revote(ctx context.Context) {
 	for ctx.Err() == nil {
 		forgot := false
 		look := func() {
-			forgot = l.loop.abstains || l.loop.forgot != (meta.GroupID{}) && l.loop.forgot == l.State().Group
+			forgot = l.loop.abstains || l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group
 		}
-		// Run a no-op on the loop. That makes the loop open the raft file, and so detect corruption in it.
+		// The loop opens the raft file after each event, and only then detects corruption in it. So post an empty event
+		// before looking at the result.
 		if l.loop.do(ctx, func() {}) != nil || l.loop.do(ctx, look) != nil || !forgot {
 			return
 		}
@@ -200,7 +205,8 @@ func (l *Log) regroup(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	// A read barrier: the change has no effect, but the result includes everything that this node has voted on.
+	// This commit is a read barrier. The change has no effect, but the State that it returns includes every entry that
+	// this node may have voted on.
 	if s, err = l.Commit(ctx, meta.Renew{Node: node}); err != nil {
 		return err
 	}
@@ -218,7 +224,7 @@ func (l *Log) regroup(ctx context.Context) error {
 			return
 		}
 		if err = l.fs.Remove(l.path(abstainName)); err == nil {
-			l.loop.abstains, l.loop.forgot = false, meta.GroupID{}
+			l.loop.abstains, l.loop.lostVotesIn = false, meta.GroupID{}
 			err = l.dropRaft(l.State().Group) // the files of earlier groups
 		}
 	}

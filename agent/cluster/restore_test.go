@@ -43,8 +43,8 @@ var spoilers = map[string]func(b []byte) []byte{
 	"flipped": func(b []byte) []byte { b[len(b)/3] ^= 4; return b },
 }
 
-// TestLostMetadata: a voter whose metadata is damaged in both copies takes that of the
-// others, and then decides with them again.
+// TestLostMetadata checks that a voter whose metadata is corrupt in both copies fetches it from the other members, and
+// then votes with them again.
 func TestLostMetadata(t *testing.T) {
 	for _, file := range []string{snapshotName, logPrefix} {
 		for how, spoil := range spoilers {

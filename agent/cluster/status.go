@@ -33,7 +33,7 @@ func (l *Log) Status() Status {
 	p.statusMu.Unlock()
 	s := l.State()
 	out.Epoch, out.Level, out.Member = s.Epoch, s.Level, s.Node(l.self) != nil
-	if l.decidesAlone() {
+	if l.isSoleVoter() {
 		out.Leader = l.self
 	}
 	for _, id := range s.Voters {

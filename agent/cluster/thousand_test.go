@@ -147,8 +147,8 @@ func changeInLarge(t *testing.T, members int) (c cost) {
 	return c
 }
 
-// TestHundredNodesJoinThousand tells what the metadata of one hundred nodes that join a thousand
-// costs each member: time to apply the entries, and traffic.
+// TestHundredNodesJoinThousand measures what it costs each of a thousand members when a hundred nodes join: the time to
+// apply the entries, and the traffic.
 func TestHundredNodesJoinThousand(t *testing.T) {
 	testenv.NeedSoak(t)
 	const joining = 100

@@ -55,8 +55,9 @@ func (l *Log) reportHalt(err error) {
 	l.cfg.OnStorageError()
 }
 
-// retryWrites recovers from writes that failed for lack of space, without waiting for the next change. A halted voter
-// resumes from its raft file, as after a restart: it has sent no message that depends on the failed write.
+// retryWrites recovers from writes that failed for lack of space, without waiting for the next change. A voter that was
+// halted resumes from its raft file, as it would after a restart. That is safe because it has sent no message that
+// depends on the failed write.
 func (p *loop) retryWrites() {
 	l := p.l
 	if l.unwritable.Load() != nil {

@@ -139,7 +139,7 @@ func (q *pendingCall[T]) CallDone(*wire.Call) {
 func ask[T any](l *Log, to wire.Target, v wire.VerbID, request wire.Message, end func(response[T])) {
 	q := &pendingCall[T]{end: end}
 	q.Verb, q.Request, q.Owner = v, request, q
-	l.loop.outside.Load().wire.Call(to, &q.Call)
+	l.loop.transport.Load().wire.Call(to, &q.Call)
 }
 
 // begin calls a node and returns the channel on which the response arrives.

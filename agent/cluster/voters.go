@@ -10,10 +10,12 @@ import (
 	"helenus/internal/ring"
 )
 
-// planVoters returns the desired voters, or nil to keep the current ones. It picks 1, 3 or 5 voters and spreads them as
-// evenly as possible over datacenters and then racks, with as few changes as possible. A new voter must be alive. A
-// lost voter is replaced if there is a candidate. A leaving node remains a voter until its data has moved, unless there
-// are enough other nodes for three or five voters.
+// planVoters returns the desired voters, or nil to keep the current ones. It picks 1, 3 or 5 voters, and spreads them
+// as evenly as possible over datacenters and then racks, with as few changes as possible. The rules are:
+//   - A new voter must be alive.
+//   - A voter that has been dead for too long, as reported by lost, is replaced if there is a candidate.
+//   - A leaving node remains a voter until its data has moved, unless there are enough other nodes for three or five
+//     voters.
 func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.HostID {
 	var candidates []*meta.Node
 	members, leaving := 0, 0
@@ -37,10 +39,12 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 		}
 	}
 	healthy := kept+leaving == len(s.Voters)
-	// A movement cannot end while a leaving node is a voter, so replacing that voter must not wait for dead candidates.
+	// A movement cannot end while a leaving node is a voter. Once the movement waits for that, replace the voter even
+	// if dead candidates make the new group smaller.
 	blocks := s.Movement != nil && s.Movement.Phase == meta.Switched && leaving > 0
 	if count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks || len(candidates) == 0 {
-		return nil // no replacement for the lost voters, and fewer would not be safer
+		// there are too few candidates to replace the lost voters, and a smaller group would not be safer
+		return nil
 	}
 	if leaving > 0 && (count < len(s.Voters) || count == 1) {
 		if s.Movement != nil && s.Movement.Phase != meta.Switched {
@@ -56,8 +60,9 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 	return picked
 }
 
-// preferLiving filters the candidates so that most of the count voters will be alive. It keeps dead voters only if
-// there are too few live nodes, and only as a minority.
+// preferLiving filters the candidates so that a majority of the chosen voters will be alive, and returns them with the
+// number of voters to choose. It keeps dead candidates only to fill up a group in which the live ones are a majority.
+// If the live ones are too few for that, it reduces the number of voters.
 func preferLiving(candidates []*meta.Node, count int, alive func(helenus.HostID) bool) ([]*meta.Node, int) {
 	var living, dead []*meta.Node
 	for _, n := range candidates {
@@ -143,7 +148,8 @@ func spread(s *meta.State, voters []helenus.HostID) int {
 		if n == nil {
 			continue
 		}
-		// The sum of squares, built up as 1 + 3 + 5 ...
+		// The score is the sum of the squared voter counts per datacenter and per rack. Going from n to n+1 voters adds
+		// 2n+1 to a square.
 		sum += 100*(2*datacenters[n.Datacenter]+1) + 2*racks[place{n.Datacenter, n.Rack}] + 1
 		datacenters[n.Datacenter]++
 		racks[place{n.Datacenter, n.Rack}]++

@@ -14,8 +14,8 @@ import (
 	"helenus/internal/token"
 )
 
-// TestVoters: each story is a list of members, `<n> <datacenter> <rack>` with
-// `voter`, `dead` (for now) or `lost` (for long); the answer is who shall vote.
+// TestVoters is data-driven. Each case lists the members as `<n> <datacenter> <rack>`, with `voter`, `dead` (briefly
+// down) or `lost` (down for long). The output is the planned voters.
 func TestVoters(t *testing.T) {
 	datadriven.RunTest(t, "testdata/voters.txt", func(t *testing.T, d *datadriven.TestData) string {
 		s := meta.New(nil)

@@ -101,8 +101,7 @@ func TestBatchWithoutCoordinator(t *testing.T) {
 	}
 }
 
-// TestBatchLog: where batches are kept, what clients are told, and that nothing is
-// left.
+// TestBatchLog checks where batches are stored, which results clients get, and that no batch is left behind.
 func TestBatchLog(t *testing.T) {
 	run(t, spec{places: "dc1/r1 dc1/r1 dc1/r2 dc1/r3 dc2/r1", keyspaces: map[string]string{"ks": "3"},
 		latency: time.Millisecond, hinted: true}, func(c *nodes) {

@@ -15,8 +15,8 @@ import (
 
 // This file connects the Coordinator to package lwt.
 
-// CAS starts a conditional write. Its read, condition and write are linearizable with all others on the partition.
-// op.Done.CASDone is called at the end.
+// CAS starts a conditional write. Reading the rows, testing the condition and writing form one step, which is
+// linearizable with all other conditional writes to the partition. op.Done.CASDone is called with the result.
 func (c *Coordinator) CAS(op *CAS) {
 	c.stats.CAS.Add(1)
 	if !op.Serial.IsSerial() {
@@ -25,7 +25,7 @@ func (c *Coordinator) CAS(op *CAS) {
 		return
 	}
 	began := c.deadlines.now()
-	c.streaming.Go(func() {
+	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
 		op.Err = c.lwt.CAS(lwt.Request{State: op.State, Serial: op.Serial, Command: op.Command, Trace: op.Trace},
 			lwt.Write{Statement: (*casStatement)(op), Written: op.Written, Consistency: op.Consistency})
@@ -48,7 +48,7 @@ func (s *casStatement) Mutation(micros, ballotMicros int64) ([]byte, error) {
 
 // serialRead starts a read at SERIAL or LOCAL_SERIAL.
 func (c *Coordinator) serialRead(r *Read) {
-	c.streaming.Go(func() {
+	c.background.Go(func() {
 		defer c.opts.Panics.Contain("coord")
 		q := lwt.Request{State: r.State, Serial: r.Consistency, Command: r.Command, Trace: r.Trace}
 		c.readDone(r, c.lwt.Read(q, time.Now().Add(c.timeouts().Read), &r.Tombstones, r.passPartitions))
@@ -64,7 +64,7 @@ func (c *Coordinator) Finish(t *schema.Table, key []byte) error {
 type lwtCluster struct{ peers }
 
 // SortByProximity implements lwt.Cluster.
-func (l lwtCluster) SortByProximity(nodes []*ring.Node) { l.c.nearest(nodes) }
+func (l lwtCluster) SortByProximity(nodes []*ring.Node) { l.c.sortByProximity(nodes) }
 
 // NoteStale implements lwt.Cluster.
 func (l lwtCluster) NoteStale(reason uint16, from *ring.Node, planned *meta.State) {
@@ -91,7 +91,7 @@ func (l lwtCluster) Timeouts() (write, contention time.Duration) {
 
 // Commit implements lwt.Cluster.
 func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
-	m := &commitment{done: done}
+	m := &commitWrite{done: done}
 	trace, _ := c.Trace.(*Trace)
 	m.write = Write{
 		Mutation:    c.Mutation,
@@ -108,11 +108,11 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 	l.c.startWrite(&m.write)
 }
 
-// commitment is the commit of a decided round. It is sent like any other write.
-type commitment struct {
+// commitWrite is the write that applies a decided Paxos round on the replicas. It is sent like any other write.
+type commitWrite struct {
 	write Write
 	done  func(err error)
 }
 
 // WriteDone implements WriteOwner.
-func (m *commitment) WriteDone(w *Write) { m.done(w.Err) }
+func (m *commitWrite) WriteDone(w *Write) { m.done(w.Err) }

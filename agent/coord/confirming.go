@@ -8,9 +8,12 @@ import (
 	"helenus/store/row"
 )
 
-// confirmedMatches implements replica filtering protection for a command with predicates. A row that only some replicas
-// returned may be stale, because the other replicas may have a newer version that does not match. Such rows are reread
-// by key without predicates. The caller then applies the predicates again.
+// confirmedMatches implements replica filtering protection for a command with predicates.
+//
+// Each replica filters its own data. Suppose that a query asks for v = 1, replica A has an old row with v = 1, and
+// replica B has the newer v = 2. A returns the row and B returns nothing, so a plain merge would yield a stale match.
+// Any row that only some replicas returned is therefore read again by key, without predicates, which yields its newest
+// version. The caller then applies the predicates again.
 type confirmedMatches struct {
 	o     *mergedPart
 	found *row.Candidates
@@ -64,10 +67,10 @@ func (c *confirmedMatches) Close() error {
 // confirmedPartition is a partition returned by confirmedMatches.
 type confirmedPartition struct {
 	c     *confirmedMatches
-	from  row.Partition // as the replicas returned it; nil if its remaining rows are not needed
-	at    row.Partition // the partition whose deletion and static row are valid
-	again row.Partition // rows that were read again and are returned first
-	tail  []*mergedPart // reads whose responses are still in use
+	from  row.Partition // the rows that the replicas first returned; nil if the rest is not needed
+	at    row.Partition // the source of the partition's key, deletion and static row
+	again row.Partition // reread rows, which Next returns before it continues with from
+	tail  []*mergedPart // the rereads, kept until their response buffers are no longer in use
 }
 
 // Key implements row.Partition.
@@ -105,7 +108,8 @@ func (p *confirmedPartition) Next() (*row.Unfiltered, error) {
 	}
 }
 
-// confirmSome rereads the following rows in groups, until a group returns data or no rows are left.
+// confirmSome rereads the next rows of p.from by key, confirmMax rows at a time, starting with u if it is not nil. It
+// stops when a reread returns data, which is then in p.again, or when no rows are left.
 func (p *confirmedPartition) confirmSome(u *row.Unfiltered) (err error) {
 	for p.again == nil {
 		var some []row.Slice

@@ -8,7 +8,8 @@ import (
 	"helenus/internal/ring"
 )
 
-// contacts are the replicas that a read may use, in order of preference. The first blockFor are contacted first.
+// contacts are the live replicas that a read may use, in order of preference. The read starts with the first blockFor
+// of them, and keeps the others as spares for failures and speculative retries.
 type contacts struct {
 	nodes    []*ring.Node
 	blockFor int // how many must respond
@@ -28,15 +29,15 @@ func (c *Coordinator) chooseContacts(
 			to.nodes = append(to.nodes, n)
 		}
 	}
-	c.nearest(to.nodes)
+	c.sortByProximity(to.nodes)
 	if network, ok := p.Strategy.(*ring.Network); ok && cl == helenus.EachQuorum {
 		to.nodes = quorumOfEach(to.nodes, network)
 	}
 	return nil
 }
 
-// nearest sorts nodes so that the nearest come first.
-func (c *Coordinator) nearest(nodes []*ring.Node) {
+// sortByProximity sorts nodes so that the nearest come first.
+func (c *Coordinator) sortByProximity(nodes []*ring.Node) {
 	if len(nodes) < 2 {
 		return
 	}
@@ -69,8 +70,8 @@ func contains(nodes []*ring.Node, id helenus.HostID) bool {
 	return false
 }
 
-// quorumOfEach keeps the first nodes of each datacenter, as many as that datacenter's quorum. All kept nodes must
-// respond.
+// quorumOfEach chooses the replicas for EACH_QUORUM. From each datacenter it keeps only the first nodes that make up a
+// quorum. No spares remain, so every returned node must respond.
 func quorumOfEach(nodes []*ring.Node, s *ring.Network) []*ring.Node {
 	kept := nodes[:0]
 	for _, n := range nodes {
@@ -87,8 +88,10 @@ func quorumOfEach(nodes []*ring.Node, s *ring.Network) []*ring.Node {
 	return kept
 }
 
-// intersect finds the replicas that can serve two adjacent ranges in one request. It returns false if there are too few
-// of them, or if the merged request would go to another datacenter although separate requests would not.
+// intersect stores in to the replicas that a and b have in common, where a and b are the contacts of two adjacent
+// ranges. It reports whether those replicas should serve both ranges in one request. They should not if they are too
+// few for the consistency level, or if the merged request would go to another datacenter although separate requests
+// would not.
 func (c *Coordinator) intersect(to, a, b *contacts, p *ring.Placement, cl helenus.Consistency) bool {
 	to.nodes, to.blockFor = to.nodes[:0], a.blockFor
 	for _, n := range a.nodes {
@@ -99,11 +102,11 @@ func (c *Coordinator) intersect(to, a, b *contacts, p *ring.Placement, cl helenu
 	if ring.CheckLive(cl, p.Strategy, c.opts.Datacenter, to.nodes, to.blockFor, c.alive) != nil {
 		return false
 	}
-	return !c.reachesOut(to) || c.reachesOut(a) || c.reachesOut(b)
+	return !c.usesRemoteDatacenter(to) || c.usesRemoteDatacenter(a) || c.usesRemoteDatacenter(b)
 }
 
-// reachesOut reports whether the initial requests would include another datacenter.
-func (c *Coordinator) reachesOut(who *contacts) bool {
+// usesRemoteDatacenter reports whether the initial requests would include another datacenter.
+func (c *Coordinator) usesRemoteDatacenter(who *contacts) bool {
 	for _, n := range who.nodes[:min(who.blockFor, len(who.nodes))] {
 		if n.Datacenter != c.opts.Datacenter {
 			return true
@@ -112,7 +115,7 @@ func (c *Coordinator) reachesOut(who *contacts) bool {
 	return false
 }
 
-// isOnlySelf reports whether only this node is asked.
+// isOnlySelf reports whether the read needs just one replica, and the preferred replica is this node.
 func (c *Coordinator) isOnlySelf(who *contacts) bool {
 	return who.blockFor == 1 && len(who.nodes) > 0 && who.nodes[0].HostID == c.opts.Self
 }

@@ -176,7 +176,7 @@ func TestNodesFailDuringRound(t *testing.T) {
 					Consistency: helenus.Quorum, Done: h})
 				var told *helenus.Error
 				if err := <-h.done; !errors.As(err, &told) {
-					t.Fatalf("the client is told %v", err)
+					t.Fatalf("the client got %v", err)
 				}
 				return told
 			}
@@ -216,7 +216,7 @@ func TestCountedInOrder(t *testing.T) {
 				if c.judge(); c.Failed() {
 					t.Fatalf(": seed %d", seed)
 				}
-				t.Logf("seed %d: %d answers, %d unknown, %v", seed, len(c.told), c.unknown, c.failures)
+				t.Logf("seed %d: %d responses, %d unknown, %v", seed, len(c.told), c.unknown, c.failures)
 			})
 		if t.Failed() {
 			return

@@ -39,11 +39,11 @@ import (
 // Replica is this node's own data.
 type Replica interface {
 	Write(w *replica.LocalWrite)
-	// Read runs a command that was planned with the metadata of an epoch.
+	// Read runs a command on the local data. planned is the epoch of the metadata that was used to choose the replicas.
 	Read(planned meta.Epoch, command *row.Command, c replica.ReadOwner)
 	// Count applies a counter update to this node's shards.
 	Count(c *replica.Count)
-	// AtEpoch calls run for a request when the store has the tables of epoch e.
+	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e, and so has that epoch's tables.
 	AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request))
 }
 
@@ -52,7 +52,8 @@ type Tables interface {
 	// Owns reports whether t is a virtual table.
 	Owns(t *schema.Table) bool
 	Read(command *row.Command) (row.Partitions, error)
-	// NodeOf returns the node that has the rows for a command. It returns false unless that is another node.
+	// NodeOf returns the other node that must compute the rows for a command. It returns false if this node can compute
+	// them.
 	NodeOf(command *row.Command) (helenus.HostID, bool)
 }
 
@@ -76,8 +77,8 @@ type Options struct {
 	// is nil, it fails. Behind is called when another node has a newer epoch, and must not block.
 	States meta.Source
 	Behind func(from helenus.HostID, e meta.Epoch)
-	// Memory limits the replica responses that are buffered at once. A read that exceeds it fails with Overloaded. Nil
-	// means no limit.
+	// Memory limits the total size of the replica responses that are buffered at once. A read that would exceed the
+	// limit fails with Overloaded. Nil means no limit.
 	Memory *budget.Budget
 	Panics *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
 	Log    *slog.Logger   // nil: nothing is logged
@@ -98,8 +99,8 @@ type Coordinator struct {
 	partReadPool    sync.Pool      // *partRead
 	latencies       tableLatencies // latencies of reads
 	repairs         tableLatencies // latencies of read repairs
-	streams         atomic.Int32   // number of reads that run on their own goroutine
-	streaming       sync.WaitGroup // requests that run on goroutines of their own
+	streams         atomic.Int32   // the number of reads that are running on a goroutine of their own
+	background      sync.WaitGroup // tracks the goroutines that Close must wait for
 	closed          chan struct{}
 
 	replicatedWrites sync.Pool // *replicatedWrite
@@ -107,14 +108,14 @@ type Coordinator struct {
 	forwardedWrites  forwardedWrites
 }
 
-// Stats count requests since the start.
+// Stats holds the request counters. They start at zero when the node starts.
 type Stats struct {
 	Reads, Writes, CAS      atomic.Uint64
 	ReadErrors, WriteErrors atomic.Uint64
 	Unavailable             atomic.Uint64
 
-	// RemoteReads counts reads by key, and RemoteWrites counts writes, that include a partition that this node does not
-	// replicate.
+	// RemoteReads and RemoteWrites count requests that include a partition that this node does not replicate. Range
+	// reads are not counted.
 	RemoteReads, RemoteWrites atomic.Uint64
 
 	Mismatches  atomic.Uint64 // digest mismatches
@@ -164,7 +165,7 @@ func New(opts Options) *Coordinator {
 			Clock:      opts.Clock,
 			Replica:    opts.Replica,
 			States:     opts.States,
-			Go:         c.streaming.Go,
+			Go:         c.background.Go,
 			Closed:     c.closed,
 			Replayed:   &c.stats.Replayed,
 			Panics:     opts.Panics,
@@ -199,7 +200,7 @@ func (c *Coordinator) Read(r *Read) {
 		r.Done.ReadDone(r)
 		return
 	}
-	r.c, r.began, r.apart, r.Command.Cancel = c, c.deadlines.now(), false, r
+	r.c, r.began, r.keepSpares, r.Command.Cancel = c, c.deadlines.now(), false, r
 	c.startRead(r)
 }
 
@@ -273,8 +274,7 @@ func (c *Coordinator) passComputed(r *Read) (err error) {
 	return err
 }
 
-// passPartitions passes partitions to the owner. If the owner panics, the read fails with
-// that panic as its error.
+// passPartitions calls the Partitions method of the read's owner, and turns a panic in that method into an error.
 func (r *Read) passPartitions(ps row.Partitions) (err error) {
 	defer assert.Recover(&err)
 	return r.Done.Partitions(ps)
@@ -319,7 +319,8 @@ func (m *remoteComputedRead) CallDone(call *wire.Call) {
 		var answers row.ResponseReader
 		answers.Reset(call.Response.(*replica.ReadResponse).Data, r.Command, m.c.opts.Partitioner)
 		r.Err = r.passPartitions(&answers)
-	case wire.KindOf(call.Err) == wire.Unreachable: // it went down a moment ago
+	case wire.KindOf(call.Err) == wire.Unreachable:
+		// The node went down too recently for gossip to know. Treat it like a node that is known to be down.
 		r.Err = r.Done.Partitions(row.NoPartitions())
 	default:
 		r.Err = readError(call.Err, r.Consistency)

@@ -14,10 +14,11 @@ import (
 	"helenus/store/row"
 )
 
-// A counter update is sent as a delta to one replica of the partition, the leader. The leader adds the delta to its own
-// shard, makes the result durable, and replicates the shard's new value as a normal, idempotent write. A delta is
-// resent only if the leader reports that it did nothing, or that a TRUNCATE has removed the result. So nothing is
-// counted twice.
+// Counter updates are not idempotent, so they take a different path than other writes. The coordinator sends the delta
+// to one replica of the partition, the leader. A counter consists of one shard per node that has led an update. The
+// leader adds the delta to its own shard, makes the result durable, and replicates the shard's new value as a normal,
+// idempotent write. The coordinator resends a delta only if the leader reports that it did nothing, or that a TRUNCATE
+// has removed the result, so no delta is counted twice.
 
 // counterWrite is a counter update that is being sent to the leaders of its partitions.
 type counterWrite struct {
@@ -103,8 +104,8 @@ func (c *Coordinator) leader(t *Target) *ring.Node {
 			healthy = append(healthy, n)
 		}
 	}
-	// The leader applies the consistency level to the replicas of its own datacenter, so prefer a leader in this
-	// datacenter.
+	// The leader evaluates a level such as LOCAL_QUORUM against its own datacenter, which should be the client's. So
+	// prefer a leader in this datacenter, even an unhealthy one.
 	local := func(n *ring.Node) bool { return n.Datacenter == c.opts.Datacenter }
 	if len(healthy) == 0 || !slices.ContainsFunc(healthy, local) && slices.ContainsFunc(others, local) {
 		healthy = others
@@ -112,7 +113,7 @@ func (c *Coordinator) leader(t *Target) *ring.Node {
 	if len(healthy) == 0 {
 		return nil
 	}
-	c.nearest(healthy)
+	c.sortByProximity(healthy)
 	return healthy[0]
 }
 
@@ -122,8 +123,8 @@ func (p *counterPartition) CallDone(call *wire.Call) {
 		p.done(call.Err)
 		return
 	}
-	if told := call.Response.(*CountResponse).Err; told != nil {
-		p.done(told)
+	if coded := call.Response.(*CountResponse).Err; coded != nil {
+		p.done(coded)
 		return
 	}
 	p.done(nil)
@@ -171,7 +172,9 @@ func (p *counterPartition) clientError(err error) error {
 	switch kind := wire.KindOf(err); {
 	case errors.Is(err, replica.ErrTooLate), kind == wire.Timeout, kind == wire.Unreachable:
 		return replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
-	case len(p.op.w.Targets) > 1 && invitesRetry(err): // the batch's other partitions may have been applied
+	case len(p.op.w.Targets) > 1 && invitesRetry(err):
+		// Other partitions of the batch may have been applied, so the client must not get an error that says that
+		// nothing was written.
 		return replica.WriteTimeout(p.request.Level, helenus.WriteCounter, 0, blockFor)
 	case kind == wire.Overloaded:
 		return helenus.Errorf(helenus.CodeOverloaded, "The leader replica for this counter update is overloaded: %s",
@@ -186,9 +189,9 @@ func (p *counterPartition) clientError(err error) error {
 // invitesRetry reports whether err would tell the client that nothing was written. Drivers retry such requests
 // automatically.
 func invitesRetry(err error) bool {
-	told, ok := errors.AsType[*helenus.Error](err)
+	coded, ok := errors.AsType[*helenus.Error](err)
 	return wire.KindOf(err) == wire.Overloaded ||
-		ok && (told.Code == helenus.CodeUnavailable || told.Code == helenus.CodeOverloaded)
+		ok && (coded.Code == helenus.CodeUnavailable || coded.Code == helenus.CodeOverloaded)
 }
 
 // ledCounterWrite is a counter update for which this node is the leader.
@@ -206,11 +209,12 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 	c.opts.Replica.AtEpoch(q.Message.(*CountRequest).Epoch, q, func(q *wire.Request) {
 		l := &ledCounterWrite{c: c}
 		l.done = func(err error) {
-			var told *helenus.Error
-			// the delta is applied, so the caller must not retry
+			var coded *helenus.Error
+			// Once the delta has been applied, the request must not fail, because the coordinator takes a failure to
+			// mean that nothing was done. A replication error is therefore returned inside a successful response.
 			if l.write.applied && err != nil && !c.isStale(err) {
-				if !errors.As(err, &told) {
-					told = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
+				if !errors.As(err, &coded) {
+					coded = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 				}
 				err = nil
 			}
@@ -219,7 +223,7 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 			} else if err != nil {
 				q.Fail(err)
 			} else {
-				q.Reply(&CountResponse{Err: told})
+				q.Reply(&CountResponse{Err: coded})
 			}
 		}
 		l.start(c.opts.States.State(), q.Message.(*CountRequest), q.Deadline())
@@ -241,8 +245,8 @@ func (l *ledCounterWrite) start(state *meta.State, r *CountRequest, deadline tim
 	l.c.opts.Replica.Count(&l.count)
 }
 
-// CountDone implements replica.CountOwner. The shards are durable here now, so they are sent
-// to the other replicas.
+// CountDone implements replica.CountOwner. The new shards are now durable on this node, so it sends them to the other
+// replicas.
 func (l *ledCounterWrite) CountDone(count *replica.Count) {
 	if count.Err != nil {
 		l.done(count.Err)
@@ -265,10 +269,10 @@ func (l *ledCounterWrite) CountDone(count *replica.Count) {
 // WriteDone implements WriteOwner. If replicas were unreachable, the client gets a timeout, as in Cassandra: the update
 // has been applied here and must not look like a failure.
 func (l *ledCounterWrite) WriteDone(w *Write) {
-	told, ok := errors.AsType[*helenus.Error](w.Err)
-	if ok && told.Code == helenus.CodeWriteFailure &&
-		!slices.ContainsFunc(told.Failures, func(f helenus.Failure) bool { return !replica.IsNoResponse(f.Reason) }) {
-		w.Err = replica.WriteTimeout(l.level, helenus.WriteCounter, told.Alive, told.Required)
+	coded, ok := errors.AsType[*helenus.Error](w.Err)
+	if ok && coded.Code == helenus.CodeWriteFailure &&
+		!slices.ContainsFunc(coded.Failures, func(f helenus.Failure) bool { return !replica.IsNoResponse(f.Reason) }) {
+		w.Err = replica.WriteTimeout(l.level, helenus.WriteCounter, coded.Alive, coded.Required)
 	}
 	l.done(w.Err)
 }

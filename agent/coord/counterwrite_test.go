@@ -140,7 +140,7 @@ func (l *countingLoad) underFaults(r *rand.Rand) {
 						l.acknowledged.Add(1)
 					case !errors.As(err, &told) || told.Code != helenus.CodeWriteTimeout ||
 						told.WriteType != helenus.WriteCounter:
-						l.Errorf("the client is told %v", err)
+						l.Errorf("the client got %v", err)
 					}
 				}
 			})
@@ -208,7 +208,7 @@ func TestCountedOnce(t *testing.T) {
 		err := c.add(3, helenus.One, "ks", k, 1)
 		var told *helenus.Error
 		if !errors.As(err, &told) || told.Code != helenus.CodeWriteTimeout || told.WriteType != helenus.WriteCounter {
-			t.Errorf("the client is told %v", err)
+			t.Errorf("the client got %v", err)
 		}
 		time.Sleep(time.Minute)
 		for i := range 3 {
@@ -231,7 +231,7 @@ func TestCounterBatchInvitesNoRetry(t *testing.T) {
 					request: CountRequest{Level: helenus.Quorum}}
 				told, _ := errors.AsType[*helenus.Error](p.clientError(refusal))
 				if (told.Code == helenus.CodeWriteTimeout) != (partitions > 1) {
-					t.Errorf("%d partitions, %v: the client is told %v", partitions, refusal, told)
+					t.Errorf("%d partitions, %v: the client got %v", partitions, refusal, told)
 				}
 			}
 		}
@@ -256,7 +256,7 @@ func TestCountResponse(t *testing.T) {
 		}
 		for n := 1; n < min(len(b), 20); n++ {
 			if err := new(CountResponse).Decode(b[:n]); err == nil {
-				t.Errorf("%d bytes of %d are an answer", n, len(b))
+				t.Errorf("a response truncated to %d of %d bytes was decoded", n, len(b))
 			}
 		}
 	}

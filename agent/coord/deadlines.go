@@ -7,8 +7,9 @@ import (
 	"helenus/internal/assert"
 )
 
-// deadlines times out writes with a single timer. Writes with the same timeout share a queue, so a new write is simply
-// appended. There are only a few distinct timeouts, and so only a few queues.
+// deadlines times out all replicated writes with a single timer, which is cheaper than a timer per write. Writes with
+// the same timeout share a queue. They expire in the order in which they started, so appending a new write keeps the
+// queue sorted. There are only a few distinct timeouts, and so only a few queues.
 type deadlines struct {
 	began  time.Time
 	panics *assert.Panics
@@ -16,14 +17,15 @@ type deadlines struct {
 	mu     sync.Mutex // guards the fields below, and some fields of replicatedWrite (see there)
 	queues []*dueQueue
 	timer  *time.Timer
-	wakes  time.Duration // when the timer fires; 0: it is not set
+	wakes  time.Duration // the time at which the timer fires, or 0 if it is not set
 }
 
-// dueQueue is a linked list of writes, sorted by deadline. after is the time from a write's start to its deadline.
-// Writes for which secondChance has already been called are in separate queues.
+// dueQueue is a linked list of writes, sorted by the time at which they are due. after is the interval from the start
+// of a write to that time. A write that has passed its intermediate timeout is queued again for its final deadline.
+// These writes have queues of their own, marked as requeued, because they would arrive out of order among new writes.
 type dueQueue struct {
 	after       time.Duration
-	secondHalf  bool
+	requeued    bool
 	first, last *replicatedWrite
 }
 
@@ -37,13 +39,13 @@ const deadlineStep = time.Millisecond
 func (d *deadlines) now() time.Duration { return time.Since(d.began) }
 
 // watch starts tracking a write's deadline. The queue holds a reference to the write until remove returns true or
-// op.expired is called. If again is not 0, op.secondChance is called after that duration.
+// op.expired is called. If again is not 0, op.intermediateTimeout is called once when the write is that old.
 func (d *deadlines) watch(op *replicatedWrite, timeout, again time.Duration) {
 	now := d.now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	op.began, op.end = now, now+timeout
-	op.at, op.hasSecondChance = op.end, again > 0
+	op.at, op.hasIntermediateTimeout = op.end, again > 0
 	if again > 0 {
 		op.at = now + again
 	}
@@ -51,12 +53,13 @@ func (d *deadlines) watch(op *replicatedWrite, timeout, again time.Duration) {
 	d.wakeLocked(now)
 }
 
-// queueLocked returns the list for a timeout. It makes a new one if there is none.
+// queueLocked returns the queue for writes that are due after the given interval. If there is none, it reuses an empty
+// queue or creates one.
 func (d *deadlines) queueLocked(after time.Duration, secondHalf bool) *dueQueue {
 	var free *dueQueue
 	for _, q := range d.queues {
 		switch {
-		case q.after == after && q.secondHalf == secondHalf:
+		case q.after == after && q.requeued == secondHalf:
 			return q
 		case q.first == nil:
 			free = q
@@ -69,7 +72,7 @@ func (d *deadlines) queueLocked(after time.Duration, secondHalf bool) *dueQueue 
 		free = new(dueQueue)
 		d.queues = append(d.queues, free)
 	}
-	free.after, free.secondHalf = after, secondHalf
+	free.after, free.requeued = after, secondHalf
 	return free
 }
 
@@ -117,8 +120,8 @@ func (d *deadlines) firstLocked() (first *replicatedWrite) {
 	return first
 }
 
-// wakeLocked sets the timer to the earliest deadline. The timer is not reset if that write completes first; it then
-// fires without effect.
+// wakeLocked makes sure that the timer fires by the earliest deadline. The timer is not stopped when a write completes
+// early. It then fires and finds nothing to do.
 func (d *deadlines) wakeLocked(now time.Duration) {
 	first := d.firstLocked()
 	if first == nil || d.wakes != 0 && d.wakes <= first.at {
@@ -152,7 +155,7 @@ func (d *deadlines) fire() {
 	d.wakes = 0
 	for op := d.firstLocked(); op != nil && op.at <= now; op = d.firstLocked() {
 		d.unlinkLocked(op)
-		if op.hasSecondChance {
+		if op.hasIntermediateTimeout {
 			again = append(again, op)
 		} else {
 			due = append(due, op)
@@ -161,7 +164,7 @@ func (d *deadlines) fire() {
 	d.wakeLocked(now)
 	d.mu.Unlock()
 	for _, op := range again {
-		d.visit(op.secondChance)
+		d.visit(op.intermediateTimeout)
 	}
 	for _, op := range due {
 		d.visit(op.expired)

@@ -104,7 +104,7 @@ func TestDeadlineBeforeHints(t *testing.T) {
 	op.expectResponses()
 	op.expired()
 	op.hintDead()
-	if s := op.tallies[0].shares[0]; s.open != 0 || s.received != 0 || op.unsettled != 0 {
+	if s := op.tallies[0].requirements[0]; s.open != 0 || s.received != 0 || op.unsettled != 0 {
 		t.Errorf("%+v, and %d unsettled", s, op.unsettled)
 	}
 }

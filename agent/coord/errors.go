@@ -36,12 +36,13 @@ func readError(err error, cl helenus.Consistency) error {
 		Failures: []helenus.Failure{failure}}
 }
 
-// isForClient reports whether an error goes to the client unchanged. That holds for errors with a protocol code, and
-// for panics, which are logged with the statement.
+// isForClient reports whether an error is passed on unchanged, instead of being wrapped in a read or write failure.
+// That holds for errors that already have a protocol code, and for panics, which package query logs along with the
+// statement.
 func isForClient(err error) bool {
-	var told *helenus.Error
+	var coded *helenus.Error
 	var caught *assert.Panic
-	return errors.As(err, &told) || errors.As(err, &caught)
+	return errors.As(err, &coded) || errors.As(err, &caught)
 }
 
 // errNoResponse is the error of a replica that did not respond in time.

@@ -14,7 +14,8 @@ import (
 // not acknowledged after half the write timeout, the coordinator sends to that replica directly. Applying a mutation
 // twice is harmless.
 
-// forwardedWrites finds writes by the ID in an Ack.
+// forwardedWrites holds the writes that have forwarded copies, so that an incoming Ack can be matched to its write by
+// ID.
 type forwardedWrites struct {
 	mu   sync.Mutex // guards the fields below; acquired before replicatedWrite.mu
 	last uint64
@@ -61,8 +62,9 @@ func (op *replicatedWrite) chooseForwarders() {
 	}
 }
 
-// giveToForwarder makes copy i the forwarder for the later copies with the same datacenter and payload. Replica order
-// depends on the key, which spreads the forwarding load.
+// giveToForwarder makes the replica of copy i forward the mutation to the replicas of later copies that are in the same
+// datacenter and get the same payload. The order of replicas depends on the key, so the work of forwarding is spread
+// over the datacenter.
 func (op *replicatedWrite) giveToForwarder(i int) {
 	x := &op.copies[i]
 	for j := i + 1; j < len(op.copies); j++ {
@@ -82,7 +84,8 @@ func (op *replicatedWrite) giveToForwarder(i int) {
 // forwardMax limits how many replicas one forwarder serves.
 const forwardMax = 255
 
-// sendForwardedDirectly sends the copies that x should have forwarded.
+// sendForwardedDirectly is called when the request to x, a forwarder, has failed. It sends the copies that x should
+// have forwarded directly to their replicas.
 func (op *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
 	for i := range op.copies {
 		y := &op.copies[i]
@@ -92,9 +95,10 @@ func (op *replicatedWrite) sendForwardedDirectly(x *replicaCopy) {
 	}
 }
 
-// secondChance is called at most once, before the write's deadline. It stops waiting for the local copy (see
-// ownCopyWaitMax), and directly sends forwarded copies that have not been acknowledged.
-func (op *replicatedWrite) secondChance() {
+// intermediateTimeout is called at most once, partway to the write's deadline. It stops waiting for this node's own
+// copy (see ownCopyWaitMax), and sends the forwarded copies that have not been acknowledged directly to their replicas.
+// Then it queues the write again for its final deadline.
+func (op *replicatedWrite) intermediateTimeout() {
 	op.mu.Lock()
 	op.waitsForOwnCopy = false
 	answer := op.outcomeLocked()
@@ -107,17 +111,20 @@ func (op *replicatedWrite) secondChance() {
 	}
 	d := &op.c.deadlines
 	d.mu.Lock()
-	op.at, op.hasSecondChance = op.end, false
+	op.at, op.hasIntermediateTimeout = op.end, false
 	d.insertLocked(op, true)
 	d.wakeLocked(d.now())
 	d.mu.Unlock()
 	op.mu.Lock()
-	op.refs++ // lets unref dequeue the write if all copies were settled in the meantime
+	// If all copies were settled while the write was out of the queue, nothing else would remove it before the
+	// deadline. Take a reference and drop it, because unref makes that check.
+	op.refs++
 	op.mu.Unlock()
 	op.unref()
 }
 
-// sendUnacknowledged sends a copy directly that its forwarder should have delivered.
+// sendUnacknowledged sends a forwarded copy directly to its replica, unless its outcome is already known or it has
+// already been sent directly.
 func (op *replicatedWrite) sendUnacknowledged(y *replicaCopy) {
 	left := op.end - op.c.deadlines.now()
 	op.mu.Lock()

@@ -11,7 +11,8 @@ import (
 )
 
 // A late write is an idempotent write that started some time ago on another node: a replayed batch, or a hint from a
-// node that has left the cluster. View builds use the same mechanism.
+// node that has left the cluster. No client waits for it. It counts as done when every replica has either the data or a
+// durable hint. Building a materialized view needs the same guarantee, and so uses writeToAllOrHint as well.
 
 // lateWrite is a late write in progress.
 type lateWrite struct {
@@ -33,7 +34,9 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 		t := s.Schema.Table(id)
 		if t != nil && s.GCMode(t) != schema.GCRepair &&
 			c.opts.Clock.Now().Sub(began) >= time.Duration(t.Options.GCGraceSeconds)*time.Second {
-			continue // a newer tombstone may have been purged; with repair-based GC the replicas check this
+			// The update is older than gc_grace_seconds, so a tombstone that deletes it may already have been purged,
+			// and applying it could resurrect data. With repair-based GC, the replicas make the equivalent check.
+			continue
 		}
 		wanted = append(wanted, update)
 	}
@@ -41,7 +44,8 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 }
 
 // writeToAllOrHint writes updates to all their replicas, and stores a durable hint for each replica that is down. done
-// is called when every replica has either the updates or a hint; it must not start a write. For late, see Write.late.
+// is called when every replica has either the updates or a hint, and must not start a write. late is the time at which
+// the original write started, in Unix milliseconds, or 0 if this is a new write.
 func (c *Coordinator) writeToAllOrHint(s *meta.State, updates [][]byte, late int64, done func(error)) {
 	l := &lateWrite{done: done}
 	updates, targets, err := targetsOf(s, updates)

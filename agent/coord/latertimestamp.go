@@ -8,9 +8,9 @@ import (
 	"helenus/store/row"
 )
 
-// errNotLater means that a write missed its consistency level because replicas have a conditional write with an equal
-// or later timestamp. The plain write was issued after the conditional write, so it must win; see
-// agent/replica/conditionaltimes.go.
+// errNotLater means that replicas rejected a plain write because the partition already has a conditional write with an
+// equal or later timestamp. The plain write was issued after the conditional write and must win over it, so the
+// coordinator resends it with a later timestamp. See agent/replica/conditionaltimes.go.
 var errNotLater = errors.New("coord: the timestamp is not later than that of a conditional write")
 
 // writeWithLaterTimestamp resends a write that failed with errNotLater to all replicas, with a later timestamp.
@@ -22,7 +22,8 @@ func (c *Coordinator) writeWithLaterTimestamp(w *Write) {
 		return
 	}
 	later := w.Stamp + w.laterBy.Microseconds()
-	c.opts.Clock.Pass(later) // so that following writes get late enough timestamps on the first attempt
+	// Advance the clock, so that the following writes get a late enough timestamp on their first attempt.
+	c.opts.Clock.Pass(later)
 	later = max(later, c.opts.Clock.Micros())
 	find := func(id schema.TableID) *schema.Table { return w.State.Schema.Table(id) }
 	if w.Mutation, w.Err = row.Restamp(w.Mutation, w.Stamp, later, find, c.opts.Partitioner); w.Err != nil {

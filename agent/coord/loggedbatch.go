@@ -71,7 +71,8 @@ func (b *loggedBatch) EntryDone(err error) {
 	case c.isStale(err):
 		c.retryWrite(w, errStale)
 	default:
-		b.entry.Remove() // a node that stores it after the timeout would otherwise replay it
+		// Remove the entry anyway. A node that stored it too late would otherwise replay a batch that has failed.
+		b.entry.Remove()
 		w.Err = replica.WriteTimeout(helenus.One, helenus.WriteBatchLog, 0, 1)
 		w.finish(c)
 	}

@@ -7,8 +7,8 @@ import (
 	"helenus/store/row"
 )
 
-// partsReader iterates over the partitions of a replicatedRead, part by part. Each part is merged from the responses of
-// its replicas.
+// partsReader iterates over the partitions of a replicatedRead. It goes through the read's parts (its keys or
+// subranges) in order, and merges the responses of the replicas for each part.
 type partsReader struct {
 	x       *replicatedRead
 	mayWait bool
@@ -21,8 +21,8 @@ type mergedPart struct {
 	x       *replicatedRead
 	g       *partRead
 	mayWait bool
-	sources []*replicaRows // the slice's spare capacity keeps buffers for reuse
-	of      []int          // for each source, the index of its replica's call
+	sources []*replicaRows // one per merged response; elements beyond the length are kept for reuse
+	of      []int          // for each source, its index in g.replicaCalls
 	ps      row.Partitions
 	diff    *row.RepairDiff // collects read repairs; nil if there is no read repair
 }
@@ -31,7 +31,8 @@ func (s *partsReader) begin(x *replicatedRead, mayWait bool) {
 	*s = partsReader{x: x, mayWait: mayWait}
 }
 
-// end closes the current part. If whole is set, it sends the read repairs for the rows that were consumed.
+// end closes the part that is being iterated. If whole is set, it first sends the read repairs for the rows that were
+// consumed. The caller clears whole if the iteration will be restarted, because the restart sends those repairs.
 func (s *partsReader) end(whole bool) error {
 	at := s.at
 	s.at = nil
@@ -41,7 +42,7 @@ func (s *partsReader) end(whole bool) error {
 	return at.close(whole)
 }
 
-// Close implements row.Partitions; end does the work.
+// Close implements row.Partitions. It does nothing, because the replicatedRead calls end afterwards.
 func (s *partsReader) Close() error { return nil }
 
 // Next implements row.Partitions.
@@ -61,7 +62,9 @@ func (s *partsReader) Next() (row.Partition, error) {
 		if err := at.close(true); err != nil {
 			return nil, err
 		}
-		if s.mayWait { // a blocking iteration is never restarted, so the part can be freed
+		// Only an iteration that must not block can be restarted. This one will not be, so the part is no longer
+		// needed.
+		if s.mayWait {
 			at.g.free()
 			s.x.partReads[s.next-1] = nil
 		}
@@ -79,8 +82,8 @@ func (s *partsReader) advance() (bool, error) {
 			return false, errMoreNeeded
 		}
 		x.partReads, x.partsCounted, s.next = x.partReads[:0], 0, 0
-		err := x.wait(func(tell chan struct{}) error {
-			_, err := x.startBatch(tell)
+		err := x.wait(func(signal chan struct{}) error {
+			_, err := x.startBatch(signal)
 			return err
 		})
 		if err == nil {
@@ -95,19 +98,20 @@ func (s *partsReader) advance() (bool, error) {
 	return true, nil
 }
 
-// wait calls begin and blocks until its channel is signalled.
-func (x *replicatedRead) wait(begin func(tell chan struct{}) error) error {
-	tell := make(chan struct{}, 1)
-	if err := begin(tell); err != nil {
+// wait calls begin, which starts asynchronous work, and blocks until that work signals the channel that begin was
+// given.
+func (x *replicatedRead) wait(begin func(signal chan struct{}) error) error {
+	signal := make(chan struct{}, 1)
+	if err := begin(signal); err != nil {
 		return err
 	}
-	<-tell
+	<-signal
 	return nil
 }
 
-// readMore issues a follow-up read and blocks until it completes. If the argument only is set, just that replica is
-// contacted. Otherwise readMore contacts as many replicas as the consistency level needs. If mayWait is false, it
-// returns errMoreNeeded instead of blocking.
+// readMore issues a follow-up read in the middle of an iteration, and blocks until it completes. It contacts as many
+// replicas as the consistency level needs, unless the argument only names a single replica. If mayWait is false, the
+// current goroutine must not block, and readMore returns errMoreNeeded without sending anything.
 func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall) (*partRead, error) {
 	if !mayWait {
 		return nil, errMoreNeeded
@@ -129,9 +133,9 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 		full = false
 	}
 	g.prepare(x, full)
-	err := x.wait(func(tell chan struct{}) error {
+	err := x.wait(func(signal chan struct{}) error {
 		x.mu.Lock()
-		x.pending, x.waits = 1, tell
+		x.pending, x.waits = 1, signal
 		x.mu.Unlock()
 		x.startPartRead(g)
 		return nil
@@ -179,7 +183,8 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	return o
 }
 
-// repairing sends read repairs while the rows are being consumed, to bound the size of each mutation.
+// repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. Otherwise a
+// large read could collect a mutation that is too large to send.
 type repairing struct {
 	row.Partitions
 	o    *mergedPart
@@ -240,7 +245,7 @@ func (o *mergedPart) close(whole bool) error {
 type replicaRows struct {
 	o         *mergedPart
 	call      *replicaCall
-	command   *row.Command // the command that produced answers
+	command   *row.Command // the command that produced responses
 	responses row.ResponseReader
 	more      bool
 	last      row.Key // a copy of the last key returned
@@ -280,14 +285,14 @@ func (s *replicaRows) Next() (row.Partition, error) {
 		if !s.more {
 			return nil, nil
 		}
-		if err := s.readOn(); err != nil {
+		if err := s.fetchMore(); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// readOn asks for the partitions after the last one.
-func (s *replicaRows) readOn() error {
+// fetchMore asks for the partitions after the last one.
+func (s *replicaRows) fetchMore() error {
 	if len(s.last.Bytes) == 0 {
 		return errors.New("coord: replica returned a truncated response without any rows")
 	}
@@ -321,15 +326,16 @@ func (s *replicaRows) free() {
 // Close implements row.Partitions.
 func (s *replicaRows) Close() error { return nil }
 
-// replicaRowsPart is one partition of a replicaRows.
+// replicaRowsPart is one partition of a replicaRows. If the response ended in the middle of the partition, it fetches
+// the remaining rows as they are needed.
 type replicaRowsPart struct {
 	s     *replicaRows
 	first row.Partition       // the partition in the first response
 	at    row.Partition       // the current source of rows
 	from  *row.ResponseReader // the response behind p.at; nil if p.at merges several responses
-	rows  row.ResponseReader  // used if the first response was cut short
-	extra *partRead           // the read whose response is in rows
-	tail  *mergedPart         // the merged read that p.at belongs to
+	rows  row.ResponseReader  // reads a follow-up response, after the first one was truncated
+	extra *partRead           // the follow-up read that owns the buffer of rows
+	tail  *mergedPart         // the follow-up read behind p.at, if several responses had to be merged
 }
 
 func (p *replicaRowsPart) begin(s *replicaRows, first row.Partition) {
@@ -362,16 +368,18 @@ func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
 		if !cut {
 			break
 		}
-		if err := p.readOn(after, values); err != nil {
+		if err := p.fetchMore(after, values); err != nil {
 			return nil, err
 		}
 	}
 	return nil, nil
 }
 
-// readOn fetches the rows that follow the given row. If the digests matched, so that one replica's data represented all
-// replicas, it contacts all of them again. Otherwise it contacts only this replica.
-func (p *replicaRowsPart) readOn(after, values []byte) error {
+// fetchMore fetches the rows that follow the given row, after a response ended in the middle of a partition. If the
+// digests matched, this replica's data stands for all replicas, but only up to the end of the response. The remaining
+// rows must then be read at the full consistency level. Otherwise every replica is a separate source of the merge, and
+// only this replica is contacted.
+func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	s := p.s
 	k := p.first.Key()
 	c := *s.command

@@ -25,8 +25,8 @@ type brokenOwner struct{ done chan error }
 func (o *brokenOwner) Partitions(row.Partitions) error { panic("a fault at the coordinator") }
 func (o *brokenOwner) ReadDone(r *Read)                { o.done <- r.Err }
 
-// A panic in a read is the read's error, at its coordinator and at each replica,
-// and what comes after it is answered.
+// A panic in a read, at its coordinator or at any replica, becomes that read's error, and later requests are still
+// served.
 func TestPanics(t *testing.T) {
 	broken, panics := new(brokenTables), &assert.Panics{Log: slog.New(slog.DiscardHandler)}
 	runServing(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"},

@@ -18,7 +18,7 @@ import (
 // A partRead is pooled. It is reused once its owner has released it and all its calls have completed.
 type partRead struct {
 	c        *Coordinator
-	x        *replicatedRead // the owner, notified at the end
+	x        *replicatedRead // the read that this is a part of; it is notified at the end
 	command  row.Command
 	key      [1]row.Key // storage for the command's key, if it reads a single key
 	encoded  []byte
@@ -39,8 +39,8 @@ type partRead struct {
 	released     bool // the owner does not need it any more
 	charged      int64
 
-	// The result, for the owner. If the digests matched, speaker is the index of the replica whose data represents all
-	// replicas. It is -1 if the responses must be merged.
+	// The result, which the owner reads after it has been notified. If the digests matched, dataReplica is the index of
+	// the replica whose data stands for all replicas. It is -1 if the responses must be merged.
 	err         error
 	dataReplica int
 	merged      mergedPart // the responses as row.Partitions, while they are read
@@ -71,7 +71,8 @@ func (c *Coordinator) newPartRead() *partRead {
 	return &partRead{c: c}
 }
 
-// prepare must be called after command, contacts, verb and bytesMax were set.
+// prepare resets the state of a pooled partRead and encodes its command. The caller must first set command, contacts,
+// verb and bytesMax. If full is set, all replicas are asked for data and none for a digest.
 func (g *partRead) prepare(x *replicatedRead, full bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -80,7 +81,8 @@ func (g *partRead) prepare(x *replicatedRead, full bool) {
 	g.responses = g.responses[:0]
 }
 
-// start asks the first replicas.
+// start sends the initial requests. One spare replica is added after speculateAfter: at once if it is zero, and never
+// if it is negative.
 func (g *partRead) start(timeout, speculateAfter time.Duration) {
 	var buf [8]*replicaCall
 	g.send(g.begin(buf[:0], timeout, speculateAfter))
@@ -97,7 +99,7 @@ func (g *partRead) begin(send []*replicaCall, timeout, speculateAfter time.Durat
 		n++
 	}
 	for i := range n {
-		send = append(send, g.askLocked(g.full || i == 0))
+		send = append(send, g.addReplicaLocked(g.full || i == 0))
 	}
 	g.fireAt = g.deadline
 	if spare && speculateAfter > 0 && speculateAfter < timeout {
@@ -115,8 +117,8 @@ func (g *partRead) watchLocked(now time.Time) {
 	g.timer.Reset(g.fireAt.Sub(now))
 }
 
-// askLocked prepares a request to the next replica in contacts.
-func (g *partRead) askLocked(data bool) *replicaCall {
+// addReplicaLocked prepares a request to the next replica in contacts.
+func (g *partRead) addReplicaLocked(data bool) *replicaCall {
 	i := len(g.responses)
 	g.responses = append(g.responses, replicaResponse{})
 	if i == len(g.replicaCalls) {
@@ -125,11 +127,11 @@ func (g *partRead) askLocked(data bool) *replicaCall {
 		g.replicaCalls = append(g.replicaCalls, s)
 	}
 	g.replicaCalls[i].node = g.contacts.nodes[i]
-	return g.putLocked(i, data)
+	return g.prepareCallLocked(i, data)
 }
 
-// putLocked prepares a request to replica i, which must have none outstanding.
-func (g *partRead) putLocked(i int, data bool) *replicaCall {
+// prepareCallLocked prepares a request to replica i, which must have none outstanding.
+func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	g.responses[i] = replicaResponse{waiting: true, expectsData: data}
 	g.openCalls++
 	s := g.replicaCalls[i]
@@ -145,8 +147,9 @@ func (g *partRead) putLocked(i int, data bool) *replicaCall {
 	return s
 }
 
-// send sends the requests. This node goes last, because it may serve the request on this goroutine, and the others
-// should be working in the meantime. A response can make another goroutine send further requests before send returns.
+// send sends the requests. The request to this node is sent last, because it may be served on the calling goroutine,
+// and the other replicas should already be working by then. Responses can arrive, and cause further requests on other
+// goroutines, before send returns.
 func (g *partRead) send(calls []*replicaCall) {
 	var local *replicaCall
 	for _, s := range calls {
@@ -164,25 +167,27 @@ func (g *partRead) send(calls []*replicaCall) {
 // CallDone implements wire.CallOwner.
 func (s *replicaCall) CallDone(call *wire.Call) {
 	g, took := s.g, time.Since(s.sent)
-	if call.Err != nil { // a node that fails fast must not be ranked as the fastest
+	// Count a failure as a slow response. Otherwise a node that fails quickly would be ranked as the fastest.
+	if call.Err != nil {
 		took = max(took, g.c.timeouts().Read)
 	}
 	if p := g.c.opts.Proximity; p != nil {
 		p.Record(s.node.HostID, took)
 	}
 	var buf [8]*replicaCall
-	g.follow(s.note(call, took, buf[:0]))
+	g.runStep(s.note(call, took, buf[:0]))
 }
 
-// nextStep is an action that was decided under partRead.mu and runs after it is released. At most one field is set.
+// nextStep is an action that is chosen while partRead.mu is held, but must run after it has been released. At most one
+// field is set.
 type nextStep struct {
 	send   []*replicaCall  // replicas to be asked
 	notify *replicatedRead // the read has completed; notify this owner
 	unused bool            // return the partRead to the pool
 }
 
-// follow executes a nextStep.
-func (g *partRead) follow(n nextStep) {
+// runStep executes a nextStep.
+func (g *partRead) runStep(n nextStep) {
 	switch {
 	case n.unused:
 		g.c.partReadPool.Put(g)
@@ -244,10 +249,11 @@ func (s *replicaCall) index() int {
 	return -1
 }
 
-// proceedLocked decides what to do next.
+// proceedLocked evaluates the responses so far and returns the next step. That is to complete the read, to request data
+// after a digest mismatch, to replace a failed replica with a spare, or to keep waiting.
 func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 	for {
-		state, speaker := judgeResponses(g.responses, g.contacts.blockFor, g.full)
+		state, speaker := evaluateResponses(g.responses, g.contacts.blockFor, g.full)
 		switch state {
 		case agreed:
 			g.dataReplica = speaker
@@ -260,7 +266,7 @@ func (g *partRead) proceedLocked(send []*replicaCall) nextStep {
 			if g.failedForAll() || len(g.responses) == len(g.contacts.nodes) {
 				return g.endLocked(g.errNotEnough())
 			}
-			send = append(send, g.askLocked(g.full || !g.expectsData()))
+			send = append(send, g.addReplicaLocked(g.full || !g.expectsData()))
 			continue
 		}
 		return nextStep{send: send}
@@ -275,13 +281,13 @@ func (g *partRead) readAllLocked(send []*replicaCall) []*replicaCall {
 	g.x.r.Trace.Event("Digest mismatch, reading data from all contacted replicas")
 	for i := range g.responses {
 		if v := &g.responses[i]; v.hasDigest && !v.hasData && !v.waiting && !v.failed {
-			send = append(send, g.putLocked(i, true))
+			send = append(send, g.prepareCallLocked(i, true))
 		}
 	}
 	return send
 }
 
-// expectsData reports whether there is data, or some replica was asked for it.
+// expectsData reports whether some replica has returned data, or has an outstanding request for data.
 func (g *partRead) expectsData() bool {
 	for i := range g.responses {
 		if v := &g.responses[i]; v.hasData || v.waiting && v.expectsData {
@@ -291,7 +297,8 @@ func (g *partRead) expectsData() bool {
 	return false
 }
 
-// failedForAll reports whether a replica failed for a reason that applies to all others, too.
+// failedForAll reports whether a replica failed in a way that every other replica would fail too, so that trying a
+// spare is pointless. Exceeding the tombstone limit is the only such failure.
 func (g *partRead) failedForAll() bool {
 	for i := range g.responses {
 		if v := &g.responses[i]; v.failed && v.reason == replica.ReasonTombstones {
@@ -305,7 +312,7 @@ func (g *partRead) failedForAll() bool {
 func (g *partRead) fire() {
 	defer g.c.opts.Panics.Contain("coord")
 	var buf [8]*replicaCall
-	g.follow(g.timerFired(buf[:0]))
+	g.runStep(g.timerFired(buf[:0]))
 }
 
 func (g *partRead) timerFired(send []*replicaCall) nextStep {
@@ -314,7 +321,7 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	now := time.Now()
 	switch {
 	case g.ended || g.released || now.Before(g.fireAt):
-		return nextStep{} // the timer was set for an earlier read
+		return nextStep{} // the timer was set during an earlier use of this pooled partRead
 	case !now.Before(g.deadline):
 		return g.endLocked(g.errNotEnough())
 	}
@@ -329,7 +336,7 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	for i := range g.responses {
 		dataIsHere = dataIsHere || g.responses[i].hasData
 	}
-	return nextStep{send: append(send, g.askLocked(g.full || !dataIsHere))}
+	return nextStep{send: append(send, g.addReplicaLocked(g.full || !dataIsHere))}
 }
 
 // fail ends the read after a panic.
@@ -340,7 +347,7 @@ func (g *partRead) fail(err error) {
 		n = g.endLocked(err)
 	}
 	g.mu.Unlock()
-	g.follow(n)
+	g.runStep(n)
 }
 
 // endLocked completes the read. The caller must pass the result to follow, which notifies the owner.
@@ -402,8 +409,8 @@ func (g *partRead) rows() (n int) {
 	return n
 }
 
-// took returns the latency of the slowest replica that responded. The others do not count; otherwise an unresponsive
-// replica would raise the speculative retry threshold.
+// took returns the latency of the slowest replica that responded. Replicas that did not respond are left out, because
+// they would raise the speculative retry threshold just when speculation is needed.
 func (g *partRead) took() (d time.Duration) {
 	for i := range g.responses {
 		if v := &g.responses[i]; v.hasData || v.hasDigest {
@@ -443,7 +450,7 @@ func (g *partRead) discard() {
 
 // free releases a partRead that has ended.
 func (g *partRead) free() {
-	g.follow(nextStep{unused: g.release()})
+	g.runStep(nextStep{unused: g.release()})
 }
 
 func (g *partRead) release() (unused bool) {
@@ -457,7 +464,8 @@ func (g *partRead) release() (unused bool) {
 	return g.clearLocked()
 }
 
-// clearLocked prepares the partRead for another read if nobody needs it any more.
+// clearLocked drops the partRead's references once the owner has released it and all calls have completed. It reports
+// whether it did so, in which case the partRead can return to the pool.
 func (g *partRead) clearLocked() (unused bool) {
 	if !g.released || g.openCalls > 0 {
 		return false

@@ -128,8 +128,8 @@ func (o largeRow) Mutation(micros int64) ([]byte, error) {
 	return w.Mutation, nil
 }
 
-// TestRoundsDoNotGrow: the coordinator's own replica answers first and applies nothing, so each
-// round finds the one before not applied. Proposals stay small, and no row is lost.
+// TestRoundsDoNotGrow makes the coordinator's own replica respond first and apply nothing, so that each round finds the
+// previous one unapplied. Proposals must stay small, and no row may be lost.
 func TestRoundsDoNotGrow(t *testing.T) {
 	const rows, rowBytes = 20, 3000
 	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3", keyspaces: map[string]string{"ks": "3"}, latency: time.Millisecond},

@@ -24,8 +24,8 @@ type Liveness interface {
 // Hints store writes for replicas that are down (hinted handoff).
 type Hints interface {
 	// Store keeps a mutation until it can be delivered to a node. It returns false if the node has been down for too
-	// long, or hints are disabled or full. age is the time since the write started, so that a truncation since then
-	// removes the hint. Store copies mutation and does not block.
+	// long, or if hints are disabled or full. age is the time since the write started. It dates the hint, so that the
+	// hint is dropped if the table was truncated after that start. Store copies mutation and does not block.
 	Store(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration) bool
 	// StoreSynced is like Store, but calls done once, when the hint is durable or has been refused. done may be called
 	// before StoreSynced returns, and must not block.
@@ -40,7 +40,7 @@ type Proximity interface {
 	Record(id helenus.HostID, took time.Duration)
 }
 
-// Timeouts are the request timeouts. Zero values mean Cassandra's defaults, shown below.
+// Timeouts are the request timeouts. A zero value stands for Cassandra's default, which each field's comment gives.
 type Timeouts struct {
 	Read    time.Duration // 5 s: one partition
 	Range   time.Duration // 10 s
@@ -66,7 +66,7 @@ func (t Timeouts) filled() Timeouts {
 	return t
 }
 
-// timeouts returns the present settings.
+// timeouts returns the configured timeouts, with defaults for those that are not set.
 func (c *Coordinator) timeouts() Timeouts {
 	if c.opts.Timeouts == nil {
 		return Timeouts{}.filled()
@@ -77,7 +77,7 @@ func (c *Coordinator) timeouts() Timeouts {
 // target returns a node's address for wire.
 func target(n *ring.Node) wire.Target { return wire.Target{ID: n.HostID, Addr: n.Endpoint} }
 
-// peers is how packages lwt and batchlog reach other nodes.
+// peers has the methods through which packages lwt and batchlog reach other nodes. Their adapters embed it.
 type peers struct{ c *Coordinator }
 
 // Alive implements lwt.Cluster and batchlog.Cluster.

@@ -11,22 +11,24 @@ import (
 // rangeParts splits a range read into parts in token order. Adjacent ranges of the ring are merged into one part as
 // long as enough replicas are common to all of them.
 type rangeParts struct {
-	c       *Coordinator
-	p       *ring.Placement
-	cl      helenus.Consistency
-	tokens  []token.Token
-	at      int // index of the token at which the current ring range ends; len(tokens) is the end of the ring
-	last    int // the range of the ring that contains the end of the read
+	c      *Coordinator
+	p      *ring.Placement
+	cl     helenus.Consistency
+	tokens []token.Token
+	// The index of the token that ends the current ring range. len(tokens) stands for the range after the last token.
+	at      int
+	last    int // the index of the ring range in which the read ends
 	start   row.Bound
 	end     row.Bound
 	done    bool
 	scratch [2]contacts
-	// If apart is set, only ranges with identical replicas are merged. Merging other ranges can leave a part without a
-	// spare replica to replace one that has died.
-	apart bool
+	// If keepSpares is set, ranges are merged only if they have the same live replicas. A merged part can use only the
+	// replicas that its ranges have in common, so it may have no spare to replace one that has just died. A read that
+	// fails for this reason is retried with keepSpares set.
+	keepSpares bool
 }
 
-// splitRange begins to split the range of a command.
+// splitRange resets a to iterate over the parts of the range from start to end.
 func (a *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
 	a.c, a.p, a.cl, a.start, a.end, a.done = c, p, cl, start, end, false
 	a.tokens = p.Topology.Tokens()
@@ -56,7 +58,7 @@ func (a *rangeParts) next(to *contacts) (start, end row.Bound, ok bool, err erro
 			!a.c.intersect(&a.scratch[1], to, &a.scratch[0], a.p, a.cl) {
 			break
 		}
-		if a.apart && len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
+		if a.keepSpares && len(a.scratch[1].nodes) < max(len(to.nodes), len(a.scratch[0].nodes)) {
 			break
 		}
 		to.nodes = append(to.nodes[:0], a.scratch[1].nodes...)

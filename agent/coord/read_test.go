@@ -191,8 +191,8 @@ func TestReadRepair(t *testing.T) {
 	})
 }
 
-// TestMonotonicReads is scenario 26: what one QUORUM read has shown, no later
-// one takes back, whichever replicas answer.
+// TestMonotonicReads is scenario 26: a QUORUM read never returns older data than an earlier one did, whichever replicas
+// respond.
 func TestMonotonicReads(t *testing.T) {
 	runServing(t, three, func(c *nodes) {
 		for i := range c.all {
@@ -425,7 +425,7 @@ func TestReadFailures(t *testing.T) {
 			t.Errorf("%+v after %v", e.Failures, time.Since(began))
 		}
 	})
-	runServing(t, three, func(c *nodes) { // nobody answers
+	runServing(t, three, func(c *nodes) { // no replica responds
 		c.wantRows(0, helenus.All, c.command("ks", 1), "") // connections stand
 		c.isolate(0, true)
 		_, err := c.read(0, helenus.Quorum, c.command("ks", 1))

@@ -12,7 +12,7 @@ type replicaResponse struct {
 	reason      uint16
 }
 
-// readState is the verdict on the responses so far.
+// readState says what a read should do, given the responses that it has so far.
 type readState uint8
 
 const (
@@ -22,10 +22,10 @@ const (
 	tooFew                     // too few replicas can still respond
 )
 
-// judgeResponses evaluates the responses so far. If full is set, only responses with data count. Otherwise data from
+// evaluateResponses evaluates the responses so far. If full is set, only responses with data count. Otherwise data from
 // one replica and digests from the others suffice. speaker is the index of the replica whose data represents all
 // replicas, or -1 if there is none.
-func judgeResponses(answers []replicaResponse, blockFor int, full bool) (state readState, speaker int) {
+func evaluateResponses(answers []replicaResponse, blockFor int, full bool) (state readState, speaker int) {
 	answered, waiting, dataComes, equal := 0, 0, false, true
 	speaker = -1
 	var sum *[16]byte

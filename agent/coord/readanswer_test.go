@@ -65,7 +65,7 @@ func TestJudgeResponses(t *testing.T) {
 			}
 		}
 		blockFor, full := 1+r.IntN(len(votes)), r.IntN(2) == 0
-		got, one := judgeResponses(votes, blockFor, full)
+		got, one := evaluateResponses(votes, blockFor, full)
 		seen[got]++
 		if want := slowDecide(votes, blockFor, full); got != want {
 			t.Fatalf("%+v, block for %d, full %v: %d, want %d", votes, blockFor, full, got, want)
@@ -125,7 +125,7 @@ func TestLatencies(t *testing.T) {
 		}
 	}
 	for d := 4 * time.Microsecond; d < time.Minute; d = d*9/8 + 1 {
-		if at := top(bucketOf(d)); at < d.Truncate(time.Microsecond) || at > d*3/2 {
+		if at := bucketUpperBound(bucketOf(d)); at < d.Truncate(time.Microsecond) || at > d*3/2 {
 			t.Fatalf("%v is counted as %v", d, at)
 		}
 	}

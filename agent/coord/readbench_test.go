@@ -12,7 +12,7 @@ import (
 	"helenus/store/row"
 )
 
-// readLoop reads again whenever it is answered.
+// readLoop starts another read whenever one completes.
 type readLoop struct {
 	c    *Coordinator
 	read Read

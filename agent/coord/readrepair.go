@@ -26,10 +26,10 @@ type readRepair struct {
 	mu     sync.Mutex      // guards the fields below
 	x      *replicatedRead // the read that waits for this repair; nil if none is waiting
 	stale  bool            // a replica refused because the replicas have changed
-	need   int             // acknowledgements that the read waits for
-	left   int             // acknowledgements that may still come
+	need   int             // the number of acknowledgements that the read still needs
+	left   int             // the number of calls that are outstanding
 	calls  []*repairCall   // to the replicas that are out of date
-	others []wire.Target   // additional replicas that can stand in
+	others []wire.Target   // spare replicas, which are repaired if the others are slow or fail
 	timer  *time.Timer     // sends to the additional replicas; may be nil
 }
 
@@ -40,7 +40,7 @@ type repairCall struct {
 	call     wire.Call
 	mutation replica.Mutation
 	sent     time.Time
-	taken    bool // the replica has applied it; guarded by repair.mu
+	acked    bool // the replica has applied it; guarded by repair.mu
 }
 
 // sendRepairs sends each replica of a part the data that it lacks, for the rows consumed so far.
@@ -83,8 +83,9 @@ func (r *readRepair) send(calls []*repairCall) {
 	}
 }
 
-// watch arranges for additional replicas to be repaired after the delay of the table's additional_write_policy. It
-// returns the calls that are due immediately.
+// watch starts a timer that also sends the repair to the spare replicas, if it has not been acknowledged after the
+// delay of the table's additional_write_policy. If that delay is zero, watch returns those calls for the caller to
+// send.
 func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	t := o.g.command.Table
 	r.lat = r.c.repairs.of(t, t.Options.AdditionalWritePolicy, r.x.r.State)
@@ -99,27 +100,28 @@ func (r *readRepair) watch(o *mergedPart) []*repairCall {
 		r.others = append(r.others, target(n))
 	}
 	if wait == 0 {
-		return r.standInLocked()
+		return r.speculateLocked()
 	}
 	r.timer = time.AfterFunc(wait, func() {
 		defer r.c.opts.Panics.Contain("coord")
 		r.mu.Lock()
-		calls := r.standInLocked()
+		calls := r.speculateLocked()
 		r.mu.Unlock()
 		r.send(calls)
 	})
 	return nil
 }
 
-// standInLocked returns calls that send all unacknowledged updates to the additional replicas. Nothing else needs to be
-// sent, because enough replicas already have the data on which the responses agreed.
-func (r *readRepair) standInLocked() (calls []*repairCall) {
+// speculateLocked returns calls that send all unacknowledged repairs to the spare replicas, whose acknowledgements
+// count in place of the missing ones. The spares get only the differences and not the whole result, because enough
+// replicas already have the data on which the responses agreed.
+func (r *readRepair) speculateLocked() (calls []*repairCall) {
 	if r.x == nil || len(r.others) == 0 {
 		return nil
 	}
 	var updates [][]byte
 	for _, c := range r.calls {
-		if c.taken {
+		if c.acked {
 			continue
 		}
 		m := row.ReadMutation(c.mutation.Bytes)
@@ -144,8 +146,10 @@ func (c *repairCall) CallDone(call *wire.Call) {
 	r.left--
 	if call.Err == nil {
 		r.need--
-		c.taken = true
-		if x != nil { // late responses must not raise the additional_write_policy threshold
+		c.acked = true
+		// Record the latency only while the read is still waiting. A straggler must not raise the delay of
+		// additional_write_policy.
+		if x != nil {
 			r.lat.Record(time.Since(c.sent))
 		}
 	}
@@ -154,7 +158,7 @@ func (c *repairCall) CallDone(call *wire.Call) {
 	}
 	var calls []*repairCall
 	if r.left < r.need {
-		calls = r.standInLocked()
+		calls = r.speculateLocked()
 	}
 	if x == nil || r.need > 0 && r.left >= r.need {
 		r.mu.Unlock()

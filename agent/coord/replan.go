@@ -35,7 +35,7 @@ func (c *Coordinator) isStale(err error) bool {
 // gets nil if the deadline end passes or the node shuts down first.
 func (c *Coordinator) whenNewerState(planned *meta.State, end time.Duration, then func(*meta.State)) {
 	c.stats.Replanned.Add(1)
-	c.streaming.Go(func() {
+	c.background.Go(func() {
 		timeout := time.NewTimer(end - c.deadlines.now())
 		defer timeout.Stop()
 		for {
@@ -61,7 +61,7 @@ func (c *Coordinator) whenNewerState(planned *meta.State, end time.Duration, the
 // or its timestamp must be later. It returns false if err is final.
 func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	if errors.Is(err, errNotLater) {
-		c.streaming.Go(func() { // the caller may be inside WriteDone, which must not start a write
+		c.background.Go(func() { // the caller may be inside WriteDone, which must not start a write
 			defer c.opts.Panics.Contain("coord")
 			c.writeWithLaterTimestamp(w)
 		})
@@ -87,14 +87,16 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 	return true
 }
 
-// holdsEarlierRead reports whether a write contains something that was read or decided earlier. Such a write must not
-// be replanned if its table has been truncated since.
+// holdsEarlierRead reports whether a write's content dates from before this attempt: a counter shard, a view update, a
+// replayed batch or a Paxos commit. If the table has been truncated in the meantime, replanning such a write would
+// bring back data from before the truncation.
 func (w *Write) holdsEarlierRead() bool {
 	return w.applied || w.followsOther || w.late != 0 || w.Type == helenus.WriteCAS
 }
 
 // truncated reports whether one of a write's tables was truncated after the write was planned, and if so sets w.Err.
-// Most such writes count as successful. Two kinds fail with errStale, so that they start over:
+// Usually the write counts as successful, as if it had been applied just before the truncation. Two kinds of writes
+// fail with errStale instead, so that they start over:
 //   - A replayed batch is retried once the truncation has removed that table's updates from the batchlog.
 //   - A counter update restarts from its delta, because the truncation removes the shard and the client may have sent
 //     the update after the truncation.
@@ -111,11 +113,11 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 	return false
 }
 
-// retryRead replans a read if its replicas have changed, or once if it is a range read that hit a dead replica. It
-// returns false if err is final.
+// retryRead plans a read again if that can help, and returns false if err is final. It helps if the replicas have
+// changed. It also helps, once, if a range read failed at a replica that is down; see rangeParts.keepSpares.
 func (c *Coordinator) retryRead(r *Read, err error) bool {
-	if err != nil && r.Command.Keys == nil && !r.apart && metDeadReplica(err) {
-		r.apart, r.Tombstones = true, 0
+	if err != nil && r.Command.Keys == nil && !r.keepSpares && metDeadReplica(err) {
+		r.keepSpares, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: a replica is down")
 		c.startRead(r)
 		return true

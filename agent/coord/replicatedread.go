@@ -15,22 +15,27 @@ import (
 // Size limits of reads.
 const (
 	// smallResponseBytes and largeResponseBytes are the approximate size limits of one response on the small and the
-	// large lane. Data beyond the limit is fetched when the iteration reaches it.
+	// large lane (wire keeps large messages on a separate connection). Data beyond the limit is fetched when the
+	// iteration reaches it.
 	smallResponseBytes = 256 << 10
 	largeResponseBytes = 4 << 20
-	// retainBytes is roughly how much is buffered before the owner starts to consume it.
+	// retainBytes is roughly how much response data a read buffers before it starts to pass rows to its owner.
 	retainBytes = 4 << 20
 	// streamsMax limits the reads that have a goroutine of their own, because they are long or must block for more data
 	// in the middle of an iteration.
 	streamsMax = 256
 )
 
-// errMoreNeeded aborts an inline iteration that has run out of buffered responses. The iteration restarts on a
-// goroutine that may block.
+// errMoreNeeded aborts an iteration that needs more data from replicas, but runs on a goroutine that must not block.
+// The iteration is then restarted from the beginning on a goroutine of its own.
 var errMoreNeeded = errors.New("coord: buffered responses are exhausted")
 
-// replicatedRead is a read from several replicas. It consists of parts: a part is one key,
-// or one part of a range.
+// replicatedRead is a read that involves other nodes. It is split into parts, each of which is one key or one subrange,
+// and is read by a partRead.
+//
+// The read has two phases. First, run requests batches of parts until it probably has enough rows. No goroutine waits
+// in this phase: the last response of a batch continues the read. Second, consume passes the merged rows to the owner.
+// If the owner wants more rows than were fetched, the second phase restarts on a goroutine that can block for them.
 type replicatedRead struct {
 	c          *Coordinator
 	r          *Read
@@ -40,7 +45,7 @@ type replicatedRead struct {
 	rangeParts rangeParts
 	contacts   contacts // replicas of the last part that was planned
 
-	small bool // the responses are probably small
+	small bool // the responses are expected to be small, and use the small lane
 
 	rows         int // live rows in the parts so far
 	partsRead    int // parts that have ended
@@ -50,8 +55,8 @@ type replicatedRead struct {
 	mu        sync.Mutex // guards the fields below
 	partReads []*partRead
 	pending   int // parts that have not ended
-	// waits is signalled when all parts have completed. If it is nil, the last part to complete continues the read
-	// itself.
+	// waits is set if a goroutine is blocked on the current batch of parts, and is signalled when they have all
+	// completed. If it is nil, the goroutine that completes the last part continues the read.
 	waits         chan struct{}
 	repairs       int        // read repairs that too few replicas have acknowledged
 	acked         *sync.Cond // signalled when a read repair completes
@@ -68,7 +73,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 		return
 	}
 	if _, ok := p.Strategy.(ring.Local); ok {
-		c.readHere(r)
+		c.readLocally(r)
 		return
 	}
 	x, ok := c.replicatedReads.Get().(*replicatedRead)
@@ -91,7 +96,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 		c.readDone(r, err)
 	case here:
 		x.free()
-		c.readHere(r)
+		c.readLocally(r)
 	default:
 		x.lat = c.latencies.of(r.Command.Table, r.Command.Table.Options.SpeculativeRetry, r.State)
 		x.run()
@@ -110,7 +115,7 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 			c.stats.Unavailable.Add(1)
 			return false, err
 		}
-		here = here && c.isOnlySelf(who) && !x.spareFor(who)
+		here = here && c.isOnlySelf(who) && !x.alwaysSpeculates(who)
 		remote = remote || !contains(replicas, c.opts.Self)
 	}
 	if remote {
@@ -119,8 +124,9 @@ func (x *replicatedRead) planKeys() (here bool, err error) {
 	return here, nil
 }
 
-// spareFor reports whether an extra replica is contacted from the start (speculative_retry = ALWAYS).
-func (x *replicatedRead) spareFor(who *contacts) bool {
+// alwaysSpeculates reports whether the read contacts one more replica than it needs from the start, because the table
+// has speculative_retry = ALWAYS.
+func (x *replicatedRead) alwaysSpeculates(who *contacts) bool {
 	return len(who.nodes) > who.blockFor && x.r.Command.Table.Options.SpeculativeRetry == "ALWAYS"
 }
 
@@ -133,7 +139,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 		return false, helenus.Unavailable(x.r.Consistency,
 			ring.BlockFor(x.r.Consistency, x.p.Strategy, c.opts.Datacenter), 0)
 	}
-	x.rangeParts.apart = x.r.apart
+	x.rangeParts.keepSpares = x.r.keepSpares
 	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
 	x.small = false
 	who := &x.contacts
@@ -141,7 +147,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 		c.stats.Unavailable.Add(1)
 		return false, err
 	}
-	if x.rangeParts.done && c.isOnlySelf(who) && !x.spareFor(who) {
+	if x.rangeParts.done && c.isOnlySelf(who) && !x.alwaysSpeculates(who) {
 		return true, nil
 	}
 	x.rangeParts.splitRange(c, x.p, x.r.Consistency, cmd.Start, cmd.End)
@@ -152,11 +158,11 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 // completed.
 func (c *Coordinator) Close() {
 	close(c.closed)
-	c.streaming.Wait()
+	c.background.Wait()
 }
 
-// readHere reads from this node alone.
-func (c *Coordinator) readHere(r *Read) {
+// readLocally reads from this node alone.
+func (c *Coordinator) readLocally(r *Read) {
 	l := c.reads.Get().(*localRead)
 	l.r = r
 	c.opts.Replica.Read(r.State.Epoch, r.Command, l)
@@ -204,8 +210,8 @@ func (x *replicatedRead) hasEnough() bool {
 	return wanted > 0 && x.rows >= wanted || bytes >= retainBytes
 }
 
-// failure returns the error of the parts that have just ended, if any. Otherwise it counts
-// their rows.
+// failure returns the first error of the parts that have completed since the previous call. If there is none, it adds
+// their row and tombstone counts to the read's totals.
 func (x *replicatedRead) failure() error {
 	for _, g := range x.partReads[x.partsCounted:] {
 		if g.err != nil {
@@ -219,9 +225,10 @@ func (x *replicatedRead) failure() error {
 	return nil
 }
 
-// startBatch requests the next group of parts. waits is false if all of them have already completed. If tell is not
-// nil, waits is always true, and tell is signalled when the parts have completed.
-func (x *replicatedRead) startBatch(tell chan struct{}) (waits bool, err error) {
+// startBatch requests the next batch of parts. If waits is true, the batch completes asynchronously: its last part
+// signals the given channel or, if that is nil, continues the read. waits is false only if the channel is nil and all
+// parts completed before startBatch returned, in which case the caller continues the read.
+func (x *replicatedRead) startBatch(signal chan struct{}) (waits bool, err error) {
 	if x.partsRead > 0 {
 		if err := x.r.Canceled(); err != nil {
 			return false, err
@@ -246,12 +253,12 @@ func (x *replicatedRead) startBatch(tell chan struct{}) (waits bool, err error) 
 	}
 	started := x.partReads[from:]
 	x.mu.Lock()
-	x.pending, x.waits = len(started)+1, tell
+	x.pending, x.waits = len(started)+1, signal
 	x.mu.Unlock()
 	for _, g := range started {
 		x.startPartRead(g)
 	}
-	return !x.arrived() || tell != nil, nil
+	return !x.arrived() || signal != nil, nil
 }
 
 // discardFrom releases parts that were not asked for yet.
@@ -275,7 +282,8 @@ func (x *replicatedRead) startPartRead(g *partRead) {
 	}
 	wait := x.lat.Wait(time.Now(), timeout)
 	if wait != 0 && g.command.Keys == nil {
-		wait = -1 // no speculation: a range's latency depends on its size, not on its replicas
+		// Do not speculate on a range read. A slow response usually means a large range, not a slow replica.
+		wait = -1
 	}
 	g.start(timeout, wait)
 }
@@ -321,25 +329,26 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	return g, true, nil
 }
 
-// arrived is called once for each completed part, and once when startBatch ends. It returns true for the last of these
-// calls.
+// arrived decrements the count of pending parts, and reports whether it has reached zero. startBatch counts as one more
+// part, so that the batch cannot complete while its parts are still being started.
 func (x *replicatedRead) arrived() bool {
 	x.mu.Lock()
 	x.pending--
-	last, tell := x.pending == 0, x.waits
+	last, signal := x.pending == 0, x.waits
 	x.mu.Unlock()
-	if last && tell != nil {
-		tell <- struct{}{}
+	if last && signal != nil {
+		signal <- struct{}{}
 	}
 	return last
 }
 
-// partEnded is called when a part has ended.
+// partEnded is called by a part when it has completed. The last part of a batch continues the read, unless a goroutine
+// is waiting to do so.
 func (x *replicatedRead) partEnded(*partRead) {
 	x.mu.Lock()
-	told := x.waits != nil
+	hasWaiter := x.waits != nil
 	x.mu.Unlock()
-	if x.arrived() && !told {
+	if x.arrived() && !hasWaiter {
 		x.proceed()
 	}
 }
@@ -362,7 +371,7 @@ func (x *replicatedRead) consume() {
 	if x.isLong() && x.stream() {
 		return
 	}
-	err := x.show(false)
+	err := x.deliverRows(false)
 	if errors.Is(err, errMoreNeeded) {
 		if x.stream() {
 			return
@@ -389,16 +398,16 @@ func (x *replicatedRead) stream() bool {
 		c.streams.Add(-1)
 		return false
 	}
-	c.streaming.Go(func() {
+	c.background.Go(func() {
 		defer c.streams.Add(-1)
 		defer c.opts.Panics.Contain("coord")
-		x.finish(x.show(true))
+		x.finish(x.deliverRows(true))
 	})
 	return true
 }
 
-// show passes the merged partitions to the owner.
-func (x *replicatedRead) show(mayWait bool) error {
+// deliverRows passes the merged partitions to the owner.
+func (x *replicatedRead) deliverRows(mayWait bool) error {
 	x.reader.begin(x, mayWait)
 	err := x.r.passPartitions(&x.reader)
 	if closeErr := x.reader.end(!errors.Is(err, errMoreNeeded)); err == nil {
@@ -452,7 +461,8 @@ func (x *replicatedRead) notifyOwnerAndUnlock() {
 	c.readDone(r, err)
 }
 
-// free releases the parts, and returns the replicatedRead to the pool unless a repair still refers to it.
+// free releases the parts and returns the replicatedRead to the pool. If a read repair is still outstanding, it will
+// call back into this replicatedRead, which is then left to the garbage collector instead.
 func (x *replicatedRead) free() {
 	for _, g := range x.partReads {
 		if g != nil {

@@ -14,6 +14,12 @@ import (
 
 // replicatedWrite is a write to several replicas. It outlives the response to the client: late acknowledgements are
 // counted, and replicas that do not respond get hints. It is reference-counted and pooled.
+//
+// The write has one replicaCopy for each replica and one tally for each partition. When the outcome of a copy is known,
+// the copy is "settled" and counted in the tallies of its partitions. The owner is notified as soon as all tallies have
+// reached the consistency level, or one of them no longer can.
+//
+// The lock order is forwardedWrites.mu, replicatedWrite.mu, deadlines.mu.
 type replicatedWrite struct {
 	c  *Coordinator
 	id uint64 // key in forwardedWrites; 0 if no copy is forwarded
@@ -23,7 +29,7 @@ type replicatedWrite struct {
 	state           *meta.State
 	level           helenus.Consistency
 	applied         bool // this node has the mutation already
-	reached         bool // the consistency level was reached
+	reached         bool // the consistency level has been reached
 	waitsForOwnCopy bool // do not notify the owner before this node has applied its own copy
 	settled         func(reached bool)
 	mutation        []byte // a copy, because the client's buffer is valid only until the owner is notified
@@ -31,20 +37,20 @@ type replicatedWrite struct {
 	tallies         []tally // one for each partition
 	copies          []replicaCopy
 	unsettled       int // copies whose outcome is not known yet
-	refs            int // held by calls, the local write, the deadline queue and running methods
+	refs            int // references from calls, the local write, the deadline queue and running methods
 	ownCopyWrite    ownCopyWrite
 
 	began, end time.Duration // immutable; measured with deadlines.now
-	late       int64         // see Write
-	stamp      int64         // see Write
+	late       int64         // see Write.late
+	stamp      int64         // see Write.Stamp
 	restamped  bool
-	decided    bool // see Write
+	decided    bool // see Write.decided
 
 	// Guarded by deadlines.mu.
-	at              time.Duration
-	hasSecondChance bool      // the field at holds the time for secondChance, not the deadline
-	queue           *dueQueue // nil: it is in no list
-	next, prev      *replicatedWrite
+	at                     time.Duration
+	hasIntermediateTimeout bool      // at is the intermediate timeout, not the final deadline
+	queue                  *dueQueue // nil: it is in no list
+	next, prev             *replicatedWrite
 }
 
 // replicaCopy is the part of a write that goes to one replica.
@@ -54,7 +60,7 @@ type replicaCopy struct {
 	parts        []copiedPartition
 	payload      []byte // the updates for this replica, encoded as a mutation
 	alive        bool
-	settled      bool // the outcome is known; it may not be counted yet
+	settled      bool // the outcome is known, although it may not have been counted in the tallies yet
 	failed       bool
 	reason       uint16
 	forwarded    bool // another replica forwards it
@@ -140,7 +146,7 @@ func (op *replicatedWrite) planCopies() error {
 		if t.second == nil {
 			continue
 		}
-		tally.addShares(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
+		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
 		for _, n := range t.second {
 			op.addReplica(n, int32(i), secondSet)
 		}
@@ -184,7 +190,8 @@ func (op *replicatedWrite) setTallies(n int) {
 	op.tallies = op.tallies[:n]
 }
 
-// addReplica notes that a node gets a partition as a member of a set.
+// addReplica adds partition number part to the copy for node n, and creates that copy if needed. set is the replica set
+// in which the node's acknowledgement counts.
 func (op *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 	var x *replicaCopy
 	for i := range op.copies {
@@ -215,8 +222,9 @@ func (op *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 	x.parts = append(x.parts, copiedPartition{part, set})
 }
 
-// expectResponses tells the tallies which replicas can respond. Dead replicas are marked as failed here, before the
-// write is shared, so that the deadline cannot count them again.
+// expectResponses registers with each tally the replicas that can respond. Dead replicas are marked as failed here,
+// before other goroutines can see the write, so that they are not counted again at the deadline. At ANY, even a dead
+// replica is expected, because its hint counts as a response.
 func (op *replicatedWrite) expectResponses() {
 	op.unsettled = len(op.copies)
 	for i := range op.copies {
@@ -410,8 +418,9 @@ func (op *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 	case known:
 		return
 	case err == nil || !mayApplyLater(err):
-	// A hint does not count as an acknowledgement if its write would lose to a conditional write.
 	case op.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
+		// At ANY a hint counts as an acknowledgement. The exception is a write that was rejected for its timestamp: its
+		// hint would lose to a conditional write, so the write must be resent with a later timestamp instead.
 		op.hintForAny(x, err)
 		return
 	default:
@@ -450,7 +459,8 @@ func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 	return op.outcomeLocked()
 }
 
-// mayApplyLater reports whether a replica that failed may apply the same mutation later.
+// mayApplyLater reports whether a replica that failed with err could apply the same mutation later, so that a hint is
+// worth storing.
 func mayApplyLater(err error) bool {
 	return replica.ReasonOf(err) != replica.ReasonSchema
 }
@@ -538,7 +548,8 @@ func (op *replicatedWrite) expired() {
 	op.unref()
 }
 
-// endAtAny times out a write at ANY whose hint has not become durable.
+// endAtAny fails a write at ANY with a timeout, if its owner is still waiting at the deadline because no hint has
+// become durable.
 func (op *replicatedWrite) endAtAny() {
 	op.mu.Lock()
 	answer := op.w
@@ -559,7 +570,7 @@ func (w *Write) finishOrRetry(c *Coordinator) {
 
 func (w *Write) finish(c *Coordinator) {
 	if w.applied || w.followsOther {
-		w.Done.WriteDone(w) // the enclosing write is the one that counts in the statistics
+		w.Done.WriteDone(w) // This write is a step of another one, and only that one counts in the statistics.
 		return
 	}
 	if w.Err != nil {
@@ -571,8 +582,8 @@ func (w *Write) finish(c *Coordinator) {
 	w.Done.WriteDone(w)
 }
 
-// unref drops a reference. If the outcome of all copies is known, the write is also removed
-// from the list of deadlines.
+// unref drops a reference, and recycles the write if that was the last one. Once the outcome of every copy is known,
+// the write needs no deadline any more, so unref also drops the deadline queue's reference.
 func (op *replicatedWrite) unref() {
 	op.mu.Lock()
 	if op.unsettled == 0 && op.c.deadlines.remove(op) {

@@ -25,22 +25,23 @@ type Write struct {
 	Done        WriteOwner
 	Err         error
 	Took        time.Duration // set at the end; 0: it was not measured
-	// Stamp is the mutation's timestamp if this node chose it, and 0 if the client did. Stamp and Mutation are
-	// rewritten if a replica has a conditional write with an equal or later timestamp.
+	// Stamp is the mutation's timestamp if this node chose it, and 0 if the client did. If a replica rejects the write
+	// because the partition has a conditional write with an equal or later timestamp, the coordinator raises Stamp,
+	// rewrites Mutation, and tries again.
 	Stamp int64
 
-	restamped bool          // replicas refused it with an earlier Stamp
+	restamped bool          // Stamp was raised after replicas rejected an earlier attempt
 	decided   bool          // the commit of a Paxos round; see replica.LocalWrite
-	laterBy   time.Duration // by how much Stamp must be later
+	laterBy   time.Duration // how far replicas have asked for Stamp to be raised
 	began     time.Duration // start time, measured with deadlines.now
-	late      int64         // the original start of a late write, in Unix milliseconds; 0 for other writes
-	// applied says that this node has the mutation already. The write is sent to the other
-	// replicas even if too few of them are alive.
+	late      int64         // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
+	// applied is set if this node has already applied the mutation, as the leader of a counter update does. The write
+	// cannot be undone, so it is sent to the other replicas even if too few of them are alive.
 	applied bool
 	logged  bool // the batch is in the batchlog
 	sent    bool // some replicas may have the write, or will get it
-	// followsOther marks a write that is derived from another one, such as a view update. It is sent even if too few
-	// replicas are alive.
+	// followsOther marks a write that is a consequence of another one, such as a view update. The other write has
+	// already been applied, so this one is sent even if too few replicas are alive.
 	followsOther bool
 	// settled, if not nil, is called when every replica has acknowledged, been hinted, or failed permanently. Its
 	// argument reports whether the consistency level was reached. It must not start a write.
@@ -54,12 +55,13 @@ type Target struct {
 
 	placement *ring.Placement
 	replicas  []*ring.Node
-	// During a movement, second holds the replicas in the other ring. They must also reach the consistency level.
+	// While the partition is moving between nodes, second holds its replicas in the other ring (a movement has an old
+	// ring and a new one). The write must reach the consistency level in both sets.
 	second []*ring.Node
 }
 
-// WriteOwner is notified exactly once when a write completes, possibly on another goroutine. WriteDone must not start
-// another write on that goroutine; see store.WriteOwner.
+// WriteOwner is notified exactly once when a write completes, possibly on another goroutine. That goroutine may belong
+// to the commit log, so WriteDone must not start another write on it; see store.WriteOwner.
 type WriteOwner interface{ WriteDone(*Write) }
 
 // Read is one command for its replicas.
@@ -77,9 +79,9 @@ type Read struct {
 	Err        error
 	Took       time.Duration // set at the end; 0: it was not measured
 
-	c     *Coordinator
-	began time.Duration // start time, measured with deadlines.now
-	apart bool          // see rangeParts.apart
+	c          *Coordinator
+	began      time.Duration // start time, measured with deadlines.now
+	keepSpares bool          // see rangeParts.keepSpares
 }
 
 // deadline returns when the read times out, on the time scale of deadlines.now.
@@ -115,15 +117,15 @@ type ReadOwner interface {
 // CAS on the partition.
 type CAS struct {
 	Command *row.Command // what the condition reads; one partition
-	// Written selects the rows that are written but not read by Command. The write's timestamp must also be later than
-	// those of these rows. It may be nil.
+	// Written selects the rows that the statement writes but Command does not read. Replicas report the timestamps of
+	// these rows too, so that the write can get a later one. It may be nil.
 	Written     *row.Command
 	State       *meta.State
 	Serial      helenus.Consistency
 	Consistency helenus.Consistency
 	Trace       *Trace
-	// BallotMicros is set before each call of Mutation. It increases with each Paxos round of the partition even if
-	// timestamps go back, so it is used to order list elements.
+	// BallotMicros is the time of the current Paxos ballot, and is set before each call of Mutation. It increases with
+	// every round of the partition, even if write timestamps go back, so it is used to order list elements.
 	BallotMicros int64
 	Done         CASOwner
 	Err          error

@@ -69,14 +69,14 @@ func (s *speculation) after(percentile func(float64) time.Duration) time.Duratio
 	return min(s.fixed, percentile(s.percentile))
 }
 
-// latencies is a histogram of how long reads or repairs of one table took. It has four
-// buckets for each doubling of microseconds.
+// latencies is a histogram of how long the reads or read repairs of one table took. Its buckets grow exponentially,
+// with four buckets for each power of two in microseconds.
 type latencies struct {
 	policy    speculation
 	text      string // the option that policy was parsed from
 	buckets   [4 * 40]atomic.Uint32
-	refreshAt atomic.Int64 // nanoseconds since 1970
-	threshold atomic.Int64 // the delay that policy gave at the last refresh
+	refreshAt atomic.Int64 // when threshold is next recomputed, in Unix nanoseconds
+	threshold atomic.Int64 // the delay before speculating, as computed at the last refresh
 }
 
 func bucketOf(d time.Duration) int {
@@ -89,8 +89,8 @@ func bucketOf(d time.Duration) int {
 	return min(4*e+sub, 4*40-1)
 }
 
-// top returns the longest duration that belongs to a bucket.
-func top(bucket int) time.Duration {
+// bucketUpperBound returns the longest duration that belongs to a bucket.
+func bucketUpperBound(bucket int) time.Duration {
 	e, sub := bucket/4, bucket%4
 	return time.Duration((uint64(5+sub)<<e)>>2) * time.Microsecond
 }
@@ -98,7 +98,7 @@ func top(bucket int) time.Duration {
 // Record adds one latency.
 func (l *latencies) Record(d time.Duration) { l.buckets[bucketOf(d)].Add(1) }
 
-// percentile returns the p-th percentile of the latencies. If there are no samples, it returns the argument otherwise.
+// percentile returns the p-th percentile of the latencies, or the given default if there are no samples.
 func (l *latencies) percentile(p float64, otherwise time.Duration) time.Duration {
 	total := 0.0
 	for i := range l.buckets {
@@ -110,7 +110,7 @@ func (l *latencies) percentile(p float64, otherwise time.Duration) time.Duration
 	seen := 0.0
 	for i := range l.buckets {
 		if seen += float64(l.buckets[i].Load()); seen*100 >= p*total {
-			return top(i)
+			return bucketUpperBound(i)
 		}
 	}
 	return otherwise
@@ -131,7 +131,7 @@ func (l *latencies) decay() {
 
 const (
 	refreshInterval = time.Second
-	// Until there are fewReads samples, the threshold is still unreliable and is refreshed more often.
+	// With fewer than fewReads samples the threshold is still unreliable, so it is refreshed more often.
 	fewReads           = 64
 	fewRefreshInterval = 50 * time.Millisecond
 	// decayFrom is the sample count above which old samples start to decay.

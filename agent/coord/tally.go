@@ -9,12 +9,13 @@ import (
 // tally counts the responses of one partition's replicas against a consistency level. It does no I/O. Call reset first.
 // Then call expect once for each replica that is asked, and later either noteAck or noteFailure for that replica.
 type tally struct {
-	blockFor int // the number that clients see in errors
-	shares   []share
+	blockFor     int // the required number of responses, as reported to clients in errors
+	requirements []requirement
 }
 
-// writeSets is a bit set of the replica sets to which a node belongs. During a movement there are two, one per ring,
-// and the consistency level must be reached in both.
+// writeSets is a bit set of the replica sets to which a node belongs. Normally a partition has one replica set. While
+// it moves between nodes it has two, the old replicas and the new ones, and a write must reach the consistency level in
+// both.
 type writeSets uint8
 
 const (
@@ -22,8 +23,9 @@ const (
 	secondSet
 )
 
-// share is the number of acknowledgements that one set must provide, in one datacenter or across all.
-type share struct {
+// requirement is one condition of a consistency level: a number of acknowledgements from one replica set, counted in
+// one datacenter or across all. QUORUM has a single requirement, and EACH_QUORUM has one per datacenter.
+type requirement struct {
 	set      writeSets // exactly one set
 	dc       helenus.Datacenter
 	all      bool
@@ -34,35 +36,36 @@ type share struct {
 
 // reset begins to count for a write to one set of replicas.
 func (t *tally) reset(cl helenus.Consistency, s ring.Strategy, local helenus.Datacenter) {
-	t.shares = t.shares[:0]
+	t.requirements = t.requirements[:0]
 	t.blockFor = ring.BlockFor(cl, s, local)
-	t.addShares(cl, s, local, firstSet)
+	t.addRequirements(cl, s, local, firstSet)
 }
 
-// addShares adds what a consistency level needs from one set.
-func (t *tally) addShares(cl helenus.Consistency, s ring.Strategy, local helenus.Datacenter, set writeSets) {
+// addRequirements adds the requirements that a consistency level places on one replica set.
+func (t *tally) addRequirements(cl helenus.Consistency, s ring.Strategy, local helenus.Datacenter, set writeSets) {
 	need := ring.BlockFor(cl, s, local)
 	network, ok := s.(*ring.Network)
 	switch {
 	case cl == helenus.EachQuorum && ok:
 		for _, dc := range network.Datacenters() {
-			t.shares = append(t.shares, share{set: set, dc: dc, need: ring.BlockFor(helenus.LocalQuorum, s, dc)})
+			t.requirements = append(t.requirements,
+				requirement{set: set, dc: dc, need: ring.BlockFor(helenus.LocalQuorum, s, dc)})
 		}
 	case cl.IsLocal():
-		t.shares = append(t.shares, share{set: set, dc: local, need: need})
+		t.requirements = append(t.requirements, requirement{set: set, dc: local, need: need})
 	default:
-		t.shares = append(t.shares, share{set: set, all: true, need: need})
+		t.requirements = append(t.requirements, requirement{set: set, all: true, need: need})
 	}
 }
 
-func (s *share) counts(dc helenus.Datacenter, sets writeSets) bool {
+func (s *requirement) counts(dc helenus.Datacenter, sets writeSets) bool {
 	return s.set&sets != 0 && (s.all || s.dc == dc)
 }
 
 // expect notes that a replica is asked. sets are the sets that it belongs to.
 func (t *tally) expect(dc helenus.Datacenter, sets writeSets) {
-	for i := range t.shares {
-		if s := &t.shares[i]; s.counts(dc, sets) {
+	for i := range t.requirements {
+		if s := &t.requirements[i]; s.counts(dc, sets) {
 			s.open++
 		}
 	}
@@ -70,8 +73,8 @@ func (t *tally) expect(dc helenus.Datacenter, sets writeSets) {
 
 // noteAck notes that a replica has applied the write.
 func (t *tally) noteAck(dc helenus.Datacenter, sets writeSets) {
-	for i := range t.shares {
-		if s := &t.shares[i]; s.counts(dc, sets) {
+	for i := range t.requirements {
+		if s := &t.requirements[i]; s.counts(dc, sets) {
 			s.responded()
 			s.received++
 		}
@@ -80,7 +83,7 @@ func (t *tally) noteAck(dc helenus.Datacenter, sets writeSets) {
 
 // responded counts a response. It asserts that the response was expected, because a duplicate could satisfy the
 // consistency level with too few replicas.
-func (s *share) responded() {
+func (s *requirement) responded() {
 	if s.open == 0 {
 		assert.That(false, "coord: unexpected response from datacenter %q", s.dc)
 	}
@@ -89,8 +92,8 @@ func (s *share) responded() {
 
 // noteFailure notes that a replica has failed or did not respond.
 func (t *tally) noteFailure(dc helenus.Datacenter, sets writeSets) {
-	for i := range t.shares {
-		if s := &t.shares[i]; s.counts(dc, sets) {
+	for i := range t.requirements {
+		if s := &t.requirements[i]; s.counts(dc, sets) {
 			s.responded()
 		}
 	}
@@ -98,8 +101,8 @@ func (t *tally) noteFailure(dc helenus.Datacenter, sets writeSets) {
 
 // isReached reports whether the consistency level is reached.
 func (t *tally) isReached() bool {
-	for i := range t.shares {
-		if t.shares[i].received < t.shares[i].need {
+	for i := range t.requirements {
+		if t.requirements[i].received < t.requirements[i].need {
 			return false
 		}
 	}
@@ -108,8 +111,8 @@ func (t *tally) isReached() bool {
 
 // isOutOfReach reports whether the consistency level can no longer be reached.
 func (t *tally) isOutOfReach() bool {
-	for i := range t.shares {
-		if s := &t.shares[i]; s.received+s.open < s.need {
+	for i := range t.requirements {
+		if s := &t.requirements[i]; s.received+s.open < s.need {
 			return true
 		}
 	}
@@ -120,10 +123,10 @@ func (t *tally) isOutOfReach() bool {
 // sets, it returns the lower number.
 func (t *tally) ackCount() int {
 	var of [2]int
-	for i := range t.shares {
-		of[t.shares[i].set>>1] += t.shares[i].received
+	for i := range t.requirements {
+		of[t.requirements[i].set>>1] += t.requirements[i].received
 	}
-	if t.shares[len(t.shares)-1].set == secondSet {
+	if t.requirements[len(t.requirements)-1].set == secondSet {
 		return min(of[0], of[1])
 	}
 	return of[0]

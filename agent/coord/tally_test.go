@@ -20,8 +20,8 @@ type asked struct {
 	alive bool
 }
 
-// enough tells by the words of each level whether these answers of one set reach
-// it.
+// enough reports whether the given responses of one replica set reach a consistency level, going by the level's
+// definition.
 func enough(
 	cl helenus.Consistency, network bool, factors map[helenus.Datacenter]int, local helenus.Datacenter, set writeSets,
 	all []asked, answered func(i int) bool,
@@ -116,7 +116,7 @@ func checkTally(
 	var y tally
 	y.reset(cl, s, "dc0")
 	if moving {
-		y.addShares(cl, s, "dc0", secondSet)
+		y.addRequirements(cl, s, "dc0", secondSet)
 	}
 	reached := func(answered func(i int) bool) bool {
 		return enough(cl, network, factors, "dc0", firstSet, all, answered) &&

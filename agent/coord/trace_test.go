@@ -11,8 +11,8 @@ import (
 	"helenus"
 )
 
-// TestTraceNamesReplicas: who traces a request learns which replica was asked, and which
-// one answered late or not at all.
+// TestTraceNamesReplicas checks that a trace shows which replicas were contacted, and which of them responded late or
+// not at all.
 func TestTraceNamesReplicas(t *testing.T) {
 	runServing(t, spec{places: three.places, keyspaces: three.keyspaces, latency: time.Millisecond}, func(c *nodes) {
 		var mu sync.Mutex

@@ -86,7 +86,8 @@ func (c *Coordinator) waitUntilTruncated(ctx context.Context, state *meta.State,
 	for n := range asked {
 		select {
 		case one := <-ends:
-			// gossip may not have noticed yet that an unreachable node is down
+			// An unreachable node is not an error by itself, because it may be down without gossip having noticed yet.
+			// The quorum check below decides.
 			if one.call.Err != nil && c.alive(one.node) && wire.KindOf(one.call.Err) != wire.Unreachable {
 				return helenus.Errorf(helenus.CodeTruncate, "Truncate failed on replica /%s -> %s (%s); "+
 					"the truncation is committed, and that node will complete it",

@@ -66,7 +66,8 @@ func (t *viewUpdate) sendNext() {
 
 func (t *viewUpdate) finish() { t.once.Do(t.done) }
 
-// WriteDone implements WriteOwner. After a failure the remaining batches are left to the replay.
+// WriteDone implements WriteOwner. After a failure it sends no further batches. They stay in system.batches, and the
+// batchlog replay sends them later.
 func (t *viewUpdate) WriteDone(w *Write) {
 	if len(t.left) == 0 || w != nil && w.Err != nil {
 		t.timer.Stop()

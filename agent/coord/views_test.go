@@ -136,8 +136,8 @@ func (c *nodes) compareViews(cl helenus.Consistency) (rows int, ok bool) {
 	return rows, ok
 }
 
-// TestViews: what was acknowledged at QUORUM is in the views at once. What the views are told
-// is no write of its own in the statistics.
+// TestViews checks that a write that was acknowledged at QUORUM is visible in the views at once, and that view updates
+// do not count as separate writes in the statistics.
 func TestViews(t *testing.T) {
 	run(t, viewSpec(), func(c *nodes) {
 		texts := []string{

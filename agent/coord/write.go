@@ -40,23 +40,23 @@ func (c *Coordinator) startWrite(w *Write) {
 	case w.applied:
 		w.finish(c)
 	default:
-		c.writeHere(w)
+		c.writeLocally(w)
 	}
 }
 
-// afterAttempt turns Unavailable into a timeout if an earlier attempt of the write was already sent. Unavailable
-// promises that nothing was written, and drivers would retry even non-idempotent writes. Conditional writes handle
-// Unavailable themselves.
+// afterAttempt turns Unavailable into a timeout if an earlier attempt of the write was already sent. Unavailable tells
+// the client that nothing was written, so drivers would retry even a write that is not idempotent. Conditional writes
+// are left alone, because package lwt makes the same conversion.
 func (w *Write) afterAttempt(err error) error {
-	var told *helenus.Error
-	if !w.sent || w.Type == helenus.WriteCAS || !errors.As(err, &told) || told.Code != helenus.CodeUnavailable {
+	var coded *helenus.Error
+	if !w.sent || w.Type == helenus.WriteCAS || !errors.As(err, &coded) || coded.Code != helenus.CodeUnavailable {
 		return err
 	}
-	return replica.WriteTimeout(w.Consistency, w.Type, told.Alive, told.Required)
+	return replica.WriteTimeout(w.Consistency, w.Type, coded.Alive, coded.Required)
 }
 
-// writeHere writes a mutation that has no other replica than this node.
-func (c *Coordinator) writeHere(w *Write) {
+// writeLocally writes a mutation that has no other replica than this node.
+func (c *Coordinator) writeLocally(w *Write) {
 	w.Trace.Event("Appending to commitlog")
 	l := c.writes.Get().(*localWrite)
 	l.w, l.local.Epoch, l.local.Mutation, l.local.Began, l.local.Owner = w, w.State.Epoch, w.Mutation, w.late, l

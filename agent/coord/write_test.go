@@ -115,7 +115,7 @@ func TestNewerEpoch(t *testing.T) {
 			t.Errorf("node 1 at epoch %d asked for %v", old.Epoch, got)
 		}
 		if len(owner.done) > 0 {
-			t.Fatalf("answered before node 1 knew the metadata: %v", w.Err)
+			t.Fatalf("responded before node 1 had the metadata: %v", w.Err)
 		}
 		time.Sleep(time.Second)
 		c.all[1].states.publish(next)

@@ -58,9 +58,9 @@ func gossipNodes(nodes []NodeStats) []NodeStats {
 }
 
 func (a *Admin) failureDetector(context.Context, report.Empty) (report.FailureDetector, error) {
-	facts := a.Gossip.Stats()
-	out := report.FailureDetector{Threshold: facts.Threshold, Nodes: []report.Suspicion{}}
-	for _, n := range gossipNodes(facts.Nodes) {
+	stats := a.Gossip.Stats()
+	out := report.FailureDetector{Threshold: stats.Threshold, Nodes: []report.Suspicion{}}
+	for _, n := range gossipNodes(stats.Nodes) {
 		if n.Target.ID == a.Self {
 			continue
 		}

@@ -19,8 +19,8 @@ type instant struct {
 	wall int64         // seconds since 1970
 }
 
-// GenerationAhead is how far in the future a generation may be, in seconds. A generation is a start time, and clocks
-// are assumed to be off by less than this.
+// GenerationAhead is how far in the future a peer's generation may be, in seconds. A generation is the time at which a
+// node started, so a value beyond this limit is assumed to be corrupt and is rejected.
 const GenerationAhead = 365 * 24 * 60 * 60
 
 // node holds the gossip state of one node, as far as this node knows it.
@@ -32,14 +32,14 @@ type node struct {
 	version    uint64  // the highest version among the heartbeat and the values
 	values     []value // sorted by key; copied on write, because Endpoints share it
 
-	arrivals arrivals
-	liveness Liveness
-	reason   string
-	since    time.Duration // when liveness last changed
-	failed   bool          // it does not respond to the Members' probes
-	trip     time.Duration // round-trip time of the last probe, or zero
+	arrivals  arrivals
+	liveness  Liveness
+	reason    string
+	since     time.Duration // when liveness last changed
+	failed    bool          // the node does not respond to the probes of Members
+	roundTrip time.Duration // round-trip time of the last probe, or zero
 
-	shown *Endpoint // as last published; nil if it has changed since
+	published *Endpoint // the Endpoint in the last View; nil if the state has changed since
 }
 
 // event is a change of liveness.
@@ -65,8 +65,8 @@ type core struct {
 	peers     []wire.Target // the last argument of setPeers
 	threshold float64
 
-	judgedAt, pausedAt time.Duration
-	paused             bool
+	checkedAt, pausedAt time.Duration
+	paused              bool
 
 	changed bool // a new View must be published
 	moved   bool // a member was added, removed or changed its address
@@ -83,7 +83,7 @@ func newCore(self wire.Target, generation int64, threshold float64) *core {
 	return c
 }
 
-func (c *core) touch(n *node) { n.shown, c.changed = nil, true }
+func (c *core) touch(n *node) { n.published, c.changed = nil, true }
 
 // setPeers replaces the list of members, and keeps the state of the members that remain. For a live node, the address
 // that it announces overrides the one in peers, because the metadata may not have its new address yet.
@@ -185,8 +185,8 @@ func (c *core) compare(digests []digest, out *packet, now instant) {
 	}
 }
 
-// give fills out with the deltas that an ACK requests.
-func (c *core) give(digests []digest, out *packet, now instant) {
+// requestedDeltas fills out with the deltas that an ACK requests.
+func (c *core) requestedDeltas(digests []digest, out *packet, now instant) {
 	c.compare(digests, out, now)
 	out.digests, out.digestBytes = out.digests[:0], 0
 }
@@ -228,14 +228,17 @@ func (c *core) merge(deltas []delta, from helenus.HostID, now instant) (epoch me
 	return epoch
 }
 
-// generationMax returns the highest acceptable generation. This node's own generation counts as a lower bound for the
-// time, so that a clock that was set back does not make it reject all peers.
+// generationMax returns the highest generation that this node accepts from peers. The limit is relative to the current
+// time or to this node's own generation, whichever is later. Otherwise a clock that was set back would make this node
+// reject all peers.
 func (c *core) generationMax(now instant) int64 {
 	return max(now.wall, c.self.generation) + GenerationAhead
 }
 
-// refute raises this node's generation if a peer claims to have a newer state of this node than the real one. Otherwise
-// a false claim, or a restart that lost the stored generation, would make all peers ignore this node's updates.
+// refute handles a peer's claim about this node's own state. If the claim is newer than the real state, refute raises
+// this node's generation above it, and returns true. Peers keep only the newest state that they have seen. Without
+// this, a false claim, or a restart that lost the stored generation, would make them ignore all further updates from
+// this node.
 func (c *core) refute(generation int64, version uint64, now instant) bool {
 	s := c.self
 	switch {
@@ -256,7 +259,8 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	if d.generation < n.generation || d.generation == 0 {
 		return
 	}
-	located := d.generation > n.generation // a new generation announces its address again
+	// A new generation means that the node has restarted, possibly at another address.
+	located := d.generation > n.generation
 	if located {
 		n.generation, n.heartbeat, n.version, n.values = d.generation, 0, 0, d.values
 		c.touch(n)
@@ -277,15 +281,16 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 		n.target.Addr, c.moved = at, true
 		c.touch(n)
 	}
-	beaten := d.heartbeat > n.heartbeat
+	advanced := d.heartbeat > n.heartbeat
 	n.heartbeat = max(n.heartbeat, d.heartbeat)
 	n.version = max(n.version, d.version())
-	rhythm := beaten && n.arrivals.add(at)
+	regular := advanced && n.arrivals.add(at)
 	switch {
 	case textOf(n.values, KeyStatus) == StatusShutdown:
 		c.mark(n, Down, "it was shut down", at)
-	case beaten && (direct || rhythm):
-		// A single relayed heartbeat may be an old one of a node that has long been dead.
+	case advanced && (direct || regular):
+		// Mark the node as up if the heartbeat came from the node itself, or soon after the previous one. A single
+		// heartbeat that another node relayed proves nothing: it may be an old one of a node that has long been dead.
 		c.mark(n, Up, "", at)
 	}
 }
@@ -299,11 +304,12 @@ func (c *core) mark(n *node, l Liveness, reason string, at time.Duration) {
 	c.touch(n)
 }
 
-// judge marks nodes as down if their heartbeats have stopped. After this process has been paused, all nodes seem
-// silent, so no node is marked down until there has been time to hear from it again.
-func (c *core) judge(at time.Duration) {
-	gap := at - c.judgedAt
-	c.judgedAt = at
+// detectFailures marks nodes as down if their heartbeats have stopped. If this process itself was paused, for example
+// by a VM migration, all nodes seem to have been silent. So after a pause, no node is marked down until there has been
+// time to hear from it again.
+func (c *core) detectFailures(at time.Duration) {
+	gap := at - c.checkedAt
+	c.checkedAt = at
 	if gap > localPauseMax {
 		c.paused, c.pausedAt = true, at
 		c.tally.pauses++
@@ -333,8 +339,8 @@ func (c *core) setProbeResult(id helenus.HostID, failed bool) {
 	}
 }
 
-// show returns a new View, or nil if nothing has changed.
-func (c *core) show() *View {
+// newView returns a new View, or nil if nothing has changed.
+func (c *core) newView() *View {
 	if !c.changed {
 		return nil
 	}
@@ -345,8 +351,8 @@ func (c *core) show() *View {
 		if i >= 0 {
 			n = c.members[i]
 		}
-		if n.shown == nil {
-			n.shown = &Endpoint{
+		if n.published == nil {
+			n.published = &Endpoint{
 				Target:     n.target,
 				Liveness:   n.liveness,
 				Reason:     n.reason,
@@ -354,8 +360,8 @@ func (c *core) show() *View {
 				values:     n.values,
 			}
 		}
-		v.byID[n.target.ID] = n.shown
-		if usage := DiskUsage(n.shown.Text(KeyDiskUsage)); usage == DiskStuffed || usage == DiskFull {
+		v.byID[n.target.ID] = n.published
+		if usage := DiskUsage(n.published.Text(KeyDiskUsage)); usage == DiskStuffed || usage == DiskFull {
 			v.fullDisks[n.target.ID] = usage == DiskFull
 		}
 	}

@@ -29,7 +29,7 @@ type story struct {
 	now   instant
 }
 
-// nameOf is the letter of a node of the story.
+// nameOf returns the letter that names a node in the test data.
 func nameOf(id helenus.HostID) string { return string(rune('a' + id[15] - 1)) }
 
 func named(s string) wire.Target { return target(int(s[0]-'a') + 1) }
@@ -93,7 +93,7 @@ func (s *story) run(d *datadriven.TestData) string {
 		return fmt.Sprintf("epoch %d, %+v\n", epoch, c.tally)
 	case "judge":
 		c := s.cores[arg(d, 0)]
-		c.judge(s.now.at)
+		c.detectFailures(s.now.at)
 		return ""
 	case "show":
 		return s.show(s.cores[arg(d, 0)])
@@ -110,7 +110,7 @@ func (s *story) exchange(from, to string) string {
 	b.compare(syn.digests, &ack, s.now)
 	fmt.Fprintf(&out, "ACK  %s", say(&ack))
 	a.merge(ack.deltas, b.self.target.ID, s.now)
-	a.give(ack.digests, &ack2, s.now)
+	a.requestedDeltas(ack.digests, &ack2, s.now)
 	fmt.Fprintf(&out, "ACK2 %s", say(&ack2))
 	b.merge(ack2.deltas, a.self.target.ID, s.now)
 	return out.String()
@@ -171,7 +171,7 @@ func TestPhi(t *testing.T) {
 				c.merge([]delta{{id: target(2).ID, generation: wallAt, heartbeat: beat}}, target(2).ID,
 					instant{at, wallAt})
 			case "judge":
-				c.judge(at)
+				c.detectFailures(at)
 			case "fails", "answers":
 				c.setProbeResult(target(2).ID, what == "fails")
 			case "phi":
@@ -272,13 +272,13 @@ func (cr *crowd) round() {
 	for _, i := range cr.rng.Perm(len(cr.cores)) {
 		c, sum := cr.cores[i], 0
 		c.beat()
-		c.judge(now.at)
+		c.detectFailures(now.at)
 		for _, to := range c.choose(cr.rng, nil) {
 			other := cr.byID[to.ID]
 			c.syn(&syn, to.ID, cr.rng.IntN(len(c.members)))
 			other.compare(syn.digests, &ack, now)
 			c.merge(ack.deltas, to.ID, now)
-			c.give(ack.digests, &ack2, now)
+			c.requestedDeltas(ack.digests, &ack2, now)
 			other.merge(ack2.deltas, c.self.target.ID, now)
 			cr.longest = max(cr.longest, syn.size(), ack.size(), ack2.size())
 			sum += syn.size() + ack2.size()

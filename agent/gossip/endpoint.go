@@ -61,7 +61,7 @@ func (k Key) String() string {
 // StatusShutdown is the status of a node that is shutting down gracefully.
 const StatusShutdown = "shutdown,true"
 
-// DiskUsage is the threshold of the disk usage guardrail that a node has passed.
+// DiskUsage says how full a node's disk is, relative to the thresholds of the disk usage guardrail.
 type DiskUsage string
 
 // The texts are Cassandra's.
@@ -137,7 +137,8 @@ func (e *Endpoint) Text(k Key) string { return textOf(e.values, k) }
 // RPCReady reports whether the node serves CQL clients.
 func (e *Endpoint) RPCReady() bool { return e.Text(KeyRPCReady) == "true" }
 
-// NoTrouble is the Trouble of a node that has recovered; an empty value would not be sent.
+// NoTrouble is the Trouble value that a node announces once it has recovered. An empty string would not do, because
+// empty fields of LocalState leave the previous value unchanged.
 const NoTrouble = "none"
 
 // Trouble returns what is wrong with its disks, or "".
@@ -203,7 +204,8 @@ type View struct {
 	fullDisks map[helenus.HostID]bool
 }
 
-// FullDisks returns the nodes whose disks are DiskFull (true) or DiskStuffed (false). The map is shared.
+// FullDisks returns the nodes whose disk usage exceeds a threshold. The value is true for DiskFull and false for
+// DiskStuffed. The caller must not modify the map.
 func (v *View) FullDisks() map[helenus.HostID]bool { return v.fullDisks }
 
 // Alive reports whether a node is up. This node always is.

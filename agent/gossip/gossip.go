@@ -24,8 +24,9 @@ const (
 )
 
 const (
-	interval    = time.Second             // time between rounds
-	callTimeout = 1900 * time.Millisecond // chosen so that a timeout never coincides with a round
+	interval = time.Second // time between rounds
+	// not a multiple of interval, so that a timeout never coincides with a round
+	callTimeout = 1900 * time.Millisecond
 )
 
 // Messenger sends calls: *wire.Wire.
@@ -40,12 +41,13 @@ type Options struct {
 	Peers      func() []wire.Target // the members in the metadata; those without a host id are ignored
 	Seeds      []helenus.Endpoint
 	Epoch      func() meta.Epoch // this node's metadata epoch
-	// called when a member has a newer epoch; must not block; may be nil
+	// OnNewerEpoch is called when a member has a newer epoch than this node. It must not block, and may be nil.
 	OnNewerEpoch func(from wire.Target, e meta.Epoch)
-	Cluster      func() wire.ClusterID // zero until this node has joined; if nil, it counts as joined
-	Rand         func(b []byte)
-	Log          *slog.Logger
-	Now          func() time.Time // for checking generations; intervals use the monotonic clock
+	// Cluster returns the cluster's ID, or zero until this node has joined. If it is nil, the node counts as joined.
+	Cluster func() wire.ClusterID
+	Rand    func(b []byte)
+	Log     *slog.Logger
+	Now     func() time.Time // for checking generations; intervals use the monotonic clock
 	// PhiConvictThreshold is Cassandra's setting of that name; the default is 8.
 	PhiConvictThreshold float64
 
@@ -272,7 +274,7 @@ func (g *Gossip) round(w Messenger) {
 	g.mu.Lock()
 	g.core.setEpoch(epoch)
 	g.core.beat()
-	g.core.judge(g.now().at)
+	g.core.detectFailures(g.now().at)
 	targets := g.core.choose(g.rng, g.seeds)
 	exchanges := make([]*exchange, len(targets))
 	for i, to := range targets {
@@ -282,7 +284,7 @@ func (g *Gossip) round(w Messenger) {
 	}
 	events := g.publishLocked()
 	g.mu.Unlock()
-	g.tell(events)
+	g.logEvents(events)
 	for _, x := range exchanges {
 		x.send(verbSyn, &x.syn)
 	}
@@ -294,7 +296,7 @@ func (g *Gossip) now() instant { return instant{time.Since(g.began), g.opts.Now(
 func (g *Gossip) publishLocked() []event {
 	events := g.core.events
 	g.core.events = nil
-	if v := g.core.show(); v != nil {
+	if v := g.core.newView(); v != nil {
 		if old := g.published.Swap(&publication{v, make(chan struct{})}); old != nil {
 			close(old.changed)
 		}
@@ -302,7 +304,7 @@ func (g *Gossip) publishLocked() []event {
 	return events
 }
 
-func (g *Gossip) tell(events []event) {
+func (g *Gossip) logEvents(events []event) {
 	for _, e := range events {
 		if e.liveness == Up {
 			g.opts.Log.Info("node is up", "address", e.target.Addr.String(), "host_id", e.target.ID.String())
@@ -349,14 +351,14 @@ func (x *exchange) CallDone(c *wire.Call) {
 		return
 	}
 	x.g.counts.bytesIn.Add(uint64(answer.size()))
-	x.g.take(answer, x.to.ID, &x.ack)
+	x.g.mergePacket(answer, x.to.ID, &x.ack)
 	if len(x.ack.deltas) > 0 {
 		x.send(verbAck2, &x.ack)
 	}
 }
 
-// take merges an ACK or ACK2. If out is not nil, it fills it with the deltas that the sender requested.
-func (g *Gossip) take(in *packet, from helenus.HostID, out *packet) {
+// mergePacket merges an ACK or ACK2. If out is not nil, it fills it with the deltas that the sender requested.
+func (g *Gossip) mergePacket(in *packet, from helenus.HostID, out *packet) {
 	if g.stopped.Load() {
 		return
 	}
@@ -365,12 +367,13 @@ func (g *Gossip) take(in *packet, from helenus.HostID, out *packet) {
 	g.core.setEpoch(epoch)
 	heard := g.core.merge(in.deltas, from, now)
 	if out != nil {
-		g.core.give(in.digests, out, now)
+		g.core.requestedDeltas(in.digests, out, now)
 	}
 	g.endLocked(from, epoch, heard)
 }
 
-// endLocked finishes handling a message. It releases mu.
+// endLocked finishes handling a message: it publishes the changes, releases mu, and logs changes of liveness. epoch is
+// this node's epoch and heard is the sender's. If the sender's is newer, it calls OnNewerEpoch.
 func (g *Gossip) endLocked(from helenus.HostID, epoch, heard meta.Epoch) {
 	events := g.publishLocked()
 	var target wire.Target
@@ -378,7 +381,7 @@ func (g *Gossip) endLocked(from helenus.HostID, epoch, heard meta.Epoch) {
 		target = n.target
 	}
 	g.mu.Unlock()
-	g.tell(events)
+	g.logEvents(events)
 	if heard > epoch && target.Addr.IsValid() {
 		g.opts.OnNewerEpoch(target, heard)
 	}
@@ -422,5 +425,5 @@ func (g *Gossip) handleAck2(r *wire.Request) {
 // acked merges an ACK2.
 func (g *Gossip) acked(in *packet, from helenus.HostID) {
 	g.counts.bytesIn.Add(uint64(in.size()))
-	g.take(in, from, nil)
+	g.mergePacket(in, from, nil)
 }

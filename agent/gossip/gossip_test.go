@@ -283,7 +283,7 @@ func TestNoMembersByGossip(t *testing.T) {
 				t.Errorf("node %d still knows the removed node", i)
 			}
 			if len(w.nodes[i].Stats().Nodes) != 3 {
-				t.Errorf("node %d keeps facts of the removed node", i)
+				t.Errorf("node %d still has the state of the removed node", i)
 			}
 		}
 		d := delta{id: target(4).ID, generation: wallAt + 1, heartbeat: 5}
@@ -294,8 +294,8 @@ func TestNoMembersByGossip(t *testing.T) {
 	})
 }
 
-// TestFalseClaimsAreIgnored: generations from the future are not believed, and claims about a
-// node that answers are put right by it.
+// TestFalseClaimsAreIgnored checks that generations from the future are rejected, and that a live node refutes false
+// claims about itself.
 func TestFalseClaimsAreIgnored(t *testing.T) {
 	inWorld(t, 15, 4, func(w *world) {
 		w.until(3*time.Second, "all up", func() bool { return w.allSee(upTo(4)...) })

@@ -87,7 +87,7 @@ func inWorld(t *testing.T, seed uint64, n int, f func(w *world), change ...func(
 			for i := range w.nodes {
 				w.stop(i)
 			}
-			w.run(10 * time.Second) // what is under way ends
+			w.run(10 * time.Second) // let the calls in progress finish
 		}()
 		f(w)
 	})
@@ -138,7 +138,7 @@ func (w *world) start(i int, generation int64, change ...func(*Options)) {
 	synctest.Wait()
 }
 
-// stop ends a node as kill does: nobody is told.
+// stop stops a node as kill would, without announcing the shutdown.
 func (w *world) stop(i int) {
 	m := w.nodes[i]
 	m.mu.Lock()
@@ -241,14 +241,14 @@ func (w *world) lost(from, to int) bool {
 	return w.cut[[2]int{from, to}]
 }
 
-// set cuts what goes from one node to another, or mends it.
+// set drops the traffic from one node to another, or restores it.
 func (w *world) set(from, to int, lost bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.cut[[2]int{from, to}] = lost
 }
 
-// under is a call under way.
+// under is a call in progress.
 type under struct {
 	m    *member
 	c    *wire.Call
@@ -321,7 +321,7 @@ func (u *under) arrive() {
 		if u.verb == verbSyn {
 			p := new(packet)
 			if err := p.Decode(body); err != nil {
-				w.t.Errorf("node %d answered what does not decode: %v", i, err)
+				w.t.Errorf("node %d sent a response that cannot be decoded: %v", i, err)
 			}
 			answer = p
 		}

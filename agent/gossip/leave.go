@@ -14,9 +14,9 @@ type announcement struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (f *announcement) CallDone(*wire.Call) { f.less() }
+func (f *announcement) CallDone(*wire.Call) { f.finishOne() }
 
-func (f *announcement) less() {
+func (f *announcement) finishOne() {
 	if f.missing.Add(-1) == 0 {
 		close(f.done)
 	}
@@ -61,7 +61,7 @@ func (g *Gossip) Announce() <-chan struct{} {
 		g.counts.out(p.size())
 		w.Call(to, &wire.Call{Verb: verbAck2, Request: p, Owner: f})
 	}
-	f.less()
+	f.finishOne()
 	return f.done
 }
 

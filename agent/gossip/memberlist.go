@@ -61,15 +61,15 @@ func newMemberlist(o *Options) (*swim, error) {
 const joinInterval = 10 * time.Second
 
 // Run implements Members.
-func (p *swim) Run(ctx context.Context, room MembersEnv) error {
-	t := newPort(p.net, room.Packets, p.self.Addr)
+func (p *swim) Run(ctx context.Context, env MembersEnv) error {
+	t := newPort(p.net, env.Packets, p.self.Addr)
 	// Shut the transport down first, so that an attempt to join does not delay the exit.
 	stop := context.AfterFunc(ctx, func() { _ = t.Shutdown() }) // the socket is no longer needed
 	defer stop()
 	p.mu.Lock()
-	p.reports, p.port = room.Reports, t
+	p.reports, p.port = env.Reports, t
 	p.mu.Unlock()
-	list, err := memberlist.Create(p.config(room.Cluster, t))
+	list, err := memberlist.Create(p.config(env.Cluster, t))
 	if err != nil {
 		return errors.Join(fmt.Errorf("gossip: start memberlist: %w", err), t.Shutdown())
 	}
@@ -105,7 +105,8 @@ func (p *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
 	c.BindPort, c.AdvertisePort = int(p.self.Addr.Port()), int(p.self.Addr.Port())
 	c.SecretKey = p.key
 	c.RetransmitMult = retransmits
-	// Compressed input would be decompressed before its sender is known, and packets this small gain little.
+	// Disable compression. memberlist would decompress input before it knows the sender, which invites abuse, and
+	// packets this small gain little from it.
 	c.EnableCompression = false
 	c.DeadNodeReclaimTime = time.Second // a node may come back at another address
 	c.TCPTimeout = 2 * time.Second
@@ -144,16 +145,16 @@ func (p *swim) unknownMember(list []*memberlist.Node) (wire.Target, bool) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var strangers []wire.Target
+	var unknown []wire.Target
 	for _, m := range p.members {
 		if !met[m.ID.String()] {
-			strangers = append(strangers, m)
+			unknown = append(unknown, m)
 		}
 	}
-	if len(strangers) == 0 {
+	if len(unknown) == 0 {
 		return wire.Target{}, false
 	}
-	return strangers[p.rng.IntN(len(strangers))], true
+	return unknown[p.rng.IntN(len(unknown))], true
 }
 
 // SetMembers implements Members.
@@ -167,7 +168,8 @@ func (p *swim) SetMembers(members []wire.Target) {
 	p.members, p.byName = members, byName
 }
 
-// Spread implements Members. A node broadcasts only its own epoch, so a forged one travels only one hop.
+// Spread implements Members. A node broadcasts only its own epoch and never relays another node's, so a forged epoch
+// travels only one hop.
 func (p *swim) Spread(e meta.Epoch) {
 	p.mu.Lock()
 	if e <= p.epoch {
@@ -178,7 +180,7 @@ func (p *swim) Spread(e meta.Epoch) {
 	queue := p.queue
 	p.mu.Unlock()
 	if queue != nil {
-		queue.QueueBroadcast(epochBroadcast(p.note(e)))
+		queue.QueueBroadcast(epochBroadcast(p.encodeEpoch(e)))
 	}
 }
 
@@ -197,15 +199,15 @@ func (p *swim) Accept(first byte, nc net.Conn) bool {
 	return t.accept(nc)
 }
 
-// note encodes the only broadcast message: an epoch and the host that has it.
-func (p *swim) note(e meta.Epoch) []byte {
+// encodeEpoch encodes the only kind of broadcast message: an epoch, followed by the id of the host that has it.
+func (p *swim) encodeEpoch(e meta.Epoch) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, uint64(e)), p.self.ID[:]...)
 }
 
-// noteBytes is the length of a note.
-const noteBytes = 8 + 16
+// epochMessageBytes is the length of a message from encodeEpoch.
+const epochMessageBytes = 8 + 16
 
-// epochBroadcast is a queued note. A newer one replaces it.
+// epochBroadcast is a queued message from encodeEpoch. A newer one replaces it in the queue.
 type epochBroadcast []byte
 
 // Name implements memberlist.NamedBroadcast.
@@ -273,13 +275,13 @@ func (d *delegate) LocalState(bool) []byte {
 	d.mu.Lock()
 	e := d.epoch
 	d.mu.Unlock()
-	return (*swim)(d).note(e)
+	return (*swim)(d).encodeEpoch(e)
 }
 
 func (d *delegate) MergeRemoteState(b []byte, _ bool) { d.NotifyMsg(b) }
 
 func (d *delegate) NotifyMsg(b []byte) {
-	if len(b) != noteBytes {
+	if len(b) != epochMessageBytes {
 		return
 	}
 	var from helenus.HostID

@@ -169,7 +169,7 @@ func withMemberlist(n *fakeNet, key []byte) func(*member, *Options) {
 	}
 }
 
-// probed reports whether all these nodes have had answers from each other.
+// probed reports whether all these nodes have had probe responses from each other.
 func (w *world) probed(nodes ...int) bool {
 	for _, i := range nodes {
 		for _, j := range nodes {

@@ -14,11 +14,11 @@ import (
 	"helenus/internal/meta"
 )
 
-// Members probes nodes as a second input to failure detection, and broadcasts new metadata epochs quickly. It never
-// adds members.
+// Members is a second source of information about other members, next to gossip's heartbeats. It probes nodes directly,
+// which speeds up failure detection, and broadcasts new metadata epochs. It never adds members to the cluster.
 type Members interface {
 	// Run probes until ctx ends.
-	Run(ctx context.Context, room MembersEnv) error
+	Run(ctx context.Context, env MembersEnv) error
 	// SetMembers replaces the nodes to probe.
 	SetMembers(members []wire.Target)
 	// Spread broadcasts that this node has an epoch. It must not block.
@@ -60,7 +60,7 @@ func (r *reports) RoundTrip(id helenus.HostID, d time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if n := r.core.byID[id]; n != nil {
-		n.trip = d
+		n.roundTrip = d
 	}
 }
 
@@ -98,8 +98,8 @@ func NewProbes(seed uint64) *Probes { return &Probes{seed: seed} }
 const probeTimeout = 500 * time.Millisecond
 
 // Run implements Members.
-func (p *Probes) Run(ctx context.Context, room MembersEnv) error {
-	id := room.Self.ID
+func (p *Probes) Run(ctx context.Context, env MembersEnv) error {
+	id := env.Self.ID
 	rng := rand.New(rand.NewPCG(p.seed^binary.BigEndian.Uint64(id[:8]), binary.BigEndian.Uint64(id[8:])))
 	phase := time.Duration(rng.Int64N(int64(interval)))
 	p.mu.Lock()
@@ -115,9 +115,9 @@ func (p *Probes) Run(ctx context.Context, room MembersEnv) error {
 		}
 		timer.Reset(interval)
 		if to, ok := p.next(); ok {
-			x := &probe{to: to.ID, reports: room.Reports, began: time.Now()}
+			x := &probe{to: to.ID, reports: env.Reports, began: time.Now()}
 			x.call = wire.Call{Verb: verbSyn, Request: new(packet), Timeout: probeTimeout, Owner: x}
-			room.Wire.Call(to, &x.call)
+			env.Wire.Call(to, &x.call)
 		}
 	}
 }

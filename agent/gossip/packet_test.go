@@ -118,13 +118,13 @@ func FuzzPacket(f *testing.F) {
 		c.merge(p.deltas, target(2).ID, instant{1, wallAt})
 		c.compare(p.digests, &answer, instant{1, wallAt})
 		if answer.size() > packetBytesMax {
-			t.Fatalf("an answer of %d bytes", answer.size())
+			t.Fatalf("a response of %d bytes", answer.size())
 		}
 		for _, n := range c.members {
 			if len(n.values) > valuesMax || n.generation > wallAt+GenerationAhead {
 				t.Fatalf("%+v", n)
 			}
 		}
-		c.show()
+		c.newView()
 	})
 }

@@ -8,13 +8,14 @@ import (
 // The phi accrual failure detector (Hayashibara et al., 2004) with Cassandra's constants, so that phi_convict_threshold
 // means the same. Phi is proportional to the time since the last heartbeat, and reaches 8 after 18.4 mean intervals.
 const (
-	arrivalsMax     = 1000
-	arrivalFirst    = 2 * time.Second // assumed before the first interval is known
-	arrivalMax      = 2 * time.Second // a longer interval is an outage, and is not sampled
-	phiConvict      = 8.0
-	phiFactor       = 1 / math.Ln10
-	localPauseMax   = 5 * time.Second
-	failedThreshold = 0.5 // multiplies the threshold for a node that also fails probes
+	arrivalsMax   = 1000
+	arrivalFirst  = 2 * time.Second // assumed before the first interval is known
+	arrivalMax    = 2 * time.Second // a longer interval is an outage, and is not sampled
+	phiConvict    = 8.0
+	phiFactor     = 1 / math.Ln10
+	localPauseMax = 5 * time.Second
+	// A node that also fails probes is marked down when its phi reaches this fraction of the threshold.
+	failedThreshold = 0.5
 )
 
 // arrivals samples the intervals between one node's heartbeats.
@@ -66,7 +67,8 @@ func (a *arrivals) phi(at time.Duration) float64 {
 	if !a.heard {
 		return 0
 	}
-	// After a burst of heartbeats, a millisecond of silence must not convict the node.
+	// Put a floor under the mean. After a burst of heartbeats it can be nearly zero, and the shortest silence would
+	// then mark the node down.
 	mean := max(a.mean(), time.Millisecond)
 	return phiFactor * float64(max(at-a.last, 0)) / float64(mean)
 }

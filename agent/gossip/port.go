@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	// firstMemberlist is the first byte of memberlist's connections: it introduces the label, which is always set.
+	// firstMemberlist is the first byte of every memberlist connection, and tells such connections apart from others on
+	// the storage port. The byte introduces memberlist's label header, and this package always sets a label.
 	firstMemberlist byte = 244
 	// streamsMax limits inbound connections, because a header alone can make memberlist allocate up to 110 MB.
 	streamsMax = 4

@@ -76,9 +76,9 @@ func (g *Gossip) Stats() Stats {
 		Refuted:       t.refuted,
 		Pauses:        t.pauses,
 	}
-	f.Nodes = append(f.Nodes, g.core.self.facts(now))
+	f.Nodes = append(f.Nodes, g.core.self.stats(now))
 	for _, n := range g.core.members {
-		f.Nodes = append(f.Nodes, n.facts(now))
+		f.Nodes = append(f.Nodes, n.stats(now))
 	}
 	return f
 }
@@ -96,7 +96,7 @@ func (g *Gossip) HeardWithin(d time.Duration) (hosts []helenus.HostID) {
 	return hosts
 }
 
-func (n *node) facts(now time.Duration) NodeStats {
+func (n *node) stats(now time.Duration) NodeStats {
 	f := NodeStats{
 		Target:      n.target,
 		Liveness:    n.liveness,
@@ -109,7 +109,7 @@ func (n *node) facts(now time.Duration) NodeStats {
 		Interval:    n.arrivals.mean(),
 		Samples:     len(n.arrivals.micros),
 		ProbeFailed: n.failed,
-		RoundTrip:   n.trip,
+		RoundTrip:   n.roundTrip,
 	}
 	if n.arrivals.heard {
 		f.Silence = now - n.arrivals.last

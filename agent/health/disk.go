@@ -16,25 +16,25 @@ import (
 
 // diskTrouble is the set of problems that this node logs, advertises in gossip and shows in ctl status.
 type diskTrouble struct {
-	writes  error // why writes are rejected; nil: they are accepted
-	passing bool  // the write failure is transient, and the store retries
-	log     bool  // the commit log failed, not an SSTable
-	corrupt []store.CorruptFile
-	moving  error // why incoming streams are stalled
-	changes error // why this node cannot store metadata changes
-	clients error // why the native transport is suspended
+	writes    error // why writes are rejected; nil: they are accepted
+	transient bool  // the write failure is transient, and the store retries
+	log       bool  // the commit log failed, not an SSTable
+	corrupt   []store.CorruptFile
+	moving    error // why incoming streams are stalled; nil if they are not
+	changes   error // why this node cannot store metadata changes
+	clients   error // why the native transport is suspended
 }
 
 func (m *Monitor) diskTrouble() diskTrouble {
 	f := m.opts.Store.WriteFailure()
 	return diskTrouble{
-		writes:  f.Err,
-		passing: f.Temporary,
-		log:     f.Log,
-		corrupt: m.opts.Store.CorruptFiles(),
-		moving:  m.opts.Waiting(),
-		changes: m.opts.Cluster.StorageError(),
-		clients: m.opts.Service.Suspended(),
+		writes:    f.Err,
+		transient: f.Temporary,
+		log:       f.Log,
+		corrupt:   m.opts.Store.CorruptFiles(),
+		moving:    m.opts.Waiting(),
+		changes:   m.opts.Cluster.StorageError(),
+		clients:   m.opts.Service.Suspended(),
 	}
 }
 
@@ -126,7 +126,7 @@ func (m *Monitor) WatchDisks(ctx context.Context) error {
 // is not a failure.
 func policyFor(cfg *config.Config, d diskTrouble) string {
 	policy := cfg.DiskFailurePolicy
-	if d.writes != nil && !d.passing {
+	if d.writes != nil && !d.transient {
 		if d.log {
 			policy = cfg.CommitFailurePolicy
 		}

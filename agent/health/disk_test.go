@@ -23,7 +23,7 @@ func TestFailurePolicies(t *testing.T) {
 		{config.FailureStop, "stop_commit", diskTrouble{writes: bad, log: true}, "stop_commit"},
 		{"ignore", config.FailureDie, diskTrouble{writes: bad, log: true}, config.FailureDie},
 		{config.FailureStopParanoid, "ignore", diskTrouble{writes: bad}, config.FailureStop},
-		{config.FailureDie, config.FailureDie, diskTrouble{writes: bad, passing: true, log: true}, ""},
+		{config.FailureDie, config.FailureDie, diskTrouble{writes: bad, transient: true, log: true}, ""},
 		{config.FailureStop, config.FailureStop, diskTrouble{corrupt: damaged}, ""},
 		{config.FailureStopParanoid, "ignore", diskTrouble{corrupt: damaged}, config.FailureStop},
 		{config.FailureDie, "ignore", diskTrouble{corrupt: damaged}, config.FailureDie},

@@ -15,8 +15,8 @@ import (
 // connect again.
 const (
 	reachPeriod = 2003 * time.Millisecond // not a multiple of the node's other periods
-	// reachRounds is how many checks in a row must fail. These checks take longer than heardWithin, so that peers that
-	// have just crashed do not count.
+	// reachRounds is how many checks in a row must fail before clients are refused. Together they last longer than
+	// heardWithin, so a peer that has just crashed no longer counts as running by the last check.
 	reachRounds = 4
 	heardWithin = 4 * time.Second
 )

@@ -15,8 +15,9 @@ import (
 	"helenus/store/row"
 )
 
-// delivery sends one queue to its node: it asks how many bytes the node accepts, sends that many, and advances the
-// queue.
+// delivery sends the hints in one queue to their node. The receiver controls the flow: each response grants the sender
+// a number of bytes for its next batch. The first batch is empty and only asks for a grant. The queue advances when a
+// batch has been acknowledged.
 type delivery struct {
 	h      *Hints
 	q      *queue
@@ -25,10 +26,11 @@ type delivery struct {
 	grant  int
 	need   int  // the size of the next hint, if it exceeds the grant
 	waits  bool // the next hint must wait until a repair has ended
-	// moved holds hints whose ranges have moved, or are moving, to other nodes.
+	// moved holds the hints of the current batch whose partitions have moved, or are moving, to other nodes. They are
+	// forwarded to the current replicas instead of being sent to this queue's node.
 	moved      []record
 	movedBytes int
-	// created is the time of the last hint that was read.
+	// created is when the write of the last hint that was read began, in Unix milliseconds.
 	created int64
 	ended   chan struct{}
 	call    wire.Call
@@ -46,15 +48,15 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 		give, d.grant = d.forwardBatch, h.opts.BatchBytes
 	}
 	defer d.close()
-	defer d.sent()
+	defer d.clearInFlight()
 	for {
-		d.sent()
+		d.clearInFlight()
 		if err := d.open(); err != nil || d.reader == nil {
 			return err
 		}
 		// Mark the batch as in flight before filtering it. A concurrent Truncated then either waits for the batch, or
 		// is taken into account by the filter.
-		d.sends()
+		d.markInFlight()
 		b := d.next()
 		if b == nil {
 			continue // the rest of a corrupt segment was skipped
@@ -74,14 +76,15 @@ func (h *Hints) deliver(ctx context.Context, q *queue) error {
 // errRepair ends a delivery whose next hint is older than a running repair of its range.
 var errRepair = errors.New("delivery is deferred until a running repair finishes")
 
-func (d *delivery) sends() {
+// markInFlight records that a batch is being sent, so that Truncated can wait for it.
+func (d *delivery) markInFlight() {
 	d.h.mu.Lock()
 	defer d.h.mu.Unlock()
 	d.q.sending = make(chan struct{})
 }
 
-// sent records that no batch is in flight any more, and wakes the goroutines that wait for the batch.
-func (d *delivery) sent() {
+// clearInFlight records that no batch is in flight any more, and wakes the goroutines that wait for the batch.
+func (d *delivery) clearInFlight() {
 	d.h.mu.Lock()
 	defer d.h.mu.Unlock()
 	if d.q.sending != nil {
@@ -108,7 +111,9 @@ func (d *delivery) open() error {
 	offset, size := q.offset, int64(0)
 	if s != nil {
 		size = s.size
-		if offset >= size && len(q.segments) > 1 { // it was still the last segment when its end was reached
+		// The segment was fully delivered while it was the last one and could still grow, so it was kept. Now that it
+		// has a successor, remove it.
+		if offset >= size && len(q.segments) > 1 {
 			q.advanceLocked(s, offset, d.created)
 			s, offset, size = q.segments[0], q.offset, q.segments[0].size
 		}
@@ -158,7 +163,8 @@ func (d *delivery) next() *batch {
 		rec, size, err := r.next()
 		if err != nil {
 			switch {
-			case len(b.Hints)+len(d.moved) > 0: // send these first
+			case len(b.Hints)+len(d.moved) > 0:
+				// Send the hints that have been read so far. The next call meets the error again.
 			case errors.Is(err, errShort): // the end of the segment, possibly torn by a crash
 				r.offset = r.end
 			default:
@@ -169,7 +175,7 @@ func (d *delivery) next() *batch {
 			return b
 		}
 		var m []byte
-		if m, d.waits = d.wanted(state, rec, now); d.waits {
+		if m, d.waits = d.deliverablePart(state, rec, now); d.waits {
 			return b
 		}
 		if m == nil {
@@ -191,11 +197,15 @@ func (d *delivery) next() *batch {
 	return b
 }
 
-// wanted returns the part of a hint that should be delivered, or nil. It drops updates of dropped or truncated tables,
-// and updates older than the last repair. It also drops updates older than gc_grace_seconds, because the tombstones
-// that cover them may have been purged; the node is then marked as needing a repair. waits is true if a running repair
-// blocks the hint.
-func (d *delivery) wanted(s *meta.State, rec record, now time.Time) (mutation []byte, waits bool) {
+// deliverablePart returns the part of a hint that should still be delivered, or nil if there is none. It drops these
+// updates:
+//   - Updates of tables that were dropped or truncated.
+//   - Updates from before the last repair of their partition, which the node would reject.
+//   - Updates older than gc_grace_seconds, because tombstones that delete them may have been purged. The node is then
+//     marked as needing a repair.
+//
+// waits is true if the hint must be held back until a running repair has ended.
+func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mutation []byte, waits bool) {
 	h := d.h
 	var kept [][]byte
 	count, rounds := 0, 0
@@ -210,7 +220,7 @@ func (d *delivery) wanted(s *meta.State, rec record, now time.Time) (mutation []
 		if t == nil || d.isTruncated(id, rec.created, now) {
 			continue
 		}
-		if isRound(t) {
+		if isPaxosTable(t) {
 			kept = append(kept, update)
 			rounds++
 			continue
@@ -232,7 +242,9 @@ func (d *delivery) wanted(s *meta.State, rec record, now time.Time) (mutation []
 	}
 	still, refused, err := replica.FilterLateWrite(s, rec.mutation, rec.created)
 	if refused > 0 && s.LatestRepairTime() > now.Unix() {
-		return nil, true // a repair time is in the future; wait until it is discarded
+		// The repair's time is in the future, so it comes from a wrong clock and cannot be trusted. Keep the hint until
+		// that time has been discarded.
+		return nil, true
 	}
 	return still, replica.ReasonOf(err) == replica.ReasonRepair
 }
@@ -268,7 +280,7 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 	}
 	b.Need, b.Want = uint32(d.need), uint32(max(d.need, h.opts.BatchBytes))
 	answer, err := d.ask(ctx, b)
-	d.sent()
+	d.clearInFlight()
 	if err != nil {
 		return err
 	}

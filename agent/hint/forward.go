@@ -40,7 +40,7 @@ func (d *delivery) forwardBatch(ctx context.Context, b *batch) error {
 	if err := d.forward(ctx, hints); err != nil {
 		return err
 	}
-	d.sent()
+	d.clearInFlight()
 	d.advance(d.reader.offset)
 	d.grant = max(d.need, h.opts.BatchBytes)
 	return d.throttle(ctx, b.size(), 0)
@@ -80,7 +80,7 @@ func (h *Hints) hasMoved(s *meta.State, host helenus.HostID, mutation []byte) bo
 			return false // the receiver will report the error
 		}
 		t := s.Schema.Table(id)
-		if t == nil || isRound(t) {
+		if t == nil || isPaxosTable(t) {
 			continue
 		}
 		p, at := s.Placement(t.Keyspace), s.Partitioner.Token(key)

@@ -60,11 +60,11 @@ type Options struct {
 	Replica  Replica
 	// Behind is called when a sender has a newer epoch than this node. It may be nil.
 	Behind func(from helenus.HostID, e meta.Epoch)
-	// Commit changes the metadata. If it is nil, the times of running repairs are not moved back for old hints; see
-	// lowerRepairs.
+	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
+	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	// Batches returns changes that move the times of running repairs back, so that they precede the logged batches on
-	// this node. It may be nil.
+	// Batches does for this node's batchlog what lowerRepairs does for hints. It returns the changes that move the
+	// watermarks of running repairs back to before the stored batches. It may be nil.
 	Batches func(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
 	// Forward writes a mutation to its current replicas; began is in milliseconds since 1970. It calls done once, when
 	// each replica has its part or a durable hint. If Forward is nil, hints for nodes that have left are dropped, and
@@ -99,18 +99,18 @@ type Hints struct {
 	wire  Caller
 	wake  chan struct{} // makes Run flush the buffers now
 
-	lowering atomic.Bool // a goroutine of lowerRepairs is running
-	// batchesChecked is the epoch up to which lowerRepairs has checked repairs against the logged batches. Only the
-	// goroutine that has set lowering may use it.
+	lowering atomic.Bool // set while the goroutine that lowerRepairs starts is running
+	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. Only the goroutine that has set
+	// lowering may use it.
 	batchesChecked meta.Epoch
-	spared         sync.WaitGroup
-	noting         lock.Mutex // held while the notes are written; taken before mu
+	lowerers       sync.WaitGroup
+	notesMu        lock.Mutex // held while the notes file is written; acquired before mu
 
 	mu         sync.Mutex // guards what follows; never held during I/O
 	queues     []*queue   // sorted by host id
 	truncated  map[schema.TableID]int64
 	buffered   int64
-	dirty      bool // the notes differ from their file
+	dirty      bool // the state in memory differs from the notes file
 	delivering int
 	ended      bool // Run has done its last flush
 
@@ -186,7 +186,7 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age
 	kept := true
 	switch {
 	case h.ended, !s.Enabled || slices.Contains(s.DisabledDCs, n.Datacenter), graces.most == 0,
-		q.tooLate(now, s.Window),
+		q.windowExpired(now, s.Window),
 		s.BytesPerHostMax > 0 && q.bytes+size > s.BytesPerHostMax, h.buffered+size > h.opts.BufferBytes:
 		h.stats.Refused.Add(1)
 		h.missedLocked(q, state, mutation, now)
@@ -236,20 +236,21 @@ func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	q.bytes += size
 	h.buffered += size
 	if q.oldest == 0 {
-		q.oldest, q.waits = r.created, now.UnixMilli()
+		q.oldest, q.waitingSince = r.created, now.UnixMilli()
 	}
 	q.newest = max(q.newest, r.created)
-	if q.eldest == 0 || r.created < q.eldest {
-		q.eldest = r.created
+	if q.earliest == 0 || r.created < q.earliest {
+		q.earliest = r.created
 	}
 }
 
 // wakeBytes is the buffer size at which it is flushed without waiting for the next interval.
 const wakeBytes = 256 << 10
 
-// isRound reports whether t is system.paxos. The commit of a lightweight transaction includes rows of that table. Hints
-// for these rows have no expiry of their own, and are useless without the update of the user's table.
-func isRound(t *schema.Table) bool { return t.Keyspace == "system" }
+// isPaxosTable reports whether t is system.paxos, the only table of that keyspace that gets hints. The commit of a
+// lightweight transaction includes rows of system.paxos. Those rows are ignored when a hint's expiry is computed, and
+// are not delivered without the update of the user's table.
+func isPaxosTable(t *schema.Table) bool { return t.Keyspace == "system" }
 
 // graces summarizes the gc_grace_seconds of a mutation's tables, ignoring tables that no longer exist.
 type graces struct {
@@ -264,10 +265,11 @@ func gcGraces(s *meta.State, mutation []byte) (g graces) {
 		if err != nil {
 			return graces{}
 		}
-		if t := s.Schema.Table(id); t != nil && !isRound(t) {
+		if t := s.Schema.Table(id); t != nil && !isPaxosTable(t) {
 			seconds := uint32(t.Options.GCGraceSeconds)
 			if s.GCMode(t) == schema.GCRepair {
-				seconds = math.MaxUint32 // no expiry: repairs decide when the hint is too old
+				// the hint does not expire by age; it is dropped only once a repair has covered it
+				seconds = math.MaxUint32
 			}
 			if g.count == 0 || seconds < g.least {
 				g.least = seconds
@@ -284,7 +286,7 @@ func (h *Hints) missedLocked(q *queue, state *meta.State, mutation []byte, now t
 	m := row.ReadMutation(mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
 		if id, _, err := row.PeekUpdate(update); err == nil {
-			if t := state.Schema.Table(id); t == nil || !isRound(t) {
+			if t := state.Schema.Table(id); t == nil || !isPaxosTable(t) {
 				h.markLocked(q, id, now)
 			}
 		}
@@ -314,14 +316,16 @@ func (h *Hints) NoteLoss() {
 // missedMax limits the number of tables recorded for one node.
 const missedMax = 1 << 16
 
-// Truncated discards a table's hints for all writes that have begun so far, including those not stored yet, and waits
-// for the batches in flight.
+// Truncated is called when a table is truncated. It makes deliveries skip the table's hints for all writes that have
+// begun so far, including hints that have not been stored yet. It then waits for the batches that are already in
+// flight.
 func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 	h.mu.Lock()
 	h.truncated[id], h.dirty = h.opts.Now().UnixMilli(), true
 	var sending []chan struct{}
 	for _, q := range h.queues {
-		if q.bytes > 0 { // hints from before a clock correction may be in the future
+		// After a clock correction, stored hints may have times in the future. They must be skipped too.
+		if q.bytes > 0 {
 			h.truncated[id] = max(h.truncated[id], q.oldest, q.newest)
 		}
 		if q.sending != nil {
@@ -336,7 +340,8 @@ func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 			return fmt.Errorf("hint: wait for in-flight hints of a truncated table: %w", ctx.Err())
 		}
 	}
-	h.writeNotes() // otherwise the hints would be delivered after a crash
+	// Persist the truncation now. Otherwise the discarded hints would be delivered after a crash.
+	h.writeNotes()
 	return nil
 }
 

@@ -53,7 +53,9 @@ func (h *Hints) readNotes() error {
 			"repair all nodes", name, err)
 	}
 	for _, q := range h.queues {
-		q.lastMissed = h.opts.Now().UnixMilli() // not stored, so assume the worst
+		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
+		// clears the mark.
+		q.lastMissed = h.opts.Now().UnixMilli()
 	}
 	return nil
 }
@@ -96,8 +98,8 @@ func (h *Hints) parseNotesLocked(file []byte) error {
 
 // writeNotes writes the file if it is out of date.
 func (h *Hints) writeNotes() {
-	h.noting.Lock()
-	defer h.noting.Unlock()
+	h.notesMu.Lock()
+	defer h.notesMu.Unlock()
 	h.mu.Lock()
 	dirty := h.dirty
 	h.dirty = false
@@ -122,7 +124,8 @@ func (h *Hints) writeNotes() {
 // long, so that it covers hints that arrive late.
 const ageMax = 10 * time.Minute
 
-// forgetTruncationsLocked forgets truncations that are older than every stored hint and every hint yet to arrive.
+// forgetTruncationsLocked removes the records of truncations that can no longer affect any hint. A record is needed
+// while a stored hint, or one that may still arrive, could predate the truncation.
 func (h *Hints) forgetTruncationsLocked() {
 	if len(h.truncated) == 0 {
 		return

@@ -16,13 +16,13 @@ import (
 type queue struct {
 	host      helenus.HostID
 	downSince int64 // 0 if the node is not down
-	oldest    int64 // the time of the first undelivered hint, or 0
-	// eldest is the earliest time of any hint since the queue was last empty. It can be before oldest, because replayed
-	// and forwarded writes are queued long after they began.
-	eldest int64
-	waits  int64 // when the first undelivered hint was stored, or slightly earlier
-	newest int64 // time of the newest hint; after a restart it may be as early as the last segment's first hint
-	bytes  int64 // undelivered bytes
+	oldest    int64 // when the write of the first undelivered hint began; 0 if there is none
+	// earliest is the earliest time of any hint since the queue was last empty. It can be before oldest, the time of
+	// the first hint in the queue, because replayed and forwarded writes are queued long after they began.
+	earliest     int64
+	waitingSince int64 // when the first undelivered hint was stored, or slightly earlier
+	newest       int64 // time of the newest hint; after a restart it may be as early as the last segment's first hint
+	bytes        int64 // undelivered bytes
 
 	segments []*segment
 	offset   int64 // offset of the first undelivered hint in the first segment
@@ -30,7 +30,8 @@ type queue struct {
 	spare    []byte
 	waiting  []func(bool) // called when the buffer is durable
 	garbage  []string     // segments to be removed
-	skips    int          // counts the calls of skipLocked, so that a concurrent flush notices one
+	// incremented by skipLocked, so that a concurrent flush can tell that its hints were discarded
+	skips int
 
 	delivering bool
 	sending    chan struct{} // closed when the batch in flight has ended; nil if there is none
@@ -49,14 +50,14 @@ type segment struct {
 	size   int64
 }
 
-// tooLate reports whether more than the hint window has passed since the node went down, or since the oldest
+// windowExpired reports whether more than the hint window has passed since the node went down, or since the oldest
 // undelivered hint was stored.
-func (q *queue) tooLate(now time.Time, window time.Duration) bool {
+func (q *queue) windowExpired(now time.Time, window time.Duration) bool {
 	if window <= 0 {
 		return false
 	}
 	from := now.Add(-window).UnixMilli()
-	return q.downSince != 0 && q.downSince < from || q.oldest != 0 && q.waits < from
+	return q.downSince != 0 && q.downSince < from || q.oldest != 0 && q.waitingSince < from
 }
 
 // skipLocked discards all segments.
@@ -64,7 +65,7 @@ func (q *queue) skipLocked() {
 	for _, s := range q.segments {
 		q.garbage = append(q.garbage, segmentName(q.host, s.number))
 	}
-	q.segments, q.offset, q.bytes, q.oldest, q.eldest = nil, segmentHeader, 0, 0, 0
+	q.segments, q.offset, q.bytes, q.oldest, q.earliest = nil, segmentHeader, 0, 0, 0
 	q.skips++
 }
 
@@ -77,10 +78,11 @@ func (q *queue) advanceLocked(s *segment, offset, created int64) {
 	q.bytes -= offset - q.offset
 	q.offset = offset
 	if created != 0 {
-		q.oldest, q.waits = created, max(q.waits, created) // the next hint is about as old
+		// Use the time of the last delivered hint as an estimate for the next one, which has not been read yet.
+		q.oldest, q.waitingSince = created, max(q.waitingSince, created)
 	}
 	if q.bytes == 0 {
-		q.oldest, q.eldest = 0, 0
+		q.oldest, q.earliest = 0, 0
 	}
 	if offset >= s.size && len(q.segments) > 1 {
 		q.garbage = append(q.garbage, segmentName(q.host, s.number))
@@ -134,13 +136,13 @@ func (h *Hints) findSegments() error {
 		q.segments = append(q.segments, &segment{number: number, size: info.Size})
 	}
 	for _, q := range h.queues {
-		h.adopt(q)
+		h.restoreQueue(q)
 	}
 	return nil
 }
 
-// adopt computes a queue's size and times after a start.
-func (h *Hints) adopt(q *queue) {
+// restoreQueue computes a queue's size and hint times from its segment files when the node starts.
+func (h *Hints) restoreQueue(q *queue) {
 	noted := q.number
 	if len(q.segments) == 0 {
 		q.offset = segmentHeader
@@ -155,14 +157,15 @@ func (h *Hints) adopt(q *queue) {
 	}
 	q.bytes = max(0, q.bytes-(q.offset-segmentHeader))
 	q.oldest = h.timeAt(q, 0, q.offset)
-	q.newest, q.waits = q.oldest, q.oldest
-	q.eldest = 1 // unknown, so assume the worst
+	q.newest, q.waitingSince = q.oldest, q.oldest
+	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
 	if last := len(q.segments) - 1; last > 0 {
 		q.newest = h.timeAt(q, last, segmentHeader)
 	}
 }
 
-// timeAt returns the time of the hint at an offset. If it is unreadable it returns now; the delivery reports the error.
+// timeAt returns the time of the hint at an offset in a segment. If the hint cannot be read, it returns the current
+// time, and leaves it to the delivery to report the error.
 func (h *Hints) timeAt(q *queue, segment int, offset int64) int64 {
 	now := h.opts.Now().UnixMilli()
 	r, err := h.openReader(q.host, q.segments[segment], offset)
@@ -277,7 +280,7 @@ func (h *Hints) createSegment(q *queue) error {
 		err = h.opts.FS.SyncDir(h.opts.Dir)
 	}
 	if err != nil {
-		_ = f.Close() // the first error counts
+		_ = f.Close() // report the earlier error instead
 		return err
 	}
 	q.file, q.active = f, s
@@ -299,7 +302,7 @@ func (h *Hints) collect(q *queue) {
 	h.mu.Lock()
 	if n := len(q.segments); n == 1 && len(q.buffer) == 0 && !q.delivering && q.offset >= q.segments[0].size {
 		q.garbage = append(q.garbage, segmentName(q.host, q.segments[0].number))
-		q.segments, q.offset, q.bytes, q.oldest, q.eldest = nil, segmentHeader, 0, 0, 0
+		q.segments, q.offset, q.bytes, q.oldest, q.earliest = nil, segmentHeader, 0, 0, 0
 		h.dirty = true
 	}
 	garbage, last := q.garbage, len(q.segments) == 0

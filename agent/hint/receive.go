@@ -12,8 +12,9 @@ import (
 	"helenus/agent/wire"
 )
 
-// credits limits the bytes of incoming hints. A sender first requests a grant, which is reserved for it for creditTime.
-// The type does no I/O and no locking.
+// credits is the receiver's side of flow control, and limits the total size of incoming hints. A sender must ask for a
+// grant before it sends, and the granted bytes are reserved for that sender for creditTime. The type does no I/O and no
+// locking.
 type credits struct {
 	limit int
 	used  int
@@ -51,7 +52,8 @@ func (c *credits) take(to helenus.HostID, now time.Time) (bytes int) {
 		case g.to == to:
 			bytes = g.bytes
 			c.used -= g.bytes
-		case !now.Before(g.until), g.until.Sub(now) > 2*creditTime: // or the clock was set back
+		case !now.Before(g.until), g.until.Sub(now) > 2*creditTime:
+			// The grant has expired, or it would expire implausibly late because the clock was set back.
 			c.used -= g.bytes
 		default:
 			kept = append(kept, g)
@@ -80,7 +82,7 @@ func (h *Hints) receive(q *wire.Request) {
 	r.mu.Lock()
 	credit := r.credits.take(q.From, h.opts.Now())
 	if size <= credit {
-		r.credits.used += size // until it is applied
+		r.credits.used += size // the bytes stay reserved until the batch has been applied
 	}
 	r.mu.Unlock()
 	switch {
@@ -93,8 +95,8 @@ func (h *Hints) receive(q *wire.Request) {
 	}
 }
 
-// arrival is a batch that is being applied.
-type arrival struct {
+// receivedBatch is a batch that is being applied.
+type receivedBatch struct {
 	h      *Hints
 	q      *wire.Request
 	size   int
@@ -106,7 +108,7 @@ type arrival struct {
 }
 
 func (h *Hints) apply(q *wire.Request, m *batch, size int) {
-	a := &arrival{h: h, q: q, size: size, writes: make([]replica.LocalWrite, len(m.Hints))}
+	a := &receivedBatch{h: h, q: q, size: size, writes: make([]replica.LocalWrite, len(m.Hints))}
 	a.left.Store(int64(len(m.Hints)))
 	h.stats.Received.Add(uint64(len(m.Hints)))
 	for i := range a.writes {
@@ -117,10 +119,10 @@ func (h *Hints) apply(q *wire.Request, m *batch, size int) {
 }
 
 // WriteDone implements replica.WriteOwner.
-func (a *arrival) WriteDone(w *replica.LocalWrite) {
-	var told *helenus.Error
-	// Invalid means that the table was dropped
-	if err := w.Err; err != nil && !(errors.As(err, &told) && told.Code == helenus.CodeInvalid) {
+func (a *receivedBatch) WriteDone(w *replica.LocalWrite) {
+	var coded *helenus.Error
+	// CodeInvalid means that the table was dropped. The hint is then obsolete, which is not a failure.
+	if err := w.Err; err != nil && !(errors.As(err, &coded) && coded.Code == helenus.CodeInvalid) {
 		a.mu.Lock()
 		a.err = err
 		a.mu.Unlock()

@@ -11,23 +11,26 @@ import (
 	"helenus/internal/token"
 )
 
-// lowerRepairs moves the times of running repairs back, so that they precede the hints and logged batches that this
-// node still holds for the repairs' replicas. Otherwise the replicas would refuse these writes after the repair, and
-// the writes may exist nowhere else.
+// lowerRepairs keeps running repairs from invalidating the hints and logged batches on this node. When a repair
+// completes, its time becomes a watermark, and replicas reject hints and replayed batches from before it. That is
+// harmless if the repair has delivered the same data, but a hint may be the only copy of its write. So lowerRepairs
+// moves the time of each affected repair back to before the oldest write that this node holds for the repair's
+// replicas.
 func (h *Hints) lowerRepairs(ctx context.Context) {
 	if h.opts.Commit == nil || !h.lowering.CompareAndSwap(false, true) {
 		return
 	}
 	s := h.opts.State()
 	changes := h.lowered(s)
-	// The batch log is read once per repair; later batches are too new to matter.
+	// Scan the batchlog only if a repair has begun since the last scan. Batches that are stored later are newer than
+	// the watermarks of the repairs that were running then.
 	begun := h.opts.Batches != nil &&
 		slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > h.batchesChecked })
 	if len(changes) == 0 && !begun {
 		h.lowering.Store(false)
 		return
 	}
-	h.spared.Go(func() {
+	h.lowerers.Go(func() {
 		defer h.lowering.Store(false)
 		err := h.commitAll(ctx, changes)
 		if err == nil && begun {
@@ -50,8 +53,9 @@ func (h *Hints) commitAll(ctx context.Context, changes []meta.LowerRepair) (all 
 	return all
 }
 
-// lowered returns the changes for repairs whose time is later than a stored hint for one of their replicas. Hints for a
-// live host count for every repair, because they are about to be delivered and may be forwarded to any replica.
+// lowered returns a change for each running repair whose watermark is later than a stored hint for one of the repair's
+// replicas. Hints for a live host affect every repair, because they are about to be delivered and may be forwarded to
+// any replica.
 func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	if len(s.Repairs) == 0 {
 		return nil
@@ -61,8 +65,8 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	for _, q := range h.queues {
 		if q.oldest != 0 {
 			at := q.oldest
-			if q.eldest != 0 {
-				at = min(at, q.eldest)
+			if q.earliest != 0 {
+				at = min(at, q.earliest)
 			}
 			oldest[q.host] = max(1, at/1000-oldestMargin)
 		}

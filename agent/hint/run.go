@@ -30,7 +30,7 @@ func (h *Hints) Run(ctx context.Context, w Caller) error {
 		}
 	}
 	deliveries.Wait()
-	h.spared.Wait()
+	h.lowerers.Wait()
 	h.mu.Lock()
 	h.ended = true
 	h.mu.Unlock()
@@ -41,8 +41,8 @@ func (h *Hints) Run(ctx context.Context, w Caller) error {
 	return nil
 }
 
-// Close saves which nodes need a repair because their hints arrived after Run had ended. Store must not be called
-// afterwards.
+// Close writes the notes file once more. Hints that were refused after Run ended have marked their nodes as needing a
+// repair, and this saves those marks. Store must not be called afterwards.
 func (h *Hints) Close() { h.writeNotes() }
 
 // each calls f for every queue, without the lock.
@@ -69,7 +69,7 @@ func (h *Hints) clampTimes() {
 		if q.downSince > millis {
 			q.downSince, h.dirty = millis, true
 		}
-		q.waits, q.lastMissed = min(q.waits, millis), min(q.lastMissed, millis)
+		q.waitingSince, q.lastMissed = min(q.waitingSince, millis), min(q.lastMissed, millis)
 		if q.bytes > 0 {
 			empty = false
 		} else {
@@ -77,7 +77,9 @@ func (h *Hints) clampTimes() {
 		}
 	}
 	for id, at := range h.truncated {
-		if at > millis && empty { // otherwise hints from before the truncation would be delivered
+		// Move a future truncation time back only if no hints are stored. Stored hints may have future times too, and
+		// would then be delivered although they predate the truncation.
+		if at > millis && empty {
 			h.truncated[id], h.dirty = millis, true
 		}
 	}
@@ -165,7 +167,8 @@ func (h *Hints) deliverAll(ctx context.Context, wg *sync.WaitGroup) {
 // retryAfter is the wait after a failed delivery.
 const retryAfter = 5 * time.Second
 
-// share returns this node's share of the rate at which one node may receive hints.
+// share divides a node's limit on incoming hints evenly among the nodes that could be sending to it, and returns this
+// node's part.
 func (h *Hints) share(bytesPerSec int64) int64 {
 	others := 0
 	for _, n := range h.opts.State().Nodes {

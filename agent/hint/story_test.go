@@ -345,7 +345,7 @@ func taken(mu *sync.Mutex, list *[]string) string {
 	return cmp.Or(text, "nothing") + "\n"
 }
 
-// repair begins one of a table, or ends it. With "spare" it is told of hints.
+// repair begins or ends a repair of a table. With "spare", the repair's watermark is lowered for stored hints.
 func (s *story) repair(d *datadriven.TestData) {
 	switch d.Cmd {
 	case "discard":
@@ -445,7 +445,7 @@ func (s *story) leave(node int) {
 	s.state = &next
 }
 
-// damage turns a bit over in the middle of the first segment.
+// damage flips a bit in the middle of the first segment.
 func (s *story) damage() string {
 	names, err := s.all[0].fs.List("/hints")
 	if err != nil {
@@ -550,8 +550,8 @@ func TestCrash(t *testing.T) {
 	}
 }
 
-// TestStoreSynced: who waits for a hint is told when it is on disk, at once and
-// not in a second, and of one that is not kept or cannot be written.
+// TestStoreSynced checks that the callback runs as soon as a hint is durable, without waiting for the next interval,
+// and that it also reports a hint that is refused or cannot be written.
 func TestStoreSynced(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{t: t}

@@ -23,8 +23,8 @@ const (
 	longStep, longCount   = 2 * time.Minute, 360 // twelve hours
 	// tablesMax bounds the tables that are tracked, at about 20 KiB each.
 	tablesMax = 200
-	// lateness offsets the sampling from the whole seconds at which other periodic work runs.
-	lateness = 137 * time.Millisecond
+	// sampleOffset offsets the sampling from the whole seconds at which other periodic work runs.
+	sampleOffset = 137 * time.Millisecond
 )
 
 // Subject is the node or a table. Its histograms are in nanoseconds; those of the same kind are merged.
@@ -76,7 +76,7 @@ func New(now func() time.Time, node Subject, tables func(visit func(Subject))) *
 func (r *Recorder) Run(ctx context.Context) error {
 	for {
 		now := r.now()
-		next := now.Truncate(shortStep).Add(shortStep + lateness)
+		next := now.Truncate(shortStep).Add(shortStep + sampleOffset)
 		if !pause.For(ctx, next.Sub(now)) {
 			return nil
 		}

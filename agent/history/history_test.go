@@ -57,7 +57,7 @@ func TestRecorder(t *testing.T) {
 			h.Series.ReadP99[0] > 2500 || h.Series.Writes[0] != 0 {
 			t.Errorf("a step of 50 reads of 2 ms: %+v", h.Series)
 		}
-		if age := time.Since(h.End()); age < 0 || age > shortStep+lateness {
+		if age := time.Since(h.End()); age < 0 || age > shortStep+sampleOffset {
 			t.Errorf("the last step ended %s ago", age)
 		}
 		if len(h.Tables) != 1 || h.Tables[0].Writes != 10 || h.Tables[0].Keyspace != "ks" {

@@ -14,9 +14,9 @@ import (
 // It must be idempotent: after an error, a restart or a change of leader it is called again with the current metadata.
 type Step func(ctx context.Context, s *meta.State) error
 
-// Controller runs one kind of cluster job. The Runner calls its functions from a single goroutine, so they can share
-// state without locking: once at startup, then after each change of the metadata, each signal on Wake, and each
-// Interval. All fields but Kind are optional.
+// Controller runs one kind of cluster job. The Runner calls its steps once at startup, and then after each change of
+// the metadata, each signal on Wake, and each Interval. All calls come from a single goroutine, so the functions can
+// share state without locking. All fields but Kind are optional.
 type Controller struct {
 	Kind string
 	// OnNode runs on every node.

@@ -65,9 +65,9 @@ type Runner struct {
 	mu     sync.Mutex
 	jobs   map[string]*entry // guarded by mu
 	closed bool              // guarded by mu
-	// again holds, for each kind of job, the function that turns a stored request back into work. It is filled before
-	// Resume and is read-only afterwards.
-	again map[string]func(request json.RawMessage) (work, error)
+	// resumers holds, for each kind of job, the function that turns a stored request back into work. It is filled
+	// before Resume and is read-only afterwards.
+	resumers map[string]func(request json.RawMessage) (work, error)
 
 	// saving is held while the file is written.
 	saving lock.Mutex
@@ -93,7 +93,7 @@ type Progress struct {
 	id          string
 	done, total atomic.Int64
 	unit        atomic.Pointer[string]
-	said        atomic.Pointer[string]
+	summary     atomic.Pointer[string]
 
 	mu      sync.Mutex // guards refusal, and is held while the job is cancelled
 	refusal string     // why the job cannot be cancelled; empty if it can
@@ -112,7 +112,7 @@ func (p *Progress) Begin(total int64, unit string) {
 func (p *Progress) Grow(n int64) { p.total.Add(n) }
 
 // SetSummary sets the text that operators see as the job's status or result.
-func (p *Progress) SetSummary(summary string) { p.said.Store(&summary) }
+func (p *Progress) SetSummary(summary string) { p.summary.Store(&summary) }
 
 // Add adds n to the amount done.
 func (p *Progress) Add(n int64) { p.done.Add(n) }
@@ -167,7 +167,7 @@ type record struct {
 // Open loads the journal, and marks the jobs that were running as interrupted. An unreadable journal is renamed and
 // logged, because it is no reason to keep the node down.
 func Open(opts Options) (*Runner, error) {
-	r := &Runner{opts: opts, jobs: map[string]*entry{}, again: map[string]func(json.RawMessage) (work, error){}}
+	r := &Runner{opts: opts, jobs: map[string]*entry{}, resumers: map[string]func(json.RawMessage) (work, error){}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	text, err := envelope.Read(r.opts.FS, r.name())
 	if errors.Is(err, fs.ErrNotExist) {
@@ -207,14 +207,14 @@ func (r *Runner) Resume() {
 	r.mu.Lock()
 	var cut []*entry
 	for _, e := range r.jobs {
-		if e.job.State == report.Interrupted && e.request != nil && r.again[e.job.Kind] != nil {
+		if e.job.State == report.Interrupted && e.request != nil && r.resumers[e.job.Kind] != nil {
 			cut = append(cut, e)
 		}
 	}
 	r.mu.Unlock()
 	sort.Slice(cut, func(a, b int) bool { return cut[a].job.Started.Before(cut[b].job.Started) })
 	for _, e := range cut {
-		run, err := r.again[e.job.Kind](e.request)
+		run, err := r.resumers[e.job.Kind](e.request)
 		if err == nil {
 			_, err = r.start(&entry{
 				job:     report.Job{ID: e.job.ID, Kind: e.job.Kind, Target: e.job.Target},
@@ -238,7 +238,7 @@ func (r *Runner) start(e *entry, run work) (report.Job, error) {
 		return report.Job{}, err
 	}
 	r.save()
-	begun := e.job // the job may finish and be evicted before Get
+	begun := e.job // Keep a copy, because the job may finish and be evicted before the call of Get below.
 	go func() {
 		defer r.wg.Done()
 		defer cancel()
@@ -276,7 +276,7 @@ func (r *Runner) end(e *entry, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := time.Now().UTC().Truncate(time.Millisecond)
-	e.job = e.show(now)
+	e.job = e.snapshot(now)
 	e.job.Ended, e.job.ETASeconds = &now, nil
 	switch {
 	case err == nil:
@@ -313,8 +313,8 @@ func (r *Runner) forgetLocked() {
 	}
 }
 
-// show returns the job with its current progress.
-func (e *entry) show(now time.Time) report.Job {
+// snapshot returns the job with its current progress.
+func (e *entry) snapshot(now time.Time) report.Job {
 	job := e.job
 	if e.progress == nil {
 		return job
@@ -323,8 +323,8 @@ func (e *entry) show(now time.Time) report.Job {
 	if unit := e.progress.unit.Load(); unit != nil {
 		job.Unit = *unit
 	}
-	if said := e.progress.said.Load(); said != nil {
-		job.Summary = *said
+	if summary := e.progress.summary.Load(); summary != nil {
+		job.Summary = *summary
 	}
 	job.ETASeconds = ETA(job.Done, job.Total, now.Sub(job.Started))
 	return job
@@ -350,7 +350,7 @@ func (r *Runner) List() []report.Job {
 	jobs := make([]report.Job, 0, len(r.jobs))
 	now := time.Now()
 	for _, e := range r.jobs {
-		jobs = append(jobs, e.show(now))
+		jobs = append(jobs, e.snapshot(now))
 	}
 	sort.Slice(jobs, func(a, b int) bool {
 		if !jobs[a].Started.Equal(jobs[b].Started) {
@@ -369,7 +369,7 @@ func (r *Runner) Get(id string) (report.Job, error) {
 	if !ok {
 		return report.Job{}, report.Errorf(report.NotFound, "no job %s", id)
 	}
-	return e.show(time.Now()), nil
+	return e.snapshot(time.Now()), nil
 }
 
 // Cancel cancels a job's context and returns at once. The state becomes Cancelled when the work returns an error, or
@@ -391,7 +391,7 @@ func (r *Runner) Cancel(id string) (report.Job, error) {
 	}
 	e.stopped = true
 	e.cancel()
-	return e.show(time.Now()), nil
+	return e.snapshot(time.Now()), nil
 }
 
 // Close cancels all local jobs and waits for them.

@@ -86,7 +86,7 @@ func TestProgress(t *testing.T) {
 		})
 		time.Sleep(time.Minute)
 		if one = get(t, j, long.ID); one.ETASeconds != nil {
-			t.Errorf("a byte of a petabyte tells that %d seconds are left", *one.ETASeconds)
+			t.Errorf("got an estimate of %d seconds after one byte of a petabyte, want none", *one.ETASeconds)
 		}
 		j.Close()
 	})

@@ -36,7 +36,7 @@ func HandleResumable[R Request](
 	of := func(request R) work {
 		return func(ctx context.Context, p *Progress) error { return do(ctx, request, p) }
 	}
-	r.again[o.Name] = func(text json.RawMessage) (work, error) {
+	r.resumers[o.Name] = func(text json.RawMessage) (work, error) {
 		var request R
 		err := json.Unmarshal(text, &request)
 		return of(request), err

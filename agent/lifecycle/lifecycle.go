@@ -40,11 +40,11 @@ type Options struct {
 
 // Service switches a node's CQL listener on and off. Lock order: switching, then mu.
 type Service struct {
-	opts     Options
-	address  atomic.Pointer[net.Addr]    // nil while clients are not served
-	begun    atomic.Bool                 // clients have been served at some point
-	draining atomic.Pointer[report.Mode] // the mode after Serving; nil until then
-	unfit    atomic.Pointer[error]       // the reason given to Suspend
+	opts          Options
+	address       atomic.Pointer[net.Addr]    // nil while clients are not served
+	begun         atomic.Bool                 // clients have been served at some point
+	draining      atomic.Pointer[report.Mode] // the mode after Serving; nil until then
+	suspendReason atomic.Pointer[error]       // the reason given to Suspend
 
 	switching sync.Mutex  // held while the listener is closed or reopened
 	opened    chan opened // passes a reopened listener to Serve
@@ -68,8 +68,9 @@ func (s *Service) Handlers() operation.Handlers {
 	}
 }
 
-// farewell is how long a decommissioned node keeps serving, while its clients learn from other nodes that it has left.
-const farewell = 2 * time.Second
+// leaveGracePeriod is how long a decommissioned node keeps serving, while its clients learn from other nodes that it
+// has left.
+const leaveGracePeriod = 2 * time.Second
 
 // WhileMember returns a context that is cancelled shortly after this node has left the cluster. The mode is
 // Decommissioned by then.
@@ -81,7 +82,7 @@ func (s *Service) WhileMember(ctx context.Context) (context.Context, context.Can
 			func(state *meta.State) bool { return state.Node(s.opts.Self) == nil }); err == nil {
 			s.draining.Store(new(report.Decommissioned))
 			s.opts.Log.Info("this node has left the cluster; stop it and remove its data")
-			pause.For(ctx, farewell)
+			pause.For(ctx, leaveGracePeriod)
 		}
 	}()
 	return ctx, cancel
@@ -89,7 +90,7 @@ func (s *Service) WhileMember(ctx context.Context) (context.Context, context.Can
 
 // Suspended returns the reason last given to Suspend, or nil.
 func (s *Service) Suspended() error {
-	if reason := s.unfit.Load(); reason != nil {
+	if reason := s.suspendReason.Load(); reason != nil {
 		return *reason
 	}
 	return nil
@@ -171,14 +172,14 @@ func (s *Service) switchNative(ctx context.Context, r report.Switch) (report.Ser
 // Suspend stops serving clients, and shows the reason in ctl status. A nil reason resumes serving, unless an operator
 // has disabled the native transport meanwhile. It is idempotent.
 func (s *Service) Suspend(ctx context.Context, reason error) {
-	if reason == nil && s.unfit.Load() == nil {
+	if reason == nil && s.suspendReason.Load() == nil {
 		return
 	}
 	s.switching.Lock()
 	defer s.switching.Unlock()
 	defer s.opts.Troubled()
 	if reason != nil {
-		s.unfit.Store(&reason)
+		s.suspendReason.Store(&reason)
 		if !s.suspended && s.Address() != "" {
 			s.opts.Log.Error("suspending the native transport", "reason", reason)
 			s.suspended = true
@@ -193,7 +194,7 @@ func (s *Service) Suspend(ctx context.Context, reason error) {
 		}
 	}
 	s.suspended = false
-	s.unfit.Store(nil)
+	s.suspendReason.Store(nil)
 }
 
 func (s *Service) switchNativeLocked(ctx context.Context, r report.Switch) (report.Service, error) {
@@ -260,7 +261,8 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 	s.switching.Lock()
 	defer s.switching.Unlock()
 	switch s.Mode() {
-	case report.Starting: // startup would open the listener right afterwards
+	case report.Starting:
+		// A node that is starting cannot be drained, because the startup would open the listener right afterwards.
 		return report.Empty{}, errNotServing()
 	case report.Drained:
 		return report.Empty{}, nil
@@ -278,8 +280,8 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 	return report.Empty{}, nil
 }
 
-// goodbye delays the shutdown, so that the response to stopdaemon can be sent.
-const goodbye = 100 * time.Millisecond
+// exitDelay delays the shutdown, so that the response to stopdaemon can be sent.
+const exitDelay = 100 * time.Millisecond
 
 // Halt stops serving clients and peers, and sets the mode to Stopped. It does nothing and returns false unless the mode
 // was Serving.
@@ -304,6 +306,6 @@ func errNotServing() error {
 // stopDaemon shuts the node down as SIGTERM would.
 func (s *Service) stopDaemon(context.Context, report.Empty) (report.Empty, error) {
 	s.opts.Log.Info("shutting down at an operator's request")
-	time.AfterFunc(goodbye, s.opts.Exit)
+	time.AfterFunc(exitDelay, s.opts.Exit)
 	return report.Empty{}, nil
 }

@@ -20,8 +20,8 @@ const (
 	// simulations deterministic.
 	interval    = 1013 * time.Millisecond
 	callTimeout = 907 * time.Millisecond
-	// fanout is how many peers are notified per interval. One is enough to detect a rollback, because
-	// a starting node asks all members.
+	// fanout is how many peers are notified of a checkpoint per interval. A single peer that remembers it is enough to
+	// detect a rollback, because a starting node contacts all members.
 	fanout = 3
 	// forgetAfter is how long to keep the mark of a host that is not a member. Such a host may be about to join.
 	forgetAfter = 10 * time.Minute

@@ -9,7 +9,9 @@ import (
 	"helenus/internal/field"
 )
 
-// mark is a point in the life of a node's data directories. The zero mark precedes all others.
+// mark identifies a state of a node's data directories: which process was running on them, and how far it had got.
+// Peers remember a node's latest mark, and so can tell when the node comes back with older data. The zero mark precedes
+// all others.
 type mark struct {
 	generation uint64 // incremented each time a process starts on the directories
 	id         uint64 // random: tells apart processes that started from copies of the same directories
@@ -38,9 +40,12 @@ func (h history) last() mark {
 	return h[len(h)-1]
 }
 
-// includes reports whether directories with this history contain all the data that they had at mark m. It returns true
-// for a mark that is older than the first remembered generation. It also returns true for the first mark of a
-// generation that history.next has dropped.
+// includes reports whether directories with this history contain all the data that the node had at mark m. If not, they
+// were rolled back or cloned before m.
+//
+// It also returns true in two cases that the history cannot decide. One is a mark from before the first remembered
+// generation. The other is the first mark of a generation that history.next has dropped, because that generation wrote
+// no checkpoint.
 func (h history) includes(m mark) bool {
 	if len(h) == 0 || m.generation < h[0].generation {
 		return true
@@ -53,8 +58,8 @@ func (h history) includes(m mark) bool {
 	})
 }
 
-// firstMark returns the mark at the start of a generation. It counts as a checkpoint, so it is announced to every peer.
-// The peers then close their connections to older processes of this node.
+// firstMark returns the mark at the start of a generation. Its checkpoint is 1 and not 0, so that it is announced to
+// every peer like any new checkpoint. The peers then close their connections to older processes of this node.
 func firstMark(generation, id uint64) mark {
 	return mark{generation: generation, id: id, checkpoint: 1}
 }
@@ -62,9 +67,9 @@ func firstMark(generation, id uint64) mark {
 // advanced reports whether the process wrote a checkpoint after its start. A process that reaches no peer writes none.
 func (m mark) advanced() bool { return m.checkpoint > 1 }
 
-// next returns the history with one more generation. If the history is full, it drops the oldest generation. The
-// exception is a long run of generations without checkpoints, where it drops the newest. Otherwise a restored node that
-// keeps restarting without a network would forget the generation that reveals the rollback.
+// next returns the history with one more generation. To make space in a full history, it normally drops the oldest
+// generation. But if the latest emptyRunMax generations wrote no checkpoint, it drops the newest one instead. Otherwise
+// a restored node that keeps restarting without a network would push out the old generation that reveals the rollback.
 func (h history) next(id uint64) history {
 	kept := h[max(0, len(h)-historyMax+1):]
 	if len(h) >= emptyRunMax && !slices.ContainsFunc(h[len(h)-emptyRunMax:], mark.advanced) {
@@ -73,7 +78,8 @@ func (h history) next(id uint64) history {
 	return append(slices.Clone(kept), firstMark(h.last().generation+1, id))
 }
 
-// resetHistory returns a history that includes every mark up to a generation.
+// resetHistory returns a new history that starts above the given generation. Because includes accepts all marks from
+// before a history's first generation, peers accept this history whatever they remember up to that generation.
 func resetHistory(above, id uint64) history {
 	return history{firstMark((above/resetStep+1)*resetStep, id)}
 }

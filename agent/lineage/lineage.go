@@ -36,8 +36,8 @@ type Options struct {
 	Self helenus.HostID
 	// Member reports whether a host belongs to this node's cluster.
 	Member func(helenus.HostID) bool
-	// AcceptStale is the setting accept_stale_data. It has an effect only if it is the code in the
-	// error of this node's last start.
+	// AcceptStale is the setting accept_stale_data, with which an operator starts a node on stale data anyway. It takes
+	// effect only if it equals the confirmation code in the error of this node's last start.
 	AcceptStale string
 	Rand        func(b []byte)
 	Log         *slog.Logger
@@ -54,14 +54,14 @@ type Lineage struct {
 	changes uint64     // guarded by saving: the value of Node.Changes at the last checkpoint
 
 	mu sync.Mutex // guards what follows; never held during I/O
-	// own is this node's history. It is always durable, because announcing a mark that a crash could lose would get a
-	// healthy node fenced.
+	// own is this node's history. It is updated only after the new history is on disk. If this node announced a mark
+	// and then lost it in a crash, its peers would take it for a rolled-back node.
 	own     history
 	begun   bool           // the last generation in own is this process
 	newest  uint64         // highest generation of this node that a peer has reported
 	staleBy helenus.HostID // the peer that proved this node stale; zero: none has
 	peers   map[helenus.HostID]*peer
-	dirty   bool // the file lacks changes of peers or staleBy
+	dirty   bool // peers or staleBy have changed since the file was written
 }
 
 // peer is what this node knows of another.
@@ -133,8 +133,8 @@ func (l *Lineage) Err() error {
 		l.opts.Self, l.codeLocked())
 }
 
-// Claim implements wire.Fence. A claim consists of the receiver's last mark as this node remembers it, followed by this
-// node's own history. The history is empty before Begin.
+// Claim implements wire.Fence. It returns what this node sends in a handshake: the last mark that it remembers of the
+// receiver, followed by its own history. The history is empty before Begin.
 func (l *Lineage) Claim(to helenus.HostID) []byte {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -182,8 +182,9 @@ func (l *Lineage) acceptLocked(from helenus.HostID, theirs history) bool {
 	case p == nil:
 		l.peers[from], l.dirty = &peer{mark: last, since: time.Now()}, true
 	case p.mark.sameProcess(last):
-		// A lower checkpoint may just come from a slow handshake. The peer can tell whether it is stale from the mark
-		// that this node sends it.
+		// This is the process that this node already knows. Accept it even if its checkpoint is lower, because the
+		// handshake may just have been slow. If the process really was rolled back, it finds out from the mark in this
+		// node's own claim.
 		l.advanceLocked(p, last)
 	case theirs.includes(p.mark):
 		p.mark, p.notified, l.dirty = last, 0, true

@@ -29,13 +29,16 @@ func hasLeftovers(s *meta.State, id helenus.HostID) bool {
 	return slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == id })
 }
 
-// Clean deletes the data that this node does not replicate. The function which selects the tables to clean; nil selects
-// all tables. done, if not nil, is called after each table. Afterwards Clean clears this node's leftovers in the
-// metadata. It skips that step if leftovers were recorded and only selected tables were cleaned.
+// Clean deletes the data that this node stores but no longer replicates. The argument which selects the tables to
+// clean, and nil selects all. done, if not nil, is called after each table.
+//
+// The metadata lists the nodes that still have such leftover data, and Clean removes this node from that list
+// afterwards. If the node was already listed and only some tables were cleaned, it stays listed.
 func (m *Mover) Clean(
 	ctx context.Context, which func(*schema.Table) bool, done func(*schema.Table, store.CleanupResult),
 ) error {
-	if err := m.copying.LockContext(ctx); err != nil { // a canceled copy may still be ingesting
+	// Take the lock, because a copy that was canceled may still be adding SSTables to the store.
+	if err := m.copying.LockContext(ctx); err != nil {
 		return err
 	}
 	defer m.copying.Unlock()

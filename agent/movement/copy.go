@@ -33,7 +33,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	}
 	defer m.copying.Unlock()
 	began := s.Movement.CopyEpoch()
-	ctx, cancel := m.during(ctx, func(s *meta.State) bool {
+	ctx, cancel := m.contextWhile(ctx, func(s *meta.State) bool {
 		return s.Movement != nil && s.Movement.CopyEpoch() == began
 	})
 	defer cancel()
@@ -99,14 +99,14 @@ func (m *Mover) remaining(c *cursor, began meta.Epoch, units []unit) []unit {
 
 // copyParams holds the parameters shared by all transfers of one movement or rebuild.
 type copyParams struct {
-	epoch     meta.Epoch // sources must have applied it (rule 9)
+	epoch     meta.Epoch // sources must have applied this epoch before they send (rule 9)
 	operation stream.Operation
-	lost      nodeSet // dead replicas that the copy may do without, or nil
+	lost      nodeSet // the dead replicas that an operator has declared lost; may be nil
 	cursor    *cursor // records progress, or nil
 	// corrupt holds the sources that have a corrupt SSTable. They are used only if no others suffice.
 	corrupt map[origin]bool
-	// report is called with the first failure of a round as soon as it happens, because a round may take hours. It is
-	// called with nil when data arrives in a round that has had no failure.
+	// report publishes why the copy is stuck. It is called with the first failure of a round as soon as that happens,
+	// because a round may take hours. It is called with nil when data arrives in a round that has had no failure.
 	report func(error)
 }
 
@@ -137,7 +137,7 @@ func (m *Mover) units(s *meta.State) (out []unit) {
 	return out
 }
 
-// batch is one transfer: all ranges of one table from one source.
+// batch is one transfer. It has all the ranges of one table that come from one source.
 type batch struct {
 	table  *schema.Table
 	from   *ring.Node
@@ -224,7 +224,7 @@ func (n *roundStatus) received() {
 	}
 }
 
-func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, came func()) error {
+func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress func()) error {
 	c := stream.Copy{
 		From:      wire.Target{ID: b.from.HostID, Addr: b.from.Endpoint},
 		Epoch:     o.epoch,
@@ -239,7 +239,7 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, came func()) 
 	}, func(n int64) {
 		done += n
 		m.progress.done.Add(n)
-		came()
+		onProgress()
 	})
 	if err != nil { // a failed transfer keeps no data
 		m.progress.done.Add(-done)
@@ -254,7 +254,8 @@ func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(in
 	if gone() {
 		return nil
 	}
-	// Fetch the Paxos state first: a proposal that it shows as committed must be in the SSTables that follow.
+	// Fetch the Paxos state before the SSTables. Every round that the state shows as applied is then included in the
+	// SSTables.
 	err := m.opts.Paxos.Fetch(ctx, c.From, c.Epoch, c.Table.ID, c.Ranges)
 	if err == nil {
 		err = m.opts.Streams.Fetch(ctx, c, total, done)
@@ -276,7 +277,7 @@ func (m *Mover) Fetch(
 	if t == nil || n == nil {
 		return helenus.Invalid("cannot stream: the table or the source node no longer exists")
 	}
-	ctx, cancel := m.during(ctx, keep)
+	ctx, cancel := m.contextWhile(ctx, keep)
 	defer cancel()
 	return m.transfer(ctx, stream.Copy{
 		From:      wire.Target{ID: from, Addr: n.Broadcast},
@@ -324,8 +325,9 @@ func (m *Mover) plan(o copyParams, units []unit) (batches []*batch, failed map[i
 }
 
 // sources chooses the nodes to copy a range from (rule 8). It prefers the replica that hands the range over to this
-// node. If that replica is down, it chooses enough other replicas to intersect every quorum. If too few replicas are
-// up, it returns all live ones, provided that the dead ones are in lost. lost may be nil.
+// node. If that replica is down, it chooses so many other replicas that every quorum includes one of them, and so every
+// acknowledged write is copied. If too few replicas are up for that, it fails, unless all the dead ones are in lost. In
+// that case it returns all live replicas. lost may be nil.
 func (m *Mover) sources(c *ring.RangeFetch, lost nodeSet) (out []*ring.Node, err error) {
 	return sourcesAmong(c, lost, m.opts.Alive)
 }
@@ -364,8 +366,8 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 	if c.Handover == nil {
 		return nil, err
 	}
-	// If nothing moves in a datacenter, replicas in other datacenters may stand in for its dead ones. Add such replicas
-	// until the range is covered.
+	// The preferred groups have too few live replicas. If nothing moves in a datacenter, replicas in other datacenters
+	// may replace its dead ones as sources. Add such replicas until every acknowledged write is on one of the sources.
 	for _, n := range c.Handover.From {
 		if gives(n.HostID) && !chosen(n) && !c.Handover.CoveredBy(chosen) {
 			out = append(out, n)

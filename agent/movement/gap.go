@@ -11,8 +11,8 @@ import (
 	"helenus/internal/token"
 )
 
-// Gap is a range that blocks a movement because too many of its replicas are missing. The same
-// computation decides whether a movement may start, whether a phase may end, which nodes it is
+// Gap is a range that blocks a movement, because so many of its replicas are missing that acknowledged writes could be
+// lost. Gaps answer four questions: whether a movement may start, whether a phase may end, which nodes the movement is
 // waiting for, and which ranges a forced command puts at risk.
 type Gap struct {
 	Keyspace string
@@ -36,8 +36,9 @@ func (set nodeSet) missing(nodes []*ring.Node) []*ring.Node {
 	return slices.DeleteFunc(slices.Clone(nodes), set.has)
 }
 
-// gaps lists the ranges that keep the current movement from ending in its present direction. A replica that hands a
-// range over counts if it is in confirmed. A replica that takes a range over counts if it is in alive.
+// gaps lists the ranges that keep the current movement from ending in its present direction: forward, or backward after
+// an abort. A replica that gives up a range is missing unless it is in confirmed. A replica that takes over a range is
+// missing unless it is in alive.
 //
 // System keyspaces are ignored: some have a single replica, and all their data can be recreated. Keyspaces without
 // tables are ignored too, because requests for a table that is created later carry a later epoch.
@@ -77,19 +78,21 @@ func gapsBetween(from, to *ring.Placement, confirmed, alive nodeSet) (out []Gap)
 	return out
 }
 
-// dropsLastCopy reports whether a live node that gives up the range may have the last copy of a write.
+// dropsLastCopy reports whether the handover could lose a write that now exists only on a live node that is giving up
+// the range.
 func dropsLastCopy(h *ring.Handover, alive nodeSet) bool {
 	return slices.ContainsFunc(h.Leaving(), alive.has) && !h.KeptBy(alive.has)
 }
 
-// openGaps returns the gaps whose risk no operator has accepted.
+// openGaps is like gaps, but leaves out the gaps in which an operator has declared all missing nodes lost, and so has
+// accepted the risk.
 func openGaps(s *meta.State, confirmed, alive nodeSet) []Gap {
 	lost := lostIn(s, alive)
 	return slices.DeleteFunc(gaps(s, confirmed, alive), func(g Gap) bool { return len(lost.missing(g.Missing)) == 0 })
 }
 
-// lostIn returns the nodes that the movement in progress may do without. A node that was declared lost
-// and has come back counts like any other.
+// lostIn returns the nodes that the current movement may do without, because an operator has declared them lost. A node
+// that has come back since is not included.
 func lostIn(s *meta.State, alive nodeSet) nodeSet {
 	if s.Movement == nil {
 		return noNodes
@@ -113,7 +116,8 @@ func missingIn(s *meta.State, gaps []Gap) (out []helenus.HostID) {
 	return out
 }
 
-// errGaps refuses a change that could not finish. remedy is the command that accepts the loss.
+// errGaps returns the error that rejects a change because of gaps. remedy is the command with which the operator can
+// accept the loss.
 func errGaps(s *meta.State, gaps []Gap, remedy string) error {
 	g := gaps[0]
 	more := ""

@@ -17,8 +17,9 @@ const (
 	// settleTime is how long the set of joining nodes must be unchanged before their movement begins. One movement for
 	// all of them is cheaper than one for each.
 	settleTime = 3 * time.Second
-	// stragglerTime is how long a phase keeps waiting for live nodes after enough others have confirmed it. Writes at
-	// ALL with reads at ONE depend on every replica's confirmation.
+	// stragglerTime is how long a phase keeps waiting for the remaining live nodes after enough nodes have confirmed
+	// it. That is enough for quorum requests, but clients that write at ALL and read at ONE are safe only if every
+	// replica has confirmed.
 	stragglerTime  = 10 * time.Second
 	confirmTimeout = 5 * time.Second
 )
@@ -28,7 +29,7 @@ type leaderState struct {
 	// nodes is the set of nodes that have confirmed epoch.
 	epoch  meta.Epoch
 	nodes  map[helenus.HostID]bool
-	enough time.Time // when enough nodes had confirmed, or zero
+	enough time.Time // when the confirmations first sufficed to end the phase; zero until then
 	// waiting lists the nodes that want to join.
 	waiting []helenus.HostID
 	settled time.Time // when waiting last changed
@@ -45,13 +46,14 @@ func (m *Mover) leaderStep(ctx context.Context, s *meta.State) error {
 	case s.Movement.Phase != meta.Copying:
 		m.finish(ctx, s)
 	default:
-		m.skipBystanders(ctx, s)
+		m.skipDeadSystemReceivers(ctx, s)
 	}
 	return nil
 }
 
-// skipBystanders lets the copying phase end without dead nodes that would only receive system keyspaces.
-func (m *Mover) skipBystanders(ctx context.Context, s *meta.State) {
+// skipDeadSystemReceivers reports the copy as finished on behalf of dead nodes that would receive only system
+// keyspaces. That data can be recreated, so such nodes should not hold up the movement.
+func (m *Mover) skipDeadSystemReceivers(ctx context.Context, s *meta.State) {
 	dead := slices.DeleteFunc(slices.Clone(s.Movement.Waits), m.opts.Alive)
 	essential := s.EssentialReceivers(dead)
 	for _, id := range dead {
@@ -162,7 +164,8 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 	if err == nil {
 		_, err = m.opts.Commit(ctx, meta.BeginReplication{})
 	} else {
-		defer pause.For(ctx, retryAfter) // rate-limit the check, which queries other nodes
+		// Pause before the next attempt, because the check queries other nodes.
+		defer pause.For(ctx, retryAfter)
 	}
 	reason := ""
 	if err != nil {
@@ -174,8 +177,8 @@ func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
 	m.leader.blocked = reason
 }
 
-// finish ends a movement once enough nodes have confirmed the switch of reads. Enough means that the remaining nodes
-// cannot form a quorum (rule 11).
+// finish ends a movement after reads have switched to their final replicas. It waits until so many nodes have confirmed
+// the switch that the others cannot form a quorum of the old replicas (rule 11).
 func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	c := &m.leader
 	if c.epoch != s.ReadersEpoch {

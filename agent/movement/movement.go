@@ -180,8 +180,8 @@ func isIdle(s *meta.State) bool {
 	return s.Movement == nil && len(s.Altered) == 0 && len(s.Leftovers) == 0 && !slices.ContainsFunc(s.Nodes, joins)
 }
 
-// during returns a context that is canceled once keep returns false for the newest metadata.
-func (m *Mover) during(ctx context.Context, keep func(*meta.State) bool) (context.Context, context.CancelFunc) {
+// contextWhile returns a context that is canceled once keep returns false for the newest metadata.
+func (m *Mover) contextWhile(ctx context.Context, keep func(*meta.State) bool) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
@@ -190,8 +190,9 @@ func (m *Mover) during(ctx context.Context, keep func(*meta.State) bool) (contex
 	return ctx, cancel
 }
 
-// commit retries a change until it is committed or ctx is canceled, and reports whether it was committed. An obsolete
-// change fails on every attempt, so ctx must come from during.
+// commit retries a change until it is committed or ctx is canceled, and reports whether it was committed. A change for
+// a movement that has ended fails on every attempt. To keep the loop from running forever, ctx must come from
+// contextWhile and end with the movement.
 func (m *Mover) commit(ctx context.Context, c meta.Change) bool {
 	for ctx.Err() == nil {
 		_, err := m.opts.Commit(ctx, c)

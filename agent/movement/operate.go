@@ -20,10 +20,11 @@ var ErrAborted = errors.New("movement: aborted; the ring is unchanged")
 // replicas. Leave never loses writes; for dead nodes see Remove.
 func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) error {
 	if s := m.opts.States.State(); s.Movement == nil && s.Node(host) != nil && s.Node(host).State == ring.Joining {
-		_, err := m.opts.Commit(ctx, meta.Withdraw{Host: host}) // it has no data yet
+		// A node that is still waiting to join has no data, so no movement is needed.
+		_, err := m.opts.Commit(ctx, meta.Withdraw{Host: host})
 		return err
 	}
-	return m.carryOut(ctx, meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force},
+	return m.runMovement(ctx, meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force},
 		func(s *meta.State) bool { return s.Node(host) == nil })
 }
 
@@ -47,7 +48,7 @@ func (m *Mover) Joined(ctx context.Context, failFast bool) error {
 
 // Move gives members new tokens and waits until their data has moved.
 func (m *Mover) Move(ctx context.Context, to []meta.Relocation) error {
-	return m.carryOut(ctx, meta.BeginMovement{Moving: to}, func(s *meta.State) bool {
+	return m.runMovement(ctx, meta.BeginMovement{Moving: to}, func(s *meta.State) bool {
 		for _, r := range to {
 			tokens := slices.Clone(r.Tokens)
 			slices.SortFunc(tokens, token.Token.Compare)
@@ -59,8 +60,9 @@ func (m *Mover) Move(ctx context.Context, to []meta.Relocation) error {
 	})
 }
 
-// Ready checks a topology change without committing it. It returns the state in which the movement would have begun, or
-// why it would be rejected. It first waits for the previous movement's confirmations and cleanup to finish.
+// Ready checks a topology change without committing it. It returns the State that committing the change would produce,
+// or the reason why the change would be rejected. If the previous movement is about to end or is being cleaned up
+// after, Ready waits for that first.
 func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, error) {
 	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c) })
 }
@@ -96,9 +98,9 @@ func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Alive(n.HostID) })
 }
 
-// carryOut begins a movement and waits for it to end. done distinguishes success from an abort. Canceling ctx stops
-// only the wait.
-func (m *Mover) carryOut(ctx context.Context, c meta.BeginMovement, done func(*meta.State) bool) error {
+// runMovement begins a movement and waits for it to end. It then calls done with the resulting State, and returns
+// ErrAborted if done reports that the change did not take effect. Canceling ctx stops only the wait, not the movement.
+func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func(*meta.State) bool) error {
 	if _, err := m.Ready(ctx, c); err != nil {
 		return err
 	}
@@ -117,8 +119,8 @@ func (m *Mover) carryOut(ctx context.Context, c meta.BeginMovement, done func(*m
 	})
 }
 
-// awaitEnd waits until the metadata has reached the epoch decided and the predicate runs returns false. It then returns
-// the result of calling outcome with that state.
+// awaitEnd waits for a State whose epoch is at least decided, and for which runs reports that the movement is over. It
+// returns the result of calling outcome with that State.
 func (m *Mover) awaitEnd(
 	ctx context.Context, decided meta.Epoch, runs func(*meta.State) bool, outcome func(*meta.State) error,
 ) error {
@@ -183,8 +185,8 @@ func (m *Mover) Blocked(ctx context.Context, s *meta.State) error {
 	return m.opts.CheckSpace(ctx, next)
 }
 
-// possible returns the state in which a change has begun. It rejects a movement that could not finish with the nodes
-// that are up now.
+// possible applies a change to s without committing it, and returns the resulting State. It rejects a change whose
+// movement could not finish with the nodes that are up now.
 func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	next, err := m.begin(s, c)
 	if err != nil || next.Movement == s.Movement {
@@ -248,7 +250,8 @@ func (m *Mover) mayAbort(s *meta.State) error {
 	if s.Movement.Phase == meta.Returning || len(salvages(s, true, m.opts.Alive)) == 0 {
 		return nil
 	}
-	// The returning phase waits for the dead nodes, unless a forced command has declared them lost.
+	// After reads have switched, an abort goes through the returning phase, which waits for the dead replicas and so
+	// loses nothing. That does not hold if a forced command has declared them lost.
 	if s.Movement.Phase == meta.Switched && len(s.Movement.Lost) == 0 && abortIsWorse(s, m.opts.Alive) <= 0 {
 		return nil
 	}

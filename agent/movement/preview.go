@@ -8,8 +8,8 @@ import (
 	"helenus/internal/ring"
 )
 
-// Preview returns the state in which a topology change would have begun after s, or why it would be rejected. It
-// changes nothing.
+// Preview returns the State that committing a topology change on top of s would produce, or the reason why the change
+// would be rejected. It changes nothing.
 func (m *Mover) Preview(s *meta.State, c meta.BeginMovement) (*meta.State, error) {
 	return m.possible(s, c)
 }
@@ -20,8 +20,8 @@ func (m *Mover) PreviewReplication(s *meta.State, c meta.ChangeReplicas) (*meta.
 	return m.possible(s, c)
 }
 
-// PreviewHost returns the host ID of the n-th hypothetical node in a preview. Real IDs do not start with that many
-// zeros.
+// PreviewHost returns the host ID for the n-th hypothetical node in a preview. It cannot collide with a real ID, which
+// is random and never starts with that many zeros.
 func PreviewHost(n uint16) helenus.HostID {
 	return helenus.HostID{13: 1, 14: byte(n >> 8), 15: byte(n)}
 }

@@ -30,21 +30,21 @@ type Rebuild struct {
 const (
 	// blockedTime is how long a rebuild waits for altered keyspaces whose movement is blocked.
 	blockedTime = 30 * time.Second
-	// fruitlessMax is the number of consecutive rounds without progress after which a rebuild fails.
-	fruitlessMax = 5
+	// stalledRoundsMax is the number of consecutive rounds without progress after which a rebuild fails.
+	stalledRoundsMax = 5
 )
 
 // Rebuild copies this node's data again from other replicas. It first waits for pending replication changes, and skips
 // the keyspaces that these changes have just streamed to this node. If the replicas change during the rebuild, it
 // starts over, because data in flight could come from a node that is no longer a replica and resurrect deleted rows.
 func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
-	came, err := m.settle(ctx)
+	streamed, err := m.settle(ctx)
 	if err == nil {
-		err = m.missed(r, came)
+		err = m.missed(r, streamed)
 	}
 	for err == nil {
 		var changed bool
-		if changed, err = m.rebuild(ctx, r, came); !changed {
+		if changed, err = m.rebuild(ctx, r, streamed); !changed {
 			return err
 		}
 		m.opts.Log.Info("replicas changed, restarting rebuild")
@@ -53,7 +53,7 @@ func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 }
 
 // rebuild makes one attempt. changed reports that the replicas changed before it finished.
-func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (changed bool, err error) {
+func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool) (changed bool, err error) {
 	for m.opts.States.State().Movement != nil {
 		if !pause.For(ctx, retryAfter) {
 			return false, ctx.Err()
@@ -64,16 +64,16 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (c
 	}
 	defer m.copying.Unlock()
 	s := m.opts.States.State()
-	units, err := m.rebuildUnits(s, r, came)
+	units, err := m.rebuildUnits(s, r, streamed)
 	if err != nil {
 		return false, err
 	}
 	asked := ctx
-	ctx, cancel := m.during(ctx, func(now *meta.State) bool { return now.WritersEpoch == s.WritersEpoch })
+	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool { return now.WritersEpoch == s.WritersEpoch })
 	defer cancel()
 	m.progress.begin()
 	defer m.progress.end()
-	// the job reports errors
+	// No report function is needed, because the rebuild's job reports its errors.
 	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {}}
 	if r.Job != "" {
 		o.cursor = &cursor{fs: m.opts.FS, name: m.opts.Cursor + "-again", job: r.Job}
@@ -87,7 +87,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (c
 		if units = left; len(units) == 0 {
 			break
 		}
-		if ctx.Err() == nil && fruitless == fruitlessMax {
+		if ctx.Err() == nil && fruitless == stalledRoundsMax {
 			return false, err
 		}
 		if !pause.For(ctx, retryAfter) {
@@ -97,11 +97,12 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, came map[string]bool) (c
 	return false, nil
 }
 
-// missed returns an error if the rebuild waited for a keyspace whose replication change was then aborted.
-func (m *Mover) missed(r Rebuild, came map[string]bool) error {
+// missed returns an error if the rebuild would skip a keyspace that never arrived. streamed holds the keyspaces that a
+// replication change was going to stream to this node, and that change may have been aborted.
+func (m *Mover) missed(r Rebuild, streamed map[string]bool) error {
 	s := m.opts.States.State()
 	for _, ks := range s.Schema.Sorted() {
-		if came[ks.Name] && (r.Keyspace == "" || r.Keyspace == ks.Name) && !m.holds(s, ks.Replication) {
+		if streamed[ks.Name] && (r.Keyspace == "" || r.Keyspace == ks.Name) && !m.holds(s, ks.Replication) {
 			return helenus.Invalid("keyspace %s was not copied to this node because its replication change "+
 				"was aborted; alter the keyspace again", ks.Name)
 		}
@@ -115,9 +116,10 @@ func (m *Mover) holds(s *meta.State, r schema.Replication) bool {
 	return err == nil && len(Owned(ring.NewPlacement(strategy, s.Topology), m.opts.Self)) > 0
 }
 
-// settle waits until the data of all altered keyspaces has moved, and returns the keyspaces that are new to this node.
-func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
-	came = map[string]bool{}
+// settle waits until the data of all keyspaces with altered replication has moved. It returns the keyspaces that those
+// changes bring to this node for the first time, which a rebuild need not copy again.
+func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error) {
+	streamed = map[string]bool{}
 	began := time.Now()
 	for seen := (*meta.State)(nil); ; {
 		changed, s := m.opts.States.Changed(), m.opts.States.State()
@@ -127,14 +129,14 @@ func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
 			began = time.Now()
 		}
 		if len(waiting) == 0 {
-			return came, nil
+			return streamed, nil
 		}
 		if s != seen {
 			seen = s
-			m.noteComing(s, came)
+			m.noteNewKeyspaces(s, streamed)
 		}
 		if err := m.Blocked(ctx, s); err != nil && s.Movement == nil && time.Since(began) > blockedTime {
-			return came, err
+			return streamed, err
 		}
 		wait := time.NewTimer(pollInterval)
 		select {
@@ -143,18 +145,19 @@ func (m *Mover) settle(ctx context.Context) (came map[string]bool, err error) {
 		case <-ctx.Done():
 		}
 		if wait.Stop(); ctx.Err() != nil {
-			return came, ctx.Err()
+			return streamed, ctx.Err()
 		}
 	}
 }
 
-// noteComing adds to came the keyspaces that a replication change will bring to this node for the first time.
-func (m *Mover) noteComing(s *meta.State, came map[string]bool) {
+// noteNewKeyspaces adds to streamed the keyspaces that a replication change will bring to this node for the first time.
+func (m *Mover) noteNewKeyspaces(s *meta.State, streamed map[string]bool) {
 	before := map[string]schema.Replication{}
 	for _, k := range s.Altered {
 		before[k.Keyspace] = k.Replication
 	}
-	// until the movement ends, the data is placed by Movement.Before, even if the keyspace was altered again
+	// A keyspace may have been altered again while its data is moving. Until the movement ends, Movement.Before says
+	// where the data is, so it takes precedence.
 	if s.Movement != nil {
 		for _, k := range s.Movement.Before {
 			before[k.Keyspace] = k.Replication
@@ -162,17 +165,18 @@ func (m *Mover) noteComing(s *meta.State, came map[string]bool) {
 	}
 	for name, was := range before {
 		if ks := s.Schema.Keyspaces[name]; ks != nil && !m.holds(s, was) && m.holds(s, ks.Replication) {
-			came[name] = true
+			streamed[name] = true
 		}
 	}
 }
 
 // rebuildUnits lists what a rebuild copies.
-func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, came map[string]bool) (out []unit, err error) {
+func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, streamed map[string]bool) (out []unit, err error) {
 	var without []string // keyspaces without a source
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
-		if _, local := p.Strategy.(ring.Local); local || came[ks.Name] || r.Keyspace != "" && r.Keyspace != ks.Name {
+		if _, local := p.Strategy.(ring.Local); local || streamed[ks.Name] ||
+			r.Keyspace != "" && r.Keyspace != ks.Name {
 			continue
 		}
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
@@ -204,7 +208,7 @@ func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, came map[string]bool) (ou
 		r.Notify(fmt.Sprintf("Not rebuilt, because no other replica is an allowed source: %s.",
 			strings.Join(without, ", ")))
 	}
-	if len(without) > 0 && len(came) == 0 && !slices.ContainsFunc(out, func(u unit) bool {
+	if len(without) > 0 && len(streamed) == 0 && !slices.ContainsFunc(out, func(u unit) bool {
 		return !meta.IsSystemKeyspace(u.table.Keyspace)
 	}) {
 		return nil, helenus.Invalid("nothing can be rebuilt: no other replica of %s is an allowed source. "+

@@ -45,7 +45,7 @@ type RemovalPlan struct {
 	Aborts, Finishes, Restarts bool
 	// AtRisk are the ranges in which acknowledged writes may be lost. A range may be listed twice.
 	AtRisk []Gap
-	// Begun is the State in which the removal's own movement has begun; nil if it needs none.
+	// Begun is the State just after the removal's own movement has begun. It is nil if the removal needs no movement.
 	Begun *meta.State
 
 	step meta.Change // the change to commit now; nil if the current movement continues by itself
@@ -80,8 +80,8 @@ func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) 
 		"it as down: stop %s, or wait until ctl status shows it as up", addressList(s, running)), err)
 }
 
-// planRemoval checks the whole removal before its first step, so that no movement is aborted for a
-// command that is refused afterwards. Only nodes in wasDown may be declared lost.
+// planRemoval plans and checks the whole removal before its first step. Otherwise it might abort the current movement,
+// and only then find that the removal must be refused. Only nodes in wasDown may be declared lost.
 func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPlan, error) {
 	p, rest := &RemovalPlan{}, s
 	usable := func(id helenus.HostID) bool { return m.opts.Alive(id) || !wasDown(id) }
@@ -145,16 +145,19 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, loseWrites bool
 	if len(open) > 0 && p.step == nil {
 		p.step = meta.AcceptLoss{Movement: began, Hosts: missingIn(s, open)}
 	}
-	// Nodes that were declared lost earlier and are back may fail again without blocking the movement.
+	// The nodes that were declared lost earlier may be up now, but the movement will not wait for them if they fail
+	// again. Report the ranges that depend on them as at risk too.
 	counts := func(id helenus.HostID) bool { return usable(id) && !slices.Contains(s.Movement.Lost, id) }
 	p.AtRisk = append(open, gaps(s, counts, counts)...)
 	return s.AfterMovement(), nil
 }
 
-// planRestart handles the case in which ending the movement would leave a range without a live replica, although a live
-// node that gives up the range may have the last copy of a write. It restarts the movement instead, so that the dead
-// nodes leave as part of it. rest is the State in which the movement would have ended; it is used to find out which
-// dead nodes the removal takes out.
+// planRestart handles a movement that cannot simply end: some range would have no live replica afterwards, while a live
+// node that is giving up the range may have the last copy of a write. The plan restarts the movement instead, with the
+// dead nodes leaving as part of it, so that the range is copied to a live node.
+//
+// rest is the State in which the movement would have ended. It is used only to find out which dead nodes the removal
+// takes out.
 func (m *Mover) planRestart(s, rest *meta.State, r Removal, usable nodeSet) (*RemovalPlan, error) {
 	c, err := r.Change(rest, nil)
 	if c != nil && err == nil {
@@ -221,7 +224,9 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 			}
 		}
 		select {
-		case <-changed: // this also explains a failed step: it was planned for an older State
+		case <-changed:
+			// The metadata has changed, so plan again. If the step failed, the likely reason is that it was planned for
+			// the older State.
 		case <-time.After(retryAfter):
 			if failed != nil {
 				return failed

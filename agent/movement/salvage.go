@@ -11,8 +11,9 @@ import (
 	"helenus/internal/token"
 )
 
-// salvage is a range that live nodes give up although they may have the last copy of a write. A forced command first
-// copies the range from each of these nodes to each remaining live replica.
+// salvage is a range that must be copied before a forced command ends a movement. The nodes in from are alive and are
+// giving up the range, but may have the last copy of a write because other replicas are dead. The command copies the
+// range from each of them to each node in to, the live replicas that remain.
 type salvage struct {
 	keyspace string
 	arc      token.Range
@@ -24,7 +25,9 @@ type salvage struct {
 func salvages(s *meta.State, abort bool, alive nodeSet) (out []salvage) {
 	dead := nodeSet(func(id helenus.HostID) bool { return !alive(id) })
 	for _, ks := range s.Schema.Sorted() {
-		from := s.Placement(ks.Name) // reads use the new replicas only in Switched
+		// Placement returns the replicas that serve reads. Those are the new replicas in the phase Switched, and the
+		// old ones otherwise.
+		from := s.Placement(ks.Name)
 		to := from.OtherRing()
 		if to == nil || !hasTables(ks) {
 			continue
@@ -41,9 +44,10 @@ func salvages(s *meta.State, abort bool, alive nodeSet) (out []salvage) {
 	return out
 }
 
-// abortIsWorse compares aborting a movement with finishing it. The movement must not have been aborted yet. It first
-// compares the number of ranges that would lose their last live replica, and then the number of ranges that need a
-// salvage. The result is positive if aborting is worse, and negative if it is better.
+// abortIsWorse compares aborting a movement with finishing it. The result is positive if aborting is worse, negative if
+// it is better, and zero if there is no difference. The outcome in which fewer ranges lose their last live replica is
+// better. If those numbers are equal, the one that needs fewer salvage copies is better. The movement must not have
+// been aborted yet.
 func abortIsWorse(s *meta.State, alive nodeSet) int {
 	abort, finish := salvages(s, true, alive), salvages(s, false, alive)
 	return cmp.Or(withoutReplica(abort)-withoutReplica(finish), len(abort)-len(finish))
@@ -58,7 +62,7 @@ func withoutReplica(list []salvage) (n int) {
 	return n
 }
 
-// salvage makes the copies, one for each keyspace, source and receiver.
+// salvage copies the listed ranges. It makes one transfer for each combination of table, source and receiver.
 func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) error {
 	type route struct {
 		keyspace string

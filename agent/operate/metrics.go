@@ -24,8 +24,8 @@ type pool struct {
 	completed              int64
 }
 
-// pools returns the few of Cassandra's thread pools that have a counterpart. Most work here runs in completion
-// callbacks instead.
+// pools returns those of Cassandra's thread pools that have a counterpart here. There are only a few, because most work
+// runs in completion callbacks and not in a pool.
 func (a *Admin) pools() []pool {
 	reads, clients, stored := a.opts.Replica.Stats(), a.opts.Server.Stats(), a.opts.Store.Stats()
 	return []pool{

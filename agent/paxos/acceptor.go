@@ -52,8 +52,8 @@ type Acceptor struct {
 	handovers *semaphore.Weighted // limits concurrent handovers to new replicas
 }
 
-// New returns an Acceptor. Promises are kept in memory, so after a restart all ballots up to the clock's persisted
-// bound count as promised.
+// New returns an Acceptor. Promises are kept in memory and are lost at a restart. To stay safe, the clock persists an
+// upper bound on the ballots that were promised, and a new Acceptor treats all ballots up to that bound as promised.
 func New(opts Options) *Acceptor {
 	a := &Acceptor{opts: opts, handovers: semaphore.NewWeighted(recordsCalls)}
 	a.promises.begin(opts.Clock.LastBallot())
@@ -87,8 +87,8 @@ func (a *Acceptor) Verbs() []wire.Verb {
 	}
 }
 
-// preparing is a prepare request in progress.
-type preparing struct {
+// prepareOp is a prepare request in progress.
+type prepareOp struct {
 	a       *Acceptor
 	q       *wire.Request
 	m       *PrepareRequest
@@ -97,7 +97,7 @@ type preparing struct {
 	command *row.Command
 	written *row.Command // nil: none
 	ledger  *row.Command
-	at      *partition // the locked partition; nil for a read without a ballot
+	at      *partition // the partition whose lock is held; nil for a read without a ballot
 	before  record
 	after   record
 	future  bool // some rows have timestamps above the request's horizon
@@ -106,7 +106,7 @@ type preparing struct {
 }
 
 func (a *Acceptor) prepare(q *wire.Request) {
-	s := &preparing{a: a, q: q, m: q.Message.(*PrepareRequest)}
+	s := &prepareOp{a: a, q: q, m: q.Message.(*PrepareRequest)}
 	if err := s.decode(); err != nil {
 		a.opts.Panics.Note(err, "paxos")
 		q.Fail(replica.Failed(replica.ReasonSchema, "%s", err.Error()))
@@ -117,7 +117,7 @@ func (a *Acceptor) prepare(q *wire.Request) {
 		return
 	}
 	if s.m.Ballot == (Ballot{}) {
-		s.look()
+		s.readAndRespond()
 		return
 	}
 	a.promises.enter(s.command.Table.ID, s.command.Keys[0].Bytes, func(p *partition) {
@@ -126,7 +126,7 @@ func (a *Acceptor) prepare(q *wire.Request) {
 	})
 }
 
-func (s *preparing) decode() (err error) {
+func (s *prepareOp) decode() (err error) {
 	defer assert.Recover(&err)
 	state, by := s.a.opts.States.State(), s.a.opts.Partitioner
 	find := func(id schema.TableID) *schema.Table { return state.Schema.Table(id) }
@@ -146,7 +146,7 @@ func (s *preparing) decode() (err error) {
 }
 
 // promise promises the requested ballot, unless a later one was promised.
-func (s *preparing) promise() {
+func (s *prepareOp) promise() {
 	if s.q.Expired() {
 		s.leave()
 		s.q.Drop()
@@ -156,28 +156,31 @@ func (s *preparing) promise() {
 		s.refuse(earlier)
 		return
 	}
-	s.a.opts.Clock.Pass(s.m.Ballot.Micros()) // so that following plain writes need no second attempt
-	if s.a.opts.Clock.Promise(s.m.Ballot.Micros()) && !s.mayBeAloneSoon() {
-		s.look()
+	// Advance the clock, so that plain writes that follow get a later timestamp than this round and are not rejected.
+	s.a.opts.Clock.Pass(s.m.Ballot.Micros())
+	if s.a.opts.Clock.Promise(s.m.Ballot.Micros()) && !s.mayBecomeSoleReplica() {
+		s.readAndRespond()
 		return
 	}
-	// Persist the promise, because the clock could not persist its bound or the partition may soon have a single
-	// replica.
+	// A promise normally stays in memory. This one is written to system.paxos, either because the clock could not
+	// persist its bound on ballots, or because the partition may soon have a single replica.
 	s.a.persist(s.m.Epoch, s.a.opts.Ledger.promise(s.command.Table.ID, s.command.Keys[0].Bytes, s.m.Ballot),
 		func(err error) {
 			if err != nil {
 				s.end(err)
 				return
 			}
-			go s.look() // the caller is a write completion, which must not block
+			go s.readAndRespond() // the caller is a write completion, which must not block
 		})
 }
 
-// mayBeAloneSoon reports whether the partition is moving to or from a single replica. Normally a single replica does
-// not record its rounds. It does so only if system.paxos shows that other replicas once took part. Without these
-// records, a round that only another node accepted would look like the newest round once the partition moves to that
-// node.
-func (s *preparing) mayBeAloneSoon() bool {
+// mayBecomeSoleReplica reports whether the partition is moving to or from a placement with a single replica. A promise
+// made at such a time must be written to system.paxos.
+//
+// A sole replica normally applies updates without recording its rounds. It records them only if system.paxos shows that
+// other replicas once took part, and the stored promise provides that evidence. Without the records, an old round that
+// only another node accepted would look like the newest round when the partition later moves to that node.
+func (s *prepareOp) mayBecomeSoleReplica() bool {
 	p := s.a.opts.States.State().Placement(s.command.Table.Keyspace)
 	if p == nil || p.OtherRing() == nil {
 		return false
@@ -186,23 +189,24 @@ func (s *preparing) mayBeAloneSoon() bool {
 	return min(len(p.Replicas(at)), len(p.SecondWriteSet(at))) == 1
 }
 
-func (s *preparing) refuse(earlier Ballot) {
+func (s *prepareOp) refuse(earlier Ballot) {
 	s.leave()
 	s.reply = PrepareResponse{Refused: true, Ballot: earlier}
 	s.q.Reply(&s.reply)
 }
 
-// look reads the round and the rows for the response.
-func (s *preparing) look() {
+// readAndRespond reads the partition's newest round and its rows, and sends the response.
+func (s *prepareOp) readAndRespond() {
 	s.a.opts.Replica.ReadSeveral(s.m.Epoch, s.command.Table.ID, s.command.Keys[0].Bytes, s.read, s.end)
 }
 
 // readsMax limits how often read starts over because a round was applied concurrently.
 const readsMax = 16
 
-// read reads the round and the rows as one consistent snapshot. A commit can be applied at any time without the
-// partition lock, so it rereads the record afterwards and retries if that has changed.
-func (s *preparing) read(mode store.ReadMode) error {
+// read reads the partition's row in system.paxos and its data as one consistent snapshot. Commits do not take the
+// partition lock, so one can be applied between the two reads. read therefore reads system.paxos again after the data,
+// and starts over if that row has changed.
+func (s *prepareOp) read(mode store.ReadMode) error {
 	o := &s.a.opts
 	if err := o.Ledger.read(o.Store, s.ledger, mode, &s.before); err != nil {
 		return err
@@ -228,8 +232,9 @@ func (s *preparing) read(mode store.ReadMode) error {
 		"too much contention: the partition changed during every attempt to read it")
 }
 
-// refused reports whether a round newer than the requested one has been accepted, applied, or durably promised.
-func (s *preparing) refused() bool {
+// refused reports whether the requested ballot must be refused, because an equal or later round has been accepted or
+// applied, or a later one has been promised in system.paxos. It also sets the reply's ballot.
+func (s *prepareOp) refused() bool {
 	if s.at == nil {
 		return false
 	}
@@ -242,15 +247,15 @@ func (s *preparing) refused() bool {
 	return s.reply.Refused
 }
 
-func (s *preparing) readRows(mode store.ReadMode) error {
+func (s *prepareOp) readRows(mode store.ReadMode) error {
 	s.reply.Newest, s.reply.Future, s.future = row.NoTimestamp, nil, false
 	if s.written != nil {
-		if err := s.through(s.written, mode, (*row.Newest).Drain); err != nil {
+		if err := s.readTrackingNewest(s.written, mode, (*row.Newest).Drain); err != nil {
 			return err
 		}
 	}
 	c := s.command
-	err := s.through(c, mode, func(seen *row.Newest) error {
+	err := s.readTrackingNewest(c, mode, func(seen *row.Newest) error {
 		return s.answer.Write(seen, c, row.ResponseOptions{Data: true, BytesMax: s.m.BytesMax,
 			GCBefore: s.a.opts.States.State().GCBefore(c.Table, c.Now), TombstonesMax: s.a.opts.Tombstones})
 	})
@@ -260,8 +265,9 @@ func (s *preparing) readRows(mode store.ReadMode) error {
 	return err
 }
 
-// through runs a command and records the greatest timestamp that it sees.
-func (s *preparing) through(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
+// readTrackingNewest runs a command and passes its rows to consume. It raises s.reply.Newest to the latest timestamp in
+// those rows, and sets s.future if any timestamp is beyond the horizon.
+func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
 	ps, err := s.a.opts.Store.Read(c, mode)
 	if err != nil {
 		return err
@@ -276,7 +282,7 @@ func (s *preparing) through(c *row.Command, mode store.ReadMode, consume func(*r
 }
 
 // end unlocks the partition and responds.
-func (s *preparing) end(err error) {
+func (s *prepareOp) end(err error) {
 	if err != nil {
 		s.leave()
 		s.a.opts.Panics.Note(err, "paxos")
@@ -289,7 +295,7 @@ func (s *preparing) end(err error) {
 	}
 	s.leave()
 	r, id, key := &s.before, s.command.Table.ID, s.command.Keys[0].Bytes
-	void := s.a.void(id, r)
+	void := s.a.isVoid(id, r)
 	s.reply = PrepareResponse{
 		Ballot:     r.ballot(),
 		Open:       r.open() && !void,
@@ -306,39 +312,39 @@ func (s *preparing) end(err error) {
 	s.q.Reply(&s.reply)
 }
 
-func (s *preparing) leave() {
+func (s *prepareOp) leave() {
 	if s.at != nil {
 		s.a.promises.leave(s.at)
 	}
 }
 
 func fail(q *wire.Request, err error) {
-	var told *helenus.Error
-	if errors.As(err, &told) {
-		q.Fail(told)
+	var coded *helenus.Error
+	if errors.As(err, &coded) {
+		q.Fail(coded)
 		return
 	}
 	q.Fail(replica.Failed(replica.ReasonOf(err), "%s", err.Error()))
 }
 
-// persisting is a local write with a completion callback.
-type persisting struct {
+// persistOp is a local write with a completion callback.
+type persistOp struct {
 	write replica.LocalWrite
 	done  func(err error)
 }
 
 // WriteDone implements replica.WriteOwner.
-func (k *persisting) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
+func (k *persistOp) WriteDone(w *replica.LocalWrite) { k.done(w.Err) }
 
 // persist writes a mutation durably on this node.
 func (a *Acceptor) persist(planned meta.Epoch, mutation []byte, done func(err error)) {
-	k := &persisting{done: done}
+	k := &persistOp{done: done}
 	k.write = replica.LocalWrite{Epoch: planned, Mutation: mutation, Owner: k}
 	a.opts.Replica.Write(&k.write)
 }
 
-// proposing is a proposal in progress.
-type proposing struct {
+// proposeOp is a proposal in progress.
+type proposeOp struct {
 	a      *Acceptor
 	q      *wire.Request
 	m      *Proposal
@@ -348,10 +354,11 @@ type proposing struct {
 }
 
 func (a *Acceptor) propose(q *wire.Request) {
-	s := &proposing{a: a, q: q, m: q.Message.(*Proposal)}
+	s := &proposeOp{a: a, q: q, m: q.Message.(*Proposal)}
 	a.promises.enter(s.m.Table, s.m.Key, func(p *partition) {
 		s.at = p
-		if q.Expired() { // its coordinator has already reported an unknown outcome
+		// The coordinator has timed out, and has already reported an unknown outcome to its client.
+		if q.Expired() {
 			a.promises.leave(p)
 			q.Drop()
 			return
@@ -364,13 +371,13 @@ func (a *Acceptor) propose(q *wire.Request) {
 	})
 }
 
-func (s *proposing) read(mode store.ReadMode) error {
+func (s *proposeOp) read(mode store.ReadMode) error {
 	o := &s.a.opts
 	return o.Ledger.read(o.Store, o.Ledger.command(s.m.Table, s.m.Key, o.Partitioner), mode, &s.before)
 }
 
 // accept persists the round, unless a later one was accepted or applied.
-func (s *proposing) accept(err error) {
+func (s *proposeOp) accept(err error) {
 	if err != nil {
 		s.end(err)
 		return
@@ -387,27 +394,31 @@ func (s *proposing) accept(err error) {
 	s.a.persist(s.m.Epoch, s.mutation(), s.end)
 }
 
-// aheadMax is how far a timestamp may be ahead of the clock and still force later writes to use a greater timestamp. A
-// larger difference is not ordinary clock skew, but comes from a client-supplied timestamp or a clock jump.
+// aheadMax is how far a timestamp may be ahead of the clock and still force later writes to use a greater one. A
+// timestamp that is further ahead is "in the future". Clock skew cannot explain it: it was supplied by a client or
+// dates from a clock jump, and following it would spread the wrong time to other writes.
 const aheadMax = 10 * time.Second
 
-// Horizon returns the greatest timestamp that is not in the future for a write at micros.
+// Horizon returns the latest timestamp that a write at micros treats as ordinary. Later ones are in the future, and get
+// special handling.
 func Horizon(micros int64) int64 { return micros + aheadMax.Microseconds() }
 
 // IsFollowed reports whether later plain writes must get a timestamp above newest, the timestamp of a conditional
 // write. It returns false if newest is far in the future.
 func IsFollowed(newest int64, now time.Time) bool { return newest <= now.Add(aheadMax).UnixMicro() }
 
-// note makes later plain writes of the partition newer than a proposal.
+// note records a proposal's timestamp with the replica, which then rejects plain writes to the partition that are not
+// later.
 func (a *Acceptor) note(m *Proposal) {
 	if IsFollowed(m.Newest, a.opts.Clock.Now()) {
 		a.opts.Replica.NoteConditional(m.Table, m.Key, m.Newest)
 	}
 }
 
-// mutation returns what accepting the proposal writes. A single replica applies the update at once, and records the
-// round only if the partition once had rounds with several replicas.
-func (s *proposing) mutation() []byte {
+// mutation returns the mutation that accepts the proposal. With several replicas, it records the accepted round in
+// system.paxos. A sole replica applies the update at once, and records the round only if the partition already has a
+// row in system.paxos; see mayBecomeSoleReplica.
+func (s *proposeOp) mutation() []byte {
 	l := s.a.opts.Ledger
 	switch {
 	case !s.m.Alone:
@@ -418,13 +429,13 @@ func (s *proposing) mutation() []byte {
 	return l.Commit(s.m.Table, s.m.Key, s.m.Ballot, s.m.Newest, s.m.Update)
 }
 
-func (s *proposing) refuse(later Ballot) {
+func (s *proposeOp) refuse(later Ballot) {
 	s.a.promises.leave(s.at)
 	s.reply = Vote{Ballot: later}
 	s.q.Reply(&s.reply)
 }
 
-func (s *proposing) end(err error) {
+func (s *proposeOp) end(err error) {
 	s.a.promises.leave(s.at)
 	if err != nil {
 		s.a.opts.Panics.Note(err, "paxos")

@@ -8,12 +8,12 @@ import (
 	"helenus/store/row"
 )
 
-// futureBytesMax bounds PrepareResponse.Future, and with it the tombstones that one conditional delete
-// writes for single cells.
+// futureBytesMax limits the size of PrepareResponse.Future. A conditional delete writes a separate tombstone for each
+// cell with a future timestamp, so this also limits the size of that write.
 const futureBytesMax = 8 << 20
 
 // horizon returns the greatest timestamp that does not count as in the future.
-func (s *preparing) horizon() int64 {
+func (s *prepareOp) horizon() int64 {
 	if s.m.Horizon == 0 {
 		return math.MaxInt64
 	}
@@ -22,18 +22,19 @@ func (s *preparing) horizon() int64 {
 
 // newestWith returns the maximum of the response's Newest and timestamp, which comes from the last round. It ignores a
 // timestamp beyond the horizon, which can occur after a clock correction.
-func (s *preparing) newestWith(timestamp int64) int64 {
+func (s *prepareOp) newestWith(timestamp int64) int64 {
 	if timestamp > s.horizon() {
 		return s.reply.Newest
 	}
 	return max(s.reply.Newest, timestamp)
 }
 
-// readFuture reads the rows a second time, for PrepareResponse.Future. Partitions without timestamps from
-// the future do not pay for this.
-func (s *preparing) readFuture(mode store.ReadMode) ([]byte, error) {
+// readFuture reads the rows a second time and returns the parts whose timestamps are beyond the horizon, for
+// PrepareResponse.Future. It is called only if the first read saw such a timestamp.
+func (s *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 	read := *s.command
-	// the read only tests whether any row exists; the rows that change are in s.written
+	// A command with a row limit only tests whether some row exists, so its rows are not needed here. The rows that the
+	// statement changes are selected by s.written.
 	if read.Limits.Rows > 0 {
 		read.Limits, read.Filter.Slices = row.Limits{}, nil
 	}
@@ -42,7 +43,7 @@ func (s *preparing) readFuture(mode store.ReadMode) ([]byte, error) {
 		if c == nil {
 			continue
 		}
-		err := s.through(c, mode, func(ps *row.Newest) error {
+		err := s.readTrackingNewest(c, mode, func(ps *row.Newest) error {
 			p, err := ps.Next()
 			if p == nil || err != nil {
 				return err
@@ -61,7 +62,7 @@ func (s *preparing) readFuture(mode store.ReadMode) ([]byte, error) {
 	return row.AppendMutation(nil, updates...), nil
 }
 
-// boundedFuture fails when a partition has returned about futureBytesMax.
+// boundedFuture wraps a partition, and fails the iteration once the rows add up to about futureBytesMax.
 type boundedFuture struct {
 	row.Partition
 	bytes int

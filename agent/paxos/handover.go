@@ -89,8 +89,9 @@ func (a *Acceptor) recordsVerb() wire.Verb {
 		Handle: func(q *wire.Request) { a.opts.Replica.AtEpoch(q.Message.(*Range).Epoch, q, a.records) }}
 }
 
-// records responds once no round that was planned before the request's epoch is still running. Requests beyond
-// recordsCalls wait until their deadline.
+// records serves a VerbRecords request. It first waits for the rounds that were planned before the request's epoch, so
+// that the response includes them. At most recordsCalls requests are served at once, and the others wait until their
+// deadline.
 func (a *Acceptor) records(q *wire.Request) {
 	go func() {
 		defer a.opts.Panics.Contain("paxos")
@@ -172,14 +173,15 @@ func (l *Ledger) collect(ps row.Partitions) (*Records, error) {
 func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID, ranges []token.Range,
 ) error {
-	// A movement outlasts truncations and recoveries of the metadata, which fence older epochs.
+	// A movement can last longer than its starting epoch stays usable: after a truncation or a recovery of the
+	// metadata, replicas reject older epochs. Use an epoch that is still accepted.
 	epoch = max(epoch, a.opts.Replica.LastTruncation(), a.opts.States.State().Epoch.IncarnationStart())
 	for _, whole := range ranges {
 		for _, r := range whole.Unwrap() {
 			m := &Range{Epoch: epoch, Table: table, Left: r.Left, Right: r.Right}
 			for more := true; more; more = len(m.After) > 0 {
-				question, got := *m, Records{}
-				err := a.ask(ctx, from, VerbRecords, &question, func(answer wire.Message) {
+				request, got := *m, Records{}
+				err := a.ask(ctx, from, VerbRecords, &request, func(answer wire.Message) {
 					got = Records{
 						Last:     slices.Clone(answer.(*Records).Last),
 						Mutation: slices.Clone(answer.(*Records).Mutation),
@@ -201,15 +203,15 @@ func (a *Acceptor) Fetch(
 	return nil
 }
 
-// fetching is one request of Fetch.
-type fetching struct {
+// fetchCall is one request of Fetch.
+type fetchCall struct {
 	call wire.Call
 	keep func(answer wire.Message)
 	done chan error
 }
 
 // CallDone implements wire.CallOwner.
-func (f *fetching) CallDone(c *wire.Call) {
+func (f *fetchCall) CallDone(c *wire.Call) {
 	if c.Err == nil {
 		f.keep(c.Response)
 	}
@@ -218,10 +220,10 @@ func (f *fetching) CallDone(c *wire.Call) {
 
 // ask sends a request and blocks for the response. keep must copy whatever it retains.
 func (a *Acceptor) ask(
-	ctx context.Context, from wire.Target, verb wire.VerbID, question wire.Message, keep func(answer wire.Message),
+	ctx context.Context, from wire.Target, verb wire.VerbID, request wire.Message, keep func(answer wire.Message),
 ) error {
-	f := &fetching{keep: keep, done: make(chan error, 1)}
-	f.call = wire.Call{Verb: verb, Request: question, Timeout: recordsTimeout, Owner: f}
+	f := &fetchCall{keep: keep, done: make(chan error, 1)}
+	f.call = wire.Call{Verb: verb, Request: request, Timeout: recordsTimeout, Owner: f}
 	a.opts.Wire.Call(from, &f.call)
 	select {
 	case err := <-f.done:

@@ -9,9 +9,9 @@ import (
 	"helenus/internal/field"
 )
 
-// A new replica must honor the promises of the replica that it replaces. These promises are only in memory, but none of
-// them is later than the old replica's last ballot, which is called its mark. So the new replica treats all ballots up
-// to the mark as promised, as a node does after a restart.
+// A new replica must honor the promises of the replica that it replaces. Those promises are only in memory, and are not
+// copied one by one. Instead, the old replica reports its mark, a time that is at least as late as every ballot it has
+// promised. The new replica then treats all ballots up to the mark as promised, just as a node does after a restart.
 
 // VerbMark asks a node for its mark.
 const VerbMark wire.VerbID = 93

@@ -11,16 +11,19 @@ import (
 
 // The flags of a PrepareRequest on the wire.
 const (
-	questionWritten = 1 << iota
-	questionHorizon
+	requestWritten = 1 << iota
+	requestHorizon
 )
 
-// PrepareRequest asks a replica for a partition's newest round and its rows. With a Ballot it also asks for a promise
-// (PREPARE); without one it only reads (ASK).
+// PrepareRequest asks a replica for a partition's newest round and its rows. If it has a Ballot, it also asks for a
+// promise, as in the prepare phase of Paxos. Without a Ballot it only reads. The design notes call these two forms
+// PREPARE and ASK.
 type PrepareRequest struct {
-	Epoch    meta.Epoch
-	Ballot   Ballot
-	Horizon  int64  // timestamps above it are in the future; 0 if nothing will be written
+	Epoch  meta.Epoch
+	Ballot Ballot
+	// Timestamps above Horizon are reported in PrepareResponse.Future, not in Newest. It is 0 if the request writes
+	// nothing.
+	Horizon  int64
 	BytesMax int    // approximate size limit of the rows
 	Command  []byte // a row.Command for one partition
 	Written  []byte // a row.Command for rows of which only the newest timestamp is needed; may be empty
@@ -30,10 +33,10 @@ type PrepareRequest struct {
 func (m *PrepareRequest) AppendTo(dst []byte) []byte {
 	var flags byte
 	if len(m.Written) > 0 {
-		flags |= questionWritten
+		flags |= requestWritten
 	}
 	if m.Horizon != 0 {
-		flags |= questionHorizon
+		flags |= requestHorizon
 	}
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.Epoch))
 	dst = types.AppendUnsignedVInt(append(dst, m.Ballot[:]...), uint64(m.BytesMax))
@@ -49,14 +52,14 @@ func (m *PrepareRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *PrepareRequest) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(questionWritten | questionHorizon)
+	flags := c.Flags(requestWritten | requestHorizon)
 	*m = PrepareRequest{Epoch: meta.Epoch(c.Uvint())}
 	m.Ballot = c.ID()
 	m.BytesMax = int(c.UvintUpTo(math.MaxInt32))
-	if flags&questionHorizon != 0 {
+	if flags&requestHorizon != 0 {
 		m.Horizon = c.Vint()
 	}
-	if flags&questionWritten != 0 {
+	if flags&requestWritten != 0 {
 		m.Written = c.Block()
 	}
 	m.Command = c.Rest()
@@ -65,21 +68,23 @@ func (m *PrepareRequest) Decode(b []byte) error {
 
 // The flags of a PrepareResponse on the wire.
 const (
-	answerRefused = 1 << iota
-	answerOpen
-	answerMore
-	answerFuture
+	responseRefused = 1 << iota
+	responseOpen
+	responseMore
+	responseFuture
 )
 
 // PrepareResponse is a replica's state of a partition.
 type PrepareResponse struct {
 	Refused bool   // no promise was given; Ballot is the one that takes precedence
 	Ballot  Ballot // the newest round that the replica accepted or applied
-	Open    bool   // it accepted that round but has not applied it
+	Open    bool   // the replica has not applied that round yet
 	Update  []byte // that round's row.Update; empty if it was applied without being accepted here
 	Past    Past   // the rounds before that round
 	Newest  int64  // the greatest timestamp among the rows asked for and in Update, up to the Horizon
-	Future  []byte // a mutation with the row.FutureParts of the rows asked for; empty if there are none
+	// Future is a mutation with the parts of the requested rows whose timestamps are beyond the Horizon (see
+	// row.FutureParts). It is empty if there are none.
+	Future []byte
 
 	More       bool // the rows are truncated
 	Tombstones int  // number of tombstones that the read scanned
@@ -92,7 +97,8 @@ func (m *PrepareResponse) AppendTo(dst []byte) []byte {
 	for _, f := range [...]struct {
 		on   bool
 		flag byte
-	}{{m.Refused, answerRefused}, {m.Open, answerOpen}, {m.More, answerMore}, {len(m.Future) > 0, answerFuture}} {
+	}{{m.Refused, responseRefused}, {m.Open, responseOpen}, {m.More, responseMore},
+		{len(m.Future) > 0, responseFuture}} {
 		if f.on {
 			flags |= f.flag
 		}
@@ -112,12 +118,16 @@ func (m *PrepareResponse) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message.
 func (m *PrepareResponse) Decode(b []byte) error {
 	c := field.Read(b)
-	flags := c.Flags(answerRefused | answerOpen | answerMore | answerFuture)
-	*m = PrepareResponse{Refused: flags&answerRefused != 0, Open: flags&answerOpen != 0, More: flags&answerMore != 0}
+	flags := c.Flags(responseRefused | responseOpen | responseMore | responseFuture)
+	*m = PrepareResponse{
+		Refused: flags&responseRefused != 0,
+		Open:    flags&responseOpen != 0,
+		More:    flags&responseMore != 0,
+	}
 	m.Ballot = c.ID()
 	if !m.Refused {
 		m.Newest = c.Vint()
-		if flags&answerFuture != 0 {
+		if flags&responseFuture != 0 {
 			m.Future = c.Block()
 		}
 		m.Tombstones = int(c.UvintUpTo(math.MaxInt32))
@@ -135,8 +145,8 @@ const proposalAlone = 1 << iota
 type Proposal struct {
 	Epoch  meta.Epoch
 	Ballot Ballot
-	// Alone says that the receiver is the only replica, so accepting decides the round and it applies the update at
-	// once.
+	// Alone is set if the receiver is the only replica. Accepting the proposal then decides the round, so the receiver
+	// applies the update at once.
 	Alone  bool
 	Table  schema.TableID
 	Key    []byte
@@ -203,7 +213,8 @@ type Past []Ballot
 // pastMax is how many rounds a Past holds.
 const pastMax = 8
 
-// With returns the Past for the next round, given that found is the newest round and p is its Past.
+// With returns the Past for a new round. found is the ballot of the newest existing round, and p is that round's Past.
+// The oldest entry is dropped if the list is full.
 func (p Past) With(found Ballot) Past {
 	if found == (Ballot{}) {
 		return p

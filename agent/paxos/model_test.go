@@ -10,10 +10,10 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// The model of docs/design/conditional.md tries every order of messages, losses, restarts
-// and changes of replicas for a few operations on one partition. Each answer must fit one
-// order in which the operations took effect between their begin and their end. What a replica
-// promises and accepts is asked of the code that nodes run.
+// The model of docs/design/conditional.md tries every order of messages, losses, restarts and changes of replicas for a
+// few operations on one partition. The results must be linearizable: they must fit one order in which each operation
+// took effect between its start and its end. The model calls the production code to decide what a replica promises and
+// accepts.
 
 // model is a search; its zero rules are the whole protocol.
 type model struct {
@@ -24,7 +24,7 @@ type model struct {
 
 // rules are what is left out or added.
 type rules struct {
-	roundLeftOpen    bool // a read answers although a round is not decided
+	roundLeftOpen    bool // a read responds although a round is not decided
 	updateDropped    bool // a proposal drops what was found and not decided
 	promiseIgnored   bool
 	promiseForgotten bool // at a restart
@@ -116,7 +116,7 @@ type modelParent struct {
 	key      uint64
 }
 
-// search explores breadth first, so that the first wrong answer ends a shortest run.
+// search explores breadth first, so that the first wrong result comes with a shortest run.
 func (m *model) search(seed maphash.Seed) (states int, story []string) {
 	type node struct {
 		s  modelState
@@ -223,7 +223,7 @@ func (m *model) explains(s *modelState, left uint8, value int8, writes uint8) bo
 	return !must
 }
 
-// story tells how a state came about.
+// story lists the steps that led to a state.
 func (m *model) story(seed maphash.Seed, parents []modelParent, id int32) (lines []string) {
 	var path []modelParent
 	for ; id >= 0; id = parents[id].from {
@@ -338,9 +338,10 @@ func TestAgreement(t *testing.T) {
 	}
 }
 
-// TestAgreementRules leaves out one rule after the other. The shortest run that breaks a
-// promise without it stands in testdata/model.txt, which is written anew by:
-// HELENUS_SOAK=1 go test ./agent/paxos -run TestAgreementRules -rewrite
+// TestAgreementRules leaves out one rule at a time. testdata/model.txt has the shortest run that violates a guarantee
+// without that rule. To regenerate it, run:
+//
+//	HELENUS_SOAK=1 go test ./agent/paxos -run TestAgreementRules -rewrite
 func TestAgreementRules(t *testing.T) {
 	const file = "testdata/model.txt"
 	rewrite, all := testenv.Rewrite(), testenv.Soak() > 0

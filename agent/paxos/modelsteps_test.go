@@ -42,7 +42,7 @@ type modelReplica struct {
 	disk     known // what of it is synced
 	epoch    int8
 	out      bool           // it is lost
-	answered [modelOps]bool // the present question of that operation
+	answered [modelOps]bool // it has responded to that operation's current request
 	accepted [modelOps]bool
 	applied  [modelOps]bool
 }

@@ -14,8 +14,11 @@ const (
 	partitionsMax = 4096
 )
 
-// promises holds the promised ballot and a FIFO lock for each partition, in memory only. A partition that is not in the
-// maps counts as promised up to the shard's floor, which is at least as high as every evicted promise.
+// promises holds the promised ballot and a FIFO lock for each partition, in memory only.
+//
+// Memory is bounded by evicting the partitions that have not been used recently. Forgetting a promise would be unsafe,
+// so each shard has a floor that is at least as high as every promise it has evicted. A partition that is not in the
+// maps counts as promised up to that floor. At worst, this makes a proposer retry with a later ballot.
 type promises struct {
 	seed   maphash.Seed
 	shards [shardCount]shard
@@ -26,14 +29,14 @@ type shard struct {
 	young map[string]*partition // the current generation, by table and key
 	old   map[string]*partition // the previous generation: not used since young was started
 	floor int64                 // ballots up to this time (µs) count as promised for partitions not in the maps
-	mark  int64                 // like floor, but also applies to the partitions in the maps; see promiseAll
+	mark  int64                 // like floor, but also covers the partitions in the maps; set by promiseAll
 }
 
 // partition is the state of one partition. Only the holder of its lock may use promised and floor.
 type partition struct {
 	shard    *shard
 	promised Ballot
-	floor    int64 // all ballots up to here count as promised too
+	floor    int64 // all ballots up to this time, in microseconds, count as promised too
 	busy     bool
 	waiting  []func(*partition)
 }
@@ -119,7 +122,8 @@ func (p *promises) leave(at *partition) {
 	}
 }
 
-// promise promises b. If it cannot, it returns the ballot that takes precedence.
+// promise records a promise for ballot b. If an equal or later ballot has been promised, it returns that ballot and
+// false.
 func (p *partition) promise(b Ballot) (earlier Ballot, ok bool) {
 	if latest := max(p.promised.Micros(), p.floor); b.Micros() <= latest {
 		return p.latest(), false

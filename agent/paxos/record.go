@@ -28,7 +28,7 @@ type record struct {
 	planned  meta.Epoch // the epoch in which the accepted round was planned
 	past     Past       // the rounds before the accepted round
 	update   []byte     // the accepted round's row.Update
-	newest   int64      // the greatest timestamp in update that was not in the future
+	newest   int64      // the latest timestamp in update, leaving out timestamps in the future
 	decided  Ballot
 	applied  Ballot
 	written  int64 // the greatest timestamp that the applied round wrote
@@ -190,9 +190,9 @@ func (l *Ledger) promise(id schema.TableID, key []byte, b Ballot) []byte {
 	return l.write(nil, id, key, b, recordCell{l.inProgress, b[:]})
 }
 
-// Commit returns the mutation that applies a decided round. Its three updates become visible in order: the first marks
-// the round as decided, the second writes its rows, and the third marks it as applied. So a reader that sees the rows
-// also sees the round, and one that sees it applied also sees the rows.
+// Commit returns the mutation that applies a decided round. It has three updates, which become visible in order. The
+// first marks the round as decided, the second writes its rows, and the third marks it as applied. A concurrent reader
+// that sees the rows therefore also sees the round, and a reader that sees the round as applied also sees the rows.
 func (l *Ledger) Commit(id schema.TableID, key []byte, b Ballot, newest int64, update []byte) []byte {
 	first := l.write(nil, id, key, b, recordCell{l.commitBallot, b[:]})
 	last := l.write(nil, id, key, b, recordCell{l.commit, types.AppendVInt(append([]byte(nil), b[:]...), newest)})

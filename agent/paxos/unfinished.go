@@ -17,8 +17,8 @@ import (
 func (a *Acceptor) Unfinished(
 	ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool,
 ) error {
-	w := &walk{a: a, state: a.opts.States.State(), before: before, visit: visit}
-	w.gone.Reset()
+	w := &ledgerScan{a: a, state: a.opts.States.State(), before: before, visit: visit}
+	w.deletions.Reset()
 	for _, r := range ranges {
 		ps, err := a.opts.Store.ReadRanges(a.opts.Ledger.Table, []token.Range{r}, nil, 0)
 		if err != nil {
@@ -32,24 +32,24 @@ func (a *Acceptor) Unfinished(
 			return err
 		}
 	}
-	return w.forget()
+	return w.deleteObsolete()
 }
 
-// forgetMax is how many records one mutation deletes.
-const forgetMax = 256
+// deletionsMax is how many records one mutation deletes.
+const deletionsMax = 256
 
-// walk is a scan of this node's system.paxos.
-type walk struct {
-	a      *Acceptor
-	state  *meta.State
-	before int64
-	visit  func(schema.TableID, []byte) bool
-	record record
-	gone   row.Builder
-	count  int // number of records in gone
+// ledgerScan is a scan of this node's system.paxos.
+type ledgerScan struct {
+	a         *Acceptor
+	state     *meta.State
+	before    int64
+	visit     func(schema.TableID, []byte) bool
+	record    record
+	deletions row.Builder
+	count     int // number of records in gone
 }
 
-func (w *walk) partitions(ps row.Partitions) (goOn bool, err error) {
+func (w *ledgerScan) partitions(ps row.Partitions) (goOn bool, err error) {
 	for {
 		p, err := ps.Next()
 		if p == nil || err != nil {
@@ -73,7 +73,7 @@ func (w *walk) partitions(ps row.Partitions) (goOn bool, err error) {
 	}
 }
 
-func (w *walk) row(key []byte, u *row.Row) (goOn bool, err error) {
+func (w *ledgerScan) row(key []byte, u *row.Row) (goOn bool, err error) {
 	l, r := w.a.opts.Ledger, &w.record
 	*r = record{update: r.update[:0]}
 	for i := range u.Cells {
@@ -88,35 +88,37 @@ func (w *walk) row(key []byte, u *row.Row) (goOn bool, err error) {
 		return true, nil
 	}
 	copy(table[:], id)
-	open := r.open() && !w.a.void(table, r)
+	open := r.open() && !w.a.isVoid(table, r)
 	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
 		(newest <= w.a.floor(w.state, table, key).Micros() || w.state.Schema.Table(table) == nil) {
-		w.gone.Begin(l.Table, bytes.Clone(key))
-		w.gone.BeginRow(table[:])
-		w.gone.DeleteRow(row.Deletion{Timestamp: newest, LocalTime: w.a.opts.Clock.Now().Unix()})
-		w.gone.EndRow()
-		if w.count++; w.count == forgetMax {
-			return true, w.forget()
+		w.deletions.Begin(l.Table, bytes.Clone(key))
+		w.deletions.BeginRow(table[:])
+		w.deletions.DeleteRow(row.Deletion{Timestamp: newest, LocalTime: w.a.opts.Clock.Now().Unix()})
+		w.deletions.EndRow()
+		if w.count++; w.count == deletionsMax {
+			return true, w.deleteObsolete()
 		}
 	}
-	// After a clock jump, ballots are ahead of the timestamps that their rounds write.
+	// Visit the partition if its round is unfinished and old. The round's age is taken from its ballot or its write
+	// timestamp, whichever is earlier, because after a clock jump the ballot can be far ahead.
 	return !open || min(r.ballot().Micros(), r.newest) >= w.before || w.visit(table, key), nil
 }
 
-// forget deletes the obsolete records found so far.
-func (w *walk) forget() error {
+// deleteObsolete deletes the obsolete records found so far.
+func (w *ledgerScan) deleteObsolete() error {
 	if w.count == 0 {
 		return nil
 	}
-	mutation := w.gone.Finish(nil)
-	w.gone.Reset()
+	mutation := w.deletions.Finish(nil)
+	w.deletions.Reset()
 	w.count = 0
 	return w.a.store(context.Background(), w.state.Epoch, mutation)
 }
 
-// floor returns the ballot up to which a partition's rounds may be deleted, because a repair has established that every
-// replica applied them. Rounds up to this ballot are no longer promised or accepted. Replicas with the same metadata
-// return the same floor. The floor never decreases, even if a repair watermark is discarded.
+// floor returns the ballot up to which a partition's rows in system.paxos may be deleted, because a repair has
+// established that every replica applied those rounds. Ballots up to the floor are no longer promised or accepted. The
+// floor comes from the metadata, so replicas at the same epoch agree on it. It never decreases, even if a repair
+// watermark is discarded.
 func (a *Acceptor) floor(s *meta.State, table schema.TableID, key []byte) Ballot {
 	if proven := s.PaxosFloorAt(table, a.opts.Partitioner.Token(key)); proven > 0 {
 		return types.TimeUUIDFromMicros(proven*1e6, [8]byte{})
@@ -124,9 +126,10 @@ func (a *Acceptor) floor(s *meta.State, table schema.TableID, key []byte) Ballot
 	return Ballot{}
 }
 
-// applyRepairs removes data that repair has made obsolete from a response. The update of a round older than the repair
-// watermark must not be proposed again: its rows are either in the table, or were deleted by a tombstone that may have
-// been purged.
+// applyRepairs adjusts a response for completed and running repairs. The repair watermark is the time up to which all
+// replicas are known to have the same data. The update of an older round is removed from the response, so that no
+// coordinator proposes it again. Its rows are either in the table already, or were deleted by a tombstone that may have
+// been purged since.
 func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, key []byte, r *record) {
 	s := a.opts.States.State()
 	if len(s.Watermarks)+len(s.Repairs) == 0 {
@@ -139,9 +142,12 @@ func (a *Acceptor) applyRepairs(reply *PrepareResponse, table schema.TableID, ke
 	case !r.ballot().After(floor):
 		reply.Ballot, reply.Update = floor, nil
 	case proven <= now && r.newest < proven*1e6 && r.accepted.Micros() > Horizon(r.newest):
-		reply.Update = nil // a clock jump left the ballot ahead, so go by the update's timestamp
+		// After a clock jump the ballot is ahead of the watermark, but the update's timestamp shows that the round is
+		// older.
+		reply.Update = nil
 	}
-	// For this to be safe, new rounds must write later timestamps, whatever their coordinator's clock says.
+	// Dropping old updates is safe only if new rounds write timestamps after the watermark. Report the watermark as the
+	// newest timestamp, so that this holds even if the coordinator's clock is slow.
 	if repaired := max(proven, repairingBefore(s, table, at)); repaired > 0 && repaired <= now {
 		reply.Newest = max(reply.Newest, repaired*1e6)
 	}
@@ -157,8 +163,8 @@ func repairingBefore(s *meta.State, table schema.TableID, at token.Token) int64 
 	return 0
 }
 
-// latest returns the ballot that a new one must exceed: the newest of the stored round, the floor, and the watermark of
-// a running repair.
+// latest returns the ballot that a new ballot must exceed. It is the latest of three: the stored round, the partition's
+// floor, and the watermark that a running repair will set.
 func (a *Acceptor) latest(table schema.TableID, key []byte, r *record) Ballot {
 	s := a.opts.States.State()
 	latest := a.floor(s, table, key)
@@ -173,8 +179,8 @@ func (a *Acceptor) latest(table schema.TableID, key []byte, r *record) Ballot {
 	return latest
 }
 
-// void reports whether the newest round was planned before its table was truncated. Such a round has no effect, whoever
-// has accepted it.
-func (a *Acceptor) void(table schema.TableID, r *record) bool {
+// isVoid reports whether the newest round was planned before its table was truncated. Such a round must have no effect,
+// no matter how many replicas have accepted it.
+func (a *Acceptor) isVoid(table schema.TableID, r *record) bool {
 	return r.ballot() == r.accepted && a.opts.Replica.TruncatedSince(table, r.planned)
 }

@@ -139,8 +139,9 @@ func (x *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 	return plan, nil
 }
 
-// runBatch writes all items as one mutation. Every replica applies its part as a whole. A LOGGED batch over several
-// replicas goes through the batchlog, so that all replicas get their parts even if this node dies.
+// runBatch writes all statements of a batch as one mutation. Each replica applies the updates that it receives
+// atomically. A LOGGED batch that spans several replicas also goes through the batchlog, so that every replica gets its
+// updates even if this node dies.
 func (m *modifyRun) runBatch(kind BatchKind) {
 	costly := func(item modifyItem) bool { return item.plan.costly() }
 	if len(m.items) > row.InlineRows || slices.ContainsFunc(m.items, costly) {

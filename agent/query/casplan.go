@@ -12,9 +12,11 @@ import (
 // casPlan describes what a conditional statement, or a batch that contains one, reads and returns.
 type casPlan struct {
 	view *expr.Selection
-	// shown holds the expr.Row.Values indexes of the columns that are returned after [applied] when a condition fails.
+	// shown lists the columns that the result contains after [applied] when a condition fails, as indexes into
+	// expr.Row.Values.
 	shown []int
-	// hidden marks the elements of shown that are returned as null, because Cassandra does not read those columns.
+	// hidden is parallel to shown. It marks the columns that are always returned as null, because Cassandra does not
+	// read them.
 	hidden []bool
 	// statics are the static columns that are read.
 	statics []*schema.Column

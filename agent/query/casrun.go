@@ -50,7 +50,9 @@ func (r *casRun) start() error {
 		return err
 	}
 	p := &x.req.Params
-	if p.SerialConsistency.IsSerial() { // otherwise the coordinator reports the invalid serial level first
+	// Check the commit level only if the serial level is valid. Otherwise the coordinator rejects the serial level, and
+	// that error takes precedence.
+	if p.SerialConsistency.IsSerial() {
 		if err := checkCommitLevel(p.Consistency, x.state.Schema.Keyspaces[r.command.Table.Keyspace]); err != nil {
 			return err
 		}
@@ -84,9 +86,11 @@ func checkCommitLevel(level helenus.Consistency, ks *schema.Keyspace) error {
 	return nil
 }
 
-// planCommand builds the read command. It selects the rows that conditions test and the rows whose lists are modified.
-// If the conditions test only static columns, it also selects the first row, to distinguish a partition without static
-// values from a missing partition. Rows that are written but not read go into unreadSlices.
+// planCommand builds the read command. It selects the rows that conditions test, and the rows whose lists are modified.
+// Rows that are written but not read go into unreadSlices.
+//
+// If the conditions test only static columns, the command also selects the partition's first row. That row shows
+// whether the partition exists, even if it has no static values.
 func (r *casRun) planCommand() error {
 	x, items := r.x, r.modify.items
 	t := items[0].plan.table
@@ -359,7 +363,7 @@ func (r *casRun) maskedValue(slot int) ([]byte, error) {
 // CASDone implements coord.CASOwner.
 func (r *casRun) CASDone(c *CAS) {
 	x := r.x
-	defer x.engine.rescue(x, x.turn)
+	defer x.engine.rescue(x, x.generation)
 	x.took = 0 // the duration was not measured
 	if c.Err != nil {
 		x.fail(c.Err)

@@ -20,10 +20,10 @@ import (
 	"helenus/internal/test/testagent"
 )
 
-// TestChance runs statements made by chance on a real helenus-agent and on a real
+// TestChance runs random statements on a real helenus-agent and on a real
 // Cassandra, through every version of the protocol, and compares all that a client
 // sees. Both flush and compact meanwhile, and the agent is killed now and then. What
-// differs is shown with the fewest statements that show it, in the form of a story:
+// differs is shown with the fewest statements that show it, as a data-driven test:
 // put it into testdata/found.txt when it is fixed.
 //
 //	HELENUS_WITH=cassandra go test ./agent/query -run TestChance -chance 100000 -parallel 2 -seed 7 -timeout 5h -v
@@ -44,8 +44,8 @@ var (
 // find the fewest.
 const triesMax = 40
 
-// statementsPerTable is how long a table made by chance lives. To make another takes
-// Cassandra as long as hundreds of statements.
+// statementsPerTable is how many statements run on one random table. Creating a table takes Cassandra as long as
+// hundreds of statements.
 const statementsPerTable = 2000
 
 // What the agent is notified between statements; Cassandra does so by itself.
@@ -145,7 +145,7 @@ func (p *pair) run(texts ...string) {
 	}
 }
 
-// create makes a table anew, its indexes and its view.
+// create drops and recreates a table, with its indexes and its view.
 func (p *pair) create(definitions []string) {
 	p.run("DROP MATERIALIZED VIEW IF EXISTS "+viewName, "DROP TABLE IF EXISTS t", `DROP TABLE IF EXISTS "T_1"`,
 		"TRUNCATE generated")
@@ -220,8 +220,7 @@ var longFloats = regexp.MustCompile(`([0-9]\.[0-9]{5}|[0-9]\.[0-9]{14})[0-9]{1,3
 // longDecimals are calculated from doubles as Java before 19 wrote them, too.
 var longDecimals = regexp.MustCompile(`\b([0-9]{16})[0-9]{1,4}(?:\.0)?\b|\b([0-9]\.[0-9]{11})[0-9]+`)
 
-// signatures are those of a user's functions of one name, which Cassandra lists in an
-// order by chance.
+// signatures match the overloads of a user-defined function, which Cassandra lists in random order.
 var (
 	signatures = regexp.MustCompile(`signatures: q_chance_\d+\..*`)
 	signature  = regexp.MustCompile(`q_chance_\d+\.\w+ : \([^)]*\)`)
@@ -265,7 +264,7 @@ func comparable(text string) string {
 	return otherIDs.ReplaceAllString(javaWords.ReplaceAllString(text, "..."), "")
 }
 
-// unequal are answers that differ and are meant to: docs/applications/cql-differences.md has the reasons.
+// unequal matches responses that differ on purpose; docs/applications/cql-differences.md has the reasons.
 var unequal = regexp.MustCompile(strings.Join([]string{
 	`error 0x0000`,
 	`error 0x000a`,
@@ -287,7 +286,7 @@ var unequal = regexp.MustCompile(strings.Join([]string{
 	`Attempted to (set|delete) an element|Invalid 'unset' value in condition|(Invalid|Unsupported) unset (value|set element)`, // of what there is not
 	`SERIAL/LOCAL_SERIAL consistency may only be requested for one partition`,
 	`Operation timed out - received only 0 responses`,            // as v3 has an exception
-	`Invalid comparison with|Invalid null list in IN condition`,  // it looks at conditions in an order by chance
+	`Invalid comparison with|Invalid null list in IN condition`,  // it checks conditions in random order
 	`Invalid \w+ constant \(.*\) for .* of type (frozen<)?tuple`, // a number is no tuple
 	`[Uu]nable to .* '0x`, // nor are bytes, which it stores as they are
 	// it does not look at the level of a batch
@@ -306,7 +305,7 @@ var valuesOf = regexp.MustCompile(`'[^']*'|[a-z]*[0-9][0-9a-f.-]*`)
 
 func valueless(text string) string { return valuesOf.ReplaceAllString(text, "") }
 
-// faulty tells that a statement's response may be wrong in Cassandra.
+// faulty reports whether Cassandra's response to a statement may be wrong.
 func faulty(text string) bool {
 	// An element of a collection before a slice of it may lose the slice.
 	if elementOf.MatchString(text) && strings.Contains(text, "..") {
@@ -328,7 +327,7 @@ var (
 	}, "|"))
 )
 
-// differsByTable tells that answers differ as they are meant to for this kind of table:
+// differsByTable reports whether the responses differ on purpose for this kind of table;
 // docs/applications/cql-differences.md has the reasons.
 func (c *chance) differsByTable(text, ours, real string) bool {
 	switch {
@@ -496,8 +495,8 @@ func (c *chance) request() ask {
 			a.cl = []helenus.Consistency{helenus.Serial, helenus.LocalSerial}[c.IntN(2)]
 		}
 	}
-	// Older versions have no clock in the request: what expires would differ by how
-	// fast the two answer.
+	// Older protocol versions cannot set the time in the request, so what has expired would depend on how fast each
+	// server responds.
 	if !strings.Contains(strings.ToLower(a.text), "ttl") {
 		a.version -= proto.Version(max(0, c.IntN(5)-2))
 	}
@@ -509,7 +508,7 @@ func (c *chance) level() helenus.Consistency {
 	if c.some(3) {
 		level := []helenus.Consistency{helenus.Any, helenus.Two, helenus.Three, helenus.EachQuorum,
 			helenus.Serial}[c.IntN(5)]
-		// Cassandra answers before it applies the write, and the next read may miss it
+		// Cassandra responds before it applies the write, and the next read may miss it.
 		if level == helenus.Any && c.conditional {
 			return helenus.One
 		}

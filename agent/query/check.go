@@ -77,7 +77,7 @@ func newCheck(col *schema.Column, in parse.Check) (check, error) {
 		"LENGTH(), OCTET_LENGTH(), REGEXP(), JSON and NOT NULL", in.Left)
 }
 
-// compares parses the right side of `column < value`.
+// compares validates a condition of the form `column < value`, and parses the value into c.want.
 func (c *check) compares() error {
 	col := c.column
 	if c.Left != col.Name {

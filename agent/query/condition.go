@@ -121,7 +121,8 @@ func conditionOnField(out *condition, in *parse.Condition, to ColumnSpec) (Colum
 	return expr.Part(out.column.Name+"."+in.Field, to, out.typ), nil
 }
 
-// subject returns the value to compare: the column's, or a part of it.
+// subject returns the value that the condition compares. got is the column's value, and the result is either got
+// itself, or the element or field that the condition names.
 func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 	if c.field >= 0 {
 		if fields := expr.FieldsOf(got); c.field < len(fields) {

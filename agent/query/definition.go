@@ -13,8 +13,8 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// This file runs the statements that change the metadata: DDL, which package ddlplan plans, and the statements of
-// package roles.
+// This file runs the statements that change the metadata. Package ddlplan plans the DDL statements, and package roles
+// plans the statements about roles and permissions.
 
 // definition is a DDL statement.
 type definition struct{ *ddlplan.Definition }

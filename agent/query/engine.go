@@ -133,7 +133,7 @@ type statement interface {
 func (e *Engine) Execute(req *Request) {
 	x := &req.plan
 	x.start(e, req)
-	defer e.rescue(x, x.turn)
+	defer e.rescue(x, x.generation)
 	var err error
 	switch req.Verb {
 	case VerbQuery:
@@ -183,7 +183,8 @@ func (x *execution) run(s statement) error {
 func (x *execution) executePrepared() error {
 	p := x.engine.prepared.use(x.req.ID, 1)
 	if p != nil && !p.statement.current(x.state) {
-		// The client will prepare the statement again, and thereby learn its new columns.
+		// The schema has changed since the statement was prepared. Drop it, so that the client prepares it again and
+		// learns the new result columns.
 		x.engine.prepared.remove(p.ID)
 		p = nil
 	}

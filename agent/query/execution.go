@@ -44,15 +44,16 @@ type execution struct {
 	modifyRun modifyRun
 	casRun    casRun
 
-	// turn is a generation number that increases each time the Request is reused. open equals turn until the request
-	// completes. A panic handler that runs late uses them to detect that it no longer owns the Request.
-	turn uint64
-	open atomic.Uint64
+	// generation is incremented each time the Request is reused. open equals generation while the request is running,
+	// and is zero once it has completed. A goroutine that panics compares open with the generation that it started
+	// with, so that it cannot fail a later request that has reused the same Request.
+	generation uint64
+	open       atomic.Uint64
 }
 
 func (x *execution) start(e *Engine, req *Request) {
-	x.turn++
-	x.open.Store(x.turn)
+	x.generation++
+	x.open.Store(x.generation)
 	x.req, x.engine, x.state = req, e, e.opts.Metadata.State()
 	x.Reset(e.node)
 	x.stmt, x.metadataChanged, x.timestamp, x.took = nil, false, 0, 0
@@ -110,7 +111,7 @@ func (x *execution) fail(err error) {
 	r.Kind = ResultError
 	var caught *assert.Panic
 	if errors.As(err, &caught) {
-		x.engine.abandon(x, x.turn, caught)
+		x.engine.abandon(x, x.generation, caught)
 		return
 	}
 	if !errors.As(err, &r.Err) {
@@ -122,7 +123,7 @@ func (x *execution) fail(err error) {
 
 // finish notifies the owner, unless a panic has already failed the request. The execution must not be used afterwards.
 func (x *execution) finish() {
-	if x.open.CompareAndSwap(x.turn, 0) {
+	if x.open.CompareAndSwap(x.generation, 0) {
 		x.noteSlow()
 		x.req.Owner.RequestDone(x.req)
 	}

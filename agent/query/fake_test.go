@@ -20,7 +20,7 @@ import (
 	"helenus/store/row"
 )
 
-// epoch is the second at which all stories take place, here and on the peer.
+// epoch is the Unix time at which all data-driven tests run, here and on a real Cassandra.
 const epoch = 1_800_000_000
 
 // fakeMetadata is a log of one voter in memory.
@@ -47,15 +47,15 @@ func (m *fakeMetadata) Commit(_ context.Context, c meta.Change) (*meta.State, er
 
 var errBlockMissing = errors.New("the block is not in memory")
 
-// fakeReplica keeps all tables in memory and answers for all replicas.
+// fakeReplica keeps all tables in memory and stands in for all replicas.
 type fakeReplica struct {
 	t         testing.TB
 	meta      *fakeMetadata
 	p         token.Partitioner
 	clock     *clock.Clock
 	elsewhere bool // complete from another goroutine
-	// log is the one goroutine that completes, as the commit log's does, and for which
-	// every call may have to wait; it has room for one. Nil: completion is free.
+	// log models the commit log's single goroutine, which runs the completions and which every call may have to wait
+	// for. Its capacity is one. If it is nil, completions never wait.
 	log chan struct{}
 
 	mu     sync.Mutex

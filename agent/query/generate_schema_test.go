@@ -75,7 +75,7 @@ func (c *chance) index() string {
 	return "CREATE INDEX " + x.name + " ON t (" + on + ")"
 }
 
-// found is a condition that an index answers.
+// found returns a condition that an index can serve.
 func (c *chance) found() string {
 	x := c.indexes[c.IntN(len(c.indexes))]
 	t := x.col.typ

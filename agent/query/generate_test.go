@@ -13,13 +13,13 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// chance makes tables and statements by chance, from a small world of values so
-// that they meet.
+// chance generates random tables and statements. It draws from a small set of values, so that statements often touch
+// the same rows.
 type chance struct {
 	*rand.Rand
 	columns []chanceColumn
-	// conditional tells that all writes have conditions: their timestamps are the
-	// node's own, those of other writes come out of a small range.
+	// conditional is set if all writes have conditions. Their timestamps are then chosen by the node, while those of
+	// other writes come from a small range.
 	conditional bool
 	counting    bool // a table of counters, whose timestamps are the node's own, too
 	markers     bool // stand where literals could, mostly
@@ -27,15 +27,15 @@ type chance struct {
 	compact     bool // a table WITH COMPACT STORAGE
 	// base is what timestamps count from: long ago, shortly ago or in the future.
 	base int64
-	// wild tells that some timestamps are far from the others. Then no column is dropped:
-	// of what is newer than the drop Cassandra loses some before the column comes back.
+	// wild is set if some timestamps are far from the others. No column is dropped then, because Cassandra loses some
+	// of the data that is newer than the drop before the column is added again.
 	wild     bool
 	gone     []chanceColumn
 	user     *types.Type
 	spelling map[string]string // what the generator calls by two letters is called
 	indexes  []chanceIndex
-	// viewed tells that there is a materialized view. Its writes have timestamps in
-	// order: with others Cassandra's views differ from their tables.
+	// viewed is set if there is a materialized view. Writes then have increasing timestamps, because otherwise
+	// Cassandra's views differ from their base tables.
 	viewed   bool
 	viewKey  []chanceColumn
 	clock    int64
@@ -225,7 +225,7 @@ func spell(names map[string]string, text string) string {
 	})
 }
 
-// plainly is the inverse of spell for what a server answered.
+// plainly is the inverse of spell, and is applied to a server's response.
 func plainly(names map[string]string, text string) string {
 	for name, to := range names {
 		text = strings.ReplaceAll(text, to, name)
@@ -489,8 +489,8 @@ func (c *chance) number(n int) string {
 	return strconv.Itoa(n)
 }
 
-// expiring tells that rows may have a TTL. Cassandra's entries of an index on a clustering
-// column expire by the machine's clock, not by that of the request.
+// expiring reports whether rows may have a TTL. Cassandra's entries in an index on a clustering column expire by the
+// machine's clock, not by the time in the request.
 func (c *chance) expiring() bool {
 	return !c.viewed && !slices.ContainsFunc(c.indexes,
 		func(x chanceIndex) bool { return x.col.kind == schema.Clustering })

@@ -18,7 +18,8 @@ import (
 type grouping struct {
 	all    bool // aggregates without GROUP BY: the result is always one row
 	prefix int  // how many clustering columns the rows of a group have in common
-	// by is a function whose value the rows of a group have in common. It may be nil.
+	// by is the function in the last term of GROUP BY, such as floor(time, 1h), or nil if there is none. The rows of a
+	// group have the same value for it.
 	by expr.Expr
 }
 
@@ -288,7 +289,7 @@ func (r *selectRun) endGroups(x *execution) error {
 		g.open = true
 		g.Aggregates, g.Firsts = expr.NewAggregates(r.plan.Aggregates), make([][]byte, len(r.plan.Firsts))
 	}
-	// The iterators are closed, so the view's rows are no longer valid.
+	// The iterators have been closed, so the rows that r.view points to are no longer valid.
 	r.view.Row, r.view.Static = nil, nil
 	if err := r.writeGroup(x); err != nil {
 		return err

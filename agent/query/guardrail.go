@@ -104,7 +104,7 @@ func (x *execution) protection() Protection {
 func (x *execution) checkGuardrails(s statement) error {
 	if p := x.engine.protection.Load(); p == nil || p.Flags|p.Discouraged&NoIntersectFiltering == 0 &&
 		p.Levels == (Levels{}) {
-		return nil // the common case, which needs no lookup of the role
+		return nil // This is the common case: no guardrail is configured, so the role need not be looked up.
 	}
 	p := x.protection()
 	touched := guardrailsOf(s)
@@ -140,7 +140,7 @@ func (x *execution) intersects(p *selectPlan) bool {
 	return level != helenus.One && level != helenus.LocalOne && placement != nil && placement.Strategy.Factor() > 1
 }
 
-// guardRequest checks the consistency levels.
+// guardRequest applies the guardrails on consistency levels to a statement.
 func (x *execution) guardRequest(p *Protection, s statement) error {
 	level := x.req.Params.Consistency
 	switch s := s.(type) {
@@ -167,7 +167,7 @@ func (x *execution) guardRequest(p *Protection, s statement) error {
 	return nil
 }
 
-// guardLevel warns of a consistency level or refuses it.
+// guardLevel returns an error if level is in the list refused, and adds a warning if it is in the list warned.
 func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, refused string) error {
 	name, what := level.String(), kind+" consistency levels"
 	list := func(names string) string { return "[" + strings.ReplaceAll(names, " ", ", ") + "]" }
@@ -182,8 +182,8 @@ func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, r
 	return nil
 }
 
-// most checks n against upper limits. It adds a warning if n exceeds threshold[0], and returns an error if n exceeds
-// threshold[1].
+// most applies a guardrail that is an upper limit on n. It adds a warning if n exceeds threshold[0], and returns an
+// error if n exceeds threshold[1]. See schemaGuard.most for the format strings.
 func (x *execution) most(name string, threshold [2]int, what string, n int, warning, failure string) error {
 	g := &schemaGuard{}
 	g.most(name, threshold, what, n, warning, failure)
@@ -302,8 +302,8 @@ func guardrailsOf(s statement) (g Guardrails) {
 // compileError returns the client's error for a statement that cannot be planned. The error does not recommend ALLOW
 // FILTERING if a guardrail forbids filtering.
 func (x *execution) compileError(err error) error {
-	var told *helenus.Error
-	if errors.As(err, &told) && told.Message == needsFiltering && x.protection().Flags&NoAllowFiltering != 0 {
+	var coded *helenus.Error
+	if errors.As(err, &coded) && coded.Message == needsFiltering && x.protection().Flags&NoAllowFiltering != 0 {
 		return helenus.Invalid("%s", mayNotFilter)
 	}
 	return err

@@ -156,8 +156,9 @@ func (c *compiler) planInsert(s *parse.Insert) (statement, error) {
 	return c.finishModify(p, p.makesRow || len(p.rowOperations) > 0)
 }
 
-// compactValue handles an INSERT that sets no regular column of a compact table, which cannot store a row without a
-// value. It writes an empty value if the value column has the empty type. Otherwise it makes the write fail.
+// compactValue handles an INSERT that sets no regular column of a COMPACT STORAGE table. Such a table cannot store a
+// row without a value. If its value column has the empty type, compactValue adds an operation that writes an empty
+// value. Otherwise it adds one that fails the write.
 func (p *modifyPlan) compactValue() {
 	if p.table.Compact == schema.NotCompact || !p.makesRow || len(p.rowOperations) > 0 {
 		return
@@ -279,7 +280,7 @@ func (c *compiler) finishModify(p *modifyPlan, whole bool) (statement, error) {
 	}
 	whole = whole || (len(p.staticOperations) == 0 && p.verb == verbUpdate)
 	if !whole && len(p.staticOperations) > 0 &&
-		slices.ContainsFunc(w.table.Clustering, func(col *schema.Column) bool { return w.held(col) != free }) {
+		slices.ContainsFunc(w.table.Clustering, func(col *schema.Column) bool { return w.restrictionOf(col) != free }) {
 		return nil, helenus.Invalid("Invalid restrictions on clustering columns since the %s statement modifies only "+
 			"static columns", p.verb)
 	}

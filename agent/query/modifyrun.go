@@ -148,21 +148,21 @@ func (m *modifyRun) Partitions(ps row.Partitions) error { return m.consume(m.x, 
 // ReadDone implements coord.ReadOwner.
 func (m *modifyRun) ReadDone(r *Read) {
 	x := m.x
-	defer x.engine.rescue(x, x.turn)
+	defer x.engine.rescue(x, x.generation)
 	x.took += r.Took
 	if r.Err != nil {
 		x.fail(r.Err)
 		return
 	}
-	// Switch goroutines: the caller may be the completion callback of a read repair's write, which must not start
-	// another write.
+	// Continue on a new goroutine. If the read needed a read repair, this callback may be running in the completion of
+	// that repair's write, where starting another write is not allowed.
 	x.runInBackground(m.writeOrReadOn)
 }
 
 // WriteDone implements coord.WriteOwner.
 func (m *modifyRun) WriteDone(w *Write) {
 	x := m.x
-	defer x.engine.rescue(x, x.turn)
+	defer x.engine.rescue(x, x.generation)
 	x.took += w.Took
 	if w.Err != nil {
 		x.fail(w.Err)
@@ -303,8 +303,9 @@ func (m *modifyRun) build(x *execution) ([]byte, error) {
 	return m.buf, nil
 }
 
-// firstError returns the error that the client gets if a statement fails with err. Like
-// Cassandra, it reports errors in the partition keys of later statements first.
+// firstError returns the error to report when the current statement of a batch has failed with err. Cassandra evaluates
+// the partition keys of all statements before anything else. To match it, an invalid key in this or a later statement
+// takes precedence over err.
 func (m *modifyRun) firstError(x *execution, err error) error {
 	for i := m.itemIndex; i < len(m.items); i++ {
 		if _, wrong := m.bind(i).where.keys(x); wrong != nil {
@@ -347,8 +348,8 @@ func (m *modifyRun) evaluate(x *execution, p *modifyPlan) error {
 	return nil
 }
 
-// evaluateTimes evaluates the statement's timestamp and TTL. A conditional statement has its
-// timestamp already.
+// evaluateTimes evaluates the statement's timestamp and TTL. The timestamp of a conditional statement is left alone,
+// because its Paxos round has already chosen it.
 func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 	if m.conditional == nil {
 		m.timestamp = x.micros()
@@ -489,8 +490,9 @@ func (m *modifyRun) row(x *execution, p *modifyPlan, components [][]byte) error 
 func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	w := p.where
 	d := row.Deletion{Timestamp: m.timestamp, LocalTime: m.now}
-	// As in Cassandra, the writes of a conditional batch survive the same batch's partition and range deletions. They
-	// do not survive its row and cell deletions.
+	// A partition or range deletion in a conditional batch gets a timestamp that is one lower, so that the other writes
+	// of the same batch survive it, as in Cassandra. Row and cell deletions keep the batch's timestamp, and win over
+	// those writes.
 	wide := d
 	if m.conditional != nil {
 		wide.Timestamp--

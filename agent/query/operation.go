@@ -17,8 +17,8 @@ type operation interface {
 	apply(x *execution, m *modifyRun) error
 }
 
-// setColumn overwrites a column. A collection is first deleted, with a timestamp that is one
-// microsecond earlier, and then its elements are written.
+// setColumn overwrites a column. To overwrite a non-frozen collection, it deletes the old elements and writes the new
+// ones. The deletion's timestamp is one microsecond earlier, so that it does not cover the new elements.
 type setColumn struct {
 	col     *schema.Column
 	value   expr.Expr
@@ -87,8 +87,9 @@ func (m *modifyRun) addElements(x *execution, col *schema.Column, b []byte, prep
 	return nil
 }
 
-// prependReference is 2010-01-01 in Unix microseconds. A prepended list element gets an id whose time is mirrored
-// around it, so that later prepends sort first.
+// prependReference is 2010-01-01 in Unix microseconds. List elements are sorted by a time-based UUID. A prepended
+// element gets a time that is as far before this reference as the write is after it. It therefore sorts before all
+// appended elements, and before those that were prepended earlier.
 const prependReference = 1262304000000000
 
 func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, prepend bool) {
@@ -99,14 +100,18 @@ func (m *modifyRun) listElements(x *execution, col *schema.Column, b []byte, pre
 	for _, v := range values {
 		var node [8]byte
 		at := m.timestamp
-		if c := m.conditional; c != nil { // order elements by Paxos round, regardless of node clocks
+		// In a conditional statement, use the ballot's time, so that elements are ordered like the Paxos rounds even if
+		// node clocks differ.
+		if c := m.conditional; c != nil {
 			at = max(at, x.cas.BallotMicros)
 			c.listElements++
 			n := c.listElements
 			if prepend {
 				n = elementsMax - n
 			}
-			node[5], node[6], node[7] = byte(n>>14&0x7f), byte(n>>7&0x7f), byte(n&0x7f) // compared as signed bytes
+			// These bytes of a timeuuid are compared as signed values, so use only seven bits of each to keep the
+			// order.
+			node[5], node[6], node[7] = byte(n>>14&0x7f), byte(n>>7&0x7f), byte(n&0x7f)
 		} else {
 			x.engine.opts.Rand(node[:])
 			at = x.engine.opts.Clock.Micros()

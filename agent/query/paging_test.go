@@ -10,7 +10,7 @@ import (
 	"helenus"
 )
 
-// A response that is asked for in one piece has an end; the same rows come in pages, and a LIMIT that fits is answered.
+// The size of an unpaged result is limited. The same rows can still be read in pages, or with a LIMIT that fits.
 func TestUnpagedResultsAreBounded(t *testing.T) {
 	to := session(t)
 	to.engine.opts.Limits.UnpagedBytesMax = 1000

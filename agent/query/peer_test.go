@@ -67,8 +67,8 @@ func (p *peerTarget) do(a ask) answer {
 	return p.answer(res)
 }
 
-// awaitBuilt waits until a Cassandra answers by all indexes and views of a keyspace, which it
-// makes behind the client's back.
+// awaitBuilt waits until Cassandra can serve queries from all indexes and views of a keyspace, which it builds in the
+// background.
 func awaitBuilt(t *testing.T, to target, keyspace string) {
 	t.Helper()
 	names := func(text string) map[string]bool {

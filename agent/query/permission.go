@@ -150,9 +150,9 @@ func (x *execution) errNoPermission(p meta.Permissions, on meta.Resource) error 
 	return unauthorized("User %s has no %s permission on %s or any of its parents", x.req.Session.User, p, on)
 }
 
-// finishUnauthorized completes a DDL statement that passed the permission check only because its target does not exist,
-// and reports whether it did so. Such a change must not be committed, because the target may have been created by the
-// time the change is applied.
+// finishUnauthorized handles a DDL statement whose permission check was skipped because its target does not exist, such
+// as DROP INDEX IF EXISTS. If the role lacks the permission, it completes the request without committing anything, and
+// returns true. Committing would be unsafe, because another client may create the target before the change is applied.
 func (d *definition) finishUnauthorized(x *execution, change meta.Change) bool {
 	if g := x.engine.opts.Auth; g == nil || !g.Authorizes() || !d.Missing(x.state) {
 		return false

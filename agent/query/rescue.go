@@ -9,9 +9,9 @@ import (
 )
 
 // rescue must be deferred by every entry point that works on a request. It turns a panic into the request's error, so
-// that the node survives. turn is the value of x.turn when the work began. After a panic the Request is never reused,
-// because other goroutines may still be working on it.
-func (e *Engine) rescue(x *execution, turn uint64) {
+// that the node survives. The second argument is the value of x.generation when the work began. After a panic the
+// Request is never reused, because other goroutines may still be working on it.
+func (e *Engine) rescue(x *execution, generation uint64) {
 	caught := assert.Caught(recover())
 	if caught == nil {
 		return
@@ -19,11 +19,11 @@ func (e *Engine) rescue(x *execution, turn uint64) {
 	if e.opts.Panics == nil {
 		panic(caught.Value)
 	}
-	e.abandon(x, turn, caught)
+	e.abandon(x, generation, caught)
 }
 
-func (e *Engine) abandon(x *execution, turn uint64, caught *assert.Panic) {
-	if !x.open.CompareAndSwap(turn, 0) {
+func (e *Engine) abandon(x *execution, generation uint64, caught *assert.Panic) {
+	if !x.open.CompareAndSwap(generation, 0) {
 		e.opts.Panics.Report(caught, "statement", "(already completed)")
 		return
 	}
@@ -39,9 +39,9 @@ func internalError(caught *assert.Panic) *helenus.Error {
 
 // runInBackground continues with the request on a new goroutine.
 func (x *execution) runInBackground(f func()) {
-	e, turn := x.engine, x.turn
+	e, generation := x.engine, x.generation
 	go func() {
-		defer e.rescue(x, turn)
+		defer e.rescue(x, generation)
 		f()
 	}()
 }

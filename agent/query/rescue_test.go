@@ -9,8 +9,8 @@ import (
 	"helenus/internal/test/testlog"
 )
 
-// A panic in a request is that request's error, counted and logged with its
-// statement; those that follow are answered.
+// A panic in a request becomes that request's error, and is counted and logged with its statement. Later requests are
+// still served.
 func TestPanics(t *testing.T) {
 	for _, elsewhere := range []bool{false, true} {
 		to := newNodeTarget(newNode(t, elsewhere))

@@ -37,7 +37,7 @@ type Thresholds struct {
 	MicrosAhead     [2]int // relative to the current time, for USING TIMESTAMP
 	MicrosBehind    [2]int
 
-	// The size of a value in a column that has a storage-attached index.
+	// Limits on the size of a value in a column that has a storage-attached index.
 	StringTermBytes [2]int
 	FrozenTermBytes [2]int
 	VectorTermBytes [2]int

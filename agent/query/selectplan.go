@@ -147,8 +147,8 @@ func (c *compiler) selectors(p *selectPlan, s *parse.Select) error {
 	return nil
 }
 
-// checkDistinct checks that DISTINCT rows cannot be equal: if there may be several
-// partitions, the whole partition key must be selected.
+// checkDistinct validates SELECT DISTINCT. The result has one row per partition, so the rows are distinct only if they
+// include the whole partition key. That is required unless the statement reads a single partition.
 func (p *selectPlan) checkDistinct(s *parse.Select) error {
 	if !p.distinct {
 		return nil
@@ -288,8 +288,9 @@ func (w *where) toFilter(col *schema.Column, ch *choice) {
 	}
 }
 
-// checkGaps handles restrictions on clustering columns when an earlier clustering column is not restricted by = or IN.
-// It converts them to filters if filtering is allowed, and rejects them otherwise.
+// checkGaps handles restrictions on clustering columns that follow a gap, such as c = 1 when the earlier column b is
+// not restricted by = or IN. Such a restriction does not select a contiguous slice. It becomes a filter if filtering is
+// allowed, and is rejected otherwise.
 func (w *where) checkGaps(filtering bool) error {
 	for i := w.prefix; i < len(w.clustering); i++ {
 		ch, sl := &w.clustering[i], w.slices[i]
@@ -336,7 +337,7 @@ func (w *where) checkGaps(filtering bool) error {
 
 // errBehind returns the error for a restriction on col after a column that has neither = nor IN.
 func (w *where) errBehind(col, before *schema.Column) error {
-	if w.held(before) == bySlice {
+	if w.restrictionOf(before) == bySlice {
 		return helenus.Invalid("Clustering column \"%s\" cannot be restricted (preceding column \"%s\" is restricted "+
 			"by a non-EQ relation)", col.Name, before.Name)
 	}
@@ -448,8 +449,8 @@ func (c *compiler) finishSelect(p *selectPlan) {
 		p.Slot(f.column)
 	}
 	p.wantStatics = make([]bool, len(p.Table.Statics))
-	// If a newer row marker replaces the whole row (row.Row.Whole), read all columns, because read repair must write
-	// all of them.
+	// In some materialized views, a row with a newer marker replaces the whole older row (see row.Row.Whole). Read all
+	// columns of such a table, because a read repair that wrote only some of them would erase the others.
 	p.wantRegulars = slices.Repeat([]bool{p.Table.NeedsMarkers()}, len(p.Table.Regulars))
 	for _, col := range p.Columns {
 		switch col.Kind {

@@ -152,7 +152,7 @@ func (r *selectRun) Partitions(ps row.Partitions) error { return r.consume(r.x, 
 
 // ReadDone implements coord.ReadOwner.
 func (r *selectRun) ReadDone(read *Read) {
-	defer r.x.engine.rescue(r.x, r.x.turn)
+	defer r.x.engine.rescue(r.x, r.x.generation)
 	r.x.took = read.Took
 	r.finish(r.x, read.Err)
 }
@@ -176,8 +176,9 @@ func (r *selectRun) setLimitsForReplicas() {
 		rows = min(rows, r.pageRows)
 	}
 	if l.PerPartition > 0 && rows < math.MaxInt32 {
-		// Replicas do not know how many rows earlier pages took from the resumed partition, so they may return that
-		// many rows beyond PER PARTITION LIMIT.
+		// This page may resume in the middle of a partition. Replicas do not know how many of its rows earlier pages
+		// have returned, so they may send that many rows too many for PER PARTITION LIMIT. Those rows are discarded, so
+		// raise the limit to make up for them.
 		rows += min(r.resume.inPartition, l.PerPartition)
 	}
 	if rows < math.MaxInt32 {
@@ -367,7 +368,9 @@ func (r *selectRun) partition(x *execution, p row.Partition) error {
 
 // takeRow handles the current row.
 func (r *selectRun) takeRow(x *execution) error {
-	if c := &r.command; c.Costly && c.Cancel != nil { // one function call can take as long as reading many rows
+	// Check for cancellation on every row if the statement calls user-defined functions, because one call can take as
+	// long as reading many rows.
+	if c := &r.command; c.Costly && c.Cancel != nil {
 		if err := c.Cancel.Canceled(); err != nil {
 			return err
 		}

@@ -90,8 +90,8 @@ func hasNull(list []byte) bool {
 	}
 }
 
-// orOneComponent returns dst or, if that is nil, an empty slice with capacity for one value from the execution's
-// buffer.
+// orOneComponent returns dst if it is not nil. Otherwise it returns an empty slice with capacity for one value, taken
+// from the execution's buffer to avoid an allocation.
 func (x *execution) orOneComponent(dst [][]byte) [][]byte {
 	if dst != nil {
 		return dst
@@ -109,8 +109,8 @@ func (x *execution) components(n int) [][]byte {
 	return x.parts[at : at : at+n]
 }
 
-// appendCombinations returns the cartesian product of the key prefixes in rows and the candidate values for the next
-// columns. The last column varies fastest.
+// appendCombinations extends each key prefix in rows by each of the candidates for the next columns. For example, the
+// prefixes (1), (2) and the candidates (a), (b) yield (1, a), (1, b), (2, a), (2, b).
 func appendCombinations(rows, candidates [][][]byte, max int) ([][][]byte, error) {
 	if len(rows)*len(candidates) > max {
 		return nil, helenus.Invalid("IN restrictions multiply to more than %d combinations; split the query", max)
@@ -130,7 +130,7 @@ func appendCombinations(rows, candidates [][][]byte, max int) ([][][]byte, error
 	return out, nil
 }
 
-// oneColumnTuples returns a tuple of one component for each value.
+// oneColumnTuples wraps each value in a tuple with a single component, the form that appendCombinations takes.
 func oneColumnTuples(x *execution, values [][]byte) [][][]byte {
 	if len(values) == 1 {
 		x.one[0] = values
@@ -322,8 +322,8 @@ func (w *where) spans(x *execution) ([]span, error) {
 	return out, nil
 }
 
-// spansExcluding returns the spans that remain when some values of the columns after the
-// prefixes are excluded.
+// spansExcluding returns the spans of the rows that start with one of the prefixes, except the rows in which the prefix
+// is followed by one of the tuples. It implements != and NOT IN on clustering columns.
 func (w *where) spansExcluding(x *execution, prefixes, tuples [][][]byte) (out []span) {
 	for _, p := range prefixes {
 		var gone []span

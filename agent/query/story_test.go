@@ -19,8 +19,8 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// The stories in testdata are CQL with the responses of Apache Cassandra 5.0.9.
-// To write them anew:
+// The data-driven tests in testdata are CQL with the responses of Apache Cassandra 5.0.9.
+// To regenerate them:
 //
 //	HELENUS_PEER_CQL=host:port go test -run TestPeer ./agent/query -rewrite
 //
@@ -40,7 +40,7 @@ var six = flag.Bool("six", false, "the peer is Cassandra 6: tell it the stories 
 
 var stories = flag.String("story", "*", "which stories of testdata to run")
 
-// ask is one request of a story.
+// ask is one request of a data-driven test.
 type ask struct {
 	verb   Verb
 	text   string
@@ -59,7 +59,7 @@ type ask struct {
 	version proto.Version
 }
 
-// answer is what came of it.
+// answer is the result of an ask.
 type answer struct {
 	err      *helenus.Error
 	kind     ResultKind
@@ -80,7 +80,7 @@ type target interface {
 	do(a ask) answer
 }
 
-// storyRun runs the commands of one story.
+// storyRun runs the commands of one test file.
 type storyRun struct {
 	target   target
 	pages    bool // run each SELECT page by page too
@@ -180,7 +180,7 @@ func isSelect(text string) bool {
 	return strings.HasPrefix(strings.ToUpper(strings.TrimSpace(text)), "SELECT") && !strings.Contains(text, " ANN OF ")
 }
 
-// paged reads a result in pages and tells how it differs from all at once.
+// paged reads a result in pages, and describes how it differs from the unpaged result.
 func (s *storyRun) paged(a ask, whole answer, page int) string {
 	a.page = page
 	var rows [][][]byte
@@ -449,7 +449,7 @@ func keyspaceOf(file string) string {
 	return "q_" + strings.TrimSuffix(filepath.Base(file), ".txt")
 }
 
-// open makes the story's keyspace and uses it.
+// open creates the test's keyspace and uses it.
 func open(t *testing.T, to target, keyspace string) {
 	t.Helper()
 	for _, text := range []string{
@@ -463,15 +463,15 @@ func open(t *testing.T, to target, keyspace string) {
 	}
 }
 
-// TestStories runs each story on an Engine, with completion at once and from
-// another goroutine, twice on one Request.
+// TestStories runs each test file on an Engine twice, with the same Request: once with immediate completions, and once
+// with completions from another goroutine.
 func TestStories(t *testing.T) {
 	rewrite := testenv.Rewrite()
 	for _, file := range append(storyFiles(t, ""), storyFiles(t, "six/")...) {
 		for _, elsewhere := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/elsewhere=%v", filepath.Base(file), elsewhere), func(t *testing.T) {
 				to := newNodeTarget(newNode(t, elsewhere))
-				var wrong []string // reported at the end, so that the story goes on
+				var wrong []string // reported at the end, so that the test continues
 				for range 2 {
 					open(t, to, keyspaceOf(file))
 					s := storyRun{target: to, pages: true}
@@ -494,8 +494,7 @@ func TestStories(t *testing.T) {
 	}
 }
 
-// differences shows the lines in which two answers differ: a walk along their
-// longest common subsequence.
+// differences returns the lines in which two outputs differ, based on their longest common subsequence.
 func differences(want, got string) string {
 	w, g := strings.Split(want, "\n"), strings.Split(got, "\n")
 	common := make([][]int, len(w)+1)
@@ -547,8 +546,7 @@ func inOrder(message string) string {
 	return message
 }
 
-// TestPeer runs each story on a real Cassandra: the one that HELENUS_PEER_CQL
-// names, or one of its own.
+// TestPeer runs each test file on a real Cassandra: the one that HELENUS_PEER_CQL names, or one that it starts.
 func TestPeer(t *testing.T) {
 	addr := peer.CQL(t, peer.Options{YAML: chanceSettings +
 		"drop_compact_storage_enabled: true\nsasi_indexes_enabled: true\n"})

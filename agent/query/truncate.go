@@ -42,9 +42,9 @@ func (t *truncation) current(state *meta.State) bool {
 
 // truncateError returns the client's error. An error that names a failed replica is passed on unchanged.
 func truncateError(err error) error {
-	var told *helenus.Error
-	if errors.As(err, &told) && told.Code == helenus.CodeTruncate {
-		return told
+	var coded *helenus.Error
+	if errors.As(err, &coded) && coded.Code == helenus.CodeTruncate {
+		return coded
 	}
 	return helenus.Errorf(helenus.CodeTruncate, "Error during truncate: %s", err.Error())
 }

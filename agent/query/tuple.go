@@ -15,9 +15,9 @@ import (
 type tupleRelation struct {
 	first int
 	op    parse.Operator
-	// rows holds the right-hand sides: one for a comparison, several for IN. Each has either one expression per column
-	// or a single expression for the whole tuple. list is set instead if one expression yields the whole list of
-	// tuples.
+	// rows holds the right-hand sides: one for a comparison, and several for IN. A right-hand side is either one
+	// expression per column, as in (a, b) = (1, ?), or a single expression for the whole tuple, as in (a, b) = ?. For
+	// (a, b) IN ?, list holds the marker instead.
 	rows  [][]expr.Expr
 	list  expr.Expr
 	types []*types.Type
@@ -79,8 +79,8 @@ func (c *compiler) tupleText(r *parse.Relation) string {
 func (w *where) placeTuple(r *tupleRelation) error {
 	columns := w.table.Clustering[r.first : r.first+len(r.types)]
 	for _, col := range columns {
-		if by := w.held(col); by != free && (by != bySlice || !isSlice(r.op) && r.op != parse.NotIn) {
-			return errHeld(by, col.Name)
+		if by := w.restrictionOf(col); by != free && (by != bySlice || !isSlice(r.op) && r.op != parse.NotIn) {
+			return errAlreadyRestricted(by, col.Name)
 		}
 	}
 	if r.op == parse.NotIn {

@@ -164,8 +164,8 @@ func (c *compiler) columnRelation(w *where, r *parse.Relation) error {
 			return helenus.Invalid("LIKE restriction is only supported on properly indexed columns. %s LIKE %s "+
 				"is not valid.", col.Name, c.Text(r.Value))
 		}
-		if w.held(col) != free {
-			return errHeld(byLike, col.Name)
+		if w.restrictionOf(col) != free {
+			return errAlreadyRestricted(byLike, col.Name)
 		}
 		w.filters = append(w.filters, filter{column: col, op: parse.Like, choice: choice{values: []expr.Expr{v}}})
 		return nil
@@ -186,8 +186,8 @@ func (c *compiler) exclusion(w *where, r *parse.Relation, col *schema.Column) er
 		return err
 	}
 	ch.in = true
-	if by := w.held(col); by == byEqual || by == byIn {
-		return errHeld(by, col.Name)
+	if by := w.restrictionOf(col); by == byEqual || by == byIn {
+		return errAlreadyRestricted(by, col.Name)
 	}
 	f := filter{column: col, op: parse.NotIn, choice: ch}
 	if col.Kind == schema.Clustering {
@@ -223,18 +223,18 @@ func (c *compiler) inChoice(r *parse.Relation, to ColumnSpec) (choice, error) {
 	return ch, nil
 }
 
-// holding is the kind of relation that already restricts a column.
-type holding uint8
+// restrictionKind is the kind of relation that already restricts a column.
+type restrictionKind uint8
 
 const (
-	free holding = iota
+	free restrictionKind = iota
 	byEqual
 	byIn
 	bySlice
 	byLike
 )
 
-func (c choice) holding() holding {
+func (c choice) kind() restrictionKind {
 	switch {
 	case c.empty():
 		return free
@@ -244,14 +244,14 @@ func (c choice) holding() holding {
 	return byEqual
 }
 
-// held returns the kind of relation that restricts a column. Relations on collection elements are ignored.
-func (w *where) held(col *schema.Column) holding {
+// restrictionOf returns the kind of relation that restricts a column. Relations on collection elements are ignored.
+func (w *where) restrictionOf(col *schema.Column) restrictionKind {
 	if slices.ContainsFunc(w.filters, func(f filter) bool { return f.column == col && f.op == parse.Like }) {
 		return byLike
 	}
 	switch col.Kind {
 	case schema.PartitionKey:
-		if h := w.key[col.Position].holding(); h != free {
+		if h := w.key[col.Position].kind(); h != free {
 			return h
 		}
 	case schema.Clustering:
@@ -261,7 +261,7 @@ func (w *where) held(col *schema.Column) holding {
 		switch f := &w.filters[i]; {
 		case f.column != col || f.element != nil || isContains(f.op) || f.op == parse.NotIn:
 		case f.op == parse.In:
-			return f.choice.holding()
+			return f.choice.kind()
 		default:
 			return bySlice
 		}
@@ -269,7 +269,7 @@ func (w *where) held(col *schema.Column) holding {
 	return free
 }
 
-func (w *where) clusteringRestrictionOf(col *schema.Column) holding {
+func (w *where) clusteringRestrictionOf(col *schema.Column) restrictionKind {
 	for i, r := range w.tupleEqualities[:col.Position+1] {
 		if r != nil && col.Position < i+len(r.types) {
 			if r.op == parse.In {
@@ -282,12 +282,12 @@ func (w *where) clusteringRestrictionOf(col *schema.Column) holding {
 		slices.ContainsFunc(w.tupleSlices, func(r *tupleRelation) bool { return r.covers(col) }) {
 		return bySlice
 	}
-	return w.clustering[col.Position].holding()
+	return w.clustering[col.Position].kind()
 }
 
-// errHeld returns Cassandra's error for a second relation on columns that are restricted
+// errAlreadyRestricted returns Cassandra's error for a second relation on columns that are restricted
 // already.
-func errHeld(by holding, names string) error {
+func errAlreadyRestricted(by restrictionKind, names string) error {
 	switch by {
 	case byEqual:
 		return helenus.Invalid("%s cannot be restricted by more than one relation if it includes an Equal", names)
@@ -301,8 +301,8 @@ func errHeld(by holding, names string) error {
 
 // placeChoice adds = or IN to the clause, in the field for the column's kind.
 func (c *compiler) placeChoice(w *where, col *schema.Column, ch choice) error {
-	if by := w.held(col); by != free {
-		return errHeld(by, col.Name)
+	if by := w.restrictionOf(col); by != free {
+		return errAlreadyRestricted(by, col.Name)
 	}
 	switch col.Kind {
 	case schema.PartitionKey:
@@ -316,8 +316,8 @@ func (c *compiler) placeChoice(w *where, col *schema.Column, ch choice) error {
 }
 
 func (c *compiler) placeSlice(w *where, col *schema.Column, op parse.Operator, v expr.Expr) error {
-	if by := w.held(col); by == byEqual || by == byIn || by == byLike {
-		return errHeld(by, col.Name)
+	if by := w.restrictionOf(col); by == byEqual || by == byIn || by == byLike {
+		return errAlreadyRestricted(by, col.Name)
 	}
 	if col.Kind == schema.Clustering {
 		for _, r := range w.tupleSlices {
@@ -411,7 +411,7 @@ func (c *compiler) tokenRelation(w *where, r *parse.Relation) error {
 	switch r.Op {
 	case parse.Eq:
 		if w.token != nil {
-			return errHeld(byEqual, keyNames(key))
+			return errAlreadyRestricted(byEqual, keyNames(key))
 		}
 		e := &sliceEnd{v, true}
 		w.token = &slice{e, e}
@@ -421,7 +421,7 @@ func (c *compiler) tokenRelation(w *where, r *parse.Relation) error {
 			w.token = &slice{}
 		}
 		if w.token.lower != nil && w.token.lower == w.token.upper {
-			return errHeld(byEqual, keyNames(key))
+			return errAlreadyRestricted(byEqual, keyNames(key))
 		}
 		return w.token.add(r.Op, v, keyNames(key))
 	}
@@ -513,7 +513,7 @@ func (w *where) maskedColumns() (names []string) {
 // looksAt reports whether any relation depends on the values of a column.
 func (w *where) looksAt(col *schema.Column) bool {
 	on := func(f filter) bool { return f.column == col }
-	return w.held(col) != free || slices.ContainsFunc(w.filters, on) || slices.ContainsFunc(w.excluded, on) ||
+	return w.restrictionOf(col) != free || slices.ContainsFunc(w.filters, on) || slices.ContainsFunc(w.excluded, on) ||
 		col.Kind == schema.Clustering &&
 			slices.ContainsFunc(w.excludedTuples, func(r *tupleRelation) bool { return r.covers(col) }) ||
 		col.Kind == schema.PartitionKey && w.token != nil

@@ -11,8 +11,8 @@ import (
 	"helenus/internal/window"
 )
 
-// obstacle returns why no move may start now, or "". The text contains no changing numbers, because each new reason is
-// written to the metadata.
+// obstacle returns the reason why no move may start now, or "" if one may. The text avoids numbers that keep changing,
+// such as the current load, because every new text is committed to the metadata.
 func (b *Rebalancer) obstacle(ctx context.Context, s *meta.State, run *report.Balancing) string {
 	if reason := b.unready(s); reason != "" {
 		return reason

@@ -43,7 +43,7 @@ func (b *Rebalancer) plan(ctx context.Context, run *report.Balancing) (out plann
 		return out, err
 	}
 	r.SpreadLoads()
-	b.addRoom(ctx, r)
+	b.addFreeSpace(ctx, r)
 	p, err := planner.MakePlan(r, goal)
 	if err != nil {
 		return out, report.Errorf(report.Conflict, "%v", err)
@@ -65,9 +65,9 @@ func (b *Rebalancer) plan(ctx context.Context, run *report.Balancing) (out plann
 	return out, nil
 }
 
-// addRoom adds each node's free disk space to r, so that no plan fills a disk. A node that does not respond is assumed
-// to have enough.
-func (b *Rebalancer) addRoom(ctx context.Context, r *balance.Ring) {
+// addFreeSpace adds each node's free disk space to r, so that no plan fills a disk. A node that does not respond is
+// assumed to have enough.
+func (b *Rebalancer) addFreeSpace(ctx context.Context, r *balance.Ring) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for i := range r.Nodes {
@@ -83,7 +83,8 @@ func (b *Rebalancer) addRoom(ctx context.Context, r *balance.Ring) {
 	}
 }
 
-// bytesOf returns the size of a move, or 0 if the plan counts tokens because no node has reported its load yet.
+// bytesOf returns the size of a move in bytes. If no node has reported its load yet, measured is false and the plan's
+// amounts are not bytes, so the result is 0.
 func bytesOf(a balance.Amount, measured bool) int64 {
 	f, _, err := big.ParseFloat(string(a), 10, 64, big.ToZero)
 	if err != nil || !measured {

@@ -216,7 +216,7 @@ func (b *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
 	}
 	switch {
 	case ctx.Err() != nil:
-		return ctx.Err() // the next leader finds it in the metadata
+		return ctx.Err() // The move is recorded in the metadata, so the next leader will settle it.
 	case err == nil:
 		return b.settle(ctx, b.opts.States.State(), step)
 	}
@@ -231,7 +231,7 @@ func (b *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
 		}
 		return b.failed(run, err.Error())
 	})
-	return errors.Join(err, written) // an error delays the next attempt
+	return errors.Join(err, written) // returning an error makes the job runner wait before the next attempt
 }
 
 // relocation returns the tokens of a node after the move.

@@ -21,7 +21,7 @@ const (
 func (r *Repairs) ask(ctx context.Context, to wire.Target, v wire.VerbID, request, response wire.Message) error {
 	backoff := pause.Backoff{Min: retryAfter, Max: time.Second}
 	for try := 1; ; try++ {
-		w := &waiting{ended: make(chan struct{}), wants: response != nil}
+		w := &blockingCall{ended: make(chan struct{}), wants: response != nil}
 		w.call = wire.Call{Verb: v, Request: request, Owner: w}
 		r.opts.Wire.Call(to, &w.call)
 		select {
@@ -43,8 +43,8 @@ func (r *Repairs) ask(ctx context.Context, to wire.Target, v wire.VerbID, reques
 	}
 }
 
-// waiting owns one call. It copies the response, because the wire reuses its buffer after CallDone.
-type waiting struct {
+// blockingCall owns one call. It copies the response, because the wire reuses its buffer after CallDone.
+type blockingCall struct {
 	call     wire.Call
 	wants    bool
 	response []byte
@@ -53,15 +53,15 @@ type waiting struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (w *waiting) CallDone(c *wire.Call) {
+func (w *blockingCall) CallDone(c *wire.Call) {
 	if w.err = c.Err; c.Err == nil && w.wants && c.Response != nil {
 		w.response = c.Response.AppendTo(nil)
 	}
 	close(w.ended)
 }
 
-// together calls f(0) to f(n-1) concurrently, waits for all of them and returns the first error.
-func together(n int, f func(i int) error) error {
+// inParallel calls f(0) to f(n-1) concurrently, waits for all of them and returns the first error.
+func inParallel(n int, f func(i int) error) error {
 	var g errgroup.Group
 	for i := range n {
 		g.Go(func() error { return f(i) })

@@ -10,10 +10,11 @@ import (
 	"helenus/store/repairhash"
 )
 
-// This file is the fast path of a comparison. Each replica lists the tokens that have changed since it last hashed a
-// segment. Usually the replicas differ only at those tokens, which is verified by subtracting their hashes from each
-// replica's sum: the remainders must be equal. Then no leaf hashes are computed or sent. Otherwise the session falls
-// back to comparing leaves.
+// This file is the fast path for comparing a segment whose sums differ. A replica's sum is the sum of the hashes of all
+// its tokens in the segment. Each replica also lists the tokens that have changed since it last hashed the segment, and
+// usually the replicas differ only at those tokens. To verify that, the coordinator subtracts the hashes of the listed
+// tokens from each replica's sum. If the remainders are equal, it knows exactly which tokens to repair, and no leaf
+// hashes are computed or sent. Otherwise the session falls back to comparing leaves.
 
 // changed is the union of the tokens that the replicas have listed.
 type changed struct {
@@ -33,7 +34,8 @@ func changedOf(responses []hashResponse) (c changed) {
 	return c
 }
 
-// listedBy returns a replica's hash of each token, or nil if it has not listed all of them.
+// listedBy returns the hashes that a replica reported for the changed tokens, as eight bytes per token. It returns nil
+// if the replica's list lacks some of the tokens, whose hashes must then be requested.
 func (c *changed) listedBy(a *hashResponse) (hashes []byte) {
 	own := a.changes()
 	if !slices.EqualFunc(own, c.prefixes,
@@ -46,9 +48,10 @@ func (c *changed) listedBy(a *hashResponse) (hashes []byte) {
 	return hashes
 }
 
-// amongChanges returns the differences of a segment if they are all at tokens that the replicas listed as changed, and
-// nil otherwise. The arguments ones and like are the results of bySum.
-func (x *session) amongChanges(
+// compareChangedTokens returns the differences of a segment if they are all at tokens that the replicas listed as
+// changed, and nil otherwise. ones has one replica for each distinct sum, and like maps every replica to the one in
+// ones with its sum; see bySum.
+func (x *session) compareChangedTokens(
 	ctx context.Context, q *hashRequest, responses []hashResponse, ones, like []int,
 ) ([]*difference, error) {
 	c := changedOf(responses)
@@ -56,7 +59,7 @@ func (x *session) amongChanges(
 		return nil, nil
 	}
 	hashes := make([][]byte, len(responses))
-	err := together(len(ones), func(k int) error {
+	err := inParallel(len(ones), func(k int) error {
 		i := ones[k]
 		if hashes[i] = c.listedBy(&responses[i]); hashes[i] != nil {
 			return nil
@@ -74,12 +77,13 @@ func (x *session) amongChanges(
 	for i := range hashes {
 		hashes[i] = hashes[like[i]]
 	}
-	return c.differences(responses, hashes, !x.s.Preview), nil // a preview counts exactly what replicas lack
+	// A preview reads the rows of every group, because it must count exactly what each replica lacks.
+	return c.differences(responses, hashes, !x.s.Preview), nil
 }
 
 // differences compares the replicas' hashes of the listed tokens. It returns nil if the replicas also differ elsewhere,
-// or if their data has changed since they computed their sums. With skipBehind it marks the groups whose rows need not
-// be read.
+// or if their data has changed since they computed their sums. If skipBehind is set, it also marks the groups of
+// replicas that only have an older version of another group's data, because their rows need not be read.
 func (c *changed) differences(responses []hashResponse, hashes [][]byte, skipBehind bool) (out []*difference) {
 	for i := 1; i < len(responses); i++ {
 		if sumWithout(&responses[i], hashes[i]) != sumWithout(&responses[0], hashes[0]) {
@@ -88,7 +92,9 @@ func (c *changed) differences(responses []hashResponse, hashes [][]byte, skipBeh
 	}
 	known, rest := map[string]*difference{}, c.all
 	key := make([]byte, 2*len(hashes))
-	class, behind := key[:len(hashes)], key[len(hashes):] // behind[k] is 1 if class k is behind another
+	// The key identifies a pattern of disagreement. class[i] is the class of replica i (see classOf), and behind[k] is
+	// 1 if class k has only older data than another class.
+	class, behind := key[:len(hashes)], key[len(hashes):]
 	for i, prefix := range c.prefixes {
 		n := 1
 		for n < len(rest) && rest[n].Prefix == prefix {
@@ -134,9 +140,10 @@ func classOf(sum uint64, class []byte, hashes [][]byte, token int) int {
 	return -1
 }
 
-// markBehind marks the classes that are behind for one token: those that have no data, or an earlier version of another
-// class's data. Being older than a marked class does not count. So at least one class stays unmarked, even if two
-// replicas each claim to be ahead of the other.
+// markBehind sets behind[k] for each class k of replicas that has nothing to contribute for one token. Either the class
+// has no data for the token, or its hash is the one that another class had before its latest change. A class is not
+// marked for being older than a class that is already marked. At least one class therefore stays unmarked and is read,
+// even if two replicas each claim to be ahead of the other.
 func markBehind(behind []byte, listed []repairhash.Change, classOf func(sum uint64) int) {
 	if empty := classOf(0); empty >= 0 {
 		behind[empty] = 1

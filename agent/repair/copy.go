@@ -20,7 +20,7 @@ import (
 
 const (
 	copyBytesMin     = 16 << 20         // smaller tables are repaired row by row
-	copyTimes        = 10               // the source must have this many times more data
+	copySizeRatio    = 10               // the source must have this many times more data
 	copyPollInterval = 20 * time.Second // the receiver reports its progress this often
 )
 
@@ -76,11 +76,14 @@ func (m *copyState) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
 // Decode implements wire.Message.
 func (m *copyState) Decode(b []byte) error { return codec.Decode(b, m) }
 
-// copies makes nearly empty replicas stream SSTables from the fullest replica. A replica qualifies only if both its
-// size estimate and the hashed size of this segment are small, so that expired or deleted data on the source does not
-// trigger streaming. If done is true, the segment must be compared again.
-func (x *session) copies(ctx context.Context, table schema.TableID, responses []hashResponse) (done bool, err error) {
-	held := x.held
+// streamToEmptyReplicas makes replicas that are nearly empty stream the table's SSTables from the fullest replica. A
+// replica qualifies only if both its size estimate for the table and its hashed bytes in this segment are small. The
+// estimate alone is not enough, because the source's SSTables may be full of expired or deleted data. If done is true,
+// streaming was attempted, and the caller must compare the segment again.
+func (x *session) streamToEmptyReplicas(
+	ctx context.Context, table schema.TableID, responses []hashResponse,
+) (done bool, err error) {
+	held := x.tableBytes
 	if held == nil {
 		return false, nil
 	}
@@ -92,7 +95,7 @@ func (x *session) copies(ctx context.Context, table schema.TableID, responses []
 	}
 	var empty []int
 	for i := range held {
-		if held[i] <= held[fullest]/copyTimes && responses[i].Bytes < responses[fullest].Bytes/copyTimes &&
+		if held[i] <= held[fullest]/copySizeRatio && responses[i].Bytes < responses[fullest].Bytes/copySizeRatio &&
 			x.receives(i) {
 			empty = append(empty, i)
 		}
@@ -100,8 +103,8 @@ func (x *session) copies(ctx context.Context, table schema.TableID, responses []
 	if held[fullest] < x.r.copyBytes || len(empty) == 0 {
 		return false, nil
 	}
-	x.held = nil // at most once per table
-	err = together(len(empty), func(i int) error {
+	x.tableBytes = nil // at most once per table
+	err = inParallel(len(empty), func(i int) error {
 		to := x.to[empty[i]]
 		x.trace("%s is nearly empty and streams the SSTables of %s", to.Addr.Addr(), x.to[fullest].Addr.Addr())
 		err := x.copy(ctx, to, &copyRequest{about: x.of(table), From: x.to[fullest].ID, Ranges: x.s.Ranges})
@@ -129,12 +132,14 @@ func (x *session) copy(ctx context.Context, to wire.Target, q *copyRequest) erro
 func (r *Repairs) CopyBetween(
 	ctx context.Context, s *meta.State, from, to helenus.HostID, table schema.TableID, ranges []token.Range,
 ) error {
-	// The time distinguishes a new request from an earlier one whose result the receiver still has.
+	// The receiver identifies a copy by its encoded request. Including the time keeps it from mistaking this request
+	// for an earlier one whose result it still has.
 	q := &copyRequest{about: about{Epoch: s.Epoch, Now: r.opts.Now().Unix(), Table: table}, From: from, Ranges: ranges}
 	return r.askToCopy(ctx, wire.Target{ID: to, Addr: s.Node(to).Broadcast}, q, func(int64, int64) {})
 }
 
-// askToCopy polls a copy until it ends, and reports the increase of its counts after each response.
+// askToCopy starts a copy on another node, and polls it until it ends. After each response it calls progress with the
+// bytes that were added to the done and total counts since the previous one.
 func (r *Repairs) askToCopy(
 	ctx context.Context, to wire.Target, q *copyRequest, progress func(doneBytes, totalBytes int64),
 ) error {
@@ -193,14 +198,15 @@ func (r *Repairs) copyOf(m *copyRequest) *copying {
 	}
 	one := &copying{keep: wanted(m.about), ended: make(chan struct{})}
 	r.copying[name] = one
-	take := Copy{From: m.From, Table: m.Table, Ranges: m.Ranges, // the wire reuses m after the reply
+	// The wire reuses m after the reply, so copy its fields.
+	take := Copy{From: m.From, Table: m.Table, Ranges: m.Ranges,
 		Keep:  one.keep,
 		Total: func(n int64) { one.total.Add(n) }, Done: func(n int64) { one.done.Add(n) }}
-	r.wg.Add(1) // cannot race with Wait: the calling handler is counted too
+	r.wg.Add(1) // This Add cannot race with Wait, because the counter still includes the calling handler.
 	go func() {
 		defer r.wg.Done()
 		defer close(one.ended)
-		defer r.kept.forget() // cached hashes predate the copy
+		defer r.recent.forget() // the cached hashes do not include the copied data
 		defer r.opts.Panics.Contain("repair")
 		one.err = r.opts.Copy(r.ctx, take)
 	}()

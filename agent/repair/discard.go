@@ -11,11 +11,12 @@ import (
 // discardPeriod is the time between two checks for repair times in the future.
 const discardPeriod = 1039 * time.Millisecond
 
-// DiscardFutureTimes removes repair times that lie in the future from the metadata, until ctx is done. trusted reports
-// whether this node's clock is reliable enough to judge that.
+// DiscardFutureTimes runs until ctx is done, and removes repair times that lie in the future from the metadata. Such a
+// time comes from a wrong clock, and would allow tombstones to be purged that no repair has covered. trusted reports
+// whether this node's clock is reliable enough to decide what is in the future.
 func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) error {
-	// A time that was once found in the future is discarded even if it is in the past by the time the metadata can be
-	// changed.
+	// Remember a time that was found to be in the future. It is wrong and must be discarded, even if the metadata is
+	// unavailable until that time has passed.
 	var found, foundAt int64
 	for pause.For(ctx, discardPeriod) {
 		latest := r.opts.States.State().LatestRepairTime()
@@ -23,7 +24,8 @@ func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) e
 			if found = 0; latest <= r.opts.Now().Unix() || !trusted() {
 				continue
 			}
-			if foundAt = r.opts.Now().Unix(); latest > foundAt { // trusted may have compared clocks
+			// Read the clock again, because trusted may have taken a while to compare clocks with other nodes.
+			if foundAt = r.opts.Now().Unix(); latest > foundAt {
 				found = latest
 			}
 		}

@@ -12,14 +12,17 @@ import (
 
 // Large partitions are compared block by block, so that one changed row does not cause a gigabyte to be transferred.
 
-// large repairs the differing blocks of large partitions, and excludes those partitions from the differences. The
-// arguments ones and like are the results of bySum.
-func (x *session) large(ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int) error {
+// repairLargePartitions repairs the large partitions within the differences found. It compares their block hashes and
+// transfers only the blocks that differ. It then marks those partitions, so that the row-by-row repair skips them. ones
+// and like group the replicas by their sums; see bySum.
+func (x *session) repairLargePartitions(
+	ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int,
+) error {
 	if len(t.Clustering) == 0 {
 		return nil
 	}
 	responses := make([]blocksResponse, len(x.to))
-	err := together(len(ones), func(i int) error {
+	err := inParallel(len(ones), func(i int) error {
 		q := &blocksRequest{hashRequest{about: x.of(t.ID), Grids: s.grids}}
 		return x.failed(ones[i], x.r.ask(ctx, x.to[ones[i]], verbBlocks, q, &responses[ones[i]]))
 	})
@@ -40,14 +43,14 @@ func (x *session) large(ctx context.Context, t *schema.Table, s *segment, found 
 				continue
 			}
 			for _, span := range row.DifferingSpans(copies) {
-				if err := x.mendSpan(ctx, t, d, one.Key, span); err != nil {
+				if err := x.repairSpan(ctx, t, d, one.Key, span); err != nil {
 					return err
 				}
 			}
-			if d.apart == nil {
-				d.apart = map[string]bool{}
+			if d.repairedByBlock == nil {
+				d.repairedByBlock = map[string]bool{}
 			}
-			d.apart[string(one.Key)] = true
+			d.repairedByBlock[string(one.Key)] = true
 		}
 	}
 	return nil
@@ -61,8 +64,8 @@ func blocksOf(all []repairhash.LargePartition, key []byte) []row.Block {
 	return all[i].Blocks
 }
 
-// mendSpan repairs one span of rows of a large partition.
-func (x *session) mendSpan(ctx context.Context, t *schema.Table, d *difference, key []byte, span row.Span) error {
+// repairSpan repairs one span of rows of a large partition.
+func (x *session) repairSpan(ctx context.Context, t *schema.Table, d *difference, key []byte, span row.Span) error {
 	sources := make([]row.Partitions, len(d.groups))
 	for i, group := range d.groups {
 		s := x.newSource(ctx, t, &difference{}, x.reader(group))

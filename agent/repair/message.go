@@ -215,7 +215,7 @@ func (m *tokensRequest) Decode(b []byte) error {
 		return fmt.Errorf("repair: too many tokens in request: %d", count)
 	}
 	m.Prefixes = make([]uint64, count)
-	before := uint64(0) // no key has that prefix
+	before := uint64(0) // no key has the prefix 0, so the first one must be greater
 	for i := range m.Prefixes {
 		if m.Prefixes[i] = r.Uint64(); m.Prefixes[i] <= before {
 			return errors.New("repair: tokens in request are not ascending")
@@ -254,9 +254,11 @@ func (m *blocksResponse) Decode(b []byte) error {
 type rowsRequest struct {
 	about
 	Ranges []token.Range
-	// Behind, if set, makes the first range start after the partition with this key.
+	// Behind is a partition key. If it is set, the first range starts after that partition, which is how a response
+	// that was cut short is continued.
 	Behind []byte
-	// Key is set instead of Ranges. It selects the rows of one partition that follow After; see row.Command.
+	// Key is set instead of Ranges to read one partition. After and AfterValues are the clustering of the row after
+	// which to start, as in row.Command.
 	Key, After, AfterValues []byte
 	// Until, if set, is the last row wanted from that partition.
 	Until, UntilValues []byte

@@ -13,13 +13,16 @@ import (
 )
 
 // This file has the pure functions that divide ranges into segments and interpret their hashes.
+//
+// A segment is the data that one hash request covers. It consists of one or more grids. A grid is a token range that is
+// divided evenly into leaves, and each leaf gets its own hash, like the bottom level of a Merkle tree.
 
 const (
-	segmentPartitions = 32 << 10 // approximate size of a segment
-	segmentBytes      = 64 << 20
-	gridsMax          = 4096 // ranges per segment
-	leavesPer         = 2    // leaves per partition, so that most partitions have their own leaf
-	crowded           = 4    // partitions per leaf above which a leaf is subdivided
+	segmentPartitions  = 32 << 10 // approximate size of a segment
+	segmentBytes       = 64 << 20
+	gridsMax           = 4096 // ranges per segment
+	leavesPerPartition = 2    // leaves per partition, so that most partitions have their own leaf
+	leafPartitionsMax  = 4    // a leaf that holds more partitions than this is subdivided
 )
 
 // Arcs are ranges that have the same replicas.
@@ -82,18 +85,18 @@ type segment struct {
 	grids  []repairhash.Grid
 	leaves int
 	bytes  int64
-	deep   int // how many times it has been subdivided
+	depth  int // how many times it has been subdivided
 }
 
 func (s *segment) add(r token.Range, partitions, bytes int64) {
-	n := int(min(rounded(max(1, partitions*leavesPer)), leavesMax/2))
+	n := int(min(rounded(max(1, partitions*leavesPerPartition)), leavesMax/2))
 	s.grids = append(s.grids, repairhash.Grid{Range: r, Leaves: n})
 	s.leaves += n
 	s.bytes += bytes
 }
 
-// rounded rounds n up to a power of two, so that a range that has grown a little yields the same request and hits the
-// cache (see known).
+// rounded rounds n up to a power of two. A range that has grown only a little then yields the same hash request as
+// before, so its cached response can be found; see sumCache.
 func rounded(n int64) int64 { return 1 << bits.Len64(uint64(n-1)) }
 
 // segments splits large ranges and combines small ones into segments of similar size.
@@ -129,17 +132,19 @@ func segments(ranges []token.Range, sizes []size) (out []segment) {
 	return out
 }
 
-// difference is a set of ranges in which the replicas disagree in the same way. The replicas within a group agree.
+// difference is a set of ranges in which the replicas disagree in the same way. For example, if replicas 0 and 2 have
+// the same data and replica 1 has other data, groups is {{0, 2}, {1}}. Only one replica of each group needs to be read.
 type difference struct {
-	ranges []token.Range   // in token order
-	leaves []int           // the number of leaves in each range
-	groups [][]int         // indexes into session.to
-	behind []bool          // per group, whether another group has all its data; nil if unknown
-	apart  map[string]bool // keys of partitions that were repaired block by block
+	ranges          []token.Range   // in token order
+	leaves          []int           // the number of leaves in each range
+	groups          [][]int         // indexes into session.to
+	behind          []bool          // for each group, whether another group has all of its data; nil if unknown
+	repairedByBlock map[string]bool // keys of partitions that were repaired block by block
 }
 
-// differences compares the leaf hashes of the replicas. Adjacent leaves are merged if they split the replicas into the
-// same groups. Replicas with equal data may share one slice of hashes.
+// differences compares the leaf hashes of the replicas, where hashes[i] holds eight bytes per leaf for replica i. It
+// returns one difference for each way in which leaves split the replicas into groups, and merges adjacent leaves into
+// one range. Replicas with equal data may share one slice of hashes.
 func differences(grids []repairhash.Grid, hashes [][]byte) (out []*difference) {
 	known := map[string]*difference{}
 	class := make([]byte, len(hashes))
@@ -220,25 +225,27 @@ func grouped(class []byte) (out [][]int) {
 	return out
 }
 
-// subdivide returns finer segments for the differing ranges of s. It is used when each leaf of s holds many partitions.
+// subdivide splits the differing ranges of s into segments with finer leaves. It is used when each leaf of s holds so
+// many partitions that repairing whole leaves would transfer far more rows than differ.
 func subdivide(s *segment, of []*difference, partitions int64) (out []segment) {
 	each := partitions/int64(s.leaves) + 1
 	var open segment
 	for _, d := range of {
 		for i, r := range d.ranges {
 			n := each * int64(d.leaves[i])
-			if open.leaves > 0 && open.leaves+int(n*leavesPer) > leavesMax/2 {
+			if open.leaves > 0 && open.leaves+int(n*leavesPerPartition) > leavesMax/2 {
 				out = append(out, open)
 				open = segment{}
 			}
-			open.deep = s.deep + 1
+			open.depth = s.depth + 1
 			open.add(r, n, 0)
 		}
 	}
 	return append(out, open)
 }
 
-// waves partitions the indexes of replicas into groups that hash at the same time.
+// waves divides the replicas into the groups that hash at the same time, one group after another. It returns indexes
+// into replicas.
 func waves(s *meta.State, replicas []helenus.HostID, how Parallel) (out [][]int) {
 	seen := map[helenus.Datacenter]int{}
 	for i, id := range replicas {

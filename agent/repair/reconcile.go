@@ -30,7 +30,8 @@ func (x *session) reconcile(
 		}
 	}()
 	filter := row.Filter{Slices: row.AllRows()}
-	// A mutation may exceed this by one cell, which max_mutation_size bounds to 4/5 of the store's limit.
+	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
+	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
 	limit := min(sendBytes, x.r.opts.Store.MutationBytesMax()/16)
 	lacks := row.RepairDiff{SplitBytes: limit}
 	lacks.Reset(t, &filter, len(groups))
@@ -162,7 +163,7 @@ type source struct {
 	at        int // index of the replica
 	request   rowsRequest
 	left      []token.Range
-	apart     map[string]bool // keys of partitions to skip
+	skip      map[string]bool // keys of partitions to skip
 	command   row.Command
 	responses row.ResponseReader
 	last      row.Key // the last partition returned
@@ -174,14 +175,21 @@ const rangesMax = 512
 
 func (x *session) newSource(ctx context.Context, t *schema.Table, d *difference, at int) *source {
 	open := row.Bound{Open: true}
-	s := &source{x: x, ctx: ctx, at: at, left: d.ranges, apart: d.apart, request: rowsRequest{about: x.of(t.ID)},
+	s := &source{
+		x:       x,
+		ctx:     ctx,
+		at:      at,
+		left:    d.ranges,
+		skip:    d.repairedByBlock,
+		request: rowsRequest{about: x.of(t.ID)},
 		command: row.Command{
 			Table:  t,
 			Now:    x.about.Now,
 			Start:  open,
 			End:    open,
 			Filter: row.Filter{Slices: row.AllRows()},
-		}}
+		},
+	}
 	s.responses.Reset(nil, &s.command, x.r.opts.Partitioner)
 	return s
 }
@@ -196,7 +204,7 @@ func (s *source) Next() (row.Partition, error) {
 		if p != nil {
 			k := p.Key()
 			s.last = row.Key{Prefix: k.Prefix, Bytes: append(s.last.Bytes[:0], k.Bytes...)}
-			if s.apart[string(k.Bytes)] {
+			if s.skip[string(k.Bytes)] {
 				continue
 			}
 			s.part = part{Partition: p, s: s, from: &s.responses, at: p}

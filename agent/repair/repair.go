@@ -34,7 +34,8 @@ import (
 type Session struct {
 	Tables []schema.TableID
 	Ranges []token.Range
-	// Announced is set if the caller has already recorded this repair in the metadata, and will record its result.
+	// Announced is set if the caller has already recorded the start of this repair in the metadata. The caller then
+	// records the result too.
 	Announced Announced
 	// Replicas are the participants. The ranges are marked as repaired only if these are all their replicas, in all
 	// datacenters.
@@ -150,31 +151,32 @@ type Stats struct {
 	Running                       metrics.Gauge
 }
 
-// comparedMax bounds the sessions that compare data at once on this coordinator. A session releases its slot before its
-// final wait for in-flight requests.
+// comparedMax limits how many sessions compare data at once on this coordinator. A session gives up its slot before its
+// final step, in which it only waits for older client requests to time out.
 const comparedMax = 4
 
 // Repairs is a node's repair service. It coordinates sessions and serves the requests of other coordinators.
 //
-// Lock order: mu, then session.mu. No other lock is taken while known.mu or kept.mu is held.
+// Lock order: mu, then session.mu. No other lock is taken while sumCache.mu or recentHashes.mu is held.
 type Repairs struct {
 	opts  Options
 	stats Stats
 
-	ctx       context.Context // for serving requests; cancelled by Close
-	stop      context.CancelFunc
-	member    context.Context // cancelled when the Reaper stops and commits can no longer succeed
-	leaves    context.CancelFunc
-	wg        sync.WaitGroup
-	hashing   *semaphore.Weighted // limits hash requests to hashedMax
-	comparing *semaphore.Weighted // limits sessions to comparedMax
-	hashed    chan struct{}       // signals KeepHashes that there are new hashes
-	confirmed atomic.Uint64       // see admit
-	kept      kept
+	ctx  context.Context // the context for serving requests; canceled by Close
+	stop context.CancelFunc
+	// the context for commits; canceled when the Reaper stops, after which they cannot succeed
+	member     context.Context
+	stopMember context.CancelFunc
+	wg         sync.WaitGroup
+	hashing    *semaphore.Weighted // limits hash requests to hashedMax
+	comparing  *semaphore.Weighted // limits sessions to comparedMax
+	hashed     chan struct{}       // signals KeepHashes that there are new hashes
+	confirmed  atomic.Uint64       // the epoch up to which older writes are known to have completed; see admit
+	recent     recentHashes
 	// blockBytes is the approximate size of the blocks in which large partitions are compared.
 	blockBytes int
 	copyBytes  int64 // see copyBytesMin
-	known      known
+	sums       sumCache
 
 	mu      sync.Mutex // guards the fields below
 	serving int
@@ -198,7 +200,7 @@ func New(opts Options) *Repairs {
 		hashed:     make(chan struct{}, 1),
 	}
 	r.ctx, r.stop = context.WithCancel(context.Background())
-	r.member, r.leaves = context.WithCancel(context.Background())
+	r.member, r.stopMember = context.WithCancel(context.Background())
 	return r
 }
 
@@ -206,10 +208,10 @@ func New(opts Options) *Repairs {
 func (r *Repairs) Close() {
 	r.mu.Lock()
 	r.stop()
-	r.leaves()
+	r.stopMember()
 	r.mu.Unlock()
 	r.wg.Wait()
-	r.kept.end()
+	r.recent.end()
 }
 
 // Run is the status of a session that this node coordinates.

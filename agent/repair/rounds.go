@@ -8,9 +8,9 @@ import (
 	"helenus/internal/pause"
 )
 
-// A Paxos proposal that was accepted but not committed is an old write that may still be applied. Such rounds are
-// completed before any comparison, because every write older than the repair must be in the tables before tombstones of
-// that age are purged.
+// A Paxos proposal that was accepted but not committed is an old write that may still be applied. A successful repair
+// allows older tombstones to be purged, and a proposal that was applied after that could resurrect a deleted row. A
+// session therefore completes such rounds before it compares any data.
 
 const (
 	finishingMax = 8 // concurrent partitions
@@ -18,13 +18,13 @@ const (
 	finishAfter  = 100 * time.Millisecond // multiplied by the number of attempts
 )
 
-// rounds completes the Paxos rounds in the session's ranges that are too old to have a live coordinator.
-func (x *session) rounds(ctx context.Context) error {
+// finishPaxosRounds completes the Paxos rounds in the session's ranges that are too old to have a live coordinator.
+func (x *session) finishPaxosRounds(ctx context.Context) error {
 	r, seen := x.r, map[tableKey]bool{}
 	before := r.opts.Now().Add(-r.opts.LongestRequest()).UnixMicro()
 	for {
 		responses := make([]roundsResponse, len(x.to))
-		err := together(len(x.to), func(i int) error {
+		err := inParallel(len(x.to), func(i int) error {
 			return x.failed(i, r.ask(ctx, x.to[i], verbRounds,
 				&roundsRequest{about: x.about, Before: before, Tables: x.s.Tables, Ranges: x.s.Ranges}, &responses[i]))
 		})
@@ -45,7 +45,7 @@ func (x *session) rounds(ctx context.Context) error {
 		}
 		for len(found) > 0 {
 			some := found[:min(finishingMax, len(found))]
-			if err := together(len(some), func(i int) error { return x.finish(ctx, some[i]) }); err != nil {
+			if err := inParallel(len(some), func(i int) error { return x.finish(ctx, some[i]) }); err != nil {
 				return err
 			}
 			found = found[len(some):]

@@ -22,11 +22,11 @@ import (
 const (
 	savePeriod    = 10 * time.Minute
 	saveDelay     = 15 * time.Second
-	saveDelayEach = savePeriod / (2 * knownMax)
+	saveDelayEach = savePeriod / (2 * sumCacheMax)
 )
 
 // savedEnvelope needs a new version when the format or the output of row.Hasher changes. Its size limit allows for
-// 2*knownMax entries of a hundred bytes each.
+// 2*sumCacheMax entries of a hundred bytes each.
 var savedEnvelope = vfs.Envelope{Kind: "repair-hashes", Version: 1, MaxBytes: 64 << 20}
 
 // KeepHashes saves the hash cache periodically until ctx is done, and once more at the end, so that a repair after a
@@ -38,7 +38,7 @@ func (r *Repairs) KeepHashes(ctx context.Context) error {
 		case <-ctx.Done():
 		case <-period.C:
 		case <-r.hashed:
-			pause.For(ctx, max(saveDelay, saveDelayEach*time.Duration(r.known.count())))
+			pause.For(ctx, max(saveDelay, saveDelayEach*time.Duration(r.sums.count())))
 		}
 		period.Stop()
 		more = ctx.Err() == nil
@@ -50,10 +50,10 @@ func (r *Repairs) KeepHashes(ctx context.Context) error {
 	return nil
 }
 
-// saveHashes saves the cache entries whose data is entirely in SSTables. Other entries could not be validated after a
-// restart.
+// saveHashes saves the cache entries whose data is entirely in SSTables. After a restart an entry is validated by
+// checking that the table has the same SSTables, which is impossible for data that was still in a memtable.
 func (r *Repairs) saveHashes() error {
-	byTable := r.known.byTable()
+	byTable := r.sums.byTable()
 	if len(byTable) == 0 {
 		return nil
 	}
@@ -62,7 +62,7 @@ func (r *Repairs) saveHashes() error {
 		func(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) }) {
 		content, section, count := r.opts.Store.ContentID(id), []byte(nil), 0
 		for _, one := range byTable[id] {
-			if r.opts.Store.IsFlushed(id, one.grids) && r.opts.Store.ChangeCount(id, one.grids) == one.touched {
+			if r.opts.Store.IsFlushed(id, one.grids) && r.opts.Store.ChangeCount(id, one.grids) == one.changeCount {
 				section = one.appendTo(section)
 				count++
 			}
@@ -76,24 +76,24 @@ func (r *Repairs) saveHashes() error {
 	return savedEnvelope.Write(r.opts.FS, r.opts.HashFile, out)
 }
 
-func (one *knownSum) appendTo(dst []byte) []byte {
+func (one *cachedSum) appendTo(dst []byte) []byte {
 	request := hashRequest{about: about{Table: one.table, Now: one.hashes.Now}, Grids: one.grids}
 	dst = field.AppendBlock(field.AppendBlock(dst, request.AppendTo(nil)), one.response.AppendTo(nil))
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(dst, uint64(one.hashes.Expires)),
 		uint64(one.hashes.Deleted))
 }
 
-func (k *known) count() int {
+func (k *sumCache) count() int {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.last) + len(k.older)
 }
 
 // byTable returns all entries, grouped by table.
-func (k *known) byTable() map[schema.TableID][]*knownSum {
+func (k *sumCache) byTable() map[schema.TableID][]*cachedSum {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	out := map[schema.TableID][]*knownSum{}
+	out := map[schema.TableID][]*cachedSum{}
 	for key, one := range k.older {
 		if k.last[key] == nil {
 			out[one.table] = append(out[one.table], one)
@@ -116,7 +116,7 @@ func (r *Repairs) LoadHashes() {
 		err = r.readHashes(text)
 	}
 	if err != nil {
-		r.known = known{}
+		r.sums = sumCache{}
 		r.opts.Log.Warn("cannot load repair hashes; the first repair will read all data", "file", r.opts.HashFile,
 			"error", err)
 	}
@@ -128,23 +128,23 @@ func (r *Repairs) readHashes(text []byte) error {
 		id := schema.TableID(in.ID())
 		same := in.Uint64() == r.opts.Store.ContentID(id)
 		for n := in.Count(2); n > 0; n-- {
-			one, err := readKnown(&in)
+			one, err := readCachedSum(&in)
 			if err != nil {
 				return err
 			}
 			if same {
-				r.known.addLocked(knownKey(&hashRequest{about: about{Table: one.table}, Grids: one.grids}), one)
+				r.sums.addLocked(sumCacheKey(&hashRequest{about: about{Table: one.table}, Grids: one.grids}), one)
 			}
 		}
 	}
 	return in.Done("repair: saved hashes")
 }
 
-// readKnown decodes what appendTo wrote. The entry's change count is zero, so it is valid until the first change in its
-// ranges since the store was opened.
-func readKnown(in *field.Reader) (*knownSum, error) {
+// readCachedSum decodes what appendTo wrote. The entry's change count is zero, so it is valid until the first change in
+// its ranges since the store was opened.
+func readCachedSum(in *field.Reader) (*cachedSum, error) {
 	var request hashRequest
-	one := &knownSum{response: &hashResponse{}}
+	one := &cachedSum{response: &hashResponse{}}
 	if err := request.Decode(in.Block()); err != nil {
 		return nil, err
 	}

@@ -45,8 +45,8 @@ const (
 	leavesMax    = 1 << 17 // per request
 	rowsBytesMax = 1 << 20 // approximate response size; a single row may exceed it
 
-	yieldTime = 5 * time.Second // see yield
-	yieldsMax = 4               // yields per segment
+	yieldTime = 5 * time.Second // how long hashing pauses at a time while the node is overloaded; see yield
+	yieldsMax = 4               // the most pauses before one segment is hashed anyway
 )
 
 // Verbs returns the requests that this package serves for other nodes.
@@ -150,8 +150,8 @@ func (r *Repairs) work(response func(ctx context.Context, q *wire.Request) (wire
 				m, err = response(ctx, q)
 			}
 			if err != nil {
-				var told *helenus.Error
-				if !errors.As(err, &told) {
+				var coded *helenus.Error
+				if !errors.As(err, &coded) {
 					err = replica.Failed(replica.ReasonOf(err), "%s", err.Error())
 				}
 				q.Fail(err)
@@ -181,11 +181,12 @@ func (r *Repairs) leave() {
 	r.wg.Done()
 }
 
-// admit rejects a request that was planned before the replicas changed. It also rejects a request of a finished repair,
-// because its rows might be older than a purged tombstone.
+// admit rejects a request that was planned before the replicas changed. It also rejects a request of a repair that has
+// ended, because the request's rows might be older than a tombstone that has been purged since.
 //
-// The first request of a repair waits for the writes that started under older metadata. Old hints are rejected from the
-// repair's epoch on, so no old write can arrive after the hashes are computed.
+// The first request of each repair also waits for the writes that started before the repair was recorded in the
+// metadata. From that epoch on, replicas reject old hints. Together, this ensures that no old write arrives after the
+// hashes have been computed.
 func (r *Repairs) admit(ctx context.Context, m *about) error {
 	s := r.opts.States.State()
 	if m.Epoch < max(s.ReadersEpoch, s.WritersEpoch) {
@@ -215,7 +216,8 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 		out.Sizes = append(out.Sizes, size{e.Partitions, e.Partitions * e.MeanBytes})
 	}
 	partitions, bytes := r.opts.Store.MemtableSize(m.Table)
-	for i := range out.Sizes { // the distribution is unknown; assume that it is even
+	// The distribution of the memtable's data over the ranges is unknown, so assume that it is even.
+	for i := range out.Sizes {
 		n := int64(len(out.Sizes))
 		out.Sizes[i].Partitions += partitions / n
 		out.Sizes[i].Bytes += bytes / n
@@ -241,14 +243,15 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 	if err != nil {
 		return nil, err
 	}
-	touched := r.opts.Store.ChangeCount(m.Table, m.Grids) // must be read before the data
-	if known := r.known.of(m, touched, request); known != nil && !m.Each {
+	// Read the change count before the data. A write during hashing then invalidates the cached result.
+	touched := r.opts.Store.ChangeCount(m.Table, m.Grids)
+	if known := r.sums.of(m, touched, request); known != nil && !m.Each {
 		r.stats.KnownBytes.Add(known.Bytes)
 		return known, nil
 	}
-	h := r.kept.take(m.name())
+	h := r.recent.take(m.name())
 	if h == nil || m.Each && h.Leaves == nil {
-		if h, err = r.inTurn(ctx, func() (*repairhash.Hashes, error) {
+		if h, err = r.withHashSlot(ctx, func() (*repairhash.Hashes, error) {
 			if err := r.yield(ctx); err != nil {
 				return nil, err
 			}
@@ -256,7 +259,7 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 		}); err != nil {
 			return nil, err
 		}
-		r.known.note(m, touched, responseOf(h),
+		r.sums.note(m, touched, responseOf(h),
 			&repairhash.Hashes{Expires: h.Expires, Deleted: h.Deleted, Now: request.Now})
 		r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
 		select {
@@ -264,7 +267,7 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 		default:
 		}
 	}
-	r.kept.put(m.name(), h)
+	r.recent.put(m.name(), h)
 	response := responseOf(h)
 	switch {
 	case m.Each:
@@ -276,8 +279,10 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 	return response, nil
 }
 
-// inTurn runs hash in one of the hashedMax slots, and counts what it read.
-func (r *Repairs) inTurn(ctx context.Context, hash func() (*repairhash.Hashes, error)) (*repairhash.Hashes, error) {
+// withHashSlot runs hash in one of the hashedMax slots, and counts what it read.
+func (r *Repairs) withHashSlot(
+	ctx context.Context, hash func() (*repairhash.Hashes, error),
+) (*repairhash.Hashes, error) {
 	if err := r.hashing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -290,7 +295,7 @@ func (r *Repairs) inTurn(ctx context.Context, hash func() (*repairhash.Hashes, e
 	return h, err
 }
 
-// ofTokens is the suffix of the name under which single-token hashes are kept.
+// ofTokens is appended to a request's name to form the key of its single-token hashes in recentHashes.
 const ofTokens = " tokens"
 
 // tokens serves a tokensRequest.
@@ -300,23 +305,24 @@ func (r *Repairs) tokens(ctx context.Context, q *wire.Request) (wire.Message, er
 	if err != nil {
 		return nil, err
 	}
-	h, err := r.inTurn(ctx, func() (*repairhash.Hashes, error) {
+	h, err := r.withHashSlot(ctx, func() (*repairhash.Hashes, error) {
 		return r.opts.Store.HashTokens(ctx, request, m.Prefixes)
 	})
 	if err != nil {
 		return nil, err
 	}
 	if len(h.LargePartitions) > 0 {
-		r.kept.put(m.name()+ofTokens, h)
+		r.recent.put(m.name()+ofTokens, h)
 	}
 	return &hashResponse{List: h.Leaves}, nil
 }
 
-// blocks serves a blocksRequest from the kept result of the preceding hash request.
+// blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
+// recentHashes.
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
 	name := q.Message.(*blocksRequest).name()
 	out := &blocksResponse{}
-	if hashes := cmp.Or(r.kept.take(name), r.kept.take(name+ofTokens)); hashes != nil {
+	if hashes := cmp.Or(r.recent.take(name), r.recent.take(name+ofTokens)); hashes != nil {
 		out.Large = hashes.LargePartitions
 	}
 	return out, nil
@@ -336,16 +342,18 @@ func (r *Repairs) yield(ctx context.Context) error {
 	return nil
 }
 
-// gcBefore returns which tombstones are purgeable. All replicas get the same result, because a range's repair time does
-// not change while it is being repaired.
+// gcBefore returns, for each token range, the time before which tombstones are purgeable. Such tombstones are left out
+// of the comparison. All replicas get the same result, because a range's repair time does not change while it is being
+// repaired.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 	return r.opts.States.State().GCBefore(t, now)
 }
 
 var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exists")
 
-// kept caches the last keptMax full hash results. They are dropped when no result has been added for keptFor.
-type kept struct {
+// recentHashes holds the last recentHashesMax complete hash results, because a coordinator often follows a request for
+// a sum with a request for the leaves or blocks. All results are dropped when none has been added for recentHashesTTL.
+type recentHashes struct {
 	mu    sync.Mutex // guards the fields below
 	names []string
 	of    map[string]*repairhash.Hashes
@@ -353,17 +361,17 @@ type kept struct {
 }
 
 const (
-	keptMax = 8
-	keptFor = time.Minute
+	recentHashesMax = 8
+	recentHashesTTL = time.Minute
 )
 
-func (k *kept) take(name string) *repairhash.Hashes {
+func (k *recentHashes) take(name string) *repairhash.Hashes {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.of[name]
 }
 
-func (k *kept) put(name string, a *repairhash.Hashes) {
+func (k *recentHashes) put(name string, a *repairhash.Hashes) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if k.of[name] == nil {
@@ -373,24 +381,24 @@ func (k *kept) put(name string, a *repairhash.Hashes) {
 		k.of = map[string]*repairhash.Hashes{}
 	}
 	k.of[name] = a
-	if len(k.names) > keptMax {
+	if len(k.names) > recentHashesMax {
 		delete(k.of, k.names[0])
 		k.names = k.names[1:]
 	}
 	if k.timer == nil {
-		k.timer = time.AfterFunc(keptFor, k.forget)
+		k.timer = time.AfterFunc(recentHashesTTL, k.forget)
 		return
 	}
-	k.timer.Reset(keptFor)
+	k.timer.Reset(recentHashesTTL)
 }
 
-func (k *kept) forget() {
+func (k *recentHashes) forget() {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.names, k.of = nil, nil
 }
 
-func (k *kept) end() {
+func (k *recentHashes) end() {
 	k.forget()
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -406,9 +414,9 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	if t == nil {
 		return nil, errNoTable
 	}
-	room := wire.NewBlock(2 * rowsBytesMax)
-	defer room.Release()
-	a := row.Response{Data: room.Bytes[:0]}
+	block := wire.NewBlock(2 * rowsBytesMax)
+	defer block.Release()
+	a := row.Response{Data: block.Bytes[:0]}
 	write := func(ps row.Partitions, c *row.Command) error {
 		err := a.Write(ps, c, row.ResponseOptions{Data: true, GCBefore: r.gcBefore(t, m.Now), BytesMax: rowsBytesMax})
 		return cmp.Or(err, ps.Close())
@@ -456,7 +464,7 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 	w := &written{done: make(chan struct{})}
 	w.Epoch, w.Mutation, w.Repair, w.Owner = m.Epoch, m.Mutation, m.ID, w
 	r.opts.Replica.Write(&w.LocalWrite)
-	<-w.done // even if ctx is done: the write uses the request's buffer
+	<-w.done // Wait even if ctx is done, because the write uses the request's buffer.
 	if w.Err != nil {
 		return nil, fmt.Errorf("repair: write missing rows: %w", w.Err)
 	}

@@ -22,12 +22,12 @@ import (
 
 // session is a running Session.
 type session struct {
-	r     *Repairs
-	s     Session
-	about about
-	to    []wire.Target
-	waves [][]int // groups of replicas that hash at the same time
-	held  []int64 // each replica's size of the current table; nil disables streaming
+	r          *Repairs
+	s          Session
+	about      about
+	to         []wire.Target
+	waves      [][]int // groups of replicas that hash at the same time
+	tableBytes []int64 // each replica's estimated size of the current table; nil disables streaming
 
 	mu     sync.Mutex // guards the fields below
 	result Result
@@ -51,14 +51,16 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	ctx, cancel := x.whileAlive(ctx)
 	defer cancel()
 	if err == nil && !s.SkipRounds && (proves || s.OnlyRounds) {
-		err = x.rounds(ctx)
+		err = x.finishPaxosRounds(ctx)
 	}
 	if err == nil && !s.OnlyRounds {
 		err = x.tables(ctx)
 	}
 	leave()
 	if err == nil && proves && !pause.For(ctx, r.opts.LongestRequest()) {
-		err = ctx.Err() // a read that started earlier may still do a read repair
+		// The wait above lets reads that began before the comparison finish. Their read repairs could still write old
+		// data, so the ranges must not be marked as repaired earlier.
+		err = ctx.Err()
 	}
 	if gone := context.Cause(ctx); err != nil && errors.As(gone, new(*helenus.Error)) {
 		err = gone
@@ -66,7 +68,8 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	err = x.end(err)
 	x.trace("Repair %s finished: %s", x.about.ID, ending(err))
 	r.noteEnd(x, proves, err)
-	x.result.Proven = proves && err == nil // if Announced, the caller still has to commit that
+	// With Announced, the ranges are marked as repaired only once the caller has committed the result.
+	x.result.Proven = proves && err == nil
 	if err != nil {
 		r.stats.Failed.Inc()
 		return x.result, err
@@ -78,10 +81,12 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 // errOverlap reports that another repair covers a part of the session's tables and ranges.
 var errOverlap = errors.New("another repair is running in these ranges")
 
-// start acquires the session's concurrency slots and begins the session. It waits for overlapping repairs to end,
-// because a range can have only one repair at a time and an operator cannot know when an automatic repair runs. While
-// it waits it holds no slot, because the other repairs may need one. leave releases the slots; it is nil if they were
-// not acquired.
+// start acquires the session's concurrency slots and begins the session. A range can have only one repair at a time,
+// and an operator cannot know when an automatic repair runs, so start waits for overlapping repairs instead of failing.
+// It holds no slot while it waits, because those repairs may need one.
+//
+// leave releases the slots, and is nil if they were not acquired. proves reports whether success will mark the ranges
+// as repaired.
 func (x *session) start(ctx context.Context) (leave func(), proves bool, err error) {
 	for {
 		if leave, err = x.r.enterComparing(ctx, x.s.Slots); err != nil {
@@ -122,7 +127,7 @@ func (x *session) whileAlive(ctx context.Context) (context.Context, func()) {
 		since := make([]time.Time, len(x.to))
 		for pause.For(ctx, watchPeriod) {
 			for i, to := range x.to {
-				switch now := time.Now(); { // monotonic: the cluster's time may jump
+				switch now := time.Now(); { // Use the monotonic clock, because the cluster's time may jump.
 				case x.r.opts.Alive(to.ID):
 					since[i] = time.Time{}
 				case since[i].IsZero():
@@ -189,7 +194,7 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	if len(x.to) < 2 {
 		return false, helenus.Invalid("a repair needs at least two replicas, got %d", len(x.to))
 	}
-	all, err := x.arcs(state)
+	all, err := x.checkParticipants(state)
 	if err != nil {
 		return false, err
 	}
@@ -207,7 +212,9 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	}
 	for i := range state.Repairs {
 		if one := &state.Repairs[i]; one.Host == r.opts.Self && !r.isRunning(one.ID) {
-			r.endOrphan(ctx, one) // left from before a restart; it could overlap
+			// This node recorded the repair before it restarted, and nothing runs it any more. End it now, because it
+			// could overlap with the new one.
+			r.endOrphan(ctx, one)
 		}
 	}
 	r.opts.Rand(x.about.ID[:])
@@ -221,14 +228,16 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 		Before:      before,
 		AllReplicas: proves,
 	}
-	// RepairSteps skips a repair that cannot begin, and the State that it returns shows why.
+	// If the repair cannot begin, the commit still succeeds but leaves the repair out. In that case, apply the change
+	// to the returned State locally to find out why.
 	if state, err = r.opts.Commit(ctx, meta.RepairSteps{Begun: []meta.Repair{one}}); err != nil {
 		return false, err
 	}
 	if state.Repair(one.ID) == nil {
 		_, err = meta.Apply(state, meta.BeginRepair{Repair: one})
 		if err == nil || state.OverlappingRepair(one.Tables, one.Ranges) != nil {
-			err = errOverlap // or the conflicting repair has ended since
+			// If err was nil, the overlapping repair has ended since the commit, and the caller can retry.
+			err = errOverlap
 		}
 		return false, err
 	}
@@ -236,8 +245,9 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	return proves, nil
 }
 
-// arcs checks that every participant replicates every range. all reports whether every replica participates.
-func (x *session) arcs(state *meta.State) (all bool, err error) {
+// checkParticipants checks that every participant replicates every range. all reports whether every replica
+// participates.
+func (x *session) checkParticipants(state *meta.State) (all bool, err error) {
 	all = true
 	seen := map[*ring.Placement]bool{}
 	for _, id := range x.s.Tables {
@@ -270,11 +280,12 @@ const endTimeout = 20 * time.Second
 
 // end records the result in the metadata, and returns the session's final error.
 func (x *session) end(err error) error {
-	// the caller records it, or it was never recorded
+	// There is nothing to commit if the caller records the result, or if the repair was never recorded.
 	if x.about.ID == x.s.Announced.ID || x.about.ID == (meta.RepairID{}) {
 		return err
 	}
-	deciding, cancel := context.WithTimeout(x.r.member, endTimeout) // even if the session was cancelled
+	// Do not use the session's context: the result must be recorded even if the session was canceled.
+	deciding, cancel := context.WithTimeout(x.r.member, endTimeout)
 	defer cancel()
 	_, ended := x.r.opts.Commit(deciding, meta.EndRepair{ID: x.about.ID, Success: err == nil})
 	x.r.Note(x.about.ID, false)
@@ -284,8 +295,8 @@ func (x *session) end(err error) error {
 	return err // if the commit failed, the Reaper ends the repair
 }
 
-// Note marks a repair as owned by this process, or releases it. The Reaper ends this node's repairs that are not
-// marked.
+// Note marks a repair as run by this process, or removes the mark. The Reaper ends this node's repairs that are not
+// marked, because nothing is running them.
 func (r *Repairs) Note(id meta.RepairID, runs bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -319,8 +330,8 @@ func (x *session) tables(ctx context.Context) error {
 	x.progress(0, total)
 	for _, one := range plan {
 		x.traceTable(one.id, one.held, len(one.parts))
-		if x.held = one.held; x.s.Preview {
-			x.held = nil
+		if x.tableBytes = one.held; x.s.Preview {
+			x.tableBytes = nil
 		}
 		for i := range one.parts {
 			before := x.result // no lock needed: nothing else runs between segments
@@ -362,7 +373,7 @@ func (x *session) of(table schema.TableID) about {
 func (x *session) sizes(ctx context.Context, table schema.TableID) (out []size, held []int64, err error) {
 	out, held = make([]size, len(x.s.Ranges)), make([]int64, len(x.to))
 	responses := make([]sizeResponse, len(x.to))
-	err = together(len(x.to), func(i int) error {
+	err = inParallel(len(x.to), func(i int) error {
 		err := x.r.ask(ctx, x.to[i], verbSize, &sizeRequest{about: x.of(table), Ranges: x.s.Ranges}, &responses[i])
 		if err == nil && len(responses[i].Sizes) != len(out) {
 			err = errors.New("response has the wrong number of sizes")
@@ -402,28 +413,29 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 	if t == nil {
 		return errNoTable
 	}
-	// A full repair asks for the leaves at once, so that no replica responds with a cached sum.
+	// The first request normally asks only for the sums and the changed tokens. A full repair asks for the leaves at
+	// once, so that no replica responds with a cached sum.
 	first := hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full, Changes: !x.s.Full}
 	for _, wave := range x.waves {
 		if err := x.askHashes(ctx, wave, &first, s, responses); err != nil {
 			return err
 		}
 	}
-	if copied, err := x.copies(ctx, table, responses); err != nil {
+	if copied, err := x.streamToEmptyReplicas(ctx, table, responses); err != nil {
 		return err
 	} else if copied {
 		return x.segment(ctx, table, s)
 	}
-	partitions := x.count(responses, s.deep == 0)
+	partitions := x.count(responses, s.depth == 0)
 	ones, like := bySum(responses)
 	if len(ones) == 1 {
 		return nil
 	}
 	if first.Changes {
-		if found, err := x.amongChanges(ctx, &first, responses, ones, like); err != nil {
+		if found, err := x.compareChangedTokens(ctx, &first, responses, ones, like); err != nil {
 			return err
 		} else if found != nil {
-			return x.mendAll(ctx, t, s, found, ones, like)
+			return x.repairDifferences(ctx, t, s, found, ones, like)
 		}
 	}
 	if !x.s.Full {
@@ -434,11 +446,13 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 	}
 	hashes := make([][]byte, len(responses))
 	for i := range responses {
-		hashes[i] = responses[like[i]].List // the sums may have changed since, through client writes
+		// Replicas whose first sums were equal share one list of leaves. Use that first grouping, because client writes
+		// may have changed the sums since.
+		hashes[i] = responses[like[i]].List
 	}
 	found := differences(s.grids, hashes)
-	if partitions <= crowded*int64(s.leaves) || s.deep == deepMax {
-		return x.mendAll(ctx, t, s, found, ones, like)
+	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
+		return x.repairDifferences(ctx, t, s, found, ones, like)
 	}
 	for _, part := range subdivide(s, found, partitions) {
 		if err := x.segment(ctx, table, &part); err != nil {
@@ -452,7 +466,7 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 func (x *session) askHashes(
 	ctx context.Context, replicas []int, q *hashRequest, s *segment, responses []hashResponse,
 ) error {
-	return together(len(replicas), func(k int) error {
+	return inParallel(len(replicas), func(k int) error {
 		i := replicas[k]
 		err := x.r.ask(ctx, x.to[i], verbHash, q, &responses[i])
 		if err == nil && q.Each && len(responses[i].List) != 8*s.leaves {
@@ -462,8 +476,9 @@ func (x *session) askHashes(
 	})
 }
 
-// bySum groups replicas by their hash sums. The result ones lists the first replica of each group. like[i] is the first
-// replica of the group that contains replica i.
+// bySum groups the replicas by their hash sums, so that only one replica per group is asked for details. ones lists the
+// first replica of each group, and like[i] is the first replica of the group that contains replica i. For the sums A,
+// B, A, ones is {0, 1} and like is {0, 1, 0}.
 func bySum(responses []hashResponse) (ones, like []int) {
 	for i := range responses {
 		at := slices.IndexFunc(responses, func(a hashResponse) bool { return a.Sum == responses[i].Sum })
@@ -474,11 +489,11 @@ func bySum(responses []hashResponse) (ones, like []int) {
 	return ones, like
 }
 
-// mendAll repairs the differences of a segment.
-func (x *session) mendAll(
+// repairDifferences repairs the differences of a segment.
+func (x *session) repairDifferences(
 	ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int,
 ) error {
-	if err := x.large(ctx, t, s, found, ones, like); err != nil {
+	if err := x.repairLargePartitions(ctx, t, s, found, ones, like); err != nil {
 		return err
 	}
 	for _, d := range found {
@@ -486,7 +501,9 @@ func (x *session) mendAll(
 		for i, group := range d.groups {
 			read := d
 			if d.behind != nil && d.behind[i] {
-				read = &difference{} // read nothing, so that it receives all rows of the others
+				// This group has only older data. Treat it as empty instead of reading it, so that it receives all rows
+				// of the other groups.
+				read = &difference{}
 			}
 			sources[i] = x.newSource(ctx, t, read, x.reader(group))
 		}
@@ -497,8 +514,8 @@ func (x *session) mendAll(
 	return nil
 }
 
-// deepMax bounds how many times a segment is subdivided.
-const deepMax = 6
+// depthMax bounds how many times a segment is subdivided.
+const depthMax = 6
 
 // count adds the responses to the result, and returns the partition count of the fullest replica.
 func (x *session) count(responses []hashResponse, first bool) (partitions int64) {

@@ -21,7 +21,8 @@ const (
 // Reaper returns the cluster job that ends orphaned repairs. Each node ends the repairs that it was running before a
 // restart, and the leader ends the repairs of nodes that stay down.
 func (r *Repairs) Reaper() job.Controller {
-	downSince := map[meta.RepairID]time.Time{} // monotonic: the cluster's time may jump
+	// These times come from the monotonic clock, because the cluster's time may jump.
+	downSince := map[meta.RepairID]time.Time{}
 	own := func(ctx context.Context, s *meta.State) error {
 		for i := range s.Repairs {
 			if one := &s.Repairs[i]; one.Host == r.opts.Self && !r.isRunning(one.ID) &&
@@ -47,7 +48,7 @@ func (r *Repairs) Reaper() job.Controller {
 		return nil
 	}
 	return job.Controller{Kind: "repair_reaper", OnNode: own, OnLeader: others, OnFollower: func() { clear(downSince) },
-		Stop: r.leaves, Interval: watchPeriod, Debounce: watchPeriod,
+		Stop: r.stopMember, Interval: watchPeriod, Debounce: watchPeriod,
 		Idle: func(s *meta.State) bool { return len(s.Repairs) == 0 }}
 }
 
@@ -57,7 +58,8 @@ func (r *Repairs) isRunning(id meta.RepairID) bool {
 	return r.running[id]
 }
 
-// markDelay batches the results of repairs, because marking rewrites the metadata of SSTables.
+// markDelay makes the Marker wait, so that it handles the results of several repairs together. Marking is costly,
+// because it rewrites the metadata of SSTables.
 const markDelay = 11 * time.Second
 
 // Marker returns the cluster job that marks this node's SSTables as repaired after each successful repair. The marks

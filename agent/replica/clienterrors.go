@@ -12,7 +12,8 @@ import (
 
 // WriteTimeout returns the client's error for a write that too few replicas acknowledged in time.
 func WriteTimeout(cl helenus.Consistency, kind helenus.WriteType, received, blockFor int) error {
-	// acknowledgements from other datacenters may not count towards the level
+	// Drivers expect received to be less than blockFor. The count can be higher, because it may include
+	// acknowledgements that do not count towards the consistency level.
 	received = min(received, blockFor-1)
 	return &helenus.Error{
 		Code:        helenus.CodeWriteTimeout,

@@ -18,24 +18,26 @@ import (
 // conditionalTimes holds the latest timestamps of conditional writes in a fixed-size hash table. Partitions that
 // collide share the latest of their timestamps, so a write may be resent needlessly but is never lost.
 type conditionalTimes struct {
-	newest atomic.Int64 // the latest of all; most plain writes are later and need no other check
-	places [conditionalPlaces]atomic.Int64
+	newest atomic.Int64 // the latest timestamp in any slot; most plain writes are later, and need no lookup
+	slots  [conditionalSlots]atomic.Int64
 }
 
-const conditionalPlaces = 1 << 14
+const conditionalSlots = 1 << 14
 
-// clockSkewMax is the assumed bound on clock skew between members. After a restart, this node does not remember earlier
-// conditional writes. It therefore acts as if every partition had a conditional write at the node's start time. Plain
-// writes that are more than clockSkewMax older than the start time are exempt from this rule.
+// clockSkewMax is the assumed bound on clock skew between members. It matters after a restart, when this node has
+// forgotten the timestamps of earlier conditional writes, and so acts as if every partition had one at the node's start
+// time. That assumption is not applied to a plain write whose timestamp is more than clockSkewMax before the start
+// time, because skew cannot explain such a difference.
 const clockSkewMax = 10 * time.Second
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-func (c *conditionalTimes) place(id schema.TableID, key []byte) *atomic.Int64 {
-	return &c.places[crc32.Update(crc32.Checksum(id[:], castagnoli), castagnoli, key)%conditionalPlaces]
+func (c *conditionalTimes) slot(id schema.TableID, key []byte) *atomic.Int64 {
+	return &c.slots[crc32.Update(crc32.Checksum(id[:], castagnoli), castagnoli, key)%conditionalSlots]
 }
 
-// raise stores micros in *to, unless *to is already later. A stored value above horizon is always replaced.
+// raise stores micros in *to, unless *to is already later. A stored value beyond horizon dates from before a clock
+// correction, and is always replaced.
 func raise(to *atomic.Int64, micros, horizon int64) {
 	for {
 		if t := to.Load(); t >= micros && t <= horizon || to.CompareAndSwap(t, micros) {
@@ -44,23 +46,24 @@ func raise(to *atomic.Int64, micros, horizon int64) {
 	}
 }
 
-// followedMax is how far ahead of the clock a remembered timestamp may be. A timestamp further ahead dates from before
-// a clock correction and is ignored. Otherwise plain writes would have to exceed it, and would spread the wrong time.
-const followedMax = 3 * clockSkewMax
+// timestampLeadMax is how far ahead of the clock a remembered timestamp may be. A timestamp that is further ahead dates
+// from before a clock correction, and is ignored. Otherwise plain writes would be forced to exceed it, and the wrong
+// time would spread to them.
+const timestampLeadMax = 3 * clockSkewMax
 
-// horizon returns the greatest remembered timestamp that counts.
+// horizon returns the latest plausible timestamp, in microseconds. Remembered timestamps beyond it are ignored.
 func (r *Replica) horizon() int64 {
 	if r.opts.Now == nil {
 		return math.MaxInt64
 	}
-	return r.opts.Now().Add(followedMax).UnixMicro()
+	return r.opts.Now().Add(timestampLeadMax).UnixMicro()
 }
 
 // NoteConditional records the latest timestamp that a conditional write gives to a partition. It must be called before
 // the write is acknowledged to its coordinator.
 func (r *Replica) NoteConditional(id schema.TableID, key []byte, micros int64) {
 	horizon := r.horizon()
-	raise(r.conditional.place(id, key), micros, horizon)
+	raise(r.conditional.slot(id, key), micros, horizon)
 	raise(&r.conditional.newest, micros, math.MaxInt64)
 }
 
@@ -77,13 +80,15 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 	var latest int64
 	horizon := r.horizon()
 	if newest := r.conditional.newest.Load(); newest > horizon {
-		r.conditional.newest.CompareAndSwap(newest, horizon) // so that writes soon skip this check again
+		// newest dates from before a clock correction. Lower it, so that plain writes can soon take the fast path above
+		// again.
+		r.conditional.newest.CompareAndSwap(newest, horizon)
 	}
 	if started := r.opts.StartedMicros; started <= horizon && w.Stamp > started-clockSkewMax.Microseconds() {
 		latest = started
 	}
 	eachPartition(w.Mutation, func(id schema.TableID, key []byte) {
-		if t := r.conditional.place(id, key).Load(); t <= horizon {
+		if t := r.conditional.slot(id, key).Load(); t <= horizon {
 			latest = max(latest, t)
 		}
 	})
@@ -91,7 +96,9 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 		behind := time.Duration(latest-w.Stamp) * time.Microsecond
 		return Failed(mustBeLaterReason(behind), "the partition has a conditional write that is newer by %s", behind)
 	}
-	if w.Restamped { // later plain writes must be newer than this one, too
+	// This write's timestamp was raised and may be ahead of other clocks, so the plain writes that follow it must
+	// exceed it as well.
+	if w.Restamped {
 		r.noteWrite(w)
 	}
 	return nil

@@ -11,9 +11,11 @@ import (
 	"helenus/store/row"
 )
 
-// Count is a counter update for one partition, with this node as the leader. It adds the deltas to the node's own
-// shards and makes them durable. The new shards may be replicated only after that. Otherwise this node could lose a
-// shard in a crash while other nodes still have it. It would then continue from an older version, which the other nodes
+// Count is a counter update for one partition, with this node as the leader. A counter has one shard per leader, and
+// Count adds the deltas to this node's shards and makes them durable.
+//
+// The new shards may be replicated only once they are durable here. Otherwise this node could lose a shard in a crash
+// while other nodes still have it. It would then continue from an older version of the shard, which the other nodes
 // ignore, and updates would be lost.
 type Count struct {
 	Planned  meta.Epoch  // epoch of the State that the update was planned with

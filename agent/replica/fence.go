@@ -14,8 +14,10 @@ import (
 	"helenus/internal/meta"
 )
 
-// The fence rejects requests that were planned before the replicas of some token changed. Without it, a write could be
-// acknowledged by nodes that nobody reads from any more. docs/design/movement.md shows such executions.
+// The fence rejects requests that were planned before the replicas of some token changed. A request is planned when its
+// coordinator chooses the replicas, and carries the epoch of the metadata that was used for that. Without the fence, a
+// write could be acknowledged by former replicas that nobody reads from any more. docs/design/movement.md shows such
+// executions.
 
 // fence counts the running requests, so that Confirm can wait for the requests that began with older metadata. There
 // are two counters, and a new request increments the current one. drain switches to the other counter and waits until
@@ -53,9 +55,8 @@ func (f *fence) leave(counter uint8) {
 	}
 }
 
-// drain waits until all requests have ended that had begun before the call. It switches
-// counters twice, because a request may read which counter is current just before a switch,
-// and enter just after it.
+// drain waits until all requests that began before the call have ended. It switches and waits twice. A request may
+// choose its counter just before a switch and increment it just after, so an old request can be in either counter.
 func (f *fence) drain(ctx context.Context) error {
 	if err := f.confirmer.LockContext(ctx); err != nil {
 		return err
@@ -77,10 +78,10 @@ func (f *fence) drain(ctx context.Context) error {
 	return nil
 }
 
-// admit admits a request that was planned in the given epoch, or returns an error if the replicas have changed since.
-// The function changed returns the epoch of the last change that matters to the request, which differs for reads and
-// writes. check, if not nil, may reject the request based on the State that admitted it. An admitted request must pass
-// the returned counter to fence.leave when it ends.
+// admit lets a request pass the fence, or returns an error if the replicas have changed since the epoch in which the
+// request was planned. changed returns the epoch of the last relevant change: it is readersEpoch for reads and
+// writersEpoch for writes. check, if not nil, can reject the request for other reasons, and sees the same State. When
+// an admitted request ends, the caller must pass the returned counter to fence.leave.
 func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch,
 	check func(*meta.State) error) (counter uint8, err error) {
 	counter = r.fence.enter()
@@ -108,8 +109,9 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 	return w.Err == nil
 }
 
-// AsWrite runs a change to the store that is not a mutation, such as an import, inside the fence, as if it were a write
-// planned in the given epoch.
+// AsWrite calls change, which modifies the store by other means than a mutation, for example by importing SSTables. The
+// fence treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed,
+// and Confirm waits for it.
 func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
 	counter, err := r.admit(planned, writersEpoch, nil)
 	if err != nil {
@@ -119,9 +121,12 @@ func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
 	return change()
 }
 
-// plannedIn returns the epoch that the fence should check for another node's mutation. A node that has left the cluster
-// gets no newer metadata, but still hands over its hints as logged batches. The node that stores such a batch looks up
-// the replicas itself, so only a truncation can make the batch stale.
+// plannedIn returns the epoch that the fence should check for a mutation from another node. That is normally m.Epoch.
+//
+// The exception is a node that has left the cluster. It gets no newer metadata, so the fence would reject all its
+// writes, but it must still hand over its hints by writing them to system.batches. Its old epoch does no harm there,
+// because this node looks up the current replicas when it replays the batch. Such a write is therefore treated as
+// current, unless a table has been truncated since its epoch.
 func (r *Replica) plannedIn(m *Mutation, from helenus.HostID) meta.Epoch {
 	if r.opts.States == nil {
 		return m.Epoch
@@ -153,7 +158,8 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	return r.fence.drain(ctx)
 }
 
-// Confirmation asks a node to confirm an epoch.
+// Confirmation is a request that a node responds to once it has applied an epoch and has completed the requests from
+// older epochs; see Replica.Confirm.
 type Confirmation struct{ Epoch meta.Epoch }
 
 // AppendTo implements wire.Message.

@@ -5,8 +5,10 @@ import (
 	"helenus/store/row"
 )
 
-// Late writes are hints and replayed batches. A late write that started before a repair could resurrect rows that were
-// deleted since, because the repair allows their tombstones to be purged. docs/design/tombstones.md gives the rule.
+// A late write is a hint or a replayed batch: a write that arrives long after it started. It can resurrect data. If a
+// row was deleted after the write started, and a repair has since allowed the tombstone to be purged, nothing shadows
+// the late write any more. Replicas therefore drop late writes that started before the last completed repair of their
+// partition. docs/design/tombstones.md gives the exact rule.
 
 // ApplyHint applies a hint. w.Epoch is the newest epoch known to the node that stored the hint. The epoch of the
 // original write is irrelevant, because a hint does not count towards any consistency level. If the replicas have

@@ -20,8 +20,8 @@ const (
 	mutationForwarded             // Forward follows
 	mutationLate                  // Began follows
 	mutationStamped               // Stamp follows
-	mutationRestamped             // only with mutationStamped
-	mutationDecided               // only with mutationStamped
+	mutationRestamped             // Restamped is true; valid only with mutationStamped
+	mutationDecided               // Decided is true; valid only with mutationStamped
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.

@@ -56,7 +56,8 @@ func (p *parkedRequests) wakeLocked(r *Replica, at time.Time) {
 func (p *parkedRequests) release(r *Replica) {
 	var ready []parkedRequest
 	p.mu.Lock()
-	// Read the epoch under the lock, so that no request that waits for it can be parked in between.
+	// Read the epoch while holding the lock. Otherwise a request for a newer epoch could be parked in between, and
+	// would not be released although its epoch has arrived.
 	epoch := r.opts.States.State().Epoch
 	p.wakes = time.Time{}
 	kept := p.list[:0]

@@ -166,7 +166,7 @@ func (x *purgeSearch) run() (story []string) {
 	return nil
 }
 
-// story tells how a moment came about; replicas keep their names in it.
+// story lists the steps that led to a state. Replicas keep their names from step to step.
 func (x *purgeSearch) story(i int32) (lines []string) {
 	var path []momentKey
 	for ; i > 0; i = x.parent[i] {
@@ -230,9 +230,10 @@ func TestPurgeProtocol(t *testing.T) {
 	t.Logf("%d moments", len(x.moments))
 }
 
-// TestPurgeRules leaves out one rule after the other. The shortest run that brings the
-// row back without it stands in testdata/purge.txt, which is written anew by:
-// HELENUS_SOAK=1 go test ./agent/replica -run TestPurgeRules -rewrite
+// TestPurgeRules leaves out one rule at a time. testdata/purge.txt has the shortest run that resurrects the row without
+// that rule. To regenerate it, run:
+//
+//	HELENUS_SOAK=1 go test ./agent/replica -run TestPurgeRules -rewrite
 func TestPurgeRules(t *testing.T) {
 	const file = "testdata/purge.txt"
 	rewrite, all, code := testenv.Rewrite(), testenv.Soak() > 0, decide(t)

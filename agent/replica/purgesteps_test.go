@@ -21,7 +21,7 @@ const (
 	nowhere  = iota
 	inFlight // a request: arrives or becomes a hint within the timeout
 	held     // a hint, or a logged batch, at a node that is up
-	heldAway // the same at a node that is away, maybe for a year
+	heldAway // the same at a node that is down, possibly for a year
 	stray    // a stream of a repair that was given up
 	mending  // a read repair: arrives within the timeout or never
 	copied   // in files of another replica that a rebuild brings: arrives whenever it does
@@ -189,7 +189,7 @@ type rule struct {
 	noMargin  bool // a client's clock may be further behind than D is old
 	behind    bool // a node's clock may be behind
 	moves     bool // repairs while a replica is replaced, which takes no part
-	oneSource bool // a lost replica is made anew from one other
+	oneSource bool // a lost replica is rebuilt from one other
 	green     bool // a new replica takes writes before it knows what was repaired
 	files     bool // snapshots and hand-overs leave out the memtable
 	resumed   bool // after a break its streams go on with what the others have by then
@@ -397,7 +397,7 @@ func (r *rule) bring(s moment, i int, emit emitter) {
 	}
 }
 
-// move: a replica hands over to a new one, or is lost and made anew from the others.
+// move hands a replica's data over to a new replica, or loses the replica and rebuilds it from the others.
 func (r *rule) move(s moment, emit emitter) {
 	if s.moving > 0 {
 		t, i := s, int(s.moving-1)
@@ -414,7 +414,7 @@ func (r *rule) move(s moment, emit emitter) {
 		r.giveUp(&s)
 	}
 	for at, l := range s.late {
-		if l.where == copied && !r.carriedOn { // rebuilds begin anew
+		if l.where == copied && !r.carriedOn { // a rebuild starts over
 			s.late[at] = lateOne{}
 		}
 	}

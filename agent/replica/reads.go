@@ -260,12 +260,12 @@ func (s *servedRead) table() string {
 }
 
 func failRead(q *wire.Request, err error) {
-	var told *helenus.Error
+	var coded *helenus.Error
 	switch {
 	case errors.Is(err, errAbandoned):
 		q.Drop()
-	case errors.As(err, &told):
-		q.Fail(told)
+	case errors.As(err, &coded):
+		q.Fail(coded)
 	default:
 		q.Fail(Failed(ReasonOf(err), "%s", err.Error()))
 	}

@@ -13,7 +13,7 @@ import (
 	"helenus/store/row"
 )
 
-// readMessages are a question and its responses.
+// readMessages returns a read request and its responses.
 func readMessages(t testing.TB) map[string]wire.Message {
 	t.Helper()
 	table, err := row.ParseTable("k int | c int | s int static, v text, w text")

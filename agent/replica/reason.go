@@ -23,8 +23,8 @@ const (
 	ReasonRepair uint16 = 0x101
 )
 
-// reasonBase plus a reason is the error code of a failure between nodes. It is above all
-// codes of the native protocol.
+// reasonBase turns a failure reason into an error code, so that it can cross the network: the code is reasonBase plus
+// the reason. The base is above all error codes of the native protocol, so the two cannot collide.
 const reasonBase helenus.ErrorCode = 0x10000
 
 // Failed returns the error for a replica's failure. ReasonOf recovers the reason, also after the error has crossed the
@@ -35,7 +35,7 @@ func Failed(reason uint16, format string, args ...any) *helenus.Error {
 
 // ReasonOf classifies the error of a local or remote replica. It returns ReasonUnknown for errors that have no reason.
 func ReasonOf(err error) uint16 {
-	var told *helenus.Error
+	var coded *helenus.Error
 	var tombstones *row.TombstonesError
 	var call *wire.Error
 	code := helenus.ErrorCode(0)
@@ -50,8 +50,8 @@ func ReasonOf(err error) uint16 {
 			return ReasonNodeDown
 		}
 		code = call.Code
-	case errors.As(err, &told):
-		code = told.Code
+	case errors.As(err, &coded):
+		code = coded.Code
 	}
 	switch {
 	case code >= reasonBase && code <= reasonBase+0xFFFF:

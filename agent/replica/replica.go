@@ -1,12 +1,11 @@
-// Package replica reads and writes the data of this node: for its own coordinator by
-// function calls, for the coordinators of other nodes by messages.
+// Package replica reads and writes the data of this node. This node's coordinator calls it directly, and the
+// coordinators of other nodes send it messages.
 //
-// The main types: Replica (the service), LocalWrite (a mutation to apply), ReadOwner (takes
-// the rows of a read), Mutation and Ack (the messages between a write's coordinator and its
-// replicas).
+// The main types are Replica, the service; LocalWrite, a mutation to apply; ReadOwner, which consumes the rows of a
+// read; and Mutation and Ack, the messages between a write's coordinator and its replicas.
 //
-// Package coord calls it through an interface of its own; agent creates it. It never
-// chooses the replicas of a request or counts responses: that is the coordinator's work.
+// Package agent creates the Replica, and package coord uses it through an interface. This package never chooses the
+// replicas of a request or counts responses: that is the coordinator's work.
 package replica
 
 import (
@@ -31,17 +30,17 @@ import (
 type LocalWrite struct {
 	Epoch    meta.Epoch // epoch of the State that the write was planned with
 	Mutation []byte
-	Began    int64 // the original start of a late write, in Unix milliseconds; 0 for other writes
+	Began    int64 // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
 	// Repair is set if the write is sent by a repair. The write is rejected once that repair has ended, because its
 	// rows may be older than tombstones that have then become purgeable.
 	Repair meta.RepairID
-	// Stamp is the timestamp of the mutation if a node chose it, 0 if the client did.
-	// Restamped says that replicas refused the write before with an earlier timestamp.
+	// Stamp is the mutation's timestamp if the coordinator chose it, and 0 if the client did. Restamped is set if
+	// replicas rejected an earlier attempt because of its timestamp, and the coordinator has raised it.
 	// conditionaltimes.go explains both.
 	Stamp     int64
 	Restamped bool
-	// Decided marks the commit of a Paxos round, with Stamp as its greatest timestamp. It is never rejected for its
-	// timestamp, and following plain writes must be later.
+	// Decided marks the commit of a Paxos round, and Stamp is then the latest timestamp in the mutation. A commit is
+	// never rejected for its timestamp. Plain writes to the partition that follow it must have a later one.
 	Decided   bool
 	Essential bool // see store.PendingWrite
 	Owner     WriteOwner
@@ -87,8 +86,8 @@ type Options struct {
 	// Now returns the cluster's time. If it is nil, no timestamp counts as being in the future.
 	Now func() time.Time
 
-	// States and Behind are set in a cluster. States is the metadata whose tables the store
-	// has. Behind is called when another node knows a newer epoch; it must not wait.
+	// States provides the metadata that has been applied to the store. Behind is called when another node has a newer
+	// epoch, and must not block. Both are nil if the Replica is not part of a cluster.
 	States meta.Source
 	Behind func(from helenus.HostID, e meta.Epoch)
 	// Truncated is called before a table's data is removed here, to remove hints and
@@ -116,7 +115,7 @@ type Replica struct {
 	queue          chan queuedRead
 	meanReadNanos  atomic.Int64 // average time of the latest reads from disk
 	wg             sync.WaitGroup
-	ctx            context.Context // ends with Close
+	ctx            context.Context // canceled by Close
 	stop           context.CancelFunc
 	fence          fence
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
@@ -124,7 +123,7 @@ type Replica struct {
 	conditional conditionalTimes
 	truncating  atomic.Pointer[meta.State] // metadata that is about to be published; see truncations
 
-	confirming       atomic.Int64 // confirmations that wait
+	confirming       atomic.Int64 // the number of Confirmation requests in progress
 	nextMisroutedLog atomic.Int64 // Unix nanoseconds
 
 	parked parkedRequests
@@ -207,9 +206,9 @@ func (w *LocalWrite) WriteDone(stored *store.PendingWrite) {
 	w.Owner.WriteDone(w)
 }
 
-// Read runs a command that was planned with the metadata of an epoch. It runs on the
-// caller's goroutine as long as all blocks are in memory and the work is small. Otherwise it
-// starts again on one of the readers' goroutines.
+// Read runs a command on this node's data. planned is the epoch of the metadata that the coordinator used to choose the
+// replicas. The read runs on the caller's goroutine as long as all blocks are in memory and the work is small.
+// Otherwise it starts over on one of the reader goroutines, which may block.
 func (r *Replica) Read(planned meta.Epoch, command *row.Command, c ReadOwner) {
 	r.read(planned, command, c, func(s *meta.State) error { return r.checkCommand(s, command) })
 }

@@ -49,8 +49,8 @@ func (r *Replica) truncations() *meta.State {
 	return s
 }
 
-// LastTruncation returns the last epoch in which a table was truncated on this node. Data from other nodes is
-// acceptable only if it was planned in this epoch or later.
+// LastTruncation returns the last epoch in which any table was truncated on this node. Data that other nodes read at an
+// earlier epoch may predate that truncation, so it must not be accepted.
 func (r *Replica) LastTruncation() meta.Epoch {
 	if s := r.truncations(); s != nil {
 		return s.LastTruncation()
@@ -64,8 +64,8 @@ func (r *Replica) TruncatedSince(id schema.TableID, planned meta.Epoch) bool {
 	return s != nil && planned < s.LastTruncation() && planned < s.TruncatedAt(id)
 }
 
-// CheckRead rejects a read that was planned before its table was truncated. Its coordinator may have been down at the
-// time, and would merge the response with its own old rows.
+// CheckRead rejects a read that was planned before its table was truncated. The read's coordinator may have missed the
+// truncation while it was down. It would then merge this node's response with rows of its own that should be gone.
 func (r *Replica) CheckRead(planned meta.Epoch, id schema.TableID) error {
 	if r.opts.States == nil {
 		return nil

@@ -12,7 +12,7 @@ import (
 // The verbs of this package. docs/format/replica.md describes their encoding.
 const (
 	VerbMutation wire.VerbID = 32
-	// the response to a forwarded mutation, sent to its coordinator; package coord handles it
+	// VerbAck is sent to the coordinator by a replica that received a forwarded mutation. Package coord handles it.
 	VerbAck       wire.VerbID = 33
 	VerbRead      wire.VerbID = 34
 	VerbReadLarge wire.VerbID = 36 // like VerbRead, but on the lane for large responses

@@ -13,17 +13,20 @@ import (
 	"helenus/store/row"
 )
 
-// Writes to one partition of a table with materialized views are serialized. Each first reads the rows that it changes
-// and computes the view updates. These are written to system.batches atomically with the base update. The coordinator
-// then sends them to the views' replicas. If this node dies first, batchlog replay sends them.
+// This file keeps materialized views in step with their base tables. Writes to one partition of a base table are
+// serialized. Each write first reads the rows that it changes, and computes the view updates from the old and new
+// values. The view updates are written to system.batches in the same mutation as the base update. The coordinator then
+// sends them to the views' replicas. If this node dies before that, batchlog replay sends them.
 //
-// View updates that do not fit into one mutation with the base update are staged first, as batches without a version,
-// which replay ignores. The base write then adds the versions, so everything still takes effect atomically.
+// View updates that are too large for that mutation are staged first: they are written as batches without a version
+// column, which replay ignores. The base write then adds the versions, so the base update and the batches still take
+// effect together.
 
 // ViewUpdate holds the changes that the views of a table need after an update.
 type ViewUpdate struct {
 	Batches []ViewBatch
-	Done    func() // called once: the views have the changes, or will have them soon
+	// Done is called once, when the views have the changes or the write should no longer wait for them.
+	Done func()
 }
 
 // ViewBatch is a part of a ViewUpdate that fits into one mutation. It stays in system.batches,
@@ -48,7 +51,7 @@ type viewedWrite struct {
 	id     [16]byte // ID of the first batch
 	parts  []viewedUpdate
 	queues []int // indexes in partitionLocks.queues, sorted
-	at     int   // position in queues while locking, and in parts while reading
+	at     int   // the index of the next lock in queues while locking, and then of the next update in parts
 	update ViewUpdate
 	stored store.PendingWrite
 }
@@ -160,7 +163,7 @@ func (v *viewedWrite) applyAll() {
 		v.commit(false)
 		return
 	}
-	go func() { // it waits for the disk
+	go func() { // Staging waits for the disk, so it needs a goroutine of its own.
 		defer v.r.opts.Panics.Contain("replica")
 		if err := v.stage(); err != nil {
 			v.finish(err)
@@ -271,8 +274,8 @@ func (v *viewedWrite) leaveQueues() {
 	v.r.fence.leave(v.w.counter)
 }
 
-// BatchVersion is stored in system.batches with each batch. It says that each of its
-// mutations is a row.Mutation of one update.
+// BatchVersion is the value of the version column in system.batches. In this version, each element of the mutations
+// column is a row.Mutation with a single update.
 const BatchVersion = 1
 
 // AppendBatch appends a mutation that adds a batch to table t, which is system.batches.

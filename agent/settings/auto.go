@@ -72,8 +72,8 @@ func limitConnections(cfg config.Config, openFilesMax int) config.Config {
 	return cfg
 }
 
-// IdleMax returns the limit on open connections that have not sent anything yet. It applies to each port except the CQL
-// port.
+// IdleMax returns how many connections may be open at once that have not sent anything yet. The limit applies
+// separately to each port except the CQL port.
 func IdleMax(openFilesMax int) int { return min(openFilesMax/16, 4096) }
 
 // BackgroundThreads returns how many threads write SSTables at once: one flush and the compactions.

@@ -13,8 +13,9 @@ import (
 // A request waits until enough time has passed for the bytes of all earlier requests. Its own bytes then become debt,
 // which delays the next request. So a request may have any size, and an idle throttle does not accumulate a burst.
 type Throttle struct {
-	mu      sync.Mutex
-	limiter *rate.Limiter // nil: no limit. Its burst is zero outside of reserve.
+	mu sync.Mutex
+	// limiter is nil if there is no limit. Its burst size is zero, except briefly inside reserve.
+	limiter *rate.Limiter
 	changed chan struct{} // closed when limiter is replaced
 }
 
@@ -28,7 +29,8 @@ func (t *Throttle) BytesPerSec() int64 {
 	return int64(t.limiter.Limit())
 }
 
-// set changes the limit, also for requests that are waiting, and forgives the debt. Calls must not overlap.
+// set changes the limit. The new limit also applies to requests that are already waiting, and the debt of earlier
+// requests is cleared. Calls must not overlap.
 func (t *Throttle) set(bytesPerSec int64) {
 	if t.BytesPerSec() == bytesPerSec {
 		return

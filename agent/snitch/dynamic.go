@@ -22,8 +22,8 @@ type DynamicOptions struct {
 	Rack           helenus.Rack
 	UpdateInterval time.Duration // how often scores are recomputed; 0: 100 ms
 	ResetInterval  time.Duration // how often latencies are discarded, to retry slow nodes; 0: 10 min
-	// BadnessThreshold is the fraction by which a closer replica's score may be worse than a farther one's before the
-	// farther one is preferred. With 0, the score alone decides.
+	// BadnessThreshold is how much slower a closer replica may be before a farther one is preferred. For example, with
+	// 0.1 the closer replica is used until its score is more than 10% worse. With 0, the score alone decides.
 	BadnessThreshold float64
 }
 
@@ -113,7 +113,8 @@ func (d *Dynamic) Run(ctx context.Context) error {
 
 // update recomputes the scores. A score is a node's median latency divided by the slowest node's.
 func (d *Dynamic) update(now time.Time) {
-	d.active.Store(false) // before draining, so that a concurrent Record wakes Run again
+	// Clear the flag before draining the samples, so that a concurrent Record wakes Run again.
+	d.active.Store(false)
 	nodes := *d.nodes.Load()
 	worst := 1.0
 	for _, l := range nodes {
@@ -129,9 +130,9 @@ func (d *Dynamic) update(now time.Time) {
 // differ by more than the threshold, the local and the remote replicas are each reordered by score. A remote replica
 // never precedes a local one, whatever its score. The sort is stable.
 func (d *Dynamic) Sort(nodes []*ring.Node) {
-	var room [32]candidate
+	var buf [32]candidate
 	known := *d.nodes.Load()
-	all := room[:0]
+	all := buf[:0]
 	for _, n := range nodes {
 		s := candidate{node: n, distance: d.distance(n)}
 		if l := known[n.HostID]; l != nil {
@@ -190,8 +191,9 @@ func order(all []candidate, less func(a, b *candidate) bool) {
 	}
 }
 
-// misplaced reports whether any replica's score exceeds, by more than the threshold, the score that would be at its
-// position if the list were sorted by score.
+// misplaced reports whether the order by proximity is so bad that the replicas should be sorted by score. That is the
+// case if the replica at some position i is much slower than more than i other replicas, where "much" means by more
+// than the threshold.
 func misplaced(all []candidate, threshold float64) bool {
 	for i := range all {
 		better := 0
@@ -216,10 +218,10 @@ type Score struct {
 // Scores returns the scores, sorted by host ID.
 func (d *Dynamic) Scores() []Score {
 	nodes := *d.nodes.Load()
-	facts := make([]Score, 0, len(nodes))
+	scores := make([]Score, 0, len(nodes))
 	for id, l := range nodes {
-		facts = append(facts, Score{id, l.loadScore()})
+		scores = append(scores, Score{id, l.loadScore()})
 	}
-	slices.SortFunc(facts, func(a, b Score) int { return bytes.Compare(a.ID[:], b.ID[:]) })
-	return facts
+	slices.SortFunc(scores, func(a, b Score) int { return bytes.Compare(a.ID[:], b.ID[:]) })
+	return scores
 }

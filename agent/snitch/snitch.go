@@ -174,7 +174,8 @@ const (
 	keyURL         = "ec2_metadata_url"
 )
 
-// rackDC reads rackDCFile. Known keys that are not in heeded produce a notice.
+// rackDC reads rackDCFile. heeded lists the keys that the configured snitch uses. Any other valid key in the file
+// produces a notice that it has no effect.
 func (s *Snitch) rackDC(o *Options, heeded ...string) (*properties, error) {
 	p, err := readProperties(o.ReadFile, rackDCFile)
 	if err != nil {

@@ -59,26 +59,26 @@ func (a *Admin) verify(ctx context.Context, r report.VerifyRequest, p *job.Progr
 	return errors.Join(errs...)
 }
 
-// compactionLook is how often the progress of a major compaction is polled.
-const compactionLook = 200 * time.Millisecond
+// compactionPollInterval is how often the progress of a major compaction is polled.
+const compactionPollInterval = 200 * time.Millisecond
 
 // compactTable runs a major compaction. It adds size bytes to p in total, in step with the compaction's progress.
 func (a *Admin) compactTable(ctx context.Context, id schema.TableID, size int64, p *job.Progress) error {
 	ended := make(chan error, 1)
 	go func() { ended <- a.opts.Store.Compact(ctx, id) }()
-	ticker := time.NewTicker(compactionLook)
+	ticker := time.NewTicker(compactionPollInterval)
 	defer ticker.Stop()
-	for told := int64(0); ; {
+	for reported := int64(0); ; {
 		select {
 		case err := <-ended:
-			p.Add(size - told)
+			p.Add(size - reported)
 			return err
 		case <-ticker.C:
 		}
 		for _, c := range a.opts.Store.Compactions() {
-			if done := min(c.Done, size); c.Kind == store.Major && c.Table.ID == id && done > told {
-				p.Add(done - told)
-				told = done
+			if done := min(c.Done, size); c.Kind == store.Major && c.Table.ID == id && done > reported {
+				p.Add(done - reported)
+				reported = done
 			}
 		}
 	}

@@ -101,9 +101,11 @@ func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Em
 	return report.Empty{}, a.opts.Store.Refresh(ctx, t.ID, o)
 }
 
-// importOptions makes the store reject SSTables that are so old that the tombstones for their rows may have been
-// purged. It also rejects any import while the table's data is moving. A new replica may already have finished
-// streaming and would miss the imported rows, which this node would later clean up.
+// importOptions returns the options for an import into t. Unless bringBackDeleted is set, they make the store reject
+// old SSTables, because the tombstones that delete their rows may already have been purged.
+//
+// It returns an error while the table's data is moving. A new replica may already have finished streaming and would
+// miss the imported rows, which this node would later clean up.
 func (a *Admin) importOptions(
 	s *meta.State, t *schema.Table, bringBackDeleted bool,
 ) (o transfer.ImportOptions, err error) {

@@ -122,7 +122,8 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 	if f.DataBytes > 0 {
 		out.CompressionRatio = float64(f.FileBytes) / float64(f.DataBytes)
 	}
-	// The false positive ratio is relative to all positives. Each true positive is an SSTable that a read merged.
+	// The ratio is false positives divided by all positives of the Bloom filter. The number of true positives is the
+	// number of SSTables that reads have merged.
 	if yes := float64(f.FalsePositives) + float64(files.Sum); yes > 0 {
 		out.FilterFalseRatio = float64(f.FalsePositives) / yes
 	}

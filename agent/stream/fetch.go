@@ -46,7 +46,7 @@ type fetch struct {
 	operation           Operation
 	total, bytes, files atomic.Int64
 	progress            func(done int64)
-	expected            int64                 // its share of Stream.expected
+	expected            int64                 // the bytes that this copy has reserved in Stream.expected
 	waits               atomic.Pointer[error] // set while it waits for disk space
 }
 
@@ -88,7 +88,7 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		case isFull(err):
 			s.opts.Log.Warn("stream aborted because the disk is nearly full; it restarts when there is free space",
 				"table", f.name, "from", c.From, "error", err)
-			pause.For(ctx, roomInterval)
+			pause.For(ctx, spaceCheckInterval)
 		case isGone(err):
 			s.opts.Log.Info("stream restarts because its session has ended or the table was truncated", "table", f.name,
 				"from", c.From)
@@ -102,18 +102,19 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 	}
 }
 
-// corruptError reports a corrupt SSTable on the source. Its text is short enough for gossip to carry it whole.
+// corruptError reports a corrupt SSTable on the source. Its text is published through gossip, and is kept short so that
+// it is not truncated there.
 type corruptError struct {
-	copy Copy
-	told *wire.Error
+	copy  Copy
+	cause *wire.Error
 }
 
 func (e *corruptError) Error() string {
 	return fmt.Sprintf("file %s of %s is corrupt on %s: run ctl scrub there, and ctl repair when the data has moved",
-		e.told.Reason, e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr())
+		e.cause.Reason, e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr())
 }
 
-func (e *corruptError) Unwrap() error { return e.told }
+func (e *corruptError) Unwrap() error { return e.cause }
 
 // IsCorrupt reports whether a Fetch failed because an SSTable on its source is corrupt.
 func IsCorrupt(err error) bool {
@@ -127,8 +128,8 @@ func isGone(err error) bool {
 }
 
 func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
-	// Register before the source selects its SSTables. From then on this node keeps the tombstones that may shadow data
-	// still to come.
+	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
+	// the tombstones that may be needed to shadow the data that is still to come.
 	in, err := f.s.opts.Store.NewIncoming(c.Table.ID)
 	if err != nil {
 		return err
@@ -144,8 +145,8 @@ func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
 
 // fill fetches all files of the source into in.
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func(int64)) error {
-	// Ingest rejects the files if the table is truncated from now on. Earlier truncations must have been applied by the
-	// source too.
+	// A truncation from now on makes Ingest reject the files. For earlier truncations, require an epoch at which the
+	// source has applied them too, so that it does not send truncated data.
 	epoch := max(c.Epoch, f.s.opts.Truncated())
 	response, err := f.ask(ctx, verbOpen,
 		&openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: c.Ranges, Operation: c.Operation})
@@ -156,7 +157,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 	if err := opened.Decode(response.Bytes); err != nil {
 		return err
 	}
-	defer func() { // best effort: the session also expires
+	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		_, _ = f.call(ctx, verbClose, &closeRequest{opened.Session})
@@ -173,7 +174,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.awaitRoom(ctx, total); err != nil {
+	if err := f.awaitSpace(ctx, total); err != nil {
 		return err
 	}
 	defer f.expect(0)
@@ -182,14 +183,15 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 			return f.cause(ctx, opened.Session, uint64(i), err)
 		}
 	}
-	if came := f.bytes.Load(); came != total {
-		assert.That(false, "stream: received %d bytes of %s, expected %d", came, f.name, total)
+	if received := f.bytes.Load(); received != total {
+		assert.That(false, "stream: received %d bytes of %s, expected %d", received, f.name, total)
 	}
 	return nil
 }
 
-// cause asks the source to verify a file that the source could not read, or that arrived corrupt. If the source finds
-// corruption, cause returns that error. Otherwise it returns err.
+// cause finds out whether a failed transfer is due to a corrupt SSTable on the source. If the source could not read the
+// file, or the file arrived corrupt, cause asks the source to verify it. It returns the corruption error if the source
+// finds one, and err otherwise.
 func (f *fetch) cause(ctx context.Context, session, number uint64, err error) error {
 	var e *wire.Error
 	if transfer.IsCorrupt(err) || errors.As(err, &e) && e.Code == codeUnread {
@@ -261,7 +263,7 @@ func (f *fetch) ask(ctx context.Context, v wire.VerbID, request wire.Message) (*
 
 // call sends a request once and returns a copy of the response.
 func (f *fetch) call(ctx context.Context, v wire.VerbID, request wire.Message) (*wire.Block, error) {
-	w := &waiting{ended: make(chan struct{})}
+	w := &blockingCall{ended: make(chan struct{})}
 	w.call = wire.Call{Verb: v, Request: request, Owner: w}
 	f.s.opts.Wire.Call(f.from, &w.call)
 	select {
@@ -272,7 +274,7 @@ func (f *fetch) call(ctx context.Context, v wire.VerbID, request wire.Message) (
 	}
 }
 
-type waiting struct {
+type blockingCall struct {
 	call     wire.Call
 	response *wire.Block
 	err      error
@@ -280,7 +282,7 @@ type waiting struct {
 }
 
 // CallDone implements wire.CallOwner.
-func (w *waiting) CallDone(c *wire.Call) {
+func (w *blockingCall) CallDone(c *wire.Call) {
 	if w.err = c.Err; c.Response != nil {
 		w.response = wire.BlockOf(c.Response)
 	}

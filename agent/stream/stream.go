@@ -64,8 +64,8 @@ type Stream struct {
 func New(opts Options) *Stream {
 	s := &Stream{opts: opts, sessions: map[uint64]*session{}, fetches: map[*fetch]bool{}}
 	s.ctx, s.stop = context.WithCancel(context.Background())
-	// Session numbers must not repeat after a restart. A receiver keeps retrying with its old number, and would accept
-	// the files of another session if their sizes matched.
+	// Start the session numbers from the clock, so that they do not repeat after a restart. A receiver keeps retrying
+	// with its old number. If that number belonged to a new session, it would accept the wrong files.
 	s.last = uint64(time.Now().UnixNano())
 	return s
 }
@@ -88,12 +88,12 @@ const (
 )
 
 const (
-	openTimeout  = 10 * time.Minute // opening flushes the memtable
-	readTimeout  = time.Minute
-	idleMax      = 5 * time.Minute // a session without requests for this long is closed
-	idleLook     = time.Minute
-	sessionsMax  = 256
-	readBytesMax = 1 << 20 // the largest read served
+	openTimeout       = 10 * time.Minute // opening flushes the memtable
+	readTimeout       = time.Minute
+	idleMax           = 5 * time.Minute // a session without requests for this long is closed
+	idleCheckInterval = time.Minute
+	sessionsMax       = 256
+	readBytesMax      = 1 << 20 // the largest read served
 )
 
 // Verbs returns the requests that this package serves for other nodes.
@@ -191,7 +191,8 @@ type session struct {
 	ended  bool
 }
 
-// open creates a session. Confirm is the barrier that must precede streaming; see docs/design/movement.md, rule 9.
+// open creates a session. It first waits for the writes that were planned before the request's epoch. Those writes did
+// not go to the receiver, so they must be in the SSTables that it gets (docs/design/movement.md, rule 9).
 func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*openRequest)
 	if err := s.opts.Confirm(ctx, m.Epoch); err != nil {
@@ -245,7 +246,7 @@ func (s *Stream) use(q *wire.Request) (*session, *transfer.ExportFile, error) {
 	return one, one.export.Files[m.File], nil
 }
 
-// check verifies a file that the receiver got in a corrupt state.
+// check serves a verbCheck request. It verifies the source's copy of a file whose transfer failed.
 func (s *Stream) check(_ context.Context, q *wire.Request) (wire.Message, error) {
 	one, f, err := s.use(q)
 	if err != nil {
@@ -346,7 +347,7 @@ func (s *Stream) take(match func(*session) bool) (out []*session) {
 
 // Run closes idle sessions until ctx is done.
 func (s *Stream) Run(ctx context.Context) error {
-	ticker := time.NewTicker(idleLook)
+	ticker := time.NewTicker(idleCheckInterval)
 	defer ticker.Stop()
 	for {
 		select {

@@ -151,8 +151,8 @@ func (t *Traces) events() (out []Record) {
 
 // SessionNode returns the last 8 bytes of a session ID, for types.TimeUUIDFromMicros: two random bytes and the last six
 // bytes of the host ID. The multicast bit is set to show that it is not a MAC address (RFC 9562, 6.10).
-func SessionNode(self helenus.HostID, chance [2]byte) (node [8]byte) {
-	copy(node[:], chance[:])
+func SessionNode(self helenus.HostID, random [2]byte) (node [8]byte) {
+	copy(node[:], random[:])
 	copy(node[2:], self[10:])
 	node[2] |= 1
 	return node

@@ -47,13 +47,15 @@ func (b *Builder) status(_ context.Context, r report.ViewRequest) (report.ViewBu
 	return out, nil
 }
 
-// groups is the number of hash buckets. The first pass keeps only a sum of row hashes per bucket, and later passes
-// compare rows only in the buckets that differ.
+// groups is the number of buckets into which rows are hashed by key. To bound memory, the first pass of a verification
+// keeps only one sum of row hashes per bucket. Later passes compare single rows, but only in the buckets whose sums
+// differ.
 const groups = 1 << 12
 
-// proofLooks is the number of passes in which a row must show the same difference. A row that differs only because of a
-// concurrent write is equal in the next pass, or has other timestamps.
-const proofLooks = 3
+// confirmPasses is the number of passes in which a row must show the same difference before it is reported. This
+// filters out concurrent writes: a row that differs only because of one is either equal in the next pass, or has other
+// timestamps.
+const confirmPasses = 3
 
 func (b *Builder) verify(ctx context.Context, r report.VerifyViewRequest, p *job.Progress) error {
 	v, err := b.find(r.Keyspace, r.View)
@@ -91,7 +93,7 @@ func (b *Builder) Verify(
 			differ[group] = true
 		}
 	}
-	wrong, err := b.wrong(ctx, v, differ)
+	wrong, err := b.differingRows(ctx, v, differ)
 	switch {
 	case err != nil:
 		return "", err
@@ -107,7 +109,7 @@ func (b *Builder) Verify(
 			return "", err
 		}
 	}
-	left, err := b.wrong(ctx, v, differ)
+	left, err := b.differingRows(ctx, v, differ)
 	switch {
 	case err != nil:
 		return "", err
@@ -139,14 +141,14 @@ func (s *viewRow) hash() uint64 {
 	return h.Sum64()
 }
 
-// place returns a hash of the key.
-func (s *viewRow) place() uint64 {
+// keyHash returns a hash of the key.
+func (s *viewRow) keyHash() uint64 {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(s.key)) // never fails
 	return h.Sum64()
 }
 
-func (s *viewRow) group() int { return int(s.place() % groups) }
+func (s *viewRow) group() int { return int(s.keyHash() % groups) }
 
 // insertion returns the mutation that writes the row to the view.
 func (s *viewRow) insertion() ([]byte, error) {
@@ -203,9 +205,9 @@ type difference struct {
 	newest [2]int64 // the expected and the actual timestamp
 }
 
-// wrong returns the rows in the given buckets that show the same difference in every pass. To bound memory, only the
-// last pass keeps more of a row than its hashes.
-func (b *Builder) wrong(ctx context.Context, v *schema.Table, differ map[int]bool) (out []viewRow, err error) {
+// differingRows returns the rows in the given buckets that show the same difference in every pass. To bound memory,
+// only the last pass keeps more of a row than its hashes.
+func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map[int]bool) (out []viewRow, err error) {
 	var before map[uint64]difference
 	for look := 1; len(differ) > 0; look++ {
 		if !pause.For(ctx, b.opts.Pause) {
@@ -214,14 +216,14 @@ func (b *Builder) wrong(ctx context.Context, v *schema.Table, differ map[int]boo
 		found, kept, now := map[uint64]difference{}, map[uint64]viewRow{}, b.opts.Now().Unix()
 		note := func(side int, sign uint64, fix func(*viewRow) ([]byte, error)) func(*viewRow) error {
 			return func(s *viewRow) (err error) {
-				at := s.place()
+				at := s.keyHash()
 				if _, suspect := before[at]; !suspect && (look > 1 || !differ[s.group()]) {
 					return nil
 				}
 				d := found[at]
 				d.hashes, d.newest[side] = d.hashes+sign*s.hash(), s.newest
 				found[at] = d
-				if _, wanted := kept[at]; look == proofLooks && !wanted {
+				if _, wanted := kept[at]; look == confirmPasses && !wanted {
 					s.fix, err = fix(s)
 					kept[at] = *s
 				}
@@ -236,7 +238,7 @@ func (b *Builder) wrong(ctx context.Context, v *schema.Table, differ map[int]boo
 		maps.DeleteFunc(found, func(at uint64, d difference) bool {
 			return d.hashes == 0 || look > 1 && d != before[at]
 		})
-		if before = found; len(found) == 0 || look == proofLooks {
+		if before = found; len(found) == 0 || look == confirmPasses {
 			for _, at := range slices.Sorted(maps.Keys(found)) {
 				out = append(out, kept[at])
 			}
@@ -246,7 +248,8 @@ func (b *Builder) wrong(ctx context.Context, v *schema.Table, differ map[int]boo
 	return out, nil
 }
 
-// compare calls should for each row that the base table implies, and then has for each row in the view.
+// compare scans the base table and calls should for each row that the view should have. It then scans the view and
+// calls has for each row that it actually has.
 func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func(*viewRow) error) error {
 	var feed matview.Feed
 	_, err := b.scan(ctx, v.View.Base, b.opts.Quorum, func(update []byte, p *page) error {
@@ -254,13 +257,13 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 		if err != nil {
 			return err
 		}
-		told, err := feed.Append(nil, nil)
-		if err != nil || told == nil {
+		mutation, err := feed.Append(nil, nil)
+		if err != nil || mutation == nil {
 			return err
 		}
-		m := row.ReadMutation(told)
+		m := row.ReadMutation(mutation)
 		for u, ok := m.Next(); ok; u, ok = m.Next() {
-			if err := b.show(view, u, p.command.Now, should); err != nil {
+			if err := b.eachLiveRow(view, u, p.command.Now, should); err != nil {
 				return err
 			}
 		}
@@ -268,14 +271,14 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 	})
 	if err == nil {
 		_, err = b.scan(ctx, v.ID, b.opts.Quorum, func(update []byte, p *page) error {
-			return b.show(p.command.Table, update, p.command.Now, has)
+			return b.eachLiveRow(p.command.Table, update, p.command.Now, has)
 		})
 	}
 	return err
 }
 
-// show calls f for each live row in an update of a view.
-func (b *Builder) show(v *schema.Table, update []byte, now int64, f func(*viewRow) error) error {
+// eachLiveRow calls f for each live row in an update of a view.
+func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(*viewRow) error) error {
 	var u row.Update
 	if err := u.Reset(update, v, b.opts.States.State().Partitioner); err != nil {
 		return err

@@ -112,8 +112,8 @@ func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err 
 
 var errDropped = errors.New("views: the table was dropped")
 
-// derive resets feed to produce the view rows for an update of the base table. It uses the view from the schema that
-// the page was read with, because columns may have been renamed since.
+// derive resets feed to produce the view rows for an update of the base table. It looks the view up in the schema that
+// the page was read with, and not in the current one, because columns may have been renamed since.
 func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p *page) (*schema.Table, error) {
 	view := p.schema.Table(id)
 	if view == nil {
@@ -196,7 +196,7 @@ func (p *page) Partitions(ps row.Partitions) error {
 		if err != nil || part == nil {
 			return err
 		}
-		rows := &someRows{Partition: part, left: pageRows - p.rows}
+		rows := &limitedRows{Partition: part, left: pageRows - p.rows}
 		update, err := row.AppendUpdate(nil, p.command.Table, rows)
 		if err != nil {
 			return err
@@ -223,8 +223,8 @@ func (p *page) Partitions(ps row.Partitions) error {
 // ReadDone implements replica.ReadOwner.
 func (p *page) ReadDone(err error) { p.done <- err }
 
-// someRows limits a partition to its first rows, and hides its static row.
-type someRows struct {
+// limitedRows limits a partition to its first rows, and hides its static row.
+type limitedRows struct {
 	row.Partition
 	left, given, size int
 	last              []byte
@@ -232,10 +232,10 @@ type someRows struct {
 }
 
 // StaticRow implements row.Partition.
-func (s *someRows) StaticRow() *row.Row { return nil }
+func (s *limitedRows) StaticRow() *row.Row { return nil }
 
 // Next implements row.Partition.
-func (s *someRows) Next() (*row.Unfiltered, error) {
+func (s *limitedRows) Next() (*row.Unfiltered, error) {
 	if s.left == 0 || s.size >= pageBytes {
 		s.cut = true
 		return nil, nil

@@ -33,15 +33,16 @@ func (b *Builder) Verifier() job.Controller {
 		},
 		OnLeader: func(ctx context.Context, _ *meta.State) error {
 			for _, v := range due {
-				b.proveAsJob(ctx, v)
+				b.verifyAsJob(ctx, v)
 			}
 			return nil
 		},
 	}
 }
 
-// repaired returns the views that, together with their base tables, have been repaired in all ranges since the Unix
-// time in proved. next is the argument for the next call.
+// repaired returns the views that are due for verification. proved maps each view to the Unix time of its last
+// verification, and a view is due once all ranges of both the view and its base table have been repaired since then.
+// The caller passes next as proved in the following call.
 func repaired(
 	s *meta.State, proved map[schema.TableID]int64, now int64,
 ) (due []*schema.Table, next map[schema.TableID]int64) {
@@ -57,20 +58,23 @@ func repaired(
 			}
 			since := min(s.RepairedSince(v.ID, token.Whole()), s.RepairedSince(v.View.Base, token.Whole()))
 			switch last, known := proved[v.ID]; {
-			case !known: // a restart alone does not trigger a verification
+			case !known:
+				// This is the first time that this process sees the view. Only record the time, so that a restart does
+				// not trigger a verification.
 				next[v.ID] = since
 			case since > last:
 				next[v.ID], due = max(now, since), append(due, v)
 			default:
-				next[v.ID] = min(last, now) // a clock may have been ahead
+				// The recorded time may come from a clock that was ahead. Do not let it delay the next verification.
+				next[v.ID] = min(last, now)
 			}
 		}
 	}
 	return due, next
 }
 
-// proveAsJob verifies a view as a local job, unless it is too large, and waits for the job.
-func (b *Builder) proveAsJob(ctx context.Context, v *schema.Table) {
+// verifyAsJob verifies a view as a local job, unless it is too large, and waits for the job.
+func (b *Builder) verifyAsJob(ctx context.Context, v *schema.Table) {
 	limited, done := Builder{opts: b.opts, scanBytesMax: watchedBytesMax}, make(chan struct{})
 	_, err := b.opts.Jobs.Start(operation.VerifyView.Name, v.QualifiedName(),
 		func(ctx context.Context, p *job.Progress) error {

@@ -129,7 +129,7 @@ func (c *Log) Store(b *Entry, s *meta.State, nodes []*ring.Node, id [16]byte, mu
 	timeout := c.cluster.WriteTimeout()
 	b.timer = time.AfterFunc(timeout/2, func() {
 		defer c.opts.Panics.Contain("coord")
-		b.halfTime()
+		b.halfTimeoutPassed()
 	})
 	for i := range b.nodes {
 		b.nodes[i].sendMutation(s.Epoch, entry, timeout)
@@ -175,8 +175,9 @@ func (c *Log) ChooseNodes(s *meta.State, id [16]byte) (chosen []*ring.Node) {
 	return chosen
 }
 
-// removalMicros returns the timestamp for deleting a batch or parts of it. The batch was written with its coordinator's
-// clock, which may be ahead of ours.
+// removalMicros returns the timestamp for deleting a batch or parts of it. The batch was written with the time in its
+// ID, which came from its coordinator's clock and may be ahead of this node's. The deletion must not be older than
+// that.
 func removalMicros(id [16]byte, now int64) int64 { return max(now, types.TimeUUIDMicros(id)) }
 
 // appendBatchRemoval appends a mutation that removes batches.
@@ -232,13 +233,13 @@ func (b *Entry) responded(err error) {
 	b.decideLocked(b.open == 0)
 }
 
-// halfTime runs after half the write timeout. From then on one node that has stored the batch is enough.
-func (b *Entry) halfTime() {
+// halfTimeoutPassed runs after half the write timeout. From then on one node that has stored the batch is enough.
+func (b *Entry) halfTimeoutPassed() {
 	b.mu.Lock()
 	b.decideLocked(b.logged > 0)
 }
 
-// decideLocked notifies the owner, once, if enough is set. It unlocks mu.
+// decideLocked unlocks mu and, if the argument enough is set, notifies the owner unless that has happened already.
 func (b *Entry) decideLocked(enough bool) {
 	begin := enough && !b.begun
 	b.begun = b.begun || begin

@@ -9,9 +9,10 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// HandOver passes on a hint of a node that has left the cluster and can no longer coordinate. Other members store the
-// mutation in their batchlog and replay it like the batch of a failed coordinator. began is in Unix milliseconds. done
-// is called with nil if at least one of them has stored it.
+// HandOver passes on a hint that is stored on this node, after this node has left the cluster and can no longer
+// coordinate writes. Other members store the mutation in their batchlog, and replay it like the batch of a failed
+// coordinator. began is when the write first started, in Unix milliseconds. done is called with nil if at least one
+// member has stored the mutation.
 func (c *Log) HandOver(mutation []byte, began int64, done func(error)) {
 	s := c.opts.States.State()
 	var unique [8]byte

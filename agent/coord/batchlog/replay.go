@@ -20,15 +20,16 @@ import (
 // removes the batch from its batchlog once every replica has its part or a durable hint for it.
 
 const (
-	// replayEvery is how often a node scans for batches to replay. After a slow scan it pauses for replayPauses times
-	// the scan's duration.
+	// replayEvery is how often a node scans for batches to replay. After a slow scan it waits replayPauses times as
+	// long as the scan took, which limits the share of time spent on replays.
 	replayEvery  = 10 * time.Second
 	replayPauses = 20
 	// Limits of one page of batches, which are read and replayed together.
 	replayBatchesMax = 64
 	replayBytesMax   = 1 << 20
-	// StagedAgeMax is the age at which a staged batch (one without a version) is removed, because the write that staged
-	// it must have failed.
+	// StagedAgeMax is the age at which a staged batch is removed. A staged batch holds view updates that were stored
+	// ahead of their base write, and has no version until that write is applied. If it is still staged at this age, the
+	// base write must have failed.
 	StagedAgeMax = 10 * time.Minute
 )
 
@@ -68,7 +69,8 @@ func (c *Log) Replay(ctx context.Context) error {
 		waiting := 0
 		for i := range page {
 			b := &page[i]
-			// Abs: a batch from the future was started before a clock was corrected.
+			// Take the absolute age. A batch whose start is in the future was written before a clock was corrected, and
+			// must not wait until that time comes.
 			if c.opts.Clock.Now().Sub(b.began()).Abs() < 2*c.cluster.WriteTimeout() {
 				continue // its coordinator may still be writing it
 			}
@@ -95,9 +97,10 @@ func (c *Log) Replay(ctx context.Context) error {
 	return errors.Join(err, first)
 }
 
-// LowerRepairs returns metadata changes that move the watermarks of running repairs back, so that they precede the
-// batches in this node's batchlog. Replicas reject writes older than the repair watermark, so these batches would
-// otherwise stay partly applied.
+// LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, its time
+// becomes a watermark, and replicas reject replayed writes that started before the watermark. A batch that is still
+// waiting here would then stay partly applied forever. LowerRepairs returns the metadata changes that move the time of
+// each affected repair back to before its oldest batch.
 func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []meta.LowerRepair, err error) {
 	lowered := slices.Clone(repairs)
 	lower := func(s *meta.State, page []storedBatch) {
@@ -109,7 +112,8 @@ func (c *Log) LowerRepairs(ctx context.Context, repairs []meta.Repair) (out []me
 			}
 		}
 	}
-	// Avoid eachPage: a replay that waits for an unresponsive replica holds replayMutex.
+	// Read the pages without replayMutex, and so without eachPage. A replay can hold the mutex for long while it waits
+	// for an unresponsive replica.
 	from, err := c.page(row.Bound{Open: true}, lower)
 	for err == nil && !from.Open && ctx.Err() == nil {
 		from, err = c.page(from, lower)

@@ -17,7 +17,8 @@ func (c *Proposer) CAS(q Request, op Write) (err error) {
 	assert.That(len(q.Command.Keys) == 1, "lwt: a conditional write must name exactly one partition")
 	r := c.newPaxosRun(q)
 	r.written = op.Written
-	if err := r.findParticipants(); err != nil { // fail before waiting in the queue
+	// Check now, so that a statement that cannot succeed fails without waiting in the partition's queue.
+	if err := r.findParticipants(); err != nil {
 		return err
 	}
 	if err := c.checkAvailable(r.state, q.Command.Table.Keyspace, q.Command.Keys[0], op.Consistency); err != nil {
@@ -39,8 +40,9 @@ func (c *Proposer) CAS(q Request, op Write) (err error) {
 // partitionName returns the table id and the partition key as a map key.
 func partitionName(c *row.Command) string { return string(c.Table.ID[:]) + string(c.Keys[0].Bytes) }
 
-// attempt runs one Paxos round. again is true if the round had no effect (rules 7 to 11 of
-// docs/design/conditional.md).
+// attempt runs one Paxos round: it collects promises, evaluates the condition on the rows that came with them, proposes
+// the update, and commits it. If again is true, the round did not settle the statement and the caller must run another
+// (rules 7 to 11 of docs/design/conditional.md).
 func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	f, err := r.prepare()
 	if err != nil {
@@ -99,9 +101,12 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 // extra round trips.
 func carriedBytesMax(ownBytes int) int { return min(max(8<<10, 3*ownBytes), 1<<20) }
 
-// applyFound makes a majority apply the previous round, so that the next attempt need not include that round's update
-// in its proposal (rule 9). The current attempt cannot simply omit the update: a replica that applies it now may
-// already have sent another coordinator a promise, along with rows that lack the update.
+// applyFound commits the previous round, which prepare found unapplied, and waits until a majority has applied it. The
+// next attempt then need not include that round's update in its proposal (rule 9).
+//
+// The current attempt cannot just go on and omit the update. A replica that applies it now may already have sent
+// another coordinator a promise, along with rows that lack the update. That coordinator would then see the update
+// neither in the rows nor in our proposal.
 func (r *paxosRun) applyFound(f *roundSummary) error {
 	if !f.decided {
 		if again, err := r.propose(f, f.update, f.newest); again || err != nil {
@@ -117,9 +122,12 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 	return nil
 }
 
-// finishEarlierRound completes a statement whose own earlier round turns out to have taken effect.
+// finishEarlierRound completes a statement after a retry has shown that one of the statement's earlier proposals took
+// effect after all. The statement must not be applied twice, so it only completes the newest round.
 func (r *paxosRun) finishEarlierRound(op Write, f *roundSummary) (again bool, err error) {
-	if !r.conditionHolds { // a later evaluation has overwritten the result that goes with that round
+	// The condition was evaluated again after that proposal, and did not hold. The result that belongs to the
+	// successful round is lost, so it cannot be reported to the client.
+	if !r.conditionHolds {
 		return false, r.errUnknownOutcome()
 	}
 	if !f.decided {
@@ -149,11 +157,12 @@ func (r *paxosRun) buildUpdate(op Write, f *roundSummary, micros int64) ([]byte,
 	return f.supersede(update, micros, r.command.Table, r.c.opts.Partitioner)
 }
 
-// confirmFound handles a statement that writes nothing. It makes sure that the round whose result was read is decided
-// (rule 8).
+// confirmFound completes a statement that writes nothing, such as a serial read or a write whose condition failed. The
+// rows that it read include the newest round's update. If that round is not decided yet, it could still be lost, so
+// confirmFound proposes it again before the client sees the result (rule 8).
 func (r *paxosRun) confirmFound(f *roundSummary) (again bool, err error) {
-	// An undecided earlier round of this statement may be newer than the round that was found, and could still take
-	// effect.
+	// One of this statement's own earlier proposals may be newer than the round that was found, and could still take
+	// effect. A new round must then be decided to override it.
 	open := slices.ContainsFunc(r.unsureBallots, func(b paxos.Ballot) bool { return b.After(f.ballot) })
 	if open && len(f.update) == 0 {
 		return false, r.errUnknownOutcome()
@@ -185,11 +194,12 @@ func (r *paxosRun) waitForCommit(b paxos.Ballot, update []byte, newest int64, le
 		return nil
 	}
 	err := r.commitAndWait(b, update, newest, level)
-	var told *helenus.Error
-	// Unavailable would tell the client that nothing was written
-	if errors.As(err, &told) && told.Code == helenus.CodeUnavailable {
+	var coded *helenus.Error
+	// The round is decided, but Unavailable would tell the client that nothing was written. Commit it to the replicas
+	// that are alive, and report a timeout.
+	if errors.As(err, &coded) && coded.Code == helenus.CodeUnavailable {
 		r.commit(b, update, newest, helenus.Any, func(error) {})
-		err = replica.WriteTimeout(level, helenus.WriteCAS, told.Alive, told.Required)
+		err = replica.WriteTimeout(level, helenus.WriteCAS, coded.Alive, coded.Required)
 	}
 	return err
 }

@@ -76,9 +76,9 @@ func (r *paxosRun) errUnknownOutcome() error {
 	}
 }
 
-// clientError returns the error that the client gets for err. Most errors promise that
-// nothing was written. While a round with the statement's own update may still take effect,
-// the client gets "unknown outcome" instead.
+// clientError returns the error that the client gets for err. Most errors tell the client that nothing was written.
+// That is not certain while an earlier proposal with the statement's update may still take effect, so the client then
+// gets "unknown outcome" instead.
 func (r *paxosRun) clientError(err error) error {
 	if err == nil || len(r.unsureBallots) == 0 {
 		return err

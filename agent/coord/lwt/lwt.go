@@ -30,7 +30,7 @@ type Cluster interface {
 	SortByProximity([]*ring.Node)
 	// Call sends a request to a node, which may be this one.
 	Call(*ring.Node, *wire.Call)
-	// NoteStale fetches newer metadata if reason says that a replica has it.
+	// NoteStale starts to fetch newer metadata from a replica if reason is replica.ReasonStale.
 	NoteStale(reason uint16, from *ring.Node, planned *meta.State)
 	// AwaitNewerState blocks until there is metadata newer than planned. It returns nil at the deadline or at shutdown.
 	AwaitNewerState(planned *meta.State, deadline time.Time) *meta.State
@@ -56,7 +56,8 @@ type Commit struct {
 	Key         row.Key
 	Mutation    []byte // paxos.CommitUpdates updates, all for the replicas of Key
 	Consistency helenus.Consistency
-	// Stamp, if not 0, is the round's write timestamp, which later plain writes to the partition must exceed.
+	// Stamp is the round's write timestamp, or 0. Replicas remember it, and reject later plain writes to the partition
+	// whose timestamps do not exceed it.
 	Stamp int64
 	Trace Tracer // the Request's tracer
 }
@@ -75,15 +76,16 @@ type Request struct {
 // Write is the writing half of a conditional write.
 type Write struct {
 	Statement Statement
-	// Written selects the rows that are written but not read. The write's timestamp must also be later than those of
-	// these rows. It may be nil.
+	// Written selects the rows that the statement writes but does not read. Replicas report the timestamps of these
+	// rows too, so that the write can get a later one. It may be nil.
 	Written     *row.Command
 	Consistency helenus.Consistency // consistency level of the commit
 }
 
 // Statement evaluates a conditional write. Its methods are called again for each Paxos round.
 type Statement interface {
-	// Decide reports whether the condition holds. It must return errors of the iteration unchanged.
+	// Decide reports whether the condition holds. If the iterator returns an error, Decide must return that error
+	// unchanged, because the Proposer may react to it by reading more rows.
 	Decide(row.Partitions) (applies bool, err error)
 	// Mutation returns the mutation to write with timestamp micros, or nil if there is nothing to write.
 	Mutation(micros, ballotMicros int64) ([]byte, error)
@@ -107,7 +109,7 @@ type Proposer struct {
 	cluster         Cluster
 	opts            Options
 	partitionQueues partitionQueues // serializes this node's conditional writes per partition
-	nodeTurns       nodeTurns       // grants turns for partitions whose first replica is this node
+	nodeTurns       nodeTurns       // grants leases on the partitions whose first replica is this node; see VerbTurn
 }
 
 // New returns a Proposer.

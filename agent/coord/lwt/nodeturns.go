@@ -62,15 +62,17 @@ func (m *TurnResponse) Decode(b []byte) error {
 	return nil
 }
 
-// nodeTurns grants turns (see VerbTurn) for the partitions whose first replica is this node.
+// nodeTurns is the granting side of turns, the advisory leases that VerbTurn describes. It has a queue of waiting
+// coordinators for each contended partition whose first replica is this node.
 type nodeTurns struct {
 	mu sync.Mutex // guards the fields below
 	of map[string]*nodeTurnQueue
 }
 
+// nodeTurnQueue holds the current holder of a partition's lease, and the requests that wait for it.
 type nodeTurnQueue struct {
 	holder  helenus.HostID
-	number  int // distinguishes successive turns
+	number  int // counts the leases, so that the timer of an old one cannot revoke a new one
 	waiting []*wire.Request
 	timer   *time.Timer // revokes the turn if the holder does not release it
 }
@@ -118,8 +120,8 @@ func (t *nodeTurns) beginLocked(name string, l *nodeTurnQueue, to helenus.HostID
 	})
 }
 
-// endTurn releases a partition's current turn and grants the turn to the next waiter. It does nothing unless meant
-// returns true for the partition's queue.
+// endTurn releases the lease on a partition and grants it to the next waiter. meant guards against late calls: endTurn
+// does nothing unless meant confirms that the current lease is the one that the caller wants to end.
 func (t *nodeTurns) endTurn(name string, meant func(*nodeTurnQueue) bool) {
 	var expired []*wire.Request
 	var next *wire.Request

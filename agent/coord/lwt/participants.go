@@ -16,11 +16,13 @@ import (
 // participants are the replicas that vote in a partition's Paxos rounds: all of them, or for LOCAL_SERIAL those of this
 // datacenter. While the partition moves, a round needs a majority of both the old and the new replicas.
 type participants struct {
-	nodes   []*ring.Node    // the live ones, nearest first
-	sets    [2][]*ring.Node // the current replicas, and those in the other ring during a movement
-	first   *ring.Node      // the replica that grants turns; nodes that agree on liveness choose the same one
-	need    votes           // a majority of each set
-	onlyOne bool            // there is a single replica, which decides alone
+	nodes []*ring.Node    // the live ones, nearest first
+	sets  [2][]*ring.Node // the current replicas and, during a movement, the partition's other replica set
+	// The replica that grants the partition's lease (see VerbTurn). All coordinators that see the same live nodes
+	// choose the same one.
+	first   *ring.Node
+	need    votes // the number of votes that make a majority in each set
+	onlyOne bool  // there is a single replica, which decides alone
 }
 
 // votes holds one replica count for each set in participants.sets.
@@ -56,7 +58,9 @@ func (c *Proposer) findParticipants(
 	e.sets = [2][]*ring.Node{p.Replicas(tok), p.SecondWriteSet(tok)}
 	for i, of := range [...]*ring.Placement{p, p.OtherRing()} {
 		if i > 0 && !slices.ContainsFunc(e.sets[i], takesPart) {
-			break // no movement, or one that adds or removes this whole datacenter
+			// The second set has no participants. Either nothing is moving, or the movement adds or removes this whole
+			// datacenter.
+			break
 		}
 		e.need[i] = ring.BlockFor(quorum, of.Strategy, local)
 		if err := ring.CheckLive(quorum, of.Strategy, local, e.sets[i], e.need[i], c.cluster.Alive); err != nil {
@@ -114,13 +118,14 @@ func (r *paxosRun) newPoll() *poll {
 	return &poll{c: r.c, of: &r.participants, end: r.end, answers: make(chan *paxosCall, len(r.participants.nodes))}
 }
 
-// isUndecided reports whether the votes so far are too few, and can still become enough.
+// isUndecided reports whether it is worth waiting for more responses: the yes votes are not a majority yet, but the
+// outstanding responses could still make them one.
 func (p *poll) isUndecided(yes votes) bool {
 	return !yes.reach(p.of.need) && yes.plus(p.open).reach(p.of.need)
 }
 
-// ask sends a request to nodes. This node goes last, because it may serve the request on this goroutine, and the others
-// should be working in the meantime.
+// ask sends a request to the given nodes. The request to this node is sent last, because it may be served on the
+// calling goroutine, and the other nodes should already be working by then.
 func (p *poll) ask(nodes []*ring.Node, verb wire.VerbID, fill func(v *paxosCall) wire.Message) {
 	var own *paxosCall
 	timeout := max(time.Until(p.end), 0) + replica.CallSlack
@@ -139,15 +144,15 @@ func (p *poll) ask(nodes []*ring.Node, verb wire.VerbID, fill func(v *paxosCall)
 	}
 }
 
-// next waits for the next response. It returns nil if all participants have responded, if the poll's deadline passes,
-// or if before is not zero and that time passes.
+// next waits for the next response. It returns nil if all participants have responded or the poll's deadline passes. If
+// before is not zero, it also returns nil at that time.
 func (p *poll) next(before time.Time) *paxosCall {
 	if p.open == (votes{}) {
 		return nil
 	}
 	select {
 	case v := <-p.answers:
-		return p.heard(v)
+		return p.markResponded(v)
 	default:
 	}
 	if before.IsZero() || before.After(p.end) {
@@ -157,13 +162,13 @@ func (p *poll) next(before time.Time) *paxosCall {
 	defer timer.Stop()
 	select {
 	case v := <-p.answers:
-		return p.heard(v)
+		return p.markResponded(v)
 	case <-timer.C:
 		return nil
 	}
 }
 
-func (p *poll) heard(v *paxosCall) *paxosCall {
+func (p *poll) markResponded(v *paxosCall) *paxosCall {
 	p.open = p.open.minus(v.votes)
 	return v
 }

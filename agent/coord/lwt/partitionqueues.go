@@ -11,8 +11,8 @@ import (
 )
 
 // partitionQueues serialize this node's conditional writes per partition, since concurrent Paxos rounds would only
-// invalidate each other. After recent contention with other nodes, the node also acquires a turn (see VerbTurn) and
-// uses it for several statements.
+// invalidate each other. If other nodes have recently competed for the partition, this node also acquires a turn, which
+// is an advisory lease on the partition (see VerbTurn). It runs several queued statements under one lease.
 type partitionQueues struct {
 	mu sync.Mutex // guards the fields below, and busy and waiting of each queue
 	of map[string]*partitionQueue
@@ -24,8 +24,8 @@ type partitionQueue struct {
 	name           string // table id and key
 	busy           bool
 	waiting        []chan struct{}
-	contendedUntil time.Time // acquire a turn until then
-	nodeTurn       *nodeTurn // nil: this node does not have the turn
+	contendedUntil time.Time // until this time, statements acquire the lease before they start a round
+	nodeTurn       *nodeTurn // the lease, or nil if this node does not hold it
 }
 
 const (
@@ -86,7 +86,8 @@ func (l *partitionQueues) findLocked(name string) *partitionQueue {
 	return at
 }
 
-// leave lets the next statement run. It returns the node's turn if the caller must release it now.
+// leave lets the next queued statement run. If this node holds the partition's lease, and either no statement is
+// waiting or the lease has been held for nodeTurnMax, leave returns the lease, and the caller must release it.
 func (l *partitionQueues) leave(at *partitionQueue) (over *nodeTurn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,11 +124,12 @@ func (t *nodeTurn) CallDone(c *wire.Call) {
 	t.done <- c.Err
 }
 
-// waitForNodeTurn acquires a turn if the partition was recently contended. Failure is not an error: turns only reduce
-// contention.
+// waitForNodeTurn acquires the partition's lease (see VerbTurn) if the partition was recently contended. If that fails,
+// the statement runs anyway, because the lease only reduces contention and is not needed for safety.
 func (r *paxosRun) waitForNodeTurn() {
 	l := r.queue
-	// Do not wait if this statement has undecided rounds: meanwhile, other rounds could push them out of paxos.Past.
+	// Do not wait if this statement has proposals with an unknown outcome. Replicas remember only the last few rounds
+	// (paxos.Past), so after a wait it might be impossible to learn whether those proposals took effect.
 	if l.nodeTurn != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureBallots) > 0 {
 		return
 	}

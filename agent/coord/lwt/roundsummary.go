@@ -16,9 +16,10 @@ import (
 // rows.
 type roundSummary struct {
 	ballot paxos.Ballot // ballot of the newest round; zero if there was none
-	update []byte       // that round's row.Update; empty if it writes nothing or all responders have applied it
-	past   paxos.Past   // the rounds before that one
-	newest int64        // the latest timestamp in update and rows, ignoring timestamps in the future
+	// the update of that round, as a row.Update; empty if it writes nothing or all responders have applied it
+	update []byte
+	past   paxos.Past // the rounds before that one
+	newest int64      // the latest timestamp in update and rows, ignoring timestamps in the future
 
 	decided         bool // a majority has accepted that round, or there was none
 	applied         bool // every replica that responded has that round's update in its table, on disk
@@ -29,8 +30,9 @@ type roundSummary struct {
 	tombstones int
 }
 
-// summarize merges the responses of a majority. answers must not be empty. Either each replica must have read its rows
-// when it gave its promise, or all responses must have the same ballot.
+// summarize merges the responses of a majority, which must not be empty. The summary is consistent only if one of two
+// conditions holds: every replica read its rows at the moment it gave its promise, or all responses report the same
+// ballot.
 func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	f := &roundSummary{newest: row.NoTimestamp}
 	for _, a := range answers {
@@ -52,7 +54,8 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		}
 		known = known || !a.Open
 		f.partlyCommitted = f.partlyCommitted || a.Open
-		if len(a.Update) > 0 { // a replica that applied the round without accepting it has no update to return
+		// A replica that got the commit without the proposal has no update to return, so take it from one that does.
+		if len(a.Update) > 0 {
 			f.update = a.Update
 		}
 		if len(a.Past) > 0 {
@@ -60,13 +63,14 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		}
 	}
 	if f.decided, f.applied = agree || known, agree && !f.partlyCommitted; f.applied {
-		f.update = nil // the rows already reflect it, and any later deletion
+		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
+		f.update = nil
 	}
 	return f
 }
 
-// outcomeOf reports whether the earlier round b took effect, or will take effect once the newest round is decided. sure
-// is false if b is older than the recorded history.
+// outcomeOf reports whether the earlier round b took effect, or will take effect once the newest round is decided.
+// Replicas remember only a few past rounds. If b is older than those, its outcome is unknown, and sure is false.
 func (f *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
 	if f.ballot == b || slices.Contains(f.past, b) {
 		return true, true
@@ -93,8 +97,9 @@ func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Par
 	return row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...), nil
 }
 
-// supersede raises the timestamps in an update where they would otherwise lose to future timestamps in the existing
-// rows or in the newest round (rule 10). micros is the update's original timestamp.
+// supersede makes sure that an update wins over the data that it replaces (rule 10). The update's timestamp, micros, is
+// later than all ordinary timestamps in the partition. But a client may have written a cell with a timestamp far in the
+// future. supersede raises the timestamps of just those parts of the update that would lose to such a cell.
 func (f *roundSummary) supersede(update []byte, micros int64, t *schema.Table, by token.Partitioner) ([]byte, error) {
 	updates, err := row.Updates(f.future...)
 	if err != nil {

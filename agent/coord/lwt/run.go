@@ -22,23 +22,23 @@ type paxosRun struct {
 	reads    bool      // set for a serial read; determines which kind of errors are returned
 	needsAll bool      // all replicas must respond, not only a majority
 	end      time.Time // the client's deadline
-	giveUp   time.Time // no further round begins after this
+	giveUp   time.Time // no new round starts after this time
 
 	participants participants
 	queue        *partitionQueue // nil for a read
 	ballot       paxos.Ballot
-	micros       int64 // the write timestamp for this ballot; the ballot itself may be far ahead of it
+	micros       int64 // the write timestamp for this round; after a clock jump, the ballot may be far ahead of it
 	latest       int64 // the next ballot must be later than this time, in microseconds
-	// unsureBallots are rounds with the statement's own update that some replicas have accepted and
-	// others have not. They may still take effect until a later round is decided.
+	// unsureBallots are the rounds in which this statement proposed its own update without reaching a majority. Some
+	// replicas may have accepted the update, so it can still take effect until a later round is decided.
 	unsureBallots     []paxos.Ballot
 	proposesOwnUpdate bool // the current proposal contains the statement's own update
 	conditionHolds    bool // result of the last evaluation of the condition
 	contentions       int
 	enlarged          int // how many times the response limits were raised
 
-	// appliedBallot is a round that a majority has applied. Promises from replicas that have not applied it are
-	// ignored.
+	// appliedBallot is the round that applyFound made a majority apply. Promises from replicas that have not yet
+	// applied that round are ignored.
 	appliedBallot paxos.Ballot
 
 	// The result of the last poll.
@@ -158,8 +158,8 @@ func (r *paxosRun) promises(p *poll) (answers []*paxos.PrepareResponse, stale bo
 			refused++
 			r.latest = max(r.latest, v.response.Ballot.Micros())
 		case r.appliedBallot.After(v.response.Ballot), r.appliedBallot == v.response.Ballot && v.response.Open:
-			// Treat the response as lost. Counting it would force the next proposal to include the applied round's
-			// update again.
+			// This replica has not applied appliedBallot yet. Ignore its promise, because counting it would force the
+			// next proposal to include that round's update again.
 		default:
 			answers = append(answers, &v.response)
 			r.received = r.received.plus(v.votes)
@@ -192,8 +192,8 @@ func (r *paxosRun) backOff() error {
 	}
 	r.c.opts.Contentions.Add(1)
 	longest := min(backOffMin<<min(r.contentions, 8), backOffMax)
-	chance := (uint64(r.ballot.Micros()) ^ uint64(r.c.opts.Self[15])<<56) * 0x9E3779B97F4A7C15 >> 33
-	wait := time.Duration(chance%uint64(longest)) + backOffMin/2
+	jitter := (uint64(r.ballot.Micros()) ^ uint64(r.c.opts.Self[15])<<56) * 0x9E3779B97F4A7C15 >> 33
+	wait := time.Duration(jitter%uint64(longest)) + backOffMin/2
 	if time.Now().Add(wait).After(r.giveUp) {
 		return r.errTimeout()
 	}
@@ -212,8 +212,8 @@ const (
 	backOffMax = 100 * time.Millisecond
 )
 
-// propose asks the replicas to accept an update (rules 9 and 11). again is true if no
-// majority has accepted it. Even then some replicas may have.
+// propose asks the replicas to accept an update (rules 9 and 11). If no majority accepts it, again is true and the
+// caller must start a new round. A minority may still have accepted the update in that case.
 func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again bool, err error) {
 	r.trace.Event("Proposing " + r.ballot.String())
 	p := r.newPoll()
@@ -259,8 +259,9 @@ func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again 
 		r.unsureBallots = append(r.unsureBallots, r.ballot)
 	}
 	switch {
-	// a single replica keeps no record from which the outcome could be learned
 	case mayBe && r.participants.onlyOne:
+		// A sole replica applies a proposal at once and keeps no history of rounds, so a retry could not find out
+		// whether this one took effect.
 		return false, r.errUnknownOutcome()
 	case stale && !r.waitForNewerState():
 		return false, r.errTimeout()
@@ -288,7 +289,8 @@ func (r *paxosRun) commit(
 		Consistency: level,
 		Trace:       r.trace,
 	}
-	if newest > 0 && paxos.IsFollowed(newest, r.c.opts.Clock.Now()) { // replicas that did not vote must learn it, too
+	// Send the round's timestamp with the commit, so that replicas that did not vote also reject older plain writes.
+	if newest > 0 && paxos.IsFollowed(newest, r.c.opts.Clock.Now()) {
 		m.Stamp = newest
 	}
 	r.c.cluster.Commit(m, done)

@@ -96,8 +96,9 @@ func (r *paxosRun) readWithBallot() (*roundSummary, error) {
 	}
 }
 
-// readWithoutBallot reads without asking for a promise (rule 6). It returns nil if no majority agrees on the newest
-// round.
+// readWithoutBallot is the fast path of a serial read (rule 6). It asks for no promise, so it does not disturb
+// concurrent writes. The result is valid only if a majority reports the same newest round. Otherwise it returns nil,
+// and the caller must run a full round.
 func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 	for {
 		if err := r.findParticipants(); err != nil {
@@ -122,11 +123,11 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 
 // majorityRead contacts as few replicas as possible to find a majority that agrees on the newest round.
 type majorityRead struct {
-	r        *paxosRun
-	poll     *poll
-	question func(v *paxosCall) wire.Message
-	asked    int
-	answers  []*paxosCall
+	r           *paxosRun
+	poll        *poll
+	fillRequest func(v *paxosCall) wire.Message
+	asked       int
+	answers     []*paxosCall
 
 	latencies Latencies
 	began     time.Time
@@ -136,11 +137,11 @@ type majorityRead struct {
 
 func (r *paxosRun) newMajorityRead() *majorityRead {
 	x := &majorityRead{
-		r:         r,
-		poll:      r.newPoll(),
-		question:  r.prepareRequest(paxos.Ballot{}),
-		began:     time.Now(),
-		askMoreAt: r.end,
+		r:           r,
+		poll:        r.newPoll(),
+		fillRequest: r.prepareRequest(paxos.Ballot{}),
+		began:       time.Now(),
+		askMoreAt:   r.end,
 	}
 	x.latencies = r.c.cluster.ReadLatencies(r.command.Table, r.state)
 	if d := x.latencies.Wait(x.began, r.end.Sub(x.began)); d >= 0 {
@@ -152,11 +153,12 @@ func (r *paxosRun) newMajorityRead() *majorityRead {
 // askMore asks up to n further replicas.
 func (x *majorityRead) askMore(n int) {
 	n = min(n, len(x.r.participants.nodes)-x.asked)
-	x.poll.ask(x.r.participants.nodes[x.asked:x.asked+n], paxos.VerbPrepare, x.question)
+	x.poll.ask(x.r.participants.nodes[x.asked:x.asked+n], paxos.VerbPrepare, x.fillRequest)
 	x.asked += n
 }
 
-// agreement waits until a majority names the same round, or no longer can.
+// agreement waits until a majority reports the same ballot as its newest round, and returns those responses. It returns
+// nil if that becomes impossible or takes too long. stale is true if the replicas have changed.
 func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 	need := x.r.participants.need
 	x.askMore(need[0])
@@ -169,7 +171,8 @@ func (x *majorityRead) agreement() (same []*paxos.PrepareResponse, stale bool) {
 			x.askMore(1)
 			continue
 		}
-		// a full round is faster than waiting for slow replicas
+		// Give up if nobody is left to respond, or if a majority has responded without agreeing and the rest are slow.
+		// A full Paxos round is faster than waiting for slow replicas.
 		if x.poll.open == (votes{}) || x.late && x.r.hasMajority() {
 			return nil, false
 		}
@@ -212,7 +215,7 @@ func canAgree(answers []*paxosCall, open, need votes) bool {
 	})
 }
 
-// votesFor counts the responses that report the same round as the response one.
+// votesFor adds up the votes of all responses that report the same ballot as the given response.
 func votesFor(answers []*paxosCall, one *paxosCall) (sum votes) {
 	for _, a := range answers {
 		if a.response.Ballot == one.response.Ballot {

@@ -63,8 +63,8 @@ type Definition struct {
 	Executes []meta.Resource
 
 	warning string
-	// These fields identify the base table of a view, whose permissions apply to the view. CREATE sets base, while
-	// ALTER and DROP set view.
+	// A statement about a view needs permissions on the view's base table. CREATE sets base to the name of that table.
+	// ALTER and DROP set view, and the base table is looked up when the statement runs.
 	base string
 	view bool
 	// noIndex is set for DROP INDEX of an index that did not exist when the statement was planned.

@@ -46,7 +46,7 @@ func (t table) numbers() {
 		for _, op := range []byte{'+', '-'} {
 			typ := types.Native(a)
 			t.add(operatorNames[op], a, func(_ *Env, v [][]byte) ([]byte, error) {
-				out, err := moved(typ, v[0], v[1], op == '-')
+				out, err := addDuration(typ, v[0], v[1], op == '-')
 				return out, OperationFailed(op, typ, types.Native(types.Duration), err)
 			}, a, types.Duration)
 		}

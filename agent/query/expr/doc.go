@@ -1,11 +1,10 @@
-// Package expr compiles and evaluates expressions in CQL: literals, bind markers,
-// functions, operators, and columns of a row.
+// Package expr compiles and evaluates CQL expressions: literals, bind markers, functions, operators, and columns of a
+// row.
 //
-// The main types: Compiler (turns a parsed expression into an Expr), Expr (is evaluated
-// with an Env and a Row), Env (the bound values and what functions need), Row (nil for
-// terms without columns), Selection (which columns to read, and how to combine groups of
-// rows).
+// A Compiler turns a parsed expression into an Expr. An Expr is evaluated with an Env, which holds the bound values and
+// the services that functions need, and with a Row, which is nil if the expression uses no columns. A Selection
+// describes which columns a SELECT reads, and how it combines groups of rows.
 //
-// agent/query uses it for all parts of statements. The package does not know statements,
-// requests or replicas.
+// Package query uses this package for all parts of a statement. This package knows nothing about statements, requests
+// or replicas.
 package expr

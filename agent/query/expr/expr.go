@@ -91,7 +91,7 @@ type Value struct {
 	Unset bool
 }
 
-// ColumnSpec is one column of a result or one bind marker.
+// ColumnSpec has the name and type of a result column or a bind marker.
 type ColumnSpec struct {
 	Keyspace, Table, Name string
 	Type                  *types.Type
@@ -231,7 +231,9 @@ var constantKinds = map[parse.ConstantKind]types.ConstantKind{
 	parse.Duration: types.DurationConst,
 }
 
-// Term compiles a value that is assigned to or compared with a receiver: a column, a bind position or an argument.
+// Term compiles an expression that uses no columns. to describes the receiver of the value: the column that it is
+// assigned to or compared with, or the function argument that it is passed as. The receiver determines the type of
+// literals and bind markers.
 func (c *Compiler) Term(e parse.Expr, to ColumnSpec) (Expr, error) {
 	switch e := e.(type) {
 	case *parse.Constant:
@@ -295,7 +297,8 @@ func asCall(e parse.Expr) parse.Expr {
 	switch e := e.(type) {
 	case *parse.Constant:
 		if e.Kind == parse.String {
-			// embedded quotes are not doubled
+			// Cassandra does not double the quotes inside the string. An integer constant is printed verbatim, so use
+			// one to carry the text.
 			return &parse.Constant{Kind: parse.Integer, Text: "'" + e.Text + "'"}
 		}
 	case *parse.TypeHint:
@@ -400,7 +403,7 @@ func Part(name string, of ColumnSpec, t *types.Type) ColumnSpec {
 }
 
 func (c *Compiler) elements(elems []parse.Expr, to, each ColumnSpec) (Expr, error) {
-	// check all kinds before parsing any value, to report the same error as Cassandra
+	// Check the kinds of all elements before parsing any value, so as to report the same error as Cassandra.
 	for _, el := range elems {
 		if !c.fits(el, each.Type) {
 			return nil, helenus.Invalid("Invalid %s literal for %s: value %s is not of type %s", kindWord(to.Type),
@@ -428,7 +431,8 @@ func kindWord(t *types.Type) string {
 	return "list"
 }
 
-// fold evaluates a composite of constants once, at planning.
+// fold performs constant folding. If all parts of the composite expression e are constants, it evaluates e once, while
+// the statement is planned.
 func (c *Compiler) fold(e Expr, parts []Expr) (Expr, error) {
 	for _, p := range parts {
 		if _, ok := p.(ConstExpr); !ok && p != nil {
@@ -506,7 +510,9 @@ func (c *Compiler) tupleLiteral(e *parse.TupleLit, to ColumnSpec) (Expr, error) 
 		}
 		out.fields = append(out.fields, t)
 	}
-	if to.Type.Kind == types.UDT { // pad to the encoding of a UDT literal, because keys are compared as bytes
+	// Pad the missing fields with nulls, as a UDT literal does. Keys are compared as bytes, so both literals must have
+	// the same encoding.
+	if to.Type.Kind == types.UDT {
 		out.fields = append(out.fields, make([]Expr, len(to.Type.Elems)-len(e.Elems))...)
 	}
 	return c.fold(out, out.fields)
@@ -567,7 +573,7 @@ func (c *Compiler) ResolveType(e parse.TypeExpr) (*types.Type, error) {
 
 // assignable reports whether a value of type from can be used as type to.
 func assignable(from, to *types.Type) bool {
-	if from.Equal(to) || thawed(from).Equal(thawed(to)) {
+	if from.Equal(to) || unfrozen(from).Equal(unfrozen(to)) {
 		return true
 	}
 	switch to.Kind {
@@ -589,8 +595,8 @@ func assignable(from, to *types.Type) bool {
 	return false
 }
 
-// thawed returns the type without its outermost frozen, which does not affect the encoding.
-func thawed(t *types.Type) *types.Type {
+// unfrozen returns the type without its outermost frozen, which does not affect the encoding.
+func unfrozen(t *types.Type) *types.Type {
 	if !t.Frozen {
 		return t
 	}

@@ -8,7 +8,7 @@ type floatSum struct {
 	sum    float64
 	excess float64 // rounding error that the last addition added to sum
 	plain  float64 // the uncompensated sum, which handles infinities correctly
-	small  float64 // the sum of the numbers divided by headroom, which does not overflow
+	small  float64 // the sum of all numbers after dividing each by headroom; it cannot overflow
 }
 
 // headroom is a power of two that is greater than any row count. Dividing each number by it keeps their sum from

@@ -9,9 +9,9 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// moved adds a duration to a timestamp or date, or subtracts it if back is set. Months are applied first, by the
+// addDuration adds a duration to a timestamp or date, or subtracts it if back is set. Months are applied first, by the
 // calendar, and the day is clamped to the end of the month.
-func moved(t *types.Type, at, by []byte, back bool) ([]byte, error) {
+func addDuration(t *types.Type, at, by []byte, back bool) ([]byte, error) {
 	if len(at) == 0 || len(by) == 0 {
 		return nil, nil
 	}

@@ -14,7 +14,7 @@ func isMask(f *Function) bool { return f.keyspace != "" || strings.HasPrefix(f.n
 
 // given wraps a compiled expression so that it can be passed as an argument.
 func given(name string, x Expr, t *types.Type) compiled {
-	// messages show the name as it is
+	// An integer constant is printed verbatim, so error messages show the name without quotes.
 	return compiled{Expr: &parse.Constant{Kind: parse.Integer, Text: name}, x: x, typ: t}
 }
 

@@ -16,7 +16,7 @@ type match uint8
 
 const (
 	unfit match = iota
-	weak        // assignable, like a literal that can have several types
+	weak        // the value can be converted, like the literal 1 to any numeric type
 	exact
 )
 

@@ -67,8 +67,8 @@ func measure(f func(t *types.Type, v []byte) int) func([]*types.Type, *types.Typ
 	}
 }
 
-// readable returns a function that formats a number in the requested unit, or else in the largest unit that the number
-// reaches. If more is set, the number must exceed that unit.
+// readable returns the implementation of format_bytes or format_time. It formats a number in the requested unit. If
+// none is requested, it picks the largest unit that is at most the number or, if more is set, less than the number.
 func readable(units []unit, from string, more bool) func([]*types.Type, *types.Type) (*Function, error) {
 	return func(args []*types.Type, _ *types.Type) (*Function, error) {
 		return &Function{Args: args, Ret: types.Native(types.Text), call: func(_ *Env, v [][]byte) ([]byte, error) {

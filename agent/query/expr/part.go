@@ -12,8 +12,8 @@ import (
 	"helenus/store/row"
 )
 
-// portion is a subscript that follows a value in a selection: [key], [from..to] or .field.
-type portion struct {
+// subscript selects a part of the value that it follows in a selection: [key], [from..to] or .field.
+type subscript struct {
 	typ      *types.Type // type of the subscripted value
 	whole    string      // name of the subscripted value, for error messages
 	key      Expr        // [key]
@@ -22,13 +22,13 @@ type portion struct {
 	field    int // index of the field for .field; otherwise -1
 }
 
-// portionExpr selects a part of a value. It is null if the part does not exist.
-type portionExpr struct {
+// subscriptExpr selects a part of a value. It is null if the part does not exist.
+type subscriptExpr struct {
 	of Expr
-	portion
+	subscript
 }
 
-func (e *portionExpr) Eval(x *Env, r *Row) (Value, error) {
+func (e *subscriptExpr) Eval(x *Env, r *Row) (Value, error) {
 	v, err := e.of.Eval(x, r)
 	if err != nil {
 		return v, err
@@ -40,14 +40,14 @@ func (e *portionExpr) Eval(x *Env, r *Row) (Value, error) {
 	return Value{Bytes: b.of(v.Bytes)}, nil
 }
 
-// boundPortion is a portion whose key or bounds have been evaluated.
-type boundPortion struct {
-	*portion
+// boundSubscript is a portion whose key or bounds have been evaluated.
+type boundSubscript struct {
+	*subscript
 	keyBytes, fromBytes, toBytes []byte
 }
 
-func (p *portion) bind(x *Env) (boundPortion, error) {
-	b := boundPortion{portion: p}
+func (p *subscript) bind(x *Env) (boundSubscript, error) {
+	b := boundSubscript{subscript: p}
 	for _, e := range []struct {
 		from Expr
 		to   *[]byte
@@ -71,7 +71,7 @@ func (p *portion) bind(x *Env) (boundPortion, error) {
 }
 
 // of extracts the part from a serialized value.
-func (b *boundPortion) of(v []byte) []byte {
+func (b *boundSubscript) of(v []byte) []byte {
 	switch {
 	case b.field >= 0:
 		if fields := FieldsOf(v); b.field < len(fields) {
@@ -92,7 +92,7 @@ func (b *boundPortion) of(v []byte) []byte {
 }
 
 // holds reports whether the subscript selects the set element, map key or field that path identifies.
-func (b *boundPortion) holds(path []byte) bool {
+func (b *boundSubscript) holds(path []byte) bool {
 	if b.field >= 0 {
 		return len(path) == 2 && int(binary.BigEndian.Uint16(path)) == b.field
 	}
@@ -105,7 +105,7 @@ func (b *boundPortion) holds(path []byte) bool {
 }
 
 // sliceOf returns the elements between the bounds. For a non-frozen collection an empty result is null.
-func (b *boundPortion) sliceOf(v []byte) []byte {
+func (b *boundSubscript) sliceOf(v []byte) []byte {
 	all := ElementsOf(b.typ, v)
 	width := len(b.typ.Elems)
 	var kept [][]byte
@@ -120,9 +120,9 @@ func (b *boundPortion) sliceOf(v []byte) []byte {
 	return types.EncodeCollection(b.typ, kept)
 }
 
-// portionOf compiles the outermost subscript of an expression. t is the type of the subscripted value.
-func (c *Compiler) portionOf(e parse.Expr, t *types.Type, s *Scope) (portion, *types.Type, error) {
-	p := portion{typ: t, field: -1}
+// subscriptOf compiles the outermost subscript of an expression. t is the type of the subscripted value.
+func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript, *types.Type, error) {
+	p := subscript{typ: t, field: -1}
 	var terms []boundTerm
 	word, verb := "Element", "is of type "
 	switch e := e.(type) {
@@ -169,7 +169,7 @@ func (c *Compiler) portionOf(e parse.Expr, t *types.Type, s *Scope) (portion, *t
 	return p, t.Elems[len(t.Elems)-1], nil
 }
 
-// boundTerm pairs a term inside a subscript with the place where its compiled form is stored.
+// boundTerm is a term inside a subscript, such as the key in m[key]. to is where its compiled form must be stored.
 type boundTerm struct {
 	term parse.Expr
 	to   *Expr
@@ -200,8 +200,8 @@ func (c *Compiler) selectedPart(e parse.Expr, s *Scope) (Expr, *types.Type, erro
 	if err != nil {
 		return nil, nil, err
 	}
-	p, t, err := c.portionOf(e, t, s)
-	return &portionExpr{of: of, portion: p}, t, err
+	p, t, err := c.subscriptOf(e, t, s)
+	return &subscriptExpr{of: of, subscript: p}, t, err
 }
 
 // knownPart does the work of Known for the expressions that occur only in selections.
@@ -249,12 +249,13 @@ type cellInfoExpr struct {
 	slot int
 	kind parse.CellInfoKind
 	list bool
-	// part evaluates to null if the column has no such part. It is nil for the whole column.
+	// part evaluates the subscripted expression, to find out whether that part of the column exists. It is nil if the
+	// argument is a whole column.
 	part Expr
 	// slice is set if the part is a slice, which has no cells if it is empty.
 	slice bool
 	// cells are the subscripts that select cells. A cell must match all of them.
-	cells []*portion
+	cells []*subscript
 }
 
 var cellInfoNames = [...]string{parse.WriteTime: "writetime", parse.MaxWriteTime: "maxwritetime", parse.TTL: "ttl"}
@@ -291,8 +292,8 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 	t := col.Type
 	for _, x := range slices.Backward(parts) {
 		several := t.IsMultiCell()
-		var p portion
-		if p, t, err = c.portionOf(x, t, s); err != nil {
+		var p subscript
+		if p, t, err = c.subscriptOf(x, t, s); err != nil {
 			return nil, nil, err
 		}
 		if several {
@@ -321,7 +322,7 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 			return Value{}, err
 		}
 	}
-	only := make([]boundPortion, len(e.cells))
+	only := make([]boundSubscript, len(e.cells))
 	for i, p := range e.cells {
 		var err error
 		if only[i], err = p.bind(x); err != nil {
@@ -331,7 +332,7 @@ func (e *cellInfoExpr) Eval(x *Env, r *Row) (Value, error) {
 	var each [][]byte
 	var newest int64
 	for _, c := range Cells(from, col) {
-		if !c.IsLive(r.Now) || slices.ContainsFunc(only, func(p boundPortion) bool { return !p.holds(c.Path) }) {
+		if !c.IsLive(r.Now) || slices.ContainsFunc(only, func(p boundSubscript) bool { return !p.holds(c.Path) }) {
 			continue
 		}
 		if c.Timestamp > newest || each == nil {

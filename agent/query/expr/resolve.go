@@ -55,11 +55,13 @@ type parameter struct {
 	name string
 	// fixed is the type to assume if the argument's type cannot be inferred.
 	fixed *types.Type
-	// wanted means that an argument whose type cannot be inferred takes the expected result type.
+	// wanted is set if an argument whose type cannot be inferred, such as a bind marker, takes the type that is
+	// expected of the function's result.
 	wanted bool
 	// first means that the argument has the type of the first argument.
 	first bool
-	// vector means that a literal is a vector of floats, and that a marker has the type of the other argument.
+	// vector is set for the arguments of similarity functions. A list literal is then read as a vector of floats, and a
+	// bind marker takes the type of the other argument.
 	vector bool
 	check  func(t *types.Type) bool
 	demand string // describes the accepted types in error messages

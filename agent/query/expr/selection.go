@@ -12,7 +12,8 @@ type Selection struct {
 	Table *schema.Table
 	// Columns lists the columns that selectors and filters read. A column's index in this list is called its slot.
 	Columns []*schema.Column
-	// Aggregates and Firsts are the inputs of selectors over groups. Firsts are evaluated on a group's first row.
+	// Aggregates and Firsts are used if rows are grouped. Aggregates are computed over all rows of a group. Firsts are
+	// the selectors outside of aggregates, which are evaluated on the group's first row.
 	Aggregates []aggregateSpec
 	Firsts     []Expr
 	Masked     bool // some column has a mask

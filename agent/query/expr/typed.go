@@ -14,7 +14,7 @@ import (
 type Scope struct {
 	Table *schema.Table
 	Of    *Selection
-	// Grouped means that columns refer to a group's first row.
+	// Grouped is set if rows are grouped. A column outside of an aggregate then refers to the first row of its group.
 	Grouped bool
 	// inside means that the expression is an aggregate's argument.
 	inside bool

@@ -63,12 +63,13 @@ func (a *Admin) Handlers() operation.Handlers {
 	}
 }
 
-// sessionsMax bounds the concurrent sessions of one repair. It is high because only a few sessions compare data at a
-// time. The others just wait for the request timeout to pass before they record their result.
+// sessionsMax limits the concurrent sessions of one repair. It can be high because only a few sessions compare data at
+// a time. The others have finished comparing, and only wait for older client requests to time out before they record
+// their result.
 const sessionsMax = 32
 
-// jobsUsual is the default of --job-threads: how many sessions compare data at once.
-const jobsUsual = 2
+// jobThreadsDefault is the default of --job-threads: how many sessions compare data at once.
+const jobThreadsDefault = 2
 
 // repair repairs the ranges of this node against their other replicas.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
@@ -85,7 +86,7 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	sum := repair.Result{Proven: true}
 	trace := a.traceRepair(r, p)
 	defer trace.end()
-	turns := semaphore.NewWeighted(int64(cmp.Or(r.Jobs, jobsUsual)))
+	turns := semaphore.NewWeighted(int64(cmp.Or(r.Jobs, jobThreadsDefault)))
 	g, ctx := errgroup.WithContext(ctx) // the first failure cancels the other sessions
 	g.SetLimit(sessionsMax)
 	for _, s := range sessions {
@@ -262,11 +263,11 @@ func takesPart(n *ring.Node, me *meta.Node, alive func(helenus.HostID) bool, r r
 	case len(r.Datacenters) > 0 && !slices.Contains(r.Datacenters, string(n.Datacenter)):
 		return false
 	}
-	return len(r.Hosts) == 0 || slices.ContainsFunc(r.Hosts, func(name string) bool { return isCalled(n, name) })
+	return len(r.Hosts) == 0 || slices.ContainsFunc(r.Hosts, func(name string) bool { return hasName(n, name) })
 }
 
-// isCalled reports whether name is the address or host ID of n.
-func isCalled(n *ring.Node, name string) bool {
+// hasName reports whether name is the address or host ID of n.
+func hasName(n *ring.Node, name string) bool {
 	return name == n.Endpoint.Addr().String() || name == n.Endpoint.String() || name == n.HostID.String()
 }
 
@@ -278,7 +279,7 @@ func checkRepair(state *meta.State, me *meta.Node, r report.RepairRequest) error
 	}
 	self := false
 	for _, name := range r.Hosts {
-		i := slices.IndexFunc(state.Topology.Nodes(), func(n *ring.Node) bool { return isCalled(n, name) })
+		i := slices.IndexFunc(state.Topology.Nodes(), func(n *ring.Node) bool { return hasName(n, name) })
 		if i < 0 {
 			return report.Errorf(report.Invalid,
 				"Unknown host specified %s: not the address of a member; ctl status lists them", name)

@@ -56,12 +56,12 @@ type Piece struct {
 type Node struct {
 	Name  string
 	Alive bool
-	// Back is when the node last missed writes without a hint, or returned after an outage longer than the hint window.
-	// It is zero if that never happened.
+	// Back is the last time at which the node is known to have missed writes for which no hints exist. That includes
+	// its return from an outage longer than the hint window. It is zero if this never happened.
 	Back time.Time
 	// Lost is when the node detected that it had lost acknowledged writes, or zero.
 	Lost time.Time
-	// Strained is why a repair would hurt the node's clients now, or empty.
+	// Strained is the reason why the node is too busy for a repair right now, or empty if it is not.
 	Strained string
 }
 
@@ -90,7 +90,8 @@ type Session struct {
 	Deadline time.Time     // deadline of the piece that the session was planned for
 }
 
-// Limits on the size of a session. Each table's budget adapts between bytesMin and bytesMax.
+// Limits on the size of a session. Each table has a budget, the most bytes that one of its sessions may cover. It
+// starts at bytesFirst, and adapts between bytesMin and bytesMax to how long sessions take.
 const (
 	bytesFirst   = 4 << 30
 	bytesMin     = 1 << 20
@@ -108,7 +109,7 @@ const (
 	retryMax     = time.Hour
 	// A session that failed for an external reason (Broken) is retried sooner.
 	brokenRetryMax = 5 * time.Minute
-	// A replica that has returned receives its hints first.
+	// hintsWait delays the repair of a replica that has come back, so that its hints are delivered first.
 	hintsWait = 5 * time.Minute
 	wakeMax   = time.Hour
 )
@@ -123,14 +124,16 @@ func (c *Cluster) due(p *Piece) time.Time {
 		}
 	}
 	if p.Proven.IsZero() {
-		if t.Created.IsZero() || t.Created.After(c.Now.Add(newTableWait)) { // the creator's clock was ahead
+		// The creation time is unknown, or came from a clock that was ahead. The piece is due at once.
+		if t.Created.IsZero() || t.Created.After(c.Now.Add(newTableWait)) {
 			return time.Time{}
 		}
 		return t.Created.Add(min(newTableWait, t.Interval/2))
 	}
 	due := p.Proven.Add(t.Interval / 2)
 	for _, h := range p.Replicas.Hosts {
-		// Wait at least an eighth of the interval, or a node that keeps missing writes would be repaired continuously.
+		// A replica has missed writes since the last repair, so repair early. But wait at least an eighth of the
+		// interval, or a node that keeps missing writes would be repaired continuously.
 		if back := c.Nodes[h].Back; back.After(p.Proven) {
 			due = earlier(due, later(back.Add(hintsWait), p.Proven.Add(t.Interval/8)))
 		}

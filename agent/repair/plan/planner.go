@@ -12,26 +12,26 @@ import (
 // Planner plans sessions and adapts to their outcomes. Its state is only an optimization: a new Planner can continue
 // from the Cluster alone.
 type Planner struct {
-	budgets map[[16]byte]int64 // session size in bytes, by table
-	trouble map[spot]*trouble
-	rests   map[helenus.HostID]time.Time // until when each node rests after its last repair
-	runs    map[helenus.HostID]int
+	budgets  map[[16]byte]int64 // session size in bytes, by table
+	failures map[tableReplicas]*failureHistory
+	rests    map[helenus.HostID]time.Time // each node gets no new repair before this time
+	runs     map[helenus.HostID]int
 }
 
-// spot identifies a table on a replica set.
-type spot struct {
+// tableReplicas identifies a table on one replica set. Failures are tracked for each such pair.
+type tableReplicas struct {
 	table [16]byte
-	// the first and last replica identify the set, because Set pointers change with the ring
+	// Set pointers change whenever the ring does, so the set is identified by its first and last replica.
 	first helenus.HostID
 	last  helenus.HostID
 }
 
-func spotOf(table [16]byte, s *Set) spot {
-	return spot{table, s.Hosts[0], s.Hosts[len(s.Hosts)-1]}
+func tableReplicasOf(table [16]byte, s *Set) tableReplicas {
+	return tableReplicas{table, s.Hosts[0], s.Hosts[len(s.Hosts)-1]}
 }
 
-// trouble records the consecutive failures of a spot.
-type trouble struct {
+// failureHistory records the consecutive failed sessions of one table on one replica set.
+type failureHistory struct {
 	tries int
 	until time.Time // the earliest retry
 	alone bool      // repair this table in sessions of its own until one succeeds
@@ -51,7 +51,8 @@ const (
 
 // NewPlanner returns a Planner without history.
 func NewPlanner() *Planner {
-	return &Planner{map[[16]byte]int64{}, map[spot]*trouble{}, map[helenus.HostID]time.Time{}, map[helenus.HostID]int{}}
+	return &Planner{map[[16]byte]int64{}, map[tableReplicas]*failureHistory{}, map[helenus.HostID]time.Time{},
+		map[helenus.HostID]int{}}
 }
 
 // Next returns the sessions that may start now, and when to call it again if nothing changes.
@@ -109,7 +110,7 @@ func bySet(c *Cluster) map[*Set][]*Piece {
 // free reports whether a piece can be repaired now. If not, until is the earliest time that it could be, when that is
 // known.
 func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (until time.Time, free bool) {
-	if t := p.trouble[spotOf(c.Tables[piece.Table].ID, piece.Replicas)]; t != nil && t.until.After(c.Now) {
+	if t := p.failures[tableReplicasOf(c.Tables[piece.Table].ID, piece.Replicas)]; t != nil && t.until.After(c.Now) {
 		return t.until, false
 	}
 	if piece.Replicas.Held != "" {
@@ -130,8 +131,8 @@ func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (
 	return time.Time{}, true
 }
 
-// session plans a session for seed. Within the table's budget, it adds other pieces of the same replicas that are due
-// soon.
+// session plans a session for the piece seed, or for its first part if the piece exceeds the table's budget. If the
+// budget allows, it adds pieces from neighbours, which have the same replicas, that are due soon.
 func (p *Planner) session(c *Cluster, seed *Piece, neighbours []*Piece) Session {
 	table := &c.Tables[seed.Table]
 	limit, r := p.budget(table.ID), seed.Range
@@ -159,8 +160,8 @@ func (p *Planner) session(c *Cluster, seed *Piece, neighbours []*Piece) Session 
 	return s
 }
 
-// ripe reports whether a piece is due soon enough to join a session that is planned anyway.
-func (c *Cluster) ripe(p *Piece) bool {
+// dueSoon reports whether a piece is due soon enough to join a session that is planned anyway.
+func (c *Cluster) dueSoon(p *Piece) bool {
 	return !c.due(p).After(c.Now.Add(c.Tables[p.Table].Interval / 8))
 }
 
@@ -168,7 +169,7 @@ func (c *Cluster) ripe(p *Piece) bool {
 func widen(c *Cluster, s *Session, table int, neighbours []*Piece, limit int64) {
 	first := s.Ranges[0]
 	for _, n := range neighbours {
-		if n.Table != table || n.Range.Left == first.Left || !c.ripe(n) {
+		if n.Table != table || n.Range.Left == first.Left || !c.dueSoon(n) {
 			continue
 		}
 		if more := c.bytes(n.Table, n.Range); s.Bytes+more <= limit {
@@ -182,7 +183,7 @@ func (p *Planner) join(c *Cluster, s *Session, table int, neighbours []*Piece, l
 	group, seen := c.Tables[table].Group, map[int]bool{table: true}
 	for _, n := range neighbours {
 		t := &c.Tables[n.Table]
-		if seen[n.Table] || t.Group != group || !c.ripe(n) || !slices.ContainsFunc(s.Ranges, n.Range.Intersects) {
+		if seen[n.Table] || t.Group != group || !c.dueSoon(n) || !slices.ContainsFunc(s.Ranges, n.Range.Intersects) {
 			continue
 		}
 		seen[n.Table] = true
@@ -198,7 +199,7 @@ func (p *Planner) join(c *Cluster, s *Session, table int, neighbours []*Piece, l
 
 // shares reports whether a table may share a session with others.
 func (p *Planner) shares(t *Table, s *Set) bool {
-	now := p.trouble[spotOf(t.ID, s)]
+	now := p.failures[tableReplicasOf(t.ID, s)]
 	return now == nil || !now.alone
 }
 
@@ -223,8 +224,9 @@ func (p *Planner) runner(c *Cluster, s *Set) helenus.HostID {
 	})
 }
 
-// Ended records the outcome of a session from Next. The session's replicas then get no repairs for long enough that
-// they spend only the fraction intensity of their time on repairs.
+// Ended records the outcome of a session that Next returned. The session's replicas then rest, so that they spend only
+// the fraction intensity of their time on repairs. For example, at an intensity of 0.25, a session of one minute is
+// followed by three minutes of rest.
 func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcome, took time.Duration) {
 	rest := restMin
 	if how != Broken {
@@ -234,10 +236,10 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 		p.rests[h] = now.Add(rest)
 	}
 	for _, id := range s.Tables {
-		at, budget := spotOf(id, s.Replicas), p.budget(id)
+		at, budget := tableReplicasOf(id, s.Replicas), p.budget(id)
 		switch how {
 		case Done:
-			delete(p.trouble, at)
+			delete(p.failures, at)
 			if took < s.Limit/4 && s.Bytes > budget/2 {
 				p.budgets[id] = min(2*budget, bytesMax)
 			}
@@ -245,19 +247,19 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 			p.budgets[id] = max(min(budget, s.Bytes)/2, bytesMin)
 		case Failed:
 			p.retry(at, now, retryMax)
-			p.trouble[at].alone = true
+			p.failures[at].alone = true
 		case Broken:
 			p.retry(at, now, brokenRetryMax)
 		}
 	}
 }
 
-// retry delays the next attempt at a spot, with exponential backoff.
-func (p *Planner) retry(at spot, now time.Time, most time.Duration) {
-	t := p.trouble[at]
+// retry delays the next session for a table and replica set, with exponential backoff.
+func (p *Planner) retry(at tableReplicas, now time.Time, most time.Duration) {
+	t := p.failures[at]
 	if t == nil {
-		t = &trouble{}
-		p.trouble[at] = t
+		t = &failureHistory{}
+		p.failures[at] = t
 	}
 	t.until = now.Add(pause.Backoff{Min: retryFirst, Max: most}.Delay(t.tries))
 	t.tries++

@@ -40,7 +40,8 @@ func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta
 		state = s.opts.States.State()
 	}
 	return slices.DeleteFunc(runs, func(r *run) bool {
-		refused := err != nil || state.Repair(r.repair) == nil // it overlaps another repair
+		// A repair that overlaps another one is left out of the committed State.
+		refused := err != nil || state.Repair(r.repair) == nil
 		if refused {
 			s.opts.Note(r.repair, false)
 			s.planner.Ended(s.opts.Now(), 1, &r.Session, plan.Broken, 0)
@@ -52,12 +53,12 @@ func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta
 // commitEnds records the queued results once no session is running, or after gatherMax.
 func (s *Scheduler) commitEnds(ctx context.Context) {
 	now := s.opts.Now()
-	if len(s.ends) == 0 || len(s.running) > 0 && now.Sub(s.waits) < gatherMax {
+	if len(s.ends) == 0 || len(s.running) > 0 && now.Sub(s.endsQueuedAt) < gatherMax {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	s.waits = now
+	s.endsQueuedAt = now
 	if _, err := s.opts.Commit(ctx, meta.RepairSteps{Ended: s.ends}); err != nil {
 		s.opts.Log.Warn("cannot record repair results; will retry", "repairs", len(s.ends), "error", err)
 		return

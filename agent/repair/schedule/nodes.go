@@ -29,7 +29,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	answers := make(chan report.RepairReadiness, len(s.nodes))
 	var all sync.WaitGroup
 	for host, p := range s.nodes {
-		if p.strained = ""; !p.away.IsZero() {
+		if p.strained = ""; !p.downSince.IsZero() {
 			continue
 		}
 		all.Go(func() {
@@ -77,7 +77,7 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 func (s *Scheduler) clearMissed() {
 	missed := s.opts.Missed()
 	if len(missed) == 0 {
-		return // building a view visits every range of every table
+		return // avoid building a view, which visits every range of every table
 	}
 	v := s.view()
 	if s.cleared == v {

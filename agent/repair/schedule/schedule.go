@@ -29,9 +29,10 @@ import (
 )
 
 const (
-	pollInterval  = 5300 * time.Millisecond // for polling liveness and leadership
-	changePause   = 300 * time.Millisecond  // metadata changes often come in bursts
-	readyInterval = time.Minute             // for asking nodes whether they are too busy
+	pollInterval = 5300 * time.Millisecond // for polling liveness and leadership
+	// the delay after a metadata change, because changes often come in bursts
+	changePause   = 300 * time.Millisecond
+	readyInterval = time.Minute // for asking nodes whether they are too busy
 	readyTimeout  = 5 * time.Second
 	// progressTimeout bounds how long ctl repair status waits for the progress of running repairs.
 	progressTimeout = 2 * time.Second
@@ -63,13 +64,14 @@ type Options struct {
 	Repair func(ctx context.Context, w Work) error
 	// Runs returns the sessions that this node coordinates.
 	Runs func() []report.RepairRun
-	// Note marks a repair in the metadata as owned by this process, or releases it. Unowned repairs are reaped.
+	// Note marks a repair in the metadata as run by this process, or removes the mark. The repair reaper ends this
+	// node's repairs that are not marked, because they were left over from before a restart.
 	Note func(id meta.RepairID, runs bool)
 	// LongestRequest returns the longest request timeout.
 	LongestRequest func() time.Duration
 	Rand           func(b []byte)
 	Bytes          func(schema.TableID) int64 // the size of a table's SSTables on this node
-	// Strained returns why a repair would hurt this node's clients now, or "".
+	// Strained returns the reason why this node is too busy for a repair right now, or "" if it is not.
 	Strained func() string
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow func() time.Duration
@@ -87,29 +89,30 @@ type Scheduler struct {
 	latest atomic.Pointer[view]
 
 	mu       sync.Mutex
-	finished []ended       // guarded by mu: sessions that the controller has not settled yet
+	finished []ended       // sessions that have ended but have not been passed to settle yet; guarded by mu
 	notify   chan struct{} // signals that finished has grown
 
-	// The rest belongs to the controller's goroutine. planner is nil while another node leads.
-	planner *plan.Planner
-	running []*run
-	ends    []meta.EndRepair // results not yet committed to the metadata
-	waits   time.Time        // when the oldest result in ends was queued
-	nodes   map[helenus.HostID]*presence
-	asked   time.Time // the last pollNodes
-	wake    time.Time // when to plan again if nothing happens
-	seen    time.Time // the time of the last step
-	planned *view     // the view of the last planning
-	cleared *view     // the view of the last clearMissed
-	work    sync.WaitGroup
+	// The remaining fields are used only by the controller's goroutine. planner is nil while another node is the
+	// leader.
+	planner      *plan.Planner
+	running      []*run
+	ends         []meta.EndRepair // results not yet committed to the metadata
+	endsQueuedAt time.Time        // when the oldest result in ends was queued
+	nodes        map[helenus.HostID]*presence
+	asked        time.Time // the last pollNodes
+	wake         time.Time // when to plan again if nothing happens
+	seen         time.Time // the time of the last step
+	planned      *view     // the view that was last planned with
+	cleared      *view     // the view that clearMissed last processed
+	work         sync.WaitGroup
 }
 
 // presence is what the leader has observed about a node.
 type presence struct {
-	away     time.Time // when it went down; zero while it is up
-	back     time.Time // see plan.Node
-	lost     time.Time // see plan.Node
-	strained string
+	downSince time.Time // when it went down; zero while it is up
+	back      time.Time // when it last missed writes; see plan.Node.Back
+	lost      time.Time // when it detected that it had lost writes; see plan.Node.Lost
+	strained  string
 }
 
 // run is a session that the leader has started.
@@ -136,8 +139,9 @@ func (s *Scheduler) Controller() job.Controller {
 		Interval: pollInterval, Debounce: changePause, Wake: s.notify}
 }
 
-// account records the results of repairs. It runs on every node, because sessions outlive the leadership of the node
-// that started them, and every node tracks missed writes.
+// account is the step that runs on every node, leader or not. It commits the results of the sessions that this node
+// started, which can outlast its leadership. It also clears this node's records of missed writes that a repair has
+// covered.
 func (s *Scheduler) account(ctx context.Context, _ *meta.State) error {
 	s.mu.Lock()
 	finished := s.finished
@@ -162,10 +166,11 @@ func (s *Scheduler) resign() {
 // stall until it reached the recorded times again.
 func (s *Scheduler) checkClock() {
 	now := s.opts.Now()
-	// Local times compare by their monotonic readings, and times from other nodes by wall clock, so check both.
+	// Check for both kinds of backward step. Go compares local times by their monotonic readings, but times that came
+	// from other nodes have none and are compared by wall clock.
 	if max(s.seen.Sub(now), s.seen.Round(0).Sub(now)) > pollInterval {
 		s.planner, s.planned = nil, nil
-		s.waits, s.asked, s.wake = time.Time{}, time.Time{}, time.Time{}
+		s.endsQueuedAt, s.asked, s.wake = time.Time{}, time.Time{}, time.Time{}
 		clear(s.nodes)
 	}
 	s.seen = now
@@ -177,7 +182,7 @@ func (s *Scheduler) settle(e ended) {
 	s.wake = time.Time{}
 	if e.repair != (meta.RepairID{}) {
 		if len(s.ends) == 0 {
-			s.waits = s.opts.Now()
+			s.endsQueuedAt = s.opts.Now()
 		}
 		s.ends = append(s.ends, meta.EndRepair{ID: e.repair, Success: e.how == plan.Done})
 	}
@@ -232,13 +237,13 @@ func (s *Scheduler) trackLiveness(state *meta.State, now time.Time) (changed boo
 			s.nodes[n.HostID] = p
 		}
 		switch alive := s.opts.Alive(n.HostID); {
-		case alive && !p.away.IsZero():
-			if now.Sub(p.away) >= s.opts.HintWindow() {
+		case alive && !p.downSince.IsZero():
+			if now.Sub(p.downSince) >= s.opts.HintWindow() {
 				p.back = now
 			}
-			p.away, changed = time.Time{}, true
-		case !alive && p.away.IsZero():
-			p.away, changed = now, true
+			p.downSince, changed = time.Time{}, true
+		case !alive && p.downSince.IsZero():
+			p.downSince, changed = now, true
 		}
 	}
 	return changed
@@ -386,8 +391,9 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 	return r
 }
 
-// coordinate runs a session that the leader has assigned to this node. A failure caused by a topology change or a dead
-// replica is reported as Broken, so that the planner does not blame the range.
+// coordinate runs a session that the leader has assigned to this node. If the session fails because of a topology
+// change or a dead replica, it reports the outcome Broken. The planner then retries soon, and does not treat the
+// range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
 	state := s.opts.States.State()
 	w, err := workOf(state, r)

@@ -97,7 +97,7 @@ func createdAt(id schema.TableID) time.Time {
 
 // arcsOf returns the ranges of a placement with their replicas. sets interns equal replica sets, across placements too.
 func arcsOf(p *ring.Placement, sets map[string]*plan.Set) []plan.Arc {
-	moving := unsteady(p)
+	moving := movingRanges(p)
 	out := make([]plan.Arc, 0, len(p.Topology.Tokens()))
 	for _, r := range p.Ranges() {
 		set := plan.Set{Hosts: hosts(r.Replicas)}
@@ -126,8 +126,9 @@ func hosts(nodes []*ring.Node) []helenus.HostID {
 	return out
 }
 
-// unsteady returns a predicate for the ranges whose replicas change in the current movement. They cannot be repaired.
-func unsteady(p *ring.Placement) func(ring.RangeReplicas) bool {
+// movingRanges returns a predicate for the ranges whose replicas change in the current movement. They cannot be
+// repaired.
+func movingRanges(p *ring.Placement) func(ring.RangeReplicas) bool {
 	other := p.OtherRing()
 	if other == nil || !p.DataMoves() {
 		return func(ring.RangeReplicas) bool { return false }

@@ -30,11 +30,11 @@ const (
 var plants = []plant{
 	{"writes reach their level among the readers only", "2", "writes need both quorums",
 		[]edit{{"agent/coord/replicatedwrite.go",
-			"		tally.addShares(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)\n",
+			"		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)\n",
 			""}}},
 	{"any of the old and new replicas count for a write", "2", "writes need both quorums",
 		[]edit{{"agent/coord/replicatedwrite.go",
-			`		tally.addShares(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
+			`		tally.addRequirements(op.level, t.placement.OtherRing().Strategy, c.opts.Datacenter, secondSet)
 		for _, n := range t.second {
 			op.addReplica(n, int32(i), secondSet)`,
 			`		for _, n := range t.second {

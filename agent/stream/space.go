@@ -15,23 +15,23 @@ import (
 // its space, and restarts when it fits again: client writes take priority.
 
 const (
-	roomInterval = 10 * time.Second // between checks of a full disk
-	roomEvery    = 64 << 20         // bytes received between checks of the free space
+	spaceCheckInterval = 10 * time.Second // between checks of a full disk
+	spaceCheckBytes    = 64 << 20         // bytes received between checks of the free space
 )
 
 func isFull(err error) bool {
-	var room *store.NoSpaceError
-	return errors.As(err, &room) || errors.Is(err, syscall.ENOSPC)
+	var noSpace *store.NoSpaceError
+	return errors.As(err, &noSpace) || errors.Is(err, syscall.ENOSPC)
 }
 
-// awaitRoom waits until bytes fit on the disk in addition to what other copies will still write, and reserves them.
-func (f *fetch) awaitRoom(ctx context.Context, bytes int64) error {
+// awaitSpace waits until bytes fit on the disk in addition to what other copies will still write, and reserves them.
+func (f *fetch) awaitSpace(ctx context.Context, bytes int64) error {
 	for {
 		err := f.admit(ctx, bytes)
 		if f.setWaiting(err); err == nil || !isFull(err) {
 			return err
 		}
-		if !pause.For(ctx, roomInterval) {
+		if !pause.For(ctx, spaceCheckInterval) {
 			f.setWaiting(nil)
 			return ctx.Err()
 		}
@@ -63,7 +63,7 @@ func (f *fetch) received(bytes int64) error {
 	if f.progress != nil {
 		f.progress(bytes)
 	}
-	if all/roomEvery == (all-bytes)/roomEvery {
+	if all/spaceCheckBytes == (all-bytes)/spaceCheckBytes {
 		return nil
 	}
 	return f.s.opts.Store.CheckSpaceFor(0)
