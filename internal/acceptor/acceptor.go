@@ -15,7 +15,8 @@ import (
 	"helenus/internal/pause"
 )
 
-// failurePause prevents a busy loop while there are no file descriptors left.
+// failurePause is the wait after a failed Accept. It prevents a busy loop while the process has no file descriptors
+// left.
 const failurePause = 50 * time.Millisecond
 
 // Run passes each accepted connection to take, which must not block. When ctx is done, it closes the listener and

@@ -6,10 +6,11 @@ import (
 	"sync"
 )
 
-// Idle limits the connections that are waiting for a handshake or request, so that they cannot exhaust the process's
-// file descriptors. It evicts the oldest, so an active client can always connect.
+// Idle limits the number of connections that are waiting for a handshake or a request, so that they cannot exhaust the
+// process's file descriptors. At the limit it closes the oldest idle connection instead of refusing the new one, so
+// idle connections cannot lock out a real client.
 type Idle struct {
-	Max int // 0: no limit
+	Max int // the maximum number of idle connections; 0 means no limit
 
 	mu    sync.Mutex
 	conns []net.Conn // guarded by mu; the oldest first

@@ -8,15 +8,15 @@ package assert
 
 import "fmt"
 
-// That panics if cond is false. Its args are boxed even if cond is true, so on hot paths guard the call with an if.
+// That panics with the formatted message if cond is false. Passing args may allocate even if cond is true, so on hot
+// paths test the condition with an if and call That only when it fails.
 func That(cond bool, msg string, args ...any) {
 	if !cond {
 		fail(msg, args)
 	}
 }
 
-// Invariant panics when cond is false and the build tag invariants is set; else
-// it compiles to nothing.
+// Invariant is like That in builds with the tag invariants. In other builds it does nothing.
 func Invariant(cond bool, msg string, args ...any) {
 	if Invariants && !cond {
 		fail(msg, args)

@@ -31,8 +31,8 @@ func Recover(err *error) {
 	}
 }
 
-// Panics counts and logs panics in requests, so that one faulty request does not crash the node. With a nil *Panics,
-// Contain lets panics propagate.
+// Panics counts and logs the panics that occur while serving requests, so that one faulty request does not crash the
+// node. A nil *Panics is valid, and its Contain does not recover from panics.
 type Panics struct {
 	Log *slog.Logger
 
@@ -60,7 +60,8 @@ func (p *Panics) Report(caught *Panic, attrs ...any) {
 		append(attrs, "panic", fmt.Sprint(caught.Value), "stack", string(caught.Stack))...)
 }
 
-// Note reports err if it wraps a Panic. Call it before replacing err with another error.
+// Note counts and logs err if it wraps a Panic, and otherwise does nothing. Call it before converting err to another
+// error, such as a response to a client, which would lose the stack trace.
 func (p *Panics) Note(err error, where string) {
 	if err == nil {
 		return

@@ -63,8 +63,9 @@ func (b *Budget) Charge(n int64) bool {
 	return true
 }
 
-// take adds n bytes to b alone, if they fit. It checks the limit before adding, so that a large charge that is about to
-// be rejected cannot make a concurrent small one fail.
+// take adds n bytes to b, but not to its ancestors, and reports whether they fit. It checks the limit before adding. If
+// it added first and then undid that, a large charge that is about to be rejected could make a concurrent small one
+// fail.
 func (b *Budget) take(n int64) bool {
 	for {
 		used := b.used.Load()
@@ -88,7 +89,8 @@ func (b *Budget) Force(n int64) {
 	}
 }
 
-// Release returns n bytes that were charged to b itself, not to a descendant.
+// Release gives back n bytes that were reserved with Charge or Force. It must be called on the same Budget as they
+// were, and not on an ancestor.
 func (b *Budget) Release(n int64) {
 	if n < 0 {
 		assert.That(false, "budget %s: release of %d", b.name, n)

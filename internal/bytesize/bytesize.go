@@ -49,7 +49,8 @@ func Lookup(name string) (bytes int64, ok bool) {
 	return 0, false
 }
 
-// Scale expresses n in the biggest unit that does not exceed n or largest. Values below 1 KiB stay in bytes.
+// Scale converts n bytes to the biggest unit in which the value is at least 1, but to no unit bigger than largest. For
+// example, Scale(1536, GiB) returns 1.5 and "KiB".
 func Scale(n, largest int64) (value float64, unit string) {
 	best := units[0]
 	for _, u := range units {

@@ -25,8 +25,8 @@ import (
 type Raw = cbor.RawMessage
 
 const (
-	depthMax    = 1024    // of nested arrays and maps
-	elementsMax = 1 << 20 // of one array or map
+	depthMax    = 1024    // the maximum nesting of arrays and maps
+	elementsMax = 1 << 20 // the maximum length of one array or map
 )
 
 var encoder = func() cbor.UserBufferEncMode {
@@ -70,9 +70,11 @@ func Decode[T any](b []byte, v *T) error {
 	return lenient.Unmarshal(b, v)
 }
 
-// DecodeExact decodes b into the zero value that v points to, and fails unless Append would encode the
-// result as b. Use it for replicated state: a node that ignored an unknown field would compute a different
-// result than the other nodes.
+// DecodeExact is a strict version of Decode. It fails unless b is exactly what Append would write for the decoded
+// value, so unknown and missing fields are errors. v must point to a zero value.
+//
+// Use it for replicated state, where a node that ignored an unknown field would compute a different result than the
+// other nodes.
 func DecodeExact(b []byte, v any) error {
 	if err := strict.Unmarshal(b, v); err != nil {
 		return err

@@ -28,7 +28,8 @@ type Codec interface {
 // ErrCorrupt is wrapped by all errors of Decompress, LZ4BodyLen and SnappyLen.
 var ErrCorrupt = errors.New("corrupt block")
 
-// errShort indicates a bug in the caller. It is checked because dst often comes from a pool.
+// errShort means that the caller of Compress passed too small a buffer, which is a bug. It is checked because the
+// buffer often comes from a pool.
 var errShort = errors.New("compress: destination smaller than CompressBound")
 
 // The names of the codecs, as in Cassandra's table options.

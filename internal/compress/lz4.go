@@ -37,8 +37,8 @@ func LZ4BodyLen(src []byte) (int, error) {
 func newLZ4Table(high bool, level int) Codec {
 	p := &lz4Prefixed{order: binary.LittleEndian, block: lz4Block{}}
 	if high {
-		// The library's compression level is a search depth. Double it for each of Cassandra's levels up to 9. The
-		// depth does not affect the file format.
+		// The library's compression level is the depth of its search for matches. Each of Cassandra's levels up to 9
+		// doubles that depth. The level does not affect the file format.
 		depth := lz4.CompressionLevel(1 << (8 + min(level, 9)))
 		p.block = &lz4High{pool: sync.Pool{New: func() any { return &lz4.CompressorHC{Level: depth} }}}
 	}

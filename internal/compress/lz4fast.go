@@ -14,26 +14,29 @@ const (
 	lz4TailBytes = 5
 	lz4Nibble    = 15 // a length nibble of 15 is followed by extra length bytes
 
-	// lz4FastMax is the largest input of lz4Fast: every position fits into 16
-	// bits, and no match can be too far back.
+	// lz4FastMax is the maximum input size of lz4Fast. With this limit every position fits into 16 bits, and every
+	// earlier position is within the format's maximum match offset.
 	lz4FastMax = 1 << 16
 
-	// The hash table has one entry per one or two input positions, within these bounds.
+	// The size of the hash table adapts to the input, with one entry per one or two input bytes. These are the bounds
+	// of its size, as powers of two.
 	lz4TableBits    = 15
 	lz4TableBitsMin = 8
-	// lz4Patience controls skipping in incompressible data: the step grows by one byte for every 64 bytes without a
-	// match.
-	lz4Patience = 6
+	// lz4SkipShift speeds up the search in incompressible data. For every 1<<lz4SkipShift bytes without a match, the
+	// search advances one more byte per step.
+	lz4SkipShift = 6
 )
 
-// lz4Table maps a hash to the position where it was last seen. It is cleared for each block, so the output is
-// deterministic. A cleared entry points to position 0, which is harmless because every candidate is verified.
+// lz4Table maps the hash of a few bytes to the position at which they last occurred. It is cleared for each block, so
+// that the output does not depend on earlier blocks. A cleared entry points to position 0, which is harmless because
+// every candidate match is verified.
 type lz4Table [1 << lz4TableBits]uint16
 
 var lz4Tables = sync.Pool{New: func() any { return new(lz4Table) }}
 
-// lz4Fast compresses at most lz4FastMax bytes into dst, which must hold CompressBound bytes. For a 16 KiB chunk its
-// hash table takes 32 KiB and fits in the L1 cache, whereas the library's always takes 136 KiB.
+// lz4Fast compresses src, which must have at most lz4FastMax bytes, into dst, which must have CompressBound bytes. It
+// exists because it is faster than the library on small blocks. For a 16 KiB chunk its hash table takes 32 KiB and fits
+// in the L1 cache, whereas the library's always takes 136 KiB.
 func lz4Fast(dst, src []byte) int {
 	t := lz4Tables.Get().(*lz4Table)
 	n := t.compress(dst, src)
@@ -60,7 +63,7 @@ func (t *lz4Table) compress(dst, src []byte) int {
 				ref, found = t.seen(src, x>>16, s, shift)
 			}
 			if !found {
-				s += 2 + (s-anchor)>>lz4Patience
+				s += 2 + (s-anchor)>>lz4SkipShift
 				continue
 			}
 			for ref > 0 && s > anchor && src[ref-1] == src[s-1] {

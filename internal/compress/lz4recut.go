@@ -2,8 +2,10 @@ package compress
 
 import "encoding/binary"
 
-// LZ4Recut compresses a chunk that straddles two existing LZ4 chunks by reusing their matches instead of searching for
-// new ones. Matches that refer to data before the new chunk's start are lost, so it suits data with few such matches.
+// LZ4Recut recompresses data whose chunk boundaries have shifted, so that each new chunk consists of the end of one old
+// LZ4 chunk and the start of the next. It reuses the matches of the two old chunks instead of searching for new ones. A
+// match that refers to data before the start of the new chunk cannot be reused, so this works well only for data with
+// few such matches.
 type LZ4Recut struct {
 	// Tail is the number of bytes that the new chunk takes from the end of the first one.
 	Tail int
@@ -11,10 +13,12 @@ type LZ4Recut struct {
 	first, second []lz4Match
 }
 
-// lz4Match describes n bytes at position at that repeat the bytes offset positions earlier.
+// lz4Match is one back-reference of an LZ4 block: the n bytes at position at are a copy of the bytes that start offset
+// bytes earlier.
 type lz4Match struct{ at, offset, n int32 }
 
-// Next advances to the next source chunk, which Decompress must have validated. The previous chunk becomes the first.
+// Next reads the matches of the next old chunk, which becomes the second of the two chunks; the previous second chunk
+// becomes the first. Next does not validate the chunk, so it must have passed Decompress.
 func (r *LZ4Recut) Next(chunk []byte) {
 	r.first, r.second = r.second, r.first[:0]
 	b := chunk[lz4PrefixSize:]

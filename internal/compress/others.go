@@ -140,7 +140,7 @@ func (s *fixedSink) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// zstdCodec writes and reads plain frames.
+// zstdCodec stores each block as a standard Zstandard frame, without a length prefix.
 type zstdCodec struct {
 	enc *zstd.Encoder
 	dec *zstd.Decoder

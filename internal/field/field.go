@@ -38,8 +38,8 @@ func AppendRange(dst []byte, r token.Range) []byte {
 	return dst
 }
 
-// Reader reads fields from a byte slice, front to back. Its first error is sticky and makes all later reads return
-// zero values, so a caller checks once, with Err or Done. The slices that it returns alias the input.
+// Reader reads fields from a byte slice, front to back. After the first error, all further reads return zero values, so
+// a caller needs to check only once at the end, with Err or Done. The slices that it returns point into the input.
 type Reader struct {
 	rest []byte
 	err  error

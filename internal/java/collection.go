@@ -9,27 +9,31 @@ import (
 // collection is a java.util.Collection or an array.
 type collection interface {
 	size() int
-	// iterator returns a function that yields the next element. It is fail-fast exactly where Java's is.
+	// iterator returns a function that yields the next element. That function throws ConcurrentModificationException in
+	// exactly the cases in which Java's iterator does.
 	iterator(f *frame) func() (any, bool)
 }
 
 // list is an ArrayList or an array.
 type list struct {
 	items   []any
-	fixed   bool // the result of Arrays.asList
-	changes int  // Java's modCount
+	fixed   bool // the list cannot change its size, as for the result of Arrays.asList
+	changes int  // counts structural changes, like Java's modCount, for iterators to check
 }
 
 // dict is a LinkedHashMap or HashMap, or the map behind a set.
 type dict struct {
-	index   map[any]*entry // by identity of the key
+	index   map[any]*entry // keyed by identity(key)
 	order   []*entry       // in insertion order, including some removed entries
 	changes int
 	set     bool
-	// A HashMap iterates by bucket, and within a bucket in insertion order. buckets has the length of each chain.
-	hashed    bool
-	buckets   []int32
-	unordered bool // the order is unknown: a chain may have become a tree
+	// hashed is true for a HashMap or HashSet, whose iteration order must match Java's: by hash bucket, and in
+	// insertion order within a bucket. buckets holds the number of entries in each bucket of Java's hash table.
+	hashed  bool
+	buckets []int32
+	// unordered is set once Java may have turned a bucket into a tree. We cannot reproduce the iteration order from
+	// then on.
+	unordered bool
 }
 
 type entry struct {
@@ -180,7 +184,8 @@ func (f *frame) put(d *dict, key, value any) (old any) {
 	}
 	d.index[id], d.order = e, append(d.order, e)
 	if d.hashed && *d.chain(e) > 8 {
-		// Java turns a long chain into a tree, unless the table is small enough to double instead.
+		// When a bucket has more than 8 entries, Java doubles a small hash table. In a large table it turns the bucket
+		// into a tree instead.
 		if len(d.buckets) < 64 {
 			d.resize(2 * len(d.buckets))
 		} else {

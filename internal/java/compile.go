@@ -27,11 +27,12 @@ type variable struct {
 	typ      typ
 	slot     int
 	final    bool
-	constant any    // the value of a constant variable (JLS 4.12.4)
-	blank    uint64 // its bit in path.unassigned, if it was declared without a value
+	constant any    // the value, if this is a final variable with a constant initializer (JLS 4.12.4)
+	blank    uint64 // the variable's bit in path.unassigned; 0 if it has an initializer
 }
 
-// path is the flow analysis state at one point of the body: reachability (JLS 14.22) and definite assignment (JLS 16).
+// path is what the compiler knows about control flow at one point of the body. reachable says whether execution can get
+// there (JLS 14.22). unassigned has a bit for each variable that may not have been assigned yet (JLS 16).
 type path struct {
 	reachable  bool
 	unassigned uint64
@@ -41,7 +42,7 @@ func (p path) join(q path) path { return path{p.reachable || q.reachable, p.unas
 
 type loopExits struct{ breaks, continues path }
 
-// depthMax bounds how deep a body nests.
+// depthMax limits the nesting of statements and expressions in a function body.
 const depthMax = 100
 
 var reserved = strings.Fields("if else for while do return break continue new throw null true false int long short " +
@@ -133,7 +134,7 @@ func (c *compiler) class() (found typ) {
 	return found
 }
 
-// unknown rejects the qualified name at the current token.
+// unknown fails with a "cannot find symbol" error for the possibly qualified name at the current token.
 func (c *compiler) unknown() {
 	name := c.name()
 	for c.accept(".") {
@@ -189,11 +190,11 @@ func sequence(list []statement) statement {
 	return func(f *frame) flow {
 		for _, s := range list {
 			f.step(1)
-			if how := s(f); how != onward {
+			if how := s(f); how != completed {
 				return how
 			}
 		}
-		return onward
+		return completed
 	}
 }
 
@@ -255,7 +256,7 @@ func (c *compiler) effect() statement {
 		c.expect(";")
 		c.fail("not a statement")
 	}
-	return func(f *frame) flow { x.eval(f); return onward }
+	return func(f *frame) flow { x.eval(f); return completed }
 }
 
 func (c *compiler) effects() statement {
@@ -271,13 +272,13 @@ func (c *compiler) jump(keyword string) statement {
 	case keyword == "return":
 		x, t := c.expression(), javaType(c.signature.Returns)
 		if x.typ.primitive() {
-			t = t.unboxed() // allows widening, as in `return 0` for a bigint
+			t = t.unboxed() // unbox the result type, so that `return 0` can widen to a bigint
 		}
 		x = c.assigned(x, t)
 		return func(f *frame) flow { f.result = x.eval(f); return returned }
 	case keyword == "throw":
 		x := c.assigned(c.expression(), "RuntimeException")
-		return func(f *frame) flow { raise(notNull(x.eval(f)).(*Exception)); return onward }
+		return func(f *frame) flow { raise(notNull(x.eval(f)).(*Exception)); return completed }
 	case c.loop == nil:
 		c.fail("%s outside of a loop", keyword)
 	case keyword == "break":
@@ -306,7 +307,7 @@ func (c *compiler) declaration(final bool, t typ) statement {
 			v.constant = x.constant
 		}
 		slot := c.declare(v)
-		list = append(list, func(f *frame) flow { f.vars[slot] = x.eval(f); return onward })
+		list = append(list, func(f *frame) flow { f.vars[slot] = x.eval(f); return completed })
 	}
 	return sequence(list)
 }
@@ -335,7 +336,8 @@ func (c *compiler) branch() statement {
 	}
 }
 
-// loopBody compiles the body of a loop and returns the path of its break statements.
+// loopBody compiles the body of a loop. It also returns the flow state after the loop as reached through break
+// statements.
 func (c *compiler) loopBody() (statement, path) {
 	defer func(outer *loopExits) { c.loop = outer }(c.loop)
 	c.loop = &loopExits{}
@@ -352,10 +354,10 @@ func repeat(f *frame, body statement, more func(first bool) bool) flow {
 		case returned:
 			return returned
 		case broken:
-			return onward
+			return completed
 		}
 	}
-	return onward
+	return completed
 }
 
 func (c *compiler) whileLoop(test operand, update statement) statement {
@@ -468,7 +470,7 @@ func (c *compiler) try() statement {
 	return func(f *frame) flow {
 		how, e := catching(f, s)
 		result := f.result
-		if override := finally(f); override != onward {
+		if override := finally(f); override != completed {
 			return override
 		}
 		if f.result = result; e != nil {

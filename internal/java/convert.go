@@ -10,13 +10,15 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// record is a TupleValue or UDTValue. Like Cassandra's, it holds serialized fields, so getters and setters copy.
+// record is a TupleValue or UDTValue. Like Cassandra's classes, it stores its fields in serialized form, so a getter
+// returns a copy and a setter stores one.
 type record struct {
 	typ    *types.Type
 	fields [][]byte
 }
 
-// cqlClasses has the Java class of each CQL type and the suffix of its getter and setter in a record.
+// cqlClasses maps each CQL type to its Java class. accessor is the suffix of the methods that access a field of that
+// type in a record: "Int" stands for getInt and setInt.
 var cqlClasses = map[types.Kind]struct {
 	class    typ
 	accessor string
@@ -103,7 +105,8 @@ func (f *frame) collectionFromCQL(t *types.Type, b []byte) any {
 	return d
 }
 
-// toCQL serializes a value whose static type is javaType(t). The caller has charged for its size.
+// toCQL serializes a value whose static type is javaType(t). The caller must already have counted the value's size
+// against the limits of the call.
 func toCQL(t *types.Type, v any) (b []byte) {
 	var err error
 	switch x := v.(type) {
@@ -166,7 +169,7 @@ func collectionToCQL(t *types.Type, items []any) []byte {
 	return types.EncodeVector(t, elems)
 }
 
-// String prints r as Cassandra's classes do: in CQL without spaces.
+// String implements toString as Cassandra's classes do. The result is a CQL literal without spaces.
 func (r *record) String() string { return literal(r.typ, types.EncodeFields(r.fields)) }
 
 func literal(t *types.Type, b []byte) string {
@@ -221,8 +224,8 @@ func (r *record) field(id any) int {
 	return i
 }
 
-// typedField is like field, but also checks that the accessor matches the field's type. On a mismatch Cassandra throws
-// an exception whose class this package does not implement.
+// typedField is like field, but also checks that the getter or setter matches the field's type. On a mismatch Cassandra
+// throws an exception of a class that this package lacks, so the call fails as unsupported instead.
 func (r *record) typedField(id any, accessor string, t typ) int {
 	i := r.field(id)
 	if field := r.typ.Elems[i]; cqlClasses[field.Kind].accessor != accessor || !t.boxed().subtype(javaType(field)) {

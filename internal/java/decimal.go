@@ -12,7 +12,8 @@ import (
 	"gopkg.in/inf.v0"
 )
 
-// scaleMax bounds the scale of a BigDecimal in arithmetic, which writes out all digits between two scales.
+// scaleMax limits the scale of a BigDecimal in arithmetic. Adding two numbers materializes all digits between their
+// scales, so 1E1000000000 + 1 would exhaust memory.
 const scaleMax = 10_000
 
 func checkScale(scale int64) inf.Scale {
@@ -24,7 +25,8 @@ func checkScale(scale int64) inf.Scale {
 
 func bounded(d *inf.Dec) *inf.Dec { checkScale(int64(d.Scale())); return d }
 
-// multiply charges for an operation whose cost is the product of the sizes of its operands.
+// multiply counts an operation against the limits of the call, for an operation whose time grows with the product of
+// the sizes of its operands.
 func (f *frame) multiply(a, b any) {
 	x, y := f.read(a), f.read(b)
 	f.allocate(x + y)
@@ -165,7 +167,7 @@ func (f *frame) parseDecimal(s str) *inf.Dec {
 	return nil
 }
 
-// decimalText is BigDecimal.toString.
+// decimalText implements BigDecimal.toString.
 func decimalText(d *inf.Dec) string {
 	digits, negative := strings.CutPrefix(d.UnscaledBig().String(), "-")
 	exponent := len(digits) - 1 - int(d.Scale())
@@ -179,7 +181,8 @@ func decimalText(d *inf.Dec) string {
 	return s
 }
 
-// floatText is Double.toString for a precision of 53 bits and Float.toString for 24.
+// floatText formats x as Java's Double.toString does if precision is 53, and as Float.toString does if it is 24.
+// precision is the number of bits in the mantissa.
 func (f *frame) floatText(x float64, precision int) string {
 	switch {
 	case math.IsNaN(x):
@@ -208,11 +211,13 @@ func intPower(base, n int) *big.Int {
 	return new(big.Int).Exp(big.NewInt(int64(base)), big.NewInt(int64(max(n, 0))), nil)
 }
 
-// floatDigits returns the decimal that Java 11 and 17, on which Cassandra runs, print for a finite x > 0. It is not
-// always the shortest one, which strconv and Java 19 produce (JDK-4511638): 2e23 prints as 1.9999999999999998E23.
+// floatDigits returns the decimal number that Java prints for x, which must be finite and positive.
 //
-// The method is the free-format algorithm of Steele and White (1990) with a symmetric margin. With twoDigits, as in
-// String.format, it never stops after the first digit.
+// We cannot use strconv, which prints the shortest decimal that identifies x. Cassandra runs on Java 11 or 17, and Java
+// before version 19 sometimes prints more digits (JDK-4511638). For example, it prints 2e23 as 1.9999999999999998E23.
+//
+// The method is the free-format algorithm of Steele and White (1990) with a symmetric margin. If twoDigits is set, it
+// generates at least two digits, as String.format does.
 func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	fraction, exp := math.Frexp(x)
 	exp--
@@ -222,12 +227,14 @@ func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	used := bits.Len64(mantissa)
 	precision = min(precision, exp+map[int]int{24: 150, 53: 1075}[precision]) // subnormal numbers have fewer bits
 	if used <= exp+1 && exp < 63 {
-		// An integer that fits in a long loses only the digits that are far below its precision.
+		// Java prints an integer that fits in a long exactly, except that it rounds away the low digits that are far
+		// below the precision of x.
 		dropped := len(intPower(2, exp-precision-1).String()) - 1
 		return new(inf.Dec).Round(inf.NewDec(int64(x), 0), inf.Scale(-dropped), inf.RoundHalfUp)
 	}
-	// x = rest/unit * 10^exp10, and margin/unit is half the distance to the neighbouring number.
-	// exp10 is an estimate that can be one too large. The conversions prevent fused multiply-add.
+	// Represent x as the fraction rest/unit * 10^exp10. On the same scale, margin/unit is half the distance from x to
+	// the neighboring floating-point number. exp10 is an estimate, and can be one too large. The float64 conversions
+	// keep the compiler from using fused multiply-add, which would round differently than Java.
 	log10 := float64((2*fraction-1.5)*0.289529654) + 0.176091259 + float64(float64(exp)*0.301029995663981)
 	exp10 := int(math.Floor(log10))
 	rest2, margin2 := exp-used+1-exp10, exp-precision-exp10
@@ -243,8 +250,10 @@ func (f *frame) floatDigits(x float64, precision int, twoDigits bool) *inf.Dec {
 	return generateDigits(rest, unit, margin, exp10, width, twoDigits)
 }
 
-// generateDigits emits digits until the remainder is within the margin. Java uses int or long arithmetic if width bits
-// suffice for the operands. The margin can still overflow there, which affects the last digit.
+// generateDigits produces decimal digits of rest/unit until the remainder is smaller than the margin, at which point
+// the digits identify the number. width is the number of bits that the operands need. If it is small enough, Java
+// computes with int or long, where the margin can overflow and change the last digit. The function wrap reproduces that
+// overflow.
 func generateDigits(rest, unit, margin *big.Int, exp10, width int, twoDigits bool) *inf.Dec {
 	wrap := func(n *big.Int) *big.Int {
 		if width < 32 {

@@ -10,11 +10,12 @@ type operand struct {
 	typ      typ
 	eval     expression
 	constant any  // its value, if it is a constant expression (JLS 15.29)
-	effect   bool // it can be a statement
-	poly     bool // it is a conditional that boxes one branch because the other is null
-	// place is set for an assignable operand. It evaluates the subexpressions of the variable or array element once,
-	// and returns a function that yields its address. The array and index are checked only in that function, because
-	// Java checks them after evaluating the right side of a simple assignment.
+	effect   bool // it is allowed as a statement, like an assignment or a call
+	poly     bool // it is a conditional like `c ? 1 : null`, whose one branch is boxed
+	// place is set if the operand can be assigned to, that is, if it is a variable or an array element. It works in two
+	// steps, to follow Java's order of evaluation for a[i] = x. Calling place evaluates a and i. Calling the function
+	// that it returns checks for a null array and an index out of bounds, and yields the address. Java evaluates x
+	// between the two steps.
 	place func(f *frame) func() *any
 }
 
@@ -28,7 +29,8 @@ func constant(t typ, v any) operand {
 	return operand{typ: t, constant: v, eval: func(*frame) any { return v }}
 }
 
-// folded returns an operand that is a constant if all its inputs are and it does not throw.
+// folded returns an operand that computes eval. If all inputs are constants, it evaluates eval at compile time and
+// returns a constant, unless the evaluation throws.
 func folded(t typ, eval expression, inputs ...operand) operand {
 	x := operand{typ: t, eval: eval}
 	if (t.primitive() || t == tString) && !slices.ContainsFunc(inputs,
@@ -38,7 +40,8 @@ func folded(t typ, eval expression, inputs ...operand) operand {
 	return x
 }
 
-// converted applies a conversion that the caller has checked. Boxed and primitive values have the same representation.
+// converted converts x to type t. The caller must have checked that the conversion is legal. Boxing needs no work at
+// run time, because boxed and primitive values have the same representation.
 func converted(x operand, t typ) operand {
 	if !t.primitive() || t == x.typ {
 		out := operand{typ: t, eval: x.eval}
@@ -99,7 +102,7 @@ func (c *compiler) assignable(x operand) {
 // compound compiles `to op= by`. With postfix, the result is the old value.
 func (c *compiler) compound(to operand, op string, by operand, postfix bool) operand {
 	c.assignable(to)
-	old := c.vars // a temporary; an expression cannot be re-entered
+	old := c.vars // Allocate a slot for the old value. One slot is enough, because functions cannot recurse.
 	c.vars++
 	x := c.operator(op, operand{typ: to.typ, eval: func(f *frame) any { return f.vars[old] }}, by)
 	if to.typ.numeric() && x.typ.numeric() {
@@ -116,7 +119,7 @@ func (c *compiler) compound(to operand, op string, by operand, postfix bool) ope
 	}}
 }
 
-// increment compiles ++ and --, which unlike += also narrow a Byte, Short or Character.
+// increment compiles ++ and --. Unlike += 1, these operators also work on a boxed Byte, Short or Character.
 func (c *compiler) increment(to operand, op string, postfix bool) operand {
 	t := to.typ
 	if !t.unboxed().numeric() {
@@ -221,7 +224,7 @@ func (c *compiler) operator(op string, x, y operand) operand {
 				c.fail("%s.toString() is not supported", t)
 			}
 		}
-		// The left operand is printed before the right one is evaluated, which may modify it.
+		// Convert the left operand to a string before evaluating the right one, which may modify it.
 		return folded(tString, func(f *frame) any { f.step(1); return f.print(f.text(x.eval(f)), y.eval(f)) }, x, y)
 	case equality && !x.typ.primitive() && !y.typ.primitive() && a != "void" && b != "void":
 		if a != tNull && b != tNull {
@@ -368,7 +371,7 @@ func (c *compiler) creation() operand {
 	case t == "":
 		c.unknown()
 	case t.arity() > 0 && c.is("(") && c.peek(1).text == ")":
-		t += "<>" // an empty raw collection is as safe as a diamond
+		t += "<>" // treat new ArrayList() like new ArrayList<>(); it is empty, so that is safe
 	case t.arity() > 0 && c.is("("):
 		c.fail("the raw type %s is not supported: add type arguments", t)
 	case t.arity() > 0 && c.is("<") && c.peek(1).text == ">":

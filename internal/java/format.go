@@ -13,7 +13,7 @@ import (
 // directive is literal text followed by one conversion of a format string.
 type directive struct {
 	text             str
-	verb             byte // 0: no conversion
+	verb             byte // the conversion character, such as 'd'; 0 if there is only text
 	flags            string
 	width, precision int // precision is -1 if absent
 }
@@ -74,7 +74,7 @@ func (d directive) accepts(t typ) bool {
 	return d.precision < 0 && whole && !d.has("+") && !d.has(",")
 }
 
-// format is String.format in an English locale.
+// format is our version of Java's String.format, for an English locale.
 func (f *frame) format(r *resolved, format str, args *list) str {
 	f.step(len(format))
 	out, rest := str{}, args.items
@@ -134,7 +134,8 @@ func (f *frame) formatNumber(d directive, v any) string {
 	return sign + s
 }
 
-// fixed is %f. Java rounds the printed digits of a double half up, not its binary value.
+// fixed implements the conversion %f. Java first converts a double to its printed decimal digits and then rounds those
+// half up, which can differ from rounding the exact binary value.
 func (f *frame) fixed(v any, precision int) string {
 	if precision < 0 {
 		precision = 6

@@ -19,22 +19,25 @@ type Signature struct {
 	Names   []string
 	Args    []*types.Type
 	Returns *types.Type
-	// CalledOnNull makes the arguments boxed (Integer). Otherwise they are primitive (int), as in Cassandra, and the
-	// caller must not pass null or empty values for them.
+	// CalledOnNull is true for CALLED ON NULL INPUT, in which case the arguments have boxed types such as Integer.
+	// Otherwise they have primitive types such as int, as in Cassandra, and the caller must not pass null or empty
+	// values for them.
 	CalledOnNull bool
 }
 
-// Value is a result or the state of an aggregate, which is not serialized until it is needed. The zero Value is null.
+// Value is the result of a function or the state of an aggregate. It is serialized only when Bytes is called, so an
+// aggregate does not serialize its state for every row. The zero Value is null.
 type Value struct {
 	typ        *types.Type
 	value      any
 	serialized []byte // the initial state, until a function has replaced it
-	// size is the last measured size of the state, and allocated is the number of bytes allocated since. The state is
-	// measured again only when allocated exceeds size, which keeps the total cost linear.
+	// size is the size of the state when it was last measured, and allocated is the number of bytes that calls have
+	// allocated since. Measuring traverses the whole state, so doing it for every row would take quadratic time. It is
+	// repeated only when allocated exceeds size.
 	size, allocated int
 }
 
-// bodyMax bounds the text of a body.
+// bodyMax limits the length of a function body in bytes.
 const bodyMax = 64 << 10
 
 // Compile checks the body of a function. Its error is a *SyntaxError that names what is wrong or unsupported.

@@ -24,7 +24,7 @@ const (
 type token struct {
 	kind  kind
 	text  string // as written
-	value str    // of a string or character literal
+	value str    // the value of a string or character literal
 	start int
 }
 
@@ -80,7 +80,7 @@ func skip(src string, i int) int {
 		case strings.HasPrefix(rest, "/*"):
 			n := strings.Index(rest[2:], "*/")
 			if n < 0 {
-				return i // the parser rejects "/" followed by "*"
+				return i // leave an unclosed comment for the parser to reject
 			}
 			i += n + 4
 		default:
@@ -126,7 +126,9 @@ func isWordByte(c byte) bool {
 }
 
 var (
-	// Java translates Unicode escapes before it splits tokens, so these could end a literal or a comment.
+	// structuralEscape matches the Unicode escapes of line breaks, quotes, backslashes and comment characters. Java
+	// translates escapes before it splits the source into tokens, so these could end a literal or a comment. We reject
+	// them.
 	structuralEscape = regexp.MustCompile(`\\u+00(0[aAdD]|2[27aAfF]|5[cC])`)
 	escape           = regexp.MustCompile(`^\\(u[0-9a-fA-F]{4}|[0-3][0-7]{2}|[0-7]{1,2}|[btnfr"'\\])`)
 	integerLiteral   = regexp.MustCompile(`^(0x[0-9a-f]+(_+[0-9a-f]+)*|0b[01]+(_+[01]+)*|\d+(_+\d+)*)l?$`)
@@ -167,8 +169,8 @@ func scanQuoted(src string, i int) (token, int, error) {
 	return t, next, nil
 }
 
-// numberLiteral returns the value of a numeric literal, or nil if it is malformed or out of range. The magnitudes of
-// the smallest int and long are valid only after a minus sign.
+// numberLiteral returns the value of a numeric literal, or nil if it is malformed or out of range. negated says that a
+// minus sign precedes it, which makes 2147483648 and 9223372036854775808L valid.
 func numberLiteral(s string, negated bool) any {
 	s = strings.ToLower(s)
 	if integerLiteral.MatchString(s) {

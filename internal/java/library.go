@@ -8,16 +8,22 @@ import (
 	"strings"
 )
 
-// table maps Java signatures to the Go functions that implement them.
+// table maps the signatures of Java methods to the Go functions that implement them.
 //
-// A signature is "[static] result Class.name(parameters)"; a constructor is a static method named new. E and V are the
-// class's type arguments or are inferred. K is E where it must be scalar. Object accepts any printable type, and
-// "Regex" and "Format" are Strings that are checked at compile time if they are constant. A null argument throws
-// NullPointerException unless the parameter is a type variable, Object, or marked with "?".
+// A signature has the form "[static] result Class.name(parameters)". A constructor is written as a static method named
+// new. Some parameter types have a special meaning:
+//   - E and V are type variables. They are the type arguments of the class, or are inferred from the arguments.
+//   - K is the same variable as E, but must be a scalar type; see typ.scalar.
+//   - Object accepts any printable type; see typ.printable.
+//   - Regex and Format are Strings that are checked at compile time if they are constant.
 //
-// The Go function takes an optional *frame, an optional *resolved, the receiver and the arguments.
+// A null argument throws NullPointerException, unless the parameter is a type variable, is Object, or is marked with
+// "?".
 //
-// If a method is listed, every overload that Java could choose for the same arguments must be listed or behave alike.
+// The Go function takes an optional *frame, an optional *resolved, the receiver and the arguments, in this order.
+//
+// When adding a method, also add every overload that Java might choose for the same arguments, unless it behaves the
+// same. Otherwise a call could silently resolve to a different method than in Java.
 type table map[string]any
 
 // method is a parsed entry of a table.
@@ -31,7 +37,7 @@ type method struct {
 	body      reflect.Value
 }
 
-// resolved is a method with the static types of one call.
+// resolved is a method together with the types that its result and parameters have in one particular call.
 type resolved struct {
 	*method
 	result typ
@@ -115,7 +121,9 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 		return nil
 	}
 	if phase == loosePhase && m.signature == "E List.remove(int)" {
-		return nil // Java passes any boxed argument to remove(Object), which is listed only for the element type
+		// For a boxed argument such as an Integer, Java chooses remove(Object) and not remove(int). Our table has
+		// remove(Object) only for the element type, so any other boxed argument must fail instead of being unboxed.
+		return nil
 	}
 	b := bindings{}
 	_, given := owner.split()
@@ -221,7 +229,8 @@ func (c *compiler) call(owner typ, name string, receiver *operand) operand {
 	return operand{typ: r.result, effect: true, eval: r.invocation(args, nullable)}
 }
 
-// checkConstants rejects at compile time the constant arguments that would make every call fail as unsupported.
+// checkConstants checks constant arguments, such as a regular expression or a format string. If one is unsupported,
+// every call would fail, so it is better to reject the function when it is compiled.
 func checkConstants(r *resolved, args []operand) {
 	if len(args) == 0 || args[0].constant == nil {
 		return
@@ -257,7 +266,8 @@ func (r *resolved) invocation(args []operand, nullable []bool) expression {
 				in[extra+i] = reflect.Zero(goType.In(extra + i))
 				continue
 			case *list, *dict, view, *entry, *builder, *record, *buffer:
-				// Methods of mutable values charge for what they traverse, so that Map.put is O(1).
+				// Do not charge for the size of a mutable value here, or a Map.put would cost as much as reading the
+				// whole map. The methods of these types charge for what they actually traverse.
 			default:
 				f.read(v)
 			}

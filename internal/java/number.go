@@ -302,7 +302,8 @@ func round(x float64) float64 {
 	return math.Round(x)
 }
 
-// power is Math.pow for the arguments where all JVMs agree. Elsewhere the last bit depends on the platform.
+// power implements Math.pow for squares and for integer powers with an exact result. For other arguments the last bit
+// of the result differs between JVMs, so the call fails as unsupported.
 func power(x, y float64) float64 {
 	if y == 2 {
 		return x * x
@@ -327,7 +328,8 @@ var (
 	hexFloat    = regexp.MustCompile(`^[-+]?0[xX].*[pP]`)
 )
 
-// numberText returns s for parsing. Java also accepts the digits of other scripts.
+// numberText converts s to a Go string for parsing as a number. Java also parses the digits of other scripts, such as
+// Arabic ones. We do not implement that, so such input fails as unsupported.
 func numberText(s str) string {
 	for _, c := range s {
 		if c >= 0x660 && isDigit(c) || c >= 0xff21 && c <= 0xff5a {

@@ -8,13 +8,15 @@ import (
 	"unicode/utf16"
 )
 
-// regex is a Java pattern that means the same in Go's engine, which matches in linear time.
+// regex is a Java regular expression that has been translated for Go's regexp package. Only patterns that mean the same
+// in both engines are accepted.
 type regex struct {
-	source            string // in Go's syntax
-	tree              *syntax.Regexp
-	dollar            bool // Java's $ also matches before a final line terminator
-	repeats, branches bool // it has a loop; it has "|" or a quantified group
-	repeatedGroup     bool // the engines can disagree on what a repeated group captured
+	source string // in Go's syntax
+	tree   *syntax.Regexp
+	dollar bool // the pattern has a $, which in Java also matches before a final line break
+	// repeats is set if the pattern has *, + or {n,m}. branches is set if it has | or a group with a quantifier.
+	repeats, branches bool
+	repeatedGroup     bool // a capturing group is repeated, so the engines may capture different text
 }
 
 const (
@@ -92,7 +94,8 @@ func matchesEmpty(re *syntax.Regexp) bool {
 	return true
 }
 
-// parseSearch parses a pattern for split or replace. The engines advance differently after an empty match.
+// parseSearch parses a pattern for split or replace. It rejects patterns that match the empty string, because Java and
+// Go continue differently after an empty match.
 func parseSearch(pattern str) *regex {
 	r := parseRegex(pattern)
 	if matchesEmpty(r.tree) {
@@ -138,7 +141,7 @@ func (r *regex) template(to str) string {
 	})
 }
 
-// compile charges for a search of s and returns the program and s in UTF-8.
+// compile charges the cost of searching s to f. It returns the compiled source, and s converted to UTF-8.
 func (r *regex) compile(f *frame, source string, s str) (*regexp.Regexp, string) {
 	if r.dollar && len(s) > 0 && slices.Contains(str{'\n', '\r', 0x85, 0x2028, 0x2029}, s[len(s)-1]) {
 		unsupported("matching $ against a string that ends with a line terminator")
@@ -152,8 +155,8 @@ func (r *regex) compile(f *frame, source string, s str) (*regexp.Regexp, string)
 	return re, wellFormed(s)
 }
 
-// compileSearch is compile for finding all matches. With an alternative or optional group, each search can read to
-// the end of s before it settles for a short match.
+// compileSearch is like compile, for operations that find all matches. If the pattern has both repetition and branches,
+// each search may read to the end of s before it settles for a short match, so the cost that is charged is quadratic.
 func (r *regex) compileSearch(f *frame, s str) (*regexp.Regexp, string) {
 	if r.repeats && r.branches {
 		f.step(len(s) * len(s) / 64)

@@ -10,7 +10,7 @@ import (
 type Env struct {
 	Now   func() time.Time
 	Zone  *time.Location // the default time zone; nil is UTC
-	Steps int            // an operator is one step; calls and large values take more
+	Steps int            // the limit on steps; an operator takes one, calls and large values take more
 	Bytes int            // limit on the total bytes allocated, including garbage
 }
 
@@ -40,7 +40,7 @@ var (
 	ErrUnsupported = errors.New("not supported in user-defined functions")
 )
 
-// abort is the panic value that carries an error to attempt.
+// abort is the value that raise panics with. attempt recovers it and returns its error.
 type abort struct{ err error }
 
 func raise(err error) { panic(abort{err}) }
@@ -64,7 +64,7 @@ func throw(class typ, format string, args ...any) {
 	raise(&Exception{class, fmt.Sprintf(format, args...)})
 }
 
-// unsupported ends a call whose result could differ from a JVM's.
+// unsupported ends the call with ErrUnsupported. It is used wherever our result might differ from a JVM's.
 func unsupported(format string, args ...any) {
 	raise(fmt.Errorf("%s is %w", fmt.Sprintf(format, args...), ErrUnsupported))
 }
@@ -76,20 +76,22 @@ func notNull(v any) any {
 	return v
 }
 
-// frame is a running call.
+// frame is the state of a running call: its variables, and in Env the remaining budget of steps and bytes.
 type frame struct {
 	Env
 	vars   []any
 	result any
 }
 
+// step subtracts n steps from the call's budget, and ends the call if the budget is used up.
 func (f *frame) step(n int) {
 	if f.Steps -= n; f.Steps < 0 {
 		raise(ErrSteps)
 	}
 }
 
-// allocate charges for n bytes. It precedes any allocation that can be much larger than its inputs.
+// allocate subtracts n bytes from the call's budget, and ends the call if the budget is used up. Call it before any
+// allocation that can be much larger than its inputs.
 func (f *frame) allocate(n int) {
 	if f.Bytes -= n; f.Bytes < 0 {
 		raise(ErrBytes)
@@ -97,7 +99,7 @@ func (f *frame) allocate(n int) {
 	f.step(1 + n/64)
 }
 
-// read charges for traversing v with everything it contains, and returns its size.
+// read charges the steps for traversing v and everything that it contains, and returns the size of v.
 func (f *frame) read(v any) int {
 	n := addSize(0, v)
 	if n > sizeMax {
@@ -107,11 +109,11 @@ func (f *frame) read(v any) int {
 	return n
 }
 
-// flow is how a statement completes.
+// flow says how a statement ended: normally, or by break, continue or return.
 type flow uint8
 
 const (
-	onward flow = iota
+	completed flow = iota
 	broken
 	continued
 	returned

@@ -73,7 +73,7 @@ func stringMethods() table {
 	}
 }
 
-// builderMethods are those that assemble a string from other values.
+// builderMethods returns the methods that build a string from other values, including those of StringBuilder.
 func builderMethods() table {
 	join := func(f *frame, separator str, c collection) str { return f.join(str{}, c, separator) }
 	fromChars := func(f *frame, l *list) str { return f.join(str{}, l, nil) }
@@ -177,7 +177,7 @@ func (f *frame) replace(s, from, to str) str {
 	}
 }
 
-// reverse keeps surrogate pairs in order.
+// reverse reverses b in place. Like Java's StringBuilder.reverse, it keeps the two halves of a surrogate pair in order.
 func (f *frame) reverse(b *builder) *builder {
 	f.read(b)
 	for i := 0; i < len(b.s); i++ {
@@ -213,7 +213,8 @@ func characterMethods() table {
 
 func isDigit(c char) bool { return unicode.IsDigit(rune(c)) }
 
-// stable rejects the letters of blocks that have changed since Unicode 13, which Java 17 implements.
+// stable returns r if its Unicode properties are the same in Go and in Java 17, which implements Unicode 13. For a
+// character that was added or changed since then, it fails as unsupported.
 func stable(r rune) rune {
 	for _, block := range [][2]rune{{0x870, 0x8ff}, {0xc5d, 0xc5d}, {0xcdd, 0xcdd}, {0x10fc, 0x10fc}, {0x1700, 0x171f},
 		{0x1b4c, 0x1b4c}, {0x1c89, 0x1c8a}, {0x2c2f, 0x2c2f}, {0x2c5f, 0x2c5f}, {0x9ffd, 0x9fff}, {0xa7c0, 0xa7c1},

@@ -89,7 +89,8 @@ func plus(d date, n, unit int64) date {
 	return date(sum.Int64())
 }
 
-// gregorian rejects the years in which java.util.Calendar is Julian.
+// gregorian returns t, or fails as unsupported if its year is out of range. Before 1583, java.util.Calendar uses the
+// Julian calendar and Go does not.
 func gregorian(t time.Time) time.Time {
 	if t.Year() < 1583 || t.Year() > 1_000_000 {
 		unsupported("a calendar date in the year %d (the range is 1583 to 1000000)", t.Year())

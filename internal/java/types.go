@@ -5,11 +5,11 @@ import (
 	"strings"
 )
 
-// typ is a static type in canonical form, such as "int", "String[]" or "Map<String,Integer>". "ArrayList<>" is the
-// type of a constructor call whose type arguments come from the assignment.
+// typ is a static Java type in canonical form, such as "int", "String[]" or "Map<String,Integer>". "ArrayList<>" is the
+// type of a constructor call whose type arguments are inferred from the assignment.
 //
-// A body cannot name Object or a raw type. So the static type of an expression determines the Go type of its value,
-// no cast fails at run time, and no value contains itself.
+// A function body cannot use Object or raw types. This has three useful consequences: the static type of an expression
+// determines the Go type of its value, no cast can fail at run time, and no collection can contain itself.
 type typ string
 
 const (
@@ -183,7 +183,7 @@ func (t typ) printable() bool {
 	return t.scalar() && t != "Date" || t == "StringBuilder" || t == "TupleValue" || t == "UDTValue"
 }
 
-// promoted is binary numeric promotion (JLS 5.6).
+// promoted returns the type in which a binary operator computes on operands of types a and b (JLS 5.6).
 func promoted(a, b typ) typ {
 	return primitives[max(slices.Index(primitives, a), slices.Index(primitives, b), slices.Index(primitives, tInt))]
 }

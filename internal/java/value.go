@@ -13,15 +13,16 @@ import (
 	"gopkg.in/inf.v0"
 )
 
-// A value is nil, bool, int8, int16, char, int32, int64, float32, float64, *big.Int, *inf.Dec, or one of the types of
-// this package. Boxed and primitive values have the same representation.
+// Java values are held in an interface. A value is nil, bool, int8, int16, char, int32, int64, float32, float64,
+// *big.Int, *inf.Dec, or one of the types of this package. Boxed and primitive values have the same representation.
 type (
 	char = uint16
 	// str is a String: immutable UTF-16, possibly with unpaired surrogates.
 	str     []char
 	builder struct{ s str }
 	uuid    [16]byte
-	// buffer is a ByteBuffer at position 0, over its own bytes or over the byte[] that it wraps.
+	// buffer is a ByteBuffer whose position is always 0. Its contents are in bytes, or in wrapped if it was created by
+	// ByteBuffer.wrap.
 	buffer struct {
 		bytes   []byte
 		wrapped *list
@@ -64,7 +65,7 @@ func (b *buffer) get(i int32) int8 {
 	return int8(b.bytes[i])
 }
 
-// sizeMax is the size of the largest value.
+// sizeMax is the maximum size of a value in bytes.
 const sizeMax = 64 << 20
 
 // addSize adds the approximate size of v in bytes to total, and stops counting above sizeMax. A value that is
@@ -153,7 +154,8 @@ func (f *frame) join(out str, c collection, separator str, closing ...char) str 
 	return append(out, closing...)
 }
 
-// identity returns a comparable Go value that is equal for scalars that are equal in Java.
+// identity maps a scalar to a comparable Go value, for use as a map key. Two results are == exactly if Java's equals is
+// true for the scalars.
 func identity(v any) any {
 	switch v := v.(type) {
 	case str:
@@ -222,7 +224,7 @@ func hashCode(v any) (h int32) {
 	return h
 }
 
-// compare is compareTo for two scalars of the same class.
+// compare implements compareTo for two scalars of the same class.
 func compare(a, b any) int32 {
 	switch x := a.(type) {
 	case int8, int16, char:

@@ -18,7 +18,7 @@ type SetCIDRGroup struct {
 // Kind implements Change.
 func (SetCIDRGroup) Kind() string { return "set_cidr_group" }
 
-// names returns nil for a nil Allowlist.
+// names returns the names in the list. It may be called on a nil Allowlist, and then returns nil.
 func (a *Allowlist) names() []string {
 	if a == nil {
 		return nil
@@ -93,7 +93,8 @@ func (r *Roles) CIDRGroup(name string) []netip.Prefix {
 	return r.groups[name]
 }
 
-// GroupsOf returns the CIDR groups of an address. As in Cassandra, only the longest matching prefix counts.
+// GroupsOf returns the CIDR groups that an address belongs to. As in Cassandra, only the longest matching prefix
+// counts: if one group has 10.0.0.0/8 and another has 10.1.0.0/16, then 10.1.2.3 is only in the second.
 func (r *Roles) GroupsOf(a netip.Addr) (out []string) {
 	longest := -1
 	for _, name := range r.CIDRGroups() {

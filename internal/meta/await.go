@@ -5,8 +5,8 @@ import "context"
 // Source publishes a node's latest State.
 type Source interface {
 	State() *State
-	// Changed returns a channel that is closed when the next State is published. Call it before State, or a
-	// change between the two calls is missed.
+	// Changed returns a channel that is closed when the next State is published. Call Changed first and State second;
+	// in the opposite order, a State that is published between the two calls would go unnoticed.
 	Changed() <-chan struct{}
 }
 
@@ -26,5 +26,5 @@ func Await(ctx context.Context, source Source, condition func(*State) bool) (*St
 	}
 }
 
-// AtLeast returns a condition for Await that holds from epoch e on.
+// AtLeast returns a condition for Await that is true once the epoch is e or later.
 func AtLeast(e Epoch) func(*State) bool { return func(s *State) bool { return s.Epoch >= e } }

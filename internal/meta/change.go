@@ -15,7 +15,8 @@ type Change interface {
 
 // clusterChange is a Change that is not a ddl.Statement.
 type clusterChange interface {
-	// apply returns the next State, still without its epoch, or s itself if there is nothing to do.
+	// apply returns the State after the change, or s itself if the change has no effect. It does not set the new epoch
+	// or the derived fields; Apply does that for all changes.
 	apply(s *State) (*State, error)
 }
 
@@ -26,8 +27,9 @@ type Found struct {
 	Partitioner string // full class name
 }
 
-// Install adds built-in keyspaces and tables that are replicated, such as system_auth. It allows reserved names and
-// leaves existing tables unchanged, so every node can propose it at every start.
+// Install adds the built-in keyspaces and tables that are replicated, such as system_auth. Unlike CREATE KEYSPACE, it
+// accepts the names that are reserved for the system. It leaves existing tables unchanged, so every node can safely
+// propose it each time it starts.
 type Install struct {
 	Keyspaces []*schema.Keyspace
 }
@@ -38,14 +40,16 @@ type Register struct {
 	Node Node
 }
 
-// SetVoters replaces the voters. It is the last change that the previous voters commit.
+// SetVoters replaces the voters, the members that commit metadata changes. The old voters commit this change, and the
+// new voters commit all later ones.
 type SetVoters struct {
 	Voters []helenus.HostID // one, three or five members, sorted
 	Group  GroupID          // random, chosen by the proposer
 }
 
-// Recover makes one member the only voter and starts a new incarnation. That member commits it alone, to its own copy
-// of the metadata, after a majority of the voters was lost.
+// Recover makes the metadata writable again after a majority of the voters was lost. One member applies it to its own
+// copy of the metadata, without a vote. That member becomes the only voter, and the epoch jumps to a new incarnation
+// (see Epoch).
 type Recover struct {
 	Voter helenus.HostID
 	Group GroupID // random, chosen by that member
@@ -90,14 +94,14 @@ func Apply(s *State, c Change) (*State, error) {
 	next.setReplicaEpochs()
 	next.revokeOnDropped(c)
 	next.derive(s)
-	next.settleRepairs(s)
+	next.pruneRepairs(s)
 	if next.Schema != s.Schema || s.SchemaEpoch == 0 {
 		next.SchemaEpoch = next.Epoch
 	}
 	return next, nil
 }
 
-// transition returns the State after c, without its epoch and derived fields.
+// transition returns the State after c. The new epoch and the derived fields are not set yet.
 func (s *State) transition(c Change) (*State, error) {
 	if statement, ok := c.(ddl.Statement); ok {
 		return s.applyDDL(statement)
@@ -105,7 +109,8 @@ func (s *State) transition(c Change) (*State, error) {
 	return c.(clusterChange).apply(s)
 }
 
-// setReplicaEpochs records this epoch in ReadersEpoch and WritersEpoch if the change has altered those replicas.
+// setReplicaEpochs sets ReadersEpoch to the current epoch if the change being applied has altered the replicas that
+// serve reads, and WritersEpoch if it has altered the replicas that receive writes.
 func (s *State) setReplicaEpochs() {
 	if s.readersChange {
 		s.ReadersEpoch = s.Epoch

@@ -17,11 +17,12 @@ import (
 	"helenus/internal/token"
 )
 
-// The encoding of Changes and States is CBOR, derived from the Go types; see docs/format/metadata.md.
-// Both are decoded exactly: a node that meets an unknown kind or field stops following the log rather than
-// computing a State that differs from the other nodes'.
+// Changes and States are encoded as CBOR, with a layout that is derived from the Go types; see docs/format/metadata.md.
+// Decoding is strict: an unknown kind of change or an unknown field is an error. A node that ignored them would compute
+// a different State than the other nodes, so it stops applying the log instead.
 
-// changeTypes maps each kind of Change to its type. Creation is part of encodedChange instead.
+// changeTypes maps the Kind of each Change to its Go type. Creation is not listed, because it is encoded as the change
+// that it wraps plus encodedChange.Creator.
 var changeTypes = func() map[string]reflect.Type {
 	byKind := map[string]reflect.Type{}
 	for _, c := range []Change{
@@ -46,7 +47,7 @@ var changeTypes = func() map[string]reflect.Type {
 type encodedChange struct {
 	Kind    string
 	Body    codec.Raw
-	Creator *string `cbor:",omitzero"` // Creation.By
+	Creator *string `cbor:",omitzero"` // set if the change is wrapped in a Creation; see Creation.By
 }
 
 // EncodeChange appends the encoding of c to dst.
@@ -60,8 +61,8 @@ func EncodeChange(dst []byte, c Change) []byte {
 	return codec.Append(dst, e)
 }
 
-// DecodeChange is the inverse of EncodeChange. Whatever it accepts is safe to pass to Apply, and encodes to
-// the same bytes again.
+// DecodeChange is the inverse of EncodeChange. Any Change that it returns is safe to pass to Apply, even if b came from
+// an untrusted source, and encodes to exactly b.
 func DecodeChange(b []byte) (Change, error) {
 	var e encodedChange
 	if err := codec.DecodeExact(b, &e); err != nil {
@@ -87,12 +88,13 @@ func DecodeChange(b []byte) (Change, error) {
 type encodedState struct {
 	State
 	PartitionerName string
-	Keyspaces       map[string]*schema.Keyspace // without the local ones
+	Keyspaces       map[string]*schema.Keyspace // all keyspaces except the node-local ones
 	RoleList        []*Role                     // sorted by name
 	CIDRGroups      map[string][]netip.Prefix
 	Identities      map[string]Identity `cbor:",omitzero"`
 	Repaired        []encodedWatermark
-	// RepairTimes holds each distinct token.Times once. They are large, and most tables have the same.
+	// RepairTimes holds each distinct token.Times once, and the watermarks refer to them by index. This saves space,
+	// because the values are large and most tables have identical ones.
 	RepairTimes [][]token.Step
 }
 
@@ -173,17 +175,18 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		if int(max(p.Times, p.Discarded)) >= len(e.RepairTimes) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
 		}
-		proven := RepairWatermark{
+		watermark := RepairWatermark{
 			Table:     p.Table,
 			Earlier:   p.Earlier,
 			Discarded: token.Times{Steps: e.RepairTimes[p.Discarded]},
 		}
-		s.Watermarks = append(s.Watermarks, proven.with(token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
+		s.Watermarks = append(s.Watermarks, watermark.with(token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
 	}
 	if err := s.validate(); err != nil {
 		return nil, err
 	}
-	// Encoding the State again also detects input that is out of order, has duplicates or contradicts a derived field.
+	// A valid input is exactly what EncodeState would write. Encoding the decoded State and comparing the bytes
+	// therefore detects unsorted lists, duplicates, and stored values that contradict the derived ones.
 	if s.derive(nil); !bytes.Equal(EncodeState(nil, s), b) {
 		return nil, errors.New("it is inconsistent or not in its canonical form")
 	}

@@ -144,7 +144,7 @@ func definedState(t testing.TB) *State {
 	return s
 }
 
-// goldenState is a founded cluster with a table of everything in it.
+// goldenState returns a founded cluster with a table that uses every schema feature.
 func goldenState(t testing.TB) *State {
 	s := founded(t)
 	for _, c := range []Change{
@@ -179,7 +179,7 @@ func alteredState(t testing.TB) *State {
 	return must(t, s, ddl.AlterKeyspace{Name: "ks", Properties: replication("2")})
 }
 
-// repairedState is goldenState with a repair that runs and what two have proven.
+// repairedState is goldenState with one running repair and the watermarks of two finished ones.
 func repairedState(t testing.TB) *State {
 	s := goldenState(t)
 	s = must(t, s, ddl.CreateTable{Keyspace: "ks", Name: "t2", ID: schema.TableID{5}, KeyClauses: 1,

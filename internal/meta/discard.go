@@ -7,12 +7,13 @@ import (
 	"helenus/internal/token"
 )
 
-// A repair that ran while clocks were ahead records a time in the future, and so claims that all replicas have writes
-// that have not happened yet. Ignoring that time is not enough, because it would take effect when the clock reaches it.
-// It is therefore removed from the metadata. See docs/design/clocks.md.
+// A successful repair records a time before which all replicas are known to have all writes. If clocks were ahead
+// during the repair, that time is in the future, and the record makes a claim about writes that have not happened yet.
+// Nodes cannot simply ignore such a time, because it would look valid once the clock has caught up with it.
+// DiscardRepairTimes therefore removes it from the metadata. See docs/design/clocks.md.
 
-// DiscardRepairTimes removes repair times that are in the future, and cancels running repairs
-// that would record one or that compare an affected table.
+// DiscardRepairTimes removes the recorded repair times that are later than After. It also cancels every running repair
+// that would record such a time, or that includes a table whose times were removed.
 type DiscardRepairTimes struct {
 	After int64 // the proposer's time, in seconds since 1970
 }
@@ -40,15 +41,17 @@ func (c DiscardRepairTimes) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-// discard replaces every repair time later than after with p.Earlier. This is safe because those repairs did
-// synchronize the replicas, at some time after p.Earlier. Falling back to 0 instead would admit hints and backups that
-// are older than tombstones that were already purged.
+// discard returns the watermark with every time later than the argument after replaced by p.Earlier.
+//
+// Using p.Earlier is safe: the repairs that recorded the wrong times did synchronize the replicas, and they did so
+// later than p.Earlier. Using 0 would not be safe. Replicas would then accept very old hints and backups, which may
+// contain rows whose tombstones have already been purged.
 func (p RepairWatermark) discard(after int64) RepairWatermark {
 	if p.Earlier > after {
 		p.Earlier = 0
 	}
 	if p.Since > after {
-		p.Since = notSince
+		p.Since = neverRepaired
 	}
 	p.Discarded = p.Discarded.Max(p.Times.LaterThan(after))
 	return p.with(p.Times.Replace(after, p.Earlier), p.Since)
@@ -64,8 +67,8 @@ func latestBefore(times token.Times, limit int64) (latest int64) {
 	return latest
 }
 
-// LatestRepairTime returns the greatest time that a repair has recorded or is about to record, in
-// seconds since 1970. It is in the future only if a clock is or was wrong.
+// LatestRepairTime returns the latest time that any finished repair has recorded or any running repair will record, in
+// seconds since 1970. The result can be in the future only if some node's clock is or was wrong.
 func (s *State) LatestRepairTime() (latest int64) {
 	for i := range s.Watermarks {
 		latest = max(latest, s.Watermarks[i].latest)
@@ -76,9 +79,10 @@ func (s *State) LatestRepairTime() (latest int64) {
 	return latest
 }
 
-// PaxosFloorAt returns the time, in seconds, before which all Paxos rounds for a token are finished. It is like
-// RepairedAt, but does not decrease when repair times are discarded. A repair finishes all rounds with earlier ballots
-// even if the clocks are wrong, and the replicas then forget those rounds.
+// PaxosFloorAt returns a time, in seconds, such that all Paxos rounds for the token with an earlier ballot are
+// finished. It usually equals RepairedAt, but it does not go back when DiscardRepairTimes removes a time. Even a repair
+// with a wrong clock finishes all rounds with ballots before its time, and the replicas then delete the state of those
+// rounds.
 func (s *State) PaxosFloorAt(table schema.TableID, t token.Token) int64 {
 	if i, ok := s.findWatermark(table); ok {
 		return max(s.Watermarks[i].Times.At(t), s.Watermarks[i].Discarded.At(t))

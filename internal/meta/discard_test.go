@@ -8,8 +8,8 @@ import (
 	"helenus/internal/token"
 )
 
-// TestDiscardRepairTimes: a repair time from the future falls back to an earlier one for good.
-// Other ranges keep theirs, and the floor of Paxos ballots does not go back.
+// TestDiscardRepairTimes checks that a repair time in the future is permanently replaced by an earlier one. Other
+// ranges keep their times, and PaxosFloorAt does not decrease.
 func TestDiscardRepairTimes(t *testing.T) {
 	const first, second, now, future = 1_000_000, 2_000_000, 3_000_000, 4_000_000
 	id, jumped, other := schema.TableID{1}, token.FromInt64(150), token.FromInt64(250)

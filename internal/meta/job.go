@@ -11,16 +11,19 @@ import (
 // Job is a long-running cluster-wide operation, such as rebalancing the ring. The metadata stores its request and
 // progress, so that another member can resume it if the leader dies. Request and Cursor are opaque to this package.
 type Job struct {
-	Kind    string // at most one job of each kind; a finished one stays until the next starts
+	// Kind identifies the job. There is at most one job of each kind, and a finished job stays in the metadata until
+	// the next job of its kind starts.
+	Kind    string
 	Request string // the job's parameters
-	Cursor  string // the progress
+	Cursor  string // how far the job has come, so that it can be resumed
 	Changed Epoch  // the epoch of the last SetJob
 }
 
-// jobBytesMax limits Request and Cursor together, because every member keeps them in memory.
+// jobBytesMax limits the combined size of a job's Request and Cursor, because every member keeps them in memory.
 const jobBytesMax = 64 << 10
 
-// SetJob starts a job or stores its progress. It is a compare-and-set: it fails if the job has changed since Was.
+// SetJob starts a job or stores its progress. It is a compare-and-set: it fails unless the stored job of this kind was
+// last changed in epoch Was.
 type SetJob struct {
 	Job Job   // Changed is ignored
 	Was Epoch // the expected Job.Changed; zero if no such job is expected

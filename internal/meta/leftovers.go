@@ -13,10 +13,11 @@ import (
 // Leftover is a node that needs a cleanup: it may still store ranges of which it is no longer a replica.
 type Leftover struct {
 	Host  helenus.HostID
-	Since Epoch // the epoch in which it lost them
+	Since Epoch // the epoch in which the node stopped being a replica of those ranges
 }
 
-// addLeftovers records members that need a cleanup after a movement, and forgets nodes that have left.
+// addLeftovers adds the given members to s.Leftovers, the list of nodes that need a cleanup. It also removes the
+// entries of nodes that are no longer members. It modifies s, which must be unpublished.
 func (s *State) addLeftovers(hosts []helenus.HostID) {
 	s.Leftovers = slices.DeleteFunc(slices.Clone(s.Leftovers), func(l Leftover) bool {
 		return s.Node(l.Host) == nil || slices.Contains(hosts, l.Host)

@@ -17,7 +17,8 @@ const CurrentLevel Level = 1
 // ErrLevel means that the cluster uses a feature level that this node's build does not support.
 var ErrLevel = errors.New("upgrade this node")
 
-// CheckLevel returns an error that wraps ErrLevel if a build of the given level cannot follow s.
+// CheckLevel returns an error that wraps ErrLevel if the cluster's feature level is higher than build, the level that a
+// node's binary supports.
 func (s *State) CheckLevel(build Level) error {
 	if build < s.Level {
 		return fmt.Errorf("the cluster is at feature level %d, this build supports only level %d: %w", s.Level, build,
@@ -26,10 +27,13 @@ func (s *State) CheckLevel(build Level) error {
 	return nil
 }
 
-// leveled is implemented by a Change whose kind, or one of whose fields, was introduced after level 1. If such a Change
-// fails to implement it, older nodes cannot decode the change and stop following the log, but they do not diverge.
+// leveled must be implemented by every Change type that was added after level 1, or that has gained a field since then.
+// Apply uses it to reject the change until all members have been upgraded.
+//
+// Forgetting to implement it does not corrupt the metadata. Older nodes then fail to decode the change and stop
+// applying the log.
 type leveled interface {
-	// minLevel returns the first level whose builds can decode and apply this value.
+	// minLevel returns the lowest feature level at which a node can decode and apply this change.
 	minLevel() Level
 }
 

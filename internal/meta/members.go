@@ -13,6 +13,8 @@ import (
 	"helenus/internal/token"
 )
 
+// clone returns a shallow copy of s. The copy shares its slices and maps with s, so the caller must clone any of them
+// before modifying it.
 func (s *State) clone() *State {
 	c := *s
 	return &c
@@ -78,7 +80,7 @@ func (c Register) apply(s *State) (*State, error) {
 	node := c.Node
 	have := s.Node(node.HostID)
 	if have == nil {
-		if err := s.atRest(); err != nil {
+		if err := s.checkNoMovement(); err != nil {
 			return nil, err
 		}
 		n, err := s.withNode(&node)
@@ -94,8 +96,9 @@ func (c Register) apply(s *State) (*State, error) {
 	return s.renew(have, node)
 }
 
-// exchangeAddress keeps addresses unique when a member has taken another member's address: the other member gets the
-// first one's former address. If that guess is wrong, the other member registers its real address when it starts.
+// exchangeAddress keeps addresses unique after a member has changed its address from before to now. If another member
+// is recorded at the new address, the two have probably swapped addresses, so the other member is given the old one. If
+// that guess is wrong, the other member corrects it when it starts and registers its real address.
 func (s *State) exchangeAddress(before, now *Node) {
 	for i, other := range s.Nodes {
 		if other.HostID != now.HostID && other.Broadcast == now.Broadcast {

@@ -13,15 +13,15 @@ import (
 	"helenus/internal/token"
 )
 
-// Phase is how far a movement has come. docs/design/movement.md explains the protocol and
-// why it needs each phase.
+// Phase is the current step of a Movement. It determines which replicas serve reads. docs/design/movement.md explains
+// the protocol and why each phase is needed.
 type Phase uint8
 
-// The phases of a movement. Outside of a movement, reads and writes use the same replicas.
+// The phases of a movement. In all of them, writes go to both the old and the new replicas.
 const (
-	Copying   Phase = 1 + iota // read the old replicas, write to old and new; data is copied
-	Switched                   // read the new replicas, write to old and new
-	Returning                  // aborting after Switched: read the old replicas, write to old and new
+	Copying   Phase = 1 + iota // reads use the old replicas while the new ones copy the data
+	Switched                   // the data has been copied, and reads use the new replicas
+	Returning                  // aborted after Switched; reads use the old replicas again
 )
 
 // String returns the name that operators see.
@@ -29,15 +29,16 @@ func (p Phase) String() string {
 	return [...]string{"at rest", "copying", "switched", "returning"}[p]
 }
 
-// Movement is a change of the ring or of replication while its data is being moved. There
-// is at most one at a time: nodes that join or leave together are one movement, with one
-// new ring.
+// Movement is a change of the ring or of a keyspace's replication that is in progress, because data still has to move
+// to its new replicas. At most one movement runs at a time. Nodes that join or leave together are part of the same
+// movement.
 type Movement struct {
-	Began Epoch // its first epoch, which identifies it
+	Began Epoch // the epoch in which the movement began; also serves as its ID
 	Phase Phase
-	// Restarted is the epoch in which AcceptLoss last changed the new ring, or 0.
+	// Restarted is the last epoch in which copying had to start over, because AcceptLoss removed dead nodes from the
+	// new ring. It is 0 if that never happened.
 	Restarted Epoch
-	// Nodes are the members whose tokens change, by host id.
+	// Nodes lists the members whose tokens change, sorted by host ID.
 	Nodes []Relocation
 	// Before has the old replication of keyspaces whose replication this movement changes.
 	// Sorted by name.
@@ -49,8 +50,8 @@ type Movement struct {
 	Lost []helenus.HostID
 }
 
-// CopyEpoch returns the epoch since which writes have gone to the current target ring. Data that was copied before this
-// epoch does not count as copied.
+// CopyEpoch returns the epoch in which the movement's new ring was last changed. The new replicas are guaranteed to
+// receive writes only from this epoch on, so a copy that began earlier may be incomplete and must be repeated.
 func (m *Movement) CopyEpoch() Epoch { return max(m.Began, m.Restarted) }
 
 // Relocation gives the tokens that a member owns after the movement.
@@ -67,12 +68,14 @@ type KeyspaceReplication struct {
 
 // Join adds a node in the Joining state. It owns no tokens until a movement has streamed its data.
 type Join struct {
-	Node     Node
-	Replaces helenus.HostID // the dead member whose tokens and data it takes over; zero: none
+	Node Node
+	// Replaces is the dead member whose tokens and data the new node takes over. It is zero for an ordinary join.
+	Replaces helenus.HostID
 }
 
-// CleanupPendingError refuses a movement that would stream data to a node that has not yet cleaned up the ranges that
-// it lost earlier.
+// CleanupPendingError is returned when a movement would stream data to a node that still needs a cleanup. Such a node
+// may hold stale rows of ranges that it used to replicate. If it became a replica of those ranges again, deleted data
+// could reappear.
 type CleanupPendingError struct {
 	Host    helenus.HostID
 	refusal *helenus.Error
@@ -83,42 +86,46 @@ func (e *CleanupPendingError) Error() string { return e.refusal.Message }
 // Unwrap returns the error that clients and operators receive.
 func (e *CleanupPendingError) Unwrap() error { return e.refusal }
 
-// BeginMovement starts a movement in which nodes join, leave or get other tokens. A leaving node that is still waiting
-// to join has no data, and is removed immediately.
+// BeginMovement starts a movement in which nodes join, leave or change their tokens. If a node in Leaving is still
+// waiting to join, it has no data to hand over and is removed immediately.
 type BeginMovement struct {
 	Joining []helenus.HostID
 	Leaving []helenus.HostID
 	Moving  []Relocation
 	Force   bool             // allow fewer nodes than a keyspace's replication factor
-	Lost    []helenus.HostID // see Movement
+	Lost    []helenus.HostID // dead nodes not to wait for; see Movement.Lost
 }
 
 // Copied records that a node has copied all its data for a movement. When the last node has done so, reads switch to
 // the new replicas.
 type Copied struct {
-	Movement Epoch // see CopyEpoch
+	Movement Epoch // the Movement.CopyEpoch for which the data was copied
 	Host     helenus.HostID
 }
 
 // EndMovement finishes a movement. Afterwards only the new ring exists, or only the old ring if the movement was
-// aborted. The field Movement holds the ReadersEpoch that enough nodes have confirmed. This keeps a delayed EndMovement
-// from ending a later phase, such as one started by an abort.
+// aborted.
+//
+// The field Movement is the State.ReadersEpoch that the proposer has seen enough nodes confirm. The change fails if
+// ReadersEpoch has advanced since then. Without this check, an EndMovement that was delayed in the network could end a
+// later phase, such as Returning after an abort.
 type EndMovement struct{ Movement Epoch }
 
 // AbortMovement cancels a movement and goes back to the old ring.
 type AbortMovement struct{ Movement Epoch }
 
-// AcceptLoss adds nodes to Movement.Lost.
+// AcceptLoss lets a movement continue without some dead nodes, by adding them to Movement.Lost.
 type AcceptLoss struct {
 	Movement Epoch
 	Hosts    []helenus.HostID
-	// Leaving lists dead members to remove from the new ring. If there are any, the movement returns to Copying.
-	// Removing nodes never takes a range away from the remaining nodes, so live replicas in the new ring keep their
-	// data, and the data of the old ring's replicas is copied.
+	// Leaving lists dead members to remove from the new ring. If it is not empty, the movement goes back to the phase
+	// Copying, because other nodes must take over the ranges of those members. No data that was already copied is lost:
+	// removing a node from a ring only adds ranges to the remaining nodes.
 	Leaving []helenus.HostID
 }
 
-// Cleaning records that a node has started a cleanup. No movement streams data to it until it is Cleaned.
+// Cleaning records that a node has started a cleanup. No movement streams data to the node until it has committed
+// Cleaned, because the cleanup might delete the new data.
 type Cleaning struct{ Host helenus.HostID }
 
 // Cleaned records that a node has deleted all data that it did not own at Epoch.
@@ -178,7 +185,7 @@ func (s *State) replaceable(node *Node) (*Node, error) {
 	case dead.State != ring.Normal:
 		return nil, fmt.Errorf("meta: node %s cannot replace %s, which is %s: abort that first (ctl movement abort)",
 			node.HostID, node.Replaces, strings.ToLower(dead.State.String()))
-	case !samePlace(dead, node):
+	case !sameRack(dead, node):
 		return nil, fmt.Errorf("meta: node %s is in datacenter %s, rack %s, and %s, which it replaces, is in %s, %s: "+
 			"they must be the same",
 			node.HostID, node.Datacenter, node.Rack, node.Replaces, dead.Datacenter, dead.Rack)
@@ -193,8 +200,8 @@ func (s *State) replaceable(node *Node) (*Node, error) {
 	return dead, nil
 }
 
-// joiningAdvice returns the end of an error message about a joining node: how to remove it if it is lost. It is empty
-// for other nodes.
+// joiningAdvice returns text to append to an error message about n. If n is joining, the text tells the operator how to
+// remove n in case it is lost. Otherwise the text is empty.
 func (s *State) joiningAdvice(n *Node) string {
 	switch {
 	case n.State != ring.Joining:
@@ -205,16 +212,17 @@ func (s *State) joiningAdvice(n *Node) string {
 	return fmt.Sprintf(", which is joining: if it is lost, remove it first (ctl removenode %s)", n.HostID)
 }
 
-func samePlace(a, b *Node) bool { return a.Datacenter == b.Datacenter && a.Rack == b.Rack }
+func sameRack(a, b *Node) bool { return a.Datacenter == b.Datacenter && a.Rack == b.Rack }
 
 func (c BeginMovement) apply(s *State) (*State, error) {
-	if err := s.atRest(); err != nil {
+	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
 	return c.start(s, s.clone(), nil)
 }
 
-// start begins the movement in n, which is the successor of s. before becomes Movement.Before.
+// start begins the movement. s is the current State, and n is the unpublished next State, which start modifies. before
+// holds the old replication of any keyspaces whose replication changes; see Movement.Before.
 func (c BeginMovement) start(s, n *State, before []KeyspaceReplication) (*State, error) {
 	m := &Movement{Phase: Copying, Before: before, Lost: c.Lost}
 	waits := func(node *Node) bool {
@@ -227,7 +235,7 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication) (*State,
 			return nil, fmt.Errorf("meta: node %s is not waiting to join", id)
 		}
 		m.Nodes = append(m.Nodes, Relocation{id, n.Tokens})
-		if s.Node(n.Replaces) != nil { // unless it was removed while the new node waited
+		if s.Node(n.Replaces) != nil { // the replaced node may have been removed in the meantime
 			leaving = append(leaving, n.Replaces)
 		}
 	}
@@ -253,14 +261,14 @@ func (c BeginMovement) start(s, n *State, before []KeyspaceReplication) (*State,
 	return n.startMovement(s, m, c.Force)
 }
 
-// atRest returns an error if a movement is in progress. Only one may run at a time.
-func (s *State) atRest() error {
+// checkNoMovement returns an error if a movement is in progress. Only one may run at a time.
+func (s *State) checkNoMovement() error {
 	if s.Movement == nil {
 		return nil
 	}
 	return helenus.Invalid("data is being moved since epoch %d (%s; %s): wait for it to finish (ctl movement), or "+
 		"abort it (ctl movement abort)",
-		s.Movement.Began, s.Movement.Phase, s.whatMoves())
+		s.Movement.Began, s.Movement.Phase, s.describeMovement())
 }
 
 // setMemberStates marks the members of a movement as leaving or moving.
@@ -287,7 +295,8 @@ func (s *State) setMemberStates(nodes []Relocation, joining []helenus.HostID) er
 	return nil
 }
 
-// startMovement checks a movement and starts it in s, the State after old.
+// startMovement validates m and makes it the movement in progress. It modifies s, which must be the unpublished
+// successor of old. With force, a keyspace may end up with fewer nodes than its replication factor.
 func (s *State) startMovement(old *State, m *Movement, force bool) (*State, error) {
 	if len(m.Nodes)+len(m.Before) == 0 {
 		return nil, fmt.Errorf("meta: the movement is empty")
@@ -307,7 +316,7 @@ func (s *State) startMovement(old *State, m *Movement, force bool) (*State, erro
 	if owned != len(after.Tokens()) {
 		return nil, s.errSharedToken()
 	}
-	if err := s.enoughStay(after); err != nil && !force {
+	if err := s.checkEnoughNodes(after); err != nil && !force {
 		return nil, err
 	}
 	if err := s.checkReplicasRemain(before, after); err != nil {
@@ -317,7 +326,8 @@ func (s *State) startMovement(old *State, m *Movement, force bool) (*State, erro
 	if m.Waits = s.receivers(); len(m.Waits) == 0 {
 		m.Phase, s.readersChange = Switched, true
 	}
-	// Stale rows that a receiver kept from a range it once owned could resurrect deleted data.
+	// A node must not receive data while it still needs a cleanup. It may hold stale rows of a range that it once
+	// replicated, and regaining that range would resurrect rows that have since been deleted.
 	leftover := func(id helenus.HostID) int {
 		return slices.IndexFunc(s.Leftovers, func(l Leftover) bool { return l.Host == id })
 	}
@@ -332,8 +342,9 @@ func (s *State) startMovement(old *State, m *Movement, force bool) (*State, erro
 	return s, nil
 }
 
-// enoughStay returns Cassandra's error if a keyspace would have fewer nodes than replicas.
-func (s *State) enoughStay(after *ring.Topology) error {
+// checkEnoughNodes returns Cassandra's error if the movement reduces the number of nodes below the replication factor
+// of a user keyspace. after is the ring at the end of the movement.
+func (s *State) checkEnoughNodes(after *ring.Topology) error {
 	for _, ks := range s.Schema.Sorted() {
 		if ddl.IsLocal(ks) || IsSystemKeyspace(ks.Name) {
 			continue
@@ -347,7 +358,7 @@ func (s *State) enoughStay(after *ring.Topology) error {
 			factor, stay := strategy.FactorIn(dc), after.Size(dc)
 			had := before.Size(dc)
 			if _, ok := strategy.(*ring.Network); !ok {
-				stay, had = owners(after), owners(before)
+				stay, had = countTokenOwners(after), countTokenOwners(before)
 			}
 			if stay < had && stay < factor {
 				return helenus.Invalid("Not enough live nodes to maintain replication factor in keyspace %s (RF = "+
@@ -374,8 +385,8 @@ func (s *State) checkReplicasRemain(before, after *ring.Topology) error {
 	return nil
 }
 
-// owners returns how many nodes own tokens.
-func owners(t *ring.Topology) (n int) {
+// countTokenOwners returns how many nodes own tokens.
+func countTokenOwners(t *ring.Topology) (n int) {
 	for _, dc := range t.Datacenters() {
 		n += t.Size(dc)
 	}
@@ -399,9 +410,12 @@ func (s *State) receivers() []helenus.HostID {
 	return out
 }
 
-// EssentialReceivers returns those of the given nodes that the current movement must wait for, because their tokens
-// change or they receive user data. Other nodes may receive only system data, even in another datacenter, because the
-// system keyspaces use SimpleStrategy by default. The movement does not wait for such a node if it is down.
+// EssentialReceivers returns the nodes in among that the current movement must wait for even if they are down: the
+// nodes whose tokens change, and the nodes that receive data of user keyspaces.
+//
+// The remaining nodes receive at most data of system keyspaces. Those keyspaces use SimpleStrategy by default, so any
+// change of the ring can move some of their data, even in an unrelated datacenter. A dead node there should not block
+// the movement.
 func (s *State) EssentialReceivers(among []helenus.HostID) []helenus.HostID {
 	if len(among) == 0 {
 		return nil
@@ -490,7 +504,7 @@ func (c EndMovement) apply(s *State) (*State, error) {
 		}
 		return s.finishMovement(), nil
 	}
-	return s.restore(), nil
+	return s.rollBackMovement(), nil
 }
 
 // AfterMovement predicts the State after the current movement, if any, has completed or finished aborting, and all
@@ -498,7 +512,7 @@ func (c EndMovement) apply(s *State) (*State, error) {
 func (s *State) AfterMovement() *State {
 	n := s.clone()
 	if s.Movement != nil && s.Movement.Phase == Returning {
-		n = s.restore()
+		n = s.rollBackMovement()
 	} else if s.Movement != nil {
 		n = s.finishMovement()
 	}
@@ -531,7 +545,7 @@ func (s *State) finishMovement() *State {
 	return n
 }
 
-// Changes reports whether a node's tokens change by the movement.
+// Changes reports whether the movement changes the tokens of the given node.
 func (m *Movement) Changes(id helenus.HostID) bool { return m.relocation(id) != nil }
 
 func (m *Movement) relocation(id helenus.HostID) *Relocation {
@@ -543,9 +557,9 @@ func (m *Movement) relocation(id helenus.HostID) *Relocation {
 	return nil
 }
 
-// restore returns the State as it was before the movement. Nodes that were joining are no
-// longer members.
-func (s *State) restore() *State {
+// rollBackMovement returns the State after an aborted movement: the ring and the replication are as they were before
+// it, and nodes that were joining are no longer members. Nodes that received data are marked as needing a cleanup.
+func (s *State) rollBackMovement() *State {
 	n := s.clone()
 	n.Nodes, n.Movement, n.writersChange = nil, nil, true
 	defer func() { n.addLeftovers(s.receivers()) }()
@@ -568,7 +582,7 @@ func (c AbortMovement) apply(s *State) (*State, error) {
 	}
 	switch s.Movement.Phase {
 	case Copying:
-		return s.restore(), nil
+		return s.rollBackMovement(), nil
 	case Switched:
 		n, m := s.clone(), *s.Movement
 		m.Phase, n.readersChange = Returning, true
@@ -599,7 +613,8 @@ func (c AcceptLoss) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-// restartMovement restarts m in s, the successor of old, with some members removed from the target ring.
+// restartMovement removes the leaving members from the new ring of m and sends m back to the phase Copying. It modifies
+// s, which must be the unpublished successor of old.
 func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostID) (*State, error) {
 	s.readersChange = m.Phase == Switched
 	m.Phase, m.Restarted = Copying, old.Epoch+1
@@ -610,7 +625,7 @@ func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostI
 		switch {
 		case !slices.Contains(leaving, node.HostID):
 			s.Nodes = append(s.Nodes, node)
-		case node.State != ring.Joining: // a joining node is in neither ring now
+		case node.State != ring.Joining: // a joining node has no data to hand over, and is just dropped
 			leaver := *node
 			leaver.State = ring.Leaving
 			s.Nodes, m.Nodes = append(s.Nodes, &leaver), append(m.Nodes, Relocation{Host: node.HostID})
@@ -620,8 +635,8 @@ func (s *State) restartMovement(old *State, m *Movement, leaving []helenus.HostI
 	return s.startMovement(old, m, true)
 }
 
-// rings returns the rings before and after the movement in progress. They are the same if
-// there is none.
+// rings returns the ring before the movement in progress and the ring after it. If no movement is in progress, both are
+// the current ring.
 func (s *State) rings() (before, after *ring.Topology) {
 	var now, then []ring.Node
 	for _, n := range s.Nodes {
@@ -658,7 +673,7 @@ func placementOf(r schema.Replication, t *ring.Topology) *ring.Placement {
 func strategyOf(r schema.Replication) ring.Strategy {
 	strategy, err := ring.NewStrategy(r.Class, r.Options)
 	if err != nil {
-		return ring.Local{} // a virtual keyspace; all others have been validated
+		return ring.Local{} // only a virtual keyspace has no valid strategy
 	}
 	return strategy
 }

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/token"
 )
 
-// member is a node of one token at the level that moves data.
+// member returns a node with one token.
 func member(id byte, tokens ...int64) Node {
 	at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 9, id}), 7000)
 	n := Node{HostID: helenus.HostID{id}, Broadcast: at, Listen: at, Native: at, Datacenter: "datacenter1",
@@ -44,7 +44,7 @@ func threeNodes(t testing.TB, rf string) *State {
 	return s
 }
 
-// replicas tells who reads and who else gets the writes of a token of ks.
+// replicas describes a token of keyspace ks: the replicas that serve reads, and the others that receive writes.
 func replicas(s *State, tok int64) string {
 	names := func(nodes []*ring.Node) string {
 		var out []string
@@ -59,8 +59,8 @@ func replicas(s *State, tok int64) string {
 		names(p.SecondWriteSet(token.FromInt64(tok))))
 }
 
-// TestTwoJoinAtOnce is the case in which a ring that knows only today and the end
-// loses writes: whoever is done first must not answer for the other.
+// TestTwoJoinAtOnce checks a movement in which two nodes join. Reads must not switch when the first node has finished
+// copying, or they would miss the writes that the second has not copied yet.
 func TestTwoJoinAtOnce(t *testing.T) {
 	s := threeNodes(t, "1")
 	s = must(t, s, Join{Node: member(4, 10)})
@@ -143,8 +143,8 @@ func TestLeaveMoveAndAbort(t *testing.T) {
 	}
 }
 
-// TestViewBuildMoves: a node leaves before a new view has all its rows. Who has them now
-// adds them, though it had told the view of all that it had before.
+// TestViewBuildMoves checks a node that leaves before a new view is built. The nodes that receive its data must build
+// the view again, even if they had already finished.
 func TestViewBuildMoves(t *testing.T) {
 	s := threeNodes(t, "1")
 	view := schema.TableID{9}
@@ -183,7 +183,7 @@ func TestReplace(t *testing.T) {
 	}
 }
 
-// TestMovementsRefused: each refusal names what is wrong.
+// TestMovementsRefused checks that each invalid movement fails with an error that names the cause.
 func TestMovementsRefused(t *testing.T) {
 	rest := threeNodes(t, "3")
 	waiting := must(t, rest, Join{Node: member(4, 10)})

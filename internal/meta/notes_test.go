@@ -8,8 +8,8 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// TestCommentsFollowRenamedColumns: a comment stays with a column or a field that is renamed, and goes
-// with a column that is dropped.
+// TestCommentsFollowRenamedColumns checks that a comment stays with a renamed column or field, and is removed with a
+// dropped column.
 func TestCommentsFollowRenamedColumns(t *testing.T) {
 	s := goldenState(t)
 	for _, c := range []Change{

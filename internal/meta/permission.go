@@ -9,10 +9,11 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// Permissions is a set of permissions. The bits are stored, and LIST PERMISSIONS prints them in this order.
+// Permissions is a set of permissions, one per bit. Do not reorder the bits: their values are stored in the metadata,
+// and LIST PERMISSIONS prints permissions in bit order.
 type Permissions uint16
 
-// The permissions, by Cassandra's names.
+// The permissions. Each is named after Cassandra's permission; MaySelect is SELECT.
 const (
 	MayCreate Permissions = 1 << iota
 	MayAlter
@@ -41,7 +42,7 @@ func PermissionByName(name string) Permissions {
 	return 0
 }
 
-// Each returns the permissions of a set one by one.
+// Each splits the set into single permissions, in bit order.
 func (p Permissions) Each() []Permissions {
 	var out []Permissions
 	for ; p != 0; p &= p - 1 {
@@ -50,7 +51,7 @@ func (p Permissions) Each() []Permissions {
 	return out
 }
 
-// String names the permissions of a set.
+// String returns the names of the permissions in the set, separated by commas.
 func (p Permissions) String() string {
 	var names []string
 	for _, one := range p.Each() {
@@ -88,13 +89,13 @@ func TableResource(keyspace, table string) Resource {
 	return KeyspaceResource(keyspace) + "/" + Resource(table)
 }
 
-// RoleResource names a role, as something to alter or drop.
+// RoleResource returns the resource that stands for a role, for permissions such as ALTER and DROP on that role.
 func RoleResource(role string) Resource { return AllRoles + "/" + Resource(role) }
 
 // FunctionsResource names all functions of a keyspace.
 func FunctionsResource(keyspace string) Resource { return AllFunctions + "/" + Resource(keyspace) }
 
-// FunctionResource names a function or an aggregate with its arguments.
+// FunctionResource returns the resource that stands for one overload of a function or an aggregate.
 func FunctionResource(keyspace, name string, args []*types.Type) Resource {
 	classes := make([]string, len(args))
 	for i, t := range args {
@@ -103,7 +104,7 @@ func FunctionResource(keyspace, name string, args []*types.Type) Resource {
 	return FunctionsResource(keyspace) + "/" + Resource(name+"["+strings.Join(classes, "^")+"]")
 }
 
-// function returns the name of a function as CQL.
+// function formats a function resource for messages, for example "<function ks.f(int, text)>".
 func (r Resource) function() string {
 	_, keyspace, rest := r.parts()
 	name, classes, _ := strings.Cut(strings.TrimSuffix(rest, "]"), "[")
@@ -116,7 +117,8 @@ func (r Resource) function() string {
 	return "<function " + keyspace + "." + name + "(" + strings.Join(args, ", ") + ")>"
 }
 
-// parts returns the kind of a resource and the names in it.
+// parts splits a resource at its slashes. For "data/ks/t" it returns "data", "ks" and "t". For a role, name is the
+// role's name. For a function, table is the function's name and argument types.
 func (r Resource) parts() (kind Resource, name, table string) {
 	k, rest, _ := strings.Cut(string(r), "/")
 	if Resource(k) == AllKeyspaces || Resource(k) == AllFunctions {
@@ -204,8 +206,9 @@ func (r Resource) String() string {
 	return "<all mbeans>"
 }
 
-// Exists reports whether the object that r names exists. Anything in a system keyspace counts as existing: built-in
-// tables may differ between releases, and all nodes must compute the same State.
+// Exists reports whether the object that r names exists in s. Every name in a system keyspace is treated as existing.
+// The built-in tables may differ between releases, so looking them up could make nodes of different releases compute
+// different States.
 func (r Resource) Exists(s *State) bool {
 	kind, name, table := r.parts()
 	switch {

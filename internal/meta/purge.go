@@ -5,9 +5,12 @@ import (
 	"helenus/internal/token"
 )
 
-// GCMode returns when a table's tombstones may be purged. The default is "repair": once a repair has ensured that all
-// replicas have them. It is "timeout" where nothing is repaired (with one replica, and in system keyspaces) and where
-// gc_grace_seconds is 0. The table option tombstone_gc can select another mode.
+// GCMode returns the rule that decides when a table's tombstones may be purged. The table option tombstone_gc selects
+// it.
+//
+// The default is schema.GCRepair, which purges a tombstone once a repair has ensured that all replicas have it.
+// Keyspaces with a single replica and system keyspaces cannot count on repairs, so they use schema.GCTimeout instead,
+// which waits for gc_grace_seconds. So does a table that sets gc_grace_seconds to 0 and does not set tombstone_gc.
 func (s *State) GCMode(t *schema.Table) string {
 	mode := t.Options.GCMode()
 	switch {
@@ -19,7 +22,8 @@ func (s *State) GCMode(t *schema.Table) string {
 	return schema.GCRepair
 }
 
-// replicated reports whether a keyspace has several replicas, in either ring of a movement.
+// replicated reports whether a keyspace has more than one replica. During a movement, it reports true if that holds
+// either before or after the movement.
 func (s *State) replicated(keyspace string) bool {
 	for p := s.placements[keyspace]; p != nil; p = p.OtherRing() {
 		if p.Strategy.Factor() > 1 {
@@ -30,17 +34,19 @@ func (s *State) replicated(keyspace string) bool {
 }
 
 // GCBefore returns, for each token, the time in seconds before which a table's tombstones and expired cells may be
-// purged. Compaction, reads and repairs all use it. A table with a repair time later than now keeps all its tombstones,
-// unless now is 0.
+// purged. Compaction, reads and repairs all use it.
+//
+// If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
+// purged. Passing 0 for now skips this check.
 func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	switch s.GCMode(t) {
 	case schema.GCRepair:
-		var proven token.Times
+		var watermark token.Times
 		if i, ok := s.findWatermark(t.ID); ok && (s.Watermarks[i].latest <= now || now == 0) {
-			proven = s.Watermarks[i].purgeable
+			watermark = s.Watermarks[i].purgeable
 		}
-		proven.Plus = -PurgeMargin
-		return proven
+		watermark.Plus = -PurgeMargin
+		return watermark
 	case schema.GCImmediate:
 		return token.Times{Plus: now}
 	case schema.GCDisabled:
@@ -49,17 +55,22 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
 }
 
-// Lateness says what to do with a write that arrives long after it began, from a hint or a replayed batch.
+// Lateness is what a replica must do with a write that arrives long after the client sent it, such as a hint or a
+// replayed batch.
 type Lateness uint8
 
 // The outcomes for a late write.
 const (
 	LateAccepted Lateness = iota // apply it
-	LateDeferred                 // retry later: a running repair assumes that no such write is outstanding
-	LateRefused                  // drop it: it predates a finished repair, and its tombstone may be purged
+	// LateDeferred means that the sender must retry later. A running repair relies on no write of this age arriving.
+	LateDeferred
+	// LateRefused means that the write must be dropped. It is older than a finished repair, so a tombstone that deleted
+	// it may already have been purged.
+	LateRefused
 )
 
-// Late returns what to do with a late write to a token. began is in milliseconds since 1970.
+// Late returns what to do with a delayed write to a token of a table. began is the time at which the original write
+// started, in milliseconds since 1970.
 func (s *State) Late(table schema.TableID, t token.Token, began int64) Lateness {
 	if len(s.Watermarks) > 0 && began < s.RepairedAt(table, t)*1000 {
 		return LateRefused

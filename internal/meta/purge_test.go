@@ -14,8 +14,7 @@ func gcMode(mode string) ddl.AlterTableOptions {
 		Properties: []ddl.Property{{Name: "tombstone_gc", IsMap: true, Map: map[string]string{"mode": mode}}}}
 }
 
-// TestGCBefore: each mode of tombstone_gc lets others go, where a repair has proven one
-// half of the ring.
+// TestGCBefore checks which tombstones each mode of tombstone_gc allows to purge when half of the ring is repaired.
 func TestGCBefore(t *testing.T) {
 	const now, grace, proven = 10_000_000, 864000, 9_000_000
 	s := threeNodes(t, "3")

@@ -13,9 +13,10 @@ import (
 	"helenus/internal/ring"
 )
 
-// A recovery forks the history of the metadata if the voters were not lost but only unreachable. The
-// two branches must then be kept apart, because the same column id, field position or token may mean
-// different things in each. docs/design/metadata.md describes the whole mechanism.
+// An operator may run a recovery when the voters are not really lost, but only unreachable. The old voters and the
+// recovered member then both keep committing changes, and the history of the metadata splits into two branches. The
+// branches must never be mixed, because the same column ID, field position or token may mean different things in each.
+// docs/design/metadata.md describes the whole mechanism.
 
 // Recovery records one Recover in the history of a State.
 type Recovery struct {
@@ -23,8 +24,9 @@ type Recovery struct {
 	Group    GroupID // random, so it identifies the recovery
 }
 
-// columnIDGap is the number of column IDs that a recovery skips in each table, because the abandoned branch of the
-// history may have used them.
+// columnIDGap is the number of column IDs that a recovery skips in each table. The old voters may have assigned the
+// next IDs to columns that the recovering member never heard of, and reusing such an ID would attribute that column's
+// data to a different column.
 const columnIDGap = 1024
 
 func (c Recover) apply(s *State) (*State, error) {
@@ -32,7 +34,7 @@ func (c Recover) apply(s *State) (*State, error) {
 	switch {
 	case rank < 0:
 		return nil, fmt.Errorf("meta: node %s is not a member and cannot recover the metadata", c.Voter)
-	case s.Nodes[rank].State == ring.Joining: // an abort would remove the only voter
+	case s.Nodes[rank].State == ring.Joining: // aborting the join would remove the only voter
 		return nil, fmt.Errorf("meta: node %s is still joining and cannot recover the metadata: use a node "+
 			"that owns tokens", c.Voter)
 	case c.Group == (GroupID{}) || c.Group == s.Group:
@@ -59,8 +61,8 @@ func skipColumnIDs(in *schema.Schema) *schema.Schema {
 		changed := *ks
 		changed.Tables = maps.Clone(ks.Tables)
 		for _, old := range ks.Tables {
-			// Skip the gap unless the table is running out of column IDs, which takes dozens of recoveries. Divergence
-			// still detects an ID that both branches have used.
+			// A table that is running out of column IDs gets no gap; it takes dozens of recoveries to get there. In
+			// that case DivergenceFrom still detects an ID that both branches have used.
 			if t := *old; t.NextColumnID < math.MaxUint16-8*columnIDGap {
 				t.NextColumnID += columnIDGap
 				changed.Tables[t.Name] = t.Finish()
@@ -71,8 +73,9 @@ func skipColumnIDs(in *schema.Schema) *schema.Schema {
 	return schema.New(all)
 }
 
-// changesContent reports whether a change affects stored data or client permissions, so that a node that has applied it
-// cannot simply discard it. Changes of voters, addresses and the progress of background work do not count.
+// changesContent reports whether the change c, which led from s to next, affects stored data or the permissions of
+// clients. A node that has applied such a change cannot silently switch to a recovered history that lacks it. Other
+// changes, such as those of voters, addresses and the progress of background work, can be lost without harm.
 func changesContent(s, next *State, c Change) bool {
 	switch c.(type) {
 	case Recover:
@@ -83,7 +86,7 @@ func changesContent(s, next *State, c Change) bool {
 	return next.Schema != s.Schema || next.Roles != s.Roles || next.readersChange || next.writersChange
 }
 
-// Divergence describes the changes that a node would lose by following a recovered history.
+// Divergence describes what a node would lose by abandoning its own metadata history for the history of a recovery.
 type Divergence struct {
 	Recovery Recovery // the point at which the two histories fork
 	// Dropped names the tables and columns that only the node's history has.
@@ -92,8 +95,9 @@ type Divergence struct {
 	Conflicts []string
 }
 
-// DivergenceFrom compares s with a State of a later incarnation. It returns nil if that State's history
-// includes every change of schema, ring, roles and table contents in s.
+// DivergenceFrom returns what a node at State s would lose by switching to later, a State from after a recovery. It
+// returns nil if the node would lose nothing, because the history of later includes every change of schema, ring, roles
+// and table contents that s has.
 func (s *State) DivergenceFrom(later *State) *Divergence {
 	shared := 0
 	for shared < min(len(s.Recoveries), len(later.Recoveries)) && s.Recoveries[shared] == later.Recoveries[shared] {
@@ -137,7 +141,8 @@ func (d *Divergence) compareColumns(t, other *schema.Table) {
 	}
 }
 
-// readsAs reports whether values of type t can be read as type other, which may have more fields.
+// readsAs reports whether values that were written as type t can be decoded as type other. The types must be the same,
+// except that other may have additional fields at the end.
 func readsAs(t, other *types.Type) bool {
 	if t.Kind != other.Kind || t.IsMultiCell() != other.IsMultiCell() || t.Dimension != other.Dimension ||
 		len(t.Elems) > len(other.Elems) ||

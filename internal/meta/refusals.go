@@ -12,8 +12,8 @@ import (
 // namedMax limits how many nodes and keyspaces an error message lists.
 const namedMax = 5
 
-// whatMoves names the nodes and keyspaces of the movement in progress.
-func (s *State) whatMoves() string {
+// describeMovement describes the movement in progress for an error message, by listing its nodes and keyspaces.
+func (s *State) describeMovement() string {
 	var all []string
 	for _, n := range s.Nodes {
 		if s.Movement.Changes(n.HostID) {

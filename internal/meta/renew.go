@@ -9,13 +9,13 @@ import (
 	"helenus/internal/token"
 )
 
-// Renew updates a member's addresses, release and feature level. Unlike Register it never adds a member, so a node that
-// was removed while it was down cannot come back with it.
+// Renew updates a member's addresses, release and feature level. Unlike Register, it fails if the node is not a member,
+// so a node that was removed while it was down cannot rejoin by restarting.
 type Renew struct {
 	Node Node
 }
 
-// Withdraw removes a node that waits to join, before any data moves for it.
+// Withdraw removes a node that has asked to join, but whose movement has not begun yet.
 type Withdraw struct {
 	Host helenus.HostID
 }

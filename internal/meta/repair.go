@@ -14,33 +14,38 @@ import (
 )
 
 // Repairs decide when tombstones may be purged. A successful repair of all replicas guarantees that each of them has
-// every write and tombstone from before a time T, the repair watermark, which is shortly before the repair began. From
-// then on replicas purge tombstones older than T minus PurgeMargin, and refuse any write that began before T, because
-// it might resurrect deleted data. docs/design/tombstones.md explains why each step is needed.
+// every write and tombstone from before a time T, which is shortly before the repair began. T is called the repair
+// watermark. From then on, replicas purge tombstones older than T minus PurgeMargin. They also refuse any write that
+// began before T, because it might resurrect deleted data. A repair has five steps, and docs/design/tombstones.md
+// explains why each is needed.
 //
-// 1. BeginRepair. T is the current time minus the longest request timeout. Older writes have arrived by then, or are
-// waiting as hints or in batch logs. Nodes with such hints lower T (LowerRepair), because other replicas may lack those
-// writes. Only a repair in which all replicas of all datacenters take part advances the watermark.
+//  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
+//     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
+//     holds such a hint lowers T with LowerRepair, because some replicas lack that write. The watermark advances only
+//     if all replicas of all datacenters take part.
 //
-// 2. Each replica confirms the epoch Began (agent/replica, Confirm) before it reads its data, memtables included. From
-// then on it refuses old hints and batches. All replicas leave out what GCBefore allows to purge. That cannot change
-// during the repair; for tables that use gc_grace_seconds, all use the same current time.
+//  2. Each replica confirms that it has reached the epoch Repair.Began (see Confirm in agent/replica), and from then on
+//     refuses hints and batches older than T. Only then does it read its data, including memtables. All replicas must
+//     skip the same purgeable tombstones, or they would appear to differ. So the result of GCBefore must not change
+//     during the repair, and for tables that use gc_grace_seconds, all replicas pass it the same current time.
 //
-// 3. Differences are streamed to the replicas that lack them. A replica accepts a stream only while its latest State
-// has this repair, so nothing arrives after a repair was cancelled.
+//  3. Differences are streamed to the replicas that lack them. A replica accepts a stream only while the repair is
+//     listed in its latest State, so no data arrives after a repair was canceled.
 //
-// 4. When everything is durable on all replicas, wait for the longest request timeout again, because a read repair may
-// still be writing older rows.
+//  4. Once everything is durable on all replicas, the node waits for the longest request timeout again, because a read
+//     repair may still be writing older rows.
 //
-// 5. EndRepair. After a success, RepairedAt is T or later for everything that was repaired.
+//  5. The node commits EndRepair. After a success, RepairedAt is T or later for everything that was repaired.
 //
-// Apply cancels a repair when the replicas of its ranges change or its node is removed. State.Repair then returns nil,
-// and a successful EndRepair is refused. A node that restarts ends its own repairs; if it is down, any node may.
+// Apply cancels a repair when the replicas of its ranges change or the node that runs it is removed. State.Repair then
+// returns nil, and an EndRepair that reports success fails. A node that restarts ends the repairs that it was running.
+// While it is down, any other node may end them.
 //
-// Watermarks stay valid across movements: by the time a new replica accepts its first write, it has the metadata of its
-// movement, and with it all earlier watermarks.
+// Watermarks stay valid when data moves. Before a new replica accepts its first write, it has fetched the metadata that
+// describes the movement, and that metadata includes all earlier watermarks.
 
-// PurgeMargin is the largest tolerated error of a node's or client's clock, in seconds.
+// PurgeMargin is how much older than the repair watermark a tombstone must be before it is purged, in seconds. It is
+// the largest error of a node's or client's clock that we tolerate.
 const PurgeMargin = 3600
 
 // repairsMax limits how many repairs run at once.
@@ -58,31 +63,34 @@ type Repair struct {
 	Host        helenus.HostID   // the member that runs it
 	Tables      []schema.TableID // sorted
 	Ranges      []token.Range    // normalized; see token.Normalize
-	Before      int64            // T, in seconds since 1970
+	Before      int64            // the time T that a success records as the watermark, in seconds since 1970
 	AllReplicas bool             // all replicas of all datacenters take part
 	Began       Epoch            // the epoch of BeginRepair
 	// LoweredBy is the number of seconds by which LowerRepair has moved Before back.
 	LoweredBy int64 `cbor:",omitzero"`
 }
 
-// RepairWatermark records how far a table has been repaired: all its replicas have all writes from before Times.
+// RepairWatermark records how far a table has been repaired. For each token, every replica is known to have every write
+// that is older than that token's entry in Times.
 type RepairWatermark struct {
 	Table schema.TableID
 	Times token.Times // in seconds since 1970; tables with equal times share the memory
-	Since int64       // see RestoreTime
+	// Since is the time of the first successful repair after the table was created or truncated, or neverRepaired.
+	// Purging starts only with a later repair; see RestoreTime.
+	Since int64
 
-	// Earlier is a previous repair time of the table, more than an hour before the latest one, or 0. It is the fallback
-	// for times that DiscardRepairTimes removes.
+	// Earlier is the time of an older repair of the table, more than PurgeMargin before the latest one, or 0. If the
+	// latest time turns out to be in the future, DiscardRepairTimes replaces it with Earlier.
 	Earlier int64
-	// Discarded are times that were found to be in the future. Only PaxosFloorAt uses them.
+	// Discarded holds the times that DiscardRepairTimes removed from Times. Only PaxosFloorAt uses them.
 	Discarded token.Times
 
-	// These are computed from the other fields.
+	// The remaining fields are computed from the ones above by the method with.
 	purgeable token.Times // the part of Times that allows tombstones to be purged
 	latest    int64       // the greatest of Times
 }
 
-// purges reports whether tombstones of the table may be deleted in any range.
+// purges reports whether there is any range in which the table's tombstones may be purged.
 func (p *RepairWatermark) purges() bool { return len(p.purgeable.Steps) > 0 }
 
 // BeginRepair registers a repair. Its tables and ranges may be in any order.
@@ -90,8 +98,9 @@ type BeginRepair struct {
 	Repair Repair // Began is ignored
 }
 
-// LowerRepair lowers the time T of a running repair, because a node has an older hint or batch that other replicas may
-// lack. An earlier T is always safe.
+// LowerRepair moves Repair.Before of a running repair to an earlier time. A node proposes it when it holds a hint or
+// batch older than that time, because some replicas may lack that write. Lowering the time is always safe, since the
+// repair then claims less.
 type LowerRepair struct {
 	ID     RepairID
 	Before int64 // see Repair
@@ -253,7 +262,8 @@ func (c EndRepair) apply(s *State) (*State, error) {
 	}
 	n := s.clone()
 	n.Repairs = slices.Delete(slices.Clone(s.Repairs), i, i+1)
-	// Hints of unknown age lower T to 1. Such a repair proves nothing, and must not be reported as one from 1970.
+	// A hint of unknown age lowers Before to 1. Such a repair guarantees nothing, so it records no watermark; otherwise
+	// the table would be shown as last repaired in 1970.
 	if r := &s.Repairs[i]; c.Success && r.AllReplicas && r.Before > 1 {
 		n.advanceWatermarks(r)
 	}
@@ -264,11 +274,13 @@ func (c EndRepair) apply(s *State) (*State, error) {
 func (s *State) advanceWatermarks(r *Repair) {
 	s.Watermarks = slices.Clone(s.Watermarks)
 	type step struct{ from, to token.Times }
-	var steps []step // tables that had equal times get equal times again, and share them
+	// Tables with equal times before the repair have equal times after it. steps caches each result, so that those
+	// tables share its memory.
+	var steps []step
 	for _, id := range r.Tables {
 		i, ok := s.findWatermark(id)
 		if !ok {
-			s.Watermarks = slices.Insert(s.Watermarks, i, RepairWatermark{Table: id, Since: notSince})
+			s.Watermarks = slices.Insert(s.Watermarks, i, RepairWatermark{Table: id, Since: neverRepaired})
 		}
 		from := s.Watermarks[i].Times
 		at := slices.IndexFunc(steps, func(x step) bool { return slices.Equal(x.from.Steps, from.Steps) })
@@ -277,7 +289,7 @@ func (s *State) advanceWatermarks(r *Repair) {
 			steps = append(steps, step{from, from.With(r.Ranges, r.Before)})
 		}
 		since := s.Watermarks[i].Since
-		if since == notSince {
+		if since == neverRepaired {
 			since = r.Before
 		}
 		p := &s.Watermarks[i]
@@ -289,9 +301,9 @@ func (s *State) advanceWatermarks(r *Repair) {
 	}
 }
 
-// settleRepairs cancels repairs whose replicas have changed or whose node was removed, and forgets dropped tables. It
-// modifies s, which must be unpublished.
-func (s *State) settleRepairs(old *State) {
+// pruneRepairs runs after every change. It cancels the repairs whose replicas differ from those in old or whose node
+// was removed, and it removes dropped tables from the repairs and watermarks. It modifies s, which must be unpublished.
+func (s *State) pruneRepairs(old *State) {
 	if len(s.Repairs) > 0 {
 		kept := make([]Repair, 0, len(s.Repairs))
 		for _, r := range s.Repairs {

@@ -20,8 +20,8 @@ func repairOf(id byte, before int64, ranges ...token.Range) BeginRepair {
 		Before: before, AllReplicas: true}}
 }
 
-// TestRepairWatermarks follows what is known of three tokens through repairs that succeed, are
-// given up, and prove nothing.
+// TestRepairWatermarks follows the watermarks of three tokens through repairs that succeed, that are aborted, and that
+// do not include all replicas.
 func TestRepairWatermarks(t *testing.T) {
 	s := threeNodes(t, "3")
 	table := schema.TableID{1}
@@ -32,7 +32,7 @@ func TestRepairWatermarks(t *testing.T) {
 		want    [3]int64 // at 50, 150 and 350
 	}{
 		{"a part", repairOf(1, 1000, arc(100, 200)), true, [3]int64{0, 1000, 0}},
-		{"given up", repairOf(2, 2000, token.Whole()), false, [3]int64{0, 1000, 0}},
+		{"aborted", repairOf(2, 2000, token.Whole()), false, [3]int64{0, 1000, 0}},
 		{"over the end of the ring", repairOf(3, 3000, arc(300, 100)), true, [3]int64{3000, 1000, 3000}},
 		{"by a clock that is behind", repairOf(4, 2000, token.Whole()), true, [3]int64{3000, 2000, 3000}},
 	} {
@@ -63,14 +63,14 @@ func TestRepairWatermarks(t *testing.T) {
 		t.Errorf("after DROP TABLE: %v, %v", s.Watermarks, s.Repairs)
 	}
 	if _, err := Apply(s, EndRepair{RepairID{6}, true}); err == nil || !strings.Contains(err.Error(), "was aborted") {
-		t.Errorf("the end of a repair that was given up: %v", err)
+		t.Errorf("the end of a repair that was aborted: %v", err)
 	}
 	if same := must(t, s, EndRepair{RepairID{6}, false}); same != s {
 		t.Error("to give a repair up twice makes an epoch")
 	}
 }
 
-// TestRepairsRefused: what cannot be repaired now says why.
+// TestRepairsRefused checks that each repair that cannot begin fails with an error that names the cause.
 func TestRepairsRefused(t *testing.T) {
 	s := threeNodes(t, "3")
 	refused := func(s *State, c Change, want string) {
@@ -80,9 +80,9 @@ func TestRepairsRefused(t *testing.T) {
 		}
 	}
 	refused(s, repairOf(1, 1000), "no tables or no ranges")
-	stranger, lost := repairOf(1, 1000, token.Whole()), repairOf(1, 1000, token.Whole())
-	stranger.Repair.Host, lost.Repair.Tables = helenus.HostID{9}, []schema.TableID{{9}}
-	refused(s, stranger, "not a member")
+	nonMember, lost := repairOf(1, 1000, token.Whole()), repairOf(1, 1000, token.Whole())
+	nonMember.Repair.Host, lost.Repair.Tables = helenus.HostID{9}, []schema.TableID{{9}}
+	refused(s, nonMember, "not a member")
 	refused(s, lost, "does not exist")
 	running := must(t, s, repairOf(1, 1000, arc(100, 200)))
 	refused(running, repairOf(2, 1000, arc(150, 160)),
@@ -92,8 +92,8 @@ func TestRepairsRefused(t *testing.T) {
 	must(t, running, repairOf(2, 1000, arc(200, 100)))
 }
 
-// TestRepairsAndMovements: a movement gives up the repairs of its ranges, and none can
-// begin there until it has ended. What was proven stays.
+// TestRepairsAndMovements checks that a movement cancels the repairs of its ranges, and that no repair can begin there
+// until it has ended. Existing watermarks are kept.
 func TestRepairsAndMovements(t *testing.T) {
 	s := threeNodes(t, "2")
 	s = must(t, must(t, s, repairOf(1, 1000, token.Whole())), EndRepair{RepairID{1}, true})

@@ -10,18 +10,20 @@ import (
 	"helenus/internal/ring"
 )
 
-// ChangeReplicas alters the replication of keyspaces and removes members in a single movement. A datacenter is thus
-// added or removed atomically: no node has a next step to remember, and an abort rolls all of it back. Keyspaces that
-// are waiting for a movement (State.Altered) move too.
+// ChangeReplicas alters the replication of keyspaces and removes members in a single movement. This lets a datacenter
+// be added or removed atomically: there is no second step that a crashed node could fail to run, and an abort rolls
+// everything back. The movement also includes the keyspaces in State.Altered, whose earlier ALTER KEYSPACE is still
+// waiting for one.
 //
-// It has no effect if everything that it requests is already done or in progress.
+// The change has no effect if everything that it requests is already done or in progress.
 type ChangeReplicas struct {
 	Keyspaces []ReplicationChange
 	Leaving   []helenus.HostID
-	Lost      []helenus.HostID // see Movement
+	Lost      []helenus.HostID // dead nodes not to wait for; see Movement.Lost
 }
 
-// ReplicationChange is a compare-and-set of a keyspace's replication. It fails unless the current one is From or To.
+// ReplicationChange changes a keyspace's replication from From to To, as a compare-and-set. It has no effect if the
+// replication already equals To, and fails if the replication equals neither.
 type ReplicationChange struct {
 	Keyspace string
 	From, To schema.Replication
@@ -41,7 +43,7 @@ func (c ChangeReplicas) apply(s *State) (_ *State, err error) {
 	if s.Movement != nil && n == s && len(c.Lost) == 0 && !slices.ContainsFunc(c.Leaving, stays) {
 		return s, nil
 	}
-	if err := s.atRest(); err != nil {
+	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
 	before := n.Altered

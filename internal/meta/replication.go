@@ -9,8 +9,9 @@ import (
 	"helenus/internal/ring"
 )
 
-// ALTER KEYSPACE immediately changes the replication that clients see, and the data follows in a movement. Until that
-// begins, reads and writes use the old replication, which is stored in State.Altered.
+// ALTER KEYSPACE changes the replication in the schema immediately, but the data reaches its new replicas only later,
+// in a movement. Until that movement begins, reads and writes keep using the old replication, which is stored in
+// State.Altered.
 
 // BeginReplication starts the movement that copies the data of all altered keyspaces to
 // their new replicas.
@@ -20,7 +21,7 @@ type BeginReplication struct{}
 func (BeginReplication) Kind() string { return "begin_replication" }
 
 func (BeginReplication) apply(s *State) (*State, error) {
-	if err := s.atRest(); err != nil {
+	if err := s.checkNoMovement(); err != nil {
 		return nil, err
 	}
 	if len(s.Altered) == 0 {
@@ -31,9 +32,9 @@ func (BeginReplication) apply(s *State) (*State, error) {
 	return n.startMovement(s, &Movement{Phase: Copying, Before: s.Altered}, true)
 }
 
-// replicationOf returns the replication by which a keyspace's data is placed, or will be at
-// the end of the movement in progress. It differs from what clients see while an ALTER
-// KEYSPACE waits for its movement.
+// replicationOf returns the replication that determines a keyspace's replicas. During a movement, it returns the
+// replication that applies after the movement. The result differs from ks.Replication while an ALTER KEYSPACE is
+// waiting for its movement to begin.
 func (s *State) replicationOf(ks *schema.Keyspace) schema.Replication {
 	if i, ok := findReplication(s.Altered, ks.Name); ok {
 		return s.Altered[i].Replication
@@ -41,8 +42,8 @@ func (s *State) replicationOf(ks *schema.Keyspace) schema.Replication {
 	return ks.Replication
 }
 
-// replicationBefore returns the replication by which a keyspace's data was placed before
-// the movement in progress.
+// replicationBefore returns the replication that determined a keyspace's replicas before the movement in progress. If
+// there is no movement, it is the same as replicationOf.
 func (s *State) replicationBefore(ks *schema.Keyspace) schema.Replication {
 	if s.Movement != nil {
 		if i, ok := findReplication(s.Movement.Before, ks.Name); ok {
@@ -62,7 +63,8 @@ func (s *State) ReplicationPending(keyspace string) bool {
 	return moves
 }
 
-// PlacedBy returns the replication by which a keyspace's data is placed while ReplicationPending is true.
+// PlacedBy returns the replication that describes where a keyspace's data is stored now. While ReplicationPending is
+// true, this is the replication from before the ALTER KEYSPACE.
 func (s *State) PlacedBy(ks *schema.Keyspace) schema.Replication { return s.replicationBefore(ks) }
 
 func findReplication(in []KeyspaceReplication, keyspace string) (int, bool) {
@@ -78,8 +80,9 @@ func withoutReplication(in []KeyspaceReplication, keyspace string) []KeyspaceRep
 	return slices.Delete(slices.Clone(in), i, i+1)
 }
 
-// noteOldReplication records in Altered the replication by which a keyspace's data is placed, if it differs from the
-// one that clients see.
+// noteOldReplication records in s.Altered that a keyspace's data is still stored according to the replication given in
+// the argument by. If that equals the replication in the schema, no data has to move, and the keyspace is removed from
+// s.Altered instead.
 func (s *State) noteOldReplication(ks *schema.Keyspace, by schema.Replication) {
 	s.Altered = withoutReplication(s.Altered, ks.Name)
 	if by.Key() == ks.Replication.Key() {
@@ -89,9 +92,9 @@ func (s *State) noteOldReplication(ks *schema.Keyspace, by schema.Replication) {
 	s.Altered = slices.Insert(slices.Clone(s.Altered), i, KeyspaceReplication{ks.Name, by})
 }
 
-// replicationAltered handles an ALTER KEYSPACE that has changed a keyspace's replication in s, the unpublished
-// successor of old. If the data must move to other nodes, reads and writes keep using the old replication until it has
-// moved.
+// replicationAltered updates s.Altered after an ALTER KEYSPACE has changed a keyspace's replication. If the data must
+// move to other nodes, it records the old replication, so that reads and writes keep using it for now. It modifies s,
+// which must be the unpublished successor of old.
 func (s *State) replicationAltered(old *State, keyspace string) {
 	ks, by := s.Schema.Keyspaces[keyspace], old.replicationOf(old.Schema.Keyspaces[keyspace])
 	if old.dataMustMove(ks, by) {
@@ -101,8 +104,9 @@ func (s *State) replicationAltered(old *State, keyspace string) {
 	}
 }
 
-// dataMustMove reports whether switching from the replication given in by to the keyspace's current one requires moving
-// data.
+// dataMustMove reports whether a movement is needed to change a keyspace from its old replication, the argument by, to
+// ks.Replication. While another movement is in progress the final ring is not known, so every keyspace with tables is
+// assumed to need one.
 func (s *State) dataMustMove(ks *schema.Keyspace, by schema.Replication) bool {
 	if s.Movement != nil {
 		_, moves := findReplication(s.Movement.Before, ks.Name)
@@ -116,8 +120,8 @@ func (s *State) dataMustMove(ks *schema.Keyspace, by schema.Replication) bool {
 	return !ring.SameReplicas(before, after) || len(ring.FetchesBetween(before, after)) > 0
 }
 
-// followWarning returns the client warning for an ALTER KEYSPACE whose data must be copied.
-func followWarning(new *State, name string) []string {
+// replicationPendingWarning returns the client warning for an ALTER KEYSPACE whose data must be copied.
+func replicationPendingWarning(new *State, name string) []string {
 	if _, waits := findReplication(new.Altered, name); waits {
 		return []string{fmt.Sprintf("The data of keyspace %s is being copied to its new replicas. Until that "+
 			"finishes, reads and writes use its old replicas as well; ctl movement shows its progress.", name)}
@@ -125,8 +129,8 @@ func followWarning(new *State, name string) []string {
 	return nil
 }
 
-// forgetReplications is called when a keyspace is dropped, so that a new one of the same
-// name starts afresh.
+// forgetReplications removes a dropped keyspace from s.Altered and from the movement in progress, so that a new
+// keyspace with the same name does not inherit the old replication.
 func (s *State) forgetReplications(keyspace string) {
 	s.Altered = withoutReplication(s.Altered, keyspace)
 	if s.Movement == nil {

@@ -15,10 +15,10 @@ func alter(t testing.TB, s *State, rf string) *State {
 	return must(t, s, ddl.AlterKeyspace{Name: "ks", Properties: replication(rf)})
 }
 
-// seen is the factor that clients read in the schema.
+// seen returns the replication factor that clients see in the schema.
 func seen(s *State) string { return s.Schema.Keyspaces["ks"].Replication.Options["replication_factor"] }
 
-// copiedAll ends the copying of the movement in progress.
+// copiedAll finishes the phase Copying of the movement in progress.
 func copiedAll(t testing.TB, s *State) *State {
 	t.Helper()
 	for began := s.Movement.Began; len(s.Movement.Waits) > 0; {
@@ -74,8 +74,8 @@ func TestReplicationInPhases(t *testing.T) {
 	}
 }
 
-// TestReplicationAbortedAndChangedAgain: an abort takes the statement back, unless
-// there was a newer one.
+// TestReplicationAbortedAndChangedAgain checks that aborting the movement rolls back the ALTER KEYSPACE, unless the
+// keyspace was altered again in the meantime.
 func TestReplicationAbortedAndChangedAgain(t *testing.T) {
 	start := threeNodes(t, "1")
 	moving := must(t, alter(t, start, "3"), BeginReplication{})
@@ -108,7 +108,7 @@ func TestReplicationAbortedAndChangedAgain(t *testing.T) {
 	}
 }
 
-// TestReplicationChangeWithoutMovement: where no data has to move, the statement holds at once.
+// TestReplicationChangeWithoutMovement checks that ALTER KEYSPACE takes effect immediately if no data has to move.
 func TestReplicationChangeWithoutMovement(t *testing.T) {
 	s := threeNodes(t, "3")
 	if s = alter(t, s, "2"); len(s.Altered) != 1 {
@@ -126,8 +126,8 @@ func TestReplicationChangeWithoutMovement(t *testing.T) {
 	}
 }
 
-// TestDatacenterAdded: nodes of a new datacenter own tokens and no data until a
-// keyspace names it; then its data comes, and the old datacenter serves meanwhile.
+// TestDatacenterAdded checks that the nodes of a new datacenter own tokens but no data until a keyspace is replicated
+// there. The old datacenter serves reads while that data is copied.
 func TestDatacenterAdded(t *testing.T) {
 	s := threeNodes(t, "1")
 	in := func(dcs ...string) ddl.AlterKeyspace {
@@ -162,8 +162,8 @@ func TestDatacenterAdded(t *testing.T) {
 	}
 }
 
-// TestKeyspaceDroppedDuringMovement: a keyspace that is made anew has nothing to do with the
-// movement of the one of its name before.
+// TestKeyspaceDroppedDuringMovement checks that a recreated keyspace is not affected by the movement of the dropped
+// keyspace of the same name.
 func TestKeyspaceDroppedDuringMovement(t *testing.T) {
 	s := must(t, alter(t, threeNodes(t, "1"), "3"), BeginReplication{})
 	s = must(t, s, ddl.DropKeyspace{Name: "ks"})
@@ -172,7 +172,7 @@ func TestKeyspaceDroppedDuringMovement(t *testing.T) {
 		PartitionKey: []string{"k"},
 		Columns:      []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
 	if got := replicas(s, 150); got != "23" {
-		t.Errorf("made anew: %s", got)
+		t.Errorf("recreated keyspace: %s", got)
 	}
 	if s = must(t, s, AbortMovement{s.Movement.Began}); seen(s) != "2" {
 		t.Errorf("the abort gives it factor %s", seen(s))

@@ -8,32 +8,34 @@ import (
 	"helenus/internal/token"
 )
 
-// SSTables from a backup may contain rows that have since been deleted. Importing them is harmless while the tombstones
-// still exist, so a new or truncated table starts out keeping all its tombstones. RepairWatermark.Since is the time of
-// the table's first successful repair. A range may purge tombstones once it is covered by a repair that began more than
-// RestoreTime after that time. With scheduled repairs, this takes a few days. Until any range may purge, SSTables of
-// any age can be imported. Afterwards, only data newer than the watermark can be.
+// SSTables from a backup may contain rows that have since been deleted. Importing them is harmless as long as the
+// tombstones still exist. To leave time for a restore, a new or truncated table starts out keeping all its tombstones.
+//
+// RepairWatermark.Since is the time of the table's first successful repair. Tombstones in a range become purgeable only
+// when the range is repaired again, by a repair that began more than RestoreTime after Since. With scheduled repairs,
+// this takes a few days. Until it has happened for some range, SSTables of any age can be imported. Afterwards, only
+// data that is newer than the repair watermark can be imported.
 
 // RestoreTime is the minimum time, in seconds, between a table's first repair and the start of a repair that allows
 // tombstones to be purged.
 const RestoreTime = PurgeMargin
 
-// notSince is the value of RepairWatermark.Since for a table that has not been repaired since it was created or
+// neverRepaired is the value of RepairWatermark.Since for a table that has not been repaired since it was created or
 // truncated.
-const notSince = -1
+const neverRepaired = -1
 
-// with returns p with other times, and recomputes the derived fields.
+// with returns a copy of p with Times and Since replaced and the derived fields recomputed.
 func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
 	next := RepairWatermark{Table: p.Table, Times: times, Since: since, Earlier: p.Earlier, Discarded: p.Discarded}
 	next.latest = times.Most()
-	if since != notSince {
+	if since != neverRepaired {
 		next.purgeable = times.LaterThan(since + RestoreTime)
 	}
 	return next
 }
 
-// ImportableFrom returns, for each token of a table, the oldest second from which data may be
-// imported. Older rows may have been deleted, and the tombstones may be gone.
+// ImportableFrom returns, for each token of a table, the earliest write time in seconds that imported data may have. An
+// older row may have been deleted by a tombstone that is already purged, and importing it would bring it back.
 func (s *State) ImportableFrom(t *schema.Table) token.Times {
 	if i, ok := s.findWatermark(t.ID); ok && s.GCMode(t) == schema.GCRepair && s.Watermarks[i].purges() {
 		return s.Watermarks[i].Times
@@ -44,14 +46,15 @@ func (s *State) ImportableFrom(t *schema.Table) token.Times {
 // keepTombstones makes a truncated table keep all its tombstones again, like a new one. It modifies s, which must be
 // unpublished.
 func (s *State) keepTombstones(id schema.TableID) {
-	if i, ok := s.findWatermark(id); ok && s.Watermarks[i].Since != notSince {
+	if i, ok := s.findWatermark(id); ok && s.Watermarks[i].Since != neverRepaired {
 		s.Watermarks = slices.Clone(s.Watermarks)
-		s.Watermarks[i] = s.Watermarks[i].with(s.Watermarks[i].Times, notSince)
+		s.Watermarks[i] = s.Watermarks[i].with(s.Watermarks[i].Times, neverRepaired)
 	}
 }
 
-// RepairSteps ends and begins many repairs in one log entry. A step that fails, such as a repair that overlaps a
-// running one, is skipped; State.Repair and State.RepairedSince show which steps took effect.
+// RepairSteps batches many EndRepair and BeginRepair changes into one log entry. A step that fails, such as beginning a
+// repair that overlaps a running one, is skipped without an error. The proposer can find out which steps took effect
+// from State.Repair and State.RepairedSince.
 type RepairSteps struct {
 	Ended []EndRepair
 	Begun []Repair // Began is ignored

@@ -7,8 +7,8 @@ import (
 	"helenus/internal/token"
 )
 
-// TestRestoreTime: a new table takes backups of any age and loses no tombstone until a
-// repair begins an hour after the first one, and again after TRUNCATE.
+// TestRestoreTime checks that a new or truncated table accepts backups of any age and keeps all tombstones, until a
+// repair begins an hour after its first one.
 func TestRestoreTime(t *testing.T) {
 	const first, hour = 1_000_000, RestoreTime
 	s := threeNodes(t, "3")
@@ -62,7 +62,7 @@ func TestRestoreTimeEndsByRange(t *testing.T) {
 	}
 }
 
-// TestRepairSteps: many repairs end and begin in one epoch; what cannot be is left out.
+// TestRepairSteps checks that many repairs can end and begin in one epoch, and that steps that fail are skipped.
 func TestRepairSteps(t *testing.T) {
 	s := threeNodes(t, "3")
 	one := func(id byte, before int64, ranges ...token.Range) Repair {

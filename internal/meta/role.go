@@ -11,7 +11,8 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// Role is a user or a group of roles, with its permissions.
+// Role is a CQL role with its permissions. As in Cassandra, a role can act as a user, as a group of other roles, or
+// both.
 type Role struct {
 	Name      string
 	Superuser bool
@@ -19,8 +20,8 @@ type Role struct {
 	Hash      string   // bcrypt hash of the password; empty if there is none
 	MemberOf  []string // sorted
 	Grants    []Grant  // sorted by resource
-	// Datacenters and Groups restrict the role to the nodes of those datacenters and to clients in those CIDR groups.
-	// Both are sorted; empty means no restriction.
+	// Datacenters lists the datacenters whose nodes the role may connect to, and Groups lists the CIDR groups that it
+	// may connect from. Both are sorted. An empty list means no restriction.
 	Datacenters []string
 	Groups      []string
 	// Generation is the epoch at which the role was created or last lost LOGIN. A login is valid for one generation, so
@@ -28,7 +29,8 @@ type Role struct {
 	Generation Epoch `cbor:",omitzero"`
 }
 
-// Grant is the permissions of a role on one resource, without those that it inherits.
+// Grant holds the permissions that were granted directly to a role on one resource. Inherited permissions are not
+// included.
 type Grant struct {
 	Resource    Resource
 	Permissions Permissions // never empty
@@ -76,8 +78,8 @@ func (r *Roles) Inherited(name string) []*Role {
 	return out
 }
 
-// isMember reports whether the role name is the same as the role named by the argument of, or is a direct or indirect
-// member of that role.
+// isMember reports whether the first role is a direct or indirect member of the second. A role counts as a member of
+// itself.
 func (r *Roles) isMember(name, of string) bool {
 	return slices.Contains(r.Inherited(name), r.Find(of))
 }
@@ -90,7 +92,7 @@ func (r *Role) Permissions(on Resource) Permissions {
 	return 0
 }
 
-// withPermissions returns r with exactly these permissions on a resource.
+// withPermissions returns a copy of r in which the permissions on the given resource are replaced by p.
 func (r *Role) withPermissions(on Resource, p Permissions) *Role {
 	c := *r
 	c.Grants = slices.DeleteFunc(slices.Clone(r.Grants), func(g Grant) bool { return g.Resource == on })
@@ -196,8 +198,9 @@ type GrantPermissions struct {
 	Revoke      bool
 }
 
-// Creation wraps a Change that creates a keyspace, table, function or role. It grants the creating role, By, all
-// permissions on the new object in the same epoch. Creations cannot be nested.
+// Creation wraps a Change that creates a keyspace, table, function or role. It applies that change, and in the same
+// epoch grants all permissions on the new object to By, the role that created it. The wrapped Change must not be
+// another Creation.
 type Creation struct {
 	By     string
 	Change Change

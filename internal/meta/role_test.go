@@ -11,8 +11,7 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// TestRoles walks through what may happen to roles; errors and what is left of a
-// State are one story.
+// TestRoles applies a sequence of changes to roles, and checks both their errors and the resulting State.
 func TestRoles(t *testing.T) {
 	s := roledState(t)
 	yes, hash := true, "$2a$10$y"
@@ -69,7 +68,7 @@ func TestRoles(t *testing.T) {
 		case err != nil:
 			t.Fatal(err)
 		case next != s:
-			got = tellRoles(next)
+			got = formatRoles(next)
 		}
 		if got != c.want {
 			t.Errorf("%#v:\ngot  %s\nwant %s", c.change, got, c.want)
@@ -82,8 +81,8 @@ func TestRoles(t *testing.T) {
 	}
 }
 
-// tellRoles writes the roles, but for root, whose grants are those of a creator.
-func tellRoles(s *State) string {
+// formatRoles formats all roles except root, which only has the grants that it got by creating objects.
+func formatRoles(s *State) string {
 	var all []string
 	for _, r := range s.Roles.Sorted() {
 		if r.Name == "root" {
@@ -105,8 +104,8 @@ func tellRoles(s *State) string {
 	return strings.Join(all, " | ")
 }
 
-// TestCreatorGetsAllPermissions: who makes something has all permissions on it, and loses them with
-// it.
+// TestCreatorGetsAllPermissions checks that the role that creates an object gets all permissions on it, and loses them
+// when the object is dropped.
 func TestCreatorGetsAllPermissions(t *testing.T) {
 	s := must(t, roledState(t),
 		Creation{"ann", ddl.CreateKeyspace{Name: "mine", IfNotExists: false, Properties: replication("1")}})
@@ -126,7 +125,7 @@ func TestCreatorGetsAllPermissions(t *testing.T) {
 	}
 }
 
-// TestResources: names, parents and permissions fit together.
+// TestResources checks that the names, parents and applicable permissions of resources are consistent.
 func TestResources(t *testing.T) {
 	var got strings.Builder
 	for _, r := range []Resource{TableResource("ks", "t"), AllMBeans, FunctionsResource("ks"), RoleResource("a/b"),

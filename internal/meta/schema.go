@@ -10,8 +10,8 @@ import (
 // IsSystemKeyspace reports whether a keyspace belongs to the system rather than to a user.
 func IsSystemKeyspace(name string) bool { return ddl.IsSystemKeyspace(name) }
 
-// Guard returns an error if a statement that needs permission p on a keyspace or table would modify a
-// system keyspace, which no role may do.
+// Guard returns an error if the resource is a system keyspace or one of its tables, and the action p (such as MayAlter)
+// is not allowed on it. This applies to every role, including superusers.
 func (s *State) Guard(p Permissions, on Resource) error {
 	_, keyspace, table := on.parts()
 	return ddl.Guard(s.Schema, p.String(), keyspace, table)
@@ -39,7 +39,8 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	case ddl.DropKeyspace:
 		n.forgetReplications(c.Name)
 	case ddl.CreateTable:
-		// WITH id may reuse the ID of a dropped table, and a node that was down may still have that table's rows.
+		// The statement chose the table's ID itself, using WITH id. That may be the ID of a dropped table, whose rows a
+		// node that was down may still have. Recording a truncation makes such a node delete them.
 		if t := next.Find(c.Keyspace, c.Name); t.ID != c.ID {
 			n.truncate(t)
 		}
@@ -71,7 +72,7 @@ func Warnings(old, new *State, c Change) []string {
 	}
 	warnings := new.catalog().Warnings(statement)
 	if alter, ok := c.(ddl.AlterKeyspace); ok {
-		warnings = append(warnings, followWarning(new, alter.Name)...)
+		warnings = append(warnings, replicationPendingWarning(new, alter.Name)...)
 	}
 	return warnings
 }

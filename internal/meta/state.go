@@ -22,9 +22,12 @@ import (
 	"helenus/internal/token"
 )
 
-// Epoch numbers the versions of the metadata; the founding of the cluster is epoch 1. The upper 24 bits are the
-// incarnation, which grows when the metadata is recovered from one node's copy, so that a recovered version is newer
-// than anything that the lost voters had committed.
+// Epoch is the version number of the metadata. The cluster is created in epoch 1, and every change increments the
+// epoch.
+//
+// The upper 24 bits are called the incarnation. They increase when the metadata is recovered from one node's copy after
+// the voters were lost (see Recover). This makes the recovered version newer than anything that the lost voters may
+// have committed.
 type Epoch uint64
 
 const incarnationShift = 40
@@ -32,7 +35,8 @@ const incarnationShift = 40
 // Incarnation is 0 at first, and grows whenever the metadata is recovered from one node's copy.
 func (e Epoch) Incarnation() uint64 { return uint64(e) >> incarnationShift }
 
-// IncarnationStart returns the epoch of the recovery that began e's incarnation, or 0 if there was none.
+// IncarnationStart returns the first epoch of e's incarnation, which is the epoch of the latest Recover at or before e.
+// It returns 0 if the metadata was never recovered.
 func (e Epoch) IncarnationStart() Epoch { return e >> incarnationShift << incarnationShift }
 
 // ClusterID distinguishes clusters that have the same name.
@@ -56,8 +60,11 @@ type Node struct {
 	Replaces   helenus.HostID // the member that a joining node replaces, or zero
 }
 
-// State is everything that the cluster agrees on at one epoch. It is immutable, including everything that it points to,
-// once Apply or DecodeState has returned it. Its exported fields are stored under their names; see encodedState.
+// State is the cluster's metadata at one epoch. Once Apply or DecodeState has returned a State, neither it nor anything
+// that it points to may be modified. Comments in this package call a State "unpublished" before that point, while a
+// change is still building it.
+//
+// The names of the exported fields are part of the stored format; see encodedState.
 type State struct {
 	Epoch       Epoch
 	ClusterID   ClusterID
@@ -70,29 +77,31 @@ type State struct {
 	Roles       *Roles  `cbor:"-"`
 	Nodes       []*Node // sorted by host id
 	Level       Level   // the lowest feature level of all members
-	// Voters are the members that commit the next change, sorted. There is either a single voter, or three or five that
-	// decide by majority. Group identifies this set of voters and is never reused. It is zero while the founder is the
-	// only voter.
+	// Voters are the members that commit the next change, sorted by host ID. There is either a single voter, or there
+	// are three or five that decide by majority. Group identifies this set of voters and is never reused. Group is zero
+	// until the voters first change, that is, while the node that created the cluster is the only voter.
 	Voters   []helenus.HostID
 	Group    GroupID
 	Movement *Movement // nil if no data is moving
-	// Altered lists keyspaces whose replication was altered but whose data has not moved
-	// yet, with the replication by which their data is still placed. Sorted by name.
+	// Altered lists the keyspaces whose replication was altered, but whose movement has not begun yet. Each entry holds
+	// the old replication, which reads and writes still use. The list is sorted by keyspace name.
 	Altered []KeyspaceReplication
-	// Leftovers are members that must delete data which moved to other nodes. Sorted by
-	// host id.
+	// Leftovers lists the members that need a cleanup, because they still store data that has moved to other nodes. It
+	// is sorted by host ID.
 	Leftovers  []Leftover
 	Jobs       []Job             // sorted by kind
 	Repairs    []Repair          // running repairs, in the order in which they began
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
-	// Truncations are the last TRUNCATE of each table that had one, by table id.
+	// Truncations holds the latest TRUNCATE of each table that was ever truncated, sorted by table ID.
 	Truncations []Truncation
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
 	ViewBuilds []ViewBuild
-	// ReadersEpoch is the last epoch in which the read replicas of any token changed, and WritersEpoch the same for the
-	// write replicas. Replicas refuse requests that were planned in an earlier epoch.
+	// ReadersEpoch is the last epoch in which the replicas that serve reads changed for any token. WritersEpoch is the
+	// same for the replicas that receive writes. A replica refuses a request whose coordinator chose the replicas at an
+	// earlier epoch, because the coordinator may have chosen the wrong nodes.
 	ReadersEpoch, WritersEpoch Epoch
 	// ContentEpoch is the epoch of the last change of schema, replicas or roles, or of the last TRUNCATE.
+	// DivergenceFrom uses it to decide whether a node would lose anything in a recovery.
 	ContentEpoch Epoch
 	Recoveries   []Recovery // oldest first
 	// PagingKey is zero until a node with authentication has started. Like the password hashes, it must not be shown.
@@ -164,8 +173,9 @@ func (s *State) LocalKeyspaces() []*schema.Keyspace {
 	return out
 }
 
-// derive computes the fields that follow from the others. It reuses the placements of old, which may be nil, where
-// neither the ring nor the replication has changed. Keyspaces with equal replication share one placement.
+// derive computes the fields that are not stored, such as Topology and the placements. Computing a placement is
+// expensive, so keyspaces with equal replication share one, and the placements of the previous State old are reused
+// where neither the ring nor the replication has changed. old may be nil.
 func (s *State) derive(old *State) {
 	s.Level = s.lowestLevel()
 	s.finishTruncations()
@@ -178,7 +188,7 @@ func (s *State) derive(old *State) {
 		}
 	} else {
 		before, after = s.rings()
-		if s.Topology = before; s.readsAfter() {
+		if s.Topology = before; s.readsUseNewRing() {
 			s.Topology = after
 		}
 	}
@@ -204,8 +214,8 @@ func (s *State) sameRing(old *State) bool {
 		s.Movement.Phase == old.Movement.Phase
 }
 
-// readsAfter reports whether reads already use the ring at the end of the movement.
-func (s *State) readsAfter() bool { return s.Movement != nil && s.Movement.Phase == Switched }
+// readsUseNewRing reports whether a movement is in progress and reads have already switched to its new ring.
+func (s *State) readsUseNewRing() bool { return s.Movement != nil && s.Movement.Phase == Switched }
 
 // placementKey returns equal strings for keyspaces that can share a placement.
 func (s *State) placementKey(ks *schema.Keyspace) string {
@@ -216,13 +226,14 @@ func (s *State) placementKey(ks *schema.Keyspace) string {
 	return s.replicationBefore(ks).Key() + "\n" + key
 }
 
-// place computes the placement of a keyspace: on one ring, or on both while data moves.
+// place computes the placement of a keyspace from the rings before and after the movement. During a movement, the
+// result describes the ring that reads use, and its OtherRing describes the additional replicas for writes.
 func (s *State) place(ks *schema.Keyspace, before, after *ring.Topology) *ring.Placement {
 	if s.Movement == nil {
 		return placementOf(s.replicationOf(ks), before)
 	}
 	was, is := placementOf(s.replicationBefore(ks), before), placementOf(s.replicationOf(ks), after)
-	if s.readsAfter() {
+	if s.readsUseNewRing() {
 		return is.WithOtherRing(was)
 	}
 	return was.WithOtherRing(is)

@@ -95,8 +95,8 @@ func eventsText(events []ddl.Event) string {
 	return strings.Join(out, " ")
 }
 
-// TestSchemaVersion: only changes of the schema give it another version; a node that begins with a snapshot has the
-// same.
+// TestSchemaVersion checks that only schema changes alter the schema version, and that a node that starts from a
+// snapshot computes the same version.
 func TestSchemaVersion(t *testing.T) {
 	s := singleVoterState(t)
 	joins := *s.Nodes[0]
@@ -127,8 +127,7 @@ func TestSchemaVersion(t *testing.T) {
 	}
 }
 
-// TestApplyDoesNotModifyOldStates applies everything to states that are kept and checks that
-// none of them moved.
+// TestApplyDoesNotModifyOldStates keeps the State before each change, and checks that Apply modified none of them.
 func TestApplyDoesNotModifyOldStates(t *testing.T) {
 	s := goldenState(t)
 	before := string(EncodeState(nil, s))
@@ -216,8 +215,8 @@ func TestRegister(t *testing.T) {
 	}
 }
 
-// TestMemberChangesAddress: a member that registers at the address of another exchanges it
-// with that one; a new node may not do so.
+// TestMemberChangesAddress checks that a member that registers with another member's address swaps addresses with it. A
+// new node cannot take an address that is in use.
 func TestMemberChangesAddress(t *testing.T) {
 	s := votedState(t)
 	one, two := s.Node(helenus.HostID{7}), s.Node(helenus.HostID{8})

@@ -8,10 +8,10 @@ import (
 	"helenus/internal/cql/schema"
 )
 
-// TRUNCATE is an entry of the log. A node removes the table's data before it uses the State
-// of that epoch or a later one, and from then on refuses writes to the table that were
-// planned earlier. So later data stays, and older data cannot come back from a node that
-// was down. docs/design/writes.md explains it.
+// TRUNCATE is an entry in the metadata log. Each node deletes the table's data before it starts to use a State that
+// includes the entry. From then on, it refuses writes to the table whose coordinator was still at an earlier epoch. As
+// a result, data written after the TRUNCATE is kept, and a node that was down cannot bring older data back.
+// docs/design/writes.md has the details.
 
 // Truncation is the last TRUNCATE of a table.
 type Truncation struct {
@@ -36,7 +36,8 @@ func (c Truncate) apply(s *State) (*State, error) {
 	return n, nil
 }
 
-// truncate records that tables have no rows from before the next epoch. It modifies s, which must be unpublished.
+// truncate records a truncation of the tables in the epoch that is being built. It modifies s, which must be
+// unpublished.
 func (s *State) truncate(tables ...*schema.Table) {
 	s.Truncations = slices.Clone(s.Truncations)
 	for _, t := range tables {
@@ -65,8 +66,7 @@ func (s *State) TruncatedAt(id schema.TableID) Epoch {
 // LastTruncation returns the epoch in which any table was last truncated.
 func (s *State) LastTruncation() Epoch { return s.lastTruncation }
 
-// finishTruncations removes the truncations of tables that were dropped, and finds the last
-// one.
+// finishTruncations removes the entries of dropped tables from s.Truncations, and computes s.lastTruncation.
 func (s *State) finishTruncations() {
 	gone := func(t Truncation) bool { return s.Schema.Table(t.Table) == nil }
 	if slices.ContainsFunc(s.Truncations, gone) {

@@ -23,13 +23,14 @@ import (
 const (
 	// typeDepthMax limits how deeply CQL types may be nested, well below what internal/codec can decode.
 	typeDepthMax = 64
-	// typePartsMax limits the size of a CQL type with its user-defined types expanded, which is how it is stored. A
-	// chain of types that each use the previous one twice grows exponentially.
+	// typePartsMax limits the number of nested fields and elements in a CQL type. Types are stored with their
+	// user-defined types expanded, so a chain of types that each use the previous one twice would otherwise take
+	// exponential space.
 	typePartsMax = 20_000
 )
 
-// validateDefinitions rejects a schema that could be stored but not decoded again, which would keep every node from
-// starting. It checks only the objects that differ from old.
+// validateDefinitions runs the decoder's checks on a new schema before it is committed. A schema that could be stored
+// but not decoded again would keep every node from starting. Only the objects that differ from old are checked.
 func validateDefinitions(old, next *schema.Schema) error {
 	for _, ks := range next.Sorted() {
 		was := cmp.Or(old.Keyspaces[ks.Name], &schema.Keyspace{})
@@ -44,7 +45,8 @@ func validateDefinitions(old, next *schema.Schema) error {
 	return nil
 }
 
-// validateChanged returns the error of the first invalid object by name, so that all nodes report the same one.
+// validateChanged validates the objects in next that differ from those in old. If several are invalid, it returns the
+// error of the one whose name sorts first, so that the result does not depend on map order.
 func validateChanged[T any](old, next map[string]*T) (err error) {
 	var first string
 	for name, object := range next {
@@ -58,9 +60,12 @@ func validateChanged[T any](old, next map[string]*T) (err error) {
 	return err
 }
 
-// validateTree validates a value and everything that it contains, children first. If decoded is true, it also computes
-// the derived fields of tables; otherwise it changes nothing. Only struct fields may be nil pointers, and a pointer to
-// a CQL type must never be nil.
+// validateTree uses reflection to validate a value and everything that it contains, children first. decoded says that
+// the value has just been decoded, in which case the derived fields of its tables are computed as well. Otherwise the
+// value is not modified.
+//
+// A nil pointer is invalid as an element of a slice or map. It is valid as a struct field, unless it is a pointer to a
+// CQL type.
 func validateTree(v reflect.Value, decoded bool) error {
 	element := func(e reflect.Value) error {
 		if e.Kind() == reflect.Pointer && e.IsNil() {
@@ -97,7 +102,7 @@ func validateTree(v reflect.Value, decoded bool) error {
 				}
 			}
 		}
-		if v.CanAddr() { // only map values are not addressable, and those structs need no check
+		if v.CanAddr() { // only map values are not addressable, and no struct in a map needs a check
 			return validateStruct(v.Addr().Interface(), decoded)
 		}
 	}
@@ -151,8 +156,9 @@ func ascending[T any](s []T, compare func(a, b T) int) bool {
 	return true
 }
 
-// validateType checks the shape of a CQL type. A user-defined type may have only a name; see ddl.Statement.
-// parts counts the types that have been visited.
+// validateType checks that a CQL type has the elements and names that its kind requires. A user-defined type without
+// fields is valid, because a ddl.Statement refers to such types by name only. depth is the nesting depth of t, and
+// *parts counts the types visited so far; both are checked against their limits.
 func validateType(t *types.Type, depth int, parts *int) error {
 	if t == nil || t.Kind == types.Invalid || t.Kind > types.Custom {
 		return errors.New("missing or unknown CQL type")
@@ -215,7 +221,7 @@ func validateKeyspace(ks *schema.Keyspace) error {
 	return nil
 }
 
-// validateTable checks what schema.Table.Finish relies on.
+// validateTable checks the invariants that schema.Table.Finish assumes, such as unique column IDs and names.
 func validateTable(t *schema.Table) error {
 	invalid := func(what string) error { return fmt.Errorf("table %s: invalid %s", t.QualifiedName(), what) }
 	ids, names := make(map[schema.ColumnID]bool), make(map[string]bool)

@@ -36,8 +36,9 @@ func (s *State) withBuilds(builds []ViewBuild) *State {
 	return n
 }
 
-// addBuilders makes nodes that received data in a movement build all unfinished views again, because the previous
-// owners may not have processed that data yet. It modifies s, which must be unpublished.
+// addBuilders adds the given nodes to every unfinished view build. It is called for the nodes that received data in a
+// movement, because the previous replicas may not have built the view from that data yet. It modifies s, which must be
+// unpublished.
 func (s *State) addBuilders(hosts []helenus.HostID) {
 	builds := make([]ViewBuild, 0, len(s.ViewBuilds))
 	for _, b := range s.ViewBuilds {

@@ -6,8 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// There are four buckets per power of two, so the relative error is at most 20% and a bucket index takes only a few
-// shifts. The last bucket ends above one hour in microseconds and above one TiB in bytes.
+// A histogram has four buckets per power of two. This keeps the relative error of a value within 20%, and computing a
+// bucket index takes only a few shifts. There are enough buckets for more than an hour in microseconds, or a TiB in
+// bytes.
 const (
 	bucketBits  = 2
 	bucketCount = (42-bucketBits)<<bucketBits + 1<<bucketBits
@@ -102,7 +103,8 @@ func (s *Snapshot) Percentile(p float64) int64 {
 	return s.Max
 }
 
-// Buckets calls visit with the upper bound and cumulative count of each power of two.
+// Buckets reports the histogram at a coarser resolution, with one bucket per power of two. It calls visit with each
+// bucket's upper bound and the number of values up to that bound.
 func (s *Snapshot) Buckets(visit func(end int64, cumulated int64)) {
 	var seen int64
 	for i, n := range s.counts {

@@ -14,7 +14,8 @@ import (
 	"sync/atomic"
 )
 
-// counterShards spreads a hot counter over cache lines.
+// counterShards is the number of cache lines that a Counter is spread over, so that concurrent increments rarely
+// contend.
 const counterShards = 8
 
 // Counter is a monotonic counter. The zero value is ready to use.
@@ -22,7 +23,8 @@ type Counter struct {
 	shards [counterShards]paddedInt
 }
 
-// paddedInt occupies two cache lines, because the hardware prefetches the adjacent line.
+// paddedInt is an integer that is padded to avoid false sharing. It takes two cache lines, because processors prefetch
+// the adjacent line.
 type paddedInt struct {
 	n atomic.Int64
 	_ [120]byte
@@ -155,10 +157,10 @@ func New() *Registry { return &Registry{metrics: map[string]Metric{}} }
 var validName = regexp.MustCompile(`^[a-z][a-z0-9]*(_[a-z0-9]+)*$`)
 
 // Register adds metrics. It fails on a duplicate or malformed name, which is a programming error.
-func (r *Registry) Register(facts ...Metric) error {
+func (r *Registry) Register(metrics ...Metric) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, f := range facts {
+	for _, f := range metrics {
 		switch {
 		case !validName.MatchString(f.Name):
 			return fmt.Errorf("metrics: name %q is not in snake_case", f.Name)
@@ -177,12 +179,12 @@ func (r *Registry) Register(facts ...Metric) error {
 func (r *Registry) Metrics() []Metric {
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	facts := make([]Metric, 0, len(r.metrics))
+	metrics := make([]Metric, 0, len(r.metrics))
 	for _, f := range r.metrics {
-		facts = append(facts, f)
+		metrics = append(metrics, f)
 	}
-	sort.Slice(facts, func(i, j int) bool { return facts[i].Name < facts[j].Name })
-	return facts
+	sort.Slice(metrics, func(i, j int) bool { return metrics[i].Name < metrics[j].Name })
+	return metrics
 }
 
 // ErrNoMetric is returned for a name that is not registered.

@@ -20,8 +20,9 @@ func (r *Registry) Handler() http.Handler {
 	return promhttp.HandlerFor(reg, promhttp.HandlerOpts{})
 }
 
-// collector adapts a Registry to prometheus.Collector. It is an unchecked collector (Describe sends nothing), because
-// labelled series come and go with tables.
+// collector adapts a Registry to prometheus.Collector. Its Describe sends nothing, which makes it what Prometheus calls
+// an unchecked collector. That is needed because per-table series appear and disappear as tables are created and
+// dropped.
 type collector struct{ r *Registry }
 
 func (collector) Describe(chan<- *prometheus.Desc) {}

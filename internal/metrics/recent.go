@@ -15,9 +15,10 @@ const recentMinutes = 5
 type Recent struct {
 	Histogram
 
-	mu   sync.Mutex               // guards what follows
-	past [recentMinutes]*Snapshot // ring buffer; nil if nothing had been recorded
-	next int                      // index of the oldest snapshot
+	mu sync.Mutex // guards the fields below
+	// a ring buffer with one snapshot per minute; nil while the histogram was empty
+	past [recentMinutes]*Snapshot
+	next int // index of the oldest snapshot
 }
 
 // Tick advances the window by one minute.
@@ -51,8 +52,8 @@ func (s Snapshot) Since(before *Snapshot) Snapshot {
 	return s
 }
 
-// subtract removes the values of an earlier snapshot. The exact maximum of the rest is unknown, so Max becomes a bucket
-// bound.
+// subtract removes the values of an earlier snapshot from s. The exact maximum of the remaining values is unknown, so
+// Max is capped at the upper bound of the highest non-empty bucket.
 func (s *Snapshot) subtract(before *Snapshot) {
 	s.Sum -= before.Sum
 	s.Count = 0

@@ -49,11 +49,11 @@ type Node struct {
 	Jobs        []report.Job           `json:"jobs"`
 	Hints       []report.PendingHints  `json:"hints"` // stored for other nodes
 	Compactions report.CompactionStats `json:"compactions"`
-	Copied      report.DataMovement    `json:"copied"`           // its streaming progress during a movement
+	Copied      report.DataMovement    `json:"copied"`           // the node's own streaming progress during a movement
 	Slow        []report.SlowStatement `json:"-"`                // the slow statements that this node coordinated
-	Silent      string                 `json:"silent,omitempty"` // why it did not respond
+	Silent      string                 `json:"silent,omitempty"` // the error, if the node did not respond
 
-	last int64 // the last step of Series
+	last int64 // the number of the last step in Series; see report.History.Step
 	step int64 // the step length in seconds
 }
 
@@ -82,8 +82,9 @@ type Request struct {
 	Only string
 }
 
-// Collect reads the cluster-wide state from the node here, and then queries each live member through the client
-// returned by the function to. It fails only if the ring is unavailable; other errors are recorded in the result.
+// Collect gathers the view of a cluster. It reads the ring and other cluster-wide state from the first node argument.
+// It then queries each live member, using the function argument to get a client for that member. It fails only if the
+// ring cannot be read; other errors are recorded in the result.
 func Collect(
 	ctx context.Context, here operation.Node, to func(m *report.Member) operation.Node, q Request,
 ) (*Cluster, error) {
@@ -215,7 +216,9 @@ func (c *Cluster) add() {
 		for i := range c.Nodes {
 			n := &c.Nodes[i]
 			values := *column.of(&n.Series)
-			behind := int(last - n.last) // its clock lags, or it responded earlier
+			// This node's series may end earlier than the others, because its clock lags or because it responded
+			// earlier.
+			behind := int(last - n.last)
 			for j, v := range values {
 				at := length - len(values) - behind + j
 				if at < 0 || at >= length || v < 0 {
@@ -244,7 +247,8 @@ func (c *Cluster) addTables() {
 	}
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		load := int64(0) // includes memtables, and is fresher than gossip
+		// Compute the load from the tables. Unlike the value in gossip, it is current and includes memtables.
+		load := int64(0)
 		for _, s := range n.Tables {
 			load += s.LiveBytes + s.MemtableBytes
 			t := table(s.Keyspace, s.Table)

@@ -10,8 +10,8 @@ import (
 	"helenus/internal/report"
 )
 
-// room is a fake cluster whose members are looked up by host ID.
-type room map[string]operation.Handlers
+// fakeCluster is a fake cluster whose members are looked up by host ID.
+type fakeCluster map[string]operation.Handlers
 
 func says[Request, Answer any](o operation.Operation[Request, Answer], a Answer, err error) operation.Handler {
 	return o.By(func(context.Context, Request) (Answer, error) { return a, err })
@@ -36,7 +36,7 @@ func TestCollect(t *testing.T) {
 	here := operation.Handlers{says(operation.Ring,
 		report.Ring{Members: []report.Member{up("10"), up("2"), up("3"), up("4"), up("5"), down}}, nil),
 		says(operation.DescribeCluster, report.Cluster{Name: "room"}, nil)}
-	nodes := room{"2": member(100, 1, 2, 3, 4), "3": member(100, 10, -1), "10": member(99, 100, 200),
+	nodes := fakeCluster{"2": member(100, 1, 2, 3, 4), "3": member(100, 10, -1), "10": member(99, 100, 200),
 		"4": {says(operation.History, report.History{}, report.Errorf(report.Timeout, "too late"))},
 		"5": {says(operation.CompactionStats, report.CompactionStats{}, nil)}}
 	c, err := Collect(t.Context(), here, func(m *report.Member) operation.Node { return nodes[m.HostID] }, Request{})
@@ -86,7 +86,7 @@ func TestReplacementNodeSharesAddress(t *testing.T) {
 		}
 	}
 	if told != 1 {
-		t.Errorf("told %d times: %+v", told, c.Remarks())
+		t.Errorf("reported %d times: %+v", told, c.Remarks())
 	}
 	if got := *c.Nodes[2].LoadBytes; got != 1500 || load != 7 {
 		t.Errorf("load %d, and the member's %d", got, load)

@@ -84,13 +84,14 @@ func (c *Cluster) Remarks() []Remark {
 					t.Late, t.Ranges), strings.TrimSpace("See ctl repair status. " + t.Waits)})
 		}
 	}
-	told := map[string]bool{} // a replacement node shares the address of the dead one
+	// Report each address once. A replacement node can have the same address as the dead node.
+	reported := map[string]bool{}
 	for i := range c.Nodes {
 		address := c.Nodes[i].Address
-		if told[address] {
+		if reported[address] {
 			continue
 		}
-		told[address] = true
+		reported[address] = true
 		if needRepair[address] {
 			warnings = append(warnings,
 				Remark{Warning, address + " has missed writes for which there are no hints.",
@@ -162,7 +163,8 @@ func Micros(v float32) string {
 	return fmt.Sprintf("%.1f s", v/1_000_000)
 }
 
-// Last returns the newest known value among the last three, or -1.
+// Last returns the newest value of a time series, skipping unknown values. It returns -1 if the last three values are
+// all unknown.
 func Last(values []float32) float32 {
 	for i := len(values) - 1; i >= 0 && i > len(values)-4; i-- {
 		if values[i] >= 0 {

@@ -83,7 +83,7 @@ func Busiest(tables []Table) {
 	})
 }
 
-// Long formats a duration with a single unit.
+// Long formats a duration for people, rounded to a single unit, such as "5 min" or "3 days".
 func Long(d time.Duration) string {
 	d = max(d, 0)
 	switch {

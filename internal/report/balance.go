@@ -14,15 +14,15 @@ type BalanceRequest struct {
 	DelaySeconds int64 `json:"delay_seconds,omitempty"`
 }
 
-// BalanceOrder changes a run: pause, resume or abort.
+// BalanceOrder controls a balancing run that is in progress. Order is "pause", "resume" or "abort".
 type BalanceOrder struct {
 	Order string `json:"order"`
 }
 
-// BalanceState is the state of a run.
+// BalanceState is the state of a balancing run.
 type BalanceState string
 
-// The states of a run. Pausing or aborting lets the current move finish.
+// The states of a balancing run. When a run is paused or aborted, its current move still finishes.
 const (
 	BalanceNone     BalanceState = "none" // there has never been a run
 	BalanceRunning  BalanceState = "running"
@@ -38,7 +38,7 @@ func (s BalanceState) Over() bool {
 	return s == BalanceNone || s == BalanceDone || s == BalanceAborted || s == BalanceFailed
 }
 
-// Balancing is the progress of a run.
+// Balancing is the progress of a balancing run.
 type Balancing struct {
 	State   BalanceState   `json:"state"`
 	Request BalanceRequest `json:"request"`
@@ -46,7 +46,7 @@ type Balancing struct {
 	By      string         `json:"by,omitempty"`     // the address of the node that started the last move
 	Moves   int            `json:"moves"`            // finished moves
 	Planned int            `json:"planned"`          // moves in the initial plan
-	// Bytes is the sum of the estimates for the finished moves.
+	// Bytes is the estimated amount of data that the finished moves have streamed.
 	Bytes   int64         `json:"bytes"`
 	Step    *BalanceMove  `json:"step,omitempty"` // the current move
 	Done    []BalanceMove `json:"done,omitempty"` // the latest finished moves, oldest first

@@ -1,6 +1,6 @@
 package report
 
-// GossipState is one application state of a node.
+// GossipState is one key and value that a node publishes through gossip. Cassandra calls this an application state.
 type GossipState struct {
 	// Name is Cassandra's name for the state, such as STATUS_WITH_PORT, LOAD, SCHEMA, DC, RACK or HOST_ID.
 	Name    string `json:"name"`
@@ -31,7 +31,7 @@ type Suspicion struct {
 	Liveness Liveness `json:"liveness"`
 	Reason   string   `json:"reason,omitempty"` // why it is down
 	Phi      float64  `json:"phi"`              // always finite
-	// The inputs of phi, and the result of direct probes.
+	// The remaining fields are the inputs from which Phi is computed, and the results of probing the peer directly.
 	SilenceMillis   int64 `json:"silence_millis"`    // time since the last heartbeat
 	IntervalMillis  int64 `json:"interval_millis"`   // mean time between heartbeats
 	Samples         int   `json:"samples"`           // number of heartbeats in that mean

@@ -44,7 +44,8 @@ type PendingHints struct {
 	Oldest     time.Time `json:"oldest"`     // time of the oldest hint; zero if unknown
 	Newest     time.Time `json:"newest"`
 	Delivering bool      `json:"delivering"`
-	// Missed lists the tables for which the node has missed writes without a hint. They need repair.
+	// Missed lists the tables in which the node has missed writes for which no hint was stored. Only a repair can
+	// deliver those writes.
 	Missed []MissedWrites `json:"missed,omitempty"`
 }
 

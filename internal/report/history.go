@@ -11,7 +11,7 @@ type HistoryRequest struct {
 // History is a node's recent rates and latencies.
 type History struct {
 	StepSeconds int64  `json:"step_seconds"`
-	Step        int64  `json:"step"` // the end of the last step, in steps since the Unix epoch
+	Step        int64  `json:"step"` // the time at which the last step ends, in units of StepSeconds since 1970
 	Series      Series `json:"series"`
 	// Tables has the last minute's activity of each table used since startup, sorted by name.
 	Tables []TableActivity `json:"tables"`
@@ -55,5 +55,5 @@ type SlowStatement struct {
 	TotalMicros   int64     `json:"total_micros"`
 	LongestMicros int64     `json:"longest_micros"`
 	Last          time.Time `json:"last"`
-	Client        string    `json:"client"` // the client of the last one
+	Client        string    `json:"client"` // the client that ran the latest slow execution
 }

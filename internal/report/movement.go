@@ -11,7 +11,7 @@ type LeaveRequest struct {
 // Target describes the request for job listings.
 func (LeaveRequest) Target() string { return "this node" }
 
-// ResumeRequest waits for the node's bootstrap.
+// ResumeRequest is the request of bootstrap resume, which waits for the node's bootstrap to finish.
 type ResumeRequest struct{}
 
 // Target describes the request for job listings.
@@ -67,11 +67,14 @@ type DatacenterRequest struct {
 // Target describes the request for job listings.
 func (r DatacenterRequest) Target() string { return "datacenter " + r.Name }
 
-// JoinRequest describes hypothetical new nodes. They have as many tokens as the node that receives the request.
+// JoinRequest describes new nodes for a dry run of their bootstrap. Each is assumed to have as many tokens as the node
+// that receives the request.
 type JoinRequest struct {
 	Datacenter string   `json:"datacenter,omitempty"` // empty: that of the receiving node
 	Racks      []string `json:"racks,omitempty"`      // one entry per new node
-	Replaces   string   `json:"replaces,omitempty"`   // instead of the above: the address or host ID of a dead member
+	// Replaces is the address or host ID of a dead member that one new node replaces. It is an alternative to
+	// Datacenter and Racks.
+	Replaces string `json:"replaces,omitempty"`
 }
 
 // RebuildRequest streams the node's data again from other replicas.
@@ -96,8 +99,8 @@ func (r RebuildRequest) Target() string {
 	return target
 }
 
-// DataMovement is the status of the current movement.
-// Nodes are listed by address, or in the form of WithHostID if several nodes have that address.
+// DataMovement is the status of the current movement. Nodes are listed by address. If several nodes have the same
+// address, as during a replacement, the host ID is added; see WithHostID.
 type DataMovement struct {
 	Phase     string   `json:"phase"` // none, copying, switched, returning
 	Began     uint64   `json:"began,omitempty"`
@@ -117,7 +120,7 @@ type DataMovement struct {
 	// DoneBytes and TotalBytes are the streaming progress of the responding node.
 	DoneBytes  int64 `json:"done_bytes"`
 	TotalBytes int64 `json:"total_bytes"`
-	// ExpectedBytes estimates the final total, since TotalBytes grows table by table.
+	// ExpectedBytes is an estimate of the final value of TotalBytes, which grows as streaming starts for each table.
 	ExpectedBytes int64  `json:"expected_bytes,omitempty"`
 	ETASeconds    *int64 `json:"eta_seconds,omitempty"`
 }

@@ -62,7 +62,8 @@ type Collections struct {
 	OffHeapBytes   int64   `json:"off_heap_bytes"` // memtables and the block cache
 }
 
-// Lane counts the internode messages of one lane.
+// Lane counts the messages of one of the connections between nodes. Nodes keep separate connections for large, small
+// and gossip messages.
 type Lane struct {
 	Name      string `json:"name"` // large, small, gossip
 	Pending   int64  `json:"pending"`
@@ -79,8 +80,8 @@ type Network struct {
 	Transfers      []Transfer `json:"transfers,omitempty"`
 }
 
-// Mode is a node's operating mode, as Cassandra names it. While its tokens change, netstats shows JOINING, LEAVING or
-// MOVING instead.
+// Mode is a node's operating mode, under Cassandra's name for it. While the node's tokens are changing, netstats shows
+// JOINING, LEAVING or MOVING instead of one of these values.
 type Mode string
 
 // The modes.
@@ -98,8 +99,9 @@ const (
 type Setting struct {
 	Name  string `json:"name"`
 	Value string `json:"value"` // with its unit
-	From  string `json:"from"`  // the default, a file and line, a variable, a flag or an operator
-	Hot   bool   `json:"hot"`   // it can be changed at run time
+	// the source of the value: the default, a file and line, a variable, a flag or an operator
+	From string `json:"from"`
+	Hot  bool   `json:"hot"` // it can be changed at run time
 	// Amount is the numeric value of a hot setting: milliseconds, bytes, bytes per second or a count.
 	Amount *int64 `json:"amount,omitempty"`
 }
@@ -131,7 +133,7 @@ type TraceProbability struct {
 	Probability float64 `json:"probability"`
 }
 
-// CacheRequest names a cache: chunk, key, row, counter; empty: all.
+// CacheRequest selects a cache by name: "chunk", "key", "row" or "counter". An empty name selects all caches.
 type CacheRequest struct {
 	Name string `json:"name,omitempty"`
 }

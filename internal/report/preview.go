@@ -16,8 +16,8 @@ type PreviewRequest struct {
 type Preview struct {
 	Bytes     int64      `json:"bytes"`
 	Receivers []Receiver `json:"receivers"`
-	// Seconds is the estimated duration. It is the time that the busiest sender needs at the responding node's throttle
-	// settings, or else the time that the busiest node needs at AssumedBytesPerSec.
+	// Seconds is the estimated duration. If the responding node has a streaming throttle, it is the time that the
+	// busiest sender needs at that rate. Otherwise it is the time that the busiest node needs at AssumedBytesPerSec.
 	Seconds int64 `json:"seconds,omitempty"`
 	// AssumedBytesPerSec is set if Seconds is not based on a throttle.
 	AssumedBytesPerSec int64 `json:"assumed_bytes_per_second,omitempty"`
@@ -58,7 +58,8 @@ type AssassinateRequest struct {
 // Target describes the request for job listings.
 func (r AssassinateRequest) Target() string { return strings.Join(r.Addresses, ", ") }
 
-// SpareRequest asks whether all ranges stay available at a consistency level without some members.
+// SpareRequest asks whether the given members can be taken down, that is, whether all ranges would remain available at
+// a consistency level without them.
 type SpareRequest struct {
 	Members     []string `json:"members"` // addresses or host ids
 	Consistency string   `json:"consistency"`
@@ -69,7 +70,7 @@ type SpareResponse struct {
 	Weak []WeakRange `json:"weak"`
 }
 
-// WeakRange is a range with too few replicas.
+// WeakRange is a range that would have too few live replicas for the requested consistency level.
 type WeakRange struct {
 	Keyspace string `json:"keyspace"`
 	Start    string `json:"start"` // exclusive

@@ -9,8 +9,8 @@ type RepairRequest struct {
 	Primary    bool   `json:"primary,omitempty"`
 	StartToken string `json:"start_token,omitempty"` // exclusive
 	EndToken   string `json:"end_token,omitempty"`   // inclusive
-	// Datacenters, Hosts, Local and Force restrict the participants. Ranges repaired without all their replicas are not
-	// marked as repaired.
+	// Datacenters, Hosts, Local and Force restrict which replicas take part. A range is marked as repaired only if all
+	// its replicas took part.
 	Datacenters []string `json:"datacenters,omitempty"`
 	Hosts       []string `json:"hosts,omitempty"` // addresses
 	Local       bool     `json:"local,omitempty"` // only the node's own datacenter
@@ -22,7 +22,8 @@ type RepairRequest struct {
 	Pull       bool `json:"pull,omitempty"`       // only this node receives data
 	Sequential bool `json:"sequential,omitempty"` // replicas hash one at a time
 	DCParallel bool `json:"dc_parallel,omitempty"`
-	// Unfinished Paxos rounds are normally completed first. SkipPaxos omits that, and PaxosOnly does nothing else.
+	// A repair normally begins by completing unfinished Paxos rounds. SkipPaxos skips that step, and PaxosOnly runs
+	// only that step.
 	SkipPaxos bool `json:"skip_paxos,omitempty"`
 	PaxosOnly bool `json:"paxos_only,omitempty"`
 	// Jobs is the number of sessions that compare at once. 0 selects the default.
@@ -72,7 +73,7 @@ type RepairSession struct {
 	Ranges      int      `json:"ranges"`
 	// Participants are the replicas of its ranges.
 	Participants []string `json:"participants"`
-	Proves       bool     `json:"proves"`  // all replicas take part
+	Proves       bool     `json:"proves"`  // all replicas take part, so a success marks the ranges as repaired
 	Seconds      int64    `json:"seconds"` // since its start, or since its end if it has finished
 	// Run is the progress reported by the coordinating replica. It is null if that replica did not respond or has not
 	// started the session.

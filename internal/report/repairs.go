@@ -35,7 +35,7 @@ type RepairScheduleChange struct {
 // RepairStatus is the status of automatic repair.
 type RepairStatus struct {
 	Summary string          `json:"summary"`         // one line
-	Waits   string          `json:"waits,omitempty"` // why no repair can start, if so
+	Waits   string          `json:"waits,omitempty"` // why no repair can start now; empty if one can
 	Running []RepairSession `json:"running"`
 	Tables  []RepairTable   `json:"tables"` // earliest deadline first
 }
@@ -75,8 +75,10 @@ type RepairTask struct {
 	Ranges       [][2]string `json:"ranges"` // (start, end]
 	Replicas     []string    `json:"replicas"`
 	LimitSeconds int64       `json:"limit_seconds"`
-	Repair       string      `json:"repair,omitempty"` // its ID in the metadata, recorded at Epoch
-	Epoch        uint64      `json:"epoch,omitempty"`
+	// Repair is the ID under which the session is recorded in the cluster metadata, and Epoch is the epoch of that
+	// record.
+	Repair string `json:"repair,omitempty"`
+	Epoch  uint64 `json:"epoch,omitempty"`
 }
 
 // RepairOutcome is the response to a RepairTask.
@@ -85,10 +87,10 @@ type RepairOutcome struct {
 	Reason  string `json:"reason,omitempty"`
 }
 
-// RepairReadiness is what the scheduler needs to know about a node.
+// RepairReadiness is a node's report to the repair scheduler, which uses it to decide whether and what to repair.
 type RepairReadiness struct {
-	Strained string `json:"strained,omitempty"` // why a repair would hurt its clients now, or empty
-	// Missed lists the nodes that have missed writes for which this node has no hints.
+	Strained string `json:"strained,omitempty"` // if set, why the node is too busy for a repair
+	// Missed lists the other nodes that have missed writes for which this node stored no hints.
 	Missed []RepairMissed `json:"missed,omitempty"`
 	Runs   []RepairRun    `json:"runs,omitempty"` // the sessions that the node coordinates
 }

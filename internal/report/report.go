@@ -46,9 +46,10 @@ type Member struct {
 	LoadBytes  *int64   `json:"load_bytes"` // null if unknown
 	TokenCount int      `json:"token_count"`
 	Tokens     []string `json:"tokens,omitempty"`  // in ring order; omitted by the status operation
-	Owns       *float64 `json:"owns"`              // the fraction of the data; null if unknown
-	Trouble    string   `json:"trouble,omitempty"` // the problems that the node advertises
-	// ClockSkewMillis is how far the node's clock is ahead of most members', if by a second or more.
+	Owns       *float64 `json:"owns"`              // the fraction of the data that the node owns; null if unknown
+	Trouble    string   `json:"trouble,omitempty"` // the problems that the node reports about itself
+	// ClockSkewMillis is how far the node's clock is ahead of the clocks of most members; it is negative if the clock
+	// is behind. A difference of less than a second is reported as 0.
 	ClockSkewMillis int64 `json:"clock_skew_millis,omitempty"`
 }
 
@@ -84,7 +85,7 @@ func (m *Member) Letters() string {
 type Ring struct {
 	Keyspace  string   `json:"keyspace,omitempty"` // as requested
 	Effective bool     `json:"effective"`          // Owns accounts for replication
-	Note      string   `json:"note,omitempty"`     // why Effective is false
+	Note      string   `json:"note,omitempty"`     // if Effective is false, the reason
 	Members   []Member `json:"members"`
 	Repair    string   `json:"repair,omitempty"` // the one-line repair summary; only in status
 }
@@ -229,7 +230,8 @@ type KeyRequest struct {
 	Key      string `json:"key"`
 }
 
-// TablesRequest selects tables. No Tables means the whole keyspace, and no Keyspace means all tables.
+// TablesRequest selects tables. If Tables is empty, it selects all tables of Keyspace. If Keyspace is empty, it selects
+// the tables of all keyspaces.
 type TablesRequest struct {
 	Keyspace string   `json:"keyspace,omitempty"`
 	Tables   []string `json:"tables,omitempty"`
@@ -317,8 +319,8 @@ func (f Metrics) Values(name string) []MetricValue {
 	return nil
 }
 
-// FreeDisk returns the free bytes on the node's data volumes, or nil if they were not reported. Streaming must leave
-// reserve bytes free.
+// FreeDisk returns the free bytes on the node's data volumes, or nil if the node did not report them. reserve is the
+// number of bytes that streaming must leave free.
 func (f Metrics) FreeDisk() (free *int64, reserve int64) {
 	for _, v := range f.Values("data_disk_free") {
 		bytes := int64(v.Number)
@@ -336,13 +338,13 @@ type ErrorKind string
 // The kinds of errors of the admin API.
 const (
 	Invalid     ErrorKind = "invalid"     // the request can never succeed
-	NotFound    ErrorKind = "not_found"   // what it names does not exist
+	NotFound    ErrorKind = "not_found"   // the object that the request names does not exist
 	Conflict    ErrorKind = "conflict"    // not possible in the current state
 	Overloaded  ErrorKind = "overloaded"  // try again later
 	Unsupported ErrorKind = "unsupported" // the node does not implement the operation
 	Forbidden   ErrorKind = "forbidden"   // not allowed from this origin
 	Timeout     ErrorKind = "timeout"     // the deadline passed
-	Unreachable ErrorKind = "unreachable" // the member that it was forwarded to did not respond
+	Unreachable ErrorKind = "unreachable" // the request was forwarded to a member that did not respond
 	Internal    ErrorKind = "internal"    // a failure of the node
 )
 

@@ -25,7 +25,7 @@ type TableStats struct {
 	OldSSTables int     `json:"old_sstables"` // in a format version that is no longer written
 	Levels      []int   `json:"levels,omitempty"`
 	LevelBytes  []int64 `json:"level_bytes,omitempty"` // data file sizes, by level
-	// the size ratio between levels; 0 unless leveled
+	// Fanout is the size ratio between levels. It is 0 unless the table uses leveled compaction.
 	Fanout           int     `json:"fanout,omitempty"`
 	Window           string  `json:"window,omitempty"`                 // the window of time-window compaction
 	LongestSeconds   int64   `json:"longest_window_seconds,omitempty"` // the longest time span of any SSTable
@@ -58,9 +58,11 @@ type TableStats struct {
 
 	FilterFalsePositives uint64  `json:"filter_false_positives"`
 	FilterFalseRatio     float64 `json:"filter_false_ratio"`
-	FilterBytes          int64   `json:"filter_bytes"` // in memory, like the next two
-	SummaryBytes         int64   `json:"summary_bytes"`
-	CompressionBytes     int64   `json:"compression_bytes"`
+	// FilterBytes, SummaryBytes and CompressionBytes are the memory used by Bloom filters, index summaries and
+	// compression metadata.
+	FilterBytes      int64 `json:"filter_bytes"`
+	SummaryBytes     int64 `json:"summary_bytes"`
+	CompressionBytes int64 `json:"compression_bytes"`
 
 	// Cells and tombstones per partition read, over the last five minutes.
 	LiveCells  *Histogram `json:"live_cells_per_read"`
@@ -123,7 +125,8 @@ type ImportRequest struct {
 	NoVerify    bool     `json:"no_verify,omitempty"`
 	Rows        bool     `json:"rows,omitempty"`       // also decode every row
 	AnyTokens   bool     `json:"any_tokens,omitempty"` // accept partitions that the node does not replicate
-	// BringBackDeleted accepts SSTables so old that the tombstones for their rows may have been purged.
+	// BringBackDeleted accepts SSTables that are so old that tombstones for their rows may already have been purged.
+	// Importing them can make deleted rows reappear.
 	BringBackDeleted bool `json:"bring_back_deleted,omitempty"`
 }
 
@@ -222,7 +225,8 @@ type ProfileRequest struct {
 	Count    int      `json:"count"`    // partitions reported per sampler
 }
 
-// Sampled is one of the top partitions of a sampler. Count is in the sampler's unit.
+// Sampled is one of the busiest partitions in a Profile. The unit of Count depends on the sampler: reads, microseconds,
+// bytes and so on.
 type Sampled struct {
 	Table     string `json:"table"` // keyspace.table
 	Partition string `json:"partition"`
@@ -230,8 +234,8 @@ type Sampled struct {
 	Error     int64  `json:"error"` // Count may be too high by this much
 }
 
-// Profile has the top partitions by sampler: reads, writes, read_micros, read_rows, read_tombstones, read_sstables and
-// write_bytes.
+// Profile holds the busiest partitions according to each sampler. The samplers are reads, writes, read_micros,
+// read_rows, read_tombstones, read_sstables and write_bytes.
 type Profile struct {
 	Samplers map[string][]Sampled `json:"samplers"`
 }

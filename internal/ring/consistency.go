@@ -41,9 +41,8 @@ func countAliveIn(nodes []*Node, dc helenus.Datacenter, alive func(*Node) bool) 
 	return n
 }
 
-// CheckLive returns an Unavailable error if too few replicas are alive for a consistency
-// level. The error names SERIAL and LOCAL_SERIAL as QUORUM and LOCAL_QUORUM, which is what
-// they need.
+// CheckLive returns an Unavailable error if too few replicas are alive for a consistency level. blockFor is the result
+// of BlockFor. As in Cassandra, the error reports SERIAL as QUORUM and LOCAL_SERIAL as LOCAL_QUORUM.
 func CheckLive(
 	cl helenus.Consistency, s Strategy, local helenus.Datacenter, replicas []*Node, blockFor int,
 	alive func(*Node) bool,
@@ -74,8 +73,8 @@ func CheckLive(
 	return nil
 }
 
-// checkEach demands a live quorum in every datacenter. Cassandra 5.0 always reports 0 live
-// replicas here, because it swaps two arguments; Helenus reports their number.
+// checkEach implements CheckLive for EACH_QUORUM, which needs a live quorum in every datacenter. The error has the real
+// number of live replicas. Cassandra 5.0 always reports 0 here, because it swaps two arguments.
 func checkEach(s *Network, replicas []*Node, alive func(*Node) bool) error {
 	for _, dc := range s.Datacenters() {
 		required, live := quorum(s.factors[dc]), countAliveIn(replicas, dc, alive)

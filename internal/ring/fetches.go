@@ -8,30 +8,33 @@ import (
 	"helenus/internal/token"
 )
 
-// RangeFetch describes a range that one node must fetch during a movement, before reads can switch to the new ring.
+// RangeFetch describes a range of data that the node To must copy from other nodes during a movement. Reads switch to
+// the new ring only after all fetches are complete.
 type RangeFetch struct {
 	Range token.Range
 	To    *Node
-	// Predecessor is the leaving replica that To replaces. Fetching from it alone is sufficient. It is nil if To does
-	// not replace any replica.
+	// Predecessor is the replica that gives up the range to To. Copying from this one node is sufficient, because To
+	// then has every write that the predecessor contributed to a quorum. It is nil if To does not replace any replica.
 	Predecessor *Node
-	// From says what to fetch if Predecessor is nil or dead: the merged data of Count nodes
-	// from each of these groups.
+	// From lists the sources to use if Predecessor is nil or down. To must then copy from Count nodes of each group and
+	// merge their data.
 	From []QuorumGroup
-	// Handover decides which other nodes can substitute if a group has too few live ones. It is nil in a rebuild.
+	// Handover describes the change of replicas that causes this fetch. If a group in From has too few live nodes,
+	// Handover.CoveredBy decides whether the live nodes are enough anyway. It is nil for the fetches of a rebuild.
 	Handover *Handover
 }
 
-// QuorumGroup is a set of replicas. Any Count of them together have every write that was
-// acknowledged at a quorum.
+// QuorumGroup is a set of replicas among which a quorum is counted, such as the replicas in one datacenter. Any Count
+// of the nodes intersect every quorum, so together they have every write that a quorum acknowledged. For three
+// replicas, Count is 2.
 type QuorumGroup struct {
 	Nodes []*Node
 	Count int
 }
 
-// FetchesBetween lists what nodes must fetch so that no read from the ring after a movement
-// misses a write that was acknowledged in the ring before it. Neither placement may be in
-// the middle of a movement. docs/design/movement.md explains the rules.
+// FetchesBetween lists the data that nodes must copy to go from the placement before to the placement after. Once it is
+// copied, no read on the new ring misses a write that was acknowledged on the old ring. Neither placement may have an
+// OtherRing. docs/design/movement.md explains the rules.
 func FetchesBetween(before, after *Placement) []RangeFetch {
 	var out []RangeFetch
 	for _, h := range Handovers(before, after) {
@@ -54,8 +57,8 @@ func sameStrategy(a, b Strategy) bool {
 	return xNetwork == yNetwork && a.Factor() == b.Factor()
 }
 
-// FetchesToRebuild lists what one replica must fetch to rebuild all its data, from the other replicas for which mayGive
-// is true. From is empty for a range without any.
+// FetchesToRebuild lists what the node to must copy to rebuild all its data from the other replicas. Only nodes for
+// which mayGive returns true are used as sources. If a range has no such source, its From is empty.
 func FetchesToRebuild(p *Placement, to helenus.HostID, mayGive func(*Node) bool) (out []RangeFetch) {
 	for _, r := range p.Ranges() {
 		self := slices.IndexFunc(r.Replicas, func(n *Node) bool { return n.HostID == to })
@@ -117,12 +120,14 @@ func mergeTokens(a, b []token.Token) []token.Token {
 	return slices.Compact(all)
 }
 
-// appendFetches adds what must be fetched for one range, whose replicas change from old to
-// now.
+// appendFetches appends the fetches for the range arc, whose replicas change from old to now. Usually only the new
+// replicas fetch, each from the replica that it replaces. The replicas that stay must fetch too in two cases: when too
+// few replicas would otherwise have a write, and when a datacenter loses all its replicas.
 func appendFetches(out []RangeFetch, arc token.Range, before, after Strategy, old, now []*Node) []RangeFetch {
 	groups := quorumGroups(before, old)
 	if !keepsQuorum(before, after, old, now) {
-		// Too many replicas leave: fewer than a quorum of the new ones may have a write.
+		// So many replicas leave that an acknowledged write might end up on fewer than a quorum of the new replicas.
+		// Every replica of the new ring must therefore fetch, including those that stay.
 		for _, n := range now {
 			out = append(out, RangeFetch{Range: arc, To: n, From: groups})
 		}
@@ -148,8 +153,9 @@ func appendFetches(out []RangeFetch, arc token.Range, before, after Strategy, ol
 	return out
 }
 
-// groupsWithoutReplicas returns the datacenters that have replicas before the movement and none after it. A
-// LOCAL_QUORUM write in such a datacenter may exist nowhere else.
+// groupsWithoutReplicas returns the groups whose datacenter has no replica left after the movement. A write that was
+// acknowledged at LOCAL_QUORUM in such a datacenter may exist nowhere else, so the remaining replicas must copy from
+// it.
 func groupsWithoutReplicas(before Strategy, groups []QuorumGroup, now []*Node) (out []QuorumGroup) {
 	if _, counted := before.(*Network); !counted {
 		return nil
@@ -172,9 +178,9 @@ func difference(a, b []*Node) (out []*Node) {
 	return out
 }
 
-// predecessor chooses the leaving replica whose place n takes, preferably one of the same
-// rack. With NetworkTopologyStrategy it must be of the same datacenter. It returns -1 if
-// there is none.
+// predecessor returns the index in leaving of the replica that n replaces, or -1 if there is none. It prefers a replica
+// in the same rack. With NetworkTopologyStrategy the replica must be in the same datacenter, because quorums are
+// counted per datacenter.
 func predecessor(before, after Strategy, leaving []*Node, n *Node) int {
 	_, was := before.(*Network)
 	_, is := after.(*Network)
@@ -229,8 +235,7 @@ func quorumScopes(s Strategy) []quorumScope {
 	return out
 }
 
-// quorumGroups returns a QuorumGroup for each scope. Count is chosen so that any Count nodes of the group intersect
-// every quorum.
+// quorumGroups splits the replicas of a range into one QuorumGroup for each quorumScope of the strategy.
 func quorumGroups(s Strategy, replicas []*Node) (out []QuorumGroup) {
 	for _, scope := range quorumScopes(s) {
 		if nodes := scope.nodesIn(replicas); len(nodes) > 0 {
@@ -240,44 +245,47 @@ func quorumGroups(s Strategy, replicas []*Node) (out []QuorumGroup) {
 	return out
 }
 
-// keepsQuorum reports whether every write acknowledged by a quorum of the old replicas will be on a quorum of the new
-// replicas once each new replica has fetched its data. Making the write visible to reads is not enough, because the
-// next movement also assumes that a quorum has it.
+// keepsQuorum reports whether it is enough for only the added replicas to fetch. That is the case if every write that a
+// quorum of the old replicas acknowledged is afterwards on a quorum of the new replicas. A smaller number of copies
+// might still make the write visible to reads, but the next movement relies on a full quorum having it.
 func keepsQuorum(before, after Strategy, old, now []*Node) bool {
 	for _, scope := range quorumScopes(after) {
 		had, have := scope.nodesIn(old), scope.nodesIn(now)
 		if len(had) == 0 {
-			continue // a new datacenter merges the data of all groups
+			continue // a datacenter's first replicas fetch from all groups
 		}
 		gained := len(difference(have, had)) - len(difference(had, have))
-		if surelyWritten(before, old, scope)+gained < min(quorum(scope.factor), len(have)) {
+		if minReplicasWithWrite(before, old, scope)+gained < min(quorum(scope.factor), len(have)) {
 			return false
 		}
 		if gained < 0 && len(have) > 0 && len(had) < len(old) {
-			return false // a QUORUM across datacenters may have needed the leaving replica
+			return false // a write at QUORUM may have counted the leaving replica
 		}
 	}
 	return true
 }
 
-// surelyWritten returns the minimum number of old replicas in a scope that have a given quorum write. It considers only
-// writes that quorum reads in that scope are required to see.
-func surelyWritten(before Strategy, old []*Node, scope quorumScope) int {
+// minReplicasWithWrite returns how many of the old replicas in a scope are certain to have a write that a quorum
+// acknowledged. It considers only the writes that a quorum read in that scope is required to see.
+func minReplicasWithWrite(before Strategy, old []*Node, scope quorumScope) int {
 	network, counted := before.(*Network)
-	if !counted { // the quorum may have included all replicas outside the scope
+	// With SimpleStrategy, the worst case is that the write's quorum included every replica outside the scope.
+	if !counted {
 		return max(0, min(quorum(before.Factor()), len(old))-(len(old)-len(scope.nodesIn(old))))
 	}
 	if !scope.all {
 		return min(quorum(network.FactorIn(scope.dc)), len(scope.nodesIn(old)))
 	}
 	least := len(old)
-	for _, g := range quorumGroups(before, old) { // it may have been a quorum of one datacenter
+	// The write may have been acknowledged by a local quorum of any single datacenter.
+	for _, g := range quorumGroups(before, old) {
 		least = min(least, len(g.Nodes)-g.Count+1)
 	}
 	return least
 }
 
-// InEveryQuorum reports whether every quorum of every range's read replicas includes a confirmed node.
+// InEveryQuorum reports whether the nodes selected by confirmed intersect every quorum of read replicas, in every
+// range. If so, no quorum request can complete without involving one of those nodes.
 func (p *Placement) InEveryQuorum(confirmed func(*Node) bool) bool {
 	return !slices.ContainsFunc(p.replicas, func(replicas []*Node) bool {
 		return !inEveryQuorum(p.Strategy, replicas, confirmed)

@@ -16,9 +16,9 @@ func ringOf(t *testing.T, nodes []Node, s Strategy) *Placement {
 	return NewPlacement(s, NewTopology(nodes))
 }
 
-// TestCopiesKeepQuorums moves the ring again and again while it follows writes:
-// each was acknowledged by a quorum chosen at random, and each copy is made from
-// the replicas that help least. No quorum of readers may ever miss a write.
+// TestCopiesKeepQuorums changes the ring repeatedly while it tracks which replicas have each write. A random quorum
+// acknowledges each write, and each fetch uses the permitted sources that have the fewest writes. No read quorum may
+// ever miss a write.
 func TestCopiesKeepQuorums(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(3, 4))
 	copies := 0
@@ -81,7 +81,7 @@ func TestCopiesKeepQuorums(t *testing.T) {
 	}
 }
 
-// anyStrategy counts by datacenter, in one or two of them, or not.
+// anyStrategy returns either a SimpleStrategy or a NetworkTopologyStrategy with one or two datacenters.
 func anyStrategy(t *testing.T, rnd *rand.Rand) Strategy {
 	if rnd.IntN(3) == 0 {
 		return Simple{1 + rnd.IntN(4)}
@@ -94,8 +94,8 @@ func anyStrategy(t *testing.T, rnd *rand.Rand) Strategy {
 	return mustStrategy(t, NetworkName, factors)
 }
 
-// TestCopiesOfNewDatacenter: a replica in a datacenter that had none answers for it
-// alone, so a copy of one old replica is not enough.
+// TestCopiesOfNewDatacenter checks the first replica in a datacenter. It serves local quorum reads by itself, so
+// copying from just one old replica is not enough.
 func TestCopiesOfNewDatacenter(t *testing.T) {
 	nodes := []Node{node(1, "a", "r", 10), node(2, "a", "r", 20), node(3, "a", "r", 30), node(4, "b", "r", 40)}
 	before := ringOf(t, nodes, Simple{3})
@@ -114,9 +114,9 @@ func TestCopiesOfNewDatacenter(t *testing.T) {
 	}
 }
 
-// acknowledge stores a write at a quorum of each datacenter, of one of them or of all
-// replicas, and returns who has it and where each quorum must find it; nil when too
-// few replicas exist for that.
+// acknowledge stores a write on a quorum: that of each datacenter, of one datacenter, or of all replicas. It returns
+// the nodes that have the write and the scopes in which quorum reads must find it, or nil if there are too few
+// replicas.
 func acknowledge(rnd *rand.Rand, p *Placement, tok token.Token) (map[helenus.HostID]bool, []quorumScope) {
 	at := quorumScopes(p.Strategy)
 	if len(at) == 0 {
@@ -142,9 +142,9 @@ func acknowledge(rnd *rand.Rand, p *Placement, tok token.Token) (map[helenus.Hos
 	return holders, at
 }
 
-// stillFound is where quorums must find a write after the ring has changed: where they
-// did before, and everywhere when that place is gone or levels are counted in another
-// way.
+// stillFound returns the scopes in which quorum reads must find a write after the ring has changed. They are the same
+// as before, unless such a scope is gone or the strategy now counts quorums differently. In those cases the write must
+// be found in every scope.
 func stillFound(at []quorumScope, before Strategy, q *Placement, tok token.Token) []quorumScope {
 	_, was := before.(*Network)
 	_, is := q.Strategy.(*Network)
@@ -162,8 +162,7 @@ func stillFound(at []quorumScope, before Strategy, q *Placement, tok token.Token
 	return out
 }
 
-// follow returns who holds the write after the copies were made and those who are
-// no replicas any more have deleted it.
+// follow returns the nodes that have the write after all fetches are done and the former replicas have deleted it.
 func follow(
 	rnd *rand.Rand, holders map[helenus.HostID]bool, copies []RangeFetch, q *Placement, tok token.Token,
 ) map[helenus.HostID]bool {
@@ -200,7 +199,7 @@ func btoi(b bool) int {
 	return 0
 }
 
-// quorumMisses reports whether some quorum of one of the places lacks the write.
+// quorumMisses reports whether some quorum in one of the scopes lacks the write.
 func quorumMisses(p *Placement, tok token.Token, holders map[helenus.HostID]bool, at []quorumScope) bool {
 	if holders == nil {
 		return false

@@ -6,7 +6,8 @@ import (
 	"helenus/internal/token"
 )
 
-// Handover is a range that passes from one set of replicas to another in a movement.
+// Handover describes a range whose replicas change in a movement. From are the old replicas and To are the new ones; a
+// node may be in both.
 type Handover struct {
 	Range    token.Range
 	From, To []*Node
@@ -35,15 +36,19 @@ func (h *Handover) Reverse() *Handover {
 // Leaving returns the replicas that give up the range.
 func (h *Handover) Leaving() []*Node { return difference(h.From, h.To) }
 
-// CoveredBy reports whether the subset of old replicas selected by has can stand in for all old replicas. This means
-// two things. Merging the subset's data gives a new replica every write that its quorums must see. And once the subset
-// refuses requests planned on the old ring, no such request can contradict a request on the new ring.
+// CoveredBy reports whether a movement can proceed with only some of the old replicas, those for which has returns
+// true. It is used when the others are down. The selected replicas must guarantee two things:
+//   - Merging their data gives a new replica every write that a quorum read on the new ring must see.
+//   - Once they refuse requests that were planned on the old ring, no such request can succeed in a way that
+//     contradicts a request on the new ring.
 //
-// Both hold if the subset intersects every local quorum of every datacenter. A datacenter in which nothing moves keeps
-// its local quorums, so it matters only to QUORUM and SERIAL, which count across datacenters. docs/design/movement.md
-// explains when those two levels are safe without that datacenter.
+// Both hold if the selected replicas intersect every local quorum of every datacenter. A datacenter in which nothing
+// moves is a special case. Its local quorums are the same in both rings, so it matters only to QUORUM and SERIAL, which
+// count replicas across datacenters. docs/design/movement.md explains when those two levels are safe without that
+// datacenter.
 func (h *Handover) CoveredBy(has func(*Node) bool) bool {
-	// unreachable counts the replicas in datacenters where has selects no replica
+	// short is set if some unchanged datacenter has too few selected replicas. unreachable counts the replicas in the
+	// datacenters that have none at all.
 	short, unreachable := false, 0
 	for _, g := range quorumGroups(h.fromStrategy, h.From) {
 		n := count(g.Nodes, has)
@@ -67,28 +72,32 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 	leaving := h.Leaving()
 	missing, missingLeavers := len(h.From)-present, len(leaving)-count(leaving, has)
 	switch {
-	case missingLeavers == 0: // a quorum of the missing nodes is a quorum of the new replicas, too
+	// None of the missing nodes leaves, so any quorum among them is also a quorum of the new replicas.
+	case missingLeavers == 0:
 		return true
 	case len(h.From) < factor:
 		return false
 	case missing < quorum(factor):
 		return true
 	}
-	// Accept the case in which the missing nodes form exactly one quorum: one leaving replica, plus whole datacenters
-	// that hold half of the replicas. Every quorum then includes a node of those datacenters, and no later movement can
-	// drop a write that all their nodes have.
+	// The missing nodes could form a quorum by themselves. That is safe in one case: they are a single leaving replica
+	// plus whole datacenters that hold exactly half of the replicas, as when one of two equal datacenters is down.
+	// Every quorum then includes a node of those datacenters, and no later movement can drop a write that all their
+	// nodes have.
 	return missing == unreachable+1 && 2*unreachable == factor
 }
 
-// KeptBy reports whether the new replicas selected by has hold every write that a quorum of the new replicas has
-// acknowledged, so that the leaving replicas may drop their data. It is stricter than Reverse().CoveredBy, which allows
-// the only copies of a write to be in a datacenter that is down.
+// KeptBy reports whether the leaving replicas may delete their data although only some of the new replicas, those for
+// which has returns true, are available. The selected replicas must together hold every write that a quorum of the new
+// replicas has acknowledged. This is stricter than Reverse().CoveredBy, which allows the only copies of a write to be
+// in a datacenter that is down.
 func (h *Handover) KeptBy(has func(*Node) bool) bool {
 	return h.Reverse().CoveredBy(has) && len(h.To)-count(h.To, has) < quorum(h.toStrategy.Factor())
 }
 
-// unchanged reports whether a datacenter keeps its replicas and its replication factor. If any datacenter gets its
-// first replicas, no datacenter counts as unchanged, because the new one copies from all the others.
+// unchanged reports whether the datacenter of g has the same replicas and replication factor before and after the
+// handover. It always reports false if some other datacenter gets its first replicas, because those replicas must copy
+// from every existing datacenter.
 func (h *Handover) unchanged(g QuorumGroup) bool {
 	from, wasNetwork := h.fromStrategy.(*Network)
 	to, isNetwork := h.toStrategy.(*Network)

@@ -29,8 +29,7 @@ func TestPlacementMatchesRecording(t *testing.T) {
 	}
 }
 
-// TestPlacementAgainstCassandra asks a Cassandra about more rings, and about others
-// with another HELENUS_SEED.
+// TestPlacementAgainstCassandra compares random rings with a real Cassandra. HELENUS_SEED selects other rings.
 func TestPlacementAgainstCassandra(t *testing.T) {
 	c := peer.Offline(t)
 	seed, rings := testenv.Seed(5), 150
@@ -50,14 +49,14 @@ func TestPlacementAgainstCassandra(t *testing.T) {
 	}
 }
 
-// How much is asked of every ring.
+// The number of cases that are checked on each ring.
 const (
 	keyspacesPerRing = 5
 	keysPerKeyspace  = 8
 )
 
-// randomPlacements are questions for Placement.java: rings of 1 to 40 nodes in 1
-// to 3 datacenters of 1 to 5 racks, with 1 to 16 tokens each.
+// randomPlacements generates the input of Placement.java: rings of 1 to 40 nodes with 1 to 16 tokens each, in 1 to 3
+// datacenters of 1 to 5 racks.
 func randomPlacements(rnd *rand.Rand, rings int) string {
 	var b strings.Builder
 	number := func() int64 { return int64(rnd.Uint64()) }
@@ -95,8 +94,8 @@ func randomPlacements(rnd *rand.Rand, rings int) string {
 	return b.String()
 }
 
-// comparePlacements works out every line "key HEX TOKEN: REPLICAS" of an answer
-// and counts them.
+// comparePlacements checks every line "key HEX TOKEN: REPLICAS" in the output of Placement.java against our own result,
+// and returns the number of lines.
 func comparePlacements(t *testing.T, answers string) (compared int) {
 	t.Helper()
 	var nodes []Node

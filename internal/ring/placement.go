@@ -14,7 +14,7 @@ import (
 type Placement struct {
 	Topology  *Topology // the ring that reads use
 	Strategy  Strategy
-	replicas  [][]*Node  // parallel to the topology's tokens
+	replicas  [][]*Node  // replicas[i] are those of the range that ends at Topology.tokens[i]
 	otherRing *Placement // the other ring while data moves, else nil
 }
 
@@ -38,8 +38,8 @@ func NewPlacement(s Strategy, t *Topology) *Placement {
 	return p
 }
 
-// HasReplicas reports whether strategy s finds any replica among the nodes of t. It finds
-// none if it names only datacenters in which no node owns tokens.
+// HasReplicas reports whether the strategy places any replica on the nodes of t. It reports false if, for example, the
+// strategy names only datacenters in which no node owns tokens.
 func HasReplicas(s Strategy, t *Topology) bool {
 	return len(t.tokens) > 0 && len(s.replicas(nil, t, 0)) > 0
 }
@@ -61,9 +61,8 @@ func (p *Placement) DataMoves() bool {
 	return p.otherRing != nil && !(sameStrategy(p.Strategy, p.otherRing.Strategy) && SameReplicas(p, p.otherRing))
 }
 
-// Replicas returns the nodes that hold a token and that reads use, primary first. It
-// returns none with LocalStrategy, where every node keeps its own data. The slice is
-// shared.
+// Replicas returns the replicas that serve reads of a token, with the primary replica first. It returns nil for
+// LocalStrategy, where every node keeps its own data. The caller must not modify the slice.
 func (p *Placement) Replicas(tok token.Token) []*Node {
 	if len(p.replicas) == 0 {
 		return nil
@@ -71,8 +70,9 @@ func (p *Placement) Replicas(tok token.Token) []*Node {
 	return p.replicas[p.Topology.search(tok)]
 }
 
-// SecondWriteSet returns the token's replicas in the other ring, where a write must reach
-// its consistency level, too. It returns nil if they are the same nodes as Replicas.
+// SecondWriteSet returns the token's replicas in OtherRing. During a movement, a write must reach its consistency level
+// among these nodes as well as among Replicas. It returns nil if there is no movement, or if both rings have the same
+// replicas for the token.
 func (p *Placement) SecondWriteSet(tok token.Token) []*Node {
 	if p.otherRing == nil {
 		return nil
@@ -108,8 +108,8 @@ func sameNodes(a, b []*Node) bool {
 	return true
 }
 
-// hasNode looks for a node with the same host id. The two rings of a movement have
-// different Node values for one member.
+// hasNode reports whether nodes contains n. It compares host IDs and not pointers, because the two rings of a movement
+// have separate Node values for the same member.
 func hasNode(nodes []*Node, n *Node) bool {
 	return slices.ContainsFunc(nodes, func(have *Node) bool { return have.HostID == n.HostID })
 }
@@ -124,8 +124,8 @@ func (p *Placement) Ranges() []RangeReplicas {
 	return out
 }
 
-// rangesBetween returns, for each token, the range from the token before it. The tokens are
-// sorted.
+// rangesBetween splits the ring at the given sorted tokens. The i-th range ends at tokens[i] and starts after the
+// previous token; the first range wraps around.
 func rangesBetween(tokens []token.Token) []token.Range {
 	out := make([]token.Range, len(tokens))
 	for i, right := range tokens {

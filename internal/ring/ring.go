@@ -44,7 +44,7 @@ type Node struct {
 	State      NodeState
 }
 
-// Topology is the members at one epoch of the metadata, and the owner of each token.
+// Topology is the token ring at one epoch of the metadata: the members, and the owner of each token.
 type Topology struct {
 	nodes  []*Node // sorted by host id
 	tokens []token.Token
@@ -52,16 +52,15 @@ type Topology struct {
 	dcs    map[helenus.Datacenter]*datacenter
 }
 
-// datacenter counts nodes and racks that own tokens. NetworkTopologyStrategy needs both
-// numbers.
+// datacenter describes the nodes of one datacenter that own tokens. NetworkTopologyStrategy needs to know how many
+// nodes and how many racks there are.
 type datacenter struct {
 	nodes int
 	racks map[helenus.Rack]bool
 }
 
-// NewTopology makes a Topology. If two nodes claim the same token, the node with the lower
-// host id gets it, so that all nodes decide alike. (Package meta refuses such a change, so
-// this is a second safeguard.)
+// NewTopology returns the Topology of the given nodes. Package meta never lets two nodes own the same token. If that
+// happens anyway, the node with the lower host ID gets the token, so that all nodes compute the same ring.
 func NewTopology(nodes []Node) *Topology {
 	t := &Topology{dcs: make(map[helenus.Datacenter]*datacenter)}
 	for _, n := range nodes {
@@ -138,8 +137,8 @@ func (t *Topology) Size(dc helenus.Datacenter) int {
 	return 0
 }
 
-// search returns the index of the first token at or after tok; after the last token comes
-// the first. The ring must have a token.
+// search returns the index of the first token of the ring that is at or after tok. It wraps around to 0 if tok is after
+// the last token. The ring must not be empty.
 func (t *Topology) search(tok token.Token) int {
 	i := sort.Search(len(t.tokens), func(i int) bool { return !t.tokens[i].Less(tok) })
 	if i == len(t.tokens) {

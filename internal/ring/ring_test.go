@@ -78,9 +78,8 @@ func TestReplicas(t *testing.T) {
 	}
 }
 
-// slowNetwork says the rule in other words: for one datacenter, go once around
-// the ring; the first RF - racks nodes whose rack is already taken are welcome,
-// later ones are not.
+// slowNetwork is an independent implementation of NetworkTopologyStrategy. For each datacenter it walks around the ring
+// once, and accepts at most RF minus the number of racks nodes from racks that already have a replica.
 func slowNetwork(nodes []Node, dc helenus.Datacenter, rf int, start token.Token) map[helenus.HostID]bool {
 	type claim struct {
 		tok  token.Token

@@ -9,13 +9,12 @@ import (
 	"helenus"
 )
 
-// Strategy chooses the replicas of a keyspace. Its factors are the configured ones; consistency levels use them even if
-// they exceed the number of nodes.
+// Strategy is a keyspace's replication strategy, which chooses the replicas of each range. The replication factors that
+// it reports are the configured ones, even if they exceed the number of nodes.
 type Strategy interface {
 	// Factor is the number of replicas over all datacenters.
 	Factor() int
-	// FactorIn is the number of replicas in one datacenter; for a strategy that
-	// does not know datacenters, the same as Factor.
+	// FactorIn returns the replication factor of one datacenter. A strategy that ignores datacenters returns Factor.
 	FactorIn(dc helenus.Datacenter) int
 	// replicas appends the replicas of the range that ends at the i-th token, primary
 	// first.
@@ -105,7 +104,8 @@ func everywhere(t *Topology) *Network {
 	return s
 }
 
-// Simple is SimpleStrategy: the next nodes clockwise, whatever their datacenter and rack.
+// Simple is SimpleStrategy. The replicas of a token are the next distinct nodes clockwise on the ring, regardless of
+// their datacenter and rack.
 type Simple struct{ factor int }
 
 // Factor implements Strategy.
@@ -124,8 +124,8 @@ func (s Simple) replicas(dst []*Node, t *Topology, i int) []*Node {
 	return dst
 }
 
-// Network is NetworkTopologyStrategy: a factor for each datacenter, replicas on different
-// racks where possible.
+// Network is NetworkTopologyStrategy. It has a replication factor for each datacenter, and places the replicas of a
+// datacenter on different racks where possible.
 type Network struct {
 	factors     map[helenus.Datacenter]int
 	totalFactor int
@@ -142,9 +142,12 @@ func (s *Network) Datacenters() []helenus.Datacenter {
 	return slices.Sorted(maps.Keys(s.factors))
 }
 
-// quota tracks how many more replicas one datacenter needs. repeats is how many of them may share a rack with an
-// earlier one: the replication factor minus the number of racks, which may be negative. As in Cassandra, the first such
-// nodes in ring order are chosen.
+// quota tracks one datacenter while Network.replicas walks around the ring. left is the number of replicas still to
+// choose, and racks holds the racks that already have one.
+//
+// repeats is the number of replicas that may still go to an already used rack. It starts as the replication factor
+// minus the number of racks, so it is positive only if there are too few racks. As in Cassandra, the first nodes in
+// ring order use it up.
 type quota struct {
 	left    int
 	repeats int

@@ -35,7 +35,7 @@ func (ByteOrderedPartitioner) CompareTie(a, b []byte) int { return bytes.Compare
 // Min implements Partitioner.
 func (ByteOrderedPartitioner) Min() Token { return Token{} }
 
-// Parse implements Partitioner: hexadecimal.
+// Parse implements Partitioner. A token is written in hexadecimal.
 func (p ByteOrderedPartitioner) Parse(s string) (Token, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil {
@@ -47,7 +47,8 @@ func (p ByteOrderedPartitioner) Parse(s string) (Token, error) {
 // Format implements Partitioner.
 func (ByteOrderedPartitioner) Format(t Token) string { return hex.EncodeToString([]byte(t.Tail)) }
 
-// Midpoint implements Partitioner. If the range has an odd length, the result gets one more byte for the half step.
+// Midpoint implements Partitioner. If the exact middle falls between two tokens, the result is one byte longer than
+// they are: the middle of 01 and 02 is 0180.
 func (p ByteOrderedPartitioner) Midpoint(l, r Token) Token {
 	n := max(len(l.Tail), len(r.Tail), 1)
 	mid, half := bigMidpoint(padded(l.Tail, n), padded(r.Tail, n), uint(8*n))
@@ -64,8 +65,8 @@ func padded(s string, n int) *big.Int {
 	return new(big.Int).SetBytes(b)
 }
 
-// Share implements Partitioner. It is the share of all byte strings, by their first 8 bytes. Keys are not spread
-// evenly, so it says little about the share of data.
+// Share implements Partitioner. It returns the fraction of all possible byte strings that lie in the range, judging by
+// their first 8 bytes. Real keys are not spread evenly, so this says little about the share of the data.
 func (ByteOrderedPartitioner) Share(l, r Token) float64 {
 	if l != r && l.Prefix == r.Prefix {
 		return 0

@@ -14,10 +14,11 @@ const (
 	murmurC2 = 0x4cf5ad432745937f
 )
 
-// Murmur3 is MurmurHash3 x64 128 with seed 0 as Cassandra computes it: bytes of
-// the tail (the last len mod 16) are sign-extended before they are mixed in, so
-// the result differs from the standard hash when one of them is >= 0x80. Tokens
-// and bloom filters of every existing cluster depend on it.
+// Murmur3 computes the 128-bit x64 variant of MurmurHash3 with seed 0, exactly as Cassandra does.
+//
+// Cassandra deviates from the standard hash: it sign-extends the trailing bytes that do not fill a 16-byte block. The
+// results differ if one of those bytes is 0x80 or greater. We must keep this deviation, because the tokens and Bloom
+// filters of every existing cluster depend on it.
 func Murmur3(key []byte) (h1, h2 uint64) {
 	n := uint64(len(key))
 	for len(key) >= 16 {
@@ -45,8 +46,8 @@ func Murmur3(key []byte) (h1, h2 uint64) {
 	return h1, h2
 }
 
-// signedTail gathers up to 8 bytes, little-endian, each sign-extended and XORed
-// in, so that a byte >= 0x80 inverts everything above it.
+// signedTail combines up to 8 trailing bytes into a little-endian word. Each byte is sign-extended before it is XORed
+// in, so a byte of 0x80 or greater inverts all higher bytes of the word.
 func signedTail(b []byte) (k uint64) {
 	for i, c := range b {
 		k ^= uint64(int64(int8(c))) << (8 * uint(i))
@@ -65,7 +66,8 @@ func finalMix(h uint64) uint64 {
 	return h ^ h>>33
 }
 
-// Murmur3Partitioner is the default: tokens are the signed 64-bit h1 of Murmur3.
+// Murmur3Partitioner is the default partitioner. A key's token is the first half of its Murmur3 hash, as a signed
+// 64-bit integer.
 type Murmur3Partitioner struct{}
 
 // Name implements Partitioner.
@@ -74,8 +76,8 @@ func (Murmur3Partitioner) Name() string { return javaPackage + "Murmur3Partition
 // Token implements Partitioner.
 func (p Murmur3Partitioner) Token(key []byte) Token { return Token{Prefix: p.Prefix(key)} }
 
-// Prefix implements Partitioner. The empty key has the minimum token, and a
-// hash that would be the minimum becomes the maximum, so no other key has it.
+// Prefix implements Partitioner. The minimum token is reserved for the empty key, so any other key that hashes to the
+// minimum gets the maximum token instead.
 func (Murmur3Partitioner) Prefix(key []byte) uint64 {
 	if len(key) == 0 {
 		return 0
@@ -87,7 +89,7 @@ func (Murmur3Partitioner) Prefix(key []byte) uint64 {
 	return h1 ^ signBit
 }
 
-// CompareTie implements Partitioner: the prefix is the whole token.
+// CompareTie implements Partitioner. Equal prefixes mean equal tokens here, so only the keys are compared.
 func (Murmur3Partitioner) CompareTie(a, b []byte) int { return bytes.Compare(a, b) }
 
 // Min implements Partitioner.

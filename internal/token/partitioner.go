@@ -12,12 +12,12 @@ type Partitioner interface {
 	Name() string
 	// Token is the token of a partition key.
 	Token(key []byte) Token
-	// Prefix is Token(key).Prefix without an allocation: the hot path.
+	// Prefix returns Token(key).Prefix without allocating, for use on hot paths.
 	Prefix(key []byte) uint64
-	// CompareTie orders two keys whose prefixes are equal: by the rest of their
-	// tokens, then by the key bytes, unsigned.
+	// CompareTie compares two keys whose tokens have the same Prefix. It orders them by the rest of their tokens, and
+	// then by the keys themselves as unsigned bytes.
 	CompareTie(a, b []byte) int
-	// Min is the minimum token; always the zero Token.
+	// Min returns the minimum token, which is always the zero Token.
 	Min() Token
 	// Parse reads the text form of tokens in system tables and initial_token.
 	Parse(s string) (Token, error)

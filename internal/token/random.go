@@ -16,7 +16,8 @@ type RandomPartitioner struct{}
 // Name implements Partitioner.
 func (RandomPartitioner) Name() string { return javaPackage + "RandomPartitioner" }
 
-// hash128 is |MD5(key)| as two words; key is not empty.
+// hash128 returns the absolute value of the key's MD5 hash, taken as a signed 128-bit integer. The key must not be
+// empty.
 func hash128(key []byte) (hi, lo uint64) {
 	sum := md5.Sum(key)
 	hi = binary.BigEndian.Uint64(sum[:8])
@@ -73,7 +74,7 @@ func (RandomPartitioner) Min() Token { return Token{} }
 
 func pow2(n uint) *big.Int { return new(big.Int).Lsh(big.NewInt(1), n) }
 
-// bigOf returns a token as a number: -1 for the minimum, else 0 to 2^127.
+// bigOf returns a token as a number. The minimum token is -1, and all others are between 0 and 2^127.
 func bigOf(t Token) *big.Int {
 	if len(t.Tail) != 8 {
 		return big.NewInt(-1)
@@ -124,8 +125,8 @@ func (RandomPartitioner) Midpoint(l, r Token) Token {
 	return t
 }
 
-// bigMidpoint returns the middle of the range from a to b on a ring of 2^sigBits positions. half reports that the range
-// has an odd length.
+// bigMidpoint returns the middle of the range from a to b on a ring of 2^sigBits positions, rounded down. half reports
+// whether it was rounded.
 func bigMidpoint(a, b *big.Int, sigBits uint) (mid *big.Int, half bool) {
 	mid = new(big.Int)
 	if a.Cmp(b) < 0 {
@@ -156,7 +157,7 @@ func (RandomPartitioner) Share(l, r Token) float64 {
 // TypeName implements Partitioner.
 func (RandomPartitioner) TypeName() string { return "varint" }
 
-// Value implements Partitioner: a varint, minimal two's complement.
+// Value implements Partitioner. It encodes the token as a CQL varint, the shortest two's complement form.
 func (RandomPartitioner) Value(t Token) []byte {
 	n := bigOf(t)
 	if n.Sign() < 0 {

@@ -42,13 +42,15 @@ func (r Range) Contains(t Token) bool {
 	return r.Left.Less(t) && !r.Right.Less(t)
 }
 
-// Wraps reports whether r reaches or crosses the end of the ring, so it is true for (x, min].
+// Wraps reports whether r reaches or crosses the end of the ring. Unlike TrulyWraps, it is true for (x, min], which
+// only reaches the end.
 func (r Range) Wraps() bool { return r.Left.Compare(r.Right) >= 0 }
 
-// TrulyWraps reports whether r holds tokens on both sides of the end of the ring.
+// TrulyWraps reports whether r crosses the end of the ring and continues at its start.
 func (r Range) TrulyWraps() bool { return r.Wraps() && !r.Right.IsMin() }
 
-// Unwrap splits r so that no part truly wraps: (l, min] and (min, r].
+// Unwrap splits a range that crosses the end of the ring into (Left, min] and (min, Right]. Any other range, and the
+// whole ring, is returned as a single range.
 func (r Range) Unwrap() []Range {
 	if !r.TrulyWraps() {
 		return []Range{r}
@@ -59,7 +61,8 @@ func (r Range) Unwrap() []Range {
 	return []Range{{Left: r.Left}, {Right: r.Right}}
 }
 
-// Intersect returns the intersection of r and o: up to two ranges in ring order, of which only the last may truly wrap.
+// Intersect returns the intersection of r and o, which consists of up to two ranges, in ring order. Only the last of
+// them may cross the end of the ring.
 func (r Range) Intersect(o Range) []Range {
 	var parts []Range
 	for _, a := range r.Unwrap() {
@@ -84,8 +87,8 @@ func (r Range) Intersects(o Range) bool {
 	return r.Contains(o.Right) || o.Contains(r.Right)
 }
 
-// Normalize returns the same tokens as the fewest ranges that do not truly
-// wrap, ordered by their left end and neither overlapping nor adjacent.
+// Normalize returns the shortest list of ranges that covers the same tokens as the input and in which no range crosses
+// the end of the ring. The result is sorted, and its ranges neither overlap nor touch.
 func Normalize(ranges []Range) []Range {
 	var out []Range
 	for _, r := range ranges {
@@ -132,7 +135,8 @@ func maxToken(a, b Token) Token {
 	return a
 }
 
-// minEnd and maxEnd compare right ends, where the minimum is the ring's end.
+// minEnd returns the earlier of two right ends of ranges, and maxEnd returns the later. As a right end, the minimum
+// token means the end of the ring, so it is later than all other tokens.
 func minEnd(a, b Token) Token {
 	if a.IsMin() || (!b.IsMin() && b.Less(a)) {
 		return b

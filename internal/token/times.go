@@ -5,21 +5,26 @@ import (
 	"sort"
 )
 
-// Times is a step function from tokens to times in seconds. A token's time is that of its step, or 0 before the first
-// step, plus Plus. Steps are sorted, and adjacent ones have different times. A Times is immutable.
+// Times assigns a time in seconds to every token of the ring, for example the time of its last repair. A Times is
+// immutable.
+//
+// It is a step function. Steps is sorted by token, and adjacent steps have different times. The time of a token is the
+// Time of the step that contains it, or 0 if it comes before the first step. Plus is added to that, so a Times without
+// steps has the time Plus everywhere.
 type Times struct {
 	Steps []Step
 	Plus  int64
 }
 
-// Step is one range of Times: from Left, exclusive, to the Left of the next step, inclusive, or to the end of the ring.
+// Step gives the time of one range of tokens. The range starts after Left and extends up to and including the Left of
+// the next step, or to the end of the ring.
 type Step struct {
 	Left Token
 	Time int64
 }
 
-// behind returns the time of the tokens immediately after t.
-func (x Times) behind(t Token) int64 {
+// timeAfter returns the time of the tokens immediately after t, without Plus.
+func (x Times) timeAfter(t Token) int64 {
 	if i := x.after(t); i > 0 {
 		return x.Steps[i-1].Time
 	}
@@ -36,7 +41,7 @@ func (x Times) At(t Token) int64 {
 	if len(x.Steps) == 0 {
 		return x.Plus
 	}
-	if t.IsMin() { // it is the end of the ring, see Range
+	if t.IsMin() { // the minimum token stands for the end of the ring; see Range
 		return x.Steps[len(x.Steps)-1].Time + x.Plus
 	}
 	if i := sort.Search(len(x.Steps), func(i int) bool { return !x.Steps[i].Left.Less(t) }); i > 0 {
@@ -45,13 +50,13 @@ func (x Times) At(t Token) int64 {
 	return x.Plus
 }
 
-// AtPrefix returns the minimum time of the tokens with a prefix.
+// AtPrefix returns the minimum time of all tokens whose Token.Prefix is p.
 func (x Times) AtPrefix(p uint64) int64 {
 	if len(x.Steps) == 0 {
 		return x.Plus
 	}
 	t := Token{Prefix: p}
-	least := min(x.At(t), x.behind(t)+x.Plus)
+	least := min(x.At(t), x.timeAfter(t)+x.Plus)
 	for i := x.after(t); i < len(x.Steps) && x.Steps[i].Left.Prefix == p; i++ {
 		least = min(least, x.Steps[i].Time+x.Plus)
 	}
@@ -62,7 +67,7 @@ func (x Times) AtPrefix(p uint64) int64 {
 func (x Times) Least(r Range) int64 {
 	least := int64(1<<63 - 1)
 	for _, part := range r.Unwrap() {
-		least = min(least, x.behind(part.Left))
+		least = min(least, x.timeAfter(part.Left))
 		for i := x.after(part.Left); i < len(x.Steps) && (part.Right.IsMin() || x.Steps[i].Left.Less(part.Right)); i++ {
 			least = min(least, x.Steps[i].Time)
 		}
@@ -141,7 +146,8 @@ func (x Times) With(ranges []Range, time int64) Times {
 	return Times{out, x.Plus}
 }
 
-// LaterThan returns x with the time of every step at or before the given time set to 0. The result may share x's steps.
+// LaterThan returns a copy of x that keeps only the times later than the given one. The Time of all other steps becomes
+// 0. The result may share memory with x.
 func (x Times) LaterThan(time int64) Times {
 	early := func(s Step) bool { return s.Time != 0 && s.Time+x.Plus <= time }
 	if !slices.ContainsFunc(x.Steps, early) {
@@ -159,7 +165,7 @@ func (x Times) LaterThan(time int64) Times {
 	return out
 }
 
-// Replace returns x with every step that is later than limit set to the given time. Plus must be 0.
+// Replace returns a copy of x in which every time later than limit is replaced by the argument time. x.Plus must be 0.
 func (x Times) Replace(limit, time int64) (out Times) {
 	for _, s := range x.Steps {
 		if s.Time > limit {
@@ -175,12 +181,12 @@ func (x Times) Max(y Times) (out Times) {
 	cuts := slices.Concat(x.Steps, y.Steps)
 	slices.SortFunc(cuts, func(a, b Step) int { return a.Left.Compare(b.Left) })
 	for _, s := range cuts {
-		out.add(Step{s.Left, max(x.behind(s.Left), y.behind(s.Left))})
+		out.add(Step{s.Left, max(x.timeAfter(s.Left), y.timeAfter(s.Left))})
 	}
 	return out
 }
 
-// add appends a step unless it changes nothing.
+// add appends a step, unless it has the same time as the tokens before it.
 func (x *Times) add(s Step) {
 	if n := len(x.Steps); n == 0 && s.Time != 0 || n > 0 && x.Steps[n-1].Time != s.Time {
 		x.Steps = append(x.Steps, s)

@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// TestTimes compares Times with a time for each of a few tokens, under ranges by
-// chance that may wrap.
+// TestTimes compares Times with a simple model that stores one time for each of a few tokens, using random ranges that
+// may wrap around the ring.
 func TestTimes(t *testing.T) {
 	const size = 12
 	at := func(i int) Token {
@@ -48,8 +48,8 @@ func TestTimes(t *testing.T) {
 			}
 			// A step that begins at a key's own token counts for it: it may hold longer tokens.
 			if i >= first && i <= last {
-				between = min(between, slow[i], x.behind(at(i)))
-				if most = max(most, x.behind(at(i))); i > 0 { // no key has the token 0: it is the end of the ring
+				between = min(between, slow[i], x.timeAfter(at(i)))
+				if most = max(most, x.timeAfter(at(i))); i > 0 { // no key has the token 0: it is the end of the ring
 					most = max(most, slow[i])
 				}
 			}

@@ -1,11 +1,8 @@
-// Package token orders partition keys: it computes the token of a key, compares keys, and
-// describes ranges of tokens.
+// Package token computes the position of a partition key on the ring. Every package that places or sorts partitions
+// uses it.
 //
-// The main types: Token (a position on the ring), Partitioner (computes tokens), Range (the
-// tokens after left, up to and including right). Murmur3 is Cassandra's hash function;
-// bloom filters use it, too.
-//
-// Every package that places or sorts partitions uses it.
+// A Partitioner maps a key to a Token. A Range is a set of consecutive tokens, and Times assigns a time to each token.
+// Murmur3 is Cassandra's hash function, which Bloom filters use too.
 package token
 
 import (
@@ -13,17 +10,15 @@ import (
 	"strings"
 )
 
-// Token is a position on the ring of some partitioner. Tokens of one
-// partitioner order by Prefix (unsigned), then by Tail, so that nearly every
-// comparison is one of two integers:
+// Token is a position on the ring. Tokens of the same partitioner are ordered by Prefix, and then by Tail. Prefix
+// almost always decides, so a comparison is usually that of two integers. Each partitioner fills the fields as follows:
 //
-//	Murmur3Partitioner    Prefix = the int64 with its sign bit flipped, Tail = ""
-//	RandomPartitioner     Prefix, Tail = high 64 bits, low 8 bytes of 0..2^127
-//	ByteOrderedPartitioner Prefix = first 8 bytes, zero padded; Tail = all bytes
+//	Murmur3Partitioner      Prefix is the int64 token with its sign bit flipped. Tail is empty.
+//	RandomPartitioner       Prefix is the high 64 bits of the token. Tail is the low 8 bytes.
+//	ByteOrderedPartitioner  Prefix is the first 8 bytes of the key, padded with zeros. Tail is the whole key.
 //
-// The zero Token is the minimum of every partitioner: Murmur3's -2^63, Random's
-// -1 (whose empty Tail sorts below the 8 bytes every other token has) and the
-// empty byte string. No key but the empty one has it.
+// The zero Token is the minimum token of every partitioner, and only the empty key has it. It stands for -2^63 with
+// Murmur3Partitioner, for -1 with RandomPartitioner, and for the empty byte string with ByteOrderedPartitioner.
 type Token struct {
 	Prefix uint64
 	Tail   string `cbor:",omitzero"`
@@ -40,11 +35,11 @@ func (t Token) Compare(u Token) int {
 // Less reports whether t comes before u.
 func (t Token) Less(u Token) bool { return t.Compare(u) < 0 }
 
-// IsMin reports whether t is the minimum token, which doubles as "the end of the
-// ring" on the right side of a Range.
+// IsMin reports whether t is the minimum token. As the right end of a Range, the minimum token means the end of the
+// ring.
 func (t Token) IsMin() bool { return t == Token{} }
 
-// signBit maps int64 order onto uint64 order.
+// signBit is flipped to convert an int64 to a uint64 that sorts in the same order.
 const signBit = 1 << 63
 
 // FromInt64 returns the Murmur3 token with that value.

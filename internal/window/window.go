@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// Window is a time of day on certain days of the week. A window whose end is before its start spans midnight and
-// belongs to the day on which it starts.
+// Window is a daily period of time that applies on certain days of the week. If its end is before its start, it spans
+// midnight, and the days are those on which it starts. For example, `Fri 22:00-06:00` ends on Saturday morning.
 type Window struct {
 	from, to int     // minutes of the day
 	days     [7]bool // by time.Weekday

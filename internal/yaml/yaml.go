@@ -64,15 +64,15 @@ func Parse(data []byte) (Node, error) {
 			continue
 		}
 		if root.node != nil {
-			return Node{}, mistake(doc.Body, "file contains more than one YAML document")
+			return Node{}, errorAt(doc.Body, "file contains more than one YAML document")
 		}
 		root = node(doc.Body)
 	}
 	return root, nil
 }
 
-// utf8Of converts data to UTF-8 without a byte order mark. Windows editors write the mark, and PowerShell writes
-// UTF-16.
+// utf8Of converts data to UTF-8 without a byte order mark. This is needed for files from Windows, where editors add a
+// byte order mark and PowerShell writes UTF-16.
 func utf8Of(data []byte) []byte {
 	var order binary.ByteOrder
 	switch {
@@ -182,13 +182,13 @@ func node(n ast.Node) Node {
 	return Node{n, line, column}
 }
 
-func mistake(n ast.Node, text string) *Error {
+func errorAt(n ast.Node, text string) *Error {
 	line, column := place(n)
 	return &Error{line, text, column}
 }
 
-// place returns the position at which a node starts. For a mapping that is its first key, whereas the library reports
-// the colon.
+// place returns the line and column at which a node starts. A mapping starts at its first key, although the library
+// gives the position of the colon after that key.
 func place(n ast.Node) (line, column int) {
 	switch m := n.(type) {
 	case nil:

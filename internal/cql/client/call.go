@@ -10,8 +10,8 @@ import (
 // Call is an asynchronous request. It is meant for load generators: Conn.Go neither blocks nor allocates.
 type Call struct {
 	Request *proto.Request
-	// Done is called exactly once for each Go that returned nil, on the
-	// connection's reader: it must not block, and may call Go.
+	// Done is called exactly once for each call of Go that returned nil. It runs on the goroutine that reads from the
+	// connection, so it must not block. It may call Go.
 	Done func(*Call)
 
 	// Response aliases the connection's buffers and is valid until Done returns.
@@ -35,7 +35,8 @@ func (c *Conn) Go(call *Call) error {
 	return c.sendLocked(call)
 }
 
-// sendLocked sends a request on a free stream, which must exist, and unlocks.
+// sendLocked sends a request. The caller must hold c.mu, and must have checked that a stream ID is free. sendLocked
+// releases c.mu.
 func (c *Conn) sendLocked(call *Call) error {
 	if c.err != nil {
 		defer c.mu.Unlock()
@@ -130,7 +131,8 @@ func (c *Conn) read() error {
 	}
 }
 
-// setReading defers writes while responses are dispatched, so that the requests sent by callbacks go out together.
+// setReading marks the start or end of a batch of responses. During the batch, the requests that Done callbacks send
+// are only buffered. They are flushed at the end, in a single write.
 func (c *Conn) setReading(on bool) {
 	c.mu.Lock()
 	c.reading = on
@@ -229,14 +231,14 @@ func (c *Conn) nextWaiterLocked() {
 	if c.waiting > 0 && len(c.free) > 0 {
 		select {
 		case c.freed <- struct{}{}:
-		default: // one is being woken, and will wake the next
+		default: // a waiter is already being woken, and it will wake the next one
 		}
 	}
 }
 
-// lockFree waits until a stream is free or the connection has failed, and returns with c.mu held unless it returns an
-// error.
-func (c *Conn) lockFree(ctx context.Context) error {
+// lockWithFreeStream waits until a stream ID is free or the connection has failed, and then returns with c.mu held. If
+// ctx is done first, it returns an error without holding c.mu.
+func (c *Conn) lockWithFreeStream(ctx context.Context) error {
 	c.mu.Lock()
 	for c.err == nil && len(c.free) == 0 {
 		c.waiting++
@@ -262,7 +264,7 @@ func (c *Conn) lockFree(ctx context.Context) error {
 func (c *Conn) Do(ctx context.Context, req *proto.Request) (*Result, error) {
 	done := make(chan struct{})
 	call := &Call{Request: req, keep: true, Done: func(*Call) { close(done) }}
-	if err := c.lockFree(ctx); err != nil {
+	if err := c.lockWithFreeStream(ctx); err != nil {
 		return nil, err
 	}
 	if err := c.sendLocked(call); err != nil {
@@ -282,7 +284,8 @@ func (c *Conn) Do(ctx context.Context, req *proto.Request) (*Result, error) {
 	return &Result{Response: call.Response}, nil
 }
 
-// forget abandons a pending call. It returns false if the response is already being delivered.
+// forget cancels a pending call, so that its Done is never called. It returns false if that is too late because the
+// response is already being delivered.
 func (c *Conn) forget(call *Call) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

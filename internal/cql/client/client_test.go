@@ -219,7 +219,7 @@ func TestHangup(t *testing.T) {
 			}
 		}
 		if _, err := c.Query(t.Context(), "hangup"); err == nil {
-			t.Error("an answer from a node that hung up")
+			t.Error("got a response from a node that hung up")
 		}
 		for range n {
 			if err := <-errs; err == nil || !strings.Contains(err.Error(), "read from fake") {
@@ -448,7 +448,7 @@ func TestGoDoesNotAllocate(t *testing.T) {
 			t.Fatal(err)
 		}
 	}); n != 0 || answered != 101 {
-		t.Errorf("%v allocations, %d answers", n, answered)
+		t.Errorf("%v allocations, %d responses", n, answered)
 	}
 }
 

@@ -63,11 +63,11 @@ type Conn struct {
 	dead         chan struct{}    // closed after err is set
 	finished     sync.WaitGroup
 
-	// spare is the buffer being written, and out is its unwritten part. Only the goroutine that set writing may use
-	// them.
+	// spare is the buffer that is being written to the socket, and out is the part of it that is still unwritten. Only
+	// the goroutine that set the flag writing may use them.
 	spare, out []byte
 
-	mu      sync.Mutex // guards what follows
+	mu      sync.Mutex // guards the fields below
 	w       *proto.Writer
 	pending []*Call // by stream
 	free    []int16 // free stream IDs
@@ -77,8 +77,8 @@ type Conn struct {
 	err     error
 }
 
-// forgotten reports whether call is the placeholder for an abandoned call. Its stream cannot be reused until the
-// response arrives.
+// forgotten reports whether call is the placeholder that forget leaves for a canceled call. The placeholder keeps the
+// stream ID in use until the response arrives, so that the response is not mistaken for that of a newer request.
 func (c *Conn) forgotten(call *Call) bool { return call != nil && call.Done == nil }
 
 // Connect dials addr, negotiates the version and compression, and authenticates.
@@ -100,7 +100,8 @@ func Connect(ctx context.Context, addr string, cfg Config) (*Conn, error) {
 	c, err := connect(ctx, addr, cfg, version)
 	var refused *helenus.Error
 	if cfg.Version == 0 && errors.As(err, &refused) && refused.Code == helenus.CodeProtocol {
-		// A node rejects an unsupported version and closes the connection.
+		// The node may have rejected the protocol version. It has closed the connection, so dial again with the
+		// previous version.
 		c, err = connect(ctx, addr, cfg, version-1)
 	}
 	if err != nil {

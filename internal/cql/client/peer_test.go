@@ -97,7 +97,7 @@ func awaitSchemaEvent(t *testing.T, c *Conn) {
 			return
 		}
 	}
-	t.Error("no event told of the keyspace")
+	t.Error("no schema event for the keyspace arrived")
 }
 
 // keepBody runs a request through the low-level API to get the raw response.

@@ -76,8 +76,8 @@ func (c *Conn) QueryRequest(text string, values ...proto.Value) *proto.Request {
 		Params: proto.Params{Consistency: c.cfg.Consistency, Values: values}}
 }
 
-// ExecuteRequest builds the request for a prepared statement. It skips result metadata only in v5, where the node
-// reports when it changes.
+// ExecuteRequest builds the request for a prepared statement. In v5 the request asks the node to omit the result
+// metadata. That is not safe in earlier versions, in which the node does not report that the metadata has changed.
 func (c *Conn) ExecuteRequest(p *Prepared, values ...proto.Value) *proto.Request {
 	meta := p.result.Load()
 	req := &proto.Request{Header: proto.Header{Op: proto.OpExecute}, ID: p.ID, ResultID: meta.id,
@@ -114,8 +114,8 @@ func (c *Conn) Execute(ctx context.Context, p *Prepared, values ...proto.Value) 
 	return c.DoPrepared(ctx, p, c.ExecuteRequest(p, values...))
 }
 
-// DoPrepared sends a request made by ExecuteRequest. If the node has forgotten
-// the statement it is prepared again, once.
+// DoPrepared sends a request that was built by ExecuteRequest. If the node no longer knows the statement, DoPrepared
+// prepares it again and retries once.
 func (c *Conn) DoPrepared(ctx context.Context, p *Prepared, req *proto.Request) (*Result, error) {
 	res, err := c.Do(ctx, req)
 	var e *helenus.Error

@@ -28,7 +28,7 @@ func (c *Conn) start() error {
 	if compression != "" {
 		req.Options = append(req.Options, proto.Option{Key: proto.OptionCompression, Value: compression})
 	}
-	// Cassandra compresses even the READY of v4.
+	// In v4, Cassandra already compresses its response to STARTUP, so the decoder must know the algorithm now.
 	c.dec.SetCompression(c.cfg.Compression)
 	var resp proto.Response
 	if err := c.roundTrip(&req, &resp); err != nil {

@@ -5,9 +5,12 @@ import (
 	"syscall"
 )
 
-// tryWrite returns a function that writes as much as the socket accepts without blocking. Writing inline costs half as
-// much as waking another goroutine, but it must not block: the reader could deadlock with a node that is waiting for
-// its responses to be read. The function writes nothing if nc is not a socket, and is not safe for concurrent use.
+// tryWrite returns a function that writes as many bytes as the socket accepts without blocking, and returns their
+// number. The function writes nothing if nc is not a socket, and it is not safe for concurrent use.
+//
+// Writing on the caller's goroutine costs half as much as waking writeLoop. But the caller may be the goroutine that
+// reads responses, and that goroutine must never block on a write: the node may have stopped reading requests until its
+// responses are read, which would be a deadlock.
 func tryWrite(nc net.Conn) func([]byte) int {
 	var raw syscall.RawConn
 	if s, ok := nc.(syscall.Conn); ok {
@@ -19,7 +22,7 @@ func tryWrite(nc net.Conn) func([]byte) int {
 	var out []byte
 	var n int
 	once := func(fd uintptr) bool {
-		n, _ = syscall.Write(int(fd), out) // writeLoop will hit any error again
+		n, _ = syscall.Write(int(fd), out) // ignore errors; writeLoop retries the write and reports them
 		return true
 	}
 	return func(b []byte) int {

@@ -130,8 +130,9 @@ func classOf(r rune) charClass {
 	return other
 }
 
-// between reports whether r is part of a word when it appears between two characters of class s.
-func between(r rune, s charClass) bool {
+// joinsWord reports whether the punctuation r is part of a word when it stands between two characters of class s, like
+// the apostrophe in "can't" or the comma in "1,000".
+func joinsWord(r rune, s charClass) bool {
 	switch r {
 	case '\'', '.', '\u2018', '\u2019', '\u2024', '\uFE52', '\uFF07', '\uFF0E':
 		return s == letter || s == digit
@@ -169,7 +170,7 @@ func nextWord(text []byte) (word, rest []byte) {
 		case from < 0 || s == letter || s == digit || s == joiner:
 		default:
 			next, _ := utf8.DecodeRune(text[i+size:])
-			if !between(r, last) || classOf(next) != last {
+			if !joinsWord(r, last) || classOf(next) != last {
 				if real {
 					return text[from:i], text[i:]
 				}

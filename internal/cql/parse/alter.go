@@ -1,6 +1,6 @@
 package parse
 
-// alter dispatches on what is altered.
+// alter parses an ALTER statement.
 func (p *parser) alter() Statement {
 	first := p.tok
 	p.advance()
@@ -52,7 +52,8 @@ func (p *parser) alterTable() Statement {
 	return s
 }
 
-// oneOrMany parses one thing, or several in parentheses.
+// oneOrMany parses either a single item or a comma-separated list of items in parentheses. The function one parses an
+// item.
 func (p *parser) oneOrMany(one func()) {
 	if !p.accept(tokLParen) {
 		one()

@@ -7,9 +7,9 @@ package parse
 //
 // A statement never changes after Parse returned it and may be shared.
 type Statement interface {
-	// Markers lists the bind markers in the order of the text. BindMarker.Index
-	// is the place in this list. A statement inside a batch lists its own
-	// markers only, with the indexes they have in the whole batch.
+	// Markers returns the statement's bind markers in the order in which they appear. BindMarker.Index is the position
+	// in this list. For a statement inside a batch, the list has only that statement's markers, but their indexes count
+	// from the start of the batch.
 	Markers() []Marker
 	// String renders canonical CQL that parses to an equal tree.
 	String() string
@@ -18,7 +18,7 @@ type Statement interface {
 
 // Marker is one bind marker: `?` has no name, `:x` is named "x".
 type Marker struct {
-	Index int // in the statement; in the whole batch for a statement in a batch
+	Index int // position among the statement's markers, or among those of the whole batch
 	Name  string
 }
 
@@ -66,7 +66,7 @@ const (
 	NotIn
 	NotContains
 	NotContainsKey
-	Between // Values are the two ends
+	Between // Relation.Values holds the lower and the upper bound
 )
 
 // RelationKind says what is on the left of a relation.
@@ -81,17 +81,17 @@ const (
 	CustomRelation                      // expr(index, 'text')
 )
 
-// Relation is one condition of a WHERE clause; the clause is their conjunction.
+// Relation is one condition of a WHERE clause. The clause joins its Relations with AND.
 type Relation struct {
 	Kind    RelationKind
 	Op      Operator
-	Columns []string // one for column and element; one or more for token and tuple
-	Key     Expr     // element: the subscript
+	Columns []string // the columns on the left; several only in a token or tuple relation
+	Key     Expr     // the subscript of an ElementRelation
 	// Value is the right side. It is nil for IS NOT NULL and for an IN list, which is in Values. For `IN ?` it is the
 	// BindMarker. In a tuple relation it is a *TupleLit or a *BindMarker.
 	Value  Expr
-	Values []Expr        // IN (...): possibly empty
-	Index  QualifiedName // custom
+	Values []Expr        // the list of IN, which may be empty, or the two bounds of BETWEEN
+	Index  QualifiedName // the index of a CustomRelation
 }
 
 // Select is SELECT.
@@ -105,7 +105,7 @@ type Select struct {
 	GroupBy           []Expr
 	OrderBy           []Ordering
 	PerPartitionLimit Expr // *Constant (Integer), *BindMarker or nil
-	Limit             Expr // likewise
+	Limit             Expr // *Constant (Integer), *BindMarker or nil
 	AllowFiltering    bool
 	// IncludedIndexes and ExcludedIndexes are index hints: the indexes that the query must use or must not use.
 	IncludedIndexes, ExcludedIndexes []QualifiedName
@@ -124,8 +124,7 @@ type Ordering struct {
 	ANN        Expr
 }
 
-// Using holds USING TIMESTAMP and TTL; nil where absent. Each is an integer
-// *Constant or a *BindMarker.
+// Using holds a USING clause. Timestamp and TTL are each an integer *Constant, a *BindMarker, or nil if not given.
 type Using struct {
 	Timestamp Expr
 	TTL       Expr
@@ -171,10 +170,10 @@ type Assignment struct {
 // Condition is one term of an IF clause. It compares column, column[key] or column.field with a value.
 type Condition struct {
 	Column string
-	Key    Expr   // nil, or the subscript
-	Field  string // "" when the whole column or an element is meant
+	Key    Expr   // the subscript in column[key], or nil
+	Field  string // the field in column.field, or ""
 	Op     Operator
-	Value  Expr   // as in Relation
+	Value  Expr   // the right side; see Relation.Value
 	Values []Expr // IN (...)
 }
 
@@ -267,8 +266,8 @@ const (
 	DescribeGeneric
 )
 
-// Unsupported is a statement of CQL that Helenus only recognises. Feature names
-// it for the client ("CREATE MATERIALIZED VIEW"); Text is the statement.
+// Unsupported is a CQL statement that Helenus recognizes but does not implement. Feature is its name for the error
+// message, such as "CREATE TRIGGER". Text is the whole statement.
 type Unsupported struct {
 	noMarkers
 	Feature string

@@ -1,7 +1,6 @@
 package parse
 
-// create parses a CREATE statement. For an unknown object type, the error points at that word and the excerpt marks
-// CREATE.
+// create parses a CREATE statement.
 func (p *parser) create() Statement {
 	first, replace := p.tok, false
 	p.advance()
@@ -170,7 +169,7 @@ func (p *parser) properties(list []Property) []Property {
 	return list
 }
 
-// propertiesMax bounds the search for duplicates.
+// propertiesMax limits the number of properties in a statement, because the check for duplicates takes quadratic time.
 const propertiesMax = 256
 
 // property parses name = constant, word or map, and appends it.
@@ -326,7 +325,7 @@ func (p *parser) indexTarget() IndexTarget {
 	return t
 }
 
-// drop dispatches on what is dropped.
+// drop parses a DROP statement.
 func (p *parser) drop() Statement {
 	first := p.tok
 	p.advance()

@@ -52,12 +52,12 @@ type ColumnDef struct {
 
 // Check is one condition of a column's CHECK constraint.
 type Check struct {
-	// Left is the column itself, or the name of a function of its value: LENGTH,
-	// OCTET_LENGTH, REGEXP, JSON, or NOT NULL.
+	// Left is the left side of the condition. If Function is false, it is the column's name. Otherwise it names a
+	// function of the column's value: LENGTH, OCTET_LENGTH, REGEXP, JSON or NOT NULL.
 	Left     string
 	Function bool
 	Op       Operator  // Eq, Neq, Lt, Le, Gt or Ge
-	Value    *Constant // nil: the function alone is the condition
+	Value    *Constant // the right side; nil for JSON and NOT NULL, which compare nothing
 }
 
 // ClusteringOrder is one term of WITH CLUSTERING ORDER BY.
@@ -91,7 +91,7 @@ type Copies struct{ Indexes, Comments, SecurityLabels bool }
 // AlterTableOp is what ALTER TABLE does.
 type AlterTableOp uint8
 
-// The alterations of a table.
+// The operations of ALTER TABLE. Each comment shows the syntax, and then the fields of AlterTable that are set.
 const (
 	AlterColumnType   AlterTableOp = iota // ALTER c TYPE t: Columns[0]
 	AlterColumnMask                       // ALTER c MASKED WITH f / DROP MASKED: Columns[0]
@@ -145,7 +145,7 @@ type CreateType struct {
 // AlterTypeOp is what ALTER TYPE does.
 type AlterTypeOp uint8
 
-// The alterations of a type.
+// The operations of ALTER TYPE. Each comment shows the syntax, and then the field of AlterType that is set.
 const (
 	AlterFieldType AlterTypeOp = iota // ALTER f TYPE t: Field
 	AddField                          // ADD f t: Field
@@ -260,7 +260,7 @@ type DropObject struct {
 type Role struct {
 	noMarkers
 	Alter     bool
-	User      bool // the USER spelling: LOGIN is implied by CREATE USER
+	User      bool // the statement says USER instead of ROLE; CREATE USER implies LOGIN
 	IfExists  bool // IF NOT EXISTS of CREATE, IF EXISTS of ALTER
 	Generated bool // CREATE GENERATED ROLE: the node chooses the name
 	Name      string
@@ -270,7 +270,7 @@ type Role struct {
 // RoleOptionKind is what a role option sets.
 type RoleOptionKind uint8
 
-// The options of a role.
+// The options of a role. Each comment names the field of RoleOption that holds the value, if there is one.
 const (
 	RolePassword          RoleOptionKind = iota // Text
 	RoleHashedPassword                          // Text

@@ -11,7 +11,7 @@ func (p *parser) describe() Statement {
 	return s
 }
 
-// described parses what is to be described.
+// described parses the part of a DESCRIBE statement that names the object to describe.
 func (p *parser) described(s *Describe) {
 	switch k := p.tok.kind; k {
 	case kwCluster, kwKeyspaces, kwTables, kwTypes, kwFunctions, kwAggregates:
@@ -47,7 +47,7 @@ var describeAll = [kindCount]DescribeKind{kwCluster: DescribeCluster, kwKeyspace
 	kwTables: DescribeTables, kwTypes: DescribeTypes, kwFunctions: DescribeFunctions,
 	kwAggregates: DescribeAggregates}
 
-// genericName parses [keyspace.]name without looking at what follows.
+// genericName parses [keyspace.]name. Unlike qualified, it does not check the token that follows.
 func (p *parser) genericName() QualifiedName {
 	n := QualifiedName{Name: p.name()}
 	if p.accept(tokDot) {
@@ -56,7 +56,7 @@ func (p *parser) genericName() QualifiedName {
 	return n
 }
 
-// describeKeyspace parses [ONLY] KEYSPACE [name]; ONLY alone is a name.
+// describeKeyspace parses [ONLY] KEYSPACE [name]. If ONLY is not followed by KEYSPACE, it is the name of an object.
 func (p *parser) describeKeyspace(s *Describe) {
 	if p.at(kwOnly) && p.peek() != kwKeyspace {
 		switch next := p.peek(); next {
@@ -75,8 +75,8 @@ func (p *parser) describeKeyspace(s *Describe) {
 	}
 }
 
-// describeNamed parses TYPE, FUNCTION or AGGREGATE and a name; without one the
-// word is itself a name.
+// describeNamed parses TYPE, FUNCTION or AGGREGATE followed by a name. If no name follows, as in DESCRIBE TYPE, the
+// keyword itself is the name of the object.
 func (p *parser) describeNamed(s *Describe, k kind) {
 	switch p.peek() {
 	case tokEOF, tokSemicolon, tokDot, kwWith:

@@ -74,8 +74,9 @@ func (p *parser) using() (u Using) {
 	}
 }
 
-// usingOnce checks a repeated TTL or TIMESTAMP. As in Cassandra, the last value wins, but it may not replace a bind
-// marker, which would then be missing from the tree.
+// usingOnce is called for each TTL or TIMESTAMP in a USING clause, with the value that the clause already has for it.
+// As in Cassandra, repeating one is allowed and the last value wins. But replacing a bind marker is an error, because
+// the client would bind a value that the statement no longer refers to.
 func (p *parser) usingOnce(previous Expr) {
 	if _, ok := previous.(*BindMarker); ok {
 		p.plain("Multiple definition of a bind variable in USING")
@@ -108,8 +109,9 @@ func (p *parser) update() Statement {
 	return s
 }
 
-// assigned records the columns and fields that an UPDATE has set. A column may be set once as a whole, or any number of
-// times in part. Each field may be set only once.
+// assigned records what the SET clause of an UPDATE has assigned so far, to detect conflicts. A column may be assigned
+// either once as a whole, or any number of times in part, as with c[k] = v or c = c + v. Each field of a user-defined
+// type may be assigned only once.
 type assigned map[assignedPart]bool
 
 type assignedPart struct{ column, field string }

@@ -7,13 +7,20 @@ import (
 	"helenus"
 )
 
-// failure records why parsing stopped. The message is formatted only when it is needed.
+// failure records why parsing stopped. The message is formatted only at the end, because backtracking discards many
+// failures.
+//
+// Messages imitate those of Cassandra's ANTLR parser, as in:
+//
+//	line 1:9 no viable alternative at input 'FORM' (SELECT * [FORM]...)
+//
+// The part in parentheses is called the excerpt. An "alternative" is one of the forms that a grammar rule allows.
 type failure struct {
 	form   failureForm
 	at     token // the unexpected token
-	mark   token // the token at which the alternative began, bracketed in the excerpt
+	mark   token // the first token of the alternative; the excerpt puts it in brackets
 	end    int32 // where the excerpt ends
-	behind bool  // Cassandra's parser looks three tokens ahead here; see noViableBehind
+	behind bool  // the excerpt ends before the unexpected token; see noViableBehind
 	want   kind  // the expected token, for a mismatch
 	text   string
 }
@@ -42,26 +49,28 @@ func (p *parser) stop(f failure) {
 	p.tok.kind = tokStop
 }
 
-// mismatch fails because the current token is not the only one allowed here.
+// mismatch fails because the grammar requires a token of kind want here, and the current token is of another kind.
 func (p *parser) mismatch(want kind) {
 	p.stop(failure{form: mismatch, at: p.tok, mark: p.tok, want: want})
 }
 
-// noViable fails because the current token matches none of the alternatives.
+// noViable fails because the current token does not start any of the forms that the grammar allows here. The name comes
+// from Cassandra's message, "no viable alternative".
 func (p *parser) noViable() { p.noViableFrom(p.tok) }
 
-// noViableFrom is noViable for an alternative that began at mark.
+// noViableFrom is like noViable, for a construct that began at the earlier token mark. The error's excerpt puts mark in
+// brackets.
 func (p *parser) noViableFrom(mark token) {
 	p.stop(failure{form: noViable, at: p.tok, mark: mark})
 }
 
-// noViableBehind is like noViableFrom, but the error's excerpt ends before the failing token. Cassandra does this where
-// its parser looks three tokens ahead.
+// noViableBehind is like noViableFrom, but the error's excerpt ends before the unexpected token instead of after it.
+// Cassandra's messages look like this wherever its parser needs three tokens of lookahead.
 func (p *parser) noViableBehind(mark token) {
 	p.stop(failure{form: noViable, at: p.tok, mark: mark, behind: true})
 }
 
-// noViableNext is noViable for an alternative that begins at the current token and fails on the next.
+// noViableNext is like noViable, for a construct that begins at the current token and is invalid at the next one.
 func (p *parser) noViableNext() {
 	p.peek()
 	p.stop(failure{form: noViable, at: p.ahead, mark: p.tok})
@@ -75,11 +84,11 @@ func (p *parser) furthest() int32 {
 	return p.tok.end
 }
 
-// plain fails with a message that Cassandra reports without a position.
+// plain fails with the given message, without adding a position or an excerpt.
 func (p *parser) plain(text string) { p.stop(failure{form: plain, text: text}) }
 
-// messageBytesMax bounds an error's text, which quotes the statement: it has to
-// fit into a string of the native protocol.
+// messageBytesMax limits the length of an error message. The message quotes parts of the statement, which can be of any
+// size, and must fit into a string of the native protocol.
 const messageBytesMax = 8 << 10
 
 // error returns the failure for the client, as valid UTF-8.
@@ -111,7 +120,7 @@ func (p *parser) message() string {
 	if f.form == mismatch {
 		message = fmt.Sprintf("line %s mismatched input '%s' expecting %s", where, text, kindNames[f.want])
 		if text == ";" && strings.TrimSpace(src[f.at.end:]) == "" {
-			return message // Cassandra has read to the end of input, which has no position
+			return message // Cassandra prints no excerpt for a semicolon at the end
 		}
 	} else {
 		message = fmt.Sprintf("line %s no viable alternative at input '%s'", where, text)
@@ -119,7 +128,8 @@ func (p *parser) message() string {
 	return message + excerpt(src, f, max(f.end, p.seen), int(f.mark.start)+len(p.text(f.mark)))
 }
 
-// position returns the line from 1 and the column from 0, in UTF-16 units.
+// position converts a byte offset to a line and column as Cassandra counts them. Lines start at 1. Columns start at 0
+// and count UTF-16 code units.
 func position(src string, offset int) (line, column int) {
 	before := src[:offset]
 	line = 1 + strings.Count(before, "\n")
@@ -132,8 +142,8 @@ func position(src string, offset int) (line, column int) {
 	return line, column
 }
 
-// excerptTokens is how many tokens, including whitespace, precede the
-// bracket.
+// excerptTokens is the number of tokens that an excerpt shows before the token in brackets. Runs of white space count
+// as tokens.
 const excerptTokens = 10
 
 // excerpt returns the text around the failure, with f.mark in brackets. To match Cassandra, it drops line breaks and

@@ -49,8 +49,8 @@ type MapLit struct{ Entries []MapEntry }
 // MapEntry is one entry of a MapLit.
 type MapEntry struct{ Key, Value Expr }
 
-// UDTLit is {name: value, ...} with at least one field. In a selection where a map is expected, the same syntax means a
-// map whose keys are the values of the named columns.
+// UDTLit is a literal of a user-defined type, {name: value, ...}, with at least one field. In a SELECT clause the same
+// syntax can also be a map whose keys are columns; the expected type decides.
 type UDTLit struct{ Fields []FieldValue }
 
 // FieldValue is one field of a UDTLit.
@@ -59,12 +59,12 @@ type FieldValue struct {
 	Value Expr
 }
 
-// TupleLit is (a, b). In a selection a single element in parentheses may also
-// be just that element; in a term it is always a tuple of one.
+// TupleLit is (a, b). In a SELECT clause, (a) may be either a tuple with one element or just a in parentheses.
+// Everywhere else it is a tuple.
 type TupleLit struct{ Elems []Expr }
 
-// Call is a function call. Star marks count(*), which has no Args; count(1) is a
-// Call with one constant. Name.Keyspace is "" unless written.
+// Call is a function call. For count(*), Star is set and Args is empty. Name.Keyspace is empty unless the call names a
+// keyspace.
 type Call struct {
 	Name QualifiedName
 	Args []Expr
@@ -98,7 +98,8 @@ type Column struct{ Name string }
 // Element is X[Key]: the value of a map's key, or a set's element itself.
 type Element struct{ X, Key Expr }
 
-// Slice is X[From..To], both ends inclusive; nil is open. Never both nil.
+// Slice is X[From..To], a range of a collection with both ends inclusive. From or To is nil if that end is omitted, but
+// never both.
 type Slice struct{ X, From, To Expr }
 
 // Field is X.Name, a field of a user-defined type.

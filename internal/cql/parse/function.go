@@ -120,7 +120,7 @@ func (s *CreateAggregate) print(w *printer) {
 	w.optional(" INITCOND ", s.InitCond)
 }
 
-// annotation parses COMMENT ON and SECURITY LABEL; nil if the text begins otherwise.
+// annotation parses a COMMENT ON or SECURITY LABEL statement. It returns nil if the statement is neither.
 func (p *parser) annotation() Statement {
 	s := &Annotation{}
 	switch {

@@ -5,7 +5,7 @@ import (
 	"unicode/utf8"
 )
 
-// token is a piece of the source; its text is cut out only when it is needed.
+// token is one token of the source, given by its byte offsets. parser.text returns its text.
 type token struct {
 	kind       kind
 	escaped    bool // a string or quoted name with a doubled quote inside
@@ -20,7 +20,7 @@ type lexer struct {
 	errText string
 }
 
-const keywordLenMax = 14 // columnfamilies
+const keywordLenMax = 14 // the length of the longest keyword, COLUMNFAMILIES
 
 func isDigit(c byte) bool  { return c-'0' < 10 }
 func isLetter(c byte) bool { return c|0x20-'a' < 26 }
@@ -246,8 +246,8 @@ func (l *lexer) minus(start int) token {
 	return l.token(tokMinus, start, start+1)
 }
 
-// spelled reads a fixed word and fails if the source differs. Cassandra's lexer likewise commits to the word after its
-// first two characters.
+// spelled reads a token that must be exactly the given word, ignoring case, and fails otherwise. It is used for -NaN
+// and -Infinity, because Cassandra's lexer accepts nothing else after -n or -i.
 func (l *lexer) spelled(start int, word string, k kind) token {
 	for i := range len(word) {
 		c := l.at(start + i)

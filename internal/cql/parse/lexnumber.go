@@ -36,7 +36,8 @@ func (l *lexer) digits(i int) int {
 	return i
 }
 
-// fraction scans from the decimal point. In `1..2` both dots form a range operator; in `1...2` only the last two do.
+// fraction scans the rest of a number from its decimal point. It must not consume a range operator: `1..2` is the
+// integer 1 followed by `..`, and `1...2` is the float `1.` followed by `..`.
 func (l *lexer) fraction(start, point int) token {
 	if l.at(point+1) == '.' {
 		if l.at(point+2) == '.' {
@@ -62,7 +63,7 @@ func (l *lexer) exponent(start, e int) token {
 	return l.token(tokFloat, start, l.digits(i))
 }
 
-// duration reads digits and units in turn; the first unit is at i.
+// duration scans the rest of a duration such as 1h30m. i is the offset of its first unit.
 func (l *lexer) duration(start, i int) token {
 	for {
 		n := l.unit(i)
@@ -91,8 +92,8 @@ func (l *lexer) unit(i int) int {
 	return 0
 }
 
-// isoDuration returns the end of the ISO 8601 duration at start (its P), or 0. The
-// letters count in upper case only.
+// isoDuration returns the end offset of the ISO 8601 duration whose letter P is at start, or 0 if there is no valid
+// duration. All letters must be in upper case.
 func isoDuration(s string, start int) int {
 	if end := isoAlternative(s, start); end > 0 {
 		return end
@@ -114,8 +115,8 @@ func isoDuration(s string, start int) int {
 	return i
 }
 
-// isoParts reads numbers with the given designators, each at most once and in
-// order.
+// isoParts scans numbers that are each followed by one of the letters in designators, such as 1Y3D for "YMD". Each
+// letter may occur once, and they must be in order. It returns the end offset and whether it found any number.
 func isoParts(s string, i int, designators string) (end int, any bool) {
 	for _, d := range []byte(designators) {
 		j := i

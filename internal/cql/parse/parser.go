@@ -10,9 +10,9 @@ const (
 	// depthMax limits the nesting of expressions, types and relations, and thereby the stack depth of the parser and of
 	// code that walks the tree.
 	depthMax = 128
-	// chainMax limits consecutive operators, since each adds a level to the tree.
+	// chainMax limits the number of consecutive operators, as in a + b + c, because each adds a level to the tree.
 	chainMax = 512
-	// sizeMax bounds a statement; offsets in it are int32.
+	// sizeMax limits the length of a statement in bytes, so that offsets fit in an int32.
 	sizeMax = 1 << 30
 )
 
@@ -52,8 +52,11 @@ func Literal(cql string) (Expr, error) {
 	return e, nil
 }
 
-// parser is a recursive descent parser with up to two tokens of lookahead. The first failure is sticky: the current
-// token becomes tokStop, nothing is accepted, and all rules unwind.
+// parser is a recursive descent parser with up to two tokens of lookahead.
+//
+// Its methods do not return errors. The first failure is stored in the parser and replaces the current token with
+// tokStop. No rule accepts that token, so all methods return without consuming more input, and Parse then reports the
+// failure.
 type parser struct {
 	lexer   lexer
 	tok     token
@@ -63,12 +66,13 @@ type parser struct {
 	failure failure
 	depth   int
 	marks   []Marker
-	// constants is a slab from which Constants are allocated, since they are small and numerous.
+	// constants holds preallocated Constants. They are small and numerous, so allocating them in blocks is cheaper.
 	constants []Constant
 	// lastEnd is the end offset of the previous token, and seen is the furthest offset that the parser reached before
 	// backtracking. Both are used only for error excerpts.
 	lastEnd, seen int32
-	// beforeColumn makes an addition stop before `+ column` (SET c = v + c).
+	// beforeColumn is set while parsing the right side of SET c = v + c. It makes addition stop before `+ c`, because a
+	// term cannot contain a column.
 	beforeColumn bool
 }
 
@@ -122,13 +126,13 @@ func (p *parser) accept(k kind) bool {
 	return true
 }
 
-// atWord reports whether the current token is the given contextual keyword. Cassandra 6 adds many, and they remain
-// usable as identifiers.
+// atWord reports whether the current token is an identifier that equals word, ignoring case. It is used for words that
+// are keywords only in certain places and are ordinary names elsewhere, like those added in Cassandra 6.
 func (p *parser) atWord(word string) bool {
 	return p.tok.kind == tokIdent && strings.EqualFold(p.lexer.src[p.tok.start:p.tok.end], word)
 }
 
-// aheadIsWord is atWord for the next token, after peek.
+// aheadIsWord is like atWord, for the token after the current one.
 func (p *parser) aheadIsWord(word string) bool {
 	return p.peek() == tokIdent && strings.EqualFold(p.lexer.src[p.ahead.start:p.ahead.end], word)
 }
@@ -174,8 +178,8 @@ func (p *parser) expectText(k kind) string {
 	return p.text(t)
 }
 
-// enter counts one level of nesting; false means too deep. Every enter is
-// followed by a leave.
+// enter increases the nesting depth. If that exceeds depthMax, it fails and returns false. The caller must call leave
+// in either case.
 func (p *parser) enter() bool {
 	p.depth++
 	if p.depth > depthMax {
@@ -195,7 +199,7 @@ func (p *parser) chain(n int) bool {
 	return true
 }
 
-// text is a token's text: without quotes and escapes, otherwise as written.
+// text returns the text of a token. For a string or a quoted name, it removes the quotes and undoes the escaping.
 func (p *parser) text(t token) string {
 	s := p.lexer.src[t.start:t.end]
 	switch t.kind {
@@ -264,7 +268,7 @@ func (p *parser) name() string {
 	return p.nameText(t)
 }
 
-// columnName parses an identifier or "".
+// columnName parses the name of a column. Unlike other names, it may be the empty quoted name "".
 func (p *parser) columnName() string {
 	if p.accept(tokEmptyQuoted) {
 		return ""
@@ -283,8 +287,8 @@ func (p *parser) named(things string) string {
 
 func (p *parser) keyspaceName() string { return p.named("keyspace") }
 
-// qualified parses [keyspace.]name. Like Cassandra's parser, it checks the following token immediately, which
-// determines where errors are reported.
+// qualified parses [keyspace.]name. things is the kind of object, for error messages. It fails at once if the next
+// token cannot follow a name, so that the error has the same position as in Cassandra.
 func (p *parser) qualified(things string) QualifiedName {
 	first := p.tok
 	n := QualifiedName{Name: p.named(things)}
@@ -327,7 +331,7 @@ func (p *parser) names() []string {
 func (p *parser) ifNotExists() bool { return p.acceptAll(kwIf, kwNot, kwExists) }
 func (p *parser) ifExists() bool    { return p.acceptAll(kwIf, kwExists) }
 
-// statement dispatches on the first word.
+// statement parses a statement of any kind.
 func (p *parser) statement() Statement {
 	switch p.tok.kind {
 	case kwSelect:

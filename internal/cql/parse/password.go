@@ -8,9 +8,10 @@ import (
 	"helenus"
 )
 
-// beforePassword matches the text up to a password or hash. It searches the raw text, because a missing quote makes the
-// tokens unreliable. A column may also be named password, so the word counts only after WITH, AND or HASHED, or before
-// an equals sign or a string.
+// beforePassword matches a statement up to the start of a password or password hash. It works on the raw text and not
+// on tokens, because the statement may be malformed, for example by a missing quote. A column can also be named
+// password, so the word matches only after WITH, AND or HASHED, or before an equals sign or a string. In the pattern, ~
+// stands for white space or a comment.
 var beforePassword = regexp.MustCompile(strings.ReplaceAll(
 	`(?i)\b(?:with|and|hashed)~+(password\b(?:~*=)?)|\b(password~*=)|\b(password)~*['$]`,
 	"~", `(?:\s|/\*(?s:.*?)\*/|(?:--|//)[^\r\n]*[\r\n])`))
@@ -31,9 +32,10 @@ func HidePassword(cql string) string {
 	return cql[:end] + " '*******'"
 }
 
-// beforeRoleString finds a password in a statement that is misspelled or inside a batch: any string after CREATE or
-// ALTER of a role that is neither the role's name nor in braces. It returns the end of the preceding token, or
-// math.MaxInt.
+// beforeRoleString finds a password that beforePassword would miss, because the word PASSWORD is misspelled or the
+// statement is inside a batch. It takes any string after CREATE or ALTER of a role or user to be a password, unless the
+// string is the role's name or is in braces. It returns the end offset of the token before that string, or math.MaxInt
+// if there is none.
 func beforeRoleString(cql string) int {
 	l, inRole, braces := lexer{src: cql}, false, 0
 	for before, t := l.next(), l.next(); before.kind != tokEOF && before.kind != tokStop; before, t = t, l.next() {

@@ -202,7 +202,7 @@ func (b *Binary) print(w *printer) {
 }
 
 func (n *Negate) print(w *printer) {
-	w.str("- ") // the space keeps -1 apart from the literal
+	w.str("- ") // without the space, negating 1 would parse as the literal -1
 	n.X.print(w)
 }
 

@@ -46,7 +46,7 @@ func (s *DropKeyspace) print(w *printer) {
 	w.name(s.Name)
 }
 
-// with writes WITH and the properties after n terms already written.
+// with writes properties as terms of a WITH clause. n is the number of terms that the clause already has.
 func (w *printer) with(n int, list []Property) {
 	for i := range list {
 		w.term(n + i)
@@ -88,7 +88,9 @@ func (s *CreateTable) print(w *printer) {
 		return
 	}
 	w.str(" (")
-	clauses := s.KeyClauses // print as many as were written, to preserve the error
+	// A statement with several PRIMARY KEY clauses is invalid. Print all of them, so that the output is invalid in the
+	// same way.
+	clauses := s.KeyClauses
 	w.each(len(s.Columns), ", ", func(i int) {
 		s.Columns[i].print(w)
 		if s.Columns[i].PrimaryKey {

@@ -13,7 +13,7 @@ func (p *parser) roleName() string {
 	return p.named("role")
 }
 
-// userName parses the name of a user: no keywords, and no quoted names.
+// userName parses the name in a USER statement. Unlike a role's name, it cannot be a keyword or be in double quotes.
 func (p *parser) userName() string {
 	switch p.tok.kind {
 	case tokString:
@@ -45,7 +45,7 @@ func (p *parser) addIdentity() Statement {
 	return s
 }
 
-// role parses CREATE or ALTER of a role or user, from ROLE or USER on.
+// role parses the rest of a CREATE or ALTER statement whose current token is ROLE or USER.
 func (p *parser) role(alter bool) Statement {
 	s := &Role{Alter: alter, User: p.at(kwUser)}
 	p.advance()
@@ -227,8 +227,7 @@ func (p *parser) atPermission() bool {
 	return isPermission(k)
 }
 
-// permissions parses ALL [PERMISSIONS], which is nil, or permission
-// [PERMISSION] {, ...}.
+// permissions parses either ALL [PERMISSIONS], for which it returns nil, or a comma-separated list of permissions.
 func (p *parser) permissions() (list []string) {
 	if p.accept(kwAll) {
 		p.accept(kwPermissions)

@@ -75,8 +75,8 @@ func (p *parser) ordering() Ordering {
 	return o
 }
 
-// startsSelection reports whether JSON or DISTINCT before k is the keyword; else
-// it is a column of that name.
+// startsSelection reports whether a token of kind k can start the list of selected columns. If one follows JSON or
+// DISTINCT, that word is the keyword. Otherwise it is the name of a column.
 func startsSelection(k kind) bool {
 	return startsSimpleTerm(k) || k == tokStar || k == tokMinus
 }
@@ -143,8 +143,9 @@ func (p *parser) selectionGroup() Expr {
 		return m
 	}
 	if p.failed || !followsColumn(p.tok.kind) {
-		// To match Cassandra's error, record how far the parser has looked ahead. Cassandra then parses the operand
-		// without its modifiers and reports an error at the first modifier.
+		// The modifiers are invalid. Cassandra backtracks here: it parses the operand without them, and then reports an
+		// error at the first modifier. Do the same, but remember how far we read, because the error's excerpt extends
+		// that far.
 		p.seen = max(p.seen, p.furthest())
 		p.restore(before)
 		return e
@@ -222,8 +223,8 @@ func (p *parser) primary() Expr {
 	return nil
 }
 
-// selectionHint tries to parse (type) and its operand. `(a) b` is always a hint;
-// `(a)` without an operand is a tuple or just a.
+// selectionHint tries to parse a type hint in a SELECT clause, such as `(int) ?`. It reports false and consumes nothing
+// if no operand follows the parentheses, because `(a)` alone is a tuple or a parenthesized column.
 func (p *parser) selectionHint() (Expr, bool) {
 	s := p.save()
 	t, ok := p.hintType()
@@ -256,8 +257,8 @@ func (p *parser) selections(end kind) []Expr {
 	return list
 }
 
-// selectionBraces parses a set or a map. A map whose keys are all bare names is a
-// UDTLit, the same as in terms.
+// selectionBraces parses a set or map literal in a SELECT clause. If all keys are plain names, it returns a UDTLit, as
+// the parser does for a term.
 func (p *parser) selectionBraces() Expr {
 	p.advance()
 	if p.accept(tokRBrace) {
@@ -331,7 +332,7 @@ func (p *parser) columnOrCall() Expr {
 	return &Column{Name: p.nameText(first)}
 }
 
-// callFollows reports whether keyspace.function( is ahead.
+// callFollows reports whether the next tokens are the start of a qualified function call: `keyspace.function(`.
 func (p *parser) callFollows() bool {
 	s := p.save()
 	p.advance()
@@ -341,7 +342,8 @@ func (p *parser) callFollows() bool {
 	return ok
 }
 
-// fieldFollow checks the token after column.field. The current token is the dot.
+// fieldFollow fails if column.field is followed by a token that is invalid there. The current token must be the dot,
+// and nothing is consumed. The check exists to report the error at the same position as Cassandra.
 func (p *parser) fieldFollow(first token) {
 	s := p.save()
 	p.advance()

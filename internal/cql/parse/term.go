@@ -44,7 +44,7 @@ func (p *parser) literal() *Constant {
 	return nil
 }
 
-// marker parses ? or :name; the caller has seen one of them.
+// marker parses a bind marker, ? or :name. The current token must be ? or a colon.
 func (p *parser) marker() *BindMarker {
 	m := &BindMarker{Index: len(p.marks)}
 	if !p.accept(tokMarker) {
@@ -69,8 +69,8 @@ func (p *parser) intValue() Expr {
 	return nil
 }
 
-// term parses a value expression, which cannot contain columns. Like Cassandra's parser, it also checks the following
-// token.
+// term parses a value expression, which cannot refer to columns. It fails at once if the next token cannot follow a
+// term, so that the error has the same position as in Cassandra.
 func (p *parser) term() Expr {
 	e := p.addition()
 	if !p.failed && !followsTerm(p.tok.kind) {
@@ -160,7 +160,7 @@ func (p *parser) simpleTerm() Expr {
 	if !p.enter() {
 		return nil
 	}
-	// Only the outermost addition of an assignment may end in a column.
+	// beforeColumn applies only to the outermost addition, not to one nested in parentheses or a function call.
 	outer := p.beforeColumn
 	p.beforeColumn = false
 	e := p.compoundTerm()
@@ -217,8 +217,8 @@ func (p *parser) termsNotEmpty(end kind) []Expr {
 	return append(make([]Expr, 0, len(list)), list...)
 }
 
-// call parses a function call whose arguments are terms or selections. The current token is a name; if it is not a
-// function's, the error points there.
+// call parses a function call, starting at the function's name. If selection is true, the call is in a SELECT clause
+// and its arguments may refer to columns.
 func (p *parser) call(selection bool) Expr {
 	arg := p.term
 	if selection {
@@ -336,7 +336,8 @@ func (p *parser) parentheses() Expr {
 	open := p.tok
 	s := p.save()
 	if t, ok := p.hintType(); ok {
-		// A string in parentheses may also be a value, but a name may not.
+		// A string in parentheses may be a hint with a custom type, or a tuple that contains the string. It is a hint
+		// only if an operand follows. Any other type in parentheses is always a hint.
 		if t.Kind != CustomType || startsSimpleTerm(p.tok.kind) {
 			return &TypeHint{Type: t, X: p.simpleTerm()}
 		}

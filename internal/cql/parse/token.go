@@ -8,7 +8,7 @@ import (
 // kind is the kind of a token.
 type kind uint8
 
-// Tokens that are not keywords. tokStop stands for every token after a failure.
+// The kinds of tokens other than keywords. After a failure, every token is a tokStop.
 const (
 	tokStop kind = iota
 	tokEOF
@@ -110,7 +110,7 @@ const (
 	kwOr
 )
 
-// Basic keywords are identifiers everywhere.
+// Unreserved keywords can also be used as names of any kind.
 const (
 	kwKeys = kwOr + 1 + iota
 	kwAs
@@ -181,7 +181,7 @@ const (
 	kwAnn
 )
 
-// Native types are keywords that may name anything but a user-defined type.
+// The names of native types can also be used as names, except as the name of a user-defined type.
 const (
 	kwAscii = kwAnn + 1 + iota
 	kwBigint
@@ -206,7 +206,7 @@ const (
 	kwVarint
 )
 
-// Special keywords may name anything but a function or a user-defined type.
+// These keywords can also be used as names, except as the name of a function or a user-defined type. See isSpecial.
 const (
 	kwTtl = kwVarint + 1 + iota
 	kwCount

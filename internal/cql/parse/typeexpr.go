@@ -10,7 +10,7 @@ import (
 // TypeKind is the form of a TypeExpr.
 type TypeKind uint8
 
-// The forms of types.
+// The kinds of type expressions. Each comment names the fields of TypeExpr that are set.
 const (
 	NativeType TypeKind = iota // Native
 	ListType                   // Params[0]
@@ -22,7 +22,8 @@ const (
 	CustomType                 // Name.Name: a marshal class in quotes
 )
 
-// TypeExpr is a type as written. User-defined types are names until Resolve.
+// TypeExpr is a CQL type as it was written in a statement. It refers to user-defined types only by name; Resolve looks
+// them up.
 type TypeExpr struct {
 	Kind      TypeKind
 	Frozen    bool // wrapped in frozen<...>
@@ -45,7 +46,7 @@ var nativeNames = [types.Custom]string{types.ASCII: "ascii", types.BigInt: "bigi
 	types.SmallInt: "smallint", types.Text: "text", types.Time: "time", types.Timestamp: "timestamp",
 	types.TimeUUID: "timeuuid", types.TinyInt: "tinyint", types.UUID: "uuid", types.VarInt: "varint"}
 
-// nativeType parses a native type, the only ones that CAST knows.
+// nativeType parses the name of a native type, such as int. CAST accepts only these.
 func (p *parser) nativeType() TypeExpr {
 	k := p.tok.kind
 	if !isNative(k) {
@@ -104,7 +105,8 @@ func (p *parser) frozen() TypeExpr {
 	return t
 }
 
-// parameters parses <type, ...>: count of them, or any number when count is 0.
+// parameters parses the name of a type and its parameters in angle brackets. count is the required number of
+// parameters, or 0 for any number.
 func (p *parser) parameters(k TypeKind, count int) TypeExpr {
 	p.advance()
 	p.expect(tokLt)

@@ -2,10 +2,10 @@ package parse
 
 // CreateView is CREATE MATERIALIZED VIEW.
 type CreateView struct {
-	markers // the planner rejects any
-	// Select has only columns, a table and relations.
+	markers // a view must not have bind markers, but the planner reports that error
+	// Select is the view's query. Only its Columns, From and Where are set.
 	Select *Select
-	// View has the view's name, key, clustering order and properties, and no columns.
+	// View holds the view's name, primary key, clustering order and properties. Its Columns are not set.
 	View CreateTable
 }
 

@@ -38,7 +38,7 @@ func (p *parser) relation() Relation {
 	return Relation{}
 }
 
-// columns parses column {, column} ).
+// columns parses a comma-separated list of column names, and the closing parenthesis after it.
 func (p *parser) columns() []string {
 	list := []string{p.columnName()}
 	for p.accept(tokComma) {
@@ -138,7 +138,8 @@ func (p *parser) negated(r *Relation, first token) {
 func (p *parser) contains() (Operator, Expr) {
 	p.expect(kwContains)
 	op := Contains
-	// KEY could only be the value itself if it were a function's name.
+	// KEY is always the keyword here. A term can start with a name only if it is a function call, and no function can
+	// be named key.
 	if p.accept(kwKey) {
 		op = ContainsKey
 	}
@@ -268,7 +269,7 @@ func (p *parser) conditions() (exists bool, list []Condition) {
 	if p.at(kwExists) {
 		switch next := p.peek(); {
 		case isComparison(next) || next == kwIn || next == kwContains || next == tokLBracket || next == tokDot:
-			// a column called exists
+			// This is a condition on a column that is named exists.
 		case next == tokEOF || next == tokSemicolon || next == kwApply || next == kwInsert || next == kwUpdate ||
 			next == kwDelete:
 			p.advance()

@@ -28,7 +28,7 @@ func AppendSupported(dst []byte, entries []Support) []byte {
 	return dst
 }
 
-// EventType is what a client registers for (4.1.8).
+// EventType is a kind of event that a client can register for (section 4.1.8).
 type EventType string
 
 // The types of event.
@@ -56,7 +56,8 @@ func AppendEvent(dst []byte, v Version, e *Event) []byte {
 	return appendInet(appendString(dst, e.Change), e.Node)
 }
 
-// Extras are the optional fields that precede a response body. Warnings and custom payloads require v4.
+// Extras are the optional fields that precede a response body. Warnings and custom payloads are sent only in protocol
+// v4 and later.
 type Extras struct {
 	Tracing    [16]byte
 	HasTracing bool
@@ -119,7 +120,8 @@ func AppendError(dst []byte, v Version, e *helenus.Error) []byte {
 	code, writeType := downgrade(v, e)
 	message := errorText(e.Message)
 	if code == helenus.CodeInvalid && e.Code == helenus.CodeFunctionFailure {
-		message = "ERROR FUNCTION_FAILURE: " + message // v3 has no code for it, so Cassandra names it
+		// Protocol v3 has no code for a function failure, so Cassandra puts the code's name in the message.
+		message = "ERROR FUNCTION_FAILURE: " + message
 	}
 	dst = appendString(appendI32(dst, int(code)), message)
 	counts := func() {

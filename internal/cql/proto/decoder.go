@@ -26,21 +26,25 @@ const (
 	readIdle = 256 << 10 // larger buffers are released once they are empty
 )
 
-// Decoder splits a connection's incoming bytes into envelopes. The caller reads into Buffer, reports the byte count
-// with Fill, and calls Next until it returns no more. A Decoder holds at most two envelopes' worth of memory, and its
-// buffers grow only as bytes actually arrive. It is not safe for concurrent use.
+// Decoder splits the bytes that arrive on a connection into envelopes, the messages of the protocol. The caller reads
+// from the connection into the slice that Buffer returns, passes the number of bytes to Fill, and then calls Next until
+// it has no more envelopes.
+//
+// A Decoder holds at most about twice the size of an envelope in memory. Its buffers grow only as bytes arrive, so a
+// peer cannot exhaust memory by merely announcing a large message. It is not safe for concurrent use.
 type Decoder struct {
 	// FrameSizeMax bounds an envelope's body; 0 means FrameSizeMaxDefault.
 	FrameSizeMax int
-	// Responses is set on the client's side.
+	// Responses is true if the Decoder reads responses, as a client does, and false if it reads requests.
 	Responses bool
 	// Oldest is the lowest version to accept. Zero accepts all supported versions.
 	Oldest Version
-	// AtRest, if set, is the size of the read buffer initially and after a call of Rest. The buffer grows when a read
-	// fills it.
+	// AtRest, if not 0, is the size of the read buffer on a quiet connection, that is, initially and after a call of
+	// Rest. A small value saves memory with many idle connections. The buffer grows as soon as a read fills it.
 	AtRest int
-	// Reserve, if set, is called before decompression or reassembly grows the buffers to heldBytes in total. It may
-	// block, and returns false to reject the message.
+	// Reserve, if set, lets the caller limit memory. It is called before a buffer grows for decompression or for the
+	// reassembly of a large envelope, with the total size that all buffers will then have. It may block. If it returns
+	// false, the message is rejected.
 	Reserve func(heldBytes int) bool
 
 	framing     Framing
@@ -51,7 +55,7 @@ type Decoder struct {
 	start, end int
 	filled     bool // the last read filled the buffer, so more is probably waiting
 
-	segment []byte // what is left of a self-contained segment's payload
+	segment []byte // the unread envelopes of the current v5 segment
 	scratch []byte // holds decompressed data: an LZ4 segment or a v4 body
 	large   []byte // reassembly buffer for an envelope that spans segments
 	inLarge bool
@@ -79,7 +83,7 @@ func (d *Decoder) Rest() {
 	d.start, d.end, d.filled = 0, 0, false
 }
 
-// Partial reports whether an envelope has begun and is not complete.
+// Partial reports whether the Decoder has received a part of an envelope and is waiting for the rest.
 func (d *Decoder) Partial() bool { return d.start < d.end || d.inLarge || d.skip > 0 }
 
 // Buffer returns the space to read into next. It invalidates all envelopes returned so far.
@@ -101,16 +105,17 @@ func (d *Decoder) Buffer() []byte {
 		d.large = nil // the reassembled envelope is no longer valid
 	}
 	if len(d.segment) > 0 {
-		// The caller stopped in the middle of a segment, which aliases the old buffer, so use a new one.
+		// The caller has not consumed all envelopes of the current segment. d.segment may still point into the old
+		// buffer, so that buffer must not be overwritten.
 		d.buf = append(make([]byte, 0, d.end-d.start+readBusy), d.unread()...)
 		d.start, d.end = 0, len(d.buf)
 		d.buf = d.buf[:cap(d.buf)]
 	}
-	if d.small(want) && d.start > 0 {
+	if d.needsSpace(want) && d.start > 0 {
 		d.end = copy(d.buf, d.buf[d.start:d.end])
 		d.start = 0
 	}
-	if d.small(want) {
+	if d.needsSpace(want) {
 		// Grow according to the bytes received, never a length that the peer claims.
 		grown := slices.Grow(d.buf[:d.end], max(want, d.end))
 		d.buf = grown[:cap(grown)]
@@ -118,8 +123,8 @@ func (d *Decoder) Buffer() []byte {
 	return d.buf[d.end:]
 }
 
-// small reports whether the buffer is smaller than want or nearly full.
-func (d *Decoder) small(want int) bool {
+// needsSpace reports whether the read buffer is smaller than want or is nearly full.
+func (d *Decoder) needsSpace(want int) bool {
 	return len(d.buf) < want || len(d.buf)-d.end < min(readMin, len(d.buf)/4)
 }
 
@@ -134,9 +139,9 @@ func (d *Decoder) reserve(buf []byte, size int) bool {
 	return d.Reserve == nil || size <= cap(buf) || d.Reserve(d.HeldBytes()-cap(buf)+size)
 }
 
-// Next returns the next envelope; ok is false when more bytes are needed. Its
-// body lives until the next call of Next or Buffer. A ProtocolError that is
-// not Fatal concerns one envelope, and Next may be called again.
+// Next returns the next envelope. ok is false if more bytes are needed first. The envelope's body is valid until the
+// next call of Next or Buffer. If the error is not Fatal, it affects only one envelope, and the caller may keep calling
+// Next.
 func (d *Decoder) Next() (e Envelope, ok bool, err *ProtocolError) {
 	for {
 		if len(d.segment) > 0 {
@@ -164,7 +169,7 @@ func fatal(err *helenus.Error) *ProtocolError { return &ProtocolError{Fatal: tru
 
 func (d *Decoder) unread() []byte { return d.buf[d.start:d.end] }
 
-// unframed takes an envelope straight from the connection's bytes.
+// unframed returns the next envelope of a connection that does not use v5 segments.
 func (d *Decoder) unframed() (e Envelope, ok bool, perr *ProtocolError) {
 	if d.skip > 0 {
 		n := min(d.skip, d.end-d.start)
@@ -307,8 +312,9 @@ func (d *Decoder) plainBody(e Envelope) (Envelope, bool, *ProtocolError) {
 	return e, true, nil
 }
 
-// nextSegment reads the next complete segment. A self-contained payload goes to d.segment, and a part of a larger
-// envelope is appended to d.large.
+// nextSegment consumes the next v5 segment, and reports false if it has not fully arrived. The payload of a
+// self-contained segment, which holds only whole envelopes, is stored in d.segment. Any other payload is a part of one
+// large envelope, and is appended to d.large.
 func (d *Decoder) nextSegment() (more bool, err *helenus.Error) {
 	b := d.unread()
 	if len(b) < d.framing.headerSize() {

@@ -40,7 +40,7 @@ func TestCassandraResponses(t *testing.T) {
 		}
 	}
 	if n < 30 {
-		t.Errorf("only %d answers", n)
+		t.Errorf("only %d responses", n)
 	}
 }
 

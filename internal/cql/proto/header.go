@@ -5,10 +5,10 @@ import "encoding/binary"
 // HeaderSize is the size of an envelope's header since version 3.
 const HeaderSize = 9
 
-// HeaderFlags are the flags of an envelope (2.2).
+// HeaderFlags are the flags in an envelope's header (section 2.2).
 type HeaderFlags uint8
 
-// The flags. FlagCompressed means nothing in v5, whose segments compress.
+// The header flags. FlagCompressed is ignored in v5, which compresses segments instead of envelopes.
 const (
 	FlagCompressed HeaderFlags = 0x01
 	FlagTracing    HeaderFlags = 0x02
@@ -17,7 +17,7 @@ const (
 	FlagBeta       HeaderFlags = 0x10
 )
 
-// Opcode is the kind of a message (2.4).
+// Opcode is the kind of a message (section 2.4).
 type Opcode uint8
 
 // The opcodes.
@@ -66,7 +66,7 @@ const EventStream int16 = -1
 
 const responseBit = 0x80
 
-// Header is the head of an envelope.
+// Header is the fixed-size header of an envelope.
 type Header struct {
 	Version  Version
 	Response bool
@@ -77,8 +77,8 @@ type Header struct {
 	Length int32
 }
 
-// Envelope is one message; Body aliases the Decoder's buffers until its next
-// call.
+// Envelope is one message of the protocol. Body points into the buffers of the Decoder, and is valid only until the
+// next call of Decoder.Next or Decoder.Buffer.
 type Envelope struct {
 	Header
 	Body []byte

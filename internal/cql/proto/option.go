@@ -2,8 +2,9 @@ package proto
 
 import "helenus/internal/cql/types"
 
-// This file encodes column types ([option], 4.2.5.2). The encoding does not show whether a type is frozen. Vectors, and
-// types newer than the protocol version, are sent as custom types with their marshal class.
+// This file encodes and decodes the types of columns, which the specification calls an [option] (section 4.2.5.2). The
+// encoding does not say whether a type is frozen. Vectors, and types that are newer than the protocol version in use,
+// are sent as custom types that are named by their marshal class.
 
 const (
 	optionCustom = 0x00
@@ -14,8 +15,8 @@ const (
 	optionTuple  = 0x31
 )
 
-// scalar maps a native type to its code. since is the first version that has the code; earlier versions get the class
-// name.
+// scalar maps a native CQL type to its code in the protocol. since is the first protocol version that has the code.
+// Earlier versions receive the type as a custom type.
 type scalar struct {
 	kind  types.Kind
 	code  uint16
@@ -100,7 +101,8 @@ func appendOption(dst []byte, v Version, t *types.Type) []byte {
 // optionDepth limits the type nesting that a peer may send. Real schemas stay far below it.
 const optionDepth = 64
 
-// option decodes a type. Nested types are marked frozen, as they must be, and top-level types are not.
+// option decodes a column type. The protocol does not say whether a type is frozen, so nested types, which must be
+// frozen, are marked as frozen, and top-level types are not.
 func (r *reader) option(depth int) *types.Type {
 	if depth > optionDepth {
 		r.fail("Type nested deeper than %d", optionDepth)

@@ -8,8 +8,8 @@ import (
 	"helenus"
 )
 
-// reader decodes a message body. Its first error is sticky and later reads return zero, so callers check err once at
-// the end. Loops must check it in each iteration.
+// reader decodes a message body. After the first failure it keeps that error in err and all further reads return zero
+// values, so callers can check err once at the end. A loop must still check it in each iteration.
 type reader struct {
 	b   []byte
 	err *helenus.Error
@@ -62,12 +62,13 @@ func (r *reader) i64() int64 {
 	return 0
 }
 
-// short is a [string] or [short bytes].
+// short reads a [string] or [short bytes], which has a 16-bit length prefix.
 func (r *reader) short() []byte { return r.take(int(r.u16())) }
 
 func (r *reader) string() string { return string(r.text(r.short())) }
 
-// text checks that a string is valid UTF-8, as it is quoted in errors and logs.
+// text returns b if it is valid UTF-8, and fails otherwise. Strings from clients end up in error messages and logs,
+// which must be valid UTF-8.
 func (r *reader) text(b []byte) []byte {
 	if r.lenientUTF8 || utf8.Valid(b) {
 		return b
@@ -84,7 +85,7 @@ func (r *reader) text(b []byte) []byte {
 	return nil
 }
 
-// long is a [long string].
+// long reads a [long string], which has a 32-bit length prefix.
 func (r *reader) long() []byte {
 	n := r.i32()
 	if n < 0 {
@@ -94,7 +95,7 @@ func (r *reader) long() []byte {
 	return r.take(int(n))
 }
 
-// bytes is [bytes]: nil for any negative length, non-nil otherwise.
+// bytes reads a [bytes]. It returns nil for null, which is encoded as any negative length.
 func (r *reader) bytes() []byte {
 	n := r.i32()
 	if n < 0 {
@@ -103,7 +104,7 @@ func (r *reader) bytes() []byte {
 	return r.take(int(n))
 }
 
-// value is [value] (3): -1 is null and since v4 -2 is unset.
+// value reads a [value] (section 3). A length of -1 means null. From v4 on, a length of -2 means unset.
 func (r *reader) value(v Version) Value {
 	n := r.i32()
 	switch {
@@ -140,7 +141,7 @@ func (r *reader) strings() []string {
 	return out
 }
 
-// payload checks a [bytes map] and returns it whole.
+// payload reads a custom payload, a [bytes map]. It validates the entries and returns them still encoded.
 func (r *reader) payload() Payload {
 	start := r.b
 	n := int(r.u16())

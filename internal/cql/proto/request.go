@@ -6,7 +6,7 @@ import (
 	"helenus"
 )
 
-// ParamFlags are the flags of Params (4.1.4).
+// ParamFlags say which optional fields of Params are present (section 4.1.4).
 type ParamFlags uint32
 
 // The parameter flags. The encoder derives those for values, names, page size, paging state and keyspace from the
@@ -23,7 +23,8 @@ const (
 	ParamNow          ParamFlags = 0x100
 )
 
-// Params are the parameters of QUERY and EXECUTE, and the tail of BATCH.
+// Params are the parameters of a QUERY or EXECUTE request, such as the consistency level and the bound values. A BATCH
+// request ends with the same structure.
 type Params struct {
 	Flags       ParamFlags
 	Consistency helenus.Consistency
@@ -65,8 +66,8 @@ type BatchItem struct {
 // Option is one key and value of STARTUP.
 type Option struct{ Key, Value string }
 
-// Request holds the contents of any request. It can be reused for decoding without allocating. Its slices alias the
-// body.
+// Request holds the contents of a request of any opcode. A Request can be reused for the next Decode, which then needs
+// no allocation. Its byte slices point into the envelope's body.
 type Request struct {
 	Header
 	Payload Payload
@@ -124,7 +125,7 @@ func (q *Request) Decode(e Envelope) *helenus.Error {
 	return r.err
 }
 
-// opcodeCount bounds the opcodes that exist; 4 was CREDENTIALS until v1.
+// opcodeCount is one more than the highest opcode. Opcode 4, the CREDENTIALS message of protocol v1, no longer exists.
 const opcodeCount = 0x11
 
 func wrongOpcode(o Opcode) *helenus.Error {

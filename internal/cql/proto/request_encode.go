@@ -1,7 +1,7 @@
 package proto
 
-// AppendBody appends the body of a request in version v, custom payload
-// included; the envelope's header needs FlagPayload when there is one.
+// AppendBody appends the body of the request in protocol version v, including any custom payload. Use HeaderFor to get
+// the matching header.
 func (q *Request) AppendBody(dst []byte, v Version) []byte {
 	if q.Payload.Len() > 0 && v >= V4 {
 		dst = append(dst, q.Payload...)

@@ -40,7 +40,7 @@ type Rows struct {
 	Width       int
 	Count       int
 	PagingState []byte // nil on the last page
-	NewID       []byte // not nil: the client's metadata was stale
+	NewID       []byte // set if the result metadata has changed; see RowsHead.NewID
 	left        int
 	r           reader
 }
@@ -118,8 +118,8 @@ func (rows *Rows) decode(r *reader) {
 		rows.Columns = r.columns(rows.Width, flags&metaGlobal != 0)
 	}
 	rows.Count = int(r.i32())
-	// Each column takes at least four bytes, which bounds the row count. Rows without columns would be unbounded, and
-	// no server sends them.
+	// Each cell takes at least four bytes, so the size of the body limits the row count. That limit does not work for
+	// rows without columns, so they are rejected; no server sends them.
 	if rows.Width < 0 || rows.Width > columnsMax || (rows.Width == 0 && rows.Count != 0) {
 		r.fail("Invalid count %d of columns", rows.Width)
 	}
@@ -191,7 +191,7 @@ func (p *PreparedResult) decode(r *reader, v Version) {
 			p.KeyIndexes = append(p.KeyIndexes, int(r.u16()))
 		}
 	}
-	// Without parameters Cassandra sets no flag and sends no table.
+	// For a statement without bind markers, Cassandra sets no flags and sends no table name.
 	p.Params = r.columns(n, flags&metaGlobal != 0)
 	flags = r.i32()
 	n = int(r.i32())

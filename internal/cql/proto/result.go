@@ -7,7 +7,7 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// ResultKind is the kind of a RESULT (4.2.5).
+// ResultKind is the kind of a RESULT message (section 4.2.5).
 type ResultKind int32
 
 // The kinds of result.
@@ -19,7 +19,7 @@ const (
 	ResultSchemaChange ResultKind = 5
 )
 
-// Flags of rows' metadata (4.2.5.2).
+// The flags in the metadata of a rows result (section 4.2.5.2).
 const (
 	metaGlobal  = 0x01
 	metaMore    = 0x02
@@ -27,7 +27,7 @@ const (
 	metaChanged = 0x08
 )
 
-// Column names and types one column of a result or one bind marker.
+// Column holds the name and type of a result column or of a bind marker.
 type Column struct {
 	Keyspace, Table, Name string
 	Type                  *types.Type
@@ -74,18 +74,18 @@ func (c *Columns) flags() int {
 // RowsHead holds the metadata that precedes the rows of a result.
 type RowsHead struct {
 	Columns *Columns
-	// Skip leaves the columns out, as the client asked.
+	// Skip omits the column metadata. Clients request this when they know the columns from PREPARE.
 	Skip bool
 	// NewID is the new result metadata ID, set if the client's ID was stale (v5). It overrides Skip, because the client
 	// then needs the new columns.
 	NewID []byte
-	// PagingState is cheaper to set here than in End, if it is known in advance.
+	// PagingState should be set here if it is known before the rows are written. Passing it to End also works, but all
+	// rows must then be moved to make space for it.
 	PagingState []byte
 }
 
-// RowsWriter appends a RESULT of rows to a buffer, cell by cell. Its zero value
-// is ready; Begin starts over, so one writer serves many results without
-// allocating.
+// RowsWriter encodes a RESULT message with rows into a buffer, one cell at a time. The zero value is ready to use.
+// Begin resets it, so one writer can encode many results without allocating.
 type RowsWriter struct {
 	buf     []byte
 	flagsAt int // offset of the metadata flags

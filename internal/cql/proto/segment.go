@@ -39,9 +39,8 @@ func (f Framing) headerSize() int {
 	return segmentPlainHeader
 }
 
-// crc24 covers the low n bytes of a header, least significant first. The
-// polynomial and the start value were chosen by Cassandra's authors for their
-// Hamming distance at this length.
+// crc24 returns the checksum of the low n bytes of a segment header, least significant byte first. The polynomial and
+// the initial value are Cassandra's.
 func crc24(header uint64, n int) uint32 {
 	const start, polynomial = 0x875060, 0x1974F0B
 	crc := uint32(start)
@@ -58,14 +57,14 @@ func crc24(header uint64, n int) uint32 {
 	return crc
 }
 
-// crc32Seed is the CRC state after the four bytes FA 2D 55 CA, which prevent an all-zero payload from having a zero
-// checksum.
+// crc32Seed is the CRC32 of the four bytes FA 2D 55 CA. The protocol feeds these bytes into the checksum before the
+// payload, so that a payload of zeros does not have a checksum of zero.
 const crc32Seed = 0x44777ed3
 
 func payloadCRC(b []byte) uint32 { return crc32.Update(crc32Seed, crc32.IEEETable, b) }
 
-// putSegmentHeader fills the header at b. plainSize is the size before
-// compression, used with LZ4 only; 0 says the payload is not compressed.
+// putSegmentHeader writes a segment header to the start of b. size is the size of the payload as sent. plainSize is
+// used only with LZ4: it is the size before compression, or 0 if the payload is sent uncompressed.
 func putSegmentHeader(b []byte, f Framing, size, plainSize int, selfContained bool) {
 	h, flag := uint64(size), 17
 	if f == FramingLZ4 {

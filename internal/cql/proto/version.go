@@ -18,10 +18,11 @@ const (
 	v6 Version = 6 // recognized only to return the right error
 )
 
-// supported lists the supported versions, lowest first. SUPPORTED and the version error are derived from it.
+// supported lists the protocol versions that the server accepts, lowest first. Both the SUPPORTED message and the error
+// for an unsupported version list them.
 var supported = [...]Version{V3, V4, V5}
 
-// Highest is the newest supported version. Version errors are sent in it.
+// Highest is the newest supported version. The error for an unsupported version is sent in this version.
 const Highest = V5
 
 // String formats v as in SUPPORTED messages and in errors.
@@ -44,8 +45,7 @@ func SupportedVersions() []string {
 	return out
 }
 
-// flagWidth returns the size of the flags of QUERY's parameters (4.1.4): a byte
-// until v4, four bytes since.
+// flagWidth returns the size in bytes of the flags in the parameters of a QUERY (section 4.1.4).
 func (v Version) flagWidth() int {
 	if v >= V5 {
 		return 4
@@ -53,8 +53,9 @@ func (v Version) flagWidth() int {
 	return 1
 }
 
-// versionError returns the error that drivers parse to negotiate a version. The Python driver looks for "unsupported
-// protocol version", and the Node.js driver for the first four words and the version in the response header.
+// versionError returns the error for an unsupported protocol version. Do not change its text, because drivers parse it
+// to negotiate a version. The Python driver looks for "unsupported protocol version". The Node.js driver looks for the
+// first four words, and reads the version from the response header.
 func versionError(v Version, flags HeaderFlags) *helenus.Error {
 	if v == v6 && flags&FlagBeta == 0 {
 		return helenus.Errorf(helenus.CodeProtocol,

@@ -7,8 +7,9 @@ import (
 	"helenus"
 )
 
-// Encoders for the specification's notations (section 3). Strings that exceed a 16-bit length are truncated: nothing we
-// send should be that long, and a wrong length would corrupt the rest of the envelope.
+// This file has encoders for the primitive types of the specification, such as [string] and [bytes] (section 3). A
+// string that is too long for its 16-bit length is truncated. Nothing that we send should be that long, but a length
+// that overflowed would corrupt the rest of the envelope.
 
 func appendU16(dst []byte, n int) []byte { return binary.BigEndian.AppendUint16(dst, uint16(n)) }
 

@@ -6,7 +6,7 @@ import (
 	"helenus/internal/compress"
 )
 
-// compressMin is the smallest body of v4 worth compressing.
+// compressMin is the size in bytes below which a v3 or v4 body is not worth compressing.
 const compressMin = 512
 
 // Writer batches a connection's outgoing envelopes in one buffer, so that they can be sent with one write. Between
@@ -16,8 +16,8 @@ type Writer struct {
 	compression Compression
 
 	buf     []byte
-	payload int // where the open segment's payload begins; -1: none is open
-	at      int // where the current envelope begins
+	payload int // offset in buf of the current segment's payload, or -1 if no segment is open
+	at      int // offset in buf of the current envelope
 	version Version
 	scratch []byte
 }
@@ -68,7 +68,7 @@ func (w *Writer) End(dst []byte, x *Extras) {
 // Append adds an envelope with an already encoded body.
 func (w *Writer) Append(h Header, body []byte) { w.End(append(w.Begin(h), body...), nil) }
 
-// Len returns the number of bytes waiting, before the last segment's compression.
+// Len returns the number of buffered bytes. The open segment is counted uncompressed.
 func (w *Writer) Len() int { return len(w.buf) }
 
 // Take returns the buffered bytes and continues with next as its buffer. next may be the result of an earlier Take that
@@ -91,8 +91,8 @@ func (w *Writer) insertExtras(x *Extras) {
 	copy(w.buf[w.at+HeaderSize:], w.scratch)
 }
 
-// compressBody replaces a body of v3 or v4 by its compressed form if that is
-// shorter. STARTUP goes out before compression is set, as it must.
+// compressBody replaces the body of the current v3 or v4 envelope with its compressed form, if that is shorter. STARTUP
+// must never be compressed, and is not, because compression is set only after it has been sent.
 func (w *Writer) compressBody() {
 	body := w.buf[w.at+HeaderSize:]
 	if w.compression == CompressNone || w.version >= V5 || len(body) < compressMin {
@@ -112,8 +112,8 @@ func (w *Writer) compressBody() {
 	w.buf[w.at+1] |= byte(FlagCompressed)
 }
 
-// overflow moves the newest envelope out of a segment in which it does not fit, into a new segment or, if it is too
-// large for one, into several.
+// overflow is called when the newest envelope has made the open segment too large. It moves that envelope to a new
+// segment, or splits it across several if it is too large for one.
 func (w *Writer) overflow() {
 	large := append([]byte(nil), w.buf[w.at:]...)
 	w.buf = w.buf[:w.at]

@@ -19,14 +19,15 @@ type Function struct {
 	Language, Body    string
 }
 
-// Aggregate is a user-defined aggregate (UDA). State and Final name functions in the same keyspace. State takes the
-// state and the arguments, and Final takes the state.
+// Aggregate is a user-defined aggregate (UDA). State and Final are the names of two functions in the same keyspace. The
+// state function (SFUNC) is called for each row with the current state and the aggregate's arguments. The final
+// function (FINALFUNC) converts the last state into the result.
 type Aggregate struct {
 	Keyspace, Name string
 	Args           []*types.Type
 	State          string
 	StateType      *types.Type
-	Final          string // "": the state is the result
+	Final          string // if empty, the last state is the result
 	Returns        *types.Type
 	// Initial is the serialized initial state, and InitialText is its CQL literal. nil and "" mean null.
 	Initial     []byte
@@ -170,7 +171,8 @@ func (k *Keyspace) WithNote(key string, n Note) *Keyspace {
 	return &c
 }
 
-// NoteStatements returns the statements that recreate the notes of an object and its columns or fields.
+// NoteStatements returns the COMMENT ON and SECURITY LABEL ON statements for the named object and its parts. kind and
+// partKind are as in NoteKey: for example, TABLE and COLUMN, or TYPE and FIELD.
 func (k *Keyspace) NoteStatements(kind, partKind, name string) (out []string) {
 	for _, key := range slices.Sorted(maps.Keys(k.Notes)) {
 		parts := strings.Split(key, "\x00")

@@ -11,8 +11,10 @@ import (
 type Index struct {
 	Name   string
 	Column string
-	Part   string // values, keys, entries or full for a collection; "" for the whole column
-	Using  string // the USING class as written; may be ""
+	// Part is the part of a collection that is indexed: "values", "keys", "entries" or "full". It is empty for other
+	// columns.
+	Part  string
+	Using string // the USING class as written; may be ""
 	// Custom is true for a storage-attached index (SAI), which supports ranges and can be combined with other indexes,
 	// and for a SASI index, which supports LIKE.
 	Custom bool

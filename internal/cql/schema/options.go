@@ -55,10 +55,10 @@ const TombstoneGC = "tombstone_gc"
 
 // The modes of tombstone_gc.
 const (
-	GCRepair    = "repair"    // after a repair has put them on all replicas
-	GCTimeout   = "timeout"   // after gc_grace_seconds
-	GCImmediate = "immediate" // at once
-	GCDisabled  = "disabled"  // never
+	GCRepair    = "repair"    // purge a tombstone once a repair has put it on all replicas
+	GCTimeout   = "timeout"   // purge it after gc_grace_seconds
+	GCImmediate = "immediate" // purge it immediately
+	GCDisabled  = "disabled"  // never purge it
 )
 
 // GCMode returns the table's tombstone_gc mode, or "" if it is not set.

@@ -16,8 +16,8 @@ import (
 // commit log records cannot be applied to it.
 type TableID [16]byte
 
-// ColumnID identifies a column within its table and is never reused for another name. A column that is dropped and
-// added again keeps its ID; DroppedMicros determines which of its cells are gone.
+// ColumnID identifies a column within its table. An ID is never given to a column with a different name. A column that
+// is dropped and added again gets its old ID back, and Column.DroppedMicros then hides its old cells.
 type ColumnID uint16
 
 // ColumnKind is a column's role in its table.
@@ -62,8 +62,8 @@ type Column struct {
 // IsComplex reports whether the column is stored as several cells.
 func (c *Column) IsComplex() bool { return c.Type.IsMultiCell() }
 
-// DroppedColumn records a dropped column. Its cells from up to the time of the drop are skipped, and a new column of
-// the same name must have a compatible type.
+// DroppedColumn records a column that was dropped. Reads ignore its cells that were written at or before DroppedMicros.
+// If a column with the same name is added later, its type must be compatible with Type.
 type DroppedColumn struct {
 	Name          string
 	Kind          ColumnKind // Static or Regular
@@ -103,10 +103,10 @@ type Table struct {
 
 	byName map[string]*Column
 	byID   []*Column // static and regular columns by ColumnID; nil where dropped
-	// clusteringTypes and clusteringReversed serve the byte-comparable encoding.
+	// clusteringTypes and clusteringReversed are cached in the form that types.AppendClustering takes.
 	clusteringTypes    []*types.Type
 	clusteringReversed []bool
-	withDropped        *Table // nil if no dropped column can be added again
+	withDropped        *Table // the result of WithDropped, or nil if that is the table itself
 }
 
 // Keyspace is a named set of tables and types with one replication strategy.
@@ -125,8 +125,9 @@ type Keyspace struct {
 // Compact is the layout of a table WITH COMPACT STORAGE.
 type Compact uint8
 
-// The compact layouts. A sparse table has no user-visible clustering columns, and its columns are stored as statics. A
-// dense table has clustering columns and at most one other column. Neither keeps rows that have no value.
+// The layouts of COMPACT STORAGE tables. A sparse table has no clustering columns that clients can see, and its columns
+// are stored as static columns. A dense table has clustering columns and at most one column outside the primary key. In
+// both layouts, a row exists only while it has a non-null value.
 const (
 	NotCompact Compact = iota
 	Sparse

@@ -15,7 +15,7 @@ import (
 func (t *Table) Finish() *Table {
 	t.HasMasks = false
 	t.byName = make(map[string]*Column)
-	ids := 0 // not NextColumnID, which metadata recovery can make much larger
+	ids := 0 // the size of byID; NextColumnID can be much larger after a metadata recovery
 	for _, c := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
 		ids = max(ids, int(c.ID)+1)
 	}
@@ -81,9 +81,9 @@ func (t *Table) finishDropped() {
 	}
 }
 
-// WithDropped returns the table as it is stored, including the dropped columns that may be added again. Their cells
-// with timestamps after the drop would then become visible again, so flushes and compactions must preserve them. It
-// returns t if there are no such columns.
+// WithDropped returns a version of the table that also has its dropped columns, or t itself if there are none. Flushes
+// and compactions use it. A dropped column may have cells with timestamps later than the drop, and those must be
+// preserved, because they become visible if the column is added again.
 func (t *Table) WithDropped() *Table {
 	if t.withDropped == nil {
 		return t
@@ -138,9 +138,11 @@ func (t *Table) StoredColumns() []*Column {
 	return all
 }
 
-// appendByName appends columns to dst in the order of Cassandra's SELECT *. The input is in storage order, and is
-// treated as two sorted runs that are merged. The second run starts at the first complex column whose name begins with
-// an ASCII character. Complex columns before that one stay after the simple columns.
+// appendByName appends columns, which must be in storage order, to dst in the order of Cassandra's SELECT *.
+//
+// That order is almost by name. Storage order consists of the sorted simple columns followed by the sorted complex
+// columns, and Cassandra merges these two runs. But it starts the second run only at the first complex column whose
+// name begins with an ASCII character. Any complex columns before that one are treated as the end of the first run.
 func appendByName(dst, columns []*Column) []*Column {
 	second := slices.IndexFunc(columns, func(c *Column) bool { return c.IsComplex() && c.Name < "\x80" })
 	if second < 0 {

@@ -18,8 +18,8 @@ type View struct {
 	Where []Condition
 }
 
-// Condition is a relation of a view's WHERE clause. A relation of several columns, such as
-// (a, b) > (1, 2), is one Condition for each column, with that column's part of each value.
+// Condition is one restriction in a view's WHERE clause. A restriction on several columns, such as (a, b) > (1, 2), is
+// stored as consecutive Conditions: one for a with the value 1, and one for b with the value 2.
 type Condition struct {
 	Column   string
 	Operator string   // =, <, <=, >, >=, IN, or IsNotNull
@@ -27,14 +27,15 @@ type Condition struct {
 	Text     string   // the CQL text after the column name
 }
 
-// These markers delimit a multi-column relation. The Text of its last condition starts with TupleEnds, and the Text of
-// each earlier condition is TupleGoesOn.
+// These values of Condition.Text mark the Conditions that belong to one multi-column restriction. Each Condition but
+// the last has the Text TupleGoesOn. The Text of the last one starts with TupleEnds.
 const (
 	TupleGoesOn = ", "
 	TupleEnds   = ")"
 )
 
-// FirstRelation returns the conditions of the first relation, and those that follow.
+// FirstRelation splits a WHERE clause into the Conditions of its first restriction and the remaining ones. The first
+// part has several Conditions only for a multi-column restriction.
 func FirstRelation(where []Condition) (relation, rest []Condition) {
 	n := 1
 	for n < len(where) && where[n-1].Text == TupleGoesOn {
@@ -46,8 +47,9 @@ func FirstRelation(where []Condition) (relation, rest []Condition) {
 // hiddenPrefix starts the names of columns that are hidden from clients. No CQL statement can refer to them.
 const hiddenPrefix = "\x00"
 
-// HiddenName returns the name under which a view stores an unselected base column. A view without an Added column needs
-// these, because its row exists as long as any column of the base row has a value.
+// HiddenName returns the name under which a view stores a base column that it does not select. A view with the same key
+// columns as its base table must track such columns, because its row has to exist as long as any column of the base row
+// has a value.
 func HiddenName(column string) string { return hiddenPrefix + column }
 
 // Hidden reports whether the column is hidden from clients: an unselected column of a view, or an internal column of a
@@ -63,8 +65,9 @@ func (s *Schema) ViewsOf(base *Table) []*Table { return s.views[base.ID] }
 // HasViews reports whether any table has a materialized view.
 func (s *Schema) HasViews() bool { return len(s.views) > 0 }
 
-// NeedsMarkers reports whether a row is live only if its row marker is, regardless of its cells. This holds for views
-// with an Added column, whose value the marker represents.
+// NeedsMarkers reports whether a row of the table is live only while its row marker is live, even if it has live cells.
+// This is the case for a view whose primary key includes a regular column of the base table (View.Added). The marker
+// then has the lifetime of that column's cell in the base row.
 func (t *Table) NeedsMarkers() bool { return t.View != nil && t.View.Added != "" }
 
 // WhereClause returns the view's WHERE clause in the format of system_schema.views.

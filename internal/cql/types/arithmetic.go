@@ -86,8 +86,8 @@ func calculateWhole(op byte, x, y int64) (int64, error) {
 	return x % y, nil
 }
 
-// calculateFloat evaluates `x op y`. It is also used for float32, because for these operations rounding the float64
-// result gives the correctly rounded float32.
+// calculateFloat evaluates `x op y`. It also serves for float32 operands: for these operations, computing in float64
+// and then rounding gives the same result as computing in float32.
 func calculateFloat(op byte, x, y float64) float64 {
 	switch op {
 	case '+':
@@ -102,6 +102,8 @@ func calculateFloat(op byte, x, y float64) float64 {
 	if rest := math.Mod(x, y); !math.IsNaN(rest) {
 		return rest
 	}
+	// Have the processor produce the NaN, as Java does. math.NaN has a different bit pattern, and would therefore have
+	// a different token if it were used as a partition key.
 	return (x - x) / (y - y) //nolint:staticcheck // the processor's NaN, as in Java: Go's has other bits, and so another token
 }
 
@@ -124,8 +126,9 @@ func calculateBig(op byte, x, y *big.Int) (*big.Int, error) {
 	return n.Rem(x, y), nil
 }
 
-// Limits for decimal arithmetic: the minimum and maximum scale of a quotient, and the maximum difference between the
-// operands' scales.
+// Limits for decimal arithmetic. The scale of a decimal is its number of digits after the point. The scale of a
+// quotient is kept between quotientScaleMin and quotientScaleMax, and the scales of two operands may differ by at most
+// decimalDigitsMax.
 const (
 	quotientScaleMin = 32
 	quotientScaleMax = 1000
@@ -163,8 +166,8 @@ func calculateDecimal(op byte, a, b *number) ([]byte, error) {
 	return AppendDecimal(nil, d), nil
 }
 
-// ComparableScales rejects operands whose scales are so far apart that the result would be huge, as in 1E1000000000 +
-// 1.
+// ComparableScales returns an error if the scales of x and y are so far apart that aligning them would take a huge
+// amount of memory, as in 1E1000000000 + 1.
 func ComparableScales(x, y *inf.Dec) error {
 	if apart := int64(x.Scale()) - int64(y.Scale()); max(apart, -apart) > decimalDigitsMax {
 		return badValue("decimal arithmetic is limited to %d digits", decimalDigitsMax)
@@ -191,8 +194,8 @@ func divideDecimal(op byte, x, y *inf.Dec) ([]byte, error) {
 	return AppendDecimal(nil, stripped(d)), nil
 }
 
-// remainder returns the remainder of truncated division. As in Java, its scale is that of x, or that of the subtracted
-// multiple of y if larger.
+// remainder returns x - q*y, where q is x/y truncated to an integer. As with Java's BigDecimal, the scale of the result
+// is the larger of the scale of x and the scale that q*y needs.
 func remainder(x, y *inf.Dec) *inf.Dec {
 	scale := max(x.Scale(), y.Scale())
 	times, rest := new(big.Int).QuoRem(rescaled(x, scale), rescaled(y, scale), new(big.Int))

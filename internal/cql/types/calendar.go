@@ -10,10 +10,11 @@ import (
 const (
 	secondsPerDay = 24 * 3600
 	nanosPerDay   = secondsPerDay * int64(time.Second)
-	dateZero      = 1 << 31 // the date 1970-01-01
+	dateZero      = 1 << 31 // the stored value of the date 1970-01-01
 )
 
-// scanner parses text from left to right. After a failed read, ok stays false.
+// scanner parses dates, times and durations from left to right. A failed read sets ok to false and nothing sets it
+// back, so callers check ok once at the end.
 type scanner struct {
 	text  string
 	ok    bool
@@ -29,8 +30,8 @@ func (s *scanner) byte(set string) (c byte) {
 	return c
 }
 
-// peek consumes the next byte if it is c, and reports whether it did.
-func (s *scanner) peek(c byte) bool {
+// accept consumes the next byte if it is c, and reports whether it did.
+func (s *scanner) accept(c byte) bool {
 	if len(s.text) > 0 && s.text[0] == c {
 		s.text = s.text[1:]
 		return true
@@ -50,7 +51,7 @@ func (s *scanner) number(low, high int) (v int64) {
 	return v
 }
 
-// digitsMax is enough for every field and cannot overflow.
+// digitsMax is the most digits that a field of a date or time may have. Any number of that length fits in an int64.
 const digitsMax = 18
 
 // isNumber reports whether text is an optional minus and digits.
@@ -62,9 +63,9 @@ func isNumber(text string) bool {
 // isoDate parses yyyy-mm-dd. A year of more than four digits needs a sign.
 func (s *scanner) isoDate() (year, month, day int64) {
 	sign := byte(0)
-	if s.peek('-') {
+	if s.accept('-') {
 		sign = '-'
-	} else if s.peek('+') {
+	} else if s.accept('+') {
 		sign = '+'
 	}
 	before := len(s.text)
@@ -114,7 +115,8 @@ func parseDate(text string) ([]byte, error) {
 	return AppendDate(nil, int32(days)), nil
 }
 
-// parseTime reads h:m:s with up to nine digits of fraction, or nanoseconds.
+// parseTime parses a value of type time. It is either h:m:s with an optional fraction of up to nine digits, or a number
+// of nanoseconds since midnight.
 func parseTime(text string) ([]byte, error) {
 	if isNumber(text) {
 		v, err := strconv.ParseInt(text, 10, 64)
@@ -124,14 +126,14 @@ func parseTime(text string) ([]byte, error) {
 		return AppendBigInt(nil, v), nil
 	}
 	s := scanner{text: text, ok: true}
-	s.peek('+')
+	s.accept('+')
 	hour := s.number(1, digitsMax)
 	s.byte(":")
 	minute := s.number(1, digitsMax)
 	s.byte(":")
 	second := s.number(1, digitsMax)
 	nanos := int64(0)
-	if s.peek('.') {
+	if s.accept('.') {
 		nanos = s.fraction(1)
 	}
 	if !s.ok || s.text != "" || hour > 23 || minute > 59 || second > 59 {
@@ -140,7 +142,7 @@ func parseTime(text string) ([]byte, error) {
 	return AppendBigInt(nil, (hour*3600+minute*60+second)*int64(time.Second)+nanos), nil
 }
 
-// fraction reads at least low and at most nine digits as nanoseconds.
+// fraction reads the digits after a decimal point, at least low and at most nine, and returns them as nanoseconds.
 func (s *scanner) fraction(low int) int64 {
 	before := len(s.text)
 	v := s.number(low, 9)
@@ -188,9 +190,9 @@ func scanMoment(local *time.Location, text string) (at time.Time, ok bool) {
 	s.byte(":")
 	minute := s.number(1, digitsMax)
 	var second, nanos int64
-	if s.peek(':') {
+	if s.accept(':') {
 		second = s.number(1, digitsMax)
-		if s.peek('.') {
+		if s.accept('.') {
 			nanos = s.fraction(0)
 		}
 	}
@@ -207,8 +209,8 @@ func scanDay(local *time.Location, text string) (at time.Time, ok bool) {
 	return s.moment(year, month, day, 0)
 }
 
-// moment parses the trailing zone and builds the time. As in Java, a day beyond the end of the month becomes the last
-// day.
+// moment parses the optional time zone that ends the text, and combines it with the given date and time of day. As in
+// Java, a day beyond the end of the month is clamped, so February 31 becomes the last day of February.
 func (s *scanner) moment(year, month, day int64, clock time.Duration) (at time.Time, ok bool) {
 	if !s.ok || month < 1 || month > 12 || day < 1 || day > 31 {
 		return at, false
@@ -245,18 +247,18 @@ const offsetMaxMinutes = 18 * 60
 // zone parses an optional time zone: Z or an offset (±hh, ±hhmm, ±hh:mm), optionally after a space, or a zone name
 // after a space. The default is s.local.
 func (s *scanner) zone() (*time.Location, bool) {
-	spaced := s.peek(' ')
+	spaced := s.accept(' ')
 	switch {
 	case s.text == "":
 		return s.local, !spaced
-	case s.peek('Z'):
+	case s.accept('Z'):
 		return time.UTC, true
 	case s.text[0] == '+' || s.text[0] == '-':
 		negative := s.text[0] == '-'
 		s.text = s.text[1:]
 		minutes := s.number(2, 2) * 60
 		if s.text != "" {
-			s.peek(':')
+			s.accept(':')
 			m := s.number(2, 2)
 			s.ok = s.ok && m < 60
 			minutes += m
@@ -273,8 +275,9 @@ func (s *scanner) zone() (*time.Location, bool) {
 	return namedZone(name)
 }
 
-// zoneNames maps abbreviations to regions. As in Java, PST in summer means daylight time. Ambiguous abbreviations (IST,
-// BST) are omitted, since an error is better than a time that is off by hours.
+// zoneNames maps time zone abbreviations to regions. As in Java, an abbreviation stands for the region and not for a
+// fixed offset, so PST in summer means daylight saving time. Ambiguous abbreviations such as IST and BST are omitted,
+// because an error is better than a time that is off by hours.
 var zoneNames = map[string]string{
 	"UTC": "UTC", "UT": "UTC", "GMT": "UTC",
 	"PST": "America/Los_Angeles", "PDT": "America/Los_Angeles", "PT": "America/Los_Angeles",
@@ -299,8 +302,8 @@ func namedZone(name string) (*time.Location, bool) {
 	return zone, err == nil
 }
 
-// appendTimestamp formats a timestamp like 2023-11-14T22:13:20.123Z. It writes the year of the era without naming the
-// era, and a plus sign for years after 9999.
+// appendTimestamp formats a timestamp like 2023-11-14T22:13:20.123Z. As in Cassandra, a year before 1 AD is printed as
+// a positive year BC with nothing to mark it, and a year after 9999 gets a plus sign.
 func appendTimestamp(b []byte, millis int64) []byte {
 	at := time.UnixMilli(millis).UTC()
 	year := int64(at.Year())

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-// marshal is the Java package of Cassandra's types; class strings may leave it out.
+// marshal is the Java package of Cassandra's type classes. SSTables and the native protocol name types by these
+// classes, and the package prefix is optional when parsing.
 const marshal = "org.apache.cassandra.db.marshal."
 
 var classNames = map[Kind]string{
@@ -60,8 +61,8 @@ func (t *Type) ClassName(reversed bool) string {
 	return string(b)
 }
 
-// CompositeClassName returns the class of a partition key: the type itself for one
-// column, CompositeType for more.
+// CompositeClassName returns the marshal class of a partition key with the given column types. For a single column that
+// is the column's class, and for several columns it is a CompositeType.
 func CompositeClassName(ts []*Type) string {
 	if len(ts) == 1 {
 		return ts[0].ClassName(false)
@@ -80,7 +81,8 @@ func appendClasses(b []byte, ts []*Type, frozen bool) []byte {
 	return b
 }
 
-// appendClass writes FrozenType only around the outermost frozen type. Nested types are implicitly frozen.
+// appendClass appends the marshal class of t. frozen says that t is nested in a frozen type. Only the outermost frozen
+// type is wrapped in FrozenType, because everything inside it is implicitly frozen.
 func (t *Type) appendClass(b []byte, frozen bool) []byte {
 	if t.Kind == Custom {
 		return append(b, t.Name...)
@@ -117,8 +119,8 @@ func (t *Type) appendClass(b []byte, frozen bool) []byte {
 // nestingMax bounds how deep types may be nested in text.
 const nestingMax = 64
 
-// ParseClass reads a class string. Classes this build does not know become
-// Custom with their whole text as name.
+// ParseClass parses a marshal class name, the inverse of ClassName. An unknown class becomes a Custom type whose Name
+// is the whole text of that class, including its parameters.
 func ParseClass(s string) (t *Type, reversed bool, err error) {
 	p := classParser{text: s}
 	if inner, ok := p.enter("ReversedType"); ok {
@@ -327,7 +329,8 @@ func (p *classParser) custom(start int, full string) (*Type, error) {
 	return &Type{Kind: Custom, Name: name}, nil
 }
 
-// Values have 32-bit lengths; the bounds also keep the product from overflowing.
+// The limits of a vector's dimension and of its size in bytes. The length of a value must fit in an int32. Limiting the
+// dimension first also keeps the computation of the size from overflowing.
 const (
 	dimensionMax  = 1<<31 - 1
 	vectorSizeMax = 1<<31 - 1
@@ -338,7 +341,7 @@ func checkDimension(elem *Type, n int) error {
 		return fmt.Errorf("vectors may only have positive dimensions; given %d", n)
 	}
 	if elem.FixedLength() == 0 {
-		return fmt.Errorf("a vector of %s has no values", elem) // its elements could not be counted
+		return fmt.Errorf("a vector of %s has no values", elem) // zero-length elements cannot be told apart
 	}
 	if n > dimensionMax || n*max(elem.FixedLength(), 1) > vectorSizeMax {
 		return fmt.Errorf("a vector of %d %s is longer than 2 GiB", n, elem)

@@ -11,7 +11,9 @@ import (
 // They follow Cassandra's OSS50 trie encodings, so that trie-indexed SSTables could use them too. The one difference is
 // that an empty value inside a collection, tuple or user type is distinct from null.
 
-// Separators between components. sequenceEnd sorts before every byte that introduces a component.
+// In the encoding of a sequence, such as a clustering key or a list, each component is preceded by one of the next*
+// bytes. A terminator follows the last component. sequenceEnd is less than all next* bytes, so a sequence sorts before
+// any longer sequence that starts with it.
 const (
 	boundBefore    = 0x20 // sorts before every clustering with the same prefix
 	sequenceEnd    = 0x38
@@ -20,7 +22,7 @@ const (
 	nextValue      = 0x40
 	nextEmptyLast  = 0x41 // the empty value of a descending column
 	boundAfter     = 0x60 // sorts after every clustering with the same prefix
-	varIntLongFrom = 7    // varints with this many bytes or more have a length
+	varIntLongFrom = 7    // a varint of at least this many bytes gets a length prefix
 )
 
 // AppendClustering appends the encoding of a complete clustering key. Encodings sort like the rows of a partition. A
@@ -72,8 +74,9 @@ func (t *Type) isBytes() bool {
 	return false
 }
 
-// AppendComparable encodes one value. The encoding is self-delimiting only when a separator follows it. Null appends
-// nothing, and neither does the empty value of a type that does not compare as bytes.
+// AppendComparable appends the byte-comparable encoding of one value. If more data is appended after it, a separator
+// byte must come first, or the order is not preserved. It appends nothing for an empty value, unless t is a type that
+// compares as plain bytes.
 func (t *Type) AppendComparable(dst, v []byte) []byte {
 	if t.isBytes() {
 		return appendEscaped(dst, v)
@@ -119,7 +122,8 @@ func (t *Type) appendElementsOrder(dst, v []byte) []byte {
 	}
 }
 
-// appendFieldsOrder omits trailing null fields, so that they compare equal to missing ones.
+// appendFieldsOrder appends the byte-comparable form of a tuple or user-defined type. It omits trailing null fields, so
+// that they compare equal to missing ones.
 func (t *Type) appendFieldsOrder(dst, v []byte) []byte {
 	it := FieldElements(v)
 	end := len(dst)
@@ -159,8 +163,8 @@ func appendEscaped(dst, v []byte) []byte {
 	return append(dst, 0)
 }
 
-// appendIntOrder writes an integer in 1 to 9 bytes: an inverted sign bit, then
-// the number of bytes in unary, then two's complement.
+// appendIntOrder appends the byte-comparable form of an integer, which takes 1 to 9 bytes. It consists of the inverted
+// sign bit, then the number of bytes in unary, and then the value in two's complement.
 func appendIntOrder(dst []byte, v int64) []byte {
 	sign := uint64(v >> 63)
 	u := uint64(v) ^ sign
@@ -221,8 +225,8 @@ func appendDecimalOrder(dst, v []byte) []byte {
 	if len(v) < 4 {
 		return append(dst, v...)
 	}
-	var room [24]byte
-	digits, negative := decimalDigits(room[:0], v[4:])
+	var buf [24]byte
+	digits, negative := decimalDigits(buf[:0], v[4:])
 	if len(digits) == 0 {
 		return append(dst, 0x80)
 	}

@@ -55,7 +55,8 @@ func (t *Type) Compare(a, b []byte) int {
 
 const signBit = 1 << 63
 
-// orderWord maps a scalar of 1 to 8 bytes to an integer with the same order.
+// orderWord maps a fixed-size value of 1 to 8 bytes to an unsigned integer, such that comparing the integers gives the
+// same result as comparing the values.
 func (t *Type) orderWord(v []byte) uint64 {
 	var u uint64
 	for _, c := range v {
@@ -72,7 +73,8 @@ func (t *Type) orderWord(v []byte) uint64 {
 	return u ^ 1<<(8*len(v)-1)
 }
 
-// floatWord orders floats as Java does: -0 before 0, and all NaNs equal and last.
+// floatWord maps the bits of a float to an unsigned integer that sorts as Java sorts floats: -0 comes before 0, and all
+// NaNs are equal and come last.
 func floatWord(u uint32) uint32 {
 	if f := math.Float32frombits(u); f != f {
 		u = 0x7fc00000
@@ -109,7 +111,8 @@ func (t *Type) uuidWords(v []byte) (hi, lo uint64) {
 	return hi, lo
 }
 
-// trimVarInt drops leading bytes that only repeat the sign; b is not empty.
+// trimVarInt returns the shortest two's complement form of b, without redundant leading 00 or FF bytes. b must not be
+// empty.
 func trimVarInt(b []byte) []byte {
 	for len(b) > 1 && (b[0] == 0 && b[1] < 0x80 || b[0] == 0xff && b[1] >= 0x80) {
 		b = b[1:]
@@ -139,8 +142,8 @@ func compareDecimal(a, b []byte) int {
 	if len(a) > 4 && len(b) > 4 && bytes.Equal(a[:4], b[:4]) {
 		return compareVarInt(a[4:], b[4:])
 	}
-	var room [2][64]byte
-	return bytes.Compare(appendDecimalOrder(room[0][:0], a), appendDecimalOrder(room[1][:0], b))
+	var buf [2][64]byte
+	return bytes.Compare(appendDecimalOrder(buf[0][:0], a), appendDecimalOrder(buf[1][:0], b))
 }
 
 // compareElements compares lexicographically, element by element.

@@ -115,7 +115,7 @@ func (t *Type) ParseConstantIn(zone *time.Location, kind ConstantKind, text stri
 	case BigInt, Counter:
 		return parseInteger(text, 8, "Unable to make long from '%s'")
 	case VarInt:
-		if len(text) > digitsMost {
+		if len(text) > numberDigitsMax {
 			return nil, tooManyDigits(text)
 		}
 		n, ok := new(big.Int).SetString(text, 10)
@@ -150,23 +150,23 @@ func (t *Type) ParseConstantIn(zone *time.Location, kind ConstantKind, text stri
 	return parseInet(text)
 }
 
-// digitsMost limits the length of a number, because converting it to or from text takes quadratic time. numberBytesMost
-// is the corresponding binary size.
+// numberDigitsMax limits the number of digits in a varint or decimal, because converting one to or from text takes
+// quadratic time. numberBytesMax is the same limit for the binary form.
 const (
-	digitsMost      = 50_000
-	numberBytesMost = 20_763
+	numberDigitsMax = 50_000
+	numberBytesMax  = 20_763
 )
 
 func validateDigits(number []byte) error {
-	if len(number) > numberBytesMost {
+	if len(number) > numberBytesMax {
 		return badValue("Number of %d bytes is too long: the limit is %d bytes (%d digits)", len(number),
-			numberBytesMost, digitsMost)
+			numberBytesMax, numberDigitsMax)
 	}
 	return nil
 }
 
 func tooManyDigits(text string) error {
-	return badValue("Number of %d digits is too long: the limit is %d", len(text), digitsMost)
+	return badValue("Number of %d digits is too long: the limit is %d", len(text), numberDigitsMax)
 }
 
 // ParseBare converts unquoted text, as from a file or a command line, to a value of type t. It tries each kind of
@@ -248,7 +248,7 @@ func (t *Type) parseFloat(text string) ([]byte, error) {
 	return AppendDouble(nil, f), nil
 }
 
-// parseDecimal keeps the digits as they were written: 1.10 has scale 2.
+// parseDecimal parses a decimal. It keeps trailing zeros, so 1.10 has scale 2.
 func parseDecimal(text string) ([]byte, error) {
 	bad := func() ([]byte, error) { return nil, badValue("unable to make BigDecimal from '%s'", text) }
 	mantissa, exponent := text, int64(0)
@@ -264,7 +264,7 @@ func parseDecimal(text string) ([]byte, error) {
 	if strings.Contains(digits, "_") || strings.ContainsAny(fraction, "+-") {
 		return bad()
 	}
-	if len(digits) > digitsMost {
+	if len(digits) > numberDigitsMax {
 		return nil, tooManyDigits(digits)
 	}
 	n, ok := new(big.Int).SetString(digits, 10)
@@ -275,7 +275,7 @@ func parseDecimal(text string) ([]byte, error) {
 	return AppendVarInt(AppendInt(nil, int32(scale)), n), nil
 }
 
-// AppendVarInt appends minimal two's complement.
+// AppendVarInt appends a value of the CQL type varint, which is the shortest two's complement form of n.
 func AppendVarInt(dst []byte, n *big.Int) []byte {
 	if n.IsInt64() {
 		return append(dst, trimVarInt(binary.BigEndian.AppendUint64(nil, uint64(n.Int64())))...)
@@ -288,7 +288,8 @@ func AppendVarInt(dst []byte, n *big.Int) []byte {
 	return append(dst, trimVarInt(complement.FillBytes(make([]byte, size)))...)
 }
 
-// AppendDecimal appends a scale and an unscaled number.
+// AppendDecimal appends a value of the CQL type decimal: the scale as an int32, and then the unscaled number as a
+// varint.
 func AppendDecimal(dst []byte, d *inf.Dec) []byte {
 	return AppendVarInt(AppendInt(dst, int32(d.Scale())), d.UnscaledBig())
 }

@@ -46,7 +46,8 @@ func DurationFromBytes(b []byte) (DurationValue, error) {
 	return DurationValue{Months: int32(months), Days: int32(days), Nanos: nanos}, nil
 }
 
-// durationUnit is a unit of the short form, largest first.
+// durationUnit is a unit of the short form of durations, such as the h in 1h30m. It is worth the given number of
+// months, days or nanoseconds. durationUnits lists the units from largest to smallest.
 type durationUnit struct {
 	symbol, name string
 	months, days int64
@@ -69,7 +70,7 @@ var durationUnits = [...]durationUnit{
 // durationSum accumulates the non-negative parts of a duration. The sign is applied at the end.
 type durationSum struct {
 	months, days, nanos int64
-	unit                int // of the last part, -1 before the first
+	unit                int // index in durationUnits of the previous part's unit, or -1
 }
 
 // ParseDuration reads 1y2mo3w4d5h6m7s8ms9us10ns, P1Y2M3DT4H5M6S, P1W or
@@ -98,7 +99,7 @@ func ParseDuration(text string) (DurationValue, error) {
 	return d, nil
 }
 
-// part adds count times a unit.
+// part adds count times durationUnits[unit] to the sum. Each unit must be smaller than the previous one.
 func (s *durationSum) part(count uint64, unit int) error {
 	u := durationUnits[unit]
 	if unit == s.unit {
@@ -161,7 +162,8 @@ func (s *durationSum) short(text string) (bool, error) {
 	return in.ok, nil
 }
 
-// unit reads the longest symbol that fits, in any case; -1 if none does.
+// unit consumes the longest unit symbol at the start of the text, ignoring case, and returns its index in
+// durationUnits. It returns -1 if there is none.
 func (s *scanner) unit() int {
 	found, length := -1, 0
 	for i, u := range durationUnits {
@@ -181,7 +183,7 @@ func (s *durationSum) iso(text string) (bool, error) {
 	in := scanner{text: text[1:], ok: true}
 	units := "YMWD"
 	for in.ok && in.text != "" {
-		if units != "HMS" && in.peek('T') {
+		if units != "HMS" && in.accept('T') {
 			units = "HMS"
 			continue
 		}

@@ -206,7 +206,8 @@ func (t *Type) encodeMap(v reflect.Value) ([]byte, error) {
 	return EncodeCollection(t, parts), nil
 }
 
-// encodeUser takes fields by name; a name the type does not have is an error.
+// encodeUser encodes a value of a user-defined type from a map that is keyed by field name. An unknown field name is an
+// error.
 func (t *Type) encodeUser(v reflect.Value) ([]byte, error) {
 	if v.Type().Key().Kind() != reflect.String {
 		return nil, fmt.Errorf("map keys must be field names")

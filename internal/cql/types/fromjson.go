@@ -58,8 +58,7 @@ func (o JSONObject) Names() JSONObject {
 // jsonDepthMax bounds how deep values may be nested.
 const jsonDepthMax = 512
 
-// DecodeJSON reads the first value of a text; what follows it is ignored, as
-// Cassandra does.
+// DecodeJSON decodes the first JSON value in text. Like Cassandra, it ignores anything after that value.
 func DecodeJSON(text string) (any, error) {
 	d := json.NewDecoder(strings.NewReader(text))
 	d.UseNumber()
@@ -157,7 +156,8 @@ func (t *Type) FromJSON(zone *time.Location, v any) ([]byte, error) {
 	return t.numberFromJSON(number)
 }
 
-// constantFromJSON reads a string; the empty one is the empty value.
+// constantFromJSON parses a JSON string as a CQL constant of type t. The empty string becomes the empty value if t
+// allows that.
 func (t *Type) constantFromJSON(zone *time.Location, text string) ([]byte, error) {
 	if text == "" && t.Validate([]byte{}) == nil {
 		return []byte{}, nil
@@ -186,8 +186,9 @@ func blobFromJSON(v any) ([]byte, error) {
 	return nil, badValue("Value '%s' is not a valid blob representation: %s", javaText(v), why)
 }
 
-// numberFromJSON converts a JSON number. Integer types follow the size classes of Java's parser, so a number that needs
-// more than 32 bits is never an int.
+// numberFromJSON converts a JSON number to a value of type t. To accept the same input as Cassandra, it goes by the
+// class that Java's JSON parser would give the number (see javaClass). For example, a Long is rejected for an int
+// column, and an Integer is rejected for a timestamp.
 func (t *Type) numberFromJSON(n json.Number) ([]byte, error) {
 	if t.Kind == Float || t.Kind == Double {
 		return t.parseFloat(n.String())

@@ -18,14 +18,15 @@ const (
 	sizeVInt  = -2
 )
 
-// elements opens a value of the form `i32 count, count * n values`.
+// elements returns an iterator over a serialized collection, which is an int32 count followed by count*perEntry
+// length-prefixed values.
 func elements(b []byte, perEntry int) Elements {
 	if len(b) < 4 {
 		return Elements{failed: len(b) > 0}
 	}
 	n := int(int32(binary.BigEndian.Uint32(b)))
 	e := Elements{rest: b[4:], left: max(n, 0) * perEntry, size: sizeInt32}
-	// Every element has a 4-byte length, which bounds a valid count.
+	// Every element takes at least 4 bytes for its length, so a larger count cannot be valid.
 	e.failed = e.left > len(e.rest)/4
 	return e
 }
@@ -48,7 +49,7 @@ func VectorElements(t *Type, b []byte) Elements {
 	return Elements{rest: b, left: t.Dimension, size: size}
 }
 
-// Elements opens a value of the composite type t.
+// Elements returns an iterator over a value of the composite type t.
 func (t *Type) Elements(b []byte) Elements {
 	switch t.Kind {
 	case List, Set:

@@ -79,7 +79,8 @@ func (f Function) float(x float64) float64 {
 	return float64(Saturated(halfUp(x), math.MinInt64, math.MaxInt64))
 }
 
-// halfUp rounds half up. It avoids adding 0.5, since 0.49999999999999994 + 0.5 rounds to 1.
+// halfUp rounds to the nearest integer, and rounds ties towards positive infinity. Floor(x+0.5) would be wrong for
+// 0.49999999999999994, because the addition itself rounds up to 1.
 func halfUp(x float64) float64 {
 	whole := math.Floor(x)
 	if x-whole >= 0.5 {
@@ -133,7 +134,7 @@ func (f Function) decimal(d *inf.Dec) (*inf.Dec, error) {
 		return inf.NewDec(0, 0), nil
 	}
 	digits := int(min(max(digitsOf(d.UnscaledBig()), quotientScaleMin), functionDigitsMax))
-	p := precise(float64(digits)*math.Log2(10) + 96)
+	p := precision(float64(digits)*math.Log2(10) + 96)
 	x, _, err := big.ParseFloat((&number{dec: d}).decimalText(), 10, uint(p), big.ToNearestEven)
 	if err != nil || x.IsInf() || x.Sign() == 0 {
 		return nil, ValueError("Overflow")
@@ -160,21 +161,23 @@ func significant(x *big.Float, digits int) *inf.Dec {
 	return d
 }
 
-// precise is a precision in bits, with methods that compute at that precision.
-type precise uint
+// precision is a number of mantissa bits. Its methods compute with big.Float at that precision.
+type precision uint
 
-func (p precise) float(x float64) *big.Float { return new(big.Float).SetPrec(uint(p)).SetFloat64(x) }
+func (p precision) float(x float64) *big.Float { return new(big.Float).SetPrec(uint(p)).SetFloat64(x) }
 
 // small reports whether term is negligible relative to sum.
-func (p precise) small(term, sum *big.Float) bool {
+func (p precision) small(term, sum *big.Float) bool {
 	return term.Sign() == 0 || term.MantExp(nil) < sum.MantExp(nil)-int(p)
 }
 
-// halvings is the number of times that exp halves its argument before summing the series.
+// halvings is the number of times that exp halves its argument, which makes the Taylor series converge faster. The sum
+// is then squared as many times.
 const halvings = 16
 
-// exp is 2^k * e^r for x = k*ln(2) + r.
-func (p precise) exp(x *big.Float) *big.Float {
+// exp returns e^x. It writes x as k*ln(2) + r with a small r, computes e^r from its Taylor series, and multiplies by
+// 2^k.
+func (p precision) exp(x *big.Float) *big.Float {
 	ln2 := p.log(p.float(2))
 	k, _ := p.float(0).Quo(x, ln2).Int64()
 	r := p.float(0).Sub(x, p.float(0).Mul(ln2, p.float(float64(k))))
@@ -191,8 +194,8 @@ func (p precise) exp(x *big.Float) *big.Float {
 	return sum.SetMantExp(sum, int(k))
 }
 
-// log is e*ln(2) + ln(m) for x = m*2^e.
-func (p precise) log(x *big.Float) *big.Float {
+// log returns the natural logarithm of x. It writes x as m * 2^e with m between 0.5 and 1, and returns ln(m) + e*ln(2).
+func (p precision) log(x *big.Float) *big.Float {
 	m := p.float(0)
 	e := x.MantExp(m)
 	sum := p.logNear1(m)
@@ -203,8 +206,9 @@ func (p precise) log(x *big.Float) *big.Float {
 	return sum
 }
 
-// logNear1 is 2*artanh((m-1)/(m+1)), quick for m between a half and 1.
-func (p precise) logNear1(m *big.Float) *big.Float {
+// logNear1 returns the natural logarithm of m from the series for 2*artanh((m-1)/(m+1)). The series converges quickly
+// for m between 0.5 and 1.
+func (p precision) logNear1(m *big.Float) *big.Float {
 	one := p.float(1)
 	z := p.float(0).Quo(p.float(0).Sub(m, one), p.float(0).Add(m, one))
 	square := p.float(0).Mul(z, z)

@@ -6,8 +6,7 @@ import (
 	"strings"
 )
 
-// kindNames are the names in CQL; the kinds that have parameters are written by
-// appendName.
+// kindNames holds the CQL name of each kind. For kinds with parameters, such as list, appendName adds the parameters.
 var kindNames = [...]string{
 	Invalid: "invalid", ASCII: "ascii", BigInt: "bigint", Blob: "blob", Boolean: "boolean", Counter: "counter",
 	Date: "date", Decimal: "decimal", Double: "double", Duration: "duration", Float: "float", Inet: "inet", Int: "int",
@@ -27,8 +26,8 @@ func (k Kind) String() string {
 // nativeKindMax is the last kind whose CQL name is a single word.
 const nativeKindMax = Empty
 
-// KindByName finds a native kind by its name in CQL, in any case; ok is false
-// for collections, user types and everything that is not a type.
+// KindByName returns the kind of a native CQL type such as "int" or "varchar", ignoring case. ok is false for any other
+// name, including those of collections and user-defined types.
 func KindByName(name string) (k Kind, ok bool) {
 	if strings.EqualFold(name, "varchar") {
 		return Text, true

@@ -88,8 +88,8 @@ func lowBits(n *big.Int) int64 {
 	return int64(new(big.Int).And(n, new(big.Int).SetUint64(math.MaxUint64)).Uint64())
 }
 
-// truncated returns the integer part of d. If the integer would end in more than 64 zeros, only the low 64 bits of the
-// result are correct (they are all zero).
+// truncated returns the integer part of d, for callers that use only its low 64 bits. If the integer ends in 64 or more
+// decimal zeros, those bits are all zero, so it returns 0 instead of computing a huge number.
 func truncated(d *inf.Dec) *big.Int {
 	scale := int64(d.Scale())
 	switch {
@@ -112,7 +112,7 @@ func digitsOf(n *big.Int) int64 {
 	if n.IsInt64() && n.Int64() != math.MinInt64 {
 		return int64(len(strconv.FormatInt(abs(n.Int64()), 10)))
 	}
-	// An estimate from the bits is right or one too small.
+	// Estimate the number of digits from the number of bits. The estimate is either correct or one too small.
 	digits := int64(float64(n.BitLen()-1)*math.Log10(2)) + 1
 	if new(big.Int).Abs(n).Cmp(power10(digits)) >= 0 {
 		digits++
@@ -153,7 +153,8 @@ func (n *number) decimalText() string {
 	return n.dec.UnscaledBig().String() + "E" + strconv.FormatInt(-int64(n.dec.Scale()), 10)
 }
 
-// bigInt converts to a varint as Cassandra does: every other type goes through 64 bits.
+// bigInt converts n to a varint. As in Cassandra, any other type is converted to an int64 first, even if that loses
+// digits.
 func (n *number) bigInt() *big.Int {
 	if n.kind == VarInt {
 		return n.big

@@ -4,7 +4,7 @@ package types
 // deduplicates them, including those nested in lists, sets and maps. As in Cassandra, the contents of tuples, user
 // types and vectors are left as they are.
 func (t *Type) Sorted(v []byte) []byte {
-	if len(v) == 0 || !t.sorts() || t.isSorted(v) {
+	if len(v) == 0 || !t.needsSorting() || t.isSorted(v) {
 		return v
 	}
 	var values [][]byte
@@ -18,9 +18,9 @@ func (t *Type) Sorted(v []byte) []byte {
 	}
 }
 
-// sorts reports whether values of the type contain a set or map that Sorted must order.
-func (t *Type) sorts() bool {
-	return t.Kind == Set || t.Kind == Map || t.Kind == List && t.Elems[0].sorts()
+// needsSorting reports whether values of the type contain a set or map that Sorted must put in order.
+func (t *Type) needsSorting() bool {
+	return t.Kind == Set || t.Kind == Map || t.Kind == List && t.Elems[0].needsSorting()
 }
 
 func (t *Type) isSorted(v []byte) bool {
@@ -32,7 +32,7 @@ func (t *Type) isSorted(v []byte) bool {
 			return true
 		}
 		part := t.Elems[i%len(t.Elems)]
-		if part.sorts() && !part.isSorted(e) {
+		if part.needsSorting() && !part.isSorted(e) {
 			return false
 		}
 		if t.Kind == List || i%len(t.Elems) > 0 {

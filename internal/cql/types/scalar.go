@@ -64,7 +64,7 @@ func ReadBigInt(b []byte) (v int64, ok bool) {
 	return int64(binary.BigEndian.Uint64(b)), true
 }
 
-// signedWord reads two's complement of up to 8 bytes; b is not empty.
+// signedWord decodes a big-endian two's complement integer of 1 to 8 bytes.
 func signedWord(b []byte) int64 {
 	u := uint64(int64(int8(b[0])))
 	for _, c := range b[1:] {

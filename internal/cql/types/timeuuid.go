@@ -5,7 +5,8 @@ import "encoding/binary"
 // uuidEpochMicros is the epoch of version 1 UUIDs, the start of the Gregorian calendar.
 const uuidEpochMicros = -12219292800000000
 
-// The low 64 bits of the smallest and largest timeuuid of an instant. These bytes compare as signed.
+// firstClockNode and lastClockNode are the low 64 bits of the smallest and the largest timeuuid with a given time.
+// Cassandra compares these bytes as signed, so 0x80 is the smallest byte and 0x7f the largest.
 const (
 	firstClockNode = 0x8080808080808080
 	lastClockNode  = 0x7f7f7f7f7f7f7f7f
@@ -18,11 +19,12 @@ func timeUUID(ticks, clockNode uint64) (id [16]byte) {
 	return id
 }
 
-// ticksOf counts 100 ns steps since uuidEpochMicros.
+// ticksOf converts microseconds since 1970 to the time of a version 1 UUID, which counts 100 ns steps since
+// uuidEpochMicros.
 func ticksOf(micros int64) uint64 { return uint64(micros-uuidEpochMicros) * 10 }
 
-// TimeUUIDFromMicros returns the version 1 UUID of a time since 1970, with the rest
-// filled from node; the variant bits of node[0] are overwritten.
+// TimeUUIDFromMicros returns a version 1 UUID for a time in microseconds since 1970. node supplies the low 8 bytes,
+// except for the two variant bits in node[0].
 func TimeUUIDFromMicros(micros int64, node [8]byte) [16]byte {
 	node[0] = node[0]&0x3f | 0x80
 	return timeUUID(ticksOf(micros), binary.BigEndian.Uint64(node[:]))

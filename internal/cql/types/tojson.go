@@ -102,8 +102,8 @@ func (t *Type) appendJSONFields(b, v []byte) []byte {
 	return append(b, '}')
 }
 
-// AppendJSONName appends the name of a column or field as a key: names that are
-// not lower case keep their double quotes inside the string.
+// AppendJSONName appends the name of a column or field as a JSON object key. As in Cassandra, a name with upper-case
+// letters is first wrapped in double quotes, so Name becomes "\"Name\"".
 func AppendJSONName(b []byte, name string) []byte {
 	if name != strings.ToLower(name) {
 		name = `"` + name + `"`

@@ -43,8 +43,10 @@ const (
 
 // Type is a CQL type. It is immutable, so pointers may be shared. Compare types with Equal, not by pointer.
 type Type struct {
-	Kind  Kind
-	Elems []*Type `cbor:",omitzero"` // list and set: 1; map: key, value; tuple and UDT: fields; vector: 1
+	Kind Kind
+	// Elems holds the nested types: the element type of a list, set or vector, the key and value types of a map, or the
+	// field types of a tuple or UDT.
+	Elems []*Type `cbor:",omitzero"`
 	// Frozen is true for a collection or UDT that is stored as one cell. It is false for scalars, tuples and vectors,
 	// although those are always stored as one cell.
 	Frozen     bool     `cbor:",omitzero"`

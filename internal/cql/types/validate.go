@@ -139,7 +139,8 @@ func (t *Type) validateCollection(v []byte) error {
 	if v[0]&0x80 != 0 { // the count is negative
 		return badValue("The data cannot be deserialized as a %s", t.Kind)
 	}
-	it.failed = false // report an excessive count when the bytes run out
+	// If the count is too large, fail only when the bytes run out, so that an invalid element is reported first.
+	it.failed = false
 	for i := 0; ; i++ {
 		e, ok := it.Next()
 		if !ok {

@@ -9,10 +9,10 @@ import (
 // number of bytes that follow, and the remaining bits hold the value in big-endian order. Writers use the shortest
 // form.
 
-// UnsignedVIntMax is the longest form in bytes.
+// UnsignedVIntMax is the maximum size of an encoded integer in bytes.
 const UnsignedVIntMax = 9
 
-// UnsignedVIntSize returns the number of bytes of u.
+// UnsignedVIntSize returns the number of bytes that AppendUnsignedVInt appends for u.
 func UnsignedVIntSize(u uint64) int {
 	return (639 - 9*bits.LeadingZeros64(u|1)) >> 6
 }
@@ -32,8 +32,8 @@ func AppendUnsignedVInt(dst []byte, u uint64) []byte {
 	return dst[:n+size]
 }
 
-// UnsignedVInt reads a value and its length n from the start of b; n is 0 when
-// b ends too early.
+// UnsignedVInt decodes the integer at the start of b, and returns it with the number of bytes that it took. n is 0 if b
+// is too short.
 func UnsignedVInt(b []byte) (u uint64, n int) {
 	if len(b) == 0 {
 		return 0, 0

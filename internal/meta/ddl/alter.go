@@ -28,7 +28,8 @@ func (s *Catalog) tableToAlter(keyspace, table string, ifExists bool) (*schema.T
 	return &c, nil
 }
 
-// withTable finishes and checks a modified copy of a table, and returns the Catalog that contains it.
+// withTable computes the derived fields of a modified copy of a table, validates it, and returns a Catalog that
+// contains it.
 func (s *Catalog) withTable(t *schema.Table) (*Catalog, error) {
 	t.Finish()
 	if err := checkTable(t); err != nil {
@@ -97,8 +98,8 @@ func non(is bool) string {
 	return ""
 }
 
-// newColumn makes a column, after checking it against the table's columns and its dropped
-// ones.
+// newColumn returns the column that ALTER TABLE ADD would add to t. If a dropped column had the same name, the new
+// column must be compatible with it and reuses its ID, because SSTables may still hold the old cells.
 func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Column, error) {
 	typ, err := resolve(def.Type, ks)
 	if err != nil {
@@ -119,7 +120,7 @@ func newColumn(t *schema.Table, ks *schema.Keyspace, def ColumnDef) (*schema.Col
 		if d.Name != def.Name {
 			continue
 		}
-		// shards of the dropped counter could be counted again
+		// The shards of the dropped counter may still be stored, and would be added to the new counter's value.
 		if d.Type.Kind == types.Counter && typ.Kind == types.Counter {
 			return nil, invalid("Cannot re-add previously dropped counter column %s", def.Name)
 		}
@@ -176,7 +177,8 @@ func (c DropColumns) apply(s *Catalog) (*Catalog, error) {
 		}
 		gone[name], changed = true, true
 		d := schema.DroppedColumn{ID: col.ID, Name: name, Kind: col.Kind, Type: expandUserTypes(col.Type),
-			DroppedMicros: max(c.Micros, col.DroppedMicros)} // cells that an earlier drop removed stay removed
+			// never earlier than a previous drop of this column
+			DroppedMicros: max(c.Micros, col.DroppedMicros)}
 		t.Dropped = slices.DeleteFunc(slices.Clone(t.Dropped),
 			func(d schema.DroppedColumn) bool { return d.Name == name })
 		t.Dropped = append(t.Dropped, d)

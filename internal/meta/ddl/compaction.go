@@ -16,7 +16,7 @@ const (
 	compressPackage   = "org.apache.cassandra.io.compress."
 )
 
-// check checks the value of one sub-option.
+// check validates the value of one sub-option of the table option compaction.
 type check func(name, value string) error
 
 // strategyCommon are the sub-options of every compaction strategy.
@@ -76,10 +76,10 @@ func compaction(given map[string]string) (map[string]string, error) {
 			return nil, err
 		}
 	}
-	var strangers []string
+	var unknown []string
 	for _, k := range slices.Sorted(maps.Keys(given)) {
 		if known[k] == nil {
-			strangers = append(strangers, k)
+			unknown = append(unknown, k)
 		} else if err := known[k](k, given[k]); err != nil {
 			return nil, err
 		}
@@ -89,8 +89,8 @@ func compaction(given map[string]string) (map[string]string, error) {
 			return nil, err
 		}
 	}
-	if len(strangers) > 0 {
-		return nil, config("Properties specified [%s] are not understood by %s", strings.Join(strangers, ", "), name)
+	if len(unknown) > 0 {
+		return nil, config("Properties specified [%s] are not understood by %s", strings.Join(unknown, ", "), name)
 	}
 	return out, nil
 }

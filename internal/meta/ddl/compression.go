@@ -9,14 +9,14 @@ import (
 	"helenus/internal/cql/schema"
 )
 
-// compressors are the compression classes, with the sub-options that only they have.
+// compressors maps each supported compression class to the sub-options that are specific to it.
 var compressors = map[string][]string{
 	"LZ4Compressor": {"lz4_compressor_type", "lz4_high_compressor_level"}, "SnappyCompressor": nil,
 	"DeflateCompressor": nil, "ZstdCompressor": {"compression_level"}, "NoopCompressor": nil,
 }
 
-// compression checks the compression options and completes them. {"enabled": "false"} means
-// no compression.
+// compression validates the table option compression and fills in its defaults. It returns {"enabled": "false"} if the
+// table is not to be compressed.
 func compression(given map[string]string) (map[string]string, error) {
 	off := map[string]string{"enabled": "false"}
 	options := maps.Clone(given)

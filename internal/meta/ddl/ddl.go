@@ -27,7 +27,8 @@ type Statement interface {
 	apply(s *Catalog) (*Catalog, error)
 }
 
-// Catalog is a schema, with the facts about the cluster that replication settings are checked against.
+// Catalog is what a Statement is validated against: the current schema, and the node counts that are needed to check
+// replication options.
 type Catalog struct {
 	Schema      *schema.Schema
 	Nodes       int            // the number of members
@@ -44,7 +45,7 @@ func (s *Catalog) Apply(statement Statement) (*schema.Schema, error) {
 	return next.Schema, nil
 }
 
-// Warnings returns the client warnings for a statement that has resulted in s.
+// Warnings returns the warnings to send to the client for a statement. s is the Catalog after the statement.
 func (s *Catalog) Warnings(statement Statement) []string {
 	switch c := statement.(type) {
 	case CreateKeyspace:

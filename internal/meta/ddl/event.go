@@ -18,10 +18,11 @@ type Event struct {
 	Args     []string // the types of arguments of functions and aggregates
 }
 
-// Diff lists what changed between two schemas, in the same order on every node: keyspaces
-// by name; within a keyspace first what was dropped, then types, then tables. If a keyspace
-// is new or gone, everything in it is listed, too. Cassandra does the same, because a
-// driver that hears of a keyspace reads only the keyspace itself.
+// Diff lists the changes between two schemas as events for drivers. The order is the same on every node: keyspaces are
+// sorted by name, and within a keyspace the drops come first, then types, functions, aggregates and tables.
+//
+// If a keyspace was created or dropped, there is also an event for every object in it. Cassandra does the same, because
+// a driver that receives a keyspace event does not reload the keyspace's contents.
 func Diff(old, now *schema.Schema) []Event {
 	var events []Event
 	names := slices.Sorted(maps.Keys(union(old.Keyspaces, now.Keyspaces)))
@@ -48,7 +49,8 @@ func Diff(old, now *schema.Schema) []Event {
 // diffIn lists the changed types and tables of a keyspace.
 func diffIn(name string, a, b *schema.Keyspace) []Event {
 	tables := diffOf(name, "TABLE", a.Tables, b.Tables, func(x, y *schema.Table) (same, other bool) {
-		// A statement without effect still creates a new, equal value.
+		// A statement without effect, such as setting an option to its current value, still allocates a new Table, so
+		// different pointers do not imply a change.
 		return x == y || reflect.DeepEqual(x, y), x.ID != y.ID
 	})
 	kinds := diffOf(name, "TYPE", a.Types, b.Types,
@@ -68,7 +70,8 @@ func diffIn(name string, a, b *schema.Keyspace) []Event {
 	return inOrder(kinds, functions, aggregates, tables)
 }
 
-// nameFunction replaces a signature by the function's name and argument types.
+// nameFunction fills in an event about a function or aggregate. On entry e.Name is the signature; it is replaced by the
+// plain name, and the argument types go to e.Args. The function is looked up in the given keyspaces.
 func (e *Event) nameFunction(in ...*schema.Keyspace) {
 	signature := e.Name
 	for _, ks := range in {
@@ -111,7 +114,7 @@ func diffOf[V comparable](
 	keyspace, target string, old, new map[string]V, compare func(a, b V) (same, other bool),
 ) []Event {
 	var events []Event
-	var names []string // only those whose pointers differ: a few among thousands
+	var names []string // the objects whose pointers differ, usually a few among thousands
 	for name, b := range new {
 		if a, before := old[name]; !before || a != b {
 			names = append(names, name)
@@ -143,8 +146,9 @@ func diffOf[V comparable](
 	return events
 }
 
-// inOrder returns drops first (tables before the types that they use), then everything else
-// in the given order (types before tables).
+// inOrder merges groups of events so that a driver never sees a reference to a missing object. Each group may depend on
+// the groups before it, as tables depend on types. The DROPPED events therefore come first, in reverse group order, and
+// the other events follow in group order.
 func inOrder(made ...[]Event) []Event {
 	var out []Event
 	for _, dropped := range []bool{true, false} {

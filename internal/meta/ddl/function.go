@@ -8,7 +8,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// CreateFunction is CREATE FUNCTION. The proposer has checked that the body can run.
+// CreateFunction is CREATE FUNCTION. Apply does not compile the body; the node that proposes the statement has already
+// done so.
 type CreateFunction struct {
 	Function    schema.Function
 	OrReplace   bool

@@ -17,7 +17,7 @@ type CreateIndex struct {
 	Keyspace    string
 	Table       string
 	IfNotExists bool
-	Index       schema.Index // an empty Name or Part gets its default
+	Index       schema.Index // Apply fills in Name and Part if they are empty
 }
 
 // DropIndex is DROP INDEX.
@@ -77,8 +77,8 @@ func (c CreateIndex) apply(s *Catalog) (*Catalog, error) {
 	return s.withTable(t)
 }
 
-// checkIndex returns an error if a column cannot have this index. It fills in which part of
-// a collection is indexed.
+// checkIndex returns an error if the column cannot have the index x. For a collection, it also sets x.Part to the
+// default, "values", if the statement named no part.
 func checkIndex(t *schema.Table, x *schema.Index) error {
 	if slices.ContainsFunc(slices.Concat(t.Regulars, t.Statics),
 		func(c *schema.Column) bool { return c.Type.Kind == types.Counter }) {

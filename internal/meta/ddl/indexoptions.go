@@ -14,7 +14,7 @@ import (
 // foldingOptions are the options that control how an index compares text.
 var foldingOptions = []string{"case_sensitive", "normalize", "ascii"}
 
-// graphOptions tune a vector index. They are refused, as Cassandra does by default.
+// graphOptions are the options that tune the graph of a vector index. We reject them, as Cassandra does by default.
 var graphOptions = []struct{ name, what string }{{"maximum_node_connections", "Maximum node connections"},
 	{"construction_beam_width", "Construction beam width"}}
 

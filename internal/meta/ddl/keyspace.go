@@ -34,8 +34,8 @@ func syntax(format string, args ...any) error {
 
 func invalid(format string, args ...any) error { return helenus.Invalid(format, args...) }
 
-// replicatedSystem are the system keyspaces that are stored in the log. Their replication
-// may be altered, their tables may not.
+// replicatedSystem holds the system keyspaces that are replicated across the cluster, and are therefore defined in the
+// metadata log. Users may alter their replication, but not their tables.
 var replicatedSystem = map[string]bool{"system_auth": true, "system_distributed": true, "system_traces": true}
 
 // IsSystemKeyspace reports whether a keyspace belongs to the system.
@@ -229,9 +229,11 @@ func noStrategy(class string) error {
 	return config("Unable to find replication strategy class '%s%s'", locatorPackage, class)
 }
 
-// expand replaces the option replication_factor by one factor per datacenter. It keeps any factor that this or an
-// earlier statement set for a datacenter. The option is meant for new datacenters, and raising an existing factor would
-// make reads miss data until the next repair.
+// expand replaces the NetworkTopologyStrategy shorthand replication_factor with one option per datacenter. previous
+// holds the options from before an ALTER KEYSPACE.
+//
+// The shorthand applies only to datacenters that have no factor yet, either in this statement or in previous. As in
+// Cassandra, it never changes the factor of an existing datacenter by accident.
 func (s *Catalog) expand(options, previous map[string]string) {
 	rf, said := options[ring.FactorOption]
 	delete(options, ring.FactorOption)

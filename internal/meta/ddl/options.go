@@ -68,8 +68,8 @@ func parseDouble(p Property) (float64, error) {
 	return f, nil
 }
 
-// tableOptions applies properties to a table's options. id is the property `id`, or zero.
-// It checks each property by itself; checkOptions checks ranges.
+// tableOptions returns o with the properties of a WITH clause applied. id is the value of the property `id`, or zero if
+// there is none. Each property is only parsed here; checkOptions later checks the ranges of the values.
 func tableOptions(o schema.Options, properties []Property) (_ schema.Options, id schema.TableID, err error) {
 	for _, p := range properties { // an unknown name is reported before a bad value
 		if !tableProperty[p.Name] {
@@ -198,16 +198,16 @@ func setGCMode(o *schema.Options, given map[string]string) error {
 
 func caching(given map[string]string) (map[string]string, error) {
 	out := map[string]string{"keys": "NONE", "rows_per_partition": "NONE"}
-	var strangers []string
+	var unknown []string
 	for _, k := range slices.Sorted(maps.Keys(given)) {
 		if _, known := out[k]; !known {
-			strangers = append(strangers, k)
+			unknown = append(unknown, k)
 		}
 		out[k] = strings.ToUpper(given[k])
 	}
-	if len(strangers) > 0 {
+	if len(unknown) > 0 {
 		return nil, config("Invalid caching sub-options [%s]: only 'keys' and 'rows_per_partition' are allowed",
-			strings.Join(strangers, ", "))
+			strings.Join(unknown, ", "))
 	}
 	if v := out["keys"]; v != "ALL" && v != "NONE" {
 		return nil, config("Invalid value '%s' for caching sub-option 'keys': only 'ALL' and 'NONE' are allowed",
@@ -294,8 +294,8 @@ const (
 	fixedTime  = "FIXED"
 )
 
-// speculationTerm parses `99p`, `99.9PERCENTILE` or `50ms`, in upper case. whole is printed
-// in errors.
+// speculationTerm parses one percentile or fixed time of a speculative retry policy, such as `99P`, `99.9PERCENTILE` or
+// `50MS`. s must be in upper case. whole is the complete option value, for error messages.
 func speculationTerm(s, whole string) (text, kind string, err error) {
 	number, isTime := strings.CutSuffix(s, "MS")
 	if !isTime {

@@ -22,8 +22,8 @@ func resolve(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 	return r, nil
 }
 
-// lookUp replaces the names of user types by their definitions. What is inside a tuple or a
-// frozen type becomes frozen as well; elements of vectors stay as written.
+// lookUp replaces the names of user-defined types in t with their definitions. It freezes the elements of tuples, as
+// Cassandra does, but leaves the elements of vectors as the user wrote them.
 func lookUp(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 	if t.Kind == types.UDT {
 		if t.Keyspace != "" && t.Keyspace != ks.Name {
@@ -88,12 +88,13 @@ func checkNesting(t *types.Type) error {
 	return nil
 }
 
-// holds reports whether t is or contains a type of kind k.
-func holds(t *types.Type, k types.Kind) bool {
-	return t.Kind == k || slices.ContainsFunc(t.Elems, func(e *types.Type) bool { return holds(e, k) })
+// containsKind reports whether t is or contains a type of kind k.
+func containsKind(t *types.Type, k types.Kind) bool {
+	return t.Kind == k || slices.ContainsFunc(t.Elems, func(e *types.Type) bool { return containsKind(e, k) })
 }
 
-// hasComplexField reports whether t is a user type with a multi-cell field, which would require nested cells.
+// hasComplexField reports whether t is a non-frozen user-defined type with a field that is a non-frozen collection.
+// Such a type cannot be stored, because each field is one cell and cells cannot be nested.
 func hasComplexField(t *types.Type) bool {
 	return t.Kind == types.UDT && !t.Frozen && slices.ContainsFunc(t.Elems, (*types.Type).IsMultiCell)
 }
@@ -146,8 +147,8 @@ func replaceUserType(t, def *types.Type) *types.Type {
 	return &r
 }
 
-// readableAs reports whether values that were written as old can be read as t. A column must
-// satisfy this if it has the name of a dropped one.
+// readableAs reports whether values that were written as type old can be decoded as type t. A new column that has the
+// name of a dropped one must pass this check, because SSTables may still hold the old values.
 func readableAs(t, old *types.Type) bool {
 	if t.IsMultiCell() != old.IsMultiCell() {
 		return false

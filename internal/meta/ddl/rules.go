@@ -11,8 +11,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// ColumnRule is the mask and the checks of a column. The proposer has checked that they fit
-// its type.
+// ColumnRule holds a column's data masking function (MASKED WITH) and its CHECK constraints. The node that proposes the
+// statement has already verified that they are valid for the column's type.
 type ColumnRule struct {
 	Column string
 	Mask   *schema.Mask // nil for no mask
@@ -77,7 +77,9 @@ func applyRules(t *schema.Table, rules []ColumnRule) {
 	}
 }
 
-// makeCompact gives a new COMPACT STORAGE table the columns that it has in Cassandra's SSTables.
+// makeCompact rearranges the columns of a new COMPACT STORAGE table into the layout that Cassandra uses in SSTables. A
+// table with clustering columns is dense, and has exactly one regular column. A table without them is sparse: its
+// declared columns become static, and it gets a hidden clustering column and a hidden value column.
 func makeCompact(t *schema.Table) error {
 	columns := t.Regulars
 	var names []string
@@ -283,7 +285,7 @@ func (c Annotate) apply(s *Catalog) (*Catalog, error) {
 	return s.withKeyspace(ks.WithNote(key, n)), nil
 }
 
-// withNoteMoved moves the note on a column or a field to its new name.
+// withNoteMoved moves the comment and security label of a renamed column or field to its new name.
 func (s *Catalog) withNoteMoved(keyspace, kind, name, from, to string) *Catalog {
 	ks, key := s.Schema.Keyspaces[keyspace], schema.NoteKey(kind, name, from)
 	n, ok := ks.Notes[key]

@@ -14,7 +14,8 @@ const sasiWarning = "SASI indexes are experimental and are not recommended for p
 
 var sasiAnalyzers = []string{"NonTokenizingAnalyzer", "StandardAnalyzer", "DelimiterAnalyzer", "NoOpAnalyzer"}
 
-// unsupportedSASIOptions change search results if a locale is set, and are not implemented.
+// unsupportedSASIOptions are the analyzer options that we do not implement. They affect search results only if
+// tokenization_locale is set, so they are rejected only in that case.
 var unsupportedSASIOptions = []string{"tokenization_enable_stemming", "tokenization_skip_stop_words"}
 
 // checkSASI validates a SASI index as Cassandra does.

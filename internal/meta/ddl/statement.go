@@ -5,8 +5,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// Property is one `name = value` of a WITH clause. A value is text as Cassandra sees it: a
-// string without its quotes, or a number or word as written.
+// Property is one `name = value` pair of a WITH clause. The value is in Map if IsMap is set, and otherwise in Text.
+// Values are not parsed yet: each is a string literal without its quotes, or a number or word exactly as written.
 type Property struct {
 	Name  string
 	Text  string
@@ -47,8 +47,8 @@ type Order struct {
 	Descending bool
 }
 
-// CreateTable is CREATE TABLE. KeyClauses counts how often the text says PRIMARY KEY;
-// anything but one is an error.
+// CreateTable is CREATE TABLE. KeyClauses is the number of PRIMARY KEY clauses in the statement; Apply returns an error
+// unless it is 1.
 type CreateTable struct {
 	Keyspace     string
 	Name         string

@@ -58,7 +58,7 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 	return s.withKeyspace(ks.WithTable(t)), nil
 }
 
-// checkClauses does the checks that need no schema.
+// checkClauses does the validation that needs only the statement itself, not the current schema.
 func (c CreateTable) checkClauses() error {
 	seen := make(map[string]bool)
 	for _, col := range c.Columns {
@@ -151,23 +151,23 @@ func checkKeyColumn(c *schema.Column) error {
 			c.Type.Keyspace, c.Type.Name, c.Name)
 	case c.Type.Kind == types.Counter:
 		return invalid("counter type is not supported for PRIMARY KEY column '%s'", c.Name)
-	case holds(c.Type, types.Duration):
+	case containsKind(c.Type, types.Duration):
 		return invalid("duration type is not supported for PRIMARY KEY column '%s'", c.Name)
 	}
 	return nil
 }
 
 func (c CreateTable) order(t *schema.Table, columns map[string]*schema.Column) error {
-	var strangers []string
+	var unknown []string
 	for _, o := range c.Order {
 		if !slices.Contains(c.Clustering, o.Column) {
-			strangers = append(strangers, o.Column)
+			unknown = append(unknown, o.Column)
 		}
 	}
-	if len(strangers) > 0 {
+	if len(unknown) > 0 {
 		return invalid("Only clustering key columns can be defined in CLUSTERING ORDER directive: [%s] are not "+
 			"clustering columns",
-			strings.Join(strangers, ", "))
+			strings.Join(unknown, ", "))
 	}
 	for i, o := range c.Order {
 		if i >= len(t.Clustering) || t.Clustering[i].Name != o.Column {

@@ -165,15 +165,15 @@ func (s *Catalog) withUserType(def *types.Type) *Catalog {
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(old.Tables)) {
-		if t := renewColumns(old.Tables[name], def); t != old.Tables[name] {
+		if t := updateColumnTypes(old.Tables[name], def); t != old.Tables[name] {
 			ks = ks.WithTable(t)
 		}
 	}
-	return s.withKeyspace(renewFunctions(ks, def))
+	return s.withKeyspace(updateFunctionTypes(ks, def))
 }
 
-// renewFunctions updates the functions and aggregates that use a changed type.
-func renewFunctions(ks *schema.Keyspace, def *types.Type) *schema.Keyspace {
+// updateFunctionTypes updates the functions and aggregates that use a changed type.
+func updateFunctionTypes(ks *schema.Keyspace, def *types.Type) *schema.Keyspace {
 	renewed := func(in []*types.Type) []*types.Type {
 		out := slices.Clone(in)
 		for i := range out {
@@ -199,7 +199,7 @@ func renewFunctions(ks *schema.Keyspace, def *types.Type) *schema.Keyspace {
 	return ks
 }
 
-func renewColumns(t *schema.Table, def *types.Type) *schema.Table {
+func updateColumnTypes(t *schema.Table, def *types.Type) *schema.Table {
 	n, changed := *t, false
 	for _, group := range []*[]*schema.Column{&n.PartitionKey, &n.Clustering, &n.Statics, &n.Regulars} {
 		*group = slices.Clone(*group)

@@ -283,7 +283,8 @@ func (s *Catalog) view(keyspace, name string, ifExists bool) (*schema.Table, err
 	return nil, invalid("Materialized view '%s.%s' doesn't exist", keyspace, name)
 }
 
-// withBase is withTable for a table that may have views. It passes added columns and changed masks on to them.
+// withBase is like withTable, for a table that may be the base table of materialized views. It also copies added
+// columns and changed masks to those views.
 func (s *Catalog) withBase(t *schema.Table) (*Catalog, error) {
 	next, err := s.withTable(t)
 	if err != nil {

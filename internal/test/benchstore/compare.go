@@ -142,8 +142,9 @@ func (c *comparison) reopen(synced bool) error {
 	return nil
 }
 
-// turns runs a workload on both engines in rounds, alternating which engine goes first.
-func (c *comparison) turns(name string, next func(round uint64) step) ([][]result, error) {
+// alternate runs a workload on both engines for several rounds. The engines take turns going first, so that neither
+// benefits from the order.
+func (c *comparison) alternate(name string, next func(round uint64) step) ([][]result, error) {
 	results := make([][]result, len(c.processes))
 	for round := range c.p.rounds {
 		s := next(round)
@@ -166,7 +167,7 @@ func (c *comparison) turns(name string, next func(round uint64) step) ([][]resul
 // write measures a write workload and reports the sum of its rounds.
 func (c *comparison) write(name string, l load, count, workers uint64) error {
 	first := c.version
-	results, err := c.turns(name, func(round uint64) step {
+	results, err := c.alternate(name, func(round uint64) step {
 		s := step{
 			Load:    l,
 			First:   first,
@@ -206,7 +207,7 @@ func (c *comparison) write(name string, l load, count, workers uint64) error {
 // read measures a read workload and reports its median round.
 func (c *comparison) read(name string, s step) error {
 	s.Rows = min(s.Rows, c.p.rows/c.p.rounds*c.p.rounds)
-	results, err := c.turns(name, func(round uint64) step { s.Seed = 1000 + round; return s })
+	results, err := c.alternate(name, func(round uint64) step { s.Seed = 1000 + round; return s })
 	if err != nil {
 		return err
 	}
@@ -219,8 +220,9 @@ func (c *comparison) read(name string, s step) error {
 	return nil
 }
 
-// memory measures reads from the memtable. It first fills and flushes several memtables, because Pebble's first ones
-// are small, and many small ones are slower to read than one large one.
+// memory measures reads that are served from the memtable. It first fills and flushes several memtables, because Pebble
+// starts with small memtables and grows them. Reading from many small memtables would be slower than reading from one
+// large one, and unfair to Pebble.
 func (c *comparison) memory() error {
 	n := c.p.memoryRows()
 	s := step{Load: writeNew, First: 1 << 30, Count: n, Workers: unsyncedWriters}

@@ -5,8 +5,9 @@ import (
 	"fmt"
 )
 
-// A row has a random 16-byte key and five values of 36 characters: 12 derived from the row and column, 4 from the
-// version, and 20 from a small dictionary to make the data compressible.
+// A row has a random 16-byte key and five values of 36 characters each. In a value, 12 characters are derived from the
+// row and column, so that reads can be verified. 4 are derived from the version of the row, and 20 come from a small
+// dictionary, to make the data compressible.
 const (
 	keySize    = 16
 	columns    = 5

@@ -1,6 +1,7 @@
 package main
 
-// engine is a storage engine. Writers and readers are for one goroutine each.
+// engine is one of the two storage engines under test. Each writer and reader that it returns is for use by a single
+// goroutine.
 type engine interface {
 	newWriter() writer
 	newReader() reader
@@ -23,7 +24,8 @@ type writer interface {
 type reader interface {
 	// get reads a row with all columns and checks one of them.
 	get(row uint64) (found bool, err error)
-	// getFiltered is like get, but consults the Bloom filters of every level if the engine's get does not.
+	// getFiltered is like get, but always consults the Bloom filters of all levels. Pebble's ordinary Get skips those
+	// of the last level.
 	getFiltered(row uint64) (found bool, err error)
 	// scan reads up to `most` full rows in the engine's order, starting at row, or at the beginning if row is nil.
 	scan(row *uint64, most uint64) (n uint64, err error)

@@ -81,8 +81,8 @@ func (h *helenus) cacheUse() cacheUse {
 	return cacheUse{int64(c.Hits), int64(c.Misses), c.BytesUsed}
 }
 
-// helenusWriter patches one encoded mutation in place. Encoding mutations is the job of agent/query, so it is not
-// measured here.
+// helenusWriter writes rows by overwriting the key, values and timestamp of one pre-encoded mutation. In a real node,
+// agent/query encodes mutations and not the store, so that work is kept out of the measurement.
 type helenusWriter struct {
 	store     *store.Store
 	write1    store.PendingWrite

@@ -30,8 +30,8 @@ func (silent) Errorf(format string, a ...any) { panic(fmt.Sprintf("pebble: "+for
 func (silent) Fatalf(format string, a ...any) { panic(fmt.Sprintf("pebble: "+format, a...)) }
 
 func openPebble(o settings) (engine, error) {
-	// Pebble charges the active and the recycled memtable to the cache. Add them, so that both engines have the same
-	// space for blocks.
+	// Pebble counts two memtables, the active one and a recycled one, against the size of its block cache. Enlarge the
+	// cache by that much, so that both engines have the same space for blocks.
 	e := &pebbleEngine{cache: pebble.NewCache(o.cache + 2*o.memtable), synced: pebble.NoSync}
 	if o.synced {
 		e.synced = pebble.Sync

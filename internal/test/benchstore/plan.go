@@ -26,7 +26,7 @@ const userBytes = keySize + columns*columnSize
 // unsyncedWriters is the number of concurrent writers when writes are not synced.
 const unsyncedWriters = 2
 
-// quietMax limits the wait for background work.
+// quietMax limits how long waitQuiet waits for flushes and compactions to finish.
 const quietMax = 5 * time.Minute
 
 // parsePlan reads the flags of a command line, and returns the arguments after them.

@@ -32,12 +32,12 @@ type step struct {
 	Workers uint64
 	Version uint64
 	Seed    uint64
-	// Settle waits for background work to finish, after a flush if Flush is set. Both count toward the step's resource
-	// usage.
+	// If Flush is set, the step ends with a flush. If Settle is set, it then waits for background work to finish. Both
+	// count toward the step's resource usage.
 	Settle  bool
 	Flush   bool
 	Profile string // file for a CPU profile
-	Reopen  *bool  // if set, only reopen the engine, synced or not
+	Reopen  *bool  // if not nil, the step only reopens the engine; the value selects synced writes
 }
 
 // scanRows is how many rows a short scan reads.

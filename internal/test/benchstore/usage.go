@@ -16,8 +16,9 @@ import (
 // usage is the resource usage of this process since it started.
 type usage struct {
 	User, System time.Duration
-	// Bytes passed to read and write calls, whether or not they reach the disk. The kernel's write_bytes is not used
-	// because it counts whole folios, up to megabytes for a 4 KiB block.
+	// Read and Written are the bytes passed to read and write system calls, whether or not they reach the disk. The
+	// kernel's write_bytes counter would be misleading: it counts whole page cache folios, so writing a 4 KiB block can
+	// add megabytes.
 	Read, Written int64
 }
 
@@ -61,7 +62,8 @@ func (u usage) minus(v usage) usage {
 // writes.
 func waitQuiet() error {
 	const window, windows = 200 * time.Millisecond, 4
-	const cpuLeast, writtenLeast = 4 * time.Millisecond, 4096 // the Go runtime's wake-ups also write
+	// not 0, because even an idle Go runtime uses CPU and writes
+	const cpuLeast, writtenLeast = 4 * time.Millisecond, 4096
 	begun := time.Now()
 	before, err := usageNow()
 	for still := 0; still < windows && err == nil; {

@@ -87,8 +87,8 @@ type Host struct {
 	addr netip.Addr
 }
 
-// Dial connects to a Listener. A refusal takes one round trip, so it is ordered after everything else that happens at
-// the same instant.
+// Dial connects to a Listener. If there is none, Dial fails after one round trip of virtual time and not immediately.
+// That orders the failure after everything else that happens at the instant of the call.
 func (h Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	c := h.connect(address)
 	if c == nil {
@@ -167,7 +167,7 @@ type pipe struct {
 	changed  *sync.Cond
 	chunks   []chunk
 	size     int
-	err      error // for both sides
+	err      error // if set, both reads and writes fail with it
 	eof      bool
 	readBy   time.Time
 	writeBy  time.Time

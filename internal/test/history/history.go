@@ -60,8 +60,11 @@ func Tables(name string) []string {
 	}
 }
 
-// request is a read, a compare-and-set from `from` to `to`, or an append of `to`. A partition's state is a string: ""
-// if absent, a number for a register, and "[,1,2" for a list.
+// request is one operation on a partition. It is a read, unless write is set. A write is a compare-and-set from the
+// state `from` to the state `to`, or, if appends is set, an append of `to` to a list.
+//
+// The state of a partition is represented as a string. It is "" if the partition does not exist, a number for a
+// register, and a string such as "[,1,2" for the list [1, 2].
 type request struct {
 	write, appends bool
 	from, to       string
@@ -70,7 +73,7 @@ type request struct {
 
 // The outcomes of a request.
 const (
-	done    = "applied" // or, for a read, succeeded
+	done    = "applied" // the write was applied, or the read succeeded
 	refused = "refused" // its condition did not hold
 	never   = "failed"  // the error guarantees that nothing was written
 	unknown = "unknown"
@@ -90,9 +93,12 @@ func (q *request) after(now string) (then string, holds bool) {
 	return q.to, now == q.from
 }
 
-// model is the sequential specification of a partition. Lists only grow, so every state is a prefix of the longest list
-// that was read, or extends it. Checking this rejects a wrong order of appends immediately; otherwise Porcupine would
-// try all orders before reaching the next read.
+// model returns the sequential specification of one partition for Porcupine. longest is the longest list that any
+// request returned.
+//
+// Lists only grow, so every valid state of a list is either a prefix of longest or an extension of it. The model checks
+// this at each append, and so rejects a wrong order of appends immediately. Without the check, Porcupine would try
+// every order of concurrent appends until the next read ruled it out.
 func model(longest string) porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return "" },
@@ -263,14 +269,17 @@ func linearizable(ops []porcupine.Operation) bool {
 			longest = value
 		}
 	}
-	return porcupine.CheckOperations(model(longest), settled(ops))
+	return porcupine.CheckOperations(model(longest), resolveUnknown(ops))
 }
 
-// settled resolves writes with unknown outcomes, to keep the search small. Each write has a unique number. If a
-// response contains that number, the write took effect before the response. If no response does, the write can be
-// ordered last, so it is dropped. If several INSERTs into one list have unknown outcomes, only the first is kept,
-// because it can explain any result that a later one could.
-func settled(ops []porcupine.Operation) (known []porcupine.Operation) {
+// resolveUnknown decides the outcome of writes that got no definite response, because each such write greatly enlarges
+// Porcupine's search.
+//
+// Every write has a unique number. If some response contains that number, the write took effect before that response.
+// If none does, the write can be ordered after everything else, so it is dropped. The INSERTs that create a list have
+// no number. Of those with an unknown outcome only the first is kept, because it can explain any result that a later
+// one could.
+func resolveUnknown(ops []porcupine.Operation) (known []porcupine.Operation) {
 	seen := map[string]int64{} // when each number was first returned
 	firstInsert := int64(math.MaxInt64)
 	for _, o := range ops {
@@ -300,8 +309,10 @@ func settled(ops []porcupine.Operation) (known []porcupine.Operation) {
 	return known
 }
 
-// outcomeOf returns what an error guarantees about a write. A timeout or failure at a serial level means that the
-// proposal was not accepted. At any other level it was accepted, and only the commit is incomplete.
+// outcomeOf returns what an error says about whether a write was applied. For a write timeout or failure, the
+// consistency level in the error tells the phase of Paxos. A serial level means that the proposal was not accepted, so
+// nothing was written. Any other level means that it was accepted and only the commit is incomplete, so the write will
+// be visible.
 func outcomeOf(err error) string {
 	var cqlErr *helenus.Error
 	if err == nil {

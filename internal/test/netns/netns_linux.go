@@ -23,8 +23,8 @@ type Network struct {
 	bridge *os.File
 }
 
-// Host is a namespace with the loopback address and one address that the other
-// hosts reach.
+// Host is a network namespace that acts as one machine. It has a loopback interface, and an interface with Address that
+// the other hosts can reach.
 type Host struct {
 	Address netip.Addr
 	ns      *os.File
@@ -109,9 +109,12 @@ func enter(ns *os.File, f func() error) error {
 	})
 }
 
-// onLockedThread runs f, which may switch namespaces, and then restores the thread's namespace. Letting the thread exit
-// instead would kill the processes that it started (Pdeathsig). Also, the main thread never exits, and /proc/net shows
-// its namespace.
+// onLockedThread runs f on a dedicated OS thread, and afterwards moves the thread back to its original network
+// namespace.
+//
+// The usual approach of letting the thread exit does not work here. Processes that f started would be killed with the
+// thread, because they use Pdeathsig. And if f happened to run on the main thread, which never exits, /proc/net would
+// show the wrong namespace from then on.
 func onLockedThread(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
@@ -152,11 +155,11 @@ func (h *Host) configure() error {
 	return nl.addAddress(h.port, h.Address)
 }
 
-// Pass lets packets from one host reach another, which is the initial state. ARP entries are static, so a partition
-// causes timeouts rather than "host unreachable" errors.
+// Pass lets packets from one host reach another, which is the initial state. It undoes Drop.
 func (n *Network) Pass(from, to *Host) error { return from.send(to, to.mac) }
 
-// Drop silently drops packets from one host to another.
+// Drop silently drops packets from one host to another, by pointing the sender's static ARP entry at an unused MAC
+// address. The sender therefore sees timeouts, as in a real partition, and not "host unreachable" errors.
 func (n *Network) Drop(from, to *Host) error { return from.send(to, void) }
 
 func (h *Host) send(to *Host, mac net.HardwareAddr) error {

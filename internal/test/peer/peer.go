@@ -43,8 +43,8 @@ type Options struct {
 	YAML string     // overrides keys of cassandra.yaml
 	Seed *Cassandra // a running node whose cluster to join, or nil
 	Rack string     // rack in datacenter1; "" selects SimpleSnitch
-	// Measured enables the full JIT compiler, for benchmarks. Otherwise only the first tier runs, which halves the time
-	// of functional tests.
+	// Measured enables the JVM's optimizing compiler, for benchmarks. Otherwise the JVM uses only its fast first-tier
+	// compiler, which halves the run time of functional tests.
 	Measured bool
 	// UnsyncedSchema skips syncing schema changes to disk. They are lost if the node is killed.
 	UnsyncedSchema bool
@@ -261,7 +261,8 @@ auto_snapshot: false
 	}
 }
 
-// without returns the YAML in text, minus the top-level keys that are also defined in the YAML in more.
+// without returns the YAML document in its first argument, minus the top-level keys that its second argument also
+// defines.
 func without(text, more string) string {
 	var kept []string
 	for _, line := range strings.SplitAfter(text, "\n") {
@@ -393,8 +394,8 @@ func (c *Cassandra) Nodetool(t testing.TB, args ...string) string {
 	return output(t, c.java("org.apache.cassandra.tools.NodeTool", c.toolOptions(), args))
 }
 
-// NodetoolScript writes a nodetool wrapper for several nodes and returns its path. Its first arguments must be -h and a
-// node's address, as on a real cluster.
+// NodetoolScript writes a script that runs nodetool against any of the given nodes, and returns its path. The script
+// must be called with -h and a node's address as its first arguments, like nodetool on a real cluster.
 func NodetoolScript(t testing.TB, nodes ...*Cassandra) string {
 	t.Helper()
 	var text strings.Builder
@@ -431,8 +432,8 @@ func (c *Cassandra) TryTool(class string, args ...string) (string, error) {
 	return string(text), err
 }
 
-// Java compiles a Java program of one file, runs it with Cassandra's classes on
-// that input, and returns its output.
+// Java compiles and runs a single-file Java program with Cassandra's classes on the class path. It passes input on
+// standard input and returns the standard output.
 func (c *Cassandra) Java(t testing.TB, file, input string) string {
 	t.Helper()
 	if _, err := exec.LookPath("javac"); err != nil {

@@ -16,8 +16,8 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// Big returns a Murmur3 ring with reproducible random tokens. If jitter is positive, each node's token is placed near
-// its position on an evenly spaced ring; use one token per node then.
+// Big returns a Murmur3 ring with random tokens, which are the same in every run. If jitter is positive, the tokens are
+// evenly spaced instead, with a random offset that is proportional to jitter. In that case tokens must be 1.
 func Big(tb testing.TB, nodes, tokens, racks, rf int, jitter float64) *balance.Ring {
 	tb.Helper()
 	r, err := balance.NewRing(balance.Murmur3)
@@ -51,8 +51,8 @@ func Parsed(t *testing.T, text string) *balance.Ring {
 	return r
 }
 
-// Count returns how many random cases a test should try: HELENUS_SEEDS if set, otherwise usual, or a quarter of it with
-// -short.
+// Count returns how many random cases a test should try. That is HELENUS_SEEDS if it is set. Otherwise it is the
+// argument, or a quarter of the argument with -short.
 func Count(usual int) int {
 	if testing.Short() {
 		usual = (usual + 3) / 4
@@ -186,7 +186,8 @@ func (w Walked) String() string {
 	return fmt.Sprintf("%08x %v %d %d %d", w.Sum, w.OK, w.Moves, w.Bytes, w.Score)
 }
 
-// WalkedCase returns the ring and the goal of a seed, and both as text.
+// WalkedCase returns the test case that the given seed stands for in testdata/walk.txt: a ring, a goal, and the JSON of
+// both.
 func WalkedCase(t *testing.T, seed int) (r *balance.Ring, g balance.Goal, text string) {
 	t.Helper()
 	r, g = RandomCase(rand.New(rand.NewPCG(uint64(seed), 2)), 7)
@@ -214,8 +215,8 @@ func Scaled(r *balance.Ring, times uint64) *balance.Ring {
 	return out
 }
 
-// WalkedSeeds calls visit for the first `most` lines of testdata/walk.txt, or for all if
-// most is negative.
+// WalkedSeeds calls visit with each seed in testdata/walk.txt and the brute-force solver's result for it. It stops
+// after the given number of seeds, unless that number is negative.
 func WalkedSeeds(t *testing.T, most int, visit func(seed int, want Walked)) {
 	t.Helper()
 	for i, line := range strings.Split(strings.TrimSpace(walkText), "\n") {

@@ -14,9 +14,9 @@ import (
 // Epochs checks two invariants of cluster metadata: all nodes have the same state at the same epoch, and no node's
 // epoch decreases.
 type Epochs struct {
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	known map[meta.Epoch]firstSeen
-	at    map[string]meta.Epoch  // by node
+	at    map[string]meta.Epoch  // the latest epoch of each node, by node name
 	last  map[string]*meta.State // by node: the last state checked, to avoid hashing it again
 }
 
@@ -66,14 +66,15 @@ func (e *Epochs) observe(node string, epoch meta.Epoch, digest [sha256.Size]byte
 	return nil
 }
 
-// RolledBack allows a node to go back once, because its disk was restored from a snapshot.
+// RolledBack tells the checker that a node's disk was restored from a snapshot, so that the next epoch observed on that
+// node may be lower than the previous one.
 func (e *Epochs) RolledBack(node string) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	delete(e.at, node)
 }
 
-// Copy is the content of one replica: partitions as text, by key.
+// Copy is the data that one replica stores. Partitions maps each partition key to a text form of its contents.
 type Copy struct {
 	Node       string
 	Partitions map[string]string
@@ -119,7 +120,7 @@ func Convergence(copies []Copy, owners func(key string) []string) error {
 	return errors.Join(errs...)
 }
 
-// checkRouting fails the test if any node ever got a request for a token that it did not replicate.
+// checkRouting fails the test if any node ever received a request for a token that it did not replicate.
 func (s *Sim) checkRouting() {
 	for _, n := range s.nodes {
 		for _, l := range n.lives {

@@ -100,7 +100,7 @@ var leaks = []leak{
 		return func() { f.Close() }
 	}},
 	{"listener", "n listens on port 99", func(t *testing.T, s *Sim, n *Node) func() {
-		l, err := (&port{n.host, n.host.life}).Listen(t.Context(), netip.AddrPortFrom(n.host.addr, 99).String())
+		l, err := (&nic{n.host, n.host.life}).Listen(t.Context(), netip.AddrPortFrom(n.host.addr, 99).String())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -113,7 +113,7 @@ var leaks = []leak{
 		return func() { p.ends[0].Close() }
 	}},
 	{"life", "life 2 of n has not ended", func(t *testing.T, s *Sim, n *Node) func() {
-		l := &life{node: n, gone: make(chan struct{}), metrics: metrics.New()}
+		l := &incarnation{node: n, gone: make(chan struct{}), metrics: metrics.New()}
 		n.lives = append(n.lives, l)
 		return func() { close(l.gone) }
 	}},

@@ -10,7 +10,7 @@ import (
 	"helenus/internal/cql/client"
 )
 
-// Layout is the shape of a cluster.
+// Layout describes the cluster that NewCluster creates.
 type Layout struct {
 	Nodes       int
 	Datacenters int // nodes are assigned round-robin; default 1
@@ -60,7 +60,8 @@ func (s *Sim) Form(nodes []*Node, within time.Duration) error {
 	return s.Settle(nodes, within)
 }
 
-// Settle waits until each node serves clients and knows all the others. It fails after the given virtual time.
+// Settle runs the simulation until each node serves clients and lists all the other nodes as peers. It returns an error
+// if that takes longer than the given virtual time.
 func (s *Sim) Settle(nodes []*Node, within time.Duration) error {
 	deadline := s.Elapsed() + within
 	missing, settled := "", false
@@ -113,7 +114,8 @@ func (s *Sim) peers(a *Actor, n *Node) (int, error) {
 	return res.Rows.Count, nil
 }
 
-// Exec executes statements on a node in order, one per turn, and stops at the first error.
+// Exec executes statements on a node in order and stops at the first error. It yields to the scheduler before each
+// statement; see Actor.Turn.
 func (a *Actor) Exec(ctx context.Context, n *Node, statements ...string) error {
 	c, err := a.Connect(ctx, n)
 	if err != nil {
@@ -129,11 +131,12 @@ func (a *Actor) Exec(ctx context.Context, n *Node, statements ...string) error {
 	return nil
 }
 
-// Replica returns the registers that one node stores locally. It starts a copy of the node's disk on an isolated
-// network, so no other replica can contribute. Keys that the node does not replicate are omitted.
+// Replica returns the values of the given registers as stored on one node, without help from other replicas. To do so,
+// it starts a second node from a copy of the node's disk, on an isolated network, and queries it. Keys that the node
+// does not replicate are omitted.
 func (s *Sim) Replica(n *Node, table string, keys []string) (Copy, error) {
 	out := Copy{Node: n.name, Partitions: map[string]string{}}
-	twin, err := s.twin(n)
+	twin, err := s.isolatedCopy(n)
 	if err != nil {
 		return out, err
 	}
@@ -144,8 +147,9 @@ func (s *Sim) Replica(n *Node, table string, keys []string) (Copy, error) {
 	return out, errors.Join(err, twin.Stop())
 }
 
-// twin creates an unscheduled node from the current contents of n's disk.
-func (s *Sim) twin(n *Node) (*Node, error) {
+// isolatedCopy creates a node from a copy of n's disk. The new node has its own network and runs outside the scheduler;
+// see Options.Unscheduled.
+func (s *Sim) isolatedCopy(n *Node) (*Node, error) {
 	o := n.options
 	o.Name, o.Unscheduled, o.Disk = n.name+" alone", true, n.disk.Kill()
 	return s.NewNode(o)

@@ -332,7 +332,7 @@ func TestClustersWithBugs(t *testing.T) {
 				return a.Exec(context.Background(), r.nodes[0], "ALTER TABLE ks.r WITH read_repair = 'NONE'")
 			})
 		}, "had been read"},
-		{"writes at ONE that count as QUORUM", nil, func(r *testCluster) { r.load.lie = helenus.One },
+		{"writes at ONE that count as QUORUM", nil, func(r *testCluster) { r.load.actualWriteLevel = helenus.One },
 			"had been acknowledged"},
 	} {
 		t.Run(b.name, func(t *testing.T) {

@@ -13,20 +13,21 @@ import (
 	"time"
 )
 
-// pair is a connection with its two ends; end 0 is the dialer's.
+// pair is a simulated TCP connection, made of two ends. End 0 belongs to the host that dialed.
 //
-// Concurrent connections between the same hosts are distinguished by their first bytes, since the order of their
-// goroutines is not deterministic. A connection gets its name and source port, and is passed to the listener, only once
-// those bytes are known.
+// The scheduler orders events by name, so each connection needs a name that is the same in every run. The order of
+// dialing cannot provide one, because goroutines that dial concurrently run in a random order. The name is therefore
+// derived from the first bytes that the dialer writes. Until those bytes are known, the connection has no name and no
+// source port, and the listener does not see it.
 type pair struct {
 	net      *Network
 	hosts    [2]*Host
 	listener *listener
 	ends     [2]*conn
 
-	base string // prefix of name; used only by the scheduler
+	base string // the name without its serial number; used only by the scheduler
 
-	mu       sync.Mutex // guards what follows, and the streams
+	mu       sync.Mutex // guards the fields below, and both streams
 	name     string
 	from     netip.AddrPort // the dialer's address
 	accepted bool
@@ -42,14 +43,15 @@ type conn struct {
 	severed bool // the owning process has crashed
 }
 
-// stream is one direction of a connection; guarded by pair.mu.
+// stream is one direction of a connection. Written bytes start in fresh, move to segments when the scheduler assigns
+// them an arrival time, and move to ready when they arrive. All fields are guarded by pair.mu.
 type stream struct {
 	changed  sync.Cond
 	fresh    []byte    // written since the scheduler last ran
 	segments []segment // in flight, oldest first
 	ready    []byte    // arrived and unread
 	size     int       // bytes written and unread
-	posted   bool      // an event for fresh is pending
+	posted   bool      // an event that will move fresh to segments has been posted
 	finished bool      // the writer has closed the stream
 	eof      bool      // the close has reached the reader
 	readErr  error
@@ -89,18 +91,20 @@ func newPair(n *Network, hosts [2]*Host, l *listener) *pair {
 	return p
 }
 
-// identify derives the prefix of a connection's name from its hosts and first bytes.
-func (p *pair) identify(said []byte) string {
+// identify returns the connection's provisional name, which is made of its hosts and a hash of the first bytes that
+// were written. Several connections may have the same provisional name; see finalizeName.
+func (p *pair) identify(firstBytes []byte) string {
 	if p.base == "" {
 		h := fnv.New32a()
-		_, _ = h.Write(said) // never fails
+		_, _ = h.Write(firstBytes) // never fails
 		p.base = fmt.Sprintf("%s>%s:%d/%04x", p.hosts[0], p.hosts[1], p.listener.addr.Port(), h.Sum32()&0xffff)
 	}
 	return p.base
 }
 
-// settle assigns the connection its unique name and source port, once, and returns the name.
-func (p *pair) settle() string {
+// finalizeName returns the connection's unique name. The first call creates it by appending a serial number to the
+// provisional name, and assigns the source port.
+func (p *pair) finalizeName() string {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.name == "" {
@@ -143,13 +147,13 @@ func (p *pair) String() string {
 	return fmt.Sprintf("%s>%s:%d", p.hosts[0], p.hosts[1], p.listener.addr.Port())
 }
 
-// reset fails one end with err after the network delay, like a TCP RST.
+// reset simulates a TCP RST: after the network delay, reads and writes on the given end fail with err.
 func (p *pair) reset(side int, err error) {
 	if p.net.unscheduled {
 		p.ends[side].fail(err)
 		return
 	}
-	p.net.carry(p.hosts[1-side], p.hosts[side], fmt.Sprintf("%s reset %d", p, side), nil,
+	p.net.sendControl(p.hosts[1-side], p.hosts[side], fmt.Sprintf("%s reset %d", p, side), nil,
 		func() { p.ends[side].fail(err) })
 }
 
@@ -174,21 +178,22 @@ func (c *conn) failLocked(err error) {
 	c.out.changed.Broadcast()
 }
 
-// sever detaches an end from its crashed owner.
+// sever disconnects one end because the process that owns it has crashed. The peer is not notified.
 func (p *pair) sever(side int) {
 	c := p.ends[side]
 	p.mu.Lock()
 	c.severed = true
 	c.failLocked(net.ErrClosed)
-	over := p.overLocked()
+	over := p.unusedLocked()
 	p.mu.Unlock()
 	if over {
 		p.net.forget(p)
 	}
 }
 
-// overLocked reports whether both ends are released, so that the network can forget the connection.
-func (p *pair) overLocked() bool {
+// unusedLocked reports whether the network can forget the connection: neither end is still open, and no data is in
+// flight that would make the listener accept it.
+func (p *pair) unusedLocked() bool {
 	held := func(c *conn) bool { return !c.closed && !c.severed }
 	there := p.ends[0].out
 	coming := !p.accepted && (there.posted || len(there.segments) > 0)
@@ -252,7 +257,7 @@ func (c *conn) sendLocked(b []byte) {
 	c.postLocked()
 }
 
-// postLocked schedules the delivery of the fresh bytes.
+// postLocked posts an event that delivers the bytes in c.out.fresh to the peer, unless one is already posted.
 func (c *conn) postLocked() {
 	s := c.out
 	if s.posted {
@@ -269,8 +274,8 @@ func (c *conn) postLocked() {
 			defer p.mu.Unlock()
 			return p.identify(s.fresh) + arrow
 		},
-		settle: func() string {
-			name := p.settle() + arrow
+		finalizeName: func() string {
+			name := p.finalizeName() + arrow
 			p.mu.Lock()
 			defer p.mu.Unlock()
 			s.posted = false
@@ -315,8 +320,8 @@ func (p *pair) arrive(side int) {
 		p.reset(side, syscall.ECONNRESET)
 	}
 	p.mu.Lock()
-	over, dead := p.overLocked(), reader.severed
-	p.handLocked(s, reader, seg)
+	over, dead := p.unusedLocked(), reader.severed
+	p.deliverLocked(s, reader, seg)
 	p.mu.Unlock()
 	if dead {
 		p.reset(side, syscall.ECONNRESET)
@@ -326,7 +331,7 @@ func (p *pair) arrive(side int) {
 	}
 }
 
-func (p *pair) handLocked(s *stream, reader *conn, seg segment) {
+func (p *pair) deliverLocked(s *stream, reader *conn, seg segment) {
 	if reader.closed || reader.severed {
 		s.size -= len(seg.data)
 		return
@@ -359,7 +364,7 @@ func (c *conn) Close() error {
 	if lives {
 		c.finishLocked()
 	}
-	over := p.overLocked()
+	over := p.unusedLocked()
 	p.mu.Unlock()
 	if over {
 		p.net.forget(p)
@@ -404,16 +409,16 @@ func (c *conn) SetDeadline(t time.Time) error {
 }
 
 func (c *conn) SetReadDeadline(t time.Time) error {
-	c.until(c.in, &c.in.readBy, t)
+	c.setDeadline(c.in, &c.in.readBy, t)
 	return nil
 }
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
-	c.until(c.out, &c.out.writeBy, t)
+	c.setDeadline(c.out, &c.out.writeBy, t)
 	return nil
 }
 
-func (c *conn) until(s *stream, d *deadline, t time.Time) {
+func (c *conn) setDeadline(s *stream, d *deadline, t time.Time) {
 	mu := &c.pair.mu
 	mu.Lock()
 	defer mu.Unlock()

@@ -312,7 +312,7 @@ func (d *disaster) checkSurvivors(a *Actor) error {
 	for _, key := range slices.Sorted(maps.Keys(d.surviving)) {
 		all, number := Level{helenus.All, "dc1"}, int64(0)
 		read := d.regs.Read(key, all)
-		read.acked = promise{d.surviving[key], all}
+		read.acked = guarantee{d.surviving[key], all}
 		if err == nil {
 			number, err = ReadRegister(context.Background(), c, "ks.r", key, helenus.All)
 		}

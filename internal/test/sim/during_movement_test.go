@@ -246,7 +246,7 @@ func TestSeedThatLostItsData(t *testing.T) {
 	})
 }
 
-// TestJoinerThatLostItsData checks that a new node at the address of a lost joining node is told to abort that join.
+// TestJoinerThatLostItsData checks that a new node at the address of a lost joining node is advised to abort that join.
 func TestJoinerThatLostItsData(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
 		r.fillLarge(1, 100)

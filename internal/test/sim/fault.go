@@ -17,12 +17,12 @@ import (
 // Kind is a type of fault.
 type Kind string
 
-// The kinds of faults. A and B are the nodes of the Fault.
+// The kinds of faults. In the descriptions, A and B are the nodes Fault.A and Fault.B.
 const (
 	CutOneWay Kind = "cut one way" // blocks traffic from A to B
 	CutBoth   Kind = "cut"         // blocks traffic between A and B
 	Isolate   Kind = "isolate"     // partitions A from other nodes, but not from clients
-	Split     Kind = "split"       // partitions the nodes up to A from the rest
+	Split     Kind = "split"       // partitions nodes 0 to A from the remaining nodes
 	Slow      Kind = "slow"        // delays traffic from A to B by up to 500 ms
 	Lossy     Kind = "lossy"       // drops 30% of the packets between A and B
 	Narrow    Kind = "narrow"      // limits traffic from A to B to 16 KiB/s
@@ -38,7 +38,7 @@ const (
 	BadDisk   Kind = "bad disk"    // fails a few of A's disk operations, then kills and restarts A
 )
 
-// More kinds of faults. The last two are permanent, so PlanFaults does not choose them.
+// More kinds of faults. LoseNode and LoseDatacenter cannot be undone, so PlanFaults never chooses them.
 const (
 	Mute           Kind = "mute"            // blocks traffic from A to all other nodes
 	Deaf           Kind = "deaf"            // blocks traffic from all other nodes to A
@@ -61,14 +61,16 @@ var kinds = []struct {
 	{SlowDisk, 2, false}, {BadDisk, 2, false}, {ClockJump, 2, false},
 }
 
-// Fault is a fault that starts at time At and lasts For. A and B are node indexes.
+// Fault is one scheduled failure. It starts at the elapsed time At and ends after the duration For. A and B are indexes
+// into the nodes that are passed to Inject.
 type Fault struct {
 	At, For time.Duration
 	Kind    Kind
 	A, B    int
 	two     bool
 
-	// For ClockJump: the offset, and a bit mask of the affected nodes. Node i is bit i modulo 64.
+	// By and Nodes are used only by ClockJump. By is the offset of the clocks. Nodes is a bit mask of the affected
+	// nodes, in which node i is bit i modulo 64.
 	By    time.Duration
 	Nodes uint64
 }
@@ -85,8 +87,8 @@ func (f Fault) String() string {
 	return text
 }
 
-// PlanFaults returns a random schedule of faults for a cluster of the given size, between from and to. It uses the
-// given kinds, or all kinds if none are given.
+// PlanFaults returns a random schedule of faults for a cluster with the given number of nodes. All faults lie between
+// the elapsed times from and to. They are of the given kinds, or of any kind if none are given.
 func PlanFaults(r *rand.Rand, nodes int, from, to time.Duration, of ...Kind) []Fault {
 	const gapMax, lastsMin, lastsMax = 15 * time.Second, 200 * time.Millisecond, 20 * time.Second
 	var faults []Fault
@@ -130,7 +132,8 @@ func choose(r *rand.Rand, nodes int, of []Kind) Fault {
 	return f
 }
 
-// chooseJump chooses a ClockJump. Half of them hit all nodes, as a bad time server does.
+// chooseJump returns a random offset and node mask for a ClockJump. Half of the jumps affect all nodes at once, as a
+// faulty time server would.
 func chooseJump(r *rand.Rand, nodes int) (by time.Duration, at uint64) {
 	const day = 24 * time.Hour
 	by = []time.Duration{time.Minute, 2 * time.Hour, day, 30 * day}[r.IntN(4)]
@@ -144,7 +147,7 @@ func chooseJump(r *rand.Rand, nodes int) (by time.Duration, at uint64) {
 	return by, 1 + r.Uint64N(all)
 }
 
-// jump sets the clocks of a ClockJump's nodes.
+// jump sets the clock skew of the nodes that are selected by f.Nodes.
 func (f Fault) jump(nodes []*Node, skew time.Duration) {
 	for i, n := range nodes {
 		if f.Nodes>>(i%64)&1 != 0 {
@@ -250,22 +253,22 @@ func (s *Sim) endFault(nodes []*Node, f Fault) {
 func (s *Sim) cut(nodes []*Node, f Fault, on bool) {
 	for i, a := range nodes {
 		for j, b := range nodes {
-			away := false
+			blocked := false
 			switch f.Kind {
 			case CutOneWay:
-				away = i == f.A && j == f.B
+				blocked = i == f.A && j == f.B
 			case CutBoth:
-				away = i == f.A && j == f.B || i == f.B && j == f.A
+				blocked = i == f.A && j == f.B || i == f.B && j == f.A
 			case Mute:
-				away = i == f.A && j != f.A
+				blocked = i == f.A && j != f.A
 			case Deaf:
-				away = i != f.A && j == f.A
+				blocked = i != f.A && j == f.A
 			case Isolate:
-				away = (i == f.A) != (j == f.A)
+				blocked = (i == f.A) != (j == f.A)
 			case Split:
-				away = (i <= f.A) != (j <= f.A)
+				blocked = (i <= f.A) != (j <= f.A)
 			}
-			if away {
+			if blocked {
 				s.net.Cut(a.host, b.host, on)
 			}
 		}
@@ -273,25 +276,28 @@ func (s *Sim) cut(nodes []*Node, f Fault, on bool) {
 }
 
 func (s *Sim) kill(n *Node) {
-	if n.begun() {
+	if n.alive() {
 		n.Crash(n.disk.Kill())
 	}
 }
 
 func (s *Sim) power(n *Node) {
-	if n.begun() {
+	if n.alive() {
 		n.CutPower(n.disk.Crash(s.rand))
 	}
 }
 
-// Restart starts a node that is down, from a new actor.
+// Restart starts a node unless it is already running or was lost. It returns immediately; the start happens in a new
+// actor, which retries while a disk fault makes it fail.
 func (s *Sim) Restart(n *Node) {
-	if n.begun() || n.lost {
+	if n.alive() || n.lost {
 		return
 	}
 	s.Go(fmt.Sprintf("start of %s, life %d", n.name, len(n.lives)+1), func(a *Actor) {
-		for !n.begun() && !n.lost {
-			life := len(n.lives) // n.life may have changed by the time a killed Start returns
+		for !n.alive() && !n.lost {
+			// Remember the index of this incarnation. If the node is killed while it starts, n.life may already be the
+			// next incarnation when Start returns.
+			life := len(n.lives)
 			err := n.Start()
 			switch {
 			case err == nil || n.lives[life].dead.Load() || errors.Is(err, cluster.ErrRemoved):

@@ -17,13 +17,14 @@ import (
 // openFiles tracks the files that one incarnation of a node has open.
 type openFiles struct {
 	mu   sync.Mutex
-	open map[string]int // guarded by mu; by the name they were opened under
+	open map[string]int // how often each file is open, by its name at the time; guarded by mu
 }
 
 // watch wraps a file system to record opens and closes.
 func (o *openFiles) watch(fs vfs.FS) vfs.FS { return vfs.NewTraced(fs, o, nil) }
 
-// Write implements io.Writer. It parses one line of a vfs trace.
+// Write implements io.Writer. vfs.NewTraced calls it with one line for each file system operation, and it counts the
+// opens and closes among them.
 func (o *openFiles) Write(line []byte) (int, error) {
 	kind, name, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
 	if strings.Contains(name, " ! ") {
@@ -105,7 +106,7 @@ func goroutines() (out []string) {
 		buf = make([]byte, 2*len(buf))
 	}
 	all := strings.Split(string(buf), "\n\n")
-	bubble := bubbleOf(all[0]) // the caller comes first
+	bubble := bubbleOf(all[0]) // runtime.Stack lists the calling goroutine first
 	for _, g := range all[1:] {
 		if bubble != "" && bubbleOf(g) == bubble && !strings.Contains(g, "testing/synctest.") &&
 			!strings.Contains(g, "testing.tRunner") {
@@ -115,7 +116,8 @@ func goroutines() (out []string) {
 	return out
 }
 
-// bubbleOf finds "synctest bubble 7" in the first line of a stack.
+// bubbleOf returns the number of the synctest bubble that a goroutine runs in, or "" if there is none. The first line
+// of the stack trace contains it, as in "synctest bubble 7".
 func bubbleOf(stack string) string {
 	head, _, _ := strings.Cut(stack, "\n")
 	_, after, ok := strings.Cut(head, "synctest bubble ")

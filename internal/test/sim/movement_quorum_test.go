@@ -182,7 +182,7 @@ func (r *testCluster) allAtQuorums() {
 	})
 	for _, key := range r.regs.Keys() {
 		g := r.regs.keys[key]
-		number := r.regs.promised(g.acked, Level{helenus.All, "dc1"}).number
+		number := r.regs.guaranteed(g.acked, Level{helenus.All, "dc1"}).number
 		if number == 0 {
 			continue
 		}

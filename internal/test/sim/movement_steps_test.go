@@ -98,7 +98,7 @@ func (r *testCluster) fulfilled(a *Actor, w *intent) bool {
 	}
 	if s.Movement != nil {
 		if slices.Contains(s.Movement.Waits, w.lost) { // it started before the loss was detected
-			r.Note("%s: the movement is taken back: %v", w.name, r.within(n, n.Agent().Mover().Abort))
+			r.Note("%s: the movement is aborted: %v", w.name, r.within(n, n.Agent().Mover().Abort))
 		}
 		return false
 	}

@@ -16,17 +16,18 @@ import (
 // while their link is cut. A writer blocks when the window is full. There is no ordering between connections.
 type Network struct {
 	sim *Sim
-	// unscheduled networks deliver everything immediately, bypassing the scheduler.
+	// unscheduled is true for the private network of an unscheduled node. Such a network delivers everything
+	// immediately, without the scheduler.
 	unscheduled bool
 
-	mu       sync.Mutex // guards what follows; no other lock is acquired while it is held
+	mu       sync.Mutex // guards the fields below; no other lock is acquired while it is held
 	hosts    []*Host    // oldest first
 	byIP     map[netip.Addr]*Host
 	byName   map[string]*Host
 	dns      map[string]*Host // names that nodes look up
 	links    map[[2]*Host]*link
 	pairs    []*pair        // open connections, oldest first
-	serial   map[string]int // number of connections by name prefix
+	serial   map[string]int // how many connections have had each provisional name
 	defaults Link
 }
 
@@ -56,7 +57,7 @@ var defaultLink = Link{Delay: 50 * time.Microsecond, Jitter: 300 * time.Microsec
 type link struct {
 	Link
 	cut  bool
-	busy time.Time // when the data already sent will have used up its bandwidth
+	busy time.Time // with a bandwidth limit: when the data sent so far will have been transmitted
 }
 
 func newNetwork(s *Sim) *Network {
@@ -81,9 +82,9 @@ type Host struct {
 	listeners map[uint16]*listener
 	life      int
 	nextPort  uint16
-	down      bool // without power
+	down      bool // the power is off
 	paused    bool
-	noDials   bool // a firewall rejects the connections that it opens to other hosts
+	noDials   bool // see RejectDials
 }
 
 func (h *Host) String() string { return h.name }
@@ -217,19 +218,20 @@ func (n *Network) delay(r *rand.Rand, from, to *Host, bytes int) time.Duration {
 	return d
 }
 
-// begin powers the host on and returns the network interface for a new incarnation of its node.
-func (h *Host) begin() *port {
+// begin powers the host on for a new incarnation of its node, and returns the network interface that this incarnation
+// must use.
+func (h *Host) begin() *nic {
 	h.net.mu.Lock()
 	h.life++
 	h.down = false
-	p := &port{h, h.life}
+	p := &nic{h, h.life}
 	h.net.mu.Unlock()
 	h.net.sim.unhold()
 	return p
 }
 
-// end closes the listeners and connections of the current incarnation. Peers receive a reset, as after a process crash,
-// unless silent is set, as after a power failure.
+// end closes the listeners and connections of the host's current incarnation. Normally the peers receive a reset, as
+// they do when a process crashes. With silent they receive nothing, as when the machine loses power.
 func (h *Host) end(silent bool) {
 	n := h.net
 	n.mu.Lock()
@@ -239,7 +241,8 @@ func (h *Host) end(silent bool) {
 	h.down = silent
 	n.mu.Unlock()
 	pairs := n.open()
-	for _, p := range pairs { // sever first, so that the crashed node cannot react by sending
+	// Sever all connections before sending any reset, so that the crashed node cannot react by sending more data.
+	for _, p := range pairs {
 		for side, host := range p.hosts {
 			if host == h {
 				p.sever(side)
@@ -266,8 +269,9 @@ func (h *Host) pause(on bool) {
 	h.net.sim.unhold()
 }
 
-// port implements agent.Net for one incarnation of a node.
-type port struct {
+// nic is a host's network interface as seen by one incarnation of its node. It implements agent.Net, and stops working
+// once that incarnation has ended.
+type nic struct {
 	host *Host
 	life int
 }
@@ -284,12 +288,12 @@ type listener struct {
 var errNoPackets = errors.New("sim: UDP is not simulated; give the node a replacement for gossip's Members")
 
 // ListenPacket always fails.
-func (p *port) ListenPacket(_ context.Context, address string) (net.PacketConn, error) {
+func (p *nic) ListenPacket(_ context.Context, address string) (net.PacketConn, error) {
 	return nil, &net.OpError{Op: "listen", Net: "udp", Err: fmt.Errorf("%s: %w", address, errNoPackets)}
 }
 
 // Listen implements agent.Net. Each host has its own loopback addresses.
-func (p *port) Listen(_ context.Context, address string) (net.Listener, error) {
+func (p *nic) Listen(_ context.Context, address string) (net.Listener, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
@@ -310,7 +314,7 @@ func (p *port) Listen(_ context.Context, address string) (net.Listener, error) {
 	return l, nil
 }
 
-// Accept returns a connection only after its first bytes arrive; see pair.
+// Accept returns a connection only after its first bytes have arrived. The comment on pair explains why.
 func (l *listener) Accept() (net.Conn, error) {
 	select {
 	case <-l.closed:
@@ -351,18 +355,18 @@ func (l *listener) shut() {
 
 func (l *listener) Addr() net.Addr { return net.TCPAddrFromAddrPort(l.addr) }
 
-// Dial connects from the host's current incarnation.
+// Dial opens a connection from this host to an address, on behalf of the host's current incarnation.
 func (h *Host) Dial(ctx context.Context, address string) (net.Conn, error) {
 	h.net.mu.Lock()
-	p := &port{h, h.life}
+	p := &nic{h, h.life}
 	h.net.mu.Unlock()
 	return p.Dial(ctx, address)
 }
 
-// dialing is a Dial in progress.
+// dialing holds the result of a Dial in progress. The first call of end sets it, and later calls are ignored.
 type dialing struct {
 	ended chan struct{}
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	over  bool       // the dial has completed or was canceled
 	conn  net.Conn
 	err   error
@@ -380,7 +384,7 @@ func (d *dialing) end(c net.Conn, err error) bool {
 }
 
 // Dial implements agent.Net. It takes one round trip.
-func (p *port) Dial(ctx context.Context, address string) (net.Conn, error) {
+func (p *nic) Dial(ctx context.Context, address string) (net.Conn, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
 		return nil, err
@@ -403,13 +407,13 @@ func (p *port) Dial(ctx context.Context, address string) (net.Conn, error) {
 	}
 	d := &dialing{ended: make(chan struct{})}
 	gone := func() { d.end(nil, &net.OpError{Op: "dial", Net: "tcp", Err: net.ErrClosed}) }
-	n.carry(h, to, fmt.Sprintf("%s>%s:%d dial", h, to, addr.Port()), gone, func() {
+	n.sendControl(h, to, fmt.Sprintf("%s>%s:%d dial", h, to, addr.Port()), gone, func() {
 		c, err := n.connect(p, to, addr)
 		result := "accepted"
 		if err != nil {
 			result = "refused"
 		}
-		n.carry(to, h, fmt.Sprintf("%s>%s:%d %s", h, to, addr.Port(), result), gone, func() {
+		n.sendControl(to, h, fmt.Sprintf("%s>%s:%d %s", h, to, addr.Port(), result), gone, func() {
 			if !d.end(c, err) && c != nil {
 				_ = c.Close()
 			}
@@ -418,29 +422,31 @@ func (p *port) Dial(ctx context.Context, address string) (net.Conn, error) {
 	select {
 	case <-d.ended:
 	case <-ctx.Done():
-		n.giveUp(fmt.Sprintf("%s>%s:%d gives up", h, to, addr.Port()))
+		n.awaitDialTimeout(fmt.Sprintf("%s>%s:%d gives up", h, to, addr.Port()))
 		d.end(nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("%s: %w", address, ctx.Err())})
 	}
 	return d.conn, d.err
 }
 
-// giveUp turns the timeout of a dial into an event. Dials that start together also time out together, and their order
-// must be determined by the seed.
-func (n *Network) giveUp(name string) {
+// awaitDialTimeout blocks a dial whose context has expired until the scheduler lets it continue. Dials that started
+// together time out at the same instant, and without this their goroutines would resume in an order that does not
+// depend on the seed.
+func (n *Network) awaitDialTimeout(name string) {
 	given := make(chan struct{})
 	end := func() { close(given) }
 	n.sim.post(&event{name: name, do: end, abandon: end, delay: upTo(time.Microsecond)})
 	<-given
 }
 
-// carry schedules a control packet, which is not part of a connection's stream. abandon may be nil.
-func (n *Network) carry(from, to *Host, name string, abandon, do func()) {
+// sendControl simulates a packet without data, such as a SYN or RST. It calls do when the packet arrives, or abandon if
+// the simulation ends first. abandon may be nil.
+func (n *Network) sendControl(from, to *Host, name string, abandon, do func()) {
 	n.sim.post(&event{name: name, do: do, abandon: abandon, blocked: func() bool { return n.blocked(from, to) },
 		delay: func(r *rand.Rand) time.Duration { return n.delay(r, from, to, 64) }})
 }
 
 // connect creates a connection if the address has a listener.
-func (n *Network) connect(from *port, to *Host, addr netip.AddrPort) (net.Conn, error) {
+func (n *Network) connect(from *nic, to *Host, addr netip.AddrPort) (net.Conn, error) {
 	n.mu.Lock()
 	l := to.listeners[addr.Port()]
 	if l == nil || from.life != from.host.life {
@@ -452,7 +458,7 @@ func (n *Network) connect(from *port, to *Host, addr netip.AddrPort) (net.Conn, 
 	n.mu.Unlock()
 	if n.unscheduled {
 		p.identify(nil)
-		p.settle()
+		p.finalizeName()
 		if !p.accept() {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: fmt.Errorf("%s: %w", addr, syscall.ECONNREFUSED)}
 		}

@@ -20,7 +20,7 @@ type hosts struct {
 	*Sim
 	t    *testing.T
 	all  []*Host
-	port []*port
+	port []*nic
 }
 
 func onNetwork(t *testing.T, seed uint64, count int, test func(t *testing.T, h *hosts)) {

@@ -29,7 +29,7 @@ import (
 	"helenus/store/vfs"
 )
 
-// Node is an agent with its disk and its host.
+// Node is a simulated machine with a disk and a network host, on which an agent can be started, crashed and restarted.
 type Node struct {
 	sim     *Sim
 	name    string
@@ -40,34 +40,36 @@ type Node struct {
 	skew    atomic.Int64 // offset of the clock for write timestamps, as a time.Duration
 	// unscheduled is Options.Unscheduled.
 	unscheduled bool
-	// Disk faults; used only by the scheduler.
+	// The following fields describe disk faults. Only the scheduler uses them.
 	diskDelay time.Duration
 	diskHolds []string // writes block if the file name contains one of these
 	diskError error    // returned by the next diskFails mutating operations
 	diskFails int
 	capacity  int64 // capacity before SetDiskFull; 0 if the disk is not full
-	filled    bool  // SetDiskFull was ever called
+	filled    bool  // the disk has been full at some point, so a start may fail for lack of space
 	lost      bool
 	// mayBeStale is set if the disk was cloned or rolled back, so the node may refuse to start.
 	mayBeStale bool
 
 	rand  *lockedRand
 	log   lockedText
-	life  *life // the current incarnation; nil before the first Start
-	lives []*life
+	life  *incarnation // the current incarnation; nil before the first Start
+	lives []*incarnation
 }
 
-// life is one incarnation of a node, from Start until it stops or crashes.
-type life struct {
-	node    *Node
-	dead    atomic.Bool // crashed; its remaining goroutines have no effect
+// incarnation is one run of the agent process on a node, from Start until it stops or crashes.
+type incarnation struct {
+	node *Node
+	// dead is set when the process has crashed. Its goroutines cannot be killed and keep running, but they can no
+	// longer reach the node's disk or the network.
+	dead    atomic.Bool
 	files   openFiles
 	ended   chan error    // receives the result of Run
 	gone    chan struct{} // closed when the agent is closed
 	metrics *metrics.Registry
 	cancel  context.CancelFunc
 
-	mu    sync.Mutex // guards what follows
+	mu    sync.Mutex // guards the fields below
 	agent *agent.Agent
 	over  bool // stop has been called
 }
@@ -91,7 +93,8 @@ type Options struct {
 	Unscheduled bool
 }
 
-// settings returns a configuration with tiny limits, so that flushes, compactions and evictions happen early.
+// settings returns the default settings of a simulated node. The limits are tiny, so that even a short test causes
+// flushes, compactions and cache evictions.
 func settings(address string, seeds []string) map[string]string {
 	s := map[string]string{
 		"cluster_name":                   "sim",
@@ -174,7 +177,8 @@ func (o *Options) config() (config.Config, error) {
 	return loaded.Config, err
 }
 
-// Readdress gives each of the stopped nodes a new address, and all of them new seeds.
+// Readdress moves stopped nodes to new IP addresses: nodes[i] gets addresses[i]. It also replaces the seeds of each of
+// those nodes.
 func (s *Sim) Readdress(nodes []*Node, addresses, seeds []string) error {
 	s.net.mu.Lock()
 	defer s.net.mu.Unlock()
@@ -215,16 +219,17 @@ func (s *Sim) SetName(name string, n *Node) {
 	}
 }
 
-// diskDelay bounds the time of an operation on a healthy disk.
+// diskDelay is the maximum latency of an operation on a healthy disk.
 const diskDelay = 400 * time.Microsecond
 
 // ErrCrashed is returned by a Start that was interrupted by a crash.
 var ErrCrashed = errors.New("sim: the power was cut")
 
-// Start opens the agent on the node's disk and runs it. Unless the node is unscheduled, call it from an actor, because
-// the scheduler must run meanwhile.
+// Start creates an agent from the node's disk and runs it in the background. Its disk operations block until the
+// scheduler runs them, so Start must be called from an actor and not from the test's goroutine. This does not apply to
+// an unscheduled node.
 func (n *Node) Start() error {
-	l := &life{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New()}
+	l := &incarnation{node: n, ended: make(chan error, 1), gone: make(chan struct{}), metrics: metrics.New()}
 	n.life = l
 	n.lives = append(n.lives, l)
 	port := n.host.begin()
@@ -277,8 +282,9 @@ func (n *Node) State() *meta.State {
 	return n.life.agent.State()
 }
 
-// fs wraps the disk so that each operation is a scheduled event.
-func (l *life) fs(disk *vfs.Mem) vfs.FS {
+// fs wraps the disk so that each operation blocks until the scheduler runs it as an event. That is also where disk
+// faults are injected.
+func (l *incarnation) fs(disk *vfs.Mem) vfs.FS {
 	n := l.node
 	if n.unscheduled {
 		return disk
@@ -296,8 +302,8 @@ func (l *life) fs(disk *vfs.Mem) vfs.FS {
 	})
 }
 
-// stop shuts the agent down, once, and then closes l.gone.
-func (l *life) stop() error {
+// stop shuts the agent down and then closes l.gone. Only the first call has an effect.
+func (l *incarnation) stop() error {
 	l.mu.Lock()
 	a, over := l.agent, l.over
 	l.over = l.over || a != nil
@@ -320,8 +326,8 @@ func (n *Node) Stop() error {
 	return err
 }
 
-// Crash kills the process and resets its connections. The node's disk becomes image, which the caller has taken
-// beforehand.
+// Crash kills the node's process and resets its connections. image is what the disk contains afterwards; callers get it
+// from vfs.Mem.Kill or vfs.Mem.Crash.
 func (n *Node) Crash(image *vfs.Mem) { n.end(image, false) }
 
 // CutPower is like Crash, but peers get no reset. Traffic to the node is held back until the next Start.
@@ -334,15 +340,15 @@ func (n *Node) end(image *vfs.Mem, silent bool) {
 		l.dead.Store(true)
 		n.host.end(silent)
 		n.sim.release(l)
-		go func() { _ = l.stop() }() // its remaining writes go to the discarded disk
+		go func() { _ = l.stop() }() // the agent's remaining writes go to the old disk, not to image
 	}
 	synctest.Wait()
 }
 
-// begun reports whether the node is starting or running.
-func (n *Node) begun() bool { return n.life != nil && !n.life.dead.Load() && !n.life.stopped() }
+// alive reports whether the node's process exists, that is, whether it is starting or running.
+func (n *Node) alive() bool { return n.life != nil && !n.life.dead.Load() && !n.life.stopped() }
 
-func (l *life) stopped() bool {
+func (l *incarnation) stopped() bool {
 	select {
 	case <-l.gone:
 		return true
@@ -362,7 +368,8 @@ func (n *Node) Up() bool {
 	return l.agent != nil && !l.over
 }
 
-// Exited reports whether the agent has ended by itself. Stop returns its error.
+// Exited reports whether the agent has stopped running by itself, without a call of Stop or Crash. Call Stop to get the
+// error that it stopped with.
 func (n *Node) Exited() bool { return n.Up() && len(n.life.ended) > 0 }
 
 // Pause suspends or resumes the node's network and disk, similar to SIGSTOP. Its timers keep running.
@@ -380,7 +387,7 @@ func (n *Node) SetSkew(d time.Duration) {
 	n.sim.skews.note(d)
 }
 
-// Now is the time on the node's machine.
+// Now returns the time on the node's clock, which is the virtual time plus the node's skew.
 func (n *Node) Now() time.Time { return time.Now().Add(time.Duration(n.skew.Load())) }
 
 // skewRange holds the smallest and the largest clock skew set so far.
@@ -392,8 +399,9 @@ func (s *skewRange) note(d time.Duration) {
 	s.most.Store(max(s.most.Load(), int64(d)))
 }
 
-// ClockSpread returns the largest difference between any two skews so far. No node can have seen more time pass than
-// the true elapsed time plus this spread.
+// ClockSpread returns the difference between the largest and the smallest clock skew that any node has had so far. It
+// bounds the error of any age that a node computes: by its clock, at most the true elapsed time plus ClockSpread has
+// passed since any event.
 func (s *Sim) ClockSpread() time.Duration {
 	return time.Duration(s.skews.most.Load() - s.skews.least.Load())
 }
@@ -406,8 +414,9 @@ func (n *Node) SetDiskDelay(d time.Duration) {
 	n.diskDelay = d
 }
 
-// Hold blocks writes to files whose names contain one of the given strings, until the next Hold. For example, holding
-// "/log-" keeps the node from learning newer metadata.
+// Hold blocks all writes to files whose names contain one of the given strings. Each call replaces the previous list,
+// so Hold without arguments releases the writes. For example, Hold("/log-") blocks the metadata log, which keeps the
+// node from advancing to newer metadata.
 func (n *Node) Hold(files ...string) {
 	n.diskHolds = files
 	n.sim.unhold()
@@ -475,7 +484,8 @@ func (n *Node) connect(ctx context.Context, from *Host) (*client.Conn, error) {
 	return client.Connect(ctx, n.Address(), client.Config{Dial: from.Dial, InFlightMax: 8, Version: proto.V5})
 }
 
-// Dial connects from the shared client host. It fits the Config of a load generator.
+// Dial connects to an address from the host that all simple clients share. Pass it as the dial function of a load
+// generator.
 func (n *Node) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return n.host.net.Host("client").Dial(ctx, address)
 }
@@ -525,7 +535,7 @@ func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
 	return string(text), err
 }
 
-// lockedRand is a node's random source.
+// lockedRand is a node's random source. It is safe for concurrent use.
 type lockedRand struct {
 	mu sync.Mutex
 	r  *rand.Rand // guarded by mu
@@ -539,7 +549,7 @@ func (l *lockedRand) fill(b []byte) {
 	}
 }
 
-// lockedText keeps the most recent part of a log.
+// lockedText is an io.Writer that keeps the most recent part of a node's log. It is safe for concurrent use.
 type lockedText struct {
 	mu sync.Mutex
 	b  []byte // guarded by mu

@@ -75,7 +75,7 @@ var plants = []plant{
 		[]edit{{"internal/meta/movement.go",
 			"	case Switched:\n		n, m := s.clone(), *s.Movement\n		m.Phase, n.readersChange " +
 				"= Returning, true\n		n.Movement = &m\n		return n, nil\n",
-			"	case Switched:\n		return s.restore(), nil\n"}}},
+			"	case Switched:\n		return s.rollBackMovement(), nil\n"}}},
 	{"the nodes that lose data delete it when readers have changed", "12", "nobody deletes before the end",
 		[]edit{{"agent/movement/clean.go",
 			"for ; p != nil; p = p.OtherRing() {", "for ; p != nil; p = nil {"}}},

@@ -12,25 +12,30 @@ import (
 	"helenus/internal/meta"
 )
 
-// Registers checks the consistency of what clients read. A register is a key that is written or deleted as a whole.
-// Each write has a unique number that is also its timestamp, so the greater number wins regardless of coordinators and
-// clocks.
+// Registers checks that what clients read is consistent with what they wrote. A register is a key that is written or
+// deleted as a whole. Each write has a unique number, which serves both as its value and as its timestamp. The write
+// with the greater number therefore wins, regardless of coordinators and clocks.
 //
-// Reads must keep two guarantees. A write acknowledged at one consistency level is visible at every level that overlaps
-// it. A value that one read returned, acknowledged or not, is visible to every later read at an overlapping level,
-// because of blocking read repair. A write without a response may take effect at any time, or never.
+// Two consistency levels overlap if the replicas that satisfy one always include a replica that satisfies the other, as
+// with QUORUM and QUORUM. Reads must keep two guarantees:
+//   - An acknowledged write is visible to every later read at an overlapping level.
+//   - A value that one read has returned is visible to every later read at an overlapping level, even if its write was
+//     never acknowledged. Blocking read repair provides this.
 //
-// Numbers increase in the order in which writes are sent, unless clients take them from clocks (WriteAt). A write with
-// a TTL may be missing once any clock has been far enough ahead, and may return when that clock is corrected.
+// A write that got no response may take effect at any time, or never.
+//
+// Numbers increase in the order in which writes are sent, unless clients take them from their clocks (see WriteAt). A
+// write with a TTL may be missing once any clock has been far enough ahead for it to expire, and it may reappear when
+// that clock is corrected.
 type Registers struct {
-	// Unrepaired means that read repair is off, so only acknowledged writes are guaranteed.
+	// Unrepaired must be set if the table has read repair turned off. It disables the second guarantee.
 	Unrepaired bool
-	// ClockSpread is Sim.ClockSpread, or nil if all clocks are correct.
+	// ClockSpread should be set to Sim.ClockSpread if the test skews clocks. It may be nil otherwise.
 	ClockSpread func() time.Duration
 
 	replicas map[helenus.Datacenter]int // replication factors
 
-	mu       sync.Mutex // guards what follows
+	mu       sync.Mutex // guards the fields below
 	keys     map[string]*register
 	next     int64
 	acks     int
@@ -42,7 +47,8 @@ type Registers struct {
 
 type register struct {
 	tried map[int64]*Write
-	// The highest number acknowledged, and the highest number read, at each level.
+	// For each consistency level, acked holds the highest number whose write was acknowledged, and seen holds the
+	// highest number that a read has returned.
 	acked, seen map[Level]int64
 }
 
@@ -59,7 +65,7 @@ func (l Level) String() string {
 	return l.Consistency.String()
 }
 
-// Outcome is what a client knows of its request.
+// Outcome is what a client knows about whether its write was applied.
 type Outcome string
 
 // The outcomes.
@@ -110,8 +116,9 @@ func (r *Registers) Write(key string, isDelete bool, l Level) *Write {
 	return r.WriteAt(key, isDelete, l, 0, 0)
 }
 
-// WriteAt is like Write, but takes a timestamp and a TTL. The timestamp is incremented until it is unique. A zero
-// timestamp means the next number, and a zero TTL means none.
+// WriteAt is like Write, but the write has the given timestamp and TTL. If another write to the key has the same
+// timestamp, it is incremented until it is unique. With a zero timestamp, the write gets the next number in sequence,
+// as with Write. A zero TTL means that the write does not expire.
 func (r *Registers) WriteAt(key string, isDelete bool, l Level, micros int64, ttl time.Duration) *Write {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -126,7 +133,8 @@ func (r *Registers) WriteAt(key string, isDelete bool, l Level, micros int64, tt
 	return w
 }
 
-// mayBeOlderThan reports whether the write may have appeared older than age on any node's clock.
+// mayBeOlderThan reports whether some node, judging by its own clock, may have considered the write to be at least age
+// old.
 func (w *Write) mayBeOlderThan(age time.Duration) bool {
 	const rounding = time.Second
 	if w.r.ClockSpread != nil {
@@ -140,9 +148,10 @@ func (w *Write) mayBeTombstone() bool {
 	return w.outcome != Refused && (w.Delete || w.TTL > 0 && w.mayBeOlderThan(w.TTL))
 }
 
-// mayFollowPurge reports whether a read may return w even though the newer write floor was guaranteed. That is possible
-// if a tombstone that covers floor was sent before w and may have been purged. As in Cassandra, a write with an older
-// timestamp then creates a new row. This does not apply to a write that was sent before the tombstone.
+// mayFollowPurge reports whether a read may return w although a newer write, the one with the number floor, should be
+// visible. This is legal after the following sequence: a tombstone deletes the newer write, the tombstone becomes old
+// enough to be purged, and w arrives with an old timestamp. Nothing then shadows w, so it creates a new row, as it
+// would in Cassandra. If w was sent before the tombstone, it must stay deleted.
 func (g *register) mayFollowPurge(w *Write, floor int64) bool {
 	for _, t := range g.tried {
 		if w != nil && t.order < w.order && t.Number >= floor && t.mayBeTombstone() &&
@@ -177,32 +186,33 @@ type Read struct {
 	Level Level
 
 	r           *Registers
-	acked, seen promise
+	acked, seen guarantee
 }
 
-// promise is the lowest number that a read may return, and the level that established it.
-type promise struct {
+// guarantee is the lowest number that a read may return. level is the consistency level of the earlier write or read
+// that established it, for error messages.
+type guarantee struct {
 	number int64
 	level  Level
 }
 
-// Read records a read. Call it before sending the request: the read must reflect everything guaranteed up to this
-// point.
+// Read records a read. Call it just before sending the request, because it captures the guarantees that hold at this
+// moment. Read.Ended checks the result against them.
 func (r *Registers) Read(key string, l Level) *Read {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	g := r.register(key)
-	d := &Read{Key: key, Level: l, r: r, acked: r.promised(g.acked, l)}
+	d := &Read{Key: key, Level: l, r: r, acked: r.guaranteed(g.acked, l)}
 	if !r.Unrepaired {
-		d.seen = r.promised(g.seen, l)
+		d.seen = r.guaranteed(g.seen, l)
 	}
 	return d
 }
 
-func (r *Registers) promised(floors map[Level]int64, l Level) (p promise) {
+func (r *Registers) guaranteed(floors map[Level]int64, l Level) (p guarantee) {
 	for made, number := range floors {
 		if number > p.number && Overlap(r.replicas, made, l) {
-			p = promise{number, made}
+			p = guarantee{number, made}
 		}
 	}
 	return p
@@ -215,7 +225,8 @@ func (d *Read) Failed() {
 	d.r.failures++
 }
 
-// Ended checks the result of the read: the register's number, or 0 if there was no row.
+// Ended records the result of the read and returns an error if it violates a guarantee. number is the value that was
+// read, or 0 if there was no row.
 func (d *Read) Ended(number int64) error {
 	r := d.r
 	r.mu.Lock()
@@ -227,7 +238,7 @@ func (d *Read) Ended(number int64) error {
 		return err
 	}
 	for _, p := range []struct {
-		promise
+		guarantee
 		what string
 	}{{d.acked, "acknowledged"}, {d.seen, "read"}} {
 		if holds < p.number && !g.mayFollowPurge(g.tried[number], p.number) {
@@ -239,8 +250,8 @@ func (d *Read) Ended(number int64) error {
 	return nil
 }
 
-// explain returns the number of the write that a result reflects. An empty result can come from any delete, or from any
-// write that may have expired.
+// explain returns the number of the write that produced a read's result, or an error if no write could have. A read
+// that found no row (number is 0) may have been caused by any delete, or by any write that may have expired.
 func (d *Read) explain(g *register, number int64) (int64, error) {
 	if number == 0 {
 		floor := max(d.acked.number, d.seen.number)
@@ -301,7 +312,8 @@ func Overlap(replicas map[helenus.Datacenter]int, a, b Level) bool {
 	}
 	anyA, atA := needs(replicas, total, a)
 	anyB, atB := needs(replicas, total, b)
-	// The sets can be disjoint only if there are enough replicas for both.
+	// Try to choose two disjoint sets. The levels overlap exactly if there are too few replicas for that, either in one
+	// datacenter or in total.
 	free := total
 	for dc, n := range replicas {
 		if atA[dc]+atB[dc] > n {
@@ -312,7 +324,8 @@ func Overlap(replicas map[helenus.Datacenter]int, a, b Level) bool {
 	return anyA+anyB > free
 }
 
-// needs returns how many replicas a level requires: in any datacenter, and in specific ones.
+// needs returns how many replicas must respond at a level. anywhere is the number that may be in any datacenter, and at
+// holds the numbers that must be in particular datacenters.
 func needs(replicas map[helenus.Datacenter]int, total int, l Level) (anywhere int, at map[helenus.Datacenter]int) {
 	local := replicas[l.Datacenter]
 	switch l.Consistency {
@@ -337,5 +350,5 @@ func needs(replicas map[helenus.Datacenter]int, total int, l Level) (anywhere in
 		}
 		return 0, at
 	}
-	return 0, nil // a hint satisfies ANY
+	return 0, nil // ANY needs no replica, because a hint is enough
 }

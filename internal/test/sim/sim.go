@@ -36,8 +36,8 @@ type Sim struct {
 	nodes []*Node
 	// failed is set by the first Errorf.
 	failed atomic.Bool
-	// After is called after each event, once all goroutines are blocked. It may inspect anything and start unscheduled
-	// nodes, but must not run the scheduler.
+	// After, if set, is called after each event, once all goroutines are blocked. It may inspect any state and may
+	// start unscheduled nodes. It must not call Run or any other method that runs the scheduler.
 	After func(event string)
 	// Events is the number of events that have run.
 	Events int
@@ -46,11 +46,11 @@ type Sim struct {
 	delaySource *rand.PCG
 	delayRand   *rand.Rand
 	queue       queue
-	// held contains the events blocked by a fault, such as a cut link or a paused node.
+	// held contains the events that were due but are blocked by a fault, such as a cut link or a paused node.
 	held []*event
 	wake chan struct{} // capacity 1; signaled when an event is posted
 
-	mu     sync.Mutex // guards what follows
+	mu     sync.Mutex // guards the fields below
 	posted []*event
 	notes  []string
 	actors int // running actors
@@ -59,30 +59,34 @@ type Sim struct {
 	trace  trace
 }
 
-// event is a step that the scheduler will run.
+// event is one step of the simulation, such as a disk operation or the arrival of a packet. A goroutine posts it, the
+// scheduler assigns it a time (see admit), and at that time the scheduler calls do.
 type event struct {
 	name string // its line in the trace
-	// identify and settle, if set, compute the event's name once all goroutines are blocked. identify returns a
-	// provisional name, which is used to sort the events. settle is then called in sorted order and returns a unique
-	// name. detail returns a suffix for the event's line in the trace.
-	identify, settle, detail func() string
+	// An event whose name is not known when it is posted sets identify and finalizeName, which the scheduler calls once
+	// all goroutines are blocked. identify returns a provisional name, by which the posted events are sorted.
+	// finalizeName is then called in that sorted order and returns a unique name. detail, if set, returns a suffix for
+	// the event's line in the trace.
+	identify, finalizeName, detail func() string
 	// delay returns the time from now until the event.
 	delay func(r *rand.Rand) time.Duration
 	do    func()
 	// blocked, if set, reports whether a fault holds the event back.
 	blocked func() bool
-	owner   *life // if this incarnation crashes, the event runs immediately
-	// abandon, if set, releases the waiting goroutine when the simulation ends.
+	// owner is the incarnation that waits for the event, if any. If it crashes, the event runs immediately.
+	owner *incarnation
+	// abandon, if set, is called instead of do if the simulation ends first. It must unblock any goroutine that waits
+	// for the event.
 	abandon func()
 
-	at    time.Time
-	order uint64
-	alike int // number of events merged into this one
+	at     time.Time
+	order  uint64
+	merged int // number of events merged into this one
 }
 
-// join merges another event into this one.
+// join merges another event into e, so that both run in the same step.
 func (e *event) join(other *event) {
-	e.alike++
+	e.merged++
 	do, abandon := e.do, e.abandon
 	e.do = func() { do(); other.do() }
 	if abandon != nil && other.abandon != nil {
@@ -124,14 +128,15 @@ func New(t testing.TB, seed uint64) *Sim {
 	return s
 }
 
-// end releases all blocked goroutines, so that the bubble can exit even if the test failed.
+// end crashes all nodes and unblocks all goroutines that wait for the scheduler. A synctest bubble cannot exit while
+// goroutines are blocked in it, so this must happen even if the test has failed.
 func (s *Sim) end() {
 	s.checkRouting()
 	s.mu.Lock()
 	s.over, s.overAt = true, s.Elapsed()
 	s.mu.Unlock()
 	for _, n := range s.nodes {
-		if n.begun() {
+		if n.alive() {
 			n.Crash(n.disk)
 		}
 	}
@@ -147,7 +152,7 @@ func (s *Sim) end() {
 			p.ends[0].fail(net.ErrClosed)
 			p.ends[1].fail(net.ErrClosed)
 		}
-		if len(events) == 0 && s.gone() {
+		if len(events) == 0 && s.allStopped() {
 			return
 		}
 		for _, e := range events {
@@ -159,8 +164,9 @@ func (s *Sim) end() {
 	}
 }
 
-// gone reports whether all agents have closed, or endMax has passed.
-func (s *Sim) gone() bool {
+// allStopped reports whether all agents have shut down. It also reports true once endMax has passed since the end of
+// the simulation, so that a stuck agent cannot make the test hang.
+func (s *Sim) allStopped() bool {
 	for _, n := range s.nodes {
 		for _, l := range n.lives {
 			if !l.stopped() && s.Elapsed() < s.overAt+endMax {
@@ -179,7 +185,8 @@ func (s *Sim) isOver() bool {
 	return s.over
 }
 
-// Rand returns the scheduler's random source. Use it only between events.
+// Rand returns the scheduler's random source. It is not safe for concurrent use, so use it only from the test's
+// goroutine or in a callback of At or After.
 func (s *Sim) Rand() *rand.Rand { return s.rand }
 
 // Seed returns the seed of the simulation.
@@ -224,8 +231,8 @@ func (s *Sim) post(e *event) {
 	}
 }
 
-// wait posts an event and blocks until it has run or the simulation ends. In the latter case an actor's goroutine
-// exits.
+// wait posts an event and blocks until the event has run or the simulation has ended. If the simulation has ended and
+// the event has no owner, the caller is an actor, and wait terminates its goroutine.
 func (s *Sim) wait(e *event) {
 	allow, do := make(chan struct{}), e.do
 	e.do = func() {
@@ -244,16 +251,17 @@ func (s *Sim) wait(e *event) {
 	}
 }
 
-// At schedules do after a delay. do has the same restrictions as After, and may start and end faults.
+// At makes the scheduler call do after a delay in virtual time. Like the callback Sim.After, do must not run the
+// scheduler. It may start and end faults.
 func (s *Sim) At(after time.Duration, name string, do func()) {
 	s.post(&event{name: name, do: do, delay: func(*rand.Rand) time.Duration { return after }})
 }
 
-// Actor is a client with a script.
+// Actor is a simulated client or operator. It runs a script in its own goroutine; see Sim.Go.
 type Actor struct {
 	Name string
 	Rand *rand.Rand
-	// Pause is the maximum delay between two turns; default turnPause.
+	// Pause is the maximum virtual time for which Turn blocks. The default is turnPause.
 	Pause time.Duration
 	sim   *Sim
 	turn  int
@@ -261,8 +269,8 @@ type Actor struct {
 
 const turnPause = 400 * time.Microsecond
 
-// Turn blocks until the scheduler resumes the actor. To stay deterministic, an actor sends at most one request per
-// turn.
+// Turn yields to the scheduler, which resumes the actor after a random delay of up to Pause. To keep the simulation
+// deterministic, an actor must call Turn between any two requests.
 func (a *Actor) Turn() {
 	a.turn++
 	bound := a.Pause
@@ -311,8 +319,8 @@ func (s *Sim) Go(name string, script func(a *Actor)) {
 	}()
 }
 
-// stillMax is the virtual time without events after which the simulation counts as deadlocked.
-const stillMax = time.Hour
+// deadlockTimeout is how much virtual time may pass without any event before the test fails as deadlocked.
+const deadlockTimeout = time.Hour
 
 // Run runs at most the given number of events. It returns earlier when all actors have finished or when stop, which may
 // be nil, returns true.
@@ -356,13 +364,13 @@ func (s *Sim) next(stop func() bool) bool {
 		if stop() || s.t.Failed() {
 			return false
 		}
-		left := stillMax
+		left := deadlockTimeout
 		if s.queue.Len() > 0 {
 			left = time.Until(s.queue.events[0].at)
 		}
 		switch {
 		case left > 0:
-			if time.Since(still) >= stillMax {
+			if time.Since(still) >= deadlockTimeout {
 				s.t.Fatalf("sim: seed %d: deadlock with %d actors waiting", s.seed, s.actors)
 			}
 			s.sleep(left)
@@ -382,8 +390,9 @@ func (s *Sim) sleep(d time.Duration) {
 	}
 }
 
-// admit schedules the posted events. Concurrent goroutines post in a nondeterministic order, so events are sorted by
-// name, and events with the same name are merged.
+// admit moves the posted events into the queue. Goroutines that run concurrently post their events in a random order,
+// which must not influence the run. The events are therefore sorted by name first. Events with the same name cannot be
+// told apart, so they are merged and run together.
 func (s *Sim) admit() {
 	s.mu.Lock()
 	posted := s.posted
@@ -402,8 +411,8 @@ func (s *Sim) admit() {
 	slices.SortStableFunc(posted, func(a, b *event) int { return strings.Compare(a.name, b.name) })
 	var last *event
 	for _, e := range posted {
-		if e.settle != nil {
-			e.name = e.settle()
+		if e.finalizeName != nil {
+			e.name = e.finalizeName()
 		}
 		if last != nil && last.name == e.name && last.owner == e.owner {
 			last.join(e)
@@ -414,8 +423,9 @@ func (s *Sim) admit() {
 	}
 }
 
-// schedule assigns an event its time. The delay depends only on the seed, the event's name and the current time, so it
-// does not matter whether goroutines woken at the same instant post together or one after the other.
+// schedule assigns a time to an event and adds it to the queue. The random delay is a function of only the seed, the
+// event's name and the current time. It does not depend on how many events were scheduled before, which can vary
+// between runs when several goroutines wake at the same instant.
 func (s *Sim) schedule(e *event) {
 	now := time.Now()
 	s.delaySource.Seed(s.seed, fnv64(e.name)^uint64(now.Sub(s.began)))
@@ -425,7 +435,7 @@ func (s *Sim) schedule(e *event) {
 	heap.Push(&s.queue, e)
 }
 
-// step runs an event. If the event is blocked, step holds it and returns false.
+// step runs an event and returns true. If a fault blocks the event, step adds it to s.held instead and returns false.
 func (s *Sim) step(e *event) bool {
 	if e.blocked != nil && e.blocked() {
 		s.held = append(s.held, e)
@@ -436,8 +446,8 @@ func (s *Sim) step(e *event) bool {
 	if e.detail != nil {
 		line += e.detail()
 	}
-	if e.alike > 0 {
-		line += fmt.Sprintf(" (%d times)", e.alike+1)
+	if e.merged > 0 {
+		line += fmt.Sprintf(" (%d times)", e.merged+1)
 	}
 	s.mu.Lock()
 	s.trace.add(s.Elapsed(), line)
@@ -450,7 +460,8 @@ func (s *Sim) step(e *event) bool {
 	return true
 }
 
-// unhold reschedules all held events, since the fault that blocked them may have ended.
+// unhold puts all held events back into the queue. It is called whenever a fault may have ended; events that are still
+// blocked will be held again.
 func (s *Sim) unhold() {
 	held := s.held
 	s.held = nil
@@ -459,8 +470,8 @@ func (s *Sim) unhold() {
 	}
 }
 
-// release immediately runs all events that a crashed incarnation is waiting for.
-func (s *Sim) release(of *life) {
+// release immediately runs all events that a crashed incarnation is waiting for, so that its goroutines can exit.
+func (s *Sim) release(of *incarnation) {
 	s.mu.Lock()
 	posted := s.posted
 	s.posted = nil

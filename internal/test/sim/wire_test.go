@@ -86,7 +86,7 @@ func (c *chatter) CallDone(call *wire.Call) {
 
 // run sends calls until ctx is canceled.
 func (c *chatter) run(ctx context.Context, t *testing.T, all []*chatter) {
-	l, err := (&port{c.host, c.host.life}).Listen(ctx, c.self.Addr.String())
+	l, err := (&nic{c.host, c.host.life}).Listen(ctx, c.self.Addr.String())
 	if err != nil {
 		t.Error(err)
 		return

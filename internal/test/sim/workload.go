@@ -19,21 +19,23 @@ type Workload struct {
 	Nodes     []*Node
 	// Datacenter returns a coordinator's datacenter. It may be nil if there is only one.
 	Datacenter func(n *Node) helenus.Datacenter
-	Table      string // see WorkloadTable
+	Table      string // the table to use, which must have been created with WorkloadTable
 	Keys       int
-	// Key chooses the key of the next request. By default it is a random one of Keys.
+	// Key, if set, chooses the key of the next request. By default each request uses one of Keys keys at random.
 	Key func(a *Actor, write bool) string
 	// Writes and Reads list the consistency levels to choose from. Repeat a level to make it more likely.
 	Writes, Reads []helenus.Consistency
 	Timeout       time.Duration // client timeout; default 12 s
 	Pause         time.Duration // maximum delay between two requests
-	// Clocks makes each client take its timestamps from the clock of its coordinator's machine, much as drivers use
-	// their local clock. It also gives some writes a TTL.
+	// Clocks makes each client take its write timestamps from the possibly skewed clock of the coordinator's machine,
+	// much as drivers use their local clock. It also gives some writes a TTL.
 	Clocks bool
 
-	lie helenus.Consistency // to test the checker: the level that writes really use
+	// actualWriteLevel, if set, is the consistency level that writes are really sent with, regardless of the level that
+	// is recorded. Tests use it to show that the checker detects violations.
+	actualWriteLevel helenus.Consistency
 
-	mu           sync.Mutex // guards what follows
+	mu           sync.Mutex // guards the fields below
 	silence      time.Duration
 	lastResponse time.Duration
 }
@@ -149,8 +151,8 @@ func (w *Workload) write(ctx context.Context, a *Actor, c *client.Conn, x *Write
 	}
 	req := c.QueryRequest(text)
 	req.Params.Consistency = x.Level.Consistency
-	if w.lie != helenus.Any {
-		req.Params.Consistency = w.lie
+	if w.actualWriteLevel != helenus.Any {
+		req.Params.Consistency = w.actualWriteLevel
 	}
 	_, err := c.Do(ctx, req)
 	outcome, unexpected := w.outcome(a, err)
@@ -179,8 +181,9 @@ var errContradiction = errors.New("inconsistent result")
 
 var errOnlyMarker = fmt.Errorf("%w: a row without a value", errContradiction)
 
-// readRegister is like ReadRegister for the workload's table. It allows for a value that expired while a clock was
-// ahead: the value is lost permanently, but its row reappears once the clock is corrected.
+// readRegister is like ReadRegister for the workload's table, except that with Clocks it treats a row without a value
+// as missing. Such a row is legal: if a write expired while a clock was ahead, its value may be gone for good, but its
+// row marker is live again once the clock is corrected.
 func (w *Workload) readRegister(
 	ctx context.Context, c *client.Conn, key string, level helenus.Consistency,
 ) (int64, error) {
@@ -191,7 +194,7 @@ func (w *Workload) readRegister(
 	return number, err
 }
 
-// ReadRegister reads a register: its number, or 0 if there is nothing.
+// ReadRegister returns the number that is stored in a register, or 0 if the register has no row.
 func ReadRegister(ctx context.Context, c *client.Conn, table, key string, level helenus.Consistency) (int64, error) {
 	req := c.QueryRequest(fmt.Sprintf("SELECT v, writetime(v) FROM %s WHERE k = '%s'", table, key))
 	req.Params.Consistency = level
@@ -218,7 +221,8 @@ func ReadRegister(ctx context.Context, c *client.Conn, table, key string, level 
 
 func bigint(b []byte) int64 { return int64(binary.BigEndian.Uint64(b)) }
 
-// outcome classifies the result of a request. It returns an error if no injected fault can explain err.
+// outcome classifies the result of a request. It also returns an error if err is of a kind that no injected fault can
+// cause, which indicates a bug.
 func (w *Workload) outcome(a *Actor, err error) (Outcome, error) {
 	var e *helenus.Error
 	isError := errors.As(err, &e)

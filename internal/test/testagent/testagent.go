@@ -25,8 +25,8 @@ func Build(t testing.TB) string {
 // BuildAs builds the program at the given path, whose base name must be helenus-agent or ctl.
 func BuildAs(t testing.TB, binary string) {
 	t.Helper()
-	// go build would link the program every time. go run caches the linked binary, and -exec cp copies it instead of
-	// running it.
+	// Use go run with -exec cp instead of go build. go build would link the program every time, whereas go run caches
+	// the linked binary. With -exec cp it copies that binary instead of running it.
 	out, err := exec.Command("go", "run", "-exec", "cp", "helenus/cmd/"+filepath.Base(binary), binary).CombinedOutput()
 	if err != nil {
 		t.Fatalf("build %s: %v\n%s", filepath.Base(binary), err, out)
@@ -48,8 +48,8 @@ const (
 	deadlineMargin = 10 * time.Second
 )
 
-// Eventually polls the function lacking until it returns "". Any other result describes what is still missing. The time
-// needed depends on the machine, so the only limit is the timeout of go test.
+// Eventually calls lacking repeatedly until it returns "". Any other result describes what the test is still waiting
+// for. There is no timeout besides that of go test, because the time needed depends on the machine.
 func Eventually(t *testing.T, what string, lacking func() string) {
 	t.Helper()
 	for why := lacking(); why != ""; why = lacking() {
@@ -60,9 +60,9 @@ func Eventually(t *testing.T, what string, lacking func() string) {
 	}
 }
 
-// Node ports are below the ephemeral range, which starts at 32768, so that a restarted node does not find its port
-// taken by an outgoing connection. Nodes use [firstPort, firstPort+ports); the next range of that size holds the
-// reservations.
+// Nodes get ports from firstPort up to firstPort+ports. These are below the ephemeral range, which starts at 32768, so
+// a restarted node cannot find its port taken by some outgoing connection. The next range of the same size is used for
+// reservations; see reserve.
 const firstPort, ports = 12000, 10000
 
 // Ports reserves distinct free ports on 127.0.0.1. No other test gets them until this one ends, even while its nodes
@@ -92,16 +92,17 @@ func PortsAt(t testing.TB, host string, into ...*int) {
 	}
 }
 
-// reserve claims a free port by listening on port+ports, which other test processes can see.
+// reserve claims a free port until the test ends. The port itself must stay free for the node, so reserve listens on
+// port+ports instead. That makes reserve fail for the same port in every other test process.
 func reserve(t testing.TB, host string, port int) error {
-	sign, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port+ports)))
+	marker, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port+ports)))
 	if err != nil {
 		return err
 	}
 	ln, err := net.Listen("tcp", net.JoinHostPort(host, strconv.Itoa(port)))
 	if err != nil {
-		return errors.Join(err, sign.Close())
+		return errors.Join(err, marker.Close())
 	}
-	t.Cleanup(func() { sign.Close() })
+	t.Cleanup(func() { marker.Close() })
 	return ln.Close()
 }

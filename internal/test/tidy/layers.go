@@ -15,7 +15,8 @@ type layer struct {
 	line    int
 }
 
-// freeFrom reports whether pkg may be imported without being listed, and from which layer up.
+// freeFrom reports whether pkg is one of the basic packages that may be imported without being listed in
+// docs/layers.txt. If so, it also returns the lowest layer that may import pkg in this way.
 func freeFrom(pkg string) (int, bool) {
 	switch pkg {
 	case Module, "internal/assert":
@@ -143,8 +144,8 @@ func needed(number int, used map[string]bool) map[string]bool {
 	return m
 }
 
-// suggest returns the line for an unlisted package. It goes one layer above everything it imports, or in its planned
-// layer if that is higher.
+// suggest returns a line of docs/layers.txt for a package that is not listed yet. The package goes one layer above the
+// highest package that it imports, or in its planned layer if that is higher.
 func suggest(name string, layers map[string]layer, used map[string]bool) string {
 	number := 1
 	for imp := range used {

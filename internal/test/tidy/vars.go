@@ -5,7 +5,8 @@ import (
 	"go/token"
 )
 
-// stateful lists types that exist to be mutated. sync.Pool is allowed because its contents are not observable.
+// stateful lists the types that are useful only if they are mutated, so a package variable must not have one. sync.Pool
+// is not listed, because its contents do not affect behavior.
 var stateful = map[string]bool{
 	"sync.Mutex": true, "sync.RWMutex": true, "sync.Once": true, "sync.Map": true,
 	"sync.WaitGroup": true, "sync.Cond": true,
@@ -50,7 +51,7 @@ func declared(src *Source, f *File, vars map[string]any) []Finding {
 				v := spec.(*ast.ValueSpec)
 				for _, n := range v.Names {
 					if n.Name != "_" {
-						vars[n.Name] = n.Obj // the same for every use in this file
+						vars[n.Name] = n.Obj // the parser gives every use in this file the same Obj
 					}
 				}
 				if t := typeName(v); stateful[t] {
@@ -121,7 +122,8 @@ func writes(src *Source, f *File, vars map[string]any) []Finding {
 				change(n.Key, "is written")
 			}
 		case *ast.UnaryExpr:
-			// &table[i] is allowed because interned values are returned that way; &x would allow writes.
+			// Taking the address of a whole variable would allow writes to it. Taking that of an element, &table[i], is
+			// allowed, because that is how shared immutable values are returned.
 			if _, whole := n.X.(*ast.Ident); whole && n.Op == token.AND {
 				change(n.X, "escapes by address")
 			}

@@ -54,14 +54,13 @@ func founded(t testing.TB) *State {
 	return s
 }
 
-// TestDDLMatchesCassandra runs statements and compares what becomes of them with what
-// Cassandra 5.0.9 answered: testdata/ddl.txt holds statement, ----, result. It
-// was recorded by running its own statements, in order, on a single node of
-// datacenter datacenter1. Every change and state passes through its encoding.
+// TestDDLMatchesCassandra runs DDL statements and compares their results with those of Cassandra 5.0.9. Each case in
+// testdata/ddl.txt is a statement, a line "----" and the result. The results were recorded by running the statements in
+// order on a single node in datacenter1. The test also encodes and decodes every Change and State.
 //
-// The recording was edited in two ways. Cassandra's advice to repair after raising a replication factor is
-// left out, because Helenus copies the data itself. And the unknown strategy class has another name, because
-// Helenus supports EverywhereStrategy.
+// The recording was edited in two ways. Cassandra's advice to repair after raising a replication factor is left out,
+// because Helenus copies the data itself. And the unknown strategy class has another name, because Helenus supports
+// EverywhereStrategy.
 func TestDDLMatchesCassandra(t *testing.T) {
 	raw, err := os.ReadFile("testdata/ddl.txt")
 	if err != nil {
@@ -76,15 +75,15 @@ func TestDDLMatchesCassandra(t *testing.T) {
 		}
 		ids++
 		var got string
-		s, got = tell(t, s, statement, ids)
+		s, got = runStatement(t, s, statement, ids)
 		if got != want {
 			t.Errorf("%s\n--- got\n%s\n--- want\n%s", statement, got, want)
 		}
 	}
 }
 
-// tell runs one statement and returns its result as the story writes it.
-func tell(t *testing.T, s *State, statement string, id byte) (*State, string) {
+// runStatement runs one statement and returns its result in the format of testdata/ddl.txt.
+func runStatement(t *testing.T, s *State, statement string, id byte) (*State, string) {
 	parsed, err := parse.Parse(statement)
 	if d, ok := parsed.(*parse.Describe); ok {
 		return s, describe(s, d)
@@ -196,7 +195,7 @@ func renamesOf(in []parse.Rename) (out []ddl.Rename) {
 	return out
 }
 
-// changeOf is what agent/query makes of a statement.
+// changeOf converts a statement to a Change, as agent/query does.
 func changeOf(parsed parse.Statement, id byte) (Change, error) {
 	switch p := parsed.(type) {
 	case *parse.CreateKeyspace:
