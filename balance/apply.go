@@ -17,7 +17,7 @@ func Apply(r *Ring, g *Goal, s *Step) (*Ring, error) {
 	if m.ByID[s.Node] < 0 {
 		return nil, fmt.Errorf("balance: step %d: unknown node %s", s.N, s.Node)
 	}
-	a, err := m.act(s)
+	a, err := m.action(s)
 	if err != nil {
 		return nil, fmt.Errorf("balance: step %d: %w", s.N, err)
 	}

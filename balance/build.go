@@ -30,11 +30,11 @@ func BuildPlan(r *Ring, goal Goal, acts []Action, m *Model) (*Plan, *Verdict, er
 		}
 		p.Steps = append(p.Steps, s)
 	}
-	j, err := newJudge(p, r)
+	j, err := newVerifier(p, r)
 	if err != nil {
 		return nil, nil, err
 	}
-	j.enrich = true
+	j.building = true
 	j.plan = p
 	j.run(p)
 	v := j.v
@@ -69,9 +69,10 @@ func command(o ActionKind, s *Step) []string {
 	return nil // nodetool cannot start a node or move a single vnode
 }
 
-// assign records the last step's bytes and cleanups in the plan. The goal's cleanup policy selects the nodes; deferred
-// cleanups go on the final step.
-func (j *judge) assign(s *Step, out *StepVerdict) {
+// recordCleanups fills in the bytes and the cleanups of step s, which has just been replayed. The goal's cleanup policy
+// decides which nodes are listed. With deferred cleanup, the final step of the plan lists every node that still has
+// data to clean up.
+func (j *verifier) recordCleanups(s *Step, out *StepVerdict) {
 	s.Bytes, s.CleanupNeeded = out.Bytes, out.CleanupNeeded
 	switch j.goal.Cleanup {
 	case CleanupEach:
@@ -97,9 +98,9 @@ func (j *judge) assign(s *Step, out *StepVerdict) {
 	})
 }
 
-// diskAfter records the disk usage of the step's nodes after its cleanup, including any data that they have not cleaned
-// up.
-func (j *judge) diskAfter(s *Step, out *StepVerdict) {
+// diskAfter records in step s how much each affected node has on disk once the step's cleanups have run. For a node
+// that the step does not clean up, this includes ranges that the node no longer replicates.
+func (j *verifier) diskAfter(s *Step, out *StepVerdict) {
 	s.DiskAfter = make(map[string]Amount, len(out.Disk))
 	for id := range out.Disk {
 		v := j.m.ByID[id]
@@ -108,7 +109,7 @@ func (j *judge) diskAfter(s *Step, out *StepVerdict) {
 }
 
 // ranges returns the ranges that a node replicates in any keyspace, with adjacent ranges merged.
-func (j *judge) ranges(node int32) [][2]string {
+func (j *verifier) ranges(node int32) [][2]string {
 	m := j.m
 	out := [][2]string{}
 	var ends []Position
@@ -144,7 +145,7 @@ func (j *judge) ranges(node int32) [][2]string {
 	return out
 }
 
-func (j *judge) holds(node int32, at Position) bool {
+func (j *verifier) holds(node int32, at Position) bool {
 	var buf [16]int32
 	for _, p := range j.m.Places {
 		if !j.m.InDomain(int(node), p.Domain) {

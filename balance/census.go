@@ -2,18 +2,19 @@ package balance
 
 import "math"
 
-// census is the ownership of all nodes at one point in a plan.
-type census struct {
+// ownershipSnapshot records each node's share of the data, and how even the shares are, at one point in a plan.
+type ownershipSnapshot struct {
 	shares map[string]Share
 	stats  Evenness
 	mode   string
 }
 
-// ownership computes the current ownership, and reports whether every circle is balanced.
-func (j *judge) ownership(alive func(int) bool) (census, bool) {
+// ownership computes the nodes' shares after the steps replayed so far, and reports whether every circle is balanced.
+// It considers only the nodes for which alive returns true.
+func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 	m, r := j.m, j.r
 	circles := m.circles(j.goal.Mode, alive)
-	c := census{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
+	c := ownershipSnapshot{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
 	total := 0.0
 	for _, s := range m.spaces {
 		total += s.Total.Float()
@@ -44,7 +45,7 @@ func (j *judge) ownership(alive func(int) bool) (census, bool) {
 }
 
 // primaries returns the fraction of its datacenter's token space that each node owns as primary replica.
-func (j *judge) primaries() []float64 {
+func (j *verifier) primaries() []float64 {
 	out := make([]float64, len(j.m.Ring.Nodes))
 	size := j.m.Size.Float()
 	for dc := range j.m.DCs {
@@ -60,8 +61,9 @@ func (j *judge) primaries() []float64 {
 	return out
 }
 
-// evenness compares the nodes' stored bytes per unit of weight, within each datacenter.
-func (j *judge) evenness(c *census, alive func(int) bool) {
+// evenness fills in c.stats. It divides each node's stored bytes by the amount that the node would store if its
+// datacenter's data were divided by weight, and records the maximum, minimum and standard deviation of that ratio.
+func (j *verifier) evenness(c *ownershipSnapshot, alive func(int) bool) {
 	sum, weight := make([]float64, len(j.m.DCs)), make([]float64, len(j.m.DCs))
 	for v := range j.m.Ring.Nodes {
 		if alive(v) {

@@ -6,7 +6,7 @@ import (
 	"math/big"
 )
 
-// Limits on the input.
+// Limits on the size of a Ring. Check rejects a ring that exceeds them.
 const (
 	NodesMax     = 1 << 20
 	TokensMax    = 1 << 25
@@ -106,7 +106,8 @@ func (k *Keyspace) check() error {
 		for _, rf := range k.DCs {
 			factors = append(factors, rf)
 		}
-	case local, EverywhereStrategy: // placement does not depend on tokens
+	// The replicas of these strategies do not depend on tokens, so there is no factor to check.
+	case local, EverywhereStrategy:
 	default:
 		return fmt.Errorf("unknown strategy %q", k.Strategy)
 	}

@@ -6,16 +6,17 @@ import (
 	"slices"
 )
 
-// Circle is a group of nodes that are balanced against each other. If every rack has one replica of all data, each rack
-// is a circle. Otherwise each datacenter is a circle.
+// Circle is a group of nodes whose shares of the data are balanced against each other. Normally each datacenter is one
+// circle. If a datacenter has as many racks as replicas, however, every rack stores one full copy of the data and
+// behaves like an independent ring, so each rack is a circle of its own.
 type Circle struct {
-	Mode   string // primary, rack or replicated
+	Mode   string // ModePrimary, ModeRack or ModeReplicated
 	Domain int
 	Rack   int32 // -1 means all racks of the domain
 	Nodes  []int // the nodes that own tokens at the end of the plan
 }
 
-// circles partitions the nodes for which alive is true.
+// circles divides the nodes for which alive returns true into circles. mode is the goal's mode, and may be ModeAuto.
 func (m *Model) circles(mode string, alive func(node int) bool) []Circle {
 	var out []Circle
 	domains := []int{AllDatacenters}
@@ -56,8 +57,9 @@ func (m *Model) circles(mode string, alive func(node int) bool) []Circle {
 	return out
 }
 
-// ModeOf resolves ModeAuto for a domain. The result is ModeRack if every keyspace has as many replicas as there are
-// racks, because each rack then acts as a separate ring that holds one replica of all data.
+// ModeOf returns the mode that ModeAuto stands for in a domain with the given number of racks. The result is ModeRack
+// if every keyspace has as many replicas as there are racks, because each rack then acts as a separate ring that holds
+// one replica of all data. Otherwise it is ModeReplicated for vnodes and ModePrimary for single tokens.
 func (m *Model) ModeOf(domain, racks int, vnodes bool) string {
 	perRack, any := racks > 1, false
 	for _, p := range m.Places {
@@ -88,8 +90,9 @@ func resolved(circles []Circle) string {
 	return circles[0].Mode
 }
 
-// Measure returns how much the range (left, right] contributes to a node's share. This is the size of one replica of
-// every keyspace, or the number of tokens if there is no keyspace.
+// Measure returns how much the token range (left, right] adds to the share of the node that owns it. That is the number
+// of bytes in the range, counting one replica of every keyspace. If no keyspace is replicated to the circle's domain,
+// it is the number of tokens in the range.
 func (c *Circle) Measure(m *Model, left, right Position) (sum Bytes) {
 	any := false
 	for _, p := range m.Places {
@@ -103,12 +106,14 @@ func (c *Circle) Measure(m *Model, left, right Position) (sum Bytes) {
 		if w.IsZero() {
 			w = m.Size
 		}
-		return spread(w, 1)
+		return bytesIn(w, 1)
 	}
 	return sum
 }
 
-// owned returns what each node of the circle owns under the circle's mode, and the total.
+// owned returns the share of each node of the circle, and the sum of the shares. In ModeReplicated, a node's share is
+// everything that it stores. In the other modes, it is the ranges between each of the node's tokens and the preceding
+// token of the circle.
 func (c *Circle) owned(m *Model, tokens [][]Position, stored []Bytes) (own map[int]Bytes, total Bytes) {
 	own = make(map[int]Bytes, len(c.Nodes))
 	if c.Mode == ModeReplicated {
@@ -138,7 +143,8 @@ func (c *Circle) owned(m *Model, tokens [][]Position, stored []Bytes) (own map[i
 	return own, total
 }
 
-// SlackUnit returns the size in bytes of one token of Goal.Slack.
+// SlackUnit returns the most that a node's share can change, in bytes, when a range boundary moves by one token.
+// Goal.Slack is given in tokens, and this is the factor that converts it to bytes.
 func (c *Circle) SlackUnit(m *Model) uint64 {
 	n := uint64(0)
 	for _, p := range m.Places {
@@ -152,8 +158,8 @@ func (c *Circle) SlackUnit(m *Model) uint64 {
 	return max(n, 1)
 }
 
-// Divides reports whether all ideal shares are whole numbers of tokens. Only then can all nodes store exactly the same
-// amount.
+// Divides reports whether the ring can be divided into exactly equal shares: the nodes have equal weights, data is
+// spread evenly, and the number of possible tokens is a multiple of the number of nodes.
 func (c *Circle) Divides(m *Model) bool {
 	for _, v := range c.Nodes {
 		if m.Ring.Nodes[v].Weight.Value() != m.Ring.Nodes[c.Nodes[0]].Weight.Value() {
@@ -164,7 +170,8 @@ func (c *Circle) Divides(m *Model) bool {
 	return rest == 0 && m.uniform()
 }
 
-// Judgement is the deviation of a circle's nodes from their ideal shares.
+// Judgement is the result of Circle.Judge: how far the nodes are from their ideal shares, and whether that is close
+// enough.
 type Judgement struct {
 	deviation map[int]float64 // per node, relative to its ideal share
 	worst     float64
@@ -172,8 +179,10 @@ type Judgement struct {
 	Balanced  bool
 }
 
-// Judge compares each node's ownership with its ideal share. The circle is balanced if every node is within one token,
-// or within the tolerance plus the slack. The comparison uses exact arithmetic.
+// Judge compares each node's share with its ideal share, which is proportional to its weight. The circle is balanced if
+// no node deviates by more than the goal's tolerance plus its slack. A deviation of less than one token's data is also
+// accepted as rounding error, except in ModeReplicated on a ring that can be divided exactly. The comparison uses exact
+// arithmetic.
 func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) Judgement {
 	own, total := c.owned(m, tokens, stored)
 	j := Judgement{deviation: make(map[int]float64, len(c.Nodes)), Balanced: true, worstNode: -1}
@@ -189,7 +198,8 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 	t := total.Big()
 	for _, v := range c.Nodes {
 		weight := new(big.Int).SetUint64(m.Ring.Nodes[v].Weight.Value())
-		ideal := new(big.Int).Mul(t, weight) // scaled by w, to avoid dividing
+		// Shares are multiplied by the total weight w, which avoids a division and its rounding error.
+		ideal := new(big.Int).Mul(t, weight)
 		off := new(big.Int).Mul(own[v].Big(), w)
 		off.Sub(off, ideal)
 		if ideal.Sign() > 0 {
@@ -213,8 +223,8 @@ func (c *Circle) Judge(m *Model, g *Goal, tokens [][]Position, stored []Bytes) J
 	return j
 }
 
-// rackScore measures how well racks alternate around the ring. It counts the windows of consecutive tokens in which a
-// rack repeats although there are enough racks to avoid that. 0 means that racks alternate perfectly.
+// rackScore measures how well racks alternate around the ring, as the sum of RackRepeats over all datacenters. Lower is
+// better, and 0 means that racks alternate perfectly.
 func (m *Model) rackScore(r *Replay) int {
 	score := 0
 	for dc := range m.DCs {
@@ -224,7 +234,8 @@ func (m *Model) rackScore(r *Replay) int {
 	return score
 }
 
-// RackWindow returns how many consecutive tokens should belong to different racks.
+// RackWindow returns how many consecutive tokens of a datacenter should belong to different racks. That is the largest
+// replication factor, but at least 2 and at most the number of racks.
 func (m *Model) RackWindow(dc, racks int) int {
 	rf := 2
 	for _, p := range m.Places {
@@ -235,8 +246,8 @@ func (m *Model) RackWindow(dc, racks int) int {
 	return min(racks, rf)
 }
 
-// RackRepeats counts the runs of k consecutive tokens in which a rack repeats: 0 means that
-// racks alternate.
+// RackRepeats counts the windows of k consecutive tokens in which some rack occurs twice. own lists the owners of the
+// tokens in ring order. A result of 0 means that the racks alternate perfectly.
 func RackRepeats(m *Model, own []int32, k int) (score int) {
 	if k < 2 {
 		return 0

@@ -12,8 +12,9 @@ import (
 // Decimal is an exact number in text form, such as "0.05". The empty string means zero or a default.
 type Decimal string
 
-// Amount is a number of bytes or tokens in text form. It has up to three decimal places, and is an integer from one
-// million up. JSON encodes it as a string because it can exceed 2^53.
+// Amount is a number of bytes or tokens in text form. Values below one million have up to three decimal places, and
+// larger values are rounded to integers. JSON encodes an Amount as a string because it can exceed 2^53, above which
+// many JSON parsers lose precision.
 type Amount string
 
 // decimalMax bounds the digits and the exponent of a Decimal.
@@ -109,7 +110,7 @@ func pow10(n int) *big.Int { return new(big.Int).Exp(big.NewInt(10), big.NewInt(
 // roundFrom is the size from which Amounts are rounded to integers.
 const roundFrom = 1_000_000
 
-// show formats n, which is in units of 10^-scale.
+// show formats the number n / 10^scale as an Amount.
 func show(n *big.Int, scale int) Amount {
 	unit := pow10(scale)
 	if scale == 0 {

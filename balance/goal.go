@@ -17,7 +17,7 @@ type Goal struct {
 	Join      []Join   `json:"join"`
 	Leave     []string `json:"leave"`
 
-	// allowed deviation in tokens, added to the tolerance
+	// Slack is an allowed deviation from the ideal share, in tokens. It is added to Tolerance.
 	Slack      uint64             `json:"slack,omitempty"`
 	Cleanup    string             `json:"cleanup,omitempty"`          // each, needed, deferred
 	Weights    map[string]Decimal `json:"weights,omitempty"`          // overrides the ring's weights
@@ -25,13 +25,15 @@ type Goal struct {
 	BytesMax   Amount             `json:"max_bytes,omitempty"`        // empty means no limit
 	Headroom   Decimal            `json:"headroom,omitempty"`         // fraction of free disk space to keep free
 	Throughput Amount             `json:"throughput_bytes,omitempty"` // per second, for the ETA
-	Frontier   int                `json:"frontier,omitempty"`         // number of intermediate frontier points
-	NodesDown  bool               `json:"allow_unready,omitempty"`    // plan even if a node is not up and normal
-	Exhaustive bool               `json:"exhaustive,omitempty"`       // search longer for a provably optimal plan
-	For        For                `json:"-"`                          // if nil, the search is sequential
+	// Frontier asks for Plan.Frontier to show the balance that up to this many moves can achieve.
+	Frontier   int  `json:"frontier,omitempty"`
+	NodesDown  bool `json:"allow_unready,omitempty"` // plan even if a node is not up and normal
+	Exhaustive bool `json:"exhaustive,omitempty"`    // search longer for a provably optimal plan
+	For        For  `json:"-"`                       // if nil, the search is sequential
 }
 
-// For calls f(0) to f(n-1), possibly concurrently, and returns when all calls have returned.
+// For is a parallel for loop, which the caller supplies because the planners start no goroutines. It calls f(0) to
+// f(n-1), possibly concurrently, and returns when all calls have returned.
 type For func(n int, f func(i int))
 
 // Join is a node to add to the ring.
@@ -76,8 +78,8 @@ func (j *Join) UnmarshalText(b []byte) (err error) {
 	return err
 }
 
-// normal fills in the defaults and rejects invalid or contradictory settings.
-func (g Goal) normal() (Goal, error) {
+// normalized returns g with its defaults filled in. It rejects invalid or contradictory settings.
+func (g Goal) normalized() (Goal, error) {
 	for _, f := range []struct {
 		what  string
 		value *string
@@ -153,14 +155,16 @@ func (g *Goal) MovesFirst() bool {
 // RacksFirst reports whether alternating racks take priority over everything else.
 func (g *Goal) RacksFirst() bool { return g.Racks == RacksRequire || g.Objective[0] == ByRack }
 
-// racksCount reports whether alternating racks take priority over fewer moves, and so justify moves on a balanced ring.
-func (g *Goal) racksCount() bool {
+// racksJustifyMoves reports whether the goal ranks alternating racks above the number of moves. If so, even a ring
+// whose shares are already balanced needs a plan when its racks do not alternate.
+func (g *Goal) racksJustifyMoves() bool {
 	return g.Racks != RacksIgnore &&
 		(g.RacksFirst() || slices.Index(g.Objective, ByRack) < slices.Index(g.Objective, ByMoves))
 }
 
-// member returns a copy of r with the goal's weights and its joining nodes, which have no tokens yet.
-func (g *Goal) member(r *Ring) (*Ring, error) {
+// applyTo returns a copy of r that has the goal's weights and includes the joining nodes, without tokens. It also
+// checks that the joining and leaving nodes make sense for r.
+func (g *Goal) applyTo(r *Ring) (*Ring, error) {
 	out := r.Clone()
 	for k, j := range g.Join {
 		if j.ID == "" || slices.ContainsFunc(g.Join[:k], func(other Join) bool { return other.ID == j.ID }) {

@@ -65,7 +65,7 @@ func (r *Ring) SpreadLoads() {
 	r.Notes = append(r.Notes, "sizes are the nodes' loads, assumed to be spread evenly over the tokens")
 }
 
-// digits is the precision of a density, which exceeds that of any size estimate.
+// digits is the number of significant digits to which DecimalOf rounds. It is far more than any size estimate has.
 const digits = 12
 
 // DecimalOf formats a positive float with 12 significant digits and no exponent.

@@ -53,7 +53,8 @@ func (l *Layout) clone() *Layout {
 	return &c
 }
 
-// count adjusts a node's token count, and updates the node and rack counts.
+// count records that a node has gained the given number of tokens, or lost them if the number is negative. It keeps
+// NodeCount and RackCount up to date, which include only the nodes and racks that hold a token.
 func (l *Layout) count(m *Model, node int, tokens int32) {
 	was := l.held[node]
 	l.held[node] += tokens
@@ -101,8 +102,8 @@ func (l *Layout) remove(m *Model, p Position) {
 	}
 }
 
-// shift moves one of a node's tokens, copying only the entries in between. It returns false if the node does not hold
-// the token.
+// shift moves a node's token from position gone to position came. It is faster than remove followed by insert, because
+// it copies only the entries between the two positions. It returns false if the node does not hold gone.
 func (l *Layout) shift(node int, gone, came Position) bool {
 	from, ok := l.Index(gone)
 	if !ok || l.Owners[from] != int32(node) {
@@ -121,11 +122,12 @@ func (l *Layout) shift(node int, gone, came Position) bool {
 	return true
 }
 
-// Terms holds the parameters of replica placement that depend on the number of nodes and racks. While they stay the
-// same, changing a token affects only the ranges near it.
+// Terms holds the two parameters of replica placement that depend on the layout as a whole: the number of replicas of a
+// range (want), and how many of them may be in a rack that already has one (repeats). A step that leaves both unchanged
+// affects only the ranges near the tokens that it changes.
 type Terms struct{ want, repeats int }
 
-// Terms returns how many replicas there are in a layout, and how many may share a rack.
+// Terms returns the placement parameters for the number of nodes and racks in l.
 func (p *Placement) Terms(l *Layout) Terms {
 	t := Terms{want: min(p.Factor, l.NodeCount)}
 	if p.RackAware {
@@ -135,8 +137,8 @@ func (p *Placement) Terms(l *Layout) Terms {
 	return t
 }
 
-// Replicas appends the replicas of the range that ends at token i, primary first. It also returns the number of tokens
-// that it walked.
+// Replicas appends to dst the replicas of the range that ends at token i, primary first. Like Cassandra, it finds them
+// by walking clockwise from that token. seen is the number of tokens that the walk visited.
 func (p *Placement) Replicas(m *Model, l *Layout, t Terms, i int, dst []int32) (replicas []int32, seen int) {
 	for seen < len(l.Owners) && len(dst) < t.want {
 		own := l.Owners[i]
@@ -169,9 +171,10 @@ func (p *Placement) Replicas(m *Model, l *Layout, t Terms, i int, dst []int32) (
 
 // RangeChange is a range whose replicas change in a step.
 type RangeChange struct {
-	Place         *Placement
-	Left, Right   Position
-	Before, After []int32 // reused after visit returns
+	Place       *Placement
+	Left, Right Position
+	// Before and After are the range's replicas. The slices are valid only during the callback.
+	Before, After []int32
 }
 
 // differ finds the ranges whose replicas differ between two layouts. It reuses its buffers.
@@ -194,10 +197,10 @@ func (d *differ) diff(p *Placement, b, a *Layout, gone, came []Position, visit f
 		d.ends = append(append(d.ends, b.Tokens...), a.Tokens...)
 	} else {
 		for _, g := range gone {
-			d.reach(p, b, a, tb, g)
+			d.addAffected(p, b, a, tb, g)
 		}
 		for _, c := range came {
-			d.reach(p, a, b, ta, c)
+			d.addAffected(p, a, b, ta, c)
 		}
 	}
 	slices.SortFunc(d.ends, Position.Compare)
@@ -221,9 +224,10 @@ func (d *differ) diff(p *Placement, b, a *Layout, gone, came []Position, visit f
 	}
 }
 
-// reach collects the ranges of layout l whose search for replicas passes the given token. It splits those ranges
-// further at the tokens of the other layout.
-func (d *differ) reach(p *Placement, l, other *Layout, t Terms, at Position) {
+// addAffected appends to d.ends the end tokens of the ranges that the token at can affect: the ranges of layout l whose
+// clockwise walk for replicas reaches that token. It also appends the other layout's tokens within those ranges, so
+// that each resulting piece has a single set of replicas in both layouts.
+func (d *differ) addAffected(p *Placement, l, other *Layout, t Terms, at Position) {
 	i, ok := l.Index(at)
 	if !ok {
 		return
@@ -262,7 +266,8 @@ func (d *differ) reach(p *Placement, l, other *Layout, t Terms, at Position) {
 	}
 }
 
-// leftOf returns the nearest token before right in either layout.
+// leftOf returns the closest token before right, considering the tokens of both layouts. It returns right itself if
+// there is no other token.
 func (m *Model) leftOf(b, a *Layout, right Position) Position {
 	best, have := right, false
 	for _, l := range []*Layout{b, a} {

@@ -30,7 +30,8 @@ type Model struct {
 // AllDatacenters is the domain of SimpleStrategy, which ignores datacenters.
 const AllDatacenters = -1
 
-// Placement is one replication rule in a domain, with the data of all keyspaces that use it.
+// Placement is one way of placing replicas in a domain, such as three rack-aware replicas in one datacenter. Keyspaces
+// with the same Placement have the same replicas for every token, so they share one value, and Data lists them.
 type Placement struct {
 	Domain    int
 	Factor    int
@@ -38,8 +39,9 @@ type Placement struct {
 	Data      []*KeyspaceData
 }
 
-// KeyspaceData is the distribution of one replica of a keyspace along the ring. There are density[i] bytes per token in
-// (Cuts[i], Cuts[i+1]], and cum[i] bytes before Cuts[i].
+// KeyspaceData describes how the data of a keyspace is spread along the ring, counting one replica. The tokens in Cuts
+// divide the ring into segments of constant density: segment i is (Cuts[i], Cuts[i+1]] and has density[i] bytes per
+// token. cum[i] is the total size of the segments before it.
 type KeyspaceData struct {
 	name    string
 	Cuts    []Position
@@ -71,7 +73,7 @@ func NewModel(r *Ring) (*Model, error) {
 	return m, nil
 }
 
-// replicated reports whether the placement of k depends on tokens.
+// replicated reports whether k has replicas that are placed by token. If not, moving tokens does not affect it.
 func (k *Keyspace) replicated() bool { return shortStrategy(k.Strategy) != local && k.factorMax() > 0 }
 
 func (k *Keyspace) factorMax() int {
@@ -112,7 +114,9 @@ func (m *Model) index() {
 // density. More digits would not always fit in a uint64.
 const densityDigits = 18
 
-// chooseScale picks the unit in which all densities are integers, as far as densityDigits allows.
+// chooseScale sets m.Scale, the number of decimal places in all amounts of data. Densities can be fractions of a byte
+// per token, but the arithmetic uses integers. The scale is the smallest that makes every density an integer, reduced
+// if the largest density would then have more than densityDigits digits.
 func (m *Model) chooseScale(keyspaces []Keyspace) error {
 	digits := -1 << 30
 	for i := range keyspaces {
@@ -135,7 +139,8 @@ func (m *Model) chooseScale(keyspaces []Keyspace) error {
 	return nil
 }
 
-// decimals returns the number of decimal places of r, which is a product of decimal numbers.
+// decimals returns the number of decimal places needed to write r exactly. The number is finite because r is a product
+// of decimal numbers.
 func decimals(r *big.Rat) (n int) {
 	ten := big.NewInt(10)
 	for num := new(big.Int).Set(r.Num()); n < 2*decimalMax; n++ {
@@ -147,7 +152,8 @@ func decimals(r *big.Rat) (n int) {
 	return n
 }
 
-// factors returns the densities of k in bytes per token: first the one at the start of the ring, then one per Density.
+// factors returns the densities of k in bytes per token. The first element applies at the start of the ring, and is
+// followed by one element for each entry of k.Density.
 func (k *Keyspace) factors() []*big.Rat {
 	base := big.NewRat(1, 1)
 	if k.PerToken != "" {
@@ -187,7 +193,7 @@ func (m *Model) addSpace(k *Keyspace) {
 		if i+1 < len(s.Cuts) {
 			end = s.Cuts[i+1]
 		}
-		s.Total = s.Total.Add(spread(end.Sub(s.Cuts[i]), s.density[i]))
+		s.Total = s.Total.Add(bytesIn(end.Sub(s.Cuts[i]), s.density[i]))
 	}
 	m.spaces = append(m.spaces, s)
 	if shortStrategy(k.Strategy) == SimpleStrategy {
@@ -211,9 +217,10 @@ func (m *Model) placeAt(domain, factor int, rackAware bool, s *KeyspaceData) {
 	m.Places = append(m.Places, &Placement{domain, factor, rackAware, []*KeyspaceData{s}})
 }
 
-// TokensAsData returns a Placement for which every token counts as one byte.
+// TokensAsData returns a Placement with one replica in which every token counts as one byte. Planners use it to balance
+// the token ranges of a domain that stores no data.
 func (m *Model) TokensAsData(domain int) *Placement {
-	s := &KeyspaceData{Cuts: []Position{{}}, density: []uint64{1}, cum: []Bytes{{}}, Total: spread(m.Size, 1)}
+	s := &KeyspaceData{Cuts: []Position{{}}, density: []uint64{1}, cum: []Bytes{{}}, Total: bytesIn(m.Size, 1)}
 	return &Placement{domain, 1, false, []*KeyspaceData{s}}
 }
 
@@ -229,13 +236,13 @@ func (s *KeyspaceData) DensityAt(p Position) uint64 {
 // UpTo returns how many bytes one replica has from the start of the ring up to p.
 func (s *KeyspaceData) UpTo(p Position) Bytes {
 	if len(s.Cuts) == 1 {
-		return spread(p, s.density[0])
+		return bytesIn(p, s.density[0])
 	}
 	i := sort.Search(len(s.Cuts), func(i int) bool { return !s.Cuts[i].Less(p) })
 	if i == 0 {
 		return Bytes{}
 	}
-	return s.cum[i-1].Add(spread(p.Sub(s.Cuts[i-1]), s.density[i-1]))
+	return s.cum[i-1].Add(bytesIn(p.Sub(s.Cuts[i-1]), s.density[i-1]))
 }
 
 // between returns the bytes of one replica in (a, b]. If a equals b, that is the whole ring.
@@ -246,8 +253,8 @@ func (s *KeyspaceData) between(a, b Position) Bytes {
 	return s.Total.Sub(s.UpTo(a)).Add(s.UpTo(b))
 }
 
-// Between returns how many bytes one replica has from a (exclusive) to b (inclusive). If a
-// equals b, that is the whole ring.
+// Between returns the bytes in the range (a, b], counting one replica of each of the placement's keyspaces. If a equals
+// b, the range is the whole ring.
 func (p *Placement) Between(a, b Position) (sum Bytes) {
 	for _, s := range p.Data {
 		sum = sum.Add(s.between(a, b))
@@ -273,7 +280,7 @@ func (m *Model) InDomain(node, domain int) bool {
 	return domain == AllDatacenters || int(m.DCOf[node]) == domain
 }
 
-// DensityAt returns the bytes per token at a token, for all keyspaces.
+// DensityAt returns the bytes per token just after the given token, summed over the placement's keyspaces.
 func (p *Placement) DensityAt(at Position) (sum float64) {
 	for _, s := range p.Data {
 		sum += float64(s.DensityAt(at))

@@ -24,16 +24,16 @@ type ringJSON struct {
 }
 
 type nodeJSON struct {
-	ID       string `json:"id"`
-	HostID   string `json:"host_id,omitempty"`
-	DC       string `json:"dc,omitempty"`
-	Rack     string `json:"rack,omitempty"`
-	Weight   bare   `json:"weight,omitempty"`
-	State    string `json:"state,omitempty"`
-	Load     text   `json:"load_bytes,omitempty"`
-	DiskFree text   `json:"disk_free_bytes,omitempty"`
-	Tokens   []text `json:"tokens"`
-	Token    text   `json:"token,omitempty"`
+	ID       string        `json:"id"`
+	HostID   string        `json:"host_id,omitempty"`
+	DC       string        `json:"dc,omitempty"`
+	Rack     string        `json:"rack,omitempty"`
+	Weight   numberLiteral `json:"weight,omitempty"`
+	State    string        `json:"state,omitempty"`
+	Load     text          `json:"load_bytes,omitempty"`
+	DiskFree text          `json:"disk_free_bytes,omitempty"`
+	Tokens   []text        `json:"tokens"`
+	Token    text          `json:"token,omitempty"`
 }
 
 type keyspaceJSON struct {
@@ -45,14 +45,14 @@ type keyspaceJSON struct {
 	Density  [][2]text      `json:"density,omitempty"`
 }
 
-// bare is a Decimal that JSON encodes as a number.
-type bare Decimal
+// numberLiteral is a Decimal that is written to JSON as a number instead of a string.
+type numberLiteral Decimal
 
 // MarshalJSON implements json.Marshaler.
-func (b bare) MarshalJSON() ([]byte, error) { return []byte(b), nil }
+func (b numberLiteral) MarshalJSON() ([]byte, error) { return []byte(b), nil }
 
 // UnmarshalJSON accepts a string or a number.
-func (b *bare) UnmarshalJSON(data []byte) error { return (*Decimal)(b).UnmarshalJSON(data) }
+func (b *numberLiteral) UnmarshalJSON(data []byte) error { return (*Decimal)(b).UnmarshalJSON(data) }
 
 // text is a JSON string or number, kept as written.
 type text string
@@ -81,7 +81,7 @@ func Parse(data []byte) (*Ring, error) {
 	if in.Schema != "" && in.Schema != RingSchema {
 		return nil, fmt.Errorf("balance: ring JSON: schema is %q, not %q", in.Schema, RingSchema)
 	}
-	r, err := in.shape()
+	r, err := in.emptyRing()
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,8 @@ func Parse(data []byte) (*Ring, error) {
 	return r, r.Check()
 }
 
-// everyDC expands a NetworkTopologyStrategy that has only rf to that factor in every datacenter.
+// everyDC expands a shorthand of the JSON format. If a NetworkTopologyStrategy keyspace has "rf" instead of "dcs", it
+// gets that replication factor in every datacenter.
 func (r *Ring) everyDC() {
 	for i := range r.Keyspaces {
 		k := &r.Keyspaces[i]
@@ -118,7 +119,7 @@ func (r *Ring) everyDC() {
 	}
 }
 
-func (in *ringJSON) shape() (*Ring, error) {
+func (in *ringJSON) emptyRing() (*Ring, error) {
 	if in.Circumference == "" && in.Min != "" {
 		return nil, errors.New("balance: ring JSON: min is given without circumference")
 	}
@@ -247,7 +248,7 @@ func (r *Ring) MarshalJSON() ([]byte, error) {
 			DC:     n.DC,
 			Rack:   n.Rack,
 			State:  n.State,
-			Weight: bare(n.Weight.decimal()),
+			Weight: numberLiteral(n.Weight.decimal()),
 			Tokens: []text{},
 		}
 		if n.Load != nil {

@@ -39,8 +39,9 @@ type Summary struct {
 	PeakDisk   *DiskPeak `json:"peak_disk,omitempty"`
 }
 
-// The values of Summary.Proof. ProofExhaustive means that every plan was considered, and ProofBound that the bytes
-// equal a lower bound. With ProofHeuristic, Gap limits the distance from the optimum.
+// The values of Summary.Proof, which says whether the plan is known to be optimal. ProofExhaustive means that every
+// possible plan was considered. ProofBound means that the plan streams no more bytes than a proven lower bound.
+// ProofHeuristic means that a better plan may exist, and Summary.Gap then says how much better it could be at most.
 const (
 	ProofExhaustive = "exhaustive"
 	ProofBound      = "bound"
@@ -107,7 +108,8 @@ type Stats struct {
 	After  Evenness `json:"after"`
 }
 
-// Evenness compares the nodes' weight-adjusted sizes with their mean.
+// Evenness summarizes how evenly data is spread. Each node's size is taken relative to the mean of its datacenter,
+// after adjusting for weights.
 type Evenness struct {
 	MaxOverMean float64 `json:"max_over_mean"`
 	MinOverMean float64 `json:"min_over_mean"`
@@ -115,7 +117,8 @@ type Evenness struct {
 	Worst       float64 `json:"worst_deviation"`
 }
 
-// Point is one point on the frontier: the balance that a given number of moves achieves.
+// Point describes the balance that a given number of moves can achieve. The points for increasing numbers of moves form
+// the plan's frontier, from which an operator can see whether a shorter plan is good enough.
 type Point struct {
 	Moves     int     `json:"moves"`
 	Bytes     Amount  `json:"bytes"`
@@ -148,8 +151,8 @@ func ParsePlan(data []byte) (*Plan, error) {
 	return &p, nil
 }
 
-// act converts a step to an Action.
-func (m *Model) act(s *Step) (Action, error) {
+// action parses a step's node, operation and tokens into an Action.
+func (m *Model) action(s *Step) (Action, error) {
 	node, ok := m.ByID[s.Node]
 	a := Action{Node: node}
 	if !ok {
@@ -162,7 +165,8 @@ func (m *Model) act(s *Step) (Action, error) {
 		a.Kind = JoinNode
 	case OpLeave, "leave":
 		a.Kind = LeaveNode
-		return a, nil // the caller sets From to the node's tokens at that time
+		// The step does not list the tokens that a leaving node releases. The caller fills in From.
+		return a, nil
 	case OpMoveToken:
 		a.Kind = MoveToken
 	default:

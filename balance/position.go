@@ -162,8 +162,8 @@ func (a Bytes) Big() *big.Int {
 	return n
 }
 
-// spread returns width * density.
-func spread(width Position, density uint64) Bytes {
+// bytesIn returns the amount of data in width tokens that hold density bytes each.
+func bytesIn(width Position, density uint64) Bytes {
 	h0, l0 := bits.Mul64(width.Lo, density)
 	h1, l1 := bits.Mul64(width.Hi, density)
 	mid, c := bits.Add64(h0, l1, 0)

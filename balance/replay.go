@@ -49,7 +49,8 @@ type Replay struct {
 	mark      []uint8
 }
 
-// doubleLayout holds two copies of a layout, so that a step can be applied to next and compared with now.
+// doubleLayout holds two copies of a layout, which are equal between steps. A step is first applied to next alone, so
+// that comparing next with now shows which ranges it changes.
 type doubleLayout struct{ now, next *Layout }
 
 // Flags for how the last step affected a node.
@@ -76,26 +77,26 @@ func NewReplay(m *Model) *Replay {
 		r.Tokens = append(r.Tokens, append([]Position(nil), m.Ring.Nodes[i].Tokens...))
 	}
 	for d := range m.DCs {
-		r.lay(d)
+		r.addLayout(d)
 	}
 	for _, p := range m.Places {
 		if p.Domain == AllDatacenters && r.domains[AllDatacenters] == nil {
-			r.lay(AllDatacenters)
+			r.addLayout(AllDatacenters)
 		}
 		r.Fill(p)
 	}
 	return r
 }
 
-// NewPartReplay starts a replay of some placements in one domain, with the given tokens per node. Stored is zero until
-// Fill is called.
+// NewPartReplay starts a replay that covers only one domain and the given placements, which makes it cheaper than a
+// replay of the whole ring. tokens is indexed by node. Stored is zero until the caller calls Fill.
 func NewPartReplay(m *Model, domain int, places []*Placement, tokens [][]Position) *Replay {
 	n := len(tokens)
 	assert.That(n == len(m.Ring.Nodes), "balance: tokens for %d nodes in a ring of %d", n, len(m.Ring.Nodes))
 	r := &Replay{m: m, places: places, domains: map[int]*doubleLayout{}, Stored: make([]Bytes, n),
 		Gain: make([]Bytes, n), Loss: make([]Bytes, n), mark: make([]uint8, n), Tokens: tokens}
 	r.differ.m = m
-	r.lay(domain)
+	r.addLayout(domain)
 	return r
 }
 
@@ -112,12 +113,12 @@ func (r *Replay) Try(domain int, a Action, see func(RangeChange)) {
 	d.next.apply(r.m, a.Reverse())
 }
 
-func (r *Replay) lay(id int) {
+func (r *Replay) addLayout(id int) {
 	l := r.m.NewLayout(id, r.Tokens)
 	r.domains[id] = &doubleLayout{l, l.clone()}
 }
 
-// Fill adds each node's data under a placement to Stored.
+// Fill adds to Stored the bytes that each node replicates under placement p.
 func (r *Replay) Fill(p *Placement) {
 	l := r.domains[p.Domain].now
 	t := p.Terms(l)
@@ -132,10 +133,10 @@ func (r *Replay) Fill(p *Placement) {
 	}
 }
 
-// Effect is the result of a step. touched is valid until the next step.
+// Effect is the result of applying one step. Bytes is the amount of data that the step streams.
 type Effect struct {
 	Bytes   Bytes
-	touched []int32 // nodes whose ranges changed, unordered
+	touched []int32 // the nodes that gained or lost ranges; valid until the next step
 }
 
 // Apply applies a step, which must be possible (see Check). If see is not nil, it is called for every range that
@@ -205,7 +206,8 @@ func (r *Replay) setTokens(a Action) {
 	r.Tokens[a.Node] = append(at, a.To...)
 }
 
-// account charges a changed range to the nodes that gained or lost it, and returns the bytes streamed.
+// account adds the size of a changed range to the Gain of its new replicas and to the Loss of its former replicas. It
+// returns the bytes streamed, which is one copy of the range for each new replica.
 func (r *Replay) account(c RangeChange) (streamed Bytes) {
 	w := c.Place.Between(c.Left, c.Right)
 	for _, v := range c.After {
@@ -264,7 +266,7 @@ func (r *Replay) Check(a Action) error {
 	return nil
 }
 
-// checkLeave rejects a leave that would give a keyspace fewer nodes than replicas.
+// checkLeave returns an error if removing the node would leave fewer nodes than a keyspace has replicas.
 func (r *Replay) checkLeave(node int) error {
 	for _, p := range r.m.Places {
 		if r.m.InDomain(node, p.Domain) && r.domains[p.Domain].now.NodeCount-1 < p.Factor {

@@ -73,7 +73,8 @@ type Keyspace struct {
 	Density  []Density      // local multipliers of PerToken, in token order
 }
 
-// Density is a multiplier of Keyspace.PerToken for the range from After (exclusive) to the After of the next Density.
+// Density says that part of the ring holds more or less data than the rest. Keyspace.PerToken is multiplied by Factor
+// for the tokens from After (exclusive) to the After of the next Density.
 type Density struct {
 	After  Position
 	Factor Decimal
@@ -169,16 +170,16 @@ func (r *Ring) FormatToken(p Position) string {
 	return n.Add(n, r.Min).String()
 }
 
-// Hash identifies the ring by its partitioner and the names, locations and tokens of its nodes. A plan for a different
-// hash is stale. Replication and sizes are excluded because ring sources differ in what they know about them; Verify
-// uses those of the ring that it is given.
+// Hash identifies the ring by its partitioner and the names, locations and tokens of its nodes. A plan whose RingHash
+// differs is stale. The hash excludes replication settings and sizes, because some sources of a ring, such as pasted
+// nodetool output, do not include them.
 func (r *Ring) Hash() string {
 	h := sha256.New()
 	fmt.Fprintf(h, "%s %s %s\n", r.Partitioner, r.Min, r.Circumference)
 	for _, i := range r.byID() {
 		n := &r.Nodes[i]
 		if len(n.Tokens) == 0 {
-			continue // it may be about to join
+			continue // A node without tokens may be about to join, which must not make the plan stale.
 		}
 		fmt.Fprintf(h, "node %q %q %q", n.ID, n.DC, n.Rack)
 		for _, t := range slices.SortedFunc(slices.Values(n.Tokens), Position.Compare) {
@@ -189,8 +190,8 @@ func (r *Ring) Hash() string {
 	return "sha256:" + hex.EncodeToString(h.Sum(nil))
 }
 
-// Replication describes how the keyspaces are replicated, without their names. If it
-// changes, the cleanups and bytes of a plan may change.
+// Replication returns a canonical text that lists the distinct replication settings of the keyspaces. Callers compare
+// it over time, because a change of replication can change the cleanups and bytes of a plan without changing Hash.
 func (r *Ring) Replication() string {
 	var ways []string
 	for i := range r.Keyspaces {

@@ -26,7 +26,9 @@ type Task struct {
 	Leaving []bool // by node
 	Vnodes  bool   // some node has several tokens
 	Circles []Circle
-	Missed  float64 // worst deviation of the last plan, if it failed only by being unbalanced
+	// Missed is set by Finish if it rejects a plan only because the ring ends up unbalanced. It is the largest
+	// deviation that the plan leaves, from which a planner can suggest a reachable tolerance.
+	Missed float64
 }
 
 // Quality is what a planner can prove about its plan.
@@ -41,15 +43,15 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	goal, err := g.normal()
+	goal, err := g.normalized()
 	if err != nil {
 		return nil, err
 	}
-	members, err := goal.member(r)
+	members, err := goal.applyTo(r)
 	if err != nil {
 		return nil, err
 	}
-	if err := ready(members, &goal); err != nil {
+	if err := checkNodesReady(members, &goal); err != nil {
 		return nil, err
 	}
 	m, err := NewModel(members)
@@ -72,11 +74,12 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 	if len(w.Circles) == 0 {
 		return nil, &Impossible{Reason: "no node would be left in the ring"}
 	}
-	return w, w.leavable(alive)
+	return w, w.checkEnoughNodes(alive)
 }
 
-// leavable checks that enough nodes remain for every replication factor.
-func (w *Task) leavable(alive func(int) bool) error {
+// checkEnoughNodes returns an *Impossible if the leaving nodes would leave a domain with fewer nodes than its
+// replication factor.
+func (w *Task) checkEnoughNodes(alive func(int) bool) error {
 	m := w.Model
 	for _, p := range m.Places {
 		leave, left := false, 0
@@ -101,8 +104,8 @@ func (w *Task) leavable(alive func(int) bool) error {
 	return nil
 }
 
-// ready rejects a ring with a node that is down, joining, leaving or moving, unless the goal allows it.
-func ready(r *Ring, g *Goal) error {
+// checkNodesReady rejects a ring with a node that is down, joining, leaving or moving, unless the goal allows it.
+func checkNodesReady(r *Ring, g *Goal) error {
 	if g.NodesDown {
 		return nil
 	}
@@ -127,7 +130,7 @@ func (w *Task) Settled() bool {
 		return false
 	}
 	r := NewReplay(w.Model)
-	if w.Goal.racksCount() && w.Model.rackScore(r) > 0 {
+	if w.Goal.racksJustifyMoves() && w.Model.rackScore(r) > 0 {
 		return false
 	}
 	for i := range w.Circles {
@@ -178,7 +181,7 @@ func showFloat(f float64) Amount { return Amount(PositionOfFloat(f).Big().String
 // Actions converts the steps of a plan to Actions.
 func (w *Task) Actions(p *Plan) (out []Action) {
 	for i := range p.Steps {
-		if a, err := w.Model.act(&p.Steps[i]); err == nil {
+		if a, err := w.Model.action(&p.Steps[i]); err == nil {
 			out = append(out, a)
 		}
 	}
@@ -193,21 +196,22 @@ func (w *Task) WorstDeviation(r *Replay) (worst float64) {
 	return worst
 }
 
-// DiskBudgets returns how many additional bytes each node may store at any point in the plan. It returns nil if the
-// ring has no sizes or no free space figures.
+// DiskBudgets returns, for each node, by how many bytes its data may grow at any point in the plan: its free disk space
+// minus the goal's headroom. The budget is infinite for a node whose free space is unknown. The result is nil if the
+// ring has no data sizes, or if no node's free space is known.
 func (m *Model) DiskBudgets(g *Goal) (out []float64) {
 	if !m.Ring.Measured() {
 		return nil
 	}
 	any := false
 	for i := range m.Ring.Nodes {
-		room := math.Inf(1)
+		budget := math.Inf(1)
 		if free := m.Ring.Nodes[i].DiskFree; free != nil {
 			any = true
 			rat := new(big.Rat).SetInt(new(big.Int).Mul(free, pow10(m.Scale)))
-			room, _ = rat.Mul(rat, new(big.Rat).Sub(big.NewRat(1, 1), g.Headroom.Rat())).Float64()
+			budget, _ = rat.Mul(rat, new(big.Rat).Sub(big.NewRat(1, 1), g.Headroom.Rat())).Float64()
 		}
-		out = append(out, room)
+		out = append(out, budget)
 	}
 	if !any {
 		return nil

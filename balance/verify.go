@@ -42,54 +42,59 @@ type StepVerdict struct {
 // detailTokensMax is the largest ring, in tokens, for which steps list their streams and disk usage.
 const detailTokensMax = 2048
 
-// judge replays a plan and builds its Verdict.
-type judge struct {
-	m         *Model
-	goal      Goal
-	r         *Replay
-	v         *Verdict
-	start     []Bytes
-	dirty     []bool
-	shed      map[int32][]RangeChange // ranges lost but not cleaned up; only with deferred cleanup
-	joined    []bool
-	bytes     Bytes
-	distance  Bytes
-	peak      Bytes
-	deferring bool
-	detail    bool
-	enrich    bool // also fill in the plan's steps, for BuildPlan
-	plan      *Plan
-	listing   bool // list each node's ranges
-	sized     bool // sizes are in bytes, so disks can be checked
-	unfit     bool // the goal does not apply to this ring, so no step is replayed
+// verifier replays a plan step by step and builds its Verdict. BuildPlan also uses it, to compute the details of the
+// steps of a new plan.
+type verifier struct {
+	m     *Model
+	goal  Goal
+	r     *Replay
+	v     *Verdict
+	start []Bytes
+	dirty []bool
+	// lostRanges holds, per node, the ranges that it has lost and not cleaned up. It is used only with deferred
+	// cleanup.
+	lostRanges map[int32][]RangeChange
+	joined     []bool
+	bytes      Bytes
+	distance   Bytes
+	peak       Bytes
+	deferring  bool
+	detail     bool
+	building   bool // set by BuildPlan: write the results into the plan's steps
+	plan       *Plan
+	listRanges bool // the ring is small enough to list each node's ranges
+	sized      bool // sizes are in bytes, so disks can be checked
+	// goalMismatch is set if the plan is stale and its goal no longer applies to the ring, for example because a
+	// joining node has already joined. No steps are replayed in that case.
+	goalMismatch bool
 }
 
 // Verify replays a plan from any source on a ring. It checks that each step is possible, that nodes clean up, that
 // disks have enough space, and that the ring ends up balanced. An invalid plan is reported in the Verdict; an error
 // means that the ring or the goal is malformed.
 func Verify(p *Plan, r *Ring) (*Verdict, error) {
-	j, err := newJudge(p, r)
+	j, err := newVerifier(p, r)
 	if err != nil {
 		return nil, err
 	}
 	j.unknownKeyspaces(p)
-	if j.unfit {
+	if j.goalMismatch {
 		p = &Plan{}
 	}
 	j.run(p)
 	return j.v, nil
 }
 
-func newJudge(p *Plan, r *Ring) (*judge, error) {
+func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	goal, err := p.Goal.normal()
+	goal, err := p.Goal.normalized()
 	if err != nil {
 		return nil, err
 	}
 	stale := p.RingHash != "" && p.RingHash != r.Hash()
-	members, unfit := goal.member(r)
+	members, unfit := goal.applyTo(r)
 	if unfit != nil {
 		if !stale {
 			return nil, unfit
@@ -101,14 +106,14 @@ func newJudge(p *Plan, r *Ring) (*judge, error) {
 	if err != nil {
 		return nil, err
 	}
-	j := &judge{
-		m:     m,
-		goal:  goal,
-		r:     NewReplay(m),
-		v:     &Verdict{Valid: true},
-		shed:  map[int32][]RangeChange{},
-		sized: r.Measured(),
-		unfit: unfit != nil,
+	j := &verifier{
+		m:            m,
+		goal:         goal,
+		r:            NewReplay(m),
+		v:            &Verdict{Valid: true},
+		lostRanges:   map[int32][]RangeChange{},
+		sized:        r.Measured(),
+		goalMismatch: unfit != nil,
 	}
 	j.start = slices.Clone(j.r.Stored)
 	j.dirty, j.joined = make([]bool, len(m.Ring.Nodes)), make([]bool, len(m.Ring.Nodes))
@@ -118,7 +123,7 @@ func newJudge(p *Plan, r *Ring) (*judge, error) {
 		tokens += len(m.Ring.Nodes[i].Tokens)
 	}
 	j.detail = tokens <= detailTokensMax
-	j.listing = tokens <= rangesTokensMax
+	j.listRanges = tokens <= rangesTokensMax
 	if p.RingHash == "" {
 		j.v.Warnings = append(j.v.Warnings, "the plan has no ring hash: it may be stale")
 	} else if stale {
@@ -131,13 +136,13 @@ func newJudge(p *Plan, r *Ring) (*judge, error) {
 	return j, nil
 }
 
-func (j *judge) fail(step int, format string, args ...any) {
+func (j *verifier) fail(step int, format string, args ...any) {
 	if j.v.Valid {
 		j.v.Valid, j.v.Step, j.v.Reason = false, step, fmt.Sprintf(format, args...)
 	}
 }
 
-func (j *judge) run(p *Plan) {
+func (j *verifier) run(p *Plan) {
 	before, _ := j.ownership(j.owning)
 	j.v.Ownership.Before, j.v.Ownership.Stats.Before = before.shares, before.stats
 	for i := range p.Steps {
@@ -159,10 +164,11 @@ func (j *judge) run(p *Plan) {
 	j.finish(p)
 }
 
-// unknownKeyspaces warns about streamed keyspaces that the ring lacks. The plan may be for another cluster, or made
-// from pasted output without keyspace names.
-func (j *judge) unknownKeyspaces(p *Plan) {
-	known := map[string]bool{"": true} // the assumed keyspace has no name
+// unknownKeyspaces adds a warning for each keyspace that the plan streams but the ring does not have. This happens if
+// the plan is for another cluster, or was made from pasted nodetool output, which has no keyspace names.
+func (j *verifier) unknownKeyspaces(p *Plan) {
+	// If a ring has no keyspaces, the model assumes one, whose name is empty.
+	known := map[string]bool{"": true}
 	for _, s := range j.m.spaces {
 		known[s.name] = true
 	}
@@ -178,9 +184,9 @@ func (j *judge) unknownKeyspaces(p *Plan) {
 }
 
 // owning reports whether a node currently holds tokens.
-func (j *judge) owning(node int) bool { return len(j.r.Tokens[node]) > 0 }
+func (j *verifier) owning(node int) bool { return len(j.r.Tokens[node]) > 0 }
 
-func (j *judge) finish(p *Plan) {
+func (j *verifier) finish(p *Plan) {
 	partial := j.goal.MovesMax > 0 || j.goal.BytesMax != ""
 	if j.goal.MovesMax > 0 && j.v.Moves > j.goal.MovesMax {
 		j.fail(0, "%d moves exceed the limit of %d", j.v.Moves, j.goal.MovesMax)
@@ -220,7 +226,7 @@ func (j *judge) finish(p *Plan) {
 	}
 }
 
-func (j *judge) worstName() string {
+func (j *verifier) worstName() string {
 	worst, name := -1.0, "a node"
 	for i := range j.m.Ring.Nodes {
 		id := j.m.Ring.Nodes[i].ID
@@ -232,8 +238,8 @@ func (j *judge) worstName() string {
 }
 
 // step replays one step, and returns false if it is impossible.
-func (j *judge) step(n int, s *Step) bool {
-	a, err := j.m.act(s)
+func (j *verifier) step(n int, s *Step) bool {
+	a, err := j.m.action(s)
 	if err == nil && a.Kind == LeaveNode {
 		a.From = slices.Clone(j.r.Tokens[a.Node])
 	}
@@ -249,8 +255,8 @@ func (j *judge) step(n int, s *Step) bool {
 	}
 	out := StepVerdict{N: n}
 	ranges := j.rangesBefore()
-	e := j.r.Apply(a, j.watch(n, &out, s))
-	if j.enrich && ranges != nil {
+	e := j.r.Apply(a, j.rangeVisitor(n, &out, s))
+	if j.building && ranges != nil {
 		s.Ranges = map[string]RangeDiff{}
 		for _, v := range e.touched {
 			s.Ranges[j.m.Ring.Nodes[v].ID] = RangeDiff{ranges[v], j.ranges(v)}
@@ -262,11 +268,11 @@ func (j *judge) step(n int, s *Step) bool {
 		if back := j.m.Size.Sub(d); back.Less(d) {
 			d = back
 		}
-		j.distance = j.distance.Add(spread(d, 1))
+		j.distance = j.distance.Add(bytesIn(d, 1))
 	}
 	j.bytes = j.bytes.Add(e.Bytes)
 	out.Bytes = j.m.show(e.Bytes)
-	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !j.enrich {
+	if s.Bytes != "" && !s.Bytes.same(out.Bytes) && !j.building {
 		j.v.Warnings = append(j.v.Warnings, fmt.Sprintf("step %d says %s bytes, streams %s", n, s.Bytes, out.Bytes))
 	}
 	j.disk(n, &out, e)
@@ -276,8 +282,8 @@ func (j *judge) step(n int, s *Step) bool {
 }
 
 // rangesBefore returns the ranges of all nodes, or nil if the plan does not list them.
-func (j *judge) rangesBefore() [][][2]string {
-	if !j.enrich || !j.listing {
+func (j *verifier) rangesBefore() [][][2]string {
+	if !j.building || !j.listRanges {
 		return nil
 	}
 	out := make([][][2]string, len(j.m.Ring.Nodes))
@@ -287,14 +293,15 @@ func (j *judge) rangesBefore() [][][2]string {
 	return out
 }
 
-// watch returns the callback for each range that a step changes, or nil if none is needed.
-func (j *judge) watch(n int, out *StepVerdict, s *Step) func(RangeChange) {
+// rangeVisitor returns the function to call for each range whose replicas step n changes. The function records the
+// streams and checks deferred cleanups. The result is nil if neither is needed.
+func (j *verifier) rangeVisitor(n int, out *StepVerdict, s *Step) func(RangeChange) {
 	if !j.detail && !j.deferring {
 		return nil
 	}
 	return func(c RangeChange) {
 		if j.deferring {
-			j.regain(n, c)
+			j.checkRegained(n, c)
 		}
 		if !j.detail {
 			return
@@ -307,7 +314,7 @@ func (j *judge) watch(n int, out *StepVerdict, s *Step) func(RangeChange) {
 				}
 				id := j.m.Ring.Nodes[v].ID
 				out.received(space.name, id, space.between(c.Left, c.Right), j.m)
-				if j.enrich {
+				if j.building {
 					s.Streams = append(s.Streams, j.stream(space.name, c, v, w))
 				}
 			}
@@ -330,8 +337,9 @@ func (out *StepVerdict) received(keyspace, node string, w Bytes, m *Model) {
 	out.Keyspaces[keyspace][node] = show(new(big.Int).Quo(scaled.Num(), scaled.Denom()), m.Scale)
 }
 
-// stream describes a transfer. The source is the node that loses the range, or else its primary replica.
-func (j *judge) stream(keyspace string, c RangeChange, to int32, w Amount) Stream {
+// stream describes the transfer of range c to the node to. The source is a replica that loses the range, or the range's
+// primary replica if none loses it.
+func (j *verifier) stream(keyspace string, c RangeChange, to int32, w Amount) Stream {
 	st := Stream{Keyspace: keyspace, To: j.m.Ring.Nodes[to].ID, Bytes: w,
 		Range: [2]string{j.m.Ring.FormatToken(c.Left), j.m.Ring.FormatToken(c.Right)}}
 	for i, v := range c.Before {
@@ -345,17 +353,18 @@ func (j *judge) stream(keyspace string, c RangeChange, to int32, w Amount) Strea
 	return st
 }
 
-// regain detects a node that regains a range that it lost and never cleaned up, which could resurrect cells whose
-// tombstones have been purged. When building a plan it inserts the cleanup; when verifying it fails.
-func (j *judge) regain(n int, c RangeChange) {
+// checkRegained handles a node that becomes a replica of range c again while it still has old data of that range on
+// disk. The old data could resurrect deleted rows whose tombstones have been purged in the meantime. When building a
+// plan, checkRegained adds a cleanup to the previous step. When verifying a plan, it marks the plan as invalid.
+func (j *verifier) checkRegained(n int, c RangeChange) {
 	for _, v := range c.After {
 		if slices.Contains(c.Before, v) {
 			continue
 		}
-		for _, old := range j.shed[v] {
+		for _, old := range j.lostRanges[v] {
 			if old.Place == c.Place && overlap(old, c, j.m.Size) {
-				if j.enrich {
-					j.earlier(n, v)
+				if j.building {
+					j.cleanUpBefore(n, v)
 					break
 				}
 				j.fail(n, "unsafe deferral: %s regains (%s, %s], which it lost and has not cleaned up",
@@ -366,21 +375,21 @@ func (j *judge) regain(n int, c RangeChange) {
 	}
 	for _, v := range c.Before {
 		if !slices.Contains(c.After, v) {
-			j.shed[v] = append(j.shed[v], RangeChange{Place: c.Place, Left: c.Left, Right: c.Right})
+			j.lostRanges[v] = append(j.lostRanges[v], RangeChange{Place: c.Place, Left: c.Left, Right: c.Right})
 		}
 	}
 }
 
-// earlier adds a cleanup of node v to the step before n.
-func (j *judge) earlier(n int, v int32) {
+// cleanUpBefore makes node v clean up before step n, by adding it to the cleanups of the previous step.
+func (j *verifier) cleanUpBefore(n int, v int32) {
 	s, id := &j.plan.Steps[n-2], j.m.Ring.Nodes[v].ID
 	s.Cleanup = append(s.Cleanup, id)
-	if _, told := s.DiskAfter[id]; told {
+	if _, listed := s.DiskAfter[id]; listed {
 		s.DiskAfter[id] = j.m.show(j.r.Stored[v])
 	}
 	j.v.Cleanups++
 	j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
-	delete(j.shed, v)
+	delete(j.lostRanges, v)
 }
 
 func overlap(a, b RangeChange, size Position) bool {
@@ -394,14 +403,15 @@ func overlap(a, b RangeChange, size Position) bool {
 	return in(a.Right, b) || in(b.Right, a)
 }
 
-// disk checks each node's peak usage during a step: its previous data, incoming data and data not yet cleaned up.
-func (j *judge) disk(n int, out *StepVerdict, e Effect) {
+// disk checks that the affected nodes have enough disk space during step n. At its peak, a node holds the data that it
+// had before, the data that it receives, and any data from earlier steps that it has not cleaned up.
+func (j *verifier) disk(n int, out *StepVerdict, e Effect) {
 	if j.detail {
 		out.Disk = make(map[string]Amount, len(e.touched))
 	}
 	for _, v := range e.touched {
 		node := &j.m.Ring.Nodes[v]
-		// Stored is the value after the step, but the lost data is still on disk.
+		// Stored already excludes the ranges lost in this step, but they stay on disk until the cleanup.
 		held := j.r.Stored[v].Add(j.r.Loss[v]).Add(j.r.Uncleaned[v])
 		if j.detail {
 			out.Disk[node.ID] = j.m.show(held)
@@ -433,8 +443,9 @@ func orZero(d Decimal) Decimal {
 	return d
 }
 
-// cleanup checks that a step lists every node that must clean up.
-func (j *judge) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
+// cleanup works out which nodes must clean up after step n under the goal's cleanup policy, and marks the plan as
+// invalid if the step does not list them all.
+func (j *verifier) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
 	mover := int32(a.Node)
 	if a.Kind == MoveNode || a.Kind == MoveToken {
 		out.Cleanup = append(out.Cleanup, j.m.Ring.Nodes[mover].ID)
@@ -455,8 +466,8 @@ func (j *judge) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
 	}
 	slices.Sort(out.Cleanup)
 	slices.Sort(out.CleanupNeeded)
-	if j.enrich {
-		j.assign(s, out)
+	if j.building {
+		j.recordCleanups(s, out)
 	}
 	named := make(map[string]bool, len(s.Cleanup))
 	for _, id := range s.Cleanup {
@@ -467,10 +478,10 @@ func (j *judge) cleanup(n int, s *Step, a Action, out *StepVerdict, e Effect) {
 		}
 		named[id] = true
 		j.dirty[v], j.r.Uncleaned[v] = false, Bytes{}
-		delete(j.shed, int32(v))
+		delete(j.lostRanges, int32(v))
 		j.v.Cleanups++
 	}
-	if j.enrich && j.detail {
+	if j.building && j.detail {
 		j.diskAfter(s, out)
 	}
 	must := out.Cleanup

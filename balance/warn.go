@@ -54,7 +54,8 @@ func (m *Model) warnings(g *Goal, stays func(node int) bool) (out []string) {
 	return out
 }
 
-// warnDisks warns if disk space looks as if it were checked, but is not.
+// warnDisks warns if the input suggests that disk space is being checked, although figures needed for the check are
+// missing.
 func warnDisks(g *Goal, r *Ring, warn func(string, ...any)) {
 	free := slices.ContainsFunc(r.Nodes, func(n Node) bool { return n.DiskFree != nil })
 	switch {
@@ -65,7 +66,8 @@ func warnDisks(g *Goal, r *Ring, warn func(string, ...any)) {
 	}
 }
 
-// warnMembers warns about ignored nodes, and about joins to an otherwise empty datacenter or rack.
+// warnMembers warns about nodes that are ignored because they have no token. It also warns about a node that joins a
+// datacenter or rack without other nodes, since the name may be misspelled.
 func (m *Model) warnMembers(g *Goal, r *Ring, stays func(node int) bool, warn func(string, ...any)) {
 	for _, j := range g.Join {
 		same := func(n Node) bool { return n.DC == j.DC && n.ID != j.ID }
@@ -84,7 +86,8 @@ func (m *Model) warnMembers(g *Goal, r *Ring, stays func(node int) bool, warn fu
 	}
 }
 
-// warnRacks warns about racks that cannot be balanced, and about a mode that does not reflect what nodes store.
+// warnRacks warns if ModeRack is used although the number of racks differs from the replication factor. It also warns
+// about a rack with a single node that must store a full copy of the data.
 func (m *Model) warnRacks(g *Goal, p *Placement, rackNodes []int, nodes int, warn func(string, ...any)) {
 	var racks []int
 	for rack, dc := range m.rackDC {
@@ -108,7 +111,8 @@ func (m *Model) warnRacks(g *Goal, p *Placement, rackNodes []int, nodes int, war
 	}
 }
 
-// warnHot warns about a single token that holds more than a node's share, which no ring can split.
+// warnHot warns if one token alone holds more data than a node's ideal share. A token cannot be split between nodes, so
+// no plan can balance such a ring.
 func (m *Model) warnHot(p *Placement, nodes int, warn func(string, ...any)) {
 	for _, s := range p.Data {
 		share := new(big.Int).Quo(s.Total.Big(), big.NewInt(int64(nodes)))

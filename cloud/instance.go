@@ -76,7 +76,7 @@ func NewInstance(o InstanceOptions) (*Instance, error) {
 		Endpoint:          o.URL,
 		ClientEnableState: imds.ClientEnabled,
 		EnableFallback:    fallback,
-		HTTPClient:        bounded{&http.Client{Transport: transport}},
+		HTTPClient:        boundedClient{&http.Client{Transport: transport}},
 	})
 	return &Instance{o.URL, client, requestTimeout}, nil
 }
@@ -127,11 +127,12 @@ func (i *Instance) get(ctx context.Context, path string) (string, error) {
 	return string(text), nil
 }
 
-// bounded limits the size of a response body, which the SDK would otherwise read in full.
-type bounded struct{ client *http.Client }
+// boundedClient is an HTTP client that truncates response bodies at responseBytesMax. The SDK would otherwise read a
+// body of any size into memory.
+type boundedClient struct{ client *http.Client }
 
 // Do implements imds.HTTPClient.
-func (b bounded) Do(r *http.Request) (*http.Response, error) {
+func (b boundedClient) Do(r *http.Request) (*http.Response, error) {
 	res, err := b.client.Do(r)
 	if err != nil {
 		return nil, err

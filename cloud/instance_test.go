@@ -13,12 +13,12 @@ import (
 	"testing/synctest"
 )
 
-// service is a metadata service without a network.
+// service is a fake metadata service that needs no network.
 type service struct {
 	values   map[string]string
-	noTokens bool // as the first version, which knows none
+	noTokens bool // behave like IMDSv1, which has no session tokens
 	token    string
-	expire   int // so many requests find their token expired
+	expire   int // number of requests to reject with an expired token
 	asked    []string
 }
 

@@ -53,7 +53,7 @@ func TestInstanceAgainstAmazonsMock(t *testing.T) {
 		case <-tick.C:
 		}
 	}
-	// However long this machine takes, the mock is there.
+	// Ignore the dial timeout, so that the test cannot fail on a slow machine.
 	dial := func(_ context.Context, address string) (net.Conn, error) { return net.Dial("tcp", address) }
 	i, err := NewInstance(InstanceOptions{URL: "http://" + address, Dial: dial})
 	if err != nil {

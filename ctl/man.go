@@ -48,7 +48,7 @@ func writeManual(c *cli.Context, cmd *cobra.Command, dir string) error {
 
 func pageName(cmd *cobra.Command) string { return strings.ReplaceAll(cmd.CommandPath(), " ", "-") }
 
-// roff escapes text so that roff interprets nothing in it as a request.
+// roff escapes text for a man page, so that none of it is interpreted as a formatting command.
 func roff(text string) string {
 	text = strings.ReplaceAll(strings.ReplaceAll(text, `\`, `\e`), "-", `\-`)
 	if strings.HasPrefix(text, ".") || strings.HasPrefix(text, "'") {

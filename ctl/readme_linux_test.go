@@ -43,8 +43,8 @@ func newReader(t *testing.T) *reader {
 	return r
 }
 
-// guard kills the nodes that still run when the test ends, also when its process is killed:
-// nodes of a lab outlive whoever started them.
+// guard is a script that kills the remaining nodes when its standard input closes. Nodes of a lab outlive the process
+// that started them, and this stops them even if the test process is killed.
 const guard = `cat; for f in .lab/node*/agent.pid; do [ -e "$f" ] && kill -9 $(sed 's/.*"pid":\([0-9]*\).*/\1/' "$f"); done; true`
 
 // guarded starts the guard, and shows the nodes' logs at the end if the test has failed.
@@ -59,7 +59,7 @@ func (r *reader) guarded() {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		_ = alive.Close() // tells the guard
+		_ = alive.Close() // makes the guard kill the nodes
 		if err := cmd.Wait(); err != nil {
 			r.t.Error(err)
 		}
@@ -114,8 +114,8 @@ func (r *reader) types(line, input string) string {
 	return out.String()
 }
 
-// TestReadme types all that README.md says about a cluster on this machine, in its order.
-// Afterwards every row of its load is there.
+// TestReadme runs the README's commands for a local cluster in order, and then checks that every row of its load
+// exists.
 func TestReadme(t *testing.T) {
 	testenv.NeedLong(t)
 	_, text, begins := strings.Cut(pages(t)["../README.md"], "\n## Try it\n")

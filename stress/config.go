@@ -23,20 +23,22 @@ type Config struct {
 
 	Connections int
 	Depth       int // maximum requests in flight per connection
-	// InFlight is the maximum number of operations in flight; 0 means Connections*Depth. An open loop allocates only as
-	// many as it needs.
+	// InFlight is the maximum number of operations in flight; 0 means Connections*Depth. A closed loop always has that
+	// many running. An open loop allocates memory for an operation only when all existing ones are busy.
 	InFlight int
 	// Rate, in operations per second, makes the run an open loop: operations start on schedule whether or not earlier
 	// ones have completed, up to InFlight. 0 means a closed loop, which keeps InFlight operations running at all times.
 	Rate uint64
-	// Shape is a rate that varies over time, as an alternative to Rate. The run ends with its last leg.
+	// Shape describes a rate that varies over time, as a sequence of periods. It is an alternative to Rate, and also
+	// makes the run an open loop. The run ends when the last period does.
 	Shape []Leg
 	// Operations and Duration limit the run. Without a Shape, at least one must be positive.
 	Operations uint64
 	Duration   time.Duration
 
-	Consistency        helenus.Consistency // protocol numbering, so the zero value is ANY
-	Unprepared         bool                // send statements as text with inline values
+	// Consistency is numbered as in the protocol, so leaving it unset means ANY.
+	Consistency        helenus.Consistency
+	Unprepared         bool // send statements as text with inline values
 	LZ4                bool
 	NoVerify           bool // reads check only the row count, not the values
 	Username, Password string
@@ -54,7 +56,7 @@ type Config struct {
 	// Driver creates an alternative client to send the requests. If nil, the run's own connections send them.
 	Driver func(cfg *Config) (Driver, error)
 
-	// Stop, when closed, ends the run normally; the result is not marked as interrupted.
+	// Closing Stop ends the run early. Unlike canceling the context, it does not mark the result as interrupted.
 	Stop <-chan struct{}
 	// Begin and End, if set, are called just before the first operation starts and after the last one completes.
 	// Opening and closing connections falls outside that period.
@@ -62,7 +64,7 @@ type Config struct {
 	// Progress is called once per Interval, from one of the run's goroutines.
 	Interval time.Duration
 	Progress func(Interval)
-	// LastInterval also reports the final, partial interval.
+	// LastInterval makes the run call Progress once more at its end, for the final, partial interval.
 	LastInterval bool
 	// StallTimeout ends the run if requests are outstanding and no response arrives for this long. 0 means 30 s.
 	StallTimeout time.Duration

@@ -86,19 +86,20 @@ type Mismatch struct {
 
 func (m *Mismatch) Error() string { return m.Text }
 
-// samplesMax is how many error messages are kept, in addition to the first of each operation and error kind.
+// samplesMax is how many error messages a run keeps. Beyond that limit, it still keeps the first message for each
+// combination of operation kind and error kind.
 const samplesMax = 10
 
 // samples keeps the messages of the first errors. It is safe for concurrent use.
 type samples struct {
 	taken atomic.Int64
-	seen  []atomic.Uint32 // per operation kind, one bit for each errorKind
+	seen  []atomic.Uint32 // per operation kind, a bit for each errorKind already sampled
 	mu    sync.Mutex
 	texts []string
 }
 
-// wanted reports whether this error should be sampled, and if so reserves a slot. It lets callers skip formatting the
-// message.
+// wanted reports whether to keep the message of an error e in an operation of the given kind. If it returns true, the
+// caller must call add. The check is separate so that callers need not format the messages that are dropped.
 func (s *samples) wanted(kind int, e errorKind) bool {
 	if seen := &s.seen[kind]; seen.Load()>>e&1 == 0 && seen.Or(1<<e)>>e&1 == 0 {
 		s.taken.Add(1)

@@ -12,10 +12,10 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// fakeNode answers a number of requests with what answer says, over pipes.
+// fakeNode is a minimal CQL server on in-memory pipes.
 type fakeNode struct {
 	requests atomic.Int64
-	// answer decides on the n-th EXECUTE or QUERY, from 1.
+	// answer chooses the response to the n-th EXECUTE or QUERY, counting from 1.
 	answer func(n int64) action
 }
 

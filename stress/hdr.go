@@ -51,7 +51,8 @@ func (c *Counts) HDR() string {
 	return base64.StdEncoding.EncodeToString(append(head, packed.Bytes()...))
 }
 
-// Buckets calls f with the number of values that are at most bounds[i], for each i. The bounds must be ascending.
+// Buckets reports cumulative counts. For each i, it calls f with i and the number of recorded values that are at most
+// bounds[i]. The bounds must be ascending.
 func (c *Counts) Buckets(bounds []int64, f func(i int, count int64)) {
 	for i, b := range bounds {
 		f(i, c.Total-c.Above(b))

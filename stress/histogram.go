@@ -6,8 +6,9 @@ import (
 	"sync/atomic"
 )
 
-// The buckets match those of an HdrHistogram with three significant digits and a lowest value of 1: 2048 buckets of
-// width one, then 1024 per power of two. They are allocated on first use, in parts of 1024.
+// The buckets match those of an HdrHistogram with three significant digits and a lowest value of 1. Values below 2048
+// have a bucket each, and every further power of two is divided into 1024 buckets. To save memory, buckets are
+// allocated on first use, in groups of 1024 that are called parts.
 const (
 	partBits  = 10
 	partSize  = 1 << partBits
@@ -18,8 +19,9 @@ const (
 
 type part [partSize]atomic.Int64
 
-// Histogram records a distribution of values. The zero value is ready to use. Record is safe for concurrent use, and
-// allocates only when a value first falls into one of the 33 parts of 8 KiB.
+// Histogram records a distribution of values. The zero value is ready to use. Record is safe for concurrent use. It
+// allocates only the first time that a value falls into a given power of two, which costs 8 KiB and can happen at most
+// 33 times.
 type Histogram struct {
 	parts [partCount + 1]atomic.Pointer[part]
 	max   atomic.Int64
@@ -91,11 +93,12 @@ func (c *Counts) Merge(o *Counts) {
 	c.combine(o, 1)
 }
 
-// Since subtracts an earlier snapshot of the same histograms. Max may then be accurate only to the bucket width.
+// Since subtracts an earlier snapshot of the same histograms, so that c holds only the values recorded in between. If
+// the overall maximum is not among those values, Max becomes the upper end of the highest bucket in use.
 func (c *Counts) Since(earlier *Counts) {
 	c.combine(earlier, -1)
 	if c.Max != earlier.Max {
-		return // the maximum was recorded after the earlier snapshot, so it is exact
+		return // The maximum has changed, so it was recorded after the earlier snapshot and is exact.
 	}
 	c.Max = 0
 	for i := partCount; i >= 0; i-- {

@@ -7,7 +7,8 @@ import (
 	"helenus/internal/cql/proto"
 )
 
-// Load supplies the operations of a run. Workload provides the built-in one, and package stress/ops the others.
+// Load supplies the operations of a run. This package has one implementation, which is built from Config.Workload.
+// Package stress/ops implements the operations of cassandra-stress.
 type Load interface {
 	// Kinds returns the names of the operation kinds.
 	Kinds() []string
@@ -27,19 +28,21 @@ type Operation interface {
 	// Begin returns the kind and the first request of the n-th operation. The request is nil if the load is exhausted.
 	Begin(n uint64) (kind int, request *proto.Request)
 	// HandleResponse checks a successful response.
-	HandleResponse(answer *proto.Response) OpResult
+	HandleResponse(response *proto.Response) OpResult
 	// Where identifies the operation's partition or row, for error messages.
 	Where() string
 }
 
-// Driver is an alternative client for sending requests. With one, the run's own connections only prepare statements.
+// Driver sends the requests of a run through another CQL client, such as gocql. If a run has a Driver, it uses its own
+// connections only to prepare statements.
 type Driver interface {
 	// Send starts a request without blocking. The call completes exactly once, with a response or an error.
 	Send(call *client.Call)
 	Close()
 }
 
-// OpResult is an operation's evaluation of a response.
+// OpResult is what an Operation returns for a response: another request to send, an error, or the numbers of partitions
+// and rows that the finished operation read or wrote.
 type OpResult struct {
 	// Next, if set, continues the operation with another request, and the other fields are ignored.
 	Next             *proto.Request
@@ -48,19 +51,21 @@ type OpResult struct {
 	Err error
 }
 
-// Ender is an Operation that is notified when it ends.
+// Ender is an optional interface for an Operation that needs to know when and how it ends.
 type Ender interface {
 	// Ended is called after the last response, with nil, or with the error that failed the operation.
 	Ended(err error)
 }
 
-// ErrorMapper is an Operation that may have a more relevant error than that of its last request.
+// ErrorMapper is an optional interface for an Operation that wants to replace the error of a failed request. For
+// example, if a read that double-checks a wrong result times out, the wrong result is the error to report.
 type ErrorMapper interface {
 	// Failed returns the error to report in place of err.
 	Failed(err error) error
 }
 
-// Router is an Operation that can be routed to a replica.
+// Router is an optional interface for an Operation that knows its partition, so that its requests can be sent directly
+// to a replica.
 type Router interface {
 	// Token returns the token of the partition, or false if any node will do.
 	Token() (int64, bool)

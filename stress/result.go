@@ -32,10 +32,11 @@ type KindResult struct {
 
 // ScheduleResult reports how closely an open loop followed its schedule.
 type ScheduleResult struct {
-	Rate       uint64 `json:"rate"`        // target, in operations per second
-	Due        uint64 `json:"due"`         // operations that were scheduled to start
-	NotStarted uint64 `json:"not_started"` // due but never started, so without a latency
-	Late       int64  `json:"late"`        // started more than LateAfter late
+	Rate uint64 `json:"rate"` // target, in operations per second
+	Due  uint64 `json:"due"`  // operations that were scheduled to start
+	// NotStarted counts the operations that were due but never started. They are missing from the latencies.
+	NotStarted uint64 `json:"not_started"`
+	Late       int64  `json:"late"` // operations whose start was delayed by more than LateAfter
 	// Lateness is the delay between the scheduled and the actual start.
 	Lateness Latency `json:"lateness"`
 	// Service is the service time: the latency measured from the actual start.
@@ -144,8 +145,9 @@ func Sum(parts []*Result) *Result {
 type Tally struct {
 	Kind                                 string
 	Operations, Partitions, Rows, Errors int64
-	// Response is the latency from the scheduled start, Service the latency from the actual start, and Wait their
-	// difference. Service and Wait are empty in a closed loop, which has no schedule.
+	// In an open loop, Response is the latency from an operation's scheduled start, Service is the latency from its
+	// actual start, and Wait is the delay between the two starts. A closed loop has no schedule, so it records only
+	// Response, from the actual start.
 	Response, Service, Wait Counts
 }
 
@@ -189,7 +191,8 @@ type Interval struct {
 	Cumulative []Tally // per kind, since the start of the run
 }
 
-// recorder counts results for a subset of the slots. A run has several, to reduce contention.
+// recorder accumulates the counts and latencies of some of a run's slots. A run has several recorders, so that
+// concurrent operations do not all update the same counters.
 type recorder struct {
 	kinds  []kindRecorder
 	errors [errorKindCount]atomic.Int64

@@ -19,8 +19,9 @@ func NewRing(ends []int64, replicas [][]int) *Ring {
 	return &Ring{ends, replicas}
 }
 
-// node returns a replica of token, rotating through them as turn increases, or -1 if none is known.
-func (r *Ring) node(token int64, turn int) int {
+// node returns a replica of token, as an index into Config.Addresses, or -1 if none is known. Different values of n
+// select different replicas, which spreads the load over them.
+func (r *Ring) node(token int64, n int) int {
 	if len(r.tokens) == 0 {
 		return -1
 	}
@@ -29,5 +30,5 @@ func (r *Ring) node(token int64, turn int) int {
 	if len(replicas) == 0 {
 		return -1
 	}
-	return replicas[turn%len(replicas)]
+	return replicas[n%len(replicas)]
 }

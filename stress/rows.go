@@ -19,7 +19,7 @@ type rowsLoad struct {
 	skipVerify  bool // do not compare values
 	statements  [kindCount]string
 	prepared    [kindCount]*client.Prepared
-	conn        *client.Conn // builds the requests, which any connection can send
+	conn        *client.Conn // conn is used only to build requests. They can be sent on any connection.
 }
 
 func newRowsLoad(c *Config) *rowsLoad {
@@ -100,7 +100,8 @@ func (l *rowsLoad) newOperation() *rowOperation {
 			values = append(columns[:len(columns):len(columns)], key...)
 		}
 		o.requests[k] = l.conn.ExecuteRequest(l.prepared[k], values...)
-		o.requests[k].Text = []byte(l.prepared[k].Text) // for a Driver that looks statements up by text
+		// A Driver prepares statements itself, so it needs the text as well as the ID.
+		o.requests[k].Text = []byte(l.prepared[k].Text)
 		o.requests[k].Params.Consistency = l.consistency
 	}
 	return o
@@ -146,8 +147,9 @@ func (o *rowOperation) literal() {
 	o.text = b
 }
 
-// isColumn reports whether the next bind marker is for a regular column. The key comes first in an INSERT and last in
-// an UPDATE; a SELECT has only the key.
+// isColumn reports whether the next bind marker of a statement of kind k is for a regular column, as opposed to a key
+// column. column and key are the numbers of markers of each sort that precede it. The key comes first in an INSERT and
+// last in an UPDATE, and a SELECT has only the key.
 func isColumn(k Kind, column, key int, t *Table) bool {
 	switch k {
 	case Insert:
@@ -168,9 +170,9 @@ func (o *rowOperation) Where() string {
 }
 
 // HandleResponse implements Operation.
-func (o *rowOperation) HandleResponse(answer *proto.Response) OpResult {
+func (o *rowOperation) HandleResponse(response *proto.Response) OpResult {
 	if !o.kind.Writes() {
-		if err := o.verify(&answer.Rows); err != nil {
+		if err := o.verify(&response.Rows); err != nil {
 			return OpResult{Err: err}
 		}
 	}
@@ -225,7 +227,8 @@ func (o *rowOperation) compare(row uint64) error {
 	return &Mismatch{Corrupt, text}
 }
 
-// staleRevisionsMax is how many earlier revisions a mismatched row is compared with.
+// staleRevisionsMax is how many earlier revisions a wrong row is compared with, to find out whether it is stale or
+// corrupt.
 const staleRevisionsMax = 16
 
 func cellText(cell []byte) string {

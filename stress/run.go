@@ -19,17 +19,18 @@ import (
 	"helenus/internal/pause"
 )
 
-// run is the state of one run.
+// run is the state of one call to Run.
 //
-// Each operation in flight occupies a slot, and idle slots wait in free. When an operation completes, its slot starts
-// the next one directly if that is already due. The pacer therefore acts only while the load is below what the slots
-// can sustain.
+// Each operation in flight occupies a slot, and idle slots wait in the channel free. Operations are started from two
+// places. When an operation completes, its callback starts the next one on the same slot if that one is already due,
+// which in a closed loop is always the case. Otherwise the slot becomes idle, and the pacer (the goroutine that runs
+// pace) starts an operation on it at the scheduled time.
 type run struct {
 	cfg      Config
 	schedule Schedule
 	kinds    []string
 	began    time.Time
-	end      int64 // nanoseconds since began; no operation starts later
+	end      int64 // no operation starts after this time, in nanoseconds since began
 
 	next      atomic.Uint64 // number of operations started
 	stopping  atomic.Bool
@@ -44,11 +45,12 @@ type run struct {
 
 	slots   int        // maximum number of slots
 	created int        // slots allocated so far; only the pacer uses it
-	gone    chan *slot // slots retired because no connection is left
-	dead    chan struct{}
-	die     sync.Once // closes dead, when no connection is left
+	retired chan *slot // slots retired because no connection is left
+	// disconnected is closed when no connection is left.
+	disconnected   chan struct{}
+	disconnectOnce sync.Once // ensures that disconnected is closed only once
 
-	silent chan struct{} // closed after Config.StallTimeout without a response
+	stalled chan struct{} // closed after Config.StallTimeout without a response
 }
 
 // Setup creates the keyspace and table if they do not exist, and waits for schema agreement. replication is a CQL map,
@@ -70,7 +72,7 @@ func Setup(ctx context.Context, cfg Config, replication string) error {
 	}
 	t := &cfg.Workload.Table
 	for _, text := range []string{"CREATE KEYSPACE IF NOT EXISTS " + t.Keyspace + " WITH replication = " + replication,
-		t.Definition(), notesDefinition(t.Keyspace)} {
+		t.Definition(), writtenDefinition(t.Keyspace)} {
 		if _, err := c.Query(ctx, text); err != nil {
 			return fmt.Errorf("stress: %s: %w", text, err)
 		}
@@ -90,7 +92,7 @@ func defaultReplication(ctx context.Context, c *client.Conn) (string, error) {
 
 // AwaitSchemaAgreement waits until all nodes in cfg have the same schema version as the node behind conn. With
 // cfg.Reconnect, it skips unreachable nodes and returns their addresses.
-func AwaitSchemaAgreement(ctx context.Context, cfg Config, conn *client.Conn) (away []string, err error) {
+func AwaitSchemaAgreement(ctx context.Context, cfg Config, conn *client.Conn) (unreachable []string, err error) {
 	cfg.Depth = 1
 	if cfg.Dial == nil {
 		cfg.Dial = dialTCP
@@ -114,16 +116,16 @@ func dialTCP(ctx context.Context, address string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", address)
 }
 
-// agreeMax is how long to wait for schema agreement. Drivers wait equally long.
+// agreeMax is how long to wait for schema agreement. It matches the default of the common drivers.
 const agreeMax = 10 * time.Second
 
 // agree waits until all nodes have the same schema version. first is a connection to c.Addresses[0].
-func (c *Config) agree(ctx context.Context, first *client.Conn) (away []string, err error) {
+func (c *Config) agree(ctx context.Context, first *client.Conn) (unreachable []string, err error) {
 	conns := []*client.Conn{first}
 	for _, address := range c.Addresses[1:] {
 		conn, err := c.connect(ctx, address)
 		if err != nil && c.Reconnect && ctx.Err() == nil {
-			away = append(away, address)
+			unreachable = append(unreachable, address)
 			continue
 		}
 		if err != nil {
@@ -133,7 +135,7 @@ func (c *Config) agree(ctx context.Context, first *client.Conn) (away []string, 
 		conns = append(conns, conn)
 	}
 	if len(conns) < 2 {
-		return away, nil
+		return unreachable, nil
 	}
 	for end := time.Now().Add(agreeMax); ; {
 		versions := map[string]string{}
@@ -145,7 +147,7 @@ func (c *Config) agree(ctx context.Context, first *client.Conn) (away []string, 
 			versions[version] = conn.Addr()
 		}
 		if len(versions) == 1 {
-			return away, nil
+			return unreachable, nil
 		}
 		if time.Now().After(end) {
 			return nil, fmt.Errorf("stress: no schema agreement after %s between %s", agreeMax,
@@ -207,9 +209,9 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 		cfg.Load = newRowsLoad(&cfg)
 	}
 	r := &run{cfg: cfg, schedule: newSchedule(cfg.Rate, cfg.Shape), kinds: cfg.Load.Kinds(), slots: cfg.InFlight,
-		dead: make(chan struct{}), silent: make(chan struct{})}
+		disconnected: make(chan struct{}), stalled: make(chan struct{})}
 	r.samples.seen = make([]atomic.Uint32, len(r.kinds))
-	r.free, r.gone = make(chan *slot, r.slots), make(chan *slot, r.slots)
+	r.free, r.retired = make(chan *slot, r.slots), make(chan *slot, r.slots)
 	for range min(cfg.Connections, 2*runtime.GOMAXPROCS(0)) {
 		r.recorders = append(r.recorders, &recorder{kinds: make([]kindRecorder, len(r.kinds))})
 	}
@@ -219,17 +221,17 @@ func Run(ctx context.Context, cfg Config) (*Result, error) {
 	}
 	res := r.measure(ctx)
 	select {
-	case <-r.dead:
+	case <-r.disconnected:
 		if !res.Interrupted {
-			return res, fmt.Errorf("stress: all connections were lost: %w", r.ended())
+			return res, fmt.Errorf("stress: all connections were lost: %w", r.connectionError())
 		}
 	default:
 	}
 	return res, nil
 }
 
-// ended returns the error that closed one of the connections.
-func (r *run) ended() error {
+// connectionError returns the error that closed one of the run's connections.
+func (r *run) connectionError() error {
 	for _, n := range r.lanes {
 		if conn := n.conn.Load(); conn != nil {
 			return conn.Err()
@@ -238,9 +240,10 @@ func (r *run) ended() error {
 	return errNoConnection
 }
 
-// connect opens the lanes. With Reconnect, lanes to unreachable nodes start without a connection.
+// connect creates the run's lanes, connects them and prepares the load's statements. With Config.Reconnect, a lane to
+// an unreachable node starts without a connection, as long as some node is reachable.
 func (r *run) connect(ctx context.Context) error {
-	away := map[string]error{}
+	unreachable := map[string]error{}
 	for i := range r.cfg.Connections {
 		n := &lane{
 			run:      r,
@@ -248,13 +251,13 @@ func (r *run) connect(ctx context.Context) error {
 			prepared: make([]preparation, len(r.kinds)),
 		}
 		r.lanes = append(r.lanes, n)
-		if away[n.address] != nil {
+		if unreachable[n.address] != nil {
 			continue
 		}
 		conn, err := r.cfg.connect(ctx, n.address)
 		if err != nil {
-			away[n.address] = err
-			if r.cfg.Reconnect && ctx.Err() == nil && len(away) < len(r.cfg.Addresses) {
+			unreachable[n.address] = err
+			if r.cfg.Reconnect && ctx.Err() == nil && len(unreachable) < len(r.cfg.Addresses) {
 				continue
 			}
 			return err
@@ -288,7 +291,8 @@ func (r *run) close() {
 	all.Wait()
 }
 
-// route returns the lane to try first for a slot's request.
+// route returns the index of the lane on which to send the request of slot s. That is a lane to a replica if the
+// partition and the ring are known, and otherwise the slot's default lane.
 func (r *run) route(s *slot) int {
 	ring := r.ring.Load()
 	if ring == nil {
@@ -302,7 +306,8 @@ func (r *run) route(s *slot) int {
 	if !ok {
 		return s.home
 	}
-	// Lanes are assigned round-robin, so the lanes of one node are len(Addresses) apart.
+	// Lanes are assigned to nodes round-robin, so the lanes to node i are i, i+len(Addresses), i+2*len(Addresses) and
+	// so on. The slot's default lane determines which replica and which of its lanes to use.
 	node := ring.node(token, s.home)
 	if node < 0 {
 		return s.home
@@ -327,17 +332,18 @@ func (r *run) anyAlive(first int) bool {
 
 const reconnectPause = 100 * time.Millisecond
 
-// abandoned handles a slot that has no connection left to send on. Without Reconnect, it retires the slot. Otherwise it
+// parkSlot handles a slot that could not send because no lane has a connection. Without Config.Reconnect, it retires
+// the slot and signals that the run has lost all connections. With Config.Reconnect, it checks periodically, and
 // resumes the slot once a lane has reconnected or the run is over.
-func (r *run) abandoned(s *slot) {
+func (r *run) parkSlot(s *slot) {
 	if !r.cfg.Reconnect {
-		r.die.Do(func() { close(r.dead) })
-		r.gone <- s
+		r.disconnectOnce.Do(func() { close(r.disconnected) })
+		r.retired <- s
 		return
 	}
 	time.AfterFunc(reconnectPause, func() {
 		if !r.stopping.Load() && r.now() < r.end && !r.anyAlive(s.home) {
-			r.abandoned(s)
+			r.parkSlot(s)
 			return
 		}
 		s.proceed()
@@ -384,7 +390,8 @@ func (r *run) keepConnected(n *lane, ended <-chan struct{}) {
 
 func (r *run) now() int64 { return int64(time.Since(r.began)) }
 
-// claim reserves the next operation if one is due, and returns its number and scheduled start.
+// claim reserves the next operation for the caller, and returns its number and its scheduled start. ok is false if that
+// operation is not due yet or the run is over.
 func (r *run) claim(now int64) (number uint64, intended int64, ok bool) {
 	if r.stopping.Load() || now >= r.end {
 		return 0, 0, false
@@ -406,7 +413,8 @@ func (r *run) claim(now int64) (number uint64, intended int64, ok bool) {
 	}
 }
 
-// exhaust ends the run because the load has no more operations, and releases the claim on the one that did not exist.
+// exhaust ends the run because the load has no more operations. The caller has already claimed an operation that turned
+// out not to exist, so exhaust decrements r.next again.
 func (r *run) exhaust() {
 	r.next.Add(^uint64(0))
 	r.exhausted.Store(true)
@@ -458,7 +466,7 @@ func (r *run) measure(ctx context.Context) *Result {
 	close(ended)
 	background.Wait()
 	if unanswered > 0 {
-		r.close() // completes the outstanding requests with an error
+		r.close() // Closing the connections makes the outstanding requests fail.
 	}
 	res := r.result(ran, took, used)
 	res.Interrupted = !stop()
@@ -466,8 +474,9 @@ func (r *run) measure(ctx context.Context) *Result {
 	return res
 }
 
-// pace starts operations as they become due. In a closed loop it starts only one per slot; each completion then starts
-// the next.
+// pace takes idle slots and starts an operation on each as soon as one is due. In an open loop, it runs until the end
+// of the run. In a closed loop, it returns once every slot has been started, because each completion then starts the
+// next operation.
 func (r *run) pace(ctx context.Context) {
 	if r.cfg.Sleep == nil {
 		r.cfg.Sleep = preciseSleep
@@ -488,7 +497,7 @@ func (r *run) pace(ctx context.Context) {
 		switch s.start(number, intended, r.now()) {
 		case begun:
 		case noConnection:
-			r.abandoned(s)
+			r.parkSlot(s)
 		default:
 			r.free <- s
 		}
@@ -511,14 +520,14 @@ func (r *run) take(ctx context.Context) *slot {
 	select {
 	case s := <-r.free:
 		return s
-	case <-r.dead:
-	case <-r.silent:
+	case <-r.disconnected:
+	case <-r.stalled:
 	case <-ctx.Done():
 	}
 	return nil
 }
 
-// sleepMax limits one sleep, so that the pacer notices the end of the run.
+// sleepMax limits the length of a single sleep in await, so that it notices promptly when the run is stopped.
 const sleepMax = 10 * time.Millisecond
 
 // await claims the next operation as soon as it is due. ok is false if the run is over.
@@ -541,14 +550,15 @@ func (r *run) await() (number uint64, intended int64, ok bool) {
 // interruptedMax is how long an interrupted run waits for outstanding responses.
 const interruptedMax = 2 * time.Second
 
-// drain waits for the operations in flight, and returns how many it had to abandon.
+// drain waits for the operations in flight to complete. It gives up if the run has stalled, or shortly after ctx is
+// canceled, and returns the number of operations that were still in flight.
 func (r *run) drain(ctx context.Context) int {
 	interrupted, enough := ctx.Done(), (<-chan time.Time)(nil)
 	for back := 0; back < r.created; {
 		select {
 		case <-r.free:
 			back++
-		case <-r.gone:
+		case <-r.retired:
 			back++
 		case <-interrupted:
 			interrupted = nil
@@ -557,15 +567,16 @@ func (r *run) drain(ctx context.Context) int {
 			enough = timer.C
 		case <-enough:
 			return r.created - back
-		case <-r.silent:
+		case <-r.stalled:
 			return r.created - back
 		}
 	}
 	return 0
 }
 
-// watch aborts the run if no operation makes progress for a whole StallTimeout while requests are outstanding or no
-// connection is left.
+// watch is the run's watchdog. It aborts the run if no operation completes or is retried for a whole StallTimeout,
+// provided that requests are outstanding or all connections are lost. Otherwise the run is merely idle, as at a very
+// low rate.
 func (r *run) watch(ended <-chan struct{}) {
 	ticker := time.NewTicker(r.cfg.StallTimeout)
 	defer ticker.Stop()
@@ -581,10 +592,10 @@ func (r *run) watch(ended <-chan struct{}) {
 		case now != before:
 		case !r.anyAlive(0):
 			r.stopping.Store(true)
-			r.die.Do(func() { close(r.dead) })
+			r.disconnectOnce.Do(func() { close(r.disconnected) })
 			return
 		case r.next.Load() > uint64(t.all.Operations+t.all.Errors):
-			close(r.silent)
+			close(r.stalled)
 			return
 		}
 		before = now
@@ -696,7 +707,7 @@ func (r *run) scheduleResult(ran int64) *ScheduleResult {
 func processCPU() time.Duration {
 	var u unix.Rusage
 	if err := unix.Getrusage(unix.RUSAGE_SELF, &u); err != nil {
-		return 0 // not worth failing the run
+		return 0 // The CPU time is only informational, so the error does not fail the run.
 	}
 	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
 }

@@ -15,8 +15,8 @@ import (
 	"helenus/internal/test/sim"
 )
 
-// writes is a load of writes on a fake node, in a bubble: time stands still
-// unless everybody waits for it.
+// writes returns the configuration for a write load on a fake node. The tests run in virtual time, which advances only
+// when all goroutines are blocked.
 func writes(f *fakeNode) Config {
 	cfg := Config{Addresses: []string{"fake"}, Dial: f.dial, Connections: 1, Depth: 8, Consistency: helenus.LocalOne,
 		Sleep: time.Sleep,
@@ -53,7 +53,7 @@ func TestStall(t *testing.T) {
 			!s.Missed() {
 			t.Errorf("%d operations, %+v", res.Operations, s)
 		}
-		// A quarter waited, from a second down to nothing.
+		// A quarter of the operations waited, for between zero and one second.
 		if near(res.Latency.Max, 1e6) && near(res.Latency.P95, 8e5) && near(res.Latency.P99, 9.6e5) &&
 			res.Latency.P50 == 0 && near(s.Lateness.P95, 8e5) {
 			return
@@ -304,7 +304,7 @@ func TestAgainstAnAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer node.Stop()
-		synctest.Wait() // it listens
+		synctest.Wait() // wait until the agent listens
 		base := Config{Addresses: []string{node.Address()}, Dial: node.Dial, Connections: 2, Depth: 4,
 			Consistency: helenus.One, Sleep: time.Sleep, Operations: 300,
 			Workload: Workload{Table: Table{Keyspace: "ks", Name: "t", Partitions: 30, Rows: 10, Columns: 3,
@@ -386,7 +386,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// judged is a load whose operations say themselves why they fail.
+// judged is a load whose operations implement ErrorMapper.
 type judged struct{ Load }
 
 type judgedOperation struct{ Operation }

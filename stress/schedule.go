@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// Leg is a period in which the rate changes linearly from From to To operations per second.
+// Leg is one period of a varying rate; see Config.Shape. It lasts for the duration For, during which the rate changes
+// linearly from From to To operations per second.
 type Leg struct {
 	For      time.Duration
 	From, To float64
@@ -66,8 +67,9 @@ func checkLegs(legs []Leg) error {
 // open reports whether the run is an open loop.
 func (s *Schedule) open() bool { return s.Rate > 0 || len(s.legs) > 0 }
 
-// at returns the scheduled start of operation n. It computes n/Rate in 128 bits, because adding up a period rounded to
-// nanoseconds would drift.
+// at returns the scheduled start of operation n, in nanoseconds since the start of the run. For a fixed rate, it
+// computes n/Rate directly with 128-bit arithmetic. Multiplying n by an interval that was rounded to nanoseconds would
+// accumulate an error.
 func (s *Schedule) at(n uint64) int64 {
 	if len(s.legs) > 0 {
 		return s.shapedAt(float64(n))
@@ -80,7 +82,8 @@ func (s *Schedule) at(n uint64) int64 {
 	return int64(min(q, math.MaxInt64))
 }
 
-// shapedAt solves count + from*t + slope*t*t/2 = n for the leg of operation n.
+// shapedAt implements at for a varying rate. The number of operations due t seconds into a leg is the integral of the
+// rate, count + From*t + slope*t*t/2. shapedAt finds the leg of operation n and solves that quadratic for t.
 func (s *Schedule) shapedAt(n float64) int64 {
 	l := s.legs[max(sort.Search(len(s.legs), func(i int) bool { return s.legs[i].count > n })-1, 0)]
 	slope := (l.To - l.From) / l.For.Seconds()

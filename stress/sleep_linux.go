@@ -19,7 +19,8 @@ func preciseSleep(d time.Duration) {
 // wake-ups by up to 50 µs.
 func reduceTimerSlack() (release func()) {
 	runtime.LockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // on failure, the run reports the lateness
+	// The error is ignored: if wake-ups stay imprecise, the run reports operations that started late.
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0)
 	return func() {
 		_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) // 0 is the thread's default
 		runtime.UnlockOSThread()

@@ -11,7 +11,8 @@ import (
 	"helenus/internal/cql/client"
 )
 
-// lane is a connection to one node, which is replaced on reconnect.
+// lane is one of the run's connections to a node. Unlike the underlying client.Conn, it outlives a disconnect: conn is
+// replaced when the run reconnects.
 type lane struct {
 	run     *run
 	address string
@@ -21,7 +22,8 @@ type lane struct {
 	prepared []preparation // per operation kind
 }
 
-// preparation is the result of the last attempt to prepare evicted statements again.
+// preparation records when a lane last prepared the statements of an operation kind again, after a node had evicted
+// them from its cache, and with what result.
 type preparation struct {
 	when int64 // nanoseconds since the start of the run
 	err  error
@@ -41,11 +43,12 @@ func (n *lane) alive() *client.Conn {
 	}
 }
 
-// slot carries one operation at a time. It needs no lock because it has a single owner at any time: first the goroutine
-// that took it from run.free, and then its pending call, until the call completes.
+// slot holds the state of one operation in flight, and is reused for later operations. It needs no lock because only
+// one goroutine uses it at a time. The goroutine that takes it from run.free owns it until the request is sent, and
+// ownership then passes to the request's completion callback.
 type slot struct {
 	run      *run
-	home     int // the default lane, used unless the operation is routed
+	home     int // index of the slot's default lane; see run.route
 	op       Operation
 	call     client.Call
 	into     *recorder
@@ -70,7 +73,7 @@ func (r *run) newSlot(number int) *slot {
 type outcome uint8
 
 const (
-	begun        outcome = iota // the call's completion now owns the slot
+	begun        outcome = iota // the request was sent, and its callback now owns the slot
 	failed                      // counted as an error
 	noConnection                // counted as an error
 	loadIsDone                  // there are no more operations
@@ -99,7 +102,8 @@ func (s *slot) start(number uint64, intended, now int64) outcome {
 
 var errNoConnection = errors.New("no connection is left")
 
-// send sends the request on the routed lane, or else on the next lane that accepts it.
+// send sends the slot's request on the lane that run.route chooses. If that lane is down or rejects the request, it
+// tries the other lanes in turn.
 func (s *slot) send() error {
 	if d := s.run.driver; d != nil {
 		d.Send(&s.call)
@@ -128,16 +132,16 @@ func (s *slot) completed() {
 		return
 	}
 	if s.call.Err == nil {
-		answer := s.op.HandleResponse(&s.call.Response)
-		if answer.Next != nil {
-			s.call.Request = answer.Next
+		result := s.op.HandleResponse(&s.call.Response)
+		if result.Next != nil {
+			s.call.Request = result.Next
 			if err := s.send(); err != nil {
 				s.failed(err)
 				s.proceed()
 			}
 			return
 		}
-		s.record(s.run.now(), answer)
+		s.record(s.run.now(), result)
 	} else {
 		s.failed(s.call.Err)
 	}
@@ -158,7 +162,7 @@ func (s *slot) proceed() {
 		case begun:
 			return
 		case noConnection:
-			r.abandoned(s)
+			r.parkSlot(s)
 			return
 		}
 	}
@@ -194,8 +198,9 @@ func (s *slot) resend() {
 	}
 }
 
-// prepareAgain prepares the operation's statements on every lane after a node has evicted one, then resends. It leaves
-// other kinds alone, because a schema change may have invalidated their statements.
+// prepareAgain handles a node that has evicted a prepared statement. It prepares the statements of the slot's operation
+// kind on every lane, and then resends the request. It does not prepare the statements of other kinds: if a schema
+// change has made one of those invalid, the error should not fail this operation.
 func (s *slot) prepareAgain() {
 	var err error
 	for _, n := range s.run.lanes {
@@ -211,8 +216,8 @@ func (s *slot) prepareAgain() {
 	s.resend()
 }
 
-// prepareSince prepares the statements of an operation kind on the lane, unless another slot has already done so after
-// the given time.
+// prepareSince prepares the statements of an operation kind on the lane. Many slots notice the same eviction at once,
+// so if the statements have already been prepared after the time when, it returns the result of that attempt instead.
 func (n *lane) prepareSince(when int64, kind int) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -13,11 +13,12 @@ import (
 type Table struct {
 	Keyspace, Name string
 	Partitions     uint64
-	Rows           uint64 // per partition; with 1 there is no clustering column
+	Rows           uint64 // rows per partition; if 1, the table has no clustering column
 	Columns        int
 	ColumnBytes    int
 	Seed           uint64
-	// Window is how many partitions sequential writes fill at a time, one row each in rotation. 0 means 1000.
+	// Window is the number of partitions that sequential writes fill concurrently, by adding one row to each in turn. 0
+	// means 1000.
 	Window uint64
 }
 
@@ -103,8 +104,8 @@ func (t *Table) key(partition uint64) int64 { return int64((partition + mix(t.Se
 // absent returns a partition number that is never written.
 func absent(partition uint64) uint64 { return ^partition }
 
-// fill writes the concatenated column values of a row into dst. They are printable characters that need no escaping in
-// CQL, each with six random bits.
+// fill generates the values of a row's columns and writes them to dst, one after the other. Each byte is a printable
+// character that carries six pseudorandom bits and needs no escaping in a CQL string.
 func (t *Table) fill(dst []byte, partition, row, revision uint64) {
 	const low, zero = 0x3f3f3f3f3f3f3f3f, 0x3030303030303030
 	x := mix(mix(mix(t.Seed^partition*golden)+row*golden) + revision*golden)
@@ -120,8 +121,9 @@ func (t *Table) fill(dst []byte, partition, row, revision uint64) {
 	}
 }
 
-// sequence returns the row of the n-th sequential write. It visits every row once and then starts over. It fills
-// t.Window partitions at a time in rotation, as if that many sources were each appending to a log.
+// sequence returns the row that the n-th sequential write goes to. The sequence visits every row once and then starts
+// over. It works through the partitions in groups of t.Window, writing row 0 of each partition in the group, then row
+// 1, and so on. This resembles many sources that each append to their own time series.
 func (t *Table) sequence(n uint64) (partition, row uint64) {
 	if t.Rows == 1 {
 		return n % t.Partitions, 0

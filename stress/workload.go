@@ -44,11 +44,13 @@ type Workload struct {
 	Order Order
 	// First is the number of the first operation, so that a run can continue where another ended.
 	First uint64
-	// Written restricts operations to the rows that these earlier writes covered. The zero Span means the whole table.
+	// Written, if not zero, describes the operations of an earlier write load. This load then uses only the rows that
+	// those operations wrote, instead of the whole table.
 	Written Span
 	// SliceRows is the number of rows that a Slice reads.
 	SliceRows uint64
-	// Revision selects the values that writes store and reads expect.
+	// Revision is an input to the generated values: each revision gives every row different contents. Overwriting a
+	// table with a higher revision lets reads detect stale data.
 	Revision uint64
 }
 

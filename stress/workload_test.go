@@ -143,7 +143,7 @@ func TestWorkloadGolden(t *testing.T) {
 	})
 }
 
-// bareOperation sends text on a connection that nobody has made.
+// bareOperation returns an operation with unprepared statements, which needs no real connection.
 func bareOperation(w *Workload) *rowOperation {
 	l := newRowsLoad(&Config{Workload: *w, Unprepared: true})
 	l.conn = new(client.Conn)

@@ -26,11 +26,12 @@ type Span struct {
 	Count uint64 `json:"count"`
 }
 
-// notesTable holds one Written, as JSON, for each table in the keyspace.
-const notesTable = "stress_written"
+// writtenTable is the name of the table in which SaveWritten stores its records. It has one row for each load table in
+// the keyspace, with the Written encoded as JSON.
+const writtenTable = "stress_written"
 
-func notesDefinition(keyspace string) string {
-	return fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s.%s (name text PRIMARY KEY, written text)", keyspace, notesTable)
+func writtenDefinition(keyspace string) string {
+	return fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s.%s (name text PRIMARY KEY, written text)", keyspace, writtenTable)
 }
 
 // All reports whether every row of the table was written.
@@ -52,7 +53,9 @@ func LoadWritten(ctx context.Context, cfg Config) (*Written, error) {
 func SaveWritten(ctx context.Context, cfg Config, r *Result) error {
 	w := &cfg.Workload
 	now := Written{w.Table, w.Revision, Span{w.Order, w.First, uint64(r.Operations + r.ErrorCount())}}
-	if r.Unanswered > 0 { // the abandoned writes are among the last Connections*Depth operations
+	// Some writes got no response and may not have been applied. They must be among the last operations, so leave out
+	// as many of those as can be in flight.
+	if r.Unanswered > 0 {
 		now.Span.Count -= min(now.Span.Count, uint64(cfg.Connections*cfg.Depth))
 	}
 	if now.Span.Count == 0 {
@@ -72,13 +75,13 @@ func SaveWritten(ctx context.Context, cfg Config, r *Result) error {
 			return err
 		}
 		_, err = c.Query(ctx, fmt.Sprintf("INSERT INTO %s.%s (name, written) VALUES (?, ?)", w.Table.Keyspace,
-			notesTable), proto.Value{Bytes: []byte(w.Table.Name)}, proto.Value{Bytes: text})
+			writtenTable), proto.Value{Bytes: []byte(w.Table.Name)}, proto.Value{Bytes: text})
 		return err
 	})
 }
 
 func loadWritten(ctx context.Context, c *client.Conn, t *Table) (*Written, error) {
-	res, err := c.Query(ctx, fmt.Sprintf("SELECT written FROM %s.%s WHERE name = ?", t.Keyspace, notesTable),
+	res, err := c.Query(ctx, fmt.Sprintf("SELECT written FROM %s.%s WHERE name = ?", t.Keyspace, writtenTable),
 		proto.Value{Bytes: []byte(t.Name)})
 	var refused *helenus.Error
 	if errors.As(err, &refused) && refused.Code == helenus.CodeInvalid {
@@ -93,7 +96,7 @@ func loadWritten(ctx context.Context, c *client.Conn, t *Table) (*Written, error
 	}
 	out := &Written{}
 	if err := json.Unmarshal(rows[0][0], out); err != nil {
-		return nil, fmt.Errorf("decode the entry in %s.%s for table %s: %w", t.Keyspace, notesTable, t.Name, err)
+		return nil, fmt.Errorf("decode the entry in %s.%s for table %s: %w", t.Keyspace, writtenTable, t.Name, err)
 	}
 	return out, nil
 }

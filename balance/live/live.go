@@ -61,15 +61,15 @@ func Ring(ctx context.Context, n operation.Node) (*balance.Ring, error) {
 		}
 		r.Nodes = append(r.Nodes, out)
 	}
-	if err := leaveOutEverywhere(ctx, n, r, cluster.Keyspaces); err != nil {
+	if err := subtractEverywhere(ctx, n, r, cluster.Keyspaces); err != nil {
 		return nil, err
 	}
 	return r, addKeyspaces(r, cluster.Keyspaces)
 }
 
-// leaveOutEverywhere subtracts EverywhereStrategy keyspaces from the loads, because token moves do not affect them. It
-// assumes that they have the same size on every node as on n.
-func leaveOutEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, all []report.Keyspace) error {
+// subtractEverywhere subtracts the size of the EverywhereStrategy keyspaces from each node's load, because moving
+// tokens does not move their data. It reads their size from node n only, and assumes that it is the same on every node.
+func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, all []report.Keyspace) error {
 	var names []string
 	for _, k := range all {
 		if strings.HasSuffix(k.Class, balance.EverywhereStrategy) {
@@ -79,12 +79,12 @@ func leaveOutEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 	if len(names) == 0 {
 		return nil
 	}
-	facts, err := operation.Metrics.Ask(ctx, n, report.Empty{})
+	metrics, err := operation.Metrics.Ask(ctx, n, report.Empty{})
 	if err != nil {
 		return err
 	}
 	var bytes int64
-	for _, v := range facts.Values("table_load") {
+	for _, v := range metrics.Values("table_load") {
 		if slices.Contains(names, v.Labels["keyspace"]) {
 			bytes += int64(v.Number)
 		}

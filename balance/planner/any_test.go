@@ -13,7 +13,7 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// anyRing is a ring of some partitioner, with whatever a cluster may have.
+// anyRing returns a random ring, with a random partitioner and any of the features that a cluster may have.
 func anyRing(t *testing.T, rnd *rand.Rand) *balance.Ring {
 	t.Helper()
 	r, err := balance.NewRing([]string{balance.Murmur3, balance.Random, balance.ByteOrdered}[rnd.IntN(3)])
@@ -118,10 +118,9 @@ func TestWeightsOnAnyRing(t *testing.T) {
 	}
 }
 
-// TestAnyRing plans whatever there may be, all at once: datacenters, racks,
-// weights, densities, several tokens, joins and leaves. What is planned holds
-// before Verify, also after a way through JSON; what is not is impossible for a
-// reason that is no step of the planner's own.
+// TestAnyRing plans random rings that combine datacenters, racks, weights, densities, vnodes, joins and leaves. Every
+// plan must pass Verify, also after a round trip through JSON. If there is no plan, the reason must not be that one of
+// the planner's own steps was invalid.
 func TestAnyRing(t *testing.T) {
 	impossible := map[string]int{}
 	for seed := range rings.Count(60) {

@@ -52,7 +52,7 @@ func BenchmarkVnodes300x16Racks(b *testing.B) {
 	benchPlan(b, rings.Big(b, 300, 16, 3, 3, 0), balance.Goal{Tolerance: "0.05"})
 }
 
-// BenchmarkOwnership counts what 75,000 nodes of 16 tokens hold.
+// BenchmarkOwnership computes the ownership of 75,000 nodes with 16 tokens each.
 func BenchmarkOwnership(b *testing.B) {
 	r := rings.Big(b, 75000, 16, 3, 3, 0)
 	m, err := balance.NewModel(r)
@@ -69,7 +69,7 @@ func BenchmarkTolerance10000(b *testing.B) {
 	benchPlan(b, rings.Big(b, 10000, 1, 1, 3, 0), balance.Goal{Tolerance: "0.05"})
 }
 
-// BenchmarkMeasured1000 has data that is not even.
+// BenchmarkMeasured1000 plans a ring whose data is spread unevenly.
 func BenchmarkMeasured1000(b *testing.B) {
 	r := rings.Big(b, 1000, 1, 1, 3, 0)
 	for i := range uint64(64) {

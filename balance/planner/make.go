@@ -104,12 +104,14 @@ func (w *work) within(acts []balance.Action) []balance.Action {
 	return acts
 }
 
-// norms returns the exponents with which deviations are weighted when choosing moves. The best one depends on the
-// number of moves, so all are tried.
+// norms returns the exponents to try when choosing a limited number of moves. The moves are chosen to minimize the sum
+// of the nodes' deviations, each raised to the exponent, so a high exponent concentrates on the worst nodes. Which
+// exponent works best depends on the number of moves, so all are tried.
 func norms() []int { return []int{2, 8, 32} }
 
-// fewMoves returns, for each number of moves up to limit, the moves that leave the smallest deviation. choose proposes
-// moves for a given norm.
+// fewMoves finds the best short plans. ways[k] is the list of at most k moves that leaves the smallest worst deviation,
+// for k from 0 up to at most limit. The candidates are the prefixes of the lists that choose returns for each exponent
+// in norms.
 func (w *work) fewMoves(limit int, choose func(limit, norm int) []balance.Action) (ways [][]balance.Action) {
 	ways = append(ways, nil)
 	best := []float64{w.WorstDeviation(balance.NewReplay(w.Model))}
@@ -126,7 +128,7 @@ func (w *work) fewMoves(limit int, choose func(limit, norm int) []balance.Action
 			}
 		}
 	}
-	for k := 1; k < len(ways); k++ { // drop moves that do not help
+	for k := 1; k < len(ways); k++ { // If k moves are no better than k-1 moves, use the shorter list.
 		if best[k] >= best[k-1] {
 			ways[k], best[k] = ways[k-1], best[k-1]
 		}
@@ -134,7 +136,8 @@ func (w *work) fewMoves(limit int, choose func(limit, norm int) []balance.Action
 	return ways
 }
 
-// frontier adds to a plan the balance that fewer moves would achieve.
+// frontier fills in p.Frontier, which shows the balance that 0, 1, 2 or more moves would achieve. The last point is the
+// full plan.
 func (w *work) frontier(p *balance.Plan) {
 	full := balance.Point{
 		Moves:     p.Summary.Moves,
@@ -178,7 +181,8 @@ func (w *work) frontier(p *balance.Plan) {
 	knee(p.Frontier)
 }
 
-// knee marks the point farthest below the line from the first to the last.
+// knee marks the point of diminishing returns. In a plot of deviation against moves, it is the point that lies farthest
+// below the straight line from the first point to the last.
 func knee(all []balance.Point) {
 	first, last := all[0], all[len(all)-1]
 	best, most := -1, 0.0

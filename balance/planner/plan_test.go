@@ -321,7 +321,7 @@ func TestRoundTrips(t *testing.T) {
 	}
 }
 
-// FuzzParsePlan holds that no plan, however broken, breaks Verify.
+// FuzzParsePlan checks that Verify does not panic on any plan, however malformed.
 func FuzzParsePlan(f *testing.F) {
 	f.Add(
 		[]byte(

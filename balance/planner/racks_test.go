@@ -8,7 +8,7 @@ import (
 	"helenus/balance"
 )
 
-// pairs is an even ring whose racks stand two by two: A, A, B, B, and so on.
+// pairs returns an evenly spaced ring whose racks come in pairs: A, A, B, B, and so on.
 func pairs(n, rf int) *balance.Ring {
 	r := &balance.Ring{Min: new(big.Int), Circumference: big.NewInt(int64(100 * n))}
 	for i := range n {
@@ -33,7 +33,7 @@ func TestRacksFirst(t *testing.T) {
 		{20, 1, balance.Goal{Mode: balance.ModePrimary, Objective: []string{balance.ByRack, balance.ByBytes}}, true, 0},
 		{20, 1, balance.Goal{Mode: balance.ModePrimary, Racks: balance.RacksRequire}, true, 0},
 		{8, 1, balance.Goal{Mode: balance.ModePrimary, Objective: []string{balance.ByRack}}, true, 0},
-		// Every node holds all, so that moves stream nothing.
+		// Every node stores all data, so moves stream nothing.
 		{4, 4, balance.Goal{Mode: balance.ModePrimary, Objective: []string{balance.ByMoves}}, false, 2},
 		{4, 4, balance.Goal{Mode: balance.ModePrimary, Objective: []string{balance.ByBytes, balance.ByMoves}}, false,
 			2},
@@ -57,7 +57,7 @@ func TestRacksFirst(t *testing.T) {
 // TestEmptyPlanIsNotProven checks that a plan is not called optimal merely because no way to alternate the racks was
 // found.
 func TestEmptyPlanIsNotProven(t *testing.T) {
-	r := pairs(20, 2) // the datacenter's racks are planned apart
+	r := pairs(20, 2) // the datacenter's racks are planned separately
 	r.Nodes[0].Rack, r.Nodes[1].Rack = "B", "B"
 	for _, g := range []balance.Goal{
 		{Objective: []string{balance.ByRack}},
@@ -72,7 +72,7 @@ func TestEmptyPlanIsNotProven(t *testing.T) {
 				p.Summary.Proof)
 		}
 	}
-	for i := range r.Nodes { // and with more tokens
+	for i := range r.Nodes { // repeat with several tokens per node
 		r.Nodes[i].Tokens = append(r.Nodes[i].Tokens, r.Nodes[i].Tokens[0].Add(balance.At(50)))
 	}
 	p, err := MakePlan(r, balance.Goal{Mode: balance.ModePrimary, Objective: []string{balance.ByRack}})

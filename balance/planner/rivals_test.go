@@ -10,15 +10,16 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// rival is how others balance a ring of single tokens: the even rings that they
-// look at, each in ring order, and who goes where in one.
+// rival is a common way to balance a ring of single tokens without this planner. rings returns the evenly spaced rings
+// that it considers, and seats assigns the nodes to the slots of one of them.
 type rival struct {
 	name  string
 	rings func(r *balance.Ring) [][]balance.Position
-	seats func(r *balance.Ring, slots []balance.Position) []int // by node, in ring order
+	// seats returns the slot of each node, with the nodes in ring order.
+	seats func(r *balance.Ring, slots []balance.Position) []int
 }
 
-// inRingOrder seats node i of the ring order in slot i+turn, for every turn.
+// inRingOrder returns all assignments that keep the nodes in ring order: node i gets slot i+k, for each k.
 func inRingOrder(r *balance.Ring, n int) (out [][]int) {
 	for turn := range n {
 		seats := make([]int, n)
@@ -30,7 +31,7 @@ func inRingOrder(r *balance.Ring, n int) (out [][]int) {
 	return out
 }
 
-// evenSlots is the even ring that begins at a token.
+// evenSlots returns the evenly spaced ring that contains the token first.
 func evenSlots(r *balance.Ring, first balance.Position) (out []balance.Position) {
 	n := len(r.Nodes)
 	for i := range n {
@@ -40,7 +41,7 @@ func evenSlots(r *balance.Ring, first balance.Position) (out []balance.Position)
 	return out
 }
 
-// ringOrder are the nodes by token.
+// ringOrder returns the indexes of the nodes, sorted by token.
 func ringOrder(r *balance.Ring) []int {
 	order := make([]int, len(r.Nodes))
 	for i := range order {
@@ -50,7 +51,7 @@ func ringOrder(r *balance.Ring) []int {
 	return order
 }
 
-// evenRings are those that begin at a token.
+// evenRings returns, for each current token, the evenly spaced ring that contains it.
 func evenRings(r *balance.Ring) (out [][]balance.Position) {
 	for i := range r.Nodes {
 		out = append(out, evenSlots(r, r.Nodes[i].Tokens[0]))
@@ -58,7 +59,7 @@ func evenRings(r *balance.Ring) (out [][]balance.Position) {
 	return out
 }
 
-// leastDistance seats nodes in ring order, so that they go the least way in sum.
+// leastDistance returns the order-preserving assignment in which the nodes move the shortest total distance.
 func leastDistance(r *balance.Ring, slots []balance.Position) (seats []int) {
 	best := -1.0
 	for _, way := range inRingOrder(r, len(slots)) {
@@ -69,7 +70,7 @@ func leastDistance(r *balance.Ring, slots []balance.Position) (seats []int) {
 	return seats
 }
 
-// fewestMoves does so with as few moves as that ring takes.
+// fewestMoves returns the order-preserving assignment that needs the fewest moves.
 func fewestMoves(r *balance.Ring, slots []balance.Position) (seats []int) {
 	for _, way := range inRingOrder(r, len(slots)) {
 		if seats == nil || fewer(r, slots, way, slots, seats) {
@@ -79,7 +80,7 @@ func fewestMoves(r *balance.Ring, slots []balance.Position) (seats []int) {
 	return seats
 }
 
-// fewer tells whether seats a take fewer moves than b, or as many and less way.
+// fewer reports whether assignment a needs fewer moves than b, or equally many over a shorter total distance.
 func fewer(r *balance.Ring, slotsA []balance.Position, a []int, slotsB []balance.Position, b []int) bool {
 	moves := func(slots []balance.Position, seats []int) (n int) {
 		for i, node := range ringOrder(r) {
@@ -95,7 +96,7 @@ func fewer(r *balance.Ring, slotsA []balance.Position, a []int, slotsB []balance
 	return distance(r, slotsA, a) < distance(r, slotsB, b)
 }
 
-// distance is how far nodes go in sum.
+// distance returns the total distance that the nodes move.
 func distance(r *balance.Ring, slots []balance.Position, seats []int) (sum float64) {
 	for i, node := range ringOrder(r) {
 		d := balance.Distance(r.Nodes[node].Tokens[0], slots[seats[i]], r.Size()).Float()
@@ -124,8 +125,8 @@ var rivals = []rival{
 		}},
 }
 
-// bring moves nodes to their seats, the precedence of fact and need: whoever
-// stands on a target goes first. It tells moves and bytes.
+// bring moves the nodes to their assigned slots, and returns the number of moves and the bytes streamed. A node waits
+// until its target is free.
 func bring(t *testing.T, r *balance.Ring, slots []balance.Position, seats []int) (moves int, bytes float64) {
 	t.Helper()
 	m, err := balance.NewModel(r)
@@ -143,7 +144,7 @@ func bring(t *testing.T, r *balance.Ring, slots []balance.Position, seats []int)
 	}
 	for len(todo) > 0 {
 		next := -1
-		for i, a := range todo { // nobody passes a node that has yet to move, if that can be
+		for i, a := range todo { // Prefer a move that does not pass another node.
 			if re.Owner(a.To[0]) >= 0 {
 				continue
 			}
@@ -165,7 +166,7 @@ func bring(t *testing.T, r *balance.Ring, slots []balance.Position, seats []int)
 	return moves, bytes
 }
 
-// passes tells whether a token lies on the shorter way of a move.
+// passes reports whether another token lies on the shorter route between a move's source and target.
 func passes(re *balance.Replay, size balance.Position, a balance.Action) bool {
 	l := re.Layout(0)
 	from, to := a.From[0], a.To[0]
@@ -181,8 +182,8 @@ func passes(re *balance.Replay, size balance.Position, a balance.Action) bool {
 	return next != a.From[0] && balance.Distance(from, next, size).Less(balance.Distance(from, to, size))
 }
 
-// least is the way of a rival with the fewest moves, of those the one of least
-// distance.
+// least returns the rival's best ring and assignment: the one with the fewest moves and, among those, the shortest
+// total distance.
 func (v rival) least(r *balance.Ring) (slots []balance.Position, seats []int) {
 	for _, ring := range v.rings(r) {
 		if way := v.seats(r, ring); slots == nil || fewer(r, ring, way, slots, seats) {
@@ -192,7 +193,8 @@ func (v rival) least(r *balance.Ring) (slots []balance.Position, seats []int) {
 	return slots, seats
 }
 
-// TestNeverWorseThanRivals plans larger rings and compares.
+// TestNeverWorseThanRivals checks that, on larger rings, no rival needs fewer moves than the plan, or streams less with
+// equally many.
 func TestNeverWorseThanRivals(t *testing.T) {
 	sum := map[string]float64{}
 	rounds := rings.Count(12)

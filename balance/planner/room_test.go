@@ -18,8 +18,9 @@ func TestDiskSpaceLimits(t *testing.T) {
 	for _, c := range []struct {
 		nodes, rf int
 		rings     int
-		least     int // of them: for which another plan was found
-	}{{6, 2, 10, 1}, {20, 2, 4, 2}, {40, 1, 2, 1}} { // on a small one the end alone may need it
+		least     int // in how many cases an alternative plan must be found
+		// On a small ring, even the final state may need that much space.
+	}{{6, 2, 10, 1}, {20, 2, 4, 2}, {40, 1, 2, 1}} {
 		found := 0
 		for seed := range c.rings {
 			rnd := rand.New(rand.NewPCG(uint64(seed), 36))

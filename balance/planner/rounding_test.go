@@ -7,8 +7,8 @@ import (
 	"helenus/balance"
 )
 
-// formulaRing has the tokens that everybody's scripts compute: i * (2^64 // n) - 2^63,
-// or the same in floating point.
+// formulaRing returns a ring with the tokens of the usual formula, i * (2^64 // n) - 2^63, computed with integers or in
+// floating point.
 func formulaRing(t *testing.T, nodes int, float bool) *balance.Ring {
 	t.Helper()
 	r, err := balance.NewRing(balance.Murmur3)

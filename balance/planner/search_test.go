@@ -15,8 +15,8 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// walkSeed has the plain solver solve a seed's ring, and compares. With -v its
-// answer stands in the log as in testdata/walk.txt.
+// walkSeed solves the ring of a seed by brute force, and compares the plan with the result. With -v, it logs the result
+// in the format of testdata/walk.txt.
 func walkSeed(t *testing.T, seed int, kinds map[string]int) {
 	t.Helper()
 	r, g, text := rings.WalkedCase(t, seed)
@@ -53,22 +53,22 @@ func TestPlanAgainstWalked(t *testing.T) {
 	logKinds(t, kinds)
 }
 
-// beside tells that circles want the same tokens, and the plan gives way.
+// beside reports whether the plan had to shift a target because two circles wanted the same token.
 func beside(p *balance.Plan) bool {
 	return strings.Contains(strings.Join(p.Warnings, " "), "tokens past them")
 }
 
-// walkScale is how many tokens of a planned ring there are for one that was walked: real
-// rings have so many that arcs need no rounding.
+// walkScale is the factor by which a ring that was solved by brute force is enlarged before it is planned. Real rings
+// have so many tokens that rounding does not matter.
 const walkScale = 1 << 50
 
-// knownMisses are seeds for which a better plan is known than is found. Rings are balanced by
-// what nodes store (with weights, or where racks leave that open), a node joins an empty
-// rack, or one leaves while bytes come first.
+// knownMisses are seeds for which the planner is known to miss the best plan. In these cases, stored data is balanced
+// with weights or with racks that affect placement, a node joins an empty rack, or a node leaves while bytes have
+// priority.
 var knownMisses = []int{443, 444, 721, 953, 1700, 1978}
 
-// compareWalk holds the plan for a larger copy of a walked ring to the best way on that one.
-// There must be as good a way on the copy if all arcs of the walked ring are whole.
+// compareWalk checks that the plan for an enlarged copy of a seed's ring is as good as the brute-force optimum for the
+// original. The optimum carries over to the copy only if wholeArcs is true.
 func compareWalk(t *testing.T, seed int, want rings.Walked, kinds map[string]int) {
 	t.Helper()
 	r, g, text := rings.WalkedCase(t, seed)
@@ -128,8 +128,8 @@ func TestWalkerAgainstSlow(t *testing.T) {
 	}
 }
 
-// wholeArcs tells that the ideal arc of each node is a whole number of tokens, data is even,
-// and there is no tolerance: then rings of any size are balanced alike.
+// wholeArcs reports whether each node's ideal range is a whole number of tokens, data is spread evenly, and there is no
+// tolerance. Scaling such a ring does not change how it is best balanced.
 func wholeArcs(t *testing.T, r *balance.Ring, g balance.Goal) bool {
 	t.Helper()
 	task, err := balance.NewTask(r, g)
@@ -182,7 +182,7 @@ func TestPlanScaled(t *testing.T) {
 				continue
 			}
 			if beside(got) && got.Summary.Moves <= p.Summary.Moves {
-				continue // two racks want a token: on the small ring that is another plan
+				continue // Two racks want the same token. The resulting shift makes the plans incomparable.
 			}
 			want := p.Summary.Bytes.Float() * float64(times)
 			if got.Summary.Moves != p.Summary.Moves || !balance.NearlyEqual(got.Summary.Bytes.Float(), want) ||

@@ -17,8 +17,8 @@ import (
 	"helenus/internal/token"
 )
 
-// slow is the plain evaluator: it asks internal/ring for the replicas of every
-// single point of a small ring, before and after every step.
+// slow is a simple reference implementation of Verify for small rings. Before and after every step, it looks up the
+// replicas of every possible token with internal/ring.
 type slow struct {
 	size   int
 	nodes  []slowNode
@@ -34,7 +34,7 @@ type slowNode struct {
 type slowSpace struct {
 	name     string
 	strategy ring.Strategy
-	weight   []int // of each point
+	weight   []int // bytes at each token
 }
 
 func (s *slow) find(id string) *slowNode {
@@ -46,7 +46,7 @@ func (s *slow) find(id string) *slowNode {
 	return nil
 }
 
-// holders tells for every keyspace and point who holds it.
+// holders returns the replicas of each token, for each keyspace.
 func (s *slow) holders() []map[int][]string {
 	var members []ring.Node
 	for i, n := range s.nodes {
@@ -76,7 +76,7 @@ func (s *slow) holders() []map[int][]string {
 }
 
 type slowResult struct {
-	kind    string // "" or the beginning of the reason
+	kind    string // the start of the reason why the plan is invalid, or ""
 	step    int
 	moves   int
 	bytes   []int
@@ -260,7 +260,7 @@ func (s *slow) compare(
 	return bytes, must, lost, regained
 }
 
-// score slides a window over each datacenter's tokens.
+// score computes the rack score by sliding a window over each datacenter's tokens.
 func (s *slow) score() (score int) {
 	type at struct {
 		token int
@@ -297,7 +297,7 @@ func (s *slow) score() (score int) {
 	return score
 }
 
-// balanced counts the points of each node in the sense of the goal.
+// balanced reports whether the ring is balanced in the goal's mode, by adding up each node's share token by token.
 func (s *slow) balanced(g balance.Goal) bool {
 	groups := map[string][]int{}
 	for i := range s.nodes {
@@ -329,7 +329,7 @@ func (s *slow) balanced(g balance.Goal) bool {
 	return true
 }
 
-// groupOf names the nodes that balance among themselves, n with them.
+// groupOf returns a key that identifies the group of nodes with which n is balanced.
 func (s *slow) groupOf(g balance.Goal, n *slowNode) string {
 	network := false
 	for _, space := range s.spaces {
@@ -346,8 +346,8 @@ func (s *slow) groupOf(g balance.Goal, n *slowNode) string {
 	return key
 }
 
-// even judges a group by what its nodes own of each keyspace; of keyspace -1 in
-// points.
+// even reports whether a group of nodes is balanced. share returns the bytes that a node owns of a keyspace or, for
+// keyspace -1, its number of tokens.
 func (s *slow) even(g balance.Goal, group []int, share func(space, node int) int) bool {
 	dc := s.nodes[group[0]].dc
 	own := make([]int, len(group))
@@ -373,7 +373,7 @@ func (s *slow) even(g balance.Goal, group []int, share func(space, node int) int
 	if !stored && g.Mode == balance.ModeReplicated {
 		return true // nothing is stored there
 	}
-	if !stored { // no keyspace there: tokens
+	if !stored { // No keyspace is replicated here, so balance the tokens.
 		unit = s.weightMax()
 		add(-1, unit)
 	}
@@ -383,7 +383,7 @@ func (s *slow) even(g balance.Goal, group []int, share func(space, node int) int
 		even = even && s.nodes[v].weight == s.nodes[group[0]].weight
 	}
 	if g.Mode == balance.ModeReplicated && even && uniform && s.size%len(group) == 0 {
-		unit = 0 // whole tokens
+		unit = 0 // the ring can be divided exactly, so allow no rounding error
 	} else {
 		unit = max(unit, 1)
 	}
@@ -423,7 +423,7 @@ func (s *slow) nearest(group []int, p int) (best int) {
 	return best
 }
 
-// slowOf turns a small ring of minimum 0 into its slow form.
+// slowOf converts a small ring whose smallest token is 0 to the form that slow uses.
 func slowOf(t testing.TB, r *balance.Ring) *slow {
 	t.Helper()
 	s := &slow{size: int(r.Circumference.Int64())}
@@ -512,8 +512,8 @@ func randomRing(rnd *rand.Rand) *balance.Ring {
 	return r
 }
 
-// randomPlan makes steps that are mostly possible, with mostly right cleanup,
-// and hurts some of them.
+// randomPlan returns a plan of random steps. Most steps are possible and list the right cleanups, but some are
+// deliberately wrong.
 func randomPlan(t testing.TB, rnd *rand.Rand, r *balance.Ring) *balance.Plan {
 	p := &balance.Plan{RingHash: r.Hash()}
 	p.Goal.Mode = []string{balance.ModePrimary, balance.ModeRack, balance.ModeReplicated}[rnd.IntN(3)]

@@ -13,11 +13,11 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// storedPlans has a line for each ring of storedCases: what its plan was like when the
-// file was written.
+// storedPlans is a file with a line for each of storedCases, which records how good its plan was when the file was
+// written.
 const storedPlans = "testdata/plans.txt"
 
-// storedCase is a ring and what a plan for it shall reach.
+// storedCase is a ring and the goal to plan for.
 type storedCase struct {
 	name string
 	ring *balance.Ring
@@ -64,7 +64,7 @@ func storedCases(t *testing.T) (out []storedCase) {
 	return out
 }
 
-// randomTokens is a Murmur3 ring of random tokens, the same at each call.
+// randomTokens returns a Murmur3 ring with random tokens. The result is deterministic.
 func randomTokens(t *testing.T, nodes, tokens, racks, factor int) *balance.Ring {
 	r := rings.Big(t, nodes, tokens, racks, factor, 0)
 	rnd := rand.New(rand.NewPCG(uint64(nodes*100+tokens), uint64(racks*10+factor)))
@@ -76,7 +76,7 @@ func randomTokens(t *testing.T, nodes, tokens, racks, factor int) *balance.Ring 
 	return r
 }
 
-// unevenData gives each sixteenth of the ring another number of bytes per token.
+// unevenData gives each sixteenth of the ring a different number of bytes per token.
 func unevenData(r *balance.Ring) *balance.Ring {
 	for i := range uint64(16) {
 		r.Keyspaces[0].Density = append(r.Keyspaces[0].Density,
@@ -98,8 +98,8 @@ func (p storedPlan) String() string {
 		p.bound, p.score, p.proof)
 }
 
-// TestPlansNoWorse compares plans with those of the past. A plan that is better, or whose
-// bound is, is in the log. To keep better ones: go test ./balance -run PlansNoWorse -rewrite
+// TestPlansNoWorse checks that plans are no worse than the recorded ones, and logs plans and bounds that have improved.
+// To record the improvements, run: go test ./balance/planner -run PlansNoWorse -rewrite
 func TestPlansNoWorse(t *testing.T) {
 	testenv.NeedLong(t)
 	text, err := os.ReadFile(storedPlans)
@@ -144,7 +144,7 @@ func TestPlansNoWorse(t *testing.T) {
 	}
 }
 
-// worse compares in the order of the goal. Bytes are stored with four digits.
+// worse reports whether now is worse than was, by the goal's order of priority. Bytes are recorded with four digits.
 func worse(now, was *storedPlan, g *balance.Goal) bool {
 	if (now.proof == "impossible") != (was.proof == "impossible") {
 		return now.proof == "impossible"

@@ -129,7 +129,7 @@ func TestDiskAfterEarlyCleanup(t *testing.T) {
 			t.Fatal(err)
 		}
 		acts := w.Actions(p)
-		slices.Reverse(acts) // which streams more: nodes regain what they lost
+		slices.Reverse(acts) // This order streams more, because nodes regain ranges that they lost.
 		if p, _, err = balance.BuildPlan(r, w.Goal, acts, w.Model); err != nil {
 			t.Fatal(err)
 		}

@@ -12,9 +12,9 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// walker is the plain solver of small rings: it lists every balanced end by
-// brute force, and walks from the ring as it is through all states, any node to
-// any free token at any time. It knows nothing of slots, rotations or keepers.
+// walker is a brute-force solver for small rings. It lists every balanced ring, and searches all sequences of steps
+// that lead there, allowing any node to move to any free token at any time. It shares none of the planner's ideas, such
+// as slots, rotations or keepers.
 type walker struct {
 	s      *slow
 	goal   balance.Goal
@@ -22,20 +22,20 @@ type walker struct {
 	joins  []bool
 	leaves []bool
 	parts  [][]int
-	class  []int // by node: any of a class may sit where an end wants one; -1: leaves
-	held   map[walkState][]uint32
+	// class holds the class of each node, or -1 if it leaves. Nodes of one class are interchangeable.
+	class []int
+	held  map[walkState][]uint32
 }
 
-// walkState is by node where it is: its token and one; 0 before it joined,
-// walkGone once it left.
+// walkState holds each node's token plus one. It is 0 before the node has joined, and walkGone after it has left.
 type walkState [8]uint8
 
 const walkGone = 255
 
-// walkEnd is by class the tokens of a balanced ring.
+// walkEnd is a balanced ring. For each class of nodes, it holds the bit set of their tokens.
 type walkEnd [8]uint32
 
-// newWalker is for members, whose joiners have no token yet.
+// newWalker returns a solver for the ring s, in which joining nodes have no token yet.
 func newWalker(s *slow, goal balance.Goal) *walker {
 	w := &walker{s: s, goal: goal, held: map[walkState][]uint32{}}
 	for i, n := range s.nodes {
@@ -64,7 +64,7 @@ func newWalker(s *slow, goal balance.Goal) *walker {
 	return w
 }
 
-// replicas are, by keyspace and node, the points it holds.
+// replicas returns, for each keyspace and node, the bit set of tokens that the node replicates.
 func (w *walker) replicas(at walkState) []uint32 {
 	if h, ok := w.held[at]; ok {
 		return h
@@ -89,7 +89,8 @@ func (w *walker) replicas(at walkState) []uint32 {
 	return h
 }
 
-// place walks from every point on, in one datacenter by racks, else in all.
+// place adds the replicas of every token to h. It places them by rack within datacenter dc or, if dc is empty, like
+// SimpleStrategy.
 func (w *walker) place(at walkState, dc string, factor int, h []uint32) {
 	owner := make([]int, w.s.size)
 	for p := range owner {
@@ -136,7 +137,7 @@ func (w *walker) weigh(space int, points uint32) (sum int) {
 	return sum
 }
 
-// streamed is what comes to nodes from one state to another.
+// streamed returns the bytes that nodes receive in going from one state to another.
 func (w *walker) streamed(from, to walkState) (sum int) {
 	before, after := w.replicas(from), w.replicas(to)
 	for i := range after {
@@ -147,7 +148,7 @@ func (w *walker) streamed(from, to walkState) (sum int) {
 	return sum
 }
 
-// steps visits all states one step on.
+// steps calls visit for every state that is one step from at.
 func (w *walker) steps(at walkState, visit func(next walkState, moves int)) {
 	taken := uint32(0)
 	for _, p := range at {
@@ -182,7 +183,7 @@ func (w *walker) mayLeave(at walkState, v int) bool {
 	return w.s.leavable(&w.s.nodes[v]) == ""
 }
 
-// put lays a state out for the slow evaluator.
+// put sets the tokens of the reference evaluator to those of a state.
 func (w *walker) put(at walkState) {
 	for i := range w.s.nodes {
 		w.s.nodes[i].tokens = nil
@@ -201,7 +202,7 @@ func (w *walker) endOf(at walkState) (e walkEnd) {
 	return e
 }
 
-// seat is a state that is the end.
+// seat returns a state in which the nodes form the ring e.
 func (w *walker) seat(e walkEnd) (at walkState) {
 	for v, c := range w.class {
 		if c < 0 {
@@ -214,8 +215,8 @@ func (w *walker) seat(e walkEnd) (at walkState) {
 	return at
 }
 
-// ends lists the balanced rings: those of every group that balances alone, put
-// together where they want different tokens.
+// ends lists all balanced rings. It combines the balanced rings of the independent groups in every way in which no
+// token is used twice.
 func (w *walker) ends() (all []walkEnd) {
 	all = []walkEnd{{}}
 	for _, group := range w.apart() {
@@ -233,7 +234,7 @@ func (w *walker) ends() (all []walkEnd) {
 	return all
 }
 
-// endsOf lists the rings of some nodes alone.
+// endsOf lists the balanced rings of one independent group of nodes.
 func (w *walker) endsOf(group []int) (out []walkEnd) {
 	left := make([]int, len(w.class))
 	for _, v := range group {
@@ -265,8 +266,8 @@ func (w *walker) endsOf(group []int) (out []walkEnd) {
 	return out
 }
 
-// apart are the nodes whose balance does not depend on the others: the groups,
-// or all where SimpleStrategy stores over datacenters.
+// apart returns the sets of nodes that can be balanced independently. These are the groups, unless stored data is
+// balanced and SimpleStrategy spreads it across datacenters.
 func (w *walker) apart() [][]int {
 	groups := w.groups()
 	simple := slices.ContainsFunc(w.s.spaces, func(s slowSpace) bool { _, ok := s.strategy.(ring.Simple); return ok })
@@ -290,7 +291,7 @@ func (e walkEnd) with(o walkEnd) walkEnd {
 	return e
 }
 
-// groups are the nodes that balance among themselves.
+// groups returns the sets of nodes that are balanced against each other.
 func (w *walker) groups() (out [][]int) {
 	if w.parts != nil {
 		return w.parts
@@ -312,7 +313,7 @@ func (w *walker) groups() (out [][]int) {
 	return out
 }
 
-// balanced judges the groups among some nodes.
+// balanced reports whether the groups that consist of the given nodes are balanced in the ring e.
 func (w *walker) balanced(nodes []int, e walkEnd) bool {
 	at := walkState{}
 	for v := range w.s.nodes {
@@ -343,7 +344,7 @@ func (w *walker) balanced(nodes []int, e walkEnd) bool {
 	return true
 }
 
-// arcs are, by keyspace and node, the points up to its token.
+// arcs returns, for each keyspace and node, the bit set of tokens in the node's primary range.
 func (w *walker) arcs(at walkState) []uint32 {
 	n := len(w.s.nodes)
 	h := make([]uint32, max(1, len(w.s.spaces))*n)
@@ -364,7 +365,7 @@ func (w *walker) arcs(at walkState) []uint32 {
 	return h
 }
 
-// best is the best way there is; ok is false if there is none.
+// best returns the figures of the optimal plan. ok is false if there is no plan.
 func (w *walker) best() (best rings.Optimum, ok bool) {
 	ends := map[walkEnd]int{}
 	least := math.MaxInt
@@ -426,12 +427,11 @@ func (w *walker) less(a, b rings.Optimum) bool {
 // walkDetours is how many moves above the fewest are tried.
 const walkDetours = 6
 
-// fewest takes every end that is reached with the fewest moves, at the least
-// bytes. From states that cannot be in an end with the moves that are left it
-// does not go on.
+// fewest calls take for every balanced ring that can be reached with the fewest moves, with the least bytes needed to
+// get there. It prunes states from which the remaining moves cannot reach a balanced ring.
 func (w *walker) fewest(ends map[walkEnd]int, take func(rings.Optimum)) {
 	start := w.from
-	others := 0 // steps that are no moves
+	others := 0 // joins and leaves
 	for v := range w.s.nodes {
 		if w.joins[v] || w.leaves[v] {
 			others++
@@ -482,7 +482,7 @@ func (w *walker) fewest(ends map[walkEnd]int, take func(rings.Optimum)) {
 	}
 }
 
-// away is how many nodes have yet to move, at least.
+// away returns a lower bound on the number of moves from a state to any of ends.
 func (w *walker) away(at walkState, ends []walkEnd) int {
 	least := math.MaxInt
 	e, present := w.endOf(at), 0
@@ -499,7 +499,7 @@ func (w *walker) away(at walkState, ends []walkEnd) int {
 	return least
 }
 
-// walkItem is a state on the way, walkHeap those that come next.
+// walkItem is a state in the search, with the cost of reaching it. walkHeap is the priority queue of such states.
 type walkItem struct {
 	bytes, moves int
 	at           walkState
@@ -519,7 +519,7 @@ func (h *walkHeap) Pop() any {
 	return x
 }
 
-// cheapest takes every end that is reached with the least bytes (Dijkstra).
+// cheapest calls take for every balanced ring that can be reached with the least bytes. It uses Dijkstra's algorithm.
 func (w *walker) cheapest(ends map[walkEnd]int, take func(rings.Optimum)) {
 	start := w.from
 	done := map[walkState]bool{}
@@ -549,7 +549,7 @@ func (w *walker) cheapest(ends map[walkEnd]int, take func(rings.Optimum)) {
 	}
 }
 
-// settled tells that all who join have, and all who leave.
+// settled reports whether all joining nodes have joined and all leaving nodes have left.
 func (w *walker) settled(at walkState) bool {
 	for v := range w.s.nodes {
 		if at[v] == 0 || w.leaves[v] && at[v] != walkGone {

@@ -7,26 +7,31 @@ import (
 	"sort"
 )
 
-// aligner matches tokens to slots so that no matched node passes another. It treats tokens and slots as two sequences
-// along the ring and computes their maximum-weight alignment, where a pair's weight is the data that the node keeps.
-// Passing an unmatched token or slot wastes bytes in any order of moves, so such gaps have a penalty.
+// aligner assigns nodes to slots so that the assigned nodes keep their order around the ring. Such an assignment is
+// easier to order into cheap moves, because a node that passes another causes extra streaming.
+//
+// The method is sequence alignment by dynamic programming, as in a diff. The two sequences are the current tokens and
+// the slots, both in ring order. Pairing a token with a slot scores the bytes that the token's node would keep there.
+// Leaving a token or slot unpaired has a penalty if a paired node would have to move past it.
 type aligner struct {
 	p         *problem
 	was, will *intervals
-	tokens    []aligned // in ring order, starting at the first token that stays
+	tokens    []aligned // the current tokens in ring order, starting at the first keeper
 	slots     []aligned
-	from, to  []int // per slot, the lowest and highest number of preceding tokens to consider
-	back      [][]uint8
+	// from and to limit the table to a band. For slot j, it has cells only for from[j] to to[j] consumed tokens.
+	from, to []int
+	back     [][]uint8
 }
 
-// aligned is one token or slot.
+// aligned is an element of either sequence that aligner aligns: a current token or a slot.
 type aligned struct {
-	at    float64 // offset in bytes from the first token that stays
-	index int     // index in held or in the target; -1 for a leaving node's token
-	fixed int     // the slot or token that it must be paired with, or -1
+	at    float64 // distance from the first keeper, in bytes of data
+	index int     // index in problem.held or target.at; -1 for a leaving node's token
+	fixed int     // for a keeper's token, its slot, and vice versa; otherwise -1
 }
 
-// The traceback steps of the alignment.
+// The entries of the traceback table. They record whether the best path to a cell skipped a token, skipped a slot, or
+// paired the two.
 const (
 	stepNone uint8 = iota
 	stepToken
@@ -34,13 +39,15 @@ const (
 	stepMatch
 )
 
-// alignCellsMax limits the size of the alignment, which grows if most tokens are bunched together.
+// alignCellsMax limits the number of cells in the alignment table. The table is normally a narrow band, but becomes
+// quadratic in the number of nodes if most tokens are bunched together.
 const alignCellsMax = 1 << 26
 
-// align returns the slot of each mover, or -1 if it is unmatched. It returns nil if the ring is too uneven.
+// align returns a slot for each of t.movers, or -1 for a mover that the alignment leaves unpaired. was and will are the
+// intervals of the current ring and of the target. The result is nil if the table would exceed alignCellsMax.
 func (p *problem) align(t *target, was, will *intervals) []int {
 	a := aligner{p: p, was: was, will: will}
-	a.lay(t)
+	a.buildSequences(t)
 	if !a.bands() {
 		return nil
 	}
@@ -59,11 +66,11 @@ func (p *problem) align(t *target, was, will *intervals) []int {
 	return match
 }
 
-// lay sorts the tokens and slots along the ring.
-func (a *aligner) lay(t *target) {
+// buildSequences fills in a.tokens and a.slots, both sorted by their distance from the first keeper.
+func (a *aligner) buildSequences(t *target) {
 	p, widest := a.p, a.p.widest()
 	total := a.was.total[widest]
-	gone := p.along(p.places[widest], p.gone)
+	gone := p.byteOffsets(p.places[widest], p.leaveTokens)
 	first := slices.IndexFunc(t.kept, func(k int) bool { return k >= 0 })
 	origin := a.will.end[widest][max(first, 0)]
 	offset := func(x float64) float64 {
@@ -106,8 +113,9 @@ func (p *problem) widest() (k int) {
 	return k
 }
 
-// bands restricts each slot to a band of nearby tokens, because a distant node would keep none of its data in that
-// slot. It reports whether the resulting table fits in alignCellsMax.
+// bands chooses, for each slot, the range of nearby tokens that may be paired with it. Distant tokens need not be
+// considered, because their nodes would keep none of their data in that slot. It reports whether the resulting table
+// fits in alignCellsMax.
 func (a *aligner) bands() bool {
 	widest := a.p.widest()
 	reach := a.was.total[widest] / float64(len(a.slots)) * float64(a.p.places[widest].Factor+1)
@@ -132,12 +140,13 @@ func (a *aligner) bands() bool {
 	return cells <= alignCellsMax
 }
 
-// fill runs the dynamic program one slot at a time, and returns the traceback table. Each cell is the best value after
-// consuming i tokens.
+// fill runs the dynamic program and returns the traceback table. The table has a row for each slot j, and cell i of
+// that row stands for the best alignment of the first i tokens with the slots up to j. Only the scores of the previous
+// row are kept.
 func (a *aligner) fill() [][]uint8 {
 	none := math.Inf(-1)
 	prev, prevFrom := make([]float64, len(a.tokens)+1), 0
-	for i := range prev { // before the first slot
+	for i := range prev { // In the row before the first slot, tokens can only be skipped.
 		if i > 0 {
 			prev[i] = prev[i-1] - a.skipToken(i-1, -1)
 		}
@@ -173,7 +182,8 @@ func (a *aligner) fill() [][]uint8 {
 	return a.back
 }
 
-// match returns the data that a token's node keeps in a slot, or -Inf if they cannot be paired.
+// match returns the score for pairing a token with a slot: the bytes that the token's node would keep there. A keeper
+// scores 0 in its own slot. The score is -Inf if the pair is not allowed or would keep nothing.
 func (a *aligner) match(token, slot int) float64 {
 	x, s := &a.tokens[token], &a.slots[slot]
 	switch {
@@ -188,7 +198,9 @@ func (a *aligner) match(token, slot int) float64 {
 	return math.Inf(-1)
 }
 
-// skipToken returns the penalty for leaving a token unmatched. last is the index of the last slot aligned so far.
+// skipToken returns the penalty for leaving a token unpaired between the slots last and last+1. The penalty is zero if
+// the token really lies between those slots. Otherwise another node has to move past the token, and the penalty is the
+// size of the token's range. A keeper's token cannot be skipped.
 func (a *aligner) skipToken(token, last int) float64 {
 	x := &a.tokens[token]
 	if x.fixed >= 0 {
@@ -204,7 +216,8 @@ func (a *aligner) skipToken(token, last int) float64 {
 	return arc
 }
 
-// skipSlot returns the penalty for leaving a slot unmatched. behind is the number of tokens aligned so far.
+// skipSlot returns the penalty for leaving a slot unpaired after the first behind tokens. As in skipToken, the penalty
+// is zero if that is the slot's real position among the tokens, and otherwise the size of the slot's range.
 func (a *aligner) skipSlot(slot, behind int) float64 {
 	s := &a.slots[slot]
 	if s.fixed >= 0 {
@@ -219,7 +232,8 @@ func (a *aligner) skipSlot(slot, behind int) float64 {
 	return a.was.total[a.p.widest()]
 }
 
-// trace follows the traceback and returns each slot's node, as an index into held, or -1.
+// trace reads the best alignment from the traceback table. For each slot, it returns the node paired with it, as an
+// index into problem.held, or -1.
 func (a *aligner) trace(back [][]uint8) []int {
 	out := make([]int, len(a.slots))
 	for i := range out {

@@ -9,41 +9,50 @@ import (
 	"helenus/balance"
 )
 
-// annealer improves the order of moves by simulated annealing (Kirkpatrick, Gelatt and Vecchi 1983). Each trial either
-// reschedules a move or swaps the targets of two moves.
+// annealer reduces the bytes that a list of moves streams, by simulated annealing (Kirkpatrick, Gelatt and Vecchi
+// 1983). Each move has a time at which it runs. A trial makes one random change: it gives a move another time, or swaps
+// the targets of two moves. The change is kept if it streams less, and sometimes also if it streams slightly more,
+// which lets the search escape from local minima.
 //
-// A move's cost depends only on the tokens just before its source and target at the time that it runs, so a trial
-// affects few moves, however large the ring. This relies on a node's data always being one interval that ends at its
-// token, even with rack-aware placement.
+// The annealer works on spots: the positions on the ring that hold a token at any time during the plan. The data of a
+// node is always one interval that ends at its token, even with rack-aware placement. The cost of a move therefore
+// depends only on which of the few spots before its source and its target are occupied when it runs. As a result, a
+// trial has to recompute the cost of only a few moves, however large the ring is.
 type annealer struct {
 	places []annealPlace
 	spots  []annealSpot       // all tokens, old and new, in ring order
 	at     []balance.Position // position of each spot
-	moves  []annealMove       // the last entry is a sentinel for nodes that stay
-	span   int32              // the largest number of preceding spots that any move's cost depended on
-	felt   []int32            // the moves that the current trial affects
-	trial  []annealCost       // the costs of the moves in felt under the current trial
-	racks  []int32            // scratch space for the method held
-	round  int32
-	rnd    *rand.Rand
+	// moves has one entry per action, and a final entry that owns the spots of the nodes that do not move. The time of
+	// the final entry is -Inf, so its spots are always occupied.
+	moves    []annealMove
+	span     int32        // the largest number of preceding spots that any move's cost depended on
+	affected []int32      // the moves that the current trial affects
+	trial    []annealCost // the new cost of each move in affected
+	racks    []int32      // scratch space for storedInterval
+	round    int32
+	rnd      *rand.Rand
 }
 
-// annealPlace holds the byte offsets of the spots for one placement.
+// annealPlace describes one placement to the annealer. at[i] is the number of bytes between the start of the ring and
+// spot i, and total is the number of bytes in the whole ring, both for one replica.
 type annealPlace struct {
 	factor  int
-	repeats int // number of replicas that may repeat a rack
+	repeats int // how many replicas may be in a rack that already has one
 	total   float64
 	at      []float64
 }
 
-// annealSpot is a node's token before or after its move.
+// annealSpot is a position on the ring that is the source or the target of a move. A source is occupied until the move
+// runs, and a target from then on.
 type annealSpot struct {
-	move  int32
-	rack  int32
-	came  bool
-	reach int32 // number of preceding spots that its move's cost depends on
+	move     int32
+	rack     int32
+	isTarget bool
+	reach    int32 // how many of the preceding spots the move's cost depends on
 }
 
+// annealMove is a move, join or leave. Moves run in the order of when, and cost is the number of bytes that the move
+// streams.
 type annealMove struct {
 	when     float64
 	cost     float64
@@ -53,14 +62,16 @@ type annealMove struct {
 	class    annealClass
 }
 
-// annealClass groups the nodes that may swap targets.
+// annealClass holds the properties that two nodes must share for their targets to be swapped without unbalancing the
+// ring.
 type annealClass struct {
 	weight uint64
 	rack   int32 // -1 if racks do not matter
 }
 
-// annealCost is the number of bytes that a move streams. It also records how many spots before the move's source and
-// target that number depends on.
+// annealCost is the result of moveCost. bytes is the amount that the move streams. from and to are the numbers of
+// spots, before the move's source and before its target, that were examined to compute it. far means that the node
+// keeps none of its data.
 type annealCost struct {
 	bytes    float64
 	from, to int32
@@ -69,17 +80,18 @@ type annealCost struct {
 
 // Annealing parameters. On a ring of 1,000 nodes, 100 times as many trials saved only another 0.5%.
 const (
-	annealTries  = 300000 // trials for all circles together
-	annealMost   = 5000   // limit on each move's share of annealTries
-	annealLeast  = 100    // additional trials per move
+	annealTries  = 300000 // trials for the whole ring, divided evenly among its nodes
+	annealMost   = 5000   // upper limit on one move's share of annealTries
+	annealLeast  = 100    // trials that every move gets in addition to its share
 	annealHot    = 0.1    // initial temperature, as a fraction of the average range
 	annealStages = 1024
 	annealCool   = 0.9962 // cooling factor per stage; 1/50 over all stages
-	annealNear   = 3      // maximum distance in spots for a swap
+	annealNear   = 3      // how many spots apart two moves can be to swap targets
 )
 
-// anneal returns the actions in an order that may stream less, possibly with swapped targets. It returns nil if its
-// cost model does not apply. It runs 1/part of the usual number of trials.
+// anneal returns the actions in an order that is likely to stream less, possibly with their targets swapped. It returns
+// nil if newAnnealer cannot handle them. The usual number of trials is divided by part, so a larger part gives a
+// quicker, rougher result.
 func (p *problem) anneal(acts []balance.Action, part int) (out []balance.Action) {
 	a := p.newAnnealer(acts)
 	if a == nil {
@@ -105,20 +117,22 @@ func (p *problem) annealTries(moves int) int {
 	return moves * (annealLeast + min(annealMost, annealTries/len(p.m.Ring.Nodes)))
 }
 
-// newAnnealer returns nil if, during the plan, there could be an empty rack or fewer nodes than replicas.
+// newAnnealer prepares to anneal acts. It returns nil if there is nothing to reorder, or if the annealer's simplified
+// cost model would be wrong. The model assumes that the number of racks and the number of replicas of each range stay
+// the same throughout the plan.
 func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 	if len(acts) < 2 || !p.racksStay() {
 		return nil
 	}
 	a := &annealer{rnd: rand.New(rand.NewPCG(1, 1)), moves: make([]annealMove, len(acts)+1)}
 	a.moves[len(acts)].when = math.Inf(-1)
-	a.lay(p, acts)
+	a.buildSpots(p, acts)
 	for _, pl := range p.places {
 		if pl.Factor >= len(p.held) {
 			if len(p.leave) > 0 || len(p.held) < len(p.stay) {
 				return nil
 			}
-			continue // every node always stores all of it
+			continue // Every node stores all data of this placement throughout, so no move streams any of it.
 		}
 		repeats := pl.Factor
 		if pl.RackAware && p.racks() > 1 {
@@ -126,19 +140,19 @@ func (p *problem) newAnnealer(acts []balance.Action) *annealer {
 		}
 		a.places = append(a.places,
 			annealPlace{pl.Factor, repeats, pl.Between(balance.Position{}, balance.Position{}).Float(),
-				p.along(pl, a.at)})
+				p.byteOffsets(pl, a.at)})
 	}
 	if len(a.places) == 0 {
 		return nil
 	}
-	byRack := p.racksLead()
+	byRack := p.racksMustAlternate()
 	for i := range acts {
 		c := annealClass{p.m.Ring.Nodes[acts[i].Node].Weight.Value(), -1}
 		if byRack {
 			c.rack = p.m.RackOf[acts[i].Node]
 		}
 		a.moves[i].class = c
-		a.take(int32(i), a.weigh(int32(i)))
+		a.setCost(int32(i), a.moveCost(int32(i)))
 	}
 	a.trial = make([]annealCost, len(a.moves))
 	return a
@@ -154,8 +168,8 @@ func (p *problem) racksStay() bool {
 		func(v int) bool { return !stays[p.m.RackOf[v]] })
 }
 
-// lay puts all tokens in ring order.
-func (a *annealer) lay(p *problem, acts []balance.Action) {
+// buildSpots creates the spots in ring order, and gives the moves initial times that reflect their order in acts.
+func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 	type token struct {
 		at   balance.Position
 		spot annealSpot
@@ -170,12 +184,13 @@ func (a *annealer) lay(p *problem, acts []balance.Action) {
 			moves[at] = true
 		}
 		for _, at := range x.To {
-			all = append(all, token{at, annealSpot{move: int32(i), rack: rack, came: true}})
+			all = append(all, token{at, annealSpot{move: int32(i), rack: rack, isTarget: true}})
 		}
 	}
 	for i, at := range p.held {
 		if !moves[at] {
-			all = append(all, token{at, annealSpot{move: int32(len(acts)), rack: p.m.RackOf[p.stay[i]], came: true}})
+			all = append(all, token{at,
+				annealSpot{move: int32(len(acts)), rack: p.m.RackOf[p.stay[i]], isTarget: true}})
 		}
 	}
 	slices.SortStableFunc(all, func(x, y token) int { return x.at.Compare(y.at) })
@@ -183,7 +198,7 @@ func (a *annealer) lay(p *problem, acts []balance.Action) {
 		a.at = append(a.at, t.at)
 		switch m := &a.moves[t.spot.move]; {
 		case int(t.spot.move) == len(acts):
-		case t.spot.came:
+		case t.spot.isTarget:
 			m.to = int32(k)
 		default:
 			m.from = int32(k)
@@ -192,19 +207,21 @@ func (a *annealer) lay(p *problem, acts []balance.Action) {
 	}
 }
 
-// held returns the interval of the ring that a node stores if its token is at the given spot when its move runs. The
-// interval extends backward from the spot until the other nodes provide enough replicas.
-func (a *annealer) held(pl *annealPlace, move, spot int32, seen *int32) (left, right float64) {
-	now, rack, turn := a.moves[move].when, a.spots[spot].rack, 0.0
+// storedInterval returns the interval of the ring, in byte offsets, that the node of a move would store if its token
+// were at the given spot at the time of the move. The interval ends at the spot. To find its start, the function walks
+// backward over the occupied spots until the nodes that it has passed would take the place of this node as a replica.
+// It raises *seen to the number of spots examined. left is negative if the interval wraps around the start of the ring.
+func (a *annealer) storedInterval(pl *annealPlace, move, spot int32, seen *int32) (left, right float64) {
+	now, rack, wrap := a.moves[move].when, a.spots[spot].rack, 0.0
 	others, repeats := 0, 0
 	a.racks = a.racks[:0]
 	at := spot
 	for back := int32(1); int(back) < len(a.spots); back++ {
 		if at--; at < 0 {
-			at, turn = int32(len(a.spots)-1), pl.total
+			at, wrap = int32(len(a.spots)-1), pl.total
 		}
 		s := &a.spots[at]
-		if s.move == move || (a.moves[s.move].when < now) != s.came {
+		if s.move == move || (a.moves[s.move].when < now) != s.isTarget {
 			continue
 		}
 		switch {
@@ -220,29 +237,31 @@ func (a *annealer) held(pl *annealPlace, move, spot int32, seen *int32) (left, r
 		}
 		if others == pl.factor || repeats >= pl.repeats && slices.Contains(a.racks, rack) {
 			*seen = max(*seen, back)
-			return pl.at[at] - turn, pl.at[spot]
+			return pl.at[at] - wrap, pl.at[spot]
 		}
 	}
 	*seen = int32(len(a.spots) - 1)
 	return pl.at[spot] - pl.total, pl.at[spot]
 }
 
-// weigh returns the bytes that a move streams: the symmetric difference of its node's data before and after.
-func (a *annealer) weigh(move int32) (c annealCost) {
+// moveCost returns the bytes that a move streams. The node receives the data that it stores only after the move, and
+// other nodes receive the data that it stores only before, so the cost is the symmetric difference of the two
+// intervals.
+func (a *annealer) moveCost(move int32) (c annealCost) {
 	m := &a.moves[move]
 	c.far = true
 	for k := range a.places {
 		pl := &a.places[k]
 		var l1, r1, l2, r2 float64
 		if m.from >= 0 {
-			l1, r1 = a.held(pl, move, m.from, &c.from)
+			l1, r1 = a.storedInterval(pl, move, m.from, &c.from)
 		}
 		if m.to >= 0 {
-			l2, r2 = a.held(pl, move, m.to, &c.to)
+			l2, r2 = a.storedInterval(pl, move, m.to, &c.to)
 		}
 		c.bytes += r1 - l1 + r2 - l2
-		for _, turn := range [...]float64{0, pl.total, -pl.total} {
-			if both := min(r1, r2+turn) - max(l1, l2+turn); both > 0 {
+		for _, wrap := range [...]float64{0, pl.total, -pl.total} {
+			if both := min(r1, r2+wrap) - max(l1, l2+wrap); both > 0 {
 				c.bytes -= both + both
 				c.far = false
 			}
@@ -251,7 +270,7 @@ func (a *annealer) weigh(move int32) (c annealCost) {
 	return c
 }
 
-func (a *annealer) take(move int32, c annealCost) {
+func (a *annealer) setCost(move int32, c annealCost) {
 	m := &a.moves[move]
 	m.cost, m.far = c.bytes, c.far
 	if m.from >= 0 {
@@ -273,13 +292,15 @@ func (a *annealer) run(tries int) {
 		if i*annealStages/tries > (i-1)*annealStages/tries {
 			heat *= annealCool
 		}
-		bad := float64(heat * a.exponential())
+		// Allowing an exponentially distributed increase is equivalent to the usual Metropolis rule, which accepts an
+		// increase d with probability exp(-d/heat).
+		allowance := float64(heat * a.exponential())
 		a.round++
-		a.felt = a.felt[:0]
+		a.affected = a.affected[:0]
 		if move := int32(a.rnd.IntN(n)); a.rnd.IntN(3) > 0 {
-			a.postpone(move, bad)
+			a.tryReschedule(move, allowance)
 		} else {
-			a.exchange(move, bad)
+			a.trySwap(move, allowance)
 		}
 	}
 }
@@ -317,9 +338,9 @@ func (a *annealer) near(move, far int32) (other int32, ok bool) {
 	return other, other != move && int(other) < len(a.moves)-1
 }
 
-// postpone tries running a move just before or after a nearby move. The argument bad is the largest cost increase to
-// accept.
-func (a *annealer) postpone(move int32, bad float64) {
+// tryReschedule runs a trial that changes the time of a move to shortly before or after that of a move nearby on the
+// ring. It undoes the change if the cost rises by more than allowance.
+func (a *annealer) tryReschedule(move int32, allowance float64) {
 	other, ok := a.near(move, a.span)
 	if !ok {
 		return
@@ -327,16 +348,19 @@ func (a *annealer) postpone(move int32, bad float64) {
 	m := &a.moves[move]
 	was := m.when
 	m.when = a.moves[other].when + float64((float64(a.rnd.Float64())-0.5)/float64(len(a.moves)))
-	a.feel(move)
-	a.feelAt(m.from, was, m.when)
-	a.feelAt(m.to, was, m.when)
-	if !a.better(bad) {
+	a.markAffected(move)
+	a.markAffectedAt(m.from, was, m.when)
+	a.markAffectedAt(m.to, was, m.when)
+	if !a.accept(allowance) {
 		m.when = was
 	}
 }
 
-// exchange tries swapping the targets of two moves of the same class: either neighbors, or two that keep no data.
-func (a *annealer) exchange(move int32, bad float64) {
+// trySwap runs a trial that swaps the targets of the given move and another move of the same class. The other move is
+// usually nearby on the ring. If the given move's node keeps none of its data, the other may instead be any move for
+// which that is also true, since neither has anything to lose. The swap is undone if the cost rises by more than
+// allowance.
+func (a *annealer) trySwap(move int32, allowance float64) {
 	m := &a.moves[move]
 	other, ok := a.near(move, annealNear)
 	if m.far && a.rnd.IntN(3) == 0 {
@@ -351,37 +375,37 @@ func (a *annealer) exchange(move int32, bad float64) {
 	if !ok || m.to < 0 || o.to < 0 || m.class != o.class {
 		return
 	}
-	a.feel(move)
-	a.feel(other)
+	a.markAffected(move)
+	a.markAffected(other)
 	first, last := min(m.when, o.when), max(m.when, o.when)
 	toM, toO := &a.spots[m.to], &a.spots[o.to]
 	if toM.rack != toO.rack {
-		last = math.Inf(1) // the racks at both spots change permanently
+		last = math.Inf(1) // The two spots end up with different racks, which affects all later moves too.
 	}
-	a.feelAt(m.to, first, last)
-	a.feelAt(o.to, first, last)
+	a.markAffectedAt(m.to, first, last)
+	a.markAffectedAt(o.to, first, last)
 	swap := func() {
 		m.to, o.to = o.to, m.to
 		toM.move, toO.move = toO.move, toM.move
 		toM.rack, toO.rack = toO.rack, toM.rack
 	}
 	swap()
-	if !a.better(bad) {
+	if !a.accept(allowance) {
 		swap()
 	}
 }
 
-// feel marks a move as affected by the current trial.
-func (a *annealer) feel(move int32) {
+// markAffected adds a move to a.affected, unless the current trial has already added it.
+func (a *annealer) markAffected(move int32) {
 	if m := &a.moves[move]; m.round != a.round {
 		m.round = a.round
-		a.felt = append(a.felt, move)
+		a.affected = append(a.affected, move)
 	}
 }
 
-// feelAt marks as affected the moves that depend on a spot and run between the two given times. The trial changes the
-// spot's state only for those moves.
-func (a *annealer) feelAt(spot int32, from, to float64) {
+// markAffectedAt is called when a trial changes the state of a spot during the period between the times from and to. It
+// marks the moves that run in that period and whose cost depends on the spot.
+func (a *annealer) markAffectedAt(spot int32, from, to float64) {
 	if spot < 0 {
 		return
 	}
@@ -394,32 +418,33 @@ func (a *annealer) feelAt(spot int32, from, to float64) {
 		}
 		if s := &a.spots[spot]; s.reach >= d {
 			if when := a.moves[s.move].when; from <= when && when <= to {
-				a.feel(s.move)
+				a.markAffected(s.move)
 			}
 		}
 	}
 }
 
-// better accepts the trial unless it increases the bytes that the affected moves stream by more than the allowance bad.
-// It reports whether the trial was accepted.
-func (a *annealer) better(bad float64) bool {
-	left := bad
-	for _, i := range a.felt {
+// accept recomputes the cost of the affected moves. If their total rises by no more than allowance, it stores the new
+// costs and returns true. Otherwise the caller must undo the trial.
+func (a *annealer) accept(allowance float64) bool {
+	left := allowance
+	for _, i := range a.affected {
 		left += a.moves[i].cost
 	}
-	for k, i := range a.felt {
-		a.trial[k] = a.weigh(i)
+	for k, i := range a.affected {
+		a.trial[k] = a.moveCost(i)
 		if left -= a.trial[k].bytes; left < 0 {
 			return false
 		}
 	}
-	for k, i := range a.felt {
-		a.take(i, a.trial[k])
+	for k, i := range a.affected {
+		a.setCost(i, a.trial[k])
 	}
 	return true
 }
 
-// polishOutcome improves the order of moves by annealing, with 1/part of the usual trials.
+// polishOutcome anneals the actions of o, and replaces them with the result if an exact replay confirms that it streams
+// less. The usual number of trials is divided by part.
 func (p *problem) polishOutcome(o *outcome, part int) {
 	if len(p.held) == 0 || !o.found {
 		return

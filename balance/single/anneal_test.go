@@ -29,8 +29,8 @@ func TestAnneal(t *testing.T) {
 		at := p.evenFrom(p.held[0])
 		kept, _ := p.keptIn(at)
 		target, present := p.newTarget(at, kept), p.intervalsOf(p.held)
-		p.promise(&target, &present)
-		acts := p.follow(&target).acts
+		p.matchMovers(&target, &present)
+		acts := p.planTarget(&target).acts
 		total := func(acts []balance.Action) (sum float64) {
 			replay := p.newLocalReplay()
 			for _, a := range acts {

@@ -7,17 +7,20 @@ import (
 	"helenus/balance"
 )
 
-// arrangement is a final assignment of nodes to tokens: stay[member[i]] gets at[i].
+// arrangement is a balanced ring together with the node that ends up at each of its tokens: the node
+// problem.stay[member[i]] gets the token at[i]. score is the ring's rack score, moves is the number of moves needed to
+// reach it, and estimate is the result of estimateBytes.
 type arrangement struct {
-	at     []balance.Position
-	member []int
-	score  int
-	moves  int
-	net    float64
+	at       []balance.Position
+	member   []int
+	score    int
+	moves    int
+	estimate float64
 }
 
-// solveArranged handles circles whose nodes are not interchangeable, because their weights differ or their racks must
-// alternate.
+// solveArranged plans a circle in which it matters which node takes which slot, because the nodes have different
+// weights or their racks must alternate. It generates candidate arrangements, plans the moves to the best few, and
+// returns the best plan.
 func (p *problem) solveArranged() solution {
 	var all []arrangement
 	if p.even {
@@ -28,7 +31,7 @@ func (p *problem) solveArranged() solution {
 	var best outcome
 	var others [][]balance.Action
 	for i := range all {
-		o := p.wayTo(&all[i])
+		o := p.planArrangement(&all[i])
 		p.polishOutcome(&o, 1)
 		others = append(others, o.acts)
 		if o.less(&best, p.goal.Objective) {
@@ -42,13 +45,13 @@ func (p *problem) solveArranged() solution {
 // arrangementsMax is how many of the most promising arrangements are planned in full.
 const arrangementsMax = 4
 
-// promising inserts an arrangement into the ranked list of the best arrangements. The ranking uses the rack score and
-// the number of moves if the goal gives them priority, and then the estimated bytes.
-func (p *problem) promising(all []arrangement, a arrangement) []arrangement {
-	p.count(&a)
+// insertRanked inserts a into all, which holds the best arrangementsMax arrangements so far, best first. Arrangements
+// are compared by rack score and by number of moves where the goal gives those priority, and then by estimated bytes.
+func (p *problem) insertRanked(all []arrangement, a arrangement) []arrangement {
+	p.scoreArrangement(&a)
 	compare := func(b *arrangement) int {
 		switch {
-		case a.score != b.score && p.racksLead():
+		case a.score != b.score && p.racksMustAlternate():
 			return a.score - b.score
 		case a.moves != b.moves && p.goal.MovesFirst():
 			return a.moves - b.moves
@@ -58,11 +61,11 @@ func (p *problem) promising(all []arrangement, a arrangement) []arrangement {
 	if len(all) == arrangementsMax && compare(&all[len(all)-1]) > 0 {
 		return all
 	}
-	a.net = p.net(&a)
+	a.estimate = p.estimateBytes(&a)
 	at := len(all)
 	for at > 0 {
 		c := compare(&all[at-1])
-		if c > 0 || c == 0 && a.net >= all[at-1].net {
+		if c > 0 || c == 0 && a.estimate >= all[at-1].estimate {
 			break
 		}
 		at--
@@ -74,8 +77,8 @@ func (p *problem) promising(all []arrangement, a arrangement) []arrangement {
 	return all[:min(len(all), arrangementsMax)]
 }
 
-// wayTo orders the moves that lead to an arrangement.
-func (p *problem) wayTo(a *arrangement) outcome {
+// planArrangement returns the actions that lead to an arrangement, in a cheap order.
+func (p *problem) planArrangement(a *arrangement) outcome {
 	acts := p.actsOf(a)
 	if len(acts) == 0 {
 		return outcome{Figures: balance.Figures{RackScore: a.score}, found: true}
@@ -101,14 +104,16 @@ func (p *problem) actsOf(a *arrangement) (out []balance.Action) {
 		out = append(out, step)
 	}
 	for i, v := range p.leave {
-		out = append(out, balance.Action{Kind: balance.LeaveNode, Node: v, From: []balance.Position{p.gone[i]}})
+		out = append(out, balance.Action{Kind: balance.LeaveNode, Node: v, From: []balance.Position{p.leaveTokens[i]}})
 	}
 	return out
 }
 
-// net estimates the bytes that an arrangement streams, omitting a constant that is the same for all arrangements. If
-// slotsDecide returns true, the estimate is a lower bound.
-func (p *problem) net(a *arrangement) (sum float64) {
+// estimateBytes returns a value by which arrangements can be ranked for the bytes that they stream. The bytes streamed
+// are at least the data stored at the end minus the data that nodes keep. The first term is the same for all
+// arrangements, so the result is just the kept data, negated. It ignores racks, and so is accurate only if
+// rackIndependent is true.
+func (p *problem) estimateBytes(a *arrangement) (sum float64) {
 	was, will := p.intervalsOf(p.held), p.intervalsOf(a.at)
 	for i, m := range a.member {
 		if m < len(p.held) {
@@ -128,9 +133,9 @@ func (p *problem) plainMoves(a *arrangement) (n int) {
 	return n
 }
 
-// count sets an arrangement's rack score and number of moves. Each cycle of nodes that wait for each other's tokens
-// needs one extra move.
-func (p *problem) count(a *arrangement) {
+// scoreArrangement sets a.score and a.moves. If nodes form a cycle in which each one's target is the current token of
+// the next, one of them must first move to a temporary token, so each such cycle counts as an extra move.
+func (p *problem) scoreArrangement(a *arrangement) {
 	a.moves = p.plainMoves(a)
 	if p.goal.Racks != balance.RacksIgnore && p.c.Rack < 0 {
 		own := make([]int32, len(a.member))
@@ -149,7 +154,9 @@ func (p *problem) count(a *arrangement) {
 			waits[m] = k
 		}
 	}
-	state := make([]int, len(waits)) // the walk that visited each node
+	// Find the cycles by following waits from each node m. state[k] is m+1 for the first walk that visited node k, so a
+	// walk that meets its own mark has found a cycle.
+	state := make([]int, len(waits))
 	for m := range waits {
 		for k := m; k >= 0; k = waits[k] {
 			if state[k] == m+1 {
@@ -190,8 +197,9 @@ func (p *problem) sortArrangement(a *arrangement) {
 
 func (p *problem) weight(member int) uint64 { return p.m.Ring.Nodes[p.stay[member]].Weight.Value() }
 
-// presentOrder keeps the members in their current order, and rotates the weighted ring so that most of them stay in
-// place.
+// presentOrder returns candidate arrangements for nodes with different weights. Each candidate keeps the nodes in their
+// current order around the ring, and is anchored at the current token of a different node. Large rings use only a
+// sample of the nodes as anchors.
 func (p *problem) presentOrder() []arrangement {
 	order := make([]int, len(p.stay))
 	for i := range order {
@@ -204,27 +212,29 @@ func (p *problem) presentOrder() []arrangement {
 	}
 	for k := range starts {
 		from := k * len(p.held) / starts
-		turned := append(slices.Clone(order[from:]), order[:from]...)
-		a := arrangement{at: p.stretched(turned, p.held[from]), member: turned}
+		rotated := append(slices.Clone(order[from:]), order[:from]...)
+		a := arrangement{at: p.stretched(rotated, p.held[from]), member: rotated}
 		p.sortArrangement(&a)
-		out = p.promising(out, a)
+		out = p.insertRanked(out, a)
 	}
 	return out
 }
 
-// stretched builds a weighted ring with the given node order and first token. It stretches or shrinks ranges within the
-// tolerance, so that as many members as possible keep their tokens.
+// stretched returns the tokens of a balanced ring for nodes with different weights. order lists the members in ring
+// order, and the first one gets the token start. Each range is proportional to its node's weight, but is stretched or
+// shrunk within the tolerance so that as many members as possible keep their current tokens. Those members are found by
+// the same method as in chainFrom.
 func (p *problem) stretched(order []int, start balance.Position) []balance.Position {
 	total := uint64(0)
 	for _, m := range order {
 		total += p.weight(m)
 	}
-	first := p.axis.of(start)
-	var room chainScratch
+	first := p.axis.coordinate(start)
+	var scratch chainScratch
 	sums := make([]uint64, len(order)+1)
-	topLow, topHigh := p.cone(total, total)
+	topLow, topHigh := p.offsetRange(total, total)
 	topRising, topFalling := p.axis.size.Sub(topLow), topHigh.Sub(p.axis.size)
-	room.clear(topRising)
+	scratch.clear(topRising)
 	for i, m := range order {
 		if i > 0 {
 			sums[i] = sums[i-1] + p.weight(m)
@@ -232,8 +242,8 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 		if i == 0 || m >= len(p.held) {
 			continue
 		}
-		d := balance.Distance(first, p.axis.of(p.held[m]), p.axis.size)
-		low, high := p.cone(sums[i], total)
+		d := balance.Distance(first, p.axis.coordinate(p.held[m]), p.axis.size)
+		low, high := p.offsetRange(sums[i], total)
 		if d.Less(low) || high.Less(d) {
 			continue
 		}
@@ -241,13 +251,13 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 		if topRising.Less(rising) || topFalling.Less(falling) {
 			continue
 		}
-		room.tokens = append(room.tokens, chainToken{rising, falling, int32(i), int32(i)})
+		scratch.tokens = append(scratch.tokens, chainToken{rising, falling, int32(i), int32(i)})
 	}
-	slices.SortFunc(room.tokens, chainToken.cmp)
-	for i := range room.tokens {
-		room.add(&room.tokens[i])
+	slices.SortFunc(scratch.tokens, chainToken.cmp)
+	for i := range scratch.tokens {
+		scratch.add(&scratch.tokens[i])
 	}
-	keep := append(room.longest(0), keeper{0, len(order)})
+	keep := append(scratch.longest(0), keeper{0, len(order)})
 	sums[len(order)] = total
 	at := make([]balance.Position, len(order))
 	for k := range len(keep) - 1 {
@@ -260,15 +270,16 @@ func (p *problem) stretched(order []int, start balance.Position) []balance.Posit
 		}
 		at[keep[k].slot] = from
 		for i := keep[k].slot + 1; i < keep[k+1].slot; i++ {
-			at[i] = p.axis.part(from, to, sums[i]-sums[keep[k].slot], sums[keep[k+1].slot]-sums[keep[k].slot])
+			at[i] = p.axis.split(from, to, sums[i]-sums[keep[k].slot], sums[keep[k+1].slot]-sums[keep[k].slot])
 		}
 	}
 	return at
 }
 
-// cone returns the minimum and maximum distance from the first token that the tolerance allows for another token. sum
-// is the total weight of the nodes up to that token.
-func (p *problem) cone(sum, total uint64) (low, high balance.Position) {
+// offsetRange returns the smallest and largest distance from the first token at which the tolerance allows another
+// token to lie. sum is the weight of the nodes whose ranges lie between the two tokens, and total is the weight of all
+// nodes.
+func (p *problem) offsetRange(sum, total uint64) (low, high balance.Position) {
 	mid := p.axis.size.Fraction(sum, total)
 	tol, _ := p.goal.Tolerance.Rat().Float64()
 	off := balance.PositionOfFloat(mid.Float() * tol)
@@ -278,30 +289,32 @@ func (p *problem) cone(sum, total uint64) (low, high balance.Position) {
 // racksPermuted is the largest number of racks for which all orders are tried.
 const racksPermuted = 6
 
-// periodic alternates the racks in a fixed order around the ring, rotated so that most nodes stay.
+// periodic returns candidate arrangements in which the racks alternate around the ring. It combines each rotation of
+// the evenly spaced ring with each order of racks, and keeps the best combinations.
 func (p *problem) periodic() []arrangement {
-	labels := p.labels()
+	labels := p.rackOrders()
 	var out []arrangement
-	for _, r := range p.residues() {
+	for _, r := range p.anchoredRotations() {
 		at, kept := p.ring(r)
 		for _, label := range labels {
-			a, ok := p.fill(at, kept, label)
+			a, ok := p.assignByRack(at, kept, label)
 			if ok {
-				out = p.promising(out, a)
+				out = p.insertRanked(out, a)
 			}
 		}
 	}
 	return out
 }
 
-// residues returns the sets of tokens that can stay together.
-func (p *problem) residues() []rotation {
+// anchoredRotations returns, for each current token, the rotation of the evenly spaced ring that passes through that
+// token and has the most keepers. Duplicates are removed, and large rings use only a sample of the tokens.
+func (p *problem) anchoredRotations() []rotation {
 	if len(p.held) == 0 {
 		return nil
 	}
 	y := make([]balance.Position, len(p.held))
 	for i, h := range p.held {
-		y[i] = p.axis.of(h)
+		y[i] = p.axis.coordinate(h)
 	}
 	limit := len(y)
 	if p.slots() > sizeMany {
@@ -314,8 +327,9 @@ func (p *problem) residues() []rotation {
 	return distinct(out)
 }
 
-// labels returns candidate rack orders around the ring, with one rack per slot.
-func (p *problem) labels() (out [][]int32) {
+// rackOrders returns candidate ways to alternate the racks around the ring. Each candidate lists the rack of every
+// slot.
+func (p *problem) rackOrders() (out [][]int32) {
 	sizes := map[int32]int{}
 	for _, v := range p.stay {
 		sizes[p.m.RackOf[v]]++
@@ -343,7 +357,8 @@ func (p *problem) labels() (out [][]int32) {
 		})
 		return out
 	}
-	// The racks differ in size. Give each slot to the rack that is furthest behind its share.
+	// The racks differ in size, or there are too many to try every order. Build a single sequence by giving each slot
+	// to the rack that is furthest behind its share of the slots so far, and return rotations of that sequence.
 	base := make([]int32, n)
 	given := map[int32]int{}
 	for i := range base {
@@ -358,14 +373,16 @@ func (p *problem) labels() (out [][]int32) {
 		given[best]++
 	}
 	for k := range min(n, 64) {
-		turn := k * n / min(n, 64)
-		out = append(out, append(slices.Clone(base[turn:]), base[:turn]...))
+		shift := k * n / min(n, 64)
+		out = append(out, append(slices.Clone(base[shift:]), base[:shift]...))
 	}
 	return out
 }
 
-// fill assigns each rack's members to its slots. Nodes that can stay do so, and the others are matched by distance.
-func (p *problem) fill(at []balance.Position, kept []int, label []int32) (arrangement, bool) {
+// assignByRack assigns the members to the slots in at, so that slot i gets a node of the rack label[i]. kept[i] is the
+// node that is already at slot i, or -1; that node stays if it is in the right rack. The other nodes are assigned so
+// that they move the shortest total distance. It returns false if a rack does not have as many slots as nodes.
+func (p *problem) assignByRack(at []balance.Position, kept []int, label []int32) (arrangement, bool) {
 	a := arrangement{at: slices.Clone(at), member: make([]int, len(at))}
 	stays := make([]bool, len(p.stay))
 	slots := map[int32][]int{}

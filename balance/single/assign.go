@@ -7,15 +7,18 @@ import (
 	"helenus/balance"
 )
 
-// intervals holds, for each placement and token, the interval that the token's owner stores, as byte offsets along the
-// ring.
+// intervals describes the data that each node of a ring stores. Under placement k, the node with token i stores the
+// interval from begin[k][i] to end[k][i]. Positions are byte offsets, that is, the amount of data between the start of
+// the ring and the position, so the length of an interval is its size. total[k] is the size of the whole ring, and
+// begin is negative if the interval wraps around the start.
 type intervals struct {
 	total      []float64
 	begin, end [][]float64
 }
 
-// along converts tokens to byte offsets under a placement.
-func (p *problem) along(pl *balance.Placement, at []balance.Position) []float64 {
+// byteOffsets returns, for each token in at, how many bytes of one replica of pl lie between the start of the ring and
+// that token.
+func (p *problem) byteOffsets(pl *balance.Placement, at []balance.Position) []float64 {
 	out := make([]float64, len(at))
 	for i, x := range at {
 		var sum balance.Bytes
@@ -27,7 +30,8 @@ func (p *problem) along(pl *balance.Placement, at []balance.Position) []float64 
 	return out
 }
 
-// intervalsOf returns the intervals for tokens in ring order.
+// intervalsOf returns the intervals that the nodes of a ring store. The tokens in at must be in ring order. It ignores
+// racks: with replication factor n, each node stores the n ranges that end at its token.
 func (p *problem) intervalsOf(at []balance.Position) intervals {
 	var out intervals
 	for _, pl := range p.places {
@@ -35,7 +39,7 @@ func (p *problem) intervalsOf(at []balance.Position) intervals {
 		for _, s := range pl.Data {
 			total += s.Total.Float()
 		}
-		g := p.along(pl, at)
+		g := p.byteOffsets(pl, at)
 		begin := make([]float64, len(at))
 		for i := range at {
 			if pl.Factor >= len(at) {
@@ -54,7 +58,8 @@ func (p *problem) intervalsOf(at []balance.Position) intervals {
 	return out
 }
 
-// overlap returns the bytes that interval i of a shares with interval j of b.
+// overlap returns how many bytes are stored both by the node at token i of ring a and by the node at token j of ring b,
+// summed over all placements. This is the data that a node keeps when it moves from the one token to the other.
 func (a *intervals) overlap(i int, b *intervals, j int) (sum float64) {
 	for k, total := range a.total {
 		begin, end, from, to := a.begin[k][i], a.end[k][i], b.begin[k][j], b.end[k][j]
@@ -75,7 +80,9 @@ type edge struct {
 	keep float64
 }
 
-// matcher assigns nodes to slots. Its buffers are reused, because hundreds of candidate rings are compared.
+// matcher solves the assignment problem between movers and free slots. The problem is a bipartite graph with an edge
+// wherever a mover would keep some data in a slot. Matchers are pooled to reuse their buffers, because one plan
+// compares hundreds of candidate rings.
 type matcher struct {
 	all   []edge    // the edges of all movers, concatenated
 	first []int     // per mover, the index of its first edge in all; ends with len(all)
@@ -89,17 +96,21 @@ func newMatcher() any { return new(matcher) }
 
 func (m *matcher) clear() { m.all, m.first = m.all[:0], append(m.first[:0], 0) }
 
-// next ends the current mover's edges.
+// next finishes the edge list of the current mover. Edges that are appended to m.all afterward belong to the next
+// mover.
 func (m *matcher) next() { m.first = append(m.first, len(m.all)) }
 
 func (m *matcher) edges(mover int) []edge { return m.all[m.first[mover]:m.first[mover+1]] }
 
-// edges lists, for each mover, the free slots in which it would keep some data.
+// edges builds the graph in m. It adds an edge from each mover to each free slot in which the mover would keep some
+// data. was and will are the intervals of the current ring and of the target ring.
 func (p *problem) edges(m *matcher, movers []int, free []int, was, will *intervals) {
 	m.clear()
-	widest := p.widest() // its intervals contain those of all other placements
+	// The placement with the most replicas has the longest intervals, so only it decides where there is an overlap.
+	widest := p.widest()
 	ends, total := will.end[widest], will.total[widest]
-	at, last := 0, 0.0 // movers and slots are both in ring order
+	// Movers and slots are both in ring order, so each mover's search resumes where the previous one began.
+	at, last := 0, 0.0
 	for _, v := range movers {
 		if v >= len(p.held) {
 			m.next() // a joining node has no data to keep
@@ -133,8 +144,10 @@ func (p *problem) edges(m *matcher, movers []int, free []int, was, will *interva
 	}
 }
 
-// auction matches movers to slots so that they keep as much data as possible, using Bertsekas' auction algorithm. It
-// returns an upper bound on what any matching keeps. An unmatched mover gets -1.
+// auction assigns movers to slots so that they keep as much data as possible, using Bertsekas' auction algorithm. Each
+// unassigned mover bids for the slot whose kept data minus price is highest, which raises the slot's price and
+// displaces its previous owner. The assignment is left in m.match, with -1 for a mover that got no slot. The return
+// value is an upper bound on the data that any assignment can keep.
 func (m *matcher) auction(slots int) (most float64) {
 	movers := len(m.first) - 1
 	m.price, m.owner = append(m.price[:0], make([]float64, slots)...), append(m.owner[:0], make([]int, slots)...)
@@ -171,7 +184,9 @@ func (m *matcher) auction(slots int) (most float64) {
 		}
 		m.owner[at], m.match[i] = i, at
 	}
-	for _, p := range m.price { // any prices give a dual bound, and the auction's are nearly tight
+	// By linear programming duality, no assignment keeps more than the sum of all prices plus each mover's best profit
+	// at those prices. That holds for any prices, so the bound is valid even if the auction was cut short.
+	for _, p := range m.price {
 		most += p
 	}
 	for i := range movers {
@@ -184,16 +199,19 @@ func (m *matcher) auction(slots int) (most float64) {
 	return most
 }
 
-// auctionStep is the bid increment relative to the largest edge, which bounds the error per mover. auctionBids limits
-// the bids per mover.
+// auctionStep is the minimum amount by which a bid raises a price, as a fraction of the largest edge. The result can be
+// worse than the optimum by that amount per mover. auctionBids limits the average number of bids per mover.
 const (
 	auctionStep = 1e-4
 	auctionBids = 400
 )
 
-// circular matches equally many sources and sinks, both in ring order, with minimum total distance. The optimal
-// matching preserves order. Its offset is the length-weighted median of the running surplus of sources over sinks
-// (Werman, Peleg, Melter and Kong 1986).
+// circular pairs n sources with n sinks on a circle of circumference total, so that the sum of the distances is
+// minimal. Both lists must be sorted. The result gives the index of each source's sink.
+//
+// The optimal pairing preserves the order, so it pairs source i with sink i+shift for some shift. To find the shift,
+// walk around the circle and track how many more sources than sinks have been passed. The shift is the median of that
+// count, weighted by distance (Werman, Peleg, Melter and Kong 1986).
 func circular(sources, sinks []float64, total float64) []int {
 	n := len(sources)
 	out := make([]int, n)

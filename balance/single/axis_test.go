@@ -34,11 +34,11 @@ func TestAxisInverse(t *testing.T) {
 			y := a.size.Fraction(uint64(rnd.IntN(1<<20)), 1<<20)
 			want := balance.Position{}
 			for p := range uint64(97) {
-				if !y.Less(a.of(balance.At(p))) {
+				if !y.Less(a.coordinate(balance.At(p))) {
 					want = balance.At(p)
 				}
 			}
-			if got := a.back(y); got != want {
+			if got := a.tokenAt(y); got != want {
 				t.Fatalf("seed %d: %v is at %v, not at %v", seed, y, want, got)
 			}
 		}

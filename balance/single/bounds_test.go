@@ -11,7 +11,7 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// boundOf is what the planner for large circles thinks that any plan streams.
+// boundOf returns the lower bound on the bytes streamed that the planner for large circles computes.
 func boundOf(t *testing.T, r *balance.Ring, g balance.Goal) (bound float64, ok bool) {
 	t.Helper()
 	w, err := newWork(r, g)
@@ -20,7 +20,7 @@ func boundOf(t *testing.T, r *balance.Ring, g balance.Goal) (bound float64, ok b
 	}
 	for _, c := range w.planCircles() {
 		p := newProblem(w.Model, &w.Goal, c, w.Leaving)
-		if !p.even || p.racksLead() || p.c.Mode == balance.ModeReplicated {
+		if !p.even || p.racksMustAlternate() || p.c.Mode == balance.ModeReplicated {
 			return 0, false
 		}
 		s := p.solveLarge()
@@ -50,7 +50,7 @@ func TestBoundsBelowWalked(t *testing.T) {
 		}
 	})
 	if compared < 400 || telling < 50 {
-		t.Errorf("%d bounds compared, of which %d tell something", compared, telling)
+		t.Errorf("%d bounds compared, of which %d exceed half of the optimum", compared, telling)
 	}
 }
 
@@ -137,16 +137,16 @@ func TestSampledRotationBound(t *testing.T) {
 		was := p.intervalsOf(p.held)
 		all, few := p.boundOverRotations(&was, 1), p.boundOverRotations(&was, 5)
 		if few > all*(1+1e-9) || few < 0.9*all {
-			t.Errorf("seed %d, %d nodes: a few turns tell %.4g, all %.4g", seed, n, few, all)
+			t.Errorf("seed %d, %d nodes: bound %.4g from sampled rotations, %.4g from all", seed, n, few, all)
 		}
 		ring := target{at: make([]balance.Position, n)}
 		for k := range n {
 			ring.kept, ring.free, ring.movers = append(ring.kept, -1), append(ring.free, k), append(ring.movers, k)
 		}
 		for range 200 {
-			will := p.turned(&was, rnd.Float64())
-			if p.promiseIn(&ring, &was, &will); ring.net < all*(1-2e-4) {
-				t.Errorf("seed %d, %d nodes: at least %.6g bytes, and %.6g do", seed, n, all, ring.net)
+			will := p.rotatedIntervals(&was, rnd.Float64())
+			if p.matchMoversIn(&ring, &was, &will); ring.minBytes < all*(1-2e-4) {
+				t.Errorf("seed %d, %d nodes: at least %.6g bytes, and %.6g do", seed, n, all, ring.minBytes)
 			}
 		}
 	}
@@ -155,7 +155,7 @@ func TestSampledRotationBound(t *testing.T) {
 // TestBoundsBelowPlans checks that no lower bound exceeds a plan's bytes, with uneven data and several replication
 // factors.
 func TestBoundsBelowPlans(t *testing.T) {
-	seeds := []int{68, 230} // in which many tokens have no data between them
+	seeds := []int{68, 230} // seeds with many tokens that have no data between them
 	for seed := range rings.Count(30) {
 		seeds = append(seeds, seed)
 	}
@@ -164,7 +164,7 @@ func TestBoundsBelowPlans(t *testing.T) {
 		n := 13 + rnd.IntN(6)
 		size := []uint64{uint64(n * 100), 1 << 40}[rnd.IntN(2)]
 		r := &balance.Ring{Min: new(big.Int), Circumference: new(big.Int).SetUint64(size)}
-		for i := range n { // nearly balanced: what is amiss is little
+		for i := range n { // nearly balanced, so that the plan streams little
 			at := size/uint64(n)*uint64(i) + rnd.Uint64N(size/uint64(n)/20)
 			r.Nodes = append(r.Nodes,
 				balance.Node{ID: fmt.Sprint("n", i), DC: "d", Rack: "r", Weight: balance.WeightOne,

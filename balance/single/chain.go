@@ -10,18 +10,21 @@ import (
 	"helenus/balance"
 )
 
-// keeper is a node that can stay at its token, because the token fits a balanced ring.
+// keeper is a node that does not have to move, because its current token can serve as a slot of the balanced ring.
 type keeper struct {
 	index int // index into problem.held
-	slot  int // relative to the first keeper's slot
+	slot  int // the slot's number, counting from the first keeper's slot
 }
 
-// rotation is a set of keepers that fit the same balanced ring. The remaining slots are spaced evenly between them.
+// rotation defines one balanced ring by its keepers, in ring order. The keepers fix how the ring is rotated, and the
+// remaining slots are spaced evenly between them; see problem.ring.
 type rotation struct {
 	keep []keeper
 }
 
-// chains returns at most limit maximal chains. A chain is a set of nodes, in ring order, that can all stay.
+// chains finds the balanced rings that need the fewest moves, and returns at most limit of them. A chain is a sequence
+// of nodes, in ring order, that can all be keepers of the same balanced ring. The longer the chain, the fewer nodes
+// move, so only the longest chains are returned.
 func (p *problem) chains(limit int) []rotation {
 	n := p.slots()
 	if len(p.held) == 0 {
@@ -29,19 +32,20 @@ func (p *problem) chains(limit int) []rotation {
 	}
 	y := make([]balance.Position, len(p.held))
 	for i, h := range p.held {
-		y[i] = p.axis.of(h)
+		y[i] = p.axis.coordinate(h)
 	}
 	if p.hi.Sub(p.lo).Times(uint64(n)).Less(p.lo) {
-		return p.thinChains(y, limit)
+		return p.tightChains(y, limit)
 	}
 	best := make([][]keeper, len(y))
 	done := make([]bool, len(y))
 	most := 0
-	// A longest chain of k keepers omits n-k tokens. Any n-k+1 tokens therefore include one of its keepers, so it is
-	// enough to try that many start tokens.
+	// It is not necessary to start a search from every token. If the longest chain so far has k of the n tokens, a
+	// chain that is at least as long omits at most n-k tokens. Any n-k+1 start tokens therefore include one of its
+	// keepers.
 	batch := batchStarts
 	if n > sizeHuge {
-		batch = hugeStarts // only one batch, so the result is not proven optimal
+		batch = hugeStarts // Huge rings get a single small batch, so a longer chain may be missed.
 	}
 	for from := 0; from < len(y) && (most == 0 || from <= len(y)-most && n <= sizeHuge); from += batch {
 		p.each(min(batch, len(y)-from), func(i int) { best[from+i] = p.chainFrom(y, from+i, nil) })
@@ -59,8 +63,10 @@ func (p *problem) chains(limit int) []rotation {
 	return distinct(out)
 }
 
-// nearest replaces chains for goals that put bytes before moves. It selects up to limit tokens, preferring those whose
-// balanced ring is closest to the current ring, and returns the largest chain through each selected token.
+// nearest is used instead of chains if the goal ranks bytes above moves. The best ring is then one whose slots are
+// close to the current tokens, even if few coincide with them. nearest computes how far each token is from its place in
+// an evenly spaced ring, and selects up to limit tokens whose offset is closest to the median. It returns the longest
+// chain that starts at each of them.
 func (p *problem) nearest(limit int) []rotation {
 	if len(p.held) == 0 {
 		return nil
@@ -72,7 +78,7 @@ func (p *problem) nearest(limit int) []rotation {
 	off, order := make([]float64, len(y)), make([]int, len(y))
 	step := p.axis.size.Float() / float64(len(y))
 	for i, h := range p.held {
-		y[i] = p.axis.of(h)
+		y[i] = p.axis.coordinate(h)
 		off[i], order[i] = y[i].Float()-float64(step*float64(i)), i
 	}
 	median := slices.Sorted(slices.Values(off))[len(off)/2]
@@ -84,12 +90,13 @@ func (p *problem) nearest(limit int) []rotation {
 	return distinct(out)
 }
 
-// batchStarts is how many start tokens are tried between checks of the stop condition.
+// batchStarts is how many start tokens chains searches in parallel before it checks whether it has tried enough.
 const batchStarts = 32
 
 // hugeStarts is the total number of start tokens tried on rings above sizeHuge.
 const hugeStarts = 4
 
+// each calls f(0) to f(n-1), concurrently if the goal provides a parallel loop.
 func (p *problem) each(n int, f func(int)) {
 	if p.goal.For != nil && n > 1 {
 		p.goal.For(n, f)
@@ -100,9 +107,11 @@ func (p *problem) each(n int, f func(int)) {
 	}
 }
 
-// thinChains handles very tight tolerances. Tokens can then stay together only if their offsets modulo the slot width
-// are nearly equal, so it groups them by that remainder.
-func (p *problem) thinChains(y []balance.Position, limit int) []rotation {
+// tightChains implements chains for a tolerance that adds up to less than one range over the whole ring. Two tokens can
+// then be in the same chain only if their distance is almost a multiple of the range width, which means that their
+// remainders modulo that width are almost equal. Grouping the tokens by remainder and searching each group separately
+// is much faster than a search over all tokens. y holds the tokens' axis coordinates.
+func (p *problem) tightChains(y []balance.Position, limit int) []rotation {
 	n := p.slots()
 	step := p.lo.Big()
 	rest := make([]balance.Position, len(y))
@@ -122,7 +131,8 @@ func (p *problem) thinChains(y []balance.Position, limit int) []rotation {
 			to++
 		}
 		group := order[from:to]
-		if from == 0 { // add the remainders that wrap around
+		// Remainders wrap around, so the first group also includes those just below the range width.
+		if from == 0 {
 			k := len(order)
 			for k > to && !reach.Less(rest[order[0]].Add(p.lo).Sub(rest[order[k-1]])) {
 				k--
@@ -160,7 +170,8 @@ func (p *problem) thinChains(y []balance.Position, limit int) []rotation {
 	return out
 }
 
-// distinct drops chains that keep the same tokens.
+// distinct removes the rotations that have the same set of keepers as an earlier one. It compares the sets by their FNV
+// hash.
 func distinct(all []rotation) (out []rotation) {
 	if len(all) < 2 {
 		return all
@@ -184,19 +195,29 @@ func distinct(all []rotation) (out []rotation) {
 	return out
 }
 
-// chainFrom returns a longest chain that starts at token start. among restricts the tokens; nil means all.
+// chainFrom returns a longest chain whose first keeper is the token with index start. y holds the axis coordinates of
+// all tokens. If among is not nil, only the tokens that it lists are considered.
 //
-// A balanced range is between p.lo and p.hi wide, so slot k must lie between k*p.lo and k*p.hi from the start. For a
-// token at distance d in slot k, define rising as d - k*p.lo and falling as k*p.hi - d. Neither value may decrease
-// along a chain. The longest chain is therefore found by ordering the (token, slot) pairs by falling and taking the
-// longest non-decreasing subsequence of rising. The pairs need no full sort, because each further slot adds exactly
-// p.hi to falling.
+// Every range of a balanced ring is between p.lo and p.hi wide, so slot k must lie between k*p.lo and k*p.hi after the
+// start. For a token at distance d that serves as slot k, define
+//
+//	rising  = d - k*p.lo   (how far the token is beyond the earliest position of the slot)
+//	falling = k*p.hi - d   (how far the token is short of the latest position of the slot)
+//
+// One keeper can follow another exactly if neither value decreases between them: a smaller rising would make the ranges
+// between them too narrow, and a smaller falling too wide. So if all (token, slot) pairs are ordered by falling, the
+// longest chain is the longest non-decreasing subsequence of their rising values. The chain must also close the ring,
+// which limits both values to those of the start token taken as slot n (topRising and topFalling).
+//
+// There are many more pairs than tokens, but only the tokens have to be sorted. Each token starts in the first slot
+// that it could occupy, where falling is below p.hi. Advancing every token by one slot adds p.hi to every falling
+// value, so repeated passes over the sorted tokens visit all pairs in order.
 func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keeper {
 	n := uint64(p.slots())
 	topRising, topFalling := p.axis.size.Sub(p.lo.Times(n)), p.hi.Times(n).Sub(p.axis.size)
-	room := p.scratch.Get().(*chainScratch)
-	defer p.scratch.Put(room)
-	room.clear(topRising)
+	scratch := p.scratch.Get().(*chainScratch)
+	defer p.scratch.Put(scratch)
+	scratch.clear(topRising)
 	tokens := len(y)
 	if among != nil {
 		tokens = len(among)
@@ -210,29 +231,30 @@ func (p *problem) chainFrom(y []balance.Position, start int, among []int) []keep
 			continue
 		}
 		slot := p.firstSlot(d)
-		room.tokens = append(room.tokens,
+		scratch.tokens = append(scratch.tokens,
 			chainToken{d.Sub(p.lo.Times(slot)), p.hi.Times(slot).Sub(d), int32(i), int32(slot)})
 	}
-	slices.SortFunc(room.tokens, chainToken.cmp)
+	slices.SortFunc(scratch.tokens, chainToken.cmp)
 	for rest := topFalling; ; rest = rest.Sub(p.hi) {
-		for i := range room.tokens {
-			t := &room.tokens[i]
+		for i := range scratch.tokens {
+			t := &scratch.tokens[i]
 			if rest.Less(t.falling) {
 				break
 			}
 			if !topRising.Less(t.rising) { // a negative value wraps around and also fails this test
-				room.add(t)
+				scratch.add(t)
 			}
 			t.rising = t.rising.Sub(p.lo)
 			t.slot++
 		}
 		if rest.Less(p.hi) {
-			return room.longest(start)
+			return scratch.longest(start)
 		}
 	}
 }
 
-// firstSlot returns the first slot that a token at distance d could occupy.
+// firstSlot returns the lowest slot number that a token at distance d from the start could have, which is d/p.hi
+// rounded up.
 func (p *problem) firstSlot(d balance.Position) uint64 {
 	if p.hi.Hi == 0 {
 		q, rest := d.Div(p.hi.Lo)
@@ -245,7 +267,8 @@ func (p *problem) firstSlot(d balance.Position) uint64 {
 	return q.Uint64() + uint64(rest.Sign())
 }
 
-// chainToken is a candidate pair of a token and a slot.
+// chainToken is a token considered for one slot. index is the token's index, and rising and falling are defined at
+// chainFrom.
 type chainToken struct {
 	rising, falling balance.Position
 	index, slot     int32
@@ -255,16 +278,20 @@ func (t chainToken) cmp(u chainToken) int {
 	return cmp.Or(t.falling.Compare(u.falling), t.rising.Compare(u.rising), int(t.slot-u.slot))
 }
 
-// chainScratch holds the reusable state of a chain search. A plan with a tolerance searches hundreds of chains with
-// tens of thousands of links each.
+// chainScratch computes the longest non-decreasing subsequence of rising values for chainFrom, by patience sorting. It
+// is pooled to reuse its buffers, because a plan with a tolerance runs hundreds of searches with tens of thousands of
+// links each.
 type chainScratch struct {
 	tokens []chainToken
 	links  []link
-	tails  []int32  // per chain length, the last link of the best chain of that length
-	tops   []uint64 // per chain length, the rising value of that link, cut to 64 bits
-	// heads speeds up the search in tops. For each bucket of rising values, it holds a lower bound on the number of
-	// entries of tops at or below that bucket. Entries of tops only decrease, so a linear search from the bound takes a
-	// step or two.
+	// tails[i] is the index in links of the last link of the best chain with i+1 links. The best chain is the one that
+	// ends with the lowest rising value, since it is the easiest to extend.
+	tails []int32
+	// tops[i] is the rising value of the link tails[i], reduced to 64 bits. It is sorted in ascending order.
+	tops []uint64
+	// heads replaces a binary search in tops. The rising values are divided into chainCells buckets, and heads[b] is an
+	// index in tops at which the search for a value in bucket b can safely begin. Entries of tops only ever decrease,
+	// so the index stays valid, and a linear search from it takes a step or two.
 	heads  [chainCells + 2]int32
 	coarse int // right shift that converts a rising value to an entry of tops
 	cell   int // right shift that converts an entry of tops to an index into heads
@@ -272,7 +299,8 @@ type chainScratch struct {
 
 const chainCells = 512
 
-// link is a token in a slot, with its predecessor in the chain.
+// link is one keeper of a chain under construction. before is the index in chainScratch.links of the previous keeper,
+// or -1.
 type link struct{ index, slot, before int32 }
 
 func newChainScratch() any { return new(chainScratch) }
@@ -292,7 +320,7 @@ func (r *chainScratch) top(rising balance.Position) uint64 {
 	return rising.Hi<<(64-r.coarse) | rising.Lo>>r.coarse
 }
 
-// add adds the next link. Links must be added in ascending order of their falling value.
+// add appends t to the longest chain that it can extend. Calls must be in ascending order of t.falling.
 func (r *chainScratch) add(t *chainToken) {
 	top := r.top(t.rising)
 	head := r.heads[top>>r.cell:]
@@ -312,7 +340,7 @@ func (r *chainScratch) add(t *chainToken) {
 	r.links = append(r.links, l)
 }
 
-// longest returns the longest chain, beginning with start.
+// longest returns the keepers of the longest chain found. The token with index start is prepended as slot 0.
 func (r *chainScratch) longest(start int) []keeper {
 	out := make([]keeper, len(r.tails)+1)
 	out[0] = keeper{start, 0}
@@ -324,8 +352,8 @@ func (r *chainScratch) longest(start int) []keeper {
 	return out
 }
 
-// ring returns the tokens of a rotation, in ring order from the first keeper. kept gives the node that stays at each
-// token, as an index into p.held, or -1 for a free slot.
+// ring returns all slots of the balanced ring that r defines, in ring order from the first keeper. kept[i] is the
+// keeper of slot i, as an index into p.held, or -1 if the slot is free.
 func (p *problem) ring(r rotation) (at []balance.Position, kept []int) {
 	n := p.slots()
 	at, kept = make([]balance.Position, n), make([]int, n)
@@ -341,7 +369,7 @@ func (p *problem) ring(r rotation) (at []balance.Position, kept []int) {
 		at[k.slot], kept[k.slot] = p.held[k.index], k.index
 		gaps := next.slot - k.slot
 		for f := 1; f < gaps; f++ {
-			at[k.slot+f] = p.axis.part(from, to, uint64(f), uint64(gaps))
+			at[k.slot+f] = p.axis.split(from, to, uint64(f), uint64(gaps))
 		}
 	}
 	return at, kept

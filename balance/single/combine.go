@@ -6,18 +6,21 @@ import (
 	"helenus/balance"
 )
 
-// interleave merges the circles' action lists. A circle waits while another circle's node holds its target token. If
-// circles deadlock, one node takes the next free token instead, and the goal's slack is raised to match.
+// interleave merges the action lists of all circles into one list. The circles were planned separately, so the target
+// of a move may be a token that a node of another circle still holds. The move then waits until that node has moved
+// away. If all remaining moves are waiting, one of them takes the next free token after its target instead. In that
+// case shifted is true, and the goal's slack is raised so that the result still counts as balanced.
 func (w *Planner) interleave(lists [][]balance.Action) (out []balance.Action, shifted bool) {
-	out, far := w.weave(lists, []balance.Action{})
-	if far > 0 { // the shift makes ranges uneven by up to far tokens, plus rounding
+	out, far := w.mergeLists(lists, []balance.Action{})
+	if far > 0 { // A shifted target changes ranges by up to far tokens, and rounding adds one more.
 		w.Goal.Slack = max(w.Goal.Slack, far+1)
 	}
 	return out, far > 0
 }
 
-// weave implements interleave, and returns the largest shift of a target. If out is nil, it only computes that shift.
-func (w *Planner) weave(lists [][]balance.Action, out []balance.Action) (_ []balance.Action, farthest uint64) {
+// mergeLists does the merging for interleave. It appends the actions to out, unless out is nil. It also returns the
+// largest number of tokens by which it had to shift a target.
+func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ []balance.Action, farthest uint64) {
 	taken := make(map[balance.Position]bool)
 	for v := range w.Model.Ring.Nodes {
 		for _, p := range w.Model.Ring.Nodes[v].Tokens {
@@ -33,7 +36,8 @@ func (w *Planner) weave(lists [][]balance.Action, out []balance.Action) (_ []bal
 		}
 	}
 	at := make([]int, len(lists))
-	moved := make(map[int]balance.Position) // the actual token of each redirected node
+	// moved maps each node whose target was shifted to the token that it really took.
+	moved := make(map[int]balance.Position)
 	done := func(i int, a balance.Action) {
 		for _, p := range a.From {
 			delete(taken, p)

@@ -16,8 +16,10 @@ func isDiskFull(err error) bool {
 // othersMax is how many alternatives are tried when the best plan fills a disk.
 const othersMax = 16
 
-// planWithinDisks tries each circle's alternative plans, also reordered, until one fits on the disks. If none does, it
-// returns err, the error of the best plan.
+// planWithinDisks is the fallback for when the best plan would fill a disk. ways holds the solution of each circle. It
+// combines the circles' best action lists, then their second best, and so on, and tries each combination both as it is
+// and reordered by orderWithinDisks. It returns the first plan that fits. If none does, it returns err, the error of
+// the best plan.
 func (w *Planner) planWithinDisks(ways []solution, total solution, err error) (*balance.Plan, error) {
 	for k := range othersMax {
 		lists, more := make([][]balance.Action, len(ways)), k == 0
@@ -46,10 +48,11 @@ func (w *Planner) planWithinDisks(ways []solution, total solution, err error) (*
 	return nil, err
 }
 
-// orderWithinDisks reorders acts so that no disk fills up, by always taking the first action that is possible and fits.
+// orderWithinDisks reorders acts so that no disk fills up. At each step, it takes the first remaining action that is
+// possible and fits on all disks. ok is false if it reaches a point where no action does.
 func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action, ok bool) {
-	rooms := w.Model.DiskBudgets(&w.Goal)
-	if rooms == nil {
+	budgets := w.Model.DiskBudgets(&w.Goal)
+	if budgets == nil {
 		return nil, false
 	}
 	r := balance.NewReplay(w.Model)
@@ -64,7 +67,7 @@ func (w *Planner) orderWithinDisks(acts []balance.Action) (out []balance.Action,
 			fits := true
 			for _, v := range r.Touched {
 				had, has := start[v].Float(), r.Stored[v].Add(r.Loss[v]).Add(r.Uncleaned[v]).Float()
-				fits = fits && has-had <= rooms[v]
+				fits = fits && has-had <= budgets[v]
 			}
 			if !fits {
 				r.Apply(a.Reverse(), nil)

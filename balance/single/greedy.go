@@ -8,24 +8,26 @@ import (
 	"helenus/balance"
 )
 
-// arcEnd is one token of a circle during the greedy search.
+// arcEnd is a token during the greedy search, together with the range that ends at it.
 type arcEnd struct {
 	at    balance.Position
-	y     balance.Position // at, as a coordinate on the circle's axis
+	y     balance.Position // the token's coordinate on the circle's axis
 	node  int
-	ideal float64 // ideal width of its range, on the axis
+	ideal float64 // the width that the range should have, in axis coordinates
 }
 
-// proposal is the move that would help a circle most.
+// proposal is the best next move in one circle: the token with index end moves to the position to. gain is the amount
+// by which the move reduces the sum of the weighted deviations.
 type proposal struct {
 	end  int
 	to   balance.Position
 	gain float64
 }
 
-// Greedy chooses up to limit moves, each time the one that brings ranges closest to their ideal sizes. It either
-// centers a token between its neighbors, or moves a token from the smallest ranges into one of the largest. norm is the
-// exponent with which deviations are weighted.
+// Greedy is for goals that allow too few moves for full balance. It chooses up to limit moves, each time the one that
+// brings the ranges closest to their ideal sizes. A move either centers a token between its neighbors, or takes a token
+// from between two small ranges and uses it to split a large one. The moves minimize the sum of the ranges' relative
+// deviations, each raised to the power norm.
 func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 	circles := w.planCircles()
 	axes := make([]axis, len(circles))
@@ -41,7 +43,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 			n := &w.Model.Ring.Nodes[v]
 			ideal := a.size.Float() * float64(n.Weight.Value()) / weights / float64(len(n.Tokens))
 			for _, t := range n.Tokens {
-				ends[i] = append(ends[i], arcEnd{t, a.of(t), v, ideal})
+				ends[i] = append(ends[i], arcEnd{t, a.coordinate(t), v, ideal})
 			}
 		}
 		next[i] = propose(a, ends[i], norm)
@@ -72,7 +74,7 @@ func (w *Planner) Greedy(limit, norm int) (out []balance.Action) {
 			From: []balance.Position{e.at},
 			To:   []balance.Position{move.to},
 		})
-		e.at, e.y = move.to, axes[best].of(move.to)
+		e.at, e.y = move.to, axes[best].coordinate(move.to)
 		next[best] = propose(&axes[best], ends[best], norm)
 	}
 	return out
@@ -94,7 +96,8 @@ func (w *Planner) taken(p balance.Position, acts []balance.Action) bool {
 	return held
 }
 
-// greedyWidth is how many of the smallest and the largest ranges are tried.
+// greedyWidth limits the search for a move across the ring. propose tries this many of the tokens with the closest
+// neighbors, each in this many of the largest ranges.
 const greedyWidth = 8
 
 // propose sorts a circle's tokens and returns the best move.
@@ -119,7 +122,7 @@ func propose(a *axis, ends []arcEnd, norm int) (best proposal) {
 		if gain <= max(least, best.gain) {
 			return
 		}
-		if to := a.back(balance.Advance(ends[left].y, balance.PositionOfFloat(way), a.size)); to != ends[i].at {
+		if to := a.tokenAt(balance.Advance(ends[left].y, balance.PositionOfFloat(way), a.size)); to != ends[i].at {
 			best = proposal{i, to, gain}
 		}
 	}

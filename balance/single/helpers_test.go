@@ -2,7 +2,7 @@ package single
 
 import "helenus/balance"
 
-// newWork is a planner for a ring and a goal.
+// newWork returns a Planner for a ring and a goal.
 func newWork(r *balance.Ring, g balance.Goal) (*Planner, error) {
 	t, err := balance.NewTask(r, g)
 	if err != nil {

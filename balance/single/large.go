@@ -8,14 +8,15 @@ import (
 	"helenus/balance"
 )
 
-// target is a candidate balanced ring, with what is known about reaching it before the moves are ordered.
+// target is a candidate for the final, balanced ring. It records which nodes stay and which slots the others should
+// take, but not the order of the moves.
 type target struct {
-	at     []balance.Position // in ring order
-	kept   []int              // per slot, the index in stay of the node that stays, or -1
-	movers []int              // the nodes that need a slot, as indexes into problem.stay
-	free   []int              // the slots in which no node stays
-	match  []int              // per mover, the slot that keeps the most data, or -1 for any
-	net    float64            // lower bound on the bytes streamed
+	at       []balance.Position // the slots, in ring order
+	kept     []int              // per slot, its keeper as an index into problem.stay, or -1
+	movers   []int              // the nodes that need a slot, as indexes into problem.stay
+	free     []int              // the slots without a keeper, as indexes into at
+	match    []int              // per mover, its slot, or -1 if the auction gave it none
+	minBytes float64            // lower bound on the bytes streamed to reach this ring
 }
 
 // solveLarge chooses the most promising balanced rings, matches nodes to their slots, orders the moves, and computes a
@@ -27,7 +28,7 @@ func (p *problem) solveLarge() solution {
 	targets := p.ringsOf(rotations, &was, all)
 	tries := min(len(targets), p.tries())
 	found := make([]outcome, tries)
-	p.each(tries, func(i int) { found[i] = p.follow(&targets[i]) })
+	p.each(tries, func(i int) { found[i] = p.planTarget(&targets[i]) })
 	for _, round := range [...]struct{ rings, part int }{{tries, polishFirst}, {polished, 1}} {
 		if round.part > 1 && tries <= polished {
 			continue
@@ -46,7 +47,8 @@ func (p *problem) solveLarge() solution {
 			best.others = append(best.others, found[i].acts)
 		}
 	}
-	s := solution{outcome: best, steps: best.acts, proof: balance.ProofHeuristic, noBound: !p.slotsDecide() || !p.exact}
+	s := solution{outcome: best, steps: best.acts, proof: balance.ProofHeuristic, noBound: !p.rackIndependent() ||
+		!p.exact}
 	if !s.noBound {
 		once := p.goal.MovesFirst() && best.Moves <= p.movesTo(&targets[0])
 		s.bound = p.bound(targets, &was, all, once)
@@ -57,52 +59,57 @@ func (p *problem) solveLarge() solution {
 	return s
 }
 
-// bound returns a lower bound on the bytes streamed by any plan that meets the goal equally well. If the goal puts
-// moves first, that means any plan with equally few moves. targets must be sorted by net. The flag all says that
-// targets includes every ring reachable with that few moves. The flag once says that no node moves twice in such a
-// plan.
+// bound returns a lower bound on the bytes streamed by any plan that meets the goal. If the goal ranks moves above
+// bytes, the bound covers only the plans with as few moves as the one found.
+//
+// The tightest bound is the minBytes of the best target, so targets must be sorted by minBytes. That bound is valid
+// only if targets includes every ring that so few moves can reach (all is true), and no node moves twice (once is
+// true). Otherwise the function falls back to weaker bounds that hold for any ring.
 func (p *problem) bound(targets []target, was *intervals, all, once bool) float64 {
 	lacking, drift := 0.0, float64(3*p.drift(was))
 	switch {
-	case !p.axis.plain && len(p.places) > 1:
-		return p.lacking(was)
+	case !p.axis.uniform && len(p.places) > 1:
+		return p.deficitBound(was)
 	case p.freeTargets():
-		if lacking = p.lacking(was); drift > lacking*driftMax { // otherwise the tolerance only covers rounding
+		// If the tolerance lets slots stray far from even spacing, the bounds below, which assume it, are useless.
+		if lacking = p.deficitBound(was); drift > lacking*driftMax {
 			return lacking
 		}
-	case all && once && p.axis.plain:
-		return max(0, targets[0].net-drift)
+	case all && once && p.axis.uniform:
+		return max(0, targets[0].minBytes-drift)
 	}
 	every := 1
-	if n := len(p.held); n > turnsMax {
-		every = (n + turnsMany - 1) / turnsMany
+	if n := len(p.held); n > offsetsMax {
+		every = (n + offsetsSampled - 1) / offsetsSampled
 	}
 	return max(lacking, p.boundOverRotations(was, every)-drift)
 }
 
-// driftMax is the largest drift, relative to the bound, for which slots still count as evenly spaced.
+// driftMax is the largest value of drift, as a fraction of deficitBound, for which bound still treats the slots as
+// evenly spaced.
 const driftMax = 0.01
 
-// ringsOf returns the candidate targets, sorted by net. all means that rotations is complete.
+// ringsOf converts rotations to targets, sorted by minBytes. all means that rotations was not cut off by a limit. If it
+// was cut off, the result cannot be proven optimal anyway, so a large ring may evaluate only some of the rotations.
 func (p *problem) ringsOf(rotations []rotation, was *intervals, all bool) []target {
 	if len(rotations) == 0 {
 		at := p.evenFrom(balance.Position{})
 		kept, _ := p.keptIn(at)
 		t := p.newTarget(at, kept)
-		p.promise(&t, was)
+		p.matchMovers(&t, was)
 		return []target{t}
 	}
 	targets := make([]target, len(rotations))
 	look := func(i int) {
 		targets[i] = p.newTarget(p.ring(rotations[i]))
-		p.promise(&targets[i], was)
+		p.matchMovers(&targets[i], was)
 	}
 	if !all && p.tries() == 1 && p.goal.MovesFirst() && !p.freeTargets() {
 		// Adjacent rotations stream similar amounts, so sample them and then refine around the best.
 		p.each((len(targets)+ringsApart-1)/ringsApart, func(i int) { look(i * ringsApart) })
 		best := 0
 		for i := range targets {
-			if targets[i].at != nil && targets[i].net < targets[best].net {
+			if targets[i].at != nil && targets[i].minBytes < targets[best].minBytes {
 				best = i
 			}
 		}
@@ -111,18 +118,19 @@ func (p *problem) ringsOf(rotations []rotation, was *intervals, all bool) []targ
 	} else {
 		p.each(len(targets), look)
 	}
-	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.net, b.net) })
+	slices.SortStableFunc(targets, func(a, b target) int { return cmp.Compare(a.minBytes, b.minBytes) })
 	return targets
 }
 
-// ringsApart is the sampling stride over rotations.
+// ringsApart is the sampling interval of ringsOf: on a large ring, it first evaluates one in every ringsApart
+// rotations.
 const ringsApart = 8
 
-// Sampling limits for boundOverRotations. It evaluates every offset if there are at most turnsMax of them, and
-// otherwise about turnsMany.
+// Sampling limits for boundOverRotations, which has one rotation to evaluate per token. It evaluates all of them on a
+// ring of up to offsetsMax tokens, and a sample of about offsetsSampled on a larger ring.
 const (
-	turnsMax  = 200
-	turnsMany = 48
+	offsetsMax     = 200
+	offsetsSampled = 48
 )
 
 // movesTo counts the moves to a target, assuming that no node moves twice.
@@ -135,8 +143,8 @@ func (p *problem) movesTo(t *target) (n int) {
 	return n
 }
 
-// rotations returns the candidate rings: those in which most tokens stay or, if bytes come before moves, those nearest
-// to the current tokens.
+// rotations returns up to limit candidates for the balanced ring. If the goal ranks moves above bytes, they are the
+// rings with the most keepers. Otherwise they are the rings whose slots are nearest to the current tokens.
 func (p *problem) rotations(limit int) []rotation {
 	if p.goal.MovesFirst() {
 		return p.chains(limit)
@@ -151,14 +159,15 @@ const (
 	polished    = 2
 )
 
-// Ring sizes above which the search is reduced, so that 10,000 nodes take seconds.
+// Numbers of nodes above which the search is cut back, first moderately and then severely. They are chosen so that a
+// ring of 10,000 nodes is planned in seconds.
 const (
 	sizeMany = 300
 	sizeHuge = 2000
 )
 
 func (p *problem) rotationsLimit() int {
-	if n := p.slots(); n > sizeHuge || n > sizeMany && !p.axis.plain {
+	if n := p.slots(); n > sizeHuge || n > sizeMany && !p.axis.uniform {
 		return 64
 	}
 	return 400
@@ -171,9 +180,10 @@ func (p *problem) tries() int {
 	return 16
 }
 
-// slotsDecide reports whether the data in a slot is independent of which nodes, and so which racks, occupy the other
-// slots.
-func (p *problem) slotsDecide() bool {
+// rackIndependent reports whether the data that a node stores is determined by its slot alone. It is not if a keyspace
+// places several replicas by rack, because the data then also depends on the racks of the nodes in the nearby slots.
+// The estimates and bounds that are based on intervals are accurate only if it returns true.
+func (p *problem) rackIndependent() bool {
 	for _, pl := range p.places {
 		everybody := pl.Factor >= max(len(p.stay), len(p.held)+len(p.leave))
 		if pl.RackAware && pl.Factor > 1 && p.racks() > 1 && !everybody {
@@ -183,7 +193,8 @@ func (p *problem) slotsDecide() bool {
 	return true
 }
 
-// freeTargets reports whether the goal has a tolerance or slack, so that free slots have no fixed positions.
+// freeTargets reports whether the goal has a tolerance or slack. If so, the free slots do not have to be exactly evenly
+// spaced, and there are more balanced rings than a search can list.
 func (p *problem) freeTargets() bool {
 	return p.goal.Tolerance.Rat().Sign() > 0 || p.goal.Slack > 0
 }
@@ -195,7 +206,7 @@ func (p *problem) newTarget(at []balance.Position, kept []int) target {
 	for i := range order {
 		order[i] = i
 	}
-	// The tokens are in ring order, but usually start in the middle.
+	// The tokens are in ring order, but usually do not start with the smallest. Rotating them is cheaper than sorting.
 	if wrap := slices.IndexFunc(order[1:], func(i int) bool { return at[i].Less(at[i-1]) }); wrap >= 0 {
 		order = append(order[wrap+1:], order[:wrap+1]...)
 	}
@@ -219,32 +230,35 @@ func (p *problem) newTarget(at []balance.Position, kept []int) target {
 	return t
 }
 
-// promise matches moving nodes to free slots, and sets t.net to a lower bound on the bytes streamed.
-func (p *problem) promise(t *target, was *intervals) {
+// matchMovers assigns the movers of t to free slots so that they keep as much data as possible, and stores the
+// assignment in t.match. It also sets t.minBytes to the data stored in the final ring minus the most that the nodes can
+// keep, which is a lower bound on the bytes streamed.
+func (p *problem) matchMovers(t *target, was *intervals) {
 	will := p.intervalsOf(t.at)
-	p.promiseIn(t, was, &will)
+	p.matchMoversIn(t, was, &will)
 }
 
-func (p *problem) promiseIn(t *target, was, will *intervals) {
+func (p *problem) matchMoversIn(t *target, was, will *intervals) {
 	m := p.matchers.Get().(*matcher)
 	defer p.matchers.Put(m)
 	p.edges(m, t.movers, t.free, was, will)
 	most := m.auction(len(t.at))
-	t.match, t.net = slices.Clone(m.match), 0
+	t.match, t.minBytes = slices.Clone(m.match), 0
 	for k, pl := range p.places {
-		t.net += float64(will.total[k] * float64(min(pl.Factor, len(t.at))))
+		t.minBytes += float64(will.total[k] * float64(min(pl.Factor, len(t.at))))
 	}
 	for slot, member := range t.kept {
 		if member >= 0 {
-			t.net -= was.overlap(member, will, slot)
+			t.minBytes -= was.overlap(member, will, slot)
 		}
 	}
-	t.net = max(0, t.net-most)
+	t.minBytes = max(0, t.minBytes-most)
 }
 
-// follow orders the moves to a target. Large rings get little annealing, so there it first rematches nodes to slots so
-// that they do not pass each other.
-func (p *problem) follow(t *target) outcome {
+// planTarget returns the actions that lead to t, in a cheap order. The assignment in t.match can make nodes pass each
+// other, which streams extra data. On a small ring, annealing corrects that later. A large ring gets too few annealing
+// trials per move, so its movers are first reassigned with align.
+func (p *problem) planTarget(t *target) outcome {
 	match := t.match
 	if p.slots() > sizeMany {
 		was, will := p.intervalsOf(p.held), p.intervalsOf(t.at)
@@ -261,7 +275,9 @@ func (p *problem) follow(t *target) outcome {
 	}
 }
 
-// complete assigns the unmatched movers to the remaining free slots, by distance.
+// complete returns a copy of match in which every mover has a slot. The movers that have -1 in match get the remaining
+// free slots: joining nodes are spread evenly over them, and the other nodes are assigned so that they move the
+// shortest total distance.
 func (p *problem) complete(t *target, match []int) []int {
 	out := make([]int, len(t.movers))
 	taken := make([]bool, len(t.at))
@@ -308,7 +324,8 @@ func (p *problem) complete(t *target, match []int) []int {
 	return out
 }
 
-// acts returns the unordered moves, joins and leaves of a matching.
+// acts returns the moves and joins that take each mover to its slot in match, followed by the leaves. The actions still
+// have to be ordered.
 func (p *problem) acts(t *target, match []int) (out []balance.Action) {
 	for i, v := range t.movers {
 		a := balance.Action{Kind: balance.MoveNode, Node: p.stay[v], To: []balance.Position{t.at[match[i]]}}
@@ -320,7 +337,7 @@ func (p *problem) acts(t *target, match []int) (out []balance.Action) {
 		out = append(out, a)
 	}
 	for i, v := range p.leave {
-		out = append(out, balance.Action{Kind: balance.LeaveNode, Node: v, From: []balance.Position{p.gone[i]}})
+		out = append(out, balance.Action{Kind: balance.LeaveNode, Node: v, From: []balance.Position{p.leaveTokens[i]}})
 	}
 	return out
 }
@@ -349,12 +366,13 @@ func countMoves(acts []balance.Action) (n int) {
 	return n
 }
 
-// drift bounds the error in bytes from rounding slots to whole tokens. It matters only on rings with few possible
-// tokens.
+// drift returns an upper limit on how much the bytes streamed can change because slots are not exactly evenly spaced,
+// whether through rounding to whole tokens or through the tolerance. Lower bounds that assume even spacing subtract it.
+// Without a tolerance, it is significant only on rings with few possible tokens.
 func (p *problem) drift(was *intervals) (sum float64) {
 	n := float64(p.slots())
 	off := p.hi.Sub(p.lo).Float() / p.axis.size.Float()
-	if !p.axis.plain {
+	if !p.axis.uniform {
 		off += 2 * p.tokenShare()
 	}
 	for _, total := range was.total {
@@ -363,27 +381,30 @@ func (p *problem) drift(was *intervals) (sum float64) {
 	return sum
 }
 
-// boundOverRotations returns a lower bound on the bytes streamed for any rotation of the evenly spaced ring. It samples
-// the offsets at which a slot coincides with a token. The argument every is the sampling stride.
+// boundOverRotations returns a lower bound on the bytes streamed to reach an evenly spaced ring, whatever its rotation.
 //
-// The data that a matching keeps is piecewise linear in the offset. Its slope decreases only where a slot meets a
-// token, and there by one slot's rate for each of the two nodes whose ranges end or begin at that token. So between two
-// sampled offsets, a matching keeps at most as much as the best matching at either offset, plus half the distance that
-// a slot travels for each token in between.
+// There are infinitely many rotations, but only a few have to be evaluated. For a fixed assignment of nodes to slots,
+// the data kept is a piecewise linear function of the rotation, and its slope decreases only where a slot passes a
+// current token. The maximum is therefore at a rotation in which a slot coincides with a token.
+//
+// If every is greater than 1, only one in every such rotations is evaluated. Each skipped one lowers the slope by a
+// limited amount, since it affects only the two nodes whose intervals begin or end at the token. The data kept between
+// two samples can thus exceed that at the better sample by at most half the distance between the samples for each
+// skipped rotation. The function subtracts this margin, which it calls between.
 func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 	n := p.slots()
-	var turns []float64
+	var offsets []float64
 	for _, end := range was.end[0] {
 		arcs := float64(end / was.total[0] * float64(n))
-		turns = append(turns, arcs-math.Floor(arcs))
+		offsets = append(offsets, arcs-math.Floor(arcs))
 	}
-	if len(turns) == 0 {
-		turns = append(turns, 0) // with no tokens, all rotations are equivalent
+	if len(offsets) == 0 {
+		offsets = append(offsets, 0) // with no tokens, all rotations are equivalent
 	}
-	slices.Sort(turns)
-	widest, last := 0.0, turns[(len(turns)-1)/every*every]-1
-	for i := 0; i < len(turns); i += every {
-		widest, last = max(widest, turns[i]-last), turns[i]
+	slices.Sort(offsets)
+	widest, last := 0.0, offsets[(len(offsets)-1)/every*every]-1
+	for i := 0; i < len(offsets); i += every {
+		widest, last = max(widest, offsets[i]-last), offsets[i]
 	}
 	between := 0.0
 	for _, total := range was.total {
@@ -393,18 +414,20 @@ func (p *problem) boundOverRotations(was *intervals, every int) float64 {
 	for k := range n {
 		t.kept, t.free, t.movers = append(t.kept, -1), append(t.free, k), append(t.movers, k)
 	}
-	least := make([]float64, (len(turns)+every-1)/every)
+	least := make([]float64, (len(offsets)+every-1)/every)
 	p.each(len(least), func(i int) {
-		t, will := t, p.turned(was, turns[i*every])
-		p.promiseIn(&t, was, &will)
-		least[i] = t.net - between
+		t, will := t, p.rotatedIntervals(was, offsets[i*every])
+		p.matchMoversIn(&t, was, &will)
+		least[i] = t.minBytes - between
 	})
 	return max(0, slices.Min(least))
 }
 
-// lacking returns a lower bound on the bytes streamed: the sum of each node's deficit against its final share. With
-// uneven data, a range may hold just one keyspace, so it uses the smallest replication factor.
-func (p *problem) lacking(was *intervals) (sum float64) {
+// deficitBound returns a lower bound on the bytes streamed that holds for every balanced ring. A node that stores less
+// than the smallest balanced share must receive at least the difference, and the bound is the sum of those differences.
+// If data is spread unevenly, a node's ranges might contain only the keyspace with the fewest replicas, so the smallest
+// replication factor is assumed for all data.
+func (p *problem) deficitBound(was *intervals) (sum float64) {
 	arc := p.leastArc()
 	few := math.MaxInt
 	for _, pl := range p.places {
@@ -414,7 +437,7 @@ func (p *problem) lacking(was *intervals) (sum float64) {
 		need := 0.0
 		for k, pl := range p.places {
 			factor := pl.Factor
-			if !p.axis.plain {
+			if !p.axis.uniform {
 				factor = few
 			}
 			need += float64(was.total[k] * min(1, arc*float64(factor)))
@@ -427,10 +450,10 @@ func (p *problem) lacking(was *intervals) (sum float64) {
 	return sum
 }
 
-// leastArc returns the smallest balanced range, as a fraction of the circle.
+// leastArc returns the size of the smallest range that counts as balanced, as a fraction of the whole circle.
 func (p *problem) leastArc() float64 {
 	arc := p.lo.Float() / p.axis.size.Float()
-	if !p.axis.plain { // Judge allows an error of one token, which the axis does not include
+	if !p.axis.uniform { // Circle.Judge also accepts an error of one token's data, which p.lo does not include.
 		arc -= p.tokenShare()
 	}
 	return max(0, arc)
@@ -439,9 +462,10 @@ func (p *problem) leastArc() float64 {
 // tokenShare returns the largest fraction of the circle's data that one token can hold.
 func (p *problem) tokenShare() float64 { return float64(p.c.SlackUnit(p.m)) / p.axis.total.Float() }
 
-// turned returns the intervals of the evenly spaced ring after rotating it. arcs is the rotation, in slot widths. It
+// rotatedIntervals returns the intervals of an exactly evenly spaced ring whose first slot is arcs range widths after
+// the start of the ring. The result is meaningful only if the slots are evenly spaced under every placement, which
 // requires a single placement or evenly spread data.
-func (p *problem) turned(was *intervals, arcs float64) (out intervals) {
+func (p *problem) rotatedIntervals(was *intervals, arcs float64) (out intervals) {
 	n := p.slots()
 	for k, pl := range p.places {
 		arc := was.total[k] / float64(n)

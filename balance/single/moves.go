@@ -1,8 +1,15 @@
 // Package single plans token moves that balance a ring of single-token nodes. balance/planner calls it.
 //
-// Each circle (a group of nodes that are balanced against each other) is a separate problem; see problem.go. A slot is
-// a token of the balanced ring. A keeper is a node that is already at a slot and stays there, and a mover is a node
-// that needs a new token.
+// Each circle (a group of nodes that are balanced against each other) is planned as a separate problem; see problem.go.
+// A balanced ring has evenly spaced tokens, but can be rotated freely, and any node can take any of its tokens. These
+// choices decide how many nodes move and how much data they stream. The package uses these terms:
+//
+//   - A slot is a token of the balanced ring.
+//   - A member is a node of the circle, identified by its index in problem.stay.
+//   - A keeper is a node whose current token is a slot, so that it does not have to move.
+//   - A mover is a node that needs a new token. It is assigned to a free slot, which is a slot without a keeper.
+//   - A node "keeps" the data that it stores both before and after the plan. All other data must be streamed to it.
+//   - A placement (balance.Placement) is a replication setting together with the keyspaces that use it.
 //
 // For up to twelve nodes, small.go finds the optimal plan by searching all balanced rings and all orders of moves.
 // Larger circles are planned in three stages:
@@ -10,7 +17,8 @@
 //  1. Choose the keepers. chain.go finds the largest sets of tokens that fit one evenly spaced ring; arrange.go handles
 //     weights and racks.
 //  2. Assign the movers to the free slots. assign.go and align.go maximize the data that nodes keep.
-//  3. Order the moves. order.go chooses a cheap order greedily, and anneal.go improves it.
+//  3. Order the moves. The order matters because a node can receive data in one step and lose it in a later one.
+//     order.go chooses a cheap order greedily, and anneal.go improves it.
 //
 // large.go drives these stages and computes a lower bound on the bytes streamed. combine.go merges the plans of all
 // circles.
@@ -68,7 +76,8 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 	}
 	group := w.groups()
 	for v, leaves := range w.Leaving {
-		if leaves && group[v] < 0 { // the last node of its rack is in no circle's plan
+		// If all nodes of a rack leave, the rack is not a circle, so no circle's plan removes them.
+		if leaves && group[v] < 0 {
 			gone := []balance.Action{{Kind: balance.LeaveNode, Node: v, From: w.Model.Ring.Nodes[v].Tokens}}
 			ways = append(ways, solution{outcome: outcome{found: true}, steps: gone})
 			total.proof, total.noBound = balance.ProofHeuristic, true
@@ -91,13 +100,16 @@ func (w *Planner) singleMoves() (*balance.Plan, error) {
 			"nodes move up to %d tokens past them, which counts as balanced", w.Goal.Slack))
 	}
 	if err == nil && len(ways) > 1 && w.Goal.Racks != balance.RacksIgnore && plan.Summary.RackScore > 0 {
-		// the bytes are proven optimal, but the rack score is not
+		// The circles were planned separately, so no search has covered the way their racks alternate with each other.
+		// Only the number of bytes can still be claimed to be optimal.
 		plan.Summary.Proof = weaker(plan.Summary.Proof, balance.ProofBound)
 	}
 	return plan, err
 }
 
-// planCircles returns the circles to plan. It splits a replicated circle into racks if each rack holds one replica.
+// planCircles returns the circles to plan separately. These are the task's circles, with one exception: a circle in
+// ModeReplicated whose racks each store one full copy of the data is split into one circle per rack, because balancing
+// each rack balances the whole.
 func (w *Planner) planCircles() []balance.Circle {
 	var out []balance.Circle
 	for _, c := range w.Circles {
@@ -134,6 +146,7 @@ func (w *Planner) circleName(c balance.Circle) string {
 	return name
 }
 
+// weaker returns whichever of two values of Summary.Proof claims less.
 func weaker(a, b string) string {
 	order := []string{balance.ProofExhaustive, balance.ProofBound, balance.ProofHeuristic}
 	return order[max(slices.Index(order, a), slices.Index(order, b))]

@@ -6,38 +6,41 @@ import (
 	"helenus/balance"
 )
 
-// orderer orders moves greedily to minimize waste. Waste is data that a node receives and later loses, or loses and
-// later regains. Each step takes the possible move that wastes least; annealing then improves the order.
+// orderer chooses the order of a circle's moves. Whatever the order, each node must receive the data that it lacks for
+// the final ring. Anything streamed beyond that is waste: data that a node receives and later loses, or loses and later
+// regains. At each step, the orderer greedily takes the move that wastes least among those whose target is free. The
+// annealer improves the order afterward.
 type orderer struct {
-	p       *problem
-	r       *balance.Replay
-	now     *balance.Layout // the current layout
-	final   *balance.Layout
-	todo    []balance.Action
-	done    []bool
-	parked  []bool
-	blocked []bool // the move's target is occupied
-	waste   []float64
-	cost    []float64   // bytes that the move streams
-	ofNode  map[int]int // maps a node to its index in todo
-	byEnd   []int       // indexes of todo, sorted by target
-	buf     []int32
+	p        *problem
+	r        *balance.Replay
+	now      *balance.Layout // the current layout
+	final    *balance.Layout
+	todo     []balance.Action
+	done     []bool
+	parked   []bool
+	blocked  []bool // the move's target is occupied
+	waste    []float64
+	cost     []float64   // bytes that the move streams
+	ofNode   map[int]int // maps a node to its index in todo
+	byTarget []int       // indexes into todo, sorted by the action's target token
+	buf      []int32
 }
 
-// newLocalReplay starts a replay of this circle alone.
+// newLocalReplay starts a replay that contains only this circle's nodes, at their current tokens.
 func (p *problem) newLocalReplay() *balance.Replay {
 	tokens := make([][]balance.Position, len(p.m.Ring.Nodes))
 	for i, h := range p.held {
 		tokens[p.stay[i]] = []balance.Position{h}
 	}
-	for i, h := range p.gone {
+	for i, h := range p.leaveTokens {
 		tokens[p.leave[i]] = []balance.Position{h}
 	}
 	return balance.NewPartReplay(p.m, p.c.Domain, p.places, tokens)
 }
 
-// order sorts the actions and returns the bytes that they stream. If nodes wait for each other's tokens, one first
-// moves to a free token nearby, which adds a move.
+// order returns the actions in a cheap order, and the bytes that they stream. If nodes block each other because each
+// holds the target of another, one of them first moves to a temporary token, so the result can be longer than acts. It
+// is shorter than acts if no valid order was found.
 func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes float64) {
 	n := len(acts)
 	r := p.newLocalReplay()
@@ -53,21 +56,21 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 		cost:    make([]float64, n),
 		ofNode:  map[int]int{},
 	}
-	o.finish()
+	o.computeFinalLayout()
 	for i, a := range o.todo {
 		o.ofNode[a.Node] = i
-		o.try(i)
+		o.evaluate(i)
 		if len(a.To) > 0 {
-			o.byEnd = append(o.byEnd, i)
+			o.byTarget = append(o.byTarget, i)
 			_, o.blocked[i] = o.now.Index(a.To[0])
 		}
 	}
-	slices.SortFunc(o.byEnd, func(a, b int) int { return o.todo[a].To[0].Compare(o.todo[b].To[0]) })
+	slices.SortFunc(o.byTarget, func(a, b int) int { return o.todo[a].To[0].Compare(o.todo[b].To[0]) })
 	for range acts {
 		i := o.next()
 		if i < 0 {
 			if i = o.park(&out, &bytes); i < 0 {
-				break // no move is possible; the caller sees the short result
+				break // No move is possible. The caller detects this from the length of the result.
 			}
 		}
 		o.done[i] = true
@@ -80,8 +83,8 @@ func (p *problem) order(acts []balance.Action) (out []balance.Action, bytes floa
 	return out, bytes
 }
 
-// finish computes the final layout.
-func (o *orderer) finish() {
+// computeFinalLayout sets o.final to the layout after all actions.
+func (o *orderer) computeFinalLayout() {
 	tokens := make([][]balance.Position, len(o.r.Tokens))
 	copy(tokens, o.r.Tokens)
 	for _, a := range o.todo {
@@ -90,17 +93,19 @@ func (o *orderer) finish() {
 	o.final = o.p.m.NewLayout(o.p.c.Domain, tokens)
 }
 
-// try computes the waste and cost of running move i next.
-func (o *orderer) try(i int) {
+// evaluate sets o.waste[i] and o.cost[i] to what move i would waste and stream if it ran next.
+func (o *orderer) evaluate(i int) {
 	o.waste[i], o.cost[i] = 0, 0
 	o.r.Try(o.p.c.Domain, o.todo[i], func(c balance.RangeChange) {
-		waste, cost := o.weigh(c)
+		waste, cost := o.rangeCost(c)
 		o.waste[i], o.cost[i] = o.waste[i]+waste, o.cost[i]+cost
 	})
 }
 
-// weigh returns the waste and cost of a changed range, split at the tokens of the final ring.
-func (o *orderer) weigh(c balance.RangeChange) (waste, cost float64) {
+// rangeCost returns the bytes wasted and the bytes streamed by the change c. Whether a change is waste depends on the
+// final replicas, which can differ within the range, so the range is split at the tokens of the final ring and each
+// piece is counted separately.
+func (o *orderer) rangeCost(c balance.RangeChange) (waste, cost float64) {
 	terms := c.Place.Terms(o.final)
 	size := o.p.m.Size
 	width, left := balance.Distance(c.Left, c.Right, size), c.Left
@@ -125,7 +130,7 @@ func (o *orderer) weigh(c balance.RangeChange) (waste, cost float64) {
 				at = 0
 			}
 		}
-		kept, came := o.piece(c)
+		kept, came := o.countReplicas(c)
 		w := c.Place.Between(left, right).Float()
 		waste, cost = waste+float64(w*float64(kept)), cost+float64(w*float64(came))
 		left = right
@@ -133,8 +138,10 @@ func (o *orderer) weigh(c balance.RangeChange) (waste, cost float64) {
 	return waste, cost
 }
 
-// piece counts the wasted and the streamed replicas of a range, given its final replicas in o.buf.
-func (o *orderer) piece(c balance.RangeChange) (wasted, came int) {
+// countReplicas counts, for one piece of the changed range c, the nodes that receive it (came) and the changes that a
+// later move must undo (wasted). The latter are nodes that receive the piece but are not among its final replicas, and
+// nodes that lose it but are. o.buf must hold the final replicas.
+func (o *orderer) countReplicas(c balance.RangeChange) (wasted, came int) {
 	for _, v := range c.After {
 		if !slices.Contains(c.Before, v) {
 			came++
@@ -151,7 +158,7 @@ func (o *orderer) piece(c balance.RangeChange) (wasted, came int) {
 	return wasted, came
 }
 
-// next returns the possible move that wastes least, or -1.
+// next returns the index of the move that wastes least among those that can run now, or -1 if none can.
 func (o *orderer) next() int {
 	best := -1
 	for i := range o.todo {
@@ -176,13 +183,13 @@ func (o *orderer) possible(i int) bool {
 	return !o.blocked[i]
 }
 
-// block updates which targets are occupied after action a.
+// block updates o.blocked after action a, which has freed its source token and occupied its target.
 func (o *orderer) block(a balance.Action) {
 	set := func(p balance.Position, taken bool) {
-		k, ok := slices.BinarySearchFunc(o.byEnd, p,
+		k, ok := slices.BinarySearchFunc(o.byTarget, p,
 			func(i int, p balance.Position) int { return o.todo[i].To[0].Compare(p) })
 		if ok {
-			o.blocked[o.byEnd[k]] = taken
+			o.blocked[o.byTarget[k]] = taken
 		}
 	}
 	for _, p := range a.From {
@@ -193,8 +200,10 @@ func (o *orderer) block(a balance.Action) {
 	}
 }
 
-// park breaks a cycle of nodes that occupy each other's targets, by moving one temporarily to a free token next to its
-// target. It returns the move that has become possible, or -1.
+// park resolves a deadlock in which the target of every remaining move is occupied. It moves a node that is in
+// another's way to a temporary token just after its own target, and repeats this until some move can run. It appends
+// the extra moves to *out and adds their cost to *bytes. It returns the index of the move that can now run, or -1 if
+// there is none.
 func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 	for {
 		best := -1
@@ -227,7 +236,7 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 		*bytes += o.r.Apply(step, nil).Bytes.Float()
 		o.block(step)
 		o.todo[best].From = step.To
-		o.try(best)
+		o.evaluate(best)
 		o.refresh(step)
 		if i := o.next(); i >= 0 {
 			return i
@@ -235,10 +244,11 @@ func (o *orderer) park(out *[]balance.Action, bytes *float64) int {
 	}
 }
 
-// refresh re-evaluates the moves that start or end near a's source or target.
+// refresh re-evaluates the remaining moves whose source or target is near the source or target of action a. Action a is
+// unlikely to have changed the cost of more distant moves.
 func (o *orderer) refresh(a balance.Action) {
 	for i := range o.around(a) {
-		o.try(i)
+		o.evaluate(i)
 	}
 }
 
@@ -266,16 +276,16 @@ func (o *orderer) around(a balance.Action) map[int]bool {
 	return again
 }
 
-// targets adds the moves that end in (first, last].
+// targets adds to the set into the remaining moves whose target lies between the tokens first and last.
 func (o *orderer) targets(first, last balance.Position, into map[int]bool) {
-	if len(o.byEnd) == 0 {
+	if len(o.byTarget) == 0 {
 		return
 	}
-	at, _ := slices.BinarySearchFunc(o.byEnd, first,
+	at, _ := slices.BinarySearchFunc(o.byTarget, first,
 		func(i int, p balance.Position) int { return o.todo[i].To[0].Compare(p) })
 	width := balance.Distance(first, last, o.p.m.Size)
-	for n := range o.byEnd {
-		i := o.byEnd[(at+n)%len(o.byEnd)]
+	for n := range o.byTarget {
+		i := o.byTarget[(at+n)%len(o.byTarget)]
 		if width.Less(balance.Distance(first, o.todo[i].To[0], o.p.m.Size)) {
 			break
 		}

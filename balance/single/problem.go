@@ -8,45 +8,50 @@ import (
 	"helenus/balance"
 )
 
-// problem is one circle to balance: the nodes that stay, join or leave, and the allowed sizes of a range.
+// problem is the input for planning one circle: its nodes, their current tokens, and how wide a range may be in the
+// balanced ring.
 type problem struct {
-	m      *balance.Model
-	goal   *balance.Goal
-	c      balance.Circle
-	stay   []int              // nodes of the final circle; those with tokens first, in ring order
-	held   []balance.Position // current tokens of the first len(held) nodes in stay
-	leave  []int
-	gone   []balance.Position // tokens of the nodes in leave
-	lo, hi balance.Position   // limits on a balanced range's width, in axis coordinates
-	axis   axis
-	even   bool // all weights are equal
-	// exact is set if this circle's moves and the rest of the ring do not affect each other's streaming. Its optimal
-	// plan is then part of the ring's optimal plan.
+	m    *balance.Model
+	goal *balance.Goal
+	c    balance.Circle
+	// stay lists the nodes that are in the circle at the end, whether or not they move. The nodes that already have a
+	// token come first, in ring order, followed by the joining nodes. An index into stay is called a member.
+	stay        []int
+	held        []balance.Position // held[i] is the current token of stay[i]; joining nodes have none
+	leave       []int
+	leaveTokens []balance.Position // tokens of the nodes in leave
+	lo, hi      balance.Position   // smallest and largest width of a balanced range, on the axis
+	axis        axis
+	even        bool // all weights are equal
+	// exact is set if the circle is independent of the rest of the ring: its moves do not change what other nodes
+	// stream, and vice versa. Only then does an optimal plan for the circle prove anything about the plan for the whole
+	// ring.
 	exact  bool
 	places []*balance.Placement // the placements as seen from inside the circle; see localPlaces
-	// scratch and matchers pool buffers for reuse.
+	// scratch is a pool of *chainScratch, and matchers is a pool of *matcher.
 	scratch, matchers *sync.Pool
 }
 
-// axis maps tokens to coordinates, so that equal distances are equal amounts of data. If
-// data is spread evenly, the coordinate is the token itself.
+// axis maps tokens to coordinates in which equal distances hold equal amounts of data. This lets the planner look for
+// evenly spaced coordinates even if some parts of the ring hold more data than others. If data is spread evenly,
+// uniform is true and the coordinate is the token itself.
 type axis struct {
-	size  balance.Position
-	m     *balance.Model
-	c     *balance.Circle
-	total balance.Bytes
-	plain bool
-	cuts  []balance.Position // tokens at which the density changes, starting at 0
-	sums  []*big.Int         // cumulative data up to each cut
-	rates []*big.Int         // data per token after each cut
+	size    balance.Position
+	m       *balance.Model
+	c       *balance.Circle
+	total   balance.Bytes
+	uniform bool
+	cuts    []balance.Position // tokens at which the density changes, starting at 0
+	sums    []*big.Int         // cumulative data up to each cut
+	rates   []*big.Int         // data per token after each cut
 }
 
-// axisBits is the precision of a coordinate. It is finer than a token except on the largest
-// rings, and twice the axis still fits into a Position.
+// axisBits sets the length of a non-uniform axis to 2^axisBits. That is finer than one token except on the largest
+// rings, and the sum of two coordinates still fits in a Position.
 const axisBits = 126
 
 func newAxis(m *balance.Model, c *balance.Circle) axis {
-	a := axis{size: m.Size, m: m, c: c, plain: true}
+	a := axis{size: m.Size, m: m, c: c, uniform: true}
 	var spaces []*balance.KeyspaceData
 	for _, p := range m.Places {
 		if p.Domain == c.Domain || p.Domain == balance.AllDatacenters {
@@ -60,7 +65,7 @@ func newAxis(m *balance.Model, c *balance.Circle) axis {
 	if a.total.IsZero() {
 		return a
 	}
-	a.plain, a.size = false, balance.Position{Hi: 1 << (axisBits - 64), Lo: 0}
+	a.uniform, a.size = false, balance.Position{Hi: 1 << (axisBits - 64), Lo: 0}
 	for _, s := range spaces {
 		a.cuts = append(a.cuts, s.Cuts...)
 	}
@@ -84,17 +89,18 @@ func (a *axis) upTo(p balance.Position) *big.Int {
 	return a.c.Measure(a.m, balance.Position{}, p).Big()
 }
 
-func (a *axis) of(p balance.Position) balance.Position {
-	if a.plain {
+// coordinate returns the position of token p on the axis.
+func (a *axis) coordinate(p balance.Position) balance.Position {
+	if a.uniform {
 		return p
 	}
 	n := a.upTo(p)
 	return balance.PositionOf(n.Quo(n.Lsh(n, axisBits), a.total.Big()))
 }
 
-// back returns the last token whose coordinate is not above y.
-func (a *axis) back(y balance.Position) balance.Position {
-	if a.plain {
+// tokenAt is the inverse of coordinate. It returns the last token whose coordinate is at most y.
+func (a *axis) tokenAt(y balance.Position) balance.Position {
+	if a.uniform {
 		return y
 	}
 	below := y.Add(balance.At(1)).Big() // the first coordinate above y
@@ -102,7 +108,7 @@ func (a *axis) back(y balance.Position) balance.Position {
 	return a.last(below.Rsh(below, axisBits))
 }
 
-// last returns the last token whose cumulative data is at most data.
+// last returns the last token for which the amount of data from the start of the ring up to that token is at most data.
 func (a *axis) last(data *big.Int) balance.Position {
 	i, found := slices.BinarySearchFunc(a.sums, data, (*big.Int).Cmp)
 	if !found {
@@ -126,10 +132,11 @@ func (a *axis) last(data *big.Int) balance.Position {
 	return a.cuts[i].Add(balance.PositionOf(way))
 }
 
-// part returns the token that splits the data between two tokens at the fraction num/den. Equal tokens mean the whole
-// ring. Unlike axis coordinates, which can be coarser than a token, it is exact.
-func (a *axis) part(from, to balance.Position, num, den uint64) balance.Position {
-	if a.plain {
+// split returns the token that divides the range (from, to] so that the fraction num/den of its data lies before the
+// token. If from equals to, the range is the whole ring. The computation is exact: it avoids axis coordinates, which
+// can be coarser than a token.
+func (a *axis) split(from, to balance.Position, num, den uint64) balance.Position {
+	if a.uniform {
 		d := balance.Distance(from, to, a.size)
 		if d.IsZero() {
 			d = a.size
@@ -152,7 +159,7 @@ func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []b
 	}
 	for v := range m.Ring.Nodes {
 		if leaving[v] && inside(v) {
-			p.leave, p.gone = append(p.leave, v), append(p.gone, m.Ring.Nodes[v].Tokens[0])
+			p.leave, p.leaveTokens = append(p.leave, v), append(p.leaveTokens, m.Ring.Nodes[v].Tokens[0])
 		}
 	}
 	var joins []int
@@ -178,8 +185,8 @@ func newProblem(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []b
 	return p
 }
 
-// localPlaces sets the placements as this circle sees them. If a rack has one replica of
-// everything, its nodes can be planned as if there were no other racks and one replica.
+// localPlaces sets p.places to the placements that apply to this circle, and sets p.exact. In ModeRack, each rack
+// stores one replica of all data, so the circle is planned as a ring of its own with a replication factor of 1.
 func (p *problem) localPlaces() {
 	p.exact = true
 	for _, pl := range p.m.Places {
@@ -209,7 +216,7 @@ func (p *problem) bounds(num, den uint64) (lo, hi balance.Position) {
 	share.Mul(share, new(big.Rat).SetFrac(new(big.Int).SetUint64(num), new(big.Int).SetUint64(den)))
 	off := new(big.Rat).Mul(share, p.goal.Tolerance.Rat())
 	unit := big.NewRat(1, 1)
-	if !p.axis.plain { // one token's data, in axis units
+	if !p.axis.uniform { // one token's data, in axis units
 		unit.SetFrac(new(big.Int).SetUint64(p.c.SlackUnit(p.m)), p.axis.total.Big())
 		unit.Mul(unit, new(big.Rat).SetInt(p.axis.size.Big()))
 	}

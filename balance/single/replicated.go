@@ -7,13 +7,16 @@ import (
 	"helenus/balance"
 )
 
-// solveReplicated balances stored data, including replicas. It applies only if slotsDecide returns true. Every run of
-// RF consecutive ranges must then have the same total width. That holds exactly when the range widths repeat with
-// period g, the greatest common divisor of the node count and the replication factors. The ring is thus a union of g
-// evenly spaced rings, each with its own rotation.
+// solveReplicated looks for balanced rings whose tokens are not evenly spaced. Such rings exist in ModeReplicated,
+// where only the total that a node stores has to be balanced. It applies only if rackIndependent is true.
+//
+// Each node then stores RF consecutive ranges, so every run of RF ranges must have the same total width. That is the
+// case exactly if the widths repeat with period g, the greatest common divisor of the number of nodes and all
+// replication factors. A balanced ring is therefore a union of g evenly spaced rings, each of which can be rotated
+// independently. With 6 nodes and RF 3, for example, any three pairs of opposite tokens are balanced.
 func (p *problem) solveReplicated() (solution, bool) {
 	g := p.period()
-	if g < 2 || !p.axis.plain {
+	if g < 2 || !p.axis.uniform {
 		return solution{}, false
 	}
 	rings, _ := p.interleaved(g)
@@ -22,8 +25,8 @@ func (p *problem) solveReplicated() (solution, bool) {
 	for _, at := range rings[:min(len(rings), 16)] {
 		kept, _ := p.keptIn(at)
 		t := p.newTarget(at, kept)
-		p.promise(&t, &was)
-		o := p.follow(&t)
+		p.matchMovers(&t, &was)
+		o := p.planTarget(&t)
 		p.polishOutcome(&o, 1)
 		if o.less(&best.outcome, p.goal.Objective) {
 			best.outcome, best.steps = o, o.acts
@@ -32,16 +35,16 @@ func (p *problem) solveReplicated() (solution, bool) {
 	return best, best.found
 }
 
-// period returns the number of evenly spaced rings that a balanced ring can consist of. It returns 0 if slotsDecide is
-// false.
+// period returns the g that is described at solveReplicated: the number of independently rotated, evenly spaced rings
+// that make up a balanced ring. It returns 0 if rackIndependent is false.
 func (p *problem) period() int {
 	g := len(p.stay)
 	for _, pl := range p.places {
-		if pl.Factor < len(p.stay) { // otherwise every node stores everything
+		if pl.Factor < len(p.stay) { // A placement that every node stores in full is balanced on any ring.
 			g = gcd(g, pl.Factor)
 		}
 	}
-	if !p.slotsDecide() {
+	if !p.rackIndependent() {
 		return 0
 	}
 	return g
@@ -57,16 +60,18 @@ func gcd(a, b int) int {
 // interleavedMax limits the number of candidate rings.
 const interleavedMax = 6000
 
-// interleaved lists the unions of g evenly spaced rings that keep the most tokens. complete reports whether the list
-// has all of them.
+// interleaved returns candidate rings that are unions of g evenly spaced rings (see solveReplicated). It groups the
+// current tokens by the evenly spaced ring on which they lie, and combines g of those rings. If moves have top
+// priority, it returns only the combinations that contain the most current tokens. complete reports whether the list is
+// certain to include every balanced ring with that many keepers.
 func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
-	turns := uint64(len(p.stay) / g)
-	period, rest := p.axis.size.Div(turns)
+	count := uint64(len(p.stay) / g)
+	period, rest := p.axis.size.Div(count)
 	complete = rest == 0 && p.goal.Tolerance.Rat().Sign() == 0 && p.goal.Slack == 0 &&
 		p.goal.Objective[0] == balance.ByMoves
 	counts := map[balance.Position]int{}
 	for _, h := range p.held {
-		counts[p.evenRingStart(h, turns)]++
+		counts[p.evenRingStart(h, count)]++
 	}
 	residues := make([]balance.Position, 0, len(counts))
 	for r := range counts {
@@ -78,7 +83,8 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 		}
 		return a.Compare(b)
 	})
-	for k := 0; len(residues) < g; k++ { // too few existing offsets, so add unused ones
+	// If the current tokens lie on fewer than g rings, add rings at arbitrary offsets.
+	for k := 0; len(residues) < g; k++ {
 		complete = false
 		r := period.Fraction(uint64(2*k+1), uint64(2*g+1))
 		if counts[r] == 0 {
@@ -99,7 +105,7 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 		}
 		if len(chosen) == g {
 			if kept == most || p.goal.Objective[0] != balance.ByMoves {
-				out = append(out, p.interleave(chosen, turns))
+				out = append(out, p.interleave(chosen, count))
 			}
 			return
 		}
@@ -116,25 +122,26 @@ func (p *problem) interleaved(g int) (out [][]balance.Position, complete bool) {
 	return out, complete
 }
 
-// evenRingStart returns the first token of the evenly spaced ring that contains the given token. turns is the number of
-// tokens in that ring. The spacing is not an integer, so the result must be rounded exactly as in interleave. If it
-// were off by one token, the node could not stay.
-func (p *problem) evenRingStart(at balance.Position, turns uint64) balance.Position {
-	k := new(big.Int).Mul(at.Big(), new(big.Int).SetUint64(turns))
-	turn := k.Div(k, p.axis.size.Big()).Uint64()
-	// rounding down puts the next token at or before at
-	if next := p.axis.size.Fraction(turn+1, turns); !at.Less(next) {
-		turn++
+// evenRingStart returns the smallest token of the evenly spaced ring of count tokens that passes through the token at.
+// The spacing need not be an integer, so the rounding must match that of interleave exactly. Otherwise the ring rebuilt
+// from the result would miss at by one token, and its node would have to move.
+func (p *problem) evenRingStart(at balance.Position, count uint64) balance.Position {
+	k := new(big.Int).Mul(at.Big(), new(big.Int).SetUint64(count))
+	slot := k.Div(k, p.axis.size.Big()).Uint64()
+	// Slots are rounded down, so at can also be the next slot, whose exact position is just after it.
+	if next := p.axis.size.Fraction(slot+1, count); !at.Less(next) {
+		slot++
 	}
-	return at.Sub(p.axis.size.Fraction(turn, turns))
+	return at.Sub(p.axis.size.Fraction(slot, count))
 }
 
-// interleave returns the sorted tokens of the evenly spaced rings that start at first.
-func (p *problem) interleave(first []balance.Position, turns uint64) []balance.Position {
+// interleave returns the sorted union of several evenly spaced rings. Each has count tokens and starts at one of the
+// tokens in first.
+func (p *problem) interleave(first []balance.Position, count uint64) []balance.Position {
 	var at []balance.Position
 	for _, r := range first {
-		for k := range turns {
-			at = append(at, balance.Advance(r, p.axis.size.Fraction(k, turns), p.axis.size))
+		for k := range count {
+			at = append(at, balance.Advance(r, p.axis.size.Fraction(k, count), p.axis.size))
 		}
 	}
 	slices.SortFunc(at, balance.Position.Compare)

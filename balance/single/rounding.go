@@ -8,8 +8,9 @@ import (
 // floating-point equivalent.
 const roundingTolerance = "0.000000001"
 
-// allowRounding applies roundingTolerance to a goal of exact balance, if that lets more nodes stay. Moving a node by a
-// few tokens gains nothing.
+// allowRounding relaxes a goal of exact balance to roundingTolerance if fewer nodes then have to move. Tokens that were
+// computed with the usual formulas are slightly off their exact positions, and it would be pointless to move nodes to
+// correct that.
 func (w *Planner) allowRounding() {
 	if w.Vnodes || w.Goal.Tolerance.Rat().Sign() > 0 || w.Goal.Slack > 0 {
 		return
@@ -24,7 +25,7 @@ func (w *Planner) allowRounding() {
 	}
 }
 
-// mostKept returns the largest number of a circle's nodes that can stay.
+// mostKept returns the largest number of nodes of circle c that can keep their tokens under goal g.
 func mostKept(m *balance.Model, g *balance.Goal, c balance.Circle, leaving []bool) int {
 	chains := newProblem(m, g, c, leaving).chains(1)
 	if len(chains) == 0 {

@@ -9,7 +9,10 @@ import (
 )
 
 // small finds the optimal plan for a small circle by exhaustive search. It lists the balanced rings in which at least
-// one node keeps its token (smallrings.go), and for each searches all assignments and orders of moves (smallsearch.go).
+// one node keeps its token (smallrings.go). For each ring, it searches all assignments of nodes to slots and all orders
+// of moves (smallsearch.go).
+//
+// The members are numbered as in problem.stay, followed by the leaving nodes.
 type small struct {
 	p           *problem
 	node        []int              // per member, its index in the model; problem.stay comes first
@@ -24,7 +27,8 @@ type small struct {
 	diskBudgets []float64 // per member, the additional bytes that it may store; nil means no limit
 }
 
-// smallClass is a set of nodes that are interchangeable: same rack and weight.
+// smallClass is a group of count nodes with the same rack and weight. It makes no difference to the balance which of
+// them takes which slot, so a shape assigns slots to classes, not to nodes.
 type smallClass struct {
 	rack   int32 // -1 if racks do not matter
 	weight uint64
@@ -39,10 +43,12 @@ const (
 	smallStates     = 100000
 	smallPositions  = 63 // distinct tokens in one search; they must fit in a 64-bit set
 	exhaustiveTimes = 50 // factor by which Goal.Exhaustive raises smallStates
-	smallDetours    = 2  // extra moves tried beyond the minimum
+	smallDetours    = 2  // extra moves that a plan may use to get nodes out of each other's way
 )
 
-// shape is a balanced ring, with a class of nodes assigned to each token.
+// shape is a candidate final ring for the exhaustive search. It fixes the slots (at) and the class of the node in each
+// slot (class), and leaves the choice of node within a class to the search. score is its rack score, and bound is a
+// lower bound on the bytes streamed to reach it.
 type shape struct {
 	at    []balance.Position
 	class []uint8
@@ -67,13 +73,14 @@ func (p *problem) solveSmall() (_ solution, ok bool) {
 	return out, best.found
 }
 
-// newSmall numbers the members and classes. Racks distinguish classes only if they matter.
+// newSmall numbers the members and groups them into classes. Nodes of different racks share a class if racks affect
+// neither the goal nor the placement of data, because fewer classes mean fewer shapes to search.
 func (p *problem) newSmall() *small {
 	s := &small{p: p, most: smallStates, byMoves: p.goal.MovesFirst()}
 	if p.goal.Exhaustive {
 		s.most *= exhaustiveTimes
 	}
-	byRack := p.racks() > 1 && (p.goal.Racks != balance.RacksIgnore || !p.slotsDecide())
+	byRack := p.racks() > 1 && (p.goal.Racks != balance.RacksIgnore || !p.rackIndependent())
 	for k, v := range p.stay {
 		c := smallClass{rack: -1, weight: p.weight(k)}
 		if byRack {
@@ -94,28 +101,31 @@ func (p *problem) newSmall() *small {
 		}
 	}
 	for i, v := range p.leave {
-		s.node, s.class, s.at = append(s.node, v), append(s.class, -1), append(s.at, p.gone[i])
+		s.node, s.class, s.at = append(s.node, v), append(s.class, -1), append(s.at, p.leaveTokens[i])
 	}
 	racks := map[int32]uint8{}
-	rooms := p.m.DiskBudgets(p.goal)
+	budgets := p.m.DiskBudgets(p.goal)
 	for _, v := range s.node {
 		r := p.m.RackOf[v]
 		if _, ok := racks[r]; !ok {
 			racks[r] = uint8(len(racks))
 		}
 		s.rackIx = append(s.rackIx, racks[r])
-		if rooms != nil {
-			s.diskBudgets = append(s.diskBudgets, rooms[v])
+		if budgets != nil {
+			s.diskBudgets = append(s.diskBudgets, budgets[v])
 		}
 	}
 	return s
 }
 
-// best searches the shapes in the goal's order of priority.
+// best returns the best plan that reaches one of the shapes. It searches the most promising shapes first, so that their
+// plans rule out most of the others. If racks have top priority, it considers shapes with a worse rack score only if
+// none with a better score can be reached.
 func (s *small) best(shapes []shape) (best outcome) {
 	for i := range shapes {
 		g := s.searchSpace(&shapes[i], false)
-		g.roam = !s.byMoves // a node already at a target may move if that saves bytes
+		// If bytes rank above moves, the bound must allow for moving a node that is already at a slot.
+		g.anyToken = !s.byMoves
 		shapes[i].bound = g.bound()
 	}
 	goal := s.p.goal
@@ -142,7 +152,8 @@ func (s *small) best(shapes []shape) (best outcome) {
 	return best
 }
 
-// bestOf returns the best plan that reaches any of the shapes.
+// bestOf returns the best plan that reaches any of the shapes. If moves rank above bytes, it starts with the smallest
+// possible number of moves, and allows up to smallDetours more only while it has found no plan.
 func (s *small) bestOf(shapes []shape) (best outcome) {
 	if !s.byMoves {
 		for i := range shapes {
@@ -164,7 +175,8 @@ func (s *small) bestOf(shapes []shape) (best outcome) {
 	return best
 }
 
-// try searches a shape, unless its lower bound rules it out, and updates best.
+// try searches for a plan that reaches shape x in at most the given number of moves, and stores it in *best if it is
+// better. It skips the search if the shape's rack score or lower bound shows that it cannot be better.
 func (s *small) try(x *shape, moves int, best *outcome) {
 	limit := math.Inf(1)
 	if best.found && slices.Index(s.p.goal.Objective, balance.ByRack) > slices.Index(s.p.goal.Objective,
@@ -179,7 +191,8 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 	if !s.byMoves && best.found && best.less(&likely, s.p.goal.Objective) {
 		return
 	}
-	detour := s.byMoves && moves > x.moves // the bound does not cover plans with extra moves
+	// x.bound assumes that no node makes an extra move, so it cannot rule out a search that allows them.
+	detour := s.byMoves && moves > x.moves
 	if s.states > s.most || !detour && x.bound > limit*(1+1e-12) {
 		return
 	}

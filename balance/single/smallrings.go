@@ -9,9 +9,10 @@ import (
 	"helenus/balance"
 )
 
-// rings lists the candidate balanced rings: one for each existing token as the anchor and each order of node classes.
-// complete reports whether the list is certain to include the optimal plan's final ring, assuming that at least one
-// node stays in that plan. The list is empty if it would exceed smallShapes.
+// rings returns the shapes to search. There is one for each combination of a current token that the ring passes through
+// and an order of the classes around the ring. complete reports whether the list is certain to include the final ring
+// of the optimal plan, provided that at least one node keeps its token in that plan. The list is empty if it would
+// exceed smallShapes.
 func (s *small) rings() (out []shape, complete bool) {
 	p := s.p
 	even, complete := s.evenRings()
@@ -20,7 +21,7 @@ func (s *small) rings() (out []shape, complete bool) {
 		visits++
 		x := s.shapeOf(at, class)
 		if s.byMoves && x.moves == len(p.held) {
-			return // other shapes let at least one node stay
+			return // Every node would move, so the shapes in which a node keeps its token are better.
 		}
 		if key := keyOf(x.at) + string(x.class); !seen[key] {
 			seen[key] = true
@@ -42,8 +43,9 @@ func (s *small) rings() (out []shape, complete bool) {
 	if len(out) > smallShapes || visits > smallVisits {
 		return nil, false
 	}
-	if p.c.Mode == balance.ModeReplicated && !p.slotsDecide() {
-		least := math.MaxInt // only the shapes with the best rack score are balanced
+	if p.c.Mode == balance.ModeReplicated && !p.rackIndependent() {
+		// Racks determine what the nodes store here, so only the shapes whose racks alternate best can be balanced.
+		least := math.MaxInt
 		for i := range out {
 			least = min(least, out[i].score)
 		}
@@ -52,40 +54,43 @@ func (s *small) rings() (out []shape, complete bool) {
 	return out, complete
 }
 
-// evenRings returns the candidate rings for equal weights. complete is as in rings.
+// evenRings returns the tokens of the candidate rings if all nodes have the same weight, and no rings otherwise. It
+// also decides the result complete of rings, which is false for goals and rings whose optimum may lie outside the
+// candidates.
 func (s *small) evenRings() (out [][]balance.Position, complete bool) {
 	p := s.p
 	replicated := p.c.Mode == balance.ModeReplicated
-	if g := p.period(); p.even && replicated && g > 1 && p.axis.plain {
+	if g := p.period(); p.even && replicated && g > 1 && p.axis.uniform {
 		out, complete = p.interleaved(g)
 		return out, complete && len(p.leave) == 0
 	}
 	if p.even {
-		for _, r := range p.residues() {
+		for _, r := range p.anchoredRotations() {
 			at, _ := p.ring(r)
 			out = append(out, at)
 		}
 	}
 	switch {
 	case p.freeTargets() && p.goal.Tolerance != roundingTolerance,
-		replicated && (p.goal.Racks == balance.RacksRequire || !p.slotsDecide() || !p.c.Divides(p.m)),
-		!s.byMoves && (!p.axis.plain || len(p.leave) > 0),
+		replicated && (p.goal.Racks == balance.RacksRequire || !p.rackIndependent() || !p.c.Divides(p.m)),
+		!s.byMoves && (!p.axis.uniform || len(p.leave) > 0),
 		slices.ContainsFunc(p.axis.rates, func(rate *big.Int) bool { return rate.Sign() == 0 }):
 		return out, false
 	}
 	return out, true
 }
 
-// members assigns each class's nodes to its slots in their current ring order, beginning at start.
+// members chooses a member for each slot, given the class of each slot. Within a class, it takes the nodes in their
+// current ring order, beginning with the member start.
 func (s *small) members(class []uint8, start int) (out []int) {
-	seated := make([]bool, len(s.p.stay))
+	used := make([]bool, len(s.p.stay))
 	for _, c := range class {
-		for k := range seated {
+		for k := range used {
 			if k < len(s.p.held) {
 				k = (start + k) % len(s.p.held)
 			}
-			if !seated[k] && s.class[k] == int(c) {
-				seated[k] = true
+			if !used[k] && s.class[k] == int(c) {
+				used[k] = true
 				out = append(out, k)
 				break
 			}
@@ -94,7 +99,8 @@ func (s *small) members(class []uint8, start int) (out []int) {
 	return out
 }
 
-// sequences visits every order of classes around the ring, until visit returns false.
+// sequences calls visit with every distinct way to assign classes to the slots, in which each class gets as many slots
+// as it has nodes. It stops when visit returns false.
 func (s *small) sequences(visit func([]uint8) bool) {
 	left := make([]int, len(s.classes))
 	for c := range s.classes {
@@ -124,7 +130,8 @@ func (s *small) sequences(visit func([]uint8) bool) {
 	next()
 }
 
-// shapeOf returns the shape of a ring, rotated to start at its smallest token.
+// shapeOf returns the shape with the given slots and classes. The shape lists them starting from the smallest token, so
+// that equal shapes compare equal.
 func (s *small) shapeOf(at []balance.Position, class []uint8) shape {
 	from := 0
 	for i := range at {
@@ -161,18 +168,18 @@ func (s *small) score(x *shape) int {
 		return 0
 	}
 	own := make([]int32, len(x.at))
-	s.assign(x, func(member, seat int) { own[seat] = int32(s.node[member]) })
+	s.assign(x, func(member, slot int) { own[slot] = int32(s.node[member]) })
 	return s.p.score(own)
 }
 
-// assign gives each class's slots to its nodes, in order.
-func (s *small) assign(x *shape, seat func(member, seat int)) {
+// assign pairs each slot of x with the first unused member of the slot's class, and calls visit for each pair.
+func (s *small) assign(x *shape, visit func(member, slot int)) {
 	var used uint32
 	for i, c := range x.class {
 		for k := range s.node {
 			if used&(1<<k) == 0 && s.class[k] == int(c) {
 				used |= 1 << k
-				seat(k, i)
+				visit(k, i)
 				break
 			}
 		}

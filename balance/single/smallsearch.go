@@ -10,29 +10,32 @@ import (
 	"helenus/balance"
 )
 
-// searchSpace is the state space for one shape: all tokens that nodes may hold along the way, and the final slots of
-// each class.
+// searchSpace is the graph that the A* search explores to reach one shape. A state says which token each node holds,
+// and an edge is one move, join or leave.
+//
+// The field at lists, in ring order, all tokens that a node may hold at any time. There are at most smallPositions of
+// them, so a set of the ranges between them fits in a uint64, in which bit i stands for the range that ends at at[i].
 type searchSpace struct {
-	s      *small
-	shape  *shape
-	roam   bool // nodes may move to any token, not only to their slots
-	budget int  // maximum number of moves
-	at     []balance.Position
-	width  [][]float64 // per placement and token, the bytes of the range that ends there
-	seats  [][]int     // per class, its final tokens
-	final  [][]uint64  // per final token and placement, the bit set of ranges that it stores
-	start  smallState
-	held   []uint64 // per placement and member, the bit set of initial ranges
+	s        *small
+	shape    *shape
+	anyToken bool // nodes may move to any token in at, not only to their class's slots
+	budget   int  // maximum number of moves
+	at       []balance.Position
+	width    [][]float64 // width[k][i] is the size in bytes of range i under placement k
+	slots    [][]int     // per class, its slots as indexes into at
+	final    [][]uint64  // final[i][k] is the set of ranges that slot i stores under placement k
+	start    smallState
+	held     []uint64 // the ranges that the members store at the start; see holdings
 }
 
-// smallState says where each node is: the index of its token plus one, or 0 if it has no
-// token.
+// smallState holds the token of each member, as its index in searchSpace.at plus one. Zero means that the member has no
+// token, because it has not joined yet or has left.
 type smallState [smallMembers]uint8
 
 // smallNode is a state that the search has reached, with the path that led to it.
 type smallNode struct {
 	state smallState
-	holds []uint64 // per placement and member, the bit set of stored ranges
+	holds []uint64 // the ranges that the members store in this state; see holdings
 	bytes float64
 	rest  float64 // lower bound on the remaining bytes
 	moves int
@@ -66,16 +69,17 @@ func (h *smallHeap) Pop() any {
 	return x
 }
 
-// searchSpace builds the state space for a shape. With roam, it includes tokens at which nodes can wait temporarily.
-func (s *small) searchSpace(x *shape, roam bool) *searchSpace {
-	g := &searchSpace{s: s, shape: x, roam: roam}
+// searchSpace builds the search graph for shape x. If anyToken is true, nodes may also move to tokens other than their
+// slots, to wait there temporarily.
+func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
+	g := &searchSpace{s: s, shape: x, anyToken: anyToken}
 	for i, p := range s.at {
 		if s.joins&(1<<i) == 0 {
 			g.at = append(g.at, p)
 		}
 	}
 	g.at = append(g.at, x.at...)
-	if roam {
+	if anyToken {
 		g.at = s.spots(g.at)
 	}
 	slices.SortFunc(g.at, balance.Position.Compare)
@@ -95,12 +99,12 @@ func (s *small) searchSpace(x *shape, roam bool) *searchSpace {
 		}
 		g.width = append(g.width, w)
 	}
-	g.seats = make([][]int, len(s.classes))
+	g.slots = make([][]int, len(s.classes))
 	for i, c := range x.class {
-		g.seats[c] = append(g.seats[c], g.find(x.at[i]))
+		g.slots[c] = append(g.slots[c], g.find(x.at[i]))
 	}
 	var end smallState
-	s.assign(x, func(member, seat int) { end[member] = uint8(g.find(x.at[seat]) + 1) })
+	s.assign(x, func(member, slot int) { end[member] = uint8(g.find(x.at[slot]) + 1) })
 	holds := make([]uint64, len(g.width)*len(s.node))
 	g.holdings(&end, holds)
 	g.final = make([][]uint64, len(g.at))
@@ -117,12 +121,15 @@ func (s *small) searchSpace(x *shape, roam bool) *searchSpace {
 // tooLarge reports whether there are more tokens than a state can encode.
 func (g *searchSpace) tooLarge() bool { return len(g.at) > smallPositions }
 
-// spots adds the positions just before and after each token, at which a node can wait temporarily. No other positions
-// are needed, because the cost is linear between tokens.
+// spots extends at with the positions just before and just after each of its tokens, as places where a node can wait
+// temporarily. No other positions are needed: the cost of waiting between two tokens is linear in the position, so it
+// is lowest at one end.
 func (s *small) spots(at []balance.Position) []balance.Position {
 	size := s.p.m.Size
 	full := !slices.ContainsFunc(at, func(p balance.Position) bool { return !slices.Contains(s.at, p) })
-	if s.byMoves || full { // if every target is occupied, no node could move otherwise
+	// Waiting positions enlarge the search, so they are added only if the caller is trying extra moves, or if all slots
+	// are occupied and no node could move without them.
+	if s.byMoves || full {
 		for _, p := range slices.Clone(at) {
 			at = append(at, balance.Advance(p, balance.At(1), size), balance.Retreat(p, balance.At(1), size))
 		}
@@ -134,7 +141,8 @@ func (g *searchSpace) find(p balance.Position) int {
 	return sort.Search(len(g.at), func(i int) bool { return !g.at[i].Less(p) })
 }
 
-// holdings computes the bit set of stored ranges for each placement and member.
+// holdings computes which ranges each member stores in a state, following Cassandra's replica placement. It stores the
+// bit set for placement k and member i in out[k*n+i], where n is the number of members.
 func (g *searchSpace) holdings(state *smallState, out []uint64) {
 	s, m := g.s, g.s.p.m
 	var at [smallPositions]uint8
@@ -158,7 +166,8 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 		}
 		want, rackCount := min(pl.Factor, count), bits.OnesCount32(racks)
 		for i := range count {
-			arc := uint64(2)<<end[i] - 1 // all ranges up to the token
+			// Set the bits of the ranges from the previous node's token up to this node's token.
+			arc := uint64(2)<<end[i] - 1
 			if i > 0 {
 				arc &^= uint64(2)<<end[i-1] - 1
 			} else {
@@ -183,8 +192,8 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 	}
 }
 
-// weigh returns the bytes in a bit set of ranges under a placement.
-func (g *searchSpace) weigh(place int, arcs uint64) (sum float64) {
+// bytesOf returns the total size of the ranges in the bit set arcs, under the placement with index place.
+func (g *searchSpace) bytesOf(place int, arcs uint64) (sum float64) {
 	w := g.width[place]
 	for ; arcs != 0; arcs &= arcs - 1 {
 		sum += w[bits.TrailingZeros64(arcs)]
@@ -196,14 +205,15 @@ func (g *searchSpace) weigh(place int, arcs uint64) (sum float64) {
 func (g *searchSpace) bound() float64 {
 	holds := make([]uint64, len(g.width)*len(g.s.node))
 	g.holdings(&g.start, holds)
-	return g.rest(&g.start, holds)
+	return g.remainingBound(&g.start, holds)
 }
 
-// rest is the A* heuristic: a lower bound on the remaining bytes in any order. It matches members to their class's
-// slots so that they lack the least data.
-func (g *searchSpace) rest(state *smallState, holds []uint64) (sum float64) {
-	for c, seats := range g.seats {
-		if len(seats) == 0 {
+// remainingBound is the A* heuristic: a lower bound on the bytes that must still be streamed from a state. Every member
+// must at least receive the data of its final slot that it does not have yet. The slots are not yet decided, so the
+// function assumes the assignment within each class that makes this amount smallest.
+func (g *searchSpace) remainingBound(state *smallState, holds []uint64) (sum float64) {
+	for c, slots := range g.slots {
+		if len(slots) == 0 {
 			continue // the class has no slots
 		}
 		var members, free []int
@@ -211,14 +221,14 @@ func (g *searchSpace) rest(state *smallState, holds []uint64) (sum float64) {
 		for i := range g.s.node {
 			switch {
 			case g.s.class[i] != c:
-			case !g.roam && state[i] > 0 && slices.Contains(seats, int(state[i]-1)):
+			case !g.anyToken && state[i] > 0 && slices.Contains(slots, int(state[i]-1)):
 				taken |= 1 << (state[i] - 1)
-				sum += g.lacks(i, int(state[i]-1), holds)
+				sum += g.missingBytes(i, int(state[i]-1), holds)
 			default:
 				members = append(members, i)
 			}
 		}
-		for _, t := range seats {
+		for _, t := range slots {
 			if taken&(1<<t) == 0 {
 				free = append(free, t)
 			}
@@ -230,14 +240,14 @@ func (g *searchSpace) rest(state *smallState, holds []uint64) (sum float64) {
 	return sum
 }
 
-// match returns the least total data that members lack, over all assignments to the free slots. It solves the
-// assignment problem by shortest augmenting paths (Kuhn, Munkres).
+// match assigns the members to the free slots so that the sum of their missingBytes is smallest, and returns that sum.
+// It uses the Hungarian algorithm with shortest augmenting paths (Kuhn, Munkres).
 func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 	const most = smallMembers + 1
 	var lacks [most][most]float64
 	for i, member := range members {
 		for j, t := range free {
-			lacks[i+1][j+1] = g.lacks(member, t, holds)
+			lacks[i+1][j+1] = g.missingBytes(member, t, holds)
 		}
 	}
 	n := len(members)
@@ -286,11 +296,12 @@ func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
 	return sum
 }
 
-// lacks returns the bytes that a member would store in a slot but does not have.
-func (g *searchSpace) lacks(member, seat int, holds []uint64) (sum float64) {
+// missingBytes returns how many bytes a member would have to receive to take a slot, given the ranges that it stores
+// according to holds.
+func (g *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float64) {
 	n := len(g.s.node)
 	for k := range g.width {
-		sum += g.weigh(k, g.final[seat][k]&^holds[k*n+member])
+		sum += g.bytesOf(k, g.final[slot][k]&^holds[k*n+member])
 	}
 	return sum
 }
@@ -304,7 +315,7 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 	first := &smallNode{state: g.start, holds: make([]uint64, len(g.width)*len(g.s.node))}
 	g.holdings(&g.start, first.holds)
 	g.held = first.holds
-	first.rest = g.rest(&g.start, first.holds)
+	first.rest = g.remainingBound(&g.start, first.holds)
 	open := smallHeap{first}
 	reached := map[smallKey]*smallNode{g.key(first): first}
 	for len(open) > 0 && g.s.states <= g.s.most {
@@ -312,7 +323,7 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 		if reached[g.key(node)] != node {
 			continue
 		}
-		if g.there(&node.state) {
+		if g.isFinal(&node.state) {
 			return outcome{
 				Figures: balance.Figures{Bytes: node.bytes, Moves: node.moves},
 				found:   true,
@@ -337,23 +348,24 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 }
 
 func (g *searchSpace) key(n *smallNode) smallKey {
-	if g.s.byMoves && g.roam {
+	if g.s.byMoves && g.anyToken {
 		return smallKey{n.state, n.moves}
 	}
 	return smallKey{state: n.state}
 }
 
-// seated reports whether a member is in its final position.
-func (g *searchSpace) seated(member int, state *smallState) bool {
+// isPlaced reports whether a member needs no further step: it is at one of its class's slots or, if it is a leaving
+// node, has left.
+func (g *searchSpace) isPlaced(member int, state *smallState) bool {
 	if g.s.class[member] < 0 {
 		return state[member] == 0
 	}
-	return state[member] > 0 && slices.Contains(g.seats[g.s.class[member]], int(state[member]-1))
+	return state[member] > 0 && slices.Contains(g.slots[g.s.class[member]], int(state[member]-1))
 }
 
-func (g *searchSpace) there(state *smallState) bool {
+func (g *searchSpace) isFinal(state *smallState) bool {
 	for i := range g.s.node {
-		if !g.seated(i, state) {
+		if !g.isPlaced(i, state) {
 			return false
 		}
 	}
@@ -375,14 +387,14 @@ func (g *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
 			if n.state[i] > 0 && g.mayLeave(i, &n.state) {
 				g.step(n, i, 0, visit)
 			}
-		case g.roam:
+		case g.anyToken:
 			for t := range g.at {
 				if taken&(1<<t) == 0 {
 					g.step(n, i, t+1, visit)
 				}
 			}
-		case !g.seated(i, &n.state):
-			for _, t := range g.seats[c] {
+		case !g.isPlaced(i, &n.state):
+			for _, t := range g.slots[c] {
 				if taken&(1<<t) == 0 {
 					g.step(n, i, t+1, visit)
 				}
@@ -391,6 +403,9 @@ func (g *searchSpace) expand(n *smallNode, visit func(*smallNode)) {
 	}
 }
 
+// step calls visit with the state that results from n if a member takes the token to, which is encoded as in
+// smallState. It does not call visit if the plan could no longer finish within the budget of moves, or if the step
+// would fill a disk.
 func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode)) {
 	next := &smallNode{state: n.state, from: n, moves: n.moves}
 	if n.state[member] > 0 && to > 0 {
@@ -399,7 +414,7 @@ func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode))
 	next.state[member] = uint8(to)
 	left := 0
 	for i := range g.s.node {
-		if g.s.class[i] >= 0 && next.state[i] > 0 && !g.seated(i, &next.state) {
+		if g.s.class[i] >= 0 && next.state[i] > 0 && !g.isPlaced(i, &next.state) {
 			left++
 		}
 	}
@@ -415,31 +430,32 @@ func (g *searchSpace) step(n *smallNode, member, to int, visit func(*smallNode))
 	next.bytes = n.bytes
 	for k := range n.holds {
 		if came := next.holds[k] &^ n.holds[k]; came != 0 {
-			next.bytes += g.weigh(k/len(g.s.node), came)
+			next.bytes += g.bytesOf(k/len(g.s.node), came)
 		}
 	}
-	next.rest = g.rest(&next.state, next.holds)
+	next.rest = g.remainingBound(&next.state, next.holds)
 	visit(next)
 }
 
-// fits reports whether every disk can hold its old and its incoming data during a step. Lost data is cleaned up before
-// the next step.
+// fits reports whether every member stays within its disk budget during a step, when it has both the ranges from before
+// the step (was) and those from after it (will). It assumes that each step is followed by a cleanup.
 func (g *searchSpace) fits(was, will []uint64) bool {
 	n := len(g.s.node)
-	for i, room := range g.s.diskBudgets {
+	for i, budget := range g.s.diskBudgets {
 		more := 0.0
 		for k := range g.width {
 			at := k*n + i
-			more += g.weigh(k, was[at]|will[at]) - g.weigh(k, g.held[at])
+			more += g.bytesOf(k, was[at]|will[at]) - g.bytesOf(k, g.held[at])
 		}
-		if more > room {
+		if more > budget {
 			return false
 		}
 	}
 	return true
 }
 
-// mayLeave reports whether enough nodes remain for all replicas without member.
+// mayLeave reports whether member can leave in the given state without leaving fewer nodes than a keyspace has
+// replicas.
 func (g *searchSpace) mayLeave(member int, state *smallState) bool {
 	m := g.s.p.m
 	for _, pl := range g.s.p.places {

@@ -6,7 +6,7 @@ import (
 	"helenus/balance"
 )
 
-// solution is the best plan found for one circle.
+// solution is the best plan found for one circle, with what is known about its distance from the optimum.
 type solution struct {
 	outcome
 	bound   float64 // lower bound on the bytes of any plan with as few moves
@@ -15,7 +15,8 @@ type solution struct {
 	steps   []balance.Action
 }
 
-// outcome is a list of actions that balances a circle, with its figures.
+// outcome is the result of one attempt to plan a circle. If found is true, acts balances the circle, and Figures holds
+// the bytes, moves and rack score by which outcomes are compared.
 type outcome struct {
 	balance.Figures
 	acts  []balance.Action
@@ -24,7 +25,8 @@ type outcome struct {
 	others [][]balance.Action
 }
 
-// less compares outcomes in the order of an objective.
+// less reports whether o is better than b, with the criteria ranked as in objective. Any outcome that was found is
+// better than one that was not.
 func (o *outcome) less(b *outcome, objective []string) bool {
 	if o.found != b.found {
 		return o.found
@@ -39,7 +41,9 @@ func (p *problem) solve() solution {
 		return small
 	}
 	s := p.solveMany()
-	if ok && !s.less(&small.outcome, p.goal.Objective) { // the lower bound is valid for both plans
+	// If the incomplete exhaustive search found a plan that is at least as good, use that plan. The lower bound from
+	// solveMany applies to it too.
+	if ok && !s.less(&small.outcome, p.goal.Objective) {
 		small.others = s.others
 		s.outcome, s.steps = small.outcome, small.steps
 	}
@@ -48,7 +52,7 @@ func (p *problem) solve() solution {
 
 // solveMany applies the heuristics for large circles.
 func (p *problem) solveMany() solution {
-	if !p.even || p.racksLead() {
+	if !p.even || p.racksMustAlternate() {
 		return p.solveArranged()
 	}
 	s := p.solveLarge()
@@ -57,21 +61,22 @@ func (p *problem) solveMany() solution {
 		switch {
 		case ok && r.less(&s.outcome, p.goal.Objective):
 			return r
-		case ok: // the bound ignored the interleaved rings
+		case ok: // The lower bound of solveLarge assumes evenly spaced tokens, but other balanced rings exist.
 			s.proof, s.noBound = balance.ProofHeuristic, true
 		}
 	}
 	return s
 }
 
-// racksLead reports whether the circle's racks must alternate, because the goal requires it or because they determine
-// what nodes store.
-func (p *problem) racksLead() bool {
+// racksMustAlternate reports whether the plan must make the circle's racks alternate around the ring. That is so if the
+// goal requires it, or if the goal balances stored data and the order of racks affects what each node stores.
+func (p *problem) racksMustAlternate() bool {
 	return p.c.Rack < 0 && p.racks() > 1 &&
-		(p.goal.RacksFirst() || p.c.Mode == balance.ModeReplicated && !p.slotsDecide())
+		(p.goal.RacksFirst() || p.c.Mode == balance.ModeReplicated && !p.rackIndependent())
 }
 
-// keptIn returns the node that can stay in each slot of a ring, as an index into p.stay or -1, and how many there are.
+// keptIn finds the keepers of the ring with the slots at. kept[i] is the member that currently holds the token at[i],
+// or -1, and stays is the number of keepers.
 func (p *problem) keptIn(at []balance.Position) (kept []int, stays int) {
 	kept = make([]int, len(at))
 	for i, slot := range at {
@@ -89,13 +94,14 @@ func (p *problem) evenFrom(first balance.Position) []balance.Position {
 	n := p.slots()
 	at := make([]balance.Position, n)
 	for i := range at {
-		at[i] = p.axis.part(first, first, uint64(i), uint64(n))
+		at[i] = p.axis.split(first, first, uint64(i), uint64(n))
 	}
 	slices.SortFunc(at, balance.Position.Compare)
 	return at
 }
 
-// score returns the rack score of nodes in ring order, summed over datacenters.
+// score returns the rack score (see balance.RackRepeats) of a ring whose tokens belong, in order, to the nodes in own.
+// If the circle spans several datacenters, their scores are added.
 func (p *problem) score(own []int32) (score int) {
 	if p.c.Domain != balance.AllDatacenters {
 		return balance.RackRepeats(p.m, own, p.m.RackWindow(p.c.Domain, p.racks()))

@@ -9,8 +9,9 @@ import (
 	"helenus/balance"
 )
 
-// allocate chooses count tokens for a joining node. It places each token where it brings the new node, and the nodes
-// that it takes data from, closest to their shares. It then re-places each token for as long as that helps.
+// allocate chooses count tokens for a joining node. It adds the tokens one at a time, each at the position that brings
+// the new node, and the nodes that it takes data from, closest to their ideal shares. It then improves the result by
+// removing each token in turn and choosing its position again.
 func allocate(r *balance.Ring, j balance.Join, count int, g balance.Goal) ([]balance.Position, error) {
 	g.Join = append(slices.Clone(g.Join), j)
 	task, err := balance.NewTask(r, g)
@@ -35,19 +36,21 @@ type allocator struct {
 	now    *balance.Layout // the current layout
 	domain int
 	node   int
-	ideal  []float64 // share per node; 0 if the node is not in the circle
-	target float64   // the node's share, prorated by the tokens placed so far
+	ideal  []float64 // ideal share of each node in bytes; 0 outside the circle
+	// target is the size that the joining node should have once the current token is placed. With k of n tokens placed,
+	// it is k/n of the node's ideal share.
+	target float64
 	gains  [2][]float64
 	seen   []int32
 	marked []bool
-	arcs   []balance.Position // end tokens of the candidate ranges
+	arcs   []balance.Position // the ranges in which a token may be placed, by their end tokens
 }
 
 // Limits on the search.
 const (
-	allocateArcs   = 256     // candidate ranges per token
-	allocateEffort = 1 << 23 // limit on ring tokens times candidate ranges
-	allocateRounds = 2       // passes that re-place every token
+	allocateArcs   = 256     // most ranges that are tried for each new token
+	allocateEffort = 1 << 23 // limits ranges tried times tokens in the ring, for large rings
+	allocateRounds = 2       // most passes that choose the position of every token again
 )
 
 // allocate chooses count tokens for node v, given the tokens of all nodes.
@@ -72,7 +75,7 @@ func (w *Planner) allocate(tokens [][]balance.Position, v, count int) ([]balance
 			break
 		}
 	}
-	return giveWay(a.r.Tokens[v], tokens, w.Model.Size), nil
+	return avoidTaken(a.r.Tokens[v], tokens, w.Model.Size), nil
 }
 
 func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
@@ -113,7 +116,9 @@ func (w *Planner) newAllocator(tokens [][]balance.Position, v int) *allocator {
 	return a
 }
 
-// counted returns the placements and tokens that determine ownership under a circle's mode.
+// counted returns the placements and tokens from which the shares in circle c are computed. In ModeReplicated, these
+// are the real ones. The other modes count only primary ranges within the circle, which is modeled by a replication
+// factor of 1 and by omitting the tokens of all other nodes.
 func (w *Planner) counted(
 	c *balance.Circle, tokens [][]balance.Position,
 ) (places []*balance.Placement, seen [][]balance.Position) {
@@ -136,7 +141,7 @@ func (w *Planner) counted(
 	return places, seen
 }
 
-// candidates selects the ranges that are most worth splitting.
+// candidates fills a.arcs with the ranges in which a new token is most likely to help: wide ranges of overloaded nodes.
 func (a *allocator) candidates() {
 	pos := a.now.Tokens
 	type arc struct {
@@ -183,7 +188,9 @@ func (a *allocator) place() bool {
 	return found
 }
 
-// find returns the best position for one more token, and the resulting change in cost.
+// find returns the best position for one more token among the candidate ranges, and the amount by which a token there
+// would change the total cost. The cost is the sum of the nodes' squared deviations, so a negative change is an
+// improvement.
 func (a *allocator) find() (best balance.Position, least float64, found bool) {
 	least = math.Inf(1)
 	for _, end := range a.arcs {
@@ -209,7 +216,7 @@ func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, 
 				Kind: balance.MoveToken,
 				Node: v,
 				From: []balance.Position{p},
-				To:   giveWay([]balance.Position{at}, tokens, w.Model.Size),
+				To:   avoidTaken([]balance.Position{at}, tokens, w.Model.Size),
 			}
 		}
 		a.r.Apply(balance.Action{Kind: balance.MoveToken, Node: v, To: []balance.Position{p}}, nil)
@@ -217,8 +224,9 @@ func (w *Planner) jump(tokens [][]balance.Position, v int) (out balance.Action, 
 	return out, ok
 }
 
-// within returns the best position for a new token inside a range. Within one range, each node's size is a linear
-// function of the position, so two probes determine it, and the cost is convex.
+// within returns the best position for a new token in the range that ends at the token end, and the resulting change in
+// cost. While the new token stays within one range, the size of each node is a linear function of its position. Probing
+// two positions, at one quarter and three quarters of the range, is therefore enough to predict all others.
 func (a *allocator) within(end balance.Position) (at balance.Position, cost float64, ok bool) {
 	i, there := a.now.Index(end)
 	if !there {
@@ -239,7 +247,7 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 	return balance.Advance(left, width.Fraction(uint64(f*(1<<20)), 1<<20), a.w.Model.Size), cost, true
 }
 
-// probe accumulates the bytes that each node would gain or lose with a token at p.
+// probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
 func (a *allocator) probe(p balance.Position, into []float64) {
 	step := balance.Action{Kind: balance.MoveToken, Node: a.node, To: []balance.Position{p}}
 	a.r.Try(a.domain, step, func(c balance.RangeChange) {
@@ -265,8 +273,9 @@ func (a *allocator) note(v int32, into []float64, w float64) {
 	into[v] += w
 }
 
-// lowest uses ternary search to find the fraction of the range with the lowest cost. It also returns the change in cost
-// that a token there causes.
+// lowest returns the position in the probed range at which a new token has the lowest cost, as a fraction f of the
+// range's width, and the change in cost that the token causes. The cost is a convex function of the position, so a
+// ternary search finds its minimum.
 func (a *allocator) lowest() (f, cost float64) {
 	at := func(f float64) (sum float64) {
 		for _, v := range a.seen {

@@ -12,7 +12,7 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// mostOverMean is what the fullest node stores, over what nodes store on average.
+// mostOverMean returns the size of the fullest node divided by the mean size.
 func mostOverMean(t *testing.T, r *balance.Ring) float64 {
 	t.Helper()
 	m, err := balance.NewModel(r)
@@ -26,7 +26,7 @@ func mostOverMean(t *testing.T, r *balance.Ring) float64 {
 	return most / sum * float64(len(r.Nodes))
 }
 
-// carryOut does a plan's steps.
+// carryOut returns the ring after all steps of a plan.
 func carryOut(t *testing.T, r *balance.Ring, p *balance.Plan) *balance.Ring {
 	t.Helper()
 	for i := range p.Steps {
@@ -38,8 +38,8 @@ func carryOut(t *testing.T, r *balance.Ring, p *balance.Plan) *balance.Ring {
 	return r
 }
 
-// grow does one join or leave as a plan. Where the tolerance is out of reach, a
-// joiner's tokens are chosen and nobody else's move.
+// grow plans and applies one join or leave. If the tolerance cannot be reached, it only chooses the joining node's
+// tokens and moves no others.
 func grow(t *testing.T, r *balance.Ring, g balance.Goal) *balance.Ring {
 	t.Helper()
 	g.Tolerance = "0.005"

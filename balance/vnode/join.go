@@ -36,7 +36,7 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	}
 	joined := r.Clone()
 	for i := range joined.Nodes {
-		// the new node has WeightOne
+		// Weights are proportional to token counts, scaled so that the new node has WeightOne.
 		joined.Nodes[i].Weight = balance.WeightOne * balance.Weight(len(joined.Nodes[i].Tokens)) / balance.Weight(count)
 	}
 	goal := balance.Goal{NodesDown: true}
@@ -55,19 +55,22 @@ func JoinTokens(r *balance.Ring, j balance.Join, count, factor int, seed uint64)
 	return allocate(joined, j, count, goal)
 }
 
-// gridTokens chooses tokens for a node that joins a datacenter with fewer nodes than the replication factor, in which
-// every node stores every key. It aims for even primary ranges and for a node order that varies around the ring. With a
-// fixed order, no later token could take load from the node that always comes first.
+// gridTokens chooses tokens for one of the first nodes of a datacenter. While there are fewer nodes than the
+// replication factor, every node stores every key, so the tokens cannot be chosen by their effect on load. Instead they
+// prepare for later joins: the primary ranges should be even, and the order of the nodes should vary around the ring.
+// If the order were the same everywhere, no later token could take load from the node that always comes first.
 //
-// The ring is divided into count parts, each with one slot per replica, and the node takes a random free slot in each
-// part. The result is nil if the existing tokens are not on such a grid.
+// The ring is divided into count equal parts, each with one evenly spaced slot per replica, and the node takes a random
+// free slot in each part. held lists the tokens of the datacenter's other nodes. The result is nil if those tokens are
+// not on such a grid.
 func gridTokens(r *balance.Ring, held [][]balance.Position, count, factor int, seed uint64) []balance.Position {
 	step, _ := r.Size().Div(uint64(count * factor))
 	if step.Less(balance.At(8 * slotOffMax)) {
 		return nil
 	}
-	// Keep the origin below half a step, so that no token is mistaken for the next slot. Skip the smallest token, which
-	// denotes the end of the ring.
+	// The first node chooses the origin of the grid at random, and later nodes infer it from the existing tokens. The
+	// origin is less than half a step, so that no token is mistaken for the next slot. It is at least 1, because the
+	// smallest token of the ring is reserved to denote the ring's end.
 	origin := step.Fraction(seed>>1, 1<<64-1).Add(balance.At(1))
 	if len(held) > 0 {
 		origin = balance.PositionOf(new(big.Int).Mod(held[0][0].Big(), step.Big()))
@@ -98,11 +101,11 @@ func gridTokens(r *balance.Ring, held [][]balance.Position, count, factor int, s
 	for i := range r.Nodes {
 		all[i] = r.Nodes[i].Tokens
 	}
-	return giveWay(tokens, all, r.Size())
+	return avoidTaken(tokens, all, r.Size())
 }
 
-// slotOffMax is how far a token may be from its slot. A token moves to the next free position if another datacenter
-// uses the same grid.
+// slotOffMax is how far a token may be from a grid slot and still count as being in that slot. Tokens are not always
+// exactly on their slots, because avoidTaken shifts a token that another datacenter already uses.
 const slotOffMax = 256
 
 // slotOf returns the grid slot of p, and whether p is close enough to it.
@@ -114,8 +117,9 @@ func slotOf(p, origin, step balance.Position) (slot int, ok bool) {
 	return int(at.Int64()), at.Sign() >= 0 && at.IsInt64() && off.CmpAbs(big.NewInt(slotOffMax)) <= 0
 }
 
-// giveWay advances each token that is already taken, in any datacenter, to the next free position.
-func giveWay(tokens []balance.Position, held [][]balance.Position, size balance.Position) []balance.Position {
+// avoidTaken replaces each of tokens that some node in held already has, in any datacenter, with the next free
+// position. It modifies tokens and returns it.
+func avoidTaken(tokens []balance.Position, held [][]balance.Position, size balance.Position) []balance.Position {
 	taken := make(map[balance.Position]bool)
 	for _, at := range held {
 		for _, p := range at {
@@ -123,7 +127,7 @@ func giveWay(tokens []balance.Position, held [][]balance.Position, size balance.
 		}
 	}
 	for i := range tokens {
-		// on a full ring this gives up, and verification rejects the plan
+		// If every position on the ring is taken, the loop gives up, and verification later rejects the plan.
 		for far := 0; taken[tokens[i]] && far <= len(taken); far++ {
 			tokens[i] = balance.Advance(tokens[i], balance.At(1), size)
 		}

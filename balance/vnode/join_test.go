@@ -9,7 +9,7 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// joinAll grows a datacenter node by node and hands every step to look.
+// joinAll grows a datacenter one node at a time, and calls look after each join.
 func joinAll(t *testing.T, nodes, racks, tokens, factor int, look func(r *balance.Ring)) {
 	t.Helper()
 	r := joinedRing(t)
@@ -28,8 +28,8 @@ func joinAll(t *testing.T, nodes, racks, tokens, factor int, look func(r *balanc
 	}
 }
 
-// worstShare is the most that a node stores, over what it would if the nodes of
-// its rack stored the same: racks store as much as they have to.
+// worstShare returns the largest ratio of a node's size to the mean size in its rack. Racks are not compared with each
+// other, because replication decides how much each stores.
 func worstShare(t *testing.T, r *balance.Ring) (worst float64) {
 	t.Helper()
 	m, err := balance.NewModel(r)
@@ -124,7 +124,7 @@ func TestJoinTokensIrregularRings(t *testing.T) {
 		t.Errorf("%v %v", at, err)
 	}
 	r = joinedRing(t)
-	for i := range 6 { // the same chance: the same grid
+	for i := range 6 { // the same seed gives the same grid
 		j := balance.Join{ID: fmt.Sprint("n", i), DC: fmt.Sprint("dc", 1+i%2), Rack: "r0"}
 		at, err := JoinTokens(r, j, 16, 3, 0)
 		if err != nil {

@@ -7,26 +7,30 @@ import (
 	"helenus/balance"
 )
 
-// picker chooses the most useful moves of a full plan when only some are allowed.
+// picker holds the state of Pick, which chooses the most useful moves of a full plan when the goal allows only some of
+// them.
 type picker struct {
 	w       *Planner
 	acts    []balance.Action
 	norm    int
-	circles []*allocator // track each node's actual and ideal size
+	circles []*allocator // per circle, the current and ideal sizes of its nodes
 	circle  []int        // per action, its circle
 	taken   map[balance.Position]bool
-	gain    []float64 // per action, the reduction in deviation
-	at      []int     // per action, the number of picks when gain was computed, or -1
-	nodes   [][]int32 // per action, the nodes that it affects
-	changed []int     // per node, the last pick that affected it
+	gain    []float64 // per action, by how much it would reduce the weighted deviations
+	// at and changed tell when an entry of gain is out of date. at[i] is the number of moves that had been picked when
+	// gain[i] was computed, or -1 if it never was.
+	at    []int
+	nodes [][]int32 // per action, the nodes that it affects
+	// changed[v] is the number of moves that had been picked when the size of node v last changed.
+	changed []int
 }
 
-// pickEffort limits the number of actions times the number of ring tokens. Above the limit, Pick simply takes the first
-// moves.
+// pickEffort limits the work of Pick, which grows with the number of actions times the number of tokens in the ring. If
+// that product is larger, Pick simply takes the first moves of the plan.
 const pickEffort = 1 << 28
 
-// Pick greedily chooses up to limit of the moves, each time the one that brings nodes closest to their ideal shares.
-// norm is the exponent with which deviations are weighted.
+// Pick greedily chooses up to limit of the moves in acts, each time the one that brings nodes closest to their ideal
+// shares. It minimizes the sum of the nodes' relative deviations, each raised to the power norm.
 func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Action) {
 	tokens := make([][]balance.Position, len(w.Model.Ring.Nodes))
 	p := &picker{w: w, acts: acts, norm: norm, taken: map[balance.Position]bool{}, changed: make([]int, len(tokens))}
@@ -58,7 +62,7 @@ func (w *Planner) Pick(acts []balance.Action, limit, norm int) (out []balance.Ac
 		best := -1
 		for i := range acts {
 			if !done[i] && p.possible(i) {
-				p.weigh(i, len(out))
+				p.updateGain(i, len(out))
 				if p.gain[i] > 0 && (best < 0 || p.gain[i] > p.gain[best]) {
 					best = i
 				}
@@ -85,8 +89,9 @@ func (p *picker) possible(i int) bool {
 	return !p.taken[a.To[0]] && slices.Contains(p.circles[p.circle[i]].r.Tokens[a.Node], a.From[0])
 }
 
-// weigh computes an action's gain, unless the cached value is still valid.
-func (p *picker) weigh(i, picked int) {
+// updateGain computes p.gain[i], unless none of the nodes that action i affects has changed since it was last computed.
+// picked is the number of moves chosen so far.
+func (p *picker) updateGain(i, picked int) {
 	fresh := p.at[i] >= 0
 	for _, v := range p.nodes[i] {
 		fresh = fresh && p.changed[v] <= p.at[i]
@@ -99,14 +104,14 @@ func (p *picker) weigh(i, picked int) {
 	p.at[i], p.gain[i], p.nodes[i] = picked, 0, p.nodes[i][:0]
 	for _, v := range c.r.Touched {
 		now := c.r.Stored[v]
-		p.gain[i] += p.off(c, v, now.Add(c.r.Loss[v]).Sub(c.r.Gain[v]).Float()) - p.off(c, v, now.Float())
+		p.gain[i] += p.deviation(c, v, now.Add(c.r.Loss[v]).Sub(c.r.Gain[v]).Float()) - p.deviation(c, v, now.Float())
 		p.nodes[i] = append(p.nodes[i], v)
 	}
 	c.r.Apply(a.Reverse(), nil)
 }
 
-// off returns the weighted deviation that node v would have if it stored held bytes.
-func (p *picker) off(c *allocator, v int32, held float64) float64 {
+// deviation returns the relative deviation that node v would have if it stored held bytes, raised to the power p.norm.
+func (p *picker) deviation(c *allocator, v int32, held float64) float64 {
 	if c.ideal[v] == 0 {
 		return 0
 	}

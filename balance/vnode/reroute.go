@@ -7,44 +7,50 @@ import (
 	"helenus/balance"
 )
 
-// rerouter finds cheaper shifts by solving a minimum-cost flow problem. Each token is an arc in both directions between
-// two nodes, with its free space as the capacity and the streamed bytes as the cost. Undoing a shift has negative cost.
-// An extra vertex, "nobody", lets nodes give or take data for free within their limits. Negative cycles are canceled
-// until none is left (Klein 1967).
+// rerouter replaces the shifts that a shifter has chosen with ones that achieve the same balance but stream less. It
+// treats this as a minimum-cost flow problem in which the vertices are nodes and the flow is data.
+//
+// A token whose shift transfers data between two nodes gives an arc in each direction. The capacity of the arc is the
+// data that can move before the token gets too close to its neighbor. Its cost is 1 per byte, or -1 if it undoes an
+// earlier shift. One extra vertex is connected to every node at no cost, and stands for the amount by which the node
+// may grow or shrink within its limits. The rerouter pushes flow around cycles of negative cost until there are none
+// (Klein 1967).
 type rerouter struct {
-	s    *shifter
-	arcs []route
-	of   [][]int // per token, its arcs
-	out  float64 // amounts below this are not worth a shift
-	dist []float64
-	via  []int // per node, the arc by which it was reached
+	s        *shifter
+	arcs     []route
+	of       [][]int // per token, its arcs
+	minBytes float64 // the smallest number of bytes that is worth a shift
+	dist     []float64
+	via      []int // per node, the arc by which it was reached
 }
 
-// route is an arc: a token shift in one direction or, if token is -1, a node's slack within its limits.
+// route is an arc of the flow graph. It stands for shifting a token in one direction, which transfers rate bytes for
+// each position that the token moves. If token is -1, the arc instead connects a node with the extra vertex; see
+// rerouter.
 type route struct {
 	from, to int
 	token    int
 	forward  bool
 	rate     float64
-	room     float64 // residual capacity in bytes
+	capacity float64 // bytes that can still flow along the arc
 	cost     float64 // per byte
 }
 
-// reroutesMax limits the number of canceled cycles per node.
+// reroutesMax limits the number of cycles that reroute cancels, per node of the ring.
 const reroutesMax = 60
 
-// reroute reduces what the shifts stream. Nodes that are within their limits stay there.
+// reroute changes the shifts so that they stream fewer bytes. It never takes a node outside its limits.
 func (s *shifter) reroute() {
 	r := &rerouter{s: s, of: make([][]int, len(s.at))}
-	nobody := len(s.held)
-	r.dist, r.via = make([]float64, nobody+1), make([]int, nobody+1)
+	extra := len(s.held)
+	r.dist, r.via = make([]float64, extra+1), make([]int, extra+1)
 	total := 0.0
 	for v, held := range s.held {
 		total += held
-		r.arcs = append(r.arcs, route{from: v, to: nobody, token: -1},
-			route{from: nobody, to: v, token: -1, forward: true})
+		r.arcs = append(r.arcs, route{from: v, to: extra, token: -1},
+			route{from: extra, to: v, token: -1, forward: true})
 	}
-	r.out = total / float64(max(1, len(s.at))) * 1e-5
+	r.minBytes = total / float64(max(1, len(s.at))) * 1e-5
 	for i, e := range s.effect {
 		if len(e) != 2 || !balance.NearlyEqual(e[0].rate, -e[1].rate) || e[0].rate == 0 {
 			continue
@@ -61,7 +67,7 @@ func (s *shifter) reroute() {
 	for k := range r.arcs {
 		r.measure(k)
 	}
-	for range reroutesMax * (nobody + 1) {
+	for range reroutesMax * (extra + 1) {
 		cycle := r.negative()
 		if cycle == nil {
 			return
@@ -76,18 +82,19 @@ func (r *rerouter) measure(k int) {
 	switch {
 	case a.token >= 0:
 		back := s.shifted(a.token, !a.forward)
-		a.room, a.cost = s.room(a.token, a.forward)*a.rate, 1
+		a.capacity, a.cost = s.maxShift(a.token, a.forward)*a.rate, 1
 		if back > 0 {
-			a.room, a.cost = min(a.room, back*a.rate), -1
+			a.capacity, a.cost = min(a.capacity, back*a.rate), -1
 		}
 	case a.forward: // the node gives data away
-		a.room = s.held[a.to] - s.lo[a.to]
+		a.capacity = s.held[a.to] - s.lo[a.to]
 	default:
-		a.room = s.hi[a.from] - s.held[a.from]
+		a.capacity = s.hi[a.from] - s.held[a.from]
 	}
 }
 
-// shifted returns how far token i has moved in the given direction.
+// shifted returns how far token i is from its starting position in the given direction. It returns 0 if the token has
+// moved in the opposite direction.
 func (s *shifter) shifted(i int, forward bool) float64 {
 	from, to := s.start[i], s.at[i]
 	if !forward {
@@ -109,7 +116,7 @@ func (r *rerouter) negative() []int {
 		changed := false
 		for k := range r.arcs {
 			a := &r.arcs[k]
-			if a.room > r.out && r.dist[a.from]+a.cost < r.dist[a.to]-0.5 {
+			if a.capacity > r.minBytes && r.dist[a.from]+a.cost < r.dist[a.to]-0.5 {
 				r.dist[a.to], r.via[a.to], changed = r.dist[a.from]+a.cost, k, true
 			}
 		}
@@ -123,9 +130,10 @@ func (r *rerouter) negative() []int {
 	return nil
 }
 
-// cycle looks for a cycle among the predecessor arcs.
+// cycle returns the arcs of a cycle in r.via, or nil if there is none. During the Bellman-Ford algorithm, any such
+// cycle has negative cost.
 func (r *rerouter) cycle() (out []int) {
-	seen := make([]int, len(r.via)) // the walk that visited each node
+	seen := make([]int, len(r.via)) // seen[u] is v+1 if u was first visited by the walk that started at v.
 	for v := range r.via {
 		u := v
 		for seen[u] == 0 && r.via[u] >= 0 {
@@ -147,24 +155,26 @@ func (r *rerouter) cycle() (out []int) {
 
 // cancel pushes as much flow as possible around a cycle.
 func (r *rerouter) cancel(cycle []int) {
-	amount := r.arcs[cycle[0]].room
+	amount := r.arcs[cycle[0]].capacity
 	var tokens []int
 	for _, k := range cycle {
-		amount = min(amount, r.arcs[k].room)
+		amount = min(amount, r.arcs[k].capacity)
 		if t := r.arcs[k].token; t >= 0 {
 			tokens = append(tokens, t)
 		}
 	}
 	n := len(r.s.at)
 	if slices.ContainsFunc(tokens, func(t int) bool { return slices.Contains(tokens, (t+1)%n) }) {
-		amount /= 2 // adjacent tokens may compete for the same gap
+		// Two adjacent tokens may move toward each other, so each may use only half of the gap between them.
+		amount /= 2
 	}
 	for _, k := range cycle {
 		if a := &r.arcs[k]; a.token >= 0 {
 			r.s.apply(a.token, a.forward, amount/a.rate)
-			// undo tiny leftover shifts, which would each cost a step
+			// If the token is now almost back at its start, put it there exactly. Even a tiny shift would add a step to
+			// the plan.
 			for _, forward := range []bool{true, false} {
-				if left := r.s.shifted(a.token, !forward); left > 0 && left*a.rate < r.out/100 {
+				if left := r.s.shifted(a.token, !forward); left > 0 && left*a.rate < r.minBytes/100 {
 					r.s.apply(a.token, forward, left)
 					r.s.at[a.token] = r.s.start[a.token]
 				}

@@ -8,7 +8,7 @@ import (
 	"helenus/internal/test/rings"
 )
 
-// moved is what the shifts of a shifter stream, if every token's shift counts.
+// moved returns the total bytes that a shifter's shifts stream.
 func (s *shifter) moved() (sum float64) {
 	for i := range s.at {
 		for _, forward := range []bool{true, false} {
@@ -37,13 +37,13 @@ func TestReroute(t *testing.T) {
 			before := s.moved()
 			s.reroute()
 			after := s.moved()
-			if in && !s.content() {
+			if in && !s.withinLimits() {
 				t.Errorf("seed %d: a node has left its band", seed)
 			}
 			if after > before*(1+1e-9) {
 				t.Errorf("seed %d: %.4g streamed, not %.4g", seed, after, before)
 			}
-			turns := 0 // of the ring, from token to token
+			turns := 0 // how often the sequence of tokens wraps around
 			for i := range s.at {
 				if s.at[(i+1)%len(s.at)].Less(s.at[i]) {
 					turns++

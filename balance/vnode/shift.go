@@ -7,24 +7,28 @@ import (
 	"helenus/balance"
 )
 
-// shifter balances nodes by shifting tokens between their neighbors on the ring. As long as no token passes another,
-// each range keeps its replicas. The data that a shift transfers is then linear in its length, and each byte is
-// streamed once.
+// shifter balances nodes by shifting tokens. A shift moves a token without passing either of its neighbors on the ring.
+// Every range then keeps its replicas and only changes in width, so the data transferred is proportional to the length
+// of the shift, and no byte is streamed twice.
+//
+// Each node has a lower and an upper limit on its size, which follow from its ideal share and the tolerance. The
+// shifter's aim is to bring all nodes within their limits.
 type shifter struct {
 	m      *balance.Model
 	at     []balance.Position // tokens of the domain in ring order, as shifted
 	start  []balance.Position
 	own    []int32
-	effect [][]share // per token, the effect of moving it forward by one
+	effect [][]share // per token, how the nodes' sizes change if it moves forward by one
 	held   []float64 // per node, the bytes that it stores
-	lo, hi []float64 // per node, the allowed range of held
-	margin []float64 // how far the limits are tightened to absorb rounding
-	// fewMoves skips shifts that gain little.
+	lo, hi []float64 // per node, the lower and upper limit on held
+	margin []float64 // per node, by how much lo and hi were tightened to allow for rounding
+	// fewMoves makes the shifter skip very small shifts, because each shift is a step of the plan.
 	fewMoves bool
-	least    []balance.Position // minimum gap before each token
+	least    []balance.Position // per token, the smallest allowed distance from the previous token
 }
 
-// share is the number of bytes that a node gains per unit of forward shift. It may be negative.
+// share is the effect of a token shift on one node. The node gains rate bytes for each position that the token moves
+// forward, or loses data if rate is negative.
 type share struct {
 	node int32
 	rate float64
@@ -87,12 +91,12 @@ func (s *shifter) add(i int, v int32, rate float64) {
 	s.effect[i] = append(s.effect[i], share{v, rate})
 }
 
-// arcShare keeps every range at least 1/arcShare of the average width, because a ring with tokens bunched together
-// cannot be balanced later.
+// arcShare limits how narrow a shift may make a range: no less than 1/arcShare of the average width. Without the limit,
+// tokens would bunch together, which leaves no space for shifts when the ring is next balanced.
 const arcShare = 8
 
-// room returns how far token i can move forward or backward.
-func (s *shifter) room(i int, forward bool) float64 {
+// maxShift returns how far token i can move in the given direction before it comes too close to its neighbor.
+func (s *shifter) maxShift(i int, forward bool) float64 {
 	n := len(s.at)
 	if n < 2 {
 		return 0
@@ -108,14 +112,15 @@ func (s *shifter) room(i int, forward bool) float64 {
 	return max(0, float64(d.Sub(s.least[right]).Float()*(1-1e-9))-1)
 }
 
-// gain returns how far token i should shift in a direction, how much closer that brings nodes to their limits, and the
-// bytes that it streams.
+// gain evaluates a shift of token i in the given direction. way is the longest useful distance that takes no node
+// beyond its limits. worth is the number of bytes by which that shift reduces the nodes' excess and deficit, and bytes
+// is the amount that it streams. All three are 0 if the shift is useless.
 func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 	sign := 1.0
 	if !forward {
 		sign = -1
 	}
-	limit, want := s.room(i, forward), 0.0
+	limit, want := s.maxShift(i, forward), 0.0
 	for _, e := range s.effect[i] {
 		rate := e.rate * sign
 		switch held := s.held[e.node]; {
@@ -147,15 +152,15 @@ func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 		worth += s.outside(e.node, s.held[e.node]) - s.outside(e.node, s.held[e.node]+change)
 		bytes += max(0, change)
 	}
-	if s.fewMoves && limit < want && bytes < traceMargins*s.margin[s.own[i]] {
-		return 0, 0, 0 // the other node has almost no capacity left, so the move is not worth it
+	if s.fewMoves && limit < want && bytes < smallShiftMargins*s.margin[s.own[i]] {
+		return 0, 0, 0 // The shift is cut short after so few bytes that it is not worth a step of the plan.
 	}
 	return way, worth, bytes
 }
 
-// traceMargins is the minimum size of a shift that does not bring a node within its limits, as a multiple of
-// shifter.margin. This amounts to 1/1000 of the allowed deviation.
-const traceMargins = 1000
+// smallShiftMargins defines which shifts are too small when shifter.fewMoves is set. A shift that is cut short must
+// stream at least this many times shifter.margin, which amounts to 1/1000 of the allowed deviation.
+const smallShiftMargins = 1000
 
 // outside returns how many bytes a node is above or below its limits. It ignores up to half the margin, which is
 // rounding error and not worth a move.
@@ -184,8 +189,9 @@ func (s *shifter) apply(i int, forward bool, way float64) {
 // shiftsMax limits the number of shifts per token.
 const shiftsMax = 4
 
-// run shifts tokens until all nodes are within their limits, and reports whether it succeeded. It prefers the shifts
-// that help most per byte, which are those that help both the source and the receiver.
+// run shifts tokens until all nodes are within their limits, and reports whether it succeeded. It always takes the
+// shift that helps most per byte streamed, and so prefers shifts from an overloaded node to an underloaded one. If no
+// single shift helps and detours is true, it tries detour.
 func (s *shifter) run(detours bool) bool {
 	for range shiftsMax * len(s.at) {
 		best, forward, way := -1, false, 0.0
@@ -196,14 +202,15 @@ func (s *shifter) run(detours bool) bool {
 				if worth <= 0 || bytes <= 0 {
 					continue
 				}
-				per := math.Round(worth / bytes * 4) // 8 if it helps both nodes
+				// The ratio is rounded so that similar shifts tie, and the one that helps more wins.
+				per := math.Round(worth / bytes * 4)
 				if per > top || per == top && worth > most {
 					best, forward, way, top, most = i, f, w, per, worth
 				}
 			}
 		}
 		if best < 0 || way < 1 {
-			if s.content() {
+			if s.withinLimits() {
 				return true
 			}
 			if !detours || !s.detour() {
@@ -213,10 +220,10 @@ func (s *shifter) run(detours bool) bool {
 		}
 		s.apply(best, forward, way)
 	}
-	return s.content()
+	return s.withinLimits()
 }
 
-func (s *shifter) content() bool {
+func (s *shifter) withinLimits() bool {
 	for _, v := range s.own {
 		if s.outside(v, s.held[v]) > 0 {
 			return false
@@ -225,8 +232,9 @@ func (s *shifter) content() bool {
 	return true
 }
 
-// detour moves data from or to the worst node through intermediate nodes, when its neighbors are at their limits. It
-// takes the shortest path, and reports whether it found one.
+// detour helps the node that is farthest outside its limits when no single shift can. It searches breadth-first for a
+// sequence of shifts that passes data along a path of nodes, between that node and one that can still give or take
+// data. The nodes in between do not change in size. It reports whether it found and applied such a path.
 func (s *shifter) detour() bool {
 	worst := int32(-1)
 	for _, v := range s.own {
@@ -249,12 +257,12 @@ func (s *shifter) detour() bool {
 	for len(queue) > 0 {
 		v := queue[0]
 		queue = queue[1:]
-		room := s.held[v] - s.lo[v]
+		spare := s.held[v] - s.lo[v]
 		if giving {
-			room = s.hi[v] - s.held[v]
+			spare = s.hi[v] - s.held[v]
 		}
-		if v != worst && room > 0 {
-			amount := min(room, s.outside(worst, s.held[worst]))
+		if v != worst && spare > 0 {
+			amount := min(spare, s.outside(worst, s.held[worst]))
 			for u := v; u != worst; u = seen[u].from {
 				amount = min(amount, seen[u].amount)
 			}
@@ -282,7 +290,7 @@ func (s *shifter) detour() bool {
 				continue
 			}
 			forward := (a.rate < 0) == giving
-			if way := s.room(i, forward) / 4; way > 1 {
+			if way := s.maxShift(i, forward) / 4; way > 1 {
 				seen[b.node] = hop{v, i, forward, way * s.rate(i)}
 				queue = append(queue, b.node)
 			}

@@ -16,11 +16,12 @@ import (
 	"helenus/balance"
 )
 
-// bandParts returns fractions of the tolerance to aim for after narrowly missing the full tolerance. A tighter target
-// leads to different shifts.
+// bandParts returns the fractions of the tolerance that Plan aims for if its first attempt fails. The search is
+// heuristic, and aiming for a tighter tolerance leads to different shifts, which may meet the real tolerance.
 func bandParts() []float64 { return []float64{0.8, 0.5, 0.2} }
 
-// reachTries is how many wider tolerances are tried, to suggest a reachable one in the error.
+// reachTries is how many wider tolerances Plan tries when it cannot meet the goal, so that its error can suggest a
+// tolerance that works.
 const reachTries = 4
 
 // Planner makes plans for one Task.
@@ -75,8 +76,8 @@ func (w *Planner) Plan() (*balance.Plan, error) {
 	return nil, err
 }
 
-// bestMovesTo makes a plan with each kind of shifts, and returns the best one by the
-// objective.
+// bestMovesTo calls tokenMovesTo(part) once for each variant in waysToShift, and returns the plan that is best by the
+// goal's objective.
 func (w *Planner) bestMovesTo(part float64) (best *balance.Plan, err error) {
 	for _, w.shifts = range waysToShift() {
 		plan, failed := w.tokenMovesTo(part)
@@ -135,7 +136,8 @@ func (w *Planner) tokenMovesTo(part float64) (*balance.Plan, error) {
 	return w.Finish(acts, q)
 }
 
-// countsStored reports whether a node's share in this circle is exactly what it stores.
+// countsStored reports whether the shares that are balanced in circle c equal the bytes that its nodes really store.
+// Only then is bytesBound a valid lower bound for the plan.
 func (w *Planner) countsStored(c *balance.Circle) bool {
 	for _, p := range w.Model.Places {
 		switch {
@@ -149,7 +151,8 @@ func (w *Planner) countsStored(c *balance.Circle) bool {
 	return true
 }
 
-// fold merges the moves of a joining node into its join, so that it starts with its final tokens.
+// fold shortens a plan in which a node joins and later moves one of its tokens. Where possible, it drops the move and
+// lets the node join with the final token instead.
 func (w *Planner) fold(acts []balance.Action) (out []balance.Action) {
 	joined := make(map[int]int) // node to the index of its join in out
 	held := make(map[balance.Position]bool)
@@ -168,7 +171,8 @@ func (w *Planner) fold(acts []balance.Action) (out []balance.Action) {
 			came[slices.Index(came, a.From[0])] = a.To[0]
 			continue
 		}
-		for _, p := range a.To { // a token that is held at any time cannot be a join's target
+		// The join runs earlier than the move that it replaces, so it must avoid every token that was held in between.
+		for _, p := range a.To {
 			held[p] = true
 		}
 		out = append(out, a)
@@ -179,18 +183,19 @@ func (w *Planner) fold(acts []balance.Action) (out []balance.Action) {
 // Limits on the search when shifts are not enough.
 const (
 	shiftRounds   = 4       // consecutive rounds of shifts; uneven data needs several
-	jumpsPerNode  = 2       // tokens moved elsewhere on the ring
+	jumpsPerNode  = 2       // moves of a token to another part of the ring, per node
 	jumpTries     = 8       // nodes considered per jump
 	jumpTokensMax = 1 << 17 // largest ring that is searched for jumps
 )
 
-// evenOut moves tokens of a circle until every node is within its limits or no move helps. It prefers shifts, which
-// stream the least, and otherwise jumps a token to another part of the ring. It updates tokens in place.
+// evenOut returns token moves that bring every node of circle c within its limits, or as close as it can. It prefers
+// shifts, which stream the least. When shifts no longer help, it makes one jump, which moves a token to another part of
+// the ring, and then tries shifts again. It applies the moves to tokens.
 func (w *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts []balance.Action) {
 	shifts := 0
 	for jumps := 0; ; {
 		s := w.shifterFor(c, tokens)
-		if s.needed() == 0 {
+		if s.countOutside() == 0 {
 			return acts
 		}
 		if shifts++; shifts <= shiftRounds {
@@ -199,7 +204,7 @@ func (w *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts 
 				s.reroute()
 			}
 			if now := s.acts(); len(now) > 0 {
-				acts = w.follow(acts, now, tokens)
+				acts = w.appendMoves(acts, now, tokens)
 				continue
 			}
 		}
@@ -207,16 +212,16 @@ func (w *Planner) evenOut(c *balance.Circle, tokens [][]balance.Position) (acts 
 		if jumps++; !ok || jumps > jumpsPerNode*len(c.Nodes) {
 			return acts
 		}
-		acts, shifts = w.follow(acts, []balance.Action{a}, tokens), 0
+		acts, shifts = w.appendMoves(acts, []balance.Action{a}, tokens), 0
 	}
 }
 
-// follow applies new moves (the argument now) to tokens and appends them to acts. If another datacenter holds a move's
-// target, the target is advanced to the next free token.
-func (w *Planner) follow(acts, now []balance.Action, tokens [][]balance.Position) []balance.Action {
+// appendMoves applies the moves in now to tokens, and appends them to acts. If a node of another datacenter holds the
+// target of a move, the move goes to the next free token instead.
+func (w *Planner) appendMoves(acts, now []balance.Action, tokens [][]balance.Position) []balance.Action {
 	for _, a := range now {
 		if len(w.Model.DCs) > 1 {
-			a.To = giveWay(a.To, tokens, w.Model.Size)
+			a.To = avoidTaken(a.To, tokens, w.Model.Size)
 		}
 		at := tokens[a.Node]
 		at[slices.Index(at, a.From[0])] = a.To[0]
@@ -225,7 +230,8 @@ func (w *Planner) follow(acts, now []balance.Action, tokens [][]balance.Position
 	return acts
 }
 
-// jumpOf finds a jump for one of the nodes that are farthest outside their limits.
+// jumpOf finds a useful move of one token to another part of the ring. It tries the tokens of the nodes that are
+// farthest outside their limits.
 func (w *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Action, ok bool) {
 	if len(s.at) > jumpTokensMax {
 		return a, false
@@ -247,8 +253,8 @@ func (w *Planner) jumpOf(s *shifter, tokens [][]balance.Position) (a balance.Act
 	return a, false
 }
 
-// shifterFor prepares shifts in a circle, with the limits of each node. Nodes outside the
-// circle do not move.
+// shifterFor returns a shifter for circle c. The limits of each node are its ideal share plus and minus the allowed
+// deviation. Nodes outside the circle have no limits.
 func (w *Planner) shifterFor(c *balance.Circle, tokens [][]balance.Position) *shifter {
 	places, seen := w.counted(c, tokens)
 	s := newShifter(w.Model, c.Domain, places, seen)
@@ -273,8 +279,8 @@ func (w *Planner) shifterFor(c *balance.Circle, tokens [][]balance.Position) *sh
 	return s
 }
 
-// needed returns how many nodes are outside their limits.
-func (s *shifter) needed() (n int) {
+// countOutside returns how many nodes are outside their limits.
+func (s *shifter) countOutside() (n int) {
 	for v := range s.held {
 		if s.outside(int32(v), s.held[v]) > 0 {
 			n++
@@ -283,7 +289,9 @@ func (s *shifter) needed() (n int) {
 	return n
 }
 
-// bytesBound returns a lower bound on the bytes streamed: the total excess or the total deficit, whichever is larger.
+// bytesBound returns a lower bound on the bytes that must be streamed to bring all nodes within their limits.
+// Overloaded nodes must give up their excess, and underloaded nodes must receive their deficit. One transfer can serve
+// both, so the bound is the larger of the two totals.
 func (s *shifter) bytesBound() float64 {
 	much, little := 0.0, 0.0
 	for v, held := range s.held {

@@ -40,7 +40,7 @@ const (
 	exitStale       = 4 // the ring has changed since the plan was made
 )
 
-// balancing holds the flags of one ctl balance command.
+// balancing holds the flags of ctl balance. Its methods define and run the subcommands.
 type balancing struct {
 	c      *cli.Context
 	source source
@@ -51,7 +51,7 @@ type balancing struct {
 	ascii  bool
 }
 
-// goalTexts holds the flags that readGoal parses into the goal.
+// goalTexts holds the goal's flags as they were typed. readGoal parses them into a balance.Goal.
 type goalTexts struct {
 	objective            []string
 	tolerance, headroom  string
@@ -79,7 +79,8 @@ The ring is read from the node at --host, unless --contact, --ring-file or --pas
 Output formats (-o): table, json, yaml, svg, commands (a nodetool script for Cassandra).
 Exit codes: 0 balanced or planned, 1 usage or connection error, 2 moves needed (--check),
 3 impossible, 4 stale plan.`
-	// Override the root command's check of --output. The method do validates that flag instead.
+	// Replace the root command's hook, which would reject output formats such as svg. Each subcommand supports
+	// different formats, which balancing.do checks.
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error { return c.ApplyConfig(cmd) }
 	f := cmd.PersistentFlags()
 	b.source.flags(f)
@@ -340,7 +341,8 @@ func (b *balancing) checkRingData(r *balance.Ring) error {
 	return nil
 }
 
-// exitOf maps errors to exit codes. No error may exit with 2, which here means that moves are needed.
+// exitOf gives err the exit code that ctl balance uses for it. Unlike in other commands, an error must never lead to
+// exit code 2, because here that code means that moves are needed.
 func exitOf(err error) error {
 	var impossible *balance.Impossible
 	switch {
@@ -386,8 +388,9 @@ func inParallel(n int, f func(int)) {
 	_ = g.Wait() // f cannot fail
 }
 
-// readPlan reads a plan file and applies the goal flags to it. The plan's byte counts are discarded unless it was made
-// with the ring's current sizes and replication; otherwise ordinary data growth would invalidate every plan.
+// readPlan reads a plan file and overrides its goal with the flags that were given. If the ring's data sizes or
+// replication have changed since the plan was made, it removes the plan's byte counts so that they are recomputed.
+// Otherwise any growth of the data would make the plan fail verification.
 func (b *balancing) readPlan(name string, r *balance.Ring) (*balance.Plan, error) {
 	data, err := b.c.ReadInput(name)
 	if err != nil {
@@ -411,7 +414,8 @@ func (b *balancing) readPlan(name string, r *balance.Ring) (*balance.Plan, error
 	r.Notes = append(r.Notes, "the plan was made for different sizes or replication; "+
 		"its byte counts were recomputed instead of checked")
 	if b.goal.Cleanup == "" && (p.Goal.Cleanup == "" || p.Goal.Cleanup == balance.CleanupEach) {
-		// Which nodes need a cleanup depends on the replication, since a node that only gains data needs none.
+		// The set of nodes whose ranges change depends on the replication, which may have changed. Require cleanups
+		// only on the nodes that lose data, since the others do not need one.
 		p.Goal.Cleanup = balance.CleanupNeeded
 	}
 	return p, nil

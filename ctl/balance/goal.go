@@ -109,8 +109,8 @@ func over[T comparable](value *T, flag T) {
 	}
 }
 
-// normalizeNodeNames rewrites the goal's node names to the ring's spelling. nodetool prints IPv6 addresses
-// uncompressed, and operators copy them from there.
+// normalizeNodeNames rewrites the node names in the goal to the form that the ring uses. Operators often copy names
+// from nodetool, which prints IPv6 addresses in full (0:0:0:0:0:0:0:1), whereas the ring has the short form (::1).
 func (b *balancing) normalizeNodeNames(r *balance.Ring) {
 	name := func(id string) string {
 		if slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return n.ID == id }) {
@@ -161,7 +161,7 @@ func parseFraction(s string) (balance.Decimal, bool) {
 	return balance.Decimal(strings.TrimSuffix(strings.TrimRight(text, "0"), ".")), true
 }
 
-// decimalUnits are accepted in addition to the binary units.
+// decimalUnits are the size units that parseBytes accepts in addition to the binary ones, such as MiB.
 var decimalUnits = map[string]int64{"": 1, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "TB": 1e12, "PB": 1e15}
 
 // parseBytes parses a positive size such as "200MiB", "20GB" or "1000".

@@ -29,14 +29,14 @@ import (
 	"helenus/internal/test/testenv"
 )
 
-// cluster is a real Cassandra of nodes with one token each.
+// cluster is a real Cassandra cluster of single-token nodes.
 type cluster struct {
 	nodes []*peer.Cassandra
 	conn  *client.Conn
 	tool  string
 }
 
-// startCluster starts nodes at tokens; racks "" is SimpleSnitch.
+// startCluster starts a node at each token. Without racks, the nodes use SimpleSnitch.
 func startCluster(t *testing.T, tokens []int64, racks []string) *cluster {
 	c := &cluster{}
 	for i, token := range tokens {
@@ -72,7 +72,7 @@ func (c *cluster) query(t *testing.T, text string) {
 	}
 }
 
-// ring reads the cluster over CQL, with the keyspaces named only.
+// ring reads the cluster's ring over CQL, and keeps only the given keyspace.
 func (c *cluster) ring(t *testing.T, keyspace string) *balance.Ring {
 	t.Helper()
 	r, err := cassandra.ReadRing(t.Context(), cassandra.Dial(cassandra.Login{}), c.contact(), false)
@@ -187,7 +187,7 @@ func (c *cluster) agree(t *testing.T) {
 
 var statusRow = regexp.MustCompile(`(?m)^UN +(\S+) .* ([\d.]+)% `)
 
-// compare looks at one keyspace.
+// compare checks the planner's view of one keyspace against Cassandra's.
 func (c *cluster) compare(t *testing.T, keyspace string) {
 	t.Helper()
 	r := c.ring(t, keyspace)
@@ -237,8 +237,8 @@ func comparePasted(t *testing.T, what string, r *balance.Ring, want map[string]b
 
 var rangeLine = regexp.MustCompile(`start_token:(-?\d+), end_token:(-?\d+), endpoints:\[([^\]]*)\]`)
 
-// compareRanges asks the planner who holds a range by giving it bytes in that
-// range only.
+// compareRanges checks the replicas of each range. To find out which nodes the planner regards as replicas, it puts
+// data into that range only.
 func compareRanges(t *testing.T, r *balance.Ring, keyspace, text string) {
 	t.Helper()
 	lines := rangeLine.FindAllStringSubmatch(text, -1)
@@ -278,7 +278,7 @@ func lessToken(a, b string) bool {
 	return x < y
 }
 
-// record keeps what nodetool prints, for paste's testdata.
+// record saves nodetool's output as test data for package paste.
 func (c *cluster) record(t *testing.T, dir string) {
 	t.Helper()
 	for name, args := range map[string][]string{"ring": {"ring"}, "ring-ks": {"ring", "network2"},
@@ -335,7 +335,7 @@ func TestCassandraBalanced(t *testing.T) {
 	}
 	tolerance := "5%"
 	if n > 3 {
-		tolerance = "10%" // the smaller the ranges, the rougher are the nodes' estimates of them
+		tolerance = "10%" // the nodes' size estimates are less accurate for small ranges
 	}
 	if code, out, errs := c.ctl(t, "plan", "--check", "--tolerance", tolerance); code != 0 {
 		t.Errorf("check of the balanced ring: code %d, %s\n%s", code, errs, out)
@@ -346,7 +346,7 @@ func TestCassandraBalanced(t *testing.T) {
 			t.Errorf("%s holds %.3f", id, s.Effective)
 		}
 	}
-	c.run(t, script) // again: every step finds itself done
+	c.run(t, script) // a second run must find every step already done
 	if again := c.received(t) - before; again != streamed {
 		t.Errorf("the script streams again: %.0f bytes", again-streamed)
 	}
@@ -415,7 +415,7 @@ func (c *cluster) received(t *testing.T) float64 {
 		text := n.Nodetool(t, "sjk", "mx", "-mg", "-b",
 			"org.apache.cassandra.metrics:type=Streaming,name=TotalIncomingBytes", "-f", "Count")
 		if strings.Contains(text, "MBean not found") {
-			continue // before its first stream
+			continue // the node has not streamed anything yet
 		}
 		match := counted.FindStringSubmatch(text)
 		if match == nil {

@@ -137,7 +137,8 @@ func (b *balancing) start(ctx context.Context, r report.BalanceRequest, backgrou
 	return nil
 }
 
-// moveLines returns one line per move, and one for what balancing is waiting for.
+// moveLines describes a run's progress. It returns a line for each completed move, followed by one for the current move
+// or, between moves, for the reason why the run is waiting.
 func moveLines(run report.Balancing) (lines []string) {
 	for _, m := range run.Done {
 		lines = append(lines, fmt.Sprintf("move %d: %s has token %s", m.N, m.Node, m.To))

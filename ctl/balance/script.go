@@ -10,8 +10,9 @@ import (
 	"helenus/ctl/cli"
 )
 
-// scriptHead defines the shell functions that the steps call. Each step first checks whether it is already done or the
-// ring has changed, so the script is safe to run again.
+// scriptHead is the start of every generated script. It defines the shell functions that the steps call. Before it
+// moves a node, the script checks the node's token: it skips a move that is already done, and stops if the ring has
+// changed. That makes it safe to run the script again after an interruption.
 const scriptHead = `set -eu
 nodetool=${NODETOOL:-nodetool}
 
@@ -57,8 +58,10 @@ const scriptJoin = `join() { # wait for the operator to start node $1; arguments
 }
 `
 
-// scriptLeave checks membership with nodetool status on a node that stays. It first looks for that node's own row, to
-// confirm that nodes are printed as expected: by host ID, or by address if the plan has no host IDs.
+// scriptLeave defines the shell functions for decommissioning. To find out whether a node has already left, the script
+// searches for it in the nodetool status of a node that stays. Not finding it proves nothing if nodetool prints nodes
+// in an unexpected form, so the script first checks that it can find the staying node itself. Nodes are identified as
+// described at inStatus.
 const scriptLeave = `here() { # succeed if nodetool status on node $3 (listed as $4) lists node $1 (as $2)
   status=$($nodetool -h "$3" status) || { echo "nodetool cannot reach $3" >&2; exit 1; }
   printf '%s\n' "$status" | grep -qF -e " $4 " || { echo "nodetool status at $3 shows no $4: whether $1 has left is not known" >&2; exit 1; }
@@ -140,7 +143,9 @@ func (w *scriptWriter) laterTokens(i int, node string) (out string) {
 	return out
 }
 
-// ifPresent guards a line about a node that leaves in a later step, because on a rerun it may be gone.
+// ifPresent returns line, a command of step i that concerns the given node. If the node leaves the ring in a later
+// step, the command is made conditional on the node still being there, since it may be gone when the script is run
+// again.
 func (w *scriptWriter) ifPresent(i int, node, line string) string {
 	if w.leaves[node] > i {
 		return fmt.Sprintf("if here %s; then %s; fi", w.hereArgs(node), line)
@@ -148,7 +153,8 @@ func (w *scriptWriter) ifPresent(i int, node, line string) string {
 	return line
 }
 
-// hereArgs returns the arguments of the script's here function.
+// hereArgs returns the arguments for the shell function here in scriptLeave, which checks whether node is still in the
+// ring.
 func (w *scriptWriter) hereArgs(node string) string {
 	stays := w.stayingNode(node)
 	return strings.Join([]string{shellQuote(node), shellQuote(w.inStatus(node)), shellQuote(stays),

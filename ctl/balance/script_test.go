@@ -11,8 +11,8 @@ import (
 	"helenus/ctl/cli"
 )
 
-// fakeNodetool keeps a ring in files: tokens.NODE, a line for each of its
-// tokens, status as nodetool prints it, and log, what was done.
+// fakeNodetool is a shell script that keeps a ring in files. tokens.NODE has one line per token of that node, status
+// has the output of nodetool status, and log records the commands that were run.
 const fakeNodetool = `#!/bin/sh
 host=$2; shift 2
 case $1 in
@@ -46,7 +46,7 @@ func (s *stage) write(name, text string) {
 	}
 }
 
-// plan has ctl balance write the script.
+// plan runs ctl balance to write the script.
 func (s *stage) plan(line ...string) {
 	s.t.Helper()
 	var out, errs bytes.Buffer
@@ -108,7 +108,7 @@ func TestScript(t *testing.T) {
 	s.want("no answer", 1, "", "cannot reach b")
 }
 
-// TestScriptMovesTwice runs a plan again that moves a node out of the way first.
+// TestScriptMovesTwice reruns the script for a plan that first moves a node out of the way.
 func TestScriptMovesTwice(t *testing.T) {
 	s := newStage(t)
 	s.write("ring.json",

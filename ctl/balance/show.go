@@ -16,23 +16,25 @@ import (
 	"helenus/internal/bytesize"
 )
 
-// unit formats an amount of data.
-type unit func(balance.Amount) string
+// amountFormat formats an amount of data for display.
+type amountFormat func(balance.Amount) string
 
-// bytes chooses how to format amounts: as bytes if sizes are known, as tokens on a small ring, and otherwise as a
-// percentage of all data.
-func (b *balancing) bytes(r *balance.Ring, p *balance.Plan) unit {
+// bytes returns the format for the amounts in a plan. They are shown as bytes if the ring's data sizes are known.
+// Otherwise the amounts are really numbers of tokens, which are shown as such on a small ring, and as a percentage of
+// all data on a ring of realistic size.
+func (b *balancing) bytes(r *balance.Ring, p *balance.Plan) amountFormat {
 	total := 0.0
 	for _, s := range p.Ownership.Before {
 		total += s.Bytes.Float()
 	}
-	return unitOf(r, total)
+	return amountFormatOf(r, total)
 }
 
-// smallRing is the largest circumference for which token counts are readable.
+// smallRing is the largest number of possible tokens for which amounts are shown as token counts. Larger counts are too
+// long to read.
 const smallRing = 1_000_000
 
-func unitOf(r *balance.Ring, total float64) unit {
+func amountFormatOf(r *balance.Ring, total float64) amountFormat {
 	switch {
 	case r.Measured():
 		return func(a balance.Amount) string { return bytesize.Format(int64(min(a.Float(), math.MaxInt64/2))) }
@@ -141,7 +143,8 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	return strings.Join(parts, ", ")
 }
 
-// vnodes reports whether any node has several tokens, in which case rack alternation means little.
+// vnodes reports whether any node has several tokens. The rack score is not shown for such rings, because their racks
+// are not expected to alternate.
 func vnodes(r *balance.Ring) bool {
 	return slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return len(n.Tokens) > 1 })
 }
@@ -288,10 +291,11 @@ func (b *balancing) frontierTable(w io.Writer, r *balance.Ring, p *balance.Plan)
 	cli.WriteTable(w, []string{"moves", "streamed", "worst from ideal", "racks repeated", ""}, rows)
 }
 
-// barWidth is the width of a gauge, which represents twice the ideal share.
+// barWidth is the width of a gauge in characters. The full width stands for twice the ideal share.
 const barWidth = 16
 
-// gauge draws a load as a bar: the ideal share fills half of it.
+// gauge draws a horizontal bar for load, which is a node's share divided by its ideal share. A load of 1 fills half of
+// the bar.
 func gauge(load float64, ascii bool) string {
 	eighths := int(math.Round(max(0, min(load, 2)) / 2 * barWidth * 8))
 	if ascii {
@@ -359,7 +363,7 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	st := verdict.Ownership.Stats.Before
 	line := fmt.Sprintf("%s, max/mean %.2fx, min/mean %.2fx, worst %.2f%% from ideal (%s)",
 		plural(len(r.Nodes), "node"), st.MaxOverMean, st.MinOverMean, 100*st.Worst, verdict.Mode)
-	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, unitOf(r, total))
+	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, amountFormatOf(r, total))
 	if b.c.Output == "svg" {
 		_, err := io.WriteString(b.c.Out, v.SVG(line))
 		return err
@@ -411,16 +415,16 @@ type growth struct {
 func (b *balancing) showGrowth(r *balance.Ring, stages []planner.Growth) error {
 	return b.c.Print(growth{"helenus.balance.growth/1", stages}, func(w io.Writer) {
 		total := 0.0
-		if v := asIs(r, b.goal.Mode); v != nil {
+		if v := currentVerdict(r, b.goal.Mode); v != nil {
 			for _, s := range v.Ownership.Before {
 				total += s.Bytes.Float()
 			}
 		}
 		var warnings []string
-		if v := asIs(stages[len(stages)-1].Ring, b.goal.Mode); v != nil {
+		if v := currentVerdict(stages[len(stages)-1].Ring, b.goal.Mode); v != nil {
 			warnings = v.Warnings
 		}
-		show := unitOf(r, total)
+		show := amountFormatOf(r, total)
 		var rows [][]string
 		for _, s := range stages {
 			rows = append(rows, []string{strconv.Itoa(s.Nodes), strconv.Itoa(s.Joined), strconv.Itoa(s.Moves),
@@ -432,8 +436,9 @@ func (b *balancing) showGrowth(r *balance.Ring, stages []planner.Growth) error {
 	})
 }
 
-// asIs evaluates a ring without a plan. It returns nil if the ring is invalid.
-func asIs(r *balance.Ring, mode string) *balance.Verdict {
+// currentVerdict returns the ownership and warnings of a ring as it is, by verifying an empty plan. It returns nil if
+// the ring is invalid.
+func currentVerdict(r *balance.Ring, mode string) *balance.Verdict {
 	v, err := balance.Verify(&balance.Plan{Goal: balance.Goal{Mode: mode}, RingHash: r.Hash()}, r)
 	if err != nil {
 		return nil

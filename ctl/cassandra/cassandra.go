@@ -119,7 +119,7 @@ type peer struct {
 	native string // host:port; "" if not known
 }
 
-// reader accumulates a ring.
+// reader holds the state of ReadRing while it builds the ring.
 type reader struct {
 	connect Connect
 	contact string
@@ -135,7 +135,7 @@ func ReadRing(ctx context.Context, connect Connect, contact string, estimates bo
 	if err != nil {
 		return nil, fmt.Errorf("contact %s: %w", contact, err)
 	}
-	defer func() { _ = s.Close() }() // nothing was written
+	defer func() { _ = s.Close() }() // The session only reads, so an error from closing it does not matter.
 	r := &reader{connect: connect, contact: contact, session: s}
 	if err := r.members(ctx); err != nil {
 		return nil, fmt.Errorf("contact %s: %w", contact, err)
@@ -144,11 +144,11 @@ func ReadRing(ctx context.Context, connect Connect, contact string, estimates bo
 		return nil, fmt.Errorf("contact %s: %w", contact, err)
 	}
 	r.gossip(ctx)
-	reports := r.ask(ctx, estimates)
+	reports := r.queryNodes(ctx, estimates)
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
-	r.down(reports)
+	r.markDown(reports)
 	if estimates {
 		r.estimates(reports)
 	}
@@ -193,7 +193,7 @@ func (r *reader) members(ctx context.Context) error {
 	return nil
 }
 
-// member reads one row of local or peers.
+// member adds the node that one row of system.local or system.peers describes.
 func (r *reader) member(row Row) error {
 	p := peer{port: text(first(row, "peer_port", "broadcast_port")), native: text(row["native"])}
 	id := address(first(row, "peer", "broadcast_address", "listen_address"))
@@ -228,7 +228,8 @@ func (r *reader) member(row Row) error {
 		}
 		port := text(row["native_port"])
 		if port == "" {
-			_, port, _ = net.SplitHostPort(r.contact) // system.peers has no ports
+			// system.peers has no port column, so assume the same port as on the contact node.
+			_, port, _ = net.SplitHostPort(r.contact)
 		}
 		p.native = net.JoinHostPort(host, port)
 	}
@@ -281,21 +282,22 @@ func (r *reader) gossip(ctx context.Context) {
 
 // nodeReport is what one node reports about itself.
 type nodeReport struct {
-	down  error // set if the node is unreachable
-	err   error // why its sizes are missing
-	sizes map[string][]measured
-	disks map[string]usage
-	heavy map[string]heavy // by keyspace
+	down    error // set if the node is unreachable
+	err     error // why its sizes are missing
+	sizes   map[string][]rangeSize
+	disks   map[string]usage
+	largest map[string]largestPartition // the largest partition of each keyspace
 }
 
-// ask queries all nodes concurrently. The result is indexed like r.peers.
-func (r *reader) ask(ctx context.Context, estimates bool) []nodeReport {
+// queryNodes connects to all nodes concurrently, to find out which are up and, if estimates is set, to read their
+// sizes. The result is indexed like r.peers.
+func (r *reader) queryNodes(ctx context.Context, estimates bool) []nodeReport {
 	out := make([]nodeReport, len(r.peers))
 	var g errgroup.Group
 	g.SetLimit(concurrencyMax)
 	for i := range r.peers {
 		g.Go(func() error {
-			out[i] = r.askOne(ctx, &r.peers[i], estimates)
+			out[i] = r.queryNode(ctx, &r.peers[i], estimates)
 			return nil
 		})
 	}
@@ -303,7 +305,7 @@ func (r *reader) ask(ctx context.Context, estimates bool) []nodeReport {
 	return out
 }
 
-func (r *reader) askOne(ctx context.Context, p *peer, estimates bool) (a nodeReport) {
+func (r *reader) queryNode(ctx context.Context, p *peer, estimates bool) (a nodeReport) {
 	s := r.session
 	if p.native != r.contact {
 		var err error
@@ -323,8 +325,9 @@ func (r *reader) askOne(ctx context.Context, p *peer, estimates bool) (a nodeRep
 	return a
 }
 
-// down marks unreachable nodes as down. Gossip cannot be used for that, because a crashed node keeps its last status.
-func (r *reader) down(reports []nodeReport) {
+// markDown marks the nodes that queryNodes could not reach as down. The gossip table cannot supply this, because a
+// crashed node keeps its last status there.
+func (r *reader) markDown(reports []nodeReport) {
 	for i := range reports {
 		p := &r.peers[i]
 		if reports[i].down == nil {

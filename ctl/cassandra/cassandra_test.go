@@ -19,7 +19,7 @@ import (
 // tables holds a node's rows by table. Querying any other table fails.
 type tables map[string][]Row
 
-// fake is a cluster by address of its nodes; it counts open sessions.
+// fake is a cluster whose nodes are looked up by address. It counts the open sessions.
 type fake struct {
 	nodes map[string]tables
 	open  atomic.Int64

@@ -8,7 +8,7 @@ import (
 	"helenus/internal/test/sim"
 )
 
-// TestHelenus reads a whole agent of ours over CQL.
+// TestHelenus reads the ring from a real Helenus agent over CQL.
 func TestHelenus(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, err := sim.New(t, 1).NewNode(sim.Options{Unscheduled: true})
@@ -23,7 +23,7 @@ func TestHelenus(t *testing.T) {
 				t.Error(err)
 			}
 		}()
-		synctest.Wait() // it listens
+		synctest.Wait() // wait until the agent listens
 		conn, err := n.Client(t.Context())
 		if err != nil {
 			t.Fatal(err)

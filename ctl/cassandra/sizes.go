@@ -43,15 +43,16 @@ func optionsOf(v any) map[string]string {
 	return out
 }
 
-// measured is the size of one replica of a table's token range.
-type measured struct {
+// rangeSize is a node's estimate of how many bytes one replica of a table has in the token range (start, end].
+type rangeSize struct {
 	start, end string
 	bytes      float64
 }
 
-// estimates turns the sizes of the nodes' primary ranges into densities.
+// estimates combines the size estimates of all nodes, each of which covers that node's primary ranges. It stores them
+// in the ring's keyspaces as bytes per token, and adds a note on how accurate they are.
 func (r *reader) estimates(reports []nodeReport) {
-	sizes, disks := map[string][]measured{}, map[string]usage{}
+	sizes, disks := map[string][]rangeSize{}, map[string]usage{}
 	whole := true
 	for i, a := range reports {
 		if a.err != nil {
@@ -72,7 +73,7 @@ func (r *reader) estimates(reports []nodeReport) {
 		total := r.setDensity(k, sizes[k.Name])
 		known = known || total > 0
 		if total > 0 {
-			r.hot(k, total, reports)
+			r.noteHugePartition(k, total, reports)
 			scaled = whole && scale(k, total, disks[k.Name]) && scaled
 		}
 	}
@@ -91,22 +92,26 @@ func (r *reader) estimates(reports []nodeReport) {
 	}
 }
 
-// heavy is the largest partition that a node reports: a table's maximum if known, or else the highest mean of a range.
-type heavy struct {
+// largestPartition is the largest partition that a node is known to have in a keyspace. Its size is a table's maximum
+// partition size or, if the node does not report that, the highest mean partition size of any range.
+type largestPartition struct {
 	table string
 	bytes float64
 }
 
-func (a *nodeReport) weigh(row Row, bytes float64) {
-	if name := text(row["keyspace_name"]); bytes > a.heavy[name].bytes {
-		a.heavy[name] = heavy{text(row["table_name"]), bytes}
+func (a *nodeReport) notePartition(row Row, bytes float64) {
+	if name := text(row["keyspace_name"]); bytes > a.largest[name].bytes {
+		a.largest[name] = largestPartition{text(row["table_name"]), bytes}
 	}
 }
 
-// hot adds a note if one partition is larger than a node's ideal share, since no token assignment can then balance the
-// ring. total is the size of one replica of the keyspace. Like partition sizes, it is uncompressed.
-func (r *reader) hot(k *balance.Keyspace, total float64, reports []nodeReport) {
-	nodes := 0 // the largest number of nodes that share the data in any datacenter
+// noteHugePartition adds a note if one partition is larger than a node's ideal share, since no token assignment can
+// then balance the ring. total is the size of one replica of the keyspace. It must be the uncompressed size, because
+// that is how partition sizes are reported.
+func (r *reader) noteHugePartition(k *balance.Keyspace, total float64, reports []nodeReport) {
+	// Find the largest number of nodes over which the keyspace is divided. Datacenters in which every node has all of
+	// the data do not count.
+	nodes := 0
 	in := map[string]int{}
 	for _, p := range r.peers {
 		in[p.node.DC]++
@@ -119,9 +124,9 @@ func (r *reader) hot(k *balance.Keyspace, total float64, reports []nodeReport) {
 			nodes = max(nodes, in[dc])
 		}
 	}
-	most, on := heavy{}, ""
+	most, on := largestPartition{}, ""
 	for i, a := range reports {
-		if h := a.heavy[k.Name]; h.bytes > most.bytes {
+		if h := a.largest[k.Name]; h.bytes > most.bytes {
 			most, on = h, r.peers[i].node.ID
 		}
 	}
@@ -132,15 +137,17 @@ func (r *reader) hot(k *balance.Keyspace, total float64, reports []nodeReport) {
 	}
 }
 
-// usage is a keyspace's disk usage in MiB, summed over tables and nodes, and the number of values in that sum. Each
-// value was rounded to a whole MiB.
+// usage is a keyspace's disk usage in MiB, summed over all its tables on all nodes. tables is the number of values in
+// the sum. It indicates the precision, because nodes round each value to a whole MiB.
 type usage struct{ mib, tables float64 }
 
 // usageMin is the smallest average table size, in MiB, at which rounding to whole MiB is negligible.
 const usageMin = 32
 
-// scale calibrates a keyspace's estimates, which ignore compression and come from coarse histograms, against its disk
-// usage. It returns false if the disk usage is too imprecise.
+// scale corrects a keyspace's size estimates so that they add up to its real disk usage. The estimates show well how
+// data is distributed, but not how much there is: they ignore compression and come from coarse histograms. total is
+// their sum for one replica. scale returns false, and changes nothing, if the tables are too small for the rounded disk
+// usage to be reliable.
 func scale(k *balance.Keyspace, total float64, disk usage) bool {
 	copies := k.RF
 	for _, rf := range k.DCs {
@@ -155,7 +162,7 @@ func scale(k *balance.Keyspace, total float64, disk usage) bool {
 
 // estimates reads one node's size estimates, largest partitions and disk usage.
 func (a *nodeReport) estimates(ctx context.Context, s Session) error {
-	a.sizes, a.disks, a.heavy = map[string][]measured{}, map[string]usage{}, map[string]heavy{}
+	a.sizes, a.disks, a.largest = map[string][]rangeSize{}, map[string]usage{}, map[string]largestPartition{}
 	rows, err := s.Rows(ctx, "SELECT * FROM system.table_estimates")
 	if err != nil {
 		if rows, err = s.Rows(ctx, "SELECT * FROM system.size_estimates"); err != nil {
@@ -170,16 +177,17 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 		count, _ := row["partitions_count"].(int64)
 		name := text(row["keyspace_name"])
 		if count > 0 {
-			a.weigh(row, float64(mean))
+			a.notePartition(row, float64(mean))
 		}
 		a.sizes[name] = append(a.sizes[name],
-			measured{text(row["range_start"]), text(row["range_end"]), float64(mean) * float64(count)})
+			rangeSize{text(row["range_start"]), text(row["range_end"]), float64(mean) * float64(count)})
 	}
 	// Cassandra 3 has neither of the next two tables, so errors are ignored.
 	if largest, err := s.Rows(ctx, "SELECT * FROM system_views.max_partition_size"); err == nil {
 		for _, row := range largest {
 			mib, _ := row["mebibytes"].(int64)
-			a.weigh(row, float64(mib-1)*(1<<20)) // the value is rounded up
+			// The node rounds the size up to a whole MiB, so subtract one to avoid overstating it.
+			a.notePartition(row, float64(mib-1)*(1<<20))
 		}
 	}
 	if usages, err := s.Rows(ctx, "SELECT * FROM system_views.disk_usage"); err == nil {
@@ -205,7 +213,7 @@ type stretch struct {
 }
 
 // stretches sums the sizes by range, and returns the ranges in ring order.
-func (r *reader) stretches(keyspace string, sizes []measured) []*stretch {
+func (r *reader) stretches(keyspace string, sizes []rangeSize) []*stretch {
 	byStart := map[string]*stretch{}
 	var out []*stretch
 	for _, m := range sizes {
@@ -233,7 +241,7 @@ func (r *reader) stretches(keyspace string, sizes []measured) []*stretch {
 
 // setDensity records the sizes in k as bytes per token, and returns their sum. Ranges without an estimate get the mean
 // density.
-func (r *reader) setDensity(k *balance.Keyspace, sizes []measured) float64 {
+func (r *reader) setDensity(k *balance.Keyspace, sizes []rangeSize) float64 {
 	all := r.stretches(k.Name, sizes)
 	total, width := 0.0, 0.0
 	for _, s := range all {

@@ -14,11 +14,12 @@ import (
 	"helenus"
 )
 
-// command is a shell command, which is not sent to the node as CQL.
+// command is a command that the shell handles itself, such as CONSISTENCY, instead of sending it to the node as CQL.
 type command struct {
 	usage, about string
 	run          func(s *Shell, ctx context.Context, argument string) error
-	long         bool // ends at a semicolon, like a statement, instead of at the end of the line
+	// long is set if the command may span lines and ends at a semicolon. Other commands end with their line.
+	long bool
 }
 
 // commands returns the shell commands by keyword. Aliases have no usage.
@@ -141,7 +142,8 @@ func (s *Shell) setLevel(
 	return nil
 }
 
-// onOff sets a switch from "ON" or "OFF", or prints its state if argument is empty.
+// onOff implements a command such as TRACING, which sets *to from the argument ON or OFF. Without an argument, it
+// prints the current value.
 func (s *Shell) onOff(name, argument string, to *bool) error {
 	switch strings.ToUpper(argument) {
 	case "":

@@ -92,7 +92,8 @@ func (s *Shell) Complete(line string, pos int) (head string, words []string, tai
 	return head, slices.Compact(words), tail
 }
 
-// candidates returns everything that may follow the preceding words of a statement.
+// candidates returns the keywords and names that could come next in a statement. context holds the words typed so far,
+// and word is the incomplete one. The caller filters the result by that prefix.
 func (s *Shell) candidates(context []string, word string) []string {
 	if len(context) == 0 {
 		return inCase(word, append(slices.Collect(maps.Keys(commands())), statementKeywords...))

@@ -168,7 +168,7 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 		line = line[:0]
 		n++
 	}
-	if _, err := out.Write(line); err != nil { // the header, if there were no rows
+	if _, err := out.Write(line); err != nil { // If there were no rows, line still holds the header.
 		return n, err
 	}
 	return n, out.Flush()
@@ -181,7 +181,7 @@ func fileValue(t *types.Type, v []byte) string {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		return string(v)
 	case t.Kind == types.Boolean:
-		return inner(t, v)
+		return formatNested(t, v)
 	case len(t.Elems) > 0:
 		return t.FormatLiteral(v)
 	}
@@ -217,7 +217,7 @@ func (s *Shell) importRows(ctx context.Context, o *copyCommand) (rows, bad int, 
 		fmt.Sprintf("INSERT INTO %s (%s) VALUES (%s)", o.table, strings.Join(o.columns, ", "), marks), ""); err != nil {
 		return 0, 0, err
 	}
-	// A failed row does not fail the group, so the other rows continue.
+	// The goroutines always return nil. Errors are counted per row, so that one bad row does not stop the import.
 	var inserts errgroup.Group
 	inserts.SetLimit(importsMax)
 	err = x.readAll(ctx, bufio.NewReaderSize(f, 1<<20), func(line int, fields []string) {
@@ -274,7 +274,8 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 	for i, text := range fields {
 		switch t := x.insert.Params[i].Type; {
 		case text == x.null:
-			values[i] = client.Unset() // null would write a tombstone
+			// Leave the column unset, because writing a null would create a tombstone.
+			values[i] = client.Unset()
 		case len(t.Elems) > 0:
 			if !isTerm(text) {
 				return fmt.Errorf("column %s: %q is not a valid %s", x.columns[i], text, t)
@@ -315,7 +316,8 @@ func (x *importer) write(ctx context.Context, fields []string) error {
 	return err
 }
 
-// isTerm reports whether text is exactly one bracketed literal. That keeps a CSV field from injecting CQL.
+// isTerm reports whether text is a single bracketed literal, with nothing after its closing bracket. Such fields are
+// inserted into the statement as text, so this check keeps a CSV file from injecting other CQL.
 func isTerm(text string) bool {
 	text = strings.TrimSpace(text)
 	depth, quoted := 0, false

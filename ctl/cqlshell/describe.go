@@ -17,7 +17,7 @@ import (
 func (s *Shell) describe(ctx context.Context, what string) error {
 	r := s.request("DESCRIBE " + what)
 	r.Flags, r.Params.PageSize = 0, 0
-	result, err := s.ask(ctx, r)
+	result, err := s.send(ctx, r)
 	if err != nil {
 		var e *helenus.Error
 		if errors.As(err, &e) && e.Code != helenus.CodeSyntax {

@@ -9,8 +9,8 @@ import (
 	"helenus"
 )
 
-// kinds maps error codes to cqlsh's wording: the Python driver's exception class, its summary, and whether the message
-// is printed without the code and summary.
+// kinds holds the wording that cqlsh uses for each error code. class is the name of the Python driver's exception, and
+// words is its summary. If bare is set, cqlsh prints only the class and the node's message.
 var kinds = map[helenus.ErrorCode]struct {
 	class, words string
 	bare         bool

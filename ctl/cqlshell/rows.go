@@ -25,7 +25,7 @@ func (s *Shell) showRows(ctx context.Context, r *proto.Request, result *client.R
 		if err != nil {
 			return err
 		}
-		if len(page) > 0 || first { // a full page may be followed by an empty one
+		if len(page) > 0 || first { // Skip an empty last page, which a node can return after a full one.
 			s.showPage(result.Rows.Columns, page, rows)
 		}
 		rows += len(page)
@@ -38,7 +38,7 @@ func (s *Shell) showRows(ctx context.Context, r *proto.Request, result *client.R
 			}
 		}
 		r.Params.PagingState = result.Rows.PagingState
-		if result, err = s.ask(ctx, r); err != nil {
+		if result, err = s.send(ctx, r); err != nil {
 			return err
 		}
 	}

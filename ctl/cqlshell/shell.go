@@ -60,7 +60,8 @@ type Shell struct {
 	sources             []source
 }
 
-// source is one input. SOURCE commands nest them.
+// source is an input from which statements are read. Shell.sources is a stack of them, which grows with each nested
+// SOURCE command.
 type source struct {
 	in   Lines
 	name string // file name, if any
@@ -76,7 +77,7 @@ func New(ctx context.Context, o Options) (*Shell, error) {
 		return nil, err
 	}
 	if o.Keyspace != "" {
-		if _, err := s.ask(ctx, s.request("USE "+quoteName(o.Keyspace))); err != nil {
+		if _, err := s.send(ctx, s.request("USE "+quoteName(o.Keyspace))); err != nil {
 			_ = s.conn.Close() // report the original error
 			return nil, errors.New(errorText(err))
 		}
@@ -91,8 +92,9 @@ func (s *Shell) Close() {
 	s.endCapture()
 }
 
-// Run executes statements until the input ends or EXIT is given. It reports whether all of them succeeded. The error is
-// only for a failure of the shell itself.
+// Run executes statements until the input ends or EXIT is given. It reports whether all of them succeeded. Errors of
+// statements are printed, not returned; Run returns an error only if the shell cannot continue, for example because it
+// cannot read its input.
 func (s *Shell) Run(ctx context.Context) (bool, error) {
 	if s.opts.Terminal {
 		if err := s.showHost(ctx); err != nil {
@@ -219,14 +221,14 @@ func (s *Shell) connect(ctx context.Context) error {
 		}
 	}
 	if s.conn != nil {
-		_ = s.conn.Close() // broken, or logged in as the previous user
+		_ = s.conn.Close() // The old connection is either broken or logged in as the previous user.
 	}
 	s.conn = conn
 	return nil
 }
 
-// ask sends a request, reconnecting first if the connection has closed, for example because the node restarted.
-func (s *Shell) ask(ctx context.Context, r *proto.Request) (*client.Result, error) {
+// send sends a request, reconnecting first if the connection has closed, for example because the node restarted.
+func (s *Shell) send(ctx context.Context, r *proto.Request) (*client.Result, error) {
 	if err := s.reconnectIfClosed(ctx); err != nil {
 		return nil, err
 	}
@@ -253,7 +255,7 @@ func (s *Shell) request(text string) *proto.Request {
 // statement sends a CQL statement to the node and prints the result.
 func (s *Shell) statement(ctx context.Context, text string) error {
 	r := s.request(text)
-	result, err := s.ask(ctx, r)
+	result, err := s.send(ctx, r)
 	if err != nil {
 		return err
 	}
@@ -276,8 +278,8 @@ func (s *Shell) statement(ctx context.Context, text string) error {
 	return nil
 }
 
-// reads reports whether a statement is a query, whose rows are counted. Other statements return rows only as an LWT
-// result.
+// reads reports whether a statement is a SELECT or LIST, after whose result the shell prints the number of rows. Other
+// statements return a row only to say whether a lightweight transaction was applied.
 func reads(text string) bool {
 	word, _ := firstWord(text)
 	return strings.EqualFold(word, "SELECT") || strings.EqualFold(word, "LIST")
@@ -313,7 +315,7 @@ type Lines interface {
 // ErrInterrupted is returned by Lines when the user presses Ctrl-C at the prompt.
 var ErrInterrupted = errors.New("interrupted")
 
-// Text returns the lines of text.
+// Text returns a Lines that reads from text.
 func Text(text []byte) Lines { return &plain{text} }
 
 type plain struct{ left []byte }

@@ -61,7 +61,7 @@ func (s *Shell) local(ctx context.Context) (map[string]string, error) {
 func (s *Shell) internalQuery(ctx context.Context, text string) (*client.Result, error) {
 	r := s.conn.QueryRequest(text)
 	r.Params.Consistency = helenus.One
-	return s.ask(ctx, r)
+	return s.send(ctx, r)
 }
 
 func (s *Shell) showHost(ctx context.Context) error {
@@ -88,13 +88,13 @@ const (
 	tracePoll = 20 * time.Millisecond
 )
 
-// traceColumns are those of cqlsh.
+// traceColumns are the columns that cqlsh prints for a trace.
 var traceColumns = []string{"activity", "timestamp", "source", "source_elapsed", "client"}
 
 // showTrace prints the events of a tracing session.
 func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 	session := types.Native(types.UUID).FormatLiteral(id[:])
-	head, err := s.traced(ctx, session)
+	head, err := s.awaitTrace(ctx, session)
 	if err != nil {
 		return err
 	}
@@ -130,8 +130,8 @@ func (s *Shell) showTrace(ctx context.Context, id [16]byte) error {
 	return nil
 }
 
-// traced waits for a tracing session to complete, and returns its row of system_traces.sessions.
-func (s *Shell) traced(ctx context.Context, session string) (map[string]string, error) {
+// awaitTrace waits for a tracing session to complete, and returns its row of system_traces.sessions.
+func (s *Shell) awaitTrace(ctx context.Context, session string) (map[string]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, traceWait)
 	defer cancel()
 	for {

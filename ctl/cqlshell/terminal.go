@@ -64,8 +64,8 @@ func (t *Terminal) Line(prompt string) (string, error) {
 	return line, err
 }
 
-// hides reports whether a line must be kept out of the history because it may contain a password. That covers a LOGIN
-// line, and a statement from the word PASSWORD up to its semicolon.
+// hides reports whether a line must be kept out of the history because it may contain a password. This applies to a
+// LOGIN command, to a line with the word PASSWORD, and to the remaining lines of that statement.
 func (t *Terminal) hides(line string) bool {
 	upper := strings.ToUpper(line)
 	hides := t.secret || strings.Contains(upper, "PASSWORD")

@@ -32,11 +32,11 @@ func formatValue(t *types.Type, v []byte) string {
 	if t.Kind == types.Text || t.Kind == types.ASCII {
 		return escaped(string(v))
 	}
-	return strings.Trim(inner(t, v), "'") // times and addresses are not quoted at the top level
+	return strings.Trim(formatNested(t, v), "'") // Times and addresses are quoted only inside a collection.
 }
 
-// inner formats a valid value as it appears inside a collection.
-func inner(t *types.Type, v []byte) string {
+// formatNested formats a valid value as it appears inside a collection.
+func formatNested(t *types.Type, v []byte) string {
 	if v == nil {
 		return "null"
 	}
@@ -92,7 +92,7 @@ func elements(t *types.Type, v []byte) string {
 		if t.Kind == types.UDT && i < len(t.FieldNames) {
 			out.WriteString(t.FieldNames[i] + ": ")
 		}
-		out.WriteString(inner(t.Elems[i%len(t.Elems)], e))
+		out.WriteString(formatNested(t.Elems[i%len(t.Elems)], e))
 	}
 }
 
@@ -109,7 +109,7 @@ func formatFloat(f float64, digits int) string {
 		return "0"
 	}
 	if exponent := int(math.Log10(math.Abs(f))); exponent >= -4 && exponent < digits {
-		digits += exponent + 1 // digits before the decimal point do not count
+		digits += exponent + 1 // FormatFloat counts significant digits, so add those before the decimal point.
 	}
 	return strconv.FormatFloat(f, 'g', digits, 64)
 }

@@ -58,7 +58,7 @@ func runDown(ctx context.Context, c *cli.Context, f *upFlags) error {
 			return err
 		}
 		nodes = append(nodes, one)
-		if one.already {
+		if one.wasRunning {
 			ending = append(ending, one)
 		}
 	}
@@ -94,15 +94,15 @@ func showDown(c *cli.Context, l lab, nodes []*upNode, text string) error {
 	out := labReport{State: "down", Already: true, Dir: l.dir, Nodes: []labNodeReport{}}
 	for _, n := range nodes {
 		one := n.report("down")
-		one.PID, one.Already = 0, !n.already
+		one.PID, one.Already = 0, !n.wasRunning
 		out.Already = out.Already && one.Already
 		out.Nodes = append(out.Nodes, one)
 	}
 	return c.Print(out, func(w io.Writer) { fmt.Fprintln(w, text) })
 }
 
-// stopNodes sends signal to the nodes' processes and waits for them to exit. It does not escalate to SIGKILL on
-// timeout, because a slow agent is probably still flushing.
+// stopNodes sends signal to the nodes' processes and waits for them to exit. After the timeout it returns an error. It
+// does not follow up with SIGKILL, because an agent that is slow to exit is probably still flushing its memtables.
 func stopNodes(ctx context.Context, nodes []*upNode, signal syscall.Signal, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// playAgent serves just enough for ctl up.
+// playAgent is a fake agent that serves just enough for ctl up.
 func playAgent(mode string) int {
 	me := labNode{1, filepath.Dir(os.Args[2])}
 	l := lab{filepath.Dir(me.dir)}
@@ -107,7 +107,7 @@ func playStatus(l lab) report.Ring {
 	return ring
 }
 
-// answerOptions answers every frame with SUPPORTED.
+// answerOptions responds to every frame with SUPPORTED.
 func answerOptions(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()
@@ -136,7 +136,7 @@ type bench struct {
 
 func newBench(t *testing.T, mode string) *bench { return benchAt(t, mode, "127.0.0.1") }
 
-// benchOfSeveral is a bench at addresses that nobody else is likely to use.
+// benchOfSeveral returns a bench at addresses that nothing else is likely to use.
 func benchOfSeveral(t *testing.T, mode string) *bench {
 	if _, ok := loopback("127.0.0.1", 1); !ok {
 		t.Skip("no second loopback address")
@@ -180,7 +180,7 @@ func (b *bench) ctl(line string, wantCode int) string {
 	return out.String()
 }
 
-// process is that of a node, which must run.
+// process returns the process of a node, which must be running.
 func (b *bench) process(number int) process {
 	b.t.Helper()
 	p, alive, err := lab{b.dir}.node(number).running()
@@ -344,7 +344,7 @@ func TestInvalidLabFlags(t *testing.T) {
 	b.wants(b.ctl("up", 1), "incomplete lab: ", "node2/helenus.yaml is missing")
 }
 
-// TestNothingStartsOnTakenPorts: the third node's port is taken, and no node is.
+// TestNothingStartsOnTakenPorts checks that no node is started if the third node's port is in use.
 func TestNothingStartsOnTakenPorts(t *testing.T) {
 	b := benchOfSeveral(t, "serve")
 	taken := net.JoinHostPort(strings.TrimSuffix(b.host, "1")+"3", strconv.Itoa(b.storage))

@@ -28,7 +28,8 @@ func (n labNode) placeFile() string  { return filepath.Join(n.dir, "cassandra-ra
 func (n labNode) logFile() string    { return filepath.Join(n.dir, "agent.log") }
 func (n labNode) pidFile() string    { return filepath.Join(n.dir, "agent.pid") }
 
-// leftFile exists once the node has left the cluster. Such a node is started again only on request.
+// leftFile returns the path of a marker file that exists once the node has left the cluster. A plain ctl up does not
+// start such a node; it must be requested with --node or --nodes.
 func (n labNode) leftFile() string { return filepath.Join(n.dir, "left") }
 
 // addresses are a node's listen addresses.
@@ -67,7 +68,8 @@ type configuration struct {
 	at    addresses
 	seed  string // address of node 1, which founds the cluster
 	place place
-	// shared means that other nodes run on this machine, so the default of half its memory would be too much.
+	// shared is set if other nodes run on this machine. The node then gets an explicit memory limit, because by default
+	// each node would use half of the machine's memory.
 	shared bool
 }
 
@@ -198,7 +200,8 @@ func (n labNode) readPlace() (place, error) {
 	return p, nil
 }
 
-// process identifies an agent process. Started distinguishes it from a later process that reuses the PID.
+// process identifies an agent process, and is stored in the PID file. Started is its start time, which distinguishes it
+// from an unrelated process that later gets the same PID.
 type process struct {
 	PID     int    `json:"pid"`
 	Started string `json:"started"`
@@ -226,8 +229,8 @@ func (p process) alive() bool {
 	return err == nil && started == p.Started
 }
 
-// writePID writes the PID file. It succeeds even if the process has already exited, so that the caller can report the
-// exit status instead.
+// writePID writes the PID file for a newly started agent. If the agent has already exited, that is not an error here:
+// the caller will notice and report the exit status, which is more useful.
 func (n labNode) writePID(pid int) (process, error) {
 	started, err := processStart(pid)
 	if err != nil {

@@ -57,7 +57,7 @@ func showUp(c *cli.Context, l lab, nodes []*upNode, dry bool) error {
 	for _, n := range nodes {
 		one := n.report("up")
 		switch {
-		case n.already:
+		case n.wasRunning:
 			one.Already = true
 		case n.wanted && dry:
 			one.State, one.PID = "planned", 0

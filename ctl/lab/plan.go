@@ -15,20 +15,20 @@ import (
 // upNode is a node's state during one up or down command.
 type upNode struct {
 	labNode
-	at       addresses
-	place    place
-	config   *configuration // set only for a new node, whose files must be written first
-	wanted   bool           // this command should start it
-	already  bool           // it was already running
-	left     bool           // it has left the cluster
-	process  process
-	exit     chan error // receives the exit status, if this command started the process
-	hostID   string     // set once the node serves clients
-	settings []string   // extra agent flags for this start
+	at         addresses
+	place      place
+	config     *configuration // set only for a new node, whose files must be written first
+	wanted     bool           // this command should start it
+	wasRunning bool           // it was running before this command
+	left       bool           // it has left the cluster
+	process    process
+	exit       chan error // receives the exit status, if this command started the process
+	hostID     string     // set once the node serves clients
+	settings   []string   // extra flags for the agent, for this start only
 }
 
 // runs reports whether the node should be running when the command finishes.
-func (n *upNode) runs() bool { return n.wanted || n.already }
+func (n *upNode) runs() bool { return n.wanted || n.wasRunning }
 
 // planUp decides which nodes to create and start, and checks that their ports are free. It changes nothing on disk.
 func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
@@ -54,14 +54,14 @@ func planUp(c *cli.Context, l lab, f *upFlags) ([]*upNode, error) {
 	if nodes, err = f.grow(l, nodes, count, c); err != nil {
 		return nil, err
 	}
-	if f.replace != 0 && nodes[f.replace-1].already {
+	if f.replace != 0 && nodes[f.replace-1].wasRunning {
 		return nil, cli.Errorf("node %[1]d is running, but only a dead node can be replaced; kill it with %[2]s down "+
 			"--node %[1]d%[3]s", f.replace, c.Name, l.flag())
 	}
 	var errs []error
 	for _, n := range nodes {
 		n.wanted = f.node == n.number || f.node == 0 && (!n.left || f.given.Changed("nodes"))
-		if n.wanted && !n.already {
+		if n.wanted && !n.wasRunning {
 			errs = append(errs, n.at.checkFree())
 		}
 	}
@@ -138,7 +138,7 @@ func loadNode(n labNode) (*upNode, error) {
 		return nil, err
 	}
 	one.left = exists(n.leftFile())
-	one.process, one.already, err = n.running()
+	one.process, one.wasRunning, err = n.running()
 	return one, err
 }
 
@@ -215,9 +215,10 @@ func (f *upFlags) firstAddresses(c *cli.Context) (addresses, error) {
 	}, nil
 }
 
-// addressesOf derives a node's addresses from node 1's: the same ports on its own loopback address or, if that is
-// unavailable or ports is set, the same address with its own ports. Storage ports are two apart, leaving a gap for the
-// TLS port.
+// addressesOf returns the addresses of the node with the given number, based on those of node 1. Normally each node has
+// its own loopback address (127.0.0.2, 127.0.0.3 and so on) and the same ports as node 1. If that address is not
+// available, or if ports is true, the node has the address of node 1 and its own ports. Storage ports then go up in
+// steps of two, to leave a gap for the TLS port.
 func addressesOf(first addresses, number int, ports bool) addresses {
 	if host, ok := loopback(first.Host, number-1); ok && !ports {
 		first.Host, first.CQLHost, first.AdminHost = host, host, host
@@ -229,8 +230,8 @@ func addressesOf(first addresses, number int, ports bool) addresses {
 	return first
 }
 
-// loopback returns host plus offset, and whether that is a usable loopback address. Linux has all of 127.0.0.0/8; other
-// systems often have only 127.0.0.1.
+// loopback returns the IP address that is offset addresses after host, and reports whether it is a loopback address
+// that can be listened on. Linux allows all of 127.0.0.0/8, but other systems often allow only 127.0.0.1.
 func loopback(host string, offset int) (string, bool) {
 	a, err := netip.ParseAddr(host)
 	if err != nil {
@@ -266,11 +267,12 @@ func checkDistinct(nodes []*upNode) error {
 	return nil
 }
 
-// prepareReplacement wipes a stopped node and configures it to replace its former self. It seeds from a running node,
-// because node 1's only configured seed is itself.
+// prepareReplacement deletes the data of a stopped node, and configures its next start as a replacement for the dead
+// node at its own address. It also makes a running node the seed. That matters for node 1, whose only configured seed
+// is itself.
 func (n *upNode) prepareReplacement(nodes []*upNode) error {
 	for _, other := range nodes {
-		if other.already {
+		if other.wasRunning {
 			n.settings = []string{"--set", "replace_address_first_boot=" + n.at.storage(), "--set",
 				"seed_provider=" + other.at.storage()}
 		}
@@ -284,7 +286,7 @@ func (n *upNode) prepareReplacement(nodes []*upNode) error {
 // rejoin wipes a node that has left the cluster, so that it joins as a new node.
 func (n *upNode) rejoin(nodes []*upNode) error {
 	for _, other := range nodes {
-		if !other.left { // running, or started together with this node
+		if !other.left { // Any remaining member can be the seed: it is either running or about to be started.
 			n.settings = []string{"--set", "seed_provider=" + other.at.storage()}
 			break
 		}

@@ -28,8 +28,8 @@ func processStart(pid int) (string, error) {
 	return strings.TrimSpace(string(boot)) + "+" + start, err
 }
 
-// runsSince extracts the start time from /proc/PID/stat; ok is false if the process has exited. A zombie counts as
-// exited only once it has no other threads, since those may still hold its ports.
+// runsSince extracts a process's start time from the contents of /proc/PID/stat. ok is false if the process has exited.
+// A zombie process counts as exited only once all its threads are gone, since until then its ports may still be open.
 func runsSince(stat []byte) (start string, ok bool) {
 	// See proc(5). The second field is the command name in parentheses and may contain any character, so skip past it.
 	// The state is field 3, the thread count is field 20 and the start time is field 22.
@@ -40,8 +40,9 @@ func runsSince(stat []byte) (start string, ok bool) {
 	return fields[19], true
 }
 
-// portOwner describes the process that listens on at, as a suffix for an error message. It reads /proc/thread-self
-// because other threads may be in a different network namespace.
+// portOwner describes the process that listens on the address at, in a form that can be appended to an error message.
+// It reads the socket tables through /proc/thread-self instead of /proc/self, because the calling thread may be in a
+// different network namespace from the main thread.
 func portOwner(at netip.AddrPort) string {
 	inodes := map[string]bool{}
 	for _, table := range []string{"/proc/thread-self/net/tcp", "/proc/thread-self/net/tcp6"} {
@@ -67,8 +68,8 @@ func portOwner(at netip.AddrPort) string {
 	return " by a process of another user"
 }
 
-// listeners scans a socket table for listening sockets that conflict with the address at, and adds them to inodes. They
-// are named as in the links under /proc/PID/fd.
+// listeners reads a socket table such as /proc/net/tcp, and adds to inodes each listening socket that conflicts with
+// the address at. The keys have the form "socket:[1234]", like the links in /proc/PID/fd.
 func listeners(table string, at netip.AddrPort, inodes map[string]bool) {
 	f, err := os.Open(table)
 	if err != nil {
@@ -77,7 +78,7 @@ func listeners(table string, at netip.AddrPort, inodes map[string]bool) {
 	defer f.Close()
 	const listening = "0A"
 	for lines := bufio.NewScanner(f); lines.Scan(); {
-		// sl local_address rem_address st tx:rx tr:tm retrnsmt uid timeout inode
+		// The columns are: sl local_address rem_address st tx:rx tr:tm retrnsmt uid timeout inode.
 		fields := strings.Fields(lines.Text())
 		if len(fields) < 10 || fields[3] != listening {
 			continue

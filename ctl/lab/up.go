@@ -99,8 +99,9 @@ func runUp(ctx context.Context, c *cli.Context, f *upFlags) error {
 		}
 	}
 	for {
-		// The loop terminates: on the next pass, a node that was exiting is started, and one that has left the cluster
-		// is skipped.
+		// Start over if a node that seemed to be running turns out to have been shutting down, or to have left the
+		// cluster. This cannot repeat forever: the next pass starts a node of the first sort, and skips a node of the
+		// second.
 		err := startLab(ctx, c, l, f)
 		all := !f.single() && !f.given.Changed("nodes")
 		if !errors.As(err, new(wasExitingError)) && !(all && errors.As(err, new(leftError))) {
@@ -135,7 +136,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 	ctx, stall := newStallTimer(ctx, f.timeout)
 	defer stall.cancel()
 	for _, n := range nodes {
-		if n.wanted && !n.already {
+		if n.wanted && !n.wasRunning {
 			if err := n.launch(agent); err != nil {
 				return partialStartError(c, l, nodes, err)
 			}
@@ -151,7 +152,7 @@ func startLab(ctx context.Context, c *cli.Context, l lab, f *upFlags) error {
 
 // prepare writes the files that a node needs before it starts.
 func (n *upNode) prepare(l lab, nodes []*upNode) error {
-	if n.wanted && !n.already && n.left {
+	if n.wanted && !n.wasRunning && n.left {
 		if err := n.rejoin(nodes); err != nil {
 			return cli.Errorf("reset node %d to rejoin the cluster: %v", n.number, err)
 		}
@@ -190,7 +191,8 @@ func (n *upNode) launch(agent string) error {
 	defer logFile.Close()
 	cmd := exec.Command(agent, append([]string{"--config", n.configFile()}, n.settings...)...)
 	cmd.Stdout, cmd.Stderr = logFile, logFile
-	cmd.Env = append(os.Environ(), "TZ=UTC") // the zone for timestamp literals without one
+	// Make CQL timestamps without a time zone mean UTC, whatever this machine's zone is.
+	cmd.Env = append(os.Environ(), "TZ=UTC")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if err := cmd.Start(); err != nil {
 		return fmt.Errorf("start node %d: %w", n.number, err)

@@ -22,8 +22,8 @@ import (
 	"helenus/internal/report"
 )
 
-// askTimeout limits one round of polling, in case a node hangs.
-const askTimeout = 5 * time.Second
+// pollTimeout limits one round of requests to the nodes, in case one of them hangs.
+const pollTimeout = 5 * time.Second
 
 // stallTimer cancels a context when no progress has been made for a timeout. A fixed deadline would not do: a joining
 // node streams its data before it serves clients, which can take hours.
@@ -39,8 +39,8 @@ func newStallTimer(ctx context.Context, timeout time.Duration) (context.Context,
 	return ctx, &stallTimer{timeout: timeout, cancel: cancel, timer: time.AfterFunc(timeout, cancel)}
 }
 
-// observe records the bytes streamed so far, and restarts the timer if they changed. That includes the drop to 0 when
-// streaming finishes, which gives the node a full timeout to start serving.
+// observe records the number of bytes streamed so far, and restarts the timer if that number has changed. The number
+// also changes when streaming finishes, because it then drops to 0, so the node gets a full timeout to start serving.
 func (p *stallTimer) observe(bytes int64) {
 	if bytes != p.seen {
 		p.seen = bytes
@@ -72,7 +72,8 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 		if err == nil || errors.As(err, &wrong) {
 			return err
 		}
-		if who == nil || ctx.Err() == nil { // keep the last real reason, not "context canceled"
+		// After a timeout, report why the node was not ready before, instead of "context canceled".
+		if who == nil || ctx.Err() == nil {
 			who, reason = n, err
 		}
 		for _, n := range running {
@@ -90,7 +91,7 @@ func awaitUp(ctx context.Context, c *cli.Context, stall *stallTimer, nodes []*up
 
 // firstUnready returns a node that is not ready yet and the reason, or nil if all are ready.
 func firstUnready(ctx context.Context, c *cli.Context, nodes []*upNode) (*upNode, error) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	for _, n := range nodes {
 		if n.hostID != "" {
@@ -112,7 +113,7 @@ func firstUnready(ctx context.Context, c *cli.Context, nodes []*upNode) (*upNode
 
 // copiedBytes returns the bytes streamed so far by the nodes that do not serve clients yet.
 func copiedBytes(ctx context.Context, c *cli.Context, nodes []*upNode) (bytes int64) {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	for _, n := range nodes {
 		if n.hostID != "" {
@@ -138,8 +139,8 @@ type leftError struct{ error }
 // Unwrap exposes the underlying error, which determines the exit code.
 func (e leftError) Unwrap() error { return e.error }
 
-// wasExitingError means that a node which appeared to be running was shutting down. A node stops responding some time
-// before its process exits.
+// wasExitingError means that a node was not started because its process still existed, but the process was in fact
+// shutting down and has now exited. The caller can retry to start it.
 type wasExitingError struct{ error }
 
 // hasLeft reports whether a running node has been decommissioned.
@@ -154,11 +155,11 @@ func retireLeft(ctx context.Context, c *cli.Context, l lab) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
 	for _, one := range existing {
 		n, err := loadNode(one)
-		if err == nil && n.already && n.hasLeft(ctx, c) {
+		if err == nil && n.wasRunning && n.hasLeft(ctx, c) {
 			err = n.retire(ctx)
 		}
 		if err != nil {
@@ -178,7 +179,7 @@ func (n *upNode) retire(ctx context.Context) error {
 
 // markLeft records that a stopped node has left the cluster, so that it is not restarted with its old identity.
 func (n *upNode) markLeft() error {
-	n.left, n.wanted, n.already = true, false, false
+	n.left, n.wanted, n.wasRunning = true, false, false
 	if err := os.WriteFile(n.leftFile(), nil, 0o644); err != nil {
 		return fmt.Errorf("record that node %d has left: %w", n.number, err)
 	}
@@ -188,8 +189,8 @@ func (n *upNode) markLeft() error {
 // serves checks that the node responds on its admin and CQL ports, and returns its host ID.
 func serves(ctx context.Context, c *cli.Context, n *upNode) (string, error) {
 	ready, err := operation.Ready.Ask(ctx, c.Dial(n.at.admin()), report.Empty{})
-	var told *report.Error
-	if errors.As(err, &told) && told.Kind == report.Conflict {
+	var reported *report.Error
+	if errors.As(err, &reported) && reported.Kind == report.Conflict {
 		if n.hasLeft(ctx, c) {
 			return "", leftError{err}
 		}
@@ -202,7 +203,7 @@ func serves(ctx context.Context, c *cli.Context, n *upNode) (string, error) {
 		return "", foreignNodeError{fmt.Errorf("the node at %s is process %d, not %d", n.at.admin(), ready.PID,
 			n.process.PID)}
 	}
-	if err := askCQL(ctx, n.at.cql()); err != nil {
+	if err := probeCQL(ctx, n.at.cql()); err != nil {
 		return "", fmt.Errorf("not serving clients yet: %w", err)
 	}
 	return ready.HostID, nil
@@ -234,8 +235,9 @@ func seesAll(ctx context.Context, c *cli.Context, n *upNode, nodes []*upNode) er
 	return nil
 }
 
-// removeRejected deletes the new nodes that failed to join the cluster, so that they do not break later starts. It
-// returns err, with a note about them if there were any.
+// removeRejected cleans up after a start that failed with err. It deletes the directories of newly added nodes that
+// exited without joining the cluster, because every later ctl up would otherwise fail on them again. It returns err,
+// with a note about any nodes that it deleted.
 func removeRejected(ctx context.Context, c *cli.Context, nodes []*upNode, err error) error {
 	var member *upNode // an existing, running node that can report the membership
 	for _, n := range nodes {
@@ -251,7 +253,7 @@ func removeRejected(ctx context.Context, c *cli.Context, nodes []*upNode, err er
 		return err
 	}
 	var out []string
-	for i := len(nodes) - 1; i >= 0; i-- { // from the end, to leave no gaps in the numbers
+	for i := len(nodes) - 1; i >= 0; i-- { // Delete only from the end, because node numbers must have no gaps.
 		n := nodes[i]
 		if n.config == nil || known[n.at.storage()] || n.process.alive() {
 			break
@@ -314,8 +316,8 @@ func (n *upNode) checkAlive() error {
 	return errors.Join(n.exitError(how), n.removePID())
 }
 
-// askCQL checks the CQL port by sending OPTIONS and expecting SUPPORTED (native protocol v4, sections 2 and 4).
-func askCQL(ctx context.Context, address string) error {
+// probeCQL checks the CQL port by sending OPTIONS and expecting SUPPORTED (native protocol v4, sections 2 and 4).
+func probeCQL(ctx context.Context, address string) error {
 	dialer := net.Dialer{Timeout: time.Second}
 	conn, err := dialer.DialContext(ctx, "tcp", address)
 	if err != nil {

@@ -16,7 +16,7 @@ func TestStallTimer(t *testing.T) {
 			p.observe(bytes)
 		}
 		if ctx.Err() != nil {
-			t.Error("gave up while data came")
+			t.Error("timed out while data was arriving")
 		}
 		time.Sleep(50 * time.Second)
 		p.observe(0)

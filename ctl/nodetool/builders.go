@@ -77,7 +77,8 @@ func runJob[Request any](
 // printNothing is the text output of commands that are silent on success, as most of nodetool's are.
 func printNothing[Response any](io.Writer, Response) {}
 
-// withContext adapts a print function that depends on global flags, for use with call.
+// withContext binds the first argument of a print function that needs the global flags, so that the function can be
+// passed to call.
 func withContext[Response any](c *cli.Context, text func(*cli.Context, io.Writer, Response)) func(io.Writer, Response) {
 	return func(w io.Writer, r Response) { text(c, w, r) }
 }

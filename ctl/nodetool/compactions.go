@@ -125,7 +125,8 @@ func compactedAt(c *report.Compacted) string {
 
 func properties(c *report.Compacted) string { return "{compaction_type:" + c.Kind + "}" }
 
-// merged formats the rows_merged histogram (number of input SSTables to rows) like a Java map.
+// merged formats the rows_merged column like a Java map. For example, {1:40, 2:5} means that 40 partitions were in one
+// input SSTable and 5 were in two.
 func merged(rows map[string]int64) string {
 	var out []string
 	for _, files := range slices.Sorted(maps.Keys(rows)) {
@@ -134,7 +135,8 @@ func merged(rows map[string]int64) string {
 	return "{" + strings.Join(out, ", ") + "}"
 }
 
-// stoppable lists the operation types that nodetool stop accepts. Only compactions are affected here.
+// stoppable lists the operation types that nodetool stop accepts. ctl accepts them all for compatibility, but stops
+// only compactions.
 var stoppable = []string{"COMPACTION", "MAJOR_COMPACTION", "TOMBSTONE_COMPACTION", "ANTICOMPACTION", "CLEANUP",
 	"GARBAGE_COLLECT", "INDEX_BUILD", "INDEX_SUMMARY",
 	"RELOCATE", "SCRUB", "UPGRADE_SSTABLES", "VALIDATION", "VERIFY", "VIEW_BUILD"}

@@ -46,7 +46,8 @@ var longFlags = map[string]string{
 	"-tr":         "--trace",
 }
 
-// expandShortFlags replaces the flags in longFlags, which pflag would read as several one-letter flags.
+// expandShortFlags replaces each flag in longFlags with its long form. pflag would otherwise read -pr, for example, as
+// -p followed by -r.
 func expandShortFlags(args []string) []string {
 	out := make([]string, len(args))
 	for i, a := range args {
@@ -76,7 +77,8 @@ sethintedhandoffthrottlekb setinterdcstreamthroughput setlogginglevel setmaxhint
 settraceprobability sjk snapshot sstablerepairedset status statusautocompaction statusbackup statusbinary statusgossip statushandoff stop stopdaemon
 tablehistograms tablestats toppartitions tpstats truncatehints updatecidrgroup upgradesstables verify version viewbuildstatus`
 
-// alternatives maps space-separated unsupported commands to their replacement, or to the reason they are unnecessary.
+// alternatives explains what to use instead of an unsupported nodetool command, or why it is not needed. A key can list
+// several commands, separated by spaces.
 var alternatives = map[string]string{
 	"autorepairstatus getautorepairconfig setautorepairconfig": "repair is automatic; see ctl repair status and ctl repair schedule",
 	"checktokenmetadata reloadlocalschema resetlocalschema":    "all nodes follow a single log of schema and topology changes",
@@ -100,15 +102,15 @@ func unsupportedCommands(implemented []*cobra.Command) (stubs []*cobra.Command) 
 			why[name] = text
 		}
 	}
-	there := map[string]bool{}
+	known := map[string]bool{}
 	for _, cmd := range implemented {
-		there[cmd.Name()] = true
+		known[cmd.Name()] = true
 		for _, alias := range cmd.Aliases {
-			there[alias] = true
+			known[alias] = true
 		}
 	}
 	for _, name := range strings.Fields(nodetoolCommands) {
-		if there[name] {
+		if known[name] {
 			continue
 		}
 		stubs = append(stubs, &cobra.Command{

@@ -25,25 +25,27 @@ func addFormatFlag(cmd *cobra.Command) func() (string, error) {
 	}
 }
 
-// callWithFormat is call for a command that supports -F. shape converts the response to nodetool's structure.
-func callWithFormat[Answer any](
-	c *cli.Context, o operation.Operation[report.Empty, Answer], layout func(io.Writer, Answer), shape func(Answer) any,
+// callWithFormat is like call, but adds the -F flag to the command. shape converts the response to the structure that
+// nodetool prints as JSON or YAML.
+func callWithFormat[Response any](
+	c *cli.Context, o operation.Operation[report.Empty, Response], layout func(io.Writer, Response),
+	shape func(Response) any,
 ) *cobra.Command {
 	cmd := call(c, o, noArgs, layout)
-	asked, original := addFormatFlag(cmd), cmd.RunE
+	getFormat, original := addFormatFlag(cmd), cmd.RunE
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := asked()
+		format, err := getFormat()
 		if err != nil {
 			return err
 		}
 		if format == "" {
 			return original(cmd, args)
 		}
-		answer, err := o.Ask(cmd.Context(), c.Node(), report.Empty{})
+		response, err := o.Ask(cmd.Context(), c.Node(), report.Empty{})
 		if err != nil {
 			return err
 		}
-		return cli.Encode(c.Out, format, shape(answer))
+		return cli.Encode(c.Out, format, shape(response))
 	}
 	return cmd
 }

@@ -21,7 +21,8 @@ func gossipInfoCmd(c *cli.Context) *cobra.Command {
 // noHostName is the prefix with which Java prints an InetAddress that has no host name.
 const noHostName = "/"
 
-// printGossip matches nodetool, which prints TOKENS last and hides its value.
+// printGossip prints the gossip state of each node in the format of nodetool gossipinfo, which puts TOKENS last and
+// hides its value.
 func printGossip(c *cli.Context, w io.Writer, g report.GossipInfo) {
 	for _, n := range g.Nodes {
 		name := c.Endpoint(n.Address, n.Port)

@@ -137,7 +137,8 @@ func sortedAddresses(addresses []string) []string {
 func versionCmd(c *cli.Context) *cobra.Command {
 	var verbose bool
 	cmd := call(c, operation.Version, noArgs, func(w io.Writer, v report.Version) {
-		fmt.Fprintf(w, "ReleaseVersion: %s\n", v.Release) // the Cassandra version, which scripts expect here
+		// ReleaseVersion is the compatible Cassandra version, because that is what scripts expect on this line.
+		fmt.Fprintf(w, "ReleaseVersion: %s\n", v.Release)
 		if v.Helenus != "" {
 			fmt.Fprintf(w, "Helenus: %s\n", v.Helenus)
 		}

@@ -50,14 +50,14 @@ func watchJobCmd(c *cli.Context) *cobra.Command {
 
 // watchProgress follows a job until it finishes, and prints its progress if the output format is text.
 func watchProgress(ctx context.Context, c *cli.Context, n operation.Node, job report.Job) (report.Job, error) {
-	told := ""
+	printed := ""
 	job, err := follow(ctx, n, job, func(j report.Job) {
-		if line := progressLine(j); line != told && c.Output == "text" {
-			told = line
+		if line := progressLine(j); line != printed && c.Output == "text" {
+			printed = line
 			progress(c, line)
 		}
 	})
-	if c.Terminal && told != "" {
+	if c.Terminal && printed != "" {
 		fmt.Fprintln(c.Out)
 	}
 	return job, err

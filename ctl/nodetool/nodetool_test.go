@@ -388,7 +388,7 @@ func TestCompactWaits(t *testing.T) {
 			code, out, errs := run(f, tt.line)
 			if code != tt.code || !strings.Contains(errs, tt.msg) || len(f.jobs) != 0 ||
 				!strings.HasPrefix(out, tt.out) || tt.out == "" && out != "" {
-				t.Errorf("code %d, %q, %q, %d answers left", code, out, errs, len(f.jobs))
+				t.Errorf("code %d, %q, %q, %d responses left", code, out, errs, len(f.jobs))
 			}
 		})
 	}

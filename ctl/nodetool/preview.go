@@ -15,7 +15,8 @@ import (
 	"helenus/internal/report"
 )
 
-// runJobWithDryRun is runJob with a --dry-run flag, which sends the same request to the plan operation instead.
+// runJobWithDryRun is like runJob, but adds a --dry-run flag. With that flag, the command sends its request to the
+// operation plan instead of o, and prints the preview that it returns.
 func runJobWithDryRun[Request any](
 	c *cli.Context, o operation.Operation[Request, report.Job], plan operation.Operation[Request, report.Preview],
 	parse parser[Request],

@@ -16,7 +16,7 @@ import (
 	"helenus/internal/report"
 )
 
-// repairCmd accepts nodetool's flags, with the same meanings.
+// repairCmd returns ctl repair. It accepts the flags of nodetool repair, with the same meanings.
 func repairCmd(c *cli.Context) *cobra.Command {
 	var r report.RepairRequest
 	cmd := &cobra.Command{
@@ -77,15 +77,17 @@ not marked as repaired.`
 	return cmd
 }
 
-// takesPrimaryRanges reports whether each node should repair only its primary ranges. That is implied when the selected
-// nodes' primary ranges cover the whole ring. As in nodetool, -st and -et override an explicit -pr.
+// takesPrimaryRanges reports whether each selected node should repair only its primary ranges. It should if -pr was
+// given, except that a token range from -st and -et takes precedence, as in nodetool. It also should without -pr if the
+// selection is complete, as with --all: the primary ranges then cover the ring, and repairing more would repair each
+// range several times.
 func takesPrimaryRanges(r report.RepairRequest, s *cli.Selection) bool {
 	whole := s.Given() && len(s.Racks) == 0 && (len(s.Datacenters) == 0 || r.Local)
 	return whole && len(r.Hosts)+len(r.Datacenters) == 0 || r.Primary && r.StartToken+r.EndToken == ""
 }
 
-// withAddresses resolves host names in place, preferring IPv4. Names that do not resolve are kept: they may be host
-// IDs, and otherwise the node reports them as unknown.
+// withAddresses replaces the host names in hosts with their IP addresses, preferring IPv4. It leaves host IDs alone. It
+// also keeps names that do not resolve, which the node then reports as unknown.
 func withAddresses(ctx context.Context, hosts []string) []string {
 	for i, given := range hosts {
 		name, port, err := net.SplitHostPort(given)
@@ -107,8 +109,9 @@ func withAddresses(ctx context.Context, hosts []string) []string {
 	return hosts
 }
 
-// sharesRanges reports whether two selected nodes may repair the same range, and so must take turns. The cluster allows
-// one repair per range at a time, even if each is confined to a different datacenter.
+// sharesRanges reports whether two of the selected nodes could repair the same token range. If so, the command must run
+// on one node after the other, because the cluster allows only one repair of a range at a time. That holds even for
+// repairs that are confined to different datacenters.
 func sharesRanges(r report.RepairRequest, s *cli.Selection) bool {
 	return !takesPrimaryRanges(r, s) || r.Local && len(s.Datacenters) != 1
 }

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/report"
 )
 
-// repairAdminCmd has nodetool's subcommands and columns.
+// repairAdminCmd returns ctl repair_admin, which has the same subcommands and output columns as in nodetool.
 func repairAdminCmd(c *cli.Context) *cobra.Command {
 	var all report.RepairQuery
 	cmd := repairQueryCmd(c, &all, operation.ListRepairs.Ask, printRepairs)
@@ -41,15 +41,15 @@ func repairAdminCmd(c *cli.Context) *cobra.Command {
 }
 
 // repairQueryCmd returns a command that sends a RepairQuery for the given tables and token range.
-func repairQueryCmd[Answer any](
+func repairQueryCmd[Response any](
 	c *cli.Context, q *report.RepairQuery,
-	ask func(context.Context, operation.Node, report.RepairQuery) (Answer, error), layout func(io.Writer, Answer),
+	ask func(context.Context, operation.Node, report.RepairQuery) (Response, error), layout func(io.Writer, Response),
 ) *cobra.Command {
 	cmd := &cobra.Command{RunE: func(cmd *cobra.Command, args []string) error {
 		of := tables(args)
 		q.Keyspace, q.Tables = of.Keyspace, of.Tables
 		return cli.PrintResult(cmd.Context(), c,
-			func(ctx context.Context) (Answer, error) { return ask(ctx, c.Node(), *q) }, layout)
+			func(ctx context.Context) (Response, error) { return ask(ctx, c.Node(), *q) }, layout)
 	}}
 	cmd.Flags().StringVar(&q.StartToken, "start-token", "", "Start of the token range to include, exclusive (-st)")
 	cmd.Flags().StringVar(&q.EndToken, "end-token", "", "End of the token range to include, inclusive (-et)")
@@ -81,7 +81,8 @@ func summarizePendingCmd(c *cli.Context) *cobra.Command {
 			for _, one := range p.Tables {
 				total := pendingSize(one)
 				t.Add(one.Keyspace, one.Table, total)
-				// Helenus never resumes such a session, so it counts as failed
+				// Pending SSTables come from a repair session that Cassandra started. Helenus never resumes those
+				// sessions, so the whole total goes in the "failed" column.
 				if none := pendingSize(report.RepairPending{}); verbose {
 					t.Extend(none, none, total)
 				}
@@ -104,7 +105,8 @@ func summarizeRepairedCmd(c *cli.Context) *cobra.Command {
 	return cmd
 }
 
-// printRepaired prints one row per table. It relies on the ranges of a table being adjacent in p.
+// printRepaired prints one row per table, with the oldest and newest repair time of its ranges. p.Ranges must be
+// grouped by table.
 func printRepaired(w io.Writer, p report.RepairProofs, verbose bool) {
 	if len(p.Ranges) == 0 {
 		fmt.Fprintln(w, "no stats")
@@ -154,7 +156,7 @@ func cleanupRepairsCmd(c *cli.Context) *cobra.Command {
 	return cmd
 }
 
-// printRepairs uses nodetool's columns.
+// printRepairs prints repair sessions with the columns of nodetool repair_admin.
 func printRepairs(w io.Writer, s report.RepairSessions) {
 	if len(s.Sessions) == 0 {
 		fmt.Fprintln(w, "no sessions")

@@ -52,8 +52,8 @@ func ringCmd(c *cli.Context) *cobra.Command {
 // noKeyspace reports an unknown keyspace on standard output, as nodetool status and ring do. Other errors are returned
 // unchanged.
 func noKeyspace(c *cli.Context, keyspace string, err error) error {
-	var told *report.Error
-	if keyspace == "" || c.Output != "text" || !errors.As(err, &told) || told.Kind != report.NotFound {
+	var reported *report.Error
+	if keyspace == "" || c.Output != "text" || !errors.As(err, &reported) || reported.Kind != report.NotFound {
 		return err
 	}
 	fmt.Fprintf(c.Out, "\nError: The keyspace %s, does not exist\n", keyspace)
@@ -87,8 +87,7 @@ func datacenters(members []report.Member) ([]string, map[string][]report.Member)
 	return names, groups
 }
 
-// addressLess puts 127.0.0.2 before 127.0.0.10, and 127.0.0.2:7000 before
-// 127.0.0.10:7000.
+// addressLess orders addresses numerically, with or without ports. For example, 127.0.0.2 sorts before 127.0.0.10.
 func addressLess(a, b string) bool {
 	if p, err := netip.ParseAddrPort(a); err == nil {
 		q, err := netip.ParseAddrPort(b)
@@ -146,8 +145,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	}
 }
 
-// owns formats a member's ownership. Like nodetool, it prints "?" if effective ownership is unknown; JSON and YAML
-// output then has the share of the primary ranges.
+// owns formats a member's ownership as a percentage. Like nodetool, it returns "?" if the effective ownership, which
+// includes replicas, is unknown. In that case m.Owns is the share of the primary ranges, which appears only in JSON and
+// YAML output.
 func owns(ring report.Ring, m report.Member, decimals int) string {
 	if !ring.Effective {
 		return "?"

@@ -16,7 +16,7 @@ import (
 // gateway relays operations in a four-node cluster, one member of which is down.
 type gateway struct {
 	mu    sync.Mutex
-	asked []string // who was asked for its version
+	asked []string // the nodes that received a version request
 }
 
 func (g *gateway) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {

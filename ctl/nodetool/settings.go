@@ -63,7 +63,8 @@ func printSettings(w io.Writer, settings []report.Setting) {
 	cli.WriteTable(w, []string{"name", "value", "from"}, rows)
 }
 
-// changeSetting sets one setting. Like nodetool it prints nothing, but JSON and YAML output has the new value.
+// changeSetting changes one setting on the node. Like nodetool, it prints nothing as text. With -o json or -o yaml, it
+// prints the new value.
 func changeSetting(ctx context.Context, c *cli.Context, name, value string) error {
 	return cli.PrintResult(ctx, c, func(ctx context.Context) (report.Settings, error) {
 		return operation.ChangeSetting.Ask(ctx, c.Node(), report.SettingChange{Name: name, Value: value})

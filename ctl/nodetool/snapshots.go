@@ -79,8 +79,9 @@ func snapshotCmd(c *cli.Context) *cobra.Command {
 	return cmd
 }
 
-// takeSnapshot mirrors nodetool: it announces the request before sending it, and returns plain errors (exit code 2) for
-// the mistakes that nodetool treats as failures.
+// takeSnapshot requests a snapshot, and behaves like nodetool in two respects. It prints its "Requested creating" line
+// before it sends the request. And for some invalid arguments it returns a plain error instead of a usage error,
+// because nodetool exits with code 2 for them.
 func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 	options := "skipFlush=" + strconv.FormatBool(w.SkipFlush)
 	if w.ttl != "" {
@@ -114,7 +115,8 @@ func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 		w.Tables = []string{w.Keyspaces[0] + "." + w.table}
 	}
 	if _, err := operation.Snapshot.Ask(ctx, c.Node(), w.SnapshotRequest); err != nil {
-		// the name is in use; drop the error kind to get nodetool's exit code
+		// A conflict means that the name is already in use. Return a plain error, for which ctl exits with the same
+		// code as nodetool.
 		if report.KindOf(err) == report.Conflict {
 			return errors.New(err.Error())
 		}

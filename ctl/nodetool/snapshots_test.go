@@ -8,14 +8,14 @@ import (
 	"helenus/internal/report"
 )
 
-// TestSnapshotCommands compares words and exit codes with those of nodetool 5.0.9.
+// TestSnapshotCommands compares messages and exit codes with those of nodetool 5.0.9.
 func TestSnapshotCommands(t *testing.T) {
 	const took = "Requested creating snapshot(s) for %s with snapshot name [x] and options {%s}\n"
 	const done = "Snapshot directory: x\n"
 	exists := report.Errorf(report.Conflict, "Snapshot x already exists.")
 	for _, tt := range []struct {
 		line  string
-		err   error // of the node
+		err   error // the error that the node returns
 		code  int
 		out   string
 		told  string

@@ -153,9 +153,9 @@ func gcStatsCmd(c *cli.Context) *cobra.Command {
 
 func dataPathsCmd(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{}
-	asked := addFormatFlag(cmd)
+	getFormat := addFormatFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := asked()
+		format, err := getFormat()
 		if err != nil {
 			return err
 		}
@@ -234,7 +234,7 @@ func stopDaemonCmd(c *cli.Context) *cobra.Command {
 		func(w io.Writer, _ report.Empty) { fmt.Fprintln(w, "Cassandra has shutdown.") })
 }
 
-// invalidateCmd has no nodetool equivalent; nodetool cannot invalidate the chunk cache.
+// invalidateCmd returns ctl invalidatecache. nodetool has no such command, and no way to invalidate the chunk cache.
 func invalidateCmd(c *cli.Context) *cobra.Command {
 	return call(c, operation.InvalidateCache, func(args []string) (report.CacheRequest, error) {
 		return report.CacheRequest{Name: first(args)}, cli.CheckMaxArgs(args, 1)

@@ -8,14 +8,14 @@ import (
 	"helenus/ctl/cli"
 )
 
-// bytesPerMegabit converts nodetool's default unit of stream throughput.
+// bytesPerMegabit converts from megabits, which is nodetool's default unit for stream throughput.
 const bytesPerMegabit = 125_000
 
 // rateForm holds the flags that choose how a throughput limit is printed.
 type rateForm struct{ whole, mebibytes, exact bool }
 
-// text formats a throughput limit as nodetool does, with one difference: it prints a fractional number of megabits, for
-// which nodetool fails and asks for -d.
+// text formats a throughput limit as nodetool does, with one difference. If the limit is not a whole number of
+// megabits, nodetool fails and tells the user to pass -d, whereas text prints the fraction.
 func (f rateForm) text(what string, bytes int64) string {
 	if f.whole {
 		what = "entire SSTable " + what

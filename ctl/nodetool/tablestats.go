@@ -31,7 +31,8 @@ func ratio(a, b float64) float64 {
 	return a / b
 }
 
-// meanMillis converts the mean of a microsecond histogram. Like nodetool, it gives NaN if there are no samples.
+// meanMillis returns the mean of a histogram of microseconds, in milliseconds. Like nodetool, it returns NaN if there
+// are no samples.
 func meanMillis(h *report.Histogram) float64 {
 	if h.Count == 0 {
 		return math.NaN()
@@ -39,8 +40,8 @@ func meanMillis(h *report.Histogram) float64 {
 	return h.Mean / 1000
 }
 
-// meanOf and maxOf accept nil for a histogram that the node does not keep, and then return nodetool's values for "no
-// reads".
+// meanOf returns the mean of a histogram. h is nil if the node does not collect that histogram. meanOf then returns NaN
+// and maxOf returns 0, which is what nodetool prints for a table that has had no reads.
 func meanOf(h *report.Histogram) float64 {
 	if h == nil || h.Count == 0 {
 		return math.NaN()
@@ -171,7 +172,7 @@ func (s *tableStat) text(t *report.TableStats, human bool) string {
 	}
 }
 
-// memoryText is the format that nodetool uses for a few sizes, regardless of -H.
+// memoryText formats a size in the style of 1.500MiB. nodetool uses this format for a few statistics, even without -H.
 func memoryText(n int64) string {
 	if n < bytesize.KiB {
 		return bytesize.Exact(n)
@@ -190,9 +191,9 @@ type tableOptions struct {
 func tableStatsCmd(c *cli.Context) *cobra.Command {
 	var o tableOptions
 	cmd := &cobra.Command{Aliases: []string{"cfstats"}}
-	asked := addFormatFlag(cmd)
+	getFormat := addFormatFlag(cmd)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		format, err := asked()
+		format, err := getFormat()
 		if err != nil {
 			return err
 		}
@@ -388,7 +389,8 @@ func tablesShape(tables []report.TableStats, human bool) any {
 	return out
 }
 
-// plain returns the value for -F output, in which nodetool has strings for sizes and rounded numbers.
+// plain returns the statistic's value for JSON and YAML output with -F. As in nodetool, sizes and numbers with a fixed
+// precision are strings, and the other values are numbers.
 func (s *tableStat) plain(t *report.TableStats, human bool) any {
 	if s.size || strings.HasPrefix(s.form, "%") && s.key != "sstable_compression_ratio" {
 		return strings.TrimSuffix(s.text(t, human), " ms")

@@ -15,7 +15,7 @@ func isGossipHead(lines []string, at int) bool {
 	return strings.HasPrefix(strings.TrimSpace(lines[at+1]), "generation:")
 }
 
-// gossip reads one node's block.
+// gossip parses the block of nodetool gossipinfo that describes one node, starting at the current line.
 func (r *reader) gossip() error {
 	head := r.at
 	name := strings.TrimSpace(r.lines[r.at])
@@ -31,7 +31,7 @@ func (r *reader) gossip() error {
 			continue
 		}
 		if version, rest, ok := strings.Cut(value, ":"); ok && isDigits(version) {
-			value = rest // 2.1 and later print the version of a state
+			value = rest // Since Cassandra 2.1, a line has the form KEY:version:value.
 		}
 		states[key] = value
 	}
@@ -58,7 +58,8 @@ func (r *reader) gossip() error {
 		"shutdown":     "DN",
 		"hibernate":    "DN",
 	}[word]
-	_, whole := states["TOKENS"] // TOKENS ends the block of every node that has not left
+	// TOKENS is the last line for every node that has not left, so its absence shows that the text is cut off.
+	_, whole := states["TOKENS"]
 	switch {
 	case word == "LEFT" || word == "removed" || word == "removing":
 		r.at = end
@@ -76,12 +77,13 @@ func (r *reader) gossip() error {
 		m.tokens = []string{token}
 	}
 	m.set(state, gossipLoad(states["LOAD"]), -1)
-	err := r.place(m, states["DC"], states["RACK"])
+	err := r.setLocation(m, states["DC"], states["RACK"])
 	r.at = end
 	return err
 }
 
-// gossipLoad reads a Java double.
+// gossipLoad parses the LOAD state, which is a number of bytes printed as a Java double. It returns nil if s is
+// invalid.
 func gossipLoad(s string) *big.Int {
 	v, err := strconv.ParseFloat(s, 64)
 	if err != nil || !(v >= 0 && v < 1e18) {

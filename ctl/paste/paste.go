@@ -18,7 +18,8 @@ import (
 	"helenus/balance"
 )
 
-// bytesMax limits the input. It allows for nodetool ring with 3,000 nodes of 256 tokens.
+// bytesMax limits the size of the input. It is large enough for the nodetool ring output of 3,000 nodes with 256 tokens
+// each.
 const bytesMax = 128 << 20
 
 // Options supplies what the pasted text lacks.
@@ -39,7 +40,7 @@ type member struct {
 	seen    section
 }
 
-// section is a set of nodetool outputs.
+// section is a bit set of the nodetool commands whose output the text can contain.
 type section uint8
 
 const (
@@ -68,12 +69,12 @@ type reader struct {
 	seen    section
 	notes   []string
 
-	effective bool // status shows effective ownership, which includes replicas
+	effective bool // nodetool status shows effective ownership, which includes replicas
 	ranges    []tokenRange
-	vnodes    bool   // status shows several tokens per node
-	many      bool   // ring shows several tokens per node
-	ended     bool   // the note or warning that follows the tables was seen
-	last      string // the last datacenter
+	vnodes    bool   // nodetool status shows several tokens for some node
+	many      bool   // nodetool ring shows several tokens for some node
+	ended     bool   // the text has the note or warning that nodetool prints last
+	last      string // the name of the last datacenter seen
 }
 
 // Parse parses a ring from nodetool output.
@@ -166,7 +167,8 @@ func isDigits(s string) bool {
 	return s != ""
 }
 
-// member returns the member at address, creating it if necessary, and records where it was seen.
+// member returns the node with the given address, creating it if necessary, and records that the node appears in the
+// output identified by in.
 func (r *reader) member(address string, in section) *member {
 	address = canonical(address)
 	m := r.byName[address]
@@ -176,15 +178,17 @@ func (r *reader) member(address string, in section) *member {
 		r.members = append(r.members, m)
 	}
 	if in == inRing && m.seen&inRing == 0 {
-		m.tokens = nil // ring lists all tokens, so start over
+		// nodetool ring lists all of a node's tokens, so discard any that another output supplied.
+		m.tokens = nil
 	}
 	m.seen |= in
 	r.seen |= in
 	return m
 }
 
-// place sets datacenter and rack, which all outputs must agree on.
-func (r *reader) place(m *member, dc, rack string) error {
+// setLocation sets a node's datacenter and rack. It returns an error if an earlier part of the text gave different
+// ones.
+func (r *reader) setLocation(m *member, dc, rack string) error {
 	if m.dc != "" && (m.dc != dc || m.rack != rack) {
 		return r.fail("%s is in %s/%s here, but was in %s/%s earlier", m.address, dc, rack, m.dc, m.rack)
 	}
@@ -208,8 +212,9 @@ func (r *reader) complete() error {
 	return r.checkOwns()
 }
 
-// checkOwns detects missing nodes: the ownership percentages must add up to a whole number of replicas. If they are not
-// shown, only the note that nodetool prints after its tables proves that the tables are complete.
+// checkOwns uses the ownership percentages to detect missing nodes. If all nodes are present, the percentages add up to
+// a multiple of 100%, one for each replica. Sometimes nodetool shows no percentages. The only evidence that the text is
+// complete is then the note that nodetool prints after its tables.
 func (r *reader) checkOwns() error {
 	sum, unknown := 0.0, false
 	for _, m := range r.members {
@@ -231,7 +236,8 @@ func (r *reader) checkOwns() error {
 		return nil
 	}
 	copies := float64(int(sum + 0.5))
-	off := 0.0006 * float64(len(r.members)+1) // shares are rounded to a tenth of a percent
+	// Allow for each percentage having been rounded to one decimal place.
+	off := 0.0006 * float64(len(r.members)+1)
 	if sum > 0 && (copies < 1 || sum < copies-off || sum > copies+off) {
 		return fmt.Errorf("paste: the ownership of the %d nodes adds up to %.1f%%, "+
 			"which is not a whole number of replicas; nodes are missing", len(r.members), 100*sum)
@@ -309,7 +315,8 @@ func (r *reader) tokenCount() (n int) {
 	return n
 }
 
-// ids returns the node IDs: addresses, with ports only where nodes share an address, because nodetool -h takes no port.
+// ids returns an ID for each node. The ID is the node's address without the port, because it is passed to nodetool -h
+// in generated scripts. The port is kept only if several nodes share an address.
 func (r *reader) ids() []string {
 	count := map[string]int{}
 	for _, m := range r.members {
@@ -327,8 +334,9 @@ func (r *reader) ids() []string {
 	return out
 }
 
-// partitioner infers the partitioner from the tokens: only Murmur3 has negative ones, and only Random has ones above
-// 2^63.
+// partitioner infers the partitioner from the tokens. Only Murmur3Partitioner has negative tokens, only
+// RandomPartitioner has tokens of 2^63 or more, and only ByteOrderedPartitioner has tokens that are not decimal
+// numbers. If none of these occur, it assumes Murmur3Partitioner.
 func (r *reader) partitioner() string {
 	large := new(big.Int).Lsh(big.NewInt(1), 63)
 	name := "Murmur3Partitioner"

@@ -13,9 +13,8 @@ import (
 	"helenus/balance"
 )
 
-// TestPastes reads testdata: "parse [rf=..] [cut=n]" and what a terminal
-// showed (or file=.., and=..: what was recorded), without its last n lines if so
-// told.
+// TestPastes runs data-driven tests with the command "parse [rf=..] [cut=n]". The input is nodetool output, either
+// inline or in the recorded files that the arguments "file" and "and" name. With cut, its last n lines are dropped.
 func TestPastes(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		datadriven.RunTest(t, path, func(t *testing.T, d *datadriven.TestData) string {
@@ -79,9 +78,8 @@ func describe(r *balance.Ring) string {
 	return out.String()
 }
 
-// TestTruncationIsDetected takes lines off the end of what nodetool printed: either
-// the same ring is read, or an error says what is missing. No ring is read that
-// lacks a node or a token.
+// TestTruncationIsDetected removes lines from the end of nodetool's output. Parse must then return either the same ring
+// or an error that says what is missing, and never a ring that lacks a node or a token.
 func TestTruncationIsDetected(t *testing.T) {
 	const lone = `Datacenter: dc1
 ===============

@@ -14,9 +14,10 @@ type tokenRange struct {
 	endpoints  []string
 }
 
-// tokenRange reads TokenRange(start_token:S, end_token:E, endpoints:[..],
-// rpc_endpoints:[..], endpoint_details:[EndpointDetails(host:H, datacenter:D,
-// rack:R), ..]).
+// tokenRange parses one line of nodetool describering, which has this form:
+//
+//	TokenRange(start_token:S, end_token:E, endpoints:[..], rpc_endpoints:[..],
+//	  endpoint_details:[EndpointDetails(host:H, datacenter:D, rack:R), ..])
 func (r *reader) tokenRange() error {
 	line := strings.TrimSpace(r.lines[r.at])
 	if !strings.HasSuffix(line, ")])") {
@@ -24,7 +25,8 @@ func (r *reader) tokenRange() error {
 	}
 	start, ok1 := between(line, "start_token:", ",")
 	end, ok2 := between(line, "end_token:", ",")
-	list, ok3 := between(line, " endpoints:[", "], rpc_endpoints:[") // with -pp an IPv6 address has brackets of its own
+	// The list does not end at the first "]", because with -pp an IPv6 address is itself in brackets.
+	list, ok3 := between(line, " endpoints:[", "], rpc_endpoints:[")
 	details, ok4 := between(line, "endpoint_details:[", ")])")
 	if !ok1 || !ok2 || !ok3 || !ok4 {
 		return r.fail("cannot parse describering line %q", clip(line))
@@ -44,7 +46,7 @@ func (r *reader) tokenRange() error {
 			return r.fail("describering: %q lacks datacenter or rack", clip(d))
 		}
 		rack = strings.TrimSuffix(strings.TrimSuffix(rack, ", "), ")")
-		if err := r.place(r.member(host, inDescribe), dc, rack); err != nil {
+		if err := r.setLocation(r.member(host, inDescribe), dc, rack); err != nil {
 			return err
 		}
 	}
@@ -108,8 +110,10 @@ func (r *reader) closeRanges() error {
 	return nil
 }
 
-// described infers the replication of the keyspace that describering shows, from the replicas of its ranges.
-func (r *reader) described() (balance.Keyspace, bool) {
+// inferReplication infers the replication of the keyspace that describering shows, from the replicas of its ranges. It
+// returns false if there is no describering output, or if the replicas match neither NetworkTopologyStrategy nor
+// SimpleStrategy.
+func (r *reader) inferReplication() (balance.Keyspace, bool) {
 	if len(r.ranges) == 0 {
 		return balance.Keyspace{}, false
 	}

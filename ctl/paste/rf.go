@@ -10,7 +10,7 @@ import (
 	"helenus/balance"
 )
 
-// pastedName names the keyspace, since nodetool's output does not.
+// pastedName is the name given to the ring's only keyspace, because the pasted output does not include the real name.
 const pastedName = "pasted"
 
 // ParseRF parses a replication setting. "3" means three replicas in each of dcs, "dc1=3,dc2=2" gives a factor per
@@ -54,8 +54,9 @@ func factor(s string) (int, error) {
 	return n, nil
 }
 
-// keyspaces determines the replication from, in order of preference, opt.RF, describering, and the sum of effective
-// ownership in status.
+// keyspaces sets the ring's replication. It uses opt.RF if that is given, and otherwise the replicas that describering
+// lists. As a last resort it uses the effective ownership in nodetool status, which adds up to the replication factor
+// in each datacenter.
 func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 	if opt.RF != "" {
 		k, err := ParseRF(opt.RF, r.dcs())
@@ -64,7 +65,7 @@ func (r *reader) keyspaces(ring *balance.Ring, opt Options) error {
 		}
 		return err
 	}
-	if k, ok := r.described(); ok {
+	if k, ok := r.inferReplication(); ok {
 		ring.Keyspaces = []balance.Keyspace{k}
 		r.notes = append(r.notes, "replication inferred from describering: "+replication(k))
 		return nil

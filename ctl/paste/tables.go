@@ -50,8 +50,8 @@ func tableEnd(line string) bool {
 	return line == ""
 }
 
-// ringTable parses the rows of nodetool ring. The first row contains only the datacenter's last token, which reveals
-// whether the table was cut off.
+// ringTable parses the rows of nodetool ring for one datacenter. nodetool starts the table with a row that contains
+// only the datacenter's last token. If the final row has a different token, the table was cut off.
 func (r *reader) ringTable(dc string) error {
 	last, wrap := "", ""
 	rows := 0
@@ -94,11 +94,13 @@ var (
 	ringState = map[string]string{"Normal": "N", "Joining": "J", "Leaving": "L", "Moving": "M", "?": "N"}
 )
 
-// gluedMin is the rack name length from which nodetool ring prints no space before the status.
-const gluedMin = 12
+// rackColumnWidth is the width of the Rack column in nodetool ring. A rack name of this length or longer is followed by
+// the status without a space, as in "us-east-rack1Up".
+const rackColumnWidth = 12
 
-// ringRow parses Address Rack Status State Load Owns Token from right to left, because a rack name may contain spaces,
-// and a long one runs into the status.
+// ringRow parses the fields f of one row of nodetool ring, and returns its node and token. The columns are Address,
+// Rack, Status, State, Load, Owns and Token. They are parsed from right to left, because a rack name may contain spaces
+// or run into the status.
 func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 	short := func() (*member, string, error) {
 		return nil, "", r.fail("%q is not a complete row of nodetool ring (Address Rack Status State Load Owns Token)",
@@ -125,7 +127,7 @@ func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 	} else {
 		for word, letter := range ringUp {
 			if cut, found := strings.CutSuffix(f[stateAt-1], word); found &&
-				len(strings.Join(append(f[1:stateAt-1:stateAt-1], cut), " ")) >= gluedMin {
+				len(strings.Join(append(f[1:stateAt-1:stateAt-1], cut), " ")) >= rackColumnWidth {
 				up, glued = letter, cut
 			}
 		}
@@ -138,14 +140,16 @@ func (r *reader) ringRow(dc string, f []string) (*member, string, error) {
 		rack = append(rack, glued)
 	}
 	m := r.member(f[0], inRing)
-	if err := r.place(m, dc, strings.Join(rack, " ")); err != nil {
+	if err := r.setLocation(m, dc, strings.Join(rack, " ")); err != nil {
 		return nil, "", err
 	}
 	m.set(up+state, load, owns)
 	return m, token, nil
 }
 
-// set merges in the values that one output shows, keeping earlier ones for the rest.
+// set records the state, load and ownership that one output shows for the node. A nil load or a negative owns means
+// that the output does not show that value, and leaves the earlier one in place. A state other than UN is never
+// overwritten.
 func (m *member) set(state string, load *big.Int, owns float64) {
 	if m.state == "" || m.state == "UN" {
 		m.state = state
@@ -161,7 +165,8 @@ func (m *member) set(state string, load *big.Int, owns float64) {
 // status reads the rows of nodetool status.
 func (r *reader) status(dc, heading string) error {
 	columns := strings.Fields(heading)
-	one := false // the single-token layout, which shows the token itself
+	// For single-token nodes, nodetool prints a Token column. For vnodes, it prints Tokens, which is only a count.
+	one := false
 	many := false
 	for _, c := range columns {
 		one = one || c == "Token"
@@ -184,8 +189,9 @@ func (r *reader) status(dc, heading string) error {
 	return nil
 }
 
-// statusRow reads -- Address Load Tokens Owns HostID Rack, or -- Address Load
-// Owns HostID Token Rack.
+// statusRow parses the fields f of one row of nodetool status. After the two state letters, the columns are Address,
+// Load, Tokens, Owns, Host ID and Rack. If one is true, the row has the single-token layout: Address, Load, Owns, Host
+// ID, Token and Rack.
 func (r *reader) statusRow(dc string, f []string, one bool) error {
 	short := func() error {
 		return r.fail("%q is not a complete row of nodetool status", clip(strings.Join(f, " ")))
@@ -225,7 +231,7 @@ func (r *reader) statusRow(dc string, f []string, one bool) error {
 		rest = rest[1:]
 	}
 	m.set(f[0], load, owns)
-	return r.place(m, dc, strings.Join(rest, " "))
+	return r.setLocation(m, dc, strings.Join(rest, " "))
 }
 
 // share parses "33.3%" as a fraction, and "?" as -1.
@@ -249,8 +255,9 @@ func unitBytes(name string) (int64, bool) {
 	return bytesize.Lookup(name)
 }
 
-// size parses the load at the end of f, such as "1.5 GiB" or "?", and returns the number of fields that it occupies. If
-// f has two fields, "?" may also come first.
+// size parses the Load column from the last fields of f, and returns how many fields it used. A load is either a number
+// and a unit, such as "1.5 GiB", or "?" if it is unknown, in which case n is nil. For statusRow, which passes the two
+// fields at which the load starts, "?" may also be the first of two fields.
 func size(f []string) (n *big.Int, used int, ok bool) {
 	if len(f) == 0 {
 		return nil, 0, false

@@ -23,7 +23,7 @@ type View struct {
 	DCs    []DC
 	Plan   bool // a plan is shown, so the After fields are set
 	ByRack bool // each rack is balanced as a separate ring
-	Arcs   bool // loads count primary ranges only, not replicas
+	Arcs   bool // loads are based on primary ranges, not on all stored data
 	Racks  []string
 	Before Spread
 	After  Spread
@@ -51,7 +51,8 @@ type Node struct {
 	Moved         bool
 }
 
-// Move is one step of the plan. From and To are places, and negative if the step has none.
+// Move is one step of the plan. From and To are positions on the ring, from 0 to 1. From is negative for a join, and
+// both are negative for a node that leaves.
 type Move struct {
 	N        int
 	Node     int // index in DC.Nodes
@@ -59,15 +60,16 @@ type Move struct {
 	Title    string
 }
 
-// Chord is the data that one node streams to another over the whole plan.
+// Chord is the total data that one node streams to another during the plan. It is drawn as a line across the circle.
 type Chord struct {
 	From, To int // indexes in DC.Nodes
 	Bytes    float64
 	Title    string
 }
 
-// New builds the view of a ring and, unless p is nil, a plan. own is the ownership under mode, from the plan or from
-// balance.Verify. bytes formats amounts for tooltips.
+// New builds the view of a ring and, unless p is nil, of a plan for it. own holds the nodes' shares, from the plan or
+// from balance.Verify, and mode is the balancing mode with which they were computed. bytes formats amounts of data for
+// tooltips.
 func New(
 	r *balance.Ring, p *balance.Plan, own balance.Ownership, mode string, bytes func(balance.Amount) string,
 ) *View {
@@ -241,7 +243,7 @@ func (d *draft) first() float64 {
 	return 2
 }
 
-// steps turns a plan's steps into movements and chords.
+// steps fills in the Moves and Chords of each datacenter from the plan's steps.
 func (b *builder) steps(p *balance.Plan) {
 	sums := map[[2]string]float64{}
 	var order [][2]string
@@ -337,8 +339,9 @@ func (d *DC) loadOf(node int, after bool) float64 {
 	return d.Nodes[node].LoadBefore
 }
 
-// bins divides the ring into n equal bins. Each gets the load farthest from ideal among the nodes that own part of it,
-// or 0 if none does.
+// bins summarizes a ring that has too many ranges to draw. It divides the ring into n equal parts, and returns one load
+// for each: among the nodes that own some of that part, the load that is farthest from 1. The load is 0 if no node owns
+// any of it.
 func (d *DC) bins(n int, after bool, rack int) []float64 {
 	out := make([]float64, n)
 	for _, a := range d.arcs(after, rack) {
@@ -355,7 +358,8 @@ func (d *DC) bins(n int, after bool, rack int) []float64 {
 	return out
 }
 
-// layers returns the rack argument of arcs for each ring to draw: one per rack in ByRack mode, and otherwise just -1.
+// layers returns the rings to draw for a datacenter, as values for the rack parameter of DC.arcs. If racks are balanced
+// separately, there is one ring per rack. Otherwise the result is just -1, for a single ring with all racks.
 func (v *View) layers(d *DC) []int {
 	if !v.ByRack {
 		return []int{-1}
@@ -370,7 +374,8 @@ func (v *View) layers(d *DC) []int {
 	return out
 }
 
-// extremes merges the bins of all layers, keeping the loads farthest from ideal.
+// extremes is like DC.bins, but covers all layers of the datacenter. For each bin, it returns the load that is farthest
+// from 1 in any layer.
 func (v *View) extremes(d *DC, n int, after bool) []float64 {
 	out := make([]float64, n)
 	for _, rack := range v.layers(d) {

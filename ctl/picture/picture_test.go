@@ -113,7 +113,7 @@ func TestPictures(t *testing.T) {
 	})
 }
 
-// wellFormed reads SVG as XML and looks for anything it would have to fetch.
+// wellFormed checks that text is valid XML and refers to no external resources.
 func wellFormed(t *testing.T, text string) {
 	t.Helper()
 	dec := xml.NewDecoder(strings.NewReader(text))

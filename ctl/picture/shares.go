@@ -14,9 +14,9 @@ const (
 	chordsBar = 150  // only this many of the largest streams are drawn
 )
 
-// several reports whether the datacenter uses vnodes. Their ranges and moves are too scattered to draw, so each node
-// then gets one position on the circle.
-func (d *DC) several() bool { return d.tokenCount() > len(d.Nodes) }
+// hasVnodes reports whether the datacenter has more tokens than nodes. The ranges and moves of vnodes are too scattered
+// to draw, so such a datacenter is drawn with one bar per node instead.
+func (d *DC) hasVnodes() bool { return d.tokenCount() > len(d.Nodes) }
 
 // shares draws each node's load as a radial bar, grouped by rack, with the streams between nodes inside the circle.
 func (w *drawing) shares(d *DC) {

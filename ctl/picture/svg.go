@@ -15,8 +15,8 @@ const svgTokensMax = 500
 const (
 	panel       = 720.0
 	center      = panel / 2
-	outerRadius = 262.0 // after, or the only ring
-	innerRadius = 172.0 // before
+	outerRadius = 262.0 // the ring after the plan, or the only ring
+	innerRadius = 172.0 // the ring before the plan
 	ringWidth   = 18.0
 	chordRadius = innerRadius - ringWidth/2 - 4
 	titleWidth  = 92 // characters per line of the title
@@ -82,7 +82,7 @@ func (v *View) SVG(title string) string {
 		d := &v.DCs[i]
 		w.put(`<g transform="translate(%s %s)">`+"\n", num(panel*float64(i%perRow)), num(50+panel*float64(i/perRow)))
 		switch {
-		case d.several():
+		case d.hasVnodes():
 			bars = true
 			w.shares(d)
 		case d.tokenCount() > svgTokensMax:
@@ -103,14 +103,14 @@ func (v *View) SVG(title string) string {
 func (w *drawing) band(radius, thick float64, a arc, class, fill, title string) {
 	width := a.width()
 	outer, inner := radius+thick/2, radius-thick/2
-	if width > 0.9999 { // an arc cannot end where it begins
+	if width > 0.9999 { // An SVG arc cannot end where it begins, so draw a full ring as a circle.
 		w.put(`<circle cx="%s" cy="%s" r="%s" fill="none" stroke="%s" stroke-width="%s"><title>%s</title></circle>`+
 			"\n",
 			num(center), num(center), num(radius), fill, num(thick), escapes.Replace(title))
 		return
 	}
-	// The rounded endpoints of an arc near 180 degrees do not determine its center accurately, so draw at most 90
-	// degrees at a time.
+	// An SVG arc is defined by its endpoints. Near 180 degrees, rounding them shifts the arc's center visibly, so draw
+	// at most 90 degrees at a time.
 	pieces := int(math.Ceil(width * 4))
 	var there, back strings.Builder
 	for i := range pieces {
@@ -150,8 +150,8 @@ func (w *drawing) rings(d *DC) {
 	w.names(d, true, w.v.ByRack)
 }
 
-// chords draws up to limit of the largest streams inside the circle. Width is proportional to size. spot
-// returns the place at which a node's chords end.
+// chords draws the largest streams, at most limit of them, as curves inside the circle. A curve's width grows with the
+// size of its stream. spot returns the position on the circle at which a node's curves end.
 func (w *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (float64, bool)) {
 	chords := slices.Clone(d.Chords)
 	slices.SortStableFunc(chords, func(a, b Chord) int { return cmp.Compare(b.Bytes, a.Bytes) })
@@ -162,7 +162,9 @@ func (w *drawing) chords(d *DC, radius float64, limit int, spot func(node int) (
 		if !ok1 || !ok2 || chords[0].Bytes == 0 {
 			continue
 		}
-		bend := radius * 0.2 // radius of the control point; larger for neighbors, to keep their chords short
+		// bend is the distance of the curve's control point from the center. It is larger for nodes that are close
+		// together, which keeps their curve near the edge.
+		bend := radius * 0.2
 		if apart := math.Abs(math.Mod(from-to+1.5, 1) - 0.5); apart < 0.25 {
 			bend = radius * (0.75 - 2.2*apart)
 		}
@@ -200,10 +202,12 @@ func halfway(a, b float64) float64 {
 	return a + way/2
 }
 
-// arrow is a move, drawn in a lane between the inner and outer rings.
+// arrow is a move as it is drawn. It runs along a lane, which is one of several concentric circles between the inner
+// and the outer ring.
 type arrow struct {
 	Move
-	from, way float64 // way is the shorter distance to the target; negative is counterclockwise
+	// way is the signed distance to the target by the shorter route. It is negative for a counterclockwise arrow.
+	from, way float64
 	leaves    bool
 	lane      int
 }
@@ -322,8 +326,9 @@ func (w *drawing) head(radius, place float64) {
 
 const badgeRadius = 8.5
 
-// freeSpot returns the first of spots at which a step number overlaps none in placed, or else the one farthest from
-// them. Each spot is a radius and a fraction of the arrow's length.
+// freeSpot chooses where to draw the step number of arrow f. Each candidate in spots consists of a radius and a
+// fraction of the way along the arrow. placed holds the centers of the numbers already drawn. It returns the first
+// candidate that overlaps none of them or, if all do, the one that is farthest from them.
 func freeSpot(spots [][2]float64, f *arrow, placed [][2]float64) (x, y float64) {
 	most := -1.0
 	for _, s := range spots {
@@ -349,8 +354,9 @@ type tag struct {
 	bold  bool
 }
 
-// tags returns a label in the middle of each range: the node's name, or its number if the name is long or nodes have
-// several ranges. With byRack the ranges overlap, so labels are placed at the tokens.
+// tags returns a label for each range, positioned in its middle. The text is the node's name, or its number if the name
+// is long or nodes have several ranges. If byRack is true, the ranges of different racks overlap, so each label is
+// positioned at the node's token instead.
 func (d *DC) tags(after, byRack bool) []tag {
 	arcs := d.arcs(after, -1)
 	if len(arcs) > labelsMax {
@@ -375,13 +381,14 @@ func (d *DC) tags(after, byRack bool) []tag {
 // tagGap is the minimum distance between radial labels, as a fraction of the ring.
 const tagGap = 13 / (2 * math.Pi * (outerRadius + ringWidth))
 
-// spreadTags reports whether the labels fit horizontally. If not, they must be drawn radially, and it moves them apart
-// until they do not overlap.
+// spreadTags reports whether the labels are far enough apart to be drawn as horizontal text. If they are not, the
+// caller must rotate them to point away from the center, and spreadTags moves them apart so that they do not overlap in
+// that form.
 func spreadTags(tags []tag) (levels bool) {
 	levels = true
 	for i := 1; i < len(tags); i++ {
 		need := 1.8 * tagGap
-		// at the top and bottom, horizontal labels are side by side
+		// Near the top and bottom of the circle, horizontal labels are side by side and need more space.
 		if math.Abs(math.Sin(2*math.Pi*tags[i].place)) < 0.35 {
 			need = 5 * tagGap
 		}
@@ -501,7 +508,7 @@ func (w *drawing) middle(d *DC) {
 	}
 	if w.v.Plan {
 		when := "inside: now, outside: after"
-		if d.several() {
+		if d.hasVnodes() {
 			when = "light: now, solid: after"
 		}
 		lines = append(lines, fmt.Sprintf("max/mean %.2fx to %.2fx", w.v.Before.MaxOverMean, w.v.After.MaxOverMean),

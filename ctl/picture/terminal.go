@@ -86,13 +86,14 @@ func (v *View) legend(s Style) string {
 	return line
 }
 
-// canvas is a grid of character cells. With braille, each cell has 2 x 4 dots. With ASCII, setting any dot fills the
-// cell with the caller's letter.
+// canvas is a grid of character cells for drawing in a terminal. It draws with Unicode braille characters, each of
+// which has 2 x 4 dots, for a resolution finer than one cell. In ASCII mode, setting any dot of a cell fills the cell
+// with a letter instead.
 type canvas struct {
 	cols, rows int
-	dots       []uint8 // braille
+	dots       []uint8 // per cell, the bits of its braille dots
 	cells      []rune
-	color      []int // -1: none
+	color      []int // per cell, a palette index, or -1 for none
 	bold       []bool
 	ascii      bool
 }
@@ -106,7 +107,7 @@ func newCanvas(cols, rows int, ascii bool) *canvas {
 	return c
 }
 
-// dotBits is the order of dots in a braille cell, by row and column.
+// dotBits gives the bit for each dot of a braille character, by row and column.
 var dotBits = [4][2]uint8{{0x01, 0x08}, {0x02, 0x10}, {0x04, 0x20}, {0x40, 0x80}}
 
 // dot sets the dot at x, y, which are in dots rather than cells.
@@ -147,7 +148,7 @@ func (c *canvas) text(col, row int, text string, color int, bold, force bool) bo
 func (c *canvas) String(s Style) string {
 	var out strings.Builder
 	for row := range c.rows {
-		line := brush{style: s}
+		line := lineBuilder{style: s}
 		for col := range c.cols {
 			i := row*c.cols + col
 			ch := c.cells[i]
@@ -164,8 +165,8 @@ func (c *canvas) String(s Style) string {
 	return strings.Trim(out.String(), "\n") + "\n"
 }
 
-// brush builds a line, emitting escape sequences only where the color changes.
-type brush struct {
+// lineBuilder builds a line of colored text, emitting escape sequences only where the color changes.
+type lineBuilder struct {
 	style Style
 	out   strings.Builder
 	run   strings.Builder
@@ -173,7 +174,7 @@ type brush struct {
 	bold  bool
 }
 
-func (b *brush) put(ch rune, color int, bold bool) {
+func (b *lineBuilder) put(ch rune, color int, bold bool) {
 	if ch == ' ' {
 		color, bold = -1, false
 	}
@@ -184,7 +185,7 @@ func (b *brush) put(ch rune, color int, bold bool) {
 	b.run.WriteRune(ch)
 }
 
-func (b *brush) flush() {
+func (b *lineBuilder) flush() {
 	if text := b.run.String(); b.color >= 0 && text != "" {
 		b.out.WriteString(b.style.paint(b.color, b.bold, text))
 	} else {
@@ -193,7 +194,7 @@ func (b *brush) flush() {
 	b.run.Reset()
 }
 
-func (b *brush) done() string {
+func (b *lineBuilder) done() string {
 	b.flush()
 	return b.out.String()
 }
@@ -237,7 +238,7 @@ func (v *View) circle(d *DC, s Style) string {
 	return c.String(s)
 }
 
-// drawRing draws the ranges, thick dots wide, with a tick at every token.
+// drawRing draws the ranges of a datacenter as a circle whose line is thick dots wide, with a tick mark at every token.
 func (v *View) drawRing(c *canvas, d *DC, after bool, cx, cy, radius float64, thick int) {
 	arcs := d.arcs(after, -1)
 	for _, a := range arcs {
@@ -252,7 +253,7 @@ func (v *View) drawRing(c *canvas, d *DC, after bool, cx, cy, radius float64, th
 			}
 		}
 	}
-	for _, a := range arcs { // drawn last, so that in ASCII the tick replaces the rack letter
+	for _, a := range arcs { // Draw the tick marks last, so that in ASCII mode they replace the rack letters.
 		n := &d.Nodes[a.node]
 		for k := -2; k <= 3; k++ {
 			if c.ascii && k != 0 {
@@ -370,7 +371,7 @@ func (v *View) strips(d *DC, s Style) string {
 				when = "after"
 			}
 			fmt.Fprintf(&out, "%-*s  %s ", name, v.Racks[rack], when)
-			line := brush{style: s}
+			line := lineBuilder{style: s}
 			for _, l := range d.bins(width, after, rack) {
 				line.put(bar(l, s.ASCII), heat(l), false)
 			}

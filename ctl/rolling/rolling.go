@@ -34,11 +34,13 @@ func Module() cli.Module {
 
 // rolling is the state of one rolling operation.
 type rolling struct {
-	c       *cli.Context
-	which   cli.Selection
-	level   string
-	start   string // shell command that starts a stopped node; if empty, something else must
-	build   string // target build of an upgrade; if empty, any different build
+	c     *cli.Context
+	which cli.Selection
+	level string
+	// start is the shell command from --exec, which starts a stopped node. If it is empty, a service manager or the
+	// operator must start the node.
+	start   string
+	build   string // the build to upgrade to; if empty, any new build is accepted
 	timeout time.Duration
 	delay   time.Duration
 	dryRun  bool
@@ -166,8 +168,9 @@ func (r *rolling) member(m report.Member) operation.Node {
 	return cli.Member(r.c.Node(), m.HostID)
 }
 
-// ready checks that m can be taken out of service, and then waits for all hints to be delivered. A replica that still
-// awaits hints is missing writes, so it cannot stand in for m.
+// ready checks that node m can safely be taken out of service, and then waits until all hints in the cluster have been
+// delivered. Until then, other replicas may be missing writes that m has, so reads could return stale data while m is
+// down.
 func (r *rolling) ready(ctx context.Context, m report.Member) error {
 	n := r.c.Node()
 	ring, err := operation.Status.Ask(ctx, n, report.KeyspaceRequest{})
@@ -198,16 +201,17 @@ func (r *rolling) ready(ctx context.Context, m report.Member) error {
 	if r.dryRun {
 		return nil
 	}
-	pending := r.hints(ctx, ring.Members)
+	pending := r.pendingHints(ctx, ring.Members)
 	if pending == "" {
 		return nil
 	}
 	r.printf(m, "waiting up to %s for hints to be delivered: %s", r.timeout, pending)
-	return r.until(ctx, "hints", func() string { return r.hints(ctx, ring.Members) })
+	return r.until(ctx, "hints", func() string { return r.pendingHints(ctx, ring.Members) })
 }
 
-// hints describes some undelivered hints, or returns "" if there are none. Hints on or for drained nodes are ignored.
-func (r *rolling) hints(ctx context.Context, members []report.Member) string {
+// pendingHints returns a description of the first undelivered hints that it finds, or "" if there are none. It ignores
+// pendingHints that are stored on, or addressed to, the nodes that this command has drained.
+func (r *rolling) pendingHints(ctx context.Context, members []report.Member) string {
 	for _, m := range members {
 		if slices.Contains(r.drained, m.HostID) {
 			continue
@@ -225,7 +229,8 @@ func (r *rolling) hints(ctx context.Context, members []report.Member) string {
 	return ""
 }
 
-// until polls the function left until it returns "". After r.timeout, it fails with the last string that left returned.
+// until polls the function left, which returns what is still being waited for, until it returns "". After r.timeout,
+// until fails with an error that includes the last such reason.
 func (r *rolling) until(ctx context.Context, what string, left func() string) error {
 	for end := time.Now().Add(r.timeout); ; {
 		reason := left()
@@ -250,8 +255,9 @@ func (r *rolling) restart(ctx context.Context, m report.Member) error {
 	return r.cycle(ctx, m, func() string { return "" })
 }
 
-// cycle drains and stops a node, and waits until it has restarted, serves clients, is seen as up by every node, and
-// check returns "".
+// cycle restarts node m: it drains and stops the node, and runs the --exec command if there is one. It then waits until
+// the node serves clients again and every node sees it as up. check is a further condition to wait for, which returns
+// "" once it is met and otherwise the reason why not.
 func (r *rolling) cycle(ctx context.Context, m report.Member, check func() string) error {
 	node := r.member(m)
 	before, err := operation.Info.Ask(ctx, node, report.Empty{})
@@ -289,12 +295,12 @@ func (r *rolling) cycle(ctx context.Context, m report.Member, check func() strin
 		case !after.NativeActive:
 			return "it does not serve clients yet"
 		}
-		return cmp.Or(check(), r.unseen(ctx))
+		return cmp.Or(check(), r.checkAllSeenUp(ctx))
 	})
 }
 
-// unseen describes a member that does not yet see some other member as up, or returns "".
-func (r *rolling) unseen(ctx context.Context) string {
+// checkAllSeenUp returns "" if every member sees all other members as up. Otherwise it describes the first exception.
+func (r *rolling) checkAllSeenUp(ctx context.Context) string {
 	ring, err := operation.Status.Ask(ctx, r.c.Node(), report.KeyspaceRequest{})
 	if err != nil {
 		return err.Error()

@@ -18,9 +18,9 @@ type racks struct {
 	generation map[string]int64
 	did        []string
 	hints      int    // number of polls that still find hints
-	needed     string // the node without which a range loses its level
+	needed     string // the node without which some range would be unavailable
 	stays      string // the node that comes back with its old build
-	upgraded   string // the node that has the new one already
+	upgraded   string // the node that already has the new build
 	down       string
 }
 

@@ -28,12 +28,12 @@ import (
 // classicCommand is the hidden subcommand that receives cassandra-stress command lines.
 const classicCommand = "classic"
 
-// ownCommands lists the subcommands with ctl's own syntax. The first three also exist in cassandra-stress, and their
-// arguments decide which is meant.
+// ownCommands lists the subcommands that have ctl's own syntax. The first three are also commands of cassandra-stress,
+// so routeClassic looks at their arguments to tell which syntax is meant.
 var ownCommands = []string{"write", "read", "mixed", "explain", "init", "capacity", "compare"}
 
-// routeClassic rewrites a cassandra-stress command line to "stress classic -- ...", so that pflag does not parse its
-// options.
+// routeClassic recognizes a cassandra-stress command line, and rewrites it to "stress classic -- ...". The double dash
+// keeps pflag from parsing options such as -rate. Other command lines are returned unchanged.
 func routeClassic(args []string) []string {
 	at := slices.Index(args, "stress")
 	if at < 0 || at+1 >= len(args) || slices.ContainsFunc(args[:at], func(a string) bool {
@@ -235,7 +235,8 @@ func nodeMetrics(ctx context.Context, host string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = res.Body.Close() }() // nothing was written
+	// The body has only been read, so an error from closing it does not matter.
+	defer func() { _ = res.Body.Close() }()
 	return io.ReadAll(io.LimitReader(res.Body, downloadBytesMax))
 }
 
@@ -252,7 +253,8 @@ func readFileOrURL(name string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = res.Body.Close() }() // nothing was written
+	// The body has only been read, so an error from closing it does not matter.
+	defer func() { _ = res.Body.Close() }()
 	if res.StatusCode != http.StatusOK {
 		return nil, fmt.Errorf("%s: %s", name, res.Status)
 	}

@@ -289,7 +289,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 		progress = c.Err
 	}
 	if kind != "write" {
-		if err := f.recall(ctx); err != nil {
+		if err := f.loadWritten(ctx); err != nil {
 			return err
 		}
 	}
@@ -321,7 +321,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 		return cli.Error(err)
 	}
 	if kind == "write" {
-		f.remember(ctx, c.Err, res)
+		f.saveWritten(ctx, c.Err, res)
 	}
 	if shown := c.Print(res, func(w io.Writer) { printResult(w, res) }); shown != nil {
 		return shown

@@ -10,9 +10,9 @@ import (
 	"helenus/stress"
 )
 
-// recall loads the record of the last write, so that reads request only rows that exist. --partitions and --missing
-// bypass it.
-func (f *stressFlags) recall(ctx context.Context) error {
+// loadWritten configures a read load from the record that the last write load saved in the cluster, so that it reads
+// only rows that exist and knows their contents. The record is not used with --partitions or --missing.
+func (f *stressFlags) loadWritten(ctx context.Context) error {
 	w := &f.cfg.Workload
 	if f.given.Changed("partitions") || f.missing {
 		return nil
@@ -28,20 +28,20 @@ func (f *stressFlags) recall(ctx context.Context) error {
 			"if the rows exist, specify --partitions",
 			w.Table.Keyspace, w.Table.Name)
 	}
-	there := &written.Table
+	recorded := &written.Table
 	for _, flag := range []struct {
-		name         string
-		given, there any
+		name            string
+		given, recorded any
 	}{
-		{"rows", w.Table.Rows, there.Rows}, {"columns", w.Table.Columns, there.Columns},
-		{"column-size", w.Table.ColumnBytes, there.ColumnBytes}, {"seed", w.Table.Seed, there.Seed},
+		{"rows", w.Table.Rows, recorded.Rows}, {"columns", w.Table.Columns, recorded.Columns},
+		{"column-size", w.Table.ColumnBytes, recorded.ColumnBytes}, {"seed", w.Table.Seed, recorded.Seed},
 	} {
-		if f.given.Changed(flag.name) && flag.given != flag.there {
+		if f.given.Changed(flag.name) && flag.given != flag.recorded {
 			return cli.Errorf("%s.%s was last written with --%s %v; to read older rows, specify --partitions",
-				there.Keyspace, there.Name, flag.name, flag.there)
+				recorded.Keyspace, recorded.Name, flag.name, flag.recorded)
 		}
 	}
-	w.Table = *there
+	w.Table = *recorded
 	if !f.given.Changed("revision") {
 		w.Revision = written.Revision
 	}
@@ -56,8 +56,9 @@ func (f *stressFlags) recall(ctx context.Context) error {
 	return nil
 }
 
-// remember records what was written, even if the run was interrupted.
-func (f *stressFlags) remember(ctx context.Context, warnings io.Writer, res *stress.Result) {
+// saveWritten saves a record of what the load has written, for loadWritten. It does so even if ctx has been canceled,
+// because an interrupted run has still written rows.
+func (f *stressFlags) saveWritten(ctx context.Context, warnings io.Writer, res *stress.Result) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
 	defer cancel()
 	if err := stress.SaveWritten(ctx, f.cfg, res); err != nil {

@@ -228,7 +228,8 @@ func tableLines(tables []overview.Table, width int, s style) []string {
 	return lineUp(&rows, width, s)
 }
 
-// slowLines puts the statement last, so that only it is truncated.
+// slowLines formats the slow statements as a table. The statement is the last column, so that it is the only one that
+// is cut off on a narrow terminal.
 func slowLines(slow []report.SlowStatement, width int, s style) []string {
 	rows := cli.Columns{}
 	rows.Add("SLOW", "LONGEST", "CLIENT", "TABLE", "STATEMENT")

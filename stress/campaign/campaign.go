@@ -50,12 +50,13 @@ type target struct {
 	table   *ops.Table
 }
 
-// Campaign is one running command line.
+// Campaign is the execution of one cassandra-stress command line, which can consist of a warm-up and several runs.
 type Campaign struct {
 	*classic.Settings
-	env       Env
-	out       io.Writer
-	nodes     []ops.Node // all members; addresses has those that get load
+	env   Env
+	out   io.Writer
+	nodes []ops.Node // all nodes of the cluster
+	// addresses lists the nodes that get load.
 	addresses []string
 	conn      *client.Conn // control connection, for everything but the load
 	targets   []target
@@ -84,8 +85,8 @@ func Run(ctx context.Context, s *classic.Settings, env Env) error {
 	} else {
 		err = c.search(ctx)
 	}
-	var told *helenus.Error
-	if errors.As(err, &told) && told.Code == helenus.CodeInvalid && c.Command != "user" {
+	var serverErr *helenus.Error
+	if errors.As(err, &serverErr) && serverErr.Code == helenus.CodeInvalid && c.Command != "user" {
 		err = fmt.Errorf("%w: run write first, with the same -schema and -col", err)
 	}
 	if err = c.logs.end(err); err != nil {
@@ -112,7 +113,7 @@ func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error)
 		return nil, err
 	}
 	c.out = c.logs.text
-	c.noticeIgnored()
+	c.warnIgnored()
 	if err = errors.Join(c.readTrace(), c.readProfiles()); err == nil {
 		if err = c.connect(ctx); err == nil {
 			err = c.define(ctx)
@@ -133,7 +134,8 @@ func (c *Campaign) Close() {
 	}
 }
 
-// Overlay returns a profile's insert settings p, overridden by those of the command line s.
+// Overlay merges insert settings. It returns the profile's settings p, with each one that is also set in the command
+// line's settings s replaced by that value.
 func Overlay(p *profile.Insert, s *profile.Insert) profile.Insert {
 	i := *p
 	if !s.Partitions.IsZero() {
@@ -190,7 +192,8 @@ func (c *Campaign) readProfiles() error {
 // builtIn are the operations that every profile has. They shadow queries with the same name.
 var builtIn = []string{"insert", "validate"}
 
-// operation resolves a name in ops(...), which is either profile.operation or an operation of the first profile.
+// operation resolves an operation name from the ops(...) argument to its profile and its name within that profile. The
+// name has the form profile.operation, or just operation for the first profile.
 func (c *Campaign) operation(name string) (*target, string, error) {
 	t, short := &c.targets[0], name
 	if i := strings.LastIndexByte(name, '.'); i >= 0 {
@@ -254,11 +257,11 @@ func (c *Campaign) define(ctx context.Context) error {
 			return err
 		}
 	}
-	away, err := stress.AwaitSchemaAgreement(ctx, c.config(), c.conn)
+	unreachable, err := stress.AwaitSchemaAgreement(ctx, c.config(), c.conn)
 	if err != nil {
 		return err
 	}
-	for _, a := range away {
+	for _, a := range unreachable {
 		fmt.Fprintf(c.out, "%s is unreachable; it will get load once it responds\n", a)
 	}
 	keyspace := c.Schema.Keyspace
@@ -271,7 +274,7 @@ func (c *Campaign) define(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", t.profile.File, err)
 		}
 		c.targets[i].table.Schema = schema
-		c.notice(t.profile, schema)
+		c.warnProfile(t.profile, schema)
 		if i == 0 {
 			keyspace = schema.Keyspace
 		}
@@ -315,7 +318,8 @@ func (c *Campaign) statements() []string {
 	return append([]string{text}, c.standard().Definitions(c.Command == "counter_write", options)...)
 }
 
-// load builds the mix of operations. If only is not negative, it includes just that entry of the mix.
+// load builds the weighted mix of operations. partitions limits how many partitions the load visits, and 0 means no
+// limit. If only is not negative, the load has just the operation with that index in c.Mix.
 func (c *Campaign) load(partitions int64, only int) (*ops.Load, error) {
 	seeds, err := ops.NewSeeds(c.Population)
 	if err != nil {
@@ -324,7 +328,8 @@ func (c *Campaign) load(partitions int64, only int) (*ops.Load, error) {
 	return c.loadOf(seeds, partitions, only)
 }
 
-// loadOf is like load, but continues with the seeds of an earlier load.
+// loadOf is like load, but takes its partitions from the given seeds. Loads that share their seeds each continue in the
+// sequence of partitions where the previous one stopped.
 func (c *Campaign) loadOf(seeds *ops.Seeds, partitions int64, only int) (*ops.Load, error) {
 	opt := ops.Options{
 		Level:      c.Level,

@@ -21,7 +21,7 @@ import (
 	"helenus/stress/report"
 )
 
-// bench is a node in a bubble with files in memory.
+// bench is a node that runs in virtual time, with files in memory.
 type bench struct {
 	t        *testing.T
 	env      Env
@@ -43,7 +43,7 @@ func withNode(t *testing.T, f func(b *bench)) {
 			t.Fatal(err)
 		}
 		defer node.Stop()
-		synctest.Wait() // it listens
+		synctest.Wait() // wait until the node listens
 		b := &bench{t: t, files: map[string]*bytes.Buffer{}}
 		b.env = Env{Out: &b.out, Err: &b.err, Dial: node.Dial, Now: time.Now, Sleep: time.Sleep, Read: b.read,
 			Create: func(name string) (io.WriteCloser, error) {
@@ -62,7 +62,7 @@ func (b *bench) read(name string) ([]byte, error) {
 	return os.ReadFile(name)
 }
 
-// run carries a command line out and answers what was printed.
+// run executes a command line and returns its output.
 func (b *bench) run(line string) (string, error) {
 	b.t.Helper()
 	s, err := classic.Parse(strings.Fields(line + " no-warmup -node file=nodes"))
@@ -204,7 +204,7 @@ func TestConnections(t *testing.T) {
 			t.Fatal(err)
 		}
 		var cfg stress.Config
-		(&Campaign{Settings: s, addresses: []string{"a", "b"}}).shape(&cfg, s.Rate.Threads)
+		(&Campaign{Settings: s, addresses: []string{"a", "b"}}).setConcurrency(&cfg, s.Rate.Threads)
 		if got := [3]int{cfg.Connections, cfg.InFlight, cfg.Depth}; got != want {
 			t.Errorf("%s: %v, want %v connections, operations and requests on each", line, got, want)
 		}
@@ -415,7 +415,7 @@ func TestCompareRuns(t *testing.T) {
 		if _, err := Interleaved(b.t.Context(), unequal, b.env, 2, time.Second); err == nil ||
 			!strings.Contains(err.Error(), "cannot connect to any node") ||
 			strings.Contains(b.out.String(), "Warming up") {
-			t.Errorf("the second cluster is away: %v\n%s", err, b.out.String())
+			t.Errorf("the second cluster is down: %v\n%s", err, b.out.String())
 		}
 		runs, err := Interleaved(b.t.Context(), lines, b.env, 2, time.Second)
 		if err != nil {

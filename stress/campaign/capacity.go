@@ -24,7 +24,7 @@ import (
 // CapacityOptions configures a capacity search.
 type CapacityOptions struct {
 	Goals  capacity.Goals
-	Target uint64        // the rate to estimate a cluster size for, or 0
+	Target uint64        // if not 0, also estimate how many nodes this rate would need
 	Trial  time.Duration // duration of one trial
 	First  float64       // initial rate
 }
@@ -55,7 +55,8 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 	if err := s.Refuse("a capacity search", notInSearches); err != nil {
 		return err
 	}
-	s.Errors.Ignore = true // errors are judged by the goals
+	// A failed operation must not stop a trial. The goals decide how many errors are acceptable.
+	s.Errors.Ignore = true
 	c, err := Start(ctx, s, env)
 	if err != nil {
 		return err
@@ -66,7 +67,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 		return err
 	}
 	t := &trials{c: c, aim: aim, seeds: seeds, search: capacity.NewSearch(aim.First)}
-	if err := t.fit(); err != nil {
+	if err := t.resolveGoals(); err != nil {
 		return c.logs.end(err)
 	}
 	if err := c.ready(ctx); err != nil {
@@ -80,7 +81,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 	}
 	t.ended = err == nil
 	if t.last != nil {
-		known := t.known()
+		known := t.currentResult()
 		for _, line := range known.Summary {
 			fmt.Fprintf(c.out, "%-11s: %s\n", line[0], line[1])
 		}
@@ -92,21 +93,22 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 
 // trials is the state of a capacity search.
 type trials struct {
-	c         *Campaign
-	aim       CapacityOptions
-	seeds     *ops.Seeds
-	search    *capacity.Search
-	last      *report.Series // the last trial
-	confirmed *stress.Result
-	rate      float64 // the confirmed rate
-	unsteady  int     // number of failed steady runs
-	slowest   float64 // rate of the last failed steady run
-	answered  bool    // at least one operation succeeded
-	ended     bool    // the search ran to completion
+	c            *Campaign
+	aim          CapacityOptions
+	seeds        *ops.Seeds
+	search       *capacity.Search
+	last         *report.Series // the last trial
+	confirmed    *stress.Result
+	rate         float64 // the confirmed rate
+	unsteady     int     // number of failed steady runs
+	slowest      float64 // rate of the last failed steady run
+	anySucceeded bool    // at least one operation succeeded
+	ended        bool    // the search ran to completion
 }
 
-// confirmations is how many steady runs may fail before the search ends unconfirmed. Each uses a lower rate than the
-// last.
+// confirmations limits the number of steady runs. A steady run is a longer trial at the end of the search, which
+// confirms that the cluster can sustain the rate that was found. Each time one fails, the next uses a lower rate. After
+// this many failures, the search ends without a confirmed rate.
 const confirmations = 5
 
 func (t *trials) find(ctx context.Context) error {
@@ -140,8 +142,9 @@ func (t *trials) find(ctx context.Context) error {
 	return nil
 }
 
-// fit resolves the operation names in the goals.
-func (t *trials) fit() error {
+// resolveGoals matches the operation names in the goals, such as read in read.p99<10ms, with the operations of the
+// load. It fails if a goal names an unknown operation.
+func (t *trials) resolveGoals() error {
 	l, err := t.c.loadOf(t.seeds, 0, -1)
 	if err != nil {
 		return err
@@ -168,25 +171,26 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 	cfg := c.config()
 	cfg.Load, cfg.StopOnError, cfg.Duration = l, false, long
 	cfg.Shape = []stress.Leg{{For: long, From: trial.Rate, To: trial.Rate}}
-	c.Own.Shape = cfg.Shape // with a Shape set, c.shape sizes the run as an open loop
-	c.shape(&cfg, max(c.Rate.Threads, 1))
+	// setConcurrency allows the many operations in flight of an open loop only if c.Own.Shape is set.
+	c.Own.Shape = cfg.Shape
+	c.setConcurrency(&cfg, max(c.Rate.Threads, 1))
 	watch := c.watch(nil)
 	watch.out = io.Discard // a trial prints a single line
 	res, err := watch.follow(ctx, cfg)
 	if res == nil {
 		return nil, err
 	}
-	t.judge(res, &trial)
+	t.evaluate(res, &trial)
 	if err != nil || res.Interrupted {
 		trial.Verdict, trial.Broken = report.Unfinished, nil
 	}
 	watch.series.Trial = &trial
-	t.learn(&trial)
+	t.record(&trial)
 	if t.last != nil {
 		t.last.Capacity = nil
 	}
 	t.last = watch.series
-	t.last.Capacity = t.known()
+	t.last.Capacity = t.currentResult()
 	c.logs.result(res, watch.series)
 	verdict := string(trial.Verdict)
 	if trial.Verdict == report.Broken {
@@ -194,19 +198,20 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 	}
 	fmt.Fprintf(c.out, "%10.0f %10.0f %9.2f %9.2f %9.2f  %s\n", trial.Rate, res.Rate, res.Latency.P50/1e3,
 		res.Latency.P99/1e3, res.Latency.P999/1e3, verdict)
-	t.answered = t.answered || res.Operations > 0
+	t.anySucceeded = t.anySucceeded || res.Operations > 0
 	switch {
 	case err == nil && res.Interrupted:
 		err = ErrFailed
-	case err == nil && !t.answered && len(res.Samples) > 0:
+	case err == nil && !t.anySucceeded && len(res.Samples) > 0:
 		err = fmt.Errorf("no operation succeeded, so there is no capacity to find: %s", res.Samples[0])
 	}
 	return res, err
 }
 
-// judge evaluates a trial against the goals. It also fails if more than 1% of operations never started or, without an
-// error goal, more than 1% failed.
-func (t *trials) judge(res *stress.Result, trial *report.Trial) {
+// evaluate compares the result of a trial with the goals, and sets the trial's verdict. Regardless of the goals, a
+// trial fails if more than 1% of its operations never started. If no goal limits errors, it also fails if more than 1%
+// of its operations failed.
+func (t *trials) evaluate(res *stress.Result, trial *report.Trial) {
 	errorsAllowed := false
 	for _, o := range t.aim.Goals.Outcomes(res) {
 		shown := report.Outcome{
@@ -236,8 +241,9 @@ func (t *trials) judge(res *stress.Result, trial *report.Trial) {
 	}
 }
 
-// learn passes a trial's verdict to the search. A successful steady run needs no recording, because it ends the search.
-func (t *trials) learn(trial *report.Trial) {
+// record passes the verdict of a trial to the search, which uses it to choose the next rate. A successful steady run is
+// not passed on, because it ends the search.
+func (t *trials) record(trial *report.Trial) {
 	switch {
 	case trial.Verdict == report.Unfinished:
 	case !trial.Steady:
@@ -247,8 +253,8 @@ func (t *trials) learn(trial *report.Trial) {
 	}
 }
 
-// known returns the search's current result.
-func (t *trials) known() *report.Capacity {
+// currentResult returns what the search has found so far, in the form that reports use.
+func (t *trials) currentResult() *report.Capacity {
 	e := t.search.Estimate()
 	tenth := func(v float64) float64 { return math.Round(v*10) / 10 }
 	k := &report.Capacity{
@@ -297,7 +303,7 @@ func (t *trials) known() *report.Capacity {
 		say("WARNING", "the capacity changed during the search, perhaps because of data growth or other load; "+
 			"the interval applies to the end")
 	}
-	k.LimitedBy = t.limit()
+	k.LimitedBy = t.bottleneck()
 	say("Limited by", "%s", k.LimitedBy)
 	if t.aim.Target > 0 {
 		nodes, each, about := len(t.c.addresses), e.Low, ""
@@ -322,13 +328,13 @@ func (t *trials) known() *report.Capacity {
 const (
 	clientBusy = 0.8 // fraction of the client's cores
 	nodeBusy   = 80  // percent CPU or disk utilization
-	// compactionLeft is a node's compaction backlog in bytes.
+	// compactionLeft is the backlog, in bytes, from which a node's compactions count as the bottleneck.
 	compactionLeft = 1 << 20
 	stealBusy      = 5 // percent CPU steal time
 )
 
-// limit describes the bottleneck, judging by resource usage in the last trial.
-func (t *trials) limit() string {
+// bottleneck describes the resource that most likely limits the capacity, based on the metrics of the last trial.
+func (t *trials) bottleneck() string {
 	if r := t.confirmed; r != nil {
 		if used := r.ClientCPU / 1e6 * r.Rate; used > clientBusy*float64(runtime.GOMAXPROCS(0)) {
 			return fmt.Sprintf("the CPU of this client (%.1f of %d cores): add client machines", used,
@@ -374,7 +380,7 @@ func (c *Campaign) local() bool {
 	})
 }
 
-// busiest returns the highest per-node mean of a metric, and that node.
+// busiest averages the metric named value over each node's samples, and returns the highest average and its node.
 func busiest(seen []report.ServerPoint, value string) (mean float64, node string) {
 	sum, n := map[string]float64{}, map[string]float64{}
 	for _, p := range seen {

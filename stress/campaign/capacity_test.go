@@ -22,11 +22,11 @@ import (
 	"helenus/stress/report"
 )
 
-// queue is a server that takes exponential times, one request after the other.
+// queue is a simulated server that handles one request at a time, with exponentially distributed service times.
 type queue struct {
 	mu     sync.Mutex
-	random *rand.Rand // nil: each request takes as long as any other
-	rate   float64    // it could serve
+	random *rand.Rand // if nil, all requests take equally long
+	rate   float64    // maximum requests per second
 	free   time.Time
 }
 
@@ -102,7 +102,7 @@ func TestCapacity(t *testing.T) {
 	}
 }
 
-// searchOf looks for the capacity of a queue that serves 100 operations a second.
+// searchOf runs a capacity search against a queue that serves 100 operations per second.
 func (b *bench) searchOf(ctx context.Context, line string) error {
 	b.t.Helper()
 	q := &queue{rate: 100}

@@ -17,7 +17,8 @@ import (
 // ErrWorse means that the second of two runs is significantly worse than the first.
 var ErrWorse = errors.New("the second run is worse")
 
-// samplesOf pairs the per-interval measures of two runs.
+// samplesOf extracts the measures to compare from two runs: the rate and several latency statistics of each operation
+// kind. Each sample has one value per interval from each run.
 func samplesOf(a, b *report.Series) []compare.Sample {
 	var all []compare.Sample
 	add := func(kind string, pick func(p *report.Point, s *report.Series) *report.KindPoint) {
@@ -88,8 +89,8 @@ func CompareRuns(w io.Writer, a, b *report.Series) error {
 	return nil
 }
 
-// compareCapacity compares the confidence intervals. Latencies are not comparable, because the steady runs used
-// different rates.
+// compareCapacity compares two capacity searches by whether the intervals of their estimates overlap. It does not
+// compare latencies, because each search measured them at a different rate.
 func compareCapacity(w io.Writer, a, b *report.Capacity) error {
 	if x, y := strings.Join(a.Goals, ","), strings.Join(b.Goals, ","); x != y {
 		return fmt.Errorf("the searches had different goals: %s and %s", x, y)
@@ -136,8 +137,9 @@ var notInComparisons = []classic.Refusal{
 	{Word: "-log interval=", Why: "a slice has ten intervals"}, {Word: "-reporting", Why: "intervals are not printed"},
 }
 
-// Interleaved alternates the same load between two clusters in ABBA order, so that drift on the client's machine
-// affects both equally. The reports contain both runs, even if the comparison is interrupted.
+// Interleaved compares two clusters by running the same load against each in turn, for one time slice at a time. Each
+// round uses the order A, B, B, A, so that a gradual change on the client's machine affects both clusters equally. It
+// returns one combined run per cluster, and writes both to the reports even if it is interrupted.
 func Interleaved(
 	ctx context.Context, lines [2]*classic.Settings, env Env, rounds int, slice time.Duration,
 ) (runs [2]*report.Series, err error) {
@@ -178,9 +180,10 @@ func Interleaved(
 	return runs, errors.Join(append(both.unwritten, err)...)
 }
 
-// alternate runs the time slices and appends them to the two runs.
+// alternate runs the time slices for Interleaved, and appends the results of cluster cs[i] to runs[i].
 func alternate(ctx context.Context, cs [2]*Campaign, runs [2]*report.Series, rounds int) error {
-	var sums [2][]*stress.Result // the running sum of each cluster, once it has one
+	// sums[i] is empty at first, and then holds one element: the sum of the results of cluster i so far.
+	var sums [2][]*stress.Result
 	for round := range 2 * rounds {
 		for turn := range 2 {
 			i := (turn + round) % 2

@@ -175,13 +175,13 @@ func (c *Campaign) explainInsert(t *ops.Table, s partitionStats) {
 	}
 	partitions, low, high := average(i.Partitions)
 	visits, _, _ := average(i.Visits)
-	chance, most := 1.0, 1.0
+	probability, most := 1.0, 1.0
 	if !i.Select.Spec.IsZero() {
 		n, _, _ := average(i.Select.Spec)
-		chance = i.Select.Share(n)
+		probability = i.Select.Share(n)
 		_, most = i.Select.Bounds()
 	}
-	rows := max(partitions*max(s.rows/visits*chance, 1), 1)
+	rows := max(partitions*max(s.rows/visits*probability, 1), 1)
 	rowsMost := float64(high) * max(math.Ceil(float64(s.rowsHigh)/visits)*most, 1)
 	fmt.Fprintf(c.out, "  insert: %s partitions, %.3g rows on average, up to %.3g; %s on average\n    %s\n",
 		span(int(low), int(high)), rows, rowsMost, bytesize.Format(int64(rows*s.rowBytes)),

@@ -40,7 +40,7 @@ func openLogs(s *classic.Settings, env Env) (*logs, error) {
 		if err != nil {
 			return nil, err
 		}
-		l.text = &both{out: env.Out, file: f, name: s.Log.File}
+		l.text = &teeWriter{out: env.Out, file: f, name: s.Log.File}
 	}
 	if s.Log.HDR != "" {
 		f, err := create("-log hdrfile=", s.Log.HDR)
@@ -60,14 +60,15 @@ func openLogs(s *classic.Settings, env Env) (*logs, error) {
 	return l, nil
 }
 
-// both writes to the terminal and to a file, and remembers the file's first error.
-type both struct {
+// teeWriter writes to the terminal and to a log file. If writing to the file fails, it keeps the error for later and
+// continues with the terminal alone.
+type teeWriter struct {
 	out, file io.Writer
 	name      string
 	err       error
 }
 
-func (b *both) Write(p []byte) (int, error) {
+func (b *teeWriter) Write(p []byte) (int, error) {
 	if b.err == nil {
 		_, b.err = b.file.Write(p)
 	}
@@ -140,8 +141,9 @@ func (l *logs) graph(g *classic.Graph, series *report.Series) error {
 	return errors.Join(report.HTML(f, append(runs, &named)), f.Close())
 }
 
-// end closes the files and joins their errors with the load's. File errors replace ErrFailed, because callers treat
-// that as already reported and would print nothing.
+// end closes the files, and returns their errors joined with load, the error of the load. If there are file errors and
+// load is ErrFailed, it returns only the file errors. Callers print nothing for an error that matches ErrFailed, so
+// joining the two would hide the file errors.
 func (l *logs) end(load error) error {
 	files := l.close()
 	if files != nil && errors.Is(load, ErrFailed) {
@@ -151,7 +153,7 @@ func (l *logs) end(load error) error {
 }
 
 func (l *logs) close() error {
-	if b, ok := l.text.(*both); ok && b.err != nil {
+	if b, ok := l.text.(*teeWriter); ok && b.err != nil {
 		l.errs = append(l.errs, fmt.Errorf("-log file=%s: %w", b.name, b.err))
 	}
 	if l.hdr != nil && l.hdr.Err() != nil {

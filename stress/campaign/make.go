@@ -13,7 +13,7 @@ import (
 	"helenus/stress/profile"
 )
 
-// sampled is how many rows are read to model a table.
+// sampled is how many rows Profile reads from a table to estimate the distributions of its columns.
 const sampled = 5000
 
 // columnStats describes the sampled values of one column.
@@ -191,7 +191,8 @@ func (v *columnStats) add(t *types.Type, cell []byte) {
 	v.low, v.high = min(v.low, n), max(v.high, n)
 }
 
-// lowCardinality is the most distinct values for which a column is modeled as an enumeration.
+// lowCardinality is the largest number of distinct sampled values for which a column is assumed to have only those
+// values. The generated profile then limits the column's population to that number.
 const lowCardinality = 100
 
 // spec returns the size and population lines of the column's columnspec entry.

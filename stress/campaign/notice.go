@@ -12,11 +12,11 @@ import (
 	"helenus/stress/report"
 )
 
-// notice warns about parts of a profile that have no effect: unknown columns, shadowed queries, and a table definition
-// that differs from the existing table.
-func (c *Campaign) notice(p *profile.Profile, there *profile.Schema) {
+// warnProfile warns about parts of a profile that have no effect: columnspec entries for unknown columns, queries that
+// have the name of a built-in operation, and a table definition that differs from the existing table.
+func (c *Campaign) warnProfile(p *profile.Profile, existing *profile.Schema) {
 	known := map[string]bool{}
-	for _, list := range [][]profile.Column{there.Keys, there.Clusterings, there.Values} {
+	for _, list := range [][]profile.Column{existing.Keys, existing.Clusterings, existing.Values} {
 		for _, col := range list {
 			known[strings.ToLower(col.Name)] = true
 		}
@@ -35,10 +35,10 @@ func (c *Campaign) notice(p *profile.Profile, there *profile.Schema) {
 	}
 	switch wanted, err := p.Schema(); {
 	case err != nil:
-		fmt.Fprintf(c.env.Err, "%v\n  The table %s already exists and is used unchanged.\n", err, there.FullName())
-	case wanted != nil && columnsOf(wanted) != columnsOf(there):
+		fmt.Fprintf(c.env.Err, "%v\n  The table %s already exists and is used unchanged.\n", err, existing.FullName())
+	case wanted != nil && columnsOf(wanted) != columnsOf(existing):
 		fmt.Fprintf(c.env.Err, "%s: the table %s already exists with different columns and is used unchanged: %s\n",
-			p.TableCQL.At.In(p.File), there.FullName(), columnsOf(there))
+			p.TableCQL.At.In(p.File), existing.FullName(), columnsOf(existing))
 	}
 }
 
@@ -55,9 +55,9 @@ func (c *Campaign) sendable(s *profile.Schema) error {
 	return nil
 }
 
-// noticeIgnored warns about options that do not affect this command. They are not errors, because existing
+// warnIgnored warns about options that do not affect this command. They are not errors, because existing
 // cassandra-stress scripts use them.
-func (c *Campaign) noticeIgnored() {
+func (c *Campaign) warnIgnored() {
 	idle, why := []string{"-insert partitions=", "-insert batchtype=", "-insert select-ratio=",
 		"-insert row-population-ratio=", "-insert cl="}, "it applies only to profiles"
 	if c.Command == "user" {
@@ -82,14 +82,14 @@ func columnsOf(s *profile.Schema) string {
 
 // notes describes the client and cluster for the report, including which metrics are unavailable.
 func (c *Campaign) notes(server []report.ServerPoint) []string {
-	tell := slices.ContainsFunc(server, func(p report.ServerPoint) bool { return p.Values[cpuCores] > 0 })
+	reportsCPU := slices.ContainsFunc(server, func(p report.ServerPoint) bool { return p.Values[cpuCores] > 0 })
 	product := "release " + c.nodes[0].Version
-	if tell {
+	if reportsCPU {
 		product = "Helenus, compatible with Cassandra " + c.nodes[0].Version
 	}
 	notes := []string{fmt.Sprintf("Client: %d cores, %s on %s, driver %s. Nodes: %d, of which %d got load, running %s.",
 		runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, c.Own.Driver, len(c.nodes), len(c.addresses), product)}
-	if !tell {
+	if !reportsCPU {
 		notes = append(notes, "These nodes do not report CPU usage, because Cassandra has no table for it. Check "+
 			"their machines.")
 	}

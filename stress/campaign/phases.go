@@ -15,8 +15,9 @@ import (
 	"helenus/stress/report"
 )
 
-// during runs the --during command while the load runs, and records its start and end.
-type during struct {
+// duringCommand runs the shell command of the --during option while the load runs, and records when it started and
+// ended.
+type duringCommand struct {
 	c     *Campaign
 	text  string
 	mark  report.Mark
@@ -26,19 +27,20 @@ type during struct {
 	begun time.Time
 }
 
-// quiet is the delay before the command if the load has no fixed duration.
-const quiet = 10 * time.Second
+// duringDelay is how long the load runs before the --during command starts, if the load has no fixed duration.
+const duringDelay = 10 * time.Second
 
-// beside schedules the --during command, a quarter of the way into the load. It returns nil if there is no command.
-func (c *Campaign) beside(ctx context.Context) *during {
+// startDuring arranges for the --during command to start a quarter of the way into the load. It returns nil if that
+// option was not given.
+func (c *Campaign) startDuring(ctx context.Context) *duringCommand {
 	if c.Own.During == "" {
 		return nil
 	}
-	after := quiet
+	after := duringDelay
 	if c.Duration > 0 {
 		after = c.Duration / 4
 	}
-	d := &during{c: c, text: c.Own.During, done: make(chan struct{}), begun: c.env.Now()}
+	d := &duringCommand{c: c, text: c.Own.During, done: make(chan struct{}), begun: c.env.Now()}
 	ctx, d.stop = context.WithCancel(ctx)
 	go func() {
 		defer close(d.done)
@@ -56,7 +58,7 @@ func (c *Campaign) beside(ctx context.Context) *during {
 }
 
 // end stops the command if it is still running, and prints results for before, during and after it.
-func (d *during) end(s *report.Series) error {
+func (d *duringCommand) end(s *report.Series) error {
 	if d == nil {
 		return nil
 	}

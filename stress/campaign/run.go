@@ -13,15 +13,18 @@ import (
 	"helenus/stress/report"
 )
 
-// perConnection is how many operations in flight share one connection. Sharing lets requests and responses be batched:
-// 128 operations use a third less CPU on one connection than on four.
+// perConnection is how many operations in flight share one connection before another is opened. Few connections are
+// better, because requests and responses on the same connection can be batched into one system call. Measured with 128
+// operations in flight, one connection uses a third less CPU than four.
 const perConnection = 128
 
-// openLoopInFlightMax limits the operations in flight in an open loop, where they pile up during a stall.
+// openLoopInFlightMax limits the operations in flight in an open loop. It is high because an open loop keeps starting
+// operations while the cluster is stalled.
 const openLoopInFlightMax = 1 << 15
 
-// shape sets the number of connections and the requests in flight per connection for the given thread count.
-func (c *Campaign) shape(cfg *stress.Config, threads int) {
+// setConcurrency translates a cassandra-stress thread count, which is a number of operations in flight, into the
+// Connections, Depth and InFlight of cfg.
+func (c *Campaign) setConcurrency(cfg *stress.Config, threads int) {
 	nodes, good := len(c.addresses), perConnection
 	if c.Mode.Pending > 0 {
 		good = min(good, c.Mode.Pending)
@@ -64,7 +67,7 @@ func (c *Campaign) warmUp(ctx context.Context) error {
 		}
 		cfg := c.config()
 		cfg.Load, cfg.Duration = l, time.Hour
-		c.shape(&cfg, threads)
+		c.setConcurrency(&cfg, threads)
 		res, err := stress.Run(ctx, cfg)
 		if err == nil && res.Interrupted {
 			err = context.Cause(ctx)
@@ -138,21 +141,22 @@ func (c *Campaign) once(ctx context.Context, threads int) (*stress.Result, error
 	cfg.Load, cfg.Shape, cfg.Duration = l, c.Own.Shape, c.Duration
 	cfg.Rate = max(c.Rate.Fixed, c.Rate.Throttle)
 	if cfg.Duration == 0 && len(cfg.Shape) == 0 {
-		cfg.Operations = math.MaxInt64 // the load stops by itself after the number of partitions given by n=
+		// There is no limit on operations, because the load itself ends after the n= partitions.
+		cfg.Operations = math.MaxInt64
 	}
-	c.shape(&cfg, threads)
+	c.setConcurrency(&cfg, threads)
 	stop := make(chan struct{})
 	cfg.Stop = stop
 	watch := c.watch(stop)
-	if watch.until {
+	if watch.stopWhenStable {
 		fmt.Fprintf(c.out, "Running with %d threads until stderr of mean < %g\n", threads, c.Uncertainty)
 	} else {
 		fmt.Fprintf(c.out, "Running with %d threads %s\n", threads, c.length())
 	}
 	fmt.Fprintln(c.out, report.Heading())
-	d := c.beside(ctx)
+	d := c.startDuring(ctx)
 	res, err := watch.follow(ctx, cfg)
-	beside := d.end(watch.series)
+	duringErr := d.end(watch.series)
 	if res == nil {
 		return nil, err
 	}
@@ -165,8 +169,8 @@ func (c *Campaign) once(ctx context.Context, threads int) (*stress.Result, error
 	switch {
 	case err != nil:
 		return res, err
-	case beside != nil:
-		return res, beside
+	case duringErr != nil:
+		return res, duringErr
 	case res.Interrupted:
 		fmt.Fprintf(c.out, "INTERRUPTED after %.1f s: the results cover that period\n", res.Seconds)
 		return res, ErrFailed
@@ -227,26 +231,27 @@ func (c *Campaign) printErrors(res *stress.Result) {
 
 // watcher prints and records the intervals of a run.
 type watcher struct {
-	c        *Campaign
-	out      io.Writer
-	until    bool // stop when the standard error of the rate is small enough
-	stop     chan struct{}
-	stopped  bool
-	error    report.Uncertainty
-	began    time.Time
-	headings time.Duration
-	series   *report.Series
+	c   *Campaign
+	out io.Writer
+	// stopWhenStable is set if the run has no fixed length. It then ends once the standard error of the rate is small.
+	stopWhenStable bool
+	stop           chan struct{}
+	stopped        bool
+	error          report.Uncertainty
+	began          time.Time
+	headings       time.Duration
+	series         *report.Series
 	// partitions completed so far
 	partitions int64
 }
 
 func (c *Campaign) watch(stop chan struct{}) *watcher {
 	return &watcher{
-		c:      c,
-		out:    c.out,
-		stop:   stop,
-		until:  c.Partitions == 0 && c.Duration == 0 && len(c.Own.Shape) == 0,
-		series: report.NewSeries(c.Line),
+		c:              c,
+		out:            c.out,
+		stop:           stop,
+		stopWhenStable: c.Partitions == 0 && c.Duration == 0 && len(c.Own.Shape) == 0,
+		series:         report.NewSeries(c.Line),
 	}
 }
 
@@ -307,17 +312,19 @@ func (w *watcher) interval(i stress.Interval) {
 	fmt.Fprintln(w.out, line.String())
 	w.c.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)
-	if n := w.error.Count(); w.until && !w.stopped && (n >= w.c.Least && share < w.c.Uncertainty || n >= w.c.Most) {
+	if n := w.error.Count(); w.stopWhenStable && !w.stopped &&
+		(n >= w.c.Least && share < w.c.Uncertainty || n >= w.c.Most) {
 		w.stopped = true
 		close(w.stop)
 	}
 }
 
-// growth is the throughput gain that justifies more threads. Smaller gains count as noise.
+// growth is the smallest relative gain in throughput that the thread count search regards as an improvement. Smaller
+// gains are treated as noise.
 const growth = 0.05
 
-// search runs the load with increasing thread counts, up to the maximum or, with auto, until three consecutive runs
-// bring no gain.
+// search runs the load repeatedly with increasing thread counts, and then prints a summary of all runs. It stops at the
+// maximum thread count or, with -rate auto, after three consecutive runs that did not improve throughput.
 func (c *Campaign) search(ctx context.Context) error {
 	best, flat := 0.0, 0
 	type attempt struct {

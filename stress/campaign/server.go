@@ -50,12 +50,13 @@ func (c *Campaign) observe(ctx context.Context) *observer {
 	for _, a := range c.addresses {
 		o.done.Go(func() { o.follow(ctx, a) })
 	}
-	o.done.Go(func() { o.watchItself(ctx) })
+	o.done.Go(func() { o.pollClientCPU(ctx) })
 	return o
 }
 
-// watchItself polls the CPU usage of the client's machine, which the nodes may share.
-func (o *observer) watchItself(ctx context.Context) {
+// pollClientCPU samples the CPU usage of the machine that generates the load. That machine can be the bottleneck,
+// especially if the nodes run on it too.
+func (o *observer) pollClientCPU(ctx context.Context) {
 	busy, all := processorTime(o.c.env.Read)
 	for all > 0 && pause.For(ctx, observeEvery) {
 		b, a := processorTime(o.c.env.Read)
@@ -108,13 +109,14 @@ func (o *observer) follow(ctx context.Context, address string) {
 	defer func() { _ = conn.Close() }() // never fails
 	host, _, _ := net.SplitHostPort(address)
 	var last usage
-	tells := o.c.env.Metrics != nil
+	hasMetrics := o.c.env.Metrics != nil
 	for {
-		values := virtual(ctx, conn)
-		if tells {
+		values := readVirtualTables(ctx, conn)
+		if hasMetrics {
 			now := readUsage(o.c.env.Metrics(ctx, host))
 			now.at = o.c.env.Now()
-			tells = now.process > 0 // stop if there are no metrics; Cassandra serves JMX on that port
+			// Stop asking a node that returns no metrics. It is probably Cassandra, which serves JMX on that port.
+			hasMetrics = now.process > 0
 			maps.Copy(values, now.since(last))
 			last = now
 		}
@@ -127,8 +129,9 @@ func (o *observer) follow(ctx context.Context, address string) {
 	}
 }
 
-// virtual reads metrics from the virtual tables that Cassandra and Helenus share, skipping any that the node lacks.
-func virtual(ctx context.Context, conn *client.Conn) map[string]float64 {
+// readVirtualTables reads metrics from the system_views tables that both Cassandra and Helenus have. It skips any table
+// that it cannot read.
+func readVirtualTables(ctx context.Context, conn *client.Conn) map[string]float64 {
 	values := map[string]float64{}
 	if rows, err := ops.Records(ctx, conn, "SELECT progress, total FROM system_views.sstable_tasks"); err == nil {
 		left := 0.0
@@ -218,14 +221,15 @@ func (u usage) since(last usage) map[string]float64 {
 	return values
 }
 
-// settleTimeout is how long a campaign waits for compactions.
+// settleTimeout is the longest that settle waits for compactions.
 const settleTimeout = 2 * time.Minute
 
-// settle waits until the compaction backlog of the control connection's node is empty or has stopped changing.
+// settle gives the cluster time to finish the compactions from earlier trials. It waits until the compaction backlog is
+// empty or has stopped shrinking. It looks only at the node of the control connection.
 func (c *Campaign) settle(ctx context.Context) {
 	least, calm := math.Inf(1), 0
 	for begin := c.env.Now(); c.env.Now().Sub(begin) < settleTimeout && calm < 2; {
-		left := virtual(ctx, c.conn)[compactLeft]
+		left := readVirtualTables(ctx, c.conn)[compactLeft]
 		if left == 0 {
 			return
 		}

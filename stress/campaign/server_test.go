@@ -35,21 +35,22 @@ helenus_host_disk_busy_seconds_total{directory="/b"} %g
 		now.at = first.at.Add(10 * time.Second)
 		points := []report.ServerPoint{{Node: "n", Values: first.since(usage{})}, {Node: "n", Values: now.since(first)}}
 		search := trials{last: &report.Series{Server: points}}
-		if got := search.limit(); !strings.Contains(got, c.want) {
+		if got := search.bottleneck(); !strings.Contains(got, c.want) {
 			t.Errorf("%q, not %q", got, c.want)
 		}
 	}
 	own := &report.Series{Server: []report.ServerPoint{{Node: "this client", Values: map[string]float64{ownBusy: 93}}}}
 	for node, want := range map[string]string{"10.0.0.1:9042": "CPU: the client's machine is 93% busy",
 		"127.0.0.2:9042": "CPU: this machine, which runs the client and all nodes, is 93% busy"} {
-		if got := (&trials{c: &Campaign{addresses: []string{node}}, last: own}).limit(); !strings.HasPrefix(got, want) {
+		if got := (&trials{c: &Campaign{addresses: []string{node}}, last: own}).bottleneck(); !strings.HasPrefix(got,
+			want) {
 			t.Error(got)
 		}
 	}
 	if v := page(1, 1, 1, 0).since(first); v != nil {
 		t.Errorf("a node that was started again has used %v", v)
 	}
-	if got := (&trials{last: &report.Series{}}).limit(); !strings.HasPrefix(got, "unknown") {
+	if got := (&trials{last: &report.Series{}}).bottleneck(); !strings.HasPrefix(got, "unknown") {
 		t.Error(got)
 	}
 }

@@ -153,8 +153,9 @@ type Operation struct {
 	Reads bool
 }
 
-// Fit resolves the operation names in the goals, and fails if one is unknown. Unless an operation has that exact name,
-// "read" and "write" cover all reading and all writing operations.
+// Fit matches the operation name in each goal with the operations of a load, and returns an error if there is no match.
+// The names "read" and "write" stand for all operations that read or write, unless the load has an operation with
+// exactly that name.
 func (gs Goals) Fit(load []Operation) error {
 	for i := range gs {
 		g := &gs[i]

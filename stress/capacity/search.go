@@ -7,19 +7,22 @@ import (
 
 // Search decides which rate to try next.
 type Search struct {
-	// Tolerance is the target precision. The search ends when the estimate's relative half-width is within it.
+	// Tolerance is the target precision. The search ends when both ends of the 95% interval are within this fraction of
+	// the estimate.
 	Tolerance float64
 	// TrialsMax ends a search that does not reach Tolerance.
 	TrialsMax int
 
-	low, high float64 // while the rate is growing: the highest rate that passed, and the next to try
-	grid      []model
-	bottom    float64 // logarithm of the grid's lowest capacity
-	trials    int
-	narrow    int // trials since the grid was created
-	failed    int // while growing: consecutive failures at high
-	seen      []trial
-	unsteady  float64 // rate of the last failed steady run, or 0
+	// In the doubling phase, low is the highest rate that has passed, and high is the next rate to try.
+	low, high float64
+	// grid holds the probabilities of the second phase. It is nil while the rate is doubling.
+	grid     []model
+	bottom   float64 // logarithm of the grid's lowest capacity
+	trials   int
+	narrow   int // number of trials in the second phase
+	failed   int // consecutive failures at the rate high, while doubling
+	seen     []trial
+	unsteady float64 // rate of the last failed steady run, or 0
 }
 
 type trial struct {
@@ -27,12 +30,16 @@ type trial struct {
 	kept bool
 }
 
-// model is one hypothesis about the noise, with the posterior weight of each capacity under it.
+// model is one hypothesis about how noisy the trials are. The noise is unknown, so the search tracks every combination
+// of widths, disturbances and drifts. Each model holds the probability that it is the right one and that the capacity
+// is in a given cell of the grid. The weights of all models together add up to 1.
+//
+// Rates are handled as natural logarithms, so a distance of 0.01 "in log units" is about 1%.
 type model struct {
-	width     float64   // standard deviation of one trial's capacity, in log units
-	disturbed float64   // probability of an unrelated failure, such as a noisy neighbor
+	width     float64   // standard deviation of the capacity between trials, in log units
+	disturbed float64   // probability that a trial fails whatever its rate
 	drift     int       // grid cells by which the capacity can move between trials
-	weights   []float64 // per capacity, in steps of gridStep from Search.bottom
+	weights   []float64 // per grid cell; see Search.at
 }
 
 // Estimate is a capacity with its 95% credible interval.
@@ -46,9 +53,9 @@ const (
 	// gridBelow is how far the grid extends below the rates that passed, in log units. Short trials and quiet moments
 	// can pass at rates that the cluster cannot sustain.
 	gridBelow = 2
-	// lucky is the probability that a trial above the capacity passes.
-	lucky = 0.03
-	// failures is how many times a rate must fail before the search stops growing.
+	// falsePassProbability is the probability that a trial above the capacity passes.
+	falsePassProbability = 0.03
+	// failures is how many times in a row a rate must fail to end the doubling phase.
 	failures = 3
 )
 
@@ -74,27 +81,30 @@ func (s *Search) Next() (rate float64, ok bool) {
 	if s.trials >= s.TrialsMax || s.narrow >= 8 && max(e.High/e.Rate, e.Rate/e.Low)-1 <= s.Tolerance {
 		return 0, false
 	}
-	// Probe both sides of the median, to learn the width of the noise.
+	// Alternate between the median and rates on either side of it. Trials on the sides show how noisy the results are.
 	spread := min(math.Log(e.High/e.Low)/4, 0.05)
 	switch s.narrow % 3 {
 	case 1:
-		return e.Rate * math.Exp(-aside(e.Rate/e.Low, spread)), true
+		return e.Rate * math.Exp(-probeDistance(e.Rate/e.Low, spread)), true
 	case 2:
-		return e.Rate * math.Exp(aside(e.High/e.Rate, spread)), true
+		return e.Rate * math.Exp(probeDistance(e.High/e.Rate, spread)), true
 	}
 	return e.Rate, true
 }
 
-// aside returns the next trial's distance from the median, in log units. If many trials fail for unrelated reasons,
-// probes near the median cannot rule out a distant capacity, so a wide interval is probed far out.
-func aside(reach, spread float64) float64 {
+// probeDistance returns how far from the median the next trial should be, in log units. reach is the ratio between the
+// median and the end of the 95% interval on that side. The distance is normally half of spread. If the interval is
+// still very wide, the trial goes up to halfway to its end instead: when many trials fail for unrelated reasons,
+// results near the median cannot rule out a distant capacity.
+func probeDistance(reach, spread float64) float64 {
 	if far := math.Log(reach); far > 0.3 {
 		return min(far/2, 0.7)
 	}
 	return spread / 2
 }
 
-// Growing reports whether the search is still doubling the rate, a phase in which short trials suffice.
+// Growing reports whether the search is still in its first phase, in which it doubles the rate. Trials in that phase
+// can be short, because most of them are far from the capacity.
 func (s *Search) Growing() bool { return s.grid == nil }
 
 // Record records whether a trial at rate met the goals.
@@ -119,10 +129,11 @@ func (s *Search) Record(rate float64, kept bool) {
 		return
 	}
 	s.narrow++
-	s.learn(math.Log(rate), kept)
+	s.update(math.Log(rate), kept)
 }
 
-// refine ends the growing phase and creates the grid around the rate that failed.
+// refine starts the second phase. It creates a grid of candidate capacities around the rate that failed, and applies
+// the results of the last trials to it.
 func (s *Search) refine(failed float64) {
 	s.bottom = math.Log(max(s.low, failed/8)) - gridBelow
 	cells := int((math.Log(failed)+2-s.bottom)/gridStep) + 1
@@ -131,7 +142,8 @@ func (s *Search) refine(failed float64) {
 			for m, drift := range drifts {
 				one := model{w, d, drift, make([]float64, cells)}
 				for i := range one.weights {
-					// The prior favors low noise, and strongly favors no drift.
+					// The prior probability halves with each higher level of disturbance, and drift is assumed to be
+					// 256 times less likely than none.
 					one.weights[i] = 1 / float64(int(1)<<(n+8*m))
 				}
 				s.grid = append(s.grid, one)
@@ -139,29 +151,31 @@ func (s *Search) refine(failed float64) {
 		}
 	}
 	if s.low > 0 {
-		s.learn(math.Log(s.low), true)
+		s.update(math.Log(s.low), true)
 	}
 	for range failures {
-		s.learn(math.Log(failed), false)
+		s.update(math.Log(failed), false)
 	}
 }
 
-// learn updates the posterior with a trial's outcome. rate is a logarithm.
-func (s *Search) learn(rate float64, kept bool) {
+// update applies Bayes' rule to the weights of all models, given that a trial passed or failed. rate is the logarithm
+// of the trial's rate.
+func (s *Search) update(rate float64, kept bool) {
 	sum := 0.0
 	var keeps []float64
 	for n := range s.grid {
 		w := &s.grid[n]
 		if n%(len(s.grid)/len(widths)) == 0 {
-			keeps = s.keeps(rate, w.width)
+			keeps = s.passProbabilities(rate, w.width)
 		}
-		w.move()
+		w.applyDrift()
 		for i := range w.weights {
-			chance := lucky + (1-lucky-w.disturbed)*keeps[i] // probability of passing
+			// Compute the probability of the observed result if this model and capacity are the true ones.
+			probability := falsePassProbability + (1-falsePassProbability-w.disturbed)*keeps[i]
 			if !kept {
-				chance = 1 - chance
+				probability = 1 - probability
 			}
-			w.weights[i] *= chance
+			w.weights[i] *= probability
 			sum += w.weights[i]
 		}
 	}
@@ -175,8 +189,9 @@ func (s *Search) learn(rate float64, kept bool) {
 // at returns the logarithm of the capacity in grid cell i.
 func (s *Search) at(i int) float64 { return s.bottom + gridStep*float64(i) }
 
-// move applies the drift: a quarter of each cell's weight moves up, and a quarter down.
-func (w *model) move() {
+// applyDrift accounts for the capacity changing between two trials. It moves a quarter of each cell's weight up by
+// w.drift cells, and another quarter down.
+func (w *model) applyDrift() {
 	if w.drift == 0 {
 		return
 	}
@@ -186,8 +201,9 @@ func (w *model) move() {
 	}
 }
 
-// keeps returns, for each capacity, the probability that an undisturbed trial passes. rate is a logarithm.
-func (s *Search) keeps(rate, width float64) []float64 {
+// passProbabilities returns, for each capacity in the grid, the probability that a trial at the given rate passes if
+// nothing unrelated disturbs it. rate is a logarithm, and width is as in model.
+func (s *Search) passProbabilities(rate, width float64) []float64 {
 	all := make([]float64, len(s.grid[0].weights))
 	for i := range all {
 		all[i] = 0.5 * math.Erfc((rate-s.at(i))/width/math.Sqrt2)
@@ -209,14 +225,15 @@ func (s *Search) Drifting() bool {
 }
 
 const (
-	// steadily is the minimum probability with which a trial must pass at the rate chosen for a steady run.
-	steadily = 0.95
+	// steadyPassMin is the probability with which trials must be expected to pass at the rate that Steady returns.
+	steadyPassMin = 0.95
 	// stepDown is the factor applied to the rate after a steady run fails.
 	stepDown = 0.93
 )
 
-// Steady returns a rate that a long run should sustain. Half of all trials fail at the capacity itself, so this rate is
-// lower: slightly if trials are consistent, and more on noisy machines.
+// Steady returns the rate for a steady run, which is a longer run that confirms the result of the search. The capacity
+// is defined as the rate at which half of all trials fail, so this rate is lower. It is only slightly lower if the
+// trials were consistent, and much lower on noisy machines.
 func (s *Search) Steady() float64 {
 	if s.grid == nil {
 		return s.low
@@ -237,26 +254,27 @@ func (s *Search) Steady() float64 {
 	}
 	kept := func(rate float64) (share float64) {
 		for k, weights := range by {
-			for i, chance := range s.keeps(rate, widths[k]) {
-				share += weights[i] * chance
+			for i, probability := range s.passProbabilities(rate, widths[k]) {
+				share += weights[i] * probability
 			}
 		}
 		return share
 	}
 	for rate := high; rate > low; rate -= 0.005 {
-		if kept(rate) >= steadily {
+		if kept(rate) >= steadyPassMin {
 			return math.Exp(rate)
 		}
 	}
 	return math.Exp(min(low, high))
 }
 
-// RecordUnsteady records that a steady run failed. It does not update the posterior: a longer run is more exposed to
-// noise, so its failure says little about the capacity.
+// RecordUnsteady records that a steady run at the given rate failed, so that Steady returns a lower rate next time. It
+// does not change the estimate: a longer run is more likely to meet a disturbance, so its failure says little about the
+// capacity.
 func (s *Search) RecordUnsteady(rate float64) { s.unsteady = rate }
 
-// Disturbed counts the trials well below the capacity, and how many of them failed nonetheless, which indicates outside
-// interference.
+// Disturbed returns how many trials ran at rates well below the capacity (all), and how many of those failed. Such
+// failures suggest that something else is using the machines.
 func (s *Search) Disturbed() (failed, all int) {
 	low := s.Estimate().Low * 0.95
 	for _, t := range s.seen {

@@ -10,17 +10,17 @@ import (
 	"helenus/stress"
 )
 
-// queue is a server that takes exponential times, one request after the other,
-// which come at even distances.
+// queue is a simulated server that handles one request at a time, with exponentially distributed service times.
+// Requests arrive at regular intervals.
 type queue struct {
 	random *rand.Rand
-	rate   float64 // it could serve
-	busy   float64 // from now
+	rate   float64 // maximum requests per second
+	busy   float64 // seconds of work in the backlog
 }
 
-// trial answers the share of requests that took longer than a limit.
+// trial returns the fraction of requests that took longer than limit.
 func (q *queue) trial(rate, seconds, limit float64) float64 {
-	q.busy = min(q.busy, 0.5) // campaigns let a backlog end
+	q.busy = min(q.busy, 0.5) // a campaign lets the backlog drain between trials
 	late, n := 0, int(rate*seconds)
 	for range n {
 		q.busy = max(q.busy-1/rate, 0) + q.random.ExpFloat64()/q.rate

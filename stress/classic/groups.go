@@ -12,8 +12,9 @@ import (
 	"helenus/stress/ops"
 )
 
-// basics maps every alias of an operation on the built-in tables to its canonical name.
-var basics = map[string]string{
+// basicOps lists the operations on the built-in tables. It maps each name that cassandra-stress accepts, in lower case
+// and without underscores, to the canonical name.
+var basicOps = map[string]string{
 	"read":         "read",
 	"write":        "write",
 	"insert":       "write",
@@ -25,12 +26,12 @@ var basics = map[string]string{
 
 // basic looks up a name in basics, ignoring case and underscores.
 func basic(name string) (string, bool) {
-	full, ok := basics[strings.ReplaceAll(strings.ToLower(name), "_", "")]
+	full, ok := basicOps[strings.ReplaceAll(strings.ToLower(name), "_", "")]
 	return full, ok
 }
 
-// lengths returns the options that all load commands share, such as the length of the run.
-func lengths() []option {
+// commonOptions returns the options that all load commands share, such as the length of the run.
+func commonOptions() []option {
 	return []option{
 		{"n=", "stop after this many partitions (suffixes k, m, b)",
 			number(0, math.MaxInt64, func(s *Settings, n int64) { s.Partitions = n })},
@@ -58,7 +59,7 @@ func lengths() []option {
 }
 
 func predefined() []option {
-	return append(lengths(),
+	return append(commonOptions(),
 		option{"keysize=", "key size in bytes (10)",
 			number(1, 65535, func(s *Settings, n int64) { s.KeySize = int(n) })},
 		option{"add=", "counter increment (fixed(1))", spec(func(s *Settings) *gen.Spec { return &s.Add })})
@@ -72,7 +73,7 @@ func commands() map[string]group {
 	m := map[string]group{
 		"mixed": {"mixed", "run a mix of operations (run write first)", append(predefined(), runs,
 			option{"ratio(", "operation weights: ratio(read=1,write=1)", weights(basic)}), nil},
-		"user": {"user", "run the operations of YAML profiles", append(lengths(), runs,
+		"user": {"user", "run the operations of YAML profiles", append(commonOptions(), runs,
 			option{"profile=", "profile files or URLs, separated by commas", func(s *Settings, v string) error {
 				s.Profiles = strings.Split(v, ",")
 				return nil

@@ -14,9 +14,11 @@ import (
 	"helenus/stress/profile"
 )
 
-// option is one argument of a command or option group, such as threads= in -rate threads=8.
+// option is one argument of a command or option group, such as threads= in -rate threads=8. Its set function parses the
+// argument's value and stores it in the Settings.
 type option struct {
-	name string // includes the trailing =, < or >, or ( if it takes a list
+	// name ends with the character that introduces the value, if there is one: =, <, > or an opening parenthesis.
+	name string
 	help string
 	set  func(s *Settings, value string) error
 }
@@ -28,7 +30,7 @@ type group struct {
 	bare       func(s *Settings, value string) error // handles a positional argument
 }
 
-// number parses an integer from low to high.
+// number returns a setter for an option whose value is an integer from low to high.
 func number(low, high int64, into func(*Settings, int64)) func(*Settings, string) error {
 	return func(s *Settings, text string) error {
 		n, err := gen.ParseInt(text)
@@ -69,7 +71,8 @@ func flag(set func(*Settings)) func(*Settings, string) error {
 	return func(s *Settings, _ string) error { set(s); return nil }
 }
 
-// ignored accepts an option that affects only the Java client.
+// ignored is the setter for options that matter only to the Java implementation of cassandra-stress. They are accepted
+// so that existing scripts work.
 func ignored(*Settings, string) error { return nil }
 
 func spec(into func(*Settings) *gen.Spec) func(*Settings, string) error {
@@ -121,7 +124,7 @@ func duration(into func(*Settings) *time.Duration) func(*Settings, string) error
 	}
 }
 
-// rate parses operations per second, such as 5000/s.
+// rate returns a setter for an option whose value is in operations per second, such as 5000/s.
 func rate(into func(*Settings) *uint64) func(*Settings, string) error {
 	return func(s *Settings, v string) error {
 		n, err := gen.ParseInt(strings.TrimSuffix(strings.ToLower(v), "/s"))
@@ -147,7 +150,8 @@ func pairs(text string, each func(key, value string) error) error {
 	return nil
 }
 
-// weights parses the operation mix. known resolves an operation name to its canonical form.
+// weights returns a setter for a list of operations and their weights, such as read=3,write=1. known returns the
+// canonical form of an operation's name, or false if there is no such operation.
 func weights(known func(name string) (string, bool)) func(*Settings, string) error {
 	return func(s *Settings, v string) error {
 		s.Mix = nil
@@ -175,7 +179,8 @@ func weights(known func(name string) (string, bool)) func(*Settings, string) err
 	}
 }
 
-// strategy parses the class and options of a replication or compaction strategy.
+// strategy returns a setter for the options of a replication or compaction strategy. renamed maps the keys of
+// cassandra-stress to those of CQL, such as strategy to class.
 func strategy(into func(*Settings) *map[string]string, renamed map[string]string) func(*Settings, string) error {
 	return func(s *Settings, v string) error {
 		m := map[string]string{}

@@ -42,10 +42,12 @@ var (
 	named = regexp.MustCompile(`^(?i)(title|revision|file|hdrfile|profile|truststore|keystore)=`)
 )
 
-// blank temporarily replaces a significant space.
+// blank is a placeholder that protects the spaces in file names and titles while words splits the command line.
 const blank = "\x1f"
 
-// words splits args again after removing spaces around , = ( and ), so that a list may span several shell words.
+// words normalizes the arguments as cassandra-stress does. It joins them, removes the spaces around commas, equals
+// signs and parentheses, and splits the result at the remaining spaces. As a result, "ops(insert=1," and "read=2)"
+// become one word.
 func words(args []string) []string {
 	args = slices.Clone(args)
 	for i, a := range args {
@@ -63,7 +65,8 @@ func words(args []string) []string {
 	return all
 }
 
-// commandFirst moves any of our own options that precede the command to the end.
+// commandFirst moves double-dash options from before the command to the end, because the parser expects the command to
+// be the first word.
 func commandFirst(all []string) []string {
 	var moved []string
 	for len(all) > 0 {
@@ -100,7 +103,7 @@ func Parse(args []string) (*Settings, error) {
 	s.Line = Shown(args)
 	seen := map[string]bool{}
 	s.given.words = seen
-	// The shell command must be taken out before words splits it.
+	// The value of --during is a shell command. Remove it first, because words would split it at its spaces.
 	if i := slices.Index(args, "--during"); i >= 0 && i+1 < len(args) {
 		s.Own.During, seen["--during"] = args[i+1], true
 		args = append(slices.Clone(args[:i]), args[i+2:]...)
@@ -234,7 +237,7 @@ func (s *Settings) complete() error {
 	if s.Partitions > 0 && s.Duration > 0 {
 		return usageError(s.Command, "n= and duration= cannot be combined")
 	}
-	if err := s.completeWords(); err != nil {
+	if err := s.rejectConflicts(); err != nil {
 		return err
 	}
 	if err := s.completePopulation(); err != nil {
@@ -243,8 +246,8 @@ func (s *Settings) complete() error {
 	return s.completeRate()
 }
 
-// completeWords rejects options that other options would make ineffective.
-func (s *Settings) completeWords() error {
+// rejectConflicts returns an error for an option that would have no effect, or cannot work, given the other options.
+func (s *Settings) rejectConflicts() error {
 	if s.Partitions > 0 || s.Duration > 0 {
 		const why = "those already set the length of the run"
 		if err := s.Refuse("n= and duration=", []Refusal{{"err<", why}, {"n>", why}, {"n<", why}}); err != nil {
@@ -288,7 +291,8 @@ func (s *Settings) completePopulation() error {
 	return nil
 }
 
-// threadsDefault is the thread count for a bounded write or a fixed rate without threads=.
+// threadsDefault is the thread count if -rate gives none and the load either has a set rate or writes a set number of
+// partitions. For other loads, the thread count is found by a search.
 const threadsDefault = 200
 
 func (s *Settings) completeRate() error {

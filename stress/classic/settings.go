@@ -22,19 +22,19 @@ type Settings struct {
 	Command string // write, read, mixed, counter_write, counter_read, user, help, print or version
 	Line    string // the command line, with passwords masked
 
-	// A run ends after Partitions, after Duration, or else when the relative standard error of the rate falls below
-	// Uncertainty.
+	// A run ends after it has visited Partitions partitions (n=) or has lasted for Duration (duration=). If neither is
+	// set, it ends when the relative standard error of the rate falls below Uncertainty (err<).
 	Partitions  int64
 	Duration    time.Duration
 	Uncertainty float64
-	Least, Most int // bounds on the number of intervals, with Uncertainty
+	Least, Most int // fewest and most intervals of a run that ends by Uncertainty
 	NoWarmup    bool
 	Truncate    string // never, once or always
 	Level       helenus.Consistency
 	Serial      helenus.Consistency
 	KeySize     int
 	Add         gen.Spec
-	Runs        gen.Spec // length of a run of operations of the same kind
+	Runs        gen.Spec // how many consecutive operations are of the same kind
 	Mix         []Weight
 	Profiles    []string
 
@@ -157,10 +157,11 @@ type Own struct {
 	Driver     string // helenus or gocql
 }
 
-// Refusal names an option that some mode does not support, and the reason.
+// Refusal names an option that cannot be used in some mode, such as a capacity search, and gives the reason.
 type Refusal struct{ Word, Why string } // such as "-rate fixed=" or "duration="
 
-// Refuse returns a usage error if any of the options was given. use names the mode in the message.
+// Refuse returns a usage error if the command line has any of the options in words. use describes the mode that does
+// not support them, such as "a capacity search".
 func (s *Settings) Refuse(use string, words []Refusal) error {
 	for _, v := range words {
 		if !s.Given(v.Word) {

@@ -13,7 +13,8 @@ import (
 	"slices"
 )
 
-// Sample is one measure for each interval of runs A and B. Values must be positive.
+// Sample holds the values of one measure, such as p99 latency, in each interval of run A and of run B. Values must be
+// positive.
 type Sample struct {
 	Name   string
 	A, B   []float64
@@ -46,7 +47,7 @@ func Compare(samples []Sample) []Difference {
 	all := make([]Difference, len(samples))
 	order := make([]int, len(samples))
 	for i, s := range samples {
-		all[i] = one(s, random)
+		all[i] = compareSample(s, random)
 		order[i] = i
 	}
 	slices.SortFunc(order, func(i, j int) int {
@@ -69,8 +70,9 @@ func Compare(samples []Sample) []Difference {
 	return all
 }
 
-// one compares the means of the logarithms, so that the change is relative.
-func one(s Sample, random *rand.Rand) Difference {
+// compareSample tests one sample, without the correction for multiple comparisons. It compares the means of the
+// logarithms of the values, so that the difference is a relative change.
+func compareSample(s Sample, random *rand.Rand) Difference {
 	a, b := blocks(s.A), blocks(s.B)
 	d := Difference{Name: s.Name, P: 1}
 	if len(a) < 2 || len(b) < 2 {
@@ -87,7 +89,8 @@ func one(s Sample, random *rand.Rand) Difference {
 		d.Low, d.High = d.Change, d.Change
 		return d
 	}
-	// Bootstrap the distribution of the t statistic under the null hypothesis.
+	// Estimate how large the t statistic gets through noise alone. Each draw resamples the blocks of both runs and
+	// subtracts the original means, which removes any real difference.
 	apart := make([]float64, draws)
 	for i := range apart {
 		ma, ea := mean(draw(a, random))

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// run makes the intervals of a run: each resembles the one before.
+// run generates the intervals of a run. Each is correlated with the previous one.
 func run(r *rand.Rand, n int, level, noise, memory float64) []float64 {
 	out := make([]float64, n)
 	x := r.NormFloat64()
@@ -44,7 +44,8 @@ func pairs(shift float64, count int, seed uint64) (found int) {
 // differences of 5% are detected.
 func TestErrorRates(t *testing.T) {
 	equal, shifted := pairs(0, 200, 1), pairs(0.05, 100, 2)
-	if t.Logf("told apart: %d of 200 equal pairs, %d of 100 that differ by 5 %%", equal, shifted); equal > 17 ||
+	if t.Logf("reported as different: %d of 200 equal pairs, %d of 100 that differ by 5 %%", equal,
+		shifted); equal > 17 ||
 		shifted < 90 {
 		t.Error("at most 17 and at least 90 should be")
 	}

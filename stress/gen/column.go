@@ -11,12 +11,12 @@ import (
 	"helenus/internal/token"
 )
 
-// Shape is a columnspec entry: the distributions of a column's values. Unset fields have the defaults of
-// cassandra-stress, which are shown below.
+// Shape is an entry of a profile's columnspec section, which gives the distributions of a column's values. Unset fields
+// get the defaults of cassandra-stress.
 type Shape struct {
-	Size       Spec   // bytes of a text or blob, elements of a collection: uniform(4..8)
-	Population Spec   // the set of possible values: uniform(1..100b)
-	Cluster    Spec   // values of a clustering column per partition: fixed(1)
+	Size       Spec   // bytes in a text or blob, or elements in a collection; default uniform(4..8)
+	Population Spec   // the numbers from which values are derived; default uniform(1..100b)
+	Cluster    Spec   // values of a clustering column in each partition; default fixed(1)
 	Words      bool   // generate text from words
 	Where      string // file, line and column, for messages
 }
@@ -203,7 +203,8 @@ func (c *Column) appendBytes(dst []byte) []byte {
 	for i := at; i < len(dst); i += 8 {
 		v := uint64(c.random.int64())
 		if text {
-			// For each byte b, compute ((b & 127) + 32) & 127.
+			// Convert eight random bytes to ASCII at once. Like cassandra-stress, map each byte b to ((b & 127) + 32) &
+			// 127.
 			v = (v&0x7f7f7f7f7f7f7f7f + 0x2020202020202020) & 0x7f7f7f7f7f7f7f7f
 		}
 		binary.LittleEndian.PutUint64(dst[i:], v)
@@ -278,7 +279,8 @@ func inOrder(t *types.Type, values [][]byte, width int) [][]byte {
 	return out
 }
 
-// fold mixes a value into a seed, so that everything below a key is determined by that key.
+// fold returns a new seed that combines seed with the value v of type t. Each key column is folded into the seed of the
+// columns after it, so that the contents of a row can be regenerated from its key.
 func fold(t *types.Type, v []byte, seed int64) int64 {
 	switch t.Kind {
 	case types.TinyInt:

@@ -22,8 +22,8 @@ func Bounds(d Dist) (low, high int64) {
 	return min(a, b), max(a, b)
 }
 
-// Average approximates the mean by averaging the same quantiles as cassandra-stress. The result must match exactly,
-// because it determines the expected row counts.
+// Average approximates the mean of d by averaging its quantiles in steps of 2%. It reproduces the rounding of
+// cassandra-stress exactly, because the result determines how many rows a partition has.
 func Average(d Dist) int64 {
 	sum, n := 0.0, 0
 	for p := float32(0); float64(p) <= 1; p = float32(float64(p) + 0.02) {
@@ -162,11 +162,12 @@ func (w weibull) inverse(p float64) float64 {
 	return w.scale * math.Pow(-math.Log(1-p), 1/w.shape)
 }
 
-// quantized divides a distribution into quanta and is uniform within each.
+// quantized turns a distribution into a step function. It divides the range into intervals of equal probability, called
+// quanta, and draws uniformly within the interval that the underlying distribution selects.
 type quantized struct {
 	Dist
 	random javaRandom
-	bounds []int64 // number of quanta plus one
+	bounds []int64 // the boundaries of the quanta, including both ends
 }
 
 func newQuantized(d Dist, quanta int) *quantized {

@@ -156,12 +156,12 @@ func TestPick(t *testing.T) {
 				n++
 			})
 			if n == 0 {
-				t.Errorf("chance %v: no row", chance)
+				t.Errorf("probability %v: no row", chance)
 			}
 			sum += n
 		}
 		if want := max(chance*80_000, 100); math.Abs(float64(sum)-want) > 0.1*want+60 {
-			t.Errorf("chance %v: %d rows, want %v", chance, sum, want)
+			t.Errorf("probability %v: %d rows, want %v", chance, sum, want)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import "math"
 // javaRandom is java.util.Random: a 48-bit linear congruential generator.
 type javaRandom struct {
 	state    uint64
-	gaussian float64 // the unused second value of a pair, if spare
+	gaussian float64 // normal's second result, saved for the next call if spare is set
 	spare    bool
 }
 
@@ -51,8 +51,8 @@ func (r *javaRandom) normal() float64 {
 	}
 }
 
-// fasterRandom generates text and blobs. It is xorshift64* with arithmetic right shifts, reseeded from a javaRandom
-// every 32 numbers.
+// fasterRandom reproduces the generator that cassandra-stress uses for the contents of text and blob values. It is a
+// variant of xorshift64* whose right shifts are signed, and it is reseeded from a javaRandom after every 32 numbers.
 type fasterRandom struct {
 	java  javaRandom
 	state int64

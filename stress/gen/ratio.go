@@ -6,7 +6,8 @@ import (
 	"strings"
 )
 
-// Ratio is a random fraction from 0 to 1: a distribution with a divisor, such as uniform(1..10)/10.
+// Ratio is a random fraction from 0 to 1, written as a distribution and a divisor. For example, uniform(1..10)/10 gives
+// fractions from 0.1 to 1.
 type Ratio struct {
 	Spec    Spec
 	Divisor float64

@@ -45,7 +45,7 @@ func (z *zipf) sample(r *javaRandom) float64 {
 	}
 }
 
-// inverse is exact at both ends and approximate in between.
+// inverse returns the p-quantile. It is exact for p = 0 and p = 1, and an approximation in between.
 func (z *zipf) inverse(p float64) float64 {
 	if p >= 1 {
 		return z.n - 1
@@ -74,29 +74,29 @@ func buildLatest(p *params) func() Dist {
 	}
 }
 
-// hotspot is a distribution over n numbers. With probability chance it draws from the hot set, which is the first hot
-// numbers. Otherwise it draws from the rest.
-type hotspot struct{ n, hot, chance float64 }
+// hotspot is a distribution over n numbers in which the first hot numbers are drawn more often. A draw is among those
+// with probability hotProbability, and among the remaining numbers otherwise.
+type hotspot struct{ n, hot, hotProbability float64 }
 
 func (h hotspot) sample(r *javaRandom) float64 { return h.inverse(r.float64()) }
 func (h hotspot) inverse(p float64) float64 {
-	if p < h.chance {
-		return p / h.chance * h.hot
+	if p < h.hotProbability {
+		return p / h.hotProbability * h.hot
 	}
-	if h.chance >= 1 {
+	if h.hotProbability >= 1 {
 		return h.hot
 	}
-	return h.hot + (p-h.chance)/(1-h.chance)*(h.n-h.hot)
+	return h.hot + (p-h.hotProbability)/(1-h.hotProbability)*(h.n-h.hot)
 }
 
 func buildHotspot(p *params) func() Dist {
 	low, high := p.bounds()
-	numbers, chance := p.positive("the hot fraction"), p.positive("the hot probability")
-	if numbers > 1 || chance > 1 {
+	numbers, probability := p.positive("the hot fraction"), p.positive("the hot probability")
+	if numbers > 1 || probability > 1 {
 		p.fail("the hot fraction and probability must be at most 1")
 	}
 	n := float64(high-low) + 1
 	return func() Dist {
-		return &bounded{curve: hotspot{n, math.Ceil(n * numbers), chance}, high: high - low, offset: low}
+		return &bounded{curve: hotspot{n, math.Ceil(n * numbers), probability}, high: high - low, offset: low}
 	}
 }

@@ -13,7 +13,8 @@ type Spec struct {
 	make func() Dist
 }
 
-// New returns a new stream. All unseeded streams of a Spec are identical.
+// New returns a new stream of numbers from the distribution. Until they are seeded differently, all streams of a Spec
+// return the same numbers.
 func (s Spec) New() Dist { return s.make() }
 
 // String returns the original text.
@@ -231,8 +232,9 @@ func buildGaussian(p *params) func() Dist {
 	return func() Dist { return &bounded{curve: normal{mean, deviation}, low: low, high: high} }
 }
 
-// reach returns the fraction of an unbounded distribution that should fall below the end of a range of the given width.
-func reach(width int64) float64 { return 1 - math.Sqrt(1/float64(width)) }
+// fractionInRange is used to scale an unbounded distribution, such as the exponential, to a range of the given width.
+// It returns the fraction of the values that should fall within the range; the others are clamped to its end.
+func fractionInRange(width int64) float64 { return 1 - math.Sqrt(1/float64(width)) }
 
 func buildExponential(p *params) func() Dist {
 	low, high := p.bounds()
@@ -240,7 +242,7 @@ func buildExponential(p *params) func() Dist {
 	if width == 0 {
 		return func() Dist { return fixed(low) }
 	}
-	mean := float64(width) / exponential{1}.inverse(reach(width))
+	mean := float64(width) / exponential{1}.inverse(fractionInRange(width))
 	if width == 1 {
 		mean = 1
 	}
@@ -262,7 +264,7 @@ func buildWeibull(p *params, steps bool) func() Dist {
 	}
 	scale := 1.0
 	if width > 1 {
-		scale = float64(width) / weibull{shape, 1}.inverse(reach(width))
+		scale = float64(width) / weibull{shape, 1}.inverse(fractionInRange(width))
 	}
 	return func() Dist {
 		var d Dist = &bounded{curve: weibull{shape, scale}, high: width, offset: low}

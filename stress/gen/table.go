@@ -12,7 +12,8 @@ import (
 // Order is the order in which a partition's rows are generated.
 type Order uint8
 
-// Rows come in generation order, sorted by value, or shuffled.
+// Arbitrary leaves the clustering values in the order in which they are generated, and Sorted sorts them. Shuffled
+// makes Pick return the rows in random order.
 const (
 	Arbitrary Order = iota
 	Sorted
@@ -87,10 +88,11 @@ func (t *Table) RowBounds() (low, high float64) {
 	return low, high
 }
 
-// reach returns how many of the partition's rows cassandra-stress writes. With up to two clustering columns that is all
-// of them. With more, it stops where the values of a middle column run out. Existing profiles, including its own
-// examples, rely on this quirk.
-func (t *Table) reach() int {
+// rowsWritten returns how many of the current partition's rows cassandra-stress would write. With up to two clustering
+// columns, it writes all of them. With more, it can stop early, because it computes the position of the last row from
+// the average number of values per column. This quirk is reproduced because existing profiles, including the examples
+// of cassandra-stress, depend on it.
+func (t *Table) rowsWritten() int {
 	last := len(t.levels) - 1
 	if last < 2 {
 		return t.rows
@@ -120,8 +122,8 @@ func (t *Table) reach() int {
 	return rows
 }
 
-// Partition selects the partition for a seed and returns the number of rows to write. It invalidates the cells that Row
-// returned.
+// Partition generates the partition with the given seed and makes it the current one, to which Row and the other
+// methods refer. It returns the number of rows to write. Cells from earlier calls to Row become invalid.
 func (t *Table) Partition(seed int64) int {
 	t.buf = t.buf[:0]
 	t.leafSeed = 0
@@ -143,12 +145,12 @@ func (t *Table) Partition(seed int64) int {
 		}
 		t.rows *= len(t.levels[i])
 	}
-	t.rows = t.reach()
+	t.rows = t.rowsWritten()
 	return t.rows
 }
 
-// append generates a value in the partition's buffer. Earlier values stay valid when the buffer grows, because they
-// keep the old array alive.
+// append generates the next value of column c, stores it in t.buf and returns it. If t.buf has to grow, the values
+// returned earlier stay valid, because they still point to the old array.
 func (t *Table) append(c *Column) []byte {
 	at := len(t.buf)
 	t.buf = c.Append(t.buf)
@@ -174,8 +176,9 @@ func (t *Table) distinct(c *Column, count int, into [][]byte) [][]byte {
 	return into
 }
 
-// compareJava orders values as their Java classes do. The order matters because the first value seeds the rest of the
-// row.
+// compareJava orders values as the corresponding Java classes do, which for some types differs from the CQL order. It
+// must match cassandra-stress, because the first clustering value in this order goes into the seed of the remaining
+// columns.
 func compareJava(t *types.Type, a, b []byte) int {
 	switch t.Kind {
 	case types.Blob, types.UUID, types.TimeUUID:
@@ -238,36 +241,37 @@ func (t *Table) Find(clustering [][]byte) int {
 	return n
 }
 
-// Pick selects each row in [first, end) with probability chance and calls f for it. It selects at least one row unless
-// the range is empty. If the order is Shuffled, the calls come in random order.
-func (t *Table) Pick(r *rand.Rand, first, end int, chance float64, f func(row int)) {
+// Pick calls f for a random subset of the rows in [first, end), selecting each row with the given probability. It
+// selects at least one row unless the range is empty. If the order is Shuffled, the calls come in random order.
+func (t *Table) Pick(r *rand.Rand, first, end int, probability float64, f func(row int)) {
 	end = min(end, t.rows)
 	if t.Order == Shuffled {
-		rows := make([]int, 0, int(float64(end-first)*min(chance, 1))+1)
-		pick(r, first, end, chance, func(n int) { rows = append(rows, n) })
+		rows := make([]int, 0, int(float64(end-first)*min(probability, 1))+1)
+		pick(r, first, end, probability, func(n int) { rows = append(rows, n) })
 		r.Shuffle(len(rows), func(i, j int) { rows[i], rows[j] = rows[j], rows[i] })
 		for _, n := range rows {
 			f(n)
 		}
 		return
 	}
-	pick(r, first, end, chance, f)
+	pick(r, first, end, probability, f)
 }
 
-func pick(r *rand.Rand, first, end int, chance float64, f func(row int)) {
+func pick(r *rand.Rand, first, end int, probability float64, f func(row int)) {
 	if first >= end {
 		return
 	}
-	if chance >= 1 {
+	if probability >= 1 {
 		for n := first; n < end; n++ {
 			f(n)
 		}
 		return
 	}
 	some := false
-	for n := first - 1; chance > 0; some = true {
-		// The number of rows to skip is geometrically distributed.
-		gap := math.Floor(math.Log(1-r.Float64()) / math.Log1p(-chance))
+	for n := first - 1; probability > 0; some = true {
+		// Instead of drawing a number for every row, draw how many rows to skip, which follows a geometric
+		// distribution.
+		gap := math.Floor(math.Log(1-r.Float64()) / math.Log1p(-probability))
 		if gap >= float64(end-n-1) {
 			break
 		}

@@ -21,7 +21,7 @@ func TestDriver(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer node.Stop()
-		synctest.Wait() // it listens
+		synctest.Wait() // wait until the agent listens
 		cfg := stress.Config{Addresses: []string{node.Address()}, Dial: node.Dial, Connections: 2, Depth: 4,
 			Consistency: helenus.One, Sleep: time.Sleep, Operations: 200,
 			Workload: stress.Workload{Table: stress.Table{Keyspace: "ks", Name: "t", Partitions: 20, Rows: 10,

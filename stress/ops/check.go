@@ -18,26 +18,26 @@ type checker struct {
 	rows    *gen.Table
 	columns []int // per result column, its position in a generated row, or -1
 	where   []int // per clustering column, its position in the result, or -1
-	sparse  bool  // null values are allowed
+	sparse  bool  // inserts may have left columns null, so nulls are not errors
 	skip    []bool
 	cells   [][]byte
 	key     [][]byte
 }
 
-// newChecker returns a checker for the given result columns. It skips static columns, counters and anything that is not
-// a column of the table.
-func newChecker(rows *gen.Table, answer []proto.Column, static func(name string) bool, sparse bool) *checker {
+// newChecker returns a checker for results with the given columns. It does not check static columns and counters, whose
+// values depend on which writes have run, nor columns that are not in the table.
+func newChecker(rows *gen.Table, columns []proto.Column, static func(name string) bool, sparse bool) *checker {
 	c := &checker{
 		rows:    rows,
-		columns: make([]int, len(answer)),
-		cells:   make([][]byte, len(answer)),
+		columns: make([]int, len(columns)),
+		cells:   make([][]byte, len(columns)),
 		sparse:  sparse,
-		skip:    make([]bool, len(answer)),
+		skip:    make([]bool, len(columns)),
 	}
 	for range rows.Clusterings {
 		c.where = append(c.where, -1)
 	}
-	for i, col := range answer {
+	for i, col := range columns {
 		at := rows.Index(col.Name)
 		if at >= 0 && !rows.Column(at).Type.Equal(col.Type) {
 			at = -1
@@ -52,8 +52,9 @@ func newChecker(rows *gen.Table, answer []proto.Column, static func(name string)
 	return c
 }
 
-// complete reports whether the result has all clustering columns, so that its rows can be identified.
-func (c *checker) complete() bool {
+// identifiesRows reports whether the result includes all clustering columns. Without them, the checker cannot tell
+// which generated row a returned row should equal.
+func (c *checker) identifiesRows() bool {
 	for _, at := range c.where {
 		if at < 0 {
 			return false

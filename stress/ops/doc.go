@@ -2,6 +2,9 @@
 // profiles and on the built-in tables standard1 and counter1.
 //
 // Load is a weighted mix of operations, and Seeds chooses their partitions. stress/campaign builds Loads from command
-// lines and profiles, and package stress runs them. Each entry of the mix is a kind, which all goroutines share; each
-// operation in flight has its own action per kind.
+// lines and profiles, and package stress runs them.
+//
+// Each entry of the mix is implemented by two types. Its kind holds what all goroutines share, such as the prepared
+// statements. Its action holds the mutable state for running one operation, such as generators and buffers. Every
+// operation in flight has its own action for each kind.
 package ops

@@ -32,7 +32,8 @@ func (t *Table) Generator() (*gen.Table, error) {
 	return t.Schema.NewTable(t.Shapes, t.Order)
 }
 
-// mustGenerator is for callers that have already seen Generator succeed.
+// mustGenerator is like Generator, but panics on error. Callers use it only after Generator has succeeded once for the
+// same table.
 func (t *Table) mustGenerator() *gen.Table {
 	g, err := t.Generator()
 	if err != nil {
@@ -41,8 +42,9 @@ func (t *Table) mustGenerator() *gen.Table {
 	return g
 }
 
-// complete reports whether inserts write every column of every row.
-func (t *Table) complete() bool {
+// writesEverything reports whether inserts write every column of every row. Only then is a missing row or a null value
+// an error.
+func (t *Table) writesEverything() bool {
 	for _, r := range []gen.Ratio{t.Insert.Select, t.Insert.Filled} {
 		if r.Spec.IsZero() {
 			continue
@@ -86,7 +88,7 @@ type insertKind struct {
 	load    *Load
 	table   *Table
 	text    statement
-	indexes []int // per bind marker, the position of its cell
+	indexes []int // per bind marker, the position of its column in a generated row
 	batch   profile.Batch
 }
 
@@ -108,7 +110,7 @@ func (l *Load) Insert(name string, weight float64, t *Table) error {
 
 func (k *insertKind) statements() []*statement { return []*statement{&k.text} }
 
-func (k *insertKind) complete() (err error) {
+func (k *insertKind) afterPrepare() (err error) {
 	k.indexes, err = markers(k.text.known.Load().Params, k.table.mustGenerator())
 	return err
 }
@@ -180,8 +182,8 @@ func (a *insertAction) begin() *proto.Request {
 			break
 		}
 		first, end := v.share(a.rows.Partition(v.seed))
-		chance, filled := share(i.Select, a.selects), share(i.Filled, a.filled)
-		a.rows.Pick(a.o.random, first, end, chance, func(row int) {
+		probability, filled := share(i.Select, a.selects), share(i.Filled, a.filled)
+		a.rows.Pick(a.o.random, first, end, probability, func(row int) {
 			a.cells = a.rows.Row(row, filled)
 			for _, at := range a.indexes {
 				a.buf.add(a.cells[at])

@@ -38,21 +38,23 @@ type Load struct {
 	left    atomic.Int64
 	kinds   []kind
 	names   []string
-	places  []string // per kind, its location in a profile, if any, for messages
+	places  []string // per kind, its file and line in a profile, if any, for errors
 	weights []float64
-	makers  atomic.Uint64 // counts operations, to give each its own random stream
+	// operationCount numbers the results of NewOperation, to give each a different random seed.
+	operationCount atomic.Uint64
 }
 
 // kind is one entry of the mix. It is shared by all goroutines.
 type kind interface {
 	// statements returns the statements to prepare on each connection.
 	statements() []*statement
-	// complete is called after the statements have been prepared for the first time.
-	complete() error
+	// afterPrepare finishes the setup that needs the statements' metadata. It is called once, after they have first
+	// been prepared.
+	afterPrepare() error
 	newAction(o *operation) action
 }
 
-// action is the reusable per-operation state of one kind.
+// action runs operations of one kind, one at a time. It holds their mutable state and is reused.
 type action interface {
 	// begin returns the first request, or nil if there is nothing left to do.
 	begin() *proto.Request
@@ -108,7 +110,7 @@ func (l *Load) Prepare(ctx context.Context, conn *client.Conn, kind int) error {
 		if !first {
 			continue
 		}
-		if err := k.complete(); err != nil {
+		if err := k.afterPrepare(); err != nil {
 			return withLocation(l.places[i], l.names[i], err)
 		}
 	}
@@ -123,7 +125,8 @@ func withLocation(place, name string, err error) error {
 	return fmt.Errorf("%s: %w", name, err)
 }
 
-// take reserves up to n partitions from the limit, and returns how many it got.
+// take reserves up to n of the partitions that Options.Partitions still allows the load to visit. It returns how many
+// it reserved, which is 0 once the limit has been reached.
 func (l *Load) take(n int64) int64 {
 	for {
 		left := l.left.Load()
@@ -138,7 +141,7 @@ func (l *Load) take(n int64) int64 {
 type statement struct {
 	keyspace, text string // keyspace resolves unqualified names, and may be empty
 	known          atomic.Pointer[client.Prepared]
-	conn           *client.Conn // builds the requests, which any connection can send
+	conn           *client.Conn // conn is used only to build requests. They can be sent on any connection.
 }
 
 // prepare prepares the statement on conn, and reports whether this was the first time on any connection.
@@ -170,7 +173,7 @@ func (s *statement) request(opt *Options, level, serial *helenus.Consistency) *p
 		}
 	} else {
 		q = s.conn.ExecuteRequest(s.known.Load())
-		// For a stress.Driver that looks statements up by text.
+		// A stress.Driver prepares statements itself, so it needs the text as well as the ID.
 		q.Text, q.Keyspace = []byte(s.text), []byte(s.keyspace)
 	}
 	q.Params.Consistency = opt.Level
@@ -186,25 +189,29 @@ func (s *statement) request(opt *Options, level, serial *helenus.Consistency) *p
 
 // operation implements stress.Operation by delegating to the action of the current kind.
 type operation struct {
-	load    *Load
-	random  *rand.Rand
-	draw    drawer
-	runs    gen.Dist
-	actions []action
-	now     int // the current kind
-	left    int64
-	token   int64
-	key     []byte
-	nothing bool // the last action found nothing to read yet
-	asked   *proto.Request
-	recheck recheck
+	load           *Load
+	random         *rand.Rand
+	draw           streams
+	runs           gen.Dist
+	actions        []action
+	now            int // the current kind
+	left           int64
+	token          int64
+	key            []byte
+	nothingWritten bool // set by a read that cannot start because nothing has been written yet
+	lastRequest    *proto.Request
+	recheck        recheck
 }
 
 // NewOperation implements stress.Load.
 func (l *Load) NewOperation() stress.Operation {
-	o := &operation{load: l, random: rand.New(rand.NewPCG(l.opt.Random, l.makers.Add(1))), runs: l.opt.Runs.New()}
+	o := &operation{
+		load:   l,
+		random: rand.New(rand.NewPCG(l.opt.Random, l.operationCount.Add(1))),
+		runs:   l.opt.Runs.New(),
+	}
 	o.runs.Seed(o.random.Int64())
-	o.draw = l.seeds.drawer(o.random)
+	o.draw = l.seeds.newStreams(o.random)
 	for _, k := range l.kinds {
 		o.actions = append(o.actions, k.newAction(o))
 	}
@@ -218,10 +225,10 @@ func (o *operation) Begin(uint64) (int, *proto.Request) {
 			o.now, o.left = o.pick(), o.runs.Next()
 		}
 		o.left--
-		o.nothing = false
+		o.nothingWritten = false
 		request := o.actions[o.now].begin()
-		o.asked, o.recheck.found = request, nil
-		if !o.nothing {
+		o.lastRequest, o.recheck.found = request, nil
+		if !o.nothingWritten {
 			return o.now, request
 		}
 		// Nothing has been written yet for this kind to read, so try the next kind.
@@ -247,12 +254,12 @@ func (o *operation) pick() int {
 
 // HandleResponse implements stress.Operation.
 func (o *operation) HandleResponse(r *proto.Response) stress.OpResult {
-	answer := o.actions[o.now].handleResponse(r)
-	if answer.Next != nil {
-		o.asked = answer.Next
-		return answer
+	result := o.actions[o.now].handleResponse(r)
+	if result.Next != nil {
+		o.lastRequest = result.Next
+		return result
 	}
-	return o.recheck.judge(o.asked, answer)
+	return o.recheck.handle(o.lastRequest, result)
 }
 
 // Failed implements stress.ErrorMapper.

@@ -13,17 +13,20 @@ import (
 	"helenus/stress/profile"
 )
 
-// queryKind runs a query from a profile. For an UPDATE ... IF column = ?, it first reads the current values, so that
-// the condition holds unless another write intervenes.
+// queryKind runs a query from a profile. A lightweight transaction such as UPDATE ... IF column = ? gets special
+// handling, because a generated value would rarely match. The operation first reads the column and then binds its
+// current value, so the condition holds unless another write intervenes.
 type queryKind struct {
 	load    *Load
 	table   *Table
 	query   profile.Query
 	verify  bool
 	text    statement
-	reads   *statement // reads the columns of the conditions
+	reads   *statement // reads the columns in the conditions; nil if there are none
 	indexes []int
-	held    []int // per bind marker, its column in the result of reads, or -1 for a generated value
+	// conditionColumns says, for each bind marker, which result column of reads supplies its value. It is -1 for a
+	// marker that gets a generated value.
+	conditionColumns []int
 }
 
 // Query adds a query from a profile. With verify, its results are checked against what inserts write.
@@ -57,20 +60,20 @@ func (k *queryKind) conditional(text string) error {
 		return nil
 	}
 	var columns []string
-	k.held = make([]int, len(update.Markers()))
-	for i := range k.held {
-		k.held[i] = -1
+	k.conditionColumns = make([]int, len(update.Markers()))
+	for i := range k.conditionColumns {
+		k.conditionColumns[i] = -1
 	}
 	for _, c := range update.Conditions {
 		m, ok := c.Value.(*parse.BindMarker)
 		if !ok || c.Key != nil || c.Field != "" {
 			continue
 		}
-		k.held[m.Index] = len(columns)
+		k.conditionColumns[m.Index] = len(columns)
 		columns = append(columns, types.QuoteName(c.Column))
 	}
 	if len(columns) == 0 {
-		k.held = nil
+		k.conditionColumns = nil
 		return nil
 	}
 	if !k.query.SameRow {
@@ -93,7 +96,7 @@ func (k *queryKind) statements() []*statement {
 	return []*statement{&k.text}
 }
 
-func (k *queryKind) complete() (err error) {
+func (k *queryKind) afterPrepare() (err error) {
 	k.indexes, err = markers(k.text.known.Load().Params, k.table.mustGenerator())
 	return err
 }
@@ -121,7 +124,7 @@ func (k *queryKind) newAction(o *operation) action {
 		request:   k.text.request(&k.load.opt, k.query.Level, k.query.Serial),
 	}
 	if columns := k.text.known.Load().Columns(); k.verify && len(columns) > 0 {
-		a.check = newChecker(k.table.mustGenerator(), columns, isStatic(k.table.Schema), !k.table.complete())
+		a.check = newChecker(k.table.mustGenerator(), columns, isStatic(k.table.Schema), !k.table.writesEverything())
 	}
 	if k.reads != nil {
 		serial := helenus.Serial
@@ -146,12 +149,12 @@ func (o *operation) choose(rows *gen.Table) (seed int64, count int, ok bool) {
 	if o.load.take(1) == 0 {
 		return 0, 0, false
 	}
-	v, ok, nothing := o.load.seeds.read(&o.draw)
-	if nothing {
-		o.nothing = true
+	v, ok, notYet := o.load.seeds.read(&o.draw)
+	if notYet {
+		o.nothingWritten = true
 		o.load.left.Add(1)
 	}
-	if !ok || nothing {
+	if !ok || notYet {
 		return 0, 0, false
 	}
 	count = o.load.seeds.rowsOf(v.seed, rows.Partition(v.seed))
@@ -191,7 +194,7 @@ func (a *queryAction) begin() *proto.Request {
 func (a *queryAction) handleResponse(r *proto.Response) stress.OpResult {
 	if a.reading {
 		a.reading = false
-		return a.hold(r)
+		return a.bindConditions(r)
 	}
 	if r.Kind != proto.ResultRows {
 		return stress.OpResult{}
@@ -209,11 +212,12 @@ func (a *queryAction) handleResponse(r *proto.Response) stress.OpResult {
 	return stress.OpResult{Partitions: min(1, r.Rows.Count), Rows: r.Rows.Count}
 }
 
-// hold binds the current column values to the update's conditions.
-func (a *queryAction) hold(r *proto.Response) stress.OpResult {
+// bindConditions takes the response to the preliminary read, binds its values to the markers in the conditions, and
+// returns the update as the next request.
+func (a *queryAction) bindConditions(r *proto.Response) stress.OpResult {
 	a.found = make([][]byte, r.Rows.Width)
 	there := r.Rows.NextRow(a.found)
-	for i, column := range a.held {
+	for i, column := range a.conditionColumns {
 		if column < 0 {
 			continue
 		}
@@ -226,11 +230,11 @@ func (a *queryAction) hold(r *proto.Response) stress.OpResult {
 }
 
 func (a *queryAction) checkRow() error {
-	if !a.check.complete() {
+	if !a.check.identifiesRows() {
 		if a.query.SameRow && len(a.rows.Clusterings) == 0 {
 			return a.check.compare(0)
 		}
-		return nil // the result does not identify the row
+		return nil // Without all clustering columns, the row cannot be identified and is not checked.
 	}
 	n := a.check.row()
 	if n < 0 {

@@ -8,36 +8,40 @@ import (
 	"helenus/stress"
 )
 
-// recheck classifies a failed verification by repeating the read at consistency level ALL. If that read is correct, the
-// first one was stale: it came from replicas that lacked the write. Otherwise the row is lost or corrupt.
+// recheck finds out why a read returned wrong data, by repeating it at consistency level ALL. If the second read is
+// correct, the first one was only stale: it came from replicas that had missed the write. Otherwise the row is lost or
+// corrupt.
 type recheck struct {
 	found *stress.Mismatch // the original mismatch, or nil if no recheck is running
 	again proto.Request
 }
 
-// judge takes the result of a request, and returns either the final result or the read to repeat.
-func (d *recheck) judge(request *proto.Request, answer stress.OpResult) stress.OpResult {
+// handle takes a request and the result of checking its response. For a first mismatch, it returns the same read at ALL
+// as the next request. For the response to that read, it returns the final classification. Other results pass through
+// unchanged.
+func (d *recheck) handle(request *proto.Request, result stress.OpResult) stress.OpResult {
 	var wrong *stress.Mismatch
-	isWrong := errors.As(answer.Err, &wrong)
+	isWrong := errors.As(result.Err, &wrong)
 	switch {
 	case d.found == nil && (!isWrong || request.Params.Consistency == helenus.All):
-		return answer
+		return result
 	case d.found == nil:
 		d.found, d.again = wrong, *request
 		d.again.Params.Consistency = helenus.All
 		return stress.OpResult{Next: &d.again}
-	case answer.Err == nil:
+	case result.Err == nil:
 		return stress.OpResult{Err: &stress.Mismatch{
 			Kind: stress.Stale,
 			Text: d.found.Text + "; a read at ALL was correct",
 		}}
 	case isWrong:
-		return answer
+		return result
 	}
 	return stress.OpResult{Err: d.found}
 }
 
-// failed returns the original mismatch if the repeated read failed, and otherwise err.
+// failed returns the error to report when a request fails with err. If the request was the repeated read, the original
+// mismatch is more important than err and is returned instead.
 func (d *recheck) failed(err error) error {
 	if d.found != nil {
 		return d.found

@@ -29,7 +29,7 @@ func TestRecheck(t *testing.T) {
 		{"a torn second answer", corrupt, stress.OpResult{Err: broken}, "other values", stress.Corrupt},
 	} {
 		var d recheck
-		again := d.judge(request, c.first)
+		again := d.handle(request, c.first)
 		if again.Next == nil || again.Next.Params.Consistency != helenus.All ||
 			request.Params.Consistency != helenus.One {
 			t.Fatalf("%s: %+v", c.name, again)
@@ -38,17 +38,17 @@ func TestRecheck(t *testing.T) {
 			t.Errorf("%s: %v", c.name, err)
 		}
 		var m *stress.Mismatch
-		if got := d.judge(again.Next, c.second); !errors.As(got.Err, &m) || m.Text != c.want || m.Kind != c.kind {
+		if got := d.handle(again.Next, c.second); !errors.As(got.Err, &m) || m.Text != c.want || m.Kind != c.kind {
 			t.Errorf("%s: %+v", c.name, got)
 		}
 	}
 	var d recheck
-	if got := d.judge(request, stress.OpResult{Rows: 3}); got.Rows != 3 || got.Next != nil ||
+	if got := d.handle(request, stress.OpResult{Rows: 3}); got.Rows != 3 || got.Next != nil ||
 		!errors.Is(d.failed(broken), broken) {
-		t.Errorf("a good answer: %+v", got)
+		t.Errorf("a correct response: %+v", got)
 	}
 	request.Params.Consistency = helenus.All
-	if got := d.judge(request, lost); got.Next != nil || got.Err != lost.Err { //nolint:errorlint // the same one
+	if got := d.handle(request, lost); got.Next != nil || got.Err != lost.Err { //nolint:errorlint // the same one
 		t.Errorf("asked of all at once: %+v", got)
 	}
 }

@@ -93,7 +93,7 @@ func (l *Load) Scan(name string, weight float64, s *profile.Schema, scan profile
 }
 
 func (k *scanKind) statements() []*statement { return []*statement{&k.text} }
-func (k *scanKind) complete() error          { return nil }
+func (k *scanKind) afterPrepare() error      { return nil }
 
 type scanAction struct {
 	*scanKind
@@ -149,7 +149,8 @@ func (a *scanAction) handleResponse(r *proto.Response) stress.OpResult {
 	if a.within {
 		a.request.Params.PagingState = append([]byte{}, r.Rows.PagingState...)
 		if a.ranges.over() {
-			// The load may end before this action runs again, so finish the range now.
+			// All ranges have been handed out, so the load ends as soon as another scan asks for one. Fetch the
+			// remaining pages within this operation, or they might never be read.
 			return stress.OpResult{Next: a.request}
 		}
 	}

@@ -12,22 +12,26 @@ import (
 
 // Population specifies which partitions operations use.
 type Population struct {
-	// Partitions go sequentially from Low to High, unless Dist is set.
+	// Partitions are numbered. They are used in sequence from Low to High, unless Dist is set, in which case their
+	// numbers are drawn from it.
 	Low, High int64
 	Dist      gen.Spec
-	Once      bool // end the load after one pass
-	// Lookback, if set, makes reads use recently written partitions. It is the distribution of how many writes to go
-	// back.
+	Once      bool // end the load at High instead of starting over at Low
+	// Lookback, if set, makes reads use recently written partitions. Each read draws a number n from it, and uses the
+	// partition that was written n writes ago.
 	Lookback gen.Spec
-	// Visits is the number of inserts over which a partition's rows are spread. Revisit chooses the next incomplete
-	// partition, and its range limits how many there can be.
+	// Visits is the number of inserts over which the rows of one partition are spread. Partitions that still need
+	// visits wait in a pool. Each insert draws an index into the pool from Revisit, and starts a new partition if the
+	// pool is not that large, so the range of Revisit also limits the size of the pool.
 	Visits, Revisit gen.Spec
 }
 
-// RevisitDefault is the default of cassandra-stress. Its range also affects the generated keys.
+// RevisitDefault is the default of cassandra-stress for Population.Revisit. The range of Revisit also determines how
+// seeds are scaled (see NewSeeds), so changing it changes the generated keys.
 const RevisitDefault = "uniform(1..1M)"
 
-// Seeds hands out partitions, each identified by its seed. It is safe for concurrent use.
+// Seeds decides which partition each operation uses. A partition is identified by its seed, the number from which
+// gen.Table generates its key and rows. Seeds is safe for concurrent use.
 type Seeds struct {
 	Population
 	multiplier int64
@@ -38,12 +42,13 @@ type Seeds struct {
 
 	mu      sync.Mutex
 	pool    []*visit         // incomplete partitions that are waiting for a visit
-	written int64            // all writes below this number have succeeded; for Lookback
-	ahead   map[int64]bool   // successful writes above written
+	written int64            // for Lookback: the writes with lower numbers have all succeeded
+	ahead   map[int64]bool   // the successful writes with higher numbers than written
 	rows    map[int64]*visit // incomplete partitions, by seed
 }
 
-// visit is one insert's part of a partition.
+// visit is the part of a partition that one insert writes. It is the whole partition unless Population.Visits is above
+// 1.
 type visit struct {
 	seed   int64
 	number int64 // sequence number of the write
@@ -89,10 +94,11 @@ func NewSeeds(p Population) (*Seeds, error) {
 	return s, nil
 }
 
-// drawer holds one operation's random streams.
-type drawer struct{ dist, lookback, visits, revisit gen.Dist }
+// streams holds one operation's own random streams for the distributions of a Population, since a gen.Dist cannot be
+// shared between goroutines.
+type streams struct{ dist, lookback, visits, revisit gen.Dist }
 
-func (s *Seeds) drawer(r *rand.Rand) drawer {
+func (s *Seeds) newStreams(r *rand.Rand) streams {
 	begin := func(spec gen.Spec) gen.Dist {
 		if spec.IsZero() {
 			return nil
@@ -101,11 +107,11 @@ func (s *Seeds) drawer(r *rand.Rand) drawer {
 		d.Seed(r.Int64())
 		return d
 	}
-	return drawer{begin(s.Dist), begin(s.Lookback), begin(s.Visits), begin(s.Revisit)}
+	return streams{begin(s.Dist), begin(s.Lookback), begin(s.Visits), begin(s.Revisit)}
 }
 
 // fresh returns the next partition from the sequence or distribution.
-func (s *Seeds) fresh(d *drawer) (v visit, ok bool) {
+func (s *Seeds) fresh(d *streams) (v visit, ok bool) {
 	if d.dist != nil {
 		return visit{seed: d.dist.Next() * s.multiplier, visits: 1}, true
 	}
@@ -116,8 +122,9 @@ func (s *Seeds) fresh(d *drawer) (v visit, ok bool) {
 	return visit{seed: (s.Low + n%s.count) * s.multiplier, number: n, visits: 1}, true
 }
 
-// write returns the partition for an insert, which may be an incomplete one.
-func (s *Seeds) write(d *drawer) (visit, bool) {
+// write chooses the partition for an insert: either a new one, or one from the pool that earlier inserts have only
+// partly written. It returns false if the sequence has ended.
+func (s *Seeds) write(d *streams) (visit, bool) {
 	if !s.partial {
 		return s.fresh(d)
 	}
@@ -146,7 +153,8 @@ func (v *visit) share(rows int) (first, end int) {
 	return v.first, v.end
 }
 
-// wrote records the end of a visit. An incomplete partition returns to the pool.
+// wrote records that the insert for visit v has ended with the error err, which may be nil. If the partition still has
+// unwritten rows, it goes back into the pool.
 func (s *Seeds) wrote(v visit, err error) {
 	if !s.partial && s.Lookback.IsZero() {
 		return
@@ -173,9 +181,9 @@ func (s *Seeds) wrote(v visit, err error) {
 	}
 }
 
-// read returns the partition for a query. The result named nothing is true if Lookback is set but no write has
-// succeeded yet.
-func (s *Seeds) read(d *drawer) (v visit, ok, nothing bool) {
+// read chooses the partition for a query. ok is false if the sequence has ended. notYet is true if reads are restricted
+// to written partitions by Lookback, but no write has succeeded yet.
+func (s *Seeds) read(d *streams) (v visit, ok, notYet bool) {
 	if d.lookback == nil {
 		v, ok = s.fresh(d)
 		return v, ok, false
@@ -206,7 +214,7 @@ func (s *Seeds) rowsOf(seed int64, rows int) int {
 
 // Some returns the next n seeds of the sequence, or n random ones from the distribution.
 func (s *Seeds) Some(n int) []int64 {
-	d := s.drawer(rand.New(rand.NewPCG(1, 1)))
+	d := s.newStreams(rand.New(rand.NewPCG(1, 1)))
 	var all []int64
 	for range n {
 		v, _ := s.fresh(&d)

@@ -117,7 +117,7 @@ func (l *Load) Standard(kind StandardKind, weight float64, s *Standard) error {
 }
 
 func (k *standardKind) statements() []*statement { return []*statement{&k.text} }
-func (k *standardKind) complete() error          { return nil }
+func (k *standardKind) afterPrepare() error      { return nil }
 
 type standardAction struct {
 	*standardKind
@@ -218,7 +218,7 @@ func StandardColumns(n int) []string {
 	return names
 }
 
-// Table returns standard1 as a Table that supports only Generator.
+// Table returns standard1 as a Table. The result has no Schema, and can be used only to call Generator.
 func (s *Standard) Table() (*Table, error) {
 	_, err := s.table()
 	return &Table{make: s.table}, err

@@ -46,7 +46,7 @@ func (k *validateKind) statements() []*statement {
 	return []*statement{&k.whole}
 }
 
-func (k *validateKind) complete() error { return nil }
+func (k *validateKind) afterPrepare() error { return nil }
 
 type validateAction struct {
 	*validateKind
@@ -65,7 +65,7 @@ func (k *validateKind) newAction(o *operation) action {
 		rows:         k.table.mustGenerator(),
 		all:          k.whole.request(&k.load.opt, nil, nil),
 	}
-	a.check = newChecker(a.rows, k.whole.known.Load().Columns(), isStatic(k.table.Schema), !k.table.complete())
+	a.check = newChecker(a.rows, k.whole.known.Load().Columns(), isStatic(k.table.Schema), !k.table.writesEverything())
 	if k.slice.text != "" {
 		a.between = k.slice.request(&k.load.opt, nil, nil)
 	}
@@ -122,7 +122,9 @@ func (a *validateAction) inOrder() [][]int {
 	return order
 }
 
-// expect appends the written rows with the given clustering prefix to a.expected, recursing over the remaining columns.
+// expect appends to a.expected the numbers of the rows that the read should return, in clustering order. It recurses
+// over the clustering columns: depth is the current column, and row encodes the values chosen for the earlier ones.
+// Rows with a number of written or more have not been inserted yet and are left out.
 func (a *validateAction) expect(order [][]int, depth, row, written int) {
 	if depth == len(order) {
 		if row < written {
@@ -143,7 +145,7 @@ func (a *validateAction) handleResponse(r *proto.Response) stress.OpResult {
 		if n < 0 || at < 0 {
 			return wrong(stress.Corrupt, "unexpected row: %s", clusteringText(a.check))
 		}
-		if at > 0 && a.table.complete() {
+		if at > 0 && a.table.writesEverything() {
 			return wrong(stress.Lost, "no row %s", whereIs(a.rows, a.rows.Clustering(a.expected[next]), true))
 		}
 		next += at + 1
@@ -154,7 +156,7 @@ func (a *validateAction) handleResponse(r *proto.Response) stress.OpResult {
 	if err := r.Rows.Err(); err != nil {
 		return stress.OpResult{Err: err}
 	}
-	if next < len(a.expected) && a.table.complete() {
+	if next < len(a.expected) && a.table.writesEverything() {
 		return wrong(stress.Lost, "no row %s", whereIs(a.rows, a.rows.Clustering(a.expected[next]), true))
 	}
 	return stress.OpResult{Partitions: min(1, r.Rows.Count), Rows: r.Rows.Count}

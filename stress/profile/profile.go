@@ -14,7 +14,7 @@ import (
 // Profile is a parsed profile.
 type Profile struct {
 	File       string
-	Name       string // qualifies operation names when several profiles are used
+	Name       string // the specname, which prefixes operation names if there are several profiles
 	Keyspace   string
 	Table      string
 	KeyspaceAt Place
@@ -184,20 +184,22 @@ func (r *reader) name(e yaml.Entry) string {
 	return e.Key
 }
 
-// mistake records an error for a node that is not a valid mapping. If err has a position, as it does for a duplicate
-// key, it is reported there. Otherwise the message is text.
-func (r *reader) mistake(n yaml.Node, err error, text string) {
+// failMapping records the error for a node n that should be a mapping but could not be read as one. If n is a mapping
+// and err has a position, as for a duplicate key, err is reported at that position. Otherwise the message text is
+// reported at the position of n.
+func (r *reader) failMapping(n yaml.Node, err error, text string) {
 	if e := (*yaml.Error)(nil); errors.As(err, &e) && n.IsMapping() {
 		r.fail(Place{e.Line, e.Column}, "%s", e.Text)
 	}
 	r.fail(valueOf(n), "%s", text)
 }
 
-// each calls the handler for each key of a mapping. With lower, keys are case-insensitive.
+// each calls the handler in keys for each entry of the mapping n, and records an error for an unknown key. what names
+// the mapping in errors. If lower is true, keys are case-insensitive.
 func (r *reader) each(n yaml.Node, what string, lower bool, keys map[string]func(yaml.Entry)) {
 	entries, err := n.Entries()
 	if err != nil {
-		r.mistake(n, err, what+" must be a mapping")
+		r.failMapping(n, err, what+" must be a mapping")
 		return
 	}
 	for _, e := range entries {
@@ -231,7 +233,8 @@ func (r *reader) statement(into *Statement) func(yaml.Entry) {
 	}
 }
 
-// parsed returns a handler that parses a scalar, and reports errors under its key.
+// parsed returns a handler for reader.each that converts the entry's value with parse and stores it in *into. An empty
+// value is skipped.
 func parsed[T any](r *reader, into *T, parse func(string) (T, error)) func(yaml.Entry) {
 	return func(e yaml.Entry) {
 		s, ok := e.Value.Scalar()
@@ -286,7 +289,7 @@ func (r *reader) insert(n yaml.Node, i *Insert) {
 		"revisit":    parsed(r, &i.Revisit, gen.ParseSpec),
 		"select":     parsed(r, &i.Select, gen.ParseRatio),
 		"pervisit":   parsed(r, &i.Select, gen.ParseRatio), // the key's name in cassandra-stress 2.1.0
-		// removed in 2.1.1; a batch now holds the whole operation
+		// cassandra-stress 2.1.1 removed this key. It is accepted, so that older profiles load, and ignored.
 		"perbatch":       func(yaml.Entry) {},
 		"row-population": parsed(r, &i.Filled, gen.ParseRatio),
 		"batchtype":      parsed(r, &i.Batch, pointer(ParseBatch)),
@@ -305,11 +308,11 @@ func (r *reader) queries(n yaml.Node, p *Profile) {
 	}
 	entries, err := n.Entries()
 	if err != nil {
-		r.mistake(n, err, "queries must map names to statements")
+		r.failMapping(n, err, "queries must map names to statements")
 	}
 	for _, e := range entries {
 		q := Query{Name: r.name(e), Where: keyOf(e).In(r.file)}
-		if text, ok := e.Value.Scalar(); ok { // the short form of 2.1.0
+		if text, ok := e.Value.Scalar(); ok { // In cassandra-stress 2.1.0, a query was just a CQL string.
 			q.CQL = text
 			p.Queries = append(p.Queries, q)
 			continue
@@ -341,7 +344,7 @@ func (r *reader) scans(n yaml.Node, p *Profile) {
 	}
 	entries, err := n.Entries()
 	if err != nil {
-		r.mistake(n, err, "token_range_queries must map names to columns")
+		r.failMapping(n, err, "token_range_queries must map names to columns")
 	}
 	for _, e := range entries {
 		s := Scan{Name: r.name(e), Columns: "*", PageSize: pageSizeDefault}

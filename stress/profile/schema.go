@@ -168,8 +168,8 @@ func (p *Profile) userTypes() (func(keyspace, name string) (*types.Type, error),
 // KeyspaceName returns the keyspace name as nodes store it.
 func (p *Profile) KeyspaceName() string { return unquoted(p.Keyspace) }
 
-// TableNames returns the names that the table may be stored under. In cassandra-stress, `table: Tbl` means "Tbl",
-// whereas in CQL it would mean tbl.
+// TableNames returns the names under which the profile's table may be stored, to be tried in order. There can be two,
+// because cassandra-stress treats the name in `table: Tbl` as case-sensitive, whereas CREATE TABLE Tbl creates tbl.
 func (p *Profile) TableNames() []string {
 	return slices.Compact([]string{bare(p.Table), unquoted(p.Table)})
 }

@@ -21,7 +21,7 @@ type Series struct {
 	Began   time.Time      `json:"began"`
 	Kinds   []string       `json:"kinds"`
 	Points  []Point        `json:"points"`
-	Bounds  []float64      `json:"heat_ms"` // upper bounds of the heat map's rows
+	Bounds  []float64      `json:"heat_ms"` // upper bounds of the latency buckets in Point.Heat
 	Curves  []Curve        `json:"curves"`
 	Result  *stress.Result `json:"result"`
 	Notes   []string       `json:"notes,omitempty"`
@@ -77,7 +77,8 @@ type Curve struct {
 	Points [][2]float64 `json:"points"` // quantile, milliseconds
 }
 
-// pointsMax limits the size of a long run. Beyond it, adjacent points are merged.
+// pointsMax limits the number of points in a Series, so that the report of a long run stays small. When the limit is
+// exceeded, adjacent points are merged in pairs.
 const pointsMax = 4000
 
 // NewSeries returns an empty series for a run that starts now.
@@ -189,7 +190,8 @@ func (a KindPoint) with(b KindPoint, spanA, spanB float64) KindPoint {
 	}
 }
 
-// Append adds the intervals of a later run, except for the first, in which the load was ramping up.
+// Append adds the intervals of a later run to the end of s. It drops the first of those intervals, in which the load
+// was still ramping up.
 func (s *Series) Append(later *Series) {
 	s.Kinds, s.Notes = later.Kinds, later.Notes
 	if len(later.Points) < 2 {
@@ -262,8 +264,9 @@ func CSV(w io.Writer, runs []*Series) error {
 	return nil
 }
 
-// Phase summarizes the intervals between two times, with the mean rate and the median of each percentile. seconds is 0
-// if there are none.
+// Phase summarizes the intervals between the times from and to, in seconds. The rate is their mean rate, and each
+// percentile is the median of the intervals' values for that percentile. seconds is their total length, which is 0 if
+// there are none.
 func (s *Series) Phase(from, to float64) (p KindPoint, seconds float64) {
 	var p50, p99, p999 []float64
 	for _, i := range s.Points {
