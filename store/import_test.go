@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -247,4 +249,53 @@ func copyFile(t *testing.T, fsys vfs.FS, from, to string) {
 	b, err := vfs.ReadFile(fsys, from, 1<<30)
 	must(t, err)
 	must(t, vfs.WriteFile(fsys, to, b))
+}
+
+// TestImportRefusesLiveData tries to reach the SSTables of another table in every way. It needs a real file system for
+// the symbolic links.
+func TestImportRefusesLiveData(t *testing.T) {
+	ctx, root, fsys := t.Context(), t.TempDir(), vfs.NewReal()
+	mine, theirs := definition(t, 0, 864000), definition(t, 1, 864000)
+	o := tiny(fsys, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	o.DataDir, o.LogDir, o.ManualCompaction = root+"/data", root+"/log", true
+	s, err := Open(o, schemaOf(mine, theirs), 1)
+	must(t, err)
+	defer s.Close()
+	must(t, put(t, s, theirs, 1, 2))
+	must(t, s.Flush(ctx, theirs.ID))
+	must(t, s.TakeSnapshot(ctx, "one", []schema.TableID{theirs.ID}, SnapshotOptions{}))
+	live := s.DataDirs(theirs.ID)[0]
+	linkFiles := func(from, to string) string {
+		must(t, fsys.MkdirAll(to))
+		files, err := filepath.Glob(from + "/nb-*")
+		must(t, err)
+		for _, file := range files {
+			must(t, os.Symlink(file, to+"/"+filepath.Base(file)))
+		}
+		return to
+	}
+	must(t, os.Symlink(live, root+"/link"))
+	must(t, os.Symlink(live+"/snapshots", root+"/snapshots"))
+	must(t, fsys.MkdirAll(live+"/incoming/1"))
+	for _, dir := range []string{live, live + "/", live + "/snapshots/..", root + "/link", root + "/snapshots/..",
+		live + "/incoming/1", linkFiles(live, root+"/files")} {
+		for _, copied := range []bool{false, true} {
+			if err := s.Import(ctx, mine.ID, []string{dir}, transfer.ImportOptions{Copy: copied}); err == nil ||
+				!strings.Contains(err.Error(), "live data of table") {
+				t.Errorf("%s: %v", dir, err)
+			}
+		}
+	}
+	// Links to a snapshot are fine, and the table does not depend on them afterwards.
+	must(t, s.Import(ctx, mine.ID, []string{linkFiles(live+"/snapshots/one", root+"/ok")}, transfer.ImportOptions{}))
+	must(t, vfs.RemoveAll(fsys, live+"/snapshots"))
+	files, err := filepath.Glob(s.DataDirs(mine.ID)[0] + "/nb-*")
+	must(t, err)
+	for _, file := range files {
+		_, err := fsys.Stat(file)
+		must(t, err)
+	}
+	if got := fmt.Sprint(values(t, s, mine)); got != "map[1:2]" {
+		t.Error(got)
+	}
 }

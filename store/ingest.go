@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"path"
 	"slices"
 	"strconv"
 
@@ -227,13 +226,23 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 	if t == nil {
 		return errDropped(id)
 	}
+	live, err := s.liveDirs()
+	if err != nil {
+		return fmt.Errorf("store: import into %s: %w", t.def.Load().QualifiedName(), err)
+	}
 	for _, dir := range dirs {
-		if slices.ContainsFunc(t.dirs, func(own string) bool { return path.Clean(own) == path.Clean(dir) }) {
+		owner, err := live.owner(dir)
+		if err == nil {
+			_, err = s.opts.FS.List(dir)
+		}
+		switch {
+		case err != nil:
+			return helenus.Invalid("Directory %s cannot be read: %v", dir, err)
+		case owner == t:
 			return helenus.Invalid("Directory %s is the table's own data directory; use refresh to load new "+
 				"SSTables from it", dir)
-		}
-		if _, err := s.opts.FS.List(dir); err != nil {
-			return helenus.Invalid("Directory %s cannot be read: %v", dir, err)
+		case owner != nil:
+			return helenus.Invalid("Directory %s holds %s", dir, owner.describeLiveData())
 		}
 	}
 	var failed transfer.ImportError
@@ -331,6 +340,13 @@ func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o 
 	s := t.store
 	if len(sets) == 0 {
 		return nil
+	}
+	live, err := s.liveDirs()
+	if err == nil {
+		err = live.checkLinks(sets)
+	}
+	if err != nil {
+		return err
 	}
 	in, err := s.NewIncoming(t.id)
 	if err != nil {

@@ -153,7 +153,8 @@ func (in *Staging) Import(x Location, o ImportOptions) error {
 
 // linkOrCopy hard-links a file. It copies instead if the original must stay untouched or is on another file system.
 func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
-	if !copied && fsys.Link(from, to) == nil {
+	// A hard link to a symbolic link would leave the table dependent on a file elsewhere.
+	if place, err := fsys.Resolve(from); err == nil && !copied && fsys.Link(place.Path, to) == nil {
 		return nil
 	}
 	in, err := fsys.OpenRead(from)

@@ -203,6 +203,14 @@ func (h *hooked) Stat(name string) (info Info, err error) {
 	return info, err
 }
 
+func (h *hooked) Resolve(name string) (place Place, err error) {
+	err = h.do(Op{Kind: OpStat, Name: name}, func() (err error) {
+		place, err = h.inner.Resolve(name)
+		return err
+	})
+	return place, err
+}
+
 func (h *hooked) Lock(name string) (lock io.Closer, err error) {
 	err = h.do(Op{Kind: OpLock, Name: name}, func() (err error) {
 		lock, err = h.inner.Lock(name)

@@ -285,6 +285,12 @@ func (m *Mem) Stat(name string) (Info, error) {
 	return Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
 }
 
+// Resolve implements FS. A Mem has no symbolic links.
+func (m *Mem) Resolve(name string) (Place, error) {
+	_, err := m.Stat(name)
+	return Place{Path: filepath.Join("/", name)}, err
+}
+
 // SyncDir implements FS.
 func (m *Mem) SyncDir(dir string) error {
 	m.mu.Lock()

@@ -113,6 +113,23 @@ func (Real) Stat(name string) (Info, error) {
 	return Info{Size: info.Size(), IsDir: info.IsDir()}, nil
 }
 
+// Resolve implements FS.
+func (Real) Resolve(name string) (Place, error) {
+	// Links are followed first, because Abs removes ".." without regard to them.
+	path, err := filepath.EvalSymlinks(name)
+	if err == nil {
+		path, err = filepath.Abs(path)
+	}
+	if err != nil {
+		return Place{}, err
+	}
+	var stat unix.Stat_t
+	if err := unix.Stat(path, &stat); err != nil {
+		return Place{}, &fs.PathError{Op: "stat", Path: name, Err: err}
+	}
+	return Place{Path: path, device: uint64(stat.Dev), inode: stat.Ino}, nil //nolint:unconvert // int32 on macOS
+}
+
 // ModTime returns the modification time of a file. It is not part of FS because Mem has no clock; callers check for it
 // with a type assertion.
 func (Real) ModTime(name string) (time.Time, error) {

@@ -34,6 +34,8 @@ type FS interface {
 	// List returns the sorted names of the entries in a directory.
 	List(dir string) ([]string, error)
 	Stat(name string) (Info, error)
+	// Resolve follows all symbolic links in the name of an existing file or directory.
+	Resolve(name string) (Place, error)
 	// SyncDir makes the entries of a directory durable.
 	SyncDir(dir string) error
 	// Lock acquires an exclusive lock on a file, creating the file if necessary. It fails with ErrLocked if the lock is
@@ -74,6 +76,18 @@ var ErrNotCached = errors.New("vfs: data is not in the page cache")
 type Info struct {
 	Size  int64
 	IsDir bool
+}
+
+// Place is where a file or directory really is.
+type Place struct {
+	Path string // clean, and without symbolic links
+	// device and inode identify the file across bind mounts. They are zero in a Mem.
+	device, inode uint64
+}
+
+// Same reports whether two places are the same file or directory.
+func (p Place) Same(o Place) bool {
+	return p.Path == o.Path || p.inode != 0 && p.inode == o.inode && p.device == o.device
 }
 
 // Usage is the space of a volume in bytes.
