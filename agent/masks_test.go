@@ -25,3 +25,12 @@ func TestMasks(t *testing.T) {
 	}
 	datadriven.RunTest(t, "testdata/masks.txt", u.command)
 }
+
+// TestMaskProbes tries to find masked values by testing guesses. Cassandra allows most of these statements.
+func TestMaskProbes(t *testing.T) {
+	disk := vfs.NewMem()
+	n := start(t, disk, "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
+		"dynamic_data_masking_enabled=true")
+	u := &users{addr: n.Address(), password: firstPassword(t, disk), conns: map[string]*client.Conn{}}
+	datadriven.RunTest(t, "testdata/mask_probes.txt", u.command)
+}

@@ -141,8 +141,8 @@ func (d *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(netip.Ad
 // while the metadata has no quorum.
 const firstRoleWait = 10 * time.Second
 
-// makeFirstRole creates the initial superuser if the cluster has no roles. It returns after at most firstRoleWait and
-// continues in the background; ended is closed when a role exists or ctx is done.
+// makeFirstRole creates the initial superuser and the key for paging states, unless the cluster has them. It returns
+// after at most firstRoleWait and continues in the background; ended is closed when both exist or ctx is done.
 func (a *Agent) makeFirstRole(ctx context.Context) (ended <-chan struct{}) {
 	done := make(chan struct{})
 	if a.auth == nil {
@@ -151,8 +151,9 @@ func (a *Agent) makeFirstRole(ctx context.Context) (ended <-chan struct{}) {
 	}
 	go func() {
 		defer close(done)
-		a.auth.EnsureSuperuser(ctx,
-			auth.SuperuserOptions{Commit: a.catalog.Commit, FS: a.env.FS, Dir: a.dataDir(), Log: a.env.Log})
+		opts := auth.SuperuserOptions{Commit: a.catalog.Commit, FS: a.env.FS, Dir: a.dataDir(), Log: a.env.Log}
+		a.auth.EnsureSuperuser(ctx, opts)
+		a.auth.EnsurePagingKey(ctx, opts)
 	}()
 	timeout := time.NewTimer(firstRoleWait)
 	defer timeout.Stop()

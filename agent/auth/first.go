@@ -31,7 +31,7 @@ const (
 	firstPause         = 10 * time.Second // delay between attempts
 )
 
-// SuperuserOptions holds the dependencies of EnsureSuperuser.
+// SuperuserOptions holds the dependencies of EnsureSuperuser and EnsurePagingKey.
 type SuperuserOptions struct {
 	// Commit commits a change to the cluster metadata. It must time out on its own.
 	Commit func(context.Context, meta.Change) (*meta.State, error)
@@ -44,15 +44,37 @@ type SuperuserOptions struct {
 // resetFile exists. A quorum of voters may not be available for a long time, so it retries until it succeeds or ctx is
 // done.
 func (g *Guard) EnsureSuperuser(ctx context.Context, f SuperuserOptions) {
-	told := ""
+	retry(ctx, func() error { return g.tryEnsureSuperuser(ctx, f) }, func(err error) {
+		f.Log.Error("cannot create initial superuser, retrying; logins fail until it exists", "error", err)
+	})
+}
+
+// EnsurePagingKey creates the cluster's key for paging states if there is none. It retries like EnsureSuperuser.
+func (g *Guard) EnsurePagingKey(ctx context.Context, f SuperuserOptions) {
+	retry(ctx, func() error {
+		if g.opts.State().PagingKey != (meta.PagingKey{}) {
+			return nil
+		}
+		var change meta.InitPagingKey
+		g.opts.Rand(change.Key[:])
+		_, err := f.Commit(ctx, change)
+		return err
+	}, func(err error) {
+		f.Log.Warn("cannot create the key for paging states, retrying", "error", err)
+	})
+}
+
+// retry calls try until it succeeds or ctx is done. It reports each error that differs from the previous one.
+func retry(ctx context.Context, try func() error, report func(error)) {
+	reported := ""
 	for {
-		err := g.tryEnsureSuperuser(ctx, f)
+		err := try()
 		if err == nil || ctx.Err() != nil {
 			return
 		}
-		if text := err.Error(); text != told {
-			told = text
-			f.Log.Error("cannot create initial superuser, retrying; logins fail until it exists", "error", err)
+		if text := err.Error(); text != reported {
+			reported = text
+			report(err)
 		}
 		if !pause.For(ctx, firstPause) {
 			return

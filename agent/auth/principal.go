@@ -2,6 +2,7 @@ package auth
 
 import (
 	"crypto/x509"
+	"fmt"
 	"net/netip"
 
 	"helenus"
@@ -16,6 +17,9 @@ type Principal struct {
 
 	roleGeneration, identityGeneration meta.Epoch
 }
+
+// RoleID identifies the role. It differs from the ID of every earlier role of the same name.
+func (p Principal) RoleID() string { return fmt.Sprintf("%d %s", p.roleGeneration, p.User) }
 
 // admit completes the login of a client that has proved that it may act as role.
 func admit(role *meta.Role) (Principal, error) {

@@ -22,6 +22,7 @@ type execution struct {
 	state  *meta.State
 	stmt   statement
 
+	viewer          string // see row.Command.Viewer
 	metadataChanged bool
 	started         time.Time
 	took            time.Duration // time spent in the coordinator, which is nearly all of it; 0 if unknown
@@ -57,6 +58,7 @@ func (x *execution) start(e *Engine, req *Request) {
 	x.req, x.engine, x.state = req, e, e.opts.Metadata.State()
 	x.Reset(e.node)
 	x.stmt, x.metadataChanged, x.timestamp, x.took = nil, false, 0, 0
+	x.viewer = ""
 	x.trim()
 	x.parts, x.bytes, x.keys = x.parts[:0], x.bytes[:0], x.keys[:0]
 	req.Result = Result{}

@@ -3,8 +3,10 @@ package query
 import (
 	"encoding/binary"
 	"math"
+	"slices"
 
 	"helenus"
+	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 )
 
@@ -19,7 +21,43 @@ type pagingState struct {
 	partitionDone bool
 }
 
-const pagingVersion = 1
+// The first byte of a paging state.
+const (
+	pagingVersion = 1
+	pagingSealed  = 2 // followed by a paging state that auth.Guard has encrypted
+)
+
+func errPagingState() error {
+	return helenus.Errorf(helenus.CodeProtocol, "Invalid value for the paging state")
+}
+
+// hidesKeys reports whether the primary key of a table has a column that the session's role may only see masked.
+func (x *execution) hidesKeys(t *schema.Table) bool {
+	masked := func(col *schema.Column) bool { return col.Mask != nil }
+	return x.Masked && (slices.ContainsFunc(t.PartitionKey, masked) || slices.ContainsFunc(t.Clustering, masked))
+}
+
+// encodePagingState returns the paging state for the client.
+func (x *execution) encodePagingState(s *pagingState, t *schema.Table) ([]byte, error) {
+	if !x.hidesKeys(t) {
+		return s.encode(), nil
+	}
+	return x.engine.opts.Auth.SealPagingState([]byte{pagingSealed}, s.encode(), t.ID)
+}
+
+// decodePagingState decodes the request's paging state, which must not be empty.
+func (x *execution) decodePagingState(s *pagingState, t *schema.Table) (err error) {
+	b := x.req.Params.PagingState
+	switch g := x.engine.opts.Auth; {
+	case b[0] == pagingSealed && g != nil:
+		if b, err = g.OpenPagingState(b[1:], t.ID); err != nil {
+			return err
+		}
+	case x.hidesKeys(t): // a position that the client chose would let it search for a masked value
+		return errPagingState()
+	}
+	return s.decode(b)
+}
 
 func (s *pagingState) encode() []byte {
 	out := []byte{pagingVersion, 0}
@@ -35,7 +73,7 @@ func (s *pagingState) encode() []byte {
 }
 
 func (s *pagingState) decode(b []byte) error {
-	bad := helenus.Errorf(helenus.CodeProtocol, "Invalid value for the paging state")
+	bad := errPagingState()
 	if len(b) < 2 || b[0] != pagingVersion || b[1] > 1 {
 		return bad
 	}

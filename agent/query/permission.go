@@ -2,6 +2,7 @@ package query
 
 import (
 	"cmp"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -59,13 +60,12 @@ func (x *execution) checkPermissions(s statement) error {
 		if err == nil {
 			err = x.checkFunctionPermissions(&s.functionCalls)
 		}
-		return cmp.Or(err, x.checkMaskedColumns(s))
+		x.limitTraces(s.Table)
+		return cmp.Or(err, x.checkMaskedColumns(s.Table, s.testsColumn))
 	case *modifyPlan:
 		err := x.checkTablePermission(meta.MayModify, s.table)
 		if err == nil && s.conditional() { // its result reveals existing values
-			err = x.checkTablePermission(meta.MaySelect, s.table)
-			x.Masked = x.Masked || s.masks != nil &&
-				!x.rights().May(meta.MayUnmask, meta.TableResource(s.table.Keyspace, s.table.Name))
+			err = cmp.Or(x.checkTablePermission(meta.MaySelect, s.table), x.checkMaskedColumns(s.table, s.testsColumn))
 		}
 		return cmp.Or(err, x.checkFunctionPermissions(&s.functionCalls))
 	case *batchPlan:
@@ -138,6 +138,14 @@ func isOpen(t *schema.Table) bool {
 	return false
 }
 
+// limitTraces restricts a read of system_traces to the traces of the session's role, since traces contain statements
+// with their literals. A role that was granted SELECT on the table sees all traces.
+func (x *execution) limitTraces(t *schema.Table) {
+	if t.Keyspace == "system_traces" && !x.rights().MayTable(meta.MaySelect, t.Keyspace, t.Name) {
+		x.viewer = x.req.Session.RoleID()
+	}
+}
+
 // checkPermission returns an error if the session's role lacks a permission.
 func (x *execution) checkPermission(p meta.Permissions, on meta.Resource) error {
 	if x.rights().May(p, on) {
@@ -184,23 +192,39 @@ func (x *execution) owned(c meta.Change) meta.Change {
 	return c
 }
 
-// checkMaskedColumns sets x.Masked, depending on whether the session's role may see unmasked values. It rejects
-// restrictions on masked columns if they would reveal what the mask hides.
-func (x *execution) checkMaskedColumns(p *selectPlan) error {
-	x.Masked = false
-	if !p.Masked && !p.where.masked() {
+// checkMaskedColumns sets x.Masked unless the session's role may see the unmasked values of a table. Without UNMASK or
+// SELECT_MASKED it rejects a statement that tests a masked column, because repeated tests would reveal the value.
+func (x *execution) checkMaskedColumns(t *schema.Table, tests func(*schema.Column) bool) error {
+	if !t.HasMasks {
 		return nil
 	}
-	may := func(permission meta.Permissions) bool {
-		return x.rights().May(permission, meta.TableResource(p.Table.Keyspace, x.grantedOn(permission, p.Table).Name))
+	may := func(p meta.Permissions) bool { return x.rights().MayTable(p, t.Keyspace, x.grantedOn(p, t).Name) }
+	if may(meta.MayUnmask) {
+		return nil
 	}
-	x.Masked = !may(meta.MayUnmask)
-	if !x.Masked || !p.where.masked() || may(meta.MaySelectMasked) {
+	x.Masked = true
+	var names []string
+	for _, col := range t.AllColumns() {
+		if col.Mask != nil && tests(col) {
+			names = append(names, col.Name)
+		}
+	}
+	if len(names) == 0 || may(meta.MaySelectMasked) {
 		return nil
 	}
 	return unauthorized("User %s has no UNMASK nor SELECT_MASKED permission on table %s, cannot query masked "+
-		"columns [%s]",
-		x.req.Session.User, p.Table.QualifiedName(), strings.Join(p.where.maskedColumns(), ", "))
+		"columns [%s]", x.req.Session.User, t.QualifiedName(), strings.Join(names, ", "))
+}
+
+// testsColumn reports whether the statement compares a column with values that the client chooses.
+func (p *selectPlan) testsColumn(col *schema.Column) bool {
+	return p.where.looksAt(col) || p.nearest != nil && p.nearest.column == col
+}
+
+// testsColumn reports whether the result of a conditional statement depends on a column. That includes the primary key,
+// since the result shows whether the row exists.
+func (p *modifyPlan) testsColumn(col *schema.Column) bool {
+	return p.where.looksAt(col) || slices.ContainsFunc(p.conditions, func(c condition) bool { return c.column == col })
 }
 
 // checkFunctionPermissions returns an error if the session's role may not execute one of

@@ -141,7 +141,7 @@ func (r *selectRun) reset(x *execution, p *selectPlan) {
 		Parts:   r.view.Parts,
 		Scratch: r.view.Scratch,
 	}
-	r.command = row.Command{Table: p.Table, Now: x.nowSeconds, Costly: p.costly()}
+	r.command = row.Command{Table: p.Table, Now: x.nowSeconds, Costly: p.costly(), Viewer: x.viewer}
 	r.predicates, r.pageRows, r.scan = r.predicates[:0], 0, row.Scan{}
 	r.resume = pagingState{}
 	r.pageEnd = pagingState{key: r.pageEnd.key, after: r.pageEnd.after}
@@ -275,11 +275,10 @@ func (r *selectRun) tokenRange(x *execution) error {
 
 // continueFrom limits the command to what follows the paging state.
 func (r *selectRun) continueFrom(x *execution) error {
-	raw := x.req.Params.PagingState
-	if len(raw) == 0 {
+	if len(x.req.Params.PagingState) == 0 {
 		return nil
 	}
-	if err := r.resume.decode(raw); err != nil {
+	if err := x.decodePagingState(&r.resume, r.plan.Table); err != nil {
 		return err
 	}
 	s := &r.resume
@@ -492,7 +491,10 @@ func (r *selectRun) finish(x *execution, err error) {
 		if r.rowsMax != math.MaxInt {
 			r.pageEnd.remaining = r.rowsMax - r.rows
 		}
-		state = r.pageEnd.encode()
+		if state, err = x.encodePagingState(&r.pageEnd, r.plan.Table); err != nil {
+			x.fail(err)
+			return
+		}
 	}
 	x.req.Out.End(state)
 	x.req.Result.Kind = ResultRows

@@ -500,16 +500,6 @@ func (c *compiler) elementRelation(w *where, r *parse.Relation) error {
 	return err
 }
 
-// maskedColumns returns the restricted columns that have a mask.
-func (w *where) maskedColumns() (names []string) {
-	for _, col := range w.table.AllColumns() {
-		if col.Mask != nil && w.looksAt(col) {
-			names = append(names, col.Name)
-		}
-	}
-	return names
-}
-
 // looksAt reports whether any relation depends on the values of a column.
 func (w *where) looksAt(col *schema.Column) bool {
 	on := func(f filter) bool { return f.column == col }
@@ -518,5 +508,3 @@ func (w *where) looksAt(col *schema.Column) bool {
 			slices.ContainsFunc(w.excludedTuples, func(r *tupleRelation) bool { return r.covers(col) }) ||
 		col.Kind == schema.PartitionKey && w.token != nil
 }
-
-func (w *where) masked() bool { return w.table.HasMasks && len(w.maskedColumns()) > 0 }

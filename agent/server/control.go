@@ -106,7 +106,8 @@ func (k *call) trace(asked bool) {
 	if d.Params.PageSize > 0 {
 		parameters["page_size"] = strconv.Itoa(int(d.Params.PageSize))
 	}
-	t, end := k.conn.server.opts.Tracer.Begin(k.conn.session.Client.Addr(), d.Op.String(), request, parameters)
+	s := &k.conn.session
+	t, end := k.conn.server.opts.Tracer.Begin(s.Client.Addr(), s.RoleID(), d.Op.String(), request, parameters)
 	t.Event("Request received") // drivers expect at least one event, even if no replica is contacted
 	k.request.Trace, k.traced = t, end
 	if asked {

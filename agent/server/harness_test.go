@@ -284,7 +284,9 @@ func (f *fakeTracer) note(s string) {
 	f.said = append(f.said, s)
 }
 
-func (f *fakeTracer) Begin(_ netip.Addr, command, request string, parameters map[string]string) (*query.Trace, func()) {
+func (f *fakeTracer) Begin(
+	_ netip.Addr, _, command, request string, parameters map[string]string,
+) (*query.Trace, func()) {
 	f.note(command + ": " + request + ": " + parameters["query"])
 	return coord.NewTrace([16]byte{9}, f.note), func() { f.note("end") }
 }

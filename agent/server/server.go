@@ -33,8 +33,8 @@ type Engine interface {
 // Tracer records traced requests.
 type Tracer interface {
 	// Begin starts a tracing session and returns the trace to fill in. The caller must call end when the request
-	// completes.
-	Begin(client netip.Addr, command, request string, parameters map[string]string) (t *query.Trace, end func())
+	// completes. owner is the auth.Principal.RoleID of the client.
+	Begin(client netip.Addr, owner, command, request string, parameters map[string]string) (t *query.Trace, end func())
 }
 
 // State provides the cluster metadata from which schema and topology events are derived.

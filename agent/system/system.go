@@ -43,7 +43,8 @@ type Env struct {
 type Tables struct {
 	env     Env
 	sources map[string]func() []Record
-	owned   map[schema.TableID]bool // tables served here, in addition to the virtual ones
+	traces  map[schema.TableID]func(viewer string) []Record // the tables whose rows depend on who reads them
+	owned   map[schema.TableID]bool                         // tables served here, in addition to the virtual ones
 }
 
 // NewTables returns the system tables of a node. The node need not have joined a cluster yet.
@@ -89,8 +90,13 @@ func NewTables(env Env) *Tables {
 		t.sources[name] = f
 	}
 	if env.Traces != nil {
-		t.sources["system_traces.sessions"] = env.Traces.sessions
-		t.sources["system_traces.events"] = env.Traces.events
+		t.traces = map[schema.TableID]func(string) []Record{
+			tableID("system_traces", "sessions"): env.Traces.sessions,
+			tableID("system_traces", "events"):   env.Traces.events,
+		}
+		for id := range t.traces {
+			t.owned[id] = true
+		}
 	}
 	t.Register(t.sources)
 	for _, ks := range env.State().LocalKeyspaces() {
@@ -123,6 +129,8 @@ func (t *Tables) Read(cmd *row.Command) (row.Partitions, error) {
 	name := cmd.Table.QualifiedName()
 	if f := t.sources[name]; f != nil {
 		records = f()
+	} else if f := t.traces[cmd.Table.ID]; f != nil {
+		records = f(cmd.Viewer)
 	} else if f := t.env.KeyspaceViews[name]; f != nil {
 		records = f(func(keyspace string) bool {
 			return cmd.Keys == nil ||

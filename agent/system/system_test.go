@@ -268,7 +268,7 @@ func TestTraceEventsAreBounded(t *testing.T) {
 			first.Event(time.Now(), "something else")
 		}
 	}
-	if n := len(traces.events()); n < traceEventsMax/2 || n > traceEventsMax+2*traceEventMax {
+	if n := len(traces.events("")); n < traceEventsMax/2 || n > traceEventsMax+2*traceEventMax {
 		t.Errorf("%d events are kept", n)
 	}
 }

@@ -58,6 +58,7 @@ func (t *Traces) expireLocked(most int) {
 type Session struct {
 	ID         [16]byte
 	Client     netip.Addr
+	Owner      string // the role that sent the request, as in row.Command.Viewer; empty if there is none
 	Command    string // QUERY, PREPARE, EXECUTE, BATCH
 	Request    string // such as "Execute CQL3 query"
 	Parameters map[string]string
@@ -112,11 +113,18 @@ func (tr *Trace) Finish(now time.Time) {
 	tr.micros = int(now.Sub(tr.session.Started).Microseconds())
 }
 
-func (t *Traces) sessions() (out []Record) {
+// visibleLocked returns the IDs of the traces that belong to viewer, or of all traces if viewer is empty.
+func (t *Traces) visibleLocked(viewer string) [][16]byte {
+	t.expireLocked(traceCountMax)
+	return slices.DeleteFunc(slices.Clone(t.order), func(id [16]byte) bool {
+		return viewer != "" && t.byID[id].session.Owner != viewer
+	})
+}
+
+func (t *Traces) sessions(viewer string) (out []Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.expireLocked(traceCountMax)
-	for _, id := range t.order {
+	for _, id := range t.visibleLocked(viewer) {
 		tr := t.byID[id]
 		rec := Record{"session_id": id, "client": tr.session.Client, "command": tr.session.Command,
 			"coordinator": t.node.Addr(), "coordinator_port": int(t.node.Port()), "parameters": tr.session.Parameters,
@@ -129,11 +137,10 @@ func (t *Traces) sessions() (out []Record) {
 	return out
 }
 
-func (t *Traces) events() (out []Record) {
+func (t *Traces) events(viewer string) (out []Record) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.expireLocked(traceCountMax)
-	for _, id := range t.order {
+	for _, id := range t.visibleLocked(viewer) {
 		for _, e := range t.byID[id].events {
 			out = append(out, Record{
 				"session_id":     id,

@@ -26,11 +26,12 @@ type Tracer struct {
 
 // Begin implements server.Tracer.
 func (t *Tracer) Begin(
-	client netip.Addr, command, request string, parameters map[string]string,
+	client netip.Addr, owner, command, request string, parameters map[string]string,
 ) (*query.Trace, func()) {
 	session := system.Session{
 		ID:         t.newSessionID(),
 		Client:     client,
+		Owner:      owner,
 		Command:    command,
 		Request:    request,
 		Parameters: parameters,

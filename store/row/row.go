@@ -261,6 +261,9 @@ type Command struct {
 	// order.
 	Nearest *Nearest
 
+	// Viewer, if set, restricts a read of a computed table to the rows that belong to this role.
+	Viewer string
+
 	// The remaining fields are local to the caller and are not sent to other nodes.
 
 	// Cancel is polled during a long read. It may be nil.

@@ -94,7 +94,7 @@ func (c *Compiler) MaskOf(col *schema.Column) (Expr, error) {
 	if col.Mask == nil {
 		return nil, nil
 	}
-	x, err := c.masking(col, &ColumnExpr{}, &Scope{Of: new(Selection)})
+	x, err := c.masking(col, &ColumnExpr{})
 	if err != nil {
 		return nil, err
 	}
@@ -102,11 +102,10 @@ func (c *Compiler) MaskOf(col *schema.Column) (Expr, error) {
 }
 
 // masking wraps x, which reads col, in the column's mask if it has one.
-func (c *Compiler) masking(col *schema.Column, x Expr, s *Scope) (Expr, error) {
+func (c *Compiler) masking(col *schema.Column, x Expr) (Expr, error) {
 	if col.Mask == nil {
 		return x, nil
 	}
-	s.Of.Masked = true
 	call := &parse.Call{
 		Name: parse.QualifiedName{Keyspace: col.Mask.Keyspace, Name: col.Mask.Name},
 		Args: []parse.Expr{given(col.Name, x, col.Type)},

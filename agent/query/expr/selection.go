@@ -16,7 +16,6 @@ type Selection struct {
 	// the selectors outside of aggregates, which are evaluated on the group's first row.
 	Aggregates []aggregateSpec
 	Firsts     []Expr
-	Masked     bool // some column has a mask
 }
 
 // Slot returns the index of a column in Row.Values, adding the column if needed.

@@ -151,7 +151,7 @@ func (c *Compiler) columnExpr(e *parse.Column, s *Scope) (Expr, *types.Type, err
 
 // OfColumn returns the selector for a column, with its mask applied.
 func (c *Compiler) OfColumn(col *schema.Column, s *Scope) (Expr, error) {
-	x, err := c.masking(col, &ColumnExpr{Slot: s.Of.Slot(col)}, s)
+	x, err := c.masking(col, &ColumnExpr{Slot: s.Of.Slot(col)})
 	if err != nil {
 		return nil, err
 	}

@@ -39,7 +39,7 @@ type Options struct {
 	Tables  func(report.TablesRequest) ([]*schema.Table, error) // resolves table names
 	Commit  func(context.Context, meta.Change) (*meta.State, error)
 	// Trace starts a session in system_traces; end closes it.
-	Trace func(client netip.Addr, command, request string, parameters map[string]string) (t *query.Trace,
+	Trace func(client netip.Addr, owner, command, request string, parameters map[string]string) (t *query.Trace,
 		end func())
 	LongestRequest func() time.Duration
 	Now            func() time.Time // the machine's time

@@ -138,7 +138,7 @@ func (a *Admin) traceRepair(r report.RepairRequest, p *job.Progress) repairTrace
 	if !r.Trace {
 		return repairTrace{end: func() {}}
 	}
-	t, end := a.opts.Trace(a.opts.Members.State().Node(a.opts.Members.Self()).Native.Addr(), "REPAIR", "repair",
+	t, end := a.opts.Trace(a.opts.Members.State().Node(a.opts.Members.Self()).Native.Addr(), "", "REPAIR", "repair",
 		map[string]string{"keyspace": r.Keyspace, "columnFamilies": strings.Join(r.Tables, ", ")})
 	where := fmt.Sprintf("; for the trace, run SELECT activity FROM system_traces.events WHERE session_id = %s",
 		uuid.UUID(t.ID))
