@@ -493,6 +493,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Truncate:         a.truncate,
 		Describe:         a.describe,
 		Auth:             a.auth,
+		Audit:            a.audit,
 		PreparedBytesMax: int(a.cfg.PreparedStatementsBytes),
 		Limits:           queryLimits(&a.cfg),
 		Features:         query.Features(a.cfg.Features),
@@ -508,6 +509,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Peers:         a.members,
 		Self:          a.cluster.Self(),
 		Auth:          authenticator,
+		Audit:         a.audit,
 		Tracer:        a.tracer,
 		Sampled:       a.tracer.Sampled,
 		Log:           log,
@@ -746,7 +748,7 @@ func (a *Agent) openAdmin() error {
 
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		reports, a.jobs, a.service, a.loggers, a.certs, a.topology, tables, repairs, rebalancer, scheduler, builder,
-		a.history, a.slow,
+		a.history, a.slow, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,
 			ServesClients: func() bool { return a.Address() != "" }, ReloadSeeds: a.reloadSeeds, Log: a.env.Log},

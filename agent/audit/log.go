@@ -15,7 +15,6 @@ import (
 	"io"
 	"log/slog"
 	"net/netip"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -158,10 +157,7 @@ func (l *Log) Record(r Record) {
 	}
 	l.count(&r)
 	if r.Type == LoginError && r.User != "" && !l.opts.IsRole(r.User) {
-		if strings.Contains(r.Error, r.User) {
-			r.Error = "unknown role"
-		}
-		r.User = unknownUser
+		r.User, r.Error = unknownUser, "unknown role" // the error may quote the name
 	}
 	// An unauthenticated party must not be able to fill the optional log, where nothing is summarized.
 	if f := l.optional.Load(); f != nil && !r.unauthenticated() && f.selects(r.Type, r.User, r.Keyspace) {

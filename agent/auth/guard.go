@@ -106,6 +106,12 @@ func badCredentials(format string, args ...any) error {
 	return helenus.Errorf(helenus.CodeBadCredentials, format, args...)
 }
 
+// ClaimedName returns the user name in a SASL PLAIN token, or "" if the token is malformed.
+func ClaimedName(token []byte) string {
+	name, _, _ := plain(token)
+	return name
+}
+
 // plain parses a SASL PLAIN token (RFC 4616): authorization identity, user name and password, separated by zero bytes.
 // Like Cassandra, it ignores the authorization identity.
 func plain(token []byte) (name, password string, err error) {

@@ -3,14 +3,18 @@ package query
 import (
 	"crypto/x509"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"testing"
+	"time"
 
 	"helenus"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/store/row"
+	"helenus/store/vfs"
 )
 
 // idle completes at once: writes without doing anything, reads with one
@@ -87,7 +91,7 @@ func (c *counter) RequestDone(r *Request) {
 
 // hotPath prepares a statement on a node and gives what executes it, with one
 // Request, on a coordinator that does nothing; maybe for a role with permissions.
-func hotPath(t testing.TB, authorize bool, text string, values ...Value) func() {
+func hotPath(t testing.TB, authorize bool, log *audit.Log, text string, values ...Value) func() {
 	n := newNode(t, false)
 	to := newNodeTarget(n)
 	for _, text := range []string{
@@ -110,6 +114,7 @@ func hotPath(t testing.TB, authorize bool, text string, values ...Value) func() 
 		t.Fatal(err)
 	}
 	n.engine.opts.Coordinator = &idle{&onePartition{kept: kept}}
+	n.engine.opts.Audit = log
 	if authorize {
 		logIn(t, n, &to.session)
 	}
@@ -170,7 +175,7 @@ func TestAllocations(t *testing.T) {
 	for _, s := range hotStatements {
 		for _, authorize := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/authorize=%v", s.name, authorize), func(t *testing.T) {
-				run := hotPath(t, authorize, s.text, s.values...)
+				run := hotPath(t, authorize, nil, s.text, s.values...)
 				if got := testing.AllocsPerRun(200, run); got > s.allocsMax {
 					t.Errorf("%v allocations, at most %v", got, s.allocsMax)
 				}
@@ -179,11 +184,32 @@ func TestAllocations(t *testing.T) {
 	}
 }
 
+// TestAllocationsWithAuditLog checks that recording a prepared statement allocates nothing either.
+func TestAllocationsWithAuditLog(t *testing.T) {
+	settings, disk := audit.DefaultSettings(), vfs.NewMem()
+	settings.Enabled = true
+	log, err := audit.Open(audit.Options{FS: disk, Settings: settings, DefaultDir: "/audit", Now: time.Now,
+		Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := hotStatements[0]
+	if got := testing.AllocsPerRun(1000, hotPath(t, true, log, s.text, s.values...)); got > 0 {
+		t.Errorf("%v allocations", got)
+	}
+	if err := log.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if files, err := disk.List("/audit"); len(files) == 0 {
+		t.Errorf("nothing was recorded: %v", err)
+	}
+}
+
 func BenchmarkExecute(b *testing.B) {
 	for _, s := range hotStatements {
 		for _, authorize := range []bool{false, true} {
 			b.Run(fmt.Sprintf("%s/authorize=%v", s.name, authorize), func(b *testing.B) {
-				run := hotPath(b, authorize, s.text, s.values...)
+				run := hotPath(b, authorize, nil, s.text, s.values...)
 				b.ReportAllocs()
 				for b.Loop() {
 					run()

@@ -93,6 +93,7 @@ func (k BatchKind) writeType() helenus.WriteType {
 // batch runs a BATCH frame.
 func (x *execution) batch() error {
 	m := x.modify(x.req.BatchKind.writeType())
+	x.auditBatchFrame()
 	for i := range x.req.Batch {
 		item := &x.req.Batch[i]
 		plan, err := x.batchItem(item)
@@ -103,6 +104,9 @@ func (x *execution) batch() error {
 			return err
 		}
 		m.items = append(m.items, modifyItem{plan, item.Values})
+	}
+	if err := x.checkAuditable(); err != nil {
+		return err
 	}
 	m.runBatch(x.req.BatchKind)
 	return nil
@@ -120,12 +124,14 @@ func (x *execution) batchItem(item *BatchItem) (*modifyPlan, error) {
 		if p == nil {
 			return nil, unprepared(item.ID)
 		}
+		x.auditPrepared(p)
 		s, specs = p.statement, p.Params
 	} else {
-		var err error
-		if s, specs, err = x.engine.compile(x.state, x.keyspace(), item.Text); err != nil {
+		c, err := x.compile(item.Text)
+		if err != nil {
 			return nil, err
 		}
+		s, specs = c.stmt, c.Specs
 	}
 	plan, ok := s.(*modifyPlan)
 	if !ok {

@@ -18,6 +18,7 @@ type compiler struct {
 
 	engine *Engine
 	state  *meta.State
+	tree   parse.Statement
 	stmt   statement
 	result *ResultMetadata
 }
@@ -34,6 +35,7 @@ func (e *Engine) compileText(state *meta.State, keyspace, text string) (*compile
 	c := &compiler{
 		engine:   e,
 		state:    state,
+		tree:     tree,
 		Compiler: expr.Compiler{Node: e.node, Schema: state.Schema, Keyspace: keyspace},
 	}
 	c.Specs, c.Receivers = make([]ColumnSpec, len(tree.Markers())), make([]string, len(tree.Markers()))
@@ -111,7 +113,7 @@ func (c *compiler) plan(tree parse.Statement) (statement, error) {
 		*parse.GrantPermission,
 		*parse.ListPermissions:
 		planned, err := roles.Plan(&c.Compiler, tree)
-		return roleStatement{planned}, err
+		return roleStatement{planned, tree}, err
 	case *parse.Unsupported:
 		if s.Feature == "CREATE TRIGGER" {
 			return nil, helenus.Invalid("Triggers are not supported, because they are Java classes. " +

@@ -102,7 +102,10 @@ func (x *execution) commit(change meta.Change) (*meta.State, error) {
 }
 
 // roleStatement is a statement about roles or permissions.
-type roleStatement struct{ *roles.Statement }
+type roleStatement struct {
+	*roles.Statement
+	tree parse.Statement
+}
 
 func (s roleStatement) current(*meta.State) bool { return true }
 
@@ -139,6 +142,7 @@ func (s roleStatement) execute(x *execution) {
 		finish(rows, err)
 		return
 	}
+	x.auditChange(s.tree, pending.Role())
 	x.runInBackground(func() {
 		finish(pending.Commit(func(c meta.Change) (*meta.State, error) { return x.commit(x.owned(c)) }))
 	})

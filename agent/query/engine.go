@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/query/expr"
 	"helenus/internal/assert"
@@ -13,7 +14,7 @@ import (
 	"helenus/internal/token"
 )
 
-// Options configure an Engine. Auth, Panics, Slow, Zone and FullDisks are optional.
+// Options configure an Engine. Auth, Audit, Panics, Slow, Zone and FullDisks are optional.
 type Options struct {
 	Coordinator Coordinator
 	Metadata    Metadata
@@ -31,7 +32,8 @@ type Options struct {
 	Describe Describer
 	// Auth knows the permissions of roles. If it is nil, there is no authentication, and every client may do everything
 	// except manage roles.
-	Auth *auth.Guard
+	Auth  *auth.Guard
+	Audit *audit.Log
 	// PreparedBytesMax limits the memory for prepared statements. The least recently used
 	// are removed first.
 	PreparedBytesMax int
@@ -152,14 +154,14 @@ func (e *Engine) Execute(req *Request) {
 
 func (x *execution) query() error {
 	x.engine.textRuns.Add(1)
-	s, specs, err := x.engine.compile(x.state, x.keyspace(), x.req.Text)
+	c, err := x.compile(x.req.Text)
 	if err != nil {
 		return x.compileError(err)
 	}
-	if err := x.bind(specs); err != nil {
+	if err := x.bind(c.Specs); err != nil {
 		return err
 	}
-	return x.run(s)
+	return x.run(c.stmt)
 }
 
 // checkMayRun returns an error if the session's role may not run a statement.
@@ -173,6 +175,9 @@ func (x *execution) checkMayRun(s statement) error {
 // run executes a statement if the session's role may do so.
 func (x *execution) run(s statement) error {
 	if err := x.checkMayRun(s); err != nil {
+		return err
+	}
+	if err := x.checkAuditable(); err != nil {
 		return err
 	}
 	x.stmt = s
@@ -191,6 +196,7 @@ func (x *execution) executePrepared() error {
 	if p == nil {
 		return unprepared(x.req.ID)
 	}
+	x.auditPrepared(p)
 	if err := x.bind(p.Params); err != nil {
 		return err
 	}

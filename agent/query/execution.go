@@ -44,6 +44,7 @@ type execution struct {
 	selectRun selectRun
 	modifyRun modifyRun
 	casRun    casRun
+	audit     auditTrail
 
 	// generation is incremented each time the Request is reused. open equals generation while the request is running,
 	// and is zero once it has completed. A goroutine that panics compares open with the generation that it started
@@ -55,7 +56,9 @@ type execution struct {
 func (x *execution) start(e *Engine, req *Request) {
 	x.generation++
 	x.open.Store(x.generation)
-	x.req, x.engine, x.state = req, e, e.opts.Metadata.State()
+	x.req, x.engine = req, e
+	x.beginAudit() // it may wait, so the metadata and the time are read afterwards
+	x.state = e.opts.Metadata.State()
 	x.Reset(e.node)
 	x.stmt, x.metadataChanged, x.timestamp, x.took = nil, false, 0, 0
 	x.viewer = ""
@@ -127,6 +130,9 @@ func (x *execution) fail(err error) {
 func (x *execution) finish() {
 	if x.open.CompareAndSwap(x.generation, 0) {
 		x.noteSlow()
+		if err := x.req.Result.Err; x.audit.on || err != nil {
+			x.endAudit(err)
+		}
 		x.req.Owner.RequestDone(x.req)
 	}
 }

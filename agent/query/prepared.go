@@ -7,7 +7,6 @@ import (
 	"sync"
 
 	"helenus"
-	"helenus/internal/meta"
 )
 
 // preparedCache is an LRU cache of prepared statements by id, limited by their estimated size.
@@ -121,9 +120,12 @@ func unprepared(id []byte) error {
 // statement that qualifies all its tables has the same id in every keyspace.
 func (x *execution) prepare() error {
 	keyspace := x.keyspace()
-	c, err := x.engine.compileText(x.state, keyspace, x.req.Text)
+	c, err := x.compile(x.req.Text)
 	if err != nil {
 		return x.compileError(err)
+	}
+	if err := x.checkAuditable(); err != nil {
+		return err
 	}
 	p := &Prepared{Params: c.Specs, Result: c.result, statement: c.stmt, text: x.req.Text, KeyIndexes: c.keyMarkers()}
 	if c.UsedDefaultKeyspace || !namesTables(c.stmt) {
@@ -159,11 +161,11 @@ func metadataID(columns []ColumnSpec) (id [16]byte) {
 	return id
 }
 
-// compile parses and plans a text.
-func (e *Engine) compile(state *meta.State, keyspace, text string) (statement, []ColumnSpec, error) {
-	c, err := e.compileText(state, keyspace, text)
-	if err != nil {
-		return nil, nil, err
+// compile parses and plans a statement of the request.
+func (x *execution) compile(text string) (*compiler, error) {
+	c, err := x.engine.compileText(x.state, x.keyspace(), text)
+	if err == nil {
+		x.auditText(c.tree, text)
 	}
-	return c.stmt, c.Specs, nil
+	return c, err
 }

@@ -166,6 +166,7 @@ type Prepared struct {
 	statement statement
 	text      string
 	keyspace  string
+	audited   atomic.Pointer[[]auditEntry] // nil until the statement is first audited
 }
 
 // RowWriter takes a result's rows. If a read has to be repeated, Begin is called again, which

@@ -29,6 +29,7 @@ func (e *Engine) abandon(x *execution, generation uint64, caught *assert.Panic) 
 	}
 	r := x.req
 	e.opts.Panics.Report(caught, "statement", e.textOf(r))
+	x.endAudit(internalError(caught))
 	r.Owner.RequestDone(&Request{Session: r.Session, Verb: r.Verb, Owner: r.Owner,
 		Result: Result{Kind: ResultError, Err: internalError(caught), Abandoned: true}})
 }

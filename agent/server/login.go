@@ -1,6 +1,7 @@
 package server
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
@@ -40,7 +42,7 @@ func (c *conn) welcome(e proto.Envelope) bool {
 			c.respond(e.Version, e.Stream, proto.OpAuthenticate, proto.AppendAuthenticate(nil, a.Class()))
 			return true
 		}
-		if p, err := a.LoginCertificate(cert); !c.finishLogin(e, p, err) {
+		if p, err := a.LoginCertificate(cert); !c.finishLogin(e, "certificate", "", p, err) {
 			return false
 		}
 	}
@@ -57,7 +59,8 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 			"Unexpected message AUTH_RESPONSE, this connection needs no authentication"))
 		return
 	}
-	if p, err := c.server.opts.Auth.Login(c.running, c.session.Client.Addr(), q.Token); !c.finishLogin(e, p, err) {
+	p, err := c.server.opts.Auth.Login(c.running, c.session.Client.Addr(), q.Token)
+	if !c.finishLogin(e, "password", auth.ClaimedName(q.Token), p, err) {
 		return
 	}
 	c.decoder.FrameSizeMax = c.server.opts.FrameBytesMax
@@ -65,7 +68,10 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 }
 
 // finishLogin takes the outcome of a login and reports whether it succeeded. If not, it has responded to the client.
-func (c *conn) finishLogin(e proto.Envelope, p auth.Principal, err error) bool {
+// method and claimed, the user name that the client sent, are for the audit log.
+func (c *conn) finishLogin(e proto.Envelope, method, claimed string, p auth.Principal, err error) bool {
+	record := audit.Record{Type: audit.LoginSuccess, User: cmp.Or(p.User, claimed), Source: c.session.Client,
+		Operation: "login with " + method}
 	if err == nil {
 		// Publish the login before checking it again, so that either this check or endRevoked sees a concurrent change.
 		c.user.Store(&p)
@@ -80,9 +86,12 @@ func (c *conn) finishLogin(e proto.Envelope, p auth.Principal, err error) bool {
 			c.server.opts.Log.Error("cannot verify password", "error", err)
 			told = helenus.Errorf(helenus.CodeServer, "internal error while verifying the password")
 		}
+		record.Type, record.Error = audit.LoginError, told.Message
+		c.server.opts.Audit.Record(record)
 		c.respondError(e.Version, e.Stream, told)
 		return false
 	}
+	c.server.opts.Audit.Record(record)
 	c.session.Principal, c.unauthenticated = p, false
 	return true
 }

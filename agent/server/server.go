@@ -17,6 +17,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"helenus"
+	"helenus/agent/audit"
 	"helenus/agent/clock"
 	"helenus/agent/query"
 	"helenus/internal/acceptor"
@@ -58,6 +59,7 @@ type Options struct {
 	Peers  Peers          // nil for a single node
 	Self   helenus.HostID // no events are sent about this node
 	Auth   Authenticator  // nil disables authentication
+	Audit  *audit.Log     // records logins; may be nil
 	Tracer Tracer
 	// PreparedText, if set, returns the text of a prepared statement for its trace, or "" if the ID is unknown.
 	PreparedText func(id []byte) string

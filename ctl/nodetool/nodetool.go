@@ -42,6 +42,7 @@ func commands(c *cli.Context) []*cobra.Command {
 		cli.InTopic(cli.TopicCaches, cacheCommands(c)...),
 		cli.InTopic(cli.TopicSettings, settingCommands(c)...),
 		cli.InTopic(cli.TopicSecurity, securityCommands(c)...),
+		cli.InTopic(cli.TopicSecurity, auditCommands(c)...),
 	)
 	for _, cmd := range all {
 		if !slices.Contains(singleNode, cmd.Name()) {

@@ -281,8 +281,8 @@ func TestArguments(t *testing.T) {
 		{"-u me -pw secret -Dcom.sun.jndi.rmiURLParsing=legacy status ks", 0, "[127.0.0.1:7199 ks]", "UN", ""},
 		{"status --ssl ks -pwf file -u me -Dx=y", 0, "[127.0.0.1:7199 ks]", "UN", ""},
 		{"reloadtriggers -x ks", 1, "[]", "", "ctl: reloadtriggers is not supported: Helenus has no triggers\n"},
-		{"enableauditlog", 1, "[]", "",
-			"ctl: enableauditlog is not implemented yet (planned for release 0.3); ctl help lists the " +
+		{"enablefullquerylog", 1, "[]", "",
+			"ctl: enablefullquerylog is not implemented yet (planned for release 0.3); ctl help lists the " +
 				"available commands\n"},
 		{"repair -pr", 0, `[127.0.0.1:7199 {"primary":true}]`,
 			"Repair of all keyspaces completed: 5 partitions compared\n", ""},

@@ -75,6 +75,19 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejected requests for tokens that it does not replicate"
           do: This is a bug in Helenus. Please report it with the node's error log, and run ctl verify on every node.
+      - alert: HelenusAuditLogFailing
+        expr: increase(helenus_audit_write_errors_total[5m]) + increase(helenus_audit_dropped_records_total[5m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log {{ $labels.log }}"
+          do: Check the free space and health of the disk that ctl getauditlog names. See docs/operations/audit.md.
+      - alert: HelenusFailedLogins
+        expr: rate(helenus_auth_logins_total{result="failure"}[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Logins keep failing on {{ $labels.instance }}
+          do: An application has an old password, or somebody is guessing. The audit log has the addresses.
       - alert: HelenusClockSkew
         expr: abs(helenus_clock_skew_seconds) > 1
         for: 1m

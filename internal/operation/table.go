@@ -259,4 +259,10 @@ var (
 		"List the CIDR groups.")
 	SetCIDRGroup = change[report.CIDRGroup, report.Empty](Administer, "updatecidrgroup", "/access/groups",
 		"Create or update a CIDR group, or delete it if no CIDRs are given.")
+	AuditLog = query[report.Empty, report.AuditLog](Administer, "getauditlog", "/audit",
+		"Get the settings of the audit log.")
+	EnableAuditLog = change[report.AuditLogRequest, report.AuditLog](Administer, "enableauditlog", "/audit/enable",
+		"Enable the audit log of statements until the node restarts.")
+	DisableAuditLog = change[report.Empty, report.AuditLog](Administer, "disableauditlog", "/audit/disable",
+		"Disable the audit log of statements until the node restarts. Security events are still logged.")
 )

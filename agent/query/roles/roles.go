@@ -162,6 +162,9 @@ type credentials struct {
 	generatedName, generatedPassword bool
 }
 
+// Role returns the name of the role that CREATE ROLE or ALTER ROLE applies to, even if the name was generated.
+func (p *Pending) Role() string { return p.login.role }
+
 // Commit hashes the new password, if any, and passes the change to commit. Both steps block. The returned rows hold the
 // generated password and role name, if the statement asked for them.
 func (p *Pending) Commit(commit func(meta.Change) (*meta.State, error)) (Rows, error) {

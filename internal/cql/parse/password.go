@@ -3,6 +3,7 @@ package parse
 import (
 	"math"
 	"regexp"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -29,7 +30,51 @@ func HidePassword(cql string) string {
 	if end == math.MaxInt {
 		return cql
 	}
-	return cql[:end] + " '*******'"
+	return cql[:end] + " '" + hiddenPassword + "'"
+}
+
+const hiddenPassword = "*******"
+
+// WithoutPassword returns a copy of the statement that is safe to log. Custom options count as secret, too.
+func (s *Role) WithoutPassword() *Role {
+	c := *s
+	c.Options = slices.Clone(s.Options)
+	for i := range c.Options {
+		o := &c.Options[i]
+		if o.Kind == RolePassword || o.Kind == RoleHashedPassword {
+			o.Text = hiddenPassword
+		}
+		o.Map = slices.Clone(o.Map)
+		for j := range o.Map {
+			o.Map[j].Value = Constant{Kind: String, Text: hiddenPassword}
+		}
+	}
+	return &c
+}
+
+// HideUnparsed returns the outline of a text that is not a valid statement, in a form that is safe to log. Any word of
+// such a text may be a password whose quotes are missing or wrong. So only keywords are kept, with ? for what is
+// between them, and the outline ends at the first string, equals sign or PASSWORD.
+func HideUnparsed(cql string) string {
+	const wordsMax = 32
+	var words []string
+	for l := (lexer{src: cql}); ; {
+		t := l.next()
+		text := cql[t.start:t.end]
+		switch {
+		case t.kind == tokEOF:
+			return strings.Join(words, " ")
+		case t.kind == kwPassword:
+			return strings.Join(append(words, "PASSWORD", "…"), " ")
+		case t.kind == tokStop || t.kind == tokString || t.kind == tokQuoted || t.kind == tokEq ||
+			len(words) == wordsMax:
+			return strings.Join(append(words, "…"), " ")
+		case keyword(text) != tokIdent:
+			words = append(words, strings.ToUpper(text))
+		case len(words) == 0 || words[len(words)-1] != "?":
+			words = append(words, "?")
+		}
+	}
 }
 
 // beforeRoleString finds a password that beforePassword would miss, because the word PASSWORD is misspelled or the

@@ -139,7 +139,7 @@ func (b *bench) config(l benchLoad, s *server, sh shape) stress.Config {
 		level = helenus.LocalOne
 	}
 	cfg := stress.Config{Workload: l.workload, Addresses: s.addresses(), Connections: sh.connections, Depth: sh.depth,
-		Consistency: level, Unprepared: l.unprepared, LZ4: l.lz4, StallTimeout: time.Minute}
+		Consistency: level, Unprepared: l.unprepared, LZ4: l.lz4, StallTimeout: time.Minute, Dial: benchDial}
 	if l.special != none {
 		cfg.Load = &agreementLoad{special: l.special}
 	}

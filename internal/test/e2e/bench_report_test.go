@@ -30,6 +30,12 @@ func (b *bench) report() string {
 	}
 	fmt.Fprintf(&w, "Size %s: %s per cell at saturation, %s at a fixed rate, median of %d rounds.\n", b.size.name,
 		b.size.cell, b.size.paced, b.size.rounds)
+	if *tlsFlag {
+		fmt.Fprintln(&w, "Client and internode connections use TLS 1.3.")
+	}
+	if *auditFlag {
+		fmt.Fprintln(&w, "Every statement is written to the audit log.")
+	}
 	for i, d := range b.disk {
 		fmt.Fprintf(&w, "The disk, %s: %s.\n", [...]string{"before", "after"}[i], d)
 	}

@@ -115,8 +115,8 @@ func launchRings(b *bench) []*server {
 	memory := "memory_limit: " + b.size.memory + "\n"
 	return []*server{
 		newCassandra(b.t, "Cassandra periodic", b.size.heap, cassandraPeriodic+"paxos_variant: v2\n", b.nodes),
-		newHelenusRing(b, "Helenus periodic", memory+helenusPeriodic, nil),
-		newHelenusRing(b, "Helenus group", memory, nil),
+		newHelenusRing(b, "Helenus periodic", memory+helenusPeriodic, newBenchSecurity(b.t).agentYAML),
+		newHelenusRing(b, "Helenus group", memory, newBenchSecurity(b.t).agentYAML),
 	}
 }
 

@@ -125,8 +125,9 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 	began := time.Now()
 	s := &server{t: t, name: name, warmDepth: nodes}
 	var all []*peer.Cassandra
+	security := newBenchSecurity(t)
 	for i := range nodes {
-		opt := peer.Options{Heap: heap, YAML: more, Measured: true}
+		opt := peer.Options{Heap: heap, YAML: more, OwnYAML: security.yaml, Measured: true}
 		if nodes > 1 {
 			opt.Rack = fmt.Sprintf("rack%d", i+1)
 			opt.YAML += "auto_bootstrap: false\n" // there is no data yet
@@ -189,6 +190,13 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 func newHelenus(t *testing.T, name, more string, starts int) *server {
 	t.Helper()
 	p := newProcess(t, more)
+	text, err := os.ReadFile(p.config())
+	if err == nil {
+		err = os.WriteFile(p.config(), append(text, newBenchSecurity(t).agentYAML(p)...), 0o600)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
 	s := &server{t: t, name: name, nodes: []serverNode{p.node()}, flush: p.flush, compact: p.compactDisk, kill: p.kill,
 		restart: p.startTimed}
 	s.setMemoryLimit = func(limit string) {

@@ -52,6 +52,9 @@ func benchWanted(t *testing.T) {
 	if *sizeFlag != "smoke" && *sizeFlag != "full" {
 		t.Fatalf("-size is %q; use smoke or full", *sizeFlag)
 	}
+	if (*tlsFlag || *auditFlag) && t.Name() != "TestBenchPeer" {
+		t.Fatal("-tls and -audit apply only to TestBenchPeer")
+	}
 }
 
 // benchWords splits a comma-separated list.
@@ -138,6 +141,7 @@ func TestBenchPeer(t *testing.T) {
 	}
 	for _, s := range b.servers {
 		s.note("%d MiB resident at the end, %d MiB at most", s.resident("VmRSS")>>20, s.resident("VmHWM")>>20)
+		s.noteAuditLog()
 		if hints := s.dirSize("hints") >> 10; hints > 0 {
 			s.note("%d KiB of hints at the end", hints)
 		}
@@ -229,6 +233,7 @@ func (b *bench) start() {
 		}
 	}
 	for _, s := range b.servers {
+		s.noteCipher()
 		s.pause()
 	}
 }

@@ -43,6 +43,8 @@ type Options struct {
 	YAML string     // overrides keys of cassandra.yaml
 	Seed *Cassandra // a running node whose cluster to join, or nil
 	Rack string     // rack in datacenter1; "" selects SimpleSnitch
+	// OwnYAML, if set, returns more settings that depend on the node's address and directory.
+	OwnYAML func(address, dir string) string
 	// Measured enables the JVM's optimizing compiler, for benchmarks. Otherwise the JVM uses only its fast first-tier
 	// compiler, which halves the run time of functional tests.
 	Measured bool
@@ -224,6 +226,9 @@ func (c *Cassandra) configure(t testing.TB, opt Options) {
 	if opt.Seed != nil {
 		seed = opt.Seed.address
 	}
+	if opt.OwnYAML != nil {
+		opt.YAML += opt.OwnYAML(c.address, c.dir)
+	}
 	if opt.Rack != "" {
 		snitch = "GossipingPropertyFileSnitch"
 	}
@@ -297,7 +302,8 @@ func moduleOptions() []string {
 		"jdk.unsupported/sun.misc"} {
 		line = append(line, "--add-exports="+p+"=ALL-UNNAMED")
 	}
-	for _, p := range []string{"java.lang.module", "java.lang", "java.util", "java.nio", "java.io", "sun.nio.ch",
+	for _, p := range []string{"java.lang.module", "java.lang", "java.lang.reflect", "java.util", "java.nio", "java.io",
+		"sun.nio.ch",
 		"jdk.internal.loader",
 		"jdk.internal.ref", "jdk.internal.reflect", "jdk.internal.math", "jdk.internal.module",
 		"jdk.internal.util.jar"} {
@@ -319,7 +325,8 @@ func (c *Cassandra) launch(t testing.TB) {
 	options := []string{"-Xms" + c.heap, "-Xmx" + c.heap,
 		"-Dcassandra.jmx.local.port=" + strconv.Itoa(c.jmxPort),
 		"-Dcassandra.ring_delay_ms=" + strconv.FormatInt(c.delay.Milliseconds(), 10),
-		"-Dcassandra.skip_wait_for_gossip_to_settle=0", "-Dcassandra-foreground=yes"}
+		"-Dcassandra.skip_wait_for_gossip_to_settle=0", "-Dcassandra-foreground=yes",
+		"-Dchronicle.analytics.disable=true"}
 	if c.unsyncedSchema {
 		options = append(options, "-Dcassandra.unsafesystem=true", "-Dcassandra.test.flush_local_schema_changes=false",
 			"-Dcassandra.streaminghistogram.spoolsize=100")

@@ -1,0 +1,377 @@
+package query
+
+import (
+	"cmp"
+	"encoding/hex"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus"
+	"helenus/agent/audit"
+	"helenus/internal/assert"
+	"helenus/internal/cql/parse"
+)
+
+// auditTrail is what an execution keeps for the audit log.
+//
+// While the optional log is off, a request only checks two flags. Role changes and unauthorized statements are recorded
+// even then, but they build their records only once it is known that they are such statements.
+type auditTrail struct {
+	on       bool   // the request is recorded when it ends
+	admitted bool   // the optional log has space for the records
+	running  bool   // the request has passed all checks, and entries is complete
+	change   bool   // the request is an authorized change of roles or permissions
+	keyspace string // the default keyspace; a later USE may change the session's
+	entries  []auditEntry
+	batch    [8]byte
+}
+
+// auditEntry describes one statement. It contains no passwords.
+type auditEntry struct {
+	kind                       audit.Type
+	keyspace, scope, operation string
+	repeats                    int // further identical statements in the same batch
+}
+
+// beginAudit may wait for space in the audit log's queue, which slows down the client.
+func (x *execution) beginAudit() {
+	a, log := &x.audit, x.engine.opts.Audit
+	a.on, a.keyspace = log.Enabled(), x.keyspace()
+	a.admitted, a.running, a.change = !a.on || log.Admit(), false, false
+	if len(a.entries) == 0 {
+		return
+	}
+	clear(a.entries) // they may refer to the text of a large statement
+	if a.entries = a.entries[:0]; cap(a.entries) > keptMax/64 {
+		a.entries = nil
+	}
+}
+
+// auditText notes a statement that the request has compiled.
+func (x *execution) auditText(tree parse.Statement, text string) {
+	if a := &x.audit; a.on {
+		a.entries = appendAuditEntries(a.entries, tree, a.keyspace, text)
+	}
+}
+
+// auditPrepared notes a prepared statement that the request uses.
+func (x *execution) auditPrepared(p *Prepared) {
+	if x.audit.on {
+		x.audit.addPrepared(p)
+	}
+}
+
+func (a *auditTrail) addPrepared(p *Prepared) {
+	entries := p.audited.Load()
+	if entries == nil {
+		tree, _ := parse.Parse(p.text) // it has been parsed before
+		entries = new(appendAuditEntries(nil, tree, p.keyspace, p.text))
+		p.audited.Store(entries)
+	}
+	// A batch often repeats a few prepared statements many times. Without their values, the records would be identical.
+	const lookBack = 16
+	for i := max(0, len(a.entries)-lookBack); i < len(a.entries) && len(*entries) == 1; i++ {
+		e, next := &a.entries[i], &(*entries)[0]
+		if e.operation == next.operation && e.keyspace == next.keyspace {
+			e.repeats++
+			return
+		}
+	}
+	a.entries = append(a.entries, *entries...)
+}
+
+// auditBatchFrame notes a BATCH frame, before its statements.
+func (x *execution) auditBatchFrame() {
+	if a := &x.audit; a.on {
+		a.entries = append(a.entries, batchEntry(len(x.req.Batch)))
+	}
+}
+
+// auditChange makes the request record a change of roles or permissions, whether or not the optional log is on. The
+// request must then finish on a goroutine that may block.
+func (x *execution) auditChange(tree parse.Statement, role string) {
+	a := &x.audit
+	a.entries = appendAuditEntries(a.entries[:0], tree, a.keyspace, "")
+	a.entries[0].scope = cmp.Or(a.entries[0].scope, role) // a generated name is not in the statement
+	a.on, a.running, a.change = true, true, true
+}
+
+// checkAuditable is the last check before a request takes effect. It fails if the request's records would be lost.
+func (x *execution) checkAuditable() error {
+	a := &x.audit
+	if !a.admitted && slices.ContainsFunc(a.entries, x.needsOptionalLog) {
+		return helenus.Errorf(helenus.CodeOverloaded, "This node cannot write its audit log because the disk is full "+
+			"or slow, and audit_logging_options has block: true. Free disk space, or run ctl disableauditlog")
+	}
+	a.running = true
+	return nil
+}
+
+func (x *execution) needsOptionalLog(e auditEntry) bool {
+	return x.engine.opts.Audit.Needs(x.auditType(e), x.auditUser(), e.keyspace)
+}
+
+func (x *execution) auditType(e auditEntry) audit.Type {
+	if x.req.Verb == VerbPrepare {
+		return audit.PrepareStatement
+	}
+	return e.kind
+}
+
+func (x *execution) auditUser() string { return cmp.Or(x.req.Session.User, "anonymous") }
+
+// endAudit records a request that has ended with err, which may be nil.
+func (x *execution) endAudit(err *helenus.Error) {
+	a, log := &x.audit, x.engine.opts.Audit
+	unauthorized := err != nil && err.Code == helenus.CodeUnauthorized
+	if log == nil || !a.on && !unauthorized {
+		return
+	}
+	r := audit.Record{Type: audit.RequestFailure, User: x.auditUser(), Source: x.req.Session.Client}
+	if err != nil {
+		r.Error = errorKind(err.Code) // the message may quote bound values
+	}
+	if unauthorized {
+		r.Type, r.Error = audit.UnauthorizedAttempt, err.Message
+	}
+	if unauthorized || !a.running {
+		if unauthorized || a.admitted {
+			e := x.rejectedEntry()
+			r.Keyspace, r.Scope, r.Operation = e.keyspace, e.scope, e.operation
+			log.Record(r)
+		}
+		return
+	}
+	if len(a.entries) > 1 {
+		x.engine.opts.Rand(a.batch[:])
+		r.Batch = a.batch
+	}
+	for _, e := range a.entries {
+		if err == nil || a.change && mayHaveCommitted(err) {
+			r.Type = x.auditType(e)
+		}
+		r.Keyspace, r.Scope, r.Operation, r.Count = e.keyspace, e.scope, e.operation, 0
+		if e.repeats > 0 {
+			r.Count = 1 + e.repeats
+		}
+		log.Record(r)
+	}
+}
+
+// rejectedEntry describes a request that was not allowed to run. Its text is parsed again, so that requests need not
+// keep their syntax trees. Literals are hidden: a mistyped statement may have a secret anywhere.
+func (x *execution) rejectedEntry() (e auditEntry) {
+	var caught error
+	defer assert.Recover(&caught) // the parser may be what has failed, and the client still needs its response
+	text, keyspace := x.req.Text, x.audit.keyspace
+	switch x.req.Verb {
+	case VerbBatch:
+		return batchEntry(len(x.req.Batch))
+	case VerbExecute:
+		p := x.engine.prepared.get(x.req.ID)
+		if p == nil {
+			return auditEntry{operation: "prepared statement " + hex.EncodeToString(x.req.ID[:min(16, len(x.req.ID))])}
+		}
+		text, keyspace = p.text, p.keyspace
+	}
+	tree, err := parse.Parse(text)
+	if _, unsupported := tree.(*parse.Unsupported); err != nil || unsupported {
+		return auditEntry{operation: parse.HideUnparsed(text)}
+	}
+	if e = classify(tree, keyspace); e.operation == "" {
+		e.operation = parse.HideValues(text)
+	}
+	return e
+}
+
+// mayHaveCommitted reports whether a metadata change that failed with err may nevertheless take effect.
+func mayHaveCommitted(err *helenus.Error) bool {
+	switch err.Code {
+	case helenus.CodeInvalid, helenus.CodeConfig, helenus.CodeAlreadyExists, helenus.CodeOverloaded:
+		return false
+	}
+	return true
+}
+
+func errorKind(code helenus.ErrorCode) string {
+	switch code {
+	case helenus.CodeSyntax:
+		return "syntax error"
+	case helenus.CodeInvalid, helenus.CodeConfig, helenus.CodeProtocol:
+		return "invalid request"
+	case helenus.CodeAlreadyExists:
+		return "already exists"
+	case helenus.CodeUnprepared:
+		return "not prepared"
+	case helenus.CodeUnavailable, helenus.CodeBootstrapping:
+		return "unavailable"
+	case helenus.CodeOverloaded:
+		return "overloaded"
+	case helenus.CodeReadTimeout, helenus.CodeWriteTimeout, helenus.CodeCASUnknown:
+		return "timeout"
+	case helenus.CodeReadFailure, helenus.CodeWriteFailure, helenus.CodeTruncate:
+		return "replica failure"
+	case helenus.CodeFunctionFailure:
+		return "function failure"
+	}
+	return "server error"
+}
+
+func batchEntry(statements int) auditEntry {
+	return auditEntry{kind: audit.Batch, operation: "BATCH of " + strconv.Itoa(statements) + " statements"}
+}
+
+// appendAuditEntries describes a statement that was parsed from text. Each statement of a batch gets its own entry, so
+// that a batch cannot evade a keyspace filter.
+func appendAuditEntries(dst []auditEntry, tree parse.Statement, keyspace, text string) []auditEntry {
+	if b, ok := tree.(*parse.Batch); ok {
+		dst = append(dst, batchEntry(len(b.Statements)))
+		for _, s := range b.Statements {
+			dst = appendAuditEntries(dst, s, keyspace, s.String())
+		}
+		return dst
+	}
+	e := classify(tree, keyspace)
+	switch {
+	case e.operation != "":
+	case len(text) > audit.OperationBytesMax || mentionsPassword(text):
+		// Truncation alone would let a client hide its statement behind a long comment or literal.
+		e.operation = parse.HideValues(text)
+	default:
+		e.operation = text
+	}
+	return append(dst, e)
+}
+
+// mentionsPassword reports whether a statement may have a password or a hash as a column's value or in a comment.
+func mentionsPassword(text string) bool {
+	const password, hash = "password", "salted_hash"
+	for i := 0; i+len(password) <= len(text); i++ {
+		switch rest := text[i:]; rest[0] | 0x20 {
+		case password[0]:
+			if strings.EqualFold(rest[:len(password)], password) {
+				return true
+			}
+		case hash[0]:
+			if len(rest) >= len(hash) && strings.EqualFold(rest[:len(hash)], hash) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// classify returns the type of a statement and the object that it concerns. It sets the operation only for statements
+// about roles. Those are printed from the tree, which drops comments and keeps the options that follow a password.
+func classify(tree parse.Statement, keyspace string) auditEntry {
+	on := func(kind audit.Type, name parse.QualifiedName) auditEntry {
+		return auditEntry{kind: kind, keyspace: cmp.Or(name.Keyspace, keyspace), scope: name.Name}
+	}
+	switch s := tree.(type) {
+	case *parse.Select:
+		return on(audit.Select, s.From)
+	case *parse.Insert:
+		return on(audit.Update, s.Into)
+	case *parse.Update:
+		return on(audit.Update, s.Table)
+	case *parse.Delete:
+		return on(audit.Delete, s.From)
+	case *parse.Batch:
+		return auditEntry{kind: audit.Batch}
+	case *parse.Truncate:
+		return on(audit.Truncate, s.Table)
+	case *parse.Use:
+		return auditEntry{kind: audit.UseKeyspace, keyspace: s.Keyspace}
+	case *parse.Describe:
+		return auditEntry{kind: audit.Describe}
+	case *parse.CreateKeyspace:
+		return auditEntry{kind: audit.CreateKeyspace, keyspace: s.Name}
+	case *parse.AlterKeyspace:
+		return auditEntry{kind: audit.AlterKeyspace, keyspace: s.Name}
+	case *parse.DropKeyspace:
+		return auditEntry{kind: audit.DropKeyspace, keyspace: s.Name}
+	case *parse.CreateTable:
+		return on(audit.CreateTable, s.Table)
+	case *parse.AlterTable:
+		return on(audit.AlterTable, s.Table)
+	case *parse.DropTable:
+		return on(audit.DropTable, s.Table)
+	case *parse.CreateType:
+		return on(audit.CreateType, s.Name)
+	case *parse.AlterType:
+		return on(audit.AlterType, s.Name)
+	case *parse.DropType:
+		return on(audit.DropType, s.Name)
+	case *parse.CreateView:
+		return on(audit.CreateView, parse.QualifiedName{
+			Keyspace: cmp.Or(s.View.Table.Keyspace, s.Select.From.Keyspace), Name: s.View.Table.Name})
+	case *parse.AlterView:
+		return on(audit.AlterView, s.Name)
+	case *parse.CreateIndex:
+		return on(audit.CreateIndex, parse.QualifiedName{Keyspace: s.Table.Keyspace, Name: s.Name})
+	case *parse.DropIndex:
+		return on(audit.DropIndex, s.Name)
+	case *parse.CreateFunction:
+		return on(audit.CreateFunction, s.Name)
+	case *parse.CreateAggregate:
+		return on(audit.CreateAggregate, s.Name)
+	case *parse.DropObject:
+		switch s.Kind {
+		case "FUNCTION":
+			return on(audit.DropFunction, s.Name)
+		case "AGGREGATE":
+			return on(audit.DropAggregate, s.Name)
+		case "TRIGGER":
+			return on(audit.DropTrigger, s.On)
+		}
+		return on(audit.DropView, s.Name)
+	case *parse.Annotation:
+		switch s.On {
+		case "KEYSPACE":
+			return auditEntry{kind: audit.AlterKeyspace, keyspace: s.Name.Keyspace}
+		case "TYPE", "FIELD":
+			return on(audit.AlterType, s.Name)
+		}
+		return on(audit.AlterTable, s.Name)
+	}
+	return classifyRoles(tree, keyspace)
+}
+
+func classifyRoles(tree parse.Statement, keyspace string) auditEntry {
+	about := func(role string, kind audit.Type) auditEntry {
+		return auditEntry{kind: kind, scope: role, operation: tree.String()}
+	}
+	either := func(second bool, a, b audit.Type) audit.Type {
+		if second {
+			return b
+		}
+		return a
+	}
+	switch s := tree.(type) {
+	case *parse.Role:
+		tree = s.WithoutPassword()
+		return about(s.Name, either(s.Alter, audit.CreateRole, audit.AlterRole))
+	case *parse.DropRole:
+		return about(s.Name, audit.DropRole)
+	case *parse.GrantRole:
+		return about(s.Grantee, either(s.Revoke, audit.Grant, audit.Revoke))
+	case *parse.GrantPermission:
+		e := about(s.Grantee, either(s.Revoke, audit.Grant, audit.Revoke))
+		e.keyspace = s.Resource.Name.Keyspace
+		if kind := s.Resource.Kind; kind == parse.TableResource || kind == parse.FunctionResource {
+			e.keyspace = cmp.Or(e.keyspace, keyspace)
+		}
+		return e
+	case *parse.AddIdentity:
+		return about(s.Role, audit.CreateIdentity)
+	case *parse.DropIdentity:
+		return about("", audit.DropIdentity)
+	case *parse.ListRoles:
+		return about(s.Of, either(s.Users, audit.ListRoles, audit.ListUsers))
+	case *parse.ListPermissions:
+		return about(s.Of, audit.ListPermissions)
+	}
+	// Only unsupported statements get here, and those never run.
+	return auditEntry{kind: audit.RequestFailure}
+}

@@ -1,0 +1,93 @@
+package nodetool
+
+import (
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"helenus/ctl/cli"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+func auditCommands(c *cli.Context) []*cobra.Command {
+	return []*cobra.Command{
+		cli.Define("enableauditlog", "Enable the audit log of statements (not persisted across restarts)",
+			"ctl enableauditlog\nctl enableauditlog --included-categories DDL,DML --included-keyspaces shop",
+			enableAuditLogCmd(c)),
+		cli.Define("disableauditlog", "Disable the audit log of statements; security events are still logged",
+			"ctl disableauditlog", call(c, operation.DisableAuditLog, noArgs, printNothing)),
+		cli.Define("getauditlog", "Print the settings of the audit log", "ctl getauditlog",
+			call(c, operation.AuditLog, noArgs, printAuditLog)),
+	}
+}
+
+func enableAuditLogCmd(c *cli.Context) *cobra.Command {
+	flags := []struct{ name, key, help string }{
+		{"included-keyspaces", "included_keyspaces", "Comma-separated keyspaces to record"},
+		{"excluded-keyspaces", "excluded_keyspaces", "Comma-separated keyspaces not to record"},
+		{"included-categories", "included_categories",
+			"Comma-separated categories to record: QUERY, DML, DDL, DCL, PREPARE, AUTH, ERROR, OTHER, ADMIN"},
+		{"excluded-categories", "excluded_categories", "Comma-separated categories not to record"},
+		{"included-users", "included_users", "Comma-separated roles to record"},
+		{"excluded-users", "excluded_users", "Comma-separated roles not to record"},
+		{"roll-cycle", "roll_cycle", "How often to start a new file: MINUTELY, HOURLY or DAILY"},
+		{"blocking", "block", "When the queue is full, delay statements (true) or drop their records (false)"},
+		{"max-queue-weight", "max_queue_weight", "Bytes of records that may wait for the disk"},
+		{"max-log-size", "max_log_size", "Bytes to keep on disk; the oldest files are deleted"},
+		{"logger", "logger", "BinAuditLogger or FileAuditLogger; both write JSON lines"},
+	}
+	unsupported := []string{"archive-command", "max-archive-retries"}
+	var cmd *cobra.Command
+	cmd = call(c, operation.EnableAuditLog, func(args []string) (report.AuditLogRequest, error) {
+		r := report.AuditLogRequest{Options: map[string]string{}}
+		for _, name := range unsupported {
+			if cmd.Flags().Changed(name) {
+				return r, cli.Usagef("--%s is not supported, because a node runs no other programs; "+
+					"let a log collector copy the files from audit_logs_dir", name)
+			}
+		}
+		for _, f := range flags {
+			if given := cmd.Flags().Lookup(f.name); given.Changed { // an empty value clears a list
+				r.Options[f.key] = given.Value.String()
+			}
+		}
+		return r, cli.CheckMaxArgs(args, 0)
+	}, printNothing)
+	for _, f := range flags {
+		cmd.Flags().String(f.name, "", f.help)
+	}
+	for _, name := range unsupported {
+		cmd.Flags().String(name, "", "Not supported")
+		cmd.Flags().Lookup(name).Hidden = true
+	}
+	return cmd
+}
+
+// printAuditLog prints nodetool's rows, followed by the setting that Cassandra does not have.
+func printAuditLog(w io.Writer, l report.AuditLog) {
+	size := func(n int64) string { return strconv.FormatInt(n, 10) }
+	for _, row := range [][2]string{
+		{"enabled", strconv.FormatBool(l.Enabled)},
+		{"logger", l.Logger},
+		{"audit_logs_dir", l.Directory},
+		{"archive_command", ""},
+		{"roll_cycle", l.RollCycle},
+		{"block", strconv.FormatBool(l.Block)},
+		{"max_log_size", size(l.LogBytesMax)},
+		{"max_queue_weight", size(l.QueueBytesMax)},
+		{"max_archive_retries", "0"},
+		{"included_keyspaces", strings.Join(l.IncludedKeyspaces, ",")},
+		{"excluded_keyspaces", strings.Join(l.ExcludedKeyspaces, ",")},
+		{"included_categories", strings.Join(l.IncludedCategories, ",")},
+		{"excluded_categories", strings.Join(l.ExcludedCategories, ",")},
+		{"included_users", strings.Join(l.IncludedUsers, ",")},
+		{"excluded_users", strings.Join(l.ExcludedUsers, ",")},
+		{"max_security_log_size", size(l.SecurityBytesMax)},
+	} {
+		fmt.Fprintln(w, strings.TrimSpace(fmt.Sprintf("%-21s %s", row[0], row[1])))
+	}
+}

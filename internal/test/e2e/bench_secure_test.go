@@ -1,0 +1,103 @@
+//go:build linux
+
+package e2e
+
+import (
+	"context"
+	"crypto/tls"
+	"flag"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"helenus/internal/certificate"
+)
+
+var (
+	tlsFlag   = flag.Bool("tls", false, "TestBenchPeer: encrypt client and internode connections on both sides")
+	auditFlag = flag.Bool("audit", false, "TestBenchPeer: write every statement to the audit log on both sides")
+)
+
+// benchSecurity produces the settings that -tls and -audit ask for. Helenus and Cassandra get the same YAML.
+type benchSecurity struct {
+	t         *testing.T
+	authority *certificate.Authority
+}
+
+// newBenchSecurity returns the settings of one cluster.
+func newBenchSecurity(t *testing.T) benchSecurity {
+	t.Helper()
+	authority, err := certificate.New("bench", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return benchSecurity{t, authority}
+}
+
+// yaml returns the settings of the node with the given address and directory, and writes its certificates.
+func (s benchSecurity) yaml(host, dir string) (text string) {
+	s.t.Helper()
+	if *auditFlag {
+		// Cassandra enforces max_log_size only when a roll cycle ends, so the cycle is short.
+		text += fmt.Sprintf("audit_logging_options:\n  enabled: true\n  logger: [{class_name: BinAuditLogger}]\n"+
+			"  audit_logs_dir: %s/audit\n  block: true\n  roll_cycle: MINUTELY\n  max_log_size: %d\n"+
+			"  max_queue_weight: %d\n", dir, 1<<30, 256<<20)
+	}
+	if !*tlsFlag {
+		return text
+	}
+	key, err := s.authority.Issue(host, host)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	for name, pem := range map[string][]byte{"node.pem": key, "trusted.pem": s.authority.Trusted()} {
+		if err := os.WriteFile(filepath.Join(dir, name), pem, 0o600); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	both := fmt.Sprintf("  optional: false\n  keystore: %[1]s/node.pem\n  truststore: %[1]s/trusted.pem\n"+
+		"  accepted_protocols: [TLSv1.3]\n"+
+		"  ssl_context_factory: {class_name: org.apache.cassandra.security.PEMBasedSslContextFactory}\n", dir)
+	return text + "client_encryption_options:\n  enabled: true\n" + both +
+		"server_encryption_options:\n  internode_encryption: all\n  require_client_auth: true\n" + both
+}
+
+// agentYAML is yaml for a Helenus node. It also makes the test's own connections to that node use TLS.
+func (s benchSecurity) agentYAML(p *process) string {
+	if *tlsFlag {
+		p.dial = func(ctx context.Context, _, address string) (net.Conn, error) { return benchDial(ctx, address) }
+	}
+	return s.yaml(p.host, p.dir)
+}
+
+// benchDial connects to a server's client port. It does not verify the certificate, which costs the server nothing.
+func benchDial(ctx context.Context, address string) (net.Conn, error) {
+	if !*tlsFlag {
+		return new(net.Dialer).DialContext(ctx, "tcp", address)
+	}
+	return (&tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true}}).DialContext(ctx, "tcp", address)
+}
+
+// noteCipher reports the cipher suite that a running server chooses, since the comparison is fair only if they agree.
+func (s *server) noteCipher() {
+	s.t.Helper()
+	if !*tlsFlag {
+		return
+	}
+	c, err := benchDial(s.t.Context(), s.addresses()[0])
+	if err != nil {
+		s.t.Fatalf("%s: %v", s.name, err)
+	}
+	defer c.Close()
+	s.note("clients use %s", tls.CipherSuiteName(c.(*tls.Conn).ConnectionState().CipherSuite))
+}
+
+// noteAuditLog reports the size of a server's audit log, as evidence that it was written.
+func (s *server) noteAuditLog() {
+	if *auditFlag {
+		s.note("%d MiB of audit log files at the end", s.dirSize("audit")>>20)
+	}
+}
