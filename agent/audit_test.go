@@ -49,7 +49,7 @@ func (r *auditReader) show(t *testing.T, log string) string {
 	r.mark++
 	mark := fmt.Sprintf("marker %d.", r.mark)
 	kind := map[string]audit.Type{"audit": audit.Select, "roles": audit.Grant, "admin": audit.AdminOperation,
-		"logins": audit.LoginSuccess, "refusals": audit.PeerRefused}[log]
+		"logins": audit.LoginSuccess, "refusals": audit.UnauthorizedAttempt, "unauthenticated": audit.PeerRefused}[log]
 	r.audit.Record(audit.Record{Type: kind, Operation: mark})
 	var text []byte
 	testagent.Eventually(t, "the audit log", func() string {
@@ -120,7 +120,7 @@ func TestAuditLog(t *testing.T) {
 		return ""
 	})
 	r.stop()
-	for _, log := range []string{"audit", "roles", "admin", "logins", "refusals"} {
+	for _, log := range []string{"audit", "roles", "admin", "logins", "refusals", "unauthenticated"} {
 		for line := range bytes.Lines(auditFiles(t, disk, log)) {
 			if bytes.Contains(bytes.ToLower(line), []byte("secret")) {
 				t.Errorf("%s has a secret: %s", log, line)

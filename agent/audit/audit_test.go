@@ -225,9 +225,9 @@ func TestFilters(t *testing.T) {
 			for _, l := range f.lines("audit") {
 				got += l.Operation
 			}
-			if got != want || len(f.lines("roles")) != 1 || len(f.lines("refusals")) != 1 {
+			if got != want || len(f.lines("roles")) != 1 || len(f.lines("unauthenticated")) != 1 {
 				t.Errorf("%s: got %q, want %q; security logs: %v %v", settings, got, want, f.lines("roles"),
-					f.lines("refusals"))
+					f.lines("unauthenticated"))
 			}
 		})
 	}
@@ -239,7 +239,7 @@ func TestEnableAndDisable(t *testing.T) {
 		enable := func(key, value string) (report.AuditLog, error) {
 			return f.enable(t.Context(), report.AuditLogRequest{Options: map[string]string{key: value}})
 		}
-		for key, value := range map[string]string{"max_security_log_size": "4MiB", "audit_logs_dir": "/tmp",
+		for key, value := range map[string]string{"max_security_log_size": "8MiB", "audit_logs_dir": "/tmp",
 			"max_log_size": "1", "logger": "NoOpAuditLogger", "archive_command": "rm", "included_categories": "X",
 			"roll_cycle": "x", "typo": "1"} {
 			if _, err := enable(key, value); err == nil || !strings.Contains(err.Error(), key) || f.Enabled() {
@@ -260,7 +260,7 @@ func TestEnableAndDisable(t *testing.T) {
 // records must survive, every event must be counted, and disk use must stay within the limits.
 func TestAttackerFloodsAuditLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem(), "enabled=true", "max_log_size=1MiB", "max_security_log_size=4MiB",
+		f := open(t, vfs.NewMem(), "enabled=true", "max_log_size=1MiB", "max_security_log_size=5MiB",
 			"max_queue_weight=64KiB")
 		for _, kind := range []Type{Grant, AdminOperation, LoginSuccess, LoginError} {
 			f.Record(Record{Type: kind, User: "bob", Source: caller, Operation: "evidence"})
@@ -287,7 +287,7 @@ func TestAttackerFloodsAuditLog(t *testing.T) {
 		}
 		f.close()
 		for log, want := range map[string][2]int{"roles": {1, 1}, "admin": {1, 1}, "logins": {1, 1 + minutes*each},
-			"refusals": {1 + minutes, 1 + minutes + 3*minutes*each}} {
+			"refusals": {minutes, minutes + minutes*each}, "unauthenticated": {1, 1 + 2*minutes*each}} {
 			files, lines := read(t, f.disk, log)
 			got := [2]int{bytes.Count(bytes.Join(files, nil), []byte("evidence")), events(lines)}
 			if got != want {
@@ -315,7 +315,7 @@ func TestOneIPv6NetworkIsOneParty(t *testing.T) {
 		}
 		f.Record(Record{Type: LoginError, User: "ann", Source: caller})
 		f.close()
-		lines, n := f.lines("refusals"), refusalLimits.eventsPerParty
+		lines, n := f.lines("unauthenticated"), refusalLimits.eventsPerParty
 		if len(lines) != n+2 || lines[n].User != "ann" || lines[n+1].Source != "2001:db8::" || events(lines) != 501 {
 			t.Errorf("%+v", lines)
 		}

@@ -1,10 +1,10 @@
 // Package audit writes a node's audit log: who did what, from where, and when.
 //
-// The audit log is five series of files with one JSON record per line. Four of them are the security logs, which are
-// always on: role changes, admin operations, logins and refusals. The fifth is the optional log that Cassandra's
-// audit_logging_options configure, which can hold every statement. Each series has its own queue, goroutine and share
-// of the disk, so a flood of one kind of record can neither delay nor displace another kind. Logins and refusals are
-// also summarized, because anybody can cause them at any rate.
+// The audit log is six series of files with one JSON record per line. Five of them are the security logs, which are
+// always on: role changes, admin operations, logins, refusals of authenticated callers, and failures of unauthenticated
+// ones. The sixth is the optional log that Cassandra's audit_logging_options configure, which can hold every statement.
+// Each series has its own queue, goroutine and share of the disk, so a flood of one kind of record can neither delay
+// nor displace another kind. Logins, refusals and failures are also summarized, because they can be caused at any rate.
 //
 // The package bounds and escapes what it is given, but it does not know what is secret. Callers must keep passwords,
 // hashes, tokens and keys out of a Record. See docs/operations/audit.md and docs/format/audit.md.
@@ -44,7 +44,7 @@ type Log struct {
 	dirLock io.Closer // nil for the default directory
 
 	streams   [streamCount]*stream
-	summaries [typeCount]*summary // nil for types that are not summarized
+	summaries map[summaryKey]*summary // not changed after Open
 	logins    [interfaceCount]struct{ succeeded, failed metrics.Counter }
 	refusals  [interfaceCount]metrics.Counter
 
@@ -62,8 +62,14 @@ const (
 	adminStream
 	loginsStream
 	refusalsStream
+	unauthenticatedStream // takes the refusals of parties that have not authenticated
 	streamCount
 )
+
+type summaryKey struct {
+	kind   Type
+	stream int
+}
 
 const (
 	// securityQueueBytes limits the unwritten records of each security log.
@@ -74,7 +80,8 @@ const (
 
 // Open starts the audit log. Files are created when their first record is written. The caller must call Close.
 func Open(opts Options) (*Log, error) {
-	l := &Log{opts: opts, host: opts.Host.String(), stop: make(chan struct{})}
+	l := &Log{opts: opts, host: opts.Host.String(), stop: make(chan struct{}),
+		summaries: map[summaryKey]*summary{}}
 	s := &l.opts.Settings
 	if s.Dir == "" {
 		s.Dir = opts.DefaultDir
@@ -83,15 +90,17 @@ func Open(opts Options) (*Log, error) {
 	}
 	security := limits{queueBytes: securityQueueBytes, diskBytes: s.SecurityBytesMax / (streamCount - 1),
 		roll: 24 * time.Hour}
-	for i, name := range [streamCount]string{"audit", "roles", "admin", "logins", "refusals"} {
+	for i, name := range [streamCount]string{"audit", "roles", "admin", "logins", "refusals", "unauthenticated"} {
 		l.streams[i] = newStream(l, name, security, i != optionalStream)
 	}
 	for t := range typeCount {
-		switch t.info().stream {
+		switch to := t.info().stream; to {
 		case loginsStream:
-			l.summaries[t] = newSummary(l, t, loginLimits)
+			l.summaries[summaryKey{t, to}] = newSummary(l.streams[to], t, loginLimits)
 		case refusalsStream:
-			l.summaries[t] = newSummary(l, t, refusalLimits)
+			for _, to := range []int{refusalsStream, unauthenticatedStream} {
+				l.summaries[summaryKey{t, to}] = newSummary(l.streams[to], t, refusalLimits)
+			}
 		}
 	}
 	l.configure(*s)
@@ -122,9 +131,7 @@ func (l *Log) Close() error {
 		return nil
 	}
 	for _, s := range l.summaries {
-		if s != nil {
-			s.close()
-		}
+		s.close()
 	}
 	close(l.stop)
 	done := make(chan struct{})
@@ -165,7 +172,10 @@ func (l *Log) Record(r Record) {
 	}
 	switch to := r.Type.info().stream; to {
 	case loginsStream, refusalsStream:
-		l.summaries[r.Type].add(&r)
+		if r.unauthenticated() {
+			to = unauthenticatedStream
+		}
+		l.summaries[summaryKey{r.Type, to}].add(&r)
 	case rolesStream, adminStream:
 		if s := l.streams[to]; !s.awaitWritten(s.add(&r)) {
 			line := r.appendJSON(nil, l.host)

@@ -24,7 +24,7 @@ type Settings struct {
 	Block            bool // when the queue is full, delay or refuse statements instead of dropping their records
 	QueueBytesMax    int64
 	LogBytesMax      int64
-	SecurityBytesMax int64  // for the four security logs together
+	SecurityBytesMax int64  // for the five security logs together
 	ArchiveCommand   string // not supported; see Check
 }
 

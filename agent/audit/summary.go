@@ -14,7 +14,7 @@ import (
 // are counted together. The counts are written when the window ends. A party is a role if it has authenticated, and an
 // address otherwise. Each party gets only a share of the distinct events, so one noisy party cannot hide another.
 type summary struct {
-	log    *Log
+	to     *stream
 	kind   Type
 	limits summaryLimits
 
@@ -51,8 +51,8 @@ type partyCounts struct {
 	rest   *Record // counts the party's other events; nil if there were none
 }
 
-func newSummary(l *Log, kind Type, limits summaryLimits) *summary {
-	return &summary{log: l, kind: kind, limits: limits}
+func newSummary(to *stream, kind Type, limits summaryLimits) *summary {
+	return &summary{to: to, kind: kind, limits: limits}
 }
 
 // partyOf returns the party that caused a record. One IPv6 host usually has a whole /64 network to choose from.
@@ -69,8 +69,8 @@ func partyOf(r *Record) party {
 
 func (s *summary) add(r *Record) {
 	if s.admit(r) && r.Type == LoginError {
-		s.log.opts.Log.Warn("login failed; further failures in this minute are only in the audit log",
-			"interface", r.Interface.String(), "client", r.Source.Addr(), "role", strings.Clone(r.User))
+		s.to.log.opts.Log.Warn("login failed; further failures in this minute are only in the audit log",
+			"interface", r.Interface.String(), "client", r.Source.Addr(), "role", r.User)
 	}
 }
 
@@ -103,7 +103,7 @@ func (s *summary) admit(r *Record) (first bool) {
 		p.events++
 		count := event
 		s.events[event], s.counts = &count, append(s.counts, &count)
-		s.write(r)
+		s.to.add(r)
 	default:
 		s.countLocked(&p.rest, who)
 	}
@@ -129,8 +129,6 @@ func (s *summary) countLocked(count **Record, who party) {
 	(*count).Count++
 }
 
-func (s *summary) write(r *Record) { s.log.streams[s.kind.info().stream].add(r) }
-
 func (s *summary) endWindow() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,11 +140,11 @@ func (s *summary) endWindowLocked() {
 		return
 	}
 	s.timer.Stop()
-	now := s.log.opts.Now()
+	now := s.to.log.opts.Now()
 	for _, r := range s.counts {
 		if r.Count > 0 {
 			r.Time, r.since = now, s.since
-			s.write(r)
+			s.to.add(r)
 		}
 	}
 	s.timer, s.events, s.parties, s.counts = nil, nil, nil, nil
