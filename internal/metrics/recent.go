@@ -75,8 +75,8 @@ func (s *Snapshot) subtract(before *Snapshot) {
 // Min approximates the minimum by the lower bound of the first non-empty bucket.
 func (s *Snapshot) Min() int64 {
 	for i, n := range s.counts {
-		if n > 0 && i > 0 {
-			return bucketEnd(i-1) + 1
+		if n > 0 {
+			return bucketEnd(i-1) + 1 // bucketEnd(-1) is -1
 		}
 	}
 	return 0

@@ -27,3 +27,20 @@ func TestRecent(t *testing.T) {
 		t.Errorf("merged: %d values, max %d, sum %d", a.Count, a.Max, a.Sum)
 	}
 }
+
+// TestMin checks that Min is the lower bound of the first non-empty bucket, as in nodetool's histograms. Zero is a
+// common value: it is the number of SSTables that a read of a memtable touches.
+func TestMin(t *testing.T) {
+	for _, c := range []struct {
+		values []int64
+		want   int64
+	}{{nil, 0}, {[]int64{0}, 0}, {[]int64{0, 2}, 0}, {[]int64{1, 2}, 1}, {[]int64{1000, 5000}, 896}} {
+		var h Histogram
+		for _, v := range c.values {
+			h.Record(v)
+		}
+		if s := h.Snapshot(); s.Min() != c.want {
+			t.Errorf("Min of %v = %d, want %d", c.values, s.Min(), c.want)
+		}
+	}
+}
