@@ -31,6 +31,10 @@ type Series struct {
 	Trial *Trial `json:"trial,omitempty"` // set only in a capacity search
 	// Capacity is set on the last trial of a search.
 	Capacity *Capacity `json:"capacity,omitempty"`
+
+	halvings int     // how often the points have been merged in pairs; a point covers 1<<halvings intervals
+	missing  int     // how many more intervals the last point will take
+	lastSpan float64 // length of the last interval that was added, in seconds
 }
 
 // Mark labels a period, in seconds since the start of the run.
@@ -40,7 +44,8 @@ type Mark struct {
 	Text string  `json:"text"`
 }
 
-// Point is one interval. Latencies are in milliseconds from the scheduled start.
+// Point is one interval, or several in a long run (see pointsMax). Latencies are in milliseconds from the scheduled
+// start.
 type Point struct {
 	Time   float64     `json:"t"` // end of the interval, in seconds since the start of the run
 	Span   float64     `json:"span"`
@@ -78,7 +83,7 @@ type Curve struct {
 }
 
 // pointsMax limits the number of points in a Series, so that the report of a long run stays small. When the limit is
-// exceeded, adjacent points are merged in pairs.
+// exceeded, adjacent points are merged in pairs, and later points cover twice as many intervals.
 const pointsMax = 4000
 
 // NewSeries returns an empty series for a run that starts now.
@@ -134,23 +139,34 @@ func (s *Series) Add(i stress.Interval) {
 		p.Heat[b] = n - below
 		below = n
 	})
-	if n := len(s.Points); n > 0 && p.Span < s.Points[n-1].Span/2 {
-		s.Points[n-1] = s.Points[n-1].with(p) // merge a short final interval into the previous one
+	// The final interval of a run may be too short to give a meaningful rate, so it joins the previous point. It is
+	// compared with the previous interval, not with that point, which would grow and absorb all later intervals.
+	short := p.Span < s.lastSpan/2
+	s.lastSpan = p.Span
+	if short || s.missing > 0 {
+		last := &s.Points[len(s.Points)-1]
+		*last, s.missing = last.with(p), max(0, s.missing-1)
 		return
 	}
 	s.Points = append(s.Points, p)
 	if len(s.Points) > pointsMax {
 		s.halve()
 	}
+	s.missing = 1<<s.halvings - 1
 }
 
-// halve merges the points in pairs.
+// halve merges the points in pairs. A last point without a partner is kept as it is.
 func (s *Series) halve() {
 	out := s.Points[:0]
-	for i := 0; i+1 < len(s.Points); i += 2 {
-		out = append(out, s.Points[i].with(s.Points[i+1]))
+	for pair := range slices.Chunk(s.Points, 2) {
+		p := pair[0]
+		if len(pair) == 2 {
+			p = p.with(pair[1])
+		}
+		out = append(out, p)
 	}
 	s.Points = out
+	s.halvings++
 }
 
 // with merges an interval with the next one.
