@@ -18,7 +18,7 @@ type Population struct {
 	Dist      gen.Spec
 	Once      bool // end the load at High instead of starting over at Low
 	// Lookback, if set, makes reads use recently written partitions. Each read draws a number n from it, and uses the
-	// partition that was written n writes ago.
+	// partition that was written n successful writes ago.
 	Lookback gen.Spec
 	// Visits is the number of inserts over which the rows of one partition are spread. Partitions that still need
 	// visits wait in a pool. Each insert draws an index into the pool from Revisit, and starts a new partition if the
@@ -40,11 +40,10 @@ type Seeds struct {
 	partial    bool // a partition may take several visits
 	offset     int64
 
-	mu      sync.Mutex
+	mu      sync.Mutex       // guards the fields below
 	pool    []*visit         // incomplete partitions that are waiting for a visit
-	written int64            // for Lookback: the writes with lower numbers have all succeeded
-	ahead   map[int64]bool   // the successful writes with higher numbers than written
 	rows    map[int64]*visit // incomplete partitions, by seed
+	written writeLog         // used only with Lookback
 }
 
 // visit is the part of a partition that one insert writes. It is the whole partition unless Population.Visits is above
@@ -56,6 +55,7 @@ type visit struct {
 	first  int // first row
 	end    int // one past the last row
 	last   bool
+	again  bool // this is not the partition's first visit
 }
 
 // poolMax limits the number of incomplete partitions.
@@ -69,7 +69,7 @@ func NewSeeds(p Population) (*Seeds, error) {
 	if p.Visits.IsZero() {
 		p.Visits = gen.Fixed(1)
 	}
-	s := &Seeds{Population: p, count: p.High - p.Low + 1, ahead: map[int64]bool{}, rows: map[int64]*visit{}}
+	s := &Seeds{Population: p, count: p.High - p.Low + 1, rows: map[int64]*visit{}}
 	low, high := gen.Bounds(p.Revisit.New())
 	if low < 0 || high-low >= math.MaxInt32 {
 		return nil, fmt.Errorf("revisit %s: the range must be non-negative and shorter than %d", p.Revisit,
@@ -161,7 +161,11 @@ func (s *Seeds) wrote(v visit, err error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if !s.Lookback.IsZero() && !v.again {
+		s.written.record(v.number, err == nil)
+	}
 	if s.partial {
+		v.again = true
 		if err == nil {
 			v.first = v.end
 		}
@@ -170,13 +174,6 @@ func (s *Seeds) wrote(v visit, err error) {
 		} else if len(s.pool) < poolMax {
 			s.pool = append(s.pool, &v)
 			s.rows[v.seed] = &v
-		}
-	}
-	if !s.Lookback.IsZero() && err == nil {
-		s.ahead[v.number] = true
-		for s.ahead[s.written] {
-			delete(s.ahead, s.written)
-			s.written++
 		}
 	}
 }
@@ -189,13 +186,11 @@ func (s *Seeds) read(d *streams) (v visit, ok, notYet bool) {
 		return v, ok, false
 	}
 	s.mu.Lock()
-	written := s.written
-	s.mu.Unlock()
-	if written == 0 {
+	defer s.mu.Unlock()
+	if s.written.succeeded == 0 {
 		return v, true, true
 	}
-	back := max(d.lookback.Next(), 1)
-	n := written - 1 - (back-1)%written
+	n := s.written.back(max(d.lookback.Next(), 1))
 	return visit{seed: (s.Low + n%s.count) * s.multiplier, number: n}, true, false
 }
 
