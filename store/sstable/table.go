@@ -319,6 +319,10 @@ func (t *Table) Path() string { return t.Dir() + "/" + t.Descriptor().File(Data)
 
 // Overlaps reports whether the SSTable may have keys in r, which must not wrap around the ring.
 func (t *Table) Overlaps(r token.Range) bool {
-	first, last := token.Token{Prefix: t.FirstKey().Prefix}, token.Token{Prefix: t.LastKey().Prefix}
+	if t.unreadable != nil {
+		return true
+	}
+	// Compare whole tokens. With partitioners other than Murmur3, a range may end between two keys of the same prefix.
+	first, last := t.o.Partitioner.Token(t.summary.first), t.o.Partitioner.Token(t.summary.last)
 	return (r.Right.IsMin() || !r.Right.Less(first)) && (r.Left.IsMin() || r.Left.Less(last))
 }

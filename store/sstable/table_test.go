@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/token"
 	"helenus/store/row"
 )
 
@@ -161,5 +162,38 @@ func (s *sliced) slice(rows []row.Unfiltered, sl row.Slice) {
 	}
 	if entered && len(sl.End) > 0 {
 		cut(sl.End, open, row.Live())
+	}
+}
+
+// TestOverlaps checks ranges that end within one token prefix of the first or last key.
+func TestOverlaps(t *testing.T) {
+	for _, p := range []token.Partitioner{partitioner, token.RandomPartitioner{}, token.ByteOrderedPartitioner{}} {
+		w := newWorld(t, wideTable)
+		w.by = p
+		tab := w.open(w.write(OA, w.parse(randomText(rand.New(rand.NewPCG(1, 2)), 20, 2))))
+		first, last := p.Token(tab.FirstKey().Bytes), p.Token(tab.LastKey().Bytes)
+		before := func(t token.Token) token.Token {
+			if t.Tail == "" {
+				t.Prefix--
+			}
+			return token.Token{Prefix: t.Prefix}
+		}
+		for name, c := range map[string]struct {
+			r    token.Range
+			want bool
+		}{
+			"whole ring":      {token.Range{}, true},
+			"up to the first": {token.Range{Right: first}, true},
+			"only the last":   {token.Range{Left: before(last), Right: last}, true},
+			"after the last":  {token.Range{Left: last}, false},
+		} {
+			if got := tab.Overlaps(c.r); got != c.want {
+				t.Errorf("%s, %s: Overlaps = %v", p.Name(), name, got)
+			}
+		}
+		if r := (token.Range{Right: before(first)}); !r.Right.IsMin() && tab.Overlaps(r) {
+			t.Errorf("%s: overlaps the range before the first key", p.Name())
+		}
+		tab.Unref()
 	}
 }
