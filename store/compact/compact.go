@@ -34,7 +34,6 @@ type Info struct {
 	Level      int
 	Cells      int64   // estimate: mean cells per partition times partition count
 	Droppable  float64 // fraction of cells that are tombstones older than GCBefore
-	Hotness    float64 // reads per second per key
 	Created    int64   // when it was written, in Unix seconds
 	RepairedAt int64
 	Pending    [16]byte // the pending repair session, if any

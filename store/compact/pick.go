@@ -116,7 +116,7 @@ func pickIn(group, all []Info, s State, o Options) *Task {
 	case UnifiedStrategy:
 		return pickUnified(group, all, s, o)
 	}
-	bucket := hottest(buckets(rest, o), s, o)
+	bucket := bestBucket(buckets(rest, o), s, o)
 	if len(bucket) > 0 || len(expired) > 0 {
 		t := &Task{Reason: "similar sizes", Inputs: ids(bucket), Expired: ids(expired)}
 		if len(bucket) == 0 {
@@ -180,28 +180,23 @@ next:
 	return out
 }
 
-// hottest returns the SSTables of the bucket that is most worth compacting, or nil if no bucket has MinThreshold
-// SSTables. It takes at most MaxThreshold SSTables from a bucket, and prefers the bucket with the highest total
-// Hotness. Ties go to the bucket with the larger SSTables.
-func hottest(buckets [][]Info, s State, o Options) (best []Info) {
-	var bestHeat float64
+// bestBucket returns the SSTables of the bucket that is most worth compacting, or nil if no bucket has MinThreshold
+// SSTables. It takes the first MaxThreshold SSTables of a bucket, and prefers the bucket with the larger SSTables.
+// Cassandra does the same for SSTables that are read equally often. Helenus does not count reads per SSTable, since
+// that would add a contended write to every read.
+func bestBucket(buckets [][]Info, s State, o Options) (best []Info) {
 	var bestAverage int64
 	for _, b := range buckets {
-		b = slices.Clone(b)
-		sort.SliceStable(b, func(i, j int) bool { return b[i].Hotness > b[j].Hotness })
 		b = b[:min(len(b), o.MaxThreshold)]
 		if mergeCount(b, s) < o.MinThreshold {
 			continue
 		}
-		var heat float64
 		var size int64
 		for i := range b {
-			heat += b[i].Hotness
 			size += b[i].Bytes
 		}
-		average := size / int64(len(b))
-		if best == nil || heat > bestHeat || (heat == bestHeat && average > bestAverage) {
-			best, bestHeat, bestAverage = b, heat, average
+		if average := size / int64(len(b)); best == nil || average > bestAverage {
+			best, bestAverage = b, average
 		}
 	}
 	return best

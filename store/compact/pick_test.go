@@ -20,7 +20,7 @@ import (
 //
 // Each input line describes an SSTable by its number and any non-default properties: size= (bytes, with K or M),
 // keys=a-b (token prefixes), ts=a-b, ldt= (maximum local deletion time; if absent, some data never expires), drop=
-// (droppable fraction), hot=, created=, repaired, pending, busy, level=, ring=a-b (keys in percent of the ring) and
+// (droppable fraction), created=, repaired, pending, busy, level=, ring=a-b (keys in percent of the ring) and
 // samples=a,b,...
 //
 // The command's arguments are compaction options and now=, gcbefore=, memtable=, rounds= (of all levels), flush=
@@ -137,8 +137,6 @@ func parseInfo(t *testing.T, line string) Info {
 			i.MaxLocalTime = number(t, value)
 		case "drop":
 			i.Droppable, _ = strconv.ParseFloat(value, 64)
-		case "hot":
-			i.Hotness, _ = strconv.ParseFloat(value, 64)
 		case "created":
 			i.Created = number(t, value)
 		case "level":

@@ -31,7 +31,7 @@ func pickWindows(group, all []Info, s State, o Options) *Task {
 	for _, at := range slices.Backward(slices.Sorted(maps.Keys(by))) {
 		tables := by[at]
 		if at >= newest {
-			if bucket := hottest(buckets(tables, o), s, o); len(bucket) > 0 {
+			if bucket := bestBucket(buckets(tables, o), s, o); len(bucket) > 0 {
 				return &Task{Reason: "similar sizes in the newest window", Inputs: ids(bucket)}
 			}
 		} else if tables = tables[:min(len(tables), o.MaxThreshold)]; mergeCount(tables, s) >= 2 {
