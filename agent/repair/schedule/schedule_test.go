@@ -392,6 +392,34 @@ func TestScheduleChanges(t *testing.T) {
 	})
 }
 
+// TestUndecodableSchedule checks that a corrupt schedule is reported with its remedy, and that a change replaces it.
+func TestUndecodableSchedule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := foundRing(t, 3, 4, 1, 1)
+		defer c.end()
+		for _, m := range c.all {
+			c.join(m)
+		}
+		s := c.all[0].s
+		corrupt := meta.Job{Kind: Kind, Request: `{"interval_seconds": 120, "paused": 7}`, Cursor: "{}"}
+		if _, err := c.commit(t.Context(), meta.SetJob{Job: corrupt}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.settings(t.Context(), report.Empty{}); err == nil ||
+			!strings.Contains(err.Error(), "ctl repair resume") {
+			t.Errorf("reading a corrupt schedule: %v", err)
+		}
+		half := 0.5
+		if _, err := s.order(t.Context(), report.RepairScheduleChange{Intensity: &half}); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := s.settings(t.Context(), report.Empty{}); err != nil || got.Intensity != half ||
+			got.IntervalSeconds != 0 {
+			t.Errorf("after the change: %+v, %v", got, err)
+		}
+	})
+}
+
 // run runs a member's controller until ctx is done.
 func (c *cluster) run(ctx context.Context, m *member) {
 	jobs, err := job.Open(job.Options{FS: vfs.NewMem(), States: c, Leads: func() bool { return c.leader() == m.id },

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -31,7 +32,11 @@ type record = job.Record[report.RepairSchedule, struct{}]
 
 func read(s *meta.State) (report.RepairSchedule, error) {
 	r, _, err := record{Kind: Kind}.Load(s)
-	return r, err
+	if err != nil {
+		return report.RepairSchedule{}, fmt.Errorf(
+			"%w; run ctl repair resume to reset the schedule to its defaults, then set it again", err)
+	}
+	return r, nil
 }
 
 // intervalOf returns the longest allowed time between repairs of a table, or 0 if automatic repair is off for it. A
@@ -62,11 +67,12 @@ func (s *Scheduler) settings(context.Context, report.Empty) (report.RepairSchedu
 	return read(s.opts.States.State())
 }
 
-// order changes the schedule and returns the result.
+// order changes the schedule and returns the result. If the stored schedule cannot be decoded, the change is applied to
+// the defaults instead. Automatic repair stands still until then, and there is no other way to replace the record.
 func (s *Scheduler) order(
 	ctx context.Context, change report.RepairScheduleChange,
 ) (out report.RepairSchedule, err error) {
-	err = record{Kind: Kind, States: s.opts.States, Commit: s.opts.Commit}.Update(ctx,
+	err = record{Kind: Kind, States: s.opts.States, Commit: s.opts.Commit, Overwrite: true}.Update(ctx,
 		func(r *report.RepairSchedule, _ *struct{}) error {
 			err := apply(s.opts.States.State(), r, change)
 			out = *r
