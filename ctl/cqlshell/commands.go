@@ -81,8 +81,8 @@ func commands() map[string]command {
 
 // improper returns cqlsh's error for a malformed command.
 func improper(name string) error {
-	return fmt.Errorf("Improper %s command.", name)
-} //nolint:staticcheck // cqlsh's text
+	return fmt.Errorf("Improper %s command.", name) //nolint:staticcheck // cqlsh's text
+}
 
 func (s *Shell) help(_ context.Context, about string) error {
 	out := s.opts.Out
