@@ -385,7 +385,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		Store:     a.store,
 		Replica:   a.replica,
 		CheckAlter: func(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
-			return a.topology.RoomForReplicas(ctx, s, c)
+			return a.topology.CheckSpaceForReplicas(ctx, s, c)
 		},
 		TruncateTimeout: func() time.Duration { return a.settings.Config().TruncateTimeout },
 		FS:              a.env.FS,
@@ -580,7 +580,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Alive:          a.members.Alive,
 		LongestRequest: a.settings.LongestRequest,
 		Throttle:       a.throttleStream,
-		Strained:       a.health.Strained,
+		Overload:       a.health.Overload,
 		Unfinished:     a.paxos.Unfinished,
 		Finish:         a.coord.Finish,
 		Copy: func(ctx context.Context, c repair.Copy) error {
@@ -605,7 +605,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Streams:     a.stream,
 		Paxos:       a.paxos,
 		CopyBetween: a.repairs.CopyBetween,
-		CheckSpace:  func(ctx context.Context, begun *meta.State) error { return a.topology.Room(ctx, begun) },
+		CheckSpace:  func(ctx context.Context, begun *meta.State) error { return a.topology.CheckSpace(ctx, begun) },
 		Cleanup:     func() bool { return a.cfg.AutoCleanup || rebalance.Active(a.applied.State()) },
 		Confirm:     a.replica.Confirm,
 		OnWaiting:   a.trouble.Raise,
@@ -683,7 +683,7 @@ func (a *Agent) openAdmin() error {
 		Node:       &handlers,
 		Member:     a.members.Node,
 		Bytes:      a.tableBytes,
-		Strained:   a.health.Strained,
+		Overload:   a.health.Overload,
 		HintWindow: func() time.Duration { return a.settings.Hints().Window },
 		Missed:     a.missed,
 		Repaired:   a.hints.Repaired,

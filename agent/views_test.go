@@ -94,8 +94,8 @@ func TestMetricsMatchSystemViews(t *testing.T) {
 			t.Errorf("%s of %s is %s, %s says %s", tt.fact, tt.label, before, tt.query, shown)
 		}
 	}
-	if code, body := r.ask("/facts", ""); code != 200 || !strings.Contains(body, `"pool":"ReadStage"`) {
-		t.Errorf("facts: %d %s", code, body)
+	if code, body := r.ask("/metrics", ""); code != 200 || !strings.Contains(body, `"pool":"ReadStage"`) {
+		t.Errorf("metrics: %d %s", code, body)
 	}
 }
 

@@ -2,8 +2,9 @@ package balance
 
 import (
 	"fmt"
-	"helenus/internal/assert"
 	"slices"
+
+	"helenus/internal/assert"
 )
 
 // ActionKind is the type of a step.
@@ -172,7 +173,7 @@ func (r *Replay) Apply(a Action, see func(RangeChange)) Effect {
 	held := len(r.Tokens[a.Node])
 	r.setTokens(a)
 	assert.Invariant(len(r.Tokens[a.Node]) == held+len(a.To)-len(a.From),
-		"balance: node %d gives up a token that it does not hold", a.Node)
+		"balance: node %d releases a token that it does not hold", a.Node)
 	for _, v := range r.Touched {
 		r.Stored[v] = r.Stored[v].Add(r.Gain[v]).Sub(r.Loss[v])
 	}

@@ -67,8 +67,8 @@ type Result struct {
 	Retries    int64            `json:"retries"`
 	// Interrupted is set if the run's context was canceled.
 	Interrupted bool `json:"interrupted"`
-	// Unanswered is the number of requests abandoned at the end of the run. They also count as errors.
-	Unanswered int `json:"unanswered"`
+	// Abandoned is the number of requests that had no response when the run ended. They also count as errors.
+	Abandoned int `json:"abandoned"`
 	// ClientCPU is this process's user and system time per operation, in microseconds.
 	ClientCPU float64 `json:"client_cpu_us"`
 
@@ -118,7 +118,7 @@ func Sum(parts []*Result) *Result {
 	for _, p := range parts {
 		sum.Seconds += p.Seconds
 		sum.Retries += p.Retries
-		sum.Unanswered += p.Unanswered
+		sum.Abandoned += p.Abandoned
 		sum.Interrupted = sum.Interrupted || p.Interrupted
 		used += p.ClientCPU * float64(p.Operations+p.ErrorCount())
 		sum.All.merge(&p.All)

@@ -457,7 +457,7 @@ func (r *run) measure(ctx context.Context) *Result {
 	}
 	r.pace(ctx)
 	ran := min(r.now(), r.end)
-	unanswered := r.drain(ctx)
+	abandoned := r.drain(ctx)
 	took := r.now()
 	used = processCPU() - used
 	if r.cfg.End != nil {
@@ -465,12 +465,12 @@ func (r *run) measure(ctx context.Context) *Result {
 	}
 	close(ended)
 	background.Wait()
-	if unanswered > 0 {
+	if abandoned > 0 {
 		r.close() // Closing the connections makes the outstanding requests fail.
 	}
 	res := r.result(ran, took, used)
 	res.Interrupted = !stop()
-	res.Unanswered = unanswered
+	res.Abandoned = abandoned
 	return res
 }
 

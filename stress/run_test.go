@@ -222,7 +222,7 @@ func TestUnresponsiveNode(t *testing.T) {
 		cfg := writes(&fakeNode{answer: func(n int64) action { return action{silent: n > 100} }})
 		cfg.Duration, cfg.Rate = time.Second, 500
 		res := mustRun(t, cfg)
-		if res.Unanswered != 8 || res.Errors["connection"] != 8 || res.Operations != 100 ||
+		if res.Abandoned != 8 || res.Errors["connection"] != 8 || res.Operations != 100 ||
 			res.Schedule.NotStarted != 500-108 || res.Interrupted {
 			t.Errorf("%+v %+v", res, res.Schedule)
 		}
@@ -238,7 +238,7 @@ func TestInterrupted(t *testing.T) {
 			defer cancel()
 			res, err := Run(ctx, cfg)
 			if err != nil || !res.Interrupted || res.Seconds < 2.4 || res.Seconds > 3 || res.Operations < 1000 ||
-				res.Unanswered != 0 {
+				res.Abandoned != 0 {
 				t.Errorf("rate %d: %v, %+v", rate, err, res)
 			}
 			if rate > 0 && (res.Schedule.Due < 1240 || res.Schedule.Due > 1260 || res.Schedule.Missed()) {

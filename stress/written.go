@@ -55,7 +55,7 @@ func SaveWritten(ctx context.Context, cfg Config, r *Result) error {
 	now := Written{w.Table, w.Revision, Span{w.Order, w.First, uint64(r.Operations + r.ErrorCount())}}
 	// Some writes got no response and may not have been applied. They must be among the last operations, so leave out
 	// as many of those as can be in flight.
-	if r.Unanswered > 0 {
+	if r.Abandoned > 0 {
 		now.Span.Count -= min(now.Span.Count, uint64(cfg.Connections*cfg.Depth))
 	}
 	if now.Span.Count == 0 {

@@ -201,8 +201,8 @@ func TestDeadline(t *testing.T) {
 }
 
 func TestMetricsOperation(t *testing.T) {
-	_, body := ask(newServer(t), "GET", "/v1/facts", "")
-	want := `{"facts":[` +
+	_, body := ask(newServer(t), "GET", "/v1/metrics", "")
+	want := `{"metrics":[` +
 		`{"name":"latency","help":"Latency.","unit":"microseconds","kind":"histogram","values":[{"number":3,"count":1,` +
 		`"percentiles":{"50":3,"75":3,"95":3,"98":3,"99":3,"max":3}}]},` +
 		`{"name":"unused","help":"Nothing came.","unit":"microseconds","kind":"histogram","values":[{"number":0}]},` +

@@ -42,7 +42,7 @@ func (l *Log) reached() meta.Epoch {
 // checkReached returns an error if s, the result of replay, lacks changes that were durable.
 func (l *Log) checkReached(s *meta.State) error {
 	if reached := l.reached(); s.Epoch < reached {
-		return fmt.Errorf("cluster: %s says that this node had epoch %d, but the log ends at %d (to start a single "+
+		return fmt.Errorf("cluster: %s reports that this node had epoch %d, but the log ends at %d (to start a single "+
 			"node without the later changes and without the unflushed rows of their tables, remove that file): "+
 			"the log is %w", l.path(reachedName),
 			reached, s.Epoch, errCorrupt)

@@ -27,7 +27,7 @@ func NextGeneration(disk vfs.FS, dir string, now time.Time, log *slog.Logger) (i
 		return 0, err
 	}
 	if before-now.Unix() > GenerationAhead {
-		return 0, fmt.Errorf("%s: the last start was at %s, but the clock says %s: correct the clock, or remove the "+
+		return 0, fmt.Errorf("%s: the last start was at %s, but the clock reads %s: correct the clock, or remove the "+
 			"file if it was wrong then",
 			name, time.Unix(before, 0).UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	}

@@ -41,7 +41,7 @@ func TestGeneration(t *testing.T) {
 	if err := generationEnvelope.Write(disk, filepath.Join("/d", "generation"), []byte("4070908800")); err != nil {
 		t.Fatal(err)
 	}
-	const want = "/d/generation: the last start was at 2099-01-01T00:00:00Z, but the clock says 2026-01-02T03:04:05Z"
+	const want = "/d/generation: the last start was at 2099-01-01T00:00:00Z, but the clock reads 2026-01-02T03:04:05Z"
 	if _, err := NextGeneration(disk, "/d", at, slog.New(slog.DiscardHandler)); err == nil ||
 		!strings.HasPrefix(err.Error(), want) {
 		t.Errorf("%v, want %s", err, want)

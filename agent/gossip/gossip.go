@@ -83,7 +83,7 @@ type publication struct {
 
 // counts holds message counters since the start.
 type counts struct {
-	rounds, sent, failed, answered, bytesOut, bytesIn atomic.Uint64
+	rounds, sent, failed, received, bytesOut, bytesIn atomic.Uint64
 	roundBytes                                        atomic.Uint64 // sent since the last round began
 	roundBytesMax                                     atomic.Uint64
 }
@@ -406,7 +406,7 @@ func (g *Gossip) buildAck(in *packet, from helenus.HostID, out *packet) {
 		return
 	}
 	epoch, now := g.opts.Epoch(), g.now()
-	g.counts.answered.Add(1)
+	g.counts.received.Add(1)
 	g.counts.bytesIn.Add(uint64(in.size()))
 	g.mu.Lock()
 	g.core.setEpoch(epoch)

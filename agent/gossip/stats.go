@@ -18,7 +18,7 @@ type Stats struct {
 	Rounds        uint64
 	Sent          uint64 // SYN and ACK2 messages
 	Failed        uint64 // SYN and ACK2 messages that failed
-	Answered      uint64 // SYN messages received
+	Received      uint64 // SYN messages received
 	BytesSent     uint64
 	BytesReceived uint64
 	RoundBytesMax uint64 // the most bytes sent in one round, not counting responses
@@ -67,7 +67,7 @@ func (g *Gossip) Stats() Stats {
 		Rounds:        n.rounds.Load(),
 		Sent:          n.sent.Load(),
 		Failed:        n.failed.Load(),
-		Answered:      n.answered.Load(),
+		Received:      n.received.Load(),
 		BytesSent:     n.bytesOut.Load(),
 		BytesReceived: n.bytesIn.Load(),
 		RoundBytesMax: n.roundBytesMax.Load(),

@@ -150,7 +150,7 @@ func policyFor(cfg *config.Config, d diskTrouble) string {
 func (m *Monitor) Metrics() []metrics.Metric {
 	return []metrics.Metric{
 		{
-			Name:   "damaged_sstable",
+			Name:   "corrupt_sstable",
 			Help:   "1 for each SSTable that is at least partly unreadable.",
 			Kind:   metrics.GaugeKind,
 			Labels: []string{"keyspace", "table", "file"},

@@ -135,8 +135,8 @@ const (
 	requestsMin    = 1000 // minimum requests in the last five minutes for a reliable p99
 )
 
-// Strained returns why a repair would hurt this node's clients now, or "" if it would not.
-func (m *Monitor) Strained() string {
+// Overload returns why a repair would hurt this node's clients now, or "" if it would not.
+func (m *Monitor) Overload() string {
 	pending := 0
 	for _, n := range m.opts.Store.PendingCompactions() {
 		pending += n

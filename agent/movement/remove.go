@@ -194,7 +194,7 @@ func errLastCopy(s *meta.State, list []salvage, cause error) error {
 	return fmt.Errorf("%w (%w)",
 		helenus.Invalid("node %s may have the last copy of writes to range (%s,%s] of keyspace %s, "+
 			"and this removal cannot keep them. Remove all lost nodes together (ctl assassinate), or stop %[1]s "+
-			"first to give up those writes", x.from[0].Endpoint.Addr(), s.Partitioner.Format(x.arc.Left),
+			"first to discard those writes", x.from[0].Endpoint.Addr(), s.Partitioner.Format(x.arc.Left),
 			s.Partitioner.Format(x.arc.Right),
 			x.keyspace), cause)
 }

@@ -65,7 +65,7 @@ func (a *Acceptor) Verbs() []wire.Verb {
 	return []wire.Verb{
 		{
 			ID:          VerbPrepare,
-			Name:        "PAXOS_QUESTION",
+			Name:        "PAXOS_PREPARE",
 			Lane:        wire.Small,
 			Timeout:     2 * time.Second,
 			NewRequest:  func() wire.Message { return new(PrepareRequest) },

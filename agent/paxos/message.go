@@ -63,7 +63,7 @@ func (m *PrepareRequest) Decode(b []byte) error {
 		m.Written = c.Block()
 	}
 	m.Command = c.Rest()
-	return c.Done("paxos: decode question")
+	return c.Done("paxos: decode prepare request")
 }
 
 // The flags of a PrepareResponse on the wire.
@@ -135,7 +135,7 @@ func (m *PrepareResponse) Decode(b []byte) error {
 		m.Past = readPast(&c)
 		m.Data = c.Rest()
 	}
-	return c.Done("paxos: decode answer")
+	return c.Done("paxos: decode prepare response")
 }
 
 // The flags of a Proposal on the wire.

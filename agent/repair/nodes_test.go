@@ -177,7 +177,7 @@ func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
 			}
 			return c.commit(ctx, change)
 		},
-		Strained: func() string { return "" }, LongestRequest: func() time.Duration { return 10 * time.Second },
+		Overload: func() string { return "" }, LongestRequest: func() time.Duration { return 10 * time.Second },
 		FS: fs, HashFile: "/data/hashes", Now: time.Now, Rand: random, Log: quiet})
 	n.repairs.LoadHashes()
 	if err := n.wire.Register(append(n.replica.Verbs(), n.repairs.Verbs()...)); err != nil {

@@ -129,8 +129,8 @@ type Options struct {
 	LongestRequest func() time.Duration
 	// Throttle, if set, blocks until bytes may be sent to a node.
 	Throttle func(ctx context.Context, to helenus.HostID, bytes int64) error
-	// Strained, if set, returns why this node should slow down hashing, or "".
-	Strained func() string
+	// Overload, if set, returns why this node should slow down hashing, or "".
+	Overload func() string
 	// HashFile is the file on FS that KeepHashes writes and LoadHashes reads.
 	HashFile string
 	FS       vfs.FS

@@ -281,7 +281,7 @@ func TestRepairsLargePartitionsUnderWrites(t *testing.T) {
 		c.repair(0, c.session()) // from now on the hashes are known
 		c.put(0, "partition 1\nrow 50 v=new@6")
 		wrote := false
-		c.all[1].repairs.opts.Strained = func() string { // called before the second response
+		c.all[1].repairs.opts.Overload = func() string { // called before the second response
 			if !wrote {
 				wrote = true
 				c.put(1, "partition 1\nrow 90 v=newer@7")

@@ -332,7 +332,7 @@ func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, erro
 // stops.
 func (r *Repairs) yield(ctx context.Context) error {
 	for range yieldsMax {
-		if r.opts.Strained == nil || r.opts.Strained() == "" {
+		if r.opts.Overload == nil || r.opts.Overload() == "" {
 			return nil
 		}
 		if !pause.For(ctx, yieldTime) {

@@ -91,5 +91,5 @@ func (r *Repairs) endOrphan(ctx context.Context, one *meta.Repair) {
 		r.opts.Log.Info("cannot end orphaned repair; will retry", "repair", one.ID, "node", one.Host, "error", err)
 		return
 	}
-	r.opts.Log.Info("ended a repair whose coordinator went down; run it again", "repair", one.ID, "node", one.Host)
+	r.opts.Log.Info("aborted a repair whose coordinator went down; run it again", "repair", one.ID, "node", one.Host)
 }

@@ -41,7 +41,7 @@ func execute[R any](a *Admin, planFor planner[R]) func(context.Context, R, *job.
 		}
 		preview, err := a.previewPlan(ctx, plan)
 		if err == nil {
-			err = room(preview.Receivers)
+			err = checkReceivers(preview.Receivers)
 		}
 		if err != nil {
 			return err

@@ -70,7 +70,7 @@ func (a *Admin) Handlers() operation.Handlers {
 		operation.AddDatacenterPlan.By(dryRun(a, planNewDatacenter)),
 		job.Handle(a.opts.Jobs, operation.RemoveDatacenter, a.removeDatacenter),
 		operation.RemoveDatacenterPlan.By(a.previewDatacenterRemoval),
-		operation.Spare.By(a.spare),
+		operation.Availability.By(a.availability),
 		job.Handle(a.opts.Jobs, operation.Assassinate, a.assassinate),
 	}
 }
@@ -79,7 +79,7 @@ func (a *Admin) Handlers() operation.Handlers {
 func (a *Admin) MoveTokens(ctx context.Context, to []meta.Relocation) error {
 	begun, err := a.opts.Mover.Preview(a.opts.States.State(), meta.BeginMovement{Moving: to})
 	if err == nil {
-		err = a.Room(ctx, begun)
+		err = a.CheckSpace(ctx, begun)
 	}
 	if err != nil {
 		return err

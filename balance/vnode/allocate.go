@@ -60,7 +60,7 @@ func (w *Planner) allocate(tokens [][]balance.Position, v, count int) ([]balance
 	for k := range count {
 		a.target = a.ideal[v] * float64(k+1) / float64(count)
 		if !a.place() {
-			return nil, fmt.Errorf("balance: the ring has no room for %d more tokens of %s", count-k,
+			return nil, fmt.Errorf("balance: the ring has no free positions for %d more tokens of %s", count-k,
 				w.Model.Ring.Nodes[v].ID)
 		}
 	}

@@ -188,13 +188,13 @@ func (r *rolling) ready(ctx context.Context, m report.Member) error {
 			return fmt.Errorf("%s reports a problem: %s", other.Address, other.Trouble)
 		}
 	}
-	spare, err := operation.Spare.Ask(ctx, n,
-		report.SpareRequest{Members: append(slices.Clone(r.drained), m.HostID), Consistency: r.level})
+	availability, err := operation.Availability.Ask(ctx, n,
+		report.AvailabilityRequest{Members: append(slices.Clone(r.drained), m.HostID), Consistency: r.level})
 	if err != nil {
 		return err
 	}
-	if len(spare.Weak) > 0 {
-		w := spare.Weak[0]
+	if len(availability.Unavailable) > 0 {
+		w := availability.Unavailable[0]
 		return fmt.Errorf("keyspace %s would be unavailable: in range (%s, %s], %s; use a lower "+
 			"--consistency to proceed", w.Keyspace, w.Start, w.End, w.Why)
 	}

@@ -48,10 +48,11 @@ func (r *racks) To(id string) operation.Node {
 		operation.Info.By(func(context.Context, report.Empty) (report.Info, error) {
 			return report.Info{HostID: id, Generation: r.generation[id], NativeActive: true}, nil
 		}),
-		operation.Spare.By(func(_ context.Context, q report.SpareRequest) (out report.SpareResponse, _ error) {
+		operation.Availability.By(func(_ context.Context,
+			q report.AvailabilityRequest) (out report.AvailabilityResponse, _ error) {
 			if q.Members[len(q.Members)-1] == r.needed || len(q.Members) > 1 {
-				out.Weak = append(out.Weak,
-					report.WeakRange{Keyspace: "ks", Start: "1", End: "2", Why: "1 of 3 replicas would be up"})
+				out.Unavailable = append(out.Unavailable,
+					report.UnavailableRange{Keyspace: "ks", Start: "1", End: "2", Why: "1 of 3 replicas would be up"})
 			}
 			return out, nil
 		}),

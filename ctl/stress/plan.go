@@ -191,8 +191,8 @@ func compareCmd(c *cli.Context) *cobra.Command {
 		Long: `The files are the output of --json. With --nodes, the same workload runs on two clusters
 alternately. The exit code is 1 if the second is worse.
 
-  --slice TIME   Length of each cluster's turn (default 5s)
-  --rounds N     Number of turns per cluster (default 6)`,
+  --slice TIME   Length of each cluster's time slice (default 5s)
+  --rounds N     Number of slices per cluster (default 6)`,
 		DisableFlagParsing: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 || args[0] == "--help" {

@@ -326,7 +326,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if shown := c.Print(res, func(w io.Writer) { printResult(w, res) }); shown != nil {
 		return shown
 	}
-	if err == nil && (res.ErrorCount() > 0 || res.Unanswered > 0) {
+	if err == nil && (res.ErrorCount() > 0 || res.Abandoned > 0) {
 		err = fmt.Errorf("%d operations failed", res.ErrorCount())
 	}
 	return err
@@ -385,8 +385,8 @@ func printResult(w io.Writer, r *stress.Result) {
 	for _, kind := range slices.Sorted(maps.Keys(r.Errors)) {
 		line("  "+kind, "%d", r.Errors[kind])
 	}
-	if r.Unanswered > 0 {
-		line("Unanswered at the end", "%d", r.Unanswered)
+	if r.Abandoned > 0 {
+		line("Abandoned at the end", "%d", r.Abandoned)
 	}
 	if len(r.Samples) > 0 {
 		fmt.Fprintln(w, "First errors:")

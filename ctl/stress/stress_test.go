@@ -32,7 +32,7 @@ func TestStressLayout(t *testing.T) {
 			Lateness: stress.Latency{Max: 100_000}, Service: stress.Latency{P50: 650}},
 		Errors:    map[string]int64{"write timeout": 9, "stale": 1},
 		Samples:   []string{`stale, select: key = 7: column c0: expected "a", actual "b"`},
-		ClientCPU: 2.5, Unanswered: 2, Interrupted: true}
+		ClientCPU: 2.5, Abandoned: 2, Interrupted: true}
 	closed := &stress.Result{Seconds: 2, Operations: 100, Rows: 10_000, Rate: 50, Latency: latency,
 		Kinds: open.Kinds[:1], Errors: map[string]int64{}}
 	var out bytes.Buffer

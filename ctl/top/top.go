@@ -212,7 +212,7 @@ func nodeLines(c *overview.Cluster, count, width int, s style) []string {
 
 // healthRank is 0 for a node that needs attention, and 1 otherwise.
 func healthRank(n *overview.Node) int {
-	if overview.State(&n.Member) != "up" || n.Trouble != "" || n.Silent != "" {
+	if overview.State(&n.Member) != "up" || n.Trouble != "" || n.FetchError != "" {
 		return 0
 	}
 	return 1

@@ -31,7 +31,7 @@ groups:
           summary: "{{ $labels.directory }} at {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
           do: Clear old snapshots (ctl listsnapshots), add nodes, or use larger disks.
       - alert: HelenusCorruptSSTable
-        expr: helenus_damaged_sstable > 0
+        expr: helenus_corrupt_sstable > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} is corrupt"

@@ -35,8 +35,8 @@ func (e *Exception) Error() string {
 
 // Errors that end a call without running catch or finally blocks.
 var (
-	ErrSteps       = errors.New("ran for too long and was ended")
-	ErrBytes       = errors.New("used too much memory and was ended")
+	ErrSteps       = errors.New("ran for too long and was stopped")
+	ErrBytes       = errors.New("used too much memory and was stopped")
 	ErrUnsupported = errors.New("not supported in user-defined functions")
 )
 

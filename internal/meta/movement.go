@@ -335,8 +335,8 @@ func (s *State) startMovement(old *State, m *Movement, force bool) (*State, erro
 	if unclean = s.EssentialReceivers(unclean); len(unclean) > 0 {
 		id := unclean[0]
 		return nil, &CleanupPendingError{id,
-			helenus.Invalid("node %s still holds data that it gave away in epoch %d: wait for its cleanup, or run it "+
-				"(ctl cleanup)",
+			helenus.Invalid("node %s still holds data that it stopped owning in epoch %d: wait for its "+
+				"cleanup, or run it (ctl cleanup)",
 				s.Node(id).Broadcast.Addr(), s.Leftovers[leftover(id)].Since)}
 	}
 	return s, nil

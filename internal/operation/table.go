@@ -53,7 +53,7 @@ var (
 		"Estimate the data that each node would receive in a change of the ring.")
 	RebuildPlan = query[report.RebuildRequest, report.Preview](View, "rebuild_plan", "/rebuild/preview",
 		"Estimate the data that this node would receive in a rebuild.")
-	Spare = query[report.SpareRequest, report.SpareResponse](View, "spare", "/spare",
+	Availability = query[report.AvailabilityRequest, report.AvailabilityResponse](View, "availability", "/availability",
 		"List ranges that would be unavailable at a consistency level without some nodes.")
 	Resume = job[report.ResumeRequest](Operate, "bootstrap_resume", "/bootstrap/resume",
 		"Wait for this node's bootstrap, or report why it is blocked.")
@@ -230,7 +230,7 @@ var (
 		"Show recent request rates and latencies of the node or a table.")
 	SlowStatements = query[report.Empty, report.SlowStatements](View, "slowstatements", "/statements/slow",
 		"List the statements that recently exceeded slow_query_log_timeout.")
-	Metrics   = query[report.Empty, report.Metrics](View, "facts", "/facts", "Show all metrics of the node.")
+	Metrics   = query[report.Empty, report.Metrics](View, "metrics", "/metrics", "Show all metrics of the node.")
 	Jobs      = query[report.Empty, report.Jobs](View, "jobs", "/jobs", "List running and recent jobs, newest first.")
 	Job       = query[report.JobRequest, report.Job](View, "job", "/jobs/{id}", "Show one job.")
 	CancelJob = change[report.JobRequest, report.Job](Operate, "cancel_job", "/jobs/{id}/cancel", "Cancel a job.")

@@ -49,9 +49,10 @@ type Node struct {
 	Jobs        []report.Job           `json:"jobs"`
 	Hints       []report.PendingHints  `json:"hints"` // stored for other nodes
 	Compactions report.CompactionStats `json:"compactions"`
-	Copied      report.DataMovement    `json:"copied"`           // the node's own streaming progress during a movement
-	Slow        []report.SlowStatement `json:"-"`                // the slow statements that this node coordinated
-	Silent      string                 `json:"silent,omitempty"` // the error, if the node did not respond
+	// the node's own streaming progress during a movement
+	Copied     report.DataMovement    `json:"copied"`
+	Slow       []report.SlowStatement `json:"-"`                     // the slow statements that this node coordinated
+	FetchError string                 `json:"fetch_error,omitempty"` // set if the node did not respond
 
 	last int64 // the number of the last step in Series; see report.History.Step
 	step int64 // the step length in seconds
@@ -124,7 +125,7 @@ func Collect(
 			ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 			defer cancel()
 			if err := n.ask(ctx, to(&n.Member), q, c.Moves()); err != nil {
-				n.Silent = err.Error()
+				n.FetchError = err.Error()
 			}
 			return nil
 		})

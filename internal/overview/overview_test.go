@@ -52,7 +52,7 @@ func TestCollect(t *testing.T) {
 	var order, silent []string
 	for _, n := range c.Nodes {
 		order = append(order, n.HostID)
-		if n.Silent != "" {
+		if n.FetchError != "" {
 			silent = append(silent, n.HostID)
 		}
 	}

@@ -63,9 +63,9 @@ func (c *Cluster) Remarks() []Remark {
 			warnings = append(warnings, Remark{Warning, "The clock of " + n.Address + " is " + skew + ".",
 				"Check its time synchronization."})
 		}
-		if n.Silent != "" {
+		if n.FetchError != "" {
 			warnings = append(warnings,
-				Remark{Warning, n.Address + " is up, but its admin API did not respond: " + n.Silent, ""})
+				Remark{Warning, n.Address + " is up, but its admin API did not respond: " + n.FetchError, ""})
 		}
 		for _, h := range n.Hints {
 			waiting[h.Address] += h.SizeBytes

@@ -58,20 +58,20 @@ type AssassinateRequest struct {
 // Target describes the request for job listings.
 func (r AssassinateRequest) Target() string { return strings.Join(r.Addresses, ", ") }
 
-// SpareRequest asks whether the given members can be taken down, that is, whether all ranges would remain available at
-// a consistency level without them.
-type SpareRequest struct {
+// AvailabilityRequest asks whether the given members can be taken down, that is, whether all ranges would remain
+// available at a consistency level without them.
+type AvailabilityRequest struct {
 	Members     []string `json:"members"` // addresses or host ids
 	Consistency string   `json:"consistency"`
 }
 
-// SpareResponse lists ranges that would be unavailable, at most one per keyspace.
-type SpareResponse struct {
-	Weak []WeakRange `json:"weak"`
+// AvailabilityResponse lists ranges that would be unavailable, at most one per keyspace.
+type AvailabilityResponse struct {
+	Unavailable []UnavailableRange `json:"unavailable"`
 }
 
-// WeakRange is a range that would have too few live replicas for the requested consistency level.
-type WeakRange struct {
+// UnavailableRange is a range that would have too few live replicas for the requested consistency level.
+type UnavailableRange struct {
 	Keyspace string `json:"keyspace"`
 	Start    string `json:"start"` // exclusive
 	End      string `json:"end"`

@@ -89,7 +89,7 @@ type RepairOutcome struct {
 
 // RepairReadiness is a node's report to the repair scheduler, which uses it to decide whether and what to repair.
 type RepairReadiness struct {
-	Strained string `json:"strained,omitempty"` // if set, why the node is too busy for a repair
+	Overload string `json:"overload,omitempty"` // if set, why the node is too busy for a repair
 	// Missed lists the other nodes that have missed writes for which this node stored no hints.
 	Missed []RepairMissed `json:"missed,omitempty"`
 	Runs   []RepairRun    `json:"runs,omitempty"` // the sessions that the node coordinates

@@ -306,7 +306,7 @@ type Metric struct {
 
 // Metrics are all metrics of a node.
 type Metrics struct {
-	Metrics []Metric `json:"facts"`
+	Metrics []Metric `json:"metrics"`
 }
 
 // Values returns the samples of a metric, or nil if there is no such metric.

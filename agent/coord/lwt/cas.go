@@ -27,9 +27,9 @@ func (c *Proposer) CAS(q Request, op Write) (err error) {
 	if r.queue = c.partitionQueues.enter(partitionName(q.Command), r.giveUp); r.queue == nil {
 		return r.errTimeout()
 	}
-	defer func() { c.endNodeTurn(c.partitionQueues.leave(r.queue)) }()
+	defer func() { c.releaseLease(c.partitionQueues.leave(r.queue)) }()
 	for {
-		r.waitForNodeTurn()
+		r.acquireLease()
 		again, err := r.attempt(op)
 		if !again || err != nil {
 			return r.clientError(err)

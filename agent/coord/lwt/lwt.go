@@ -109,7 +109,7 @@ type Proposer struct {
 	cluster         Cluster
 	opts            Options
 	partitionQueues partitionQueues // serializes this node's conditional writes per partition
-	nodeTurns       nodeTurns       // grants leases on the partitions whose first replica is this node; see VerbTurn
+	leases          leaseTable      // grants leases on the partitions whose first replica is this node; see VerbLease
 }
 
 // New returns a Proposer.
@@ -118,13 +118,13 @@ func New(cluster Cluster, opts Options) *Proposer { return &Proposer{cluster: cl
 // Verb returns the request that the Proposer serves for other nodes.
 func (c *Proposer) Verb() wire.Verb {
 	return wire.Verb{
-		ID:          VerbTurn,
-		Name:        "PAXOS_TURN",
+		ID:          VerbLease,
+		Name:        "PAXOS_LEASE",
 		Lane:        wire.Small,
-		Timeout:     nodeTurnWaitMax,
-		NewRequest:  func() wire.Message { return new(TurnRequest) },
-		NewResponse: func() wire.Message { return new(TurnResponse) },
-		Handle:      c.nodeTurns.handle,
+		Timeout:     leaseWaitMax,
+		NewRequest:  func() wire.Message { return new(LeaseRequest) },
+		NewResponse: func() wire.Message { return new(LeaseResponse) },
+		Handle:      c.leases.handle,
 	}
 }
 

@@ -18,7 +18,7 @@ import (
 type participants struct {
 	nodes []*ring.Node    // the live ones, nearest first
 	sets  [2][]*ring.Node // the current replicas and, during a movement, the partition's other replica set
-	// The replica that grants the partition's lease (see VerbTurn). All coordinators that see the same live nodes
+	// The replica that grants the partition's lease (see VerbLease). All coordinators that see the same live nodes
 	// choose the same one.
 	first   *ring.Node
 	need    votes // the number of votes that make a majority in each set

@@ -11,30 +11,30 @@ import (
 )
 
 // partitionQueues serialize this node's conditional writes per partition, since concurrent Paxos rounds would only
-// invalidate each other. If other nodes have recently competed for the partition, this node also acquires a turn, which
-// is an advisory lease on the partition (see VerbTurn). It runs several queued statements under one lease.
+// invalidate each other. If other nodes have recently competed for the partition, this node also acquires an advisory
+// lease on the partition (see VerbLease). It runs several queued statements under one lease.
 type partitionQueues struct {
 	mu sync.Mutex // guards the fields below, and busy and waiting of each queue
 	of map[string]*partitionQueue
 }
 
 // partitionQueue is the queue of one partition. Only the statement that is running may use
-// contendedUntil and nodeTurn.
+// contendedUntil and lease.
 type partitionQueue struct {
 	name           string // table id and key
 	busy           bool
 	waiting        []chan struct{}
 	contendedUntil time.Time // until this time, statements acquire the lease before they start a round
-	nodeTurn       *nodeTurn // the lease, or nil if this node does not hold it
+	lease          *lease    // the lease, or nil if this node does not hold it
 }
 
 const (
 	partitionQueuesMax   = 1024                   // idle queues are evicted once there are this many
-	contentionRemembered = 2 * time.Second        // how long turns are used after contention
-	nodeTurnMax          = 50 * time.Millisecond  // how long a node may keep its turn for further statements
-	nodeTurnTimeout      = 500 * time.Millisecond // after this a turn is revoked even if it was not released
-	// nodeTurnWaitMax is how long a statement waits for a turn before it runs without one.
-	nodeTurnWaitMax = time.Second
+	contentionRemembered = 2 * time.Second        // how long leases are used after contention
+	leaseHoldMax         = 50 * time.Millisecond  // how long a node may keep its lease for further statements
+	leaseTimeout         = 500 * time.Millisecond // after this a lease is revoked even if it was not released
+	// leaseWaitMax is how long a statement waits for a lease before it runs without one.
+	leaseWaitMax = time.Second
 )
 
 // enter blocks until the partition is free. It returns nil if that has not happened by end.
@@ -46,19 +46,19 @@ func (l *partitionQueues) enter(name string, end time.Time) *partitionQueue {
 		l.mu.Unlock()
 		return at
 	}
-	turn := make(chan struct{})
-	at.waiting = append(at.waiting, turn)
+	ready := make(chan struct{})
+	at.waiting = append(at.waiting, ready)
 	l.mu.Unlock()
 	timer := time.NewTimer(time.Until(end))
 	defer timer.Stop()
 	select {
-	case <-turn:
+	case <-ready:
 		return at
 	case <-timer.C:
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	i := slices.Index(at.waiting, turn)
+	i := slices.Index(at.waiting, ready)
 	if i < 0 {
 		return at // it was granted just as the timer fired
 	}
@@ -87,12 +87,12 @@ func (l *partitionQueues) findLocked(name string) *partitionQueue {
 }
 
 // leave lets the next queued statement run. If this node holds the partition's lease, and either no statement is
-// waiting or the lease has been held for nodeTurnMax, leave returns the lease, and the caller must release it.
-func (l *partitionQueues) leave(at *partitionQueue) (over *nodeTurn) {
+// waiting or the lease has been held for leaseHoldMax, leave returns the lease, and the caller must release it.
+func (l *partitionQueues) leave(at *partitionQueue) (over *lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if t := at.nodeTurn; t != nil && (len(at.waiting) == 0 || time.Since(t.began) > nodeTurnMax) {
-		over, at.nodeTurn = t, nil
+	if t := at.lease; t != nil && (len(at.waiting) == 0 || time.Since(t.began) > leaseHoldMax) {
+		over, at.lease = t, nil
 	}
 	if len(at.waiting) > 0 {
 		close(at.waiting[0])
@@ -106,41 +106,41 @@ func (l *partitionQueues) leave(at *partitionQueue) (over *nodeTurn) {
 	return over
 }
 
-// nodeTurn is a turn (see VerbTurn) that this node holds or has requested.
-type nodeTurn struct {
-	to      *ring.Node
-	began   time.Time
-	request TurnRequest
-	answer  TurnResponse
-	call    wire.Call
-	done    chan error
+// lease is a partition lease (see VerbLease) that this node holds or has requested.
+type lease struct {
+	to       *ring.Node
+	began    time.Time
+	request  LeaseRequest
+	response LeaseResponse
+	call     wire.Call
+	done     chan error
 }
 
 // CallDone implements wire.CallOwner.
-func (t *nodeTurn) CallDone(c *wire.Call) {
+func (t *lease) CallDone(c *wire.Call) {
 	if c.Err == nil && c.Response != nil {
-		t.answer = *c.Response.(*TurnResponse)
+		t.response = *c.Response.(*LeaseResponse)
 	}
 	t.done <- c.Err
 }
 
-// waitForNodeTurn acquires the partition's lease (see VerbTurn) if the partition was recently contended. If that fails,
+// acquireLease acquires the partition's lease (see VerbLease) if the partition was recently contended. If that fails,
 // the statement runs anyway, because the lease only reduces contention and is not needed for safety.
-func (r *paxosRun) waitForNodeTurn() {
+func (r *paxosRun) acquireLease() {
 	l := r.queue
 	// Do not wait if this statement has proposals with an unknown outcome. Replicas remember only the last few rounds
 	// (paxos.Past), so after a wait it might be impossible to learn whether those proposals took effect.
-	if l.nodeTurn != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureBallots) > 0 {
+	if l.lease != nil || r.participants.onlyOne || !time.Now().Before(l.contendedUntil) || len(r.unsureBallots) > 0 {
 		return
 	}
 	const id = len(schema.TableID{})
-	t := &nodeTurn{
+	t := &lease{
 		to:      r.participants.first,
 		done:    make(chan error, 1),
-		request: TurnRequest{Table: schema.TableID([]byte(l.name[:id])), Key: []byte(l.name[id:])},
+		request: LeaseRequest{Table: schema.TableID([]byte(l.name[:id])), Key: []byte(l.name[id:])},
 	}
-	wait := min(nodeTurnWaitMax, time.Until(r.giveUp))
-	t.call = wire.Call{Verb: VerbTurn, Request: &t.request, Timeout: max(wait, time.Millisecond), Owner: t}
+	wait := min(leaseWaitMax, time.Until(r.giveUp))
+	t.call = wire.Call{Verb: VerbLease, Request: &t.request, Timeout: max(wait, time.Millisecond), Owner: t}
 	r.trace.Event("Waiting for other coordinators of the contended partition")
 	r.c.cluster.Call(t.to, &t.call)
 	timer := time.NewTimer(wait)
@@ -155,18 +155,18 @@ func (r *paxosRun) waitForNodeTurn() {
 		l.contendedUntil = time.Time{}
 		return
 	}
-	if t.began, l.nodeTurn = time.Now(), t; t.answer.Waited {
+	if t.began, l.lease = time.Now(), t; t.response.Waited {
 		l.contendedUntil = t.began.Add(contentionRemembered)
 	}
 }
 
-// endNodeTurn releases a turn without waiting for the response. t may be nil.
-func (c *Proposer) endNodeTurn(t *nodeTurn) {
+// releaseLease releases a lease without waiting for the response. t may be nil.
+func (c *Proposer) releaseLease(t *lease) {
 	if t == nil {
 		return
 	}
-	end := &nodeTurn{done: make(chan error, 1), request: t.request}
-	end.request.End = true
-	end.call = wire.Call{Verb: VerbTurn, Request: &end.request, Timeout: nodeTurnWaitMax, Owner: end}
+	end := &lease{done: make(chan error, 1), request: t.request}
+	end.request.Release = true
+	end.call = wire.Call{Verb: VerbLease, Request: &end.request, Timeout: leaseWaitMax, Owner: end}
 	c.cluster.Call(t.to, &end.call)
 }

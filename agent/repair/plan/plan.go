@@ -61,8 +61,8 @@ type Node struct {
 	Back time.Time
 	// Lost is when the node detected that it had lost acknowledged writes, or zero.
 	Lost time.Time
-	// Strained is the reason why the node is too busy for a repair right now, or empty if it is not.
-	Strained string
+	// Overload is the reason why the node is too busy for a repair right now, or empty if it is not.
+	Overload string
 }
 
 // Cluster is everything a plan depends on.

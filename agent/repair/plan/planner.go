@@ -124,7 +124,7 @@ func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (
 			return time.Time{}, false
 		case rest.After(c.Now):
 			return rest, false
-		case n.Strained != "" && !urgent:
+		case n.Overload != "" && !urgent:
 			return time.Time{}, false
 		}
 	}
@@ -214,7 +214,7 @@ func (p *Planner) budget(table [16]byte) int64 {
 // the fewest sessions.
 func (p *Planner) runner(c *Cluster, s *Set) helenus.HostID {
 	return slices.MinFunc(s.Hosts, func(a, b helenus.HostID) int {
-		if x, y := c.Nodes[a].Strained != "", c.Nodes[b].Strained != ""; x != y {
+		if x, y := c.Nodes[a].Overload != "", c.Nodes[b].Overload != ""; x != y {
 			if x {
 				return 1
 			}

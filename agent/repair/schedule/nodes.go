@@ -29,7 +29,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	answers := make(chan report.RepairReadiness, len(s.nodes))
 	var all sync.WaitGroup
 	for host, p := range s.nodes {
-		if p.strained = ""; !p.downSince.IsZero() {
+		if p.overload = ""; !p.downSince.IsZero() {
 			continue
 		}
 		all.Go(func() {
@@ -38,7 +38,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 				return
 			}
 			if ready, err := operation.RepairReadiness.Ask(ctx, node, report.Empty{}); err == nil {
-				p.strained = ready.Strained
+				p.overload = ready.Overload
 				if i := slices.IndexFunc(ready.Missed,
 					func(m report.RepairMissed) bool { return m.HostID == host.String() }); i >= 0 {
 					p.lost = ready.Missed[i].Last
@@ -63,7 +63,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 
 // readiness is this node's response to pollNodes.
 func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
-	out := report.RepairReadiness{Strained: s.opts.Strained(), Runs: s.opts.Runs()}
+	out := report.RepairReadiness{Overload: s.opts.Overload(), Runs: s.opts.Runs()}
 	for _, m := range s.opts.Missed() {
 		if name := m.Host.String(); !slices.ContainsFunc(out.Missed,
 			func(have report.RepairMissed) bool { return have.HostID == name }) {

@@ -71,8 +71,8 @@ type Options struct {
 	LongestRequest func() time.Duration
 	Rand           func(b []byte)
 	Bytes          func(schema.TableID) int64 // the size of a table's SSTables on this node
-	// Strained returns the reason why this node is too busy for a repair right now, or "" if it is not.
-	Strained func() string
+	// Overload returns the reason why this node is too busy for a repair right now, or "" if it is not.
+	Overload func() string
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow func() time.Duration
 	// Missed returns the writes that nodes have missed without a hint. Repaired is called when a repair has given a
@@ -112,7 +112,7 @@ type presence struct {
 	downSince time.Time // when it went down; zero while it is up
 	back      time.Time // when it last missed writes; see plan.Node.Back
 	lost      time.Time // when it detected that it had lost writes; see plan.Node.Lost
-	strained  string
+	overload  string
 }
 
 // run is a session that the leader has started.
@@ -313,7 +313,7 @@ func (s *Scheduler) measure(v *view, c *plan.Cluster) {
 func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	for host, p := range s.nodes {
 		if n, member := c.Nodes[host]; member {
-			n.Back, n.Lost, n.Strained = p.back, p.lost, p.strained
+			n.Back, n.Lost, n.Overload = p.back, p.lost, p.overload
 			c.Nodes[host] = n
 		}
 	}

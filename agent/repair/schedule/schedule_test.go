@@ -159,7 +159,7 @@ func (c *cluster) join(m *member) context.Context {
 			return nil, report.Errorf(report.Unreachable, "%s does not answer", name)
 		},
 		Repair: func(asked context.Context, w Work) error { return c.repair(ctx, asked, w) },
-		Bytes:  func(schema.TableID) int64 { return 1 << 20 }, Strained: func() string { return "" },
+		Bytes:  func(schema.TableID) int64 { return 1 << 20 }, Overload: func() string { return "" },
 		HintWindow: func() time.Duration { return 3 * time.Hour },
 		Missed:     func() []Missed { return nil }, Repaired: func(helenus.HostID, schema.TableID, time.Time) {},
 		Runs: func() []report.RepairRun { return nil }, Note: func(meta.RepairID, bool) {},

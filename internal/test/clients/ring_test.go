@@ -215,7 +215,7 @@ func (m *member) get(ctx context.Context, path string, into any) error {
 func (m *member) metrics() map[string]float64 {
 	m.r.t.Helper()
 	var all report.Metrics
-	if err := m.get(m.r.t.Context(), "facts", &all); err != nil {
+	if err := m.get(m.r.t.Context(), "metrics", &all); err != nil {
 		m.r.t.Fatal(err)
 	}
 	out := map[string]float64{}

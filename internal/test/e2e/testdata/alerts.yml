@@ -10,7 +10,7 @@ tests:
       - {series: 'helenus_writes_refused{instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_host_disk_free_bytes{instance="a", directory="/d"}', values: '60x60 10x90'}
       - {series: 'helenus_host_disk_total_bytes{instance="a", directory="/d"}', values: '100x150'}
-      - {series: 'helenus_damaged_sstable{instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
+      - {series: 'helenus_corrupt_sstable{instance="a", keyspace="k", table="t", file="f"}', values: '_x61 1x90'}
       - {series: 'helenus_repair_time_left_seconds{instance="a", keyspace="k", table="t"}', values: '200000x60 80000x90'}
       - {series: 'helenus_hints_refused_total{instance="a"}', values: '0x60 0+1x90'}
       - {series: 'helenus_requests_overloaded_total{instance="a"}', values: '0x60 0+9x90'}

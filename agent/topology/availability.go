@@ -11,22 +11,22 @@ import (
 	"helenus/internal/ring"
 )
 
-// weakMax bounds the ranges in a response. Each keyspace contributes at most one.
-const weakMax = 10
+// unavailableMax bounds the ranges in a response. Each keyspace contributes at most one.
+const unavailableMax = 10
 
-// spare finds ranges that would be unavailable at a consistency level if the given members were down, in addition to
-// those that already are.
-func (a *Admin) spare(_ context.Context, r report.SpareRequest) (report.SpareResponse, error) {
+// availability finds ranges that would be unavailable at a consistency level if the given members were down, in
+// addition to those that already are.
+func (a *Admin) availability(_ context.Context, r report.AvailabilityRequest) (report.AvailabilityResponse, error) {
 	level, err := helenus.ParseConsistency(r.Consistency)
 	if err != nil {
-		return report.SpareResponse{}, report.Errorf(report.Invalid, "%v", err)
+		return report.AvailabilityResponse{}, report.Errorf(report.Invalid, "%v", err)
 	}
 	s := a.opts.Members.State()
 	var without []helenus.HostID
 	for _, name := range r.Members {
 		n := meta.FindNode(s, name)
 		if n == nil {
-			return report.SpareResponse{}, report.Errorf(report.NotFound, "unknown member %s", name)
+			return report.AvailabilityResponse{}, report.Errorf(report.NotFound, "unknown member %s", name)
 		}
 		without = append(without, n.HostID)
 	}
@@ -34,25 +34,27 @@ func (a *Admin) spare(_ context.Context, r report.SpareRequest) (report.SpareRes
 		return !slices.Contains(without, n.HostID) &&
 			(n.HostID == a.opts.Members.Self() || a.opts.Members.Alive(n.HostID))
 	}
-	out := report.SpareResponse{Weak: []report.WeakRange{}}
+	out := report.AvailabilityResponse{Unavailable: []report.UnavailableRange{}}
 	for _, ks := range s.Schema.Sorted() {
 		if meta.IsSystemKeyspace(ks.Name) || ks.Virtual || len(ks.Tables) == 0 {
 			continue
 		}
-		if weak := weakest(s, ks.Name, level, up); weak != nil && len(out.Weak) < weakMax {
-			out.Weak = append(out.Weak, *weak)
+		if found := firstUnavailable(s, ks.Name, level, up); found != nil && len(out.Unavailable) < unavailableMax {
+			out.Unavailable = append(out.Unavailable, *found)
 		}
 	}
 	return out, nil
 }
 
-// weakest returns the first range of a keyspace that is unavailable at a level, or nil. During a movement a write must
-// reach its level in both the old and the new ring.
-func weakest(s *meta.State, keyspace string, level helenus.Consistency, up func(*ring.Node) bool) *report.WeakRange {
+// firstUnavailable returns the first range of a keyspace that is unavailable at a level, or nil. During a movement a
+// write must reach its level in both the old and the new ring.
+func firstUnavailable(
+	s *meta.State, keyspace string, level helenus.Consistency, up func(*ring.Node) bool,
+) *report.UnavailableRange {
 	for p := s.Placement(keyspace); p != nil; p = p.OtherRing() {
 		for _, r := range p.Ranges() {
 			if why := lacks(p.Strategy, r.Replicas, level, up); why != "" {
-				return &report.WeakRange{
+				return &report.UnavailableRange{
 					Keyspace: keyspace,
 					Start:    s.Partitioner.Format(r.Range.Left),
 					End:      s.Partitioner.Format(r.Range.Right),

@@ -25,33 +25,33 @@ func (a *Admin) fits(ctx context.Context, c meta.BeginMovement) error {
 	if err != nil {
 		return report.AsConflict(err)
 	}
-	if err := a.Room(ctx, next); err != nil {
+	if err := a.CheckSpace(ctx, next); err != nil {
 		return report.Errorf(report.Conflict, "%s, or use --force to stream until the disk is full and then wait",
 			err.Error())
 	}
 	return nil
 }
 
-// Room returns an error if the movement in begun would fill the disk of some node. begun may be hypothetical.
-func (a *Admin) Room(ctx context.Context, begun *meta.State) error {
-	return room(a.receivers(ctx, begun.Copies()).Receivers)
+// CheckSpace returns an error if the movement in begun would fill the disk of some node. begun may be hypothetical.
+func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State) error {
+	return checkReceivers(a.receivers(ctx, begun.Copies()).Receivers)
 }
 
-// RoomForReplicas rejects an ALTER KEYSPACE whose data would not fit on the new replicas. If another movement is in
-// progress it accepts the change, and the leader checks the space when the keyspace's turn comes.
-func (a *Admin) RoomForReplicas(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
+// CheckSpaceForReplicas rejects an ALTER KEYSPACE whose data would not fit on the new replicas. If another movement is
+// in progress it accepts the change, and the leader checks the space before it moves the keyspace.
+func (a *Admin) CheckSpaceForReplicas(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
 	next, err := meta.Apply(s, c)
 	if err != nil || len(next.Altered) == 0 {
-		return nil //nolint:nilerr // whoever decides the change says what is wrong with it
+		return nil //nolint:nilerr // the leader rejects an invalid change with its own error
 	}
 	begun, err := meta.Apply(next, meta.BeginReplication{})
 	if err != nil {
-		return nil //nolint:nilerr // other data is on its way
+		return nil //nolint:nilerr // another movement is in progress
 	}
-	return a.Room(ctx, begun)
+	return a.CheckSpace(ctx, begun)
 }
 
-func room(receivers []report.Receiver) error {
+func checkReceivers(receivers []report.Receiver) error {
 	var full []string
 	for _, r := range receivers {
 		if !r.Fits() {
