@@ -78,6 +78,8 @@ type Env struct {
 	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
 	// requests. nil runs it directly. See store.Options.
 	Background func(work func())
+	// ListenSocket listens on the Unix socket of the admin API. nil means that the node has none.
+	ListenSocket func(path string) (net.Listener, error)
 	// Members probes peers, as gossip's second source of liveness. nil uses memberlist.
 	Members gossip.Members
 	// Resolve looks up host names. nil uses the system resolver.
@@ -220,7 +222,6 @@ func (a *Agent) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return a.lineage.Run(ctx, a.checkpointed()) },
 		func(ctx context.Context) error { return a.cluster.Run(ctx, a.wire, a.gossip) },
 		func(ctx context.Context) error { return a.gossip.Run(ctx, a.wire, ports.packets) },
-		func(ctx context.Context) error { return a.admin.Run(ctx, ports.operators) },
 		func(ctx context.Context) error { return a.clock.Run(ctx, a.wire, a.peers) },
 		func(ctx context.Context) error { return a.place.Watch(ctx, a.env.Log) },
 		func(ctx context.Context) error { return a.jobs.Run(ctx, a.controllers...) },
@@ -229,6 +230,11 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	if a.dynamic != nil {
 		tasks = append(tasks, a.dynamic.Run)
+	}
+	for _, ln := range []net.Listener{ports.operators, ports.loopback, ports.socket} {
+		if ln != nil {
+			tasks = append(tasks, func(ctx context.Context) error { return a.admin.Run(ctx, ln) })
+		}
 	}
 	if ports.metrics != nil {
 		tasks = append(tasks, func(ctx context.Context) error { return a.admin.RunMonitoring(ctx, ports.metrics) })

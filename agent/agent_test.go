@@ -176,6 +176,10 @@ func (r *running) ask(path, body string) (int, string) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
+	if r.auth != nil {
+		req.RemoteAddr = "127.0.0.1:1"
+		req.SetBasicAuth(auth.InitialSuperuser, firstPassword(r.t, r.env.FS))
+	}
 	w := httptest.NewRecorder()
 	r.admin.ServeHTTP(w, req)
 	return w.Code, w.Body.String()

@@ -761,22 +761,34 @@ func (a *Agent) openAdmin() error {
 		batchlog.Handlers(a.coord.Batchlog()))
 
 	log = a.loggers.For(settings.LogAdmin)
-	pages, err := console.New(console.Options{Node: handlers, Member: a.members.Node, HostID: self.String(),
+	var checked operation.Handlers // set below; unlike handlers, it checks the caller
+	pages, err := console.New(console.Options{Node: &checked, HostID: self.String(),
+		Member:  func(name string) (operation.Node, error) { return a.admin.Member(name) },
 		Address: a.node.Broadcast.Addr().String(), Release: helenus.Version, Now: a.env.Now, Log: log})
 	if err != nil {
 		return err
 	}
 	a.admin, err = admin.New(admin.Options{
-		Registry: a.env.Metrics,
-		Metrics:  a.cfg.Metrics,
-		Log:      log,
-		Release:  helenus.ReleaseVersion,
-		Member:   a.members.Node,
-		Pages:    pages.Pages(),
-		IdleMax:  settings.IdleMax(a.env.OpenFilesMax),
+		Registry:  a.env.Metrics,
+		Metrics:   a.cfg.Metrics,
+		Log:       log,
+		Release:   helenus.ReleaseVersion,
+		Member:    a.members.Node,
+		Self:      a.node.Broadcast.Addr().String(),
+		Addresses: a.ownAddresses(),
+		Auth:      a.auth,
+		TLS:       a.certs.Client.ForServer(),
+		Audit:     a.audit,
+		Now:       a.env.Now,
+		Rand:      a.env.Rand,
+		Pages:     pages.Pages(),
+		Assets:    pages.Assets(),
+		LoginForm: pages.LoginForm,
+		IdleMax:   settings.IdleMax(a.env.OpenFilesMax),
 	}, handlers)
 	if err == nil {
-		a.relay.Serve(a.admin.Table())
+		checked = a.admin.Table()
+		a.relay.Serve(checked)
 	}
 	return err
 }

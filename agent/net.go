@@ -4,7 +4,11 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"net/netip"
 	"strconv"
+
+	"helenus/agent/config"
+	"helenus/internal/adminsocket"
 )
 
 // realNet is the host's network.
@@ -34,12 +38,14 @@ func (realNet) Dial(ctx context.Context, address string) (net.Conn, error) {
 // listeners are the sockets of a node.
 type listeners struct {
 	peers, operators, clients net.Listener
+	loopback                  net.Listener   // for operators, too; nil if admin_address covers loopback
+	socket                    net.Listener   // for operators, too; may be nil
 	metrics                   net.Listener   // nil unless metrics_address is set
 	packets                   net.PacketConn // for memberlist; nil if Env.Members replaces it
 }
 
 func (d *listeners) close() {
-	for _, ln := range []net.Listener{d.peers, d.operators, d.clients, d.metrics} {
+	for _, ln := range []net.Listener{d.peers, d.operators, d.loopback, d.socket, d.clients, d.metrics} {
 		if ln != nil {
 			_ = ln.Close() // never served
 		}
@@ -72,6 +78,9 @@ func (a *Agent) open(ctx context.Context) (d listeners, err error) {
 			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
 		}
 	}
+	if err := a.openLocal(ctx, &d); err != nil {
+		return d, err
+	}
 	if a.env.Members != nil {
 		return d, nil
 	}
@@ -81,4 +90,46 @@ func (a *Agent) open(ctx context.Context) (d listeners, err error) {
 	}
 	d.packets = a.dialer.Packets(d.packets)
 	return d, nil
+}
+
+// openLocal adds the listeners through which operators reach the node from its own machine. The socket's default name
+// comes from the loopback port, which this process already holds, so no other node can be using it.
+func (a *Agent) openLocal(ctx context.Context, d *listeners) (err error) {
+	port, _ := netip.ParseAddrPort(d.operators.Addr().String())
+	if bound := port.Addr(); bound.IsValid() && !bound.IsLoopback() {
+		port = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port.Port())
+		if !bound.IsUnspecified() {
+			if d.loopback, err = a.env.Net.Listen(ctx, port.String()); err != nil {
+				return fmt.Errorf("agent: listen for operators on loopback (admin_port must differ between the nodes "+
+					"of one machine): %w", err)
+			}
+		}
+	}
+	path := a.cfg.AdminSocket
+	if a.env.ListenSocket == nil || path == config.AdminSocketNone {
+		return nil
+	}
+	if path == config.AdminSocketAuto {
+		path = adminsocket.Default(port)
+	}
+	if d.socket, err = a.env.ListenSocket(path); err != nil {
+		return fmt.Errorf("agent: listen for operators (admin_socket): %w", err)
+	}
+	a.env.Log.Info("listening for local operators", "socket", path)
+	return nil
+}
+
+// ownAddresses returns the IP addresses that the configuration gives this node.
+func (a *Agent) ownAddresses() (out []netip.Addr) {
+	for _, host := range []string{a.cfg.ListenAddress, a.cfg.BroadcastAddress, a.cfg.RPCAddress,
+		a.cfg.BroadcastRPCAddress, a.cfg.AdminAddress} {
+		if host == "" {
+			continue
+		}
+		// 0.0.0.0 is left out, because some browsers let any web page reach this machine by it.
+		if addr, err := a.env.Resolve.Resolve(context.Background(), host); err == nil && !addr.IsUnspecified() {
+			out = append(out, addr)
+		}
+	}
+	return out
 }

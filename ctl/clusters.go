@@ -17,8 +17,8 @@ func clustersCmd(c *cli.Context) *cobra.Command {
 			return nil, err
 		}
 		if f.Path == "" {
-			return nil, cli.Errorf("~/.config/helenus/ctl.yaml does not exist; see docs/operations/ctl.md " +
-				"for an example")
+			return nil, cli.Errorf("~/.config/helenus/ctl.yaml does not exist; create it with ctl login, " +
+				"or see docs/operations/ctl.md")
 		}
 		return f.Clusters(), nil
 	}, func(w io.Writer, all []clusters.Cluster) {

@@ -37,7 +37,8 @@ func Run(ctx context.Context, env Env) int { return cli.Run(ctx, env, modules().
 
 func modules() []cli.Module {
 	own := cli.Module{Commands: func(c *cli.Context) []*cobra.Command {
-		return cli.InTopic(cli.TopicOther, clustersCmd(c), manCmd(c))
+		return append(cli.InTopic(cli.TopicSecurity, loginCmd(c), logoutCmd(c), whoamiCmd(c)),
+			cli.InTopic(cli.TopicOther, clustersCmd(c), manCmd(c))...)
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),

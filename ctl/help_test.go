@@ -54,7 +54,8 @@ func (reachedNode) Do(context.Context, *operation.Spec, any) (any, error) {
 // TestExamples parses every example in the help. Most commands check their arguments only when they run, so examples
 // that need nothing but a node are also run, and must get as far as contacting it.
 func TestExamples(t *testing.T) {
-	needMore := strings.Fields("up down man help completion clusters stress") // processes, files or a CQL port
+	// processes, files or a CQL port
+	needMore := strings.Fields("up down man help completion clusters logout login stress")
 	root, _ := cli.Build(Env{}, modules()...)
 	eachCommand(root, func(cmd *cobra.Command) {
 		for line := range strings.Lines(cmd.Example) {

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -265,5 +266,26 @@ func TestHostMetrics(t *testing.T) {
 	if seen["host_memory_total"] < seen["host_memory_available"] || seen["host_disk_free"] <= 0 ||
 		seen["host_disk_total"] < seen["host_disk_free"] {
 		t.Errorf("%v", seen)
+	}
+}
+
+func TestOperationWithoutLevelIsRejected(t *testing.T) {
+	for _, level := range []operation.Level{0, operation.View} {
+		spec := *operation.Drain.Spec
+		spec.Level = level
+		if _, err := New(newServer(t).opt, operation.Handlers{{Spec: &spec}}); err == nil {
+			t.Errorf("a change with the level %q is served", level)
+		}
+	}
+}
+
+// ctl sends a request for one of the machine's addresses to the loopback port, and the node checks that it was meant.
+func TestOwnAddress(t *testing.T) {
+	s := newServer(t)
+	s.opt.Addresses = []netip.Addr{netip.MustParseAddr("10.0.0.1")}
+	for host, want := range map[string]int{"10.0.0.1:7199": 200, "10.0.0.2:7199": 403} {
+		if code, body := ask(s, "GET", "/v1/status", "", "Host: "+host); code != want {
+			t.Errorf("%s: %d %s", host, code, body)
+		}
 	}
 }

@@ -27,10 +27,14 @@ func openAPI(release string, table operation.Handlers) ([]byte, error) {
 	}
 	schemaOf(reflect.TypeOf(report.Error{}), schemas)
 	text, err := json.MarshalIndent(object{
-		"openapi":    "3.1.0",
-		"info":       object{"title": "Helenus admin API", "version": release},
-		"paths":      paths,
-		"components": object{"schemas": schemas},
+		"openapi": "3.1.0",
+		"info":    object{"title": "Helenus admin API", "version": release},
+		"paths":   paths,
+		"components": object{"schemas": schemas, "securitySchemes": object{
+			"password": object{"type": "http", "scheme": "basic"}, "certificate": object{"type": "mutualTLS"},
+		}},
+		// The empty alternative is the Unix socket, or a node without an authenticator.
+		"security": []object{{"password": []string{}}, {"certificate": []string{}}, {}},
 	}, "", "  ")
 	if err != nil {
 		return nil, fmt.Errorf("admin: render the OpenAPI document: %w", err)
@@ -44,8 +48,9 @@ func describe(op *operation.Spec, schemas object) object {
 		code = "202"
 	}
 	d := object{
-		"operationId": op.Name,
-		"summary":     op.Summary,
+		"operationId":    op.Name,
+		"summary":        op.Summary,
+		"x-access-level": op.Level,
 		"responses": object{
 			code: object{"description": "Success.", "content": content(op.Response, schemas)},
 			"default": object{"description": "Error.", "content": object{"application/json": object{"schema": object{

@@ -1,12 +1,17 @@
-// Package admin serves a node's admin API over HTTP, on a loopback address.
+// Package admin serves a node's admin API over HTTP, on a TCP port and a Unix socket.
 //
 // The Server exposes the handlers that it is given, one route per operation of internal/operation, and describes them
-// in an OpenAPI document. It only decodes requests, dispatches them locally or to another member, and encodes
-// responses. It also serves the console's pages and the monitoring endpoints.
+// in an OpenAPI document. It also serves the console's pages and the monitoring endpoints.
+//
+// A request passes three steps. guard rejects it by how it arrived: in plaintext from another host, or from a foreign
+// web page. identify finds its caller: the user at the Unix socket, a role with a password or client certificate, or
+// anyone if the node has no authenticator. dispatch checks the caller's level, runs the operation here or on another
+// member, and writes the audit record. The console and the relay enter at the third step, through Table and Member.
 package admin
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,9 +20,10 @@ import (
 	"net/http"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
+	"helenus/agent/audit"
+	"helenus/agent/auth"
 	"helenus/internal/acceptor"
 	"helenus/internal/metrics"
 	"helenus/internal/operation"
@@ -41,51 +47,85 @@ type Options struct {
 	Log      *slog.Logger
 	Release  string // for the OpenAPI document
 	IdleMax  int    // idle connections per port; 0: no limit
-	// Pages are the console's handlers, by path.
-	Pages map[string]http.Handler
 	// Member returns a client for the member with the given address or host ID. If nil, nothing is forwarded.
-	Member func(name string) (operation.Node, error)
+	Member    func(name string) (operation.Node, error)
+	Self      string       // this node's address, for the audit records of the operations that it forwards
+	Addresses []netip.Addr // the addresses by which a request may name this node, besides loopback
+
+	Auth  *auth.Guard        // nil if the node has no authenticator, and serves anyone who can connect
+	TLS   func() *tls.Config // nil if the node has no certificate
+	Audit *audit.Log
+	Now   func() time.Time // needed only with Auth
+	Rand  func([]byte)     // needed only with Auth
+
+	// Pages and Assets are the console's handlers, by path. Assets need no login.
+	Pages, Assets map[string]http.Handler
+	// LoginForm renders the console's login form, which posts username, password and next to /login.
+	LoginForm func(w http.ResponseWriter, status int, next, problem string)
 }
 
 // Server serves a table of operations.
 type Server struct {
 	opt        Options
 	handler    http.Handler
-	monitoring http.Handler // only the monitoring endpoints
-	table      operation.Handlers
+	monitoring http.Handler       // only the monitoring endpoints
+	table      operation.Handlers // each goes through dispatch
+	sessions   sessions
 }
 
-// Table returns all operations that the server serves.
+// Table returns all operations that the server serves. They are checked against the caller in their context.
 func (s *Server) Table() operation.Handlers { return s.table }
 
-// New returns a Server for the given operations, plus operation.Metrics. It fails if an operation has two handlers.
+// New returns a Server for the given operations, plus operation.Metrics and operation.WhoAmI. It fails if an operation
+// has two handlers or no level.
 func New(opt Options, table operation.Handlers) (*Server, error) {
 	s := &Server{opt: opt}
-	table = append(slices.Clip(table), operation.Metrics.By(metricsHandler(opt.Registry)))
-	s.table = table
+	table = append(slices.Clip(table), operation.Metrics.By(metricsHandler(opt.Registry)), operation.WhoAmI.By(whoAmI))
 	mux := http.NewServeMux()
 	names := map[string]bool{}
 	for _, op := range table {
-		if names[op.Name] {
+		switch {
+		case names[op.Name]:
 			return nil, fmt.Errorf("admin: operation %s is registered twice", op.Name)
+		case op.Level == 0 || op.Changes && op.Level < operation.Operate:
+			return nil, fmt.Errorf("admin: operation %s has no level, or changes something at a read-only level",
+				op.Name)
+		case !op.Changes && op.HasSecrets():
+			return nil, fmt.Errorf("admin: operation %s would have a secret in its URL", op.Name)
 		}
 		names[op.Name] = true
-		mux.Handle(op.Method()+" "+operation.Prefix+op.Path, s.serve(op))
+		s.table = append(s.table,
+			operation.Handler{Spec: op.Spec, Run: func(ctx context.Context, request any) (any, error) {
+				return s.dispatch(ctx, operation.Handlers{op}, "", op.Spec, request)
+			}})
+		mux.Handle(op.Method()+" "+operation.Prefix+op.Path, s.identified(s.serve(op.Spec)))
 	}
 	document, err := openAPI(opt.Release, table)
 	if err != nil {
 		return nil, err
 	}
-	mux.HandleFunc("GET /openapi.json", func(w http.ResponseWriter, _ *http.Request) {
+	mux.Handle("GET /openapi.json", s.viewed(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Write(document)
-	})
+	})))
 	watched := http.NewServeMux()
-	s.addMonitoring(watched)
 	s.monitoring = watched
-	s.addMonitoring(mux)
+	s.addHealth(watched, true)
+	s.addHealth(mux, opt.Auth == nil)
+	if opt.Metrics {
+		watched.Handle("GET /metrics", opt.Registry.Handler())
+		mux.Handle("GET /metrics", s.viewed(opt.Registry.Handler()))
+	}
 	for path, page := range opt.Pages {
-		mux.Handle("GET "+path, page)
+		mux.Handle("GET "+path, s.page(page))
+	}
+	for path, asset := range opt.Assets {
+		mux.Handle("GET "+path, asset)
+	}
+	if opt.Auth != nil {
+		mux.Handle("POST /login", s.form(s.login))
+		mux.Handle("POST /logout", s.form(s.logout))
+		mux.Handle("GET /login", http.RedirectHandler("/", http.StatusSeeOther))
 	}
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		s.fail(w, r, report.Errorf(report.NotFound, "no operation %s %s; see /openapi.json", r.Method, r.URL.Path))
@@ -95,12 +135,17 @@ func New(opt Options, table operation.Handlers) (*Server, error) {
 }
 
 // ServeHTTP implements http.Handler.
-func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.handler.ServeHTTP(w, r) }
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if c := connectionOf(r); c.tls != nil {
+		r.TLS = c.tls
+	}
+	s.handler.ServeHTTP(w, r)
+}
 
 // Run serves until ctx is done, then gives running requests closeTimeout to finish.
 func (s *Server) Run(ctx context.Context, ln net.Listener) error { return s.run(ctx, ln, s) }
 
-// RunMonitoring is like Run, but serves only the monitoring endpoints, so ln may be reachable from other hosts.
+// RunMonitoring is like Run, but serves only the monitoring endpoints, and to anyone.
 func (s *Server) RunMonitoring(ctx context.Context, ln net.Listener) error {
 	return s.run(ctx, ln, s.monitoring)
 }
@@ -110,14 +155,23 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		Handler: handler, ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: headerBytesMax, ErrorLog: slog.NewLogLogger(s.opt.Log.Handler(), slog.LevelWarn),
 	}
-	idle := acceptor.Idle{Max: s.opt.IdleMax}
+	// A connection counts as idle until a request on it has a caller (see as), so that unauthenticated clients cannot
+	// hold more than IdleMax of them by sending their requests slowly.
+	idle := &acceptor.Idle{Max: s.opt.IdleMax}
 	srv.ConnState = func(nc net.Conn, state http.ConnState) {
+		if state == http.StateActive {
+			return
+		}
 		if idle.Remove(nc); state == http.StateNew || state == http.StateIdle {
 			idle.Add(nc)
 		}
 	}
+	srv.ConnContext = func(ctx context.Context, nc net.Conn) context.Context {
+		// Until a request is identified, its caller is nobody rather than the system.
+		return operation.WithCaller(context.WithValue(ctx, connectionKey{}, nc), operation.Caller{})
+	}
 	ended := make(chan error, 1)
-	go func() { ended <- srv.Serve(ln) }()
+	go func() { ended <- srv.Serve(listener{ln, s, idle}) }()
 	select {
 	case err := <-ended:
 		return fmt.Errorf("admin: serve %s: %w", ln.Addr(), err)
@@ -135,48 +189,8 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 	return err
 }
 
-// guard rejects requests that a web page in the operator's browser could have made. Such a page can reach loopback by
-// DNS rebinding, which the Host header reveals, or by a cross-origin request, which Origin and Sec-Fetch-Site reveal.
-func (s *Server) guard(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		site := r.Header.Get("Sec-Fetch-Site")
-		origin := r.Header.Get("Origin")
-		switch {
-		case !loopbackName(r.Host):
-			s.fail(w, r, report.Errorf(report.Forbidden, "host %q is not a loopback name", r.Host))
-		case !followed(r) && (origin != "" && origin != "http://"+r.Host ||
-			site != "" && site != "same-origin" && site != "none"):
-			s.fail(w, r, report.Errorf(report.Forbidden, "cross-origin requests are not allowed"))
-		default:
-			w.Header().Set("X-Content-Type-Options", "nosniff")
-			w.Header().Set("Cache-Control", "no-store")
-			next.ServeHTTP(w, r)
-		}
-	})
-}
-
-// followed reports whether r is a navigation to a console page. That is safe: the linking site cannot read the page,
-// and pages change nothing.
-func followed(r *http.Request) bool {
-	return r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" &&
-		r.Header.Get("Sec-Fetch-Dest") == "document" &&
-		!strings.HasPrefix(r.URL.Path, operation.Prefix+"/")
-}
-
-// loopbackName reports whether a Host header names the loopback interface.
-func loopbackName(host string) bool {
-	if name, _, err := net.SplitHostPort(host); err == nil {
-		host = name
-	}
-	if strings.EqualFold(host, "localhost") {
-		return true
-	}
-	addr, err := netip.ParseAddr(strings.Trim(host, "[]"))
-	return err == nil && addr.IsLoopback()
-}
-
 // serve returns the HTTP handler of one operation.
-func (s *Server) serve(op operation.Handler) http.Handler {
+func (s *Server) serve(op *operation.Spec) http.Handler {
 	code := http.StatusOK
 	if op.Job {
 		code = http.StatusAccepted
@@ -190,7 +204,7 @@ func (s *Server) serve(op operation.Handler) http.Handler {
 		}
 		ctx, cancel := context.WithTimeout(r.Context(), op.Deadline)
 		defer cancel()
-		response, err := s.dispatch(ctx, r.Header.Get(operation.MemberHeader), op, request)
+		response, err := s.runOn(ctx, r.Header.Get(operation.MemberHeader), op, request)
 		if err != nil && ctx.Err() == context.DeadlineExceeded {
 			err = report.Errorf(report.Timeout, "%s took longer than %s: %v", op.Name, op.Deadline, err)
 		}
@@ -198,19 +212,16 @@ func (s *Server) serve(op operation.Handler) http.Handler {
 	})
 }
 
-// dispatch runs an operation locally, or on the named member.
-func (s *Server) dispatch(ctx context.Context, member string, op operation.Handler, request any) (any, error) {
+// runOn runs an operation on the named member, or on this node if the name is empty.
+func (s *Server) runOn(ctx context.Context, member string, op *operation.Spec, request any) (any, error) {
 	if member == "" {
-		return op.Run(ctx, request)
+		return s.table.Do(ctx, op, request)
 	}
-	if s.opt.Member == nil {
-		return nil, report.Errorf(report.Unsupported, "this node cannot forward operations")
-	}
-	n, err := s.opt.Member(member)
+	n, err := s.Member(member)
 	if err != nil {
 		return nil, err
 	}
-	return n.Do(ctx, op.Spec, request)
+	return n.Do(ctx, op, request)
 }
 
 func (s *Server) respond(w http.ResponseWriter, r *http.Request, code int, response any, err error) {
@@ -241,6 +252,8 @@ func statusOf(kind report.ErrorKind) int {
 		return http.StatusServiceUnavailable
 	case report.Unsupported:
 		return http.StatusNotImplemented
+	case report.Unauthenticated:
+		return http.StatusUnauthorized
 	case report.Forbidden:
 		return http.StatusForbidden
 	case report.Unreachable:

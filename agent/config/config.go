@@ -128,6 +128,7 @@ type Config struct {
 	NodeTLS                 NodeTLS
 	AdminAddress            string
 	AdminPort               int
+	AdminSocket             string // a path, AdminSocketAuto or AdminSocketNone
 	Metrics                 bool
 	MetricsAddress          string // serves metrics to other hosts; empty: only on the admin port
 	MetricsPort             int
@@ -287,6 +288,7 @@ func network(c *Config) []*setting {
 		nodeTLS(&c.NodeTLS),
 		text("admin_address", &c.AdminAddress, "127.0.0.1"),
 		number("admin_port", &c.AdminPort, "7199", 0, 65535),
+		text("admin_socket", &c.AdminSocket, AdminSocketAuto),
 		boolean("metrics", &c.Metrics, "true"),
 		text("metrics_address", &c.MetricsAddress, ""),
 		number("metrics_port", &c.MetricsPort, "9180", 0, 65535),
@@ -446,3 +448,9 @@ func tlsKeys(t *TLS) []*setting {
 				text("trusted_certificates", &t.Trust, ""))),
 	}
 }
+
+// The values of admin_socket that are not paths.
+const (
+	AdminSocketAuto = "auto"
+	AdminSocketNone = "none"
+)

@@ -245,9 +245,16 @@ func (l *loader) check() {
 	if a, err := netip.ParseAddr(c.RPCAddress); err == nil && a.IsUnspecified() && c.BroadcastRPCAddress == "" {
 		l.fail(from("rpc_address"), "rpc_address %s is a wildcard address; set broadcast_rpc_address", a)
 	}
-	// Anyone who can connect to the admin port has full control of the node.
-	if a, err := netip.ParseAddr(c.AdminAddress); c.AdminAddress != "localhost" && (err != nil || !a.IsLoopback()) {
-		l.fail(from("admin_address"), "admin_address %s is not a loopback address", c.AdminAddress)
+	// Without an authenticator, anyone who can connect to the admin port has full control of the cluster.
+	if a, err := netip.ParseAddr(c.AdminAddress); c.AdminAddress != "localhost" && (err != nil || !a.IsLoopback()) &&
+		(c.Authenticator == AllowAllAuthenticator || c.AdminAddress == "") {
+		l.fail(from("admin_address"), "admin_address %s is not a loopback address; other hosts may connect only if "+
+			"authenticator is set, for example to PasswordAuthenticator", c.AdminAddress)
+	}
+	if s := c.AdminSocket; s != AdminSocketAuto && s != AdminSocketNone &&
+		(!strings.HasPrefix(s, "/") || len(s) > socketPathBytesMax) {
+		l.fail(from("admin_socket"), "admin_socket must be auto, none, or an absolute path of at most %d bytes",
+			socketPathBytesMax)
 	}
 	if err := c.checkAuthenticator(); err != nil {
 		l.fail(from("authenticator"), "%v", err)
@@ -330,3 +337,6 @@ func distance(a, b string) int {
 	}
 	return row[len(b)]
 }
+
+// socketPathBytesMax is the longest path of a Unix socket that all supported systems accept.
+const socketPathBytesMax = 103

@@ -1,7 +1,8 @@
 // Package console is the read-only web console served on a node's admin port.
 //
 // The main type is Console; agent/admin mounts its pages. Pages are rendered on the server from the same operations
-// that ctl uses. They never change the cluster and load nothing from other origins.
+// that ctl uses, on behalf of the caller in the request's context. They never change the cluster and load nothing from
+// other origins.
 package console
 
 import (
@@ -50,9 +51,15 @@ type Console struct {
 	// The locks are held while other nodes are queried, so that concurrent viewers share one round of requests. They
 	// are semaphores so that a viewer who disconnects stops waiting. No code holds both.
 	overviewsLock *semaphore.Weighted
-	overviews     map[overview.Request]cachedOverview
+	overviews     map[overviewKey]cachedOverview
 	hotLock       *semaphore.Weighted
 	hot           cachedHotPage
+}
+
+// overviewKey includes the viewer's level, because what the nodes report depends on it.
+type overviewKey struct {
+	request overview.Request
+	level   operation.Level
 }
 
 type cachedOverview struct {
@@ -66,11 +73,12 @@ func New(opt Options) (*Console, error) {
 		opt:           opt,
 		pages:         map[string]*template.Template{},
 		overviewsLock: semaphore.NewWeighted(1),
-		overviews:     map[overview.Request]cachedOverview{},
+		overviews:     map[overviewKey]cachedOverview{},
 		hotLock:       semaphore.NewWeighted(1),
 	}
 	frame, err := template.New("frame.html").Funcs(functions()).ParseFS(files, "frame.html", "parts.html")
-	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "settings", "problem"} {
+	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "settings", "problem",
+		"login"} {
 		if err == nil {
 			c.pages[name], err = frame.Clone()
 		}
@@ -83,7 +91,7 @@ func New(opt Options) (*Console, error) {
 
 // Pages returns the HTTP handlers, keyed by http.ServeMux pattern.
 func (c *Console) Pages() map[string]http.Handler {
-	out := map[string]http.Handler{
+	return map[string]http.Handler{
 		"/{$}":      c.page("overview", c.overview),
 		"/node":     c.page("node", c.node),
 		"/tables":   c.page("tables", c.tables),
@@ -92,6 +100,11 @@ func (c *Console) Pages() map[string]http.Handler {
 		"/slow":     c.page("slow", c.slow),
 		"/settings": c.page("settings", c.settings),
 	}
+}
+
+// Assets returns the handlers of the static files, which the login form also needs.
+func (c *Console) Assets() map[string]http.Handler {
+	out := map[string]http.Handler{}
 	for name, kind := range map[string]string{
 		"console.css": "text/css; charset=utf-8",
 		"console.js":  "text/javascript; charset=utf-8",
@@ -116,6 +129,8 @@ type content struct {
 	Page    string // page name, to highlight the menu entry
 	Cluster string
 	Self    string
+	Role    string // the role that is logged in, if any
+	LogOut  bool   // the role has a session that it can end
 	Release string
 	At      time.Time
 	Long    bool   // show 12 hours of history instead of 15 minutes
@@ -126,7 +141,7 @@ type content struct {
 
 // policy is the Content-Security-Policy: load resources only from this origin, and forbid framing.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
-	"connect-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+	"connect-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'"
 
 // page returns the handler for the named template. fill sets the title and body; if it fails, the error page is shown
 // instead.
@@ -143,32 +158,49 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			Long:    q.Get("span") == "12h",
 			Every:   5,
 		}
+		if caller := operation.CallerOf(ctx); caller.Via == operation.ViaConsole ||
+			caller.Via == operation.ViaCertificate {
+			what.Role, what.LogOut = caller.Name, caller.Via == operation.ViaConsole
+		}
 		q.Del("span")
 		if what.Path = r.URL.Path + "?"; len(q) > 0 {
 			what.Path += q.Encode() + "&"
 		}
-		code := http.StatusOK
+		name, code := name, http.StatusOK
 		if err := fill(ctx, r, what); err != nil {
 			name, code, what.Title, what.Body = "problem", http.StatusServiceUnavailable, "Temporarily unavailable",
 				err.Error()
-			if report.KindOf(err) == report.NotFound {
+			switch report.KindOf(err) {
+			case report.NotFound:
 				code, what.Title = http.StatusNotFound, "Not found"
+			case report.Forbidden:
+				code, what.Title, what.Every = http.StatusForbidden, "Not allowed", 0
 			}
 		}
-		var text bytes.Buffer
-		if err := c.pages[name].Execute(&text, what); err != nil {
-			c.opt.Log.Error("cannot render console page", "page", name, "error", err)
-			http.Error(w, "cannot render this page; see the node's log", http.StatusInternalServerError)
-			return
-		}
-		h := w.Header()
-		h.Set("Content-Type", "text/html; charset=utf-8")
-		h.Set("Content-Security-Policy", policy)
-		h.Set("Referrer-Policy", "no-referrer")
-		h.Set("Cross-Origin-Opener-Policy", "same-origin")
-		w.WriteHeader(code)
-		_, _ = w.Write(text.Bytes()) // fails only if the client disconnected
+		c.render(w, name, code, what)
 	})
+}
+
+// LoginForm renders the login form, which leads to the path next. It reveals nothing about the node or the cluster.
+func (c *Console) LoginForm(w http.ResponseWriter, status int, next, problem string) {
+	c.render(w, "login", status,
+		&content{Page: "login", Title: "Log in · Helenus", Body: struct{ Next, Problem string }{next, problem}})
+}
+
+func (c *Console) render(w http.ResponseWriter, name string, code int, what *content) {
+	var text bytes.Buffer
+	if err := c.pages[name].Execute(&text, what); err != nil {
+		c.opt.Log.Error("cannot render console page", "page", name, "error", err)
+		http.Error(w, "cannot render this page; see the node's log", http.StatusInternalServerError)
+		return
+	}
+	h := w.Header()
+	h.Set("Content-Type", "text/html; charset=utf-8")
+	h.Set("Content-Security-Policy", policy)
+	h.Set("Referrer-Policy", "same-origin") // with no-referrer, a browser hides the origin of the login form
+	h.Set("Cross-Origin-Opener-Policy", "same-origin")
+	w.WriteHeader(code)
+	_, _ = w.Write(text.Bytes()) // fails only if the client disconnected
 }
 
 // look returns an overview of the cluster that is at most overviewTTL old. The result is shared and must not be
@@ -178,8 +210,8 @@ func (c *Console) look(ctx context.Context, q overview.Request) (*overview.Clust
 		return nil, err
 	}
 	defer c.overviewsLock.Release(1)
-	now := c.opt.Now()
-	if g, ok := c.overviews[q]; ok && now.Sub(g.at) < overviewTTL {
+	now, key := c.opt.Now(), overviewKey{q, operation.CallerOf(ctx).Level}
+	if g, ok := c.overviews[key]; ok && now.Sub(g.at) < overviewTTL {
 		return g.cluster, nil
 	}
 	cluster, err := overview.Collect(ctx, c.opt.Node, c.to, q)
@@ -189,7 +221,7 @@ func (c *Console) look(ctx context.Context, q overview.Request) (*overview.Clust
 	if len(c.overviews) >= overviewsMax {
 		clear(c.overviews)
 	}
-	c.overviews[q] = cachedOverview{c.opt.Now(), cluster}
+	c.overviews[key] = cachedOverview{c.opt.Now(), cluster}
 	return cluster, nil
 }
 

@@ -54,6 +54,10 @@
     if (!document.hidden && document.getSelection().isCollapsed) {
       try {
         const answer = await fetch(location.href, { cache: 'no-store' });
+        if (answer.status === 401 || answer.status === 403) { // the session has ended; show the login form
+          location.reload();
+          return;
+        }
         const page = new DOMParser().parseFromString(await answer.text(), 'text/html');
         const next = page.getElementById('main');
         if (!next) throw new Error('no page');

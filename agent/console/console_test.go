@@ -83,8 +83,7 @@ func answers[Request, Answer any](o operation.Operation[Request, Answer], a Answ
 	return o.By(func(context.Context, Request) (Answer, error) { return a, nil })
 }
 
-// mux serves the pages as agent/admin does.
-func mux(t *testing.T, node operation.Node) http.Handler {
+func newConsole(t *testing.T, node operation.Node) *Console {
 	t.Helper()
 	c, err := New(Options{Node: node, HostID: "one", Address: "10.0.0.1", Release: "1.2.3",
 		Now: func() time.Time { return now }, Log: slog.New(slog.DiscardHandler),
@@ -92,9 +91,19 @@ func mux(t *testing.T, node operation.Node) http.Handler {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return c
+}
+
+// mux serves the pages as agent/admin does, but without a login.
+func mux(t *testing.T, node operation.Node) http.Handler {
+	t.Helper()
+	c := newConsole(t, node)
 	m := http.NewServeMux()
 	for path, page := range c.Pages() {
 		m.Handle("GET "+path, page)
+	}
+	for path, asset := range c.Assets() {
+		m.Handle("GET "+path, asset)
 	}
 	return m
 }

@@ -30,6 +30,7 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/config"
 	"helenus/agent/settings"
+	"helenus/internal/adminsocket"
 	"helenus/internal/metrics"
 	"helenus/store/vfs"
 )
@@ -136,6 +137,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			MemoryBytes:  memory,
 			OpenFilesMax: openFilesMax(),
 			Background:   background,
+			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),
 			Reload:       reload,
 			Settings:     loaded.Origins,

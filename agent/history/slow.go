@@ -79,11 +79,19 @@ func (s *Slow) forgetLocked() {
 	delete(s.known, oldest)
 }
 
-// Handlers returns the operation that lists slow statements.
+// Handlers returns the operation that lists slow statements. Their literals are row data, so only callers with the
+// level Administer get the text.
 func (s *Slow) Handlers() operation.Handlers {
-	return operation.Handlers{operation.SlowStatements.By(func(context.Context, report.Empty) (report.SlowStatements,
+	return operation.Handlers{operation.SlowStatements.By(func(ctx context.Context,
+		_ report.Empty) (report.SlowStatements,
 		error) {
-		return s.Statements(), nil
+		out := s.Statements()
+		if operation.CallerOf(ctx).Level < operation.Administer {
+			for i := range out.Statements {
+				out.Statements[i].Statement = "(the text needs the access level administer)"
+			}
+		}
+		return out, nil
 	})}
 }
 

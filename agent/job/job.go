@@ -29,6 +29,7 @@ import (
 
 	"helenus/internal/lock"
 	"helenus/internal/meta"
+	"helenus/internal/operation"
 	"helenus/internal/report"
 	"helenus/store/vfs"
 )
@@ -68,6 +69,8 @@ type Runner struct {
 	// resumers holds, for each kind of job, the function that turns a stored request back into work. It is filled
 	// before Resume and is read-only afterwards.
 	resumers map[string]func(request json.RawMessage) (work, error)
+	// levels holds the level that starting each kind of job needs. It is filled like resumers.
+	levels map[string]operation.Level
 
 	// saving is held while the file is written.
 	saving lock.Mutex
@@ -167,7 +170,8 @@ type record struct {
 // Open loads the journal, and marks the jobs that were running as interrupted. An unreadable journal is renamed and
 // logged, because it is no reason to keep the node down.
 func Open(opts Options) (*Runner, error) {
-	r := &Runner{opts: opts, jobs: map[string]*entry{}, resumers: map[string]func(json.RawMessage) (work, error){}}
+	r := &Runner{opts: opts, jobs: map[string]*entry{}, resumers: map[string]func(json.RawMessage) (work, error){},
+		levels: map[string]operation.Level{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	text, err := envelope.Read(r.opts.FS, r.name())
 	if errors.Is(err, fs.ErrNotExist) {

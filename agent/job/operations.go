@@ -21,6 +21,7 @@ type Request interface {
 func Handle[R Request](
 	r *Runner, o operation.Operation[R, report.Job], work func(context.Context, R, *Progress) error,
 ) operation.Handler {
+	r.levels[o.Name] = o.Level
 	return o.By(func(_ context.Context, request R) (report.Job, error) {
 		return r.Start(o.Name, request.Target(),
 			func(ctx context.Context, p *Progress) error { return work(ctx, request, p) })
@@ -36,6 +37,7 @@ func HandleResumable[R Request](
 	of := func(request R) work {
 		return func(ctx context.Context, p *Progress) error { return do(ctx, request, p) }
 	}
+	r.levels[o.Name] = o.Level
 	r.resumers[o.Name] = func(text json.RawMessage) (work, error) {
 		var request R
 		err := json.Unmarshal(text, &request)
@@ -56,12 +58,30 @@ func HandleResumable[R Request](
 // Handlers returns the operations that list and cancel local jobs.
 func (r *Runner) Handlers() operation.Handlers {
 	return operation.Handlers{
-		operation.Jobs.By(func(context.Context, report.Empty) (report.Jobs, error) {
-			return report.Jobs{Jobs: r.List()}, nil
+		operation.Jobs.By(func(ctx context.Context, _ report.Empty) (report.Jobs, error) {
+			jobs := r.List()
+			for i := range jobs {
+				jobs[i] = r.shown(ctx, jobs[i])
+			}
+			return report.Jobs{Jobs: jobs}, nil
 		}),
-		operation.Job.By(func(_ context.Context, q report.JobRequest) (report.Job, error) { return r.Get(q.ID) }),
-		operation.CancelJob.By(func(_ context.Context, q report.JobRequest) (report.Job, error) {
-			return r.Cancel(q.ID)
+		operation.Job.By(func(ctx context.Context, q report.JobRequest) (report.Job, error) {
+			j, err := r.Get(q.ID)
+			return r.shown(ctx, j), err
+		}),
+		operation.CancelJob.By(func(ctx context.Context, q report.JobRequest) (report.Job, error) {
+			j, err := r.Cancel(q.ID)
+			return r.shown(ctx, j), err
 		}),
 	}
+}
+
+// shown returns a job as the caller may see it. The error of a job that needs the level Administer can quote row data,
+// such as the key of a row that differs.
+func (r *Runner) shown(ctx context.Context, j report.Job) report.Job {
+	if j.Error != "" && r.levels[j.Kind] == operation.Administer &&
+		operation.CallerOf(ctx).Level < operation.Administer {
+		j.Error = "(the error needs the access level administer)"
+	}
+	return j
 }

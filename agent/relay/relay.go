@@ -3,6 +3,9 @@
 // To returns another node as an operation.Node, and Serve sets the handlers that this node runs for others. Any
 // operation of internal/operation can be forwarded. agent/admin uses it for requests that name a member, and cluster
 // jobs use it to query other nodes.
+//
+// The operation.Caller in the context travels with the request. The receiver trusts it, because only members may send
+// the verb, and a member can already read and write all data.
 package relay
 
 import (
@@ -85,8 +88,9 @@ func (r *Relay) Verbs() []wire.Verb {
 
 // request asks for an operation.
 type request struct {
-	Operation string          `json:"operation"`
-	Request   json.RawMessage `json:"request"`
+	Operation string           `json:"operation"`
+	Request   json.RawMessage  `json:"request"`
+	Caller    operation.Caller `json:"caller"` // a request without one is refused
 }
 
 // response has either the result of an operation or its error.
@@ -127,7 +131,7 @@ func (r *Relay) handle(q *wire.Request) {
 		return
 	}
 	m := q.Message.(*request)
-	asked := request{m.Operation, append(json.RawMessage(nil), m.Request...)}
+	asked := request{m.Operation, append(json.RawMessage(nil), m.Request...), m.Caller}
 	deadline := q.Deadline()
 	r.wg.Go(func() {
 		defer r.running.Release(1)
@@ -168,7 +172,7 @@ func (r *Relay) run(ctx context.Context, asked *request) (any, error) {
 		if err := json.Unmarshal(asked.Request, into.Interface()); err != nil {
 			return nil, report.Errorf(report.Invalid, "cannot decode the request of %s: %v", h.Name, err)
 		}
-		return h.Run(ctx, into.Elem().Interface())
+		return h.Run(operation.WithCaller(ctx, asked.Caller), into.Elem().Interface())
 	}
 	return nil, report.Errorf(report.Unsupported, "this node does not support the operation %s", asked.Operation)
 }
@@ -214,7 +218,8 @@ func (n *node) Do(ctx context.Context, s *operation.Spec, what any) (any, error)
 		timeout = min(timeout, time.Until(end))
 	}
 	c := &call{end: make(chan result, 1)}
-	c.Verb, c.Request, c.Owner, c.Timeout = VerbOperate, &request{s.Name, text}, c, max(timeout, 0)+travelTime
+	c.Verb, c.Owner, c.Timeout = VerbOperate, c, max(timeout, 0)+travelTime
+	c.Request = &request{s.Name, text, operation.CallerOf(ctx)}
 	n.relay.wire.Call(n.to, &c.Call)
 	select {
 	case got := <-c.end:

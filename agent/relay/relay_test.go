@@ -94,3 +94,23 @@ func TestCancellationAndClose(t *testing.T) {
 		t.Errorf("after the end: %v", err)
 	}
 }
+
+func TestForwardsTheCaller(t *testing.T) {
+	var got operation.Caller
+	r, n := oneNode(t,
+		operation.Handlers{operation.Drain.By(func(ctx context.Context, _ report.Empty) (report.Empty, error) {
+			got = operation.CallerOf(ctx)
+			return report.Empty{}, nil
+		})})
+	want := operation.Caller{Name: "ops", Via: operation.ViaPassword, Address: "10.0.0.9:1", Level: operation.View}
+	if _, err := operation.Drain.Ask(operation.WithCaller(t.Context(), want), n, report.Empty{}); err != nil ||
+		got != want {
+		t.Errorf("%+v, %v", got, err)
+	}
+	if _, err := operation.Drain.Ask(t.Context(), n, report.Empty{}); err != nil || got.Via != operation.ViaSystem {
+		t.Errorf("background work: %+v, %v", got, err)
+	}
+	if r.execute(t.Context(), &request{Operation: "drain", Request: []byte("{}")}); got.Level != 0 {
+		t.Errorf("a request without a caller ran as %+v", got)
+	}
+}

@@ -21,6 +21,7 @@ type realLab struct {
 	t                   *testing.T
 	dir, agent          string
 	cql, storage, admin int
+	vars                map[string]string // the environment of ctl
 }
 
 func newRealLab(t *testing.T) *realLab {
@@ -49,7 +50,8 @@ func (l *realLab) host(number int) string {
 
 func (l *realLab) run(line string, more ...string) (int, string) {
 	var out bytes.Buffer
-	code := ctl.Run(context.Background(), ctl.Env{Args: append(strings.Fields(line), more...), Out: &out, Err: &out})
+	code := ctl.Run(context.Background(), ctl.Env{Args: append(strings.Fields(line), more...), Out: &out, Err: &out,
+		Getenv: func(name string) string { return l.vars[name] }})
 	return code, out.String()
 }
 
@@ -108,4 +110,43 @@ func TestLabOfAgents(t *testing.T) {
 	l.up("Helenus is up: 3 nodes", "up")
 	l.allUp(3)
 	l.must("Helenus is down", "down", "--dir", l.dir)
+}
+
+// TestLabWithPasswords operates a cluster that has passwords without knowing any: through the socket, directly and over
+// ssh, and while the metadata has no quorum.
+func TestLabWithPasswords(t *testing.T) {
+	l, bin := newRealLab(t), t.TempDir()
+	testagent.BuildAs(t, filepath.Join(bin, "ctl"))
+	config := filepath.Join(bin, "ctl.yaml")
+	for name, text := range map[string]string{
+		filepath.Join(bin, "ssh"): `#!/bin/sh
+[ "$3" = db1 ] || { echo "Could not resolve hostname $3" >&2; exit 255; }
+shift 3
+exec sh -c "$*"
+`,
+		config: fmt.Sprintf("clusters: {far: {ssh: db1, address: '%s:%d'}, gone: {ssh: db9}}", l.host(1), l.admin),
+	} {
+		if err := os.WriteFile(name, []byte(text), 0o700); err != nil {
+			t.Fatal(err)
+		}
+	}
+	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
+	t.Setenv("HELENUS_AUTHENTICATOR", "PasswordAuthenticator")
+	l.up("Helenus is up: 2 nodes", "up --nodes 2")
+	l.allUp(2)
+
+	l.vars = map[string]string{"CTL_CONFIG": config}
+	l.must("Identified by: socket", "--cluster far -h "+l.host(2)+" whoami")
+	l.must("== "+l.host(2), "--cluster far version --all")
+	if code, out := l.run("--cluster gone status"); code != 1 ||
+		!strings.Contains(out, "Could not resolve hostname db9") {
+		t.Errorf("code %d: %s", code, out)
+	}
+	at := []string{"-h", l.host(2), "-p", strconv.Itoa(l.admin)}
+	l.must(l.host(2)+" (datacenter1, rack2): done", "rolling restart --all --consistency ANY",
+		append(at, "--exec", "ctl up --timeout=30m --dir "+l.dir+" --agent "+l.agent)...)
+
+	l.must("Node 1 was killed", "down --node 1", "--dir", l.dir)
+	l.must("Access level: administer", "whoami", at...)
+	l.must("", "flush", at...)
 }

@@ -20,7 +20,6 @@ import (
 type source struct {
 	file, paste, contact string
 	rf                   string
-	user, passwordFile   string
 	sizes                string
 }
 
@@ -42,8 +41,6 @@ func (s *source) flags(f *pflag.FlagSet) {
 			"or - for standard input")
 	f.StringVar(&s.contact, "contact", "", "Read the ring over CQL from this Cassandra or Helenus node (host:port)")
 	f.StringVar(&s.rf, "rf", "", "Replication for --paste, such as 3, dc1=3,dc2=2 or SimpleStrategy=3")
-	f.StringVar(&s.user, "username", "", "Username to authenticate with, for --contact")
-	f.StringVar(&s.passwordFile, "password-file", "", "File with the password, for --contact")
 }
 
 // ring validates the source flags and reads the ring.
@@ -60,8 +57,6 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context) (*balance.Ring, error)
 		return nil, cli.Usagef("%s cannot be used together", strings.Join(given, " and "))
 	case s.rf != "" && s.paste == "":
 		return nil, cli.Usagef("--rf requires --paste; other sources include the replication")
-	case (s.user != "" || s.passwordFile != "") && s.contact == "":
-		return nil, cli.Usagef("--username and --password-file require --contact")
 	case s.sizes != "" && s.sizes != sizesToken && s.sizes != sizesLoad && s.sizes != sizesEstimates:
 		return nil, cli.Usagef("invalid --sizes %q; use token, load or estimates", s.sizes)
 	case s.sizes == sizesEstimates && s.contact == "":
@@ -91,12 +86,13 @@ func (s *source) read(ctx context.Context, c *cli.Context) (*balance.Ring, error
 		}
 		return paste.Parse(string(data), paste.Options{RF: s.rf})
 	case s.contact != "":
-		login := cassandra.Login{User: s.user}
-		if s.passwordFile != "" {
-			var err error
-			if login.Password, err = c.ReadPassword(s.passwordFile); err != nil {
-				return nil, err
-			}
+		password, err := c.Password()
+		if err != nil {
+			return nil, err
+		}
+		login := cassandra.Login{User: c.Access.Username, Password: password}
+		if login.Dial, err = c.CQLDialer(c.TLSOptions()); err != nil {
+			return nil, err
 		}
 		address := s.contact
 		if _, _, err := net.SplitHostPort(address); err != nil {

@@ -50,7 +50,10 @@ const (
 type session struct{ conn *client.Conn }
 
 // Login holds CQL credentials. The zero value connects without authentication.
-type Login struct{ User, Password string }
+type Login struct {
+	User, Password string
+	Dial           func(ctx context.Context, address string) (net.Conn, error) // nil means plaintext TCP
+}
 
 // Dial returns a Connect that uses the native protocol.
 func Dial(login Login) Connect {
@@ -61,6 +64,9 @@ func Dial(login Login) Connect {
 		conn, err := client.Connect(ctx, address,
 			client.Config{Username: login.User, Password: login.Password, DriverName: "ctl",
 				Dial: func(ctx context.Context, addr string) (net.Conn, error) {
+					if login.Dial != nil {
+						return login.Dial(ctx, addr)
+					}
 					return dialer.DialContext(ctx, "tcp", addr)
 				}})
 		if err != nil {

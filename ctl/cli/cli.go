@@ -3,7 +3,7 @@
 //
 // A family of commands implements a Module, and Run executes one command line with a set of modules. Commands receive
 // a Context, and return an error that determines the exit code (see errors.go). This package defines no commands of
-// its own, apart from cobra's help and completion.
+// its own, apart from cobra's help and completion and the far end of its ssh tunnel.
 package cli
 
 import (
@@ -18,9 +18,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
 
-	"helenus/ctl/helenus"
 	"helenus/internal/bytesize"
 	"helenus/internal/operation"
 )
@@ -52,13 +50,15 @@ type Env struct {
 	Terminated <-chan struct{}
 	Exe        string // path of this executable; helenus-agent is looked up next to it
 	Version    string
-	// Dial returns a client for the admin API at host:port. It defaults to HTTP.
+	// Dial, if set, replaces the HTTP client for the admin API at host:port.
 	Dial func(address string) operation.Node
 	// NameOf returns the host name of an address, or the address if it has none. It defaults to reverse DNS.
 	NameOf func(address string) string
 
 	member    string // if set, the node at --host relays every operation to this member (host ID or address)
 	forceJSON bool   // the output is collected into a JSON or YAML list by onMembers
+	// gateway, if set, is the node at --host. onMembers passes it on, so that a password is read only once.
+	gateway operation.Node
 }
 
 // Module is a family of commands.
@@ -80,6 +80,7 @@ type Context struct {
 	PrintPort bool   // --print-port
 	Resolve   bool   // --resolve-ip, on commands that call AddResolveFlag
 	Selection Selection
+	Access    Access
 
 	modules []Module
 	names   map[string]string // cache of NameOf
@@ -98,9 +99,6 @@ func Run(ctx context.Context, env Env, modules ...Module) int {
 
 // Build returns the command tree, and env.Args as rewritten by the modules. It executes nothing.
 func Build(env Env, modules ...Module) (root *cobra.Command, args []string) {
-	if env.Dial == nil {
-		env.Dial = func(address string) operation.Node { return helenus.New(address) }
-	}
 	if env.NameOf == nil {
 		env.NameOf = reverseLookup
 	}
@@ -154,7 +152,10 @@ They are sent to the admin API of the node at --host and --port.`,
 	flags.IntVarP(&c.Port, "port", "p", defaultPort, "Port of the node's admin API")
 	flags.StringVarP(&c.Output, "output", "o", "text", "Output format: text, json or yaml")
 	flags.BoolVar(&c.PrintPort, "print-port", false, "Print node addresses with their ports (-pp)")
-	acceptJMXFlags(flags)
+	c.Access.addFlags(flags)
+	flags.StringArrayP("define", "D", nil, "Ignored; accepted for nodetool compatibility")
+	flags.Lookup("define").Hidden = true
+	root.AddCommand(c.tunnelCmd())
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return UsageError(err) })
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
 		if err := c.ApplyConfig(cmd); err != nil {
@@ -172,34 +173,6 @@ They are sent to the admin API of the node at --host and --port.`,
 		return nil
 	}
 	return root
-}
-
-// acceptJMXFlags adds nodetool's flags for JMX credentials, TLS and Java properties, so that existing scripts keep
-// working. They are hidden and ignored, because the admin API listens on loopback and has no authentication. Commands
-// that log in over CQL override them with flags of their own.
-func acceptJMXFlags(flags *pflag.FlagSet) {
-	const ignored = "Ignored; accepted for nodetool compatibility"
-	flags.StringP("username", "u", "", ignored)
-	flags.String("password", "", ignored)
-	flags.String("password-file", "", ignored)
-	flags.Bool("ssl", false, ignored)
-	flags.StringArrayP("define", "D", nil, ignored)
-	for _, name := range []string{"username", "password", "password-file", "ssl", "define"} {
-		flags.Lookup(name).Hidden = true
-	}
-}
-
-// Node returns a client for the node that the global flags and ctl.yaml select. It does not connect yet.
-func (c *Context) Node() operation.Node {
-	address := net.JoinHostPort(c.Host, strconv.Itoa(c.Port))
-	n := c.Dial(address)
-	if c.ssh != "" {
-		n = helenus.New(address).Through(sshDialer(c.ssh, c.Err))
-	}
-	if c.member != "" {
-		return Member(n, c.member)
-	}
-	return n
 }
 
 // Member returns a client for the member with the given host ID or address, reached through n. If n cannot relay
@@ -239,12 +212,6 @@ func (c *Context) ReadInput(name string) ([]byte, error) {
 		return nil, fmt.Errorf("%s is larger than %s", from, bytesize.Format(inputBytesMax))
 	}
 	return data, nil
-}
-
-// ReadPassword is ReadInput without the trailing newline.
-func (c *Context) ReadPassword(name string) (string, error) {
-	text, err := c.ReadInput(name)
-	return strings.TrimRight(string(text), "\r\n"), err
 }
 
 // AddResolveFlag adds nodetool's --resolve-ip to a command that prints addresses with Endpoint or HostName.

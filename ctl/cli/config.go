@@ -2,24 +2,20 @@ package cli
 
 import (
 	"cmp"
-	"context"
-	"io"
 	"net"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"helenus/ctl/clusters"
-	"helenus/ctl/helenus"
 )
 
 // localCommands lists the commands that do not address a cluster, and so ignore ctl.yaml and CTL_* variables.
-var localCommands = strings.Fields("up down man help completion clusters __complete __completeNoDesc")
+var localCommands = strings.Fields("up down man help completion clusters login logout tunnel __complete " +
+	"__completeNoDesc")
 
 // ConfigFile reads ctl.yaml. If there is none, it returns an empty file whose Path is "".
 func (c *Context) ConfigFile() (*clusters.File, error) {
@@ -53,11 +49,11 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	}
 	var failed error
 	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
-		if flag.Changed || failed != nil {
+		if flag.Changed || failed != nil || overridden(cmd.Flags(), flag.Name) {
 			return
 		}
-		from, value := variable(words, cmd, flag), ""
-		if value = c.Getenv(from); value == "" {
+		from, value := c.variable(words, cmd, flag)
+		if value == "" {
 			from = f.Path
 			var ok bool
 			if value, ok = f.Flag(chosen, words, flag.Name); !ok {
@@ -75,14 +71,30 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 	return failed
 }
 
-// variable returns the environment variable for a flag: CTL_HOST for a global flag, CTL_CQL_USERNAME for a flag of one
-// command.
-func variable(words []string, cmd *cobra.Command, flag *pflag.Flag) string {
-	name := "ctl_" + flag.Name
-	if cmd.Root().PersistentFlags().Lookup(flag.Name) != flag {
-		name = "ctl_" + strings.Join(words, "_") + "_" + flag.Name
+// variable returns the environment variable for a flag and its value. CTL_CQL_USERNAME applies to one command, and
+// takes precedence over CTL_USERNAME, which exists only for global flags.
+func (c *Context) variable(words []string, cmd *cobra.Command, flag *pflag.Flag) (name, value string) {
+	of := func(words ...string) string {
+		return strings.ToUpper(strings.ReplaceAll("ctl_"+strings.Join(append(words, flag.Name), "_"), "-", "_"))
 	}
-	return strings.ToUpper(strings.ReplaceAll(name, "-", "_"))
+	name = of(slices.Clone(words)...)
+	if c.Getenv(name) == "" && cmd.Root().PersistentFlags().Lookup(flag.Name) == flag {
+		name = of()
+	}
+	return name, c.Getenv(name)
+}
+
+// overridden reports whether the command line has other credentials, which make a configured one inapplicable.
+func overridden(flags *pflag.FlagSet, name string) bool {
+	switch name {
+	case "password":
+		return flags.Changed("password-file") || flags.Changed("socket")
+	case "username", "password-file":
+		return flags.Changed("socket") || flags.Changed("usercert") && !flags.Changed("username")
+	case "usercert", "userkey":
+		return flags.Changed("socket")
+	}
+	return false
 }
 
 func hasFlag(root *cobra.Command, command []string, flag string) bool {
@@ -116,44 +128,3 @@ func (c *Context) useCluster(chosen *clusters.Cluster, cmd *cobra.Command) error
 	c.ssh = chosen.SSH
 	return nil
 }
-
-// sshDialer returns a dialer that tunnels through host with "ssh -W". ssh handles authentication and prints its own
-// errors.
-func sshDialer(host string, stderr io.Writer) helenus.Dialer {
-	return func(_ context.Context, _, address string) (net.Conn, error) {
-		ssh := exec.Command("ssh", "-W", address, "--", host) //nolint:gosec // host comes from the user's own ctl.yaml
-		ssh.Stderr = stderr
-		in, err := ssh.StdinPipe()
-		if err != nil {
-			return nil, err
-		}
-		out, err := ssh.StdoutPipe()
-		if err != nil {
-			return nil, err
-		}
-		return &sshConn{Reader: out, WriteCloser: in, ssh: ssh}, ssh.Start()
-	}
-}
-
-// sshConn is a connection over the standard input and output of an ssh process.
-type sshConn struct {
-	io.Reader
-	io.WriteCloser
-	ssh *exec.Cmd
-}
-
-// Close implements net.Conn.
-func (s *sshConn) Close() error {
-	err := s.WriteCloser.Close()
-	_ = s.ssh.Process.Kill() // it may have exited already
-	_ = s.ssh.Wait()         // the error only says that it was killed
-	return err
-}
-
-// net/http needs no real addresses, and enforces timeouts through contexts rather than deadlines.
-
-func (s *sshConn) LocalAddr() net.Addr              { return &net.UnixAddr{Name: "ssh", Net: "pipe"} }
-func (s *sshConn) RemoteAddr() net.Addr             { return s.LocalAddr() }
-func (s *sshConn) SetDeadline(time.Time) error      { return nil }
-func (s *sshConn) SetReadDeadline(time.Time) error  { return nil }
-func (s *sshConn) SetWriteDeadline(time.Time) error { return nil }

@@ -75,8 +75,8 @@ func reportError(w io.Writer, err error) int {
 	case errors.Is(err, ErrReported):
 		return ExitUsage
 	case errors.As(err, &unreachable), errors.As(err, new(localError)), kind == report.Unsupported,
-		kind == report.Unreachable:
-		fmt.Fprintf(w, "ctl: %v\n", err)
+		kind == report.Unreachable, kind == report.Unauthenticated, kind == report.Forbidden:
+		fmt.Fprintf(w, "ctl: %v\n", withRemedy(err))
 		return ExitUsage
 	case errors.As(err, new(usageError)), errors.As(err, &remote) && isBadRequest(remote.Kind):
 		fmt.Fprintf(w, "ctl: %v\nSee 'ctl help' or 'ctl help <command>'.\n", err)
@@ -89,7 +89,7 @@ func reportError(w io.Writer, err error) int {
 // isBadRequest reports whether the node rejected the request itself, so that a different one could succeed.
 func isBadRequest(kind report.ErrorKind) bool {
 	switch kind {
-	case report.Invalid, report.NotFound, report.Conflict, report.Forbidden:
+	case report.Invalid, report.NotFound, report.Conflict:
 		return true
 	}
 	return false

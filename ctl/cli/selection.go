@@ -79,7 +79,8 @@ type outcome struct {
 // stop the others. It always returns an Exit error, with the highest exit code.
 func (c *Context) onMembers(cmd *cobra.Command) error {
 	ctx := cmd.Context()
-	members, err := c.Selection.Members(ctx, c.Node())
+	gateway := c.Node()
+	members, err := c.Selection.Members(ctx, gateway)
 	if err != nil {
 		return err
 	}
@@ -95,7 +96,7 @@ func (c *Context) onMembers(cmd *cobra.Command) error {
 		g.Go(func() error {
 			o := &outcome{member: m}
 			env.Out, env.Err, env.Terminal, env.member = &o.out, &o.err, false, m.HostID
-			env.forceJSON = c.Output != "text"
+			env.forceJSON, env.gateway = c.Output != "text", gateway
 			code := Run(ctx, env, c.modules...)
 			mu.Lock()
 			defer mu.Unlock()

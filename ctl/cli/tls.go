@@ -11,14 +11,17 @@ import (
 	"helenus/internal/keyfile"
 )
 
-// TLSOptions configures TLS for CQL connections, with cqlsh's semantics. The files may be PEM or Java key stores.
+// TLSOptions configures TLS for connections to a node, with cqlsh's semantics. The files may be PEM or Java key stores.
 type TLSOptions struct {
 	Enabled     bool
 	CAFile      string // certificates to trust; defaults to $SSL_CERTFILE, then to the system's
 	CAPassword  string
+	CA          []byte // if set, the PEM certificates to trust instead of CAFile
 	CertFile    string // client certificate
 	KeyFile     string // client key, if it is not in CertFile
 	KeyPassword string // for CertFile and KeyFile
+	VerifyName  bool   // check the host name even with CAFile, which cqlsh does not do
+	ServerName  string // the name to check instead of the host's
 	FlagName    string // the flag to name in errors; defaults to cqlsh's flags
 }
 
@@ -31,7 +34,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		}
 		return nil, nil
 	}
-	c := &tls.Config{}
+	c := &tls.Config{ServerName: o.ServerName}
 	if o.CertFile+o.KeyFile != "" {
 		cert, err := readKeys(cmp.Or(o.CertFile, o.KeyFile), o.KeyPassword)
 		key, err2 := readKeys(cmp.Or(o.KeyFile, o.CertFile), o.KeyPassword)
@@ -45,8 +48,11 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 	switch {
 	case strings.EqualFold(getenv("SSL_VALIDATE"), "false"):
 		c.InsecureSkipVerify = true
-	case CAFile != "":
-		text, err := readKeys(CAFile, o.CAPassword)
+	case CAFile != "" || o.CA != nil:
+		text, err := o.CA, error(nil)
+		if text == nil {
+			text, err = readKeys(CAFile, o.CAPassword)
+		}
 		if err != nil {
 			return nil, Usagef("%s: %v", cmp.Or(o.FlagName, "--certfile"), err)
 		}
@@ -54,7 +60,9 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		if !signers.AppendCertsFromPEM(text) {
 			return nil, Usagef("%s: %s contains no certificate", cmp.Or(o.FlagName, "--certfile"), CAFile)
 		}
-		c.InsecureSkipVerify, c.VerifyConnection = true, signedBy(signers)
+		if c.RootCAs = signers; !o.VerifyName && o.ServerName == "" {
+			c.InsecureSkipVerify, c.VerifyConnection = true, signedBy(signers)
+		}
 	}
 	return c, nil
 }

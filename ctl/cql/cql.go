@@ -23,8 +23,6 @@ import (
 	"helenus/ctl/cli"
 	"helenus/ctl/cqlshell"
 	"helenus/internal/cql/client"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Module returns the cql command.
@@ -43,11 +41,9 @@ const nativePort = "9042"
 
 // cqlOptions are the flags of `ctl cql`.
 type cqlOptions struct {
-	username, password, keyspace string
-	passwordFile                 string
-	execute, file                string
-	noColor                      bool
-	tls                          cli.TLSOptions
+	keyspace      string
+	execute, file string
+	noColor       bool
 }
 
 func cqlCmd(c *cli.Context) *cobra.Command {
@@ -66,21 +62,10 @@ file.`,
 		return cli.UsageError(err)
 	})
 	flags := cmd.Flags()
-	flags.StringVarP(&o.username, "username", "u", "", "Username to authenticate with")
-	flags.StringVar(&o.password, "password", "", "Password to authenticate with (prompted for if omitted)")
-	flags.StringVar(&o.passwordFile, "password-file", "",
-		"Read the password from this file, which keeps it out of the process list")
 	flags.StringVarP(&o.keyspace, "keyspace", "k", "", "Keyspace to use")
 	flags.StringVarP(&o.execute, "execute", "e", "", "Execute these statements and exit")
 	flags.StringVarP(&o.file, "file", "f", "", "Execute the statements in this file and exit")
 	flags.BoolVar(&o.noColor, "no-color", false, "Disable colors (same as setting NO_COLOR)")
-	flags.BoolVar(&o.tls.Enabled, "ssl", false,
-		"Connect with TLS (set SSL_VALIDATE=false to skip certificate verification)")
-	flags.StringVar(&o.tls.CAFile, "certfile", "",
-		"PEM file of CA certificates to trust (default: $SSL_CERTFILE, or else the system's, "+
-			"with host name verification)")
-	flags.StringVar(&o.tls.CertFile, "usercert", "", "PEM file with the client certificate")
-	flags.StringVar(&o.tls.KeyFile, "userkey", "", "PEM file with the client's private key, if it is not in --usercert")
 	return cmd
 }
 
@@ -88,8 +73,7 @@ file.`,
 func cqlAddress(ctx context.Context, c *cli.Context, args []string) (string, error) {
 	switch len(args) {
 	case 0:
-		ready, err := operation.Ready.Ask(ctx, c.Node(), report.Empty{})
-		return ready.CQLAddress, err
+		return c.CQLAddress(ctx)
 	case 1:
 		return net.JoinHostPort(args[0], nativePort), nil
 	}
@@ -104,14 +88,13 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 	if c.Output != "text" {
 		return cli.Usagef("ctl cql supports only text output; for machine-readable output, use COPY table TO STDOUT")
 	}
-	tlsConfig, err := o.tls.Config(c.Getenv)
+	dial, err := c.CQLDialer(c.TLSOptions())
 	if err != nil {
 		return err
 	}
-	if o.passwordFile != "" {
-		if o.password, err = c.ReadPassword(o.passwordFile); err != nil {
-			return cli.Usagef("--password-file: %v", err)
-		}
+	password, err := c.Password()
+	if err != nil {
+		return err
 	}
 	address, err := cqlAddress(ctx, c, args)
 	if err != nil {
@@ -138,11 +121,6 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 			}
 		}()
 	}
-	if o.username != "" && o.password == "" && terminal != nil {
-		if o.password, err = terminal.Password("Password: "); err != nil {
-			return cli.Errorf("read password: %v", err)
-		}
-	}
 	options := cqlshell.Options{
 		In:       in,
 		File:     o.file,
@@ -152,7 +130,7 @@ func runShell(ctx context.Context, c *cli.Context, args []string, o cqlOptions) 
 		Release:  c.Version,
 		Keyspace: o.keyspace,
 		Color:    terminal != nil && !o.noColor && c.Getenv("NO_COLOR") == "",
-		Connect:  connector(address, o, tlsConfig),
+		Connect:  connector(address, cqlshell.Login{Username: c.Access.Username, Password: password}, dial),
 	}
 	if terminal != nil {
 		options.Interrupts = c.Interrupts
@@ -204,23 +182,23 @@ func cqlLines(c *cli.Context, o cqlOptions) (cqlshell.Lines, *cqlshell.Terminal,
 	return cqlshell.Text(text), nil, nil
 }
 
-// connector returns a function that connects to one node, and adds a hint to common errors. tlsConfig is nil for
+// connector returns a function that connects to one node, and adds a hint to common errors. dialTLS is nil for
 // plaintext.
 func connector(
-	address string, o cqlOptions, tlsConfig *tls.Config,
+	address string, given cqlshell.Login, dialTLS func(context.Context, string) (net.Conn, error),
 ) func(context.Context, cqlshell.Login) (*client.Conn, error) {
+	dial := dialTLS
+	if dial == nil {
+		dial = func(ctx context.Context, address string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", address)
+		}
+	}
 	return func(ctx context.Context, login cqlshell.Login) (*client.Conn, error) {
 		if login.Username == "" {
-			login = cqlshell.Login{Username: o.username, Password: o.password}
+			login = given
 		}
-		conn, err := client.Connect(ctx, address,
-			client.Config{DriverName: "ctl cql", Username: login.Username, Password: login.Password,
-				Consistency: helenus.One, Dial: func(ctx context.Context, address string) (net.Conn, error) {
-					if tlsConfig != nil {
-						return (&tls.Dialer{Config: tlsConfig}).DialContext(ctx, "tcp", address)
-					}
-					return new(net.Dialer).DialContext(ctx, "tcp", address)
-				}})
+		conn, err := client.Connect(ctx, address, client.Config{DriverName: "ctl cql", Username: login.Username,
+			Password: login.Password, Consistency: helenus.One, Dial: dial})
 		var refused *helenus.Error
 		var unknown *tls.CertificateVerificationError
 		switch denied := errors.As(err, &refused) && refused.Code == helenus.CodeBadCredentials; {
@@ -228,9 +206,9 @@ func connector(
 			return nil, fmt.Errorf("%w; see -u", err)
 		case denied && login.Password == "":
 			return nil, fmt.Errorf("%w; see --password-file", err)
-		case errors.As(err, &unknown) && o.tls.CAFile == "":
+		case errors.As(err, &unknown):
 			return nil, fmt.Errorf("%w; see --certfile", err)
-		case tlsConfig == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
+		case dialTLS == nil && (errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET)):
 			return nil, fmt.Errorf("%w; if the node requires TLS, use --ssl", err)
 		}
 		return conn, err

@@ -7,6 +7,7 @@ package helenus
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,7 +17,6 @@ import (
 	"net/url"
 	"reflect"
 	"strings"
-	"time"
 
 	"helenus/internal/operation"
 	"helenus/internal/report"
@@ -25,11 +25,10 @@ import (
 // responseBytesMax limits the size of a response. For scale, the ring of 1,000 nodes with 256 tokens each is 6 MB.
 const responseBytesMax = 64 << 20
 
-const dialTimeout = 5 * time.Second
-
 // Client sends operations to one node. It is safe for concurrent use.
 type Client struct {
 	address  string
+	opt      Options
 	http     *http.Client
 	bytesMax int64  // limit on a response
 	member   string // member to relay operations to; if empty, the node runs them itself
@@ -37,26 +36,37 @@ type Client struct {
 
 var _ operation.Gateway = (*Client)(nil)
 
-// Dialer connects to an address.
-type Dialer func(ctx context.Context, network, address string) (net.Conn, error)
+// Dialer connects to the admin API at host:port.
+type Dialer func(ctx context.Context, address string) (net.Conn, error)
 
-// Through returns a copy of c that connects with dial.
-func (c *Client) Through(dial Dialer) *Client {
-	other, transport := *c, &http.Transport{DialContext: dial, DisableKeepAlives: true}
-	other.http = &http.Client{Transport: transport, CheckRedirect: c.http.CheckRedirect}
-	return &other
+// Options say how a Client connects and logs in.
+type Options struct {
+	Dial               Dialer
+	TLS                *tls.Config // nil means plaintext
+	Username, Password string
 }
 
-// New returns a client for the admin API at host:port. It does not connect yet.
+// New returns a client for the admin port at host:port, without TLS or credentials. It does not connect yet.
 func New(address string) *Client {
-	dialer := net.Dialer{Timeout: dialTimeout}
-	return &Client{address: address, bytesMax: responseBytesMax, http: &http.Client{
-		// No timeout, because the node enforces each operation's deadline. No proxy, because the API is on loopback.
-		Transport: &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true},
-		CheckRedirect: func(*http.Request, []*http.Request) error {
-			return http.ErrUseLastResponse
+	return (&Client{address: address, bytesMax: responseBytesMax}).With(Options{Dial: DialPort})
+}
+
+// With returns a copy of c with other options.
+func (c *Client) With(opt Options) *Client {
+	other := *c
+	// No timeout, because the node enforces each operation's deadline. No redirects, because they could take the
+	// password elsewhere.
+	other.opt, other.http = opt, &http.Client{
+		Transport: &http.Transport{
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				return opt.Dial(ctx, c.address)
+			},
+			TLSClientConfig:   opt.TLS,
+			DisableKeepAlives: true,
 		},
-	}}
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+	}
+	return &other
 }
 
 // To implements operation.Gateway.
@@ -72,9 +82,9 @@ func (c *Client) Do(ctx context.Context, o *operation.Spec, request any) (any, e
 	if err != nil {
 		return nil, err
 	}
-	req, err := http.NewRequestWithContext(ctx, o.Method(), "http://"+c.address+path, bytes.NewReader(body))
+	req, err := c.request(ctx, o.Method(), path, body)
 	if err != nil {
-		return nil, fmt.Errorf("address %q: %w", c.address, err)
+		return nil, err
 	}
 	if body != nil {
 		req.Header.Set("Content-Type", "application/json")
@@ -91,6 +101,37 @@ func (c *Client) Do(ctx context.Context, o *operation.Spec, request any) (any, e
 		return nil, fmt.Errorf("cannot decode the response of %s to %s: %w", c.address, o.Name, err)
 	}
 	return answer.Elem().Interface(), nil
+}
+
+// Metrics returns the node's metrics in Prometheus's text format.
+func (c *Client) Metrics(ctx context.Context) ([]byte, error) {
+	req, err := c.request(ctx, http.MethodGet, "/metrics", nil)
+	if err != nil {
+		return nil, err
+	}
+	return c.send(req)
+}
+
+func (c *Client) request(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
+	scheme := "http://"
+	if c.opt.TLS != nil {
+		scheme = "https://"
+	}
+	req, err := http.NewRequestWithContext(ctx, method, scheme+c.address+path, bytes.NewReader(body))
+	if err != nil {
+		return nil, fmt.Errorf("address %q: %w", c.address, err)
+	}
+	if at, own := ownPort(ctx, c.address); own {
+		req.Host = at.String() // without TLS, a node accepts no host name but localhost
+	}
+	if strings.Contains(c.opt.Username, ":") {
+		return nil, fmt.Errorf("role %q cannot log in to the admin API with a password, because its name has a colon",
+			c.opt.Username)
+	}
+	if c.opt.Username != "" {
+		req.SetBasicAuth(c.opt.Username, c.opt.Password)
+	}
+	return req, nil
 }
 
 // send returns the body of a successful response.

@@ -119,7 +119,7 @@ func copiedBytes(ctx context.Context, c *cli.Context, nodes []*upNode) (bytes in
 		if n.hostID != "" {
 			continue
 		}
-		network, err := operation.NetStats.Ask(ctx, c.Dial(n.at.admin()), report.Empty{})
+		network, err := operation.NetStats.Ask(ctx, c.NodeAt(n.at.admin()), report.Empty{})
 		if err != nil {
 			continue // still starting
 		}
@@ -145,7 +145,7 @@ type wasExitingError struct{ error }
 
 // hasLeft reports whether a running node has been decommissioned.
 func (n *upNode) hasLeft(ctx context.Context, c *cli.Context) bool {
-	network, err := operation.NetStats.Ask(ctx, c.Dial(n.at.admin()), report.Empty{})
+	network, err := operation.NetStats.Ask(ctx, c.NodeAt(n.at.admin()), report.Empty{})
 	return err == nil && network.Mode == report.Decommissioned
 }
 
@@ -188,7 +188,7 @@ func (n *upNode) markLeft() error {
 
 // serves checks that the node responds on its admin and CQL ports, and returns its host ID.
 func serves(ctx context.Context, c *cli.Context, n *upNode) (string, error) {
-	ready, err := operation.Ready.Ask(ctx, c.Dial(n.at.admin()), report.Empty{})
+	ready, err := operation.Ready.Ask(ctx, c.NodeAt(n.at.admin()), report.Empty{})
 	var reported *report.Error
 	if errors.As(err, &reported) && reported.Kind == report.Conflict {
 		if n.hasLeft(ctx, c) {
@@ -214,7 +214,7 @@ func seesAll(ctx context.Context, c *cli.Context, n *upNode, nodes []*upNode) er
 	if len(nodes) == 1 {
 		return nil
 	}
-	ring, err := operation.Status.Ask(ctx, c.Dial(n.at.admin()), report.KeyspaceRequest{})
+	ring, err := operation.Status.Ask(ctx, c.NodeAt(n.at.admin()), report.KeyspaceRequest{})
 	if err != nil {
 		return fmt.Errorf("cannot get its view of the cluster: %w", err)
 	}
@@ -276,7 +276,7 @@ func awaitSettled(
 	ctx context.Context, c *cli.Context, member *upNode, nodes []*upNode,
 ) (known map[string]bool, ok bool) {
 	for {
-		ring, err := operation.Status.Ask(ctx, c.Dial(member.at.admin()), report.KeyspaceRequest{})
+		ring, err := operation.Status.Ask(ctx, c.NodeAt(member.at.admin()), report.KeyspaceRequest{})
 		if err != nil {
 			return nil, false
 		}

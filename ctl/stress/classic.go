@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -54,7 +53,8 @@ func routeClassic(args []string) []string {
 func isFlagValue(args []string, word string) bool {
 	i := slices.Index(args, word)
 	return i > 0 && slices.Contains([]string{"-h", "--host", "-p", "--port", "-o", "--output", "-u", "--username",
-		"--password", "--password-file", "-D", "--define"}, args[i-1])
+		"--password", "--password-file", "--certfile", "--server-name", "--usercert", "--userkey", "--cluster", "-D",
+		"--define"}, args[i-1])
 }
 
 func isClassicCommand(word string) bool {
@@ -146,7 +146,7 @@ func campaignEnv(c *cli.Context, s *classic.Settings) (campaign.Env, error) {
 		Now:      time.Now,
 		Read:     readFileOrURL,
 		Create:   func(name string) (io.WriteCloser, error) { return os.Create(name) },
-		Metrics:  nodeMetrics,
+		Metrics:  func(ctx context.Context, host string) ([]byte, error) { return nodeMetrics(ctx, c, host) },
 		Serve:    serve,
 		Terminal: c.Interactive(),
 		Command: func(ctx context.Context, text string, out, err io.Writer) error {
@@ -167,25 +167,27 @@ func campaignEnv(c *cli.Context, s *classic.Settings) (campaign.Env, error) {
 			return env, err
 		}
 	}
-	if !s.TLS.On {
-		return env, nil
+	// The global flags apply where the command line has no options of cassandra-stress's for the same thing.
+	var err error
+	if s.Mode.User == "" {
+		s.Mode.User = c.Access.Username
+		if s.Mode.Password, err = c.Password(); err != nil {
+			return env, err
+		}
 	}
-	o := cli.TLSOptions{
-		Enabled:     true,
-		CAFile:      s.TLS.Truststore,
-		CAPassword:  s.TLS.TruststorePassword,
-		CertFile:    s.TLS.Keystore,
-		KeyPassword: s.TLS.KeystorePassword,
-		FlagName:    "-transport",
+	o := c.TLSOptions()
+	if s.TLS.On {
+		o = cli.TLSOptions{
+			Enabled:     true,
+			CAFile:      s.TLS.Truststore,
+			CAPassword:  s.TLS.TruststorePassword,
+			CertFile:    s.TLS.Keystore,
+			KeyPassword: s.TLS.KeystorePassword,
+			FlagName:    "-transport",
+		}
 	}
-	cfg, err := o.Config(c.Getenv)
-	if err != nil {
+	if env.Dial, err = c.CQLDialer(o); err != nil {
 		return env, cli.Errorf("%v", err)
-	}
-	env.Dial = func(ctx context.Context, address string) (net.Conn, error) {
-		own := cfg.Clone()
-		own.ServerName, _, _ = net.SplitHostPort(address) // cannot fail: a dial address has a port
-		return (&tls.Dialer{Config: own}).DialContext(ctx, "tcp", address)
 	}
 	return env, nil
 }
@@ -223,21 +225,14 @@ func serve(address string, h http.Handler) (io.Closer, error) {
 }
 
 // nodeMetrics fetches a Helenus node's Prometheus metrics from the default admin port.
-func nodeMetrics(ctx context.Context, host string) ([]byte, error) {
+func nodeMetrics(ctx context.Context, c *cli.Context, host string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+net.JoinHostPort(host, "7199")+"/metrics",
-		nil)
+	client, err := c.Client(net.JoinHostPort(host, "7199"))
 	if err != nil {
 		return nil, err
 	}
-	res, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return nil, err
-	}
-	// The body has only been read, so an error from closing it does not matter.
-	defer func() { _ = res.Body.Close() }()
-	return io.ReadAll(io.LimitReader(res.Body, downloadBytesMax))
+	return client.Metrics(ctx)
 }
 
 // downloadBytesMax limits the size of an HTTP response.

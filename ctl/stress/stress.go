@@ -6,6 +6,7 @@
 package stress
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -71,10 +72,9 @@ cassandra-stress command lines also work unchanged; see "ctl stress help".`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 	}
 	cmd.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
-		for _, name := range []string{"host", "port", "username", "password", "password-file", "ssl"} {
+		for _, name := range []string{"host", "port", "socket"} {
 			if cmd.InheritedFlags().Changed(name) {
-				return cli.Usagef("--%s is for the admin API, which ctl stress does not use; use --node and --user, "+
-					"or -node and -mode", name)
+				return cli.Usagef("--%s is for the admin API, which ctl stress does not use; use --node or -node", name)
 			}
 		}
 		return cmd.Root().PersistentPreRunE(cmd, args)
@@ -124,6 +124,9 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 			if err := f.complete(kind); err != nil {
 				return err
 			}
+			if err := f.connect(c); err != nil {
+				return err
+			}
 			return runStress(cmd.Context(), c, kind, f)
 		},
 	}
@@ -144,8 +147,7 @@ func (f *stressFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.level, "cl", "LOCAL_QUORUM", "Consistency level")
 	flags.BoolVar(&f.cfg.Unprepared, "unprepared", false, "Send statements as text instead of preparing them")
 	flags.StringVar(&f.compression, "compression", "none", "Protocol compression: none or lz4")
-	flags.StringVar(&f.cfg.Username, "user", "", "Username to authenticate with")
-	flags.StringVar(&f.cfg.Password, "password", "", "Password to authenticate with")
+	flags.StringVar(&f.cfg.Username, "user", "", "Same as --username")
 	flags.StringVar(&w.Table.Keyspace, "keyspace", "stress", "Keyspace to use")
 	flags.StringVar(&w.Table.Name, "table", "", "Table to use (default: standard, or wide with --rows)")
 	flags.StringVar(&f.partitions, "partitions", "1m", "Number of partitions in the data set (suffixes: k, m, b)")
@@ -230,6 +232,17 @@ func (f *stressFlags) complete(kind string) error {
 	}
 	f.cfg.Addresses = f.nodes
 	return f.mix(kind)
+}
+
+// connect copies the global flags for credentials and TLS into f.cfg.
+func (f *stressFlags) connect(c *cli.Context) (err error) {
+	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
+	f.cfg.Username = c.Access.Username
+	if f.cfg.Password, err = c.Password(); err != nil {
+		return err
+	}
+	f.cfg.Dial, err = c.CQLDialer(c.TLSOptions())
+	return err
 }
 
 // mix sets the operation mix, and the default length of a run that has no limit.

@@ -70,7 +70,7 @@ func TestStressUsageErrors(t *testing.T) {
 		"stress read --replication x":                                              `unknown flag: --replication`,
 		"stress read --driver gocql --unprepared":                                  `which prepares all statements`,
 		"-h 10.0.0.1 stress write --depth 1":                                       `--host is for the admin API`,
-		"-u bob stress write n=5":                                                  `--username is for the admin API`,
+		"-p 7 stress write n=5":                                                    `--port is for the admin API`,
 		"-o json stress write n=5":                                                 `-o json is not supported with cassandra-stress syntax; use --json FILE`,
 		"stress init shop.orders -node a --html x":                                 `--html does not apply to init`,
 		"stress init shop.orders duration=5s":                                      `duration=5s does not apply to init`,

@@ -60,6 +60,7 @@ type Caller struct {
 	Via     Via    `json:"via"`
 	Address string `json:"address,omitempty"` // the client's host and port, if it connected over TCP
 	Level   Level  `json:"level"`
+	Through string `json:"through,omitempty"` // the address of the node that relayed the operation, if any
 }
 
 type callerKey struct{}

@@ -21,6 +21,8 @@ const (
 // A node and its cluster.
 var (
 	Ready  = query[report.Empty, report.Ready](Known, "ready", "/ready", "Check whether the node serves clients.")
+	WhoAmI = query[report.Empty, report.Caller](Known, "whoami", "/whoami",
+		"Show who the caller is, and the caller's access level.")
 	Status = query[report.KeyspaceRequest, report.Ring](View, "status", "/status",
 		"List all nodes with their state, load and ownership.")
 	Ring = query[report.KeyspaceRequest, report.Ring](View, "ring", "/ring", "List all nodes with their tokens.")
@@ -157,7 +159,7 @@ var (
 var (
 	ViewBuildStatus = query[report.ViewRequest, report.ViewBuild](View, "viewbuildstatus", "/views",
 		"Show whether a materialized view has been built on each node.")
-	VerifyView = job[report.VerifyViewRequest](Operate, "verifyview", "/views/verify",
+	VerifyView = job[report.VerifyViewRequest](Administer, "verifyview", "/views/verify",
 		"Verify a materialized view against its base table, and optionally fix it.")
 )
 

@@ -332,6 +332,13 @@ func (f Metrics) FreeDisk() (free *int64, reserve int64) {
 	return free, reserve
 }
 
+// Caller says who sent a request. See operation.Caller.
+type Caller struct {
+	Name  string `json:"name"`
+	Via   string `json:"via"`
+	Level string `json:"level"` // none, view, operate or administer
+}
+
 // ErrorKind classifies an error for programs.
 type ErrorKind string
 
@@ -342,10 +349,12 @@ const (
 	Conflict    ErrorKind = "conflict"    // not possible in the current state
 	Overloaded  ErrorKind = "overloaded"  // try again later
 	Unsupported ErrorKind = "unsupported" // the node does not implement the operation
-	Forbidden   ErrorKind = "forbidden"   // not allowed from this origin
+	Forbidden   ErrorKind = "forbidden"   // not allowed for this caller, or from this origin
 	Timeout     ErrorKind = "timeout"     // the deadline passed
 	Unreachable ErrorKind = "unreachable" // the request was forwarded to a member that did not respond
 	Internal    ErrorKind = "internal"    // a failure of the node
+
+	Unauthenticated ErrorKind = "unauthenticated" // the credentials are missing or wrong
 )
 
 // Error is an error of the admin API.

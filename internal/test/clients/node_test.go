@@ -150,7 +150,7 @@ func (a *agent) supervise(ctx context.Context) error {
 func (a *agent) awaitReady(ctx context.Context, pid int, ended <-chan struct{}) error {
 	late := time.After(startTimeout)
 	for {
-		resp, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/v1/ready", a.admin))
+		resp, err := http.Get(fmt.Sprintf("http://127.0.0.1:%d/readyz", a.admin))
 		if err == nil {
 			resp.Body.Close()
 			if resp.StatusCode == http.StatusOK {

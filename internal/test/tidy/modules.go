@@ -28,6 +28,7 @@ var allowedImporters = map[string][]string{
 	"github.com/shirou/gopsutil/v3":               {"agent/admin"},
 	"github.com/prometheus/client_golang":         {"internal/metrics"},
 	"golang.org/x/crypto":                         {"agent/auth"},
+	"golang.org/x/term":                           {"ctl/cli"},
 	"golang.org/x/text":                           {"internal/cql/fold"},
 	"gopkg.in/inf.v0":                             {"internal/cql/types", "agent/query/expr", "internal/java"},
 	"github.com/cockroachdb/datadriven":           {"*"}, // tests only, see testOnly

@@ -1,0 +1,242 @@
+package cli
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/spf13/pflag"
+	"golang.org/x/term"
+
+	"helenus/ctl/helenus"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+// Access holds the global flags that say who the user is and how to trust the node. They apply alike to the admin API
+// and to CQL.
+type Access struct {
+	Username     string // --username
+	PasswordFile string // --password-file
+	TLS          TLSOptions
+	Socket       string // --socket
+
+	password string
+	ssl      *pflag.Flag
+	once     sync.Once // reads the password
+	err      error     // of reading it
+}
+
+func (a *Access) addFlags(flags *pflag.FlagSet) {
+	flags.StringVarP(&a.Username, "username", "u", "", "Role to log in as")
+	flags.StringVar(&a.password, "password", "", "Password of the role (-pw; prompted for if omitted)")
+	flags.StringVar(&a.PasswordFile, "password-file", "", "Read the password from this file (-pwf)")
+	flags.BoolVar(&a.TLS.Enabled, "ssl", false, "Connect with TLS (implied by --certfile and --usercert)")
+	flags.StringVar(&a.TLS.CAFile, "certfile", "",
+		"PEM file of CA certificates to trust (default: $SSL_CERTFILE, or the system's)")
+	flags.StringVar(&a.TLS.ServerName, "server-name", "",
+		"Name or address to expect in the node's certificate (default: --host)")
+	flags.StringVar(&a.TLS.CertFile, "usercert", "", "PEM file with a client certificate")
+	flags.StringVar(&a.TLS.KeyFile, "userkey", "", "PEM file with its private key, if that is not in --usercert")
+	flags.StringVar(&a.Socket, "socket", "", "Unix socket of the node, if its admin_socket is not the default")
+	a.ssl = flags.Lookup("ssl")
+}
+
+// TLSOptions returns the TLS flags. Naming a file turns TLS on, unless the command line has --ssl=false.
+func (c *Context) TLSOptions() TLSOptions {
+	o := c.Access.TLS
+	if !o.Enabled && c.Access.ssl != nil && c.Access.ssl.Changed {
+		return TLSOptions{}
+	}
+	o.Enabled = o.Enabled || o.CAFile+o.CertFile+o.KeyFile != ""
+	return o
+}
+
+// Password returns the password of --username: from --password, from --password-file, or from a prompt if ctl runs in a
+// terminal. It is empty if there is none of these.
+func (c *Context) Password() (string, error) {
+	a := &c.Access
+	a.once.Do(func() {
+		switch {
+		case a.password != "":
+		case a.PasswordFile != "":
+			text, err := c.ReadInput(a.PasswordFile)
+			if a.password = passwordIn(string(text), a.Username); err != nil {
+				a.err = Usagef("--password-file: %v", err)
+			}
+		case a.Username != "" && isTerminal(c.In) && isTerminal(c.Err):
+			a.password, a.err = c.prompt("Password of " + a.Username + ": ")
+		}
+	})
+	return a.password, a.err
+}
+
+// passwordIn returns the password in a file that has either just that, or nodetool's lines of a name and a password.
+func passwordIn(text, name string) string {
+	for line := range strings.Lines(text) {
+		if words := strings.Fields(line); len(words) == 2 && words[0] == name {
+			return words[1]
+		}
+	}
+	return strings.TrimRight(text, "\r\n")
+}
+
+func isTerminal(stream any) bool {
+	f, ok := stream.(*os.File)
+	return ok && term.IsTerminal(int(f.Fd()))
+}
+
+// prompt reads a line from the terminal without echoing it. The terminal is in raw mode meanwhile, so that Ctrl-C ends
+// the prompt instead of only cancelling a context.
+func (c *Context) prompt(text string) (string, error) {
+	in := c.In.(*os.File)
+	before, err := term.MakeRaw(int(in.Fd()))
+	if err != nil {
+		return "", Errorf("read the password: %v", err)
+	}
+	line, err := term.NewTerminal(&pipes{Reader: in, Writer: c.Err}, "").ReadPassword(text)
+	if err = errors.Join(err, term.Restore(int(in.Fd()), before)); err != nil {
+		return "", Errorf("read the password: %v", err)
+	}
+	return line, nil
+}
+
+// Node returns a client for the node that the global flags and ctl.yaml select. It does not connect yet.
+func (c *Context) Node() operation.Node {
+	n := c.gateway
+	if n == nil {
+		n = c.NodeAt(c.Address())
+	}
+	if c.member != "" {
+		return Member(n, c.member)
+	}
+	return n
+}
+
+// Address returns --host and --port as one address.
+func (c *Context) Address() string { return net.JoinHostPort(c.Host, strconv.Itoa(c.Port)) }
+
+// NodeAt returns a client for the admin API at host:port, with the credentials of the global flags.
+func (c *Context) NodeAt(address string) operation.Node {
+	if c.Dial != nil {
+		return c.Dial(address)
+	}
+	client, err := c.Client(address)
+	if err != nil {
+		return unusable{err}
+	}
+	return client
+}
+
+// Client is NodeAt for those who need more of the HTTP client than its operations.
+//
+// A user who has named a role or a client certificate acts as that role, over TCP. Anyone else acts as their operating
+// system user, over the Unix socket if the node has one on this machine or on the ssh host.
+func (c *Context) Client(address string) (*helenus.Client, error) {
+	a, o := &c.Access, c.TLSOptions()
+	host, _, _ := net.SplitHostPort(address)
+	_, near := helenus.OwnAddress(context.Background(), host)
+	named := a.Username != "" || o.CertFile+o.KeyFile != ""
+	switch {
+	case named && a.Socket != "":
+		return nil, Usagef("--socket logs in as your operating system user; omit --username and --usercert")
+	case a.Username == "" && a.password+a.PasswordFile != "":
+		return nil, Usagef("a password needs a role; add --username")
+	case !named && (near || a.Socket != "" || c.ssh != "" && !o.Enabled):
+		return c.localClient(address), nil
+	}
+	options := helenus.Options{Username: a.Username, Dial: helenus.DialPort}
+	if c.ssh != "" {
+		options.Dial = sshForward(c.ssh)
+	}
+	// A password never crosses the network in plaintext.
+	o.Enabled, o.VerifyName = o.Enabled || a.Username != "" && !near, true
+	var err error
+	if options.TLS, err = o.Config(c.Getenv); err != nil {
+		return nil, err
+	}
+	if options.Password, err = c.Password(); err != nil {
+		return nil, err
+	}
+	if a.Username != "" && options.Password == "" {
+		return nil, Usagef("no password for %s; use --password-file or --password", a.Username)
+	}
+	return helenus.New(address).With(options), nil
+}
+
+// localClient returns a client that acts as the operating system user.
+func (c *Context) localClient(address string) *helenus.Client {
+	dial := socketDialer(c.Access.Socket)
+	if c.ssh != "" {
+		dial = sshSocket(c.ssh, c.Access.Socket)
+	}
+	return helenus.New(address).With(helenus.Options{Dial: dial})
+}
+
+// socketDialer returns a dialer for the socket at path or, if that is empty, for the node's default socket.
+func socketDialer(path string) helenus.Dialer {
+	if path == "" {
+		return helenus.DialSocketOrPort
+	}
+	return func(ctx context.Context, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", path)
+	}
+}
+
+// CQLAddress returns the address at which the node at --host serves clients. On the node's own machine it asks without
+// credentials first, because those that were given for CQL need not suit the admin port.
+func (c *Context) CQLAddress(ctx context.Context) (string, error) {
+	if _, near := helenus.OwnAddress(ctx, c.Host); near && c.Dial == nil {
+		var n operation.Node = c.localClient(c.Address())
+		if c.member != "" {
+			n = Member(n, c.member)
+		}
+		ready, err := operation.Ready.Ask(ctx, n, report.Empty{})
+		if report.KindOf(err) != report.Unauthenticated {
+			return ready.CQLAddress, err
+		}
+	}
+	ready, err := operation.Ready.Ask(ctx, c.Node(), report.Empty{})
+	return ready.CQLAddress, err
+}
+
+// CQLDialer returns a function that opens CQL connections as o says, or nil if they are plaintext.
+func (c *Context) CQLDialer(o TLSOptions) (func(ctx context.Context, address string) (net.Conn, error), error) {
+	config, err := o.Config(c.Getenv)
+	if config == nil {
+		return nil, err
+	}
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		return (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
+	}, nil
+}
+
+// unusable stands in for a node if the flags do not allow a connection. Every operation on it fails.
+type unusable struct{ err error }
+
+// Do implements operation.Node.
+func (u unusable) Do(context.Context, *operation.Spec, any) (any, error) { return nil, u.err }
+
+// withRemedy adds advice to the errors that come from a wrong choice of the flags in Access.
+func withRemedy(err error) error {
+	var unknown x509.UnknownAuthorityError
+	var name x509.HostnameError
+	var plain tls.RecordHeaderError
+	switch {
+	case errors.As(err, &unknown):
+		return fmt.Errorf("%w; name the cluster's CA with --certfile, or run ctl login", err)
+	case errors.As(err, &name):
+		return fmt.Errorf("%w; use one of the node's own addresses, or name one with --server-name", err)
+	case errors.As(err, &plain):
+		return fmt.Errorf("%w; the node has no TLS certificate (client_encryption_options), so run ctl on its "+
+			"machine or over ssh, without --ssl", err)
+	}
+	return err
+}

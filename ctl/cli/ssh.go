@@ -1,0 +1,132 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os/exec"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"helenus/ctl/helenus"
+)
+
+const (
+	// tunnelCommand is the hidden command that ctl runs on an ssh host to reach the node's socket there.
+	tunnelCommand = "tunnel"
+	// tunnelGreeting is what that command prints once it has connected.
+	tunnelGreeting = "connected\n"
+	// sshFailed is the exit code of ssh for its own errors, as opposed to those of the remote command.
+	sshFailed = 255
+)
+
+// tunnelCmd connects standard input and output to the admin API of a node on this machine.
+func (c *Context) tunnelCmd() *cobra.Command {
+	return &cobra.Command{Use: tunnelCommand + " ADDRESS", Hidden: true, Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			nc, err := socketDialer(c.Access.Socket)(cmd.Context(), args[0])
+			if err != nil {
+				return Error(err)
+			}
+			defer nc.Close()
+			fmt.Fprint(c.Out, tunnelGreeting)
+			go func() {
+				_, _ = io.Copy(nc, c.In) // the other end notices a failure
+				_ = nc.Close()
+			}()
+			_, _ = io.Copy(c.Out, nc)
+			return nil
+		}}
+}
+
+// sshSocket returns a dialer that runs ctl on host, so that the node sees the ssh user at its Unix socket. If ctl
+// cannot run there, as in an account that only allows forwarding, the dialer forwards to the admin port instead.
+func sshSocket(host, socket string) helenus.Dialer {
+	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		nc, err := startSSH("-T", "--", host, "ctl", tunnelCommand, quote("--socket="+socket), quote(address))
+		if err != nil {
+			return nil, err
+		}
+		stop := context.AfterFunc(ctx, func() { _ = nc.Close() })
+		greeting := make([]byte, len(tunnelGreeting))
+		_, err = io.ReadFull(nc, greeting)
+		if stop() && err == nil && string(greeting) == tunnelGreeting {
+			return nc, nil
+		}
+		_ = nc.Close()
+		if err != nil && (socket != "" || ctx.Err() != nil || nc.ssh.ProcessState.ExitCode() == sshFailed) {
+			return nil, err
+		}
+		return sshForward(host)(ctx, address)
+	}
+}
+
+// sshForward returns a dialer that tunnels through host with "ssh -W".
+func sshForward(host string) helenus.Dialer {
+	return func(_ context.Context, address string) (net.Conn, error) {
+		nc, err := startSSH("-W", address, "--", host)
+		if err != nil {
+			return nil, err
+		}
+		return nc, nil
+	}
+}
+
+// pipes joins a reader and a writer.
+type pipes struct {
+	io.Reader
+	io.Writer
+}
+
+// sshConn is a connection over the standard input and output of an ssh process. ssh handles authentication itself, and
+// prompts on the terminal if it must.
+type sshConn struct {
+	pipes
+	ssh    *exec.Cmd
+	stderr bytes.Buffer // complete once wait has returned
+	wait   func() error
+}
+
+func startSSH(args ...string) (*sshConn, error) {
+	s := &sshConn{ssh: exec.Command("ssh", args...)}
+	// A ControlMaster that ssh leaves in the background may keep standard error open.
+	s.ssh.Stderr, s.ssh.WaitDelay, s.wait = &s.stderr, 100*time.Millisecond, sync.OnceValue(s.ssh.Wait)
+	in, inErr := s.ssh.StdinPipe()
+	out, outErr := s.ssh.StdoutPipe()
+	if err := errors.Join(inErr, outErr); err != nil {
+		return nil, err
+	}
+	s.pipes = pipes{out, in}
+	return s, s.ssh.Start()
+}
+
+// Read implements net.Conn. If ssh has failed, the error is what it printed.
+func (s *sshConn) Read(b []byte) (int, error) {
+	n, err := s.Reader.Read(b)
+	if errors.Is(err, io.EOF) && errors.As(s.wait(), new(*exec.ExitError)) {
+		err = fmt.Errorf("ssh: %s (%s)", strings.Join(strings.Fields(s.stderr.String()), " "), s.ssh.ProcessState)
+	}
+	return n, err
+}
+
+// Close implements net.Conn.
+func (s *sshConn) Close() error {
+	_ = s.ssh.Process.Kill() // it may have exited already
+	_ = s.wait()             // closes the pipes; the error only says that it was killed
+	return nil
+}
+
+// net/http needs no real addresses, and enforces timeouts through contexts rather than deadlines.
+
+func (s *sshConn) LocalAddr() net.Addr              { return &net.UnixAddr{Name: "ssh", Net: "pipe"} }
+func (s *sshConn) RemoteAddr() net.Addr             { return s.LocalAddr() }
+func (s *sshConn) SetDeadline(time.Time) error      { return nil }
+func (s *sshConn) SetReadDeadline(time.Time) error  { return nil }
+func (s *sshConn) SetWriteDeadline(time.Time) error { return nil }
