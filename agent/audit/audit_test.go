@@ -418,6 +418,28 @@ func TestFullQueue(t *testing.T) {
 	}
 }
 
+// TestSlowDisk checks that a disk that is slow but works only delays statements, even behind a backlog of many seconds.
+func TestSlowDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := open(t, vfs.NewMem(), "enabled=true", "max_queue_weight=8MiB")
+		f.fault.Store(new(func(op vfs.Op) vfs.Fault {
+			time.Sleep(time.Duration(op.Size) * time.Second / (2 << 20))
+			return vfs.Fault{}
+		}))
+		r := Record{Type: Update, Operation: strings.Repeat("x", 16<<10)}
+		for i := range 700 {
+			if !f.Admit() {
+				t.Fatalf("statement %d was refused", i)
+			}
+			f.Record(r)
+		}
+		f.close()
+		if n := f.streams[optionalStream].recordsWritten.Load(); n != 700 {
+			t.Errorf("%d records were written", n)
+		}
+	})
+}
+
 func TestSharedDirectory(t *testing.T) {
 	f := open(t, vfs.NewMem(), "audit_logs_dir=/shared")
 	if _, err := Open(f.opts); err == nil || !strings.Contains(err.Error(), "audit_logs_dir") {

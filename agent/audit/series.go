@@ -20,13 +20,14 @@ import (
 type series struct {
 	fs        vfs.FS
 	dir, name string
-	durable   bool // sync each write, instead of each finished file
+	durable   bool // sync each write, instead of every syncBytes
 
 	older      []seriesFile // the finished files, oldest first
 	olderBytes int64
 	current    seriesFile
 	file       vfs.File // current's; nil if no file is open
 	started    time.Time
+	synced     int64 // current.sizeBytes at the last sync
 }
 
 type seriesFile struct {
@@ -42,6 +43,8 @@ const (
 	fileBytesMax = 128 << 20
 	// fileCountMax bounds the directory when the files are many and small.
 	fileCountMax = 10000
+	// syncBytes keeps each sync short. Syncing a whole file at once would fill the queue and delay the commit log.
+	syncBytes = 4 << 20
 )
 
 // write appends whole lines and returns the number of bytes written. After an error, the caller must pass the remaining
@@ -69,16 +72,19 @@ func (s *series) write(lines []byte, now time.Time, l limits) (written int, err 
 }
 
 // append adds lines to the current file. If that fails, the next attempt writes the same lines at the same offset.
-// That also makes it safe to sync again after a failed sync.
+// If each write is synced, that also makes it safe to sync again after a failed sync.
 func (s *series) append(lines []byte) error {
 	_, err := s.file.WriteAt(lines, s.current.sizeBytes)
-	if err == nil && s.durable {
-		err = s.file.Sync()
+	end := s.current.sizeBytes + int64(len(lines))
+	if err == nil && (s.durable || end-s.synced >= syncBytes) {
+		if err = s.file.Sync(); err == nil {
+			s.synced = end
+		}
 	}
 	if err != nil {
 		return errors.Join(err, s.file.Truncate(s.current.sizeBytes)) // leave no partial line
 	}
-	s.current.sizeBytes += int64(len(lines))
+	s.current.sizeBytes = end
 	return nil
 }
 
@@ -108,7 +114,7 @@ func (s *series) roll(now time.Time) error {
 	if err := s.fs.SyncDir(s.dir); err != nil {
 		return errors.Join(err, file.Close(), s.fs.Remove(next.path))
 	}
-	s.current, s.file, s.started = next, file, now
+	s.current, s.file, s.started, s.synced = next, file, now, 0
 	return nil
 }
 

@@ -22,7 +22,8 @@ type stream struct {
 
 	// Owned by the writer.
 	files   series
-	batch   []byte // lines that were taken from pending and are not yet written
+	batch   []byte // lines that were taken from pending
+	done    int    // bytes of batch that are written
 	failing bool   // the last attempt to write failed
 
 	mu      sync.Mutex
@@ -46,6 +47,9 @@ const (
 	// The writer collects records for batchDelay or until it has batchBytes, so that records share a system call.
 	batchDelay = 100 * time.Millisecond
 	batchBytes = 256 << 10
+	// partBytesMax limits one write, and keptBytesMax the buffer that is kept after a backlog.
+	partBytesMax = 1 << 20
+	keptBytesMax = 4 << 20
 	// retryDelay is the time between attempts to write to a disk that fails.
 	retryDelay = time.Second
 	// waitMax limits how long a request waits for the disk.
@@ -163,7 +167,7 @@ func (s *stream) run(stop <-chan struct{}) {
 		case <-stop:
 			return
 		}
-		for !s.flush() {
+		for !s.writeBatch() {
 			select {
 			case <-time.After(retryDelay):
 			case <-stop:
@@ -176,7 +180,7 @@ func (s *stream) run(stop <-chan struct{}) {
 // finish writes what is left, if the disk allows it, and makes the stream drop all later records.
 func (s *stream) finish() {
 	s.setQueueClosed()
-	for s.queuedBytes() > 0 && s.flush() {
+	for s.queuedBytes() > 0 && s.writeBatch() {
 	}
 	if err := s.files.close(); err != nil || s.queuedBytes() > 0 {
 		s.log.opts.Log.Error("audit records were lost at shutdown", "log", s.files.name,
@@ -197,8 +201,18 @@ func (s *stream) queuedBytes() int64 {
 	return s.added - s.written
 }
 
-// flush makes one attempt to write a batch, and reports whether it succeeded.
-func (s *stream) flush() bool {
+// writeBatch writes the current batch, or else the pending lines, and reports whether it succeeded. It writes a backlog
+// in parts, so that waiting requests can tell a busy disk from one that has stopped.
+func (s *stream) writeBatch() bool {
+	for s.writePart() {
+		if len(s.batch) == 0 {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *stream) writePart() bool {
 	s.mu.Lock()
 	if len(s.batch) == 0 {
 		s.batch, s.pending = s.pending, s.batch
@@ -207,11 +221,14 @@ func (s *stream) flush() bool {
 	s.mu.Unlock()
 
 	now := s.log.opts.Now()
-	n, err := s.files.write(s.batch, now, limits)
-	s.recordsWritten.Add(int64(bytes.Count(s.batch[:n], []byte{'\n'})))
-	s.batch = s.batch[:copy(s.batch, s.batch[n:])]
-	if len(s.batch) == 0 && cap(s.batch) > 4*batchBytes {
-		s.batch = nil // do not keep the memory of a backlog
+	part := s.batch[s.done:min(len(s.batch), s.done+partBytesMax)]
+	n, err := s.files.write(part[:bytes.LastIndexByte(part, '\n')+1], now, limits)
+	s.recordsWritten.Add(int64(bytes.Count(part[:n], []byte{'\n'})))
+	if s.done += n; s.done == len(s.batch) {
+		s.batch, s.done = s.batch[:0], 0
+		if cap(s.batch) > keptBytesMax {
+			s.batch = nil
+		}
 	}
 	s.report(err)
 
