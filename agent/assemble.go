@@ -784,7 +784,7 @@ func (a *Agent) openAdmin() error {
 		Pages:     pages.Pages(),
 		Assets:    pages.Assets(),
 		LoginForm: pages.LoginForm,
-		IdleMax:   settings.IdleMax(a.env.OpenFilesMax),
+		IdleMax:   min(settings.IdleMax(a.env.OpenFilesMax), adminIdleMax),
 	}, handlers)
 	if err == nil {
 		checked = a.admin.Table()
@@ -792,6 +792,9 @@ func (a *Agent) openAdmin() error {
 	}
 	return err
 }
+
+// adminIdleMax bounds the memory that unauthenticated clients of the admin API can hold with unfinished requests.
+const adminIdleMax = 512
 
 // readQueueMax bounds the local reads that wait for the disk.
 const readQueueMax = 4096

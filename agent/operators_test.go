@@ -194,7 +194,7 @@ func TestEveryOperationHasALevel(t *testing.T) {
 				if level == 0 {
 					break
 				}
-				w := s.send(level.String(), op.Method(), target, "", operation.MemberHeader, member)
+				w := s.send(level.String(), op.Method(), target, "not JSON", operation.MemberHeader, member)
 				if w.Code != http.StatusForbidden {
 					t.Errorf("%s as %s on member %q: %d %s", op.Name, level, member, w.Code, w.Body)
 				}

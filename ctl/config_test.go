@@ -3,6 +3,9 @@ package ctl
 import (
 	"bytes"
 	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -89,5 +92,16 @@ func TestClusters(t *testing.T) {
 				t.Errorf("code %d, want %d\n%s\nwant %s", code, tt.code, out.String(), tt.want)
 			}
 		})
+	}
+}
+
+func TestTLSToPlaintextNode(t *testing.T) {
+	node := httptest.NewServer(http.NotFoundHandler())
+	defer node.Close()
+	_, port, _ := net.SplitHostPort(node.Listener.Addr().String())
+	var out bytes.Buffer
+	code := Run(t.Context(), Env{Args: strings.Fields("--ssl -u a -pw b status -p " + port), Out: &out, Err: &out})
+	if code != 1 || !strings.Contains(out.String(), "without --ssl") {
+		t.Errorf("code %d: %s", code, &out)
 	}
 }

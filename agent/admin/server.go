@@ -19,6 +19,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
+	"reflect"
 	"slices"
 	"time"
 
@@ -32,12 +33,13 @@ import (
 
 // Limits on requests and connections.
 const (
-	bodyBytesMax   = 1 << 20
-	headerBytesMax = 64 << 10
-	headerTimeout  = 10 * time.Second
-	bodyTimeout    = 30 * time.Second
-	idleTimeout    = 2 * time.Minute
-	closeTimeout   = 5 * time.Second
+	bodyBytesMax        = 1 << 20
+	refusedBodyBytesMax = 4 << 10
+	headerBytesMax      = 64 << 10
+	headerTimeout       = 10 * time.Second
+	bodyTimeout         = 30 * time.Second
+	idleTimeout         = 2 * time.Minute
+	closeTimeout        = 5 * time.Second
 )
 
 // Options configure a Server.
@@ -196,9 +198,16 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		code = http.StatusAccepted
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.Body = http.MaxBytesReader(w, r.Body, bodyBytesMax)
+		// A request that dispatch will refuse is decoded only for the audit record, and must not cost much memory.
+		limit, refused := int64(bodyBytesMax), operation.CallerOf(r.Context()).Level < op.Level
+		if refused {
+			limit = refusedBodyBytesMax
+		}
+		r.Body = http.MaxBytesReader(w, r.Body, limit)
 		request, err := op.Decode(r)
-		if err != nil {
+		if err != nil && refused {
+			request = reflect.Zero(op.Request).Interface()
+		} else if err != nil {
 			s.fail(w, r, err)
 			return
 		}

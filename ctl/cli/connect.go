@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"os"
 	"strconv"
 	"strings"
@@ -228,13 +229,12 @@ func (u unusable) Do(context.Context, *operation.Spec, any) (any, error) { retur
 func withRemedy(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
-	var plain tls.RecordHeaderError
 	switch {
 	case errors.As(err, &unknown):
 		return fmt.Errorf("%w; name the cluster's CA with --certfile, or run ctl login", err)
 	case errors.As(err, &name):
 		return fmt.Errorf("%w; use one of the node's own addresses, or name one with --server-name", err)
-	case errors.As(err, &plain):
+	case errors.Is(err, http.ErrSchemeMismatch):
 		return fmt.Errorf("%w; the node has no TLS certificate (client_encryption_options), so run ctl on its "+
 			"machine or over ssh, without --ssl", err)
 	}
