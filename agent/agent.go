@@ -46,6 +46,7 @@ import (
 	"helenus/agent/system"
 	"helenus/agent/topology"
 	"helenus/agent/tracing"
+	"helenus/agent/trust"
 	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
@@ -125,7 +126,9 @@ type Agent struct {
 	seeds      *internode.Seeds
 	dialer     *internode.Dialer
 	certs      *certs.Set
-	gossipKey  []byte // nil if gossip is not encrypted
+	gossipKey  []byte          // from gossip_key_file, or nil
+	identity   *trust.Identity // nil unless certificates are managed
+	keeper     *trust.Keeper
 
 	cluster *cluster.Log
 	applied catalog.Published // the metadata that the store has applied
@@ -194,7 +197,7 @@ func New(cfg config.Config, env Env) (*Agent, error) {
 }
 
 // Check reports the errors in a configuration that New would report, without opening any data. It uses only
-// MemoryBytes, ReadFile, Resolve, Log and Net of env.
+// MemoryBytes, ReadFile, Resolve, Log, Net, FS and Now of env.
 func Check(cfg config.Config, env Env) error {
 	if err := (&Agent{cfg: cfg, env: env}).configure(); err != nil {
 		return fmt.Errorf("agent: %w", err)

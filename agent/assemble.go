@@ -18,7 +18,6 @@ import (
 	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/catalog"
-	"helenus/agent/certs"
 	"helenus/agent/clock"
 	"helenus/agent/cluster"
 	"helenus/agent/config"
@@ -89,14 +88,14 @@ func (a *Agent) assemble(p token.Partitioner) error {
 // configure validates the configuration and loads the files and other data that it refers to. It writes nothing.
 func (a *Agent) configure() error {
 	memoryErr, placeErr := settings.CheckMemory(a.cfg, a.env.MemoryBytes), a.findPlace()
-	var seedsErr, certsErr error
+	credentialsErr := a.loadCredentials() // may add seeds
+	var seedsErr error
 	a.seeds, seedsErr = internode.NewSeeds(&a.cfg, a.env.Resolve,
 		func(addresses []helenus.Endpoint, unresolved []string) {
 			a.gossip.SetSeeds(addresses)
 			a.cluster.SetSeeds(addresses, unresolved)
 		}, a.env.Log)
-	a.certs, certsErr = certs.Load(&a.cfg, a.readFile, a.env.Log)
-	return errors.Join(memoryErr, placeErr, seedsErr, a.findKey(), certsErr)
+	return errors.Join(memoryErr, placeErr, seedsErr, credentialsErr)
 }
 
 // placeTimeout bounds how long startup waits for a cloud's metadata service.
@@ -126,22 +125,6 @@ func (a *Agent) readFile(name string) ([]byte, error) {
 		return nil, fs.ErrNotExist
 	}
 	return a.env.ReadFile(name)
-}
-
-// findKey reads the gossip encryption key, if there is one.
-func (a *Agent) findKey() error {
-	name := a.cfg.GossipKeyFile
-	if name == "" {
-		return nil
-	}
-	text, err := a.readFile(name)
-	if err == nil {
-		a.gossipKey, err = gossip.ParseKey(text)
-	}
-	if err != nil {
-		return fmt.Errorf("gossip_key_file %s: %w", name, err)
-	}
-	return nil
 }
 
 // useReserve lets env.FS use reserved disk space when the disk is full. The reserve is at least two commit log segments
@@ -187,30 +170,39 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		return err
 	}
 	seeds, unresolved := a.seeds.Current()
-	a.cluster, err = cluster.Open(a.env.FS,
-		cluster.Config{
-			Dir:             a.dataDir() + "/metadata",
-			ClusterName:     a.cfg.ClusterName,
-			Partitioner:     p,
-			Local:           local,
-			Install:         install,
-			Owner:           store.OwnerOf(a.env.FS, a.cfg.CommitLogDirectory),
-			Node:            a.node,
-			NumTokens:       a.cfg.NumTokens,
-			InitialTokens:   initial,
-			OnStorageError:  a.trouble.Raise,
-			JoinWithoutData: !a.cfg.AutoBootstrap,
-			Replaces:        a.env.Resolve.Replaced(&a.cfg),
-			AcceptDiverged:  a.cfg.AcceptStaleData,
-			MayJoin:         func(s *meta.State) error { return a.place.Check(s.Topology.Nodes()) },
-			Seeds:           seeds,
-			UnresolvedSeeds: unresolved,
-			Allocate:        topology.TokenAllocator(a.cfg.AllocateRF, a.env.Rand, a.env.Log),
-			Rand:            reader(a.env.Rand),
-			Log:             a.loggers.For(settings.LogRing),
-		})
-	if err != nil {
+	options := cluster.Config{
+		Dir:             MetadataDir(a.dataDir()),
+		ClusterName:     a.cfg.ClusterName,
+		Partitioner:     p,
+		Local:           local,
+		Install:         install,
+		Owner:           store.OwnerOf(a.env.FS, a.cfg.CommitLogDirectory),
+		Node:            a.node,
+		NumTokens:       a.cfg.NumTokens,
+		InitialTokens:   initial,
+		OnStorageError:  a.trouble.Raise,
+		JoinWithoutData: !a.cfg.AutoBootstrap,
+		Replaces:        a.env.Resolve.Replaced(&a.cfg),
+		AcceptDiverged:  a.cfg.AcceptStaleData,
+		MayJoin:         func(s *meta.State) error { return a.place.Check(s.Topology.Nodes()) },
+		Seeds:           seeds,
+		UnresolvedSeeds: unresolved,
+		Allocate:        topology.TokenAllocator(a.cfg.AllocateRF, a.env.Rand, a.env.Log),
+		Rand:            reader(a.env.Rand),
+		Log:             a.loggers.For(settings.LogRing),
+	}
+	if err := a.applyIdentity(&options); err != nil {
 		return err
+	}
+	if a.cluster, err = cluster.Open(a.env.FS, options); err != nil {
+		return err
+	}
+	if err := a.startIdentity(); err != nil {
+		return err
+	}
+	var keys internode.Keys
+	if a.identity != nil {
+		keys = a.identity
 	}
 	self := a.node
 	self.HostID = a.cluster.Self()
@@ -221,6 +213,7 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		PreferLocal: a.place.PreferLocal,
 		Encryption:  a.cfg.NodeTLS,
 		TLS:         a.certs.Outbound.Config,
+		Keys:        keys,
 		Locate: func(to wire.Target) helenus.Endpoint {
 			if a.gossip == nil { // consultPeers dials before gossip exists
 				return to.Addr
@@ -291,6 +284,7 @@ func (a *Agent) openNetwork() (err error) {
 		return err
 	}
 	seeds, _ := a.seeds.Current()
+	a.env.Members = a.prober()
 	a.gossip, err = gossip.New(gossip.Options{
 		Self:                a.self(),
 		Generation:          a.generation,
@@ -305,13 +299,15 @@ func (a *Agent) openNetwork() (err error) {
 		PhiConvictThreshold: a.cfg.PhiConvictThreshold,
 		Members:             a.env.Members,
 		Net:                 a.dialer,
-		Key:                 a.gossipKey,
+		Key:                 a.currentGossipKey(),
 	})
 	if err != nil {
 		return err
 	}
 	opts := a.wireOptions(nil)
 	opts.Locate, opts.OtherProtocol = a.gossip.Locate, a.gossip.Accept
+	a.keeper = a.newKeeper()
+	opts.Join = a.keeper.ServeJoin
 	opts.OnWrongCluster = func(expected helenus.HostID) {
 		if err := a.members.CheckMistaken(expected); err != nil {
 			a.requestExit(err)
@@ -333,20 +329,21 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		return id
 	}
 	return wire.Options{
-		Self:             a.self(),
-		Identity:         identity,
-		Verbs:            verbs,
-		Net:              a.dialer,
-		Rand:             a.env.Rand,
-		Log:              a.loggers.For(settings.LogRing),
-		Panics:           a.panics,
-		Budget:           a.budget.Child("messages", a.cfg.InFlightBytesMax),
-		ConnectTimeout:   connectTimeout,
-		TLS:              a.certs.Inbound.ForServer(),
-		AllowPlaintext:   a.dialer.AllowsPlaintext,
-		CheckCertificate: a.dialer.CheckCertificate,
-		Fence:            a.lineage,
-		IdleMax:          settings.IdleMax(a.env.OpenFilesMax),
+		Self:           a.self(),
+		Identity:       identity,
+		Verbs:          verbs,
+		Net:            a.dialer,
+		Rand:           a.env.Rand,
+		Log:            a.loggers.For(settings.LogRing),
+		Panics:         a.panics,
+		Budget:         a.budget.Child("messages", a.cfg.InFlightBytesMax),
+		ConnectTimeout: connectTimeout,
+		TLS:            a.certs.Inbound.ForServer(),
+		Gate:           a.dialer.Gate(),
+		OnRefused:      a.refusedPeer,
+		OnRemoved:      a.revoked,
+		Fence:          a.lineage,
+		IdleMax:        settings.IdleMax(a.env.OpenFilesMax),
 	}
 }
 
@@ -625,14 +622,18 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Trouble:       a.health.TroubleOf,
 		ReplayBatches: a.coord.Batchlog().Replay,
 		AwaitHints:    a.hints.AwaitEmpty,
+		Depart:        a.depart,
 		Log:           a.env.Log,
 	})
 }
 
-func (a *Agent) registerVerbs() error {
-	return a.wire.Register(slices.Concat(a.cluster.Verbs(), a.lineage.Verbs(), a.clock.Verbs(), a.gossip.Verbs(),
+func (a *Agent) registerVerbs() error { return a.wire.Register(a.verbs()) }
+
+// verbs returns all requests that this node serves for others.
+func (a *Agent) verbs() []wire.Verb {
+	return slices.Concat(a.cluster.Verbs(), a.lineage.Verbs(), a.clock.Verbs(), a.gossip.Verbs(),
 		a.replica.Verbs(),
-		a.paxos.Verbs(), a.coord.Verbs(), a.hints.Verbs(), a.stream.Verbs(), a.repairs.Verbs(), a.relay.Verbs()))
+		a.paxos.Verbs(), a.coord.Verbs(), a.hints.Verbs(), a.stream.Verbs(), a.repairs.Verbs(), a.relay.Verbs())
 }
 
 // openAdmin creates the cluster jobs, and collects the handlers, system views and metrics of all subsystems for the
@@ -706,7 +707,7 @@ func (a *Agent) openAdmin() error {
 	})
 	builder := views.New(a.viewOptions())
 	a.controllers = append(a.mover.Controllers(), rebalancer.Controller(), scheduler.Controller(), a.repairs.Reaper(),
-		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser())
+		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser(), a.keeper.Controller())
 
 	a.history = a.record()
 	reports := operate.New(operate.Options{
@@ -742,12 +743,14 @@ func (a *Agent) openAdmin() error {
 	a.tables.Register(tables.Views())
 	a.tables.Register(reports.Views())
 	if err := a.env.Metrics.Register(slices.Concat(reports.Metrics(), tables.Metrics(), a.health.Metrics(),
+		a.certs.Metrics(),
 		scheduler.Metrics())...); err != nil {
 		return err
 	}
 
 	for _, part := range []interface{ Handlers() operation.Handlers }{
-		reports, a.jobs, a.service, a.loggers, a.certs, a.topology, tables, repairs, rebalancer, scheduler, builder,
+		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
+		builder,
 		a.history, a.slow, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,
@@ -777,7 +780,7 @@ func (a *Agent) openAdmin() error {
 		Self:      a.node.Broadcast.Addr().String(),
 		Addresses: a.ownAddresses(),
 		Auth:      a.auth,
-		TLS:       a.certs.Client.ForServer(),
+		TLS:       a.certs.Admin.ForServer(),
 		Audit:     a.audit,
 		Now:       a.env.Now,
 		Rand:      a.env.Rand,

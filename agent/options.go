@@ -229,6 +229,7 @@ func (a *Agent) describeNode() (meta.Node, error) {
 		Datacenter: datacenter,
 		Rack:       rack,
 		Release:    helenus.ReleaseVersion,
+		Secured:    a.cfg.Secured(),
 		Level:      cmp.Or(a.env.FeatureLevel, meta.CurrentLevel),
 	}
 	for _, e := range []struct {

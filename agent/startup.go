@@ -63,10 +63,12 @@ func (a *Agent) consultPeers() error {
 	}
 	cancel()
 	err = errors.Join(err, <-ended)
-	if err = cmp.Or(a.lineage.Err(), err); err != nil {
-		return err
+	select {
+	case revoked := <-a.exit:
+		return revoked
+	default:
+		return cmp.Or(a.lineage.Err(), err)
 	}
-	return nil
 }
 
 // beginGeneration makes this process the node's current generation. If an operator has accepted stale data, the node

@@ -78,7 +78,7 @@ func TestClientTLS(t *testing.T) {
 
 // javaStore is a key store as Java's keytool wrote it, or PEM of OpenSSL.
 func javaStore(t *testing.T, name string) string {
-	store, err := os.ReadFile("../internal/keyfile/testdata/" + name)
+	store, err := os.ReadFile("../internal/certificate/testdata/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -238,7 +238,7 @@ func TestHashes(t *testing.T) {
 
 // loginFirst logs in with the password from the file in a directory.
 func (n *node) loginFirst(disk vfs.FS, dir string) error {
-	password, err := vfs.ReadFile(disk, dir+"/"+passwordFile, 100)
+	password, err := vfs.ReadFile(disk, dir+"/"+PasswordFile, 100)
 	if err == nil {
 		_, err = n.login(here, []byte("\x00cassandra\x00"+strings.TrimSpace(string(password))))
 	}

@@ -21,7 +21,7 @@ const InitialSuperuser = "cassandra"
 // The files of the initial superuser, in SuperuserOptions.Dir. They need no further protection, since anyone who can
 // write to that directory already controls the node.
 const (
-	passwordFile = "first-superuser-password"
+	PasswordFile = "first-superuser-password"
 	// An operator who has lost the password creates resetFile to request a new one.
 	resetFile = "reset-superuser"
 )
@@ -87,7 +87,7 @@ func retry(ctx context.Context, try func() error, report func(error)) {
 // the others delete their password files. The winner deletes its file when it finds that the password has changed.
 func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) error {
 	_, err := f.FS.Stat(f.Dir + "/" + resetFile)
-	reset, file, state := err == nil, f.Dir+"/"+passwordFile, g.opts.State()
+	reset, file, state := err == nil, f.Dir+"/"+PasswordFile, g.opts.State()
 	b, err := vfs.ReadFile(f.FS, file, 1<<10)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -1,8 +1,10 @@
-// Package certs builds the TLS configurations of a node from client_encryption_options and
-// server_encryption_options, and reloads the certificates while the node runs. Existing connections are not affected.
+// Package certs builds the TLS configurations of a node from client_encryption_options and server_encryption_options,
+// and keeps them current while the node runs. A certificate comes from the operator's files, or from agent/trust if it
+// is managed. Existing connections are not affected by a change.
 package certs
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -11,11 +13,12 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"helenus/agent/config"
-	"helenus/internal/keyfile"
+	"helenus/internal/certificate"
+	"helenus/internal/metrics"
 	"helenus/internal/operation"
 	"helenus/internal/report"
 )
@@ -23,12 +26,90 @@ import (
 // Set has the TLS configuration for each kind of connection.
 type Set struct {
 	Client   Source // CQL clients
+	Admin    Source // operators; like Client, but a client certificate is always optional
 	Inbound  Source // connections from other nodes
 	Outbound Source // connections to other nodes
+
+	managed Managed
 }
 
 // Files reads a file that the configuration names.
 type Files func(name string) ([]byte, error)
+
+// Managed provides the certificates of a cluster that is its own CA. *trust.Identity implements it.
+type Managed interface {
+	// Certificate returns the node's certificate. It returns another pointer after each renewal.
+	Certificate() (*tls.Certificate, error)
+	// Issued reports whether a client certificate is valid.
+	Issued(*x509.Certificate) bool
+	// Expiry returns when the CA expires, or the zero time if there is none yet.
+	Expiry() time.Time
+}
+
+// Source provides the TLS configuration for one kind of connection.
+type Source struct {
+	setting string // the configuration key, for messages
+	// build reads the files and returns a configuration. It is nil if TLS is off. own is the managed certificate, or
+	// nil.
+	build   func(own *tls.Certificate) (*tls.Config, error)
+	managed Managed // nil unless certificates are managed
+	log     *slog.Logger
+
+	mu     sync.Mutex // guards what follows; held while the files are read
+	config *tls.Config
+	own    *tls.Certificate // the argument of the last build
+	built  time.Time
+}
+
+// reloadInterval is how often the files are read again, as in Cassandra.
+const reloadInterval = 10 * time.Minute
+
+// expiryWarning is how long before a certificate from a file expires that warnings start.
+const expiryWarning = 14 * 24 * time.Hour
+
+// Load reads the files that client_encryption_options and server_encryption_options name. managed is nil unless
+// certificates are managed.
+func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*Set, error) {
+	s, clients, nodes := &Set{managed: managed}, cfg.ClientTLS.TLS, cfg.NodeTLS
+	admin, outbound := clients, nodes.TLS
+	if admin.ClientAuth = "false"; managed != nil || admin.Trust+admin.TrustFile != "" {
+		admin.ClientAuth = "optional"
+	}
+	if nodes.OutboundKeyFile != "" {
+		outbound.Key, outbound.KeyFile, outbound.KeyPassword = "", nodes.OutboundKeyFile, nodes.OutboundKeyPassword
+	}
+	encrypts := nodes.Internode != config.EncryptNone
+	for _, kind := range []struct {
+		to      *Source
+		setting string
+		used    bool
+		build   func(own *tls.Certificate) (*tls.Config, error)
+	}{
+		{&s.Client, "client_encryption_options", cfg.ClientTLS.Enabled,
+			func(own *tls.Certificate) (*tls.Config, error) { return read.forClients(&clients, own, managed) }},
+		{&s.Admin, "client_encryption_options", cfg.ClientTLS.Enabled || managed != nil,
+			func(own *tls.Certificate) (*tls.Config, error) { return read.forClients(&admin, own, managed) }},
+		{&s.Inbound, "server_encryption_options", encrypts || nodes.Optional,
+			func(own *tls.Certificate) (*tls.Config, error) { return read.fromNodes(&nodes.TLS, own) }},
+		{&s.Outbound, "server_encryption_options", encrypts,
+			func(own *tls.Certificate) (*tls.Config, error) { return read.toNodes(&outbound, own, nodes.VerifyHost) }},
+	} {
+		if !kind.used {
+			continue
+		}
+		kind.to.setting, kind.to.build, kind.to.managed, kind.to.log = kind.setting, kind.build, managed, log
+		// The managed certificate is not available before the node has opened its metadata. An empty one stands in for
+		// it, so that the files are checked now.
+		var own *tls.Certificate
+		if managed != nil {
+			own = &tls.Certificate{}
+		}
+		if err := kind.to.reloadLocked(own); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
 
 // Handlers returns the admin operation that reloads the certificates.
 func (s *Set) Handlers() operation.Handlers {
@@ -40,122 +121,134 @@ func (s *Set) Handlers() operation.Handlers {
 	})}
 }
 
-// Source provides the TLS configuration for one kind of connection, and reloads it from its files periodically.
-type Source struct {
-	setting string // the configuration key, for messages
-	read    func() (*tls.Config, error)
-	log     *slog.Logger
-	config  atomic.Pointer[tls.Config] // nil if TLS is off
-	looked  atomic.Int64               // the last reload, in Unix seconds
-}
-
-// tlsReloadSeconds is the reload interval, as in Cassandra.
-const tlsReloadSeconds = 600
-
-// expiryWarning is how long before a certificate expires that warnings start.
-const expiryWarning = 14 * 24 * time.Hour
-
-// Load reads the files that client_encryption_options and
-// server_encryption_options name.
-func Load(cfg *config.Config, read Files, log *slog.Logger) (*Set, error) {
-	s, clients, nodes := &Set{}, &cfg.ClientTLS, &cfg.NodeTLS
-	outbound := nodes.TLS
-	if nodes.OutboundKeyFile != "" {
-		outbound.Key, outbound.KeyFile, outbound.KeyPassword = "", nodes.OutboundKeyFile, nodes.OutboundKeyPassword
-	}
-	for _, kind := range []struct {
-		to      *Source
-		setting string
-		used    bool
-		read    func() (*tls.Config, error)
-	}{
-		{&s.Client, "client_encryption_options", clients.Enabled,
-			func() (*tls.Config, error) { return read.acceptingTLS(&clients.TLS) }},
-		{&s.Inbound, "server_encryption_options", nodes.Internode != config.EncryptNone || nodes.Optional,
-			func() (*tls.Config, error) { return read.acceptingTLS(&nodes.TLS) }},
-		{&s.Outbound, "server_encryption_options", nodes.Internode != config.EncryptNone, func() (*tls.Config, error) {
-			return read.dialingTLS(&outbound, nodes.VerifyHost)
-		}},
-	} {
-		kind.to.setting, kind.to.read, kind.to.log = kind.setting, kind.read, log
-		if !kind.used {
-			continue
-		}
-		if err := kind.to.find(); err != nil {
-			return nil, fmt.Errorf("%s: %w", kind.setting, err)
-		}
-	}
-	if nodes.Internode != config.EncryptNone && nodes.ClientAuth != "true" {
-		log.Warn("any host that reaches the storage port can connect, because " +
-			"server_encryption_options has require_client_auth: " + nodes.ClientAuth)
-	}
-	return s, nil
-}
-
 // Reload reads all files again. A Source whose files are invalid keeps its configuration.
 func (s *Set) Reload() error {
 	var errs []error
-	for _, c := range []*Source{&s.Client, &s.Inbound, &s.Outbound} {
-		if c.config.Load() == nil {
+	for _, c := range []*Source{&s.Client, &s.Admin, &s.Inbound, &s.Outbound} {
+		if c.build == nil {
 			continue
 		}
-		if err := c.find(); err != nil {
-			errs = append(errs, fmt.Errorf("%s: %w", c.setting, err))
+		c.mu.Lock()
+		err := c.reloadLocked(c.own)
+		c.mu.Unlock()
+		if err != nil && (len(errs) == 0 || errs[len(errs)-1].Error() != err.Error()) { // two sources share their files
+			errs = append(errs, err)
 		}
 	}
 	return errors.Join(errs...)
 }
 
-func (c *Source) find() error {
-	found, err := c.read()
+// Metrics returns the remaining lifetime of each certificate in use.
+func (s *Set) Metrics() []metrics.Metric {
+	return []metrics.Metric{{
+		Name:   "certificate_remaining",
+		Help:   "Time until a certificate expires; negative once it has.",
+		Unit:   metrics.Seconds,
+		Kind:   metrics.GaugeKind,
+		Labels: []string{"use", "renewal"},
+		Read: func(emit func(metrics.Value)) {
+			remaining := func(use, renewal string, expires time.Time) {
+				emit(metrics.Value{Labels: []string{use, renewal}, Number: time.Until(expires).Seconds()})
+			}
+			for i, c := range []*Source{&s.Client, &s.Inbound, &s.Outbound} {
+				if c.build == nil {
+					continue
+				}
+				use, leaf := [...]string{"client", "internode", "internode_outbound"}[i],
+					c.Config().Certificates[0].Leaf
+				if leaf != nil {
+					remaining(use, c.renewal(), leaf.NotAfter)
+				}
+			}
+			if s.managed != nil && !s.managed.Expiry().IsZero() {
+				remaining("ca", "manual", s.managed.Expiry())
+			}
+		},
+	}}
+}
+
+// renewal says who renews the certificate: "automatic" for a managed one, otherwise "manual".
+func (c *Source) renewal() string {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.own != nil && c.own.Leaf == c.config.Certificates[0].Leaf {
+		return "automatic"
+	}
+	return "manual"
+}
+
+// reloadLocked builds a new configuration. After an error the previous one stays in use.
+func (c *Source) reloadLocked(own *tls.Certificate) error {
+	now := time.Now()
+	c.own, c.built = own, now
+	next, err := c.build(own)
 	if err != nil {
-		return err
+		return fmt.Errorf("%s: %w", c.setting, err)
 	}
-	if leaf := found.Certificates[0].Leaf; leaf != nil && time.Until(leaf.NotAfter) < expiryWarning {
-		c.log.Warn("certificate has expired or expires soon; replace its file", "setting", c.setting,
-			"ends", leaf.NotAfter.UTC().Format(time.RFC3339))
+	if leaf := next.Certificates[0].Leaf; own == nil || leaf != own.Leaf {
+		valid := func(c *x509.Certificate) bool { return !now.Before(c.NotBefore) && !now.After(c.NotAfter) }
+		if !valid(leaf) && c.config != nil && valid(c.config.Certificates[0].Leaf) {
+			return fmt.Errorf("%s: the new certificate is valid only from %s to %s, so the current one stays in use; "+
+				"supply a valid one", c.setting, leaf.NotBefore.Format(time.RFC3339),
+				leaf.NotAfter.Format(time.RFC3339))
+		}
+		if leaf.NotAfter.Sub(now) < expiryWarning {
+			c.log.Warn("certificate has expired or expires soon; replace its file", "setting", c.setting,
+				"expires", leaf.NotAfter.UTC().Format(time.RFC3339))
+		}
 	}
-	c.config.Store(found)
-	c.looked.Store(time.Now().Unix())
+	c.config = next
 	return nil
 }
 
-// Config returns the configuration for a new connection, after reloading it if that is due.
+// Config returns the configuration for a new connection. It first builds a new one if the managed certificate has
+// changed or the files are due to be read again.
 func (c *Source) Config() *tls.Config {
-	now, looked := time.Now().Unix(), c.looked.Load()
-	if now-looked >= tlsReloadSeconds && c.looked.CompareAndSwap(looked, now) {
-		if err := c.find(); err != nil {
-			c.log.Warn("cannot reload certificate; keeping the previous one", "setting", c.setting, "error", err)
-		}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var own *tls.Certificate
+	var err error
+	if c.managed != nil {
+		own, err = c.managed.Certificate()
 	}
-	return c.config.Load()
+	if err == nil && (own != c.own || time.Since(c.built) >= reloadInterval) {
+		err = c.reloadLocked(own)
+	}
+	if err != nil {
+		c.log.Warn("cannot reload certificate; keeping the previous one", "error", err)
+	}
+	return c.config
 }
 
 // ForServer returns Config as a function, or nil if TLS is off.
 func (c *Source) ForServer() func() *tls.Config {
-	if c.config.Load() == nil {
+	if c.build == nil {
 		return nil
 	}
 	return c.Config
 }
 
-// ownTLS returns the part common to both ends of a connection: the key pair, protocols and cipher suites.
-func (read Files) ownTLS(opt *config.TLS) (*tls.Config, error) {
-	password := opt.KeyPassword
-	if opt.Key != "" {
-		password = config.Password{Text: opt.KeyTextPassword}
-	}
-	key, err := read.readPEM("keystore", opt.Key, opt.KeyFile, password)
-	if err != nil {
-		return nil, err
-	}
-	pair, err := tls.X509KeyPair(key, key)
-	if err != nil {
-		return nil, fmt.Errorf("keystore %s: %w", opt.KeyFile, err)
+// common returns what both ends of a connection need: the key pair, protocols and cipher suites. A keystore takes
+// precedence over own, the managed certificate.
+func (read Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
+	if own == nil || opt.Key+opt.KeyFile != "" {
+		password, file := opt.KeyPassword, cmp.Or(opt.KeyFile, "conf/.keystore") // Cassandra's default
+		if opt.Key != "" {
+			password = config.Password{Text: opt.KeyTextPassword}
+		}
+		key, err := read.readPEM("keystore", opt.Key, file, password)
+		if err != nil {
+			return nil, err
+		}
+		pair, err := tls.X509KeyPair(key, key)
+		if err != nil {
+			return nil, fmt.Errorf("keystore %s: %w", file, err)
+		}
+		own = &pair
 	}
 	// Small initial records only help clients that can use a partial response.
 	c := &tls.Config{
-		Certificates:                []tls.Certificate{pair},
+		Certificates:                []tls.Certificate{*own},
 		MinVersion:                  tls.VersionTLS12,
 		DynamicRecordSizingDisabled: true,
 	}
@@ -165,55 +258,86 @@ func (read Files) ownTLS(opt *config.TLS) (*tls.Config, error) {
 	return c, tlsCiphers(c, opt.CipherSuites)
 }
 
-// acceptingTLS returns the configuration for inbound connections.
-func (read Files) acceptingTLS(opt *config.TLS) (*tls.Config, error) {
-	c, err := read.ownTLS(opt)
+// forClients returns the configuration for inbound connections that opt's truststore verifies. With managed
+// certificates the truststore is optional, and the client certificates that the cluster has issued are accepted too.
+func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Managed) (*tls.Config, error) {
+	c, err := read.common(opt, own)
 	if err != nil || opt.ClientAuth == "false" {
 		return c, err
 	}
-	if c.ClientCAs, err = read.trusted(opt); err != nil {
-		return nil, err
+	var files certificate.Trust
+	if managed == nil || opt.Trust+opt.TrustFile != "" {
+		if files, err = read.trusted(opt); err != nil {
+			return nil, err
+		}
 	}
-	c.ClientAuth = tls.RequireAndVerifyClientCert
-	if opt.ClientAuth == "optional" {
-		c.ClientAuth = tls.VerifyClientCertIfGiven
+	optional := opt.ClientAuth == "optional"
+	if managed == nil {
+		if c.ClientCAs, c.ClientAuth = files.Pool, tls.RequireAndVerifyClientCert; optional {
+			c.ClientAuth = tls.VerifyClientCertIfGiven
+		}
+		return c, nil
+	}
+	// A signature by the cluster's CA is not enough, because a removed node may still have the CA's key. ClientCAs is
+	// left empty: it would keep clients from offering a certificate that an earlier CA has issued, which is still
+	// valid.
+	if c.ClientAuth = tls.RequireAnyClientCert; optional {
+		c.ClientAuth = tls.RequestClientCert
+	}
+	c.VerifyConnection = func(s tls.ConnectionState) error {
+		switch {
+		case len(s.PeerCertificates) == 0 || managed.Issued(s.PeerCertificates[0]):
+			return nil
+		case files.Pool != nil:
+			return files.VerifyClient(s)
+		}
+		return errors.New("the client certificate has expired, was revoked, or was not issued by ctl cert issue")
 	}
 	return c, nil
 }
 
-// dialingTLS returns the configuration for connections to other nodes. The certificate chain is always verified, the
-// host name only if verifyHost is set.
-func (read Files) dialingTLS(opt *config.TLS, verifyHost bool) (*tls.Config, error) {
-	c, err := read.ownTLS(opt)
+// fromNodes returns the configuration for connections from other nodes.
+func (read Files) fromNodes(opt *config.TLS, own *tls.Certificate) (*tls.Config, error) {
+	if own == nil {
+		return read.forClients(opt, nil, nil)
+	}
+	c, err := read.common(opt, own)
+	if err == nil {
+		// internode.Gate checks the key. TLS must let unknown keys through, because a new node presents one to join.
+		c.ClientAuth = tls.RequestClientCert
+	}
+	return c, err
+}
+
+// toNodes returns the configuration for connections to other nodes. A certificate chain from files is always verified,
+// the host name only if verifyHost is set. A managed certificate is verified by internode.Dialer.
+func (read Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool) (*tls.Config, error) {
+	c, err := read.common(opt, own)
 	if err != nil {
 		return nil, err
 	}
-	if c.RootCAs, err = read.trusted(opt); err != nil || verifyHost {
-		return c, err
+	if own != nil {
+		c.InsecureSkipVerify = true
+		return c, nil
 	}
-	c.InsecureSkipVerify = true // skips only the name: VerifyConnection checks the chain
-	c.VerifyConnection = func(s tls.ConnectionState) error {
-		chain := x509.NewCertPool()
-		for _, signer := range s.PeerCertificates[1:] {
-			chain.AddCert(signer)
-		}
-		_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: c.RootCAs, Intermediates: chain})
-		return err
+	trust, err := read.trusted(opt)
+	if c.RootCAs = trust.Pool; !verifyHost {
+		c.InsecureSkipVerify, c.VerifyConnection = true, trust.VerifyServer // skips only the name
 	}
-	return c, nil
+	return c, err
 }
 
 // trusted loads the truststore.
-func (read Files) trusted(opt *config.TLS) (*x509.CertPool, error) {
-	trust, err := read.readPEM("truststore", opt.Trust, opt.TrustFile, opt.TrustPassword)
+func (read Files) trusted(opt *config.TLS) (certificate.Trust, error) {
+	text, err := read.readPEM("truststore", opt.Trust, opt.TrustFile, opt.TrustPassword)
 	if err != nil {
-		return nil, err
+		return certificate.Trust{}, err
 	}
-	pool := x509.NewCertPool()
-	if !pool.AppendCertsFromPEM(trust) {
-		return nil, fmt.Errorf("truststore %s contains no certificate", opt.TrustFile)
+	trust, err := certificate.ParseTrust(text)
+	if err != nil {
+		return trust, fmt.Errorf("truststore %s contains no certificate", opt.TrustFile)
 	}
-	return pool, nil
+	return trust, nil
 }
 
 // readPEM returns inline text, or else the content of the named file, as PEM. The file may be a Java keystore.
@@ -235,7 +359,7 @@ func (read Files) readPEM(what, text, name string, password config.Password) ([]
 			password.Text = strings.TrimRight(string(secret), "\r\n")
 		}
 	}
-	b, err := keyfile.PEM(b, password.Text)
+	b, err := certificate.Decode(b, password.Text)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", what, name, err)
 	}

@@ -86,6 +86,32 @@ func (l *Log) DiskBytes() int64 { return l.snapshotBytes.Load() + l.logBytes.Loa
 
 func (l *Log) path(name string) string { return filepath.Join(l.cfg.Dir, name) }
 
+// HostID returns the host id of the node whose metadata is in dir, and generates it if the node is new. It lets the
+// node get a certificate before its first start. The node may be running.
+func HostID(fsys vfs.FS, dir string, random io.Reader) (helenus.HostID, error) {
+	l := &Log{fs: mirror{fsys, dir}, cfg: Config{Dir: dir, Rand: random}}
+	for _, one := range []string{dir, dir + copySuffix} {
+		if b, err := identityEnvelope.Read(fsys, filepath.Join(one, identityName)); err == nil &&
+			len(b) == len(l.self) {
+			return helenus.HostID(b), nil
+		}
+	}
+	if err := l.fs.MkdirAll(dir); err != nil {
+		return l.self, fmt.Errorf("cluster: %w", err)
+	}
+	return l.identity()
+}
+
+// IsUsed reports whether a node has ever started with its metadata in dir.
+func IsUsed(fsys vfs.FS, dir string) bool {
+	return slices.ContainsFunc([]string{dir, dir + copySuffix}, func(one string) bool {
+		names, _ := fsys.List(one) // a missing directory is unused
+		return slices.ContainsFunc(names, func(n string) bool {
+			return n == snapshotName || strings.HasPrefix(n, logPrefix)
+		})
+	})
+}
+
 // identity reads this node's host id, or generates it at the first start.
 func (l *Log) identity() (id helenus.HostID, err error) {
 	name := l.path(identityName)

@@ -35,7 +35,7 @@ func (l *Log) begin() error {
 		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(l.cfg.Seeds), seedsMax)
 	case s.CheckLevel(l.cfg.Node.Level) != nil:
 		return fmt.Errorf("cluster: %w", s.CheckLevel(l.cfg.Node.Level))
-	case !s.Founded() && (!l.isAlone() || l.cfg.Replaces.given()):
+	case !s.Founded() && l.cfg.Founding == nil && (l.cfg.NeverFound || !l.isAlone() || l.cfg.Replaces.given()):
 		return nil
 	case !s.Founded() || len(s.Nodes) == 0:
 		return l.found()
@@ -83,17 +83,20 @@ func (l *Log) isAlone() bool {
 // found creates a cluster of this node alone. Each step is idempotent, so a restart can finish it.
 func (l *Log) found() error {
 	if s := l.State(); !s.Founded() {
-		found := meta.Found{ClusterName: l.cfg.ClusterName, Partitioner: l.cfg.Partitioner.Name()}
+		found := meta.Found{ClusterName: l.cfg.ClusterName, Partitioner: l.cfg.Partitioner.Name(),
+			Security: l.cfg.Founding}
 		if err := l.random(found.ClusterID[:]); err != nil {
 			return err
 		}
 		if err := l.decideNow(found); err != nil {
 			return err
 		}
-		l.cfg.Log.Info("creating a new cluster: this node has no data and no seed is in a cluster. If it lost its "+
-			"data, stop it, empty its directories, list other members as seeds, and start it with "+
-			"replace_address_first_boot",
-			"cluster", l.cfg.ClusterName)
+		message := "creating a new cluster"
+		if l.cfg.Founding == nil {
+			message += ": this node has no data and no seed is in a cluster. If it lost its data, stop it, empty its " +
+				"directories, list other members as seeds, and start it with replace_address_first_boot"
+		}
+		l.cfg.Log.Info(message, "cluster", l.cfg.ClusterName)
 	}
 	return l.decideOwn()
 }
@@ -225,6 +228,9 @@ func (l *Log) enterRound(ctx context.Context) error {
 	if todo.step == founds && l.cfg.Replaces.given() {
 		todo = plan{why: "this node replaces " + l.cfg.Replaces.String() +
 			", but no reachable seed is in a cluster: list members as seeds"}
+	}
+	if todo.step == founds && l.cfg.NeverFound {
+		todo = plan{why: "no reachable seed is in a cluster: list members as seeds"}
 	}
 	switch todo.step {
 	case joins:

@@ -64,6 +64,13 @@ type Config struct {
 	AcceptDiverged string
 	// MayJoin returns an error if this new node must not join a cluster. It may be nil.
 	MayJoin func(*meta.State) error
+	// Founding, if set, makes a new node found a cluster with these credentials, whatever its seeds are.
+	Founding *meta.Security
+	// NeverFound makes a new node without Founding wait until one of its seeds is in a cluster.
+	NeverFound bool
+	// OnState is called with each State before it is published, and with each State that this node fetches before it is
+	// a member. It must not block, and may be nil.
+	OnState func(*meta.State)
 	// Seeds are the addresses that a new node asks for a cluster. If there are none but its own, it founds one
 	// immediately.
 	Seeds []helenus.Endpoint
@@ -96,6 +103,9 @@ func (c *Config) fill() {
 	}
 	if c.OnStorageError == nil {
 		c.OnStorageError = func() {}
+	}
+	if c.OnState == nil {
+		c.OnState = func(*meta.State) {}
 	}
 	if c.apply == nil {
 		c.apply, c.decode = applyEncoded, meta.DecodeState
@@ -237,6 +247,7 @@ func (l *Log) Identity() wire.Identity {
 // publish makes a State visible to the rest of the node. Replicas refuse requests by epoch, so within a cluster the
 // epoch must never decrease.
 func (l *Log) publish(s *meta.State, h history) {
+	l.cfg.OnState(s)
 	old := l.published.Swap(&publication{s, h, make(chan struct{})})
 	if old != nil && old.state.ClusterID == s.ClusterID && s.Epoch < old.state.Epoch {
 		assert.That(false, "cluster: epoch %d is published after %d", s.Epoch, old.state.Epoch)

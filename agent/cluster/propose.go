@@ -55,6 +55,20 @@ func (l *Log) commitThroughLeader(ctx context.Context, change []byte) (*meta.Sta
 	return s, nil
 }
 
+// Depart tells the voters that this decommissioned node needs no further access; see meta.Depart. Unlike Commit, it
+// does not wait for the change to arrive here, because a former member gets no more metadata.
+func (l *Log) Depart(ctx context.Context, erased bool) error {
+	p := &proposal{Base: l.State().Epoch, Change: meta.EncodeChange(nil, meta.Depart{Host: l.self, Erased: erased})}
+	if err := l.random(p.ID[:]); err != nil {
+		return err
+	}
+	out, err := l.propose(ctx, p, l.State)
+	if err == nil && out.Verdict == refused {
+		return out.err()
+	}
+	return err
+}
+
 // propose finds the leader and sends it the proposal, retrying until CommitTimeout. view returns the State whose voters
 // are tried. The change is applied at most once, however often it is sent.
 func (l *Log) propose(ctx context.Context, p *proposal, view func() *meta.State) (outcome, error) {

@@ -293,6 +293,7 @@ func (l *Log) fetch(
 		switch {
 		case coming != nil || s.Epoch < a.value.Epoch:
 		case s.Epoch >= least && s.Founded():
+			l.cfg.OnState(s)
 			return s, h, nil
 		case s.Epoch >= least:
 			return s, h, errors.New("this node has no metadata yet")

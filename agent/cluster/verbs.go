@@ -6,6 +6,7 @@ import (
 
 	"helenus"
 	"helenus/agent/wire"
+	"helenus/internal/meta"
 )
 
 // The verbs of this package have the ids 1 to 15.
@@ -34,6 +35,7 @@ func (l *Log) verbs() []verb {
 		{wire.Verb{
 			ID:          verbMeet,
 			Name:        "META_MEET",
+			Access:      wire.JoinAccess,
 			Timeout:     2*time.Second - offTick,
 			NewRequest:  func() wire.Message { return new(nodeInfo) },
 			NewResponse: func() wire.Message { return new(nodeInfo) },
@@ -47,17 +49,23 @@ func (l *Log) verbs() []verb {
 		{wire.Verb{
 			ID:          verbPropose,
 			Name:        "META_PROPOSE",
+			Access:      wire.JoinAccess,
 			Timeout:     3*time.Second - offTick,
 			NewRequest:  func() wire.Message { return new(proposal) },
 			NewResponse: func() wire.Message { return new(outcome) },
 		},
-			func(_ helenus.HostID, m wire.Message, reply func(wire.Message, error)) {
+			func(from helenus.HostID, m wire.Message, reply func(wire.Message, error)) {
 				prop := *m.(*proposal)
+				if l.State().Node(from) == nil && !concernsOnly(from, prop.Change) {
+					reply(nil, helenus.Errorf(helenus.CodeUnauthorized, "only members can change the metadata"))
+					return
+				}
 				p.submit(&prop, func(out *outcome) { reply(out, nil) })
 			}},
 		{wire.Verb{
 			ID:          verbPull,
 			Name:        "META_PULL",
+			Access:      wire.JoinAccess,
 			Timeout:     5*time.Second - offTick,
 			NewRequest:  func() wire.Message { return new(pullRequest) },
 			NewResponse: func() wire.Message { return new(pullResponse) },
@@ -78,6 +86,23 @@ func (l *Log) verbs() []verb {
 				reply(p.answerRaft(from, &taken), nil)
 			}},
 	}
+}
+
+// concernsOnly reports whether an encoded change is about nothing but the given host's own membership. These are the
+// only changes that a non-member may propose.
+func concernsOnly(host helenus.HostID, encoded []byte) bool {
+	change, _ := meta.DecodeChange(encoded) // nil after an error
+	switch c := change.(type) {
+	case meta.Register:
+		return c.Node.HostID == host
+	case meta.Join:
+		return c.Node.HostID == host
+	case meta.Renew:
+		return c.Node.HostID == host
+	case meta.Depart:
+		return c.Host == host
+	}
+	return false
 }
 
 // Verbs returns the requests that this package serves for other nodes, while Run runs.

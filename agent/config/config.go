@@ -124,17 +124,21 @@ type Config struct {
 	Features                Features
 	Policy                  Policy
 	Audit                   audit.Settings
-	ClientTLS               ClientTLS
-	NodeTLS                 NodeTLS
-	AdminAddress            string
-	AdminPort               int
-	AdminSocket             string // a path, AdminSocketAuto or AdminSocketNone
-	Metrics                 bool
-	MetricsAddress          string // serves metrics to other hosts; empty: only on the admin port
-	MetricsPort             int
-	LogLevel                string // debug, info, warn or error
-	LogFormat               string // LogText or LogJSON
-	commitLogSyncDecided    bool
+	// Certificates is CertificatesFiles or CertificatesManaged. CertificateLifetime applies to managed certificates.
+	Certificates         string
+	CertificateLifetime  time.Duration
+	CertificateNames     []string // DNS names and addresses for a managed certificate, besides the node's own
+	ClientTLS            ClientTLS
+	NodeTLS              NodeTLS
+	AdminAddress         string
+	AdminPort            int
+	AdminSocket          string // a path, AdminSocketAuto or AdminSocketNone
+	Metrics              bool
+	MetricsAddress       string // serves metrics to other hosts; empty: only on the admin port
+	MetricsPort          int
+	LogLevel             string // debug, info, warn or error
+	LogFormat            string // LogText or LogJSON
+	commitLogSyncDecided bool
 	// CommitLogReplayErrors selects how replay handles a mutation that cannot be decoded: ReplayStop or ReplaySetAside.
 	CommitLogReplayErrors string
 	// DiskFailurePolicy and CommitFailurePolicy select how the node reacts to a permanent disk failure.
@@ -143,6 +147,17 @@ type Config struct {
 	listenInterface     string
 	rpcInterface        string
 	auditIgnored        []string // keys of audit_logging_options that are set and have no effect
+}
+
+// The values of Certificates.
+const (
+	CertificatesFiles   = "files"   // the operator supplies keystores and truststores, as with Cassandra
+	CertificatesManaged = "managed" // the cluster is its own CA; see agent/trust
+)
+
+// Secured reports whether the storage port accepts only authenticated, encrypted connections.
+func (c *Config) Secured() bool {
+	return c.NodeTLS.Internode == EncryptAll && !c.NodeTLS.Optional && c.NodeTLS.ClientAuth == "true"
 }
 
 // ClientTLS configures TLS for client connections (client_encryption_options).
@@ -284,6 +299,9 @@ func network(c *Config) []*setting {
 		boolean("start_native_transport", &c.StartNative, "true"),
 		boolean("native_transport_allow_older_protocols", &c.AllowOlderProtocols, "true"),
 		duration("native_transport_idle_timeout", &c.NativeIdleTimeout, "0ms"),
+		enum("certificates", &c.Certificates, CertificatesFiles, CertificatesManaged),
+		duration("certificate_lifetime", &c.CertificateLifetime, "30d"),
+		commaList("certificate_names", &c.CertificateNames),
 		clientTLS(&c.ClientTLS),
 		nodeTLS(&c.NodeTLS),
 		text("admin_address", &c.AdminAddress, "127.0.0.1"),
@@ -432,7 +450,7 @@ func tlsKeys(t *TLS) []*setting {
 	factory := ""
 	return []*setting{
 		boolean("optional", &t.Optional, "false"),
-		text("keystore", &t.KeyFile, "conf/.keystore"),
+		text("keystore", &t.KeyFile, ""),
 		text("keystore_password", &t.KeyPassword.Text, ""),
 		text("keystore_password_file", &t.KeyPassword.File, ""),
 		text("truststore", &t.TrustFile, ""),

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sort"
 	"strings"
+	"time"
 
 	"helenus/internal/yaml"
 )
@@ -273,6 +274,7 @@ func (l *loader) check() {
 		l.notes = append(l.notes, "guardrails have no effect without PasswordAuthenticator: "+
 			"as in Cassandra, anonymous clients count as superusers")
 	}
+	l.checkManaged()
 	if n := len(c.InitialToken); n > 0 && from("num_tokens") != "default" && n != c.NumTokens {
 		l.fail(from("initial_token"), "initial_token has %d tokens, num_tokens is %d", n, c.NumTokens)
 	} else if n > 0 {
@@ -296,6 +298,30 @@ func (l *loader) check() {
 	}
 	if c.MutationBytesMax > c.CommitLogSegmentBytes/2 {
 		l.fail(from("max_mutation_size"), "max_mutation_size is more than half of commitlog_segment_size")
+	}
+}
+
+// certificateLifetimeMin keeps a certificate valid for longer than the handshakes that use it.
+const certificateLifetimeMin = 10 * time.Second
+
+// checkManaged refuses settings that managed certificates would silently override.
+func (l *loader) checkManaged() {
+	c, nodes := &l.config, &l.config.NodeTLS
+	if c.CertificateLifetime < certificateLifetimeMin {
+		l.fail(l.origins["certificate_lifetime"].From, "certificate_lifetime must be at least %s",
+			certificateLifetimeMin)
+	}
+	if c.Certificates != CertificatesManaged {
+		return
+	}
+	from := l.origins["certificates"].From
+	if nodes.Internode != EncryptAll || nodes.ClientAuth != "true" {
+		l.fail(from, "certificates: managed needs server_encryption_options with internode_encryption: all, and "+
+			"require_client_auth: true or omitted")
+	}
+	if nodes.Key+nodes.KeyFile+nodes.Trust+nodes.TrustFile+nodes.OutboundKeyFile != "" {
+		l.fail(from, "certificates: managed replaces the keystores and the truststore of server_encryption_options; "+
+			"remove them")
 	}
 }
 

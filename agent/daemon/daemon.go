@@ -1,5 +1,5 @@
 // Package daemon runs an agent as an operating system process: it parses the command line, loads the
-// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init".
+// configuration, tunes the Go runtime and notifies systemd. It also implements "helenus-agent init" and "join".
 //
 // cmd/helenus-agent calls Run, and so do the end-to-end tests that need an agent with another clock.
 package daemon
@@ -39,7 +39,8 @@ const usage = `Run a Helenus node in the foreground.
 
 Usage:
   helenus-agent [flags]
-  helenus-agent init [flags] [FILE]    Write an initial configuration
+  helenus-agent init [flags] [FILE]                  Create a cluster whose first node is this host
+  helenus-agent join ADDRESS TOKEN [flags] [FILE]    Add this host to a cluster
 
 Examples:
   helenus-agent --config /etc/helenus/helenus.yaml
@@ -66,7 +67,10 @@ func (o overrides) Set(s string) error {
 // identifies the build. The error is flag.ErrHelp if only the usage was printed.
 func Run(ctx context.Context, version string, args []string, now func() time.Time) error {
 	if len(args) > 0 && args[0] == "init" {
-		return initialize(args[1:], os.Stdout)
+		return newSetup(os.Stdout, now).initialize(ctx, args[1:])
+	}
+	if len(args) > 0 && args[0] == "join" {
+		return newSetup(os.Stdout, now).join(ctx, args[1:])
 	}
 	flags := flag.NewFlagSet("helenus-agent", flag.ContinueOnError)
 	file := flags.String("config", "",
@@ -95,6 +99,9 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	if err == nil && !*check {
 		err = requireConfig(*file, loaded)
 	}
+	if err == nil {
+		err = checkPrivate(*file, loaded.Config.GossipKeyFile)
+	}
 	if err != nil {
 		return err
 	}
@@ -107,7 +114,14 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	if *check {
 		show(os.Stdout, loaded)
 		return agent.Check(loaded.Config,
-			agent.Env{Net: agent.RealNet(), Log: log, MemoryBytes: memory, ReadFile: beside(*file)})
+			agent.Env{
+				FS:          vfs.NewReal(),
+				Now:         now,
+				Net:         agent.RealNet(),
+				Log:         log,
+				MemoryBytes: memory,
+				ReadFile:    beside(*file),
+			})
 	}
 	limitHeap(settings.HeapLimitBytes(loaded.Config, memory))
 	addProcs(settings.BackgroundThreads(loaded.Config))
@@ -203,12 +217,24 @@ func addProcs(threads int) {
 
 // beside returns a function that reads files, resolving relative names against the directory of the configuration file.
 func beside(config string) func(name string) ([]byte, error) {
-	return func(name string) ([]byte, error) {
-		if !filepath.IsAbs(name) {
-			name = filepath.Join(filepath.Dir(config), name)
-		}
-		return os.ReadFile(name)
+	return func(name string) ([]byte, error) { return os.ReadFile(resolve(config, name)) }
+}
+
+func resolve(config, name string) string {
+	if filepath.IsAbs(name) {
+		return name
 	}
+	return filepath.Join(filepath.Dir(config), name)
+}
+
+// checkPrivate returns an error if every local user can access the gossip key. A file that cannot be read is reported
+// when the node loads it.
+func checkPrivate(config, keyFile string) error {
+	name := resolve(config, keyFile)
+	if info, _ := os.Stat(name); keyFile != "" && info != nil && info.Mode().Perm()&0o007 != 0 {
+		return fmt.Errorf("gossip_key_file %s is accessible to all users; run `chmod o= %[1]s`", name)
+	}
+	return nil
 }
 
 func load(file string, set map[string]string) (*config.Loaded, error) {

@@ -1,13 +1,19 @@
 package daemon
 
 import (
+	"errors"
+	"io/fs"
+	"maps"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"helenus/agent/config"
+	"helenus/agent/trust"
 )
 
 // A mistake on the command line or in the file ends the program at once, with
@@ -87,6 +93,13 @@ func TestCheck(t *testing.T) {
 			t.Errorf("%q: %v, want %q", key, err, want)
 		}
 	}
+	if err := os.Chmod(filepath.Join(dir, "gossip.key"), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err == nil ||
+		!strings.Contains(err.Error(), "accessible to all users") {
+		t.Errorf("with a world-readable key: %v", err)
+	}
 	if err := os.Remove(filepath.Join(dir, "gossip.key")); err != nil {
 		t.Fatal(err)
 	}
@@ -99,29 +112,137 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestInit: what init writes is a configuration, is never written over another one, and a
-// node without any says what to do.
-func TestInit(t *testing.T) {
-	file := filepath.Join(t.TempDir(), "etc", "helenus.yaml")
-	// as a package installs it: what follows may replace it
-	if err := Run(t.Context(), "test", []string{"init", file}, time.Now); err != nil {
+// setUp runs init or join, and returns what it printed.
+func setUp(t *testing.T, args ...string) (string, error) {
+	var out strings.Builder
+	s := newSetup(&out, time.Now)
+	run := s.initialize
+	if args[0] == "join" {
+		run = s.join
+	}
+	err := run(t.Context(), args[1:])
+	return out.String(), err
+}
+
+// snapshot returns the content of all files under dir, by path. Directories have empty content.
+func snapshot(t *testing.T, dir string) map[string]string {
+	files := map[string]string{}
+	if err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+		text, _ := os.ReadFile(path)
+		files[path] = string(text)
+		return err
+	}); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{"init", "--cluster", `the "shop"`, "--address", "127.0.0.7", "--seeds", "127.0.0.1,127.0.0.2",
-		"--data", t.TempDir(), file}
-	if err := Run(t.Context(), "test", args, time.Now); err != nil {
+	return files
+}
+
+// init secures the node, replaces the file that the packages install but no other, and changes nothing when repeated.
+func TestInit(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "helenus.yaml")
+	packaged, err := setUp(t, "init", "-")
+	if err = errors.Join(err, os.WriteFile(file, []byte(packaged), 0o644)); err != nil {
 		t.Fatal(err)
+	}
+	args := []string{"init", "--cluster", `the "shop"`, "--address", "127.0.0.1", "--data", dir, file, "--dc", "east",
+		"--set", "num_tokens=4"}
+	out, err := setUp(t, args...)
+	if err != nil || !strings.Contains(out, filepath.Join(dir, "data", "first-superuser-password")) ||
+		!strings.Contains(out, "ctl join-token create") {
+		t.Fatalf("%v\n%s", err, out)
 	}
 	loaded, err := load(file, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c := loaded.Config; c.ClusterName != `the "shop"` || c.ListenAddress != "127.0.0.7" || len(c.Seeds) != 2 {
+	if c := loaded.Config; c.ClusterName != `the "shop"` || c.NumTokens != 4 || !c.Secured() || !c.ClientTLS.Enabled ||
+		c.ClientTLS.Optional || c.Authenticator == config.AllowAllAuthenticator ||
+		c.Authorizer != config.CassandraAuthorizer {
 		t.Errorf("%+v", c)
 	}
-	if err := Run(t.Context(), "test", args, time.Now); err == nil || !strings.Contains(err.Error(), "already exists") {
-		t.Errorf("again: %v", err)
+	if err := Run(t.Context(), "test", []string{"--config", file, "--check"}, time.Now); err != nil {
+		t.Errorf("--check: %v", err)
 	}
+	before := snapshot(t, dir)
+	if location := before[filepath.Join(dir, "cassandra-rackdc.properties")]; location != "dc=east\nrack=rack1\n" {
+		t.Errorf("location %q", location)
+	}
+	key := filepath.Join(dir, "data", "node-identity", "node.key")
+	for path, text := range before {
+		if strings.Contains(text, "PRIVATE KEY") != (path == key) {
+			t.Errorf("%s: only the node's own key may be stored in plaintext", path)
+		}
+	}
+	if info, err := os.Stat(key); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("the key file: %v, %v", info, err)
+	}
+	if out, err := setUp(t, args...); err != nil || !strings.Contains(out, "already belongs") {
+		t.Errorf("again: %v\n%s", err, out)
+	}
+	for _, other := range [][]string{{"--cluster", "other"}, {"--insecure"}, {"--data", t.TempDir()}} {
+		if _, err := setUp(t, append([]string{"init", file}, other...)...); err == nil ||
+			!strings.Contains(err.Error(), "already exists") {
+			t.Errorf("%v: %v", other, err)
+		}
+	}
+	if !maps.Equal(before, snapshot(t, dir)) {
+		t.Error("repeating init has changed files")
+	}
+
+	// The agent never founds a cluster by itself, for example after the loss of its disk.
+	if err := os.RemoveAll(filepath.Join(dir, "data")); err != nil {
+		t.Fatal(err)
+	}
+	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, trust.ErrNotJoined) {
+		t.Errorf("start without data: %v", err)
+	}
+}
+
+func TestInitInsecure(t *testing.T) {
+	dir := t.TempDir()
+	file := filepath.Join(dir, "helenus.yaml")
+	out, err := setUp(t, "init", "--insecure", "--seeds", "127.0.0.1,127.0.0.2", "--data", dir, file)
+	if err != nil || !strings.Contains(out, "not secured") {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	if loaded, err := load(file, nil); err != nil || loaded.Config.Secured() || len(loaded.Config.Seeds) != 2 {
+		t.Errorf("%+v, %v", loaded, err)
+	}
+}
+
+// A failed init or join names the cause, and leaves no files behind.
+func TestSetupErrors(t *testing.T) {
+	closed, err := net.Listen("tcp", "127.0.0.1:0")
+	if err = errors.Join(err, closed.Close()); err != nil {
+		t.Fatal(err)
+	}
+	token := "helenus1-" + strings.Repeat("ab", 16) + "-" + strings.Repeat("cd", 32)
+	notCA := filepath.Join(t.TempDir(), "ca.pem")
+	if err := os.WriteFile(notCA, []byte("text"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for want, args := range map[string][]string{
+		"malformed or incomplete":      {"join", "127.0.0.1", token[:70]},
+		"cannot reach the cluster":     {"join", closed.Addr().String(), token},
+		"not an address of this host":  {"init", "--address", "192.0.2.1"},
+		"cannot use the CA":            {"init", "--ca", notCA},
+		"must be a PEM file":           {"init", "--ca", notCA + ".missing"},
+		"did you mean commitlog_sync?": {"init", "--set", "comitlog_sync=batch"},
+	} {
+		dir := t.TempDir()
+		_, err := setUp(t, append(args, "--data", filepath.Join(dir, "lib"),
+			filepath.Join(dir, "etc", "helenus.yaml"))...)
+		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "abab") {
+			t.Errorf("%v: %v, want %q", args, err, want)
+		}
+		if left := snapshot(t, dir); len(left) != 1 {
+			t.Errorf("%v left %v", args, slices.Collect(maps.Keys(left)))
+		}
+	}
+}
+
+func TestNoConfiguration(t *testing.T) {
 	if _, err := os.Stat(defaultConfigPath); err == nil {
 		t.Skip("this machine has a " + defaultConfigPath)
 	}

@@ -1,137 +1,156 @@
 package daemon
 
 import (
-	_ "embed"
+	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
-	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
-	"text/template"
+	"syscall"
 
+	"helenus/agent"
+	"helenus/agent/auth"
 	"helenus/agent/config"
+	"helenus/agent/trust"
 )
 
-// defaultConfigPath is read if --config is not given. The OS packages install a file there.
-const defaultConfigPath = "/etc/helenus/helenus.yaml"
+const initUsage = `Create a cluster whose first node is this host, with TLS, passwords and permissions turned on.
 
-// configTemplate is the file that init writes.
-//
-//go:embed helenus.yaml.tmpl
-var configTemplate string
+The configuration is written to FILE (default ` + defaultConfigPath + `). If FILE is -, it is only printed, and no
+cluster is created. Running the command again changes nothing. Add further nodes with helenus-agent join.
 
-// initOptions holds the values for configTemplate.
-type initOptions struct {
-	Cluster, Address, Seeds, Data string
-}
+Usage:
+  helenus-agent init [flags] [FILE]
 
-// initDefaults produces the file that the OS packages install.
-var initDefaults = initOptions{Cluster: "helenus", Address: "127.0.0.1", Data: "/var/lib/helenus"}
+Examples:
+  helenus-agent init --cluster shop --address 10.0.0.1 --seeds 10.0.0.2,10.0.0.3
+  helenus-agent init --insecure --data /tmp/helenus /tmp/helenus.yaml
+`
 
-// untouched reports whether the file at path is exactly as the OS packages installed it.
-func untouched(path string) bool {
-	c := initDefaults
-	first, err := c.config()
-	now, errNow := os.ReadFile(path)
-	return err == nil && errNow == nil && string(now) == first
-}
-
-// initialize implements "helenus-agent init". It overwrites an existing file only if that is the untouched default.
-func initialize(args []string, out io.Writer) error {
-	flags := flag.NewFlagSet("helenus-agent init", flag.ContinueOnError)
-	c := initDefaults
-	flags.StringVar(&c.Cluster, "cluster", c.Cluster, "Cluster `name`, which must be the same on all nodes")
-	flags.StringVar(&c.Address, "address", c.Address, "`IP` address at which other nodes and clients reach this node")
-	flags.StringVar(&c.Seeds, "seeds", "", "Comma-separated `addresses` of existing nodes (omit for the first node)")
-	flags.StringVar(&c.Data, "data", c.Data, "Data `directory`")
-	flags.Usage = func() {
-		fmt.Fprintf(flags.Output(),
-			"Write an initial configuration to FILE (default %s), or to standard output if FILE is -.\n\n"+
-				"Usage:\n  helenus-agent init [flags] [FILE]\n\n"+
-				"Examples:\n  helenus-agent init --cluster shop --address 10.0.0.2 --seeds 10.0.0.1\n\nFlags:\n",
-			defaultConfigPath)
-		flags.PrintDefaults()
-	}
-	if err := flags.Parse(args); err != nil {
+// initialize implements "helenus-agent init".
+func (s *setup) initialize(ctx context.Context, args []string) error {
+	f := s.flags("init", initUsage)
+	f.StringVar(&s.cluster, "cluster", s.cluster, "Cluster `name`")
+	f.StringVar(&s.Seeds, "seeds", "",
+		"Comma-separated `addresses` of the other hosts; init refuses if one is already "+
+			"in a cluster. With --insecure, the node joins that cluster instead")
+	f.BoolVar(&s.Insecure, "insecure", false,
+		"Configure an open node, without TLS and passwords, that any host can access")
+	caFile := f.String("ca", "", "Use the CA key and certificate chain in this PEM `file` instead of a generated CA")
+	if _, err := s.parse(f, args); err != nil {
 		return err
 	}
-	if flags.NArg() > 1 {
-		return fmt.Errorf("unexpected argument %q; see init --help", flags.Arg(1))
+	if *caFile != "" && (s.Insecure || s.file == "-") {
+		return errors.New("--ca cannot be combined with --insecure, or with - as FILE")
 	}
-	text, err := c.config()
+	if s.file == "-" {
+		text, _, err := s.render()
+		if err == nil {
+			_, err = io.WriteString(s.out, text)
+		}
+		return err
+	}
+	c, err := s.inspect()
 	if err != nil {
 		return err
 	}
-	path := flags.Arg(0)
-	if path == "-" {
-		_, err = io.WriteString(out, text)
+	if s.Insecure {
+		fmt.Fprintln(s.out, "WARNING: this node is not secured. Any host that reaches it can join the cluster "+
+			"and read and change all data.")
+		if err := s.asServiceUser([]string{c.DataDirectories[0], c.CommitLogDirectory},
+			func() error { return nil }); err != nil {
+			return err
+		}
+		_, err := s.finish(ctx, false)
 		return err
 	}
-	if path == "" {
-		path = defaultConfigPath
+	var authority []byte
+	if *caFile != "" {
+		if authority, err = os.ReadFile(*caFile); err != nil {
+			return fmt.Errorf("--ca: %w; it must be a PEM file that this user can read", err)
+		}
 	}
-	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+	created := false
+	if err := s.prepare(c, func(n node) error {
+		if n.store.Belongs(n.host) {
+			return nil
+		}
+		if err := n.store.CheckKey(); err != nil {
+			return err
+		}
+		if n.used {
+			return fmt.Errorf("%s has the data of an earlier node, so no cluster was created. If that node "+
+				"has lost its key, use `helenus-agent join`; if it is in an open cluster, see "+
+				"docs/operations/encryption.md; otherwise empty its data, commit log and hints directories",
+				n.store.DataDir)
+		}
+		if err := s.checkSeeds(ctx, c); err != nil {
+			return err
+		}
+		created = true
+		return trust.Found(n.store, n.host, authority, s.now())
+	}); err != nil {
 		return err
 	}
-	flag := os.O_EXCL
-	if untouched(path) {
-		flag = os.O_TRUNC
+	if created {
+		fmt.Fprintf(s.out, "Created cluster %q with its own CA. TLS, passwords and permissions are on.\n",
+			c.ClusterName)
+	} else {
+		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
 	}
-	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|flag, 0o644)
-	if errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("%s already exists and was not overwritten", path)
-	}
-	if err != nil {
-		return err
-	}
-	_, err = file.WriteString(text)
-	if err = errors.Join(err, file.Close()); err == nil {
-		fmt.Fprintf(out, "Wrote %s. Start the node with: helenus-agent --config %s\n", path, path)
+	running, err := s.finish(ctx, false)
+	if err == nil && created {
+		s.printNextSteps(c, running)
 	}
 	return err
 }
 
-// config renders the configuration, and checks that the node can load it.
-func (c *initOptions) config() (string, error) {
-	if c.Seeds == "" {
-		c.Seeds = c.Address
-	}
-	var text strings.Builder
-	t, err := template.New("helenus.yaml").Parse(configTemplate)
-	if err == nil {
-		err = t.Execute(&text, c)
-	}
-	if err == nil {
-		_, err = config.Load(config.Sources{FileName: "helenus.yaml", File: []byte(text.String())})
-	}
-	return text.String(), err
-}
-
-// findConfig returns the file to read: named if it is set, or else defaultConfigPath if it exists, or else "".
-func findConfig(named string) string {
-	if named != "" {
-		return named
-	}
-	if _, err := os.Stat(defaultConfigPath); err == nil {
-		return defaultConfigPath
-	}
-	return ""
-}
-
-// requireConfig fails unless there is a configuration file or an explicit data directory. A node started by accident
-// would otherwise create data in the default directory, where a later node would find it.
-func requireConfig(file string, loaded *config.Loaded) error {
-	for _, o := range loaded.Origins {
-		if file != "" || o.Name == "data_file_directories" && o.From != "default" {
-			return nil
+// checkSeeds returns an error if another host is already in a cluster. In that case this host is probably a member that
+// has lost its disk, and a second cluster at the same address would confuse clients and operators.
+func (s *setup) checkSeeds(ctx context.Context, c *config.Config) error {
+	seeds := slices.Concat(c.Seeds, strings.Split(s.Seeds, ","))
+	slices.Sort(seeds)
+	for _, seed := range slices.Compact(seeds) {
+		if seed = strings.TrimSpace(seed); seed == "" || seed == c.ListenAddress {
+			continue
+		}
+		switch member, err := trust.InCluster(ctx, agent.RealNet().Dial, withPort(seed, c.StoragePort)); {
+		case member:
+			return fmt.Errorf("%s already belongs to a cluster, so no second one was created. To add this "+
+				"host to it, run `ctl join-token create` there, and the command that it prints here", seed)
+		case err != nil && !errors.Is(err, syscall.ECONNREFUSED):
+			fmt.Fprintf(s.out, "WARNING: cannot check whether %s already belongs to a cluster: %v\n", seed, err)
 		}
 	}
-	return fmt.Errorf(`no configuration: --config was not given, and %s does not exist.
+	return ctx.Err()
+}
 
-  helenus-agent init       writes %[1]s for a single node with its data in /var/lib/helenus
-  helenus-agent init -     prints that configuration; see init --help to set the name, address and seeds
-  ctl up                   starts a local test cluster in the directory .lab`, defaultConfigPath)
+// withPort adds a port to a host unless it has one.
+func withPort(address string, port int) string {
+	if _, _, err := net.SplitHostPort(address); err == nil {
+		return address
+	}
+	return net.JoinHostPort(strings.Trim(address, "[]"), strconv.Itoa(port))
+}
+
+func (s *setup) printNextSteps(c *config.Config, running bool) {
+	when := "is"
+	if !running {
+		when = "will be"
+	}
+	fmt.Fprintf(s.out, `
+The password of the superuser %q %s in %s
+Add a node:             sudo ctl join-token create
+Get the CA for clients: sudo ctl cert ca > ca.pem
+`, auth.InitialSuperuser, when, filepath.Join(c.DataDirectories[0], auth.PasswordFile))
+	if ip := net.ParseIP(c.ListenAddress); ip.IsLoopback() && !s.given["address"] {
+		fmt.Fprintf(s.out, "\nOther hosts cannot reach this node at %s. Change the addresses in %s before "+
+			"adding nodes.\n",
+			ip, s.file)
+	}
 }

@@ -54,7 +54,9 @@ type Options struct {
 	// Members probes nodes. If it is nil, memberlist is used, with Net and Key.
 	Members Members
 	Net     Net
-	Key     []byte // 16, 24 or 32 bytes that encrypt memberlist's traffic; nil for plaintext
+	// Key returns the 16, 24 or 32 bytes that encrypt memberlist's traffic. The key may change at any time. If Key is
+	// nil, the traffic is not encrypted.
+	Key func() []byte
 }
 
 // Gossip is a node's gossip service. Its methods are safe for concurrent use.

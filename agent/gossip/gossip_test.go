@@ -487,11 +487,13 @@ func (m messenger) Call(to wire.Target, c *wire.Call) { m(to, c) }
 func TestOptions(t *testing.T) {
 	good := Options{Self: target(1), Generation: 1, Members: NewProbes(1), Rand: func([]byte) {}}
 	for want, change := range map[string]func(*Options){
-		"no host id":             func(o *Options) { o.Self.ID = helenus.HostID{} },
-		"check the clock":        func(o *Options) { o.Generation = 0 },
-		"phi_convict_threshold":  func(o *Options) { o.PhiConvictThreshold = -1 },
-		"needs a network":        func(o *Options) { o.Members = nil },
-		"want 16, 24 or 32":      func(o *Options) { o.Members, o.Net, o.Key = nil, &fakeNet{}, make([]byte, 5) },
+		"no host id":            func(o *Options) { o.Self.ID = helenus.HostID{} },
+		"check the clock":       func(o *Options) { o.Generation = 0 },
+		"phi_convict_threshold": func(o *Options) { o.PhiConvictThreshold = -1 },
+		"needs a network":       func(o *Options) { o.Members = nil },
+		"want 16, 24 or 32": func(o *Options) {
+			o.Members, o.Net, o.Key = nil, &fakeNet{}, func() []byte { return make([]byte, 5) }
+		},
 		"":                       func(*Options) {},
 		"gossip: the generation": func(o *Options) { o.Generation = -1 },
 	} {

@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -28,7 +30,8 @@ type Net interface {
 type swim struct {
 	self wire.Target
 	net  Net
-	key  []byte
+	key  func() []byte
+	keys *memberlist.Keyring // nil without a key
 	log  *slog.Logger
 	rng  *rand.Rand // used only by Run's goroutine
 
@@ -45,14 +48,19 @@ func newMemberlist(o *Options) (*swim, error) {
 	if o.Net == nil {
 		return nil, errors.New("gossip: memberlist needs a network")
 	}
-	if len(o.Key) > 0 {
-		if err := checkKey(o.Key); err != nil {
+	var keys *memberlist.Keyring
+	if o.Key != nil {
+		err := checkKey(o.Key())
+		if err == nil {
+			keys, err = memberlist.NewKeyring(nil, o.Key())
+		}
+		if err != nil {
 			return nil, fmt.Errorf("gossip: %w", err)
 		}
 	}
 	var seed [8]byte
 	o.Rand(seed[:])
-	return &swim{self: o.Self, net: o.Net, key: o.Key, log: o.Log, byName: map[string]helenus.HostID{},
+	return &swim{self: o.Self, net: o.Net, key: o.Key, keys: keys, log: o.Log, byName: map[string]helenus.HostID{},
 		rng: rand.New(rand.NewPCG(binary.BigEndian.Uint64(seed[:]), 0))}, nil
 }
 
@@ -103,7 +111,7 @@ func (p *swim) config(cluster wire.ClusterID, t *port) *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Label, c.Transport = p.self.ID.String(), cluster.String(), t
 	c.BindPort, c.AdvertisePort = int(p.self.Addr.Port()), int(p.self.Addr.Port())
-	c.SecretKey = p.key
+	c.Keyring = p.keys
 	c.RetransmitMult = retransmits
 	// Disable compression. memberlist would decompress input before it knows the sender, which invites abuse, and
 	// packets this small gain little from it.
@@ -126,6 +134,9 @@ func (p *swim) joinUntilDone(ctx context.Context, list *memberlist.Memberlist) {
 			return
 		case <-timer.C:
 		}
+		if p.keys != nil {
+			stepTowards(p.keys, p.key())
+		}
 		wait := joinInterval
 		if to, ok := p.unknownMember(list.Members()); ok {
 			n, _ := list.Join([]string{to.ID.String() + "/" + to.Addr.String()}) // its error was logged
@@ -134,6 +145,23 @@ func (p *swim) joinUntilDone(ctx context.Context, list *memberlist.Memberlist) {
 			}
 		}
 		timer.Reset(wait)
+	}
+}
+
+// stepTowards takes one step of a key rotation: it first accepts the new key, then encrypts with it, and finally stops
+// accepting the others. The steps are joinInterval apart, which gives the other nodes time to take the previous one.
+// A node that falls behind only fails some probes, and failed probes alone never mark a node down.
+func stepTowards(ring *memberlist.Keyring, key []byte) {
+	// The calls cannot fail: the key has a valid size, and the primary key is never removed.
+	switch all := slices.Clone(ring.GetKeys()); {
+	case !slices.ContainsFunc(all, func(k []byte) bool { return bytes.Equal(k, key) }):
+		_ = ring.AddKey(key)
+	case !bytes.Equal(ring.GetPrimaryKey(), key):
+		_ = ring.UseKey(key)
+	default:
+		for _, old := range slices.Backward(all[1:]) { // RemoveKey would shift later keys under its readers
+			_ = ring.RemoveKey(old)
+		}
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/netip"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -164,7 +165,10 @@ func withMemberlist(n *fakeNet, key []byte) func(*member, *Options) {
 			m.mu.Unlock()
 			return g.Accept(first, nc)
 		}
-		o.Members, o.Net, o.Key = nil, &host{n, m.self.Addr, door}, key
+		o.Members, o.Net = nil, &host{n, m.self.Addr, door}
+		if key != nil {
+			o.Key = func() []byte { return key }
+		}
 		o.Cluster = func() wire.ClusterID { return wire.ClusterID{4} }
 	}
 }
@@ -267,7 +271,7 @@ func TestMemberlistRejectsNonMembers(t *testing.T) {
 		case 2:
 			o.Cluster = func() wire.ClusterID { return wire.ClusterID{5} }
 		case 3:
-			o.Key = bytes.Repeat([]byte{8}, 16)
+			o.Key = func() []byte { return bytes.Repeat([]byte{8}, 16) }
 		case 4:
 			o.Cluster = func() wire.ClusterID { return wire.ClusterID{} } // it waits
 		case 0, 1:
@@ -474,4 +478,18 @@ func TestSockets(t *testing.T) {
 	}
 	stop()
 	ends.Wait()
+}
+
+// During a rotation, a node that is one step ahead of another can still exchange packets with it.
+func TestKeyRotationSteps(t *testing.T) {
+	old, next := bytes.Repeat([]byte{1}, 32), bytes.Repeat([]byte{2}, 32)
+	ring, err := memberlist.NewKeyring(nil, old)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for step, want := range [][][]byte{{old, next}, {next, old}, {next}, {next}} { // the first key encrypts
+		if stepTowards(ring, next); !slices.EqualFunc(ring.GetKeys(), want, bytes.Equal) {
+			t.Errorf("step %d: keys %x, want %x", step, ring.GetKeys(), want)
+		}
+	}
 }

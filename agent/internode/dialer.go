@@ -1,6 +1,6 @@
 // Package internode decides how this node reaches other nodes. Seeds resolves the seed list. Dialer chooses between a
-// peer's broadcast and local address, and applies server_encryption_options in both directions. Package wire runs the
-// protocol on the resulting connections.
+// peer's broadcast and local address, and encrypts connections as server_encryption_options requires. Gate
+// authenticates peers. Package wire runs the protocol on the resulting connections.
 package internode
 
 import (
@@ -50,6 +50,12 @@ func (l *recentFailures) add(broadcast netip.AddrPort) {
 	l.until[broadcast] = time.Now().Add(failureTTL)
 }
 
+func (l *recentFailures) remove(broadcast netip.AddrPort) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.until, broadcast)
+}
+
 // Dialer opens connections to other nodes. Callers always pass the broadcast address. If the snitch has prefer_local,
 // members of the same datacenter are dialed at their listen address first. The fallback is essential: the metadata may
 // have a listen address from before a restart, and cannot be updated until the members reach each other.
@@ -59,7 +65,7 @@ type Dialer struct {
 	plain recentFailures // peers without TLS, while TLS is optional
 }
 
-// Options configure a Dialer.
+// Options configure a Dialer and its Gate.
 type Options struct {
 	Self        meta.Node // this node's host ID and location
 	State       func() *meta.State
@@ -68,6 +74,7 @@ type Options struct {
 	Locate      func(wire.Target) helenus.Endpoint // the address that a node advertises in gossip
 	Encryption  config.NodeTLS
 	TLS         func() *tls.Config // for outbound connections; called only if Encryption requires it
+	Keys        Keys               // nil unless certificates are managed
 }
 
 // NewDialer returns a Dialer.

@@ -3,16 +3,13 @@ package internode
 import (
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
-	"fmt"
 	"io"
 	"net"
 	"net/netip"
 	"slices"
 	"syscall"
 
-	"helenus"
 	"helenus/agent/config"
 	"helenus/agent/wire"
 	"helenus/internal/meta"
@@ -21,11 +18,20 @@ import (
 // dialSecured opens a connection, with TLS if server_encryption_options requires it for that peer.
 func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
 	c, err := d.reach(ctx, at)
+	if err != nil {
+		d.plain.remove(at) // the peer may be restarting, and then require TLS
+	}
 	if err != nil || !d.encrypts(at) || d.plain.has(at) {
 		return c, err
 	}
 	settings := d.opts.TLS().Clone()
 	settings.ServerName = at.Addr().String()
+	if d.opts.checksKeys() {
+		// Check the key already in the handshake, so that neither a hello nor gossip is sent to an impostor.
+		settings.VerifyConnection = func(s tls.ConnectionState) error {
+			return d.Gate().Verify(wire.Peer{Certificate: s.PeerCertificates[0]})
+		}
+	}
 	secured := tls.Client(c, settings)
 	if err = secured.HandshakeContext(ctx); err == nil {
 		return wire.Secured{Conn: secured}, nil
@@ -44,7 +50,7 @@ func (d *Dialer) dialSecured(ctx context.Context, at netip.AddrPort) (net.Conn, 
 		return nil, &wire.Error{
 			Kind: wire.Refused,
 			To:   wire.Target{Addr: at},
-			Reason: "the peer does not use TLS; configure its server_encryption_options, " +
+			Reason: "the peer does not use TLS, or is stopping; configure its server_encryption_options, " +
 				"or set optional: true on this node to allow plaintext",
 		}
 	}
@@ -68,45 +74,18 @@ func (d *Dialer) encrypts(at netip.AddrPort) bool {
 	}
 	nodes := d.opts.State().Nodes
 	i := slices.IndexFunc(nodes, func(m *meta.Node) bool { return m.Broadcast == at })
-	return i < 0 || !d.exempt(nodes[i])
+	return i < 0 || !d.opts.exempt(nodes[i])
 }
 
 // exempt reports whether internode_encryption allows plaintext between this node and m.
-func (d *Dialer) exempt(m *meta.Node) bool {
-	switch d.opts.Encryption.Internode {
+func (o *Options) exempt(m *meta.Node) bool {
+	switch o.Encryption.Internode {
 	case config.EncryptNone:
 		return true
 	case config.EncryptDCs:
-		return m.Datacenter == d.opts.Self.Datacenter
+		return m.Datacenter == o.Self.Datacenter
 	case config.EncryptRacks:
-		return m.Datacenter == d.opts.Self.Datacenter && m.Rack == d.opts.Self.Rack
+		return m.Datacenter == o.Self.Datacenter && m.Rack == o.Self.Rack
 	}
 	return false
-}
-
-// AllowsPlaintext reports whether a peer may connect without TLS. With internode_encryption dc or rack, that includes
-// peers that are not in the metadata yet.
-func (d *Dialer) AllowsPlaintext(from helenus.HostID) bool {
-	if d.opts.Encryption.Optional || d.opts.Encryption.Internode == config.EncryptNone {
-		return true
-	}
-	m := d.opts.State().Node(from)
-	if m == nil {
-		return d.opts.Encryption.Internode != config.EncryptAll
-	}
-	return d.exempt(m)
-}
-
-// CheckCertificate returns why a certificate does not belong to a member, or "". With require_endpoint_verification it
-// must contain the member's broadcast address. A node that is not a member yet may use any trusted certificate.
-func (d *Dialer) CheckCertificate(shown *x509.Certificate, host helenus.HostID) string {
-	m := d.opts.State().Node(host)
-	if m == nil || !d.opts.Encryption.VerifyHost {
-		return ""
-	}
-	if err := shown.VerifyHostname(m.Broadcast.Addr().String()); err != nil {
-		return fmt.Sprintf("the certificate does not belong to host %s: %v. It must contain the "+
-			"node's address, and both addresses while that changes", host, err)
-	}
-	return ""
 }

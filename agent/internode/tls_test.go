@@ -23,7 +23,7 @@ func TestEncryptionByDatacenterAndRack(t *testing.T) {
 		a := NewDialer(Options{Self: places[0]})
 		a.opts.Encryption.Internode = internode
 		for i := range places {
-			if got := a.exempt(&places[i]); got != want[i] {
+			if got := a.opts.exempt(&places[i]); got != want[i] {
 				t.Errorf("%s: in clear to %v: %v, want %v", internode, places[i].Rack, got, want[i])
 			}
 		}

@@ -24,8 +24,11 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) erro
 		_, err := m.opts.Commit(ctx, meta.Withdraw{Host: host})
 		return err
 	}
-	return m.runMovement(ctx, meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force},
-		func(s *meta.State) bool { return s.Node(host) == nil })
+	leave := meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force}
+	if host == m.opts.Self {
+		leave.Voluntary = leave.Leaving
+	}
+	return m.runMovement(ctx, leave, func(s *meta.State) bool { return s.Node(host) == nil })
 }
 
 // Joined waits until this node owns its tokens, and fails if it is not a member. With failFast it also fails if the

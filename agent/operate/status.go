@@ -3,6 +3,7 @@ package operate
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"maps"
 	"math"
 	"runtime"
@@ -58,9 +59,24 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 		out.Members[i].Tokens = nil
 	}
 	if err == nil {
-		out.Repair = a.opts.Repaired()
+		out.Repair, out.Security = a.opts.Repaired(), securityWarning(a.opts.Members.State())
 	}
 	return out, err
+}
+
+// securityWarning returns a line for ctl status if the storage port of any member is open, and "" otherwise.
+func securityWarning(s *meta.State) string {
+	open := 0
+	for _, n := range s.Nodes {
+		if !n.Secured {
+			open++
+		}
+	}
+	if open == 0 {
+		return ""
+	}
+	return fmt.Sprintf("the cluster is not secured: %d of %d nodes accept unauthenticated peers, so other "+
+		"hosts can join it and read all data; see docs/operations/encryption.md", open, len(s.Nodes))
 }
 
 func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, error) {

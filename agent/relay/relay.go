@@ -80,6 +80,7 @@ func (r *Relay) Verbs() []wire.Verb {
 		Name:        "OPERATE",
 		Lane:        wire.Large,
 		Timeout:     time.Minute,
+		Access:      wire.OperateAccess,
 		Handle:      r.handle,
 		NewRequest:  func() wire.Message { return new(request) },
 		NewResponse: func() wire.Message { return new(response) },

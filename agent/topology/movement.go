@@ -41,6 +41,11 @@ func (a *Admin) decommission(ctx context.Context, r report.LeaveRequest, p *job.
 	defer cancel()
 	if left := a.opts.AwaitHints(ctx); left > 0 {
 		a.opts.Log.Warn("hints remain after decommission; handoff continues while the node runs", "bytes", left)
+		return nil // the leader ends this node's access later
+	}
+	if err := a.opts.Depart(ctx); err != nil {
+		a.opts.Log.Warn("cannot end this node's access to the cluster; the leader does so within 15 minutes",
+			"error", err)
 	}
 	return nil
 }

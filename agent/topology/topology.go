@@ -39,6 +39,7 @@ type Options struct {
 	// ReplayBatches and AwaitHints hand over what a leaving node stores for others. AwaitHints returns the bytes left.
 	ReplayBatches func(context.Context) error
 	AwaitHints    func(context.Context) int64
+	Depart        func(context.Context) error // gives up this node's access to the cluster after it has left
 	Log           *slog.Logger
 }
 

@@ -98,7 +98,14 @@ func (w *Wire) hello(lane Lane, to helenus.HostID) hello {
 // accepts checks the peer's welcome, and returns an error if either side refuses the other.
 func (l *link) accepts(nc net.Conn, a *welcome) error {
 	refused := func(reason string) error { return &Error{Kind: Refused, To: l.p.to, By: a.from, Reason: reason} }
+	shown := peerOf(nc)
+	shown.Host = a.from
 	switch want := l.p.to.ID; {
+	case a.status == statusRemoved:
+		if o := &l.w.opts; o.OnRemoved != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
+			o.OnRemoved()
+		}
+		return refused(a.reason)
 	case a.status != statusWelcome && a.status != statusFenced:
 		return refused(a.reason)
 	case a.status == statusWelcome && (a.version < versionMin || a.version > versionMax):
@@ -106,8 +113,8 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	case want != (helenus.HostID{}) && a.from != want:
 		return refused(fmt.Sprintf("this is host %s", a.from))
 	}
-	if reason := l.w.checkCertificate(nc, a.from); reason != "" {
-		return refused(reason)
+	if err := l.w.opts.Gate.Verify(shown); err != nil {
+		return refused(err.Error())
 	}
 	peer, err := l.w.checkClaim(a.from, a.claim, l.lane)
 	switch {

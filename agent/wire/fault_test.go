@@ -31,15 +31,14 @@ func TestRefusals(t *testing.T) {
 		{"no cluster yet, urgent", identity(none), target(2), verbGossip, ""},
 		{"no cluster yet, small", identity(none), target(2), verbEcho, "may only use the urgent lane"},
 		{"another cluster", identity(other), target(2), verbEcho,
-			"this node is in cluster 01020300-0000-0000-0000-000000000000, the peer in cluster 09000000"},
+			"belong to different clusters"},
 		{"another cluster, urgent", identity(other), target(2), verbGossip, "check the seeds of both"},
 		{"own host id", func(o *Options) { o.Self.ID = target(2).ID }, Target{Addr: target(2).Addr}, verbEcho,
 			"this node's own host id"},
 		{"a key", key(KeyID{9}), target(2), verbGossip,
-			"host 00000000-0000-0000-0000-000000000002 has the gossip key none, host " +
-				"00000000-0000-0000-0000-000000000001 has 0900000000000000: give all nodes the same gossip_key_file"},
+			"different gossip keys: give all nodes the same gossip_key_file"},
 		{"another host", nil, Target{ID: target(3).ID, Addr: target(2).Addr}, verbEcho,
-			"this is host 00000000-0000-0000-0000-000000000002, not 00000000-0000-0000-0000-000000000003"},
+			"is not host 00000000-0000-0000-0000-000000000003"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -59,6 +58,14 @@ func TestRefusals(t *testing.T) {
 					if !strings.Contains(a.log.String(), c.reason) || !strings.Contains(b.log.String(), c.reason) {
 						t.Errorf("the logs do not say why:\n%s%s", a.log, b.log)
 					}
+					for _, secret := range []string{testCluster.String(), target(2).ID.String()} {
+						if reason := w.err.(*Error).Reason; strings.Contains(reason, secret) {
+							t.Errorf("the refusal reveals %s: %s", secret, reason)
+						}
+					}
+					if by := w.err.(*Error).By; by != (helenus.HostID{}) && c.name != "own host id" {
+						t.Errorf("the refusal reveals host %s", by)
+					}
 					if n := b.Stats().Refused; n != 1 {
 						t.Errorf("%d refused", n)
 					}
@@ -75,7 +82,7 @@ func TestKeys(t *testing.T) {
 		{}: statusWelcome, {{1}, {1}}: statusWelcome, {{1}, {2}}: statusKey, {{1}, {}}: statusKey, {{}, {1}}: statusKey,
 	} {
 		if w := answerHello(&hello{from: target(1).ID, key: keys[0]},
-			&hello{from: target(2).ID, key: keys[1]}); w.status != want {
+			&hello{from: target(2).ID, key: keys[1]}, false); w.status != want {
 			t.Errorf("%v: %+v", keys, w)
 		}
 	}
@@ -94,7 +101,7 @@ func TestVersions(t *testing.T) {
 		{[2]uint8{1, 3}, [2]uint8{3, 1}, 0},
 	} {
 		w := answerHello(&hello{min: c.me[0], max: c.me[1], from: target(1).ID},
-			&hello{min: c.peer[0], max: c.peer[1], from: target(2).ID})
+			&hello{min: c.peer[0], max: c.peer[1], from: target(2).ID}, false)
 		if w.version != c.version || (w.status == statusVersion) != (c.version == 0) {
 			t.Errorf("%v %v: %+v", c.me, c.peer, w)
 		}

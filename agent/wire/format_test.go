@@ -71,7 +71,7 @@ func FuzzHello(f *testing.F) {
 			if err != nil || again != h {
 				t.Fatalf("%+v %+v %v", h, again, err)
 			}
-			answerHello(&hello{min: 1, max: 1}, &h)
+			answerHello(&hello{min: 1, max: 1}, &h, false)
 		}
 		if w, err := readWelcome(bytes.NewReader(b)); err == nil {
 			again, err := readWelcome(bytes.NewReader(appendWelcome(nil, &w)))

@@ -2,7 +2,6 @@ package wire
 
 import (
 	"encoding/binary"
-	"encoding/hex"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -14,6 +13,7 @@ import (
 const (
 	FirstMessages byte = 0xC1
 	FirstStream   byte = 0xC2
+	FirstJoin     byte = 0xC3 // see Options.Join
 )
 
 // The versions of the format that this release speaks.
@@ -30,13 +30,6 @@ func (c ClusterID) String() string { return helenus.HostID(c).String() }
 
 // KeyID identifies an encryption key without revealing it. It is zero if there is no key.
 type KeyID [8]byte
-
-func (k KeyID) String() string {
-	if k == (KeyID{}) {
-		return "none"
-	}
-	return hex.EncodeToString(k[:])
-}
 
 // hello is the first message on a connection. The node that opened the connection sends it.
 type hello struct {
@@ -62,8 +55,8 @@ const (
 	statusOtherHost
 	statusLane
 	statusKey
-	statusPlain
-	statusCertificate
+	statusDenied  // by Gate.Admit
+	statusRemoved // by Gate.Admit, with ErrRemoved
 	statusFenced
 )
 
@@ -73,9 +66,9 @@ type welcome struct {
 	version uint8
 	lz4     bool
 	feature uint32
-	from    helenus.HostID
-	claim   string // see Fence; only with statusWelcome and statusFenced
-	reason  string // when refused
+	from    helenus.HostID // zero in refusals, unless the peer already knows it
+	claim   string         // see Fence; only with statusWelcome and statusFenced
+	reason  string         // when refused
 }
 
 const (
@@ -188,37 +181,38 @@ func readWelcome(r io.Reader) (welcome, error) {
 }
 
 // answerHello decides whether to accept a hello. me is the hello that this node itself would send.
-func answerHello(me, h *hello) welcome {
-	w := welcome{version: min(me.max, h.max), lz4: me.lz4 && h.lz4, feature: me.feature, from: me.from}
-	refuse := func(s status, format string, args ...any) welcome {
-		w.status, w.version, w.lz4, w.reason = s, 0, false, fmt.Sprintf(format, args...)
-		return w
-	}
+//
+// The peer may be an attacker, so a refusal reveals neither the cluster id, nor this node's host id, nor its key id.
+// With those, the peer could send a hello that is accepted.
+func answerHello(me, h *hello, encrypted bool) welcome {
+	version := min(me.max, h.max)
 	var none ClusterID
 	outside := me.cluster == none || h.cluster == none
 	switch {
-	case h.min > h.max || w.version < max(me.min, h.min):
-		return refuse(statusVersion,
+	case h.min > h.max || version < max(me.min, h.min):
+		return refusal(statusVersion, fmt.Sprintf(
 			"no common version: this node speaks %d to %d, the peer %d to %d; upgrade the older one",
-			me.min, me.max, h.min, h.max)
+			me.min, me.max, h.min, h.max))
+	case h.key != me.key && (!encrypted || h.key != KeyID{} && me.key != KeyID{}):
+		// Over TLS one side may lack the key, so that a rolling restart can replace gossip_key_file by a managed key.
+		return refusal(statusKey, "the nodes have different gossip keys: give all nodes the same gossip_key_file")
 	case me.cluster != h.cluster && !outside:
-		return refuse(statusCluster, "this node is in cluster %s, the peer in cluster %s; check the seeds of both",
-			me.cluster, h.cluster)
+		return refusal(statusCluster, "the nodes belong to different clusters; check the seeds of both")
 	case h.from == me.from:
-		return refuse(statusOwnID,
-			"the peer has this node's own host id %s: it connected to itself, or runs on a copy of this node's data",
-			me.from)
+		w := refusal(statusOwnID,
+			"the peer has this node's own host id: it connected to itself, or runs on a copy of this node's data")
+		w.from = me.from
+		return w
 	case h.to != (helenus.HostID{}) && h.to != me.from:
-		return refuse(statusOtherHost, "this is host %s, not %s", me.from, h.to)
-	case h.key != me.key:
-		return refuse(statusKey,
-			"host %s has the gossip key %s, host %s has %s: give all nodes the same gossip_key_file", me.from, me.key,
-			h.from, h.key)
+		return refusal(statusOtherHost, fmt.Sprintf("the node at this address is not host %s", h.to))
 	case h.lane >= laneCount:
-		return refuse(statusLane, "unknown %s", h.lane)
+		return refusal(statusLane, fmt.Sprintf("unknown %s", h.lane))
 	case outside && h.lane != Urgent:
 		// A node must be able to ask other nodes before it has founded or joined a cluster.
-		return refuse(statusCluster, "a node that has not joined a cluster may only use the %s lane", Urgent)
+		return refusal(statusCluster,
+			fmt.Sprintf("a node that has not joined a cluster may only use the %s lane", Urgent))
 	}
-	return w
+	return welcome{version: version, lz4: me.lz4 && h.lz4, feature: me.feature, from: me.from}
 }
+
+func refusal(s status, reason string) welcome { return welcome{status: s, reason: reason} }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -19,6 +20,9 @@ type inbound struct {
 	w          *Wire
 	nc         net.Conn
 	from       helenus.HostID
+	peer       Peer
+	access     Access // what the Gate grants the peer
+	accessAt   uint64 // the Gate's version when it granted access
 	generation uint64 // of the peer's process
 	lane       Lane
 	lz4        bool
@@ -95,19 +99,27 @@ func (w *Wire) serveInbound(nc net.Conn) {
 var errRefused = errors.New("refused")
 
 func (w *Wire) noteGreeting(nc net.Conn, err error) {
-	log := w.opts.Log.With("address", nc.RemoteAddr().String(), "reason", err.Error())
 	switch {
 	case errors.Is(err, errRefused):
 		w.stats.refused.Add(1)
-		if now := int64(w.now()); now >= w.nextRefusalLog.Load() { // rate-limited, because peers keep retrying
-			w.nextRefusalLog.Store(now + int64(time.Minute))
-			log.Warn("refused inbound connection")
-		}
+		w.logRefusal("refused inbound connection", addressOf(nc), err)
 	case isGarbage(err):
 		w.stats.garbage.Add(1)
-		log.Warn("closed connection after a protocol error in the handshake")
+		w.logRefusal("closed connection after a protocol error in the handshake", addressOf(nc), err)
 	default:
-		log.Debug("connection closed before the handshake")
+		w.opts.Log.Debug("connection closed before the handshake", "address", nc.RemoteAddr().String(),
+			"reason", err.Error())
+	}
+}
+
+// logRefusal reports a refused peer to Options.OnRefused and to the log. The log is rate-limited, because
+// misconfigured peers keep retrying and attackers could fill the disk.
+func (w *Wire) logRefusal(message string, from netip.AddrPort, cause error) {
+	if w.opts.OnRefused != nil {
+		w.opts.OnRefused(from, cause.Error())
+	}
+	if w.refusalLog.Allow() {
+		w.opts.Log.Warn(message, "address", from.String(), "reason", cause.Error())
 	}
 }
 
@@ -121,33 +133,24 @@ func (w *Wire) readHello(socket net.Conn) (*inbound, error) {
 	if err != nil {
 		return nil, err
 	}
-	if first != FirstMessages {
-		return nil, w.handOver(nc, first, nc == socket)
+	peer := peerOf(nc)
+	switch first {
+	case FirstMessages:
+	case FirstJoin:
+		if err := w.opts.Join(nc, peer); err != nil {
+			return nil, fmt.Errorf("%w: %w", errRefused, err)
+		}
+		return nil, net.ErrClosed
+	default:
+		return nil, w.handOver(nc, first, peer)
 	}
 	h, err := readHello(nc, first)
 	if err != nil {
 		return nil, err
 	}
-	me := w.hello(h.lane, helenus.HostID{})
-	answer := answerHello(&me, &h)
-	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) &&
-		w.opts.OnWrongCluster != nil &&
-		(nc != socket || w.opts.AllowPlaintext(h.from)) {
-		w.opts.OnWrongCluster(h.to)
-	}
-	if answer.status == statusWelcome && nc == socket && !w.opts.AllowPlaintext(h.from) {
-		answer = welcome{status: statusPlain, feature: me.feature, from: me.from, reason: plainRefused}
-	}
-	if reason := w.checkCertificate(nc, h.from); answer.status == statusWelcome && reason != "" {
-		answer = welcome{status: statusCertificate, feature: me.feature, from: me.from, reason: reason}
-	}
-	var from process
-	if answer.status == statusWelcome {
-		if from, err = w.checkClaim(h.from, h.claim, h.lane); err != nil {
-			answer = welcome{status: statusFenced, feature: me.feature, from: me.from, reason: err.Error()}
-		}
-		answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
-	}
+	peer.Host = h.from
+	c := &inbound{w: w, nc: nc, from: h.from, peer: peer, lane: h.lane, accessAt: w.opts.Gate.Version()}
+	answer := c.greet(&h)
 	if _, err := nc.Write(appendWelcome(nil, &answer)); err != nil {
 		return nil, err
 	}
@@ -157,13 +160,42 @@ func (w *Wire) readHello(socket net.Conn) (*inbound, error) {
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	return w.admit(socket, nc, from, h.lane, answer.lz4)
+	return w.register(socket, c)
+}
+
+// greet decides whether to accept a hello, and fills in what it negotiates. The Gate comes first, so that a peer that
+// it refuses learns nothing about this node.
+func (c *inbound) greet(h *hello) welcome {
+	w := c.w
+	var err error
+	switch c.access, err = w.opts.Gate.Admit(c.peer); {
+	case errors.Is(err, ErrRemoved):
+		return refusal(statusRemoved, err.Error())
+	case err != nil:
+		return refusal(statusDenied, err.Error())
+	}
+	me := w.hello(h.lane, helenus.HostID{})
+	answer := answerHello(&me, h, c.peer.Encrypted)
+	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) &&
+		w.opts.OnWrongCluster != nil {
+		w.opts.OnWrongCluster(h.to)
+	}
+	if answer.status != statusWelcome {
+		return answer
+	}
+	from, err := w.checkClaim(h.from, h.claim, h.lane)
+	if err != nil {
+		answer = welcome{status: statusFenced, feature: me.feature, from: me.from, reason: err.Error()}
+	}
+	answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
+	c.generation, c.lz4 = from.generation, answer.lz4
+	return answer
 }
 
 // handOver passes a connection of another protocol to Options.OtherProtocol.
-func (w *Wire) handOver(nc net.Conn, first byte, plain bool) error {
-	if plain && !w.opts.AllowPlaintext(helenus.HostID{}) {
-		return fmt.Errorf("%w: it is not encrypted", errRefused)
+func (w *Wire) handOver(nc net.Conn, first byte, from Peer) error {
+	if _, err := w.opts.Gate.Admit(from); err != nil {
+		return fmt.Errorf("%w: %w", errRefused, err)
 	}
 	if err := nc.SetDeadline(time.Time{}); err != nil {
 		return err
@@ -175,8 +207,8 @@ func (w *Wire) handOver(nc net.Conn, first byte, plain bool) error {
 	return nil
 }
 
-func (w *Wire) admit(socket, nc net.Conn, from process, lane Lane, lz4 bool) (*inbound, error) {
-	c := &inbound{w: w, nc: nc, from: from.host, generation: from.generation, lane: lane, lz4: lz4}
+// register moves a connection from those in the handshake to those that are served.
+func (w *Wire) register(socket net.Conn, c *inbound) (*inbound, error) {
 	c.room, c.work = sync.NewCond(&c.mu), sync.NewCond(&c.mu)
 	now := w.now()
 	c.moved.Store(int64(now))
@@ -208,6 +240,9 @@ func (c *inbound) readLoop() error {
 		now := c.w.now()
 		c.moved.Store(int64(now))
 		r.fill(n)
+		if revoked := c.checkAccess(); revoked != nil {
+			return revoked
+		}
 		c.setDraining()
 		broken := c.drain(&r, now)
 		c.flush()
@@ -220,6 +255,16 @@ func (c *inbound) readLoop() error {
 			return net.ErrClosed
 		}
 	}
+}
+
+// checkAccess asks the Gate again if its answer may have changed, so that a removed node also loses the connections
+// that it already has.
+func (c *inbound) checkAccess() (err error) {
+	if version := c.w.opts.Gate.Version(); version != c.accessAt {
+		c.accessAt = version
+		c.access, err = c.w.opts.Gate.Admit(c.peer)
+	}
+	return err
 }
 
 func (c *inbound) logEnd(err error) {
@@ -273,6 +318,13 @@ func (c *inbound) startHandler(h *header, body []byte, denied bool, deadline tim
 	v := c.w.verb(h.verb)
 	if v == nil || v.Handle == nil {
 		c.refuse(h, helenus.CodeProtocol, fmt.Sprintf("this node does not know verb %d", h.verb))
+		return nil
+	}
+	if c.access < v.Access {
+		v.stats.refused.Add(1)
+		reason := fmt.Sprintf("%s is accepted only from %s", v.Name, v.Access)
+		c.w.logRefusal("refused request", c.peer.Address, errors.New(reason))
+		c.refuse(h, helenus.CodeUnauthorized, reason)
 		return nil
 	}
 	if c.w.now() >= deadline {

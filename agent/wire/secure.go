@@ -7,7 +7,6 @@ import (
 	"io"
 	"net"
 
-	"helenus"
 	"helenus/internal/acceptor"
 )
 
@@ -20,17 +19,6 @@ type Secured struct{ *tls.Conn }
 
 // Close implements net.Conn.
 func (s Secured) Close() error { return s.NetConn().Close() }
-
-// checkCertificate checks that the peer's certificate belongs to the host that the peer claims to be. It returns the
-// reason if not. It returns "" if the certificate matches, or if the peer has presented none.
-func (w *Wire) checkCertificate(nc net.Conn, host helenus.HostID) string {
-	if s, ok := nc.(Secured); ok {
-		if shown := s.ConnectionState().PeerCertificates; len(shown) > 0 {
-			return w.opts.CheckCertificate(shown[0], host)
-		}
-	}
-	return ""
-}
 
 // readFirstByte returns the first byte of what a connection carries. If the connection is
 // encrypted, that is the first decrypted byte.
@@ -65,6 +53,3 @@ func alerted(err error) bool {
 	var op *net.OpError
 	return errors.As(err, &op) && op.Op == "remote error"
 }
-
-// plainRefused is the reason sent to a peer that must use TLS and does not.
-const plainRefused = "this node accepts encrypted connections only: give the peer the same server_encryption_options"

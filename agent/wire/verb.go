@@ -56,6 +56,7 @@ type Verb struct {
 	Name    string
 	Lane    Lane
 	Timeout time.Duration // the default for calls
+	Access  Access        // what a peer needs to send this verb; MemberAccess by default
 	// NewRequest and NewResponse make empty values to decode into. If they are nil the
 	// message has no body, and the receiver gets nil.
 	NewRequest  func() Message

@@ -4,15 +4,17 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/time/rate"
 
 	"helenus"
 	"helenus/internal/acceptor"
@@ -65,12 +67,17 @@ type Options struct {
 	// TLS returns the configuration for the next encrypted connection that another node
 	// opens. nil: encrypted connections are refused.
 	TLS func() *tls.Config
-	// AllowPlaintext reports whether a host may connect without TLS. The host id is zero for other protocols. If
-	// AllowPlaintext is nil, every host may connect without TLS.
-	AllowPlaintext func(from helenus.HostID) bool
-	// CheckCertificate returns why a certificate does not belong to the host that presented it, or "" if it does. If it
-	// is nil, any valid certificate is accepted for any host.
-	CheckCertificate func(shown *x509.Certificate, host helenus.HostID) (reason string)
+	// Join serves a connection whose first byte, which has been read, is FirstJoin. It is the only entry point that
+	// does not pass the Gate. It may block, and must set its own deadline; the connection is closed when it returns. An
+	// error counts as a refusal. If Join is nil, such connections are refused.
+	Join func(nc net.Conn, from Peer) error
+	// Gate decides which peers may connect, and which verbs they may use. If it is nil, all may use all.
+	Gate Gate
+	// OnRefused is called for each refused connection or request. It must not block, and may be nil.
+	OnRefused func(from netip.AddrPort, reason string)
+	// OnRemoved is called when a peer that the Gate has verified refuses this node with ErrRemoved. It must not block,
+	// and may be nil.
+	OnRemoved func()
 	// OnWrongCluster is called when a node of another cluster expected to find one of its members at this node's
 	// address. It must not block, and may be nil.
 	OnWrongCluster func(expected helenus.HostID)
@@ -107,11 +114,11 @@ func (o *Options) setDefaults() {
 	if o.Locate == nil {
 		o.Locate = func(to Target) helenus.Endpoint { return to.Addr }
 	}
-	if o.AllowPlaintext == nil {
-		o.AllowPlaintext = func(helenus.HostID) bool { return true }
+	if o.Gate == nil {
+		o.Gate = openGate{}
 	}
-	if o.CheckCertificate == nil {
-		o.CheckCertificate = func(*x509.Certificate, helenus.HostID) string { return "" }
+	if o.Join == nil {
+		o.Join = func(net.Conn, Peer) error { return errors.New("this node does not accept join requests") }
 	}
 	if o.Fence == nil {
 		o.Fence = noFence{}
@@ -126,18 +133,17 @@ type Wire struct {
 	started chan struct{} // closed by the first Run
 	start   sync.Once
 
-	idle     acceptor.Idle
-	opts     Options
-	verbs    []*verb
-	began    time.Time
-	chance   uint64 // random seed for the jitter of backoffs
-	clock    clock
-	stats    stats
-	requests sync.Pool // *Request
-	encoders sync.Pool // *encoder
-	peers    atomic.Pointer[map[Target]*peer]
-	// nextRefusalLog is when a refused connection may be logged again, as time since began.
-	nextRefusalLog atomic.Int64
+	idle       acceptor.Idle
+	opts       Options
+	verbs      []*verb
+	began      time.Time
+	chance     uint64 // random seed for the jitter of backoffs
+	clock      clock
+	stats      stats
+	requests   sync.Pool // *Request
+	encoders   sync.Pool // *encoder
+	peers      atomic.Pointer[map[Target]*peer]
+	refusalLog *rate.Limiter // limits how often refusals are logged
 
 	mu       sync.Mutex // guards what follows; only clock.mu is taken under it
 	order    []*peer    // the peers, oldest first; copied on write
@@ -147,6 +153,9 @@ type Wire struct {
 
 	run sync.WaitGroup
 }
+
+// refusalLogBurst is how many refusals are logged at once. After that, one per minute is.
+const refusalLogBurst = 5
 
 // stats count since the start.
 type stats struct {
@@ -160,11 +169,12 @@ func New(opts Options) (*Wire, error) {
 		return nil, errors.New("wire: this node has no host id")
 	}
 	w := &Wire{
-		started:  make(chan struct{}),
-		opts:     opts,
-		began:    time.Now(),
-		idle:     acceptor.Idle{Max: opts.IdleMax},
-		accepted: make(map[net.Conn]struct{}),
+		started:    make(chan struct{}),
+		opts:       opts,
+		began:      time.Now(),
+		idle:       acceptor.Idle{Max: opts.IdleMax},
+		accepted:   make(map[net.Conn]struct{}),
+		refusalLog: rate.NewLimiter(rate.Every(time.Minute), refusalLogBurst),
 	}
 	var chance [8]byte
 	opts.Rand(chance[:])

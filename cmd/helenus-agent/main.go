@@ -1,5 +1,5 @@
-// Command helenus-agent runs a Helenus node until it receives SIGINT or SIGTERM. "helenus-agent init" writes a
-// configuration file. Both are implemented in agent/daemon; this package only maps errors to exit codes.
+// Command helenus-agent runs a Helenus node until it receives SIGINT or SIGTERM. Its commands init and join set up a
+// host. All this is implemented in agent/daemon; this package only maps errors to exit codes.
 package main
 
 import (

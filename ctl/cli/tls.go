@@ -3,12 +3,11 @@ package cli
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"fmt"
 	"os"
 	"strings"
 
-	"helenus/internal/keyfile"
+	"helenus/internal/certificate"
 )
 
 // TLSOptions configures TLS for connections to a node, with cqlsh's semantics. The files may be PEM or Java key stores.
@@ -56,12 +55,13 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		if err != nil {
 			return nil, Usagef("%s: %v", cmp.Or(o.FlagName, "--certfile"), err)
 		}
-		signers := x509.NewCertPool()
-		if !signers.AppendCertsFromPEM(text) {
+		trust, err := certificate.ParseTrust(text)
+		if err != nil {
 			return nil, Usagef("%s: %s contains no certificate", cmp.Or(o.FlagName, "--certfile"), CAFile)
 		}
-		if c.RootCAs = signers; !o.VerifyName && o.ServerName == "" {
-			c.InsecureSkipVerify, c.VerifyConnection = true, signedBy(signers)
+		if c.RootCAs = trust.Pool; !o.VerifyName && o.ServerName == "" {
+			// Like cqlsh, verify the chain but not the name, because a node is often reached through several addresses.
+			c.InsecureSkipVerify, c.VerifyConnection = true, trust.VerifyServer
 		}
 	}
 	return c, nil
@@ -72,22 +72,9 @@ func readKeys(name, password string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := keyfile.PEM(data, password)
+	text, err := certificate.Decode(data, password)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return text, nil
-}
-
-// signedBy verifies the certificate chain but not the host name, as cqlsh does, because a node is often reached through
-// several addresses.
-func signedBy(signers *x509.CertPool) func(tls.ConnectionState) error {
-	return func(s tls.ConnectionState) error {
-		between := x509.NewCertPool()
-		for _, c := range s.PeerCertificates[1:] {
-			between.AddCert(c)
-		}
-		_, err := s.PeerCertificates[0].Verify(x509.VerifyOptions{Roots: signers, Intermediates: between})
-		return err
-	}
 }

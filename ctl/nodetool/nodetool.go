@@ -25,7 +25,8 @@ func Module() cli.Module { return cli.Module{Commands: commands, RewriteArgs: ex
 
 // singleNode lists the commands that do not accept --all, --dc and --rack. They apply to the whole cluster, or change
 // the ring, which must happen one node at a time.
-var singleNode = strings.Fields("metadata decommission removenode assassinate move movement replication datacenter")
+var singleNode = strings.Fields("metadata decommission removenode assassinate move movement replication datacenter " +
+	"join-token cert")
 
 func commands(c *cli.Context) []*cobra.Command {
 	all := slices.Concat(
@@ -342,6 +343,10 @@ func settingCommands(c *cli.Context) []*cobra.Command {
 
 func securityCommands(c *cli.Context) []*cobra.Command {
 	return []*cobra.Command{
+		cli.Define("join-token", "Create, list and revoke the tokens with which nodes join", "ctl join-token create",
+			joinTokenCmd(c)),
+		cli.Define("cert", "Export and rotate the CA, and issue client certificates",
+			"ctl cert ca\nctl cert issue orders orders.pem", certCmd(c)),
 		cli.Define("reloadssl", "Reload TLS certificates for new connections", "ctl reloadssl",
 			call(c, operation.ReloadSSL, noArgs, printNothing)),
 		cli.Define("listcidrgroups [<cidrGroup>]", "List CIDR groups, or the CIDRs in one group",

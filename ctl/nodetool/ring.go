@@ -132,6 +132,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}
+	if ring.Security != "" {
+		fmt.Fprintf(w, "Security: %s\n", ring.Security)
+	}
 	for _, name := range names {
 		for _, m := range groups[name] {
 			if m.Trouble != "" {

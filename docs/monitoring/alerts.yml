@@ -102,3 +102,9 @@ groups:
         annotations:
           summary: Write timestamps of {{ $labels.instance }} are {{ $value | humanizeDuration }} ahead of its clock
           do: A clock was set back, and no majority of nodes confirms the time. See docs/design/clocks.md.
+      - alert: HelenusCertificateExpiring
+        expr: helenus_certificate_remaining_seconds{renewal="manual"} < 14 * 86400 or helenus_certificate_remaining_seconds < 0
+        labels: {severity: warning}
+        annotations:
+          summary: The {{ $labels.use }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
+          do: For the CA, run ctl cert rotate-ca. Otherwise replace the keystore and run ctl reloadssl.

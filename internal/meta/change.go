@@ -25,6 +25,8 @@ type Found struct {
 	ClusterID   ClusterID
 	ClusterName string
 	Partitioner string // full class name
+	// Security is set if the cluster manages its own certificates from the start.
+	Security *Security `cbor:",omitzero"`
 }
 
 // Install adds the built-in keyspaces and tables that are replicated, such as system_auth. Unlike CREATE KEYSPACE, it
@@ -93,6 +95,7 @@ func Apply(s *State, c Change) (*State, error) {
 	}
 	next.setReplicaEpochs()
 	next.revokeOnDropped(c)
+	next.dismiss(s)
 	next.derive(s)
 	next.pruneRepairs(s)
 	if next.Schema != s.Schema || s.SchemaEpoch == 0 {

@@ -32,7 +32,12 @@ func everyChange(t testing.TB) []Change {
 	renames := []ddl.Rename{{From: "a", To: "b"}, {From: "c", To: "d"}}
 	yes, no, hash := true, false, "$2a$10$x"
 	return []Change{
-		Found{ClusterID{1, 2}, "name", "org.apache.cassandra.dht.Murmur3Partitioner"},
+		Found{ClusterID{1, 2}, "name", "org.apache.cassandra.dht.Murmur3Partitioner", nil},
+		SetSecurity{Security{Version: 2, Chain: [][]byte{{1}}, Secrets: []byte{2}, Rekey: true,
+			Nodes:   []NodeKey{{Host: helenus.HostID{3}, Recipient: []byte{4}, DataKey: []byte{5}}},
+			Revoked: []Revocation{{Host: helenus.HostID{6}}}, Tokens: []JoinToken{{[]byte{7}, 8, 1, "ops"}},
+			Clients: []ClientCertificate{{Identity: "spiffe://a", Expires: 9}}}},
+		Depart{helenus.HostID{3}, true},
 		Install{[]*schema.Keyspace{ks}},
 		Register{Node{HostID: helenus.HostID{3}, Broadcast: at, Listen: at, Native: at, Datacenter: "dc", Rack: "r",
 			Tokens: []token.Token{token.FromInt64(-5), {Prefix: 7, Tail: "tail"}}, Release: "5.0.9", Level: 1,
@@ -63,7 +68,7 @@ func everyChange(t testing.TB) []Change {
 		Join{Node{HostID: helenus.HostID{3}, Broadcast: at, Listen: at, Native: at, Datacenter: "dc", Rack: "r",
 			Tokens: []token.Token{token.FromInt64(-5)}, Release: "5.0.9", Level: 5, State: 1}, helenus.HostID{4}},
 		BeginMovement{[]helenus.HostID{{1}}, []helenus.HostID{{2}, {3}},
-			[]Relocation{{helenus.HostID{4}, []token.Token{token.FromInt64(9)}}}, true, []helenus.HostID{{2}}},
+			[]Relocation{{helenus.HostID{4}, []token.Token{token.FromInt64(9)}}}, true, []helenus.HostID{{2}}, nil},
 		AcceptLoss{78, []helenus.HostID{{2}, {3}}, []helenus.HostID{{2}}},
 		Copied{1 << 41, helenus.HostID{5}}, EndMovement{77}, AbortMovement{78}, Cleaned{helenus.HostID{6}, 79},
 		Cleaning{helenus.HostID{6}},

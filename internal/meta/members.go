@@ -32,7 +32,7 @@ func (c Found) apply(s *State) (*State, error) {
 		return nil, fmt.Errorf("meta: a cluster needs an id and a name")
 	}
 	n := s.clone()
-	n.ClusterID, n.ClusterName, n.Partitioner = c.ClusterID, c.ClusterName, p
+	n.ClusterID, n.ClusterName, n.Partitioner, n.Security = c.ClusterID, c.ClusterName, p, c.Security
 	return n, nil
 }
 
@@ -111,7 +111,7 @@ func (s *State) exchangeAddress(before, now *Node) {
 
 func sameNode(a, b *Node) bool {
 	return a.Broadcast == b.Broadcast && a.Listen == b.Listen && a.Native == b.Native && a.Release == b.Release &&
-		a.Level == b.Level
+		a.Level == b.Level && a.Secured == b.Secured
 }
 
 func checkNode(s *State, n *Node) error {

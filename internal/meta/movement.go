@@ -48,6 +48,8 @@ type Movement struct {
 	// Lost lists dead nodes that the movement does not wait for. An operator must allow this, because they may hold the
 	// only copies of acknowledged writes.
 	Lost []helenus.HostID
+	// Voluntary lists the nodes that leave at their own request, and are therefore running.
+	Voluntary []helenus.HostID `cbor:",omitzero"`
 }
 
 // CopyEpoch returns the epoch in which the movement's new ring was last changed. The new replicas are guaranteed to
@@ -89,11 +91,12 @@ func (e *CleanupPendingError) Unwrap() error { return e.refusal }
 // BeginMovement starts a movement in which nodes join, leave or change their tokens. If a node in Leaving is still
 // waiting to join, it has no data to hand over and is removed immediately.
 type BeginMovement struct {
-	Joining []helenus.HostID
-	Leaving []helenus.HostID
-	Moving  []Relocation
-	Force   bool             // allow fewer nodes than a keyspace's replication factor
-	Lost    []helenus.HostID // dead nodes not to wait for; see Movement.Lost
+	Joining   []helenus.HostID
+	Leaving   []helenus.HostID
+	Moving    []Relocation
+	Force     bool             // allow fewer nodes than a keyspace's replication factor
+	Lost      []helenus.HostID // dead nodes not to wait for; see Movement.Lost
+	Voluntary []helenus.HostID `cbor:",omitzero"` // see Movement.Voluntary
 }
 
 // Copied records that a node has copied all its data for a movement. When the last node has done so, reads switch to
@@ -224,7 +227,7 @@ func (c BeginMovement) apply(s *State) (*State, error) {
 // start begins the movement. s is the current State, and n is the unpublished next State, which start modifies. before
 // holds the old replication of any keyspaces whose replication changes; see Movement.Before.
 func (c BeginMovement) start(s, n *State, before []KeyspaceReplication) (*State, error) {
-	m := &Movement{Phase: Copying, Before: before, Lost: c.Lost}
+	m := &Movement{Phase: Copying, Before: before, Lost: c.Lost, Voluntary: c.Voluntary}
 	waits := func(node *Node) bool {
 		return node != nil && node.State == ring.Joining && slices.Contains(c.Leaving, node.HostID)
 	}

@@ -58,6 +58,8 @@ type Node struct {
 	Level      Level
 	State      ring.NodeState
 	Replaces   helenus.HostID // the member that a joining node replaces, or zero
+	// Secured reports that the node's storage port accepts only authenticated, encrypted connections.
+	Secured bool `cbor:",omitzero"`
 }
 
 // State is the cluster's metadata at one epoch. Once Apply or DecodeState has returned a State, neither it nor anything
@@ -106,6 +108,11 @@ type State struct {
 	Recoveries   []Recovery // oldest first
 	// PagingKey is zero until a node with authentication has started. Like the password hashes, it must not be shown.
 	PagingKey PagingKey `cbor:",omitzero"`
+	// Security is nil unless the cluster manages its own certificates.
+	Security *Security `cbor:",omitzero"`
+	// Departing lists decommissioned nodes that are no longer members, but may still send requests in order to hand
+	// over their hints. Depart ends that.
+	Departing []helenus.HostID `cbor:",omitzero"`
 	// Topology is the ring that reads use.
 	Topology *ring.Topology `cbor:"-"`
 

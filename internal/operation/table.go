@@ -268,3 +268,23 @@ var (
 	DisableAuditLog = change[report.Empty, report.AuditLog](Administer, "disableauditlog", "/audit/disable",
 		"Disable the audit log of statements until the node restarts. Security events are still logged.")
 )
+
+// Managed certificates and join tokens.
+var (
+	CreateJoinToken = change[report.JoinTokenRequest, report.JoinToken](Administer, "join_token_create",
+		"/join-tokens", "Create a token that lets new nodes join the cluster.")
+	JoinTokens = query[report.Empty, report.JoinTokens](Administer, "join_token_list", "/join-tokens",
+		"List the join tokens that can still be used.")
+	RevokeJoinToken = change[report.RevokeRequest, report.Empty](Administer, "join_token_revoke",
+		"/join-tokens/revoke", "Revoke a join token.")
+	Certificates = query[report.Empty, report.Certificates](View, "cert_list", "/certificates",
+		"List the CA, the nodes' keys and the client certificates.")
+	IssueCertificate = change[report.IssueRequest, report.IssuedCertificate](Administer, "cert_issue",
+		"/certificates", "Issue a client certificate for a role.")
+	RevokeCertificate = change[report.RevokeRequest, report.Empty](Administer, "cert_revoke",
+		"/certificates/revoke", "Revoke a client certificate, or the key of a node that has not started yet.")
+	RotateCA = change[report.RotateCARequest, report.Empty](Administer, "cert_rotate_ca", "/certificates/rotate-ca",
+		"Start or finish replacing the cluster's CA.")
+	RotateGossipKey = change[report.Empty, report.Empty](Administer, "cert_rotate_gossip_key",
+		"/certificates/rotate-gossip-key", "Replace the key that encrypts gossip.")
+)

@@ -87,7 +87,8 @@ type Ring struct {
 	Effective bool     `json:"effective"`          // Owns accounts for replication
 	Note      string   `json:"note,omitempty"`     // if Effective is false, the reason
 	Members   []Member `json:"members"`
-	Repair    string   `json:"repair,omitempty"` // the one-line repair summary; only in status
+	Repair    string   `json:"repair,omitempty"`   // the one-line repair summary; only in status
+	Security  string   `json:"security,omitempty"` // a warning if the cluster is not secured; only in status
 }
 
 // Cache describes one cache. Fields that do not apply are zero.

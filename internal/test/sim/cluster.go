@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"time"
 
 	"helenus"
@@ -18,6 +20,8 @@ type Layout struct {
 	Replicas    int // replication factor per datacenter; default 3
 	Settings    map[string]string
 	Files       map[string]string // files in each node's configuration directory, by name
+	// Managed gives the nodes managed certificates. The test must then create the cluster as init and join do.
+	Managed bool
 }
 
 // seedsMax is the maximum number of seed nodes.
@@ -29,6 +33,10 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 	var seeds []string
 	for i := range min(l.Nodes, seedsMax) {
 		seeds = append(seeds, address(i))
+	}
+	if l.Managed {
+		l.Settings = withSettings(l.Settings, "certificates", "managed",
+			"server_encryption_options", "{internode_encryption: all}")
 	}
 	var nodes []*Node
 	for i := range l.Nodes {
@@ -47,6 +55,16 @@ func (s *Sim) NewCluster(l Layout) ([]*Node, error) {
 		nodes = append(nodes, n)
 	}
 	return nodes, nil
+}
+
+// withSettings returns a copy of settings with further names and values.
+func withSettings(settings map[string]string, pairs ...string) map[string]string {
+	out := map[string]string{}
+	maps.Copy(out, settings)
+	for pair := range slices.Chunk(pairs, 2) {
+		out[pair[0]] = pair[1]
+	}
+	return out
 }
 
 // address returns the address of the i-th node of a cluster.

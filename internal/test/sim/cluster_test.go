@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/certificate"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/cputime"
 	"helenus/internal/test/testenv"
@@ -21,12 +22,13 @@ import (
 // testCluster is a simulated cluster with a workload and its checkers.
 type testCluster struct {
 	*Sim
-	t      testing.TB
-	nodes  []*Node
-	epochs Epochs
-	regs   *Registers
-	load   *Workload
-	conns  map[*Node]*client.Conn // cached by conn
+	t         testing.TB
+	nodes     []*Node
+	epochs    Epochs
+	regs      *Registers
+	load      *Workload
+	conns     map[*Node]*client.Conn // cached by conn
+	authority *certificate.Authority // the CA of a Managed cluster
 }
 
 // inCluster runs test on a newly formed cluster that has the workload table ks.r.
@@ -43,6 +45,9 @@ func clusterIn(t testing.TB, seed uint64, l Layout, test func(r *testCluster)) {
 	}
 	r := &testCluster{Sim: s, t: t, nodes: nodes, conns: map[*Node]*client.Conn{}}
 	r.watchEpochs()
+	if l.Managed {
+		r.initAndJoin()
+	}
 	if err := s.Form(nodes, 2*time.Minute); err != nil {
 		for _, n := range nodes {
 			t.Logf("%s: %s", n.name, tail(n.Log()))

@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/agent/cluster"
+	"helenus/agent/config"
 	"helenus/internal/meta"
 	placement "helenus/internal/ring"
 	"helenus/internal/test/testenv"
@@ -29,6 +30,9 @@ func (r *testCluster) addIn(dc helenus.Datacenter) *Node {
 		Datacenter: dc, Rack: helenus.Rack(fmt.Sprint("rack", i%3+1))})
 	if err != nil {
 		r.t.Fatal(err)
+	}
+	if n.cfg.Certificates == config.CertificatesManaged {
+		r.mustJoin(n, r.joinToken(r.nodes[0], 1))
 	}
 	r.Restart(n)
 	r.nodes = append(r.nodes, n)

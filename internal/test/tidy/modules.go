@@ -22,9 +22,9 @@ var allowedImporters = map[string][]string{
 	"github.com/spf13/viper":                      {"ctl/clusters"},
 	"github.com/spf13/cast":                       {"ctl/clusters"}, // used by viper's API
 	"github.com/peterh/liner":                     {"ctl/cqlshell"},
-	"github.com/pavlo-v-chernykh/keystore-go/v4":  {"internal/keyfile"},
-	"software.sslmate.com/src/go-pkcs12":          {"internal/keyfile"},
-	"github.com/youmark/pkcs8":                    {"internal/keyfile"},
+	"github.com/pavlo-v-chernykh/keystore-go/v4":  {"internal/certificate"},
+	"software.sslmate.com/src/go-pkcs12":          {"internal/certificate"},
+	"github.com/youmark/pkcs8":                    {"internal/certificate"},
 	"github.com/shirou/gopsutil/v3":               {"agent/admin"},
 	"github.com/prometheus/client_golang":         {"internal/metrics"},
 	"golang.org/x/crypto":                         {"agent/auth"},

@@ -1,7 +1,4 @@
-// Package keyfile decodes private keys and certificates from PEM files and Java keystores (JKS and PKCS #12).
-//
-// PEM converts them to the unencrypted PEM that crypto/tls accepts. The package does no I/O.
-package keyfile
+package certificate
 
 import (
 	"bytes"
@@ -16,8 +13,9 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 )
 
-// PEM returns the private key and certificates in store as unencrypted PEM.
-func PEM(store []byte, password string) ([]byte, error) {
+// Decode returns the private key and certificates in store as the unencrypted PEM that crypto/tls accepts. store may be
+// PEM, with or without an encrypted key, or a Java keystore (JKS or PKCS #12).
+func Decode(store []byte, password string) ([]byte, error) {
 	switch {
 	case bytes.Contains(store, []byte("-----BEGIN")):
 		return unlock(store, password)

@@ -1,4 +1,4 @@
-package keyfile
+package certificate
 
 import (
 	"bytes"
@@ -20,13 +20,13 @@ func TestStores(t *testing.T) {
 		return data
 	}
 	text := read("node.crt")
-	if same, err := PEM(text, ""); err != nil || !bytes.Equal(same, text) {
+	if same, err := Decode(text, ""); err != nil || !bytes.Equal(same, text) {
 		t.Errorf("PEM is changed: %v", err)
 	}
 	want, _ := pem.Decode(text)
 	for _, name := range []string{"key.jks", "key.p12", "key-aes.pem", "key-des3.pem", "key-old.pem", "trust.jks",
 		"trust.p12"} {
-		got, err := PEM(read(name), "cassandra")
+		got, err := Decode(read(name), "cassandra")
 		if err != nil {
 			t.Errorf("%s: %v", name, err)
 			continue
@@ -39,16 +39,16 @@ func TestStores(t *testing.T) {
 			strings.Count(string(got), "BEGIN CERTIFICATE") != 2 {
 			t.Errorf("%s: %s", name, got)
 		}
-		if _, err := PEM(read(name), "wrong"); err == nil || !strings.Contains(err.Error(), "password") {
+		if _, err := Decode(read(name), "wrong"); err == nil || !strings.Contains(err.Error(), "password") {
 			t.Errorf("%s with a wrong password: %v", name, err)
 		}
 	}
-	if _, err := PEM(read("key-aes.pem"), ""); err == nil ||
+	if _, err := Decode(read("key-aes.pem"), ""); err == nil ||
 		!strings.Contains(err.Error(), "no password is configured") {
 		t.Errorf("without a password: %v", err)
 	}
 	for _, broken := range [][]byte{nil, []byte("hello"), read("key.jks")[:100], read("key.p12")[:100]} {
-		if _, err := PEM(broken, "cassandra"); err == nil {
+		if _, err := Decode(broken, "cassandra"); err == nil {
 			t.Errorf("no error for %.20q", broken)
 		}
 	}

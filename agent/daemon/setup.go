@@ -1,0 +1,355 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	crand "crypto/rand"
+	_ "embed"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"text/template"
+	"time"
+
+	"helenus"
+	"helenus/agent"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
+	"helenus/agent/trust"
+	"helenus/store/vfs"
+)
+
+// defaultConfigPath is read if --config is not given. The OS packages install a file there.
+const defaultConfigPath = "/etc/helenus/helenus.yaml"
+
+// configTemplate is the file that init and join write.
+//
+//go:embed helenus.yaml.tmpl
+var configTemplate string
+
+// setup is what init and join have in common. Both prepare the data directory first and write the configuration last,
+// so a host that has a configuration is complete. Both can be repeated: they keep what an earlier run has done.
+type setup struct {
+	out io.Writer
+	now func() time.Time
+
+	// From the command line. The template reads the exported fields.
+	Address, Seeds   string
+	Insecure         bool
+	cluster, data    string
+	datacenter, rack string
+	set              overrides
+	noStart          bool
+	file             string
+	given            map[string]bool // the flags that were given
+
+	existing *config.Config    // the configuration in file, unless that is missing or is the package's
+	shared   map[string]string // the cluster's settings, after a join
+}
+
+// newSetup returns the values that produce the file that the OS packages install.
+func newSetup(out io.Writer, now func() time.Time) *setup {
+	return &setup{
+		out:     out,
+		now:     now,
+		Address: "127.0.0.1",
+		cluster: "helenus",
+		data:    "/var/lib/helenus",
+		set:     overrides{},
+	}
+}
+
+// flags returns a flag set with the flags that init and join share. usage precedes their description in the help.
+func (s *setup) flags(command, usage string) *flag.FlagSet {
+	f := flag.NewFlagSet("helenus-agent "+command, flag.ContinueOnError)
+	f.StringVar(&s.Address, "address", s.Address, "`IP` address at which other nodes and clients reach this node")
+	f.StringVar(&s.data, "data", s.data, "Data `directory`")
+	f.StringVar(&s.datacenter, "dc", "", "Datacenter `name` of this node")
+	f.StringVar(&s.rack, "rack", "", "Rack `name` of this node")
+	f.Var(s.set, "set", "Add a setting to the configuration, as `name=value` (repeatable)")
+	f.BoolVar(&s.noStart, "no-start", false, "Do not start the systemd service")
+	f.Usage = func() {
+		fmt.Fprint(f.Output(), usage, "\nFlags:\n")
+		f.PrintDefaults()
+	}
+	return f
+}
+
+// parse parses flags, which may come between the arguments. It expects the required arguments and an optional FILE,
+// and returns the required ones.
+func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (values []string, err error) {
+	for {
+		if err := f.Parse(args); err != nil {
+			return nil, err
+		}
+		if f.NArg() == 0 {
+			break
+		}
+		values, args = append(values, f.Arg(0)), f.Args()[1:]
+	}
+	s.given, s.file = map[string]bool{}, defaultConfigPath
+	f.Visit(func(one *flag.Flag) { s.given[one.Name] = true })
+	switch n := len(required); {
+	case len(values) < n:
+		return nil, fmt.Errorf("missing %s; see %s --help", required[len(values)], f.Name())
+	case len(values) > n+1:
+		return nil, fmt.Errorf("too many arguments; see %s --help", f.Name())
+	case len(values) > n:
+		s.file = values[n]
+	}
+	s.data, err = filepath.Abs(s.data)
+	return values, err
+}
+
+// render returns the text of the configuration and what a node would load from it.
+func (s *setup) render() (string, *config.Config, error) {
+	values := map[string]string{
+		"cluster_name": strconv.Quote(s.cluster), "listen_address": strconv.Quote(s.Address),
+		"rpc_address": strconv.Quote(s.Address), "endpoint_snitch": gossipingSnitch,
+		"data_file_directories": "[" + strconv.Quote(filepath.Join(s.data, "data")) + "]",
+		"commitlog_directory":   strconv.Quote(filepath.Join(s.data, "commitlog")),
+	}
+	if s.file == "-" && s.datacenter+s.rack == "" {
+		values["endpoint_snitch"] = "SimpleSnitch" // needs no second file
+	}
+	if !s.Insecure {
+		maps.Copy(values, map[string]string{
+			"certificates":              config.CertificatesManaged,
+			"server_encryption_options": "{internode_encryption: all}",
+			"client_encryption_options": "{enabled: true, require_client_auth: optional}",
+			"authenticator":             config.MutualTLSOrPasswordAuthenticator,
+			"authorizer":                config.CassandraAuthorizer,
+			"admin_address":             strconv.Quote(s.Address),
+		})
+	}
+	maps.Copy(values, s.shared)
+	maps.Copy(values, s.set)
+	take := func(name string) string {
+		defer delete(values, name)
+		return name + ": " + values[name]
+	}
+	t, err := template.New("helenus.yaml").Funcs(template.FuncMap{"setting": take, "remaining": func() (lines string) {
+		for _, name := range slices.Sorted(maps.Keys(values)) {
+			lines += "\n" + take(name)
+		}
+		return lines
+	}}).Parse(configTemplate)
+	if err != nil {
+		return "", nil, err
+	}
+	var text strings.Builder
+	view := *s
+	view.Seeds = cmp.Or(s.Seeds, s.Address)
+	if err := t.Execute(&text, view); err != nil {
+		return "", nil, err
+	}
+	loaded, err := config.Load(config.Sources{FileName: "the new configuration", File: []byte(text.String())})
+	if err != nil {
+		return "", nil, err
+	}
+	return text.String(), &loaded.Config, nil
+}
+
+const gossipingSnitch = "GossipingPropertyFileSnitch"
+
+// inspect returns the configuration that the node will have, and checks whatever can be checked before anything is
+// changed. An existing file is kept, so flags that contradict it are an error.
+func (s *setup) inspect() (*config.Config, error) {
+	_, wanted, err := s.render()
+	if err != nil {
+		return nil, err
+	}
+	packaged := newSetup(nil, nil)
+	packaged.file = "-"
+	stock, _, _ := packaged.render() // the defaults are valid
+	text, err := os.ReadFile(s.file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) || err == nil && string(text) == stock:
+		return wanted, cmp.Or(checkLocal(wanted.ListenAddress), checkWritable(s.file))
+	case err != nil:
+		return nil, fmt.Errorf("%w; run this command with sudo", err)
+	}
+	loaded, err := config.Load(config.Sources{FileName: s.file, File: text})
+	if err != nil {
+		return nil, fmt.Errorf("%s already exists and is invalid; correct or remove it: %w", s.file, err)
+	}
+	have := &loaded.Config
+	for _, c := range []struct {
+		differs bool
+		what    string
+	}{
+		{have.Certificates != wanted.Certificates, "certificates: " + have.Certificates},
+		{s.given["cluster"] && have.ClusterName != wanted.ClusterName, "cluster_name: " + have.ClusterName},
+		{s.given["address"] && have.ListenAddress != wanted.ListenAddress, "listen_address: " + have.ListenAddress},
+		{s.given["data"] && have.DataDirectories[0] != wanted.DataDirectories[0],
+			"its data in " + have.DataDirectories[0]},
+	} {
+		if c.differs {
+			return nil, fmt.Errorf("%s already exists with %s, and was not overwritten; remove it, or change the flags",
+				s.file, c.what)
+		}
+	}
+	s.existing = have
+	return have, nil
+}
+
+// checkLocal returns an error unless a node on this host can listen on address.
+func checkLocal(address string) error {
+	ln, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
+	if err != nil {
+		return fmt.Errorf("--address %s is not an address of this host: %w", address, err)
+	}
+	return ln.Close()
+}
+
+// checkWritable returns an error unless file and its missing parents can be created.
+func checkWritable(file string) error {
+	probe, err := os.CreateTemp(nearestExisting(filepath.Dir(file)), ".helenus")
+	if err != nil {
+		return fmt.Errorf("cannot write %s: %w; run this command with sudo, or give another FILE", file,
+			errors.Unwrap(err))
+	}
+	return errors.Join(probe.Close(), os.Remove(probe.Name()))
+}
+
+// nearestExisting returns path if it exists, and otherwise its nearest ancestor that does.
+func nearestExisting(path string) string {
+	for {
+		if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+			return path
+		}
+		path = filepath.Dir(path)
+	}
+}
+
+// node is the data directory of the node that is being set up.
+type node struct {
+	store trust.Store
+	host  helenus.HostID
+	used  bool // an agent has run in it
+}
+
+// prepare calls work with the node's data directory, as the user that will run the agent. If work fails on a new node,
+// the files that were created for it are removed. The exception is trust.ErrUncertain, because the cluster may then
+// know the new key.
+func (s *setup) prepare(c *config.Config, work func(node) error) error {
+	disk, data := vfs.NewReal(), c.DataDirectories[0]
+	n := node{store: trust.Store{FS: disk, DataDir: data}}
+	metadata := agent.MetadataDir(data)
+	var created []string
+	for _, dir := range []string{c.CommitLogDirectory, data, n.store.Dir(), metadata, metadata + "_copy"} {
+		if parent := nearestExisting(dir); parent != dir {
+			relative, _ := filepath.Rel(parent, dir) // parent is a prefix
+			created = append(created, filepath.Join(parent, strings.Split(relative, string(filepath.Separator))[0]))
+		}
+	}
+	err := s.asServiceUser([]string{data, c.CommitLogDirectory}, func() (err error) {
+		n.used = cluster.IsUsed(disk, metadata)
+		if n.host, err = cluster.HostID(disk, metadata, crand.Reader); err != nil {
+			return fmt.Errorf("%w; run this command with sudo, or give another --data", err)
+		}
+		return work(n)
+	})
+	if err != nil && !errors.Is(err, trust.ErrUncertain) {
+		for _, path := range created {
+			err = errors.Join(err, os.RemoveAll(path))
+		}
+	}
+	return err
+}
+
+// finish writes the configuration unless it exists, and starts the service. It reports whether the service runs.
+func (s *setup) finish(ctx context.Context, restart bool) (running bool, err error) {
+	c := s.existing
+	if c == nil {
+		var text string
+		if text, c, err = s.render(); err != nil {
+			return false, err
+		}
+		if err := s.writeLocation(c); err != nil {
+			return false, err
+		}
+		if err := writePublic(s.file, text); err != nil {
+			return false, err
+		}
+		fmt.Fprintf(s.out, "Wrote %s.\n", s.file)
+	}
+	if s.noStart || !s.hasService() {
+		command := "helenus-agent --config " + s.file
+		if s.hasService() {
+			command = "sudo systemctl enable --now helenus"
+		}
+		fmt.Fprintf(s.out, "Start the node with: %s\n", command)
+		return false, nil
+	}
+	fmt.Fprintln(s.out, "Starting the service. Follow its progress with: journalctl -u helenus -f")
+	return true, startService(ctx, c, restart)
+}
+
+func (s *setup) locationFile() string {
+	return filepath.Join(filepath.Dir(s.file), "cassandra-rackdc.properties")
+}
+
+// writeLocation writes the datacenter and rack for the snitch. A file that the operator has written is kept, unless
+// flags override it.
+func (s *setup) writeLocation(c *config.Config) error {
+	given := s.given["dc"] || s.given["rack"]
+	if c.Snitch != gossipingSnitch {
+		if given {
+			fmt.Fprintf(s.out, "Ignoring --dc and --rack, because the cluster uses %s.\n", c.Snitch)
+		}
+		return nil
+	}
+	if _, err := os.Stat(s.locationFile()); err == nil && !given {
+		return nil
+	}
+	datacenter, rack := cmp.Or(s.datacenter, "datacenter1"), cmp.Or(s.rack, "rack1")
+	fmt.Fprintf(s.out, "This node is in datacenter %s, rack %s.\n", datacenter, rack)
+	return writePublic(s.locationFile(), fmt.Sprintf("dc=%s\nrack=%s\n", datacenter, rack))
+}
+
+// writePublic atomically and durably writes a file that all users can read, whatever the umask is.
+func writePublic(name, text string) error {
+	if err := os.MkdirAll(filepath.Dir(name), 0o755); err != nil {
+		return err
+	}
+	if err := vfs.WriteFile(vfs.NewReal(), name, []byte(text)); err != nil {
+		return err
+	}
+	return os.Chmod(name, 0o644)
+}
+
+// findConfig returns the file to read: named if it is set, or else defaultConfigPath if it exists, or else "".
+func findConfig(named string) string {
+	if named != "" {
+		return named
+	}
+	if _, err := os.Stat(defaultConfigPath); err == nil {
+		return defaultConfigPath
+	}
+	return ""
+}
+
+// requireConfig fails unless there is a configuration file or an explicit data directory. A node started by accident
+// would otherwise create data in the default directory, where a later node would find it.
+func requireConfig(file string, loaded *config.Loaded) error {
+	for _, o := range loaded.Origins {
+		if file != "" || o.Name == "data_file_directories" && o.From != "default" {
+			return nil
+		}
+	}
+	return fmt.Errorf(`no configuration: --config was not given, and %s does not exist.
+
+  helenus-agent init       creates a cluster whose first node is this host; see init --help
+  helenus-agent join       adds this host to a cluster; see join --help
+  ctl up                   starts a local test cluster in the directory .lab`, defaultConfigPath)
+}

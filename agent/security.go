@@ -1,0 +1,173 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"helenus"
+	"helenus/agent/audit"
+	"helenus/agent/certs"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
+	"helenus/agent/gossip"
+	"helenus/agent/settings"
+	"helenus/agent/trust"
+	"helenus/internal/meta"
+)
+
+// This file wires up the node's credentials.
+
+// MetadataDir returns the directory in which a node keeps the cluster's metadata.
+func MetadataDir(dataDir string) string { return dataDir + "/metadata" }
+
+// loadCredentials reads the node's key, the gossip key and the certificates. It writes nothing.
+func (a *Agent) loadCredentials() (err error) {
+	var managed certs.Managed
+	if a.cfg.Certificates == config.CertificatesManaged {
+		a.identity, err = trust.Open(trust.Options{Store: trust.Store{FS: a.env.FS, DataDir: a.dataDir()},
+			Hosts: a.certificateHosts(), Lifetime: a.cfg.CertificateLifetime, Now: a.env.Now, Log: a.env.Log})
+		if err != nil {
+			return err
+		}
+		managed = a.identity
+		joined := a.identity.Enrollment()
+		a.cfg.Seeds = slices.Concat(a.cfg.Seeds, joined.Seeds)
+		a.cfg.ReplaceAddress = cmp.Or(joined.Replace, a.cfg.ReplaceAddress)
+	}
+	a.certs, err = certs.Load(&a.cfg, a.readFile, managed, a.env.Log)
+	return errors.Join(err, a.loadGossipKey())
+}
+
+// certificateHosts returns the addresses and names at which clients may reach this node.
+func (a *Agent) certificateHosts() []string {
+	hosts := []string{"localhost", "127.0.0.1", "::1"}
+	for _, host := range []string{a.cfg.ListenAddress, a.cfg.BroadcastAddress, a.cfg.RPCAddress,
+		a.cfg.BroadcastRPCAddress, a.cfg.AdminAddress} {
+		// Drivers connect to the addresses in system.peers, so a name is not enough.
+		if at, err := a.env.Resolve.Resolve(context.Background(), host); err == nil && !at.IsUnspecified() {
+			hosts = append(hosts, host, at.String())
+		}
+	}
+	if a.place != nil && a.place.Broadcast().IsValid() {
+		hosts = append(hosts, a.place.Broadcast().String())
+	}
+	hosts = append(hosts, a.cfg.CertificateNames...)
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}
+
+// loadGossipKey reads gossip_key_file, if it is set.
+func (a *Agent) loadGossipKey() error {
+	name := a.cfg.GossipKeyFile
+	if name == "" {
+		return nil
+	}
+	text, err := a.readFile(name)
+	if err == nil {
+		a.gossipKey, err = gossip.ParseKey(text)
+	}
+	if err != nil {
+		return fmt.Errorf("gossip_key_file %s: %w", name, err)
+	}
+	return nil
+}
+
+// currentGossipKey returns the source of the gossip key, or nil if this node has none.
+func (a *Agent) currentGossipKey() func() []byte {
+	switch {
+	case a.gossipKey != nil:
+		return func() []byte { return a.gossipKey }
+	case a.identity != nil && a.identity.GossipKey() != nil:
+		return a.identity.GossipKey
+	}
+	return nil
+}
+
+// prober returns what gossip probes peers with, or nil for memberlist. Without a gossip key, memberlist's UDP packets
+// would be the only plaintext in an encrypted cluster, so such a node probes over its TLS connections instead.
+func (a *Agent) prober() gossip.Members {
+	if a.env.Members == nil && a.currentGossipKey() == nil && a.cfg.NodeTLS.Internode != config.EncryptNone {
+		return gossip.NewProbes(uint64(a.generation))
+	}
+	return a.env.Members
+}
+
+// securing reports whether this node takes part in securing an open cluster, and so needs no token.
+func (a *Agent) securing() bool { return a.cfg.NodeTLS.Optional }
+
+// applyIdentity adds what managed certificates require to the configuration of the metadata log.
+func (a *Agent) applyIdentity(c *cluster.Config) error {
+	if a.identity == nil {
+		return nil
+	}
+	c.NeverFound, c.OnState = true, a.identity.Follow
+	switch {
+	case a.identity.Prepared():
+		host, err := cluster.HostID(a.env.FS, c.Dir, c.Rand)
+		c.Founding = a.identity.Founding(host)
+		return err
+	case a.securing() || cluster.IsUsed(a.env.FS, c.Dir):
+		return nil // startIdentity decides
+	}
+	return trust.ErrNotJoined // before any file is created, so that init or join can still be run
+}
+
+// startIdentity checks the node's key against the metadata that has just been loaded.
+func (a *Agent) startIdentity() error {
+	if !a.cfg.Secured() {
+		a.env.Log.Warn("this node is not secured: hosts that reach its storage port can join the cluster and read all "+
+			"data; see docs/operations/encryption.md", "storage_port", a.cfg.StoragePort)
+	}
+	if a.identity == nil {
+		return nil
+	}
+	if s := a.cluster.State(); a.cluster.Corruption() == nil && len(s.Nodes) > 0 && s.Node(a.cluster.Self()) == nil {
+		return cluster.ErrRemoved // it may have erased its key
+	}
+	return a.identity.Start(a.cluster.Self(), a.securing())
+}
+
+// newKeeper returns the service behind join tokens and ctl cert.
+func (a *Agent) newKeeper() *trust.Keeper {
+	return trust.NewKeeper(a.identity, trust.KeeperOptions{
+		Self:     a.cluster.Self(),
+		States:   a.cluster,
+		Commit:   func(ctx context.Context, c meta.Change) (*meta.State, error) { return a.catalog.Commit(ctx, c) },
+		Alive:    func(id helenus.HostID) bool { return a.members.Alive(id) },
+		Settings: config.Shared(&a.cfg, a.env.Settings),
+		Enrolled: func(from netip.AddrPort, host helenus.HostID, token string) {
+			a.env.Log.Info("registered the key of a joining node", "host_id", host, "address", from.Addr(),
+				"token", token)
+			a.audit.Record(audit.Record{Type: audit.AdminOperation, Interface: audit.Internode, Source: from,
+				User: "token " + token, Operation: "join " + host.String()})
+		},
+		Now: a.env.Now,
+		Log: a.loggers.For(settings.LogRing),
+	})
+}
+
+// refusedPeer records a refusal on the storage port.
+func (a *Agent) refusedPeer(from netip.AddrPort, reason string) {
+	a.audit.Record(audit.Record{Type: audit.PeerRefused, Interface: audit.Internode, Source: from, Error: reason})
+}
+
+// revoked stops a node that has learned from a member that its key is revoked. Such a node gets no more metadata, so it
+// would otherwise keep serving clients from an outdated ring. A decommissioned node knows that it has left.
+func (a *Agent) revoked() {
+	if s := a.cluster.State(); len(s.Nodes) == 0 || s.Node(a.cluster.Self()) != nil {
+		a.requestExit(cluster.ErrRemoved)
+	}
+}
+
+// depart is the last step of a decommission: the node erases its key and gives up its access to the cluster.
+func (a *Agent) depart(ctx context.Context) error {
+	var erase error
+	if a.identity != nil {
+		erase = a.identity.Erase()
+	}
+	return errors.Join(erase, a.cluster.Depart(ctx, erase == nil))
+}

@@ -1,0 +1,191 @@
+package trust
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/agent/wire"
+	"helenus/internal/certificate"
+	"helenus/internal/meta"
+)
+
+const (
+	// skewMax is how far the clock of a joining node may be from the member's. A larger skew would give its writes
+	// wrong timestamps, and clients would reject its certificates.
+	skewMax = 30 * time.Second
+	// tokenWait is how long a member waits for an unknown token, which another node may have created a moment ago.
+	tokenWait = 2 * time.Second
+	seedsMax  = 5 // given to a new node
+)
+
+// ServeJoin implements wire.Options.Join. Its peer is not authenticated, so a refusal reveals nothing about the cluster
+// unless the peer has proven that it holds a token or a registered key.
+func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
+	request, err := readMessage[joinRequest](nc, requestBytesMax) // within the deadline of wire's handshake
+	if err != nil {
+		return fmt.Errorf("cannot read join request: %w", err)
+	}
+	ctx, cancel := context.WithTimeout(m.ctx, joinTimeout)
+	defer cancel()
+	if err := nc.SetDeadline(time.Now().Add(joinTimeout + time.Second)); err != nil {
+		return err
+	}
+	response := joinResponse{InCluster: m.opts.States.State().Founded()}
+	var refusal error
+	if len(request.Token) > 0 {
+		if refusal = m.enroll(ctx, nc, from, &request, &response); refusal != nil {
+			response.Refusal = refusal.Error()
+			refusal = fmt.Errorf("join with token %s: %w", tokenID(request.Token), refusal)
+		}
+	}
+	_ = writeMessage(nc, nil, response) // a node that misses the response asks again
+	return refusal
+}
+
+// enroll authenticates a join request, registers its key and fills in the response.
+func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joinRequest, out *joinResponse) error {
+	secured, ok := nc.(wire.Secured)
+	if !ok || from.Certificate == nil || m.id == nil {
+		return errors.New("joining with a token needs TLS, and a cluster with `certificates: managed`")
+	}
+	signed, err := challenge(secured.ConnectionState())
+	if err != nil || len(r.Token) != ed25519.PublicKeySize || !ed25519.Verify(r.Token, signed, r.Signature) {
+		return errors.New("the token's signature is not valid for this connection")
+	}
+	key := meta.NodeKey{
+		Host:      r.Host,
+		TLS:       certificate.KeyFingerprint(from.Certificate.PublicKey),
+		Recipient: r.Recipient,
+	}
+	registered := func(s *meta.Security) bool { k := s.Node(r.Host); return k != nil && k.TLS == key.TLS }
+
+	wait, cancel := context.WithTimeout(ctx, tokenWait)
+	defer cancel()
+	state, err := meta.Await(wait, m.opts.States, func(s *meta.State) bool {
+		return registered(s.Security) || findToken(s.Security, r.Token) != nil
+	})
+	if _, revoked := m.id.Identify(from.Certificate); revoked {
+		return errRemoved
+	}
+	if err != nil {
+		return errUnknownToken
+	}
+	if !registered(state.Security) {
+		var refusal error
+		state, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
+			if registered(s) {
+				return nil // by a concurrent request
+			}
+			if refusal = m.redeem(state, s, r); refusal == nil {
+				refusal = register(s, key, secrets)
+			}
+			return refusal
+		})
+		if err != nil {
+			out.Uncertain = refusal == nil
+			return err
+		}
+		m.opts.Enrolled(from.Address, r.Host, tokenID(r.Token))
+	}
+	out.Settings, out.Security, out.Epoch = m.opts.Settings, state.Security, state.Epoch
+	out.Seeds = m.seeds(state, r.Host)
+	if self := state.Node(m.opts.Self); self != nil {
+		out.Datacenter, out.Rack = string(self.Datacenter), string(self.Rack)
+	}
+	return nil
+}
+
+var (
+	errUnknownToken = errors.New("the join token is unknown: it is mistyped, was revoked, or expired more than a day " +
+		"ago; create a new one with `ctl join-token create`")
+	errRemoved = errors.New("it was removed from the cluster and cannot come back with its old data; empty its data, " +
+		"commit log and hints directories, then join again")
+)
+
+// findToken returns the token with a public key, or nil. s may be nil.
+func findToken(s *meta.Security, publicKey []byte) *meta.JoinToken {
+	if s != nil {
+		for i := range s.Tokens {
+			if bytes.Equal(s.Tokens[i].PublicKey, publicKey) {
+				return &s.Tokens[i]
+			}
+		}
+	}
+	return nil
+}
+
+// redeem takes one use of the request's token from s, unless the request must be refused.
+func (m *Keeper) redeem(state *meta.State, s *meta.Security, r *joinRequest) error {
+	token, now := findToken(s, r.Token), m.opts.Now()
+	occupant := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool {
+		return n.Broadcast == r.Address && n.HostID != r.Host
+	})
+	member := state.Node(r.Host) != nil
+	switch skew := time.Unix(r.Now, 0).Sub(now); {
+	case token == nil:
+		return errUnknownToken
+	case now.Unix() >= token.Expires:
+		return fmt.Errorf("the join token expired at %s; create a new one with `ctl join-token create`",
+			formatTime(time.Unix(token.Expires, 0)))
+	case token.Uses <= 0:
+		return errors.New("the join token has been used up; create a new one with `ctl join-token create`")
+	case r.Host == helenus.HostID{}:
+		return errors.New("the request has no host id")
+	case s.IsRevoked(r.Host) || slices.Contains(state.Departing, r.Host):
+		return errRemoved
+	case r.Used && s.Node(r.Host) == nil && !member:
+		return errors.New("it has the data of a node that is not a member of this cluster; empty its " +
+			"data, commit log and hints directories, then join again")
+	case skew.Abs() > skewMax:
+		return fmt.Errorf("its clock is %s, and this member's is %s; synchronize the clocks with NTP, then run the "+
+			"same command again", formatTime(time.Unix(r.Now, 0)), formatTime(now))
+	case member && m.opts.Alive(r.Host):
+		return fmt.Errorf("its data belongs to member %s, which is running; stop that node first if this is it, or "+
+			"empty this copy of its directories", r.Host)
+	case !member && occupant >= 0 && r.Replace == "":
+		return fmt.Errorf("its address belongs to member %[1]s; add --replace %[1]s if that node has lost its data, "+
+			"or use another --address", state.Nodes[occupant].HostID)
+	case !member && r.Replace != "" && meta.FindNode(state, r.Replace) == nil:
+		return fmt.Errorf("it replaces %q, which is not a member; `ctl status` lists them", r.Replace)
+	}
+	token.Uses--
+	return nil
+}
+
+// register adds a node's key to s, or replaces the key that the node had.
+func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
+	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.TLS == key.TLS && k.Host != key.Host }) {
+		return errors.New("its private key belongs to another host id; empty its data directory, then join again")
+	}
+	if secrets != nil {
+		if err := share(&key, secrets.dataKey); err != nil {
+			return err
+		}
+	}
+	if old := s.Node(key.Host); old != nil {
+		*old, s.Rekey = key, true // whoever has the old key must not learn future secrets
+	} else {
+		s.Nodes = append(s.Nodes, key)
+	}
+	return nil
+}
+
+// seeds returns the addresses of a few members other than the given one: this node first, then other live ones.
+func (m *Keeper) seeds(s *meta.State, except helenus.HostID) (out []string) {
+	for _, self := range []bool{true, false} {
+		for _, n := range s.Nodes {
+			if (n.HostID == m.opts.Self) == self && n.HostID != except && m.opts.Alive(n.HostID) &&
+				len(out) < seedsMax {
+				out = append(out, n.Broadcast.String())
+			}
+		}
+	}
+	return out
+}

@@ -1,0 +1,179 @@
+package meta
+
+import (
+	"fmt"
+	"slices"
+
+	"helenus"
+)
+
+// Security holds the credentials of a cluster that manages its own certificates. Package agent/trust interprets it; see
+// docs/design/security.md. It contains no secret in plaintext, so a copy of the metadata gives no access to the
+// cluster.
+type Security struct {
+	// Version counts the changes of this struct.
+	Version uint64
+	// Chain is the CA's certificate, followed by those of its issuers if it is an organization's intermediate CA. All
+	// certificates are in DER.
+	Chain [][]byte
+	// Previous is the Chain that a CA rotation replaces, until the rotation is finished. Cross is the new CA's
+	// certificate signed by the previous CA, for clients that trust only that one. It is nil if both have the same
+	// root.
+	Previous [][]byte
+	Cross    []byte
+	// Secrets holds the CA's private key and the gossip key, encrypted with a data key. Each node has a copy of the
+	// data key that only it can decrypt.
+	Secrets []byte
+	// Nodes are the keys of all members, and of nodes that have redeemed a join token but have not started yet.
+	Nodes []NodeKey
+	// Revoked lists removed nodes. Their host ids can never be used again.
+	Revoked []Revocation
+	// Rekey is set when a node has been revoked, until the data key and the gossip key, which it knows, are replaced.
+	Rekey bool
+	// Exposed reports that a node that held the current CA key was removed without erasing it.
+	Exposed bool
+	Tokens  []JoinToken
+	Clients []ClientCertificate
+}
+
+// Fingerprint is the SHA-256 hash of a public key or of a certificate.
+type Fingerprint = [32]byte
+
+// NodeKey binds a host id to the node's keys.
+type NodeKey struct {
+	Host helenus.HostID
+	TLS  Fingerprint // of the public key in the node's certificates
+	// Recipient is the public key with which DataKey is encrypted. DataKey is empty until a node that has the data key
+	// has encrypted it for this one.
+	Recipient, DataKey []byte
+}
+
+// Revocation identifies a removed node.
+type Revocation struct {
+	Host helenus.HostID
+	TLS  Fingerprint
+}
+
+// JoinToken is the verifier of a join token. The token itself, which is the private key, is not stored.
+type JoinToken struct {
+	PublicKey []byte // Ed25519
+	Expires   int64  // Unix seconds
+	Uses      int    // how many more nodes can join with it
+	Creator   string
+}
+
+// ClientCertificate records a client certificate that the cluster has issued. Only recorded certificates are accepted,
+// so deleting the record revokes the certificate.
+type ClientCertificate struct {
+	Certificate Fingerprint
+	Identity    string
+	Expires     int64 // Unix seconds
+}
+
+// Node returns the key of a host, or nil if there is none. s may be nil.
+func (s *Security) Node(host helenus.HostID) *NodeKey {
+	if s == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(s.Nodes, func(k NodeKey) bool { return k.Host == host }); i >= 0 {
+		return &s.Nodes[i]
+	}
+	return nil
+}
+
+// IsRevoked reports whether a host was removed from the cluster. s may be nil.
+func (s *Security) IsRevoked(host helenus.HostID) bool {
+	return s != nil && slices.ContainsFunc(s.Revoked, func(r Revocation) bool { return r.Host == host })
+}
+
+// Clone returns a copy of s whose lists can be modified.
+func (s *Security) Clone() *Security {
+	c := *s
+	c.Nodes, c.Revoked = slices.Clone(s.Nodes), slices.Clone(s.Revoked)
+	c.Tokens, c.Clients = slices.Clone(s.Tokens), slices.Clone(s.Clients)
+	return &c
+}
+
+// Revoke moves a host's key to the revoked ones. It modifies s, which must be a clone. erased reports that the node
+// deletes its private key, which makes its copy of the secrets unreadable.
+func (s *Security) Revoke(host helenus.HostID, erased bool) {
+	key := s.Node(host)
+	if key == nil {
+		return
+	}
+	s.Revoked = append(s.Revoked, Revocation{host, key.TLS})
+	s.Rekey, s.Exposed = true, s.Exposed || !erased
+	s.Nodes = slices.DeleteFunc(s.Nodes, func(k NodeKey) bool { return k.Host == host })
+}
+
+// SetSecurity replaces the State's Security. It is a compare-and-set: Security.Version must still be that of the
+// State's, or zero if the State has none.
+type SetSecurity struct{ Security Security }
+
+// Depart ends the access of a decommissioned node; see State.Departing.
+type Depart struct {
+	Host   helenus.HostID
+	Erased bool // the node has deleted its private key
+}
+
+// Kind implements Change.
+func (SetSecurity) Kind() string { return "set_security" }
+
+// Kind implements Change.
+func (Depart) Kind() string { return "depart" }
+
+func (c SetSecurity) apply(s *State) (*State, error) {
+	var was uint64
+	if s.Security != nil {
+		was = s.Security.Version
+	}
+	switch {
+	case len(c.Security.Chain) == 0:
+		return nil, fmt.Errorf("meta: the security settings have no CA certificate")
+	case was != c.Security.Version:
+		return nil, helenus.Invalid("the cluster's credentials were changed concurrently; retry")
+	}
+	n := s.clone()
+	n.Security = &c.Security
+	n.Security.Version++
+	return n, nil
+}
+
+func (c Depart) apply(s *State) (*State, error) {
+	if !slices.Contains(s.Departing, c.Host) {
+		return s, nil
+	}
+	n := s.clone()
+	n.Departing = slices.DeleteFunc(slices.Clone(s.Departing), func(id helenus.HostID) bool { return id == c.Host })
+	if len(n.Departing) == 0 {
+		n.Departing = nil
+	}
+	n.revoke(c.Host, c.Erased)
+	return n, nil
+}
+
+// dismiss ends the access of the nodes that are members in old but not in s. Doing this in the same change that removes
+// them leaves no window in which a removed node is still trusted. Decommissioned nodes become Departing instead.
+func (s *State) dismiss(old *State) {
+	if slices.Equal(old.Nodes, s.Nodes) {
+		return
+	}
+	for _, n := range old.Nodes {
+		switch m := old.Movement; {
+		case s.Node(n.HostID) != nil:
+		case m != nil && slices.Contains(m.Voluntary, n.HostID) && !slices.Contains(m.Lost, n.HostID):
+			s.Departing = append(slices.Clip(s.Departing), n.HostID)
+		default:
+			s.revoke(n.HostID, false)
+		}
+	}
+}
+
+// revoke revokes a host's key, if it has one, in the State that Apply is building.
+func (s *State) revoke(host helenus.HostID, erased bool) {
+	if s.Security.Node(host) != nil {
+		s.Security = s.Security.Clone()
+		s.Security.Revoke(host, erased)
+		s.Security.Version++
+	}
+}
