@@ -3,7 +3,6 @@ package ctl
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/hex"
@@ -21,6 +20,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/ctl/clusters"
 	"helenus/ctl/helenus"
+	"helenus/internal/certificate"
 	"helenus/internal/operation"
 	"helenus/internal/report"
 )
@@ -177,11 +177,11 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 		return nil, cli.Errorf("%s presents the fingerprint sha256:%s, not the one that you gave; check the address, "+
 			"or use --certfile", c.Address(), top)
 	}
-	return nil, cli.Errorf("%s presents an unknown CA with the fingerprint sha256:%s; if ctl cert ca on a node shows "+
+	return nil, cli.Errorf("%s presents an unknown CA with the fingerprint sha256:%s; if ctl cert list on a node shows "+
 		"the same, pass it with --fingerprint, or use --certfile", c.Address(), top)
 }
 
 func fingerprintOf(cert *x509.Certificate) string {
-	sum := sha256.Sum256(cert.Raw)
+	sum := certificate.Fingerprint(cert.Raw)
 	return hex.EncodeToString(sum[:])
 }

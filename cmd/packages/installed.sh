@@ -16,5 +16,5 @@ if [ -d /run/systemd/system ]; then
 fi
 # An upgrade does not restart a running node; use ctl rolling restart.
 if [ "$1" = configure ] && [ -z "$2" ] || [ "$1" = 1 ]; then
-  echo 'Helenus is installed. Review /etc/helenus/helenus.yaml, then run: systemctl enable --now helenus'
+  echo 'Helenus is installed. Create a cluster with `helenus-agent init`, or add this host to one with `helenus-agent join`.'
 fi
