@@ -56,8 +56,14 @@ func checkUncachedReads(t *testing.T, r *rand.Rand, name string, want []byte) {
 		if file.isCached(int64(from), len(got)) { // the end of the file, or a file system in memory
 			continue
 		}
-		if err := file.ReadUncachedAt(got, int64(from)); err != nil || !bytes.Equal(got, want[from:][:len(got)]) {
-			t.Fatalf("%d bytes from %d of %d are others: %v", len(got), from, len(want), err)
+		err := file.ReadUncachedAt(got, int64(from))
+		// The last partial buffer was written through the page cache. While the kernel reclaims those pages, they may be
+		// counted as cached in one call and not in the next.
+		if errors.Is(err, ErrNotUncached) && from+len(got) > len(want)/directBytes*directBytes {
+			continue
+		}
+		if err != nil || !bytes.Equal(got, want[from:][:len(got)]) {
+			t.Fatalf("read %d bytes at offset %d of %d: wrong content or error %v", len(got), from, len(want), err)
 		}
 	}
 }

@@ -82,12 +82,14 @@ func documentedInRow(keys, defaults []string, description string) (out []string)
 // documentedInText returns "key=value" for the values that the pages mention in prose.
 func documentedInText(page string) (out []string) {
 	const stores = "keystore: node.pem, truststore: trusted.pem"
-	nested := []string{"require_endpoint_verification", "internode_encryption", "optional"}
+	nested := []string{"require_endpoint_verification", "internode_encryption", "optional", "require_client_auth"}
 	for _, m := range inlineSetting.FindAllStringSubmatch(page, -1) {
 		if slices.Contains(nested, m[1]) {
 			m[1], m[2] = "server_encryption_options", fmt.Sprintf("{%s: %s, %s}", m[1], m[2], stores)
 		}
-		out = append(out, m[1]+"="+m[2])
+		if m[2] != "managed" { // needs server_encryption_options too; TestInit covers it
+			out = append(out, m[1]+"="+m[2])
+		}
 	}
 	for format, values := range map[string]string{
 		"expiration_date_overflow_policy=%s": "reject cap cap_nowarn",

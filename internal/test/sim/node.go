@@ -523,6 +523,9 @@ func (n *Node) Operate(ctx context.Context, path, body string) (string, error) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
+	if password := n.sim.SuperuserPassword; password != "" {
+		req.SetBasicAuth("cassandra", password)
+	}
 	resp, err := (&http.Client{Transport: transport}).Do(req)
 	if err != nil {
 		return "", err

@@ -33,6 +33,7 @@ func inSecuredCluster(t *testing.T, test func(r *secured)) {
 			t.Fatal(err)
 		}
 		r.passwords["cassandra"] = strings.TrimSpace(string(password))
+		r.SuperuserPassword = r.passwords["cassandra"]
 		r.administer(createRole("ann"), createRole("bob"))
 		test(r)
 	})

@@ -41,6 +41,8 @@ type Sim struct {
 	After func(event string)
 	// Events is the number of events that have run.
 	Events int
+	// SuperuserPassword, if set, makes Node.Operate log in as the initial superuser.
+	SuperuserPassword string
 
 	// delayRand draws event delays from delaySource, which is reseeded for each event.
 	delaySource *rand.PCG
