@@ -123,11 +123,10 @@ func understood(program string, args []string, whole bool) error {
 		return contains("../Makefile", "\n"+args[0]+":")
 	case "helenus-agent":
 		for _, a := range args {
-			if name, ok := strings.CutPrefix(a, "--"); ok &&
-				contains("../agent/daemon/daemon.go", `"`+name+`"`) != nil {
-				if err := contains("../agent/daemon/init.go", `"`+name+`"`); err != nil {
-					return err
-				}
+			name, isFlag := strings.CutPrefix(a, "--")
+			files, _ := filepath.Glob("../agent/daemon/*.go")
+			if isFlag && !slices.ContainsFunc(files, func(f string) bool { return contains(f, `"`+name+`"`) == nil }) {
+				return fmt.Errorf("helenus-agent has no flag %s", a)
 			}
 		}
 		return nil
