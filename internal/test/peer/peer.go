@@ -1,8 +1,8 @@
-// Package peer runs external programs for tests: a real Apache Cassandra to compare with, and a Python environment with
-// cqlsh and the driver.
+// Package peer runs external programs for tests: a real Apache Cassandra to compare with, a Python environment with
+// cqlsh and the driver, emulators of AWS, OpenTofu and cloud-init.
 //
-// Both are downloaded from the public registries on first use. Tests that need them are skipped unless HELENUS_WITH
-// lists cassandra or clients.
+// All are downloaded from the public registries on first use. Tests that need them are skipped unless HELENUS_WITH
+// lists cassandra, clients or cloud.
 package peer
 
 import (

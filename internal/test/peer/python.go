@@ -15,14 +15,19 @@ import (
 //go:embed requirements.txt
 var requirements []byte
 
-// Python is an environment with cqlsh, the driver and LZ4.
+// Python is a virtual environment.
 type Python struct{ dir string }
 
-// Clients returns the environment, creating it on first use.
+// Clients returns an environment with cqlsh, the driver and LZ4, creating it on first use.
 func Clients(t testing.TB) Python {
 	t.Helper()
 	testenv.Need(t, testenv.Clients, "python3")
-	// Each set of requirements gets its own environment.
+	return environment(t, requirements)
+}
+
+// environment returns the environment for a list of requirements, creating it on first use.
+func environment(t testing.TB, requirements []byte) Python {
+	t.Helper()
 	p := Python{cacheDir(t, fmt.Sprintf("python-%08x", crc32.ChecksumIEEE(requirements)))}
 	once(t, p.dir, func() {
 		file := filepath.Join(p.dir, "requirements.txt")

@@ -24,7 +24,7 @@ type Dependency string
 const (
 	Cassandra Dependency = "cassandra" // a real Cassandra or JVM; needs Java 17 and Maven
 	Clients   Dependency = "clients"   // cqlsh and real drivers; needs Python
-	Cloud     Dependency = "cloud"     // Amazon's mock of the EC2 metadata service
+	Cloud     Dependency = "cloud"     // emulators of AWS, OpenTofu and cloud-init; needs Python and micromamba
 )
 
 // With reports whether HELENUS_WITH lists a dependency, or is "all".
