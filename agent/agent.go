@@ -163,6 +163,8 @@ type Agent struct {
 	repairs     *repair.Repairs
 	history     *history.Recorder
 	slow        *history.Slow
+	logs        history.Logs
+	events      *history.Events
 	admin       *admin.Server
 }
 
@@ -174,7 +176,8 @@ func New(cfg config.Config, env Env) (*Agent, error) {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
 	a := &Agent{cfg: settings.Resolve(cfg, env.MemoryBytes, env.OpenFilesMax), env: env, started: env.Now(),
-		exit: make(chan error, 1), loggers: settings.NewLoggers(env.Log.Handler()), trouble: health.NewSignal()}
+		exit: make(chan error, 1), events: history.NewEvents(env.Now), trouble: health.NewSignal()}
+	a.loggers = settings.NewLoggers(a.logs.Tee(env.Log.Handler()))
 	a.env.Log = a.loggers.For(settings.LogRoot)
 	a.settings = settings.New(settings.Options{
 		Config:       a.cfg,
@@ -385,6 +388,9 @@ func (a *Agent) State() *meta.State { return a.cluster.State() }
 
 // Mover returns this node's interface for changing the ring.
 func (a *Agent) Mover() *movement.Mover { return a.mover }
+
+// Events returns this node's list of cluster events, which the console shows.
+func (a *Agent) Events() *history.Events { return a.events }
 
 // IsRemoved reports whether a node has exited because it is no longer a member of its cluster.
 func IsRemoved(err error) bool { return errors.Is(err, cluster.ErrRemoved) }

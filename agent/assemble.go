@@ -751,7 +751,7 @@ func (a *Agent) openAdmin() error {
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
 		builder,
-		a.history, a.slow, a.audit,
+		a.history, a.slow, &a.logs, a.events, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,
 			ServesClients: func() bool { return a.Address() != "" }, ReloadSeeds: a.reloadSeeds, Log: a.env.Log},

@@ -232,6 +232,9 @@ var (
 		"Show recent request rates and latencies of the node or a table.")
 	SlowStatements = query[report.Empty, report.SlowStatements](View, "slowstatements", "/statements/slow",
 		"List the statements that recently exceeded slow_query_log_timeout.")
+	Logs   = query[report.LogsRequest, report.Logs](View, "logs", "/logs", "List the node's recent log records.")
+	Events = query[report.EventsRequest, report.Events](View, "events", "/events",
+		"List the recent cluster events that the node has seen.")
 	Metrics   = query[report.Empty, report.Metrics](View, "metrics", "/metrics", "Show all metrics of the node.")
 	Jobs      = query[report.Empty, report.Jobs](View, "jobs", "/jobs", "List running and recent jobs, newest first.")
 	Job       = query[report.JobRequest, report.Job](View, "job", "/jobs/{id}", "Show one job.")

@@ -1,6 +1,11 @@
 package report
 
-import "time"
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+)
 
 // HistoryRequest asks for a node's recent rates and latencies.
 type HistoryRequest struct {
@@ -56,4 +61,85 @@ type SlowStatement struct {
 	LongestMicros int64     `json:"longest_micros"`
 	Last          time.Time `json:"last"`
 	Client        string    `json:"client"` // the client that ran the latest slow execution
+}
+
+// LogsRequest asks for a node's recent log records.
+type LogsRequest struct {
+	Problems bool `json:"problems,omitempty"` // only warnings and errors
+	Limit    int  `json:"limit,omitempty"`    // only this many of the newest records of each level; 0: all
+}
+
+// Logs lists the log records that a node has in memory, oldest first.
+type Logs struct {
+	Records []LogRecord `json:"records"`
+}
+
+// LogRecord is one log line.
+type LogRecord struct {
+	Time    time.Time  `json:"time"`
+	Level   string     `json:"level"` // INFO, WARN or ERROR
+	Message string     `json:"message"`
+	Fields  []LogField `json:"fields,omitempty"`
+	// Withheld reports that some fields are missing because the caller lacks the access level administer.
+	Withheld bool `json:"withheld,omitempty"`
+}
+
+// LogField is a field of a log line.
+type LogField struct {
+	Key   string `json:"key"`
+	Value string `json:"value"`
+}
+
+// String formats the record as a line of a text log.
+func (r LogRecord) String() string {
+	return strings.TrimSpace(fmt.Sprintf("%s %-5s %s %s", r.Time.UTC().Format("2006-01-02T15:04:05.000Z"), r.Level,
+		r.Message, r.FieldText()))
+}
+
+// FieldText formats the fields as key=value, with quotes around values that need them.
+func (r LogRecord) FieldText() string {
+	parts := make([]string, len(r.Fields))
+	for i, f := range r.Fields {
+		value := strconv.Quote(f.Value)
+		if f.Value != "" && len(value) == len(f.Value)+2 && !strings.ContainsAny(f.Value, " =") {
+			value = f.Value
+		}
+		parts[i] = f.Key + "=" + value
+	}
+	return strings.Join(parts, " ")
+}
+
+// EventsRequest asks for the cluster events that a node has seen.
+type EventsRequest struct {
+	Limit int `json:"limit,omitempty"` // only this many of the newest events of each kind; 0: all
+}
+
+// Events lists the cluster events that a node has seen, oldest first.
+type Events struct {
+	Events []Event `json:"events"`
+}
+
+// EventKind is the subject of an event.
+type EventKind string
+
+// The kinds of event.
+const (
+	NodeEvent     EventKind = "node"     // a node started, stopped, or was marked down or up
+	TopologyEvent EventKind = "topology" // a node joined, left or moved
+	SchemaEvent   EventKind = "schema"
+	OperatorEvent EventKind = "operator" // an admin operation, or a change of roles
+	CloudEvent    EventKind = "cloud"    // a notice from the cloud provider, or the reaction to one
+)
+
+// Event is something that happened to the cluster.
+type Event struct {
+	Time    time.Time `json:"time"`
+	Kind    EventKind `json:"kind"`
+	Text    string    `json:"text"` // names the node that it is about; has no row data and no secrets
+	Warning bool      `json:"warning,omitempty"`
+	// ID is the same on all nodes that record the same event. It is empty if only one node records the event.
+	ID string `json:"id,omitempty"`
+	// User and Detail come from the audit log. Only callers with the access level administer get them.
+	User   string `json:"user,omitempty"`
+	Detail string `json:"detail,omitempty"`
 }
