@@ -209,7 +209,7 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 	a.dialer = internode.NewDialer(internode.Options{
 		Self:        self,
 		State:       a.cluster.State,
-		Dial:        a.env.Net.Dial,
+		Dial:        a.dialPeer,
 		PreferLocal: a.place.PreferLocal,
 		Encryption:  a.cfg.NodeTLS,
 		TLS:         a.certs.Outbound.Config,
@@ -329,21 +329,22 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		return id
 	}
 	return wire.Options{
-		Self:           a.self(),
-		Identity:       identity,
-		Verbs:          verbs,
-		Net:            a.dialer,
-		Rand:           a.env.Rand,
-		Log:            a.loggers.For(settings.LogRing),
-		Panics:         a.panics,
-		Budget:         a.budget.Child("messages", a.cfg.InFlightBytesMax),
-		ConnectTimeout: connectTimeout,
-		TLS:            a.certs.Inbound.ForServer(),
-		Gate:           a.dialer.Gate(),
-		OnRefused:      a.refusedPeer,
-		OnRemoved:      a.revoked,
-		Fence:          a.lineage,
-		IdleMax:        settings.IdleMax(a.env.OpenFilesMax),
+		Self:              a.self(),
+		Identity:          identity,
+		Verbs:             verbs,
+		Net:               a.dialer,
+		Rand:              a.env.Rand,
+		Log:               a.loggers.For(settings.LogRing),
+		Panics:            a.panics,
+		Budget:            a.budget.Child("messages", a.cfg.InFlightBytesMax),
+		ConnectTimeout:    connectTimeout,
+		TLS:               a.certs.Inbound.ForServer(),
+		Gate:              a.dialer.Gate(),
+		OnRefused:         a.refusedPeer,
+		OnRemoved:         a.revoked,
+		OnPlaintextDenied: a.dialer.RequireTLS,
+		Fence:             a.lineage,
+		IdleMax:           settings.IdleMax(a.env.OpenFilesMax),
 	}
 }
 

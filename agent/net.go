@@ -35,6 +35,19 @@ func (realNet) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", address)
 }
 
+// dialPeer connects to another node. On a host with several addresses, the kernel might choose a source address that
+// the peer does not know as this node's, so the connection is bound to listen_address. The kernel treats loopback
+// differently, and internode.Gate allows for that.
+func (a *Agent) dialPeer(ctx context.Context, address string) (net.Conn, error) {
+	source := a.node.Listen.Addr()
+	to, err := netip.ParseAddrPort(address)
+	if _, real := a.env.Net.(realNet); !real || err != nil || source.IsLoopback() || source.Is4() != to.Addr().Is4() {
+		return a.env.Net.Dial(ctx, address)
+	}
+	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
+	return d.DialContext(ctx, "tcp", address)
+}
+
 // listeners are the sockets of a node.
 type listeners struct {
 	peers, operators, clients net.Listener

@@ -60,9 +60,10 @@ func (l *recentFailures) remove(broadcast netip.AddrPort) {
 // members of the same datacenter are dialed at their listen address first. The fallback is essential: the metadata may
 // have a listen address from before a restart, and cannot be updated until the members reach each other.
 type Dialer struct {
-	opts  Options
-	far   recentFailures // peers whose local address is unreachable
-	plain recentFailures // peers without TLS, while TLS is optional
+	opts   Options
+	far    recentFailures // peers whose local address is unreachable
+	plain  recentFailures // peers without TLS, while TLS is optional
+	strict sync.Map       // the addresses that were passed to RequireTLS
 }
 
 // Options configure a Dialer and its Gate.
@@ -79,6 +80,14 @@ type Options struct {
 
 // NewDialer returns a Dialer.
 func NewDialer(opts Options) *Dialer { return &Dialer{opts: opts} }
+
+// RequireTLS makes all further connections to an address use TLS, if this node has a certificate. With
+// internode_encryption dc or rack, a peer accepts plaintext only from the address that the metadata has for this node.
+// It refuses after this node's address has changed, and behind NAT.
+func (d *Dialer) RequireTLS(at helenus.Endpoint) {
+	d.strict.Store(at, true)
+	d.plain.remove(at)
+}
 
 // Packets wraps conn so that its packets take the same routes as connections.
 func (d *Dialer) Packets(conn net.PacketConn) net.PacketConn { return &localPackets{conn, d} }

@@ -72,6 +72,9 @@ func (d *Dialer) encrypts(at netip.AddrPort) bool {
 	if d.opts.Encryption.Internode == config.EncryptNone {
 		return false
 	}
+	if _, strict := d.strict.Load(at); strict {
+		return true
+	}
 	nodes := d.opts.State().Nodes
 	i := slices.IndexFunc(nodes, func(m *meta.Node) bool { return m.Broadcast == at })
 	return i < 0 || !d.opts.exempt(nodes[i])

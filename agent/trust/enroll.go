@@ -1,7 +1,6 @@
 package trust
 
 import (
-	"bytes"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -39,10 +38,10 @@ func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
 	}
 	response := joinResponse{InCluster: m.opts.States.State().Founded()}
 	var refusal error
-	if len(request.Token) > 0 {
+	if request.Token != (tokenHash{}) {
 		if refusal = m.enroll(ctx, nc, from, &request, &response); refusal != nil {
 			response.Refusal = refusal.Error()
-			refusal = fmt.Errorf("join with token %s: %w", tokenID(request.Token), refusal)
+			refusal = fmt.Errorf("join with token %s: %w", request.Token.id(), refusal)
 		}
 	}
 	_ = writeMessage(nc, nil, response) // a node that misses the response asks again
@@ -56,8 +55,8 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 		return errors.New("joining with a token needs TLS, and a cluster with `certificates: managed`")
 	}
 	signed, err := challenge(secured.ConnectionState())
-	if err != nil || len(r.Token) != ed25519.PublicKeySize || !ed25519.Verify(r.Token, signed, r.Signature) {
-		return errors.New("the token's signature is not valid for this connection")
+	if err != nil {
+		return err
 	}
 	key := meta.NodeKey{
 		Host:      r.Host,
@@ -77,7 +76,13 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 	if err != nil {
 		return errUnknownToken
 	}
-	if !registered(state.Security) {
+	if token := findToken(state.Security, r.Token); token != nil {
+		if len(token.PublicKey) != ed25519.PublicKeySize || !ed25519.Verify(token.PublicKey, signed, r.Signature) {
+			return errors.New("the token's signature is not valid for this connection")
+		}
+		out.Proof = memberProof(token.PublicKey, signed)
+	}
+	if !registered(state.Security) { // then the token was found, and its signature has been verified
 		var refusal error
 		state, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
 			if registered(s) {
@@ -92,7 +97,7 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 			out.Uncertain = refusal == nil
 			return err
 		}
-		m.opts.Enrolled(from.Address, r.Host, tokenID(r.Token))
+		m.opts.Enrolled(from.Address, r.Host, r.Token.id())
 	}
 	out.Settings, out.Security, out.Epoch = m.opts.Settings, state.Security, state.Epoch
 	out.Seeds = m.seeds(state, r.Host)
@@ -109,11 +114,11 @@ var (
 		"commit log and hints directories, then join again")
 )
 
-// findToken returns the token with a public key, or nil. s may be nil.
-func findToken(s *meta.Security, publicKey []byte) *meta.JoinToken {
+// findToken returns the token with a hash, or nil. s may be nil.
+func findToken(s *meta.Security, hash tokenHash) *meta.JoinToken {
 	if s != nil {
 		for i := range s.Tokens {
-			if bytes.Equal(s.Tokens[i].PublicKey, publicKey) {
+			if hashToken(s.Tokens[i].PublicKey) == hash {
 				return &s.Tokens[i]
 			}
 		}
@@ -170,7 +175,7 @@ func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 		}
 	}
 	if old := s.Node(key.Host); old != nil {
-		*old, s.Rekey = key, true // whoever has the old key must not learn future secrets
+		*old, s.Rekey, s.Exposed = key, true, true // someone else may have the old key
 	} else {
 		s.Nodes = append(s.Nodes, key)
 	}

@@ -3,6 +3,7 @@ package trust
 import (
 	"context"
 	"crypto/ed25519"
+	"crypto/hmac"
 	"crypto/tls"
 	"encoding/binary"
 	"errors"
@@ -32,19 +33,21 @@ const (
 // joinRequest asks a member to register the key of the connection's client certificate. A request without a token only
 // asks whether the receiver is in a cluster, and needs no TLS.
 type joinRequest struct {
-	Token, Signature []byte // the token's public key, and its signature of the connection
-	Host             helenus.HostID
-	Recipient        []byte
-	Address          netip.AddrPort // the node's storage address
-	Replace          string
-	Used             bool
-	Now              int64 // the node's clock, in Unix seconds
+	Token     tokenHash
+	Signature []byte // of the connection, by the token
+	Host      helenus.HostID
+	Recipient []byte
+	Address   netip.AddrPort // the node's storage address
+	Replace   string
+	Used      bool
+	Now       int64 // the node's clock, in Unix seconds
 }
 
 type joinResponse struct {
 	InCluster bool
 	Refusal   string
-	Uncertain bool // the refusal is a failed commit, which may still take effect
+	Uncertain bool   // the refusal is a failed commit, which may still take effect
+	Proof     []byte // see memberProof
 	Joined
 	Security *meta.Security
 	Epoch    meta.Epoch
@@ -167,7 +170,7 @@ func (a *Applicant) ask(
 		return response, err
 	}
 	request := joinRequest{
-		Token:     token.publicKey(),
+		Token:     hashToken(token.publicKey()),
 		Signature: ed25519.Sign(token.signingKey(), signed),
 		Host:      a.Host,
 		Recipient: key.public(a.Host).Recipient,
@@ -181,6 +184,11 @@ func (a *Applicant) ask(
 	}
 	if err != nil {
 		return response, fmt.Errorf("%w at %s: no response: %w; %w", ErrUnreachable, address, err, ErrUncertain)
+	}
+	if response.Refusal == "" && !isMember(known, state) &&
+		!hmac.Equal(response.Proof, memberProof(token.publicKey(), signed)) {
+		return response, fmt.Errorf("%s has accepted this node without knowing the token, so it may be an "+
+			"impostor; check the address, or create a new token", address)
 	}
 	return response, nil
 }

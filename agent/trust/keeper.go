@@ -144,7 +144,10 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
 		}
 		return err
-	case needsSecrets(v.security) && m.distributor(state, v.security) == m.opts.Self:
+	case !needsSecrets(v.security) || m.distributor(state, v.security) != m.opts.Self:
+	case registered != nil && len(registered.DataKey) == 0:
+		return m.replaceLostSecrets(ctx, v.security)
+	default:
 		_, err := m.update(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
 			return rekey(s, secrets.authority)
 		})
@@ -156,17 +159,38 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 	return nil
 }
 
+// replaceLostSecrets creates a new CA because no member can decrypt the old one's key any more. That happens if all
+// nodes have lost their keys, or if the only node with the secrets is removed while an open cluster is being secured.
+func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
+	next := s.Clone()
+	next.Previous, next.Cross, next.Tokens, next.Exposed = nil, nil, nil, false
+	authority, err := newAuthority(nil, m.opts.Now())
+	if err == nil {
+		err = rekey(next, authority)
+	}
+	if err == nil {
+		_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+	}
+	if err == nil {
+		m.opts.Log.Warn("no member has the CA's key; created a new CA. Give all clients the output of ctl cert ca")
+	}
+	return err
+}
+
 // needsSecrets reports whether a revoked node knows the current secrets, or a registered node does not.
 func needsSecrets(s *meta.Security) bool {
 	return s != nil && (s.Rekey ||
 		slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return len(k.DataKey) == 0 }))
 }
 
-// distributor returns the first live member that has the secrets. It need not be the leader, which lacks them while an
-// open cluster is being secured. If two nodes both consider themselves first, the compare-and-set stops one of them.
+// distributor returns the first live member that has the secrets or, if no member has them, the first live one with a
+// key. It need not be the leader, which may lack the secrets while an open cluster is being secured. If two nodes both
+// consider themselves first, the compare-and-set stops one of them.
 func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID {
+	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
+	lost := !slices.ContainsFunc(s.Nodes, holds)
 	for _, k := range s.Nodes {
-		if len(k.DataKey) > 0 && state.Node(k.Host) != nil && m.opts.Alive(k.Host) {
+		if (holds(k) || lost && state.Node(k.Host) != nil) && m.opts.Alive(k.Host) {
 			return k.Host
 		}
 	}

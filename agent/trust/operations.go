@@ -85,7 +85,7 @@ func (m *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (re
 func (m *Keeper) usable(t meta.JoinToken) bool { return t.Uses > 0 && m.opts.Now().Unix() < t.Expires }
 
 func describeToken(t meta.JoinToken) report.JoinToken {
-	return report.JoinToken{ID: tokenID(t.PublicKey), Expires: time.Unix(t.Expires, 0).UTC(), Uses: t.Uses,
+	return report.JoinToken{ID: hashToken(t.PublicKey).id(), Expires: time.Unix(t.Expires, 0).UTC(), Uses: t.Uses,
 		Creator: t.Creator}
 }
 
@@ -105,7 +105,7 @@ func (m *Keeper) listTokens(context.Context, report.Empty) (report.JoinTokens, e
 
 func (m *Keeper) revokeToken(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
 	return m.change(ctx, func(_ *meta.State, s *meta.Security, _ *secrets) error {
-		i := slices.IndexFunc(s.Tokens, func(t meta.JoinToken) bool { return tokenID(t.PublicKey) == r.ID })
+		i := slices.IndexFunc(s.Tokens, func(t meta.JoinToken) bool { return hashToken(t.PublicKey).id() == r.ID })
 		if i < 0 {
 			return report.Errorf(report.NotFound, "no join token has this ID; ctl join-token list shows them")
 		}

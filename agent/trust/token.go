@@ -2,6 +2,7 @@ package trust
 
 import (
 	"crypto/ed25519"
+	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -43,5 +44,18 @@ func (t Token) signingKey() ed25519.PrivateKey {
 
 func (t Token) publicKey() []byte { return t.signingKey().Public().(ed25519.PublicKey) }
 
-// tokenID returns the name under which a token is listed, logged and revoked.
-func tokenID(publicKey []byte) string { return hex.EncodeToString(publicKey[:min(len(publicKey), 6)]) }
+// tokenHash names a token without revealing its public key, which only the holder and the cluster know.
+type tokenHash [sha256.Size]byte
+
+func hashToken(publicKey []byte) tokenHash { return sha256.Sum256(publicKey) }
+
+// id returns the name under which a token is listed, logged and revoked.
+func (h tokenHash) id() string { return hex.EncodeToString(h[:6]) }
+
+// memberProof shows the joining node that the other end of its connection knows the token's public key. The CA's
+// signature alone is not enough for that, because a removed node may have the CA's key.
+func memberProof(publicKey, challenge []byte) []byte {
+	mac := hmac.New(sha256.New, publicKey)
+	mac.Write(challenge)
+	return mac.Sum(nil)
+}

@@ -2,6 +2,8 @@ package trust
 
 import (
 	"bytes"
+	"context"
+	"crypto/tls"
 	"crypto/x509"
 	"log/slog"
 	"net"
@@ -125,6 +127,36 @@ func TestOrganizationCA(t *testing.T) {
 	}
 }
 
+// A removed node has the CA's key, but does not know a token that was created after its removal.
+func TestAttackerPosesAsMember(t *testing.T) {
+	now := time.Now()
+	removed := founder(t, nil, &now)
+	cert, err := removed.Certificate()
+	if err != nil {
+		t.Fatal(err)
+	}
+	stolen := removed.view.Load().security.Clone()
+	near, far := net.Pipe()
+	go func() {
+		conn := tls.Server(far,
+			&tls.Config{Certificates: []tls.Certificate{*cert}, ClientAuth: tls.RequireAnyClientCert,
+				SessionTicketsDisabled: true})
+		_, _ = conn.Read(make([]byte, 1))
+		r, _ := readMessage[joinRequest](conn, requestBytesMax)
+		state := conn.ConnectionState()
+		signed, _ := challenge(state)
+		stolen.Nodes = append(stolen.Nodes,
+			meta.NodeKey{Host: r.Host, TLS: certificate.KeyFingerprint(state.PeerCertificates[0].PublicKey)})
+		_ = writeMessage(conn, nil, joinResponse{Security: stolen, Epoch: 1, Proof: memberProof(r.Token[:], signed)})
+	}()
+	_, err = Join(t.Context(), Applicant{Store: Store{vfs.NewMem(), "/data"}, Host: helenus.HostID{2}, Now: time.Now,
+		Dial: func(context.Context, string) (net.Conn, error) { return near, nil }}, "member",
+		Token{ca: certificate.Fingerprint(stolen.Chain[0])})
+	if err == nil || !strings.Contains(err.Error(), "impostor") {
+		t.Errorf("join: %v", err)
+	}
+}
+
 // fixedState is a meta.Source that never changes.
 type fixedState struct{}
 
@@ -144,7 +176,7 @@ func (c *scriptedConn) SetDeadline(time.Time) error { return nil }
 
 // No bytes from an unauthenticated peer crash the node or get credentials out of it.
 func FuzzJoinRequest(f *testing.F) {
-	for _, r := range []joinRequest{{}, {Token: make([]byte, 32), Signature: make([]byte, 64), Replace: "10.0.0.1"}} {
+	for _, r := range []joinRequest{{}, {Token: tokenHash{1}, Signature: make([]byte, 64), Replace: "10.0.0.1"}} {
 		var b bytes.Buffer
 		_ = writeMessage(&b, nil, r)
 		f.Add(b.Bytes())

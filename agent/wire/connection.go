@@ -106,6 +106,9 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 			o.OnRemoved()
 		}
 		return refused(a.reason)
+	case a.status == statusDenied && !shown.Encrypted && l.w.opts.OnPlaintextDenied != nil:
+		l.w.opts.OnPlaintextDenied(l.w.opts.Locate(l.p.to))
+		return refused(a.reason)
 	case a.status != statusWelcome && a.status != statusFenced:
 		return refused(a.reason)
 	case a.status == statusWelcome && (a.version < versionMin || a.version > versionMax):
@@ -184,8 +187,16 @@ func (l *link) readLoop(nc net.Conn) error {
 	r := frameReader{bodyMax: l.w.opts.FrameBytesMax + rawBytes, budget: l.w.opts.Budget}
 	defer r.release()
 	var scratch []byte
+	gate, peer, verifiedAt := l.w.opts.Gate, peerOf(nc), uint64(0)
+	peer.Host = l.connectedTo().host
 	for {
 		n, err := nc.Read(r.buffer())
+		if version := gate.Version(); version != verifiedAt { // the peer may have been removed since
+			if err := gate.Verify(peer); err != nil {
+				return err
+			}
+			verifiedAt = version
+		}
 		l.moved.Store(int64(l.w.now()))
 		r.fill(n)
 		l.setDraining(true)

@@ -75,6 +75,9 @@ type Options struct {
 	Gate Gate
 	// OnRefused is called for each refused connection or request. It must not block, and may be nil.
 	OnRefused func(from netip.AddrPort, reason string)
+	// OnPlaintextDenied is called when the Gate of the node at an address has refused a connection without TLS. It must
+	// not block, and may be nil.
+	OnPlaintextDenied func(at helenus.Endpoint)
 	// OnRemoved is called when a peer that the Gate has verified refuses this node with ErrRemoved. It must not block,
 	// and may be nil.
 	OnRemoved func()

@@ -80,7 +80,15 @@ func Dial(ctx context.Context, port netip.AddrPort) (net.Conn, error) {
 	if nc, err := d.DialContext(ctx, "unix", service); err == nil {
 		return nc, nil
 	}
-	return d.DialContext(ctx, "unix", other)
+	nc, err := d.DialContext(ctx, "unix", other)
+	if err != nil {
+		return nil, err
+	}
+	// Any user can listen on this name while the node does not, and could then pose as the node.
+	if server, err := PeerOf(nc.(*net.UnixConn)); err != nil || !server.Privileged {
+		return nil, errors.Join(fmt.Errorf("socket %s belongs to %s", other, server.Name), err, nc.Close())
+	}
+	return nc, nil
 }
 
 // Peer is the user at the other end of a socket.
@@ -90,7 +98,7 @@ type Peer struct {
 	Privileged bool
 }
 
-// PeerOf returns the user who opened a connection, according to the kernel.
+// PeerOf returns the user at the other end of a connection, according to the kernel.
 func PeerOf(nc *net.UnixConn) (Peer, error) {
 	raw, err := nc.SyscallConn()
 	if err != nil {

@@ -49,6 +49,11 @@ func (c Recover) apply(s *State) (*State, error) {
 	// Replicas refuse requests that were planned in an older incarnation.
 	n.readersChange, n.writersChange = true, true
 	n.Schema = skipColumnIDs(s.Schema)
+	if s.Security != nil { // the lost changes may have used up or revoked any token
+		n.Security = s.Security.Clone()
+		n.Security.Tokens = nil
+		n.Security.Version++
+	}
 	return n, nil
 }
 
@@ -73,8 +78,8 @@ func skipColumnIDs(in *schema.Schema) *schema.Schema {
 	return schema.New(all)
 }
 
-// changesContent reports whether the change c, which led from s to next, affects stored data or the permissions of
-// clients. A node that has applied such a change cannot silently switch to a recovered history that lacks it. Other
+// changesContent reports whether the change c, which led from s to next, affects stored data or who has
+// access. A node that has applied such a change cannot silently switch to a recovered history that lacks it. Other
 // changes, such as those of voters, addresses and the progress of background work, can be lost without harm.
 func changesContent(s, next *State, c Change) bool {
 	switch c.(type) {
@@ -83,7 +88,8 @@ func changesContent(s, next *State, c Change) bool {
 	case Truncate:
 		return true
 	}
-	return next.Schema != s.Schema || next.Roles != s.Roles || next.readersChange || next.writersChange
+	return next.Schema != s.Schema || next.Roles != s.Roles || next.Security != s.Security || next.readersChange ||
+		next.writersChange
 }
 
 // Divergence describes what a node would lose by abandoning its own metadata history for the history of a recovery.

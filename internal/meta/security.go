@@ -8,8 +8,7 @@ import (
 )
 
 // Security holds the credentials of a cluster that manages its own certificates. Package agent/trust interprets it; see
-// docs/design/security.md. It contains no secret in plaintext, so a copy of the metadata gives no access to the
-// cluster.
+// docs/design/security.md. It contains no secret in plaintext.
 type Security struct {
 	// Version counts the changes of this struct.
 	Version uint64

@@ -32,18 +32,9 @@ func keystores(t *testing.T, nodes int) map[string]string {
 // encrypt sets the server_encryption_options of a stopped node.
 func (n *Node) encrypt(t testing.TB, files map[string]string, options string) {
 	t.Helper()
-	settings := maps.Clone(n.options.Settings)
-	if settings == nil {
-		settings = map[string]string{}
-	}
-	settings["server_encryption_options"] = fmt.Sprintf("{keystore: %s.pem, truststore: trusted.pem, %s}", n.name,
-		options)
-	n.options.Settings, n.options.Files = settings, files
-	cfg, err := n.options.config()
-	if err != nil {
-		t.Fatal(err)
-	}
-	n.cfg = cfg
+	n.options.Files = files
+	n.configure(t, "server_encryption_options",
+		fmt.Sprintf("{keystore: %s.pem, truststore: trusted.pem, %s}", n.name, options))
 }
 
 // TestEncryptedNodes enables internode encryption by a rolling restart, without failing a request. Afterwards nodes

@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -176,12 +177,7 @@ func TestSecureOpenCluster(t *testing.T) {
 				r.adminContains(all[(i+1)%4], "/status", "", "the cluster is not secured")
 				r.quorumLoad(8*time.Second, all[(i+1)%4], all[(i+2)%4])
 				r.do("operator", func(*Actor) error { return n.Stop() })
-				n.options.Settings = withSettings(n.options.Settings, "certificates", "managed",
-					"server_encryption_options", options)
-				var err error
-				if n.cfg, err = n.options.config(); err != nil {
-					t.Fatal(err)
-				}
+				n.configure(t, "certificates", "managed", "server_encryption_options", options)
 				r.restart(n)
 				r.RunFor(6 * time.Second)
 			}
@@ -522,4 +518,58 @@ func TestRejoin(t *testing.T) {
 		}
 		r.settle(false)
 	})
+}
+
+// If every node has lost its key, the procedure for securing an open cluster creates new keys and a new CA.
+func TestAllKeysLost(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Managed: true}, func(r *testCluster) {
+		for round, options := range []string{"{internode_encryption: all, optional: true}",
+			"{internode_encryption: all}"} {
+			r.stop(r.nodes...)
+			for _, n := range r.nodes {
+				if round == 0 {
+					_ = vfs.RemoveAll(n.disk, "/data/node-identity")
+				}
+				n.configure(t, "server_encryption_options", options)
+			}
+			r.restart(r.nodes...)
+			r.RunFor(30 * time.Second)
+		}
+		ca := admin[report.Certificates](r, r.nodes[0], "/certificates", "").Trusted
+		if _, err := r.serverCertificate(r.nodes[1], ca); err != nil || ca == string(r.authority.Trusted()) {
+			r.Errorf("the nodes do not use a new CA: %v", err)
+		}
+		r.add()
+		r.awaitStable(time.Minute)
+	})
+}
+
+// With internode_encryption: dc, peers refuse plaintext from a member's new address. It then uses TLS to announce it.
+func TestAddressChangeWithPartialEncryption(t *testing.T) {
+	layout := Layout{Nodes: 3, Settings: map[string]string{
+		"server_encryption_options": "{internode_encryption: dc, keystore: n1.pem, truststore: trusted.pem}"}}
+	synctest.Test(t, func(t *testing.T) { layout.Files = keystores(t, 1) }) // valid at the simulation's time
+	inCluster(t, 1, layout, func(r *testCluster) {
+		moved := r.nodes[2]
+		id := moved.HostID()
+		r.stop(moved)
+		if err := r.Readdress([]*Node{moved}, []string{address(9)}, r.nodes[0].options.Seeds); err != nil {
+			t.Fatal(err)
+		}
+		r.restart(moved)
+		if !r.RunUntil(time.Minute, func() bool {
+			return r.nodes[0].State().Node(id).Broadcast.Addr() == moved.host.addr
+		}) {
+			r.Errorf("the new address is not registered:\n%s", tail(moved.Log()))
+		}
+	})
+}
+
+// configure changes settings of a stopped node. pairs are names and values.
+func (n *Node) configure(t testing.TB, pairs ...string) {
+	n.options.Settings = withSettings(n.options.Settings, pairs...)
+	var err error
+	if n.cfg, err = n.options.config(); err != nil {
+		t.Fatal(err)
+	}
 }
