@@ -23,6 +23,7 @@ import (
 	"helenus/agent/cluster"
 	"helenus/agent/config"
 	"helenus/agent/coord"
+	"helenus/agent/diagnose"
 	"helenus/agent/gossip"
 	"helenus/agent/health"
 	"helenus/agent/hint"
@@ -94,6 +95,8 @@ type Env struct {
 	MemoryBytes int64
 	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.
 	OpenFilesMax int
+	// System inspects the operating system for ctl doctor. nil skips the checks that need it.
+	System diagnose.System
 	// FeatureLevel is the level that this node claims to support; 0 means meta.CurrentLevel. Tests of
 	// rolling upgrades set it.
 	FeatureLevel meta.Level
@@ -165,6 +168,7 @@ type Agent struct {
 	slow        *history.Slow
 	logs        history.Logs
 	events      *history.Events
+	diagnose    *diagnose.Admin
 	admin       *admin.Server
 }
 
@@ -298,8 +302,8 @@ func (a *Agent) serve(ctx context.Context, native net.Listener) error {
 	return err
 }
 
-// tick advances the windows of recent latencies and saves the compaction history once a minute, until ctx is done or
-// requestExit is called.
+// tick advances the windows of recent latencies and disk usage, and saves the compaction history, once a minute until
+// ctx is done or requestExit is called.
 func (a *Agent) tick(ctx context.Context) error {
 	ticker := time.NewTicker(time.Minute)
 	defer ticker.Stop()
@@ -312,6 +316,7 @@ func (a *Agent) tick(ctx context.Context) error {
 		case <-ticker.C:
 		}
 		a.store.Tick()
+		a.diagnose.Tick()
 		a.coord.Stats().Latencies.Tick()
 		if err := a.compactions.Save(); err != nil {
 			a.env.Log.Warn("cannot save the compaction history", "error", err)

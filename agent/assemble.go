@@ -24,6 +24,7 @@ import (
 	"helenus/agent/console"
 	"helenus/agent/coord"
 	"helenus/agent/coord/batchlog"
+	"helenus/agent/diagnose"
 	"helenus/agent/gossip"
 	"helenus/agent/health"
 	"helenus/agent/hint"
@@ -741,6 +742,23 @@ func (a *Agent) openAdmin() error {
 		Started:       a.started,
 		Now:           a.env.Now,
 	})
+	a.diagnose = diagnose.New(diagnose.Options{
+		Config:       &a.cfg,
+		System:       a.env.System,
+		FS:           a.plainFS,
+		MemoryBytes:  a.env.MemoryBytes,
+		Resolve:      a.env.Resolve.Resolve,
+		ServesCQL:    func() bool { return a.Address() != "" },
+		Certificates: a.certs.InUse,
+		Node:         &handlers,
+		Member: func(id string) (operation.Node, error) {
+			if id == self.String() { // a node that has lost its network can still describe itself
+				return &handlers, nil
+			}
+			return a.members.Node(id)
+		},
+		Now: a.env.Now,
+	})
 	a.tables.Register(tables.Views())
 	a.tables.Register(reports.Views())
 	if err := a.env.Metrics.Register(slices.Concat(reports.Metrics(), tables.Metrics(), a.health.Metrics(),
@@ -751,7 +769,7 @@ func (a *Agent) openAdmin() error {
 
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
-		builder,
+		builder, a.diagnose,
 		a.history, a.slow, &a.logs, a.events, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,

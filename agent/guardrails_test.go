@@ -246,7 +246,7 @@ func TestPartitionGuardrails(t *testing.T) {
 	if err := n.store.Compact(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"partition_size violated: Partition ks.p:wide on sstable",
+	for _, want := range []string{"partition_size violated: Partition of ks.p on sstable", "problems.\" key=wide",
 		"exceeds the failure threshold of 1024.", "has 4 tombstones"} {
 		if !strings.Contains(said.String(), want) {
 			t.Errorf("no %q after the compaction: %s", want, said)

@@ -6,6 +6,7 @@
 //   - lab: up and down, which run a cluster on this machine
 //   - rolling: rolling restarts, upgrades and drains
 //   - top: a live view of the cluster
+//   - diagnose: doctor, pprof and bundle
 //   - cql: the CQL shell
 //   - balance: token balancing
 //   - stress: the load generator
@@ -22,6 +23,7 @@ import (
 	"helenus/ctl/balance"
 	"helenus/ctl/cli"
 	"helenus/ctl/cql"
+	"helenus/ctl/diagnose"
 	"helenus/ctl/lab"
 	"helenus/ctl/nodetool"
 	"helenus/ctl/rolling"
@@ -42,6 +44,6 @@ func modules() []cli.Module {
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),
-		stress.Module(), own,
+		stress.Module(), diagnose.Module(), own,
 	}
 }

@@ -150,15 +150,12 @@ func (s *Set) Metrics() []metrics.Metric {
 			remaining := func(use, renewal string, expires time.Time) {
 				emit(metrics.Value{Labels: []string{use, renewal}, Number: time.Until(expires).Seconds()})
 			}
-			for i, c := range []*Source{&s.Client, &s.Inbound, &s.Outbound} {
-				if c.build == nil {
-					continue
+			for _, c := range s.InUse() {
+				renewal := "manual"
+				if c.Managed {
+					renewal = "automatic"
 				}
-				use, leaf := [...]string{"client", "internode", "internode_outbound"}[i],
-					c.Config().Certificates[0].Leaf
-				if leaf != nil {
-					remaining(use, c.renewal(), leaf.NotAfter)
-				}
+				remaining(c.Use, renewal, c.Expires)
 			}
 			if s.managed != nil && !s.managed.Expiry().IsZero() {
 				remaining("ca", "manual", s.managed.Expiry())
@@ -167,14 +164,25 @@ func (s *Set) Metrics() []metrics.Metric {
 	}}
 }
 
-// renewal says who renews the certificate: "automatic" for a managed one, otherwise "manual".
-func (c *Source) renewal() string {
+// InUse returns the certificates that the node presents.
+func (s *Set) InUse() (out []report.HostCertificate) {
+	for i, c := range []*Source{&s.Client, &s.Inbound, &s.Outbound} {
+		if c.build == nil {
+			continue
+		}
+		if leaf := c.Config().Certificates[0].Leaf; leaf != nil {
+			out = append(out, report.HostCertificate{Use: [...]string{"client", "internode", "internode_outbound"}[i],
+				Managed: c.renewed(), Issued: leaf.NotBefore, Expires: leaf.NotAfter})
+		}
+	}
+	return out
+}
+
+// renewed reports whether the certificate is a managed one, which the node renews.
+func (c *Source) renewed() bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.own != nil && c.own.Leaf == c.config.Certificates[0].Leaf {
-		return "automatic"
-	}
-	return "manual"
+	return c.own != nil && c.own.Leaf == c.config.Certificates[0].Leaf
 }
 
 // reloadLocked builds a new configuration. After an error the previous one stays in use.

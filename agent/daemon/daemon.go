@@ -29,6 +29,7 @@ import (
 	"helenus/agent"
 	"helenus/agent/admin"
 	"helenus/agent/config"
+	"helenus/agent/diagnose"
 	"helenus/agent/settings"
 	"helenus/internal/adminsocket"
 	"helenus/internal/metrics"
@@ -150,6 +151,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			PID:          os.Getpid(),
 			MemoryBytes:  memory,
 			OpenFilesMax: openFilesMax(),
+			System:       diagnose.NewLinux(),
 			Background:   background,
 			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),

@@ -18,10 +18,10 @@ import (
 func CheckPartition(p sstable.WrittenPartition, cfg *config.Config, log *slog.Logger) {
 	limits := &cfg.Guardrails.Storage
 	guardPartition(log, &p, limits.PartitionBytes, p.SizeBytes,
-		"Guardrail partition_size violated: Partition %s has size %d, this exceeds the %s "+
+		"Guardrail partition_size violated: Partition of %s has size %d, this exceeds the %s "+
 			"threshold of %d. Too large partitions can cause performance problems.")
 	guardPartition(log, &p, limits.PartitionTombstones, p.Tombstones,
-		"Guardrail partition_tombstones violated: Partition %s has %d "+
+		"Guardrail partition_tombstones violated: Partition of %s has %d "+
 			"tombstones, this exceeds the %s threshold of %d. "+
 			"Partitions with too many tombstones can cause performance problems.")
 }
@@ -32,9 +32,9 @@ func guardPartition(logger *slog.Logger, p *sstable.WrittenPartition, threshold 
 		log, kind, limit = logger.Warn, "warning", threshold[0]
 	}
 	if exceeds(n, limit) {
-		log(fmt.Sprintf(format,
-			fmt.Sprintf("%s:%.200s on sstable %v", p.Table.QualifiedName(), query.KeyText(p.Table, p.Key), p.File), n,
-			kind, limit))
+		// Unlike in Cassandra, the key is a field, because only then is it kept from the console and ctl bundle.
+		log(fmt.Sprintf(format, fmt.Sprintf("%s on sstable %v", p.Table.QualifiedName(), p.File), n, kind, limit),
+			"key", fmt.Sprintf("%.200s", query.KeyText(p.Table, p.Key)))
 	}
 }
 

@@ -2,10 +2,13 @@ package history
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
+
+	"helenus"
 
 	"helenus/internal/operation"
 	"helenus/internal/report"
@@ -87,8 +90,19 @@ func appendField(fields []report.LogField, a slog.Attr) []report.LogField {
 	case slices.Contains(privateKeys, a.Key):
 		return append(fields, report.LogField{Key: a.Key, Value: "(removed)"})
 	default:
-		return append(fields, report.LogField{Key: a.Key, Value: shorten(v.String(), valueBytesMax)})
+		return append(fields, report.LogField{Key: a.Key, Value: shorten(withoutValues(v), valueBytesMax)})
 	}
+}
+
+// withoutValues formats a field, except for the message of an error about a client's statement. Those messages are
+// Cassandra's, and many of them repeat a value.
+func withoutValues(v slog.Value) string {
+	var rejected *helenus.Error
+	if err, _ := v.Any().(error); errors.As(err, &rejected) && rejected.Message != "" && slices.Contains(
+		[]helenus.ErrorCode{helenus.CodeSyntax, helenus.CodeInvalid, helenus.CodeFunctionFailure}, rejected.Code) {
+		return strings.ReplaceAll(v.String(), rejected.Message, "invalid request (removed)")
+	}
+	return v.String()
 }
 
 // shorten cuts text after about bytesMax bytes. The result never keeps a longer string alive.

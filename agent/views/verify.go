@@ -296,7 +296,7 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 		if err != nil {
 			return err
 		}
-		s := viewRow{key: fmt.Sprintf("%x %x", u.Key().Bytes, values), newest: r.Liveness.Timestamp, view: v, row: r,
+		s := viewRow{key: fmt.Sprintf("%#x %#x", u.Key().Bytes, values), newest: r.Liveness.Timestamp, view: v, row: r,
 			at: row.Key{Prefix: u.Key().Prefix, Bytes: append([]byte(nil), u.Key().Bytes...)}}
 		for i := range r.Cells {
 			c := &r.Cells[i]

@@ -69,7 +69,7 @@ func reportError(w io.Writer, err error) int {
 		return ExitOK
 	case errors.As(err, &exit):
 		if exit.err != nil {
-			fmt.Fprintf(w, "ctl: %v\n", exit.err)
+			fmt.Fprintf(w, "ctl: %v\n", withRemedy(exit.err))
 		}
 		return exit.code
 	case errors.Is(err, ErrReported):

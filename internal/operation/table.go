@@ -241,6 +241,22 @@ var (
 	CancelJob = change[report.JobRequest, report.Job](Operate, "cancel_job", "/jobs/{id}/cancel", "Cancel a job.")
 )
 
+// PprofSecondsMax is the longest time for which Pprof samples.
+const PprofSecondsMax = 300
+
+// PprofKinds lists the kinds of profiles.
+func PprofKinds() []string { return []string{"cpu", "heap", "mutex", "block", "goroutine"} }
+
+// Diagnosis.
+var (
+	Doctor = query[report.Empty, report.Diagnosis](View, "doctor", "/doctor",
+		"Check the cluster and all its hosts, and list the problems found.")
+	Host = query[report.Empty, report.Host](View, "host", "/host",
+		"Show the limits, volumes, ports and certificates of this node.")
+	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
+		"Profile the node's process for go tool pprof.").within(PprofSecondsMax*time.Second + deadlineDefault)
+)
+
 // Settings.
 var (
 	Settings = query[report.Empty, report.Settings](View, "settings", "/settings",

@@ -170,7 +170,7 @@ func (p *partition) corrupt(err error) error {
 	if errors.As(err, &c) || errors.Is(err, ErrWouldBlock) {
 		return err
 	}
-	return p.w.f.corrupt(p.w.pos, fmt.Errorf("partition %x: %w", p.key, err))
+	return p.w.f.corrupt(p.w.pos, fmt.Errorf("partition %#x: %w", p.key, err))
 }
 
 // peekHead decodes the header of the next row or marker, and extends the window to cover its body.

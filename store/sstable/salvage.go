@@ -86,7 +86,7 @@ func (s *salvage) Next() (row.Partition, error) {
 			err = s.p.drain()
 		}
 		if err == nil && s.last != nil && s.compare(s.last, s.p.key) >= 0 {
-			err = s.p.corrupt(fmt.Errorf("%w: %x", errIndexOrder, s.p.key))
+			err = s.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, s.p.key))
 		}
 		if err != nil {
 			if err := s.lost(key, err); err != nil || s.withoutIndex {

@@ -215,7 +215,7 @@ func (r *tableRange) skip(prefix uint64) bool {
 // checkBounds checks that keys ascend, and reports whether the current partition is within the bounds.
 func (r *tableRange) checkBounds(prefix uint64, key []byte) (bool, error) {
 	if r.last.any && compareKeys(r.t.o.Partitioner, r.last.prefix, r.last.key, prefix, key) >= 0 {
-		return false, r.p.corrupt(fmt.Errorf("%w: %x", errIndexOrder, key))
+		return false, r.p.corrupt(fmt.Errorf("%w: %#x", errIndexOrder, key))
 	}
 	r.last.any, r.last.prefix, r.last.key = true, prefix, append(r.last.key[:0], key...)
 	if !r.start.Open {

@@ -203,14 +203,14 @@ func (t *Table) checkRows() error {
 	err := t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
 		if e.dataPos != next {
 			return t.index.corrupt(at,
-				fmt.Errorf("partition %x has Data offset %d, expected %d", e.key, e.dataPos, next))
+				fmt.Errorf("partition %#x has Data offset %d, expected %d", e.key, e.dataPos, next))
 		}
 		if sampled < len(t.summary.offsets) && at == t.summary.offsets[sampled] &&
 			string(e.key) == string(t.summary.key(sampled)) {
 			sampled++
 		}
 		if t.filter != nil && !t.filter.mayContain(HashKey(e.key)) {
-			return t.corrupt(Filter, -1, fmt.Errorf("partition %x is missing", e.key))
+			return t.corrupt(Filter, -1, fmt.Errorf("partition %#x is missing", e.key))
 		}
 		if err := p.openAt(t.view.Load(), e, prefix, allRows()); err != nil {
 			return err

@@ -222,7 +222,7 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 		return fmt.Errorf("partition key too long: %d bytes", len(key.Bytes))
 	}
 	if w.partitions > 0 && compareKeys(w.o.Partitioner, w.lastPrefix, w.lastKey, key.Prefix, key.Bytes) >= 0 {
-		return fmt.Errorf("%w: %x after %x", errOrder, key.Bytes, w.lastKey)
+		return fmt.Errorf("%w: %#x after %#x", errOrder, key.Bytes, w.lastKey)
 	}
 	if !deletion.IsLive() {
 		if err := w.rows.checkLocal(deletion.LocalTime); err != nil {

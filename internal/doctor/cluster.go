@@ -1,0 +1,270 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"helenus/internal/bytesize"
+	"helenus/internal/report"
+)
+
+// This file has the rules that compare nodes, and those on cluster-wide state.
+
+func incomplete(c *Cluster) (out []report.Finding) {
+	for _, failure := range c.Failures {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  "Cannot read " + failure,
+			Why:      "The rules that need this report have not run.",
+			Fix:      "Try another node: ctl doctor -h ADDRESS",
+		})
+	}
+	return out
+}
+
+func metadataQuorum(c *Cluster) []report.Finding {
+	if c.Metadata == nil || c.Metadata.Available {
+		return nil
+	}
+	f := report.Finding{
+		Severity: report.Critical,
+		Problem:  "A majority of the metadata voters is not up.",
+		Why:      "Schema, roles and the ring cannot change, so failed nodes cannot be replaced.",
+		Fix:      "Start these nodes. If they are lost for good, follow docs/operations/recovery.md.",
+	}
+	for _, v := range c.Metadata.Voters {
+		if v.Liveness != report.Up {
+			f.Nodes = append(f.Nodes, v.Address)
+		}
+	}
+	return []report.Finding{f}
+}
+
+func connectivity(c *Cluster) (out []report.Finding) {
+	observers := map[string][]string{}
+	for _, n := range c.Nodes {
+		for _, id := range n.SeesDown {
+			observers[id] = append(observers[id], n.Address)
+		}
+	}
+	for _, n := range c.responding() {
+		if by := observers[n.HostID]; len(by) > 0 {
+			out = append(out, report.Finding{
+				Severity: report.Critical,
+				Nodes:    []string{n.Address},
+				Problem:  "The node is running, but is marked down by " + list(by) + ".",
+				Why:      "Coordinators do not use a replica that they consider down, so it misses writes.",
+				Fix: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check: ctl statusgossip --all",
+					n.Port),
+			})
+		}
+	}
+	return out
+}
+
+// disagreement describes the values that the nodes have, the most common one first. odd lists the nodes with the other
+// values, and is empty if all agree.
+func disagreement(nodes []*Node, value func(*Node) string) (text string, odd []string) {
+	groups := group(nodes, value)
+	values := slices.SortedFunc(maps.Keys(groups), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(groups[b]), len(groups[a])), cmp.Compare(a, b))
+	})
+	var parts []string
+	for i, v := range values {
+		parts = append(parts, cmp.Or(v, "unset")+" on "+count(len(groups[v]), "node"))
+		for _, n := range groups[v] {
+			if i > 0 {
+				odd = append(odd, n.Address)
+			}
+		}
+	}
+	return list(parts), odd
+}
+
+func versions(c *Cluster) []report.Finding {
+	text, odd := disagreement(c.responding(), func(n *Node) string {
+		return fmt.Sprintf("%s (%s)", cmp.Or(n.Version.Helenus, n.Version.Release), n.Version.Build)
+	})
+	if len(odd) == 0 {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Nodes:    odd,
+		Problem:  "The nodes run different versions: " + text + ".",
+		Why:      "New features stay off until all nodes support them, and the old nodes lack the latest fixes.",
+		Fix:      "Finish the upgrade: ctl rolling upgrade --help",
+	}}
+}
+
+// perNodeSettings are expected to differ: they name the node or its files, depend on its hardware, or apply only to its
+// first start. The rule "open-port" covers the encryption options.
+var perNodeSettings = []string{
+	"listen_address", "listen_interface", "broadcast_address", "rpc_address", "rpc_interface", "broadcast_rpc_address",
+	"admin_address", "metrics_address", "storage_port", "native_transport_port", "admin_port", "metrics_port",
+	"admin_socket", "certificate_names", "seed_provider",
+
+	"data_file_directories", "commitlog_directory", "hints_directory", "gossip_key_file", "client_encryption_options",
+	"server_encryption_options",
+
+	"memory_limit", "memtable_heap_space", "memtable_offheap_space", "file_cache_size", "key_cache_size",
+	"prepared_statements_cache_size", "concurrent_compactors", "native_transport_max_concurrent_connections",
+	"native_transport_max_request_data_in_flight", "native_transport_max_request_data_in_flight_per_ip",
+
+	"num_tokens", "initial_token", "allocate_tokens_for_local_replication_factor", "auto_bootstrap",
+	"replace_address_first_boot", "accept_stale_data",
+}
+
+func settings(c *Cluster) (out []report.Finding) {
+	// A node of another version may not have a setting at all.
+	byName := map[string]map[*Node]report.Setting{}
+	nodes := c.responding()
+	for _, n := range nodes {
+		for _, s := range n.Settings {
+			if byName[s.Name] == nil {
+				byName[s.Name] = map[*Node]report.Setting{}
+			}
+			byName[s.Name][n] = s
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if slices.Contains(perNodeSettings, name) {
+			continue
+		}
+		of := byName[name]
+		have := slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return of[n].Name == "" })
+		text, odd := disagreement(have, func(n *Node) string { return canonical(of[n].Value) })
+		if len(odd) == 0 {
+			continue
+		}
+		f := report.Finding{
+			Severity: report.Warning,
+			Nodes:    odd,
+			Problem:  fmt.Sprintf("The setting %s differs: %s.", name, text),
+			Why:      "The cluster behaves differently depending on which node serves a request.",
+			Fix:      "Use one value in helenus.yaml on all nodes, then: ctl rolling restart --all",
+		}
+		if of[have[0]].Hot {
+			f.Fix = fmt.Sprintf("Use one value in helenus.yaml on all nodes, and apply it now: "+
+				"ctl config set --all %s VALUE", name)
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+// canonical returns one spelling for the values of a setting that are equal, such as 1d and 24h.
+func canonical(value string) string {
+	unit := strings.TrimLeftFunc(value, unicode.IsDigit)
+	if n, err := strconv.ParseInt(strings.TrimSuffix(value, unit), 10, 32); err == nil {
+		if bytes, ok := bytesize.Lookup(unit); ok {
+			return bytesize.Exact(n * bytes)
+		}
+		if unit == "d" {
+			return (time.Duration(n) * day).String()
+		}
+		if d, err := time.ParseDuration(value); err == nil && unit != "" {
+			return d.String()
+		}
+	}
+	switch strings.ToLower(value) {
+	case "true", "yes", "on":
+		return "true"
+	case "false", "no", "off":
+		return "false"
+	}
+	return value
+}
+
+func repairOverdue(c *Cluster) []report.Finding {
+	var tables []string
+	waits := c.Repairs.Waits
+	for _, t := range c.Repairs.Tables {
+		if t.Late > 0 {
+			tables, waits = append(tables, t.Keyspace+"."+t.Table), cmp.Or(waits, t.Waits)
+		}
+	}
+	if len(tables) == 0 {
+		return nil
+	}
+	problem := "Repair is overdue for " + list(tables)
+	if waits != "" {
+		problem += ": " + waits
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem:  problem + ".",
+		Why:      "Until they are repaired, replicas can lack writes, and tombstones are not purged.",
+		Fix:      "See what holds repair up: ctl repair status. To repair now: ctl repair --all",
+	}}
+}
+
+// A certificate is reported when it expires within these times.
+const expiryWarn, expiryCritical = 30 * day, 7 * day
+
+// expiry returns the finding about a certificate, if there is one. The times are shortened for a short-lived
+// certificate, which would otherwise be reported from its first day. lifetime is 0 if it is unknown.
+func expiry(what string, left, lifetime time.Duration, why, fix string, nodes ...string) []report.Finding {
+	warn, critical := expiryWarn, expiryCritical
+	if lifetime > 0 {
+		warn, critical = min(warn, lifetime/4), min(critical, lifetime/10)
+	}
+	if left >= warn {
+		return nil
+	}
+	problem := what + " expires in " + span(left) + "."
+	if left < 0 {
+		problem = what + " expired " + span(-left) + " ago."
+	}
+	return []report.Finding{{Severity: criticalIf(left < critical), Nodes: nodes, Problem: problem, Why: why, Fix: fix}}
+}
+
+func certificates(c *Cluster) (out []report.Finding) {
+	const why = "New TLS connections fail once it has expired."
+	for _, n := range c.Nodes {
+		for _, cert := range n.Host.Certificates {
+			fix := "Replace the keystore on the node, then: ctl reloadssl"
+			if cert.Managed {
+				fix = "The node should have renewed it. Check its clock and log, and the CA: ctl cert list"
+			}
+			out = append(out, expiry("The node's certificate for "+cert.Use+" connections", cert.Expires.Sub(c.Now),
+				cert.Expires.Sub(cert.Issued), why, fix, n.Address)...)
+		}
+	}
+	newest := map[string]report.Certificate{} // a client's older certificates have been replaced
+	for _, cert := range c.Certificates.Certificates {
+		switch {
+		case cert.Kind == "ca":
+			out = append(out, expiry("The cluster's CA", cert.Expires.Sub(c.Now), 0, why, "ctl cert rotate-ca")...)
+		case cert.Kind == "client" && cert.Expires.After(newest[cert.Name].Expires):
+			newest[cert.Name] = cert
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(newest)) {
+		// The cluster does not know whether a client certificate is still in use, so this is only ever a warning.
+		cert := newest[name]
+		if left := cert.Expires.Sub(c.Now); left > 0 && left < expiryCritical {
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("The client certificate of %s expires in %s.", name, span(left)),
+				Why:      "The application that uses it will be unable to log in.",
+				Fix:      "ctl cert issue ROLE FILE. If it is no longer used: ctl cert revoke " + cert.ID,
+			})
+		}
+	}
+	if c.Certificates.Exposed {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  "A node that has the key of the cluster's CA was removed without erasing it.",
+			Why:      "Anyone who has that node's disk can issue certificates that clients trust.",
+			Fix:      "ctl cert rotate-ca",
+		})
+	}
+	return out
+}

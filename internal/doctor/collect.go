@@ -1,0 +1,145 @@
+package doctor
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus/internal/meta/ddl"
+	"helenus/internal/operation"
+	"helenus/internal/overview"
+	"helenus/internal/report"
+)
+
+const (
+	// concurrency bounds the nodes that are queried at once.
+	concurrency = 32
+	// nodeTimeout bounds the queries to one node, and nodesTimeout those to all. The latter is shorter than the
+	// deadline of the operation, so that many hung nodes become findings instead of a timeout.
+	nodeTimeout  = 5 * time.Second
+	nodesTimeout = 20 * time.Second
+)
+
+// Collect reads the cluster-wide reports from here, and the others from each member, for which member returns a client
+// by host ID. It fails only if the ring cannot be read.
+func Collect(
+	ctx context.Context, here operation.Node, member func(id string) (operation.Node, error), now time.Time,
+) (*Cluster, error) {
+	ring, err := operation.Status.Ask(ctx, here, report.KeyspaceRequest{})
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{Now: now}
+	note := func(what string, err error) bool {
+		if err != nil {
+			c.Failures = append(c.Failures, what+": "+err.Error())
+		}
+		return err == nil
+	}
+	c.Keyspaces, err = keyspaces(ctx, here)
+	note("the keyspaces", err)
+	if m, err := operation.Metadata.Ask(ctx, here, report.Empty{}); note("the metadata status", err) {
+		c.Metadata = &m
+	}
+	c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
+	note("the repair status", err)
+	c.Certificates, err = operation.Certificates.Ask(ctx, here, report.Empty{})
+	if report.KindOf(err) != report.Unsupported { // otherwise the cluster does not manage certificates
+		note("the certificates", err)
+	}
+
+	slices.SortFunc(ring.Members, func(a, b report.Member) int {
+		return cmp.Or(overview.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
+	})
+	c.Nodes = make([]Node, len(ring.Members))
+	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)
+	defer cancel()
+	var g errgroup.Group
+	g.SetLimit(concurrency)
+	// Members that look down are queried too, because only their gossip may be disabled or blocked.
+	for i, m := range ring.Members {
+		g.Go(func() error {
+			n, err := query(ctx, m, member)
+			if errors.Is(err, context.DeadlineExceeded) {
+				err = errors.New("it did not respond in time")
+			}
+			if err != nil {
+				n = Node{Member: m, Error: err.Error()}
+			}
+			c.Nodes[i] = n
+			return nil
+		})
+	}
+	_ = g.Wait() // errors are recorded per node
+	return c, nil
+}
+
+func keyspaces(ctx context.Context, here operation.Node) (out []Keyspace, _ error) {
+	about, err := operation.DescribeCluster.Ask(ctx, here, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	shares := map[string]map[string]float64{} // keyspaces with the same replication have the same ownership
+	for _, ks := range about.Keyspaces {
+		if ddl.IsSystemKeyspace(ks.Name) {
+			continue
+		}
+		replication := fmt.Sprint(ks.Class, ks.Options)
+		if shares[replication] == nil {
+			ring, err := operation.Status.Ask(ctx, here, report.KeyspaceRequest{Keyspace: ks.Name})
+			if report.KindOf(err) == report.NotFound { // it has just been dropped
+				continue
+			}
+			if err != nil {
+				return out, err
+			}
+			shares[replication] = map[string]float64{}
+			for _, m := range ring.Members {
+				if m.Owns != nil {
+					shares[replication][m.HostID] = *m.Owns
+				}
+			}
+		}
+		out = append(out, Keyspace{ks, shares[replication]})
+	}
+	return out, nil
+}
+
+func query(ctx context.Context, m report.Member, member func(string) (operation.Node, error)) (Node, error) {
+	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+	defer cancel()
+	n := Node{Member: m}
+	at, err := member(m.HostID)
+	if err != nil {
+		return n, err
+	}
+	if n.Version, err = operation.Version.Ask(ctx, at, report.Empty{}); err != nil {
+		return n, err
+	}
+	if n.Host, err = operation.Host.Ask(ctx, at, report.Empty{}); err != nil {
+		return n, err
+	}
+	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
+		return n, err
+	}
+	settings, err := operation.Settings.Ask(ctx, at, report.Empty{})
+	if err != nil {
+		return n, err
+	}
+	n.Settings = settings.Settings
+	ring, err := operation.Status.Ask(ctx, at, report.KeyspaceRequest{})
+	for _, other := range ring.Members {
+		switch {
+		case other.HostID == m.HostID: // what a node says about itself is newer than gossip
+			n.Trouble, n.LoadBytes = other.Trouble, other.LoadBytes
+		case other.Liveness == report.Down:
+			n.SeesDown = append(n.SeesDown, other.HostID)
+		}
+	}
+	return n, err
+}

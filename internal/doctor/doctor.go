@@ -1,0 +1,230 @@
+// Package doctor finds problems of a cluster and its hosts, for ctl doctor and the console.
+//
+// Collect gathers the reports of all nodes into a Cluster, and Diagnose applies the rules to it. A rule is a pure
+// function of the Cluster, and finds nothing in a report that is missing, so a Cluster may also be built from another
+// source. Collect records every request that failed, and the rules "node-unavailable" and "incomplete" report those.
+//
+// To add a rule, list it in rules, and add a case to TestRules and a row to docs/operations/doctor.md.
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus/internal/report"
+)
+
+// Cluster is the input of the rules.
+type Cluster struct {
+	Now   time.Time
+	Nodes []Node
+	// Keyspaces lists the user keyspaces, sorted by name.
+	Keyspaces    []Keyspace
+	Metadata     *report.Metadata
+	Repairs      report.RepairStatus
+	Certificates report.Certificates // empty unless certificates are managed
+	Failures     []string            // the requests for the fields above that failed
+}
+
+// Keyspace is a keyspace with the distribution of its data.
+type Keyspace struct {
+	report.Keyspace
+	// Owns is the fraction of the data that each node stores, by host ID. It may be nil.
+	Owns map[string]float64
+}
+
+// Node is a member with its reports. If Error is set, they are all empty.
+type Node struct {
+	report.Member
+	Error       string // why the node could not be queried
+	Host        report.Host
+	Version     report.Version
+	Settings    []report.Setting
+	Compactions report.CompactionStats
+	SeesDown    []string // the host IDs of the members that this node considers down
+}
+
+// rule is one check. Its findings need not have their Rule set.
+type rule struct {
+	name  string
+	check func(*Cluster) []report.Finding
+	// production means that the rule does not apply to a lab.
+	production bool
+}
+
+func rules() []rule {
+	return []rule{
+		{name: "node-unavailable", check: eachNode(nodeUnavailable)},
+		{name: "node-trouble", check: eachNode(nodeTrouble)},
+		{name: "incomplete", check: incomplete},
+		{name: "metadata-quorum", check: metadataQuorum},
+		{name: "connectivity", check: connectivity},
+		{name: "cql-port", check: eachNode(cqlPort)},
+		{name: "open-port", check: eachNode(openPort)},
+		{name: "ephemeral-port", check: eachNode(ephemeralPort), production: true},
+		{name: "disk-space", check: eachNode(diskSpace)},
+		{name: "disk-growth", check: eachNode(diskGrowth)},
+		{name: "filesystem", check: eachNode(fileSystem), production: true},
+		{name: "limits", check: eachNode(limits)},
+		{name: "memory", check: eachNode(memory)},
+		{name: "swap", check: eachNode(swap), production: true},
+		{name: "time-sync", check: eachNode(timeSync), production: true},
+		{name: "clock-skew", check: eachNode(clockSkew)},
+		{name: "replication-factor", check: replicationFactor},
+		{name: "few-replicas", check: fewReplicas, production: true},
+		{name: "simple-strategy", check: simpleStrategy},
+		{name: "racks", check: racks},
+		{name: "token-imbalance", check: tokenImbalance},
+		{name: "load-imbalance", check: loadImbalance},
+		{name: "versions", check: versions},
+		{name: "settings", check: settings},
+		{name: "repair-overdue", check: repairOverdue},
+		{name: "compaction-backlog", check: eachNode(compactionBacklog)},
+		{name: "certificates", check: certificates},
+	}
+}
+
+// Rules returns the names of all rules.
+func Rules() (names []string) {
+	for _, r := range rules() {
+		names = append(names, r.name)
+	}
+	return names
+}
+
+// Diagnose applies all rules. If several nodes have the same problem, they share a finding.
+func Diagnose(c *Cluster) report.Diagnosis {
+	out := report.Diagnosis{Nodes: len(c.responding()), Findings: []report.Finding{}}
+	// A cluster that no other host can reach is a lab, in which a laptop's swap and a single replica are normal.
+	lab := !slices.ContainsFunc(c.Nodes, func(n Node) bool { return !isLoopback(n.Address) })
+	var skipped []string
+	for _, r := range rules() {
+		if r.production && lab {
+			skipped = append(skipped, r.name)
+			continue
+		}
+		known := map[[3]string]int{}
+		for _, f := range r.check(c) {
+			f.Rule = r.name
+			key := [3]string{string(f.Severity), f.Problem, f.Fix}
+			if i, ok := known[key]; ok {
+				out.Findings[i].Nodes = append(out.Findings[i].Nodes, f.Nodes...)
+				continue
+			}
+			known[key] = len(out.Findings)
+			out.Findings = append(out.Findings, f)
+		}
+	}
+	rank := func(f report.Finding) int {
+		return slices.Index([]report.Severity{report.Critical, report.Warning}, f.Severity)
+	}
+	slices.SortStableFunc(out.Findings, func(a, b report.Finding) int { return cmp.Compare(rank(a), rank(b)) })
+	if lab {
+		out.Skipped = []string{strings.Join(skipped, ", ") + ": all nodes are on loopback addresses, as in a lab"}
+	}
+	out.Skipped = append(out.Skipped, c.unknown(lab)...)
+	return out
+}
+
+// Unavailable returns the finding about a node that could not be queried.
+func Unavailable(address, cause string) report.Finding {
+	return report.Finding{
+		Rule:     "node-unavailable",
+		Severity: report.Critical,
+		Nodes:    []string{address},
+		Problem:  "The node could not be checked: " + cause,
+		Why:      "If it is down, its ranges have fewer replicas, and another failure can make them unavailable.",
+		Fix: "On the node: systemctl status helenus; journalctl -u helenus. If it is lost for good, replace it as " +
+			"docs/operations/topology.md describes.",
+	}
+}
+
+// unknown lists the checks for which some nodes could not supply the input.
+func (c *Cluster) unknown(lab bool) (out []string) {
+	for _, u := range []struct {
+		text  string
+		lacks func(h *report.Host) bool
+	}{
+		{"limits, swap, time-sync, ephemeral-port, filesystem: the operating system cannot be inspected",
+			func(h *report.Host) bool { return h.System == nil }},
+		{"time-sync: the kernel does not report the state of the clock",
+			func(h *report.Host) bool { return !lab && h.System != nil && h.System.ClockSynchronized == nil }},
+		{"disk-growth: less than 6 hours of uptime", func(h *report.Host) bool {
+			return slices.ContainsFunc(h.Volumes, func(v report.Volume) bool { return v.GrowthBytesPerDay == nil })
+		}},
+	} {
+		nodes := slices.DeleteFunc(c.responding(), func(n *Node) bool { return !u.lacks(&n.Host) })
+		if len(nodes) > 0 {
+			out = append(out, u.text+" on "+count(len(nodes), "node"))
+		}
+	}
+	return out
+}
+
+func (c *Cluster) responding() (out []*Node) {
+	for i := range c.Nodes {
+		if c.Nodes[i].Error == "" {
+			out = append(out, &c.Nodes[i])
+		}
+	}
+	return out
+}
+
+// eachNode turns a check of one node into a rule.
+func eachNode(check func(*Node) []report.Finding) func(*Cluster) []report.Finding {
+	return func(c *Cluster) (out []report.Finding) {
+		for i := range c.Nodes {
+			for _, f := range check(&c.Nodes[i]) {
+				f.Nodes = []string{c.Nodes[i].Address}
+				out = append(out, f)
+			}
+		}
+		return out
+	}
+}
+
+// criticalIf returns the severity of a finding that is at least a warning.
+func criticalIf(critical bool) report.Severity {
+	if critical {
+		return report.Critical
+	}
+	return report.Warning
+}
+
+func isLoopback(address string) bool {
+	a, err := netip.ParseAddr(address)
+	return err == nil && a.IsLoopback()
+}
+
+func count(n int, noun string) string {
+	if n == 1 {
+		return "1 " + noun
+	}
+	return fmt.Sprintf("%d %ss", n, noun)
+}
+
+// list joins the first few items.
+func list(items []string) string {
+	const shown = 5
+	if len(items) > shown {
+		return fmt.Sprintf("%s and %d more", strings.Join(items[:shown], ", "), len(items)-shown)
+	}
+	return strings.Join(items, ", ")
+}
+
+// span formats a duration in days, or in hours if it is short.
+func span(d time.Duration) string {
+	switch {
+	case d < time.Hour:
+		return "less than an hour"
+	case d < 2*day:
+		return count(int(d/time.Hour), "hour")
+	}
+	return count(int(d/day), "day")
+}
+
+const day = 24 * time.Hour

@@ -1,0 +1,294 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+const gib = 1 << 30
+
+// healthy returns a production cluster of six nodes in three racks, with one keyspace.
+func healthy() *Cluster {
+	c := &Cluster{Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Metadata: &report.Metadata{Available: true}}
+	owns := map[string]float64{}
+	for i := range 6 {
+		address := fmt.Sprint("10.0.0.", i+1)
+		n := Node{
+			Member: report.Member{Address: address, Port: 7000, HostID: fmt.Sprint("id", i+1), Datacenter: "dc1",
+				Rack: fmt.Sprint("rack", i%3), Liveness: report.Up, Movement: report.Normal, TokenCount: 16,
+				LoadBytes: new(int64(100+i) * gib)},
+			Version: report.Version{Helenus: "1.0", Build: "abc"},
+			Settings: []report.Setting{{Name: "listen_address", Value: address},
+				{Name: "read_request_timeout", Value: "5000ms", Hot: true}, {Name: "auto_snapshot_ttl", Value: "1d"},
+				{Name: "commitlog_segment_size", Value: "1024KiB"}, {Name: "auto_snapshot", Value: "true"}},
+			Host: report.Host{
+				System: &report.System{OpenFiles: 500, OpenFilesMax: 1 << 20, MemoryMaps: 300, MemoryMapsMax: 65530,
+					Swappiness: 60, ClockSynchronized: new(true),
+					EphemeralPorts: []report.PortRange{{First: 32768, Last: 60999}}},
+				MemoryBytes: 64 * gib, MemoryLimit: 32 * gib,
+				Volumes: []report.Volume{{Directory: "/data", FileSystem: "xfs", TotalBytes: 1000 * gib,
+					FreeBytes: 800 * gib, GrowthBytesPerDay: new(int64(gib))}},
+				Certificates: []report.HostCertificate{{Use: "client", Managed: true, Issued: c.Now.Add(-14 * day),
+					Expires: c.Now.Add(16 * day)}},
+			},
+		}
+		for j, kind := range []report.ListenerKind{report.StorageListener, report.CQLListener, report.AdminListener} {
+			n.Host.Listeners = append(n.Host.Listeners, report.Listener{Kind: kind, Address: address,
+				Port: []int{7000, 9042, 7199}[j], Serving: true, Authenticated: true, Encrypted: true})
+		}
+		c.Nodes, owns[n.HostID] = append(c.Nodes, n), 0.5
+	}
+	c.Keyspaces = []Keyspace{{report.Keyspace{Name: "shop", Class: "NetworkTopologyStrategy",
+		Options: map[string]string{"dc1": "3"}}, owns}}
+	return c
+}
+
+func simple(c *Cluster) {
+	c.Keyspaces[0].Class, c.Keyspaces[0].Options = "SimpleStrategy", map[string]string{"replication_factor": "3"}
+}
+
+// TestRules changes a healthy cluster, usually its second node, and expects one finding or none.
+func TestRules(t *testing.T) {
+	client := func(c *Cluster, days ...time.Duration) {
+		for _, d := range days {
+			c.Certificates.Certificates = append(c.Certificates.Certificates,
+				report.Certificate{Kind: "client", Name: "orders", ID: "ab12", Expires: c.Now.Add(d * day)})
+		}
+	}
+	triggered := map[string]bool{}
+	for i, tt := range []struct {
+		change func(c *Cluster, n *Node)
+		want   string // severity, rule and nodes; empty if there must be no finding
+		text   string // a part of the problem, the reason or the fix
+	}{
+		{func(*Cluster, *Node) {}, "", ""},
+		{func(_ *Cluster, n *Node) { *n = Node{Member: n.Member, Error: "refused"} },
+			"critical node-unavailable [10.0.0.2]", "could not be checked: refused"},
+		{func(_ *Cluster, n *Node) { n.Trouble = "rejects writes" },
+			"critical node-trouble [10.0.0.2]", "rejects writes"},
+		{func(c *Cluster, _ *Node) { c.Failures = []string{"the repair status: busy"} },
+			"warning incomplete []", "Cannot read the repair status: busy"},
+		{func(c *Cluster, _ *Node) {
+			c.Metadata = &report.Metadata{Voters: []report.Voter{{Address: "a", Liveness: report.Up}, {Address: "b"}}}
+		}, "critical metadata-quorum [b]", "recovery.md"},
+		{func(_ *Cluster, n *Node) { n.SeesDown = []string{"id5"} },
+			"critical connectivity [10.0.0.5]", "marked down by 10.0.0.2"},
+
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Serving = false },
+			"warning cql-port [10.0.0.2]", "ctl enablebinary"},
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Serving, n.Movement = false, report.Joining }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Address = "::1" },
+			"warning cql-port [10.0.0.2]", "rpc_address"},
+		{func(c *Cluster, n *Node) {
+			n.Host.Listeners[0].Authenticated, c.Nodes[3].Host.Listeners[0].Authenticated = false, false
+		}, "critical open-port [10.0.0.2 10.0.0.4]", "encryption.md"},
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Authenticated = false },
+			"critical open-port [10.0.0.2]", "PasswordAuthenticator"},
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Encrypted = false },
+			"warning open-port [10.0.0.2]", "CQL port 9042 accepts connections without TLS"},
+		{func(_ *Cluster, n *Node) { n.Host.Listeners[2] = report.Listener{Address: "127.0.0.1"} }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.System.EphemeralPorts[0].First = 9042 },
+			"warning ephemeral-port [10.0.0.2]", "Add 9042"},
+		{func(_ *Cluster, n *Node) {
+			n.Host.System.EphemeralPorts[0].First = 9000
+			n.Host.System.ReservedPorts = []report.PortRange{{First: 9042, Last: 9042}}
+		}, "", ""},
+
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FreeBytes = 201 * gib }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FreeBytes = 200 * gib },
+			"warning disk-space [10.0.0.2]", "/data is 80% full, with 200 GiB free"},
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FreeBytes = 100 * gib },
+			"critical disk-space [10.0.0.2]", "90% full"},
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0] = report.Volume{Directory: "/data", Error: "I/O error"} },
+			"critical disk-space [10.0.0.2]", "I/O error"},
+		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = 80 * gib },
+			"warning disk-growth [10.0.0.2]", "full in 10 days"},
+		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = 800 * gib },
+			"critical disk-growth [10.0.0.2]", "full in 24 hours"},
+		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = 1 }, "", ""},
+		{func(_ *Cluster, n *Node) { *n.Host.Volumes[0].GrowthBytesPerDay = -gib }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FileSystem = "tmpfs" },
+			"critical filesystem [10.0.0.2]", "reboot"},
+		{func(_ *Cluster, n *Node) { n.Host.Volumes[0].FileSystem = "fuse.s3fs" },
+			"warning filesystem [10.0.0.2]", "/data is on fuse.s3fs"},
+		{func(_ *Cluster, n *Node) { n.Host.System.OpenFilesMax = 4096 },
+			"warning limits [10.0.0.2]", "only 4096 files"},
+		{func(_ *Cluster, n *Node) { n.Host.System.OpenFiles = 900_000 },
+			"critical limits [10.0.0.2]", "LimitNOFILE=2097152"},
+		{func(_ *Cluster, n *Node) { n.Host.System.MemoryMaps = 60_000 },
+			"critical limits [10.0.0.2]", "vm.max_map_count"},
+		{func(_ *Cluster, n *Node) { n.Host.MemoryBytes = 16 * gib }, "warning memory [10.0.0.2]", "only 16 GiB"},
+		{func(_ *Cluster, n *Node) { n.Host.System.SwapBytes = gib }, "warning swap [10.0.0.2]", "swappiness=60"},
+		{func(_ *Cluster, n *Node) { n.Host.System.SwapBytes, n.Host.System.Swappiness = gib, 1 }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Host.System.SwappedBytes = gib }, "warning swap [10.0.0.2]", "1 GiB"},
+		{func(_ *Cluster, n *Node) { *n.Host.System.ClockSynchronized = false },
+			"warning time-sync [10.0.0.2]", "timedatectl"},
+		{func(_ *Cluster, n *Node) { n.ClockSkewMillis = 2000 }, "warning clock-skew [10.0.0.2]", "2s ahead"},
+		{func(_ *Cluster, n *Node) { n.ClockSkewMillis = -60_000 }, "critical clock-skew [10.0.0.2]", "1m0s behind"},
+		{func(_ *Cluster, n *Node) { n.Host = report.Host{} }, "", ""},
+
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["dc1"] = "7" },
+			"warning replication-factor []", "ctl replication shop dc1:6"},
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["typo"] = "3" },
+			"critical replication-factor []", "or: ctl replication shop dc1:3\n"},
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["old"] = "0" }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["dc1"] = "1" }, "warning few-replicas []", "one copy"},
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["dc1"] = "2" },
+			"warning few-replicas []", "ctl replication shop dc1:3"},
+		{func(c *Cluster, n *Node) { simple(c); n.Datacenter = "dc2" },
+			"critical simple-strategy []", "ctl replication shop dc1:3,dc2:1"},
+		{func(c *Cluster, _ *Node) { simple(c) }, "warning simple-strategy []", "across 3 racks"},
+		{func(c *Cluster, _ *Node) { simple(c); c.Nodes = c.Nodes[:3] }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Nodes[2].Rack, c.Nodes[5].Rack = "rack0", "rack1" },
+			"warning racks []", "only 2 racks"},
+		{func(c *Cluster, _ *Node) { c.Keyspaces[0].Options["dc1"] = "5" }, "", ""},
+		{func(c *Cluster, _ *Node) {
+			for i := range c.Nodes {
+				c.Nodes[i].Rack = "rack1"
+			}
+		}, "", ""},
+		{func(c *Cluster, _ *Node) { c.Nodes, c.Keyspaces[0].Owns["id3"] = c.Nodes[:5], 1 },
+			"warning racks []", "between 1 and 2 nodes"},
+		{func(c *Cluster, n *Node) {
+			c.Keyspaces[0].Owns["id2"], c.Keyspaces[0].Owns["id5"], *c.Nodes[4].LoadBytes = 0.7, 0.3, 60*gib
+		}, "warning token-imbalance [10.0.0.2]", "owns 70% of keyspace shop, but its fair share is 50%"},
+		{func(c *Cluster, n *Node) {
+			c.Keyspaces[0].Owns["id2"], n.TokenCount = 1, 32
+		}, "", ""},
+		{func(c *Cluster, n *Node) { c.Keyspaces[0].Owns["id2"], n.Movement = 1, report.Moving }, "", ""},
+		{func(_ *Cluster, n *Node) { *n.LoadBytes = 200 * gib },
+			"warning load-imbalance [10.0.0.2]", "stores 200 GiB, but its ownership explains only 103 GiB"},
+
+		{func(_ *Cluster, n *Node) { n.Version.Build = "def" },
+			"warning versions [10.0.0.2]", "1.0 (abc) on 5 nodes, 1.0 (def) on 1 node"},
+		{func(_ *Cluster, n *Node) { n.Settings[1].Value = "7000ms" },
+			"warning settings [10.0.0.2]", "read_request_timeout differs: 5s on 5 nodes, 7s on 1 node"},
+		{func(_ *Cluster, n *Node) { n.Settings[4].Value = "false" }, "warning settings [10.0.0.2]", "rolling restart"},
+		{func(_ *Cluster, n *Node) {
+			n.Settings[2].Value, n.Settings[3].Value, n.Settings[4].Value = "24h", "1MiB", "on"
+		}, "", ""},
+		{func(_ *Cluster, n *Node) { n.Settings = n.Settings[:1] }, "", ""},
+		{func(c *Cluster, _ *Node) {
+			c.Repairs = report.RepairStatus{Waits: "paused",
+				Tables: []report.RepairTable{{Keyspace: "shop", Table: "orders", Late: 1}, {Table: "new", Never: 9}}}
+		}, "warning repair-overdue []", "overdue for shop.orders: paused."},
+		{func(_ *Cluster, n *Node) {
+			n.Compactions = report.CompactionStats{ThroughputBytes: 64 << 20, Active: make([]report.Compaction, 1),
+				Pending: []report.PendingCompactions{{Tasks: 3}, {Keyspace: "shop", Table: "orders", Tasks: 30}}}
+		}, "warning compaction-backlog [10.0.0.2]", "ctl setcompactionthroughput 128"},
+
+		{func(c *Cluster, n *Node) {
+			n.Host.Certificates[0] = report.HostCertificate{Issued: c.Now.Add(-345 * day), Expires: c.Now.Add(20 * day)}
+		}, "warning certificates [10.0.0.2]", "ctl reloadssl"},
+		{func(c *Cluster, n *Node) { n.Host.Certificates[0].Expires = c.Now.Add(-3 * time.Hour) },
+			"critical certificates [10.0.0.2]", "expired 3 hours ago"},
+		{func(c *Cluster, _ *Node) {
+			c.Certificates.Certificates = []report.Certificate{{Kind: "ca", Expires: c.Now.Add(6 * day)}}
+		}, "critical certificates []", "CA expires in 6 days"},
+		{func(c *Cluster, _ *Node) { client(c, 5) }, "warning certificates []", "ctl cert revoke ab12"},
+		{func(c *Cluster, _ *Node) { client(c, 90, 5) }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Certificates.Exposed = true }, "warning certificates []", "rotate-ca"},
+	} {
+		c := healthy()
+		tt.change(c, &c.Nodes[1])
+		var got []string
+		text := ""
+		for _, f := range Diagnose(c).Findings {
+			got = append(got, fmt.Sprint(f.Severity, " ", f.Rule, " ", f.Nodes))
+			text += f.Problem + "\n" + f.Why + "\n" + f.Fix + "\n"
+			triggered[f.Rule] = f.Problem != "" && f.Why != "" && f.Fix != ""
+		}
+		if strings.Join(got, "; ") != tt.want || !strings.Contains(text, tt.text) {
+			t.Errorf("case %d: got %q, want %q with %q:\n%s", i, got, tt.want, tt.text, text)
+		}
+	}
+	page, err := os.ReadFile("../../docs/operations/doctor.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range Rules() {
+		if documented := strings.Contains(string(page), "| `"+name+"`"); !triggered[name] || !documented {
+			t.Errorf("rule %s: tested %t, documented %t", name, triggered[name], documented)
+		}
+	}
+}
+
+func TestSkippedChecksAreListed(t *testing.T) {
+	c := healthy()
+	if d := Diagnose(c); len(d.Skipped) > 0 || d.Nodes != 6 {
+		t.Errorf("healthy: %+v", d)
+	}
+	c.Nodes[0].Host.System, c.Nodes[1].Host.Volumes[0].GrowthBytesPerDay = nil, nil
+	c.Nodes[2].Host.System.ClockSynchronized = nil
+	if d := Diagnose(c); len(d.Skipped) != 3 {
+		t.Errorf("with unknown values: %+v", d)
+	}
+
+	lab := healthy()
+	lab.Keyspaces[0].Options["dc1"] = "1"
+	for i := range lab.Nodes {
+		n := &lab.Nodes[i]
+		n.Address, n.Host.System.SwapBytes, n.Host.System.OpenFilesMax = fmt.Sprint("127.0.0.", i+1), gib, 10240
+	}
+	if d := Diagnose(lab); len(d.Findings) > 0 || len(d.Skipped) != 1 || !strings.Contains(d.Skipped[0], "swap") {
+		t.Errorf("lab: %+v", d)
+	}
+}
+
+func TestCriticalFindingsComeFirst(t *testing.T) {
+	c := healthy()
+	c.Failures, c.Nodes[0].Host.Volumes[0].FreeBytes = []string{"something"}, 5*gib
+	var rules []string
+	for _, f := range Diagnose(c).Findings {
+		rules = append(rules, f.Rule)
+	}
+	if want := []string{"disk-space", "incomplete", "disk-growth"}; !slices.Equal(rules, want) {
+		t.Errorf("got %v, want %v", rules, want)
+	}
+}
+
+// nodeFunc is an operation.Node.
+type nodeFunc func(context.Context, *operation.Spec) (any, error)
+
+func (f nodeFunc) Do(ctx context.Context, s *operation.Spec, _ any) (any, error) { return f(ctx, s) }
+
+// TestCollectReportsEveryFailure has more hung nodes than can be waited for within the deadline of the operation.
+func TestCollectReportsEveryFailure(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var ring report.Ring
+		for i := range 300 {
+			ring.Members = append(ring.Members, report.Member{Address: fmt.Sprint("node", i), HostID: fmt.Sprint(i)})
+		}
+		here := nodeFunc(func(_ context.Context, s *operation.Spec) (any, error) {
+			if s == operation.Status.Spec {
+				return ring, nil
+			}
+			return nil, errors.New("broken")
+		})
+		hung := nodeFunc(func(ctx context.Context, _ *operation.Spec) (any, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), operation.Doctor.Deadline)
+		defer cancel()
+		c, err := Collect(ctx, here, func(string) (operation.Node, error) { return hung, nil }, time.Now())
+		if err != nil || ctx.Err() != nil {
+			t.Fatal(err, ctx.Err())
+		}
+		d := Diagnose(c)
+		if d.Nodes != 0 || len(d.Findings) != 5 || len(d.Findings[0].Nodes) != 300 ||
+			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[4].Rule != "incomplete" {
+			t.Errorf("%+v", d)
+		}
+	})
+}

@@ -1,0 +1,299 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus/internal/bytesize"
+	"helenus/internal/report"
+)
+
+// This file has the rules that look at one node at a time.
+
+// The thresholds of the rules. docs/operations/doctor.md repeats them.
+const (
+	diskWarnPercent, diskCriticalPercent = 80, 90
+	fullWarn, fullCritical               = 14 * day, 3 * day
+	limitCriticalPercent                 = 80
+	openFilesMin                         = 65536
+	swappedBytesMax                      = 64 << 20
+	skewCritical                         = 10 * time.Second
+	// compactionsMax is also the backlog at which a node postpones automatic repairs.
+	compactionsMax = 32
+)
+
+func nodeUnavailable(n *Node) []report.Finding {
+	if n.Error == "" {
+		return nil
+	}
+	return []report.Finding{Unavailable(n.Address, n.Error)}
+}
+
+func nodeTrouble(n *Node) []report.Finding {
+	if n.Trouble == "" {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Critical,
+		Problem:  "The node reports: " + n.Trouble,
+		Why:      "Requests that need this replica may fail, although the node is up.",
+		Fix:      "On the node: journalctl -u helenus. Then follow docs/operations/runbook.md.",
+	}}
+}
+
+func cqlPort(n *Node) (out []report.Finding) {
+	for _, l := range n.Host.Listeners {
+		switch {
+		case l.Kind != report.CQLListener:
+		case !l.Serving && n.Movement != report.Joining:
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("The node does not serve clients on port %d.", l.Port),
+				Why:      "The other nodes must coordinate its share of the requests.",
+				Fix:      "On the node: ctl enablebinary. If it has been drained, restart it.",
+			})
+		case isLoopback(l.Address) && !isLoopback(n.Address):
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("The CQL port %d listens only on loopback.", l.Port),
+				Why:      "Drivers on other hosts cannot connect to the node.",
+				Fix:      "Set rpc_address to the node's address in helenus.yaml, and restart the node.",
+			})
+		}
+	}
+	return out
+}
+
+func openPort(n *Node) (out []report.Finding) {
+	for _, l := range n.Host.Listeners {
+		f := report.Finding{
+			Severity: report.Critical,
+			Problem:  fmt.Sprintf("The %s port %d accepts other hosts without authentication.", l.Kind, l.Port),
+			Why:      "Anyone who can reach the port can read, change and delete all data.",
+			Fix: "Set authenticator: PasswordAuthenticator in helenus.yaml as docs/operations/roles.md describes, " +
+				"then: ctl rolling restart --all",
+		}
+		switch {
+		case isLoopback(l.Address), l.Authenticated && l.Encrypted:
+			continue
+		case l.Kind == report.StorageListener:
+			f.Fix = "Require TLS and certificates between nodes as docs/operations/encryption.md describes."
+		case l.Authenticated:
+			f = report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("The %s port %d accepts connections without TLS.", l.Kind, l.Port),
+				Why:      "Passwords and rows can cross the network in plaintext.",
+				Fix: "Set enabled: true and optional: false under client_encryption_options in helenus.yaml, " +
+					"then: ctl rolling restart --all",
+			}
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func ephemeralPort(n *Node) (out []report.Finding) {
+	s := n.Host.System
+	for _, l := range n.Host.Listeners {
+		has := func(r report.PortRange) bool { return r.First <= l.Port && l.Port <= r.Last }
+		if s == nil || !slices.ContainsFunc(s.EphemeralPorts, has) || slices.ContainsFunc(s.ReservedPorts, has) {
+			continue
+		}
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("The %s port %d is in the kernel's range of ephemeral ports.", l.Kind, l.Port),
+			Why:      "While the node restarts, an outgoing connection can take the port and keep it from starting.",
+			Fix:      fmt.Sprintf("Add %d to the sysctl net.ipv4.ip_local_reserved_ports.", l.Port),
+		})
+	}
+	return out
+}
+
+const freeSpaceFix = "Delete old snapshots (ctl listsnapshots, ctl clearsnapshot -t NAME), enlarge the disk, " +
+	"or add nodes."
+
+func diskSpace(n *Node) (out []report.Finding) {
+	for _, v := range n.Host.Volumes {
+		if v.Error != "" {
+			out = append(out, report.Finding{
+				Severity: report.Critical,
+				Problem:  fmt.Sprintf("The free space of %s cannot be read: %s", v.Directory, v.Error),
+				Why:      "The disk may have failed or been unmounted.",
+				Fix:      fmt.Sprintf("On the node: df %s; dmesg", v.Directory),
+			})
+		}
+		if v.TotalBytes == 0 {
+			continue
+		}
+		if used := (v.TotalBytes - v.FreeBytes) * 100 / v.TotalBytes; used >= diskWarnPercent {
+			out = append(out, report.Finding{
+				Severity: criticalIf(used >= diskCriticalPercent),
+				Problem: fmt.Sprintf("The volume of %s is %d%% full, with %s free.", v.Directory, used,
+					bytesize.Format(v.FreeBytes)),
+				Why: "Compaction and streaming need free space, and a node with a full disk rejects writes.",
+				Fix: freeSpaceFix,
+			})
+		}
+	}
+	return out
+}
+
+func diskGrowth(n *Node) (out []report.Finding) {
+	for _, v := range n.Host.Volumes {
+		if v.GrowthBytesPerDay == nil || *v.GrowthBytesPerDay <= 0 {
+			continue
+		}
+		// The time is a float, because that of a slowly growing disk would overflow a Duration.
+		if left := float64(v.FreeBytes) / float64(*v.GrowthBytesPerDay) * float64(day); left < float64(fullWarn) {
+			out = append(out, report.Finding{
+				Severity: criticalIf(left < float64(fullCritical)),
+				Problem: fmt.Sprintf("The volume of %s will be full in %s: it grows by %s per day.", v.Directory,
+					span(time.Duration(left)), bytesize.Format(*v.GrowthBytesPerDay)),
+				Why: "A node with a full disk rejects writes, and moving data to a new node takes time.",
+				Fix: freeSpaceFix,
+			})
+		}
+	}
+	return out
+}
+
+func fileSystem(n *Node) (out []report.Finding) {
+	for _, v := range n.Host.Volumes {
+		f := report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("The directory %s is on %s.", v.Directory, v.FileSystem),
+			Fix: "Stop the node, move the directory to a local XFS or ext4 volume, and set its new path in " +
+				"helenus.yaml.",
+		}
+		switch kind, _, _ := strings.Cut(v.FileSystem, "."); kind { // such as fuse.sshfs
+		case "tmpfs", "ramfs":
+			f.Severity, f.Why = report.Critical, "It is in memory, so a reboot erases the node's data."
+		case "overlay":
+			f.Why = "It is part of a container, so the node's data is deleted with the container."
+		case "nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "fuse", "fuseblk":
+			f.Why = "Network and FUSE file systems are slow, and may not honor fsync and file locks."
+		case "vfat", "exfat":
+			f.Why = "It has no hard links, which snapshots need, and no journal."
+		default:
+			continue
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func limits(n *Node) (out []report.Finding) {
+	s := n.Host.System
+	if s == nil {
+		return nil
+	}
+	nearly := func(used, most int64) bool { return most > 0 && used*100 >= most*limitCriticalPercent }
+	files := report.Finding{
+		Severity: report.Critical,
+		Problem:  fmt.Sprintf("The node has %d of at most %d files open.", s.OpenFiles, s.OpenFilesMax),
+		Why:      "Each SSTable and connection needs file descriptors. At the limit, flushes and connections fail.",
+		Fix: fmt.Sprintf("On the node: systemctl edit helenus, set LimitNOFILE=%d, and restart it.",
+			max(1<<20, 2*s.OpenFilesMax)),
+	}
+	if nearly(s.OpenFiles, s.OpenFilesMax) {
+		out = append(out, files)
+	} else if s.OpenFilesMax > 0 && s.OpenFilesMax < openFilesMin && !isLoopback(n.Address) {
+		files.Severity, files.Problem = report.Warning, fmt.Sprintf("The node may open only %d files.", s.OpenFilesMax)
+		out = append(out, files)
+	}
+	if nearly(s.MemoryMaps, s.MemoryMapsMax) {
+		out = append(out, report.Finding{
+			Severity: report.Critical,
+			Problem:  fmt.Sprintf("The node has %d of at most %d memory mappings.", s.MemoryMaps, s.MemoryMapsMax),
+			Why:      "At the limit, the node cannot allocate memory.",
+			Fix: fmt.Sprintf("On the node: sysctl -w vm.max_map_count=%d, and add that to /etc/sysctl.d.",
+				max(1<<20, 2*s.MemoryMapsMax)),
+		})
+	}
+	return out
+}
+
+func memory(n *Node) []report.Finding {
+	h := &n.Host
+	if h.MemoryBytes == 0 || h.MemoryLimit <= h.MemoryBytes {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("memory_limit is %s, but the host or container has only %s.",
+			bytesize.Format(h.MemoryLimit), bytesize.Format(h.MemoryBytes)),
+		Why: "The kernel will kill the node once its memtables and caches have filled.",
+		Fix: "Set memory_limit: auto in helenus.yaml, and restart the node.",
+	}}
+}
+
+func swap(n *Node) []report.Finding {
+	f := report.Finding{
+		Severity: report.Warning,
+		Why:      "A node that swaps stays up but responds slowly, which delays every request that waits for it.",
+		Fix:      "On the node: swapoff -a, and remove the swap entries from /etc/fstab.",
+	}
+	switch s := n.Host.System; {
+	case s == nil:
+		return nil
+	case s.SwappedBytes > swappedBytesMax:
+		f.Problem = bytesize.Format(s.SwappedBytes) + " of the node's memory is swapped out."
+	case s.SwapBytes > 0 && s.Swappiness > 1:
+		f.Problem = fmt.Sprintf("Swap is enabled, with vm.swappiness=%d.", s.Swappiness)
+	default:
+		return nil
+	}
+	return []report.Finding{f}
+}
+
+const clockWhy = "The write with the latest timestamp wins, so a wrong clock can make new writes lose to old ones."
+
+func timeSync(n *Node) []report.Finding {
+	if s := n.Host.System; s == nil || s.ClockSynchronized == nil || *s.ClockSynchronized {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem:  "The clock is not synchronized.",
+		Why:      clockWhy,
+		Fix:      "On the node: timedatectl set-ntp true, or install chrony.",
+	}}
+}
+
+func clockSkew(n *Node) []report.Finding {
+	if n.ClockSkewMillis == 0 {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: criticalIf((time.Duration(n.ClockSkewMillis) * time.Millisecond).Abs() >= skewCritical),
+		Problem:  "The clock is " + n.ClockSkew() + ".",
+		Why:      clockWhy,
+		Fix:      "On the node, check the time service: timedatectl; chronyc tracking",
+	}}
+}
+
+func compactionBacklog(n *Node) []report.Finding {
+	total, worst := 0, report.PendingCompactions{}
+	for _, p := range n.Compactions.Pending {
+		if total += p.Tasks; p.Tasks > worst.Tasks {
+			worst = p
+		}
+	}
+	if total <= compactionsMax {
+		return nil
+	}
+	fix := "On the node, check that compaction runs and the disk has free space: ctl compactionstats"
+	if limit := n.Compactions.ThroughputBytes; limit > 0 && len(n.Compactions.Active) > 0 {
+		fix = fmt.Sprintf("On the node, if its disk is not saturated: ctl setcompactionthroughput %d",
+			max(2*limit>>20, 64))
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem: fmt.Sprintf("%d compactions are pending, %d of them in %s.%s.", total, worst.Tasks, worst.Keyspace,
+			worst.Table),
+		Why: "Reads must merge more SSTables, and automatic repair waits until the backlog has shrunk.",
+		Fix: fix,
+	}}
+}

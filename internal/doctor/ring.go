@@ -1,0 +1,292 @@
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus/internal/bytesize"
+	"helenus/internal/report"
+	"helenus/internal/ring"
+)
+
+// This file has the rules on replication and the distribution of data.
+
+const (
+	// ownershipRatioMax bounds a node's ownership relative to the mean.
+	ownershipRatioMax = 1.25
+	// loadRatioMax bounds a node's data relative to what its ownership explains. It is generous, and an excess below
+	// loadBytesMin is ignored, because nodes compact at different times.
+	loadRatioMax = 1.5
+	loadBytesMin = 10 << 30
+)
+
+// replicaSet is the replicas of a keyspace in one datacenter, or in the whole cluster for SimpleStrategy.
+type replicaSet struct {
+	*Keyspace
+	datacenter string // empty for SimpleStrategy
+	factor     int
+	nodes      []*Node // those that can hold the replicas
+}
+
+func (c *Cluster) replicaSets() (out []replicaSet) {
+	byDatacenter := group(c.members(), func(n *Node) string { return n.Datacenter })
+	for i := range c.Keyspaces {
+		ks := &c.Keyspaces[i]
+		for _, option := range slices.Sorted(maps.Keys(ks.Options)) {
+			switch factor, _ := strconv.Atoi(ks.Options[option]); {
+			case factor == 0:
+			case ks.is(ring.SimpleName):
+				out = append(out, replicaSet{ks, "", factor, c.members()})
+			case ks.is(ring.NetworkName):
+				out = append(out, replicaSet{ks, option, factor, byDatacenter[option]})
+			}
+		}
+	}
+	return out
+}
+
+// members returns the nodes that own data.
+func (c *Cluster) members() (out []*Node) {
+	for i := range c.Nodes {
+		if c.Nodes[i].Movement != report.Joining {
+			out = append(out, &c.Nodes[i])
+		}
+	}
+	return out
+}
+
+func (k *Keyspace) is(strategy string) bool { return strings.HasSuffix(k.Class, strategy) }
+
+func group(nodes []*Node, key func(*Node) string) map[string][]*Node {
+	out := map[string][]*Node{}
+	for _, n := range nodes {
+		out[key(n)] = append(out[key(n)], n)
+	}
+	return out
+}
+
+func byRack(nodes []*Node) map[string][]*Node {
+	return group(nodes, func(n *Node) string { return n.Rack })
+}
+
+// rackSizes returns the number of nodes in the smallest and the largest rack.
+func rackSizes(nodes []*Node) (least, most int) {
+	least = len(nodes)
+	for _, rack := range byRack(nodes) {
+		least, most = min(least, len(rack)), max(most, len(rack))
+	}
+	return least, most
+}
+
+func (s replicaSet) where() string { return cmp.Or(s.datacenter, "the cluster") }
+
+func (s replicaSet) describe() string {
+	return fmt.Sprintf("Keyspace %s has replication factor %d in %s", s.Name, s.factor, s.where())
+}
+
+// command returns the command that gives s another replication factor, and keeps those of other datacenters.
+func (s replicaSet) command(factor int) string {
+	if s.datacenter == "" {
+		return fmt.Sprintf("ctl replication %s %d", s.Name, factor)
+	}
+	var factors []string
+	for _, dc := range slices.Sorted(maps.Keys(s.Options)) {
+		if dc != s.datacenter {
+			factors = append(factors, dc+":"+s.Options[dc])
+		} else if factor > 0 {
+			factors = append(factors, fmt.Sprint(dc, ":", factor))
+		}
+	}
+	return fmt.Sprintf("ctl replication %s %s", s.Name, cmp.Or(strings.Join(factors, ","), "DATACENTER:FACTOR"))
+}
+
+func quorum(factor int) int { return factor/2 + 1 }
+
+func replicationFactor(c *Cluster) (out []report.Finding) {
+	for _, s := range c.replicaSets() {
+		if len(s.nodes) >= s.factor {
+			continue
+		}
+		f := report.Finding{
+			Severity: report.Warning,
+			Problem:  fmt.Sprintf("%s, which has %s.", s.describe(), count(len(s.nodes), "node")),
+			Why: "The missing replicas count as down, so requests at ALL fail, and a quorum survives " +
+				"fewer failures.",
+			Fix: "Add nodes, or: " + s.command(len(s.nodes)),
+		}
+		if len(s.nodes) < quorum(s.factor) {
+			f.Severity, f.Why = report.Critical, "Requests that need a quorum of these replicas always fail."
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func fewReplicas(c *Cluster) (out []report.Finding) {
+	for _, s := range c.replicaSets() {
+		// A small datacenter cannot do better, except that a second replica protects against loss.
+		better := min(len(s.nodes), 3)
+		if s.factor >= better {
+			continue
+		}
+		f := report.Finding{
+			Severity: report.Warning,
+			Problem:  s.describe() + ".",
+			Why:      "A quorum needs all of these replicas, so requests fail whenever a node is down or restarts.",
+			Fix:      s.command(better),
+		}
+		if s.factor == 1 && len(s.Options) == 1 {
+			f.Why = "Each row has only one copy, so the loss of a node loses data."
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func simpleStrategy(c *Cluster) (out []report.Finding) {
+	datacenters := group(c.members(), func(n *Node) string { return n.Datacenter })
+	for _, s := range c.replicaSets() {
+		if s.datacenter != "" {
+			continue
+		}
+		var factors []string
+		for _, dc := range slices.Sorted(maps.Keys(datacenters)) {
+			factors = append(factors, fmt.Sprint(dc, ":", min(s.factor, len(datacenters[dc]))))
+		}
+		f := report.Finding{Fix: fmt.Sprintf("ctl replication %s %s", s.Name, strings.Join(factors, ","))}
+		switch racks := len(byRack(s.nodes)); {
+		case len(datacenters) > 1:
+			f.Severity = report.Critical
+			f.Problem = fmt.Sprintf("Keyspace %s uses SimpleStrategy across %d datacenters.", s.Name, len(datacenters))
+			f.Why = "SimpleStrategy ignores datacenters, so some rows can have all or none of their replicas in one."
+		case racks > 1 && s.factor > 1 && len(s.nodes) > racks:
+			f.Severity = report.Warning
+			f.Problem = fmt.Sprintf("Keyspace %s uses SimpleStrategy across %d racks.", s.Name, racks)
+			f.Why = "SimpleStrategy ignores racks, so the failure of one rack can take down several replicas of a row."
+		default:
+			continue
+		}
+		out = append(out, f)
+	}
+	return out
+}
+
+func racks(c *Cluster) (out []report.Finding) {
+	for _, s := range c.replicaSets() {
+		racks := len(byRack(s.nodes))
+		if s.datacenter == "" || racks < 2 || len(s.nodes) < s.factor { // one rack means that racks are not in use
+			continue
+		}
+		perRack := (s.factor + racks - 1) / racks
+		least, most := rackSizes(s.nodes)
+		switch {
+		case s.factor >= 3 && s.factor-perRack < quorum(s.factor):
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("%s, which has only %d racks.", s.describe(), racks),
+				Why: fmt.Sprintf("One rack holds %d replicas of a row, so a quorum does not survive its failure.",
+					perRack),
+				Fix: fmt.Sprintf("Spread the nodes over %d racks; add each with: helenus-agent join ADDRESS TOKEN "+
+					"--rack NAME", s.factor),
+			})
+		case racks <= s.factor && float64(most) > ownershipRatioMax*float64(least) && !c.moving():
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Problem:  fmt.Sprintf("The racks of %s have between %d and %d nodes.", s.datacenter, least, most),
+				Why:      "Each rack holds a full copy of the data, so the nodes of a small rack store and serve more.",
+				Fix:      "Add nodes to the smaller racks: helenus-agent join ADDRESS TOKEN --rack NAME",
+			})
+		}
+	}
+	return out
+}
+
+func (c *Cluster) moving() bool {
+	return slices.ContainsFunc(c.Nodes, func(n Node) bool { return n.Movement != report.Normal })
+}
+
+// peerGroups returns sets of nodes that should own equal shares. One ring cannot be balanced for every replication
+// factor at once, so each datacenter is judged by its keyspace with the most replicas.
+func (c *Cluster) peerGroups() (out []replicaSet) {
+	if c.moving() {
+		return nil
+	}
+	sets := c.replicaSets()
+	slices.SortStableFunc(sets, func(a, b replicaSet) int { return cmp.Compare(b.factor, a.factor) })
+	judged := map[string]bool{}
+	for _, s := range sets {
+		if len(s.nodes) == 0 || s.Owns == nil || slices.ContainsFunc(s.nodes, func(n *Node) bool {
+			return judged[n.Datacenter]
+		}) {
+			continue
+		}
+		for _, n := range s.nodes {
+			judged[n.Datacenter] = true
+		}
+		racks := byRack(s.nodes)
+		if least, most := rackSizes(s.nodes); least == most || s.datacenter == "" || len(racks) > s.factor {
+			out = append(out, s)
+			continue
+		}
+		// Moving tokens cannot even out racks of different sizes. The rule "racks" reports those.
+		for _, name := range slices.Sorted(maps.Keys(racks)) {
+			s.nodes = racks[name]
+			out = append(out, s)
+		}
+	}
+	return out
+}
+
+func tokenImbalance(c *Cluster) (out []report.Finding) {
+	for _, s := range c.peerGroups() {
+		// A node with more tokens is meant to own more.
+		owned, tokens := 0.0, 0
+		for _, n := range s.nodes {
+			owned, tokens = owned+s.Owns[n.HostID], tokens+n.TokenCount
+		}
+		fair := func(n *Node) float64 { return owned * float64(n.TokenCount) / float64(tokens) }
+		ratio := func(n *Node) float64 { return s.Owns[n.HostID] / fair(n) }
+		worst := slices.MaxFunc(s.nodes, func(a, b *Node) int { return cmp.Compare(ratio(a), ratio(b)) })
+		if len(s.nodes) > s.factor && ratio(worst) > ownershipRatioMax {
+			out = append(out, report.Finding{
+				Severity: report.Warning,
+				Nodes:    []string{worst.Address},
+				Problem: fmt.Sprintf("The node owns %.0f%% of keyspace %s, but its fair share is %.0f%%.",
+					100*s.Owns[worst.HostID], s.Name, 100*fair(worst)),
+				Why: "The busiest node limits the throughput of the cluster, and its disk fills first.",
+				Fix: "ctl balance plan, then: ctl balance run",
+			})
+		}
+	}
+	return out
+}
+
+func loadImbalance(c *Cluster) (out []report.Finding) {
+	for _, s := range c.peerGroups() {
+		nodes := slices.DeleteFunc(slices.Clone(s.nodes),
+			func(n *Node) bool { return n.LoadBytes == nil || s.Owns[n.HostID] == 0 })
+		var densities []float64
+		for _, n := range nodes {
+			densities = append(densities, float64(*n.LoadBytes)/s.Owns[n.HostID])
+		}
+		slices.Sort(densities)
+		for _, n := range nodes {
+			expected := densities[(len(densities)-1)/2] * s.Owns[n.HostID] // from the median
+			if load := float64(*n.LoadBytes); load > loadRatioMax*expected && load-expected > loadBytesMin {
+				out = append(out, report.Finding{
+					Severity: report.Warning,
+					Nodes:    []string{n.Address},
+					Problem: fmt.Sprintf("The node stores %s, but its ownership explains only %s.",
+						bytesize.Format(*n.LoadBytes), bytesize.Format(int64(expected))),
+					Why: "It may keep data that it no longer owns, be behind on compaction, or have huge partitions.",
+					Fix: "On the node: ctl cleanup. If that frees nothing, compare ctl tablestats between nodes.",
+				})
+			}
+		}
+	}
+	return out
+}

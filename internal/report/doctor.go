@@ -1,0 +1,115 @@
+package report
+
+import "time"
+
+// Severity is how urgent a Finding is.
+type Severity string
+
+// The severities.
+const (
+	Critical Severity = "critical" // requests fail or data is exposed, now or within days
+	Warning  Severity = "warning"  // the cluster works, but is less safe or slower than it should be
+)
+
+// Finding is a problem that a rule of ctl doctor has found.
+type Finding struct {
+	Rule     string   `json:"rule"` // a stable name, such as disk-space
+	Severity Severity `json:"severity"`
+	Nodes    []string `json:"nodes,omitempty"` // the addresses of the affected nodes; empty: the whole cluster
+	Problem  string   `json:"problem"`
+	Why      string   `json:"why"` // why the problem matters
+	Fix      string   `json:"fix"`
+}
+
+// Diagnosis is the response to doctor.
+type Diagnosis struct {
+	Nodes    int       `json:"nodes"`    // the nodes that responded
+	Findings []Finding `json:"findings"` // most severe first; empty if the cluster is healthy
+	// Skipped says which checks do not apply or lack their input, and why.
+	Skipped []string `json:"skipped,omitempty"`
+}
+
+// Host describes the machine of a node, and what the node exposes on it.
+type Host struct {
+	System       *System           `json:"system"`       // null if the node cannot inspect its operating system
+	MemoryBytes  int64             `json:"memory_bytes"` // of the machine or container; 0 if unknown
+	MemoryLimit  int64             `json:"memory_limit_bytes"`
+	Volumes      []Volume          `json:"volumes"`
+	Listeners    []Listener        `json:"listeners"`
+	Certificates []HostCertificate `json:"certificates"`
+}
+
+// System is the state of a node's operating system. Zero limits are unknown.
+type System struct {
+	OpenFiles     int64 `json:"open_files"`
+	OpenFilesMax  int64 `json:"open_files_max"`
+	MemoryMaps    int64 `json:"memory_maps"`
+	MemoryMapsMax int64 `json:"memory_maps_max"`
+	// SwapBytes is the swap space that the node's process may use, and SwappedBytes is how much it uses.
+	SwapBytes    int64 `json:"swap_bytes"`
+	SwappedBytes int64 `json:"swapped_bytes"`
+	Swappiness   int64 `json:"swappiness"`
+	// ClockSynchronized reports whether a time service disciplines the clock. It is null if that is unknown.
+	ClockSynchronized *bool `json:"clock_synchronized"`
+	// EphemeralPorts are the ranges from which the kernel picks the ports of outgoing connections. ReservedPorts are
+	// the ranges that it skips.
+	EphemeralPorts []PortRange `json:"ephemeral_ports"`
+	ReservedPorts  []PortRange `json:"reserved_ports"`
+}
+
+// PortRange is a range of ports, including both ends.
+type PortRange struct {
+	First int `json:"first"`
+	Last  int `json:"last"`
+}
+
+// Volume is a file system that holds data or the commit log.
+type Volume struct {
+	Directory  string `json:"directory"`             // the first of the node's directories on it
+	FileSystem string `json:"file_system,omitempty"` // such as xfs; empty if unknown
+	TotalBytes int64  `json:"total_bytes"`
+	FreeBytes  int64  `json:"free_bytes"`
+	// GrowthBytesPerDay is how fast the volume fills. It is null until the node has run for some hours.
+	GrowthBytesPerDay *int64 `json:"growth_bytes_per_day"`
+	Error             string `json:"error,omitempty"` // why the sizes are unknown
+}
+
+// ListenerKind says whom a Listener serves.
+type ListenerKind string
+
+// The kinds of listeners.
+const (
+	StorageListener ListenerKind = "storage"
+	CQLListener     ListenerKind = "CQL"
+	AdminListener   ListenerKind = "admin"
+)
+
+// Listener is a TCP port of a node.
+type Listener struct {
+	Kind          ListenerKind `json:"kind"`
+	Address       string       `json:"address"` // the IP address that it is bound to
+	Port          int          `json:"port"`
+	Serving       bool         `json:"serving"`
+	Authenticated bool         `json:"authenticated"` // only those who prove their identity are served
+	Encrypted     bool         `json:"encrypted"`     // connections from other hosts must use TLS
+}
+
+// HostCertificate is a certificate that a node presents.
+type HostCertificate struct {
+	Use     string    `json:"use"`     // client, internode or internode_outbound
+	Managed bool      `json:"managed"` // the node renews it
+	Issued  time.Time `json:"issued"`
+	Expires time.Time `json:"expires"`
+}
+
+// PprofRequest asks for a profile of the node's process.
+type PprofRequest struct {
+	Kind string `json:"kind"` // cpu, heap, mutex, block or goroutine
+	// Seconds is how long a cpu, mutex or block profile samples. The other kinds are snapshots, and ignore it.
+	Seconds int `json:"seconds,omitempty"`
+}
+
+// Pprof is a profile for go tool pprof. It has stack traces and counts, but not the contents of memory.
+type Pprof struct {
+	Profile string `json:"profile"` // gzipped protocol buffer, in base64
+}

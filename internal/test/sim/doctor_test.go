@@ -1,0 +1,37 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus/internal/report"
+)
+
+// TestDoctor runs the rules on the reports of real nodes. The cluster is not secured, which is its only problem at
+// first.
+func TestDoctor(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
+		wants := func(want string) {
+			var got []string
+			d := admin[report.Diagnosis](r, r.nodes[0], "/doctor", "")
+			for _, f := range d.Findings {
+				got = append(got, fmt.Sprint(f.Rule, f.Nodes))
+			}
+			if strings.Join(got, " ") != want {
+				r.Errorf("got %v, want %s\n%+v", got, want, d)
+			}
+		}
+		const open = "open-port[10.0.0.1 10.0.0.2 10.0.0.3] open-port[10.0.0.1 10.0.0.2 10.0.0.3]"
+		wants(open)
+		r.operate(r.nodes[1], "/settings", `{"name": "read_request_timeout", "value": "7s"}`)
+		r.operate(r.nodes[2], "/gossip/disable", "{}")
+		r.RunFor(30 * time.Second)
+		wants("connectivity[10.0.0.3] " + open + " settings[10.0.0.2]")
+		r.die(r.nodes[1])
+		r.operate(r.nodes[2], "/gossip/enable", "{}")
+		r.RunFor(30 * time.Second)
+		wants("node-unavailable[10.0.0.2] open-port[10.0.0.1 10.0.0.3] open-port[10.0.0.1 10.0.0.3]")
+	})
+}
