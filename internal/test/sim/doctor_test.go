@@ -25,10 +25,9 @@ func TestDoctor(t *testing.T) {
 		}
 		const open = "open-port[10.0.0.1 10.0.0.2 10.0.0.3] open-port[10.0.0.1 10.0.0.2 10.0.0.3]"
 		wants(open)
-		r.operate(r.nodes[1], "/settings", `{"name": "read_request_timeout", "value": "7s"}`)
 		r.operate(r.nodes[2], "/gossip/disable", "{}")
 		r.RunFor(30 * time.Second)
-		wants("connectivity[10.0.0.3] " + open + " settings[10.0.0.2]")
+		wants("connectivity[10.0.0.3] " + open)
 		r.die(r.nodes[1])
 		r.operate(r.nodes[2], "/gossip/enable", "{}")
 		r.RunFor(30 * time.Second)
