@@ -12,7 +12,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
+.PHONY: up down build test test-long test-hosts fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
@@ -32,6 +32,10 @@ test:
 # Also the long tests: more seeds, larger data, and real processes that are killed.
 test-long:
 	@.ci/test $(PKG)
+
+# Install the packages on hosts with a real systemd; needs root, mmdebstrap and bsdtar, and downloads Debian once.
+test-hosts:
+	HELENUS_WITH=systemd go test -count=1 -timeout 30m -v ./internal/test/systemd
 
 # Format the code and wrap lines at 120 columns.
 fmt:

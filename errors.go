@@ -1,6 +1,9 @@
 package helenus
 
-import "fmt"
+import (
+	"errors"
+	"fmt"
+)
 
 // ErrorCode is a native protocol error code.
 type ErrorCode int32
@@ -84,3 +87,19 @@ func Unavailable(cl Consistency, required, alive int) *Error {
 	return &Error{Code: CodeUnavailable, Message: "Cannot achieve consistency level " + cl.String(),
 		Consistency: cl, Required: required, Alive: alive}
 }
+
+type misconfigured struct{ error }
+
+func (e misconfigured) Unwrap() error { return e.error }
+
+// Misconfigured marks an error that will recur at every start of a node until an operator acts; see ExitMisconfigured.
+// It keeps the message, and returns nil if err is nil.
+func Misconfigured(err error) error {
+	if err == nil {
+		return nil
+	}
+	return misconfigured{err}
+}
+
+// IsMisconfigured reports whether err wraps a result of Misconfigured.
+func IsMisconfigured(err error) bool { return errors.As(err, new(misconfigured)) }

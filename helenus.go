@@ -95,3 +95,7 @@ const ExitRemoved = 4
 // ExitStale is the exit code of a node whose data is out of date because it was cloned or rolled
 // back, or whose metadata has diverged from a recovered copy. It does not start again until an operator acts.
 const ExitStale = 5
+
+// ExitMisconfigured is the exit code of a node that has no key, or whose configuration is invalid or contradicts its
+// data. A supervisor should not retry. systemd shows this code as NOTCONFIGURED.
+const ExitMisconfigured = 6

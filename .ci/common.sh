@@ -10,6 +10,8 @@ install_missing() {
   python3 -c 'import venv, ensurepip' 2>/dev/null || missing+=(python3 python3-venv)
   has javac || missing+=(default-jdk-headless)
   has mvn || missing+=(maven)
+  has mmdebstrap || missing+=(mmdebstrap)
+  has bsdtar || missing+=(libarchive-tools)
   has promtool || missing+=(prometheus)
   if [ ${#missing[@]} -gt 0 ] && [ "$(id -u)" = 0 ] && has apt-get; then
     printf '\n== install %s\n' "${missing[*]}"

@@ -54,6 +54,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/pause"
+	"helenus/internal/report"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/vfs"
@@ -91,6 +92,8 @@ type Env struct {
 	ReadFile func(name string) ([]byte, error)
 	// Reload reads the configuration file again. It is nil if there is none.
 	Reload func() (config.Config, error)
+	// CheckRestart tests the installed binary and configuration without starting a node. If it is set, so is Reload.
+	CheckRestart func(context.Context) (report.RestartCheck, error)
 	// MemoryBytes is the memory of the host or container, or 0 if unknown.
 	MemoryBytes int64
 	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.

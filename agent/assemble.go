@@ -96,7 +96,7 @@ func (a *Agent) configure() error {
 			a.gossip.SetSeeds(addresses)
 			a.cluster.SetSeeds(addresses, unresolved)
 		}, a.env.Log)
-	return errors.Join(memoryErr, placeErr, seedsErr, credentialsErr)
+	return errors.Join(placeErr, helenus.Misconfigured(errors.Join(memoryErr, seedsErr, credentialsErr)))
 }
 
 // placeTimeout bounds how long startup waits for a cloud's metadata service.
@@ -112,8 +112,12 @@ func (a *Agent) findPlace() error {
 	defer cancel()
 	a.place, err = snitch.New(ctx,
 		snitch.Options{Name: a.cfg.Snitch, ReadFile: a.readFile, Broadcast: broadcast, Dial: a.env.Net.Dial})
-	if err != nil {
-		return err
+	switch {
+	case err == nil:
+	case a.cfg.Snitch == snitch.EC2 || a.cfg.Snitch == snitch.EC2MultiRegion:
+		return err // the metadata service may come back
+	default:
+		return helenus.Misconfigured(err)
 	}
 	for _, note := range a.place.Notes() {
 		a.env.Log.Info(note)
@@ -153,7 +157,7 @@ func (a *Agent) dataDir() string { return a.cfg.DataDirectories[0] }
 func (a *Agent) openCluster(p token.Partitioner) error {
 	err := catalog.CheckDataDir(a.env.FS, a.dataDir())
 	if err != nil {
-		return err
+		return helenus.Misconfigured(err)
 	}
 	if a.node, err = a.describeNode(); err != nil {
 		return err
@@ -162,7 +166,7 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 	for _, text := range a.cfg.InitialToken {
 		t, err := p.Parse(text)
 		if err != nil {
-			return fmt.Errorf("initial_token: %w", err)
+			return helenus.Misconfigured(fmt.Errorf("initial_token: %w", err))
 		}
 		initial = append(initial, t)
 	}
@@ -311,7 +315,7 @@ func (a *Agent) openNetwork() (err error) {
 	opts.Join = a.keeper.ServeJoin
 	opts.OnWrongCluster = func(expected helenus.HostID) {
 		if err := a.members.CheckMistaken(expected); err != nil {
-			a.requestExit(err)
+			a.requestExit(helenus.Misconfigured(err))
 		}
 	}
 	if a.wire, err = wire.New(opts); err != nil {
@@ -780,7 +784,7 @@ func (a *Agent) openAdmin() error {
 		handlers = append(handlers, part.Handlers()...)
 	}
 	handlers = slices.Concat(handlers, a.settings.Handlers(a.cluster.State, a.reconfigure),
-		batchlog.Handlers(a.coord.Batchlog()))
+		batchlog.Handlers(a.coord.Batchlog()), operation.Handlers{operation.CheckRestart.By(a.checkRestart)})
 
 	log = a.loggers.For(settings.LogAdmin)
 	var checked operation.Handlers // set below; unlike handlers, it checks the caller

@@ -113,7 +113,8 @@ func (a *Agent) applyIdentity(c *cluster.Config) error {
 	case a.securing() || cluster.IsUsed(a.env.FS, c.Dir):
 		return nil // startIdentity decides
 	}
-	return trust.ErrNotJoined // before any file is created, so that init or join can still be run
+	// No file has been created yet, so init or join can still be run.
+	return helenus.Misconfigured(trust.ErrNotJoined)
 }
 
 // startIdentity checks the node's key against the metadata that has just been loaded.
@@ -128,7 +129,7 @@ func (a *Agent) startIdentity() error {
 	if s := a.cluster.State(); a.cluster.Corruption() == nil && len(s.Nodes) > 0 && s.Node(a.cluster.Self()) == nil {
 		return cluster.ErrRemoved // it may have erased its key
 	}
-	return a.identity.Start(a.cluster.Self(), a.securing())
+	return helenus.Misconfigured(a.identity.Start(a.cluster.Self(), a.securing()))
 }
 
 // newKeeper returns the service behind join tokens and ctl cert.

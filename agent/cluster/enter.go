@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"helenus"
+
 	"helenus/agent/wire"
 	"helenus/internal/codec"
 	"helenus/internal/meta"
@@ -34,18 +36,26 @@ func (l *Log) begin() error {
 	case len(l.cfg.Seeds) > seedsMax:
 		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(l.cfg.Seeds), seedsMax)
 	case s.CheckLevel(l.cfg.Node.Level) != nil:
-		return fmt.Errorf("cluster: %w", s.CheckLevel(l.cfg.Node.Level))
+		return helenus.Misconfigured(fmt.Errorf("cluster: %w", s.CheckLevel(l.cfg.Node.Level)))
 	case !s.Founded() && l.cfg.Founding == nil && (l.cfg.NeverFound || !l.isAlone() || l.cfg.Replaces.given()):
 		return nil
 	case !s.Founded() || len(s.Nodes) == 0:
 		return l.found()
+	}
+	if err := l.checkStored(s); err != nil || !l.isSoleVoter() {
+		return helenus.Misconfigured(err)
+	}
+	return l.decideOwn()
+}
+
+// checkStored returns an error if the configuration contradicts the metadata of a member.
+func (l *Log) checkStored(s *meta.State) error {
+	switch {
 	case s.ClusterName != l.cfg.ClusterName:
 		return fmt.Errorf("cluster: saved cluster name %s != configured name %s", s.ClusterName, l.cfg.ClusterName)
 	case s.Partitioner != l.cfg.Partitioner:
 		return fmt.Errorf("cluster: saved partitioner %s != configured %s: the data on disk is sorted by the saved one",
 			s.Partitioner.Name(), l.cfg.Partitioner.Name())
-	case l.isSoleVoter():
-		return l.decideOwn()
 	}
 	_, err := l.ownChanges(s)
 	return err
@@ -219,7 +229,7 @@ func (l *Log) enterRound(ctx context.Context) error {
 	statuses := l.askSeeds(ctx, me)
 	todo, err := planEntry(me, statuses)
 	if err != nil {
-		return err
+		return helenus.Misconfigured(err)
 	}
 	if unresolved := l.seeds.Load().unresolved; todo.step != joins && len(unresolved) > 0 {
 		todo = plan{why: "no reachable seed is in a cluster, and all seeds must resolve before one is created: " +

@@ -144,8 +144,8 @@ type Config struct {
 	// DiskFailurePolicy and CommitFailurePolicy select how the node reacts to a permanent disk failure.
 	DiskFailurePolicy   string
 	CommitFailurePolicy string
-	listenInterface     string
-	rpcInterface        string
+	listenInterface     networkInterface
+	rpcInterface        networkInterface
 	auditIgnored        []string // keys of audit_logging_options that are set and have no effect
 }
 
@@ -288,10 +288,12 @@ func cluster(c *Config) []*setting {
 func network(c *Config) []*setting {
 	return []*setting{
 		text("listen_address", &c.ListenAddress, "localhost"),
-		text("listen_interface", &c.listenInterface, ""),
+		text("listen_interface", &c.listenInterface.name, ""),
+		boolean("listen_interface_prefer_ipv6", &c.listenInterface.preferIPv6, "false"),
 		text("broadcast_address", &c.BroadcastAddress, ""),
 		text("rpc_address", &c.RPCAddress, "localhost"),
-		text("rpc_interface", &c.rpcInterface, ""),
+		text("rpc_interface", &c.rpcInterface.name, ""),
+		boolean("rpc_interface_prefer_ipv6", &c.rpcInterface.preferIPv6, "false"),
 		text("broadcast_rpc_address", &c.BroadcastRPCAddress, ""),
 		number("storage_port", &c.StoragePort, "7000", 0, 65535),
 		number("ssl_storage_port", &c.SSLStoragePort, "7001", 0, 65535),

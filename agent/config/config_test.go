@@ -279,6 +279,8 @@ func TestInvalidSettings(t *testing.T) {
 			"check_data_resurrection: line 3: enabled: not supported yet: true"},
 		{"sync mode", "commitlog_sync: never", "not one of group, batch, periodic"},
 		{"interface", "listen_interface: eth0", "use listen_address"},
+		{"interface and address", "rpc_interface: eth0\nrpc_address: 10.0.0.1",
+			"rpc_address or rpc_interface, not both"},
 		{"any address", "listen_address: 0.0.0.0", "cannot be the wildcard address"},
 		{"any address for clients", "rpc_address: 0.0.0.0", "set broadcast_rpc_address"},
 		{"open admin port", "admin_address: 10.0.0.1", "not a loopback address"},

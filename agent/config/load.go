@@ -29,6 +29,9 @@ type Sources struct {
 	File     []byte
 	Env      []string          // in the format of os.Environ
 	Flags    map[string]string // by setting name
+	// HostAddress returns the address of a network interface, or the host's own address if name is AddressAuto. If it
+	// is nil, settings must give addresses.
+	HostAddress func(name string, preferIPv6 bool) (netip.Addr, error)
 }
 
 // Origin records where a setting's value came from.
@@ -66,8 +69,10 @@ func Load(src Sources) (*Loaded, error) {
 		l.set(s.name, value{text: s.fallback}, "default")
 	}
 	l.readFile()
+	l.readImageEnv()
 	l.readEnv()
 	l.readFlags()
+	l.resolveAddresses()
 	l.decideSync()
 	l.check()
 	l.checkAudit()
@@ -173,7 +178,7 @@ func (l *loader) readEnv() {
 	for _, pair := range l.src.Env {
 		variable, text, _ := strings.Cut(pair, "=")
 		upper, ok := strings.CutPrefix(variable, envPrefix)
-		if !ok {
+		if !ok || variable == imageVariable {
 			continue
 		}
 		if name := strings.ToLower(upper); l.byName[name] != nil {
@@ -223,12 +228,6 @@ func (l *loader) decideSync() {
 func (l *loader) check() {
 	c := &l.config
 	from := func(name string) string { return l.origins[name].From }
-	if c.listenInterface != "" {
-		l.fail(from("listen_interface"), "not supported yet: listen_interface; use listen_address")
-	}
-	if c.rpcInterface != "" {
-		l.fail(from("rpc_interface"), "not supported yet: rpc_interface; use rpc_address")
-	}
 	for i, dir := range c.DataDirectories {
 		if slices.Contains(c.DataDirectories[:i], dir) {
 			l.fail(from("data_file_directories"), "data_file_directories lists %s twice", dir)

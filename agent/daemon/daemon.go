@@ -14,6 +14,7 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -78,6 +79,8 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		"Read the configuration from this `file`, which uses cassandra.yaml's keys (default "+defaultConfigPath+")")
 	check := flags.Bool("check", false,
 		"Validate the configuration and the files it names, print each setting with its source, and exit")
+	onHost := flags.Bool("check-host", false, "Like --check, and also check this host's addresses and "+
+		"directories (implied by --check for a file in "+filepath.Dir(defaultConfigPath)+")")
 	showVersion := flags.Bool("version", false, "Print the version and exit")
 	set := overrides{}
 	flags.Var(set, "set", "Override a setting, as `name=value` (repeatable)")
@@ -96,34 +99,17 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return nil
 	}
 	*file = findConfig(*file)
-	loaded, err := load(*file, set)
-	if err == nil && !*check {
-		err = requireConfig(*file, loaded)
+	if *check || *onHost {
+		return asServiceUser(*file, nil, func() error { return validate(*file, set, *onHost, now) })
 	}
+	loaded, log, err := start(*file, set)
 	if err == nil {
-		err = checkPrivate(*file, loaded.Config.GossipKeyFile)
+		err = helenus.Misconfigured(requireConfig(*file, loaded))
 	}
 	if err != nil {
 		return err
 	}
-	log := slog.New(logHandler(loaded.Config))
-	for _, note := range loaded.Notes {
-		log.Info(note)
-	}
 	memory := admin.MemoryBytes()
-	warnOfUnknownZone(log, os.Getenv("TZ"))
-	if *check {
-		show(os.Stdout, loaded)
-		return agent.Check(loaded.Config,
-			agent.Env{
-				FS:          vfs.NewReal(),
-				Now:         now,
-				Net:         agent.RealNet(),
-				Log:         log,
-				MemoryBytes: memory,
-				ReadFile:    beside(*file),
-			})
-	}
 	limitHeap(settings.HeapLimitBytes(loaded.Config, memory))
 	addProcs(settings.BackgroundThreads(loaded.Config))
 	reload := func() (config.Config, error) {
@@ -156,8 +142,12 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),
 			Reload:       reload,
+			CheckRestart: restartCheck(args),
 			Settings:     loaded.Origins,
 		})
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
+		return helenus.Misconfigured(err)
+	}
 	if err != nil {
 		return err
 	}
@@ -169,6 +159,39 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	err = a.Run(ctx)
 	log.Info("stopping")
 	return errors.Join(err, a.Close())
+}
+
+// start loads the configuration and returns it with the logger that it describes.
+func start(file string, set overrides) (*config.Loaded, *slog.Logger, error) {
+	loaded, err := load(file, set)
+	if err == nil {
+		err = helenus.Misconfigured(checkPrivate(file, loaded.Config.GossipKeyFile))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	log := slog.New(logHandler(loaded.Config))
+	for _, note := range loaded.Notes {
+		log.Info(note)
+	}
+	warnOfUnknownZone(log, os.Getenv("TZ"))
+	return loaded, log, nil
+}
+
+// validate implements --check and, if onHost is set, --check-host.
+func validate(file string, set overrides, onHost bool, now func() time.Time) error {
+	loaded, log, err := start(file, set)
+	if err != nil {
+		return err
+	}
+	show(os.Stdout, loaded)
+	err = agent.Check(loaded.Config, agent.Env{FS: vfs.NewReal(), Now: now, Net: agent.RealNet(), Log: log,
+		MemoryBytes: admin.MemoryBytes(), ReadFile: beside(file)})
+	if onHost || isServiceConfig(file) {
+		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, &loaded.Config),
+			checkHost(&loaded.Config))))
+	}
+	return err
 }
 
 // show prints the effective value and the source of each setting.
@@ -219,7 +242,13 @@ func addProcs(threads int) {
 
 // beside returns a function that reads files, resolving relative names against the directory of the configuration file.
 func beside(config string) func(name string) ([]byte, error) {
-	return func(name string) ([]byte, error) { return os.ReadFile(resolve(config, name)) }
+	return func(name string) ([]byte, error) {
+		data, err := os.ReadFile(resolve(config, name))
+		if text, replace := imageLocation(!errors.Is(err, fs.ErrNotExist)); replace && name == locationName {
+			return []byte(text), nil
+		}
+		return data, err
+	}
 }
 
 func resolve(config, name string) string {
@@ -239,20 +268,31 @@ func checkPrivate(config, keyFile string) error {
 	return nil
 }
 
+// load reads the configuration. Its errors are permanent, unless an address is missing that the host may yet get.
 func load(file string, set map[string]string) (*config.Loaded, error) {
-	src := config.Sources{FileName: file, Env: os.Environ(), Flags: set}
+	noAddress := false
+	src := config.Sources{FileName: file, Env: os.Environ(), Flags: set,
+		HostAddress: func(name string, preferIPv6 bool) (netip.Addr, error) {
+			address, err := hostAddress(name, preferIPv6)
+			noAddress = noAddress || err != nil
+			return address, err
+		}}
 	if file != "" {
 		text, err := os.ReadFile(file)
 		if errors.Is(err, fs.ErrNotExist) {
-			return nil, fmt.Errorf("configuration file %s does not exist; create it with `helenus-agent init %s`, "+
-				"or see docs/operations/configuration.md", file, file)
+			err = fmt.Errorf("configuration file %s does not exist; create it with `helenus-agent init` or "+
+				"`helenus-agent join`, or see docs/operations/configuration.md", file)
 		}
 		if err != nil {
-			return nil, err
+			return nil, helenus.Misconfigured(err)
 		}
 		src.File = text
 	}
-	return config.Load(src)
+	loaded, err := config.Load(src)
+	if noAddress {
+		return nil, err
+	}
+	return loaded, helenus.Misconfigured(err)
 }
 
 // random fills b. crypto/rand crashes the process rather than return an error.

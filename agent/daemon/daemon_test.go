@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/agent/config"
 	"helenus/agent/trust"
 )
@@ -137,14 +138,10 @@ func snapshot(t *testing.T, dir string) map[string]string {
 	return files
 }
 
-// init secures the node, replaces the file that the packages install but no other, and changes nothing when repeated.
+// init secures the node, never replaces a configuration, and changes nothing when repeated.
 func TestInit(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "helenus.yaml")
-	packaged, err := setUp(t, "init", "-")
-	if err = errors.Join(err, os.WriteFile(file, []byte(packaged), 0o644)); err != nil {
-		t.Fatal(err)
-	}
 	args := []string{"init", "--cluster", `the "shop"`, "--address", "127.0.0.1", "--data", dir, file, "--dc", "east",
 		"--set", "num_tokens=4"}
 	out, err := setUp(t, args...)
@@ -180,7 +177,8 @@ func TestInit(t *testing.T) {
 	if out, err := setUp(t, args...); err != nil || !strings.Contains(out, "already belongs") {
 		t.Errorf("again: %v\n%s", err, out)
 	}
-	for _, other := range [][]string{{"--cluster", "other"}, {"--insecure"}, {"--data", t.TempDir()}} {
+	for _, other := range [][]string{{"--cluster", "other"}, {"--insecure"}, {"--data", t.TempDir()},
+		{"--data", dir, "--data", t.TempDir()}, {"--snitch", "SimpleSnitch"}} {
 		if _, err := setUp(t, append([]string{"init", file}, other...)...); err == nil ||
 			!strings.Contains(err.Error(), "already exists") {
 			t.Errorf("%v: %v", other, err)
@@ -194,8 +192,56 @@ func TestInit(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "data")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, trust.ErrNotJoined) {
+	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, trust.ErrNotJoined) ||
+		!helenus.IsMisconfigured(err) {
 		t.Errorf("start without data: %v", err)
+	}
+	if err := Run(t.Context(), "test", []string{"--config", file, "--check-host"}, time.Now); !errors.Is(err,
+		trust.ErrNotJoined) {
+		t.Errorf("--check-host without data: %v", err)
+	}
+}
+
+func TestInitFlags(t *testing.T) {
+	all, err := net.Interfaces()
+	if err != nil {
+		t.Fatal(err)
+	}
+	loopback := all[slices.IndexFunc(all, func(i net.Interface) bool { return i.Flags&net.FlagLoopback != 0 })]
+	dir := t.TempDir()
+	file := filepath.Join(dir, "helenus.yaml")
+	if out, err := setUp(t, "init", "--address", loopback.Name, "--snitch", "RackInferringSnitch", "--data", dir+"/a",
+		"--data", dir+"/b", file); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	loaded, err := load(file, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c := loaded.Config; c.ListenAddress != "127.0.0.1" || c.Snitch != "RackInferringSnitch" ||
+		!slices.Equal(directories(&c),
+			[]string{dir + "/a/data", dir + "/b/data", dir + "/a/commitlog", dir + "/a/hints"}) {
+		t.Errorf("%+v", c)
+	}
+	for setting, want := range map[string]string{"rpc_address=192.0.2.1": "not an address of this host",
+		"hints_directory=" + file + "/hints": "cannot use directory"} {
+		err := Run(t.Context(), "test", []string{"--config", file, "--check-host", "--set", setting}, time.Now)
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", setting, err, want)
+		}
+	}
+}
+
+// A supervisor must retry if an interface is missing, which may appear later, but not if a setting is invalid.
+func TestPermanentErrors(t *testing.T) {
+	for setting, permanent := range map[string]bool{"num_tokens=many": true, "listen_interface=missing0": false,
+		"endpoint_snitch=PropertyFileSnitch": true, "gossip_key_file=missing": true} {
+		dir := t.TempDir()
+		err := Run(t.Context(), "test", []string{"--set", "data_file_directories=" + dir, "--set",
+			"commitlog_directory=" + dir, "--set", setting}, time.Now)
+		if err == nil || helenus.IsMisconfigured(err) != permanent {
+			t.Errorf("%s: %v; want permanent: %t", setting, err, permanent)
+		}
 	}
 }
 

@@ -29,6 +29,7 @@ Usage:
 
 Examples:
   helenus-agent init --cluster shop --address 10.0.0.1 --seeds 10.0.0.2,10.0.0.3
+  helenus-agent init --cluster shop --address eth0 --dc east --rack a --data /mnt/disk1 --data /mnt/disk2
   helenus-agent init --insecure --data /tmp/helenus /tmp/helenus.yaml
 `
 
@@ -42,7 +43,13 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	f.BoolVar(&s.Insecure, "insecure", false,
 		"Configure an open node, without TLS and passwords, that any host can access")
 	caFile := f.String("ca", "", "Use the CA key and certificate chain in this PEM `file` instead of a generated CA")
+	if config.InImage(os.Environ()) {
+		s.Address = config.AddressAuto
+	}
 	if _, err := s.parse(f, args); err != nil {
+		return err
+	}
+	if err := s.resolveAddress(); err != nil {
 		return err
 	}
 	if *caFile != "" && (s.Insecure || s.file == "-") {
@@ -62,8 +69,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 	if s.Insecure {
 		fmt.Fprintln(s.out, "WARNING: this node is not secured. Any host that reaches it can join the cluster "+
 			"and read and change all data.")
-		if err := s.asServiceUser([]string{c.DataDirectories[0], c.CommitLogDirectory},
-			func() error { return nil }); err != nil {
+		if err := asServiceUser(s.file, directories(c), func() error { return checkDirectories(c) }); err != nil {
 			return err
 		}
 		_, err := s.finish(ctx, false)

@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"helenus/agent"
+	"helenus/agent/config"
 	"helenus/agent/internode"
 	"helenus/agent/trust"
 )
@@ -53,10 +54,11 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		return err
 	}
 	member := withPort(values[0], defaultStoragePort)
-	if s.Address == "" {
-		if s.Address, err = sourceAddress(member); err != nil {
-			return err
-		}
+	if s.Address == "" || s.Address == config.AddressAuto {
+		s.Address, err = sourceAddress(member)
+	}
+	if err = cmp.Or(err, s.resolveAddress()); err != nil {
+		return err
 	}
 	_, port, _ := net.SplitHostPort(member) // withPort has added it
 	s.shared = map[string]string{"storage_port": port}

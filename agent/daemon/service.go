@@ -9,7 +9,6 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -17,7 +16,7 @@ import (
 	"helenus/agent/config"
 )
 
-// What the OS packages install.
+// What the OS packages install. cmd/packages/removed.sh deletes dropInFile.
 const (
 	serviceName = "helenus" // also the name of its user
 	serviceHome = "/var/lib/helenus"
@@ -26,26 +25,53 @@ const (
 )
 
 // hasService reports whether systemd is running and has a unit that reads the configuration file.
-func (s *setup) hasService() bool {
+func (s *setup) hasService() bool { return s.file == defaultConfigPath && hasUnit() }
+
+func hasUnit() bool {
 	_, noSystemd := os.Stat("/run/systemd/system")
 	_, noUnit := os.Stat(unitFile)
-	return s.file == defaultConfigPath && noSystemd == nil && noUnit == nil
+	return noSystemd == nil && noUnit == nil
+}
+
+// isServiceConfig reports whether file is the service's configuration, or a draft beside it.
+func isServiceConfig(file string) bool {
+	path, err := filepath.Abs(file)
+	return err == nil && file != "" && filepath.Dir(path) == filepath.Dir(defaultConfigPath)
+}
+
+// checkSandbox returns an error if file configures the service with a directory that the unit hides, makes read-only or
+// discards when the service stops.
+func checkSandbox(file string, c *config.Config) error {
+	// An operator who has run `systemctl edit helenus` may have lifted the restrictions.
+	_, unedited := os.Stat(filepath.Join(filepath.Dir(dropInFile), "override.conf"))
+	if !isServiceConfig(file) || !hasUnit() || unedited == nil {
+		return nil
+	}
+	for _, dir := range directories(c) {
+		for _, closed := range []string{"/boot", "/efi", "/etc", "/home", "/root", "/run/user", "/tmp", "/usr",
+			"/var/tmp"} {
+			if strings.HasPrefix(dir+"/", closed+"/") {
+				return fmt.Errorf("cannot use directory %s: %s.service has no access to %s; choose a directory "+
+					"under /var/lib, /mnt or /srv", dir, serviceName, closed)
+			}
+		}
+	}
+	return nil
+}
+
+// writeDropIn makes the service wait at boot until the disks of its directories are mounted.
+func writeDropIn(c *config.Config) error {
+	text := "# Written by helenus-agent init or join.\n[Unit]\n"
+	for _, dir := range directories(c) {
+		text += "RequiresMountsFor=" + strconv.Quote(strings.ReplaceAll(dir, "%", "%%")) + "\n"
+	}
+	return writePublic(dropInFile, text)
 }
 
 // startService enables the service and returns once the node serves clients. restart also restarts a running node.
-func startService(ctx context.Context, c *config.Config, restart bool) error {
-	// The unit makes everything but serviceHome read-only. The hints are kept next to the commit log.
-	var outside []string
-	for _, dir := range append(slices.Clone(c.DataDirectories), filepath.Dir(c.CommitLogDirectory)) {
-		if !strings.HasPrefix(dir+"/", serviceHome+"/") {
-			outside = append(outside, strconv.Quote(dir))
-		}
-	}
-	if len(outside) > 0 {
-		if err := writePublic(dropInFile, "[Service]\nReadWritePaths="+strings.Join(outside, " ")+"\n"); err != nil {
-			return err
-		}
-	}
+func startService(ctx context.Context, restart bool) error {
+	// This clears the unit's start limit. It fails if the unit is not loaded, in which case there is nothing to clear.
+	_ = exec.CommandContext(ctx, "systemctl", "reset-failed", serviceName).Run()
 	start := "start"
 	if restart {
 		start = "restart"
@@ -59,19 +85,28 @@ func startService(ctx context.Context, c *config.Config, restart bool) error {
 	return nil
 }
 
-// asServiceUser creates the node's directories and calls work. If this process is root and sets up the packaged
-// service, the directories are given to the service's user, and work runs as that user. Its files then have the right
+// asServiceUser calls work. If this process is root and file configures the packaged service, dirs are given to the
+// service's user, and work runs as that user. It then can read only what the service can, its files have the right
 // owner, and a symbolic link that the user has planted cannot redirect root's writes.
-func (s *setup) asServiceUser(dirs []string, work func() error) (err error) {
+func asServiceUser(file string, dirs []string, work func() error) (err error) {
 	u, noUser := user.Lookup(serviceName)
-	if os.Geteuid() != 0 || s.file != defaultConfigPath || noUser != nil {
+	if os.Geteuid() != 0 || !isServiceConfig(file) || noUser != nil {
 		return work()
 	}
-	uid, err1 := strconv.Atoi(u.Uid)
-	gid, err2 := strconv.Atoi(u.Gid)
+	names, err1 := u.GroupIds()
+	own, err2 := syscall.Getgroups()
 	if err := errors.Join(err1, err2); err != nil {
 		return err
 	}
+	var ids []int
+	for _, name := range append([]string{u.Uid, u.Gid}, names...) {
+		id, err := strconv.Atoi(name)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id)
+	}
+	uid, gid, groups := ids[0], ids[1], ids[1:]
 	for _, dir := range dirs {
 		// The agent creates dir and its siblings, such as the hints directory, so it needs to own the parent. A parent
 		// that has other content, such as /mnt, is left alone; the error of work then says what is missing.
@@ -85,12 +120,15 @@ func (s *setup) asServiceUser(dirs []string, work func() error) (err error) {
 			}
 		}
 	}
-	defer func() { err = errors.Join(err, syscall.Seteuid(0), syscall.Setegid(0)) }()
-	if err := errors.Join(syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
+	defer func() {
+		err = errors.Join(err, syscall.Seteuid(0), syscall.Setegid(os.Getgid()), syscall.Setgroups(own))
+	}()
+	if err := errors.Join(syscall.Setgroups(groups), syscall.Setegid(gid), syscall.Seteuid(uid)); err != nil {
 		return err
 	}
 	if err = work(); errors.Is(err, os.ErrPermission) {
-		err = fmt.Errorf("%w. The service runs as user %s, who must own the directory", err, serviceName)
+		err = fmt.Errorf("%w. The service runs as user %s, who must be able to read its files and must own its "+
+			"directories", err, serviceName)
 	}
 	return err
 }

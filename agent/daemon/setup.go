@@ -28,7 +28,7 @@ import (
 	"helenus/store/vfs"
 )
 
-// defaultConfigPath is read if --config is not given. The OS packages install a file there.
+// defaultConfigPath is read if --config is not given. The systemd service reads it too.
 const defaultConfigPath = "/etc/helenus/helenus.yaml"
 
 // configTemplate is the file that init and join write.
@@ -45,25 +45,26 @@ type setup struct {
 	// From the command line. The template reads the exported fields.
 	Address, Seeds   string
 	Insecure         bool
-	cluster, data    string
+	cluster, snitch  string
+	data             []string
 	datacenter, rack string
 	set              overrides
 	noStart          bool
 	file             string
 	given            map[string]bool // the flags that were given
 
-	existing *config.Config    // the configuration in file, unless that is missing or is the package's
+	existing *config.Config    // the configuration in file, if that exists
 	shared   map[string]string // the cluster's settings, after a join
 }
 
-// newSetup returns the values that produce the file that the OS packages install.
+// newSetup returns a setup with the defaults of all flags.
 func newSetup(out io.Writer, now func() time.Time) *setup {
 	return &setup{
 		out:     out,
 		now:     now,
 		Address: "127.0.0.1",
 		cluster: "helenus",
-		data:    "/var/lib/helenus",
+		data:    []string{serviceHome},
 		set:     overrides{},
 	}
 }
@@ -71,8 +72,17 @@ func newSetup(out io.Writer, now func() time.Time) *setup {
 // flags returns a flag set with the flags that init and join share. usage precedes their description in the help.
 func (s *setup) flags(command, usage string) *flag.FlagSet {
 	f := flag.NewFlagSet("helenus-agent "+command, flag.ContinueOnError)
-	f.StringVar(&s.Address, "address", s.Address, "`IP` address at which other nodes and clients reach this node")
-	f.StringVar(&s.data, "data", s.data, "Data `directory`")
+	f.StringVar(&s.Address, "address", s.Address,
+		"`Address` at which other nodes and clients reach this node: an IP address, a network interface, or auto")
+	var data []string
+	f.Func("data", "Data `directory` (default "+serviceHome+"); repeat it for each disk. The first one also has the "+
+		"commit log", func(dir string) error {
+		dir, err := filepath.Abs(dir)
+		data = append(data, dir)
+		s.data = data
+		return err
+	})
+	f.StringVar(&s.snitch, "snitch", "", "Snitch `class` (default "+gossipingSnitch+", or the cluster's in a join)")
 	f.StringVar(&s.datacenter, "dc", "", "Datacenter `name` of this node")
 	f.StringVar(&s.rack, "rack", "", "Rack `name` of this node")
 	f.Var(s.set, "set", "Add a setting to the configuration, as `name=value` (repeatable)")
@@ -97,6 +107,9 @@ func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (value
 		values, args = append(values, f.Arg(0)), f.Args()[1:]
 	}
 	s.given, s.file = map[string]bool{}, defaultConfigPath
+	if config.InImage(os.Environ()) {
+		s.file = imageConfigPath
+	}
 	f.Visit(func(one *flag.Flag) { s.given[one.Name] = true })
 	switch n := len(required); {
 	case len(values) < n:
@@ -106,17 +119,33 @@ func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (value
 	case len(values) > n:
 		s.file = values[n]
 	}
-	s.data, err = filepath.Abs(s.data)
-	return values, err
+	return values, nil
+}
+
+// resolveAddress replaces an --address that is auto or a network interface by an IP address. The configuration gets the
+// result, so that a later change of the host's routes cannot move the node.
+func (s *setup) resolveAddress() error {
+	if _, err := net.InterfaceByName(s.Address); err == nil || s.Address == config.AddressAuto {
+		address, err := hostAddress(s.Address, false)
+		if err != nil {
+			return fmt.Errorf("--address: %w", err)
+		}
+		s.Address = address.String()
+	}
+	return nil
 }
 
 // render returns the text of the configuration and what a node would load from it.
 func (s *setup) render() (string, *config.Config, error) {
+	var data []string
+	for _, dir := range s.data {
+		data = append(data, strconv.Quote(filepath.Join(dir, "data")))
+	}
 	values := map[string]string{
 		"cluster_name": strconv.Quote(s.cluster), "listen_address": strconv.Quote(s.Address),
 		"rpc_address": strconv.Quote(s.Address), "endpoint_snitch": gossipingSnitch,
-		"data_file_directories": "[" + strconv.Quote(filepath.Join(s.data, "data")) + "]",
-		"commitlog_directory":   strconv.Quote(filepath.Join(s.data, "commitlog")),
+		"data_file_directories": "[" + strings.Join(data, ", ") + "]",
+		"commitlog_directory":   strconv.Quote(filepath.Join(s.data[0], "commitlog")),
 	}
 	if s.file == "-" && s.datacenter+s.rack == "" {
 		values["endpoint_snitch"] = "SimpleSnitch" // needs no second file
@@ -132,6 +161,9 @@ func (s *setup) render() (string, *config.Config, error) {
 		})
 	}
 	maps.Copy(values, s.shared)
+	if s.snitch != "" {
+		values["endpoint_snitch"] = s.snitch
+	}
 	maps.Copy(values, s.set)
 	take := func(name string) string {
 		defer delete(values, name)
@@ -152,7 +184,8 @@ func (s *setup) render() (string, *config.Config, error) {
 	if err := t.Execute(&text, view); err != nil {
 		return "", nil, err
 	}
-	loaded, err := config.Load(config.Sources{FileName: "the new configuration", File: []byte(text.String())})
+	loaded, err := config.Load(config.Sources{FileName: "the new configuration", File: []byte(text.String()),
+		HostAddress: hostAddress})
 	if err != nil {
 		return "", nil, err
 	}
@@ -168,17 +201,15 @@ func (s *setup) inspect() (*config.Config, error) {
 	if err != nil {
 		return nil, err
 	}
-	packaged := newSetup(nil, nil)
-	packaged.file = "-"
-	stock, _, _ := packaged.render() // the defaults are valid
 	text, err := os.ReadFile(s.file)
 	switch {
-	case errors.Is(err, fs.ErrNotExist) || err == nil && string(text) == stock:
-		return wanted, cmp.Or(checkLocal(wanted.ListenAddress), checkWritable(s.file))
+	case errors.Is(err, fs.ErrNotExist):
+		return wanted, cmp.Or(checkLocal("--address", wanted.ListenAddress), checkWritable(s.file),
+			checkSandbox(s.file, wanted))
 	case err != nil:
 		return nil, fmt.Errorf("%w; run this command with sudo", err)
 	}
-	loaded, err := config.Load(config.Sources{FileName: s.file, File: text})
+	loaded, err := config.Load(config.Sources{FileName: s.file, File: text, HostAddress: hostAddress})
 	if err != nil {
 		return nil, fmt.Errorf("%s already exists and is invalid; correct or remove it: %w", s.file, err)
 	}
@@ -190,8 +221,9 @@ func (s *setup) inspect() (*config.Config, error) {
 		{have.Certificates != wanted.Certificates, "certificates: " + have.Certificates},
 		{s.given["cluster"] && have.ClusterName != wanted.ClusterName, "cluster_name: " + have.ClusterName},
 		{s.given["address"] && have.ListenAddress != wanted.ListenAddress, "listen_address: " + have.ListenAddress},
-		{s.given["data"] && have.DataDirectories[0] != wanted.DataDirectories[0],
-			"its data in " + have.DataDirectories[0]},
+		{s.given["data"] && !slices.Equal(have.DataDirectories, wanted.DataDirectories),
+			"its data in " + strings.Join(have.DataDirectories, ", ")},
+		{s.given["snitch"] && have.Snitch != wanted.Snitch, "endpoint_snitch: " + have.Snitch},
 	} {
 		if c.differs {
 			return nil, fmt.Errorf("%s already exists with %s, and was not overwritten; remove it, or change the flags",
@@ -200,15 +232,6 @@ func (s *setup) inspect() (*config.Config, error) {
 	}
 	s.existing = have
 	return have, nil
-}
-
-// checkLocal returns an error unless a node on this host can listen on address.
-func checkLocal(address string) error {
-	ln, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
-	if err != nil {
-		return fmt.Errorf("--address %s is not an address of this host: %w", address, err)
-	}
-	return ln.Close()
 }
 
 // checkWritable returns an error unless file and its missing parents can be created.
@@ -252,7 +275,10 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 			created = append(created, filepath.Join(parent, strings.Split(relative, string(filepath.Separator))[0]))
 		}
 	}
-	err := s.asServiceUser([]string{data, c.CommitLogDirectory}, func() (err error) {
+	err := asServiceUser(s.file, directories(c), func() (err error) {
+		if err := checkDirectories(c); err != nil {
+			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
+		}
 		n.used = cluster.IsUsed(disk, metadata)
 		if n.host, err = cluster.HostID(disk, metadata, crand.Reader); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, or give another --data", err)
@@ -283,21 +309,28 @@ func (s *setup) finish(ctx context.Context, restart bool) (running bool, err err
 		}
 		fmt.Fprintf(s.out, "Wrote %s.\n", s.file)
 	}
-	if s.noStart || !s.hasService() {
-		command := "helenus-agent --config " + s.file
-		if s.hasService() {
-			command = "sudo systemctl enable --now helenus"
+	if !s.hasService() {
+		if s.file == imageConfigPath {
+			fmt.Fprintln(s.out, "Start the node by running the image with the same volume and address.")
+		} else {
+			fmt.Fprintf(s.out, "Start the node with: helenus-agent --config %s\n", s.file)
 		}
-		fmt.Fprintf(s.out, "Start the node with: %s\n", command)
+		return false, nil
+	}
+	if err := writeDropIn(c); err != nil {
+		return false, err
+	}
+	if s.noStart {
+		fmt.Fprintln(s.out, "Start the node with: sudo systemctl enable --now helenus")
 		return false, nil
 	}
 	fmt.Fprintln(s.out, "Starting the service. Follow its progress with: journalctl -u helenus -f")
-	return true, startService(ctx, c, restart)
+	return true, startService(ctx, restart)
 }
 
-func (s *setup) locationFile() string {
-	return filepath.Join(filepath.Dir(s.file), "cassandra-rackdc.properties")
-}
+const locationName = "cassandra-rackdc.properties"
+
+func (s *setup) locationFile() string { return filepath.Join(filepath.Dir(s.file), locationName) }
 
 // writeLocation writes the datacenter and rack for the snitch. A file that the operator has written is kept, unless
 // flags override it.
@@ -328,13 +361,16 @@ func writePublic(name, text string) error {
 	return os.Chmod(name, 0o644)
 }
 
-// findConfig returns the file to read: named if it is set, or else defaultConfigPath if it exists, or else "".
+// findConfig returns the file to read: named if it is set, or else the default file if it exists, or else "".
 func findConfig(named string) string {
 	if named != "" {
 		return named
 	}
 	if _, err := os.Stat(defaultConfigPath); err == nil {
 		return defaultConfigPath
+	}
+	if _, err := os.Stat(imageConfigPath); err == nil && config.InImage(os.Environ()) {
+		return imageConfigPath
 	}
 	return ""
 }

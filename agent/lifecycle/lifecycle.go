@@ -127,12 +127,16 @@ func (s *Service) serveUntilStopped(ctx context.Context, ln net.Listener, served
 	s.mu.Lock()
 	s.stop, s.over = stop, over
 	s.mu.Unlock()
-	s.begun.Store(true)
+	first := !s.begun.Swap(true)
 	address := ln.Addr()
 	s.address.Store(&address)
 	s.opts.Advertise()
-	s.opts.Log.Info("serving", "cql", address.String(), "admin", s.opts.AdminAddress, "host_id", s.opts.Self.String(),
-		"startup", s.opts.Now().Sub(s.opts.Started))
+	// These two messages are Cassandra's, because tools such as Testcontainers wait for them.
+	s.opts.Log.Info("Starting listening for CQL clients", "address", address.String())
+	if first {
+		s.opts.Log.Info("Startup complete", "admin", s.opts.AdminAddress, "host_id", s.opts.Self.String(),
+			"took", s.opts.Now().Sub(s.opts.Started))
+	}
 	close(served)
 	announced := make(chan struct{})
 	context.AfterFunc(inner, func() { // drivers learn of it while their connections drain

@@ -33,6 +33,8 @@ func main() {
 		os.Exit(helenus.ExitRemoved)
 	case agent.IsStale(err):
 		os.Exit(helenus.ExitStale)
+	case helenus.IsMisconfigured(err):
+		os.Exit(helenus.ExitMisconfigured)
 	}
 	os.Exit(1)
 }

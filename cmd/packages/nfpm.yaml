@@ -10,18 +10,21 @@ description: |
   Cassandra-compatible distributed database.
   Contains the server (helenus-agent) and the command-line tool (ctl).
 license: Apache-2.0
+# The configuration is not part of the package. init and join write it, so an upgrade has nothing to ask about.
 contents:
-  - {src: dist/package/helenus-agent, dst: /usr/bin/helenus-agent}
-  - {src: dist/package/ctl, dst: /usr/bin/ctl}
-  - {src: dist/package/helenus.yaml, dst: /etc/helenus/helenus.yaml, type: config|noreplace}
+  - {src: "${STAGED}/helenus-agent", dst: /usr/bin/helenus-agent, expand: true}
+  - {src: "${STAGED}/ctl", dst: /usr/bin/ctl, expand: true}
+  - {dst: /etc/helenus, type: dir, file_info: {mode: 0755}}
   - {src: cmd/packages/helenus.service, dst: /usr/lib/systemd/system/helenus.service}
-  - {src: dist/package/man/, dst: /usr/share/man/man1/, type: tree}
-  - {src: dist/package/ctl.bash, dst: /usr/share/bash-completion/completions/ctl}
-  - {src: dist/package/ctl.zsh, dst: /usr/share/zsh/vendor-completions/_ctl}
-  - {src: dist/package/ctl.fish, dst: /usr/share/fish/vendor_completions.d/ctl.fish}
+  - {src: "${STAGED}/man/*", dst: /usr/share/man/man1/, expand: true}
+  - {src: "${STAGED}/ctl.bash", dst: /usr/share/bash-completion/completions/ctl, expand: true}
+  - {src: "${STAGED}/ctl.zsh", dst: /usr/share/zsh/vendor-completions/_ctl, expand: true}
+  - {src: "${STAGED}/ctl.fish", dst: /usr/share/fish/vendor_completions.d/ctl.fish, expand: true}
   - {src: README.md, dst: /usr/share/doc/helenus/README.md}
   - {src: CHANGELOG.md, dst: /usr/share/doc/helenus/CHANGELOG.md}
   - {src: LICENSE, dst: /usr/share/doc/helenus/LICENSE}
+  - {src: docs, dst: /usr/share/doc/helenus/docs, type: tree}
 scripts:
   postinstall: cmd/packages/installed.sh
   preremove: cmd/packages/removing.sh
+  postremove: cmd/packages/removed.sh

@@ -12,6 +12,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
@@ -225,11 +226,15 @@ type unusable struct{ err error }
 // Do implements operation.Node.
 func (u unusable) Do(context.Context, *operation.Spec, any) (any, error) { return nil, u.err }
 
-// withRemedy adds advice to the errors that come from a wrong choice of the flags in Access.
+// withRemedy adds advice to the errors that come from a wrong choice of --host or the flags in Access.
 func withRemedy(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
+	var dial *net.OpError
 	switch {
+	case errors.As(err, &dial) && errors.Is(dial, syscall.ECONNREFUSED) && isRemote(dial.Addr):
+		return fmt.Errorf("%w; the node is down, or accepts only local operators because it has no admin_address. "+
+			"In that case run ctl on its host, or on any node with --all", err)
 	case errors.As(err, &unknown):
 		return fmt.Errorf("%w; name the cluster's CA with --certfile, or run ctl login", err)
 	case errors.As(err, &name):
@@ -239,4 +244,9 @@ func withRemedy(err error) error {
 			"machine or over ssh, without --ssl", err)
 	}
 	return err
+}
+
+func isRemote(a net.Addr) bool {
+	tcp, ok := a.(*net.TCPAddr)
+	return ok && !tcp.IP.IsLoopback()
 }

@@ -39,37 +39,42 @@ type rolling struct {
 	level string
 	// start is the shell command from --exec, which starts a stopped node. If it is empty, a service manager or the
 	// operator must start the node.
-	start   string
-	build   string // the build to upgrade to; if empty, any new build is accepted
-	timeout time.Duration
-	delay   time.Duration
-	dryRun  bool
-	drains  bool     // nodes stay out of service afterwards
-	drained []string // host IDs of the nodes drained so far
+	start               string
+	install             string // the shell command from --install, which runs while the node is still up
+	upgrades, skipCheck bool
+	build               string // the build to upgrade to; if empty, any new build is accepted
+	timeout             time.Duration
+	delay               time.Duration
+	dryRun              bool
+	drains              bool     // nodes stay out of service afterwards
+	drained             []string // host IDs of the nodes drained so far
 }
 
 const safetyHelp = `Before taking a node out of service, the command checks that every token range can
 still meet --consistency without it, and waits until all hints have been delivered.
 It stops if another node is down or a topology change is in progress.`
 
+const checkHelp = `Each node first checks, as the user that runs it, that its installed binary and
+configuration could start. It is then drained and stopped. systemd (Restart=always) or
+the --exec command starts it again, and the next node follows once it serves clients.
+
+`
+
 func rollingCmd(c *cli.Context) *cobra.Command {
 	restart, r := subcommand(c, (*rolling).restart)
-	restart.Long = `Each node is drained and stopped. systemd (Restart=always) or the --exec command starts
-it again, and the next node follows once it serves clients.
-
-` + safetyHelp
-	restart.Flags().StringVar(&r.start, "exec", "",
-		"Shell command that starts a stopped node; {host} is replaced by its address")
+	restart.Long = checkHelp + safetyHelp
+	r.addRestartFlags(restart)
 
 	upgrade, r := subcommand(c, (*rolling).upgrade)
-	upgrade.Long = `Each node is drained and stopped. The --exec command then installs the new binary and
-starts the node. Without --exec, do that by hand when prompted. The next node follows
-once this one serves clients with the new build. To continue an interrupted upgrade,
-pass the build to --to: nodes that already run it are skipped.
+	upgrade.Long = `The --install command installs the new build on a node while that node is still running.
+Without it, install the build beforehand. Every node must come back with the same build.
+To continue an interrupted upgrade, pass the build to --to: nodes that run it are skipped.
 
-` + safetyHelp
-	upgrade.Flags().StringVar(&r.start, "exec", "",
-		"Shell command that upgrades and starts a stopped node; {host} is replaced by its address")
+` + checkHelp + safetyHelp
+	r.upgrades = true
+	r.addRestartFlags(upgrade)
+	upgrade.Flags().StringVar(&r.install, "install", "",
+		"Shell command that installs the new build on a running node; {host} is replaced by its address")
 	upgrade.Flags().StringVar(&r.build, "to", "",
 		"Target build, as printed by ctl version -v (default: any different build)")
 
@@ -82,10 +87,17 @@ pass the build to --to: nodes that already run it are skipped.
 ctl rolling restart --rack rack2 --exec 'ssh {host} systemctl start helenus'
 ctl rolling restart --all --exec 'ctl up'  # in a lab`, restart),
 		cli.Define("upgrade", "Upgrade nodes to a new build one at a time",
-			`ctl rolling upgrade --all --exec 'ssh {host} "dpkg -i helenus.deb && systemctl start helenus"'`, upgrade),
+			`ctl rolling upgrade --all --install 'ssh {host} sudo dpkg -i helenus.deb'`, upgrade),
 		cli.Define("drain", "Drain nodes one at a time, for example before rack maintenance",
 			"ctl rolling drain --rack rack2", drain),
 	)
+}
+
+func (r *rolling) addRestartFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&r.start, "exec", "",
+		"Shell command that starts a stopped node, if systemd does not; {host} is replaced by its address")
+	cmd.Flags().BoolVar(&r.skipCheck, "skip-check", false,
+		"Stop each node without checking its installed binary and configuration")
 }
 
 // subcommand returns a command that applies work to each selected node, and the state that its flags are bound to.
@@ -133,7 +145,10 @@ func (r *rolling) run(ctx context.Context, work func(context.Context, report.Mem
 				return ctx.Err()
 			}
 		}
-		err := r.ready(ctx, m)
+		err := r.prepare(ctx, m)
+		if err == nil {
+			err = r.ready(ctx, m)
+		}
 		if err == nil && !r.dryRun {
 			err = work(ctx, m)
 		}
@@ -166,6 +181,37 @@ func btoi(b bool) int {
 // member returns a client for m, relayed through the node at --host.
 func (r *rolling) member(m report.Member) operation.Node {
 	return cli.Member(r.c.Node(), m.HostID)
+}
+
+// shell runs an operator's command for node m.
+func shell(ctx context.Context, command string, m report.Member) error {
+	line := strings.ReplaceAll(command, "{host}", m.Address)
+	if out, err := exec.CommandContext(ctx, "sh", "-c", line).CombinedOutput(); err != nil {
+		return fmt.Errorf("%s: %w\n%s", line, err, out)
+	}
+	return nil
+}
+
+// prepare runs the --install command, and checks that node m would start again. Both happen while the node is up,
+// because systemd starts it within seconds of its exit, with whatever is installed then.
+func (r *rolling) prepare(ctx context.Context, m report.Member) error {
+	if r.install != "" && !r.dryRun {
+		if err := shell(ctx, r.install, m); err != nil {
+			return err
+		}
+	}
+	if r.drains || r.skipCheck {
+		return nil
+	}
+	next, err := operation.CheckRestart.Ask(ctx, r.member(m), report.Empty{})
+	if err != nil {
+		return fmt.Errorf("the node was not stopped, because it might not start again: %w", err)
+	}
+	// Without a supervisor, the operator may also replace the binary while the node is down.
+	if r.upgrades && (r.install == "" && next.Supervised || r.install != "" && !r.dryRun) {
+		return r.checkInstalled(ctx, m, next.Build)
+	}
+	return nil
 }
 
 // ready checks that node m can safely be taken out of service, and then waits until all hints in the cluster have been
@@ -280,9 +326,8 @@ func (r *rolling) cycle(ctx context.Context, m report.Member, check func() strin
 		if err != nil {
 			return err
 		}
-		line := strings.ReplaceAll(r.start, "{host}", m.Address)
-		if out, err := exec.CommandContext(ctx, "sh", "-c", line).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s: %w\n%s", line, err, out)
+		if err := shell(ctx, r.start, m); err != nil {
+			return err
 		}
 	}
 	return r.until(ctx, "the node to come back", func() string {

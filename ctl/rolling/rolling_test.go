@@ -2,6 +2,7 @@ package rolling
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -22,6 +23,8 @@ type racks struct {
 	stays      string // the node that comes back with its old build
 	upgraded   string // the node that already has the new build
 	down       string
+	broken     string // the node whose configuration is invalid
+	installed  string // the build that is installed on all nodes; if set, systemd runs them
 }
 
 func (r *racks) Do(ctx context.Context, s *operation.Spec, request any) (any, error) {
@@ -69,6 +72,12 @@ func (r *racks) To(id string) operation.Node {
 			}
 			return report.Version{Build: "v1"}, nil
 		}),
+		operation.CheckRestart.By(func(context.Context, report.Empty) (report.RestartCheck, error) {
+			if id == r.broken {
+				return report.RestartCheck{}, report.Errorf(report.Conflict, "unknown setting")
+			}
+			return report.RestartCheck{Build: cmp.Or(r.installed, "v1"), Supervised: r.installed != ""}, nil
+		}),
 		operation.Drain.By(func(context.Context, report.Empty) (report.Empty, error) { return did("drain") }),
 		operation.StopDaemon.By(func(context.Context, report.Empty) (report.Empty, error) {
 			r.generation[id]++
@@ -100,6 +109,16 @@ func TestRolling(t *testing.T) {
 		{"upgrade --all", racks{stays: "c"}, "drain b, stop b, drain c, stop c",
 			"stopped at 10.0.0.c after 1 of 3 nodes: waited 10m0s for the node to come back: it runs v1 instead of " +
 				"v2; replace its binary"},
+		{"restart --all", racks{broken: "c"}, "drain b, stop b", "might not start again: unknown setting"},
+		{"restart --all --dry-run", racks{broken: "a"}, "", "would stop at 10.0.0.a"},
+		{"restart --rack r3 --skip-check", racks{broken: "c"}, "drain c, stop c", ""},
+		{"drain --rack r3", racks{broken: "c"}, "drain c", ""},
+		{"upgrade --all", racks{installed: "v1"}, "", "already runs the installed build v1"},
+		{"upgrade --all --to v3", racks{installed: "v2"}, "", "has v2 installed instead of v3"},
+		{"upgrade --all --install true", racks{}, "", "already runs the installed build v1"},
+		{"upgrade --all --install false", racks{installed: "v2"}, "", "false: exit status 1"},
+		{"upgrade --all --install false --dry-run", racks{installed: "v1"}, "", ""},
+		{"upgrade --rack r3 --install true", racks{installed: "v2"}, "drain c, stop c", ""},
 		{"upgrade --rack r3", racks{stays: "c"}, "drain c, stop c",
 			"it still runs v1; replace its binary and restart it"},
 	} {

@@ -24,6 +24,21 @@ func (r *rolling) outdated(ctx context.Context, members []report.Member) (out []
 	return out, nil
 }
 
+// checkInstalled returns an error unless the build that is installed on node m is the one to upgrade to.
+func (r *rolling) checkInstalled(ctx context.Context, m report.Member, installed string) error {
+	v, err := operation.Version.Ask(ctx, r.member(m), report.Empty{})
+	switch {
+	case err != nil:
+		return err
+	case r.build != "" && installed != r.build:
+		return fmt.Errorf("the node was not stopped, because it has %s installed instead of %s", installed, r.build)
+	case installed == v.Build:
+		return fmt.Errorf("the node was not stopped, because it already runs the installed build %s; install the "+
+			"new one first or with --install, or use --to to skip upgraded nodes", installed)
+	}
+	return nil
+}
+
 // upgrade restarts a node with a new build. Without --to, the first node's new build becomes the target for the rest.
 func (r *rolling) upgrade(ctx context.Context, m report.Member) error {
 	node := r.member(m)
@@ -31,9 +46,7 @@ func (r *rolling) upgrade(ctx context.Context, m report.Member) error {
 	if err != nil {
 		return err
 	}
-	if r.start == "" {
-		r.printf(m, "stopping; replace its binary (build %s) and start it", before.Build)
-	}
+	r.printf(m, "stopping build %s, and waiting for the node to start with the new one", before.Build)
 	now := ""
 	err = r.cycle(ctx, m, func() string {
 		v, err := operation.Version.Ask(ctx, node, report.Empty{})

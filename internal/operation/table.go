@@ -37,7 +37,9 @@ var (
 	Version = query[report.Empty, report.Version](View, "version", "/version", "Show this node's version.")
 	Drain   = change[report.Empty, report.Empty](Operate, "drain", "/drain",
 		"Stop serving clients and peers, and flush all memtables.").within(flushDeadline)
-	StopDaemon = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
+	StopDaemon   = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
+	CheckRestart = change[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
+		"Check that the installed binary and configuration could start this node.").within(time.Minute)
 )
 
 // Changes of the ring. They continue if the node that received the request goes down.

@@ -209,6 +209,12 @@ type Version struct {
 	Build   string `json:"build"`
 }
 
+// RestartCheck describes what a node would run after a restart.
+type RestartCheck struct {
+	Build      string `json:"build"`      // of the installed binary
+	Supervised bool   `json:"supervised"` // systemd runs the node, and starts it again as soon as it exits
+}
+
 // Ready is the response of a node that serves clients.
 type Ready struct {
 	PID        int    `json:"pid"`

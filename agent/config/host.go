@@ -1,0 +1,93 @@
+package config
+
+import (
+	"cmp"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// This file has the settings whose values depend on where the node runs.
+
+// AddressAuto, as the value of an address setting, stands for the host's own address.
+const AddressAuto = "auto"
+
+// imageVariable is set by the container image.
+const imageVariable = "HELENUS_IMAGE"
+
+// InImage reports whether an environment, in the format of os.Environ, is that of the container image.
+func InImage(env []string) bool { return slices.Contains(env, imageVariable+"=1") }
+
+// cassandraVariables maps the environment variables of the official Cassandra image to settings. CASSANDRA_DC and
+// CASSANDRA_RACK are not settings; agent/daemon passes them to the snitch.
+var cassandraVariables = map[string]string{
+	"CASSANDRA_BROADCAST_ADDRESS":     "broadcast_address",
+	"CASSANDRA_BROADCAST_RPC_ADDRESS": "broadcast_rpc_address",
+	"CASSANDRA_CLUSTER_NAME":          "cluster_name",
+	"CASSANDRA_ENDPOINT_SNITCH":       "endpoint_snitch",
+	"CASSANDRA_LISTEN_ADDRESS":        "listen_address",
+	"CASSANDRA_NUM_TOKENS":            "num_tokens",
+	"CASSANDRA_RPC_ADDRESS":           "rpc_address",
+	"CASSANDRA_SEEDS":                 "seed_provider",
+}
+
+// readImageEnv applies the variables and the defaults of the official Cassandra image. It runs after the file has been
+// read, and before the variables of Helenus.
+func (l *loader) readImageEnv() {
+	if !InImage(l.src.Env) {
+		return
+	}
+	for name, text := range map[string]string{"listen_address": AddressAuto, "rpc_address": "0.0.0.0"} {
+		if l.origins[name].From == "default" {
+			l.set(name, value{text: text}, "default")
+		}
+	}
+	for _, pair := range l.src.Env {
+		if variable, text, _ := strings.Cut(pair, "="); cassandraVariables[variable] != "" && text != "" {
+			l.set(cassandraVariables[variable], value{text: text}, variable)
+		}
+	}
+}
+
+// networkInterface is listen_interface or rpc_interface.
+type networkInterface struct {
+	name       string
+	preferIPv6 bool
+}
+
+// resolveAddresses replaces interface names and AddressAuto by IP addresses.
+func (l *loader) resolveAddresses() {
+	c := &l.config
+	for _, s := range []struct {
+		name, alternative string
+		nic               networkInterface
+	}{
+		{"listen_address", "listen_interface", c.listenInterface},
+		{"rpc_address", "rpc_interface", c.rpcInterface},
+		{name: "broadcast_address"}, {name: "broadcast_rpc_address"},
+		{name: "admin_address"}, {name: "metrics_address"},
+	} {
+		source := l.origins[s.name]
+		switch {
+		case s.nic.name != "" && source.From != "default":
+			l.fail(source.From, "set %s or %s, not both", s.name, s.alternative)
+			continue
+		case s.nic.name != "":
+			source = l.origins[s.alternative]
+		case source.Value != AddressAuto:
+			continue
+		}
+		if l.src.HostAddress == nil {
+			l.fail(source.From, "%s: this node has no network interfaces; use %s with an IP address", source.Name,
+				s.name)
+		} else if address, err := l.src.HostAddress(source.Value, s.nic.preferIPv6); err != nil {
+			l.fail(source.From, "%s: %v", source.Name, err)
+		} else {
+			l.set(s.name, value{text: address.String()}, source.From)
+		}
+	}
+	if a, err := netip.ParseAddr(c.RPCAddress); InImage(l.src.Env) && err == nil && a.IsUnspecified() &&
+		c.BroadcastRPCAddress == "" {
+		l.set("broadcast_rpc_address", value{text: cmp.Or(c.BroadcastAddress, c.ListenAddress)}, "default")
+	}
+}

@@ -1,0 +1,42 @@
+package config
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+)
+
+func TestHostSettings(t *testing.T) {
+	addresses := map[string]string{"auto false": "10.0.0.1", "eth1 false": "10.1.0.1", "eth1 true": "fd00::1"}
+	for _, tt := range []struct{ file, env, want string }{
+		{"listen_interface: eth1\nrpc_interface: eth1\nrpc_interface_prefer_ipv6: true", "",
+			"10.1.0.1 10.1.0.1 fd00::1 fd00::1 [10.1.0.1] 16"},
+		{"listen_address: auto", "", "10.0.0.1 10.0.0.1 localhost localhost [10.0.0.1] 16"},
+		{"listen_interface: eth9", "", "f:1: listen_interface: no such interface"},
+		{"", "CASSANDRA_NUM_TOKENS=4", "localhost localhost localhost localhost [localhost] 16"},
+		{"", "HELENUS_IMAGE=1 CASSANDRA_SEEDS=", "10.0.0.1 10.0.0.1 0.0.0.0 10.0.0.1 [10.0.0.1] 16"},
+		{"num_tokens: 2", "HELENUS_IMAGE=1 CASSANDRA_BROADCAST_ADDRESS=db CASSANDRA_SEEDS=a,b CASSANDRA_NUM_TOKENS=4",
+			"10.0.0.1 db 0.0.0.0 db [a b] 4"},
+		{"listen_interface: eth1\nrpc_address: 10.1.0.1", "HELENUS_NUM_TOKENS=8 CASSANDRA_NUM_TOKENS=4 HELENUS_IMAGE=1",
+			"10.1.0.1 10.1.0.1 10.1.0.1 10.1.0.1 [10.1.0.1] 8"},
+	} {
+		l, err := Load(Sources{FileName: "f", File: []byte(tt.file), Env: strings.Fields(tt.env),
+			HostAddress: func(name string, preferIPv6 bool) (netip.Addr, error) {
+				if text, ok := addresses[fmt.Sprint(name, " ", preferIPv6)]; ok {
+					return netip.ParseAddr(text)
+				}
+				return netip.Addr{}, errors.New("no such interface")
+			}})
+		got := fmt.Sprint(err)
+		if err == nil {
+			c := l.Config
+			got = fmt.Sprintf("%s %s %s %s %s %d%s", c.ListenAddress, c.BroadcastAddress, c.RPCAddress,
+				c.BroadcastRPCAddress, c.Seeds, c.NumTokens, strings.Join(l.Notes, ""))
+		}
+		if got != tt.want {
+			t.Errorf("%q with %s:\ngot  %s\nwant %s", tt.file, tt.env, got, tt.want)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package daemon
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"helenus/internal/report"
+)
+
+// restartCheckTimeout exceeds the time that --check may wait for a cloud's metadata service.
+const restartCheckTimeout = 45 * time.Second
+
+// restartCheck returns a function that tests what a restart would run: the binary that is installed now, with this
+// process's arguments. As a child of this process it has the same user, environment and sandbox as the service.
+func restartCheck(args []string) func(context.Context) (report.RestartCheck, error) {
+	// The path is looked up before an upgrade can replace or move the file.
+	program, noProgram := os.Executable()
+	slot := semaphore.NewWeighted(1)
+	return func(ctx context.Context) (report.RestartCheck, error) {
+		ctx, cancel := context.WithTimeout(ctx, restartCheckTimeout)
+		defer cancel()
+		if err := cmp.Or(noProgram, slot.Acquire(ctx, 1)); err != nil {
+			return report.RestartCheck{}, err
+		}
+		defer slot.Release(1)
+		version, err := output(ctx, program, "--version")
+		if err == nil {
+			_, err = output(ctx, program, slices.Concat(args, []string{"--check-host", "--set", "log_level=error"})...)
+		}
+		_, build, _ := strings.Cut(strings.TrimSuffix(version, ")\n"), "(")
+		return report.RestartCheck{Build: build, Supervised: os.Getenv("NOTIFY_SOCKET") != ""}, err
+	}
+}
+
+// output runs a program and returns its standard output. If the program fails, the error has what it printed.
+func output(ctx context.Context, program string, args ...string) (string, error) {
+	out, err := exec.CommandContext(ctx, program, args...).Output()
+	if exit := new(exec.ExitError); errors.As(err, &exit) {
+		err = fmt.Errorf("%s failed (%w): %s", program, err,
+			bytes.TrimPrefix(bytes.TrimSpace(exit.Stderr), []byte("helenus-agent: ")))
+	}
+	return string(out), err
+}

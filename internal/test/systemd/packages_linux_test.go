@@ -1,0 +1,317 @@
+package systemd
+
+import (
+	"encoding/json"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"helenus/internal/test/testenv"
+)
+
+// TestPackages follows the README and the installation guide on three hosts and an operator's machine.
+func TestPackages(t *testing.T) {
+	all := New(t, 4)
+	c := &cluster{T: t, nodes: all[:3], laptop: all[3]}
+	c.old = BuildPackages(t, "BUILD=old")
+	c.next = BuildPackages(t, "BUILD=next", "VERSION=99.0.0", "FORMATS=deb")
+	t.Run("rpm and apk", func(t *testing.T) { checkContents(t, c.old) })
+	step := func(name string, do func()) {
+		t.Log(name)
+		if do(); t.Failed() {
+			t.FailNow()
+		}
+	}
+	step("boot", c.boot)
+	step("install", c.install)
+	step("administer", c.administer)
+	load := StartLoad(t, c.laptop, c.nodes)
+	step("upgrade and downgrade", c.upgrade)
+	step("break the configuration", c.misconfigure)
+	step("reboot", c.reboot)
+	step("check the rows", load.Finish)
+	step("run the container image", c.container)
+	step("lose a disk", c.loseDisk)
+	step("purge", c.purge)
+}
+
+type cluster struct {
+	*testing.T
+	nodes     []*Host
+	laptop    *Host
+	old, next string // directories with the packages of two builds
+}
+
+// one returns the only file that matches a pattern.
+func one(t *testing.T, dir, pattern string) string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(dir, pattern))
+	if len(files) != 1 {
+		t.Fatalf("%s matches %v: %v", pattern, files, err)
+	}
+	return files[0]
+}
+
+func (c *cluster) read(path string) string {
+	text, err := os.ReadFile("../../../" + path)
+	if err != nil {
+		c.Fatal(err)
+	}
+	return string(text)
+}
+
+// commands returns the indented lines in a section of a page, of which there must be n.
+func (c *cluster) commands(page, heading string, n int) (out []string) {
+	c.Helper()
+	_, text, _ := strings.Cut(c.read(page), "\n## "+heading+"\n")
+	text, _, _ = strings.Cut(text, "\n## ")
+	for line := range strings.Lines(text) {
+		if strings.HasPrefix(line, "    ") {
+			out = append(out, strings.TrimSpace(line))
+		}
+	}
+	if len(out) != n {
+		c.Fatalf("%s has these commands under %q, want %d: %q", page, heading, n, out)
+	}
+	return out
+}
+
+// prints runs a script that must succeed and print want.
+func (c *cluster) prints(h *Host, script, want string) {
+	c.Helper()
+	if out := h.Run(script); !strings.Contains(out, want) {
+		c.Fatalf("%s: %s: no %q in\n%s", h.Name, script, want, out)
+	}
+}
+
+// fails runs a script that must fail and print want.
+func (c *cluster) fails(h *Host, script, want string) string {
+	c.Helper()
+	out, err := h.Try(script)
+	if err == nil || !strings.Contains(out, want) {
+		c.Fatalf("%s: %s: %v, want a failure with %q\n%s", h.Name, script, err, want, out)
+	}
+	return out
+}
+
+// staysDown starts a node that cannot run, and checks that systemd gives up at once.
+func (c *cluster) staysDown(h *Host, reason string) {
+	c.Helper()
+	c.fails(h, "systemctl restart helenus", "")
+	c.prints(h, "echo $(systemctl show --value -p ExecMainStatus -p ActiveState helenus)", "6 failed")
+	h.Await("journalctl --no-pager -u helenus -n 10 | grep -F '" + reason + "'")
+}
+
+// awaitAllUp waits until every node sees all three as up.
+func (c *cluster) awaitAllUp() {
+	c.Helper()
+	for _, h := range c.nodes {
+		h.Await(`test "$(ctl status | grep -c ^UN)" = 3`)
+	}
+}
+
+// boot starts the hosts. The operator can log in to each node as ops, who may use sudo.
+func (c *cluster) boot() {
+	for _, h := range c.nodes {
+		// A busy test machine must not cause timeouts.
+		h.WriteFile("/etc/systemd/system.conf.d/test.conf", []byte("[Manager]\nDefaultEnvironment="+
+			"HELENUS_WRITE_REQUEST_TIMEOUT=1m HELENUS_READ_REQUEST_TIMEOUT=1m HELENUS_RANGE_REQUEST_TIMEOUT=1m\n"),
+			0o644)
+		h.WriteFile("/etc/sudoers.d/ops", []byte("ops ALL=(ALL) NOPASSWD: ALL\n"), 0o440)
+		h.Boot()
+	}
+	c.laptop.Copy(c.old+"/package/ctl", "/usr/bin/ctl")
+	c.laptop.WriteFile("/root/.ssh/config", []byte("User ops\nStrictHostKeyChecking no\nLogLevel error\n"+
+		"KexAlgorithms curve25519-sha256\n"), 0o600)
+	c.laptop.WriteFile("/root/.config/helenus/ctl.yaml",
+		[]byte("cluster: shop\nclusters:\n  shop: {ssh: ops@10.0.0.1}\n"), 0o600)
+	c.laptop.Boot()
+	key := c.laptop.Run("ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; cat .ssh/id_ed25519.pub")
+	for _, h := range c.nodes {
+		h.AwaitStartup()
+		h.Run("useradd --create-home --password '*' ops")
+		h.WriteFile("/home/ops/.ssh/authorized_keys", []byte(key+"\n"), 0o644)
+		deb := one(c.T, c.old, "*.deb")
+		h.Copy(deb, "/root/dist/"+filepath.Base(deb))
+	}
+}
+
+// install runs the README's commands. The third node keeps its data on two disks.
+func (c *cluster) install() {
+	readme := c.commands("README.md", "Install on real machines", 5)
+	first, second, third := c.nodes[0], c.nodes[1], c.nodes[2]
+	first.Run(readme[0])
+	c.staysDown(first, "helenus-agent init")
+	c.fails(first, readme[1]+" --data /home/helenus", "helenus.service has no access to /home")
+	c.prints(first, readme[1], "Created cluster")
+	c.prints(first, readme[1], "already belongs")
+	join := strings.Replace(readme[4], "TOKEN", regexp.MustCompile(`helenus1-\S+`).FindString(first.Run(readme[2])), 1)
+	second.Run(readme[3])
+	second.Run(join)
+	third.Run(readme[3])
+	third.Run(`for n in 1 2; do mkdir -p /srv/disk$n/lost+found /mnt/disk$n
+		echo "/srv/disk$n /mnt/disk$n none bind,noauto" >>/etc/fstab; mount /mnt/disk$n; done`)
+	third.Run("umask 077; " + join + " --address port --data /mnt/disk1 --data /mnt/disk2")
+	c.awaitAllUp()
+	for _, h := range c.nodes {
+		c.prints(h, "stat -c %U /proc/$(systemctl show --value -p MainPID helenus)", "helenus")
+		if out := h.Run("find /var/lib/helenus /mnt ! -user helenus ! -name mnt ! -name lost+found"); out != "" {
+			c.Errorf("%s: the service does not own\n%s", h.Name, out)
+		}
+		c.prints(h, "journalctl -u helenus", "Starting listening for CQL clients")
+		c.prints(h, "journalctl -u helenus", "Startup complete")
+	}
+}
+
+// administer checks who may use the admin socket, and that --all reports every node's error over ssh.
+func (c *cluster) administer() {
+	first := c.nodes[0]
+	c.fails(first, "sudo -u ops ctl status", "helenus")
+	first.Run("usermod -aG helenus ops; ctl -h 10.0.0.1 status")
+	c.prints(c.laptop, "ctl whoami", "ops")
+	out := c.fails(c.laptop, "ctl flush --all missing -o json", "")
+	var results []struct{ Error string }
+	if err := json.Unmarshal([]byte(out), &results); err != nil || len(results) != 3 ||
+		slices.ContainsFunc(results, func(r struct{ Error string }) bool {
+			return !strings.Contains(r.Error, "missing")
+		}) {
+		c.Errorf("not every node reports its error: %v\n%s", err, out)
+	}
+}
+
+func (c *cluster) upgrade() {
+	command := c.commands("docs/operations/install.md", "Upgrade", 1)[0]
+	c.fails(c.laptop, "ctl rolling upgrade --all", "already runs the installed build old")
+	for _, to := range [][2]string{{c.next, "next"}, {c.old, "old"}} {
+		for _, h := range c.nodes {
+			h.Copy(one(c.T, to[0], "*.deb"), "/home/ops/helenus.deb")
+		}
+		c.laptop.Run(command)
+		for _, h := range c.nodes {
+			c.prints(h, "ctl version -v", to[1])
+		}
+	}
+}
+
+// misconfigure checks that ctl rolling leaves a node running that could not start again, and that such a node does not
+// restart in a loop.
+func (c *cluster) misconfigure() {
+	h := c.nodes[1]
+	const mainPID, restore = "systemctl show --value -p MainPID helenus", "cp -a saved/. /etc/helenus; cd /etc/helenus; "
+	pid := h.Run("cp -a /etc/helenus saved; " + mainPID)
+	mistakes := [][2]string{
+		{"echo comitlog_sync: batch >>helenus.yaml", "unknown setting comitlog_sync"},
+		{"echo hints_directory: /srv/hints >>helenus.yaml", "permission denied"},
+		{"sed -i s/rack1/rack2/ cassandra-rackdc.properties", "cannot change"},
+		{"head -c 16 /dev/urandom | base64 >key; chmod 640 key; echo gossip_key_file: key >>helenus.yaml",
+			"key: permission denied"},
+	}
+	for _, m := range mistakes {
+		h.Run(restore + m[0])
+		c.fails(c.laptop, "ctl rolling restart --all", m[1])
+	}
+	c.fails(h, "sudo helenus-agent --check", "key: permission denied")
+	if now := h.Run(mainPID); now != pid {
+		c.Fatalf("the node was restarted: its process is %s, and was %s", now, pid)
+	}
+	for _, m := range mistakes {
+		h.Run(restore + m[0])
+		c.staysDown(h, m[1])
+	}
+	h.Run(restore + "rm key; sed -i 's/^listen_address.*/listen_interface: port/' helenus.yaml; " +
+		"helenus-agent --check; systemctl start helenus")
+	c.awaitAllUp()
+}
+
+// reboot restarts the host with the data disks. They are noauto, so only the service's dependency mounts them.
+func (c *cluster) reboot() {
+	h := c.nodes[2]
+	h.Reboot()
+	h.AwaitStartup()
+	c.awaitAllUp()
+	for _, disk := range []string{"/srv/disk1", "/srv/disk2"} {
+		h.Run("test -d " + disk + "/data")
+	}
+}
+
+// container runs the files, user and environment of the Containerfile in a chroot.
+func (c *cluster) container() {
+	h := c.laptop
+	for _, program := range []string{"ctl", "helenus-agent"} {
+		h.Copy(c.old+"/package/"+program, "/image/usr/bin/"+program)
+	}
+	h.Run("mkdir -p /image/proc /image/var/lib/helenus; chown 7199 /image/var/lib/helenus; mount -t proc " +
+		"proc /image/proc")
+	_, env, _ := strings.Cut(strings.ReplaceAll(c.read("cmd/packages/Containerfile"), "\\\n", ""), "\nENV ")
+	env, _, _ = strings.Cut(env, "\n")
+	run := "env -i " + env + " CASSANDRA_NUM_TOKENS=4 CASSANDRA_ENDPOINT_SNITCH=GossipingPropertyFileSnitch " +
+		"CASSANDRA_DC=east /usr/sbin/chroot --userspec=7199:7199 /image "
+	start := func(unit string) {
+		h.Run("systemd-run --unit " + unit + " " + run + "helenus-agent")
+		h.Await("journalctl -u " + unit + " | grep 'Startup complete' || ! systemctl is-active " + unit)
+	}
+	start("open")
+	c.prints(h, run+"ctl status", "UN  10.0.0.4")
+	c.fails(c.nodes[0], "ctl -h 10.0.0.4 status", "it has no admin_address")
+	c.prints(c.nodes[0], `ctl cql 10.0.0.4 -e "SELECT data_center FROM system.local"`, "east")
+	h.Run("systemctl stop open; rm -r /image/var/lib/helenus/*")
+	h.Run(run + "helenus-agent init --cluster secure")
+	start("secure")
+	c.prints(h, run+"ctl cert ca", "BEGIN CERTIFICATE")
+	h.Run("systemctl stop secure")
+}
+
+// loseDisk checks that the first node does not found a second cluster when it has lost its data.
+func (c *cluster) loseDisk() {
+	h := c.nodes[0]
+	h.Run("systemctl stop helenus; rm -r /var/lib/helenus/*")
+	c.staysDown(h, "this node has no key")
+	c.fails(h, c.commands("README.md", "Install on real machines", 5)[1], "already belongs to a cluster")
+}
+
+func (c *cluster) purge() {
+	h := c.nodes[2]
+	h.Run(c.commands("docs/operations/install.md", "Uninstall", 1)[0] + " --yes")
+	c.fails(h, "systemctl is-active helenus", "inactive")
+	if left := h.Run("find /etc /usr /run -name '*helenus*' ! -path '/run/systemd/*'"); left != "" {
+		c.Errorf("the purge has left\n%s", left)
+	}
+	h.Run("test -e /mnt/disk1/data/node-identity/node.key")
+}
+
+// checkContents unpacks the rpm and the apk, and compares them with the deb, which the hosts install.
+func checkContents(t *testing.T, dist string) {
+	testenv.Need(t, testenv.Systemd, "bsdtar", "dpkg-deb")
+	run := func(name string, args ...string) string {
+		out, err := exec.Command(name, args...).CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s %q: %v\n%s", name, args, err, out)
+		}
+		return string(out)
+	}
+	deb, rpm, apk := t.TempDir(), t.TempDir(), t.TempDir()
+	run("dpkg-deb", "--extract", one(t, dist, "*.deb"), deb)
+	run("bsdtar", "-xf", one(t, dist, "*.rpm"), "-C", rpm)
+	run("bsdtar", "-xf", one(t, dist, "*.apk"), "-C", apk)
+	for _, dir := range []string{rpm, apk} {
+		run("diff", "--recursive", "--exclude=.*", deb, dir)
+		if out := run(dir+"/usr/bin/helenus-agent", "--version"); !strings.Contains(out, "(old)") {
+			t.Errorf("version: %s", out)
+		}
+	}
+	one(t, deb, "usr/share/doc/helenus/docs/operations/install.md")
+	one(t, deb, "usr/share/man/man1/ctl.1.gz")
+	header, err := os.ReadFile(one(t, dist, "*.rpm"))
+	for script, inAPK := range map[string]string{"installed.sh": ".post-install", "removing.sh": ".pre-deinstall",
+		"removed.sh": ".post-deinstall"} {
+		script = "../../../cmd/packages/" + script
+		run("cmp", script, filepath.Join(apk, inAPK))
+		if !strings.Contains(string(header), run("cat", script)) {
+			t.Errorf("the rpm lacks %s: %v", script, err)
+		}
+	}
+}
