@@ -95,8 +95,8 @@ func (a *Agent) describe(
 	return columns, d.Rows, nil
 }
 
-// giveHints writes a hint to the current replicas of its mutation, after either its target or this node has left the
-// cluster.
+// giveHints writes a hinted mutation to its current replicas. It is used when the hint's target, or this node itself,
+// has left the cluster.
 func (a *Agent) giveHints(mutation []byte, began int64, done func(error)) {
 	if a.applied.State().Node(a.cluster.Self()) == nil {
 		a.coord.Batchlog().HandOver(mutation, began, done)
@@ -120,7 +120,7 @@ type quorumRead struct{ replica.ReadOwner }
 // ReadDone implements coord.ReadOwner.
 func (q quorumRead) ReadDone(r *coord.Read) { q.ReadOwner.ReadDone(r.Err) }
 
-// missed returns the writes that other nodes have missed and that this node has no hints for.
+// missed returns the writes that other nodes have missed and for which this node could not store a hint.
 func (a *Agent) missed() (out []schedule.Missed) {
 	for _, f := range a.hints.Hosts() {
 		for _, m := range f.Missed {

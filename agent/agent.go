@@ -120,8 +120,8 @@ type Agent struct {
 	budget   *budget.Budget
 	clients  *budget.Budget // memory for client requests
 	trouble  health.Signal
-	// reserve is disk space set aside for emergencies. env.FS uses it when the disk is full. plainFS never uses it, and
-	// is meant for large or frequently rewritten files that the node does not need in order to start and free space.
+	// reserve is disk space set aside for emergencies. env.FS uses this space when the disk is full. plainFS never
+	// does. It is meant for large or frequently rewritten files that are not needed to start the node or to free space.
 	reserve *vfs.Reserve
 	plainFS vfs.FS
 
@@ -218,7 +218,8 @@ func Check(cfg config.Config, env Env) error {
 // Run joins the cluster and serves peers and operators, and clients once this node is a member. It returns after ctx
 // is done, an operator has stopped the node, or a subsystem has failed.
 //
-// Shutdown goes from the outside in: clients first, then peers are told, then background tasks stop, and hints last.
+// Shutdown has four steps: the node stops serving clients, tells its peers that it is going down, stops its background
+// tasks, and finally stops hinted handoff.
 func (a *Agent) Run(ctx context.Context) error {
 	ports, err := a.open(ctx)
 	if err != nil {
@@ -252,7 +253,8 @@ func (a *Agent) Run(ctx context.Context) error {
 	if ports.metrics != nil {
 		tasks = append(tasks, func(ctx context.Context) error { return a.admin.RunMonitoring(ctx, ports.metrics) })
 	}
-	// Not an errgroup: a task that returns nil also stops the node, and every error is reported.
+	// An errgroup would not do here, because a task that returns nil must stop the node too, and because all errors
+	// must be reported.
 	ends := make(chan error, len(tasks))
 	for _, run := range tasks {
 		go func() {

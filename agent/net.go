@@ -105,8 +105,9 @@ func (a *Agent) open(ctx context.Context) (d listeners, err error) {
 	return d, nil
 }
 
-// openLocal adds the listeners through which operators reach the node from its own machine. The socket's default name
-// comes from the loopback port, which this process already holds, so no other node can be using it.
+// openLocal adds the listeners through which operators reach the node from its own machine. By default the Unix socket
+// is named after the admin port on loopback. This process has already bound that port, so no other node can be using
+// the same socket name.
 func (a *Agent) openLocal(ctx context.Context, d *listeners) (err error) {
 	port, _ := netip.ParseAddrPort(d.operators.Addr().String())
 	if bound := port.Addr(); bound.IsValid() && !bound.IsLoopback() {

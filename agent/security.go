@@ -87,8 +87,9 @@ func (a *Agent) currentGossipKey() func() []byte {
 	return nil
 }
 
-// prober returns what gossip probes peers with, or nil for memberlist. Without a gossip key, memberlist's UDP packets
-// would be the only plaintext in an encrypted cluster, so such a node probes over its TLS connections instead.
+// prober returns the implementation with which gossip probes its peers, or nil to use memberlist. A node that has
+// internode TLS but no gossip key probes over its TLS connections, because memberlist's UDP packets would be the
+// cluster's only unencrypted traffic.
 func (a *Agent) prober() gossip.Members {
 	if a.env.Members == nil && a.currentGossipKey() == nil && a.cfg.NodeTLS.Internode != config.EncryptNone {
 		return gossip.NewProbes(uint64(a.generation))
@@ -96,7 +97,8 @@ func (a *Agent) prober() gossip.Members {
 	return a.env.Members
 }
 
-// securing reports whether this node takes part in securing an open cluster, and so needs no token.
+// securing reports whether the cluster is being migrated from unauthenticated to authenticated internode connections.
+// During that migration an existing member registers its key without a join token.
 func (a *Agent) securing() bool { return a.cfg.NodeTLS.Optional }
 
 // applyIdentity adds what managed certificates require to the configuration of the metadata log.
@@ -156,8 +158,9 @@ func (a *Agent) refusedPeer(from netip.AddrPort, reason string) {
 	a.audit.Record(audit.Record{Type: audit.PeerRefused, Interface: audit.Internode, Source: from, Error: reason})
 }
 
-// revoked stops a node that has learned from a member that its key is revoked. Such a node gets no more metadata, so it
-// would otherwise keep serving clients from an outdated ring. A decommissioned node knows that it has left.
+// revoked stops this node after a member has told it that its key is revoked. Such a node gets no more metadata, so it
+// would otherwise keep serving clients from an outdated ring. A decommissioned node need not be stopped here, because
+// it already knows that it has left.
 func (a *Agent) revoked() {
 	if s := a.cluster.State(); len(s.Nodes) == 0 || s.Node(a.cluster.Self()) != nil {
 		a.requestExit(cluster.ErrRemoved)

@@ -144,7 +144,8 @@ func (d *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(netip.Ad
 const firstRoleWait = 10 * time.Second
 
 // makeFirstRole creates the initial superuser and the key for paging states, unless the cluster has them. It returns
-// after at most firstRoleWait and continues in the background; ended is closed when both exist or ctx is done.
+// after at most firstRoleWait and continues in the background; the returned channel is closed when both exist or ctx is
+// done.
 func (a *Agent) makeFirstRole(ctx context.Context) (ended <-chan struct{}) {
 	done := make(chan struct{})
 	if a.auth == nil {

@@ -211,7 +211,7 @@ func (in *keyspaceJSON) keyspace(r *Ring) (k Keyspace, err error) {
 		k.RF = *in.RF
 	}
 	if k.Strategy == NetworkStrategy && k.RF != 0 && len(k.DCs) > 0 {
-		return k, fmt.Errorf("%s takes rf, for every datacenter, or dcs, not both", NetworkStrategy)
+		return k, fmt.Errorf("%s takes either rf (one factor for all datacenters) or dcs, not both", NetworkStrategy)
 	}
 	for _, d := range in.Density {
 		at, err := r.ParseToken(string(d[0]))

@@ -14,7 +14,7 @@ func TestParseRejectsAmbiguousInput(t *testing.T) {
 			"omit min and circumference"},
 		{`{"circumference":300,"nodes":[{"id":"a","tokens":[0],"disk_free":"5"}]}`, `unknown field "disk_free"`},
 		{`{"circumference":300,"nodes":[{"id":"a","dc":"x","tokens":[0]}],"keyspaces":[{"name":"k","strategy":"NetworkTopologyStrategy","rf":3,"dcs":{"x":1}}]}`,
-			"keyspace k: NetworkTopologyStrategy takes rf, for every datacenter, or dcs, not both"},
+			"keyspace k: NetworkTopologyStrategy takes either rf (one factor for all datacenters) or dcs, not both"},
 	} {
 		if _, err := Parse([]byte(c.ring)); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v, not %q", c.ring, err, c.want)

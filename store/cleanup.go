@@ -22,8 +22,8 @@ type CleanupResult struct {
 // Cleanup removes the partitions of a table that lie outside the given ranges, which are the ranges that the node still
 // replicates. It flushes the table, deletes the SSTables that lie entirely outside the ranges, and rewrites those that
 // lie partly outside. It writes no tombstones. Reads and compactions continue meanwhile, and rows that are written
-// after the flush are not examined while they are in a memtable. freed, if not nil, is called with the running total
-// after each step.
+// after the flush are ignored as long as they are in a memtable. The optional callback freed is called after each step
+// with the totals so far.
 //
 // If Cleanup fails or ctx is cancelled, the completed steps are not undone.
 func (s *Store) Cleanup(
@@ -86,9 +86,9 @@ func (s *Store) Cleanup(
 	}
 }
 
-// cleanupStep says what Cleanup does next: run the compaction c, wait for the compaction busy (which is using an
-// SSTable that needs cleaning), or stop because done is set. If none of the three is set, Cleanup calls nextCleanupStep
-// again.
+// cleanupStep says what Cleanup does next. If the field c is set, Cleanup runs that compaction. If busy is set, Cleanup
+// waits for that compaction, which is using an SSTable that needs cleaning. If done is set, Cleanup has finished. If
+// none of the three is set, Cleanup calls nextCleanupStep again.
 type cleanupStep struct {
 	c, busy *compaction
 	done    bool
@@ -97,7 +97,7 @@ type cleanupStep struct {
 
 // nextCleanupStep chooses the next step of a cleanup and registers it as a compaction. The step either deletes all
 // SSTables that have no partition in ranges, or rewrites one SSTable. The SSTables that turn out to lie entirely within
-// ranges are added to tidy, so that later calls skip them.
+// ranges are added to the set named tidy, so that later calls skip them.
 func (t *table) nextCleanupStep(
 	ctx context.Context, ranges []token.Range, tidy map[sstable.Descriptor]bool,
 ) (step cleanupStep, err error) {

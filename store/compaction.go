@@ -67,7 +67,7 @@ func (s *Store) Compact(ctx context.Context, id schema.TableID) error {
 type picker func([]compact.Info, compact.State, compact.Options) *compact.Task
 
 // compact pauses the table's other compactions, runs the one compaction that pick chooses, and waits for it to finish.
-// did is false if pick found nothing to do.
+// It reports whether pick found anything to compact.
 func (t *table) compact(ctx context.Context, pick picker) (did bool, err error) {
 	release, err := t.pauseCompactions(ctx, false)
 	if err != nil {
@@ -81,9 +81,9 @@ func (t *table) compact(ctx context.Context, pick picker) (did bool, err error) 
 	return true, c.run(ctx)
 }
 
-// pauseCompactions keeps other compactions of the table from running until release is called. It cancels running
-// background compactions and waits for them to exit. If all is set, it does the same for compactions that an operator
-// requested.
+// pauseCompactions keeps other compactions of the table from running until the returned function is called. It cancels
+// running background compactions and waits for them to exit. If the argument all is true, it does the same for
+// compactions that an operator requested.
 func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(), err error) {
 	t.mu.Lock()
 	t.pausers++
@@ -120,7 +120,8 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 	return func() { t.compactionMutex.Unlock(); leave() }, nil
 }
 
-// pauseAllCompactions is like pauseCompactions with all set, but cannot be cancelled. Truncate, drop and Close use it.
+// pauseAllCompactions is like pauseCompactions, but always cancels the compactions that an operator requested too, and
+// cannot be cancelled itself. Truncate, drop and Close use it.
 func (t *table) pauseAllCompactions() (allow func()) {
 	allow, _ = t.pauseCompactions(context.Background(), true)
 	return allow
@@ -129,9 +130,9 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // chooseCompaction calls pick to choose a compaction and registers it as running. It returns nil if there is nothing to
 // do.
 //
-// ordered is set for a compaction that an operator requested. The caller has then paused the other compactions, and a
-// lack of disk space is an error. Otherwise the caller must be compactLoop, and a task that has no disk space or no
-// free worker is skipped in favor of the next one that pick offers.
+// The argument ordered is true if an operator requested the compaction. In that case the caller has paused the other
+// compactions, and a lack of disk space is an error. For a background compaction, the caller must be compactLoop. If a
+// task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
 func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error) {
 	t.mu.Lock()
 	claimed, free := t.pauseCount, ordered || t.pausers == 0
@@ -464,8 +465,8 @@ func filesNamed(files []*sstable.Table, ds []sstable.Descriptor) []*sstable.Tabl
 // memtables returns all memtables of a view, the active one last.
 func (v *view) memtables() []*tableMemtable { return append(slices.Clip(v.flushing), v.active) }
 
-// outside calls look with the table's current SSTables and memtables. Before a compaction purges a tombstone, it uses
-// them to check that the tombstone shadows no data outside the compaction's inputs.
+// outside passes the table's current SSTables and memtables to the callback. Before a compaction purges a tombstone,
+// the compaction uses them to check that the tombstone shadows no data outside the compaction's inputs.
 func (t *table) outside(look func(compact.Outside)) {
 	v := t.acquireView()
 	if v == nil { // the table is closed: allow no purging

@@ -279,8 +279,9 @@ func (s *Store) compactLoop(ctx context.Context) {
 	}
 }
 
-// nextCompaction registers a compaction for the first table that needs one, searching round-robin from index from. It
-// returns nil if there is none, and the index at which to start next time.
+// nextCompaction registers a compaction for the first table that needs one. It searches the tables round-robin,
+// beginning at the given index. It returns the compaction, or nil if no table needs one, and the index at which the
+// next search should begin.
 func nextCompaction(tables []*table, from int) (*compaction, int) {
 	for i := range tables {
 		t := tables[(from+i)%len(tables)]

@@ -98,9 +98,9 @@ func (d *directories) claim() error {
 	return nil
 }
 
-// readOrCreateMarker returns the marker of dir, and creates one if the directory is new. where maps the listed markers
-// to their last known paths. It fails if the directory belongs to another node, or if the list shows that the directory
-// should have a marker and it has none.
+// readOrCreateMarker returns the marker of dir, and creates one if the directory is new. The argument where is the
+// marker list from DataDir, as a map from each marker to its last known path. readOrCreateMarker fails if the directory
+// belongs to another node, or if the list shows that the directory should have a marker and it has none.
 func (d *directories) readOrCreateMarker(dir string, where map[string]string) (string, error) {
 	text, err := markerEnvelope.Read(d.opts.FS, dir+"/"+markerName)
 	corrupt := errors.Is(err, vfs.ErrCorrupt)

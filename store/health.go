@@ -23,8 +23,8 @@ type health struct {
 // failure is the reason why the store refuses writes.
 type failure struct {
 	err error
-	// full is set if the failure is temporary, usually because the disk is full. free is the free space in bytes when a
-	// flush failed; the flush is retried only once there is more free space than that.
+	// full is set if the failure is temporary, usually because the disk is full. free is how many bytes of disk space
+	// were free when a flush failed. The flush is retried only once more space than that is free.
 	full bool
 	free uint64
 	// stalled means that the commit log could not create a segment. It retries by itself, and writes resume when it
@@ -122,8 +122,8 @@ func (h *health) refillReserve() bool {
 	return err == nil
 }
 
-// refuseWrites records a failure and logs it, using what as the message. An earlier failure is kept, unless it is
-// temporary and f is permanent.
+// refuseWrites records the failure f and logs it with the given message. If a failure is already recorded, f replaces
+// it only if the earlier failure is temporary and f is permanent.
 func (h *health) refuseWrites(f *failure, what string) {
 	for {
 		old := h.failure.Load()
@@ -223,7 +223,8 @@ func (t *table) retryDiscardLog(ctx context.Context) error {
 // handleResumeError handles an error that occurred while Store.resume was trying to clear the failure f.
 func (h *health) handleResumeError(f *failure, err error) {
 	switch {
-	// There is nothing to record: resume sees the stall in Log.Stalled until the log recovers.
+	// The commit log still cannot create a segment. Nothing needs to be recorded, because Store.resume checks
+	// Log.Stalled each time it runs.
 	case isStalled(err):
 	case vfs.DiskFull(err):
 		h.failure.CompareAndSwap(f, &failure{err: f.err, full: true, free: h.opts.freeBytes()})

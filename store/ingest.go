@@ -19,9 +19,10 @@ import (
 // Export returns a table's data in the given ranges, for streaming. It flushes first, so the result contains every
 // write that completed before the call. The caller must close it.
 //
-// An interrupted transfer can resume at any byte while the Export is open. After that the receiver must restart with a
-// new Export, unless all its SSTables have the same IDs as before. Otherwise it could keep rows from the first Export
-// and miss their tombstone, which a compaction has purged since.
+// An interrupted transfer can resume at any byte while the Export is open. Once the Export is closed, the receiver
+// needs a new one, and must start from the beginning unless the new Export's SSTables all have the same IDs as before.
+// A receiver that mixed two different Exports could keep a row from the first and miss its tombstone, if a compaction
+// has purged the tombstone in between.
 func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Range) (*transfer.Export, error) {
 	t := s.table(id)
 	if t == nil {

@@ -39,8 +39,8 @@ func (s *Store) liveDirs() (liveDirs, error) {
 	return out, nil
 }
 
-// owner returns the table whose live data a file or directory is, or nil. Everything below a table's directory counts,
-// except for its snapshots and incremental backups.
+// owner returns the table that a file or directory belongs to, or nil if it is not live data of any table. Everything
+// below a table's directory counts as live data, except for its snapshots and incremental backups.
 func (l liveDirs) owner(name string) (*table, error) {
 	for child := ""; ; {
 		place, err := l.fs.Resolve(name)
@@ -58,7 +58,8 @@ func (l liveDirs) owner(name string) (*table, error) {
 	}
 }
 
-// checkLinks returns an error if an SSTable that is to be imported has a symbolic link to live data among its files.
+// checkLinks returns an error if any file of the SSTables to import is a symbolic link that points into a table's live
+// data.
 func (l liveDirs) checkLinks(sets []transfer.Location) error {
 	listed := make(map[string]bool)
 	for _, x := range sets {
@@ -75,7 +76,8 @@ func (l liveDirs) checkLinks(sets []transfer.Location) error {
 			return err
 		}
 		for _, name := range names {
-			// A file that cannot be resolved was removed by a compaction, or else it fails when it is imported.
+			// Ignore a file that cannot be resolved. Either a compaction has removed it, or the import will report the
+			// error later.
 			file, err := l.fs.Resolve(x.Dir + "/" + name)
 			if _, _, ok := sstable.ParseFile(name); !ok || err != nil || file.Path == path.Join(dir.Path, name) {
 				continue

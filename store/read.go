@@ -53,9 +53,9 @@ func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	return t.readView(c, v, mode), nil
 }
 
-// expectsLong predicts whether a command is too much work for a NonBlocking read (see row.InlineRows). The prediction
-// is that it is if the table's last read of the same kind was. Such a command fails with ErrWouldBlock at once, instead
-// of doing work that the restart would repeat.
+// expectsLong predicts whether a command is too much work for a NonBlocking read (see row.InlineRows). It assumes that
+// the command will behave like the table's last read of the same kind. If it returns true, the read fails with
+// ErrWouldBlock at once, instead of doing work that the restart would repeat.
 func (t *table) expectsLong(c *row.Command) bool {
 	return t.lastWasLong(c).Load() && (c.Keys == nil || !c.SelectsFewRows())
 }
@@ -272,14 +272,15 @@ func (r *rangeRead) scan() {
 	r.ps, r.resume = r.merge(start, r.v.runs), resumed
 }
 
-// merge merges the memtables and files from start to the end of the command's range.
-func (r *readState) merge(start row.Bound, files *sstable.Runs) row.Partitions {
+// merge returns the merged partitions of the memtables and the given SSTables. It begins at the bound lower, and stops
+// at the upper bound of the command.
+func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 	var from []row.Partitions
 	filter := r.metered(r.c.Filter)
 	for _, g := range r.v.memtables() {
-		from = append(from, g.memtable.Range(r.c.Table, start, r.c.End, *filter))
+		from = append(from, g.memtable.Range(r.c.Table, lower, r.c.End, *filter))
 	}
-	from = append(from, files.Range(start, r.c.End, filter, r.options())...)
+	from = append(from, files.Range(lower, r.c.End, filter, r.options())...)
 	if r.only != nil && len(r.c.Table.Clustering) == 0 && len(from) > 1 {
 		if r.planFileSkipping(r.c.Table); r.maySkipFiles {
 			return row.MergeChosen(r.t.store.opts.Partitioner.CompareTie, r.withoutOverwritten, from...)

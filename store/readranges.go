@@ -19,8 +19,9 @@ type RangesReader struct {
 }
 
 // ReadRanges returns a reader of the table's data in ranges. The caller must close it. There must be at least one
-// range, and the ranges must be ascending and must not wrap around the ring. To resume an earlier read, pass the last
-// partition key that it returned as behind; that key must lie in the first range. now is in Unix seconds.
+// range, and the ranges must be ascending and must not wrap around the ring. To resume an earlier read, set the
+// argument behind to the last partition key that the earlier read returned. That key must lie in the first range. now
+// is in Unix seconds.
 func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byte, now int64) (*RangesReader, error) {
 	assert.That(len(ranges) > 0, "store: ReadRanges needs at least one range")
 	t := s.table(def.ID)

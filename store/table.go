@@ -194,9 +194,9 @@ func (v *view) release() {
 	v.t.releaseFiles(v.files)
 }
 
-// replaceView publishes a new view of the table. make derives the new view from the current one, and runs with t.mu
-// held. replaceView takes the references that the new view holds on its memtables and SSTables. The table must not be
-// closed.
+// replaceView publishes a new view of the table. The callback derives the new view from the current one, and runs with
+// t.mu held. replaceView takes the references that the new view holds on its memtables and SSTables. The table must not
+// be closed.
 func (t *table) replaceView(make func(old *view) *view) {
 	t.mu.Lock()
 	old := t.view

@@ -117,7 +117,7 @@ func (t *table) stats(v *view) TableStats {
 	return out
 }
 
-// merge adds the counts of one SSTable's histogram to the buckets in to, which are sorted by End, and returns the
+// merge adds the counts of one SSTable's histogram to the given buckets, which are sorted by End, and returns the
 // result. All SSTables use the same bucket boundaries, except that old format versions may have fewer buckets.
 func merge(to []SizeBucket, h *sstable.Histogram) []SizeBucket {
 	for i, n := range h.Counts {

@@ -82,8 +82,9 @@ func (s *Server) refuse(r *http.Request, err error) error {
 	return err
 }
 
-// as returns r with its caller in the context. From here on the connection no longer counts as idle, unless anyone on
-// this machine could have opened it.
+// as returns a copy of r whose context carries the caller c. If the caller has at least the access level View, the
+// connection no longer counts against the limit on idle connections. A caller with a lower level could be any local
+// user, so its connection still counts.
 func as(r *http.Request, c operation.Caller) *http.Request {
 	if conn := connectionOf(r); c.Level > operation.Known {
 		conn.idle.Remove(conn)
@@ -99,7 +100,8 @@ func (s *Server) identified(next http.Handler) http.Handler {
 			next.ServeHTTP(w, as(r, c))
 			return
 		}
-		// A browser would prompt for a password, and then attach it to every later request by itself.
+		// Browsers need special treatment here. If asked for Basic authentication, a browser would prompt for a
+		// password, and then attach it to every later request by itself.
 		if report.KindOf(err) == report.Unauthenticated && r.Header.Get("Sec-Fetch-Mode") == "" {
 			w.Header().Set("WWW-Authenticate", `Basic realm="helenus", charset="UTF-8"`)
 		}
@@ -107,7 +109,8 @@ func (s *Server) identified(next http.Handler) http.Handler {
 	})
 }
 
-// mayView checks the caller of something that is not an operation, but shows as much as one of the level View.
+// mayView returns an error, and writes an audit record, unless the caller has the access level View. It protects
+// endpoints that show information about the cluster but are not admin operations. The argument what names the endpoint.
 func (s *Server) mayView(c operation.Caller, what string) error {
 	err := s.permit(c, operation.View, what)
 	if err != nil {
@@ -127,7 +130,7 @@ func (s *Server) viewed(next http.Handler) http.Handler {
 	}))
 }
 
-// guard rejects requests by how they arrived, before anyone's credentials are looked at.
+// guard rejects requests that arrived in an unsafe way, before any credentials are checked.
 //
 // A web page in the operator's browser can reach this port by a cross-origin request, which Origin and Sec-Fetch-Site
 // reveal, or by DNS rebinding, which the Host header reveals. With TLS the browser itself stops a rebinding, because
@@ -173,8 +176,8 @@ func originOf(r *http.Request) string {
 	return "http://" + r.Host
 }
 
-// followed reports whether r is a navigation to a console page. That is safe: the linking site cannot read the page,
-// and pages change nothing.
+// followed reports whether r comes from a user who followed a link to a console page. Such a request is safe even if
+// the link was on another site: that site cannot read the page, and loading a page changes nothing.
 func followed(r *http.Request) bool {
 	return r.Method == http.MethodGet && r.Header.Get("Sec-Fetch-Mode") == "navigate" &&
 		r.Header.Get("Sec-Fetch-Dest") == "document" &&

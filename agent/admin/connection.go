@@ -33,7 +33,8 @@ type connection struct {
 
 type connectionKey struct{}
 
-// connectionOf returns the connection of a request. A request that Run did not accept counts as plain TCP.
+// connectionOf returns the connection of a request. If the request did not arrive through Server.Run, it is treated as
+// coming from a plain TCP connection.
 func connectionOf(r *http.Request) *connection {
 	if c, ok := r.Context().Value(connectionKey{}).(*connection); ok {
 		return c
@@ -97,7 +98,8 @@ func (c *connection) negotiate() error {
 		return nil
 	}
 	if c.server.opt.TLS == nil {
-		// The client recognizes this as a response without TLS. The HTTP parser might wait for a line break instead.
+		// Reply in plain HTTP at once, from which the client can tell that this port has no TLS. Left to itself, the
+		// HTTP parser might keep waiting for a line break in the TLS handshake.
 		_, _ = io.WriteString(c.Conn, "HTTP/1.1 400 Bad Request\r\n\r\n")
 		return io.EOF
 	}

@@ -24,7 +24,8 @@ func (s *Server) dispatch(
 	record := func(kind audit.Type) {
 		arguments, problem := op.Redact(request, err)
 		if report.KindOf(err) == report.Invalid {
-			// A request that made no sense may have a secret in the wrong field, and has changed nothing.
+			// An invalid request may have a secret in the wrong field, so do not record its arguments. They are not
+			// needed, because the request has changed nothing.
 			arguments, problem = "", "invalid request"
 		}
 		r := recordOf(kind, caller, strings.TrimSpace(op.Name+" "+arguments), problem)
@@ -47,8 +48,8 @@ func (s *Server) dispatch(
 	return n.Do(ctx, op, request)
 }
 
-// Member returns a client for the member with the given address or host ID. Like those of Table, its operations are
-// checked against the caller in their context. The member checks them again.
+// Member returns a client for the member with the given address or host ID. Each operation is first checked against the
+// access level of the caller in the operation's context. The member repeats that check.
 func (s *Server) Member(name string) (operation.Node, error) {
 	if s.opt.Member == nil {
 		return nil, report.Errorf(report.Unsupported, "this node cannot forward operations")
@@ -74,7 +75,8 @@ func (m member) Do(ctx context.Context, op *operation.Spec, request any) (any, e
 	return m.server.dispatch(ctx, forward, m.name, op, request)
 }
 
-// permit returns an error that names the remedy if a caller lacks the level that something needs.
+// permit returns an error if the caller's access level is below the required one. The error explains how to obtain the
+// level. The argument what names the action that was attempted.
 func (s *Server) permit(c operation.Caller, need operation.Level, what string) error {
 	switch {
 	case c.Level >= need:

@@ -75,7 +75,8 @@ type Server struct {
 	sessions   sessions
 }
 
-// Table returns all operations that the server serves. They are checked against the caller in their context.
+// Table returns all operations that the server serves. Each one checks the access level of the caller in its context
+// before it runs.
 func (s *Server) Table() operation.Handlers { return s.table }
 
 // New returns a Server for the given operations, plus operation.Metrics and operation.WhoAmI. It fails if an operation
@@ -157,8 +158,8 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		Handler: handler, ReadHeaderTimeout: headerTimeout, ReadTimeout: bodyTimeout, IdleTimeout: idleTimeout,
 		MaxHeaderBytes: headerBytesMax, ErrorLog: slog.NewLogLogger(s.opt.Log.Handler(), slog.LevelWarn),
 	}
-	// A connection counts as idle until a request on it has a caller (see as), so that unauthenticated clients cannot
-	// hold more than IdleMax of them by sending their requests slowly.
+	// A connection counts as idle until one of its requests has been authenticated (see the function as).
+	// Unauthenticated clients therefore cannot hold more than IdleMax connections by sending their requests slowly.
 	idle := &acceptor.Idle{Max: s.opt.IdleMax}
 	srv.ConnState = func(nc net.Conn, state http.ConnState) {
 		if state == http.StateActive {
@@ -198,7 +199,8 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		code = http.StatusAccepted
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// A request that dispatch will refuse is decoded only for the audit record, and must not cost much memory.
+		// If the caller lacks the access level, the request is decoded only for the audit record. Use a lower size
+		// limit in that case, to save memory.
 		limit, refused := int64(bodyBytesMax), operation.CallerOf(r.Context()).Level < op.Level
 		if refused {
 			limit = refusedBodyBytesMax

@@ -45,8 +45,8 @@ type sessions struct {
 	all []session // guarded by mu; the oldest first
 }
 
-// add ends the oldest session if there are too many, and prefers one of the same role, so that a role cannot log the
-// others out.
+// add stores a new session. If there are too many, it first ends the oldest session of the same role, so that one role
+// cannot log the others out. Only if the role has no session does it end the oldest session of any role.
 func (ss *sessions) add(s session) {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
@@ -82,8 +82,8 @@ func (ss *sessions) remove(key [sha256.Size]byte) {
 }
 
 // cookieFor returns the session cookie for a request's origin. Browsers share cookies between the ports of a host, so
-// the name has the port: tunnels to several nodes can then be open at once. SameSite is Lax so that links to the
-// console work; they lead only to pages that change nothing.
+// the cookie's name includes the port. An operator can then be logged in to several nodes at once through ssh tunnels.
+// SameSite is Lax so that links to the console work; they lead only to pages that change nothing.
 func cookieFor(r *http.Request, token string) *http.Cookie {
 	_, port, _ := net.SplitHostPort(r.Host)
 	c := &http.Cookie{Name: "helenus-session-" + port, Value: token, Path: "/", HttpOnly: true,
@@ -103,7 +103,8 @@ func sessionKey(r *http.Request) (key [sha256.Size]byte, ok bool) {
 	return sha256.Sum256([]byte(c.Value)), true
 }
 
-// sessionCaller returns the caller of a request's session, with the level that the role has now.
+// sessionCaller returns the caller that owns the request's session. The caller gets the role's current access level,
+// which may have changed since the login.
 func (s *Server) sessionCaller(r *http.Request) (operation.Caller, bool) {
 	key, ok := sessionKey(r)
 	if !ok || s.opt.Auth == nil {
@@ -146,7 +147,7 @@ func (s *Server) page(next http.Handler) http.Handler {
 }
 
 // form returns a handler for a form of the console. Browsers send an Origin header with every POST, and a page cannot
-// forge it, so requiring it prevents cross-site request forgery.
+// forge it, so requiring that header prevents cross-site request forgery.
 func (s *Server) form(next http.HandlerFunc) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Origin") != originOf(r) {
@@ -195,7 +196,8 @@ func (s *Server) logout(w http.ResponseWriter, r *http.Request) {
 	redirect(w, "/")
 }
 
-// redirect differs from http.Redirect in that it does not clean the path, which could undo ownPath's check.
+// redirect is like http.Redirect, but does not clean the path. Cleaning could turn a path that ownPath has accepted
+// into one that leads to another server.
 func redirect(w http.ResponseWriter, path string) {
 	w.Header().Set("Location", path)
 	w.WriteHeader(http.StatusSeeOther)

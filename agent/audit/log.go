@@ -190,7 +190,8 @@ const unknownUser = "(unknown)"
 // Enabled reports whether the optional log is on. While it is off, callers need not build records for statements.
 func (l *Log) Enabled() bool { return l != nil && l.optional.Load() != nil }
 
-// Needs reports whether the optional log is on, would take such a record, and is the only log that would.
+// Needs reports whether a record with this type, user and keyspace depends on the optional log. That is the case if the
+// optional log is on, its filters select the record, and no security log records this type.
 func (l *Log) Needs(t Type, user, keyspace string) bool {
 	if l == nil || t.info().stream != optionalStream {
 		return false
@@ -199,9 +200,9 @@ func (l *Log) Needs(t Type, user, keyspace string) bool {
 	return f != nil && f.selects(t, user, keyspace)
 }
 
-// Admit applies the backpressure of the setting block, and must be called before a statement runs, on a goroutine that
-// may block. While the queue of the optional log is full, it waits for up to a second. If it returns false, statements
-// that the log Needs must be refused.
+// Admit implements the audit setting "block: true". While the queue of the optional log is full, it waits for up to a
+// second. If it returns false, the caller must refuse the statements for which Needs returns true. Admit must be called
+// before a statement runs, on a goroutine that may block.
 func (l *Log) Admit() bool { return l == nil || l.streams[optionalStream].awaitSpace() }
 
 // configure applies settings to the optional log.

@@ -101,8 +101,8 @@ func appendTime(b []byte, t time.Time) []byte {
 	return append(b, 'Z')
 }
 
-// appendField appends a string field unless it is empty. start is everything up to the opening quote of the value. At
-// most bytesMax bytes of the escaped value are written.
+// appendField appends a string field unless it is empty. The argument start is the JSON text that precedes the value,
+// up to its opening quote. At most bytesMax bytes of the escaped value are written.
 //
 // Besides what JSON requires, it escapes all characters that are not printable. A reader could otherwise be deceived by
 // terminal control sequences, Unicode line separators or changes of writing direction.

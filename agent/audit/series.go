@@ -14,9 +14,9 @@ import (
 	"helenus/store/vfs"
 )
 
-// series is the files of one log. Lines are appended to the newest file, and the oldest files are deleted to make
-// space. Files are ordered by a sequence number, so that a clock that jumps cannot make a new file look old. They are
-// never renamed or reopened, which is what log collectors handle best.
+// series is the sequence of files that make up one log. Lines are appended to the newest file, and the oldest files are
+// deleted to make space. Files are ordered by a sequence number, so that a clock that jumps cannot make a new file look
+// old. They are never renamed or reopened, which is what log collectors handle best.
 type series struct {
 	fs        vfs.FS
 	dir, name string
@@ -71,8 +71,9 @@ func (s *series) write(lines []byte, now time.Time, l limits) (written int, err 
 	return written, nil
 }
 
-// append adds lines to the current file. If that fails, the next attempt writes the same lines at the same offset.
-// If each write is synced, that also makes it safe to sync again after a failed sync.
+// append adds lines to the current file. If that fails, the next attempt writes the same lines at the same offset. For
+// a log that syncs every write, this also covers a failed sync, because the affected lines are written again before the
+// next sync.
 func (s *series) append(lines []byte) error {
 	_, err := s.file.WriteAt(lines, s.current.sizeBytes)
 	end := s.current.sizeBytes + int64(len(lines))
@@ -90,7 +91,8 @@ func (s *series) append(lines []byte) error {
 
 // roll finishes the current file and starts the next.
 func (s *series) roll(now time.Time) error {
-	// A disk that stays full for long must not leave an empty file for each period.
+	// Keep using the current file if it is still empty. Otherwise a disk that stays full would collect one empty file
+	// per roll period.
 	if empty := s.file != nil && s.current.sizeBytes == 0; empty {
 		s.started = now
 		return nil

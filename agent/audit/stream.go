@@ -29,7 +29,8 @@ type stream struct {
 	mu      sync.Mutex
 	limits  limits
 	pending []byte
-	// added and written count bytes since the start. Their difference is the length of the queue.
+	// added and written are the total numbers of bytes that have been queued and written to disk. Their difference is
+	// the length of the queue.
 	added, written int64
 	attempted      chan struct{} // closed and replaced after each attempt to write
 	stalled        bool          // the disk has failed or is too slow, so waiting for it is pointless
@@ -91,7 +92,8 @@ func (s *stream) add(r *Record) int64 {
 	return s.added
 }
 
-// blockedBytesMax is how far the records of admitted statements may exceed the limit of a blocking queue.
+// blockedBytesMax is how far a queue may grow beyond its limit with the setting "block: true". The extra space is for
+// the records of statements that had already been admitted when the queue became full.
 const blockedBytesMax = 32 << 20
 
 func (s *stream) appendLocked(line []byte) {
@@ -129,8 +131,8 @@ func (s *stream) awaitSpace() bool {
 	return !s.full.Load() || s.await(func() bool { return !s.full.Load() })
 }
 
-// await waits for up to waitMax until done, which is called with the mutex held, returns true. Once one caller has
-// waited in vain, the others give up at once until the writer makes progress.
+// await waits until the callback done returns true, for at most waitMax. It calls done with the mutex held. After one
+// call has timed out, further calls do not wait at all until the writer makes progress again.
 func (s *stream) await(done func() bool) bool {
 	signal(s.hurry)
 	timeout := time.NewTimer(waitMax)

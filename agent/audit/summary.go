@@ -74,7 +74,8 @@ func (s *summary) add(r *Record) {
 	}
 }
 
-// admit writes or counts a record, and reports whether it is the first of its window.
+// admit writes a record, or only counts it if it is a repetition or a limit has been reached. It reports whether the
+// record has started a new summary window.
 func (s *summary) admit(r *Record) (first bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -110,17 +111,20 @@ func (s *summary) admit(r *Record) (first bool) {
 	return first
 }
 
-// eventOf returns what repetitions of a record have in common. It copies the strings, because they may be parts of a
-// large statement that must not stay in memory.
+// eventOf returns the fields of a record that stay the same when the event is repeated. They are the key under which
+// repetitions are counted. It copies the strings, because they may be parts of a large statement that must not stay in
+// memory.
 func eventOf(r *Record) Record {
-	// One byte more than any field may have is kept, so that a summary is marked as truncated, too.
+	// Keep one byte more than the field's limit. The field is then still too long when the summary is written, and so
+	// gets marked as truncated.
 	keep := func(s string) string { return strings.Clone(s[:min(len(s), refusedBytesMax+1)]) }
 	return Record{Type: r.Type, Interface: r.Interface, Source: netip.AddrPortFrom(r.Source.Addr(), 0),
 		User: keep(r.User), Via: keep(r.Via), Keyspace: keep(r.Keyspace), Scope: keep(r.Scope),
 		Operation: keep(r.Operation), Error: keep(r.Error)}
 }
 
-// countLocked increments a count that shows nothing but the party, and creates the count if needed.
+// countLocked increments the count in a summary record that identifies only the party, and not the event. It creates
+// the record if *count is nil.
 func (s *summary) countLocked(count **Record, who party) {
 	if *count == nil {
 		*count = &Record{Type: s.kind, Interface: who.via, User: who.user, Source: netip.AddrPortFrom(who.address, 0)}

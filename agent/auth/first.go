@@ -84,7 +84,8 @@ func retry(ctx context.Context, try func() error, report func(error)) {
 
 // tryEnsureSuperuser makes one attempt. The password is written to disk before it is committed, and later attempts
 // reuse it, because a commit that returned an error may still have taken effect. If several nodes race, one wins and
-// the others delete their password files. The winner deletes its file when it finds that the password has changed.
+// the others delete their password files. The winner keeps its file until it sees that an operator has changed the
+// password.
 func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) error {
 	_, err := f.FS.Stat(f.Dir + "/" + resetFile)
 	reset, file, state := err == nil, f.Dir+"/"+PasswordFile, g.opts.State()

@@ -40,8 +40,9 @@ type gate struct {
 // laneKey says which callers share a lane.
 type laneKey struct {
 	from netip.Prefix
-	// role is set for the lane of a role that has already logged in from this address. Guesses at other roles from the
-	// same address, as behind a NAT, do not delay it.
+	// role is set if this lane is for a role that has already logged in from this address. Such a role has its own
+	// lane, so that it is not delayed when someone at the same address, for example behind a NAT, guesses the passwords
+	// of other roles.
 	role string
 	// hashing is set for the lane in which authenticated clients hash new passwords. It never has failures.
 	hashing bool
@@ -60,8 +61,8 @@ type allowance struct {
 	interval time.Duration
 }
 
-// allowance returns the limit on a lane's failures. That of a network is several times that of an address, so that one
-// guesser cannot use it up and lock out its neighbors.
+// allowance returns how many failed logins a lane allows before it delays callers. The lane of a whole network allows
+// several times as many as the lane of one address, so that one guesser cannot lock out its neighbors.
 func (k laneKey) allowance() allowance {
 	if k.from.IsValid() && !k.from.IsSingleIP() {
 		return allowance{burst: 100, interval: 250 * time.Millisecond}

@@ -7,7 +7,8 @@ import (
 	"helenus/internal/operation"
 )
 
-// Level returns what an earlier login may do on the admin API now. It fails as Check does.
+// Level returns the current access level of a logged-in client on the admin API. It returns the error of Check if the
+// login is no longer valid.
 //
 // The levels are permissions on ALL MBEANS, the resource that controls nodetool in Cassandra. Without an authorizer
 // nothing can be granted, and only superusers have a level: turning on passwords must not hand the cluster to every

@@ -13,8 +13,8 @@ import (
 
 // A paging state contains the primary key of the last row. If that key has masked columns, the state is sealed with
 // XChaCha20-Poly1305 under meta.State.PagingKey, so that any node can continue from it but the client can neither read
-// nor forge it. A sealed state is a random nonce followed by the ciphertext. The plaintext is padded with a one byte
-// and then zeros, since the length of a value is also worth hiding.
+// nor forge it. A sealed state is a random nonce followed by the ciphertext. The plaintext is padded with the byte 0x01
+// followed by zeros, since the length of a value is also worth hiding.
 
 // sealedBlockBytes is the length to whose multiples a paging state is padded.
 const sealedBlockBytes = 128

@@ -60,8 +60,9 @@ func CheckHash(hash string) error {
 
 func cut(password string) []byte { return []byte(password)[:min(len(password), passwordBytesMax)] }
 
-// matches reports whether password matches hash. The cache of verified passwords saves the hashing, but not the wait at
-// the gate: if a correct password were answered sooner, a guesser could take any delay to mean "wrong" and hang up.
+// matches reports whether password matches hash. A password that is in the cache of verified passwords is not hashed
+// again, but the caller is still throttled like any other. If correct passwords skipped the throttling, a guesser would
+// know that any delay means "wrong", and could hang up instead of waiting.
 func (g *Guard) matches(ctx context.Context, client netip.Addr, name, hash, password string) (ok bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, waitMax)
 	defer cancel()
@@ -75,9 +76,10 @@ func (g *Guard) matches(ctx context.Context, client netip.Addr, name, hash, pass
 	}
 	defer pass.leave()
 
-	// An address from which the role has logged in need not wait for a slot, so guessers elsewhere cannot delay it.
-	// This is checked again because another connection of the same pool may have logged in meanwhile. All other
-	// addresses wait even for the cache, which keeps a guesser with many addresses to the rate of the slots.
+	// If the role has logged in from this address before, consult the cache without waiting for a hashing slot, so that
+	// guessers elsewhere cannot delay the login. Look the address up again here, because another connection of the same
+	// pool may have logged in during the wait above. Unknown addresses must get a slot even to consult the cache. The
+	// slots thus also limit the rate of a guesser who has many addresses.
 	proof := g.verified.proof(name, hash, password)
 	known := g.verified.knows(name, hash, client)
 	if known {
@@ -195,14 +197,14 @@ type passwordChanges struct {
 type passwordChange struct {
 	role       string
 	generation meta.Epoch
-	// A role's changes of its own password count separately. Otherwise someone who has stolen the password could keep
-	// an administrator from replacing it.
+	// own is set if the role is changing its own password. Such changes are rate-limited separately. Otherwise someone
+	// who has stolen the password could keep an administrator from replacing it.
 	own bool
 }
 
-// AllowPasswordChange counts an attempt of the role named by to change the password of role. It returns an Overloaded
-// error if the previous one was too recent. Every role may change its own password, and each change costs a hash and an
-// entry in the metadata log.
+// AllowPasswordChange rate-limits changes of a role's password. The argument by names the role that makes the change.
+// It returns an Overloaded error if the previous change was too recent. Every role may change its own password, and
+// each change costs a hash and an entry in the metadata log.
 func (g *Guard) AllowPasswordChange(role *meta.Role, by string) error {
 	c, interval, now := &g.changes, g.opts.PasswordInterval, time.Now()
 	c.mu.Lock()

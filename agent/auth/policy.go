@@ -13,8 +13,9 @@ import (
 	"helenus"
 )
 
-// Policy validates password strength and generates passwords and role names. The pairs are {warn, fail} minimums. The
-// zero Policy accepts all passwords and generates nothing.
+// Policy validates password strength and generates passwords and role names. Each [2]int field holds two minimums: a
+// password below the first causes a warning, and one below the second is rejected. The zero Policy accepts all
+// passwords and generates nothing.
 type Policy struct {
 	ChecksPasswords, MakesPasswords, MakesNames bool
 
@@ -86,7 +87,8 @@ func (p *Policy) Check(password string, superuser bool) (warning string, err err
 	return warning, nil
 }
 
-// violations lists the rules that a password violates. place selects the thresholds to check: warns or refuses.
+// violations lists the rules that a password violates. place is an index into each {warn, fail} pair of thresholds, and
+// must be one of the constants warns and refuses.
 func (p *Policy) violations(password string, place int) (out []string) {
 	switch n := utf8.RuneCountInString(password); {
 	case n < p.Length[place]:

@@ -10,7 +10,7 @@ import (
 )
 
 // Principal is the result of a successful login. It stays valid until its role is dropped or loses LOGIN, or its
-// identity is dropped. Creating them again does not make it valid again.
+// identity is dropped. It stays invalid even if the role or identity is then created again.
 type Principal struct {
 	User     string // the name of the role
 	Identity string // the identity of the client certificate; empty after a login with a password
@@ -21,7 +21,7 @@ type Principal struct {
 // RoleID identifies the role. It differs from the ID of every earlier role of the same name.
 func (p Principal) RoleID() string { return fmt.Sprintf("%d %s", p.roleGeneration, p.User) }
 
-// admit completes the login of a client that has proved that it may act as role.
+// admit completes a login after the client's credentials for the role have been verified.
 func admit(role *meta.Role) (Principal, error) {
 	if !role.Login {
 		return Principal{}, badCredentials("%s is not permitted to log in", role.Name)

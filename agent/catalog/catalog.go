@@ -1,8 +1,8 @@
 // Package catalog applies the cluster metadata to this node's store, and publishes what it has applied.
 //
-// A State from agent/cluster can name tables that the store does not have yet. So statements, client events and system
-// tables use the Published State, which trails it: a State is published only after the store has its schema and has
-// carried out its truncations.
+// The newest metadata from agent/cluster can name tables that the store does not have yet. Statements, client events
+// and system tables therefore read the metadata from Published, which lags slightly behind. A version of the metadata
+// is published only after the store has adopted its schema and has carried out its truncations.
 package catalog
 
 import (
@@ -51,7 +51,7 @@ func New(opts Options) *Catalog {
 	return &Catalog{opts: opts}
 }
 
-// State returns the published State.
+// State returns the newest metadata that the store has applied.
 func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
 
 // Commit commits a change to the cluster metadata and applies it locally, so that the caller can use the result at
@@ -116,8 +116,8 @@ func (c *Catalog) Run(ctx context.Context) error {
 	}
 }
 
-// Published holds the latest State that the store has applied. It is created before the store, which reads it; State
-// returns nil until the first Publish.
+// Published holds the newest metadata that the store has applied. It is separate from Catalog because the store needs
+// it, and so it must be created before the store. It holds nil until the first call of Publish.
 type Published struct {
 	state atomic.Pointer[meta.State]
 
@@ -138,7 +138,7 @@ func (p *Published) Changed() <-chan struct{} {
 	return p.changed
 }
 
-// Publish makes s the current State, unless the current State is at least as new.
+// Publish replaces the published metadata with s, unless the published version is at least as new.
 func (p *Published) Publish(s *meta.State) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -49,8 +49,8 @@ type Managed interface {
 // Source provides the TLS configuration for one kind of connection.
 type Source struct {
 	setting string // the configuration key, for messages
-	// build reads the files and returns a configuration. It is nil if TLS is off. own is the managed certificate, or
-	// nil.
+	// build reads the certificate files and returns a TLS configuration. Its argument is the node's managed
+	// certificate, or nil if there is none. If TLS is off, the field build itself is nil.
 	build   func(own *tls.Certificate) (*tls.Config, error)
 	managed Managed // nil unless certificates are managed
 	log     *slog.Logger
@@ -98,8 +98,8 @@ func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*S
 			continue
 		}
 		kind.to.setting, kind.to.build, kind.to.managed, kind.to.log = kind.setting, kind.build, managed, log
-		// The managed certificate is not available before the node has opened its metadata. An empty one stands in for
-		// it, so that the files are checked now.
+		// The managed certificate is not available before the node has opened its metadata. Use an empty certificate in
+		// its place, so that errors in the configured files are reported now.
 		var own *tls.Certificate
 		if managed != nil {
 			own = &tls.Certificate{}
@@ -209,8 +209,8 @@ func (c *Source) reloadLocked(own *tls.Certificate) error {
 	return nil
 }
 
-// Config returns the configuration for a new connection. It first builds a new one if the managed certificate has
-// changed or the files are due to be read again.
+// Config returns the TLS configuration for a new connection. It rebuilds the configuration first if the managed
+// certificate has changed, or if the files are due to be read again.
 func (c *Source) Config() *tls.Config {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -266,8 +266,9 @@ func (read Files) common(opt *config.TLS, own *tls.Certificate) (*tls.Config, er
 	return c, tlsCiphers(c, opt.CipherSuites)
 }
 
-// forClients returns the configuration for inbound connections that opt's truststore verifies. With managed
-// certificates the truststore is optional, and the client certificates that the cluster has issued are accepted too.
+// forClients returns the TLS configuration for inbound connections. Their certificates are verified against the
+// truststore in opt. With managed certificates the truststore is optional, and client certificates that the cluster has
+// issued are accepted too.
 func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Managed) (*tls.Config, error) {
 	c, err := read.common(opt, own)
 	if err != nil || opt.ClientAuth == "false" {
@@ -287,8 +288,8 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 		return c, nil
 	}
 	// A signature by the cluster's CA is not enough, because a removed node may still have the CA's key. ClientCAs is
-	// left empty: it would keep clients from offering a certificate that an earlier CA has issued, which is still
-	// valid.
+	// left empty because clients offer only certificates from the CAs listed there. A certificate that was issued
+	// before a CA rotation is still valid, and would not be offered.
 	if c.ClientAuth = tls.RequireAnyClientCert; optional {
 		c.ClientAuth = tls.RequestClientCert
 	}
@@ -348,7 +349,8 @@ func (read Files) trusted(opt *config.TLS) (certificate.Trust, error) {
 	return trust, nil
 }
 
-// readPEM returns inline text, or else the content of the named file, as PEM. The file may be a Java keystore.
+// readPEM returns a key or certificates in PEM format. It uses the inline text if there is any, and otherwise reads the
+// named file, which may be a Java keystore.
 func (read Files) readPEM(what, text, name string, password config.Password) ([]byte, error) {
 	b := []byte(text)
 	if text == "" {

@@ -160,9 +160,10 @@ func (c *Clock) Ballot(after int64) int64 {
 	}
 }
 
-// Promise records that this node has promised a ballot with time t, by raising LastBallot to at least t. It reports
-// whether the new value would survive a crash. Unlike Pass, it accepts a time that is arbitrarily far in the future,
-// because ballots only order Paxos rounds and are never used as write timestamps.
+// Promise records that this node has promised a ballot with time t, by raising LastBallot to at least t. It returns
+// false if the bound on disk could not be written, in which case the promise would not survive a crash. Unlike Pass, it
+// accepts a time that is arbitrarily far in the future, because ballots only order Paxos rounds and are never used as
+// write timestamps.
 func (c *Clock) Promise(t int64) bool {
 	for {
 		if last := c.ballots.last.Load(); t <= last || c.ballots.last.CompareAndSwap(last, t) {
@@ -206,7 +207,8 @@ func (c *Clock) Pass(t int64) bool {
 // Last returns the greatest timestamp or ballot that may have been issued or passed.
 func (c *Clock) Last() int64 { return max(c.stamps.last.Load(), c.ballots.last.Load()) }
 
-// idleAfter is how long after the last timestamp the bound stops being raised, so that an idle node writes nothing.
+// idleAfter is how long the clock keeps raising its bound on disk after the last timestamp was requested. An idle node
+// thus writes nothing.
 const idleAfter = time.Minute
 
 func (s *series) inUse(now int64) bool { return now-s.last.Load() < idleAfter.Microseconds() }
@@ -251,8 +253,8 @@ func (c *Clock) writeBounds() {
 	c.mu.Unlock()
 	now := c.Now().UnixMicro()
 	stamps, ballots := c.stamps.nextBound(now), c.ballots.bound.Load()
-	// The ballot bound must never be lowered, so a wrong clock would leave it too high for good. To limit that risk, it
-	// follows the clock only while ballots are in use.
+	// The ballot bound must never be lowered, so a wrong clock would leave it too high for good. To limit that risk,
+	// the bound is advanced with the clock only while ballots are in use.
 	if c.ballots.inUse(now) || c.ballots.last.Load() > ballots {
 		ballots = max(ballots, c.ballots.nextBound(now))
 	}

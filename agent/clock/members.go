@@ -20,8 +20,8 @@ const (
 	// the Clock uses the members' time instead.
 	errorMax = 3 * time.Second
 	// interval is the time between two checks of the machine's clock. It is not a multiple of the node's other
-	// intervals, which keeps simulations deterministic. Other members are asked for their time once every period
-	// checks.
+	// intervals, which keeps simulations deterministic. The constant period is the number of checks between two rounds
+	// of asking other members for their time.
 	interval = 487 * time.Millisecond
 	period   = 20
 	// queriesPerRound is the number of members that a regular round queries. samplesMax is the number of samples to
@@ -73,8 +73,8 @@ func (c *Clock) Run(ctx context.Context, w Messenger, members func() []wire.Targ
 	defer c.setRunning(false)
 	ticker := time.NewTicker(interval)
 	defer ticker.Stop()
-	// Write the bounds before the first round. This gives a Compare call during the node's startup time to join that
-	// round.
+	// Write the bounds before the members are first queried. The delay lets a call of Compare during the node's startup
+	// share those first queries.
 	c.keepAhead(true)
 	for tick := 0; ; tick++ {
 		targets, s := c.choose(members(), tick)
@@ -292,8 +292,8 @@ func (c *Clock) compareLocked() {
 	machine := c.checkStepLocked()
 	offset, votes := majority(c.offsetsLocked())
 	c.agreed = votes > 1 && 2*votes > min(c.members, samplesMax)+1
-	// There is no majority that includes this node, and its clock has gone back, so it is probably the wrong one.
-	// Follow the other members if they agree among themselves.
+	// No majority of clocks agrees, and this node's clock has gone back, so this node's clock is probably the wrong
+	// one. Follow the other members if they agree among themselves.
 	if votes == 0 && c.behind() > errorMax {
 		offset = majorityOffset(c.offsetsLocked()[:len(c.samples)])
 	}

@@ -38,8 +38,8 @@ func (c *Clock) noteJumpLocked(drift int64) {
 	}
 }
 
-// Skews returns how far each member's clock is ahead of the majority's, or of this node's if there is no majority. The
-// result has this node, under self, and up to 16 others.
+// Skews returns how far each member's clock is ahead of the majority's clock. If there is no majority, the skews are
+// relative to this node's clock. The result covers up to 16 other members and this node, whose host ID is self.
 func (c *Clock) Skews(self helenus.HostID) map[helenus.HostID]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()

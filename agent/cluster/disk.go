@@ -244,8 +244,8 @@ func (l *Log) corrupt(name string, at int, format string, args ...any) error {
 }
 
 // replay applies the entries of a log file to s, the snapshot's State. It skips entries that the snapshot already
-// covers, which remain if the node crashed between writing the snapshot and removing the old log. rewrite is true if
-// the file ends with a torn write, in which case the caller must start a new file.
+// covers, which remain if the node crashed between writing the snapshot and removing the old log. The result rewrite is
+// true if the file ends with a torn write, in which case the caller must start a new file.
 func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ history, rewrite bool, err error) {
 	b, err := vfs.ReadFile(l.fs, l.path(name), logSizeMax)
 	if err != nil {
@@ -283,7 +283,8 @@ func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ hi
 	return s, h, false, nil
 }
 
-// follow checks that e continues the hash chain at the given point, and returns the State after it.
+// follow checks that the entry e is the successor of the given position in the log's hash chain. It returns the State
+// that results from applying e to s.
 func (l *Log) follow(s *meta.State, at point, e entry) (*meta.State, error) {
 	// Stop if the cluster's feature level is higher than this build supports, because the entry may use features of
 	// that level.

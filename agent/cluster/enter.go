@@ -261,8 +261,9 @@ func (l *Log) enterRound(ctx context.Context) error {
 	return nil
 }
 
-// beginRound starts a round of discovery, in which this node asks all seeds for their state. If this node tried to
-// become the founder in the previous round, it releases the promise that it gave itself then; see promise.
+// beginRound starts a round of discovery, in which this node asks all seeds for their state. A node that tries to
+// become the founder promises to support itself (see promise). If this node did so in the previous round, beginRound
+// releases that promise.
 func (l *Log) beginRound(ctx context.Context) (me *nodeInfo, err error) {
 	me = l.info()
 	_ = l.loop.do(ctx, func() { // fails only while the node is stopping
@@ -399,11 +400,12 @@ func (l *Log) dropPromise() error {
 }
 
 // joinBy joins this node to a cluster through the member at the given address. Nothing is stored until this node is a
-// member. If the caller must try again later, why gives the reason.
+// member. If the caller must try again later, the result named why holds the reason.
 func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error) {
 	var s *meta.State
 	var h history
-	// the epoch that the next fetch must reach: the leader's, when it last refused this node
+	// least is the lowest epoch that the next fetch may return. After the leader has refused to register this node, it
+	// is the leader's epoch at that time.
 	var least meta.Epoch
 	for range joinTriesMax {
 		limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)

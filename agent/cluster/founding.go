@@ -136,8 +136,8 @@ func missing(me *nodeInfo, statuses []seedStatus) string {
 	return "waiting for " + strings.Join(out, "; ")
 }
 
-// promise is a new node's commitment to support only Host as the founder. It is stored on disk. It ends only when Host
-// releases it, by starting a discovery round later than Round, or when the seed list no longer matches the hash in
+// promise is a new node's commitment to support only Host as the founder. It is stored on disk, and ends in only two
+// cases: Host starts a discovery round later than Round, or the seed list changes and no longer matches the hash in
 // Seeds.
 type promise struct {
 	Host  helenus.HostID
@@ -145,8 +145,9 @@ type promise struct {
 	Seeds [hashSize]byte
 }
 
-// answerFounding returns the promise that a new node holds after a discovery message from asker. have is its promise so
-// far, and lowest is the lowest host id among the candidates for founder that it knows.
+// answerFounding returns the promise that a new node holds after a discovery message from asker. The argument have is
+// the promise that the node held before. lowest is the lowest host id among the possible founders that the node knows
+// of.
 func answerFounding(me *nodeInfo, have promise, asker *nodeInfo, lowest helenus.HostID) promise {
 	switch {
 	case !asker.Founding:

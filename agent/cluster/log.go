@@ -59,8 +59,8 @@ type Config struct {
 	JoinWithoutData bool
 	// Replaces is the dead member that a new node replaces, or zero. It is ignored once the node is a member.
 	Replaces Replacement
-	// AcceptDiverged is the confirmation code from an ErrDiverged error. Setting it makes this node accept the
-	// recovered metadata that the error was about.
+	// AcceptDiverged is the confirmation code from an ErrDiverged error. Setting it makes this node adopt the recovered
+	// metadata, and give up its own changes that the recovered metadata lacks.
 	AcceptDiverged string
 	// MayJoin returns an error if this new node must not join a cluster. It may be nil.
 	MayJoin func(*meta.State) error
@@ -71,8 +71,8 @@ type Config struct {
 	// OnState is called with each State before it is published, and with each State that this node fetches before it is
 	// a member. It must not block, and may be nil.
 	OnState func(*meta.State)
-	// Seeds are the addresses that a new node asks for a cluster. If there are none but its own, it founds one
-	// immediately.
+	// Seeds are the addresses that a new node contacts to find its cluster. If the only seed is the node itself, the
+	// node founds a cluster immediately.
 	Seeds []helenus.Endpoint
 	// UnresolvedSeeds are seeds whose address is not known yet, with the reason.
 	UnresolvedSeeds []string
@@ -86,7 +86,8 @@ type Config struct {
 	CommitTimeout   time.Duration // how long Commit waits for a quorum; default 10 s
 	PollInterval    time.Duration // between two pulls from a random member; default 5 s
 
-	// apply and decode are replaced by tests of a thousand nodes, so that the nodes share each computed State.
+	// Tests with a thousand nodes replace apply and decode with caching versions, so that each State is computed only
+	// once.
 	apply  func(s *meta.State, change []byte) (*meta.State, error)
 	decode func(b []byte, local []*schema.Keyspace) (*meta.State, error)
 }
@@ -231,8 +232,8 @@ func (l *Log) Self() helenus.HostID { return l.self }
 // State returns the latest published State.
 func (l *Log) State() *meta.State { return l.published.Load().state }
 
-// Changed returns a channel that is closed when the next State is published. Call it before State, or a change between
-// the two calls is missed.
+// Changed returns a channel that is closed when the next State is published. To wait for a change, call Changed first
+// and then read the current State. In the other order, a change between the two calls would be missed.
 func (l *Log) Changed() <-chan struct{} { return l.published.Load().changed }
 
 // Joined returns a channel that is closed once this node is a member.

@@ -151,7 +151,7 @@ func (p *loop) run(ctx context.Context) error {
 	if err := p.l.dropRaft(p.l.State().Group); err != nil {
 		return err
 	}
-	// Start at a random phase, so that the nodes do not all tick at once.
+	// Start the tick counter at a random value, so that the nodes do not all run their periodic tasks at the same time.
 	p.ticks = uint64(random[0])
 	phase := time.Duration(binary.BigEndian.Uint64(random[:]) % uint64(tickInterval))
 	stop := context.AfterFunc(ctx, func() { p.post(func() {}) })
@@ -267,7 +267,8 @@ func (p *loop) chooseVoters() {
 	})
 }
 
-// probe contacts the nodes one after the other, and calls end on the loop with those that responded.
+// probe contacts the nodes one after the other. It then runs the callback end on the loop's goroutine, and passes it
+// the nodes that responded.
 func (p *loop) probe(nodes, answered []helenus.HostID, end func(answered []helenus.HostID)) {
 	switch {
 	case len(nodes) == 0 || p.ended:
@@ -306,7 +307,8 @@ func (p *loop) proposeVoters(want []helenus.HostID) {
 	})
 }
 
-// submit commits a proposal, or redirects it if this node is not the leader. answer is called exactly once.
+// submit commits a proposal, or redirects it if this node is not the leader. The callback is called exactly once with
+// the outcome.
 func (p *loop) submit(prop *proposal, answer func(*outcome)) {
 	l := p.l
 	l.writeMu.Lock()

@@ -171,9 +171,9 @@ func (l *Log) checkSnapshot(have, whole *meta.State) error {
 	return nil
 }
 
-// read validates a pull response. For a response with entries, it returns them with their hashes, computed from the
-// requested position. For the last piece of a snapshot, it returns the State. It returns neither if more pieces follow
-// or there is nothing new.
+// read validates a pull response, which carries either log entries or a piece of a snapshot. It returns the entries,
+// with their hashes computed from the requested position. For the last piece of a snapshot it returns the State
+// instead. It returns neither if more pieces follow or there is nothing new.
 func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entry, *meta.State, error) {
 	if a.Total == 0 {
 		*coming = nil
@@ -261,8 +261,8 @@ func (s *server) piece(out *pullResponse, offset uint64) {
 	out.Piece = s.b[offset:min(offset+pieceBytes, uint64(len(s.b)))]
 }
 
-// fetch downloads another node's metadata into memory without storing it. The epoch of the result is least or later.
-// Nodes use it when they join or restore their metadata.
+// fetch downloads another node's metadata into memory without storing it. The argument least is the lowest acceptable
+// epoch. Nodes use fetch when they join or restore their metadata.
 func (l *Log) fetch(
 	ctx context.Context, to wire.Target, s *meta.State, h history, least meta.Epoch,
 ) (*meta.State, history, error) {

@@ -24,12 +24,13 @@ import (
 // across restarts.
 
 const (
-	// abstainName is a file that exists while this node must not vote in groups that were formed before it lost its
-	// metadata. The contents do not matter.
+	// abstainName is a marker file that is created when this node loses its metadata. While the file exists, the node
+	// does not vote in raft groups that were formed before the loss. Its contents do not matter.
 	abstainName = "abstain"
 	abstainText = "This node lost its metadata and does not vote until the voters form a new raft group.\n"
 
-	// restoreWait is how long Restore waits for unresponsive voters, which may be ahead of the others.
+	// restoreWait is how long Restore waits for voters that do not respond. It is worth waiting, because they may have
+	// newer metadata than the nodes that have responded.
 	restoreWait = 15 * time.Second
 )
 
@@ -122,15 +123,15 @@ func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
 	}
 }
 
-// errNoSource returns the error for a restore that could not reach the nodes it needed. decides is set if this node was
-// the only voter.
-func errNoSource(missing []helenus.Endpoint, results map[helenus.Endpoint]string, decides bool) error {
+// errNoSource returns the error for a restore that could not reach the nodes in missing. results holds the reason for
+// each node.
+func errNoSource(missing []helenus.Endpoint, results map[helenus.Endpoint]string, wasSoleVoter bool) error {
 	var each []string
 	for _, at := range missing {
 		each = append(each, fmt.Sprintf("%s: %s", at, cmp.Or(results[at], "no response")))
 	}
 	text := "other members have a copy: restart this node when they are up"
-	if decides {
+	if wasSoleVoter {
 		text = "this node was the only voter, so any member may have the newest copy: restart it when all are up, " +
 			"or first run `ctl metadata recover` on one if others are permanently lost"
 	}

@@ -56,7 +56,8 @@ func (p *loop) publishStatus() {
 	}
 }
 
-// waiting publishes what a new node is waiting for, and logs it when it changes.
+// waiting publishes the reason why a new node cannot join or found a cluster yet. It logs the reason whenever it
+// changes.
 func (p *loop) waiting(why string) {
 	p.statusMu.Lock()
 	changed := p.status.Waiting != why

@@ -145,7 +145,8 @@ type response[T any] struct {
 	err   error
 }
 
-// pendingCall is a call that passes a copy of its response to end, because wire reuses the original.
+// pendingCall is a request in flight. It passes a copy of the response to the callback end, because package wire reuses
+// the original.
 type pendingCall[T any] struct {
 	wire.Call
 	end func(response[T])

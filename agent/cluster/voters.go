@@ -39,8 +39,8 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 		}
 	}
 	healthy := kept+leaving == len(s.Voters)
-	// A movement cannot end while a leaving node is a voter. Once the movement waits for that, replace the voter even
-	// if dead candidates make the new group smaller.
+	// A movement cannot end while a leaving node is still a voter. Once the movement is blocked by this, replace that
+	// voter, even if the new group must be smaller because other candidates are dead.
 	blocks := s.Movement != nil && s.Movement.Phase == meta.Switched && leaving > 0
 	if count < len(s.Voters) && votersOf(members) >= len(s.Voters) && !blocks || len(candidates) == 0 {
 		// there are too few candidates to replace the lost voters, and a smaller group would not be safer
@@ -61,8 +61,8 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 }
 
 // preferLiving filters the candidates so that a majority of the chosen voters will be alive, and returns them with the
-// number of voters to choose. It keeps dead candidates only to fill up a group in which the live ones are a majority.
-// If the live ones are too few for that, it reduces the number of voters.
+// number of voters to choose. Dead candidates are used only to fill the seats that are left after live ones have formed
+// a majority. If there are too few live candidates for a majority, it reduces the number of voters.
 func preferLiving(candidates []*meta.Node, count int, alive func(helenus.HostID) bool) ([]*meta.Node, int) {
 	var living, dead []*meta.Node
 	for _, n := range candidates {

@@ -23,15 +23,16 @@ func cidrAuthorizer(c *CIDRAuthorizer) *setting {
 			boolean("cidr_checks_for_superusers", &c.Superusers, "false")))
 }
 
-// authenticator defines the setting of that name. Cassandra requires the parameter that names the validator. Here it is
-// optional, since there is only one.
+// authenticator defines the setting "authenticator". With mutual TLS, Cassandra requires the parameter
+// validator_class_name. Here that parameter is optional, because there is only one validator.
 func authenticator(c *Config) *setting {
 	name := class("class_name", &c.Authenticator, AllowAllAuthenticator, PasswordAuthenticator, MutualTLSAuthenticator,
 		MutualTLSOrPasswordAuthenticator)
 	s := parameterized("authenticator", name,
 		mapping("parameters", "", only("validator_class_name", "SpiffeCertificateValidator")))
 	s.fallback, s.show = name.fallback, name.show
-	// The class has no default inside the mapping, because forgetting it must not turn authentication off.
+	// If the setting is written as a mapping, class_name has no default. Forgetting that key must not silently turn
+	// authentication off.
 	set, setName := s.set, name.set
 	name.fallback = ""
 	name.set = func(v value) error {

@@ -60,8 +60,8 @@ func auditKey(name string, set func(text string) error) *setting {
 	}}
 }
 
-// checkAudit refuses what the optional audit log cannot do. While that log is disabled, this is only worth a note, so
-// that a cassandra.yaml with leftovers still loads.
+// checkAudit rejects audit_logging_options that Helenus cannot implement. If the optional audit log is disabled, it
+// only reports a notice instead, so that a cassandra.yaml with unused audit options still loads.
 func (l *loader) checkAudit() {
 	c, from := &l.config, l.origins["audit_logging_options"].From
 	if err := c.Audit.Check(); err != nil && c.Audit.Enabled {

@@ -121,7 +121,8 @@ func guardrails(g *Guardrails) []*setting {
 		onOff("non_partition_restricted_index_query_enabled", &g.UnrestrictedIndex, "true"),
 		onOff("vector_type_enabled", &g.VectorType, "true"),
 		onOff("intersect_filtering_query_enabled", &g.IntersectFiltering, "true"),
-		// Cassandra warns by default because such queries can return wrong results there. They cannot here.
+		// Cassandra warns by default, because such queries can return wrong results in Cassandra. In Helenus they are
+		// always correct.
 		onOff("intersect_filtering_query_warned", &g.WarnOfIntersectFiltering, "false"),
 		onOff("zero_ttl_on_twcs_warned", &g.WarnOfZeroTTLOnTWCS, "true"),
 		measured("data_disk_usage_max_disk_size", &g.Storage.DiskBytesMax, sizeUnits, 1),

@@ -158,7 +158,8 @@ var oldSuffixes = []oldName{
 	{"_in_bytes", "B"},
 }
 
-// known maps a setting name to its current name and, for an old name, the unit it implies.
+// known returns the current name of a setting. Older names include a unit, as in read_request_timeout_in_ms; for such a
+// name it also returns that unit.
 func (l *loader) known(name string) (string, string) {
 	if l.byName[name] != nil {
 		return name, ""

@@ -186,7 +186,8 @@ func only(name, allowed string) *setting {
 	}}
 }
 
-// mapping defines a setting with nested keys. The space-separated keys in passed are accepted and ignored.
+// mapping defines a setting with nested keys. The argument passed is a space-separated list of further keys, which are
+// accepted and ignored.
 func mapping(name, passed string, keys ...*setting) *setting {
 	m := &keyed{byName: map[string]*setting{}, known: strings.Fields(passed)}
 	for _, k := range keys {

@@ -70,8 +70,8 @@ func contains(nodes []*ring.Node, id helenus.HostID) bool {
 	return false
 }
 
-// quorumOfEach chooses the replicas for EACH_QUORUM. From each datacenter it keeps only the first nodes that make up a
-// quorum. No spares remain, so every returned node must respond.
+// quorumOfEach chooses the replicas for EACH_QUORUM. From each datacenter it keeps just enough nodes for a quorum, in
+// order of preference. No spares remain, so every returned node must respond.
 func quorumOfEach(nodes []*ring.Node, s *ring.Network) []*ring.Node {
 	kept := nodes[:0]
 	for _, n := range nodes {
@@ -88,10 +88,10 @@ func quorumOfEach(nodes []*ring.Node, s *ring.Network) []*ring.Node {
 	return kept
 }
 
-// intersect stores in to the replicas that a and b have in common, where a and b are the contacts of two adjacent
-// ranges. It reports whether those replicas should serve both ranges in one request. They should not if they are too
-// few for the consistency level, or if the merged request would go to another datacenter although separate requests
-// would not.
+// intersect finds the replicas that a and b, the contacts of two adjacent ranges, have in common. It stores them in its
+// first argument. It reports whether those replicas should serve both ranges in one request. They should not if they
+// are too few for the consistency level, or if the merged request would go to another datacenter although separate
+// requests would not.
 func (c *Coordinator) intersect(to, a, b *contacts, p *ring.Placement, cl helenus.Consistency) bool {
 	to.nodes, to.blockFor = to.nodes[:0], a.blockFor
 	for _, n := range a.nodes {

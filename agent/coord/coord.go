@@ -43,7 +43,8 @@ type Replica interface {
 	Read(planned meta.Epoch, command *row.Command, c replica.ReadOwner)
 	// Count applies a counter update to this node's shards.
 	Count(c *replica.Count)
-	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e, and so has that epoch's tables.
+	// AtEpoch calls run(q) as soon as this node has applied the metadata of epoch e. The store then has all tables that
+	// exist in that epoch.
 	AtEpoch(e meta.Epoch, q *wire.Request, run func(*wire.Request))
 }
 

@@ -39,15 +39,16 @@ const deadlineStep = time.Millisecond
 func (d *deadlines) now() time.Duration { return time.Since(d.began) }
 
 // watch starts tracking a write's deadline. The queue holds a reference to the write until remove returns true or
-// op.expired is called. If again is not 0, op.intermediateTimeout is called once when the write is that old.
-func (d *deadlines) watch(op *replicatedWrite, timeout, again time.Duration) {
+// op.expired is called. If intermediate is not 0, op.intermediateTimeout is also called, once, after that much time has
+// passed.
+func (d *deadlines) watch(op *replicatedWrite, timeout, intermediate time.Duration) {
 	now := d.now()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	op.began, op.end = now, now+timeout
-	op.at, op.hasIntermediateTimeout = op.end, again > 0
-	if again > 0 {
-		op.at = now + again
+	op.at, op.hasIntermediateTimeout = op.end, intermediate > 0
+	if intermediate > 0 {
+		op.at = now + intermediate
 	}
 	d.insertLocked(op, false)
 	d.wakeLocked(now)

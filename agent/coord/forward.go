@@ -62,9 +62,9 @@ func (op *replicatedWrite) chooseForwarders() {
 	}
 }
 
-// giveToForwarder makes the replica of copy i forward the mutation to the replicas of later copies that are in the same
-// datacenter and get the same payload. The order of replicas depends on the key, so the work of forwarding is spread
-// over the datacenter.
+// giveToForwarder makes the replica of copy i a forwarder. It will pass the mutation on to the other replicas in its
+// datacenter that get the same payload and come later in the list of copies. The order of replicas depends on the key,
+// so the work of forwarding is spread over the datacenter.
 func (op *replicatedWrite) giveToForwarder(i int) {
 	x := &op.copies[i]
 	for j := i + 1; j < len(op.copies); j++ {
@@ -116,8 +116,8 @@ func (op *replicatedWrite) intermediateTimeout() {
 	d.wakeLocked(d.now())
 	d.mu.Unlock()
 	op.mu.Lock()
-	// If all copies were settled while the write was out of the queue, nothing else would remove it before the
-	// deadline. Take a reference and drop it, because unref makes that check.
+	// The write was just put back into the deadline queue. If all its copies were settled in the meantime, it would
+	// stay there needlessly until the deadline. unref detects that case, so take a reference and drop it again.
 	op.refs++
 	op.mu.Unlock()
 	op.unref()

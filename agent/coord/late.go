@@ -97,7 +97,8 @@ func (l *lateWrite) WriteDone(w *Write) {
 func (l *lateWrite) finish(err error) { l.once.Do(func() { l.done(err) }) }
 
 // WriteLate writes a mutation to its current replicas. began is when the original write started, in Unix milliseconds.
-// done is called once, with nil when every replica has its part or a durable hint. It must not start a write.
+// done is called once, with a nil error if every replica has either its updates or a durable hint. done must not start
+// a write.
 func (c *Coordinator) WriteLate(mutation []byte, began int64, done func(error)) {
 	updates, err := row.Updates(mutation)
 	if err != nil {

@@ -31,8 +31,9 @@ func (s *partsReader) begin(x *replicatedRead, mayWait bool) {
 	*s = partsReader{x: x, mayWait: mayWait}
 }
 
-// end closes the part that is being iterated. If whole is set, it first sends the read repairs for the rows that were
-// consumed. The caller clears whole if the iteration will be restarted, because the restart sends those repairs.
+// end closes the part that is being iterated. If the argument whole is true, it first sends the read repairs for the
+// rows that were consumed. The caller passes false if the iteration will be restarted, because the restarted iteration
+// sends those repairs.
 func (s *partsReader) end(whole bool) error {
 	at := s.at
 	s.at = nil
@@ -62,8 +63,8 @@ func (s *partsReader) Next() (row.Partition, error) {
 		if err := at.close(true); err != nil {
 			return nil, err
 		}
-		// Only an iteration that must not block can be restarted. This one will not be, so the part is no longer
-		// needed.
+		// Free the part unless the iteration may be restarted. An iteration that is allowed to block is never
+		// restarted.
 		if s.mayWait {
 			at.g.free()
 			s.x.partReads[s.next-1] = nil
@@ -183,8 +184,8 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	return o
 }
 
-// repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. Otherwise a
-// large read could collect a mutation that is too large to send.
+// repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. If the repairs
+// were sent only at the end, a large read could collect a mutation that is too large to send.
 type repairing struct {
 	row.Partitions
 	o    *mergedPart
@@ -375,10 +376,14 @@ func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// fetchMore fetches the rows that follow the given row, after a response ended in the middle of a partition. If the
-// digests matched, this replica's data stands for all replicas, but only up to the end of the response. The remaining
-// rows must then be read at the full consistency level. Otherwise every replica is a separate source of the merge, and
-// only this replica is contacted.
+// fetchMore fetches the rows that follow the given row, after a response ended in the middle of a partition. There are
+// two cases.
+//
+// If the digests matched, this replica's response was used on behalf of all replicas. The digests covered only that
+// response, so the further rows are read at the full consistency level.
+//
+// If the digests did not match, each replica's rows are a separate input of the merge, and only this replica is asked
+// for more.
 func (p *replicaRowsPart) fetchMore(after, values []byte) error {
 	s := p.s
 	k := p.first.Key()

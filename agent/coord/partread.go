@@ -81,8 +81,8 @@ func (g *partRead) prepare(x *replicatedRead, full bool) {
 	g.responses = g.responses[:0]
 }
 
-// start sends the initial requests. One spare replica is added after speculateAfter: at once if it is zero, and never
-// if it is negative.
+// start sends the initial requests. speculateAfter is the delay after which one spare replica is asked as well. A delay
+// of zero asks the spare at once, and a negative delay disables speculation.
 func (g *partRead) start(timeout, speculateAfter time.Duration) {
 	var buf [8]*replicaCall
 	g.send(g.begin(buf[:0], timeout, speculateAfter))
@@ -350,7 +350,8 @@ func (g *partRead) fail(err error) {
 	g.runStep(n)
 }
 
-// endLocked completes the read. The caller must pass the result to follow, which notifies the owner.
+// endLocked completes the read. The caller must release the mutex and pass the returned step to the method follow,
+// which notifies the owner.
 func (g *partRead) endLocked(err error) nextStep {
 	g.ended, g.err = true, err
 	if g.timer != nil {

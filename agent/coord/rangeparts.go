@@ -28,7 +28,7 @@ type rangeParts struct {
 	keepSpares bool
 }
 
-// splitRange resets a to iterate over the parts of the range from start to end.
+// splitRange resets the iterator, so that it yields the parts of the range between the two given bounds.
 func (a *rangeParts) splitRange(c *Coordinator, p *ring.Placement, cl helenus.Consistency, start, end row.Bound) {
 	a.c, a.p, a.cl, a.start, a.end, a.done = c, p, cl, start, end, false
 	a.tokens = p.Topology.Tokens()
@@ -83,9 +83,9 @@ func (a *rangeParts) chooseContacts(to *contacts, i int) error {
 // concurrencyMax limits how many parts of a read are asked for at once.
 const concurrencyMax = 32
 
-// concurrency returns how many more parts of a read to request at once. rows is the total number of rows in the parts
-// read so far. wanted is the number of rows that the read needs, or 0 if unknown. left is the number of remaining
-// parts.
+// concurrency returns how many parts of a range read to request in the next batch. Its arguments are the number of rows
+// received so far, the number of parts read so far, the number of rows that the read needs (0 if unknown), and the
+// number of parts that have not been read.
 func concurrency(rows, parts, wanted, left int) int {
 	n := 1
 	switch {

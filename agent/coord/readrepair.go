@@ -84,8 +84,8 @@ func (r *readRepair) send(calls []*repairCall) {
 }
 
 // watch starts a timer that also sends the repair to the spare replicas, if it has not been acknowledged after the
-// delay of the table's additional_write_policy. If that delay is zero, watch returns those calls for the caller to
-// send.
+// delay of the table's additional_write_policy. If that delay is zero, watch instead returns the calls to the spare
+// replicas, and the caller must send them.
 func (r *readRepair) watch(o *mergedPart) []*repairCall {
 	t := o.g.command.Table
 	r.lat = r.c.repairs.of(t, t.Options.AdditionalWritePolicy, r.x.r.State)

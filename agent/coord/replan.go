@@ -32,7 +32,7 @@ func (c *Coordinator) isStale(err error) bool {
 }
 
 // whenNewerState waits for metadata newer than planned, and passes it to the callback on a new goroutine. The callback
-// gets nil if the deadline end passes or the node shuts down first.
+// gets nil if the given deadline passes or the node shuts down first.
 func (c *Coordinator) whenNewerState(planned *meta.State, end time.Duration, then func(*meta.State)) {
 	c.stats.Replanned.Add(1)
 	c.background.Go(func() {

@@ -55,8 +55,8 @@ type replicatedRead struct {
 	mu        sync.Mutex // guards the fields below
 	partReads []*partRead
 	pending   int // parts that have not ended
-	// waits is set if a goroutine is blocked on the current batch of parts, and is signalled when they have all
-	// completed. If it is nil, the goroutine that completes the last part continues the read.
+	// waits is the channel on which a goroutine is blocked until the current batch of parts has completed. If it is
+	// nil, no goroutine is waiting, and the goroutine that completes the last part continues the read.
 	waits         chan struct{}
 	repairs       int        // read repairs that too few replicas have acknowledged
 	acked         *sync.Cond // signalled when a read repair completes
@@ -103,7 +103,8 @@ func (c *Coordinator) readReplicas(r *Read) {
 	}
 }
 
-// planKeys checks that every key has enough live replicas. here is true if this node can serve all keys alone.
+// planKeys checks that every key has enough live replicas. It reports whether this node can serve all keys without
+// contacting other nodes.
 func (x *replicatedRead) planKeys() (here bool, err error) {
 	defer assert.Recover(&err)
 	c, keys := x.c, x.r.Command.Keys
@@ -130,7 +131,8 @@ func (x *replicatedRead) alwaysSpeculates(who *contacts) bool {
 	return len(who.nodes) > who.blockFor && x.r.Command.Table.Options.SpeculativeRetry == "ALWAYS"
 }
 
-// planRange prepares the splitting of the range. here is true if this node can serve all of it alone.
+// planRange prepares to split the range into parts. It reports whether this node can serve the whole range without
+// contacting other nodes.
 func (x *replicatedRead) planRange() (here bool, err error) {
 	defer assert.Recover(&err)
 	c, cmd := x.c, x.r.Command
@@ -225,9 +227,11 @@ func (x *replicatedRead) failure() error {
 	return nil
 }
 
-// startBatch requests the next batch of parts. If waits is true, the batch completes asynchronously: its last part
-// signals the given channel or, if that is nil, continues the read. waits is false only if the channel is nil and all
-// parts completed before startBatch returned, in which case the caller continues the read.
+// startBatch requests the next batch of parts, and reports whether the batch will complete asynchronously.
+//
+// If the caller passes a channel, the result is always true, and the last part to complete signals that channel. If the
+// channel is nil, the last part continues the read itself. The exception is when all parts complete before startBatch
+// returns: the result is then false, and the caller continues the read.
 func (x *replicatedRead) startBatch(signal chan struct{}) (waits bool, err error) {
 	if x.partsRead > 0 {
 		if err := x.r.Canceled(); err != nil {

@@ -190,8 +190,9 @@ func (op *replicatedWrite) setTallies(n int) {
 	op.tallies = op.tallies[:n]
 }
 
-// addReplica adds partition number part to the copy for node n, and creates that copy if needed. set is the replica set
-// in which the node's acknowledgement counts.
+// addReplica records that node n replicates one of the write's partitions, and creates the node's replicaCopy if
+// needed. The argument part is the partition's index, and set is the replica set in which the node's acknowledgement
+// counts.
 func (op *replicatedWrite) addReplica(n *ring.Node, part int32, set writeSets) {
 	var x *replicaCopy
 	for i := range op.copies {
@@ -392,7 +393,8 @@ func (x *replicaCopy) CallDone(call *wire.Call) {
 	op, err := x.op, call.Err
 	op.settleCopy(x, err)
 	if err != nil && wire.KindOf(err) != wire.Failed && len(x.message.Forward) > 0 {
-		// a replica that received the request has forwarded it, even if its own write failed
+		// The forwarder may not have received the request, so send its copies directly. A forwarder that did receive
+		// the request has passed it on, even if its own write failed.
 		op.sendForwardedDirectly(x)
 	}
 	op.unref()

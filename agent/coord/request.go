@@ -55,8 +55,9 @@ type Target struct {
 
 	placement *ring.Placement
 	replicas  []*ring.Node
-	// While the partition is moving between nodes, second holds its replicas in the other ring (a movement has an old
-	// ring and a new one). The write must reach the consistency level in both sets.
+	// second is set while the partition is moving between nodes. The partition then has two sets of replicas, the old
+	// and the new ones, and second holds the set that does not serve reads. The write must reach the consistency level
+	// in both sets.
 	second []*ring.Node
 }
 
@@ -117,8 +118,8 @@ type ReadOwner interface {
 // CAS on the partition.
 type CAS struct {
 	Command *row.Command // what the condition reads; one partition
-	// Written selects the rows that the statement writes but Command does not read. Replicas report the timestamps of
-	// these rows too, so that the write can get a later one. It may be nil.
+	// Written selects the rows that the statement writes but that are not selected by Command. Replicas report the
+	// timestamps of these rows too, so that the write can get a later timestamp. Written may be nil.
 	Written     *row.Command
 	State       *meta.State
 	Serial      helenus.Consistency

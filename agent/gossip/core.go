@@ -145,8 +145,8 @@ func (n *node) put(v value) {
 	}
 }
 
-// syn fills out with digests: first for this node, then for the target, and then for the other members from index start
-// on, until the packet is full.
+// syn adds digests to the packet out: first for this node, then for the target, and then for the other members until
+// the packet is full. The argument start is the index of the first of those other members.
 func (c *core) syn(out *packet, to helenus.HostID, start int) {
 	out.reset()
 	out.addDigest(c.self.digest())
@@ -206,7 +206,8 @@ func (n *node) newer(d *digest) delta {
 	return out
 }
 
-// merge applies deltas received from a node. It returns that node's own epoch if the deltas include its state.
+// merge applies the deltas received from a node. If they include the sender's own state, it returns the sender's
+// metadata epoch.
 func (c *core) merge(deltas []delta, from helenus.HostID, now instant) (epoch meta.Epoch) {
 	for i := range deltas {
 		d := &deltas[i]
@@ -254,7 +255,8 @@ func (c *core) refute(generation int64, version uint64, now instant) bool {
 	return true
 }
 
-// apply merges a delta into n. direct means that it came from that node itself.
+// apply merges a delta into the state of node n. direct is true if n sent the delta itself, and false if another node
+// relayed it.
 func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	if d.generation < n.generation || d.generation == 0 {
 		return

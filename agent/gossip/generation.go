@@ -14,9 +14,9 @@ import (
 
 var generationEnvelope = vfs.Envelope{Kind: "generation", Version: 1, MaxBytes: 1 << 10}
 
-// NextGeneration stores and returns the generation of this start: the time in seconds, or the previous generation plus
-// one if the clock was set back. It fails if the clock was set back by more than GenerationAhead, because peers would
-// reject that generation and only an operator knows which time was wrong.
+// NextGeneration stores and returns the generation number for the process that is now starting: the time in seconds, or
+// the previous generation plus one if the clock was set back. It fails if the clock was set back by more than
+// GenerationAhead, because peers would reject that generation and only an operator knows which time was wrong.
 func NextGeneration(disk vfs.FS, dir string, now time.Time, log *slog.Logger) (int64, error) {
 	name := filepath.Join(dir, "generation")
 	before, err := generationEnvelope.ReadInt(disk, name)

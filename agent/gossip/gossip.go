@@ -156,8 +156,8 @@ func (g *Gossip) Accept(first byte, nc net.Conn) bool { return g.members.Accept(
 // View returns the latest View.
 func (g *Gossip) View() *View { return g.published.Load().view }
 
-// Changed returns a channel that is closed when the next View is published. Call it before View. Heartbeats alone do
-// not publish a View.
+// Changed returns a channel that is closed when the next View is published. To avoid missing a change, call Changed
+// first and then read the current View. Heartbeats alone do not cause a new View.
 func (g *Gossip) Changed() <-chan struct{} { return g.published.Load().changed }
 
 // Alive reports whether a node is up. This node always is.
@@ -200,8 +200,8 @@ func (g *Gossip) SetSeeds(seeds []helenus.Endpoint) {
 	g.seeds = slices.Clone(seeds)
 }
 
-// Run does one round per second, at a random phase, until ctx ends or Members fails. packets is the UDP socket of the
-// storage port, or nil if Members needs none; Run closes it.
+// Run gossips once per second, starting after a random delay, until ctx ends or Members fails. packets is the UDP
+// socket of the storage port, or nil if Members needs none; Run closes it.
 func (g *Gossip) Run(ctx context.Context, w Messenger, packets net.PacketConn) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -374,8 +374,8 @@ func (g *Gossip) mergePacket(in *packet, from helenus.HostID, out *packet) {
 	g.endLocked(from, epoch, heard)
 }
 
-// endLocked finishes handling a message: it publishes the changes, releases mu, and logs changes of liveness. epoch is
-// this node's epoch and heard is the sender's. If the sender's is newer, it calls OnNewerEpoch.
+// endLocked finishes handling a message: it publishes the changes, releases mu, and logs changes of liveness. It also
+// calls OnNewerEpoch if the sender's epoch (heard) is newer than this node's (epoch).
 func (g *Gossip) endLocked(from helenus.HostID, epoch, heard meta.Epoch) {
 	events := g.publishLocked()
 	var target wire.Target

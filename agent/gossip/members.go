@@ -91,7 +91,7 @@ type Probes struct {
 	queue   []wire.Target
 }
 
-// NewProbes returns a Probes. Its order and phase depend only on the seed and the node's host id.
+// NewProbes returns a Probes. The order and timing of its probes depend only on the seed and the node's host id.
 func NewProbes(seed uint64) *Probes { return &Probes{seed: seed} }
 
 // probeTimeout is memberlist's default for a LAN.

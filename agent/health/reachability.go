@@ -15,8 +15,9 @@ import (
 // connect again.
 const (
 	reachPeriod = 2003 * time.Millisecond // not a multiple of the node's other periods
-	// reachRounds is how many checks in a row must fail before clients are refused. Together they last longer than
-	// heardWithin, so a peer that has just crashed no longer counts as running by the last check.
+	// reachRounds is how many checks in a row must fail before clients are refused. These checks span more time than
+	// heardWithin. A peer that has just crashed therefore stops counting as a running node before the last check, and
+	// is not mistaken for a running node that cannot be reached.
 	reachRounds = 4
 	heardWithin = 4 * time.Second
 )

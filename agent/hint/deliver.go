@@ -30,7 +30,7 @@ type delivery struct {
 	// forwarded to the current replicas instead of being sent to this queue's node.
 	moved      []record
 	movedBytes int
-	// created is when the write of the last hint that was read began, in Unix milliseconds.
+	// created is the start time of the write in the most recently read hint, in Unix milliseconds.
 	created int64
 	ended   chan struct{}
 	call    wire.Call
@@ -100,7 +100,7 @@ func (d *delivery) close() {
 	}
 }
 
-// open positions reader at the next hint, or sets it to nil if there is none.
+// open positions d.reader at the next hint. It sets d.reader to nil if there are no more hints.
 func (d *delivery) open() error {
 	h, q := d.h, d.q
 	h.mu.Lock()

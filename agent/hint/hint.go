@@ -63,8 +63,9 @@ type Options struct {
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	// Batches does for this node's batchlog what lowerRepairs does for hints. It returns the changes that move the
-	// watermarks of running repairs back to before the stored batches. It may be nil.
+	// Batches returns the metadata changes that keep running repairs from invalidating the batches in this node's
+	// batchlog. Each change moves a repair's time back to before the oldest stored batch; see lowerRepairs. Batches may
+	// be nil.
 	Batches func(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
 	// Forward writes a mutation to its current replicas; began is in milliseconds since 1970. It calls done once, when
 	// each replica has its part or a durable hint. If Forward is nil, hints for nodes that have left are dropped, and
@@ -100,17 +101,17 @@ type Hints struct {
 	wake  chan struct{} // makes Run flush the buffers now
 
 	lowering atomic.Bool // set while the goroutine that lowerRepairs starts is running
-	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. Only the goroutine that has set
-	// lowering may use it.
+	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. It may be used only by the goroutine
+	// that lowerRepairs starts, of which there is at most one at a time.
 	batchesChecked meta.Epoch
 	lowerers       sync.WaitGroup
-	notesMu        lock.Mutex // held while the notes file is written; acquired before mu
+	notesMu        lock.Mutex // held while the state file is written; acquired before mu
 
 	mu         sync.Mutex // guards what follows; never held during I/O
 	queues     []*queue   // sorted by host id
 	truncated  map[schema.TableID]int64
 	buffered   int64
-	dirty      bool // the state in memory differs from the notes file
+	dirty      bool // the state in memory differs from the state file
 	delivering int
 	ended      bool // Run has done its last flush
 
@@ -244,7 +245,8 @@ func (h *Hints) appendLocked(q *queue, r record, now time.Time) {
 	}
 }
 
-// wakeBytes is the buffer size at which it is flushed without waiting for the next interval.
+// wakeBytes is the size at which a queue's buffer is written to disk at once, without waiting for the next periodic
+// flush.
 const wakeBytes = 256 << 10
 
 // isPaxosTable reports whether t is system.paxos, the only table of that keyspace that gets hints. The commit of a

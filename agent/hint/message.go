@@ -17,7 +17,8 @@ const VerbHints wire.VerbID = 48
 // batchHintsMax bounds the hints of one batch.
 const batchHintsMax = 4096
 
-// batch is the request: the hints that the last grant allowed, and a request for the next grant.
+// batch is the request of a hint delivery. It carries as many hints as the receiver's last grant allowed, and asks for
+// the next grant.
 type batch struct {
 	Epoch meta.Epoch
 	Need  uint32 // size of the next hint, and so the smallest useful grant; 0 if unknown
@@ -61,7 +62,8 @@ func (m *batch) size() (n int) {
 	return n
 }
 
-// grant is the response to a batch. It confirms that the batch is durable, and allows the sender to send Bytes more.
+// grant is the response to a batch. It confirms that the batch is durable. Bytes is how many bytes of hints the sender
+// may put in its next batch.
 type grant struct{ Bytes uint32 }
 
 // AppendTo implements wire.Message.

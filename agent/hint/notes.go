@@ -14,14 +14,14 @@ import (
 	"helenus/store/vfs"
 )
 
-// notesName is the notes file, a small file beside the segments that is rewritten whenever its contents change. It
-// records when each node went down, how far its hints have been delivered, and which of its tables need a repair. It
-// also records which tables were truncated.
+// notesName is the name of the hint state file, a small file beside the segments that is rewritten whenever its
+// contents change. It records when each node went down, how far its hints have been delivered, and which of its tables
+// need a repair. It also records which tables were truncated.
 const notesName = "notes"
 
 var notesEnvelope = vfs.Envelope{Kind: "hint-notes", Version: 1, MaxBytes: 256 << 20}
 
-// notes is the body of the file.
+// notes is the body of the hint state file.
 type notes struct {
 	Queues    []queueNote // sorted by host
 	Truncated map[schema.TableID]int64
@@ -36,7 +36,7 @@ type queueNote struct {
 	Missed    map[schema.TableID]int64
 }
 
-// readNotes loads the notes, if the file exists. It is the first step of Open.
+// readNotes loads the hint state file, if it exists. It is the first step of Open.
 func (h *Hints) readNotes() error {
 	name := h.opts.Dir + "/" + notesName
 	b, err := vfs.ReadFile(h.opts.FS, name, notesEnvelope.MaxBytes)
@@ -54,7 +54,7 @@ func (h *Hints) readNotes() error {
 	}
 	for _, q := range h.queues {
 		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
-		// clears the mark.
+		// clears the record that the node needs a repair.
 		q.lastMissed = h.opts.Now().UnixMilli()
 	}
 	return nil
@@ -113,7 +113,7 @@ func (h *Hints) writeNotes() {
 		return
 	}
 	if err := vfs.WriteFile(h.opts.FS, h.opts.Dir+"/"+notesName, b); err != nil {
-		h.opts.Log.Error("cannot write the hint notes file", "error", err)
+		h.opts.Log.Error("cannot save the state of hint delivery", "file", h.opts.Dir+"/"+notesName, "error", err)
 		h.mu.Lock()
 		h.dirty = true
 		h.mu.Unlock()

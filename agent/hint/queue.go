@@ -17,8 +17,9 @@ type queue struct {
 	host      helenus.HostID
 	downSince int64 // 0 if the node is not down
 	oldest    int64 // when the write of the first undelivered hint began; 0 if there is none
-	// earliest is the earliest time of any hint since the queue was last empty. It can be before oldest, the time of
-	// the first hint in the queue, because replayed and forwarded writes are queued long after they began.
+	// earliest is the lowest write time among all hints that were added since the queue was last empty. The field
+	// oldest, in contrast, is the write time of the hint at the head of the queue. The two can differ, because replayed
+	// and forwarded writes are queued long after they began.
 	earliest     int64
 	waitingSince int64 // when the first undelivered hint was stored, or slightly earlier
 	newest       int64 // time of the newest hint; after a restart it may be as early as the last segment's first hint
@@ -113,7 +114,7 @@ func (h *Hints) queueLocked(host helenus.HostID) *queue {
 	return h.queues[i]
 }
 
-// findSegments adds the segment files to their queues. The notes must have been read.
+// findSegments adds the segment files to their queues. The state file must have been read.
 func (h *Hints) findSegments() error {
 	names, err := h.opts.FS.List(h.opts.Dir)
 	if err != nil {
@@ -129,7 +130,7 @@ func (h *Hints) findSegments() error {
 			return fmt.Errorf("hint: %w", err)
 		}
 		q := h.queueLocked(host)
-		if number < q.number { // already delivered, according to the notes
+		if number < q.number { // already delivered, according to the state file
 			q.garbage = append(q.garbage, name)
 			continue
 		}
@@ -214,7 +215,8 @@ func (h *Hints) flush(q *queue) {
 	}
 }
 
-// flushed adds a written buffer to the queue's segments, unless the write failed or the queue was discarded meanwhile.
+// flushed is called after a buffer has been written to disk, and adds it to the queue's segments. It does not add the
+// buffer if the write failed, or if the queue was discarded in the meantime.
 func (h *Hints) flushed(q *queue, buffer []byte, skips int, err error) (kept bool) {
 	state := h.opts.State()
 	h.mu.Lock()

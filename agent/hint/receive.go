@@ -27,7 +27,8 @@ type credit struct {
 	until time.Time
 }
 
-// give replaces a node's grant by one of up to want bytes. It returns 0 if fewer than need bytes are free. A single
+// give replaces a node's grant with a new one, and returns its size in bytes. want is the size that the sender would
+// like, and need is the smallest size that it can use. If fewer than need bytes are free, nothing is granted. A single
 // hint that exceeds the limit is allowed when nothing else is reserved.
 func (c *credits) give(to helenus.HostID, need, want int, now time.Time) int {
 	c.take(to, now)
@@ -147,7 +148,8 @@ func (h *Hints) release(bytes int) {
 	h.receiving.mu.Unlock()
 }
 
-// replyGrant releases the credit of an applied batch, whose size is done bytes, and responds with the next grant.
+// replyGrant is called when a batch has been applied. It releases the bytes that were reserved for the batch, and
+// responds with the next grant. The argument done is the size of the batch.
 func (h *Hints) replyGrant(q *wire.Request, m *batch, done int) {
 	r := &h.receiving
 	r.mu.Lock()

@@ -87,8 +87,9 @@ func (h *Hints) lowered(s *meta.State) (out []meta.LowerRepair) {
 	return out
 }
 
-// oldestMargin is how many seconds older a hint may be than the first hint in its queue. Hints are ordered by when they
-// were stored, not by when their writes began.
+// oldestMargin is a safety margin, in seconds, for finding the oldest write in a queue. Hints are queued in the order
+// in which they were stored, so a later hint may belong to a write that began up to this much earlier than the first
+// hint's.
 const oldestMargin = 60
 
 // isReplica reports whether a host is a replica in a repair. A former member counts as one, because its hints are

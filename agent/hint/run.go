@@ -41,8 +41,8 @@ func (h *Hints) Run(ctx context.Context, w Caller) error {
 	return nil
 }
 
-// Close writes the notes file once more. Hints that were refused after Run ended have marked their nodes as needing a
-// repair, and this saves those marks. Store must not be called afterwards.
+// Close writes the hint state file once more. If a hint was refused after Run ended, its node was marked as needing a
+// repair, and that mark has not been saved yet. Store must not be called after Close.
 func (h *Hints) Close() { h.writeNotes() }
 
 // each calls f for every queue, without the lock.

@@ -71,7 +71,8 @@ func (g Gate) authenticate(s *meta.State, p wire.Peer) error {
 		return errors.New("this node accepts encrypted connections only: give the peer the same " +
 			"server_encryption_options")
 	}
-	// A separate outbound_keystore holds a client certificate, so its nodes cannot be told from applications this way.
+	// Reject certificates that are valid only for clients. Skip this check if outbound_keystore is set, because nodes
+	// then connect with such certificates too.
 	if p.Certificate != nil && !certificate.IsServer(p.Certificate) && e.OutboundKeyFile == "" {
 		return errors.New("a client certificate is not a node certificate: its extended key usage lacks serverAuth")
 	}

@@ -69,7 +69,8 @@ type Runner struct {
 	// resumers holds, for each kind of job, the function that turns a stored request back into work. It is filled
 	// before Resume and is read-only afterwards.
 	resumers map[string]func(request json.RawMessage) (work, error)
-	// levels holds the level that starting each kind of job needs. It is filled like resumers.
+	// levels holds, for each kind of job, the access level that a caller needs to start it. Like resumers, it is filled
+	// before Resume and is read-only afterwards.
 	levels map[string]operation.Level
 
 	// saving is held while the file is written.

@@ -76,8 +76,9 @@ func (r *Runner) Handlers() operation.Handlers {
 	}
 }
 
-// shown returns a job as the caller may see it. The error of a job that needs the level Administer can quote row data,
-// such as the key of a row that differs.
+// shown returns j with its error text hidden if the caller may not see it. Jobs that require the access level
+// Administer can quote row data in their errors, such as the key of a row that differs. Those errors are shown only to
+// callers with that level.
 func (r *Runner) shown(ctx context.Context, j report.Job) report.Job {
 	if j.Error != "" && r.levels[j.Kind] == operation.Administer &&
 		operation.CallerOf(ctx).Level < operation.Administer {

@@ -43,9 +43,9 @@ func (h history) last() mark {
 // includes reports whether directories with this history contain all the data that the node had at mark m. If not, they
 // were rolled back or cloned before m.
 //
-// It also returns true in two cases that the history cannot decide. One is a mark from before the first remembered
-// generation. The other is the first mark of a generation that history.next has dropped, because that generation wrote
-// no checkpoint.
+// The history cannot decide two cases, and includes returns true for both. In the first, m is older than the oldest
+// generation in the history. In the second, m marks the start of a generation that is missing from the history;
+// history.next drops generations that wrote no checkpoint.
 func (h history) includes(m mark) bool {
 	if len(h) == 0 || m.generation < h[0].generation {
 		return true
@@ -79,7 +79,8 @@ func (h history) next(id uint64) history {
 }
 
 // resetHistory returns a new history that starts above the given generation. Because includes accepts all marks from
-// before a history's first generation, peers accept this history whatever they remember up to that generation.
+// before a history's first generation, peers accept the new history as long as the generation that they remember is not
+// above the given one.
 func resetHistory(above, id uint64) history {
 	return history{firstMark((above/resetStep+1)*resetStep, id)}
 }

@@ -176,10 +176,10 @@ func (d *Directory) AwaitPeers(ctx context.Context) {
 	}
 }
 
-// Dead returns those of the given members that may be treated as dead. Every decision to remove or replace a node, or
-// to continue without its data, must use it instead of Alive. Gossip alone cannot tell: a node that has just started
-// has not heard from anyone, and an operator can disable gossip on a running node. So the members that look down are
-// also contacted directly, which takes up to two seconds in all.
+// Dead filters the given members, and returns the ones that may be treated as dead. Every decision to remove or replace
+// a node, or to continue without its data, must use Dead instead of Alive. Gossip alone cannot tell: a node that has
+// just started has not heard from anyone, and an operator can disable gossip on a running node. So the members that
+// look down are also contacted directly, which takes up to two seconds in all.
 func (d *Directory) Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error) {
 	down := slices.DeleteFunc(slices.Clone(nodes), func(n *meta.Node) bool { return d.Alive(n.HostID) })
 	if len(down) == 0 {

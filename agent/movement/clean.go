@@ -29,8 +29,8 @@ func hasLeftovers(s *meta.State, id helenus.HostID) bool {
 	return slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == id })
 }
 
-// Clean deletes the data that this node stores but no longer replicates. The argument which selects the tables to
-// clean, and nil selects all. done, if not nil, is called after each table.
+// Clean deletes the data that this node stores but no longer replicates. The predicate named "which" selects the tables
+// to clean; if it is nil, all tables are cleaned. done, if not nil, is called after each table.
 //
 // The metadata lists the nodes that still have such leftover data, and Clean removes this node from that list
 // afterwards. If the node was already listed and only some tables were cleaned, it stays listed.

@@ -105,8 +105,9 @@ type copyParams struct {
 	cursor    *cursor // records progress, or nil
 	// corrupt holds the sources that have a corrupt SSTable. They are used only if no others suffice.
 	corrupt map[origin]bool
-	// report publishes why the copy is stuck. It is called with the first failure of a round as soon as that happens,
-	// because a round may take hours. It is called with nil when data arrives in a round that has had no failure.
+	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
+	// soon as the attempt has its first failure. It is called with nil when data arrives and the current attempt has
+	// had no failure.
 	report func(error)
 }
 
@@ -199,7 +200,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 	return left, err
 }
 
-// roundStatus reports the first failure of a round, and keeps the progress of other transfers from clearing it.
+// roundStatus reports the first failure during one attempt to copy all ranges. It keeps that failure on display even
+// while other transfers make progress.
 type roundStatus struct {
 	report func(error)
 
@@ -326,8 +328,9 @@ func (m *Mover) plan(o copyParams, units []unit) (batches []*batch, failed map[i
 
 // sources chooses the nodes to copy a range from (rule 8). It prefers the replica that hands the range over to this
 // node. If that replica is down, it chooses so many other replicas that every quorum includes one of them, and so every
-// acknowledged write is copied. If too few replicas are up for that, it fails, unless all the dead ones are in lost. In
-// that case it returns all live replicas. lost may be nil.
+// acknowledged write is copied. If too few replicas are up for that, it fails. The exception is when an operator has
+// declared all the dead replicas lost: it then returns all live replicas. The argument lost holds the nodes that were
+// declared lost, and may be nil.
 func (m *Mover) sources(c *ring.RangeFetch, lost nodeSet) (out []*ring.Node, err error) {
 	return sourcesAmong(c, lost, m.opts.Alive)
 }
@@ -351,9 +354,8 @@ func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, er
 			}
 		}
 		if need > 0 && err == nil {
-			err = fmt.Errorf("%d of the replicas %s must be alive so that every acknowledged write can be copied; %d "+
-				"more are needed",
-				g.Count, strings.Join(addresses(g.Nodes), ", "), need)
+			err = fmt.Errorf("too few replicas are up to copy every acknowledged write: need %d, have %d "+
+				"(replicas: %s)", g.Count, g.Count-need, strings.Join(addresses(g.Nodes), ", "))
 		}
 	}
 	chosen := func(n *ring.Node) bool {

@@ -37,8 +37,8 @@ func (set nodeSet) missing(nodes []*ring.Node) []*ring.Node {
 }
 
 // gaps lists the ranges that keep the current movement from ending in its present direction: forward, or backward after
-// an abort. A replica that gives up a range is missing unless it is in confirmed. A replica that takes over a range is
-// missing unless it is in alive.
+// an abort. A replica that gives up a range counts as missing unless it has confirmed the current phase. A replica that
+// takes over a range counts as missing unless it is alive.
 //
 // System keyspaces are ignored: some have a single replica, and all their data can be recreated. Keyspaces without
 // tables are ignored too, because requests for a table that is created later carry a later epoch.
@@ -84,8 +84,8 @@ func dropsLastCopy(h *ring.Handover, alive nodeSet) bool {
 	return slices.ContainsFunc(h.Leaving(), alive.has) && !h.KeptBy(alive.has)
 }
 
-// openGaps is like gaps, but leaves out the gaps in which an operator has declared all missing nodes lost, and so has
-// accepted the risk.
+// openGaps is like gaps, but leaves out those for which an operator has accepted the risk by declaring all their
+// missing nodes lost.
 func openGaps(s *meta.State, confirmed, alive nodeSet) []Gap {
 	lost := lostIn(s, alive)
 	return slices.DeleteFunc(gaps(s, confirmed, alive), func(g Gap) bool { return len(lost.missing(g.Missing)) == 0 })

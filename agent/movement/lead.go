@@ -18,8 +18,8 @@ const (
 	// all of them is cheaper than one for each.
 	settleTime = 3 * time.Second
 	// stragglerTime is how long a phase keeps waiting for the remaining live nodes after enough nodes have confirmed
-	// it. That is enough for quorum requests, but clients that write at ALL and read at ONE are safe only if every
-	// replica has confirmed.
+	// it. Quorum requests do not need this extra wait, but clients that write at ALL and read at ONE are safe only if
+	// every replica has confirmed.
 	stragglerTime  = 10 * time.Second
 	confirmTimeout = 5 * time.Second
 )
@@ -199,8 +199,8 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	}
 }
 
-// confirm asks each live node that is not yet in confirmed to confirm the current phase. It adds the nodes that confirm
-// to the set, and returns how many did not.
+// confirm asks the live nodes to confirm the current phase, skipping those that have already done so. It adds each node
+// that confirms to the given set, and returns the number of nodes that did not.
 func (m *Mover) confirm(ctx context.Context, s *meta.State, confirmed map[helenus.HostID]bool) (missing int) {
 	type response struct {
 		id helenus.HostID

@@ -56,14 +56,14 @@ type Options struct {
 	// Commit appends a change to the metadata log and returns the resulting state.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
 	Alive  func(helenus.HostID) bool
-	// Dead returns those of the nodes that look down and do not respond to a direct request either. Only they may be
-	// replaced or declared lost.
+	// Dead returns the given nodes that gossip reports as down and that do not respond to a direct request either. Only
+	// such nodes may be replaced or declared lost.
 	Dead    func(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
 	Store   Store
 	Streams Streams
 	Paxos   PaxosState
-	// Confirm returns once this node has applied an epoch and finished the requests that its fence would now reject;
-	// see replica.Confirm.
+	// Confirm blocks until this node has applied the metadata of epoch e, and has finished all requests that it
+	// admitted under older metadata; see replica.Confirm.
 	Confirm func(ctx context.Context, e meta.Epoch) error
 	// CopyBetween makes one member copy ranges of a table from another, and waits for it. It fails if the replicas have
 	// changed since s.

@@ -64,8 +64,8 @@ func (m *Mover) Move(ctx context.Context, to []meta.Relocation) error {
 }
 
 // Ready checks a topology change without committing it. It returns the State that committing the change would produce,
-// or the reason why the change would be rejected. If the previous movement is about to end or is being cleaned up
-// after, Ready waits for that first.
+// or the reason why the change would be rejected. If the previous movement is about to end, or its cleanup is still
+// running, Ready first waits for it to finish.
 func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, error) {
 	return m.ready(ctx, func(s *meta.State) (*meta.State, error) { return m.possible(s, c) })
 }
@@ -122,8 +122,9 @@ func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func
 	})
 }
 
-// awaitEnd waits for a State whose epoch is at least decided, and for which runs reports that the movement is over. It
-// returns the result of calling outcome with that State.
+// awaitEnd waits for a movement to end. The argument decided is the epoch in which the movement began, and older States
+// are ignored. The callback runs reports whether the movement is still running in a State. Once it is not, awaitEnd
+// calls outcome with that State and returns the result.
 func (m *Mover) awaitEnd(
 	ctx context.Context, decided meta.Epoch, runs func(*meta.State) bool, outcome func(*meta.State) error,
 ) error {

@@ -97,8 +97,9 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	return false, nil
 }
 
-// missed returns an error if the rebuild would skip a keyspace that never arrived. streamed holds the keyspaces that a
-// replication change was going to stream to this node, and that change may have been aborted.
+// missed returns an error if the rebuild would skip a keyspace whose data this node does not have. The rebuild skips
+// the keyspaces in streamed, because a replication change was going to bring them to this node. If that change was
+// aborted, their data never arrived.
 func (m *Mover) missed(r Rebuild, streamed map[string]bool) error {
 	s := m.opts.States.State()
 	for _, ks := range s.Schema.Sorted() {
@@ -150,7 +151,8 @@ func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error
 	}
 }
 
-// noteNewKeyspaces adds to streamed the keyspaces that a replication change will bring to this node for the first time.
+// noteNewKeyspaces finds the keyspaces that a replication change will bring to this node for the first time, and adds
+// them to the given set.
 func (m *Mover) noteNewKeyspaces(s *meta.State, streamed map[string]bool) {
 	before := map[string]schema.Replication{}
 	for _, k := range s.Altered {

@@ -64,8 +64,8 @@ func (m *Mover) PlanRemoval(ctx context.Context, s *meta.State, r Removal) (*Rem
 	return p, m.explainRefusal(s, dead, err)
 }
 
-// explainRefusal adds to err that some nodes look down but are not among the dead. Such nodes block a removal even if
-// it may lose writes, which the operator would not expect.
+// explainRefusal extends the error err if some nodes are down according to gossip, but could not be confirmed as dead.
+// Such nodes block a removal even with --lose-writes, which the operator would not expect.
 func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) error {
 	var running []helenus.HostID
 	for _, n := range s.Nodes {
@@ -156,8 +156,8 @@ func (p *RemovalPlan) endMovement(s *meta.State, usable nodeSet, loseWrites bool
 // node that is giving up the range may have the last copy of a write. The plan restarts the movement instead, with the
 // dead nodes leaving as part of it, so that the range is copied to a live node.
 //
-// rest is the State in which the movement would have ended. It is used only to find out which dead nodes the removal
-// takes out.
+// The argument rest is the State in which the movement would have ended. It is used only to find out which dead nodes
+// the removal takes out.
 func (m *Mover) planRestart(s, rest *meta.State, r Removal, usable nodeSet) (*RemovalPlan, error) {
 	c, err := r.Change(rest, nil)
 	if c != nil && err == nil {

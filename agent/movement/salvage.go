@@ -11,9 +11,10 @@ import (
 	"helenus/internal/token"
 )
 
-// salvage is a range that must be copied before a forced command ends a movement. The nodes in from are alive and are
-// giving up the range, but may have the last copy of a write because other replicas are dead. The command copies the
-// range from each of them to each node in to, the live replicas that remain.
+// salvage is a range that must be copied before a forced command ends a movement. The field from lists live nodes that
+// are giving up the range, but may have the last copy of a write because other replicas are dead. The field to lists
+// the live replicas that keep the range. The command copies the range from every node of the first list to every node
+// of the second.
 type salvage struct {
 	keyspace string
 	arc      token.Range

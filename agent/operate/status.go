@@ -142,8 +142,8 @@ const (
 	localNote = "Ownership values for keyspaces with LocalStrategy are meaningless"
 )
 
-// ownership returns the effective ownership for a keyspace, or for all keyspaces if they have the same replication.
-// Otherwise it returns the ownership of the primary ranges.
+// ownership returns the effective ownership for a keyspace, or for all keyspaces if they have the same replication. If
+// no keyspace is named and the keyspaces differ in replication, it returns the ownership of the primary ranges.
 func ownership(state *meta.State, keyspace string) (shares, error) {
 	if keyspace != "" {
 		ks := state.Schema.Keyspaces[keyspace]

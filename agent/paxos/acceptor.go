@@ -407,8 +407,8 @@ func Horizon(micros int64) int64 { return micros + aheadMax.Microseconds() }
 // write. It returns false if newest is far in the future.
 func IsFollowed(newest int64, now time.Time) bool { return newest <= now.Add(aheadMax).UnixMicro() }
 
-// note records a proposal's timestamp with the replica, which then rejects plain writes to the partition that are not
-// later.
+// note passes a proposal's timestamp to the replica. From then on, the replica rejects plain writes to the partition
+// unless they have a later timestamp.
 func (a *Acceptor) note(m *Proposal) {
 	if IsFollowed(m.Newest, a.opts.Clock.Now()) {
 		a.opts.Replica.NoteConditional(m.Table, m.Key, m.Newest)

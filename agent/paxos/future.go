@@ -20,8 +20,8 @@ func (s *prepareOp) horizon() int64 {
 	return s.m.Horizon
 }
 
-// newestWith returns the maximum of the response's Newest and timestamp, which comes from the last round. It ignores a
-// timestamp beyond the horizon, which can occur after a clock correction.
+// newestWith returns the greater of the response's Newest field and the given timestamp, which is that of the last
+// Paxos round. It ignores the given timestamp if it is beyond the horizon, which can happen after a clock correction.
 func (s *prepareOp) newestWith(timestamp int64) int64 {
 	if timestamp > s.horizon() {
 		return s.reply.Newest

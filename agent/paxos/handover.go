@@ -168,8 +168,8 @@ func (l *Ledger) collect(ps row.Partitions) (*Records, error) {
 	return out, nil
 }
 
-// Fetch copies another node's rounds for a table's ranges, and its promises, to this node. The other node must have
-// applied epoch before it responds.
+// Fetch copies another node's Paxos state for some ranges of a table to this node: both its rounds and its promises.
+// The other node responds only after it has applied the metadata of the given epoch.
 func (a *Acceptor) Fetch(
 	ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID, ranges []token.Range,
 ) error {

@@ -10,7 +10,8 @@ import (
 
 const (
 	shardCount = 64
-	// partitionsMax is the size of one generation of a shard. A shard holds up to two generations.
+	// partitionsMax is how many partitions fit in one generation of a shard. A shard keeps up to two generations, and
+	// evicts the older one as a whole.
 	partitionsMax = 4096
 )
 

@@ -12,8 +12,8 @@ import (
 )
 
 // Unfinished calls visit for each partition in ranges that has an unfinished round: one that this replica has accepted
-// but not applied. Only rounds older than before (in Unix microseconds) are visited. Unfinished stops when visit
-// returns false. It also deletes the records it finds that repair has made obsolete.
+// but not applied. The argument before is a cutoff time in Unix microseconds, and later rounds are skipped. Unfinished
+// stops when visit returns false. It also deletes the records it finds that repair has made obsolete.
 func (a *Acceptor) Unfinished(
 	ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool,
 ) error {

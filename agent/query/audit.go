@@ -16,7 +16,7 @@ import (
 // auditTrail is what an execution keeps for the audit log.
 //
 // While the optional log is off, a request only checks two flags. Role changes and unauthorized statements are recorded
-// even then, but they build their records only once it is known that they are such statements.
+// even then, but a record is built only after a request has turned out to be one of these.
 type auditTrail struct {
 	on       bool   // the request is recorded when it ends
 	admitted bool   // the optional log has space for the records
@@ -244,7 +244,8 @@ func appendAuditEntries(dst []auditEntry, tree parse.Statement, keyspace, text s
 	return append(dst, e)
 }
 
-// mentionsPassword reports whether a statement may have a password or a hash as a column's value or in a comment.
+// mentionsPassword reports whether a statement's text may contain a password or a password hash, either as the value of
+// a column or in a comment.
 func mentionsPassword(text string) bool {
 	const password, hash = "password", "salted_hash"
 	for i := 0; i+len(password) <= len(text); i++ {
@@ -262,8 +263,9 @@ func mentionsPassword(text string) bool {
 	return false
 }
 
-// classify returns the type of a statement and the object that it concerns. It sets the operation only for statements
-// about roles. Those are printed from the tree, which drops comments and keeps the options that follow a password.
+// classify returns the type of a statement and the object that it concerns. For statements about roles, it also sets
+// the text to record. That text is generated from the syntax tree, so it has no comments, and the password can be
+// hidden without cutting off the options that follow it.
 func classify(tree parse.Statement, keyspace string) auditEntry {
 	on := func(kind audit.Type, name parse.QualifiedName) auditEntry {
 		return auditEntry{kind: kind, keyspace: cmp.Or(name.Keyspace, keyspace), scope: name.Name}

@@ -22,7 +22,7 @@ type casRun struct {
 	keys            []row.Key    // buffer for the command's keys
 	slices          []row.Slice  // buffer for the command's slices
 	conditionSlices []row.Slice  // the rows that conditions look at
-	unreadSlices    []row.Slice  // the rows that are written but not read
+	unreadSlices    []row.Slice  // the rows that are written but that the command does not select
 	found           row.Buffered // the result of the command
 	view            expr.Row     // the row whose conditions are evaluated
 	listElements    int          // number of list elements added so far
@@ -87,7 +87,8 @@ func checkCommitLevel(level helenus.Consistency, ks *schema.Keyspace) error {
 }
 
 // planCommand builds the read command. It selects the rows that conditions test, and the rows whose lists are modified.
-// Rows that are written but not read go into unreadSlices.
+// The statements may also write rows that the command does not select. Those rows are listed in unreadSlices; see
+// writtenCommand.
 //
 // If the conditions test only static columns, the command also selects the partition's first row. That row shows
 // whether the partition exists, even if it has no static values.
@@ -186,7 +187,9 @@ func (m mixedConditions) add(p *modifyPlan, row []byte) error {
 	return nil
 }
 
-// writtenCommand returns a command that selects the rows that are written but not read, or nil if there are none.
+// writtenCommand returns a second read command, for the rows that the statements write but that no condition or list
+// operation needs. Replicas report only the timestamps of these rows, so that the write can get a later one. It returns
+// nil if there are no such rows.
 func (r *casRun) writtenCommand() *row.Command {
 	if len(r.unreadSlices) == 0 {
 		return nil

@@ -121,8 +121,8 @@ func conditionOnField(out *condition, in *parse.Condition, to ColumnSpec) (Colum
 	return expr.Part(out.column.Name+"."+in.Field, to, out.typ), nil
 }
 
-// subject returns the value that the condition compares. got is the column's value, and the result is either got
-// itself, or the element or field that the condition names.
+// subject returns the value that the condition compares. Given the value of the column, it returns either that whole
+// value or the element or field that the condition names.
 func (c *condition) subject(x *execution, got []byte) ([]byte, error) {
 	if c.field >= 0 {
 		if fields := expr.FieldsOf(got); c.field < len(fields) {
@@ -209,8 +209,8 @@ func (c *condition) wants(x *execution) ([][]byte, error) {
 	return out, nil
 }
 
-// isNull reports whether want is an empty collection that must be treated as null. A non-frozen collection stores each
-// element as a cell, so it does not distinguish empty from null.
+// isNull reports whether the given operand is an empty collection that must be treated as null. A non-frozen collection
+// stores each element as a cell, so it does not distinguish empty from null.
 func (c *condition) isNull(want []byte) bool {
 	return c.column.IsComplex() && c.typ == c.column.Type && c.typ.IsCollection() && len(want) == 4
 }

@@ -167,7 +167,8 @@ func (x *execution) guardRequest(p *Protection, s statement) error {
 	return nil
 }
 
-// guardLevel returns an error if level is in the list refused, and adds a warning if it is in the list warned.
+// guardLevel checks a consistency level against two guardrail lists. It returns an error if the level is among the
+// refused levels, and adds a warning if it is among the warned ones.
 func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, refused string) error {
 	name, what := level.String(), kind+" consistency levels"
 	list := func(names string) string { return "[" + strings.ReplaceAll(names, " ", ", ") + "]" }
@@ -182,7 +183,7 @@ func (x *execution) guardLevel(kind string, level helenus.Consistency, warned, r
 	return nil
 }
 
-// most applies a guardrail that is an upper limit on n. It adds a warning if n exceeds threshold[0], and returns an
+// most checks n against a guardrail that sets a maximum. It adds a warning if n exceeds threshold[0], and returns an
 // error if n exceeds threshold[1]. See schemaGuard.most for the format strings.
 func (x *execution) most(name string, threshold [2]int, what string, n int, warning, failure string) error {
 	g := &schemaGuard{}

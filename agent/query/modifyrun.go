@@ -491,8 +491,8 @@ func (m *modifyRun) deleteRows(x *execution, p *modifyPlan) error {
 	w := p.where
 	d := row.Deletion{Timestamp: m.timestamp, LocalTime: m.now}
 	// A partition or range deletion in a conditional batch gets a timestamp that is one lower, so that the other writes
-	// of the same batch survive it, as in Cassandra. Row and cell deletions keep the batch's timestamp, and win over
-	// those writes.
+	// of the same batch survive it, as in Cassandra. Row and cell deletions keep the batch's timestamp, and so delete
+	// the batch's other writes to the same rows and cells.
 	wide := d
 	if m.conditional != nil {
 		wide.Timestamp--

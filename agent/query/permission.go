@@ -45,7 +45,8 @@ func (x *execution) checkLoginAndPermissions(s statement) error {
 	return nil
 }
 
-// showsHashes reports whether a statement reads password hashes. Without an authorizer, only superusers may read them.
+// showsHashes reports whether a statement reads system_auth.roles, which holds the password hashes. If the node has no
+// authorizer, only superusers may read that table.
 func showsHashes(s statement) bool {
 	p, ok := s.(*selectPlan)
 	return ok && p.Table.Keyspace == "system_auth" && p.Table.Name == "roles"

@@ -322,8 +322,9 @@ func (w *where) spans(x *execution) ([]span, error) {
 	return out, nil
 }
 
-// spansExcluding returns the spans of the rows that start with one of the prefixes, except the rows in which the prefix
-// is followed by one of the tuples. It implements != and NOT IN on clustering columns.
+// spansExcluding implements != and NOT IN on clustering columns. It returns spans that cover all rows under the given
+// clustering prefixes, except the rows whose next columns equal one of the excluded tuples. For example, for a = 1 AND
+// b != 5 it returns the rows of a = 1 before b = 5, and those after it.
 func (w *where) spansExcluding(x *execution, prefixes, tuples [][][]byte) (out []span) {
 	for _, p := range prefixes {
 		var gone []span

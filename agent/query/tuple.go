@@ -11,7 +11,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// tupleRelation is (a, b) op (x, y) on consecutive clustering columns, starting at position first.
+// tupleRelation is a relation on several consecutive clustering columns, such as (a, b) > (1, 2). The field first is
+// the position of the first of these columns.
 type tupleRelation struct {
 	first int
 	op    parse.Operator

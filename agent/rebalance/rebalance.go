@@ -110,7 +110,8 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	return b.next(ctx, s, &run)
 }
 
-// end marks a run as finished. It always returns true, so that an edit function passed to change can return its result.
+// end marks a run as finished. It always returns true, so that the edit callback of Rebalancer.change can finish with
+// "return end(...)".
 func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
 	now := b.opts.Now().UTC().Truncate(time.Second)
 	run.State, run.Reason, run.Ended, run.Step = state, reason, &now, nil

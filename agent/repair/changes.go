@@ -49,8 +49,8 @@ func (c *changed) listedBy(a *hashResponse) (hashes []byte) {
 }
 
 // compareChangedTokens returns the differences of a segment if they are all at tokens that the replicas listed as
-// changed, and nil otherwise. ones has one replica for each distinct sum, and like maps every replica to the one in
-// ones with its sum; see bySum.
+// changed, and nil otherwise. The arguments ones and like are the results of bySum, which groups the replicas by their
+// sums.
 func (x *session) compareChangedTokens(
 	ctx context.Context, q *hashRequest, responses []hashResponse, ones, like []int,
 ) ([]*difference, error) {
@@ -140,10 +140,12 @@ func classOf(sum uint64, class []byte, hashes [][]byte, token int) int {
 	return -1
 }
 
-// markBehind sets behind[k] for each class k of replicas that has nothing to contribute for one token. Either the class
-// has no data for the token, or its hash is the one that another class had before its latest change. A class is not
-// marked for being older than a class that is already marked. At least one class therefore stays unmarked and is read,
-// even if two replicas each claim to be ahead of the other.
+// markBehind looks at one token, and sets behind[k] for each class k of replicas whose data need not be read. That is
+// the case if the class has no data for the token, or if its hash is the one that another class had before its latest
+// change.
+//
+// The second rule applies only if the other class is not marked itself. At least one class therefore stays unmarked and
+// is read, even if two replicas each claim to be ahead of the other.
 func markBehind(behind []byte, listed []repairhash.Change, classOf func(sum uint64) int) {
 	if empty := classOf(0); empty >= 0 {
 		behind[empty] = 1

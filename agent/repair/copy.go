@@ -78,8 +78,8 @@ func (m *copyState) Decode(b []byte) error { return codec.Decode(b, m) }
 
 // streamToEmptyReplicas makes replicas that are nearly empty stream the table's SSTables from the fullest replica. A
 // replica qualifies only if both its size estimate for the table and its hashed bytes in this segment are small. The
-// estimate alone is not enough, because the source's SSTables may be full of expired or deleted data. If done is true,
-// streaming was attempted, and the caller must compare the segment again.
+// estimate alone is not enough, because the source's SSTables may be full of expired or deleted data. It reports
+// whether streaming was attempted, in which case the caller must compare the segment again.
 func (x *session) streamToEmptyReplicas(
 	ctx context.Context, table schema.TableID, responses []hashResponse,
 ) (done bool, err error) {

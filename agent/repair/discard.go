@@ -15,8 +15,9 @@ const discardPeriod = 1039 * time.Millisecond
 // time comes from a wrong clock, and would allow tombstones to be purged that no repair has covered. trusted reports
 // whether this node's clock is reliable enough to decide what is in the future.
 func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) error {
-	// Remember a time that was found to be in the future. It is wrong and must be discarded, even if the metadata is
-	// unavailable until that time has passed.
+	// found and foundAt remember a repair time that was seen to be in the future, and when it was seen. If the metadata
+	// cannot be changed for a while, the clock may pass that repair time, but the repair time is still wrong and must
+	// be discarded.
 	var found, foundAt int64
 	for pause.For(ctx, discardPeriod) {
 		latest := r.opts.States.State().LatestRepairTime()
@@ -41,7 +42,7 @@ func (r *Repairs) discard(ctx context.Context, latest, after int64) (ok bool) {
 	defer cancel()
 	at := time.Unix(latest, 0).UTC()
 	if _, err := r.opts.Commit(ctx, meta.DiscardRepairTimes{After: after}); err != nil {
-		r.opts.Log.Warn("cannot discard repair times in the future yet; tombstones and hints are kept",
+		r.opts.Log.Warn("failed to discard future repair times, will retry; tombstones and hints are kept meanwhile",
 			"latest", at, "error", err)
 		return false
 	}

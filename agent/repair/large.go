@@ -13,8 +13,8 @@ import (
 // Large partitions are compared block by block, so that one changed row does not cause a gigabyte to be transferred.
 
 // repairLargePartitions repairs the large partitions within the differences found. It compares their block hashes and
-// transfers only the blocks that differ. It then marks those partitions, so that the row-by-row repair skips them. ones
-// and like group the replicas by their sums; see bySum.
+// transfers only the blocks that differ. It then marks those partitions, so that the row-by-row repair skips them. The
+// arguments ones and like are the results of bySum, which groups the replicas by their sums.
 func (x *session) repairLargePartitions(
 	ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int,
 ) error {

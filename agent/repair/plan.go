@@ -31,8 +31,9 @@ type Arcs struct {
 	Replicas []*ring.Node // starts with the primary replica of the first range
 }
 
-// Group groups the ranges of a placement by their replica sets. If within is not nil, only the parts of the ring inside
-// those ranges are included. If wanted is not nil, only the ranges that it accepts are included.
+// Group groups the ranges of a placement by their replica sets. Two optional filters, each of which may be nil,
+// restrict the result: the argument within lists the parts of the ring to include, and the predicate wanted selects
+// ranges by their replicas.
 func Group(p *ring.Placement, within []token.Range, wanted func(ring.RangeReplicas) bool) (out []Arcs) {
 	at := map[string]int{}
 	for _, arc := range p.Ranges() {

@@ -295,7 +295,8 @@ func (r *Repairs) withHashSlot(
 	return h, err
 }
 
-// ofTokens is appended to a request's name to form the key of its single-token hashes in recentHashes.
+// ofTokens is a suffix for keys in recentHashes. It distinguishes the hashes of single tokens from the leaf hashes of
+// the same request.
 const ofTokens = " tokens"
 
 // tokens serves a tokensRequest.

@@ -85,8 +85,8 @@ var errOverlap = errors.New("another repair is running in these ranges")
 // and an operator cannot know when an automatic repair runs, so start waits for overlapping repairs instead of failing.
 // It holds no slot while it waits, because those repairs may need one.
 //
-// leave releases the slots, and is nil if they were not acquired. proves reports whether success will mark the ranges
-// as repaired.
+// The returned function leave releases the slots, and is nil if they were not acquired. The result proves is true if
+// the session's success will mark the ranges as repaired.
 func (x *session) start(ctx context.Context) (leave func(), proves bool, err error) {
 	for {
 		if leave, err = x.r.enterComparing(ctx, x.s.Slots); err != nil {
@@ -171,8 +171,8 @@ func (r *Repairs) list(x *session) (end func()) {
 	}
 }
 
-// begin validates the participants and records the repair in the metadata. proves reports whether its success will mark
-// the ranges as repaired.
+// begin validates the participants and records the repair in the metadata. It reports whether the repair's success will
+// mark the ranges as repaired.
 func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	r := x.r
 	state, err := meta.Await(ctx, r.opts.States, meta.AtLeast(x.s.Announced.Epoch))
@@ -476,9 +476,9 @@ func (x *session) askHashes(
 	})
 }
 
-// bySum groups the replicas by their hash sums, so that only one replica per group is asked for details. ones lists the
-// first replica of each group, and like[i] is the first replica of the group that contains replica i. For the sums A,
-// B, A, ones is {0, 1} and like is {0, 1, 0}.
+// bySum groups the replicas by their hash sums, so that only one replica per group is asked for details. The first
+// result, ones, lists the first replica of each group. In the second result, like[i] is the first replica of the group
+// that contains replica i. For the sums A, B, A, ones is {0, 1} and like is {0, 1, 0}.
 func bySum(responses []hashResponse) (ones, like []int) {
 	for i := range responses {
 		at := slices.IndexFunc(responses, func(a hashResponse) bool { return a.Sum == responses[i].Sum })

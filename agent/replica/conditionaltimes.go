@@ -24,10 +24,10 @@ type conditionalTimes struct {
 
 const conditionalSlots = 1 << 14
 
-// clockSkewMax is the assumed bound on clock skew between members. It matters after a restart, when this node has
-// forgotten the timestamps of earlier conditional writes, and so acts as if every partition had one at the node's start
-// time. That assumption is not applied to a plain write whose timestamp is more than clockSkewMax before the start
-// time, because skew cannot explain such a difference.
+// clockSkewMax is the assumed bound on clock skew between members. After a restart, this node has forgotten the
+// timestamps of earlier conditional writes, so it assumes that every partition had such a write at the node's start
+// time. It does not reject a plain write on these grounds if the write's timestamp is more than clockSkewMax before the
+// start time, because skew cannot explain such a difference.
 const clockSkewMax = 10 * time.Second
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -80,8 +80,8 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 	var latest int64
 	horizon := r.horizon()
 	if newest := r.conditional.newest.Load(); newest > horizon {
-		// newest dates from before a clock correction. Lower it, so that plain writes can soon take the fast path above
-		// again.
+		// The remembered timestamp dates from before a clock correction. Lower it, so that plain writes can soon take
+		// the fast path above again.
 		r.conditional.newest.CompareAndSwap(newest, horizon)
 	}
 	if started := r.opts.StartedMicros; started <= horizon && w.Stamp > started-clockSkewMax.Microseconds() {
@@ -125,8 +125,8 @@ func mustBeLaterReason(d time.Duration) uint16 {
 	return reasonMustBeLater | uint16(min(d/time.Millisecond+1, reasonMustBeLater-1))
 }
 
-// MustBeLaterBy returns by how much a refused write must be later, or 0 if it was refused
-// for another reason.
+// MustBeLaterBy decodes the reason for which a write was refused. If the write's timestamp was too low, it returns how
+// much the timestamp must be raised. For any other reason it returns 0.
 func MustBeLaterBy(reason uint16) time.Duration {
 	if reason < reasonMustBeLater {
 		return 0

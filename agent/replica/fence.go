@@ -79,9 +79,9 @@ func (f *fence) drain(ctx context.Context) error {
 }
 
 // admit lets a request pass the fence, or returns an error if the replicas have changed since the epoch in which the
-// request was planned. changed returns the epoch of the last relevant change: it is readersEpoch for reads and
-// writersEpoch for writes. check, if not nil, can reject the request for other reasons, and sees the same State. When
-// an admitted request ends, the caller must pass the returned counter to fence.leave.
+// request was planned. The callback changed returns the epoch of the last such change; callers pass readersEpoch for
+// reads and writersEpoch for writes. The optional callback check can reject the request for other reasons, and sees the
+// same State. When an admitted request ends, the caller must pass the returned counter to fence.leave.
 func (r *Replica) admit(planned meta.Epoch, changed func(*meta.State) meta.Epoch,
 	check func(*meta.State) error) (counter uint8, err error) {
 	counter = r.fence.enter()
@@ -109,9 +109,9 @@ func (r *Replica) admitWrite(w *LocalWrite) bool {
 	return w.Err == nil
 }
 
-// AsWrite calls change, which modifies the store by other means than a mutation, for example by importing SSTables. The
-// fence treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed,
-// and Confirm waits for it.
+// AsWrite runs a callback that modifies the store without a mutation, for example by importing SSTables. The fence
+// treats the call like a write that was planned in the given epoch: it is rejected if the replicas have changed, and
+// Confirm waits for it.
 func (r *Replica) AsWrite(planned meta.Epoch, change func() error) error {
 	counter, err := r.admit(planned, writersEpoch, nil)
 	if err != nil {
@@ -158,8 +158,8 @@ func (r *Replica) Confirm(ctx context.Context, e meta.Epoch) error {
 	return r.fence.drain(ctx)
 }
 
-// Confirmation is a request that a node responds to once it has applied an epoch and has completed the requests from
-// older epochs; see Replica.Confirm.
+// Confirmation is a request to confirm an epoch. The receiver responds once it has applied that epoch and has completed
+// the requests from older epochs; see Replica.Confirm.
 type Confirmation struct{ Epoch meta.Epoch }
 
 // AppendTo implements wire.Message.

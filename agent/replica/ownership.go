@@ -84,9 +84,9 @@ func (r *Replica) checkCommand(s *meta.State, c *row.Command) error {
 	return nil
 }
 
-// Span returns the first and the last range of the ring that a read from start to end touches.
-// Range i ends at tokens[i]. Range len(tokens) runs from the last token to the end of the ring,
-// and has the replicas of range 0. If the read is empty, last may be less than first.
+// Span returns the indexes of the first and the last ring range that lie between the two bounds of a read. Range i ends
+// at tokens[i]. Range len(tokens) runs from the last token to the end of the ring, and has the replicas of range 0. If
+// the read is empty, last may be less than first.
 func Span(p token.Partitioner, tokens []token.Token, start, end row.Bound) (first, last int) {
 	find := func(b *row.Bound) (int, token.Token) {
 		t := token.Token{Prefix: b.Key.Prefix}

@@ -20,9 +20,9 @@ func (s *severalReads) run(mode store.ReadMode) (err error) {
 	return s.read(mode)
 }
 
-// ReadSeveral calls read, which may read one partition from the store several times to build a single response. As in
-// Read, the first attempt runs on the caller's goroutine and must not block. If it needs the disk, read is called again
-// on one of the reader goroutines. done is called once, with the result.
+// ReadSeveral runs a callback that may read one partition from the store several times to build a single response. As
+// with Replica.Read, the first attempt runs on the caller's goroutine and must not block. If that attempt needs the
+// disk, the callback runs again on one of the reader goroutines. done is called once, with the result.
 func (r *Replica) ReadSeveral(planned meta.Epoch, table schema.TableID, key []byte,
 	read func(mode store.ReadMode) error, done func(err error)) {
 	counter, err := r.admit(planned, replicasEpoch, func(s *meta.State) error { return r.checkKey(s, table, key) })

@@ -78,8 +78,8 @@ type Options struct {
 	// TombstonesMax is how many tombstones a read for a coordinator may scan before it fails. 0 means Cassandra's
 	// default for tombstone_failure_threshold.
 	TombstonesMax int
-	// LookedMax is how many rows a read with a filter may compare for one response. 0 means the default of
-	// row.ResponseOptions.
+	// LookedMax is how many rows a read may test against its predicates before it ends its response. 0 means the
+	// default of row.ResponseOptions.
 	LookedMax int
 	// StartedMicros is when this node was started, by its clock.
 	StartedMicros int64

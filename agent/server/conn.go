@@ -23,8 +23,8 @@ import (
 // conn is one client connection. Fields that are neither atomic nor guarded by mu belong to the reader goroutine. That
 // includes the session, since only the reader starts requests, in arrival order.
 //
-// The reader works in rounds: it reads from the socket, starts every complete request, and then writes the responses
-// that are ready.
+// The reader repeats a read cycle: it reads from the socket, starts every complete request, and then writes the
+// responses that are ready.
 type conn struct {
 	server          *Server
 	host            *host
@@ -37,10 +37,10 @@ type conn struct {
 	ready           bool          // STARTUP is done
 	throwOnOverload bool          // the client set THROW_ON_OVERLOAD
 	unauthenticated bool          // STARTUP is done but the client has not authenticated
-	pressed         bool          // so much output is pending that it should be flushed mid-round
+	pressed         bool          // so much output is pending that it must be flushed before further requests start
 	held            int           // bytes charged for the decoder's buffers
 	requests        uint64
-	arrived         time.Time // estimated arrival time of this round's requests
+	arrived         time.Time // estimated arrival time of the requests from the last socket read
 	free            time.Time // when the reader was last able to read
 	begins          time.Time // approximate start time of the current request; see beginTime
 	sinceRead       int       // number of requests started since begins was last updated
@@ -69,7 +69,7 @@ type conn struct {
 	reported  int    // the value of inFlight last added to the server's stats
 	spare     []byte // buffer for the next write
 	writing   bool   // a goroutine is in writeLocked
-	draining  bool   // the reader is in a round and will flush when it ends
+	draining  bool   // the reader is starting requests, and will flush their responses afterwards
 	closed    bool   // nothing is appended or written any more
 	gone      bool   // nc is closed
 
@@ -86,9 +86,11 @@ const (
 	inFlightMax = 4096
 	// restBytes is the size of an idle connection's read buffers.
 	restBytes = 4 << 10
-	// flushBytes is how much output may accumulate in a round before it is written.
+	// flushBytes is how many bytes of responses the reader may collect before it writes them to the socket, even if it
+	// has more requests to start.
 	flushBytes = 64 << 10
-	// chargeBytes is the minimum charge to the budget, so that a round's small requests share one charge.
+	// chargeBytes is the smallest amount that is reserved from the memory budget at a time, so that several small
+	// requests share one reservation.
 	chargeBytes = 16 << 10
 	// bufferFree is how much read buffer a connection may hold without being charged, so that idle connections do not
 	// use up the budget for requests. The connection limit bounds the total.
@@ -176,7 +178,7 @@ func (c *conn) readLoop(ctx context.Context) {
 	c.end()
 }
 
-// arrive starts a round and estimates when its requests arrived.
+// arrive is called after each read from the socket. It estimates when the requests that were read arrived.
 func (c *conn) arrive(now time.Time) {
 	c.arrived = now
 	if c.waited != nil {
@@ -187,7 +189,7 @@ func (c *conn) arrive(now time.Time) {
 	c.slice.begin()
 }
 
-// clockEvery is how many requests of a round share one clock reading, unless the node is overloaded.
+// clockEvery is how many requests from one socket read share one reading of the clock, unless the node is overloaded.
 const clockEvery = 8
 
 // beginTime returns the approximate start time of the current request.
@@ -198,8 +200,9 @@ func (c *conn) beginTime() time.Time {
 	return c.begins
 }
 
-// discountWait subtracts the time that has passed since the given time from the queueing time of requests. It is called
-// after the reader was blocked by the client or by backpressure, because such waits do not indicate overload.
+// discountWait excludes the time that the reader has just spent blocked, beginning at the given time, from the queueing
+// time of requests. It is called after waits that the client or backpressure has caused, because those do not indicate
+// overload.
 func (c *conn) discountWait(since time.Time) {
 	d := c.server.now().Sub(since)
 	c.free, c.arrived = c.free.Add(d), c.arrived.Add(d)
@@ -249,7 +252,8 @@ func (c *conn) drain() bool {
 	}
 }
 
-// relieve flushes in the middle of a round, and waits if the connection is still over its limits.
+// relieve writes the pending responses although the reader still has requests to start. It then waits if the connection
+// is still over its limits.
 func (c *conn) relieve() bool {
 	c.pressed = false
 	c.flush()
@@ -313,8 +317,8 @@ func (c *conn) handle(e proto.Envelope) (caught *assert.Panic) {
 	return nil
 }
 
-// owedLocked returns the memory held for this client: requests in flight plus unsent responses. It is computed rather
-// than tracked, so that framing and compression cannot make it drift.
+// owedLocked returns the memory held for this client: requests in flight plus unsent responses. It is computed on each
+// call, because a running total could become wrong when framing and compression change the size of a response.
 func (c *conn) owedLocked() int { return c.bodies + c.unreadLocked() }
 
 func (c *conn) unreadLocked() int { return c.out.Len() + c.unwritten }
@@ -344,7 +348,9 @@ func (c *conn) waitForCapacity() bool {
 	return !c.closed
 }
 
-// settleLocked updates the server's counters and releases any excess charge. Both may lag by one round.
+// settleLocked updates the server's counters, and returns to the budget any memory that the connection has reserved but
+// no longer uses. The counters and the budget may be out of date until the reader has started all requests from its
+// current socket read.
 func (c *conn) settleLocked() {
 	if d := c.inFlight - c.reported; d != 0 {
 		c.server.stats.InFlight.Add(int64(d))

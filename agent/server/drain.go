@@ -6,7 +6,7 @@ import (
 
 // The native protocol cannot tell a client to stop sending, and a request that races with the close of its connection
 // fails with an unknown outcome. So a stopping server keeps serving, and closes each connection when a request is least
-// likely to be in transit. It becomes less selective over time.
+// likely to be in transit. The longer the shutdown takes, the more readily it closes connections that are still in use.
 const (
 	// At first, a connection is closed when it has been silent for drainQuiet.
 	drainQuiet = 100 * time.Millisecond

@@ -107,8 +107,8 @@ func (p clusterView) find(id helenus.HostID) (peer, bool) {
 	return p.nodes[i], true
 }
 
-// nodeEvents returns the events that lead from p to now, in the order drivers expect: NEW_NODE before UP, and DOWN
-// before REMOVED_NODE.
+// nodeEvents returns the events that describe the difference between p, the previous snapshot of the cluster, and the
+// current snapshot. They are in the order that drivers expect: NEW_NODE before UP, and DOWN before REMOVED_NODE.
 func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 	var out []proto.Event
 	add := func(kind proto.EventType, change string, n *meta.Node) {

@@ -67,13 +67,15 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 	c.respond(e.Version, e.Stream, proto.OpAuthSuccess, proto.AppendToken(nil, nil))
 }
 
-// finishLogin takes the outcome of a login and reports whether it succeeded. If not, it has responded to the client.
-// method and claimed, the user name that the client sent, are for the audit log.
+// finishLogin handles the outcome of a login and reports whether the login succeeded. After a failure it has already
+// sent the error to the client. The audit log records the login method and claimed, which is the user name that the
+// client sent.
 func (c *conn) finishLogin(e proto.Envelope, method, claimed string, p auth.Principal, err error) bool {
 	record := audit.Record{Type: audit.LoginSuccess, User: cmp.Or(p.User, claimed), Source: c.session.Client,
 		Operation: "login with " + method}
 	if err == nil {
-		// Publish the login before checking it again, so that either this check or endRevoked sees a concurrent change.
+		// Store the user first, and then check once more that the login is valid. If the role is revoked concurrently,
+		// either this check or endRevoked will notice.
 		c.user.Store(&p)
 		if !c.server.opts.Auth.Valid(p) {
 			c.user.Store(nil)

@@ -5,7 +5,8 @@ import (
 	"helenus/internal/cql/proto"
 )
 
-// flush ends the reader's round by writing all pending responses at once, unless another goroutine is already writing.
+// flush writes all pending responses at once, unless another goroutine is already writing. The reader calls it after it
+// has started the requests from one socket read.
 func (c *conn) flush() {
 	told := c.count.Load()
 	c.count.Store(c.requests)

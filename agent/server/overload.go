@@ -81,8 +81,8 @@ func (c *conn) refuseOverload(e proto.Envelope, format string, args ...any) {
 	c.respondError(e.Version, e.Stream, helenus.Errorf(helenus.CodeOverloaded, format, args...))
 }
 
-// growBuffers charges for growth of the decoder's buffers within a round. It waits even if the client set
-// THROW_ON_OVERLOAD, because a partial message cannot be answered.
+// growBuffers charges for growth of the decoder's buffers while the reader is decoding the bytes of one socket read. It
+// waits even if the client set THROW_ON_OVERLOAD, because a partial message cannot be answered.
 func (c *conn) growBuffers(heldBytes int) bool {
 	if int64(heldBytes-bufferFree) > c.server.opts.Budget.Limit() { // waiting cannot help
 		return false
@@ -90,7 +90,8 @@ func (c *conn) growBuffers(heldBytes int) bool {
 	return c.chargeBuffers(heldBytes) || c.hold(func() bool { return c.chargeBuffers(heldBytes) })
 }
 
-// hold is like wait, but flushes pending responses first, so it can be called in the middle of a round.
+// hold is like wait, but first writes the pending responses. The reader can therefore call it while it is still
+// starting the requests from one socket read.
 func (c *conn) hold(enter func() bool) bool {
 	c.flush()
 	defer c.setDraining()
@@ -98,8 +99,8 @@ func (c *conn) hold(enter func() bool) bool {
 	return c.wait(enter)
 }
 
-// wait blocks the reader until enter succeeds. It returns false after holdTimeout, when the server stops, or
-// immediately if the client has not completed STARTUP and authentication.
+// wait blocks the reader until the callback enter returns true. It gives up and returns false after holdTimeout or when
+// the server stops. It does not block at all if the client has not completed STARTUP and authentication.
 func (c *conn) wait(enter func() bool) bool {
 	if !c.ready || c.unauthenticated {
 		return false

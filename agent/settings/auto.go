@@ -72,15 +72,15 @@ func limitConnections(cfg config.Config, openFilesMax int) config.Config {
 	return cfg
 }
 
-// IdleMax returns how many connections may be open at once that have not sent anything yet. The limit applies
-// separately to each port except the CQL port.
+// IdleMax returns how many open connections may be waiting to send their first message. The limit applies separately to
+// each port except the CQL port.
 func IdleMax(openFilesMax int) int { return min(openFilesMax/16, 4096) }
 
 // BackgroundThreads returns how many threads write SSTables at once: one flush and the compactions.
 func BackgroundThreads(cfg config.Config) int { return 1 + auto(cfg, 0).ConcurrentCompactors }
 
-// At least 1/heapShareMin of the memory limit must be left for the Go heap. With less, the node would spend most of its
-// time in garbage collection.
+// heapShareMin sets the smallest share of the memory limit that must be left for the Go heap, which is 1/heapShareMin.
+// With less, the node would spend most of its time in garbage collection.
 const heapShareMin = 8
 
 // CheckMemory returns an error if the memtables and caches leave too little of memory_limit for requests.

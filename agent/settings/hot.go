@@ -31,7 +31,8 @@ type hot struct {
 	// second or a count.
 	text   func(s *Settings) string
 	amount func(s *Settings) int64
-	// apply updates state of this package that is not read from the Config; it may be nil.
+	// apply puts a new value into effect. It is needed for settings that are also stored outside the Config, such as
+	// throttles and hint settings, and is nil for all others.
 	apply func(s *Settings, next *config.Config)
 }
 

@@ -191,9 +191,9 @@ func order(all []candidate, less func(a, b *candidate) bool) {
 	}
 }
 
-// misplaced reports whether the order by proximity is so bad that the replicas should be sorted by score. That is the
-// case if the replica at some position i is much slower than more than i other replicas, where "much" means by more
-// than the threshold.
+// misplaced reports whether the order by proximity is so bad that the replicas should be sorted by score. A replica is
+// out of place if the number of much faster replicas exceeds the number of replicas ahead of it in the list. "Much
+// faster" means faster by more than the threshold.
 func misplaced(all []candidate, threshold float64) bool {
 	for i := range all {
 		better := 0

@@ -62,7 +62,8 @@ func (a *Admin) verify(ctx context.Context, r report.VerifyRequest, p *job.Progr
 // compactionPollInterval is how often the progress of a major compaction is polled.
 const compactionPollInterval = 200 * time.Millisecond
 
-// compactTable runs a major compaction. It adds size bytes to p in total, in step with the compaction's progress.
+// compactTable runs a major compaction of one table, and reports its progress to p. The progress is scaled so that the
+// whole compaction counts as the given size in bytes.
 func (a *Admin) compactTable(ctx context.Context, id schema.TableID, size int64, p *job.Progress) error {
 	ended := make(chan error, 1)
 	go func() { ended <- a.opts.Store.Compact(ctx, id) }()

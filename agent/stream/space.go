@@ -50,7 +50,8 @@ func (f *fetch) admit(ctx context.Context, bytes int64) error {
 	return err
 }
 
-// expect sets the bytes that the copy will still write. Only the copy's own goroutine may call it.
+// expect records how many more bytes this copy will write, so that other copies leave that much disk space free. Only
+// the copy's own goroutine may call it.
 func (f *fetch) expect(bytes int64) {
 	f.s.expected.Add(bytes - f.expected)
 	f.expected = bytes

@@ -230,7 +230,8 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	return response, nil
 }
 
-// use returns the file that a request names, and pins its session. The caller must call end on the session.
+// use returns the file that a request names, and registers the request with the file's session, so that the file stays
+// open. The caller must call the session's end method afterwards.
 func (s *Stream) use(q *wire.Request) (*session, *transfer.ExportFile, error) {
 	m := q.Message.(*readRequest)
 	s.mu.Lock()
@@ -287,7 +288,8 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 	return response, nil
 }
 
-// begin keeps the files open for a read. It returns false if the session has ended.
+// begin registers a read request with the session. The session's files are not closed until the request has called end.
+// begin returns false if the session has already ended.
 func (o *session) begin() bool {
 	o.mu.Lock()
 	defer o.mu.Unlock()

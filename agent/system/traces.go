@@ -37,13 +37,14 @@ func NewTraces(node netip.AddrPort, now func() time.Time, ttl time.Duration) *Tr
 	return &Traces{byID: make(map[[16]byte]*Trace), node: node, now: now, ttl: ttl}
 }
 
-// expireLocked evicts expired traces. It then evicts the oldest traces until the number of sessions is within the limit
-// most, and the number of events is within traceEventsMax.
-func (t *Traces) expireLocked(most int) {
+// expireLocked evicts expired traces. It then evicts the oldest traces until there are at most sessionLimit sessions
+// and at most traceEventsMax events.
+func (t *Traces) expireLocked(sessionLimit int) {
 	now, n := t.now(), 0
 	for _, id := range t.order {
 		tr := t.byID[id]
-		if len(t.order)-n <= most && t.kept <= traceEventsMax && (t.ttl <= 0 || now.Sub(tr.session.Started) < t.ttl) {
+		if len(t.order)-n <= sessionLimit && t.kept <= traceEventsMax &&
+			(t.ttl <= 0 || now.Sub(tr.session.Started) < t.ttl) {
 			break
 		}
 		t.kept -= len(tr.events)

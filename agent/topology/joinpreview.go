@@ -68,7 +68,7 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 	return out, nil
 }
 
-// imaginedJoins returns Join changes for hypothetical nodes that are configured like the node me. The caller must
+// imaginedJoins returns Join changes for hypothetical nodes that are configured like the given node. The caller must
 // choose their tokens.
 func imaginedJoins(s *meta.State, me *meta.Node, r report.JoinRequest) (out []meta.Join, err error) {
 	join := meta.Join{Node: *me}

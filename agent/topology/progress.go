@@ -42,8 +42,9 @@ func measured(
 	return report.AsConflict(err)
 }
 
-// changeRing runs change, which starts a movement and waits for it, and reports its progress to p. The job cannot be
-// cancelled meanwhile. host is the member that moves, or zero for a change of replication.
+// changeRing runs a callback that starts a movement and waits for it to end. Meanwhile changeRing reports the
+// movement's progress to p. The job cannot be cancelled meanwhile. host is the member that moves, or zero for a change
+// of replication.
 func (a *Admin) changeRing(ctx context.Context, p *job.Progress, host helenus.HostID, change func() error) error {
 	p.RefuseCancel("the cluster would keep moving the data. To abort the movement, run ctl movement abort")
 	defer p.RefuseCancel("")

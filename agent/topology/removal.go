@@ -61,7 +61,8 @@ func formatRanges(p token.Partitioner, ranges []token.Range) (out []string) {
 }
 
 // remove runs a forced removal as a job. Before each step, it lists the ranges that the step puts at risk in the job's
-// summary and in the log. If the job succeeds, done is appended to the summary; it may be empty.
+// summary and in the log. The argument done is a message, possibly empty, that is appended to the summary if the job
+// succeeds.
 func (a *Admin) remove(
 	ctx context.Context, p *job.Progress, host helenus.HostID, r movement.Removal, done string,
 ) error {

@@ -26,13 +26,14 @@ func (a *Admin) fits(ctx context.Context, c meta.BeginMovement) error {
 		return report.AsConflict(err)
 	}
 	if err := a.CheckSpace(ctx, next); err != nil {
-		return report.Errorf(report.Conflict, "%s, or use --force to stream until the disk is full and then wait",
-			err.Error())
+		return report.Errorf(report.Conflict, "%s. With --force the change starts anyway, "+
+			"and streaming pauses whenever a disk lacks space", err.Error())
 	}
 	return nil
 }
 
-// CheckSpace returns an error if the movement in begun would fill the disk of some node. begun may be hypothetical.
+// CheckSpace returns an error if a movement would fill the disk of some node. begun is the metadata just after the
+// movement has begun. It need not have been committed, so a movement can be checked in advance.
 func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State) error {
 	return checkReceivers(a.receivers(ctx, begun.Copies()).Receivers)
 }

@@ -36,7 +36,8 @@ type Options struct {
 	Allocate func(*meta.State, meta.Node, int) []token.Token // see TokenAllocator; nil: random tokens
 	Voters   func() []cluster.VoterStatus
 	Trouble  func(helenus.HostID) string // the problem that a node advertises, if any
-	// ReplayBatches and AwaitHints hand over what a leaving node stores for others. AwaitHints returns the bytes left.
+	// A leaving node calls ReplayBatches and AwaitHints to hand over the batches and hints that it stores for other
+	// nodes. AwaitHints returns how many bytes of hints could not be handed over.
 	ReplayBatches func(context.Context) error
 	AwaitHints    func(context.Context) int64
 	Depart        func(context.Context) error // gives up this node's access to the cluster after it has left

@@ -19,7 +19,8 @@ const (
 	// skewMax is how far the clock of a joining node may be from the member's. A larger skew would give its writes
 	// wrong timestamps, and clients would reject its certificates.
 	skewMax = 30 * time.Second
-	// tokenWait is how long a member waits for an unknown token, which another node may have created a moment ago.
+	// tokenWait is how long a member waits before it rejects a join token that it does not know. Another node may have
+	// created the token a moment ago, and the metadata may still be on its way.
 	tokenWait = 2 * time.Second
 	seedsMax  = 5 // given to a new node
 )
@@ -126,7 +127,8 @@ func findToken(s *meta.Security, hash tokenHash) *meta.JoinToken {
 	return nil
 }
 
-// redeem takes one use of the request's token from s, unless the request must be refused.
+// redeem validates a join request, and decrements the remaining uses of its join token in s. It returns an error if the
+// request must be refused.
 func (m *Keeper) redeem(state *meta.State, s *meta.Security, r *joinRequest) error {
 	token, now := findToken(s, r.Token), m.opts.Now()
 	occupant := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool {

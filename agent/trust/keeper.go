@@ -55,7 +55,8 @@ var errNotManaged = report.Errorf(report.Unsupported, "this cluster does not man
 	"docs/operations/encryption.md explains how to secure it")
 
 const (
-	// conflictWait is how long update waits to see the change that has made its own fail.
+	// conflictWait is how long update waits after its change has lost to a concurrent one. It must see the other change
+	// before it can retry.
 	conflictWait = time.Second
 	// tokenRetention is how long an expired token is remembered, in order to tell its holder why it is refused.
 	tokenRetention = 24 * time.Hour
@@ -183,9 +184,10 @@ func needsSecrets(s *meta.Security) bool {
 		slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return len(k.DataKey) == 0 }))
 }
 
-// distributor returns the first live member that has the secrets or, if no member has them, the first live one with a
-// key. It need not be the leader, which may lack the secrets while an open cluster is being secured. If two nodes both
-// consider themselves first, the compare-and-set stops one of them.
+// distributor chooses the node that distributes the cluster's secrets: the first live member that has them. If no
+// member has them, it is the first live member with a registered key. The metadata leader is not used for this, because
+// it may lack the secrets while an open cluster is being secured. If two nodes both consider themselves first, the
+// compare-and-set stops one of them.
 func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID {
 	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
 	lost := !slices.ContainsFunc(s.Nodes, holds)

@@ -93,8 +93,8 @@ func newAEAD(key []byte) (cipher.AEAD, error) {
 	return cipher.NewGCMWithRandomNonce(block)
 }
 
-// rekey stores an authority in s, together with a new gossip key and under a new data key. Only the nodes in s.Nodes
-// can decrypt the result.
+// rekey replaces the secrets in s with the given CA and a newly generated gossip key. It encrypts them with a new data
+// key, which only the nodes in s.Nodes can decrypt.
 func rekey(s *meta.Security, authority *certificate.Authority) error {
 	text, err := authority.PEM()
 	if err != nil {
@@ -127,7 +127,8 @@ func share(to *meta.NodeKey, dataKey []byte) error {
 	return nil
 }
 
-// newAuthority returns the CA in supplied, which is PEM, or generates one if supplied is empty.
+// newAuthority parses the CA that an operator has supplied in PEM format. If the argument is empty, it generates a new
+// CA.
 func newAuthority(supplied []byte, now time.Time) (*certificate.Authority, error) {
 	if len(supplied) == 0 {
 		// The random suffix gives successive CAs different names, which keeps clients from confusing their chains.

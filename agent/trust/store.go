@@ -40,8 +40,8 @@ type saved struct {
 	Enrollment
 }
 
-// Enrollment is what a node needs for its first start in addition to its configuration file, which may be left over
-// from an earlier node on the same host.
+// Enrollment holds what a node needs for its first start after `helenus-agent join`. It is stored apart from the
+// configuration file, because that file may be left over from an earlier node on the same host.
 type Enrollment struct {
 	Seeds   []string // members at the time of the join
 	Replace string   // the dead member to replace, by address or host id
@@ -148,7 +148,8 @@ func (id *Identity) Erase() error {
 	return s.FS.SyncDir(s.Dir())
 }
 
-// save writes the node's view of the credentials to its Store. The node is a member, so the Enrollment is dropped.
+// save writes the node's current copy of the cluster's credentials to its Store. It leaves out the Enrollment, which is
+// no longer needed once the node is a member.
 func (id *Identity) save() error {
 	id.mu.Lock()
 	v, host := id.view.Load(), id.host

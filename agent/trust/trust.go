@@ -105,8 +105,8 @@ var ErrNotJoined = errors.New("this node has no key, so it does not belong to a 
 // Prepared reports whether init or join has completed on this node.
 func (id *Identity) Prepared() bool { return id.key != nil && id.saved.Security != nil }
 
-// Founding returns the credentials that init has created, until the node has founded its cluster with them. Otherwise
-// it returns nil.
+// Founding returns the credentials that `helenus-agent init` has created for a new cluster. It returns nil if init was
+// not run for this host, or if the node has already founded the cluster.
 func (id *Identity) Founding(host helenus.HostID) *meta.Security {
 	if id.Prepared() && id.saved.Epoch == 0 && id.saved.Host == host {
 		return id.saved.Security
@@ -114,7 +114,8 @@ func (id *Identity) Founding(host helenus.HostID) *meta.Security {
 	return nil
 }
 
-// Enrollment returns what join has recorded. It is empty once the node has become a member.
+// Enrollment returns the settings that `helenus-agent join` has saved for the node's first start. The result is empty
+// once the node has become a member.
 func (id *Identity) Enrollment() Enrollment { return id.saved.Enrollment }
 
 // Start checks that the node's key belongs to host. It is called once, when the metadata has been loaded. If
@@ -139,7 +140,8 @@ func (id *Identity) Start(host helenus.HostID, securing bool) (err error) {
 	return nil
 }
 
-// Follow updates the credentials from a State, unless they are newer than it. It does no I/O.
+// Follow adopts the cluster's credentials from the metadata s. It ignores s if the current credentials come from a
+// later epoch. It does no I/O.
 func (id *Identity) Follow(s *meta.State) {
 	id.mu.Lock()
 	defer id.mu.Unlock()
@@ -152,14 +154,15 @@ func (id *Identity) Follow(s *meta.State) {
 // the node was removed from the cluster.
 //
 // The certificate's issuer and validity period do not matter. So neither a wrong clock nor a missed CA rotation can cut
-// a member off, and a stolen CA key cannot create one.
+// a member off, and a stolen CA key cannot be used to pose as a member.
 func (id *Identity) Identify(c *x509.Certificate) (host helenus.HostID, revoked bool) {
 	v := id.view.Load()
 	host = v.hosts[certificate.KeyFingerprint(c.PublicKey)]
 	return host, v.security.IsRevoked(host)
 }
 
-// Issued reports whether the cluster has issued a client certificate, which has neither expired nor been revoked.
+// Issued reports whether c is a valid client certificate of this cluster: the cluster issued it, it has not expired,
+// and it has not been revoked.
 func (id *Identity) Issued(c *x509.Certificate) bool {
 	s, fingerprint := id.view.Load().security, certificate.Fingerprint(c.Raw)
 	return s != nil && id.opts.Now().Before(c.NotAfter) &&
@@ -192,7 +195,8 @@ func (id *Identity) GossipKey() []byte {
 	return nil
 }
 
-// backdating is how long before its creation a certificate is valid, for clients whose clocks are behind.
+// backdating is how far a new certificate's validity starts in the past, so that clients whose clocks are behind accept
+// it.
 const backdating = time.Hour
 
 // Certificate returns the node's certificate chain. It issues a new certificate when half of the lifetime has passed,
@@ -221,7 +225,8 @@ func (id *Identity) Certificate() (*tls.Certificate, error) {
 	return cert, nil
 }
 
-// certify signs a certificate for k with the cluster's CA, or with k itself if v lacks the CA's key.
+// certify issues a certificate for the node key k, signed by the cluster's CA. If this node does not have the CA's
+// private key, the certificate is self-signed.
 func (k *nodeKey) certify(subject certificate.Subject, v *view) (*tls.Certificate, error) {
 	var leaf *x509.Certificate
 	var issuers [][]byte

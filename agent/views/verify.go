@@ -248,8 +248,8 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 	return out, nil
 }
 
-// compare scans the base table and calls should for each row that the view should have. It then scans the view and
-// calls has for each row that it actually has.
+// compare scans the base table, and passes each row that the view should contain to the first callback. It then scans
+// the view, and passes each row that the view really contains to the second callback.
 func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func(*viewRow) error) error {
 	var feed matview.Feed
 	_, err := b.scan(ctx, v.View.Base, b.opts.Quorum, func(update []byte, p *page) error {

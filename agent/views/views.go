@@ -123,7 +123,8 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 		p.command.Now)
 }
 
-// scan reads a whole table page by page, and calls each with the page's rows of each partition, encoded as an update.
+// scan reads a whole table page by page. For every partition in a page, it passes that partition's rows to the
+// callback, encoded as an update.
 func (b *Builder) scan(
 	ctx context.Context, id schema.TableID, read func(*row.Command, replica.ReadOwner), each func([]byte, *page) error,
 ) (rows int, err error) {

@@ -40,9 +40,9 @@ func (b *Builder) Verifier() job.Controller {
 	}
 }
 
-// repaired returns the views that are due for verification. proved maps each view to the Unix time of its last
-// verification, and a view is due once all ranges of both the view and its base table have been repaired since then.
-// The caller passes next as proved in the following call.
+// repaired returns the views that are due for verification. The argument proved maps each view to the Unix time of its
+// last verification, and a view is due once all ranges of both the view and its base table have been repaired since
+// then. The result next is the updated map, which the caller passes to the following call.
 func repaired(
 	s *meta.State, proved map[schema.TableID]int64, now int64,
 ) (due []*schema.Table, next map[schema.TableID]int64) {

@@ -12,7 +12,7 @@ import (
 // Access is what a peer may do on a connection. Each level includes the lower ones.
 type Access int8
 
-// The access levels. MemberAccess is zero, so a verb is closed to non-members unless it says otherwise.
+// The access levels. MemberAccess is the zero value, so by default a verb can be used only by members.
 const (
 	JoinAccess    Access = iota - 1 // become a member
 	MemberAccess                    // read and write data

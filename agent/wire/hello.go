@@ -194,7 +194,8 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 			"no common version: this node speaks %d to %d, the peer %d to %d; upgrade the older one",
 			me.min, me.max, h.min, h.max))
 	case h.key != me.key && (!encrypted || h.key != KeyID{} && me.key != KeyID{}):
-		// Over TLS one side may lack the key, so that a rolling restart can replace gossip_key_file by a managed key.
+		// Over TLS, the connection would have been accepted if only one side had a key. That allows a rolling restart
+		// to replace gossip_key_file with a managed key.
 		return refusal(statusKey, "the nodes have different gossip keys: give all nodes the same gossip_key_file")
 	case me.cluster != h.cluster && !outside:
 		return refusal(statusCluster, "the nodes belong to different clusters; check the seeds of both")
@@ -208,7 +209,8 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 	case h.lane >= laneCount:
 		return refusal(statusLane, fmt.Sprintf("unknown %s", h.lane))
 	case outside && h.lane != Urgent:
-		// A node must be able to ask other nodes before it has founded or joined a cluster.
+		// A node that has not founded or joined a cluster yet is exempt from the cluster check above, because it must
+		// be able to contact its seeds. The urgent lane is enough for that.
 		return refusal(statusCluster,
 			fmt.Sprintf("a node that has not joined a cluster may only use the %s lane", Urgent))
 	}

@@ -163,8 +163,8 @@ func (w *Wire) readHello(socket net.Conn) (*inbound, error) {
 	return w.register(socket, c)
 }
 
-// greet decides whether to accept a hello, and fills in what it negotiates. The Gate comes first, so that a peer that
-// it refuses learns nothing about this node.
+// greet decides whether to accept a hello, and fills in what it negotiates. It consults the Gate before all other
+// checks, so that an unauthorized peer learns nothing about this node.
 func (c *inbound) greet(h *hello) welcome {
 	w := c.w
 	var err error
@@ -396,7 +396,8 @@ func (c *inbound) coverLocked(n int) bool {
 	return false
 }
 
-// owedLocked returns the memory that this connection's requests use. It is recomputed each time, so it cannot drift.
+// owedLocked returns the memory that this connection's requests use. It is computed on each call, because a running
+// total could accumulate errors.
 func (c *inbound) owedLocked() int { return c.bodies + len(c.out) + c.unwritten }
 
 func (c *inbound) settleLocked() {

@@ -71,8 +71,9 @@ func (w *Wire) peerConnected(id helenus.HostID) {
 	}
 }
 
-// peerConnected ends the backoff of the peer's links early, except for the link passed as by. Otherwise gossip could
-// report a node as alive while calls on the other lanes still fail.
+// peerConnected ends the reconnect backoff of the peer's links early. It skips the link given as the argument, which
+// has just connected itself. Without this, gossip could report a node as alive while calls on the other lanes still
+// fail.
 func (p *peer) peerConnected(by *link) {
 	for i := range p.links {
 		l := &p.links[i]
@@ -107,8 +108,8 @@ type link struct {
 
 	lz4   atomic.Bool  // the peer accepts compressed frames
 	moved atomic.Int64 // when a byte was last read, since Wire.began
-	// due is when tick next has work, since Wire.began. It is written under mu but read without it, because most links
-	// of a large cluster are down and have nothing to do.
+	// due is the time at which the link's tick method next has work, measured from Wire.began. It is written under mu.
+	// It is read without mu, so that the timer can cheaply skip the many idle links of a large cluster.
 	due atomic.Int64
 
 	mu      sync.Mutex // guards what follows
@@ -119,9 +120,10 @@ type link struct {
 	process process            // the process at the other end of nc
 	stop    context.CancelFunc // cancels an attempt to connect
 	cause   error              // why the connection is being closed
-	// refusal is the error with which calls fail until retryAt. A call also fails if it is made at the exact instant at
-	// which the connection ended or the peer connected, so that simulations do not depend on the order of simultaneous
-	// events.
+	// refusal is the error with which calls fail until retryAt.
+	//
+	// Calls also fail with it at the exact instant at which the connection ended or the peer connected. The outcome in
+	// a simulation then does not depend on the order of simultaneous events.
 	refusal       *Error
 	told          string // the last logged reason for which the peer refused this node
 	retryAt       time.Duration

@@ -58,8 +58,8 @@ func (r *frameReader) release() {
 	r.buf, r.large = nil, nil
 }
 
-// next returns the next complete frame, if ok. The body is valid until buffer is called. denied means that there was no
-// memory for the body, which is skipped.
+// next returns the next frame. ok is false if the frame has not arrived completely. The body is valid until the next
+// call of r.buffer. If there was no memory for the body, the body is skipped and denied is true.
 func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error) {
 	have := r.buf[r.start:r.end]
 	if len(have) < headerBytes {

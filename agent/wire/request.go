@@ -39,7 +39,8 @@ func (r *Request) Deadline() time.Time { return r.w.began.Add(r.deadline) }
 // Expired reports whether the deadline has passed, so that work on the request would be wasted.
 func (r *Request) Expired() bool { return r.w.now() >= r.deadline }
 
-// Reply sends the response. m may be reused when Reply returns, unless it is a Block, which Reply releases.
+// Reply sends the response m. The caller may reuse m once Reply returns. The exception is a Block, which Reply takes
+// over and returns to its pool.
 func (r *Request) Reply(m Message) {
 	r.finish()
 	b, _ := m.(*Block)

@@ -75,10 +75,10 @@ type Options struct {
 	Gate Gate
 	// OnRefused is called for each refused connection or request. It must not block, and may be nil.
 	OnRefused func(from netip.AddrPort, reason string)
-	// OnPlaintextDenied is called when the Gate of the node at an address has refused a connection without TLS. It must
-	// not block, and may be nil.
+	// OnPlaintextDenied is called when the node at the given address has refused a connection from this node because it
+	// did not use TLS. It must not block, and may be nil.
 	OnPlaintextDenied func(at helenus.Endpoint)
-	// OnRemoved is called when a peer that the Gate has verified refuses this node with ErrRemoved. It must not block,
+	// OnRemoved is called when an authenticated peer refuses this node's connection with ErrRemoved. It must not block,
 	// and may be nil.
 	OnRemoved func()
 	// OnWrongCluster is called when a node of another cluster expected to find one of its members at this node's
@@ -157,7 +157,8 @@ type Wire struct {
 	run sync.WaitGroup
 }
 
-// refusalLogBurst is how many refusals are logged at once. After that, one per minute is.
+// refusalLogBurst is how many refused connections may be logged in quick succession. After that, at most one is logged
+// per minute.
 const refusalLogBurst = 5
 
 // stats count since the start.
@@ -192,8 +193,8 @@ func New(opts Options) (*Wire, error) {
 	return w, nil
 }
 
-// Register sets the verbs that w sends and serves, replacing Options.Verbs. It lets the packages that define them be
-// created with the Wire. It must be called before Run and before the first Call.
+// Register sets the verbs that w sends and serves, replacing Options.Verbs. It exists because the packages that define
+// verbs need the Wire in order to be created. It must be called before Run and before the first Call.
 func (w *Wire) Register(verbs []Verb) (err error) {
 	w.verbs, err = newTable(verbs, w.opts.Panics)
 	return err

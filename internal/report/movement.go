@@ -8,13 +8,13 @@ type LeaveRequest struct {
 	Force bool `json:"force,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (LeaveRequest) Target() string { return "this node" }
 
 // ResumeRequest is the request of bootstrap resume, which waits for the node's bootstrap to finish.
 type ResumeRequest struct{}
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (ResumeRequest) Target() string { return "this node" }
 
 // RemoveRequest removes a dead node from the cluster.
@@ -25,7 +25,7 @@ type RemoveRequest struct {
 	LoseWrites bool `json:"lose_writes,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r RemoveRequest) Target() string { return r.HostID }
 
 // MoveRequest changes one of the node's tokens.
@@ -35,7 +35,7 @@ type MoveRequest struct {
 	Force bool     `json:"force,omitempty"` // proceed even if the data may not fit
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r MoveRequest) Target() string { return "this node to token " + strings.Join(r.To, ", ") }
 
 // ReplicationRequest changes the replication factors of a keyspace.
@@ -47,7 +47,7 @@ type ReplicationRequest struct {
 	Force bool `json:"force,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r ReplicationRequest) Target() string { return r.Keyspace + " to " + r.Factors }
 
 // DatacenterRequest adds a datacenter to keyspaces, or removes it from the cluster.
@@ -64,7 +64,7 @@ type DatacenterRequest struct {
 	LoseWrites bool `json:"lose_writes,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r DatacenterRequest) Target() string { return "datacenter " + r.Name }
 
 // JoinRequest describes new nodes for a dry run of their bootstrap. Each is assumed to have as many tokens as the node
@@ -87,7 +87,7 @@ type RebuildRequest struct {
 	Sources []string `json:"sources,omitempty"` // addresses of the source nodes; empty: any
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r RebuildRequest) Target() string {
 	target := "all keyspaces"
 	if r.Keyspace != "" {

@@ -55,7 +55,7 @@ type AssassinateRequest struct {
 	Addresses []string `json:"addresses"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r AssassinateRequest) Target() string { return strings.Join(r.Addresses, ", ") }
 
 // AvailabilityRequest asks whether the given members can be taken down, that is, whether all ranges would remain

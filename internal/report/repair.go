@@ -31,7 +31,7 @@ type RepairRequest struct {
 	Trace bool `json:"trace,omitempty"` // record a trace in system_traces
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r RepairRequest) Target() string {
 	return TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables}.Target()
 }
@@ -45,7 +45,7 @@ type RepairQuery struct {
 	All        bool     `json:"all,omitempty"`         // include finished repairs that this node coordinated
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r RepairQuery) Target() string {
 	return TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables}.Target()
 }

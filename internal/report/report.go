@@ -244,7 +244,7 @@ type TablesRequest struct {
 	Tables   []string `json:"tables,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r TablesRequest) Target() string {
 	switch {
 	case r.Keyspace == "":

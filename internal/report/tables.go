@@ -97,7 +97,7 @@ func (r RewriteRequest) Of() TablesRequest {
 	return TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables}
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r RewriteRequest) Target() string { return r.Of().Target() }
 
 // VerifyRequest selects the tables whose SSTables are verified.
@@ -112,7 +112,7 @@ func (r VerifyRequest) Of() TablesRequest {
 	return TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables}
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r VerifyRequest) Target() string { return r.Of().Target() }
 
 // ImportRequest imports SSTables into a table from directories on the node's machine.
@@ -130,7 +130,7 @@ type ImportRequest struct {
 	BringBackDeleted bool `json:"bring_back_deleted,omitempty"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r ImportRequest) Target() string { return r.Keyspace + "." + r.Table }
 
 // RefreshRequest names a table with new SSTables in its directory.
@@ -147,7 +147,7 @@ type IndexesRequest struct {
 	Indexes  []string `json:"indexes"`
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r IndexesRequest) Target() string {
 	return r.Keyspace + "." + r.Table + " (" + strings.Join(r.Indexes, ", ") + ")"
 }

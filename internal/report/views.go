@@ -27,5 +27,5 @@ type VerifyViewRequest struct {
 	Fix      bool   `json:"fix,omitempty"` // write missing rows and delete extra ones
 }
 
-// Target describes the request for job listings.
+// Target returns what the operation acts on, as shown in the list of jobs.
 func (r VerifyViewRequest) Target() string { return r.Keyspace + "." + r.View }

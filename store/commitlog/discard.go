@@ -61,8 +61,8 @@ func (l *Log) discardLocked(table TableID, upTo Position, body []byte) error {
 	return nil
 }
 
-// holdsLocked reports whether a segment up to upTo may hold unflushed records of table. If not, a new marker would be
-// redundant.
+// holdsLocked reports whether the log may hold unflushed records of the table in the segment of the given position, or
+// in an earlier segment. If not, a discard marker for that position would be redundant.
 func (l *Log) holdsLocked(table TableID, upTo Position) bool {
 	for _, seg := range l.live {
 		if seg.id > upTo.Segment {

@@ -24,8 +24,8 @@ type Log struct {
 	drained  bool       // the closing record is queued, so the syncer may exit
 	err      error      // permanent: a write or sync error, or ErrClosed
 	live     []*segment // oldest first; the last takes appends
-	// clean holds the segments that no table needs. Their files can be recycled once a newer segment's header, which
-	// excludes them from the log, is durable.
+	// clean holds the segments that no table needs. Their files cannot be recycled right away: first the header of a
+	// newer segment, which declares that they are no longer part of the log, must be durable.
 	clean    []*segment
 	files    []*slot // files available for recycling
 	nextSlot int

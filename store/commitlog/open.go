@@ -104,8 +104,11 @@ func (l *Log) readHeader(s *slot) (h segmentHeader, ok bool, err error) {
 // billions of segments.
 const liveMax = 1 << 16
 
-// chooseLive selects the segments that the newest header declares live. It uses the catalog for segments whose header
-// or file is lost. It returns the remaining files that have no readable header.
+// chooseLive selects the segments to replay, which are those that the newest segment header declares live. If a
+// segment's header or file is lost, it uses the copy of the header in the catalog.
+//
+// headless lists the files whose header is unreadable. chooseLive returns those of them that turn out not to hold a
+// live segment.
 func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) {
 	var newest segmentHeader
 	if c := l.catalog.newest(); c != nil {
@@ -139,9 +142,10 @@ func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) 
 	return headless, nil
 }
 
-// findSegment finds the file that holds segment id. It looks among the files with a readable header (all) first. Among
-// the files without one (headless), it takes the file that the catalog names, or whose first block belongs to the
-// segment. If there is no such file, the result has a nil slot.
+// findSegment finds the file that holds the segment with the given id. It first searches the list all, which has the
+// files with a readable header. It then searches headless, the files with an unreadable header. One of those is chosen
+// if the catalog assigns it to the segment, or if its first block of records carries the segment's id. If no file is
+// found, the result has a nil slot.
 func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foundSegment, error) {
 	known, listed := l.catalog.segments[id]
 	var out *foundSegment
@@ -183,9 +187,11 @@ func (l *Log) findSegment(id uint64, all []foundSegment, headless []*slot) (foun
 	return foundSegment{h, nil, true}, nil
 }
 
-// freeHeadless marks the remaining files without a readable header as free. It fails if such a file holds a segment
-// that is newer than all known segments. That segment has lost both its header and its catalog entry, so it is
-// impossible to know what to replay.
+// freeHeadless marks the given files as free for reuse. They have unreadable headers, and chooseLive has not matched
+// them to any live segment.
+//
+// It fails if the records in one of the files belong to a segment that is newer than all known segments. Such a segment
+// has lost both its header and its catalog entry, so there is no way to tell what must be replayed.
 func (l *Log) freeHeadless(headless []*slot) error {
 	newest := uint64(0)
 	if n := len(l.found.live); n > 0 {

@@ -79,8 +79,8 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 			return stats, fmt.Errorf("commitlog: replay: write the catalog: %w", err)
 		}
 	}
-	// Sync the directory before any free file is reused, because a crashed process may have created the file without
-	// doing so.
+	// Sync the directory before any free file is reused. A process that crashed may have created the file without
+	// syncing the directory.
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}

@@ -32,8 +32,9 @@ type gap struct {
 	from  uint32
 	to    uint32
 	block uint32 // offset of the first bad block
-	// garbageEnd is the end of the last bad block in the gap that holds garbage, or 0 if none does. A block that is all
-	// zeros or belongs to another segment is not garbage, because that is how an unwritten block looks.
+	// A gap is a run of consecutive bad blocks. garbageEnd is the end of the last block in the current gap that holds
+	// garbage, or 0 if there is none. A block that is all zeros or belongs to another segment is not garbage, because
+	// that is how an unwritten block looks.
 	garbageEnd uint32
 	group      uint32 // the group that was expected
 	reason     string
@@ -180,9 +181,9 @@ func (s *scanner) finishSealed(end uint32) {
 	}
 }
 
-// finishNewest determines where the newest segment ends, which no later header records. A group is written only after
-// the previous one is durable, so a crash can tear only the last group. The segment therefore ends at the first gap in
-// the last group, and any gap in an earlier group is corruption.
+// finishNewest determines where the newest segment ends. The end of any other segment is recorded in its successor's
+// header. A group is written only after the previous one is durable, so a crash can tear only the last group. The
+// segment therefore ends at the first gap in the last group, and any gap in an earlier group is corruption.
 func (s *scanner) finishNewest() {
 	size := s.seg.segmentSize
 	if s.empty(size) {

@@ -37,9 +37,9 @@ func (l *Log) slotPath(number int) string {
 	return filepath.Join(l.dir, fmt.Sprintf(slotPattern, number))
 }
 
-// rollLocked starts the next segment. The syncer assigns it a file when its first group is written. The segment's
-// firstLive is determined now rather than then. By that time a later marker may have retired more segments, but that
-// marker might never become durable, so the header must not rely on it.
+// rollLocked starts the next segment. The syncer assigns the segment a file later, when it writes the segment's first
+// group. The header's firstLive is nevertheless fixed here. By the time that the header is written, a later discard
+// marker may have retired more segments. That marker might never become durable, so the header must not rely on it.
 func (l *Log) rollLocked() {
 	old := l.live[len(l.live)-1]
 	assert.That(old.groups > 0, "commitlog: segment %d left empty", old.id)
@@ -51,9 +51,9 @@ func (l *Log) rollLocked() {
 	l.live = append(l.live, next)
 }
 
-// retireLocked moves up to max of the oldest segments from l.live to l.clean, as long as no table needs them. Segments
-// are retired strictly in order. If a newer segment were dropped before an older one, replay could resurrect data that
-// the newer segment had deleted.
+// retireLocked moves the oldest segments from l.live to l.clean, as long as no table needs them. The argument limits
+// how many are moved. Segments are retired strictly in order. If a newer segment were dropped before an older one,
+// replay could resurrect data that the newer segment had deleted.
 func (l *Log) retireLocked(max int) {
 	n := 0
 	for n < max && len(l.live[n].dirty) == 0 {

@@ -68,9 +68,9 @@ func (o *Options) levelBytes(level int) float64 {
 	return math.Pow(float64(o.Fanout), float64(level)) * float64(o.TableBytes)
 }
 
-// pickLeveled returns the next leveled compaction among the SSTables in group, or nil. all are all SSTables of the
-// table. It looks for a level that is over capacity from the highest level down, which minimizes the total work in the
-// long run.
+// pickLeveled returns the next leveled compaction among the SSTables in group, or nil. The argument all lists every
+// SSTable of the table. pickLeveled looks for a level that is over capacity from the highest level down, which
+// minimizes the total work in the long run.
 func pickLeveled(group, all []Info, s State, o Options) *Task {
 	l := levelsOf(group, s)
 	for level := levelCount - 2; level > 0; level-- {
@@ -134,13 +134,14 @@ func (l *levels) sizeTieredZero(s State, o Options) *Task {
 	return nil
 }
 
-// overlapping returns the SSTables in tables that overlap the key range from the smallest to the largest key in some.
-func overlapping(some, tables []Info, s State) (out []Info) {
-	if len(some) == 0 {
+// overlapping returns the SSTables among tables that overlap the key range of chosen. That range runs from the smallest
+// to the largest key of any SSTable in chosen.
+func overlapping(chosen, tables []Info, s State) (out []Info) {
+	if len(chosen) == 0 {
 		return nil
 	}
-	span := Info{First: some[0].First, Last: some[0].Last}
-	for _, t := range some {
+	span := Info{First: chosen[0].First, Last: chosen[0].Last}
+	for _, t := range chosen {
 		if row.CompareKeys(t.First, span.First, s.Compare) < 0 {
 			span.First = t.First
 		}

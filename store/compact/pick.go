@@ -99,8 +99,8 @@ func groups(tables []Info, o Options) [][]Info {
 	return out
 }
 
-// pickIn returns the next compaction among the SSTables in group, which have the same repair state, or nil. all are all
-// SSTables of the table, which decide whether tombstones may be purged.
+// pickIn returns the next compaction among the SSTables in group, which have the same repair state, or nil. The
+// argument all lists every SSTable of the table, and is needed to decide whether tombstones may be purged.
 func pickIn(group, all []Info, s State, o Options) *Task {
 	idle := slices.DeleteFunc(slices.Clone(group), func(t Info) bool { return t.Busy })
 	expired := fullyExpired(idle, all, s, o)

@@ -35,8 +35,8 @@ type Job struct {
 	Partitioner token.Partitioner
 	// Inputs are merged, and Expired are only removed. The caller must hold references to both.
 	Inputs, Expired []*sstable.Table
-	// Outside calls look with the table's current memtables and SSTables. look must not retain them, since a compaction
-	// can run for hours and would keep them from being freed.
+	// Outside calls the given function with the table's current memtables and SSTables. The function must not retain
+	// them, since a compaction can run for hours and would keep them from being freed.
 	Outside  func(look func(Outside))
 	Now      int64 // Unix seconds
 	GCBefore token.Times

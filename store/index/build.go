@@ -15,12 +15,12 @@ const sortedEntriesMax = 64 << 20
 // reportedBuildBytes is the total SSTable size from which a build is reported to Options.Building.
 const reportedBuildBytes = 16 << 20
 
-// Build removes the entries of dropped indexes and builds all missing entries. The entries of the indexes named in
-// rebuild are discarded first. Calls for one table are serialized.
+// Build removes the entries of dropped indexes and builds all missing entries. The argument rebuild names the indexes
+// whose existing entries are discarded first. Calls for one table are serialized.
 //
-// Build calls files to get the table's SSTables, unless the table has no indexes. The SSTables must stay open until
-// Build returns. progress is called with the size of each SSTable that has been indexed. If progress is nil, a large
-// build is reported to Options.Building instead.
+// Build uses the callback files to get the table's SSTables, unless the table has no indexes. The SSTables must stay
+// open until Build returns. progress is called with the size of each SSTable that has been indexed. If progress is nil,
+// a large build is reported to Options.Building instead.
 func (t *Set) Build(
 	ctx context.Context, rebuild []string, files func() ([]*sstable.Table, error), progress func(bytes int64),
 ) error {

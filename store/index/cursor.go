@@ -43,10 +43,10 @@ func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 			continue
 		}
 		for _, x := range t.All() {
-			// If several replicas are read and the command has no lead predicate (see row.Command.LeadColumn), the
-			// coordinator merges the responses without reading the matching partitions again. Each replica must then
-			// return its static row itself. An index on a clustering column cannot be used, because it has no entry for
-			// a partition in which this replica has only a static row.
+			// When several replicas are read and the command has no lead predicate (see row.Command.LeadColumn), the
+			// coordinator merges the responses without a second read. Each replica must therefore return the static row
+			// of every matching partition in its first response. An index on a clustering column cannot provide that:
+			// it has no entry for a partition in which this replica has only a static row.
 			if !x.Serves(p) || x.OfClustering() && c.MultiReplica && c.LeadColumn() == nil && len(c.Table.Statics) > 0 {
 				continue
 			}
@@ -220,7 +220,7 @@ func (s entriesOnDisk) scan(start, end row.Bound, f *row.Filter) row.Partitions 
 
 // appendEntries opens the matching entries of one memtable or SSTable. The entries of a single term are already in
 // token order, so an iterator over them is appended to parts. The entries of a range of terms are not, so in that case
-// the source is registered with all, which later sorts the entries of all such sources together.
+// the source is added to the argument named all, which later sorts the entries of these sources together.
 func (f *entryFinder) appendEntries(
 	parts []row.Partition, all *sortedEntries, from entrySource, filter row.Filter,
 ) ([]row.Partition, error) {

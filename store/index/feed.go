@@ -160,9 +160,9 @@ func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
 	return e, true
 }
 
-// From returns the slice that selects the entries of a term from the partition start onwards. after, if not nil, is the
-// Clustering.Order of a row in that partition. For an index on a regular column, the slice then begins at the entry of
-// that row.
+// From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
+// argument after is the Clustering.Order of a row in that partition. For an index on a regular column, the slice then
+// begins at the entry of that row.
 func (x *Index) From(start row.Bound, after []byte) row.Slice {
 	if start.Open {
 		return row.Slice{}

@@ -164,7 +164,8 @@ func (x *Index) fullTerm(dst []byte, values ...[]byte) []byte {
 	return types.AppendClustering(dst, x.types, nil, values)
 }
 
-// eachOf calls found for each term of one column value. It builds the terms in scratch, and returns scratch for reuse.
+// eachOf calls the callback for each term of one column value. It builds the terms in scratch, and returns scratch for
+// reuse.
 func (x *Index) eachOf(v, scratch []byte, found func(term []byte) error) ([]byte, error) {
 	if x.hasTextTerms() {
 		return x.eachOfText(v, scratch, found)
@@ -255,8 +256,8 @@ func (s *Span) Contains(term []byte) bool {
 // Key is the partition key of a term.
 func Key(term []byte) row.Key { return row.Key{Prefix: Partitioner{}.Prefix(term), Bytes: term} }
 
-// Each calls found for each term of a row. t may be any version of the indexed table's definition. The term is valid
-// only during the call. Each returns scratch for reuse.
+// Each calls the callback for every term of a row. t may be any version of the indexed table's definition. The term is
+// valid only during the call. Each returns scratch for reuse.
 func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(term []byte) error) ([]byte, error) {
 	if r == nil || r.Static != (x.kind == schema.Static) || x.kind == schema.PartitionKey {
 		return scratch, nil

@@ -156,7 +156,7 @@ func (c *entryCursor) sample() (n int, last uint64, err error) {
 	return n, c.token, nil
 }
 
-// seekToken advances to the first entry whose token is >= least, and returns that token.
+// seekToken advances to the first entry whose token is at or above the given one, and returns that entry's token.
 func (c *entryCursor) seekToken(least uint64) (uint64, error) {
 	for !c.ended && (c.head == nil || c.token < least) {
 		if c.head = nil; c.skipper != nil {
@@ -184,7 +184,7 @@ func (f *entryFinder) entryList() (entryList, error) {
 	return list, err
 }
 
-// seekToken returns the smallest token that is >= least. found is false at the end.
+// seekToken returns the smallest token in the list that is at or above the given one. found is false if there is none.
 func (l entryList) seekToken(least uint64) (first uint64, found bool, err error) {
 	first = math.MaxUint64
 	for i := range l {
@@ -199,7 +199,8 @@ func (l entryList) seekToken(least uint64) (first uint64, found bool, err error)
 	return first, found, nil
 }
 
-// seekOrder returns the cursor with the smallest entry whose order is >= least, or nil at the end.
+// seekOrder returns the cursor that has the smallest entry at or after the given sort key, or nil if there is no such
+// entry.
 func (l entryList) seekOrder(least []byte) (first *entryCursor, err error) {
 	for i := range l {
 		c := &l[i]

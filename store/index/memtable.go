@@ -8,7 +8,7 @@ import (
 )
 
 // A Memtable holds the index entries for one memtable of rows. It covers the indexes that existed when it was created;
-// reads through a later index scan the rows instead.
+// a read that uses a newer index has to scan the memtable's rows instead.
 type Memtable struct {
 	rows    *memtable.Memtable
 	indexes []*Index                      // the covered indexes

@@ -49,8 +49,9 @@ type ranked struct {
 
 func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 
-// OpenNearest is Open for a vector search: the Cursor returns the rows that Command.Nearest asks for. It does the whole
-// search and may block. read runs the reads that verify candidates. After an error there is nothing to close.
+// OpenNearest opens a Cursor for a vector search. The Cursor returns the rows that Command.Nearest asks for.
+// OpenNearest does the whole search and may block. It uses the given callback to read the rows of the candidates and
+// verify them. After an error there is nothing to close.
 func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
 	n := &nearestSearch{t: t, from: from, read: read, c: c, x: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}

@@ -80,7 +80,8 @@ type Set struct {
 	buildMutex lock.Mutex // held during Build
 
 	mu sync.Mutex // guards entries
-	// entries holds the open SSTables of entries. Its keys are the table's SSTable that they index, and Index.Name.
+	// entries holds the open SSTables of index entries. The outer key is the table's SSTable whose rows were indexed,
+	// and the inner key is Index.Name.
 	entries map[*sstable.Table]map[string]*sstable.Table
 }
 

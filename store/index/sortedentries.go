@@ -25,8 +25,8 @@ type sortedEntries struct {
 	u         row.Unfiltered
 }
 
-// collect reads the matching entries of all sources that c.filter still selects, and keeps the first BufferedEntriesMax
-// of them in token order.
+// collect reads the next batch of entries. It goes through the matching entries of all sources, skips those that
+// c.filter excludes, and keeps the BufferedEntriesMax entries with the lowest tokens.
 func (c *sortedEntries) collect() error {
 	c.arena, c.rows, c.next, c.truncated = row.Arena{}, c.rows[:0], 0, false
 	for _, from := range c.from {

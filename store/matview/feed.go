@@ -306,16 +306,17 @@ func (f *Feed) satisfies(relation []schema.Condition) bool {
 	return false
 }
 
-// component returns the current base row's value for col, a column of the base table that is part of a view's primary
-// key. If col is a regular column in the base table, it returns added.
-func (f *Feed) component(col *schema.Column, added []byte) []byte {
+// component returns the value of one column of a view's primary key for the current base row. col is the corresponding
+// column of the base table. A view's key may include one regular column of the base table; the caller passes the value
+// of that column as addedValue.
+func (f *Feed) component(col *schema.Column, addedValue []byte) []byte {
 	switch col.Kind {
 	case schema.PartitionKey:
 		return f.parts[col.Position]
 	case schema.Clustering:
 		return f.values[col.Position]
 	}
-	return added
+	return addedValue
 }
 
 // begin starts a view row. It returns false if the resulting partition key is invalid.
@@ -394,13 +395,14 @@ func (f *Feed) updateAddedKey(v *schema.Table, c *change) {
 	}
 }
 
-// isSameViewRow reports whether the value of cell c maps to the same view row as the key value at.
-func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, at []byte) bool {
-	if at == nil {
+// isSameViewRow reports whether two values of the view's added key column identify the same view row. One is the value
+// of cell c, and the other is keyValue.
+func (f *Feed) isSameViewRow(v *schema.Table, c *row.Cell, keyValue []byte) bool {
+	if keyValue == nil {
 		return false
 	}
 	col := v.Column(v.View.Added)
-	return bytes.Equal(c.Value, at) || col.Kind == schema.Clustering && col.Type.Compare(c.Value, at) == 0
+	return bytes.Equal(c.Value, keyValue) || col.Kind == schema.Clustering && col.Type.Compare(c.Value, keyValue) == 0
 }
 
 // cells adds the row marker and the columns of the base row r to the view row that is being built. If the row is too

@@ -217,9 +217,9 @@ func newerDeletion(a, b row.Deletion) row.Deletion {
 	return a
 }
 
-// mark sets the range deletions that are open before and after a position. n is the marker node at that position, or 0
-// to insert a new node at the bound of at. If before equals after, no marker is needed, and an existing one is marked
-// as removed.
+// mark sets the range deletions that are open before and after a position. n is the marker node at that position. If n
+// is 0, a new node is inserted, and the argument at supplies its bound. If the two deletions are equal, no marker is
+// needed, and an existing one is marked as removed.
 func (w *largeWriter) mark(n ref, at *row.Marker, before, after row.Deletion) {
 	if n == 0 && before == after {
 		return

@@ -226,7 +226,8 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// seek returns the first node past the bound near, in read order. An empty bound means the start of the list.
+// seek returns the first node that lies past the given bound, in the direction of the read. An empty bound means the
+// start of the list.
 func (r *largeReader) seek(l list, near []byte) ref {
 	switch {
 	case len(near) == 0 && r.reversed:
@@ -275,17 +276,18 @@ func (r *largeReader) scratchOne() {
 	}
 }
 
-// change returns a marker at node n that switches the open deletion to now, or nil if it is unchanged.
-func (r *largeReader) change(n ref, now row.Deletion) *row.Unfiltered {
-	if now == r.open {
+// change makes next the open range deletion, and returns a marker for that change at the position of node n. It returns
+// nil if next is already the open deletion.
+func (r *largeReader) change(n ref, next row.Deletion) *row.Unfiltered {
+	if next == r.open {
 		return nil
 	}
 	size, after := r.marks.side(n)
-	r.marker = row.Marker{Bound: r.marks.clustering(n), Size: size, AfterPrefix: after, Before: r.open, After: now}
+	r.marker = row.Marker{Bound: r.marks.clustering(n), Size: size, AfterPrefix: after, Before: r.open, After: next}
 	if r.reversed {
-		r.marker.Before, r.marker.After = now, r.open
+		r.marker.Before, r.marker.After = next, r.open
 	}
-	r.open = now
+	r.open = next
 	r.u = row.Unfiltered{Marker: &r.marker}
 	return &r.u
 }

@@ -164,7 +164,8 @@ type reader struct {
 	large largeReader
 }
 
-// open returns a Partition for the record at r. The caller must hold s.mu for reading; open releases it.
+// open returns a Partition for the record at r. The caller must hold s.mu for reading, and open unlocks s.mu before it
+// returns.
 func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Filter) (row.Partition, error) {
 	record := s.arena.from(r)
 	if record[0] == kindSmall {
@@ -176,8 +177,8 @@ func (rd *reader) open(s *shard, t *schema.Table, prefix uint64, r ref, f row.Fi
 	return &rd.large, rd.large.readStatic(static)
 }
 
-// pinned is the Partition that Get returns. It holds a reference on the memtable until it is closed. The reader inside
-// it is pooled, but pinned itself is not, so a second Close cannot affect the next user of that reader.
+// pinned is the Partition that Get returns. It holds a reference on the memtable until it is closed. A pinned value
+// wraps a pooled reader, but is not pooled itself. Closing it twice therefore cannot affect the reader's next user.
 type pinned struct {
 	row.Partition
 	m      *Memtable

@@ -71,8 +71,9 @@ func recordKey(b []byte) []byte {
 // appendSmall encodes p as a small record. The caller must fill in the record's least timestamp. fits is false if the
 // body would exceed bodyMax bytes.
 //
-// raw, if not nil, is the update that p iterates over, and its bases must be base and local. The rows are then copied
-// from its encoding instead of being encoded again.
+// raw, if not nil, is the encoded update that p iterates over. Its times must be encoded relative to the same values as
+// the record's, which are the arguments base and local. The rows are then copied from its encoding instead of being
+// encoded again.
 func appendSmall(
 	dst []byte, t *schema.Table, p row.Partition, raw *row.Update, base, local int64, bodyMax int,
 ) (out []byte, fits bool, err error) {

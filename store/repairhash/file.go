@@ -65,8 +65,8 @@ func (h *hashing) loadHashFiles(wanted span) (out []*savedHashes) {
 	return out
 }
 
-// saveHashFile saves next, replacing the files old that overlap it. The parts of the old files that lie outside the
-// span of next are saved as files of their own.
+// saveHashFile saves the hashes in next. The argument old lists the existing files that overlap next, which are
+// replaced. The parts of those files that lie outside the span of next are saved as files of their own.
 func (h *hashing) saveHashFile(next *savedHashes, old []*savedHashes) {
 	fsys, wanted := h.FS, []*savedHashes{next}
 	for _, o := range old {

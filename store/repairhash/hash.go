@@ -141,7 +141,8 @@ type Request struct {
 	BlockBytes int
 	// Full ignores saved hashes and reads all rows.
 	Full bool
-	// ListChanges asks for Hashes.Changes. If it is set and saved hashes were used for any grid, Hashes.Leaves is nil.
+	// ListChanges asks for the list of changed tokens, Hashes.Changes. The leaf hashes may then be omitted:
+	// Hashes.Leaves is nil if saved hashes were used for any grid.
 	ListChanges bool
 }
 
@@ -215,8 +216,8 @@ func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error)
 	return h.out, nil
 }
 
-// eachGrid calls each for every grid of a request. Every grid gets a fresh View, so that a long request does not pin
-// flushed memtables.
+// eachGrid calls the callback for every grid of a request. Every grid gets a fresh View, so that a long request does
+// not pin flushed memtables.
 func (s *Hasher) eachGrid(
 	ctx context.Context, t Table, q *Request, each func(*hashing, *Grid) error,
 ) (*hashing, error) {

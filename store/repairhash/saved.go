@@ -47,8 +47,9 @@ type savedHash struct {
 const (
 	plainHash = 0              // one small partition in which nothing expires or is deleted
 	staleHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
-	// grownHash is like staleHash, except that the only change is a new memtable or SSTable that holds the token. sum
-	// is then still the hash of an earlier version of the partition; see Change.Earlier.
+	// grownHash marks a hash as out of date, like staleHash. It is used if all sources of the hash still exist, and the
+	// token has also appeared in a new memtable or SSTable. The saved sum is then still the hash of an earlier version
+	// of the partition; see Change.Earlier.
 	grownHash = math.MaxUint32 - 1
 
 	inMemtable = 1
@@ -327,9 +328,10 @@ func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSou
 	return append(out, list...)
 }
 
-// withSources adds the source bits in added to the entries with the same tokens. It creates missing entries with the
-// given detail. If detail is staleHash, it also marks existing entries as grownHash, unless they are already stale. It
-// modifies both entries and added.
+// withSources records new sources for some tokens. For each element of the list added, it sets the element's source
+// bits in the entry with the same token, or creates an entry with the given detail if there is none. If detail is
+// staleHash, it also marks the existing entries that it changes as grownHash, unless they are already stale. It
+// modifies both lists.
 func withSources(entries []savedHash, added []tokenSources, detail uint32) []savedHash {
 	missing, at := added[:0], 0
 	for _, a := range added {
@@ -347,7 +349,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 	}
 	unmoved := len(entries)
 	entries = append(entries, make([]savedHash, len(missing))...)
-	// Merge the new entries in from the back. i of them sort before a, so the old entries after a move up by i+1.
+	// Insert the new entries, working from the back. When a is inserted, i other new entries still have to go before
+	// it, so the old entries that follow a move up by i+1 positions.
 	for i, a := range slices.Backward(missing) {
 		for ; unmoved > 0 && entries[unmoved-1].prefix > a.prefix; unmoved-- {
 			entries[unmoved+i] = entries[unmoved-1]

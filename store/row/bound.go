@@ -66,8 +66,9 @@ func (s *Slice) Contains(order []byte) bool {
 		(len(s.End) == 0 || bytes.Compare(order, s.End) < 0)
 }
 
-// SlicesAfter appends to dst the parts of slices that a read has not reached yet when it has returned the row whose
-// Clustering.Order is after. reversed is the direction of the read. It is used to start the next page.
+// SlicesAfter computes the slices for the next page of a read, and appends them to dst. The argument after is the
+// Clustering.Order of the last row that was returned. The result is what remains of slices beyond that row, in the
+// direction of the read.
 func SlicesAfter(dst, slices []Slice, after []byte, reversed bool) []Slice {
 	for _, s := range slices {
 		if reversed {

@@ -203,8 +203,9 @@ func (e *Encoding) appendCell(dst []byte, columns []*schema.Column, c *Cell, las
 	return dst
 }
 
-// appendRead appends the row that Read has just decoded, converted to e's Form. b is the input of that Read call, rest
-// the bytes it left over, and s its Scratch. Apart from Form, e must equal the encoding that read the row.
+// appendRead appends the row that Read has just decoded, converted to e's Form. The arguments describe that call of
+// Read: b is its input, rest is the part of the input that it did not consume, and s is its Scratch. Apart from Form, e
+// must equal the encoding that read the row.
 //
 // The forms differ only in the clustering and in the paths of cells. So unless the row has paths, everything after the
 // clustering is copied from b instead of being encoded again.

@@ -150,9 +150,9 @@ func (s shard) merge(t shard) shard {
 	return s
 }
 
-// mergeCounter merges all versions of one counter cell, which are at the current positions (m.at) of rows. one is any
-// of these versions, and identifies the column. Versions that the deletion active covers are ignored. If one of the
-// others is a tombstone, it wins over every value.
+// mergeCounter merges all versions of one counter cell, which are at the current positions (m.at) of rows. The argument
+// one is any of these versions, and identifies the column. Versions that are covered by the given deletion are ignored.
+// If any version that is not covered is a tombstone, the result is that tombstone.
 func (m *RowMerger) mergeCounter(rows []*Row, one *Cell, active Deletion) *Cell {
 	m.counter = *one
 	some := false

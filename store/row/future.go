@@ -93,8 +93,8 @@ func (f *futureParts) Next() (*Unfiltered, error) {
 // ErrGreatestTimestamp means that a write would need a timestamp above math.MaxInt64.
 var ErrGreatestTimestamp = errors.New("row: no timestamp is greater than the existing one")
 
-// Supersede returns a version of update that wins over existing wherever the two overlap. It modifies update, which
-// must not contain cells that its own deletions cover.
+// Supersede adjusts the timestamps in an update, so that the update wins over the existing partition wherever the two
+// overlap. It modifies update, which must not contain cells that its own deletions cover.
 //
 // Each cell and row marker gets a timestamp just above that of the existing cell or deletion that would otherwise win
 // over it. Deletions of collections, rows, ranges and the partition keep their timestamps, because raising them would
@@ -178,10 +178,11 @@ func (r *Row) deletionOf(column int32, active Deletion) Deletion {
 // noColumn makes deletionOf return the deletion that applies to the row marker.
 const noColumn = -1
 
-// tombstonesForNewer finds the parts of the existing row old that a write is meant to delete, but that are newer than
-// the write's deletions. write is the write's version of the row, or nil, and active is its partition or range
-// deletion. The result is a row with a tombstone for each such part, or nil if there are none. Each tombstone has the
-// same timestamp as the cell that it deletes, which is enough because a tombstone wins a tie.
+// tombstonesForNewer finds the parts of an existing row (old) that a write is meant to delete, but whose timestamps are
+// too high for the write's deletions. The argument write is the row as written, or nil, and active is the partition or
+// range deletion with which the write covers the row. The result is a row with a tombstone for each such part, or nil
+// if there are none. Each tombstone has the same timestamp as the cell that it deletes, which is enough because a
+// tombstone wins a tie.
 func tombstonesForNewer(write *Row, active Deletion, old *Row) *Row {
 	out := &Row{Static: old.Static, Clustering: old.Clustering, Liveness: NoLiveness(), Deletion: Live()}
 	if d := write.deletionOf(noColumn, active); !d.IsLive() && old.Liveness.Timestamp > d.Timestamp {
@@ -199,8 +200,9 @@ func tombstonesForNewer(write *Row, active Deletion, old *Row) *Row {
 	return out
 }
 
-// raiseAbove raises the timestamps of r's marker and cells until they win over both old, which may be nil, and the
-// enclosing deletion active. It returns false if a timestamp would overflow.
+// raiseAbove raises the timestamps of r's marker and cells until they win over the existing data. That data is the
+// existing row (old, which may be nil) and the partition or range deletion that covers it (active). It returns false if
+// a timestamp would overflow.
 func (r *Row) raiseAbove(old *Row, active Deletion) bool {
 	if old == nil {
 		old = &Row{Liveness: NoLiveness(), Deletion: Live()}

@@ -141,7 +141,7 @@ func (m *RowMerger) withNewestMarker(rows []*Row) []*Row {
 	return m.newest
 }
 
-// Under returns r without the data that active covers, or nil if nothing is left.
+// Under applies a partition or range deletion to r. It returns what is left of the row, or nil if nothing is left.
 func (m *RowMerger) Under(r *Row, active Deletion) *Row {
 	m.single[0] = r
 	out := m.Merge(m.single[:], active)
@@ -238,8 +238,9 @@ func (m *RowMerger) filterCells(cells []Cell, active Deletion) {
 	}
 }
 
-// keepCell appends c to the merged row, unless active or a deletion of c's whole column covers it. cx is a cursor into
-// m.out.Complex, which is sorted by column like the cells. keepCell returns the advanced cursor for the next call.
+// keepCell appends c to the merged row, unless c is covered by the given partition or range deletion, or by a deletion
+// of its whole column. cx is a cursor into m.out.Complex, which is sorted by column like the cells. keepCell returns
+// the advanced cursor for the next call.
 func (m *RowMerger) keepCell(c *Cell, cx int, active Deletion) int {
 	for cx < len(m.out.Complex) && m.out.Complex[cx].Column < c.Column {
 		cx++

@@ -134,8 +134,8 @@ func (l *RepairDiff) begin(s *sourceDiff) {
 	s.size += len(l.key.Bytes) + 32
 }
 
-// row adds to each source's diff the parts of the row merged that its own version lacks. merged is nil if deletions
-// cover the whole row. at is any source's version of the row, and supplies the clustering.
+// row adds to each source's diff the parts of the merged row that the source lacks. merged is nil if deletions cover
+// the whole row. The argument at is the row as any one source returned it, and is used only for its clustering.
 func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 	if l.missingOpen > 0 {
 		l.remember(at.Clustering.Values, len(l.table.Clustering), !m.reversed)
@@ -153,16 +153,17 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 	}
 }
 
-// remember stores the position of a row or marker in l.last. If a missing range deletion is still open when the read
-// stops, it ends at that position.
+// remember stores the position of a row or marker in l.last. If the read stops in the middle of a range deletion that
+// some source lacks, the repair for that source covers the range only up to this position.
 func (l *RepairDiff) remember(values []byte, size int, after bool) {
 	l.lastBuf = append(l.lastBuf[:0], values...)
 	l.last = Marker{Bound: Clustering{Values: l.lastBuf}, Size: size, AfterPrefix: after}
 }
 
-// resolveStarts handles missing range deletions that began at a slice bound whose clustering values are unknown. Such a
-// bound cannot be written to a mutation, so the deletion is made to start at the first row that follows it, whose
-// values are given.
+// resolveStarts supplies a start for range deletions that some source lacks and that have no usable start yet. This
+// happens if the deletion was already open where the read began: the bounds of a slice may have only a sort key
+// (Clustering.Order), but a range tombstone in a mutation needs the values of the clustering columns. Such a deletion
+// is made to start at the next row instead. values holds that row's clustering values.
 func (l *RepairDiff) resolveStarts(values []byte, after bool) {
 	for i := range l.sources {
 		if s := &l.sources[i]; !s.need.IsLive() && !s.known {
@@ -176,9 +177,9 @@ func (l *RepairDiff) resolveStarts(values []byte, after bool) {
 	}
 }
 
-// applyMarkers is called at each position where any source has a marker. now is the range deletion that is open in the
-// merged result from there on. For each source, it ends the range deletion that the source was missing so far, and
-// starts a new one if the source does not have now.
+// applyMarkers is called at each position where any source has a range tombstone marker. The argument now is the range
+// deletion that applies to the merged result from this position on. For each source, applyMarkers ends the range that
+// it has been collecting for the source's repair, and starts a new range if the source lacks that deletion.
 func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 	for i := range l.sources {
 		s := &l.sources[i]
@@ -206,8 +207,8 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 	}
 }
 
-// close adds the missing range deletion to the diff of s. The range ends at the given marker. If that marker has no
-// clustering values, the range ends at the last position that had values.
+// close ends the range deletion that source s lacks, and adds it to the source's diff. The range ends at the given
+// marker. If that marker has no clustering values, the range ends at l.last instead.
 func (l *RepairDiff) close(s *sourceDiff, reversed bool, at *Marker) {
 	if s.need.IsLive() {
 		return
@@ -243,8 +244,8 @@ func (l *RepairDiff) components(m *Marker) [][]byte {
 	return out
 }
 
-// end is called when the caller moves on from a partition, possibly before its end. It closes the missing range
-// deletions at the last position that was read.
+// end is called when the caller moves on from a partition, which it may not have read completely. Range deletions that
+// a source lacks and that are still open are ended at the last position that was read.
 func (l *RepairDiff) end(m *Merger) {
 	for i := range l.sources {
 		l.close(&l.sources[i], m.reversed, nil)

@@ -230,8 +230,8 @@ func (a *Response) partition(p Partition) error {
 	return nil
 }
 
-// digestDeletion returns the partition or range deletion that the digest includes at the end of a partition. That is
-// the partition deletion, except in a single-row read, where plan explains the rules.
+// digestDeletion returns the deletion that is added to the digest at the end of a partition. Normally that is the
+// partition deletion. Single-row reads follow different rules; see Response.plan.
 func (a *Response) digestDeletion() Deletion {
 	switch {
 	case a.rowComplete || a.deleted:
@@ -398,8 +398,8 @@ func (a *Response) emitBoundMarker(order, values []byte, size int, now Deletion)
 		size = NoSize
 	}
 	if len(order) == 0 {
-		// The slice is unbounded on this side. No range deletion can be open where the read of a partition begins, so
-		// this must be where it ends.
+		// The slice has no bound on this side, so the marker goes at the end of the partition. It cannot belong at the
+		// start, because no range deletion is open there.
 		bound.Order, size = []byte{orderAfter}, 0
 		if a.c.Filter.Reversed {
 			bound.Order = []byte{orderBefore}
@@ -408,24 +408,24 @@ func (a *Response) emitBoundMarker(order, values []byte, size int, now Deletion)
 	a.change(bound, size, bound.Order[len(bound.Order)-1] == orderAfter, now)
 }
 
-// change emits a marker at the position at, from which on the range deletion now is open. It does nothing if now is
+// change emits a marker at the given position, which makes next the open range deletion. It does nothing if next is
 // already open in the output.
-func (a *Response) change(at Clustering, size int, after bool, now Deletion) {
-	if now == a.emitted {
+func (a *Response) change(at Clustering, size int, after bool, next Deletion) {
+	if next == a.emitted {
 		return
 	}
-	a.marker = Marker{Bound: at, Size: size, AfterPrefix: after, Before: a.emitted, After: now}
+	a.marker = Marker{Bound: at, Size: size, AfterPrefix: after, Before: a.emitted, After: next}
 	if a.c.Filter.Reversed {
-		a.marker.Before, a.marker.After = now, a.emitted
+		a.marker.Before, a.marker.After = next, a.emitted
 	}
-	a.emitted, a.nonEmpty = now, true
+	a.emitted, a.nonEmpty = next, true
 	a.Tombstones++
 	if a.o.Data {
 		a.Data = a.e.appendResponseMarker(a.Data, &a.marker)
 	}
 	if a.singleRow {
-		if now.Supersedes(a.cover) {
-			a.cover = now
+		if next.Supersedes(a.cover) {
+			a.cover = next
 		}
 	} else if a.o.Digest {
 		a.hashed = a.he.appendResponseMarker(a.hashed, &a.marker)
@@ -565,8 +565,9 @@ func (b *purgedRow) withoutValues(r *Row, mask []bool) *Row {
 	return &b.out
 }
 
-// digested returns the parts of r that can affect a read of the requested columns. It omits unrequested cells that are
-// no newer than a live row marker, because any row deletion that covers the marker also covers those cells.
+// digested returns the parts of r that go into the digest, which are those that can affect a read of the requested
+// columns. A cell of another column matters only because it keeps the row alive. It is omitted if the row has a live
+// marker that is at least as new, because the row then stays alive at least as long without the cell.
 func (b *purgedRow) digested(r *Row, mask []bool, now int64) *Row {
 	b.out = *r
 	if mask == nil {

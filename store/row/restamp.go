@@ -5,11 +5,11 @@ import (
 	"helenus/internal/token"
 )
 
-// Restamp returns a copy of a mutation with a new write timestamp: every timestamp that equals from is replaced with
-// to. A statement that overwrites a collection deletes the old elements at from-1, so that timestamp becomes to-1. Any
-// other timestamp was set explicitly by the client and is kept.
+// Restamp returns a copy of a mutation with a new write timestamp: every occurrence of oldStamp is replaced with
+// newStamp. A statement that overwrites a collection deletes the old elements at oldStamp-1, so that timestamp becomes
+// newStamp-1. Any other timestamp was set explicitly by the client and is kept.
 func Restamp(
-	mutation []byte, from, to int64, find func(schema.TableID) *schema.Table, by token.Partitioner,
+	mutation []byte, oldStamp, newStamp int64, find func(schema.TableID) *schema.Table, by token.Partitioner,
 ) ([]byte, error) {
 	var updates [][]byte
 	m := ReadMutation(mutation)
@@ -19,7 +19,7 @@ func Restamp(
 			return nil, err
 		}
 		if t := find(id); t != nil { // nil if the table has been dropped
-			if b, err = restamped(b, t, restamp{from, to}, by); err != nil {
+			if b, err = restamped(b, t, restamp{oldStamp, newStamp}, by); err != nil {
 				return nil, err
 			}
 		}

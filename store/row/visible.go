@@ -66,7 +66,7 @@ func (v *View) Reset(ps Partitions, c *Command, staticCounts bool, scan *Scan) {
 	if scan == nil {
 		scan = new(Scan)
 	}
-	// Reset only the fields that live for the whole read; the others are set for each partition or row. A View is
+	// Reset only the fields that are used throughout the read; the others are set for each partition or row. A View is
 	// large, so clearing all of it would slow down small reads.
 	v.c, v.staticCounts, v.scan, v.ps = c, staticCounts, scan, ps
 	v.rows, v.parts, v.done, v.buf = 0, 0, false, v.buf[:0]

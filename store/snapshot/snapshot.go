@@ -447,7 +447,7 @@ func (s *Catalog) Clear(match func(*Info) bool) error {
 	return nil
 }
 
-// clearSnapshots does the work of Clear. more reports whether any remaining snapshot has a TTL.
+// clearSnapshots does the work of Clear. It reports whether any of the snapshots that are left has a TTL.
 func (s *Catalog) clearSnapshots(which func(*Info) bool) (more bool, err error) {
 	s.lock(exclusive)
 	snapshots, err := s.scan()

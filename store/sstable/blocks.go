@@ -332,7 +332,7 @@ func (w *window) load(i int64) ([]byte, error) {
 	return h.Bytes(), nil
 }
 
-// load returns block i. If once is set, the read bypasses the page cache; see readOnce.
+// load returns block i. If the argument once is true, the read bypasses the page cache; see readOnce.
 func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 	if r.index == i {
 		return r.block, nil

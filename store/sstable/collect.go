@@ -103,8 +103,8 @@ func (c *collector) row(r *row.Row) {
 	}
 }
 
-// cover extends the SSTable's range of clusterings to include at. If at is a range tombstone bound, size is its number
-// of components. For a row, size is negative.
+// cover extends the SSTable's range of clusterings to include the given position. For a range tombstone bound, size is
+// the bound's number of components. For a row, size is negative.
 func (c *collector) cover(at *row.Clustering, size int) {
 	if c.minOrder == nil || bytes.Compare(at.Order, c.minOrder) < 0 {
 		c.minOrder, c.minSize = append(c.minOrder[:0], at.Order...), size
@@ -116,8 +116,9 @@ func (c *collector) cover(at *row.Clustering, size int) {
 	}
 }
 
-// keepValues copies the encoded clustering values into old and returns it. The values stay encoded, as the only element
-// of the slice, because they may be replaced at every row. finish splits them into components once.
+// keepValues copies encoded clustering values into the slice old, reusing its memory, and returns that slice. The
+// values stay encoded, as the only element of the slice, because they may be replaced at every row. The method finish
+// splits them into components at the end.
 func keepValues(old [][]byte, values []byte) [][]byte {
 	if old == nil {
 		old = [][]byte{nil}

@@ -139,7 +139,7 @@ func (t *Table) spans(ranges []token.Range) (out []span, err error) {
 	return out, nil
 }
 
-// offsetAfter returns the Data offset of the first partition whose token is greater than at.
+// offsetAfter returns the offset in Data.db of the first partition whose token is greater than the given token.
 func (t *Table) offsetAfter(at token.Token) (int64, error) {
 	start := row.TokenBound(at, false)
 	if !start.AfterStart(t.LastKey(), t.o.Partitioner) {
@@ -222,8 +222,8 @@ func (e *Excerpt) initPartial(spans []span) error {
 	return nil
 }
 
-// sectionHeader encodes a section's header. For each block it lists the stored size if the block is compressed (such
-// chunks carry their own checksum), and the CRC32C otherwise.
+// sectionHeader encodes a section's header, which has one number per block. For a compressed block, that is the stored
+// size, since the block carries its own checksum. For an uncompressed block, it is the CRC32C.
 func (e *Excerpt) sectionHeader(x *section) []byte {
 	f := e.t.data
 	b := appendU32(appendU32(e.header[:0], uint32(x.blocks)), uint32(f.blockLen(x.first+x.blocks-1)))

@@ -47,7 +47,8 @@ type ExcerptWriter struct {
 	wanted       int64
 	plain        []byte
 	recut        compress.LZ4Recut
-	// dense is set if the last block was barely compressible, and recut holds its LZ4 matches; see writeBlock.
+	// dense is set if the last block was barely compressible. recut then holds the repeated byte sequences that the
+	// source's LZ4 compressor found in that block; see writeBlock.
 	dense bool
 
 	// The following fields are used for a whole SSTable.
@@ -381,9 +382,10 @@ func (w *ExcerptWriter) consumeBlock(stored []byte) error {
 	return w.nextBlock()
 }
 
-// writeBlock appends data, the part of a source block that belongs to the excerpt, to the new Data file. stored is the
-// block as the source stored it. reusable means that data is the whole block and that both files have the same
-// compression parameters. If the new file is also at a chunk boundary, stored is copied without recompression.
+// writeBlock appends part of a source block to the new Data file. The argument data holds the uncompressed bytes that
+// belong to the excerpt, and stored holds the whole block as the source stored it. reusable means that data is the
+// whole block and that both files have the same compression parameters. If the new file is also at a chunk boundary,
+// stored is copied without recompression.
 func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
 	to, before := w.w.data, w.dense
 	if w.dense = false; reusable && len(to.pending) == 0 {

@@ -71,7 +71,8 @@ func filterShape(chance float64) (bitsPerKey, hashes int) {
 	return bitsPerKey, hashes
 }
 
-// newFilter returns an empty filter sized for keys, or nil if chance disables the filter.
+// newFilter returns an empty bloom filter for the given number of keys and false positive rate. It returns nil if the
+// rate is 1 or more, which disables the filter.
 func newFilter(keys int64, chance float64) *bloomFilter {
 	if chance >= 1 {
 		return nil

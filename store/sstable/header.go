@@ -134,9 +134,9 @@ type mapping struct {
 	statics, regulars []fileColumn
 }
 
-// resolve checks that the file's column names and types are compatible with t, and maps them to t's columns. If older
-// is set, t may be an earlier version of the table than the one with which the file was written. A column that t does
-// not know is then skipped instead of being an error.
+// resolve checks that the file's column names and types are compatible with t, and maps them to t's columns. If the
+// argument older is true, t may be an earlier version of the table than the one with which the file was written. A
+// column that t does not know is then skipped instead of being an error.
 func (h *header) resolve(t *schema.Table, older bool) (*mapping, error) {
 	if len(h.clustering) != len(t.Clustering) {
 		return nil, fmt.Errorf("the file has %d clustering columns, but there are %d in %s", len(h.clustering),

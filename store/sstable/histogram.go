@@ -29,8 +29,8 @@ func newHistogram(offsets int) Histogram {
 	return h
 }
 
-// add counts v and returns its bucket. The parameter before is the bucket of the previous value. It is tried first,
-// because consecutive partitions tend to be similar.
+// add counts v and returns the index of its bucket. The second argument is the bucket of the previous value. That
+// bucket is tried first, because consecutive partitions tend to be similar.
 func (h *Histogram) add(v int64, before int) int {
 	i := before
 	if v > h.Offsets[i] || i == 0 || v <= h.Offsets[i-1] {

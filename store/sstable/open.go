@@ -117,8 +117,8 @@ func (t *Table) corrupt(c Component, offset int64, err error) error {
 // read returns a whole component, verified if checksums are loaded. It returns nil for an optional file that is absent.
 func (t *Table) read(c Component) ([]byte, error) {
 	b, err := vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, c), t.o.Limits.component())
-	// Helenus never writes such a large component. Reporting it as corrupt has a filter or summary rebuilt within the
-	// limit.
+	// Helenus never writes such a large component. Report it as corrupt, because a corrupt filter or summary is
+	// rebuilt, and the rebuilt one stays within the limit.
 	if errors.Is(err, vfs.ErrTooLarge) {
 		return nil, t.corrupt(c, -1, err)
 	}

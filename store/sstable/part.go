@@ -57,7 +57,8 @@ type segmentBuilder struct {
 // segmentReadBytes is the largest segment that is read from Index in one piece. Most are smaller.
 const segmentReadBytes = 32 << 10
 
-// segmentEnd returns the Index offset at which a segment ends. at is the index of the segment's summary entry.
+// segmentEnd returns the offset in Index.db at which a segment ends. The argument is the index of the segment's summary
+// entry.
 func (t *Table) segmentEnd(at int) int64 {
 	if at+1 < len(t.summary.offsets) {
 		return t.summary.offsets[at+1]
@@ -119,10 +120,10 @@ func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) (key []byt
 	return key, m.add(t, start, key, int64(pos), size > 0)
 }
 
-// readWanted is like read, but may omit the entries outside the token ranges only (see ReadOptions.Only). It always
-// keeps the segment's last entry. Index.db stores keys, and computing a key's token is expensive, so readWanted finds
-// the start of each range by binary search instead of computing the token of every entry.
-func (m *segmentBuilder) readWanted(t *Table, at int, only []token.Range) error {
+// readWanted is like read, but may omit the entries whose tokens lie outside the given ranges (see ReadOptions.Only).
+// It always keeps the segment's last entry. Index.db stores keys, and computing a key's token is expensive, so
+// readWanted finds the start of each range by binary search instead of computing the token of every entry.
+func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) error {
 	from, end := t.summary.offsets[at], t.segmentEnd(at)
 	if end-from > segmentReadBytes {
 		return m.read(t, at)
@@ -137,8 +138,8 @@ func (m *segmentBuilder) readWanted(t *Table, at int, only []token.Range) error 
 	}
 	for rest := m.starts; len(rest) > 0; rest = rest[1:] {
 		skipped := len(rest) - 1
-		if len(only) > 0 {
-			left := only[0].Left.Prefix
+		if len(ranges) > 0 {
+			left := ranges[0].Left.Prefix
 			if n := len(m.prefixes); n > 0 && m.prefixes[n-1] >= left {
 				skipped = 0
 			}
@@ -152,17 +153,18 @@ func (m *segmentBuilder) readWanted(t *Table, at int, only []token.Range) error 
 		if err != nil {
 			return err
 		}
-		m.keys, only = append(m.keys, key), rangesFrom(only, m.prefixes[len(m.keys)])
+		m.keys, ranges = append(m.keys, key), rangesFrom(ranges, m.prefixes[len(m.keys)])
 	}
 	return nil
 }
 
-// rangesFrom returns the ascending ranges in only, without the leading ones that end before prefix.
-func rangesFrom(only []token.Range, prefix uint64) []token.Range {
-	for len(only) > 0 && only[0].Right.Prefix < prefix && !only[0].Right.IsMin() {
-		only = only[1:]
+// rangesFrom returns the part of ranges that is left after dropping those that end before prefix. ranges must be
+// ascending.
+func rangesFrom(ranges []token.Range, prefix uint64) []token.Range {
+	for len(ranges) > 0 && ranges[0].Right.Prefix < prefix && !ranges[0].Right.IsMin() {
+		ranges = ranges[1:]
 	}
-	return only
+	return ranges
 }
 
 // appendEntryStarts appends the offset of each Index entry in b. It returns nil if b does not end at an entry boundary.
@@ -233,9 +235,9 @@ func (m *segmentBuilder) encode(dst indexSegment) {
 	}
 }
 
-// lookUp searches the segment of summary entry at for a token prefix. If exactly one entry has the prefix, it fills in
-// e and returns found; the caller must still compare the key. If several entries have it, lookUp returns many, and the
-// caller must compare their keys in Index.db with walk.
+// lookUp searches one index segment for a token prefix. The argument at is the index of the segment's summary entry. If
+// exactly one entry has the prefix, it fills in e and returns found; the caller must still compare the key. If several
+// entries have it, lookUp returns many, and the caller must compare their keys in Index.db with walk.
 func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (found, many bool, err error) {
 	h, err := t.segment(at, p.w.o.NonBlocking)
 	if err != nil {
@@ -259,8 +261,9 @@ func (t *Table) lookUp(p *partition, at int, prefix uint64, e *indexEntry) (foun
 	return true, false, readEntry(&p.index.w, e, t.data.size)
 }
 
-// find looks up a key in the segment of summary entry at. If the key exists, it opens the partition in p and returns
-// true. The caller has chosen the segment with the summary, so the key cannot be in any other.
+// find looks up a key in one index segment. The argument at is the index of the segment's summary entry. If the key
+// exists, it opens the partition in p and returns true. The caller has chosen the segment with the summary, so the key
+// cannot be in any other.
 func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 	var e indexEntry
 	found, many, err := t.lookUp(p, at, want.key.Prefix, &e)

@@ -362,9 +362,9 @@ func (p *partition) skipItem() (*row.Unfiltered, error) {
 	return nil, nil
 }
 
-// boundMarker returns a marker at the slice bound at, which changes the open range deletion from before to after. Such
-// markers are not in the file; they trim a range tombstone that extends beyond the slice. It returns nil if before and
-// after are equal.
+// boundMarker returns a marker at the given slice bound. The arguments before and after are the range deletions that
+// are open on either side of the marker. Such markers are not in the file; they trim a range tombstone that extends
+// beyond the slice. It returns nil if the two deletions are equal.
 func (p *partition) boundMarker(at []byte, before, after row.Deletion) *row.Unfiltered {
 	if before == after {
 		return nil

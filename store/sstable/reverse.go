@@ -136,9 +136,9 @@ func (p *partition) loadBlock(n int) error {
 	return nil
 }
 
-// extendWindow reads more of the block, because the row or marker at offset at is not completely in the window. If
-// known is set, h holds the item's header, and the window is extended over the whole item. Otherwise the header itself
-// is incomplete, and the window is extended by some more bytes.
+// extendWindow reads more of the block, because the row or marker at the given offset is not completely in the window.
+// If the item's header has been decoded into h, known is true, and the window is extended over the whole item. If even
+// the header is incomplete, the window is extended by some more bytes.
 func (p *partition) extendWindow(at int, h *head, known bool) error {
 	if known {
 		_, err := p.w.peek(at + h.total)

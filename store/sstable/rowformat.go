@@ -34,7 +34,8 @@ const (
 	kindInclEndExclStart = 5
 	kindInclEnd          = 6
 	kindExclStart        = 7
-	// largeSubset is the number of columns from which a row encodes the columns it has as a list instead of a bitmap.
+	// largeSubset is the column count at which the encoding of a row's present columns switches from a bitmap to a
+	// list.
 	largeSubset               = 64
 	indexBlockWidthBase int64 = 64 << 10
 )

@@ -173,8 +173,8 @@ func (r *rowDecoder) clustering(c *byteCursor, size int, h *head) (bool, error) 
 		r.components = append(r.components, v)
 	}
 	if vs.Err() != nil {
-		// Either b is too short or the bytes are corrupt. Report the former, so that the caller supplies more input. If
-		// there is no more, the caller reports corruption.
+		// Either b is too short or the bytes are corrupt. Assume that b is too short, so that the caller supplies more
+		// input. If there is no more input, the caller reports corruption.
 		return false, nil //nolint:nilerr // see above
 	}
 	n := len(c.b) - c.at - len(vs.Rest())
@@ -328,8 +328,8 @@ func (r *rowDecoder) ttl(delta uint64) (int32, error) {
 	return int32(v), nil
 }
 
-// readSubset decodes which of the file's n columns the row has, into r.present. If all is set, the row has every column
-// and nothing is encoded. See appendSubset for the encoding.
+// readSubset decodes which of the file's n columns the row has, into r.present. If the argument all is true, the row
+// has every column and nothing is encoded. See appendSubset for the encoding.
 func (r *rowDecoder) readSubset(c *byteCursor, n int, all bool) error {
 	if cap(r.present) < n {
 		r.present = make([]bool, n)

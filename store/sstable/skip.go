@@ -12,9 +12,10 @@ import (
 // It works only for the tables that hold index entries. These have up to three ascending clustering columns of type
 // blob, the first of which is an 8-byte token. The read must be forward, and must have a single slice with no end.
 type Skipper interface {
-	// SkipBelow skips the rows whose first clustering value, read as a big-endian integer, is below limit. It skips no
-	// more than most rows. It returns the first clustering value of the row that Next will return, and the number of
-	// rows skipped. If ok is false, next is unknown and the caller must call Next to find out.
+	// SkipBelow skips the rows whose first clustering value, read as a big-endian integer, is below limit. The second
+	// argument is the maximum number of rows to skip. It returns the first clustering value of the row that Next will
+	// return, and the number of rows skipped. If ok is false, next is unknown and the caller must call Next to find
+	// out.
 	SkipBelow(limit uint64, most int) (next uint64, passed int, ok bool)
 }
 

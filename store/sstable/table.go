@@ -56,8 +56,9 @@ type Table struct {
 
 	largestComponent int64 // size of the largest component that Limits.ComponentBytes applies to
 
-	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. sums were then computed
-	// from the files as they are, and prove nothing until adopt has verified the files.
+	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. The checksums in the
+	// field sums were then computed when the SSTable was opened, so they prove nothing until the method adopt has
+	// verified the files.
 	foreign    bool
 	sizeErr    error // set if Data has the wrong length
 	rebuilt    []Component
@@ -98,8 +99,8 @@ func (t *Table) SetSchema(s *schema.Table) error {
 	return err
 }
 
-// resolve maps the file's columns to those of the schema s. If older is set, s may be an earlier version of the table
-// than the file was written with, and may lack some of the file's columns.
+// resolve maps the file's columns to those of the schema s. If the argument older is true, s may be an earlier version
+// of the table than the file was written with, and may lack some of the file's columns.
 func (t *Table) resolve(s *schema.Table, older bool) (*schemaView, error) {
 	m, err := t.meta.header.resolve(s, older)
 	if err != nil {

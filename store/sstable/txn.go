@@ -50,8 +50,8 @@ const (
 	OpScrub      Operation = "scrub"
 )
 
-// Begin creates a transaction log in dir and in each of others. Add records new SSTables in dir, and AddIn in any of
-// the directories. id is a version 1 UUID.
+// Begin starts a transaction. It creates a copy of the transaction log in dir and in each of the other directories. New
+// SSTables in dir are recorded with Add, and those in any of the directories with AddIn. id is a version 1 UUID.
 func Begin(fs vfs.FS, dir string, op Operation, id [16]byte, others ...string) (*Txn, error) {
 	t := &Txn{fs: fs, dirs: append([]string{dir}, others...)}
 	t.name = fmt.Sprintf("%s_txn_%s_%x-%x-%x-%x-%x.log", NB, op, id[:4], id[4:6], id[6:8], id[8:10], id[10:])
@@ -96,8 +96,8 @@ type txnRecord struct {
 	files   int32
 }
 
-// sum returns Cassandra's record checksum, over the path, the kind, the low and high halves of updated, and the file
-// count.
+// sum returns the checksum of a record, as Cassandra computes it. It covers the path, the kind, the low and high halves
+// of the modification time, and the file count.
 func (r *txnRecord) sum() uint32 {
 	b := append([]byte(r.path), r.kind...)
 	b = binary.BigEndian.AppendUint32(b, uint32(r.updated))
@@ -392,13 +392,13 @@ func readCopies(fs vfs.FS, dirs []string, name string) (log *txnLog, text []byte
 	return log, text, copies, nil
 }
 
-// completeLog syncs one copy of a log. If all is set, it first overwrites the copy with text.
-func completeLog(fs vfs.FS, name string, text []byte, all bool) error {
+// completeLog syncs one copy of a transaction log. If overwrite is true, it first writes text over the copy's contents.
+func completeLog(fs vfs.FS, name string, text []byte, overwrite bool) error {
 	f, err := fs.OpenReadWrite(name)
 	if err != nil {
 		return err
 	}
-	if all {
+	if overwrite {
 		_, err = f.WriteAt(text, 0)
 	}
 	if err == nil {

@@ -48,7 +48,7 @@ type Staging struct {
 // NewStaging returns an empty Staging. name must be unique within the table.
 func NewStaging(t *Table, name string) *Staging { return &Staging{t: t, name: name} }
 
-// Staged lists the complete SSTables, each with the table directory that Link puts it in.
+// Staged lists the complete SSTables. Each comes with the table directory into which Link will link it.
 func (in *Staging) Staged() []Location {
 	in.mu.Lock()
 	defer in.mu.Unlock()

@@ -242,8 +242,8 @@ func (f *reservedFile) Preallocate(size int64) error {
 			return err
 		}
 		if err = f.File.Preallocate(size); DiskFull(err) {
-			// A failed allocation may keep part of the space. Release it, because the next draw expects to provide the
-			// whole size.
+			// A failed allocation may keep part of the space that it asked for. Release that part, because the retry
+			// takes the full amount from the reserve again.
 			_ = f.Truncate(before)
 		}
 		return err

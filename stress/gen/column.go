@@ -96,8 +96,8 @@ func newColumn(name string, t *types.Type, shape Shape, salt int64, depth int) (
 		return nil, fmt.Errorf("column %s: sizes from %d to %d must be within 0 to %d", name, low, high, sizeMax)
 	}
 	if low, high := Bounds(c.cluster); low < 1 || high > clusterMax {
-		return nil, fmt.Errorf("column %s: cluster: %d to %d values, but the allowed range is 1 to %d", name, low, high,
-			clusterMax)
+		return nil, fmt.Errorf("column %s: the cluster distribution ranges from %d to %d, but must stay within 1 to %d",
+			name, low, high, clusterMax)
 	}
 	for _, elem := range t.Elems {
 		e, err := newColumn(name, elem, shape, salt, depth+1)

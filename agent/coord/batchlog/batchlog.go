@@ -37,8 +37,8 @@ type Cluster interface {
 	Alive(*ring.Node) bool
 	// Call sends a request to another node.
 	Call(*ring.Node, *wire.Call)
-	// WriteLate writes the updates of a batch that began earlier. done is called once, with nil when every replica has
-	// its part or a durable hint. done must not start a write.
+	// WriteLate writes the updates of a replayed batch. It calls done once, with a nil error if every replica has
+	// either its updates or a durable hint. done must not start a write.
 	WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error))
 	WriteTimeout() time.Duration
 	// ReplayBytesPerSec limits the replay rate of all nodes together. Zero means no limit.
@@ -239,7 +239,8 @@ func (b *Entry) halfTimeoutPassed() {
 	b.decideLocked(b.logged > 0)
 }
 
-// decideLocked unlocks mu and, if the argument enough is set, notifies the owner unless that has happened already.
+// decideLocked releases mu. If the argument is true, enough nodes have responded, and decideLocked also notifies the
+// owner. The owner is notified only once.
 func (b *Entry) decideLocked(enough bool) {
 	begin := enough && !b.begun
 	b.begun = b.begun || begin

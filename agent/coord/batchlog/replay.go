@@ -20,8 +20,8 @@ import (
 // removes the batch from its batchlog once every replica has its part or a durable hint for it.
 
 const (
-	// replayEvery is how often a node scans for batches to replay. After a slow scan it waits replayPauses times as
-	// long as the scan took, which limits the share of time spent on replays.
+	// replayEvery is how often a node scans for batches to replay. If a scan is slow, the pause after it is longer: the
+	// scan's duration multiplied by replayPauses. This limits the share of time spent on replays.
 	replayEvery  = 10 * time.Second
 	replayPauses = 20
 	// Limits of one page of batches, which are read and replayed together.
@@ -229,8 +229,8 @@ func (r *batchReader) Partitions(ps row.Partitions) error {
 // ReadDone implements replica.ReadOwner.
 func (r *batchReader) ReadDone(err error) { r.done <- err }
 
-// replay writes one batch and then removes it from this node's batchlog. It sends the outcome to ends. The other node
-// that stores the batch does the same independently.
+// replay writes one batch and then removes it from this node's batchlog. It sends the outcome on the channel ends. The
+// other node that stores the batch does the same independently.
 func (c *Log) replay(s *meta.State, b *storedBatch, ends chan<- error) {
 	var updates [][]byte
 	for _, p := range b.parts {

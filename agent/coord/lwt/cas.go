@@ -41,8 +41,8 @@ func (c *Proposer) CAS(q Request, op Write) (err error) {
 func partitionName(c *row.Command) string { return string(c.Table.ID[:]) + string(c.Keys[0].Bytes) }
 
 // attempt runs one Paxos round: it collects promises, evaluates the condition on the rows that came with them, proposes
-// the update, and commits it. If again is true, the round did not settle the statement and the caller must run another
-// (rules 7 to 11 of docs/design/conditional.md).
+// the update, and commits it. If the result named again is true, the round did not settle the statement and the caller
+// must run another (rules 7 to 11 of docs/design/conditional.md).
 func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	f, err := r.prepare()
 	if err != nil {
@@ -125,8 +125,8 @@ func (r *paxosRun) applyFound(f *roundSummary) error {
 // finishEarlierRound completes a statement after a retry has shown that one of the statement's earlier proposals took
 // effect after all. The statement must not be applied twice, so it only completes the newest round.
 func (r *paxosRun) finishEarlierRound(op Write, f *roundSummary) (again bool, err error) {
-	// The condition was evaluated again after that proposal, and did not hold. The result that belongs to the
-	// successful round is lost, so it cannot be reported to the client.
+	// The retry evaluated the condition again, and this time it did not hold. That evaluation has overwritten the
+	// result of the successful round, so there is no result to report to the client.
 	if !r.conditionHolds {
 		return false, r.errUnknownOutcome()
 	}

@@ -120,14 +120,14 @@ func (t *leaseTable) beginLocked(name string, l *leaseQueue, to helenus.HostID) 
 	})
 }
 
-// release ends the lease on a partition and grants it to the next waiter. meant guards against late calls: release
-// does nothing unless meant confirms that the current lease is the one that the caller wants to end.
-func (t *leaseTable) release(name string, meant func(*leaseQueue) bool) {
+// release ends the lease on a partition and grants it to the next waiter. A call may arrive after the lease has already
+// passed to another coordinator. release therefore does nothing unless shouldEnd returns true for the current lease.
+func (t *leaseTable) release(name string, shouldEnd func(*leaseQueue) bool) {
 	var expired []*wire.Request
 	var next *wire.Request
 	t.mu.Lock()
 	l := t.of[name]
-	if l == nil || !meant(l) {
+	if l == nil || !shouldEnd(l) {
 		t.mu.Unlock()
 		return
 	}

@@ -76,8 +76,8 @@ type Request struct {
 // Write is the writing half of a conditional write.
 type Write struct {
 	Statement Statement
-	// Written selects the rows that the statement writes but does not read. Replicas report the timestamps of these
-	// rows too, so that the write can get a later one. It may be nil.
+	// Written selects the rows that the statement writes but that are not selected by Command. Replicas report the
+	// timestamps of these rows too, so that the write can get a later timestamp. Written may be nil.
 	Written     *row.Command
 	Consistency helenus.Consistency // consistency level of the commit
 }

@@ -144,8 +144,8 @@ func (p *poll) ask(nodes []*ring.Node, verb wire.VerbID, fill func(v *paxosCall)
 	}
 }
 
-// next waits for the next response. It returns nil if all participants have responded or the poll's deadline passes. If
-// before is not zero, it also returns nil at that time.
+// next waits for the next response. It returns nil if all participants have responded or the poll's deadline has
+// passed. The argument is an optional earlier deadline, or the zero time.
 func (p *poll) next(before time.Time) *paxosCall {
 	if p.open == (votes{}) {
 		return nil

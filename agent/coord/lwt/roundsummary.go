@@ -69,8 +69,9 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	return f
 }
 
-// outcomeOf reports whether the earlier round b took effect, or will take effect once the newest round is decided.
-// Replicas remember only a few past rounds. If b is older than those, its outcome is unknown, and sure is false.
+// outcomeOf reports whether the earlier round with ballot b took effect, or will take effect once the newest round is
+// decided. Replicas remember only a few past rounds. If b is older than those, the outcome is unknown, and the result
+// named sure is false.
 func (f *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
 	if f.ballot == b || slices.Contains(f.past, b) {
 		return true, true

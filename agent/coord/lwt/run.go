@@ -212,8 +212,8 @@ const (
 	backOffMax = 100 * time.Millisecond
 )
 
-// propose asks the replicas to accept an update (rules 9 and 11). If no majority accepts it, again is true and the
-// caller must start a new round. A minority may still have accepted the update in that case.
+// propose asks the replicas to accept an update (rules 9 and 11). If no majority accepts the update, the result named
+// again is true, and the caller must start a new round. A minority may still have accepted the update in that case.
 func (r *paxosRun) propose(f *roundSummary, update []byte, newest int64) (again bool, err error) {
 	r.trace.Event("Proposing " + r.ballot.String())
 	p := r.newPoll()

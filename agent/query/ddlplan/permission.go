@@ -27,8 +27,8 @@ func (d *Definition) baseOfView(s *meta.State) string {
 	return d.base
 }
 
-// Missing reports whether a definition alters or drops a view, index, function or aggregate that does not exist.
-// Cassandra checks no permission then.
+// Missing reports whether the statement alters or drops an object that does not exist. It applies to views, indexes,
+// functions and aggregates. Cassandra does not check permissions for such a statement.
 func (d *Definition) Missing(s *meta.State) bool {
 	return d.noIndex || d.view && d.baseOfView(s) == "" ||
 		d.Function != "" && d.Event.Change == "DROPPED" && !d.Function.Exists(s)

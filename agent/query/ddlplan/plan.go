@@ -98,8 +98,8 @@ func addedColumns(s *schema.Schema, change meta.Change) (ddl.AddColumns, *schema
 	return add, s.Find(add.Keyspace, add.Table)
 }
 
-// Result returns the event and the warnings for the client. before and after are the metadata before and after change
-// was applied.
+// Result returns the schema change event and the warnings for the client. Its first two arguments are the metadata
+// before and after the change was applied.
 func (d *Definition) Result(before, after *meta.State, change meta.Change, now time.Time) (SchemaChange, []string) {
 	event := d.Event
 	if event.Change == "CREATED" && d.Function != "" && d.Function.Exists(before) { // CREATE OR REPLACE
@@ -290,8 +290,8 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 	}, nil
 }
 
-// filterOfLeveled defaults bloom_filter_fp_chance to 0.1 for leveled compaction, as Cassandra does. Reads there touch
-// few SSTables, so smaller filters suffice.
+// filterOfLeveled sets the default of bloom_filter_fp_chance to 0.1 for tables with leveled compaction, as Cassandra
+// does. Reads of such tables touch few SSTables, so smaller filters suffice.
 func filterOfLeveled(in []ddl.Property) []ddl.Property {
 	leveled := false
 	for _, p := range in {

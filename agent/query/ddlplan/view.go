@@ -170,8 +170,8 @@ func (c *Planner) viewCondition(base *schema.Table, r *parse.Relation, at int) (
 	return cond, nil
 }
 
-// viewConstant evaluates a value of a view's WHERE clause, once for all nodes. It rejects user-defined functions, which
-// could later be changed or dropped.
+// viewConstant evaluates a value in a view's WHERE clause. The value is computed once, when the view is created, so
+// that all nodes use the same one. User-defined functions are rejected, because they could later be changed or dropped.
 func (c *Planner) viewConstant(e parse.Expr, to expr.ColumnSpec) ([]byte, error) {
 	value, err := c.Term(e, to)
 	if err != nil {

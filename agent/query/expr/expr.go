@@ -231,9 +231,9 @@ var constantKinds = map[parse.ConstantKind]types.ConstantKind{
 	parse.Duration: types.DurationConst,
 }
 
-// Term compiles an expression that uses no columns. to describes the receiver of the value: the column that it is
-// assigned to or compared with, or the function argument that it is passed as. The receiver determines the type of
-// literals and bind markers.
+// Term compiles an expression that uses no columns. The second argument describes the receiver of the value: the column
+// that it is assigned to or compared with, or the function argument that it is passed as. The receiver determines the
+// type of literals and bind markers.
 func (c *Compiler) Term(e parse.Expr, to ColumnSpec) (Expr, error) {
 	switch e := e.(type) {
 	case *parse.Constant:
@@ -361,7 +361,8 @@ func constantError(err error, to ColumnSpec) error {
 	return helenus.Invalid("%s", err.Error())
 }
 
-// Marker compiles a ? or :name bind marker. The parameter to describes the receiver of its value.
+// Marker compiles a ? or :name bind marker. The second argument describes the column or function argument that receives
+// the marker's value.
 func (c *Compiler) Marker(e *parse.BindMarker, to ColumnSpec) Expr {
 	spec := to
 	c.Receivers[e.Index] = to.Name

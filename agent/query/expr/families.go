@@ -71,7 +71,8 @@ func extreme(args []*types.Type, _ *types.Type) (*Function, error) {
 	return &Function{Args: args, Ret: args[0], aggregate: true}, nil
 }
 
-// ofElements returns a function that collects a map's keys (from is 0) or values (from is 1).
+// ofElements returns a function that collects either the keys or the values of a map. The last argument is 0 for the
+// keys and 1 for the values.
 func ofElements(args []*types.Type, ret *types.Type, from int) *Function {
 	return &Function{Args: args, Ret: ret, call: func(_ *Env, v [][]byte) ([]byte, error) {
 		if v[0] == nil {

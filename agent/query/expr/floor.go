@@ -62,7 +62,8 @@ func (t table) floors() {
 	t.add("floor", types.Time, floorTime, types.Time, types.Duration)
 }
 
-// floor rounds a time down to start plus a whole multiple of a duration. start defaults to the Unix epoch.
+// floor implements the CQL function floor(time, duration, start). It rounds the time down to the nearest value of start
+// + n*duration, for a whole number n. If the call omits start, the Unix epoch is used.
 func floor(of, startOf types.Kind, v [][]byte) ([]byte, error) {
 	for _, b := range v {
 		if len(b) == 0 {

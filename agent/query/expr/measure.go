@@ -67,8 +67,9 @@ func measure(f func(t *types.Type, v []byte) int) func([]*types.Type, *types.Typ
 	}
 }
 
-// readable returns the implementation of format_bytes or format_time. It formats a number in the requested unit. If
-// none is requested, it picks the largest unit that is at most the number or, if more is set, less than the number.
+// readable returns the implementation of format_bytes or format_time, which formats a number in the requested unit. If
+// no unit is requested, it picks the largest unit of which the number is at least 1. If the argument more is true, the
+// number must be greater than 1 of that unit.
 func readable(units []unit, from string, more bool) func([]*types.Type, *types.Type) (*Function, error) {
 	return func(args []*types.Type, _ *types.Type) (*Function, error) {
 		return &Function{Args: args, Ret: types.Native(types.Text), call: func(_ *Env, v [][]byte) ([]byte, error) {

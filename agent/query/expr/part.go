@@ -169,7 +169,8 @@ func (c *Compiler) subscriptOf(e parse.Expr, t *types.Type, s *Scope) (subscript
 	return p, t.Elems[len(t.Elems)-1], nil
 }
 
-// boundTerm is a term inside a subscript, such as the key in m[key]. to is where its compiled form must be stored.
+// boundTerm is a term inside a subscript, such as the key in m[key]. The field named "to" points to where the compiled
+// term must be stored.
 type boundTerm struct {
 	term parse.Expr
 	to   *Expr

@@ -121,8 +121,8 @@ func Calls(e parse.Expr) (name string, args []parse.Expr) {
 	return "", nil
 }
 
-// Resolve returns the overload for a call whose result is assignable to want, which may be nil. It returns nil if no
-// function has that name.
+// Resolve chooses the function overload for a call. If the expected type want is not nil, the function's result must be
+// assignable to it. Resolve returns nil if no function has that name.
 func (c *Compiler) Resolve(e parse.Expr, want *types.Type, s *Scope) (*Function, error) {
 	key := resolution{e: e, selection: s != nil}
 	if want != nil {
@@ -199,8 +199,8 @@ func (c *Compiler) choose(e parse.Expr, candidates []*Function, want *types.Type
 	return c.overload(e, candidates, want, s)
 }
 
-// checkKeyColumns returns an error if a key in a literal such as {a: 1} is not a known column. Such keys are column
-// names unless a user type is expected.
+// checkKeyColumns checks arguments of the form {a: 1}. In a selector, such a literal is a map whose keys are columns,
+// unless a user type is expected. It returns an error if one of the keys is not a column of the table.
 func (c *Compiler) checkKeyColumns(s *Scope, args ...parse.Expr) error {
 	for _, a := range args {
 		udt, ok := a.(*parse.UDTLit)
@@ -296,8 +296,9 @@ func (f *family) signature() string {
 	return strings.Join(names, ", ")
 }
 
-// overload picks one of the candidates whose result is assignable to want. It returns the first candidate that matches
-// the arguments exactly or, failing that, the only candidate that accepts them.
+// overload picks one of the candidate functions. It considers only those whose result is assignable to the expected
+// type, want. It returns the first candidate that matches the arguments exactly or, failing that, the only candidate
+// that accepts them.
 func (c *Compiler) overload(e parse.Expr, candidates []*Function, want *types.Type, s *Scope) (*Function, error) {
 	name, args := Calls(e)
 	var fit []*Function

@@ -215,8 +215,8 @@ func planSessions(
 	return out, nil
 }
 
-// repairs reports whether the node me should repair a range with these replicas. With -pr, the node must be the first
-// replica. With -pr and -local, it must be the first replica in its datacenter, so that the nodes of a datacenter
+// repairs reports whether the given node should repair a range that has these replicas. With -pr, the node must be the
+// first replica. With -pr and -local, it must be the first replica in its datacenter, so that the nodes of a datacenter
 // together cover all ranges.
 func repairs(me *meta.Node, replicas []*ring.Node, r report.RepairRequest) bool {
 	for _, n := range replicas {

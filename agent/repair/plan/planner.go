@@ -131,8 +131,9 @@ func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (
 	return time.Time{}, true
 }
 
-// session plans a session for the piece seed, or for its first part if the piece exceeds the table's budget. If the
-// budget allows, it adds pieces from neighbours, which have the same replicas, that are due soon.
+// session plans a session around one piece, the seed. If the seed exceeds the table's budget, the session covers only
+// its first part. If there is budget left, the session also takes those neighbours that are due soon. Neighbours are
+// the pieces with the same replicas as the seed.
 func (p *Planner) session(c *Cluster, seed *Piece, neighbours []*Piece) Session {
 	table := &c.Tables[seed.Table]
 	limit, r := p.budget(table.ID), seed.Range

@@ -108,7 +108,8 @@ func (v *view) provenAt(host helenus.HostID, table schema.TableID) (least time.T
 	return least
 }
 
-// progress fills in the progress of running repairs, from those participants that respond within progressTimeout.
+// progress fills in the progress of the running repairs. It asks their participants, and ignores those that do not
+// respond within progressTimeout.
 func (s *Scheduler) progress(ctx context.Context, of []report.RepairSession) {
 	ctx, cancel := context.WithTimeout(ctx, progressTimeout)
 	defer cancel()

@@ -75,8 +75,8 @@ type Options struct {
 	Overload func() string
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow func() time.Duration
-	// Missed returns the writes that nodes have missed without a hint. Repaired is called when a repair has given a
-	// node all writes to a table from before a time.
+	// Missed returns the writes that other nodes have missed and for which no hint is stored. Repaired is called when a
+	// repair has delivered to a node all of a table's writes up to the given time.
 	Missed   func() []Missed
 	Repaired func(host helenus.HostID, table schema.TableID, before time.Time)
 	Now      func() time.Time

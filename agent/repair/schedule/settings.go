@@ -67,8 +67,9 @@ func (s *Scheduler) settings(context.Context, report.Empty) (report.RepairSchedu
 	return read(s.opts.States.State())
 }
 
-// order changes the schedule and returns the result. If the stored schedule cannot be decoded, the change is applied to
-// the defaults instead. Automatic repair stands still until then, and there is no other way to replace the record.
+// order applies an operator's change to the schedule, and returns the new schedule. If the stored schedule cannot be
+// decoded, the change is applied to the default schedule instead. This is the only way to replace an undecodable
+// schedule, which stops automatic repair.
 func (s *Scheduler) order(
 	ctx context.Context, change report.RepairScheduleChange,
 ) (out report.RepairSchedule, err error) {

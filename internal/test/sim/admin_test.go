@@ -208,7 +208,7 @@ func TestDryRuns(t *testing.T) {
 		r.adminContains(r.nodes[0], dead, "", "is alive")
 		r.die(r.nodes[2])
 		check(dead)
-		r.adminContains(r.nodes[0], "/rebuild/preview", "", "must be alive")
+		r.adminContains(r.nodes[0], "/rebuild/preview", "", "too few replicas are up to copy")
 	})
 }
 
