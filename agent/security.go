@@ -8,6 +8,8 @@ import (
 	"net/netip"
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus"
 	"helenus/agent/audit"
 	"helenus/agent/certs"
@@ -110,13 +112,34 @@ func (a *Agent) applyIdentity(c *cluster.Config) error {
 	switch {
 	case a.identity.Prepared():
 		host, err := cluster.HostID(a.env.FS, c.Dir, c.Rand)
-		c.Founding = a.identity.Founding(host)
-		return err
+		if c.Founding = a.identity.Founding(host); err != nil || c.Founding == nil || cluster.IsUsed(a.env.FS, c.Dir) {
+			return err
+		}
+		return a.checkNoCluster(c.Seeds)
 	case a.securing() || cluster.IsUsed(a.env.FS, c.Dir):
 		return nil // startIdentity decides
 	}
 	// No file has been created yet, so init or join can still be run.
 	return helenus.Misconfigured(trust.ErrNotJoined)
+}
+
+// checkNoCluster returns an error if a seed is in a cluster. init has checked that too, but the seeds may have been
+// unreachable then.
+func (a *Agent) checkNoCluster(seeds []helenus.Endpoint) error {
+	var asked errgroup.Group
+	for _, seed := range seeds {
+		if seed == a.node.Broadcast || seed == a.node.Listen {
+			continue
+		}
+		asked.Go(func() error {
+			if member, _ := trust.InCluster(context.Background(), a.env.Net.Dial, seed.String()); member {
+				return fmt.Errorf("seed %s already belongs to a cluster, so this node does not create a second "+
+					"one; empty its data directory, and add it with `helenus-agent join`", seed)
+			}
+			return nil
+		})
+	}
+	return asked.Wait()
 }
 
 // startIdentity checks the node's key against the metadata that has just been loaded.

@@ -52,7 +52,7 @@ type conn struct {
 	driver    atomic.Pointer[proto.Startup]
 	keyspace  atomic.Pointer[string]         // copy of the session's keyspace, for Clients
 	user      atomic.Pointer[auth.Principal] // copy of the session's login
-	revoked   atomic.Bool                    // that login is no longer valid, and the connection is being closed
+	revoked   atomic.Bool                    // the connection is being closed, by endRevoked or evictLocked
 	events    atomic.Uint32                  // eventBits
 	count     atomic.Uint64                  // requests, as of the last flush
 	activity  atomic.Uint64                  // incremented on every socket read and write

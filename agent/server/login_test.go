@@ -129,3 +129,31 @@ func TestLoginInAllDialects(t *testing.T) {
 		})
 	}
 }
+
+// Connections that never log in cannot lock clients out, and cannot displace a client that has logged in.
+func TestAttackerFillsConnectionLimit(t *testing.T) {
+	inBubble(t, func(o *Options) { o.Auth, o.ConnectionsMax = fakeAuth{}, 4 }, func(h *harness) {
+		var clients []*client.Conn
+		for range 3 {
+			for range 10 {
+				defer h.dialFrom("10.0.0.66").Close()
+				synctest.Wait()
+			}
+			conn, err := client.Connect(h.Context(), "mem",
+				client.Config{Dial: h.dial, Username: "ann", Password: "word"})
+			if err != nil {
+				h.Fatal(err)
+			}
+			defer conn.Close()
+			clients = append(clients, conn)
+		}
+		for _, conn := range clients {
+			if _, err := conn.Query(h.Context(), "void"); err != nil {
+				h.Error(err)
+			}
+		}
+		if n := len(h.server.Clients()); n != 4 {
+			h.Errorf("%d connections, want the limit of 4", n)
+		}
+	})
+}

@@ -211,7 +211,7 @@ func (s *Server) add(c *conn) bool {
 		h = c.host // first connection from this address
 	}
 	switch l := s.limits.Load(); {
-	case l.ConnectionsMax > 0 && len(s.conns) >= l.ConnectionsMax:
+	case l.ConnectionsMax > 0 && len(s.conns) >= l.ConnectionsMax && !s.evictLocked(h.connections):
 		s.logRefusedLocked(address, "native_transport_max_concurrent_connections", l.ConnectionsMax)
 		return false
 	case l.ConnectionsPerHost > 0 && h.connections >= l.ConnectionsPerHost:
@@ -223,6 +223,39 @@ func (s *Server) add(c *conn) bool {
 	s.hosts[address] = h
 	s.conns[c] = struct{}{}
 	s.stats.Connections.Add(1)
+	return true
+}
+
+// evictionSample is how many unauthenticated connections evictLocked compares.
+const evictionSample = 16
+
+// evictLocked closes a connection that has not logged in, to make room for one from a host that has the given number of
+// connections. It reports whether it found one. Without this, anyone could lock all clients out by opening connections
+// and sending nothing. The victim belongs to a host with many connections, so such an attacker mostly evicts itself.
+func (s *Server) evictLocked(connections int) bool {
+	if s.opts.Auth == nil {
+		return false
+	}
+	var victim *conn
+	sampled := 0
+	for c := range s.conns { // in random order
+		if c.user.Load() != nil || c.revoked.Load() {
+			continue
+		}
+		if victim == nil || c.host.connections > victim.host.connections {
+			victim = c
+		}
+		if sampled++; sampled == evictionSample {
+			break
+		}
+	}
+	if victim == nil || victim.host.connections < connections {
+		return false
+	}
+	victim.revoked.Store(true)
+	s.opts.Audit.Record(audit.Record{Type: audit.LoginError, Source: victim.session.Client,
+		Error: "closed before its login, because the connection limit was reached"})
+	s.run.Go(victim.close) // closing a TLS connection may block
 	return true
 }
 

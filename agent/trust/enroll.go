@@ -64,6 +64,7 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 		TLS:       certificate.KeyFingerprint(from.Certificate.PublicKey),
 		Recipient: r.Recipient,
 	}
+	key.Address = from.Address.Addr().String()
 	registered := func(s *meta.Security) bool { k := s.Node(r.Host); return k != nil && k.TLS == key.TLS }
 
 	wait, cancel := context.WithTimeout(ctx, tokenWait)
@@ -96,6 +97,10 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 		})
 		if err != nil {
 			out.Uncertain = refusal == nil
+			if errors.Is(err, context.DeadlineExceeded) {
+				return errors.New("the metadata could not be changed in time; check with `ctl status` that most " +
+					"nodes are up")
+			}
 			return err
 		}
 		m.opts.Enrolled(from.Address, r.Host, r.Token.id())

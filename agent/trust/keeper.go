@@ -55,9 +55,9 @@ var errNotManaged = report.Errorf(report.Unsupported, "this cluster does not man
 	"docs/operations/encryption.md explains how to secure it")
 
 const (
-	// conflictWait is how long update waits after its change has lost to a concurrent one. It must see the other change
+	// conflictWait is how long a node waits after its change has lost to a concurrent one. It must see the other change
 	// before it can retry.
-	conflictWait = time.Second
+	conflictWait = 3 * time.Second
 	// tokenRetention is how long an expired token is remembered, in order to tell its holder why it is refused.
 	tokenRetention = 24 * time.Hour
 )
@@ -91,20 +91,25 @@ func (m *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
 		if err == nil {
 			return state, nil
 		}
-		// Only a definite refusal may be retried: after any other error, the change may have been committed.
-		var refusal *helenus.Error
-		if !errors.As(err, &refusal) || refusal.Code != helenus.CodeInvalid || !m.awaitChange(ctx, v) {
+		if err := m.unlessConflict(ctx, v, err); err != nil {
 			return nil, err
 		}
 	}
 }
 
-// awaitChange reports whether v is superseded within conflictWait.
-func (m *Keeper) awaitChange(ctx context.Context, v *view) bool {
+// unlessConflict returns the error of a commit, or nil if the commit was refused because another node has changed the
+// credentials since view v. The caller may then retry. After any other error the change may have been committed.
+func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
+	var refusal *helenus.Error
+	if !errors.As(err, &refusal) || refusal.Code != helenus.CodeInvalid {
+		return err
+	}
 	ctx, cancel := context.WithTimeout(ctx, conflictWait)
 	defer cancel()
-	_, err := meta.Await(ctx, m.opts.States, func(*meta.State) bool { return m.id.view.Load() != v })
-	return err == nil
+	if _, late := meta.Await(ctx, m.opts.States, func(*meta.State) bool { return m.id.view.Load() != v }); late != nil {
+		return err
+	}
+	return nil
 }
 
 // departureMax is how long a decommissioned node keeps its access if it never reports that it has handed over its
@@ -137,14 +142,14 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 		if err == nil {
 			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *first})
 		}
-		return err
+		return m.unlessConflict(ctx, v, err)
 	case m.id.securing && (registered == nil || registered.TLS != own.TLS):
 		next := v.security.Clone()
 		err := register(next, own, nil)
 		if err == nil {
 			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
 		}
-		return err
+		return m.unlessConflict(ctx, v, err)
 	case !needsSecrets(v.security) || m.distributor(state, v.security) != m.opts.Self:
 	case registered != nil && len(registered.DataKey) == 0:
 		return m.replaceLostSecrets(ctx, v.security)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
+	"fmt"
 	"net/url"
 	"slices"
 	"strings"
@@ -138,7 +139,7 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 		case slices.Contains(state.Departing, k.Host):
 			add("departing node", k.Host.String(), "", time.Time{})
 		case n == nil:
-			add("pending node", k.Host.String(), "", time.Time{})
+			add("pending node", k.Host.String(), k.Address, time.Time{})
 		case k.Host == m.opts.Self:
 			add("node", k.Host.String(), n.Broadcast.Addr().String(), own.Leaf.NotAfter)
 		default:
@@ -165,18 +166,22 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 	if r.LifetimeSeconds < 1 || r.LifetimeSeconds > authorityYears*366*24*3600 {
 		return out, report.Errorf(report.Invalid, "the lifetime must be between 1s and %d years", authorityYears)
 	}
-	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: "/role/" + r.Role}
-	state, err := m.opts.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role, IfNotExists: true})
-	if err != nil {
+	// Each certificate has its own identity. With one per role, a new certificate would revive all those that were
+	// locked out by dropping the identity, or by dropping and recreating the role.
+	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: fmt.Sprintf("/role/%s/%x", r.Role, randomBytes(8))}
+	if _, err := m.opts.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role}); err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
-	if mapped, _ := state.Roles.Identity(identity.String()); mapped.Role != r.Role {
-		return out, report.Errorf(report.Conflict, "identity %s belongs to role %s; remove it with DROP IDENTITY",
-			identity, mapped.Role)
-	}
+	var expired []string
 	now := m.opts.Now()
 	_, err = m.update(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
-		s.Clients = slices.DeleteFunc(s.Clients, func(c meta.ClientCertificate) bool { return c.Expires < now.Unix() })
+		expired = nil
+		s.Clients = slices.DeleteFunc(s.Clients, func(c meta.ClientCertificate) bool {
+			if c.Expires < now.Unix() {
+				expired = append(expired, c.Identity)
+			}
+			return c.Expires < now.Unix()
+		})
 		if len(s.Clients) >= clientsMax {
 			return report.Errorf(report.Conflict, "there are %d valid client certificates; revoke some", clientsMax)
 		}
@@ -192,17 +197,33 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 			Expires: cert.NotAfter, Chain: string(certificate.Encode(append([][]byte{cert.Raw}, s.Chain...)...))}
 		return nil
 	})
+	if err != nil {
+		expired = []string{identity.String()}
+	}
+	_ = m.dropIdentities(ctx, expired) // an identity without a certificate is harmless
 	return out, err
+}
+
+// dropIdentities removes the identities of client certificates, which also closes their connections.
+func (m *Keeper) dropIdentities(ctx context.Context, identities []string) error {
+	for _, identity := range identities {
+		if _, err := m.opts.Commit(ctx, meta.DropIdentity{Identity: identity, IfExists: true}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (m *Keeper) revokeCertificate(ctx context.Context, r report.RevokeRequest) (report.Empty, error) {
 	id := strings.ToLower(strings.ReplaceAll(r.ID, ":", "")) // also as openssl prints it
-	return m.change(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error {
+	var identities []string
+	_, err := m.update(ctx, func(state *meta.State, s *meta.Security, _ *secrets) error {
 		client := slices.IndexFunc(s.Clients,
 			func(c meta.ClientCertificate) bool { return certificateID(c.Certificate) == id })
 		node := slices.IndexFunc(s.Nodes, func(k meta.NodeKey) bool { return k.Host.String() == id })
 		switch {
 		case client >= 0:
+			identities = []string{s.Clients[client].Identity}
 			s.Clients = slices.Delete(s.Clients, client, client+1)
 		case node < 0:
 			return report.Errorf(report.NotFound,
@@ -216,6 +237,10 @@ func (m *Keeper) revokeCertificate(ctx context.Context, r report.RevokeRequest) 
 		}
 		return nil
 	})
+	if err == nil {
+		err = m.dropIdentities(ctx, identities)
+	}
+	return report.Empty{}, err
 }
 
 // rotateCA replaces the CA in two steps. After the first, nodes present certificates that verify under both the

@@ -144,6 +144,15 @@ func newAuthority(supplied []byte, now time.Time) (*certificate.Authority, error
 		return nil, fmt.Errorf("cannot use the CA: it is valid only from %s to %s; supply a current one, or correct "+
 			"this host's clock", formatTime(c.NotBefore), formatTime(c.NotAfter))
 	}
+	if err := authority.Check(certificate.Subject{
+		Hosts:     []string{"localhost", "127.0.0.1"},
+		URI:       nodeURI(helenus.HostID{}),
+		NotBefore: now,
+		NotAfter:  now.Add(time.Minute),
+	}); err != nil {
+		return nil, fmt.Errorf("cannot use the CA: clients would reject its certificates: %w; it needs the key usage "+
+			"keyCertSign, and must have no name constraints", err)
+	}
 	return authority, nil
 }
 

@@ -170,13 +170,14 @@ func (id *Identity) Issued(c *x509.Certificate) bool {
 			func(issued meta.ClientCertificate) bool { return issued.Certificate == fingerprint })
 }
 
-// Trusted returns the CA certificates that clients should trust, as PEM. During a rotation there are two CAs.
+// Trusted returns the CA certificates that clients should trust, as PEM. During a rotation that is only the new CA,
+// because a client that kept trusting the previous one would defeat the rotation.
 func (id *Identity) Trusted() []byte {
 	s := id.view.Load().security
 	if s == nil {
 		return nil
 	}
-	return certificate.Encode(slices.Concat(s.Chain, s.Previous)...)
+	return certificate.Encode(s.Chain...)
 }
 
 // Expiry returns when the CA expires, or the zero time if there is none yet.
@@ -193,6 +194,11 @@ func (id *Identity) GossipKey() []byte {
 		return s.gossipKey
 	}
 	return nil
+}
+
+// nodeURI is how a certificate names its node.
+func nodeURI(host helenus.HostID) *url.URL {
+	return &url.URL{Scheme: "urn", Opaque: "uuid:" + host.String()}
 }
 
 // backdating is how far a new certificate's validity starts in the past, so that clients whose clocks are behind accept
@@ -215,7 +221,7 @@ func (id *Identity) Certificate() (*tls.Certificate, error) {
 		return nil, ErrNotJoined
 	}
 	subject := certificate.Subject{Name: "helenus node", Hosts: id.opts.Hosts,
-		URI:       &url.URL{Scheme: "urn", Opaque: "uuid:" + id.host.String()},
+		URI:       nodeURI(id.host),
 		NotBefore: now.Add(-backdating), NotAfter: now.Add(id.opts.Lifetime)}
 	cert, err := id.key.certify(subject, v)
 	if err != nil {

@@ -3,8 +3,10 @@ package trust
 import (
 	"bytes"
 	"context"
+	"crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
+	"crypto/x509/pkix"
 	"log/slog"
 	"net"
 	"strings"
@@ -120,6 +122,15 @@ func TestOrganizationCA(t *testing.T) {
 	trusted, _ := certificate.ParseTrust(root.Trusted())
 	if err := trusted.Verify(chain, x509.ExtKeyUsageServerAuth, now); err != nil {
 		t.Errorf("a client that trusts only the organization's root: %v", err)
+	}
+	private, _ := certificate.NewKey()
+	template := &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign,
+		Subject: pkix.Name{CommonName: "constrained"}, NotBefore: now.Add(-time.Hour), NotAfter: now.Add(time.Hour),
+		PermittedDNSDomains: []string{"corp.example"}}
+	der, _ := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	constrained, _ := certificate.Keystore(private, der)
+	if _, err := newAuthority(constrained, now); err == nil || !strings.Contains(err.Error(), "clients would reject") {
+		t.Errorf("a CA with name constraints: %v", err)
 	}
 	if _, err := newAuthority(own, now.Add(30*time.Hour)); err == nil ||
 		!strings.Contains(err.Error(), "valid only from") {

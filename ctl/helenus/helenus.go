@@ -59,7 +59,11 @@ func (c *Client) With(opt Options) *Client {
 	other.opt, other.http = opt, &http.Client{
 		Transport: &http.Transport{
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				return opt.Dial(ctx, c.address)
+				nc, err := opt.Dial(ctx, c.address)
+				if _, tcp := nc.(*net.TCPConn); tcp && opt.TLS == nil && ctx.Value(confidential{}) != nil {
+					return nil, errors.Join(errUnverified, nc.Close())
+				}
+				return nc, err
 			},
 			TLSClientConfig:   opt.TLS,
 			DisableKeepAlives: true,
@@ -68,6 +72,13 @@ func (c *Client) With(opt Options) *Client {
 	}
 	return &other
 }
+
+// confidential is the context key that marks a request of an operation with Spec.Confidential.
+type confidential struct{}
+
+// errUnverified refuses a plaintext port, on which any local user can listen while the node is down.
+var errUnverified = errors.New("this command needs the node's Unix socket or TLS; check that the node is running, " +
+	"and use sudo on it, or --certfile")
 
 // To implements operation.Gateway.
 func (c *Client) To(member string) operation.Node {
@@ -81,6 +92,9 @@ func (c *Client) Do(ctx context.Context, o *operation.Spec, request any) (any, e
 	path, body, err := o.Encode(request)
 	if err != nil {
 		return nil, err
+	}
+	if o.Confidential {
+		ctx = context.WithValue(ctx, confidential{}, true)
 	}
 	req, err := c.request(ctx, o.Method(), path, body)
 	if err != nil {

@@ -59,3 +59,17 @@ func TestUnreachable(t *testing.T) {
 		t.Errorf("error %v", err)
 	}
 }
+
+// A local user who listens on the admin port of a stopped node gets no CA key, and cannot supply a CA.
+func TestConfidentialOperationsAvoidPlaintext(t *testing.T) {
+	impostor := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+		t.Errorf("the impostor has received %s", r.URL)
+	}))
+	defer impostor.Close()
+	c := New(impostor.Listener.Addr().String())
+	_, rotate := operation.RotateCA.Verified().Ask(t.Context(), c, report.RotateCARequest{Authority: "key"})
+	_, export := operation.Certificates.Verified().Ask(t.Context(), c, report.Empty{})
+	if !errors.Is(rotate, errUnverified) || !errors.Is(export, errUnverified) {
+		t.Errorf("rotate: %v; export: %v", rotate, export)
+	}
+}

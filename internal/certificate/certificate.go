@@ -107,6 +107,26 @@ func (a *Authority) Sign(s Subject, key crypto.PublicKey) (*x509.Certificate, er
 	return create(s.template(), a.cert, key, a.key)
 }
 
+// Check issues a trial certificate, and returns the error with which a client that trusts the last certificate of the
+// authority's chain would reject it.
+func (a *Authority) Check(s Subject) error {
+	key, err := NewKey()
+	if err != nil {
+		return err
+	}
+	leaf, err := a.Sign(s, key.Public())
+	if err != nil {
+		return err
+	}
+	chain, err := x509.ParseCertificates(bytes.Join(append([][]byte{leaf.Raw}, a.chain...), nil))
+	if err != nil {
+		return err
+	}
+	root := Trust{x509.NewCertPool()}
+	root.Pool.AddCert(chain[len(chain)-1])
+	return root.Verify(chain, x509.ExtKeyUsageServerAuth, s.NotBefore.Add(time.Second))
+}
+
 // SelfSign returns a certificate that is signed by its own key. It lets a node that has no CA yet use TLS.
 func SelfSign(s Subject, key crypto.Signer) (*x509.Certificate, error) {
 	t := s.template()

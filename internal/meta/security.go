@@ -42,6 +42,8 @@ type Fingerprint = [32]byte
 type NodeKey struct {
 	Host helenus.HostID
 	TLS  Fingerprint // of the public key in the node's certificates
+	// Address is where the node has joined from. It lets operators recognize a node that has not started yet.
+	Address string `cbor:",omitzero"`
 	// Recipient is the public key with which DataKey is encrypted. DataKey is empty until a node that has the data key
 	// has encrypted it for this one.
 	Recipient, DataKey []byte

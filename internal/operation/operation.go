@@ -20,15 +20,18 @@ type Operation[Request, Response any] struct{ *Spec }
 
 // Spec describes an operation to servers, clients and the OpenAPI generator.
 type Spec struct {
-	Name     string // the OpenAPI operation ID, and the kind of its job
-	Path     string // under /v1; {name} is the request field tagged in:"path"
-	Summary  string
-	Level    Level         // what a caller needs
-	Changes  bool          // the operation changes state, and uses POST
-	Job      bool          // the operation starts a job and responds with it
-	Deadline time.Duration // how long the node may take to respond
-	Request  reflect.Type
-	Response reflect.Type
+	Name    string // the OpenAPI operation ID, and the kind of its job
+	Path    string // under /v1; {name} is the request field tagged in:"path"
+	Summary string
+	Level   Level // what a caller needs
+	Changes bool  // the operation changes state, and uses POST
+	Job     bool  // the operation starts a job and responds with it
+	// Confidential makes a client refuse a node that it has not verified. ctl sets it for commands that carry keys or
+	// say whom to trust.
+	Confidential bool
+	Deadline     time.Duration // how long the node may take to respond
+	Request      reflect.Type
+	Response     reflect.Type
 }
 
 // deadlineDefault is enough for any operation that does not write much to disk.
@@ -62,6 +65,13 @@ func job[Request any](level Level, name, path, summary string) Operation[Request
 func (o Operation[Request, Response]) within(deadline time.Duration) Operation[Request, Response] {
 	o.Deadline = deadline
 	return o
+}
+
+// Verified returns a copy of the operation with Spec.Confidential set.
+func (o Operation[Request, Response]) Verified() Operation[Request, Response] {
+	spec := *o.Spec
+	spec.Confidential = true
+	return Operation[Request, Response]{&spec}
 }
 
 // Method returns the HTTP method of an operation.

@@ -573,3 +573,18 @@ func (n *Node) configure(t testing.TB, pairs ...string) {
 		t.Fatal(err)
 	}
 }
+
+// init could not reach the seeds of a wiped host. The node must still not create a second cluster.
+func TestInitOnWipedHost(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Managed: true}, func(r *testCluster) {
+		wiped := r.blankNode()
+		host, err := wiped.storedHostID()
+		if err = errors.Join(err, trust.Found(wiped.trustStore(), host, nil, wiped.Now())); err != nil {
+			t.Fatal(err)
+		}
+		r.do("operator", func(*Actor) error {
+			r.wantError("start", wiped.Start(), "already belongs to a cluster")
+			return nil
+		})
+	})
+}
