@@ -32,6 +32,7 @@ import (
 	"helenus/agent/config"
 	"helenus/agent/diagnose"
 	"helenus/agent/settings"
+	"helenus/agent/trust"
 	"helenus/internal/adminsocket"
 	"helenus/internal/metrics"
 	"helenus/store/vfs"
@@ -165,7 +166,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 func start(file string, set overrides) (*config.Loaded, *slog.Logger, error) {
 	loaded, err := load(file, set)
 	if err == nil {
-		err = helenus.Misconfigured(checkPrivate(file, loaded.Config.GossipKeyFile))
+		err = helenus.Misconfigured(checkPrivate(file, &loaded.Config))
 	}
 	if err != nil {
 		return nil, nil, err
@@ -258,12 +259,17 @@ func resolve(config, name string) string {
 	return filepath.Join(filepath.Dir(config), name)
 }
 
-// checkPrivate returns an error if every local user can access the gossip key. A file that cannot be read is reported
-// when the node loads it.
-func checkPrivate(config, keyFile string) error {
-	name := resolve(config, keyFile)
-	if info, _ := os.Stat(name); keyFile != "" && info != nil && info.Mode().Perm()&0o007 != 0 {
-		return fmt.Errorf("gossip_key_file %s is accessible to all users; run `chmod o= %[1]s`", name)
+// checkPrivate returns an error if every local user may access the gossip key or the node's key. A file that cannot be
+// read is reported when the node loads it.
+func checkPrivate(file string, c *config.Config) error {
+	keys := []string{trust.Store{DataDir: c.DataDirectories[0]}.KeyFile()}
+	if c.GossipKeyFile != "" {
+		keys = append(keys, resolve(file, c.GossipKeyFile))
+	}
+	for _, name := range keys {
+		if info, _ := os.Stat(name); info != nil && info.Mode().Perm()&0o007 != 0 {
+			return fmt.Errorf("the key in %s is accessible to all users; run `chmod o= %[1]s`", name)
+		}
 	}
 	return nil
 }

@@ -177,7 +177,8 @@ func TestInit(t *testing.T) {
 	if out, err := setUp(t, args...); err != nil || !strings.Contains(out, "already belongs") {
 		t.Errorf("again: %v\n%s", err, out)
 	}
-	for _, other := range [][]string{{"--cluster", "other"}, {"--insecure"}, {"--data", t.TempDir()},
+	for _, other := range [][]string{{"--cluster", "other"}, {"--insecure"}, {"--dc", "west"},
+		{"--set", "num_tokens=8"}, {"--data", t.TempDir()},
 		{"--data", dir, "--data", t.TempDir()}, {"--snitch", "SimpleSnitch"}} {
 		if _, err := setUp(t, append([]string{"init", file}, other...)...); err == nil ||
 			!strings.Contains(err.Error(), "already exists") {

@@ -14,6 +14,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strconv"
 	"strings"
@@ -214,6 +215,12 @@ func (s *setup) inspect() (*config.Config, error) {
 		return nil, fmt.Errorf("%s already exists and is invalid; correct or remove it: %w", s.file, err)
 	}
 	have := &loaded.Config
+	withSet, err := config.Load(config.Sources{FileName: s.file, File: text, Flags: s.set})
+	if err != nil {
+		return nil, err
+	}
+	location, _ := os.ReadFile(s.locationFile()) // a missing file differs from any flag
+	lacks := func(line string) bool { return !slices.Contains(strings.Fields(string(location)), line) }
 	for _, c := range []struct {
 		differs bool
 		what    string
@@ -224,6 +231,9 @@ func (s *setup) inspect() (*config.Config, error) {
 		{s.given["data"] && !slices.Equal(have.DataDirectories, wanted.DataDirectories),
 			"its data in " + strings.Join(have.DataDirectories, ", ")},
 		{s.given["snitch"] && have.Snitch != wanted.Snitch, "endpoint_snitch: " + have.Snitch},
+		{have.Snitch == gossipingSnitch && (s.given["dc"] && lacks("dc="+s.datacenter) ||
+			s.given["rack"] && lacks("rack="+s.rack)), "another location in " + s.locationFile()},
+		{!reflect.DeepEqual(withSet.Config, *have), "other values than those of --set"},
 	} {
 		if c.differs {
 			return nil, fmt.Errorf("%s already exists with %s, and was not overwritten; remove it, or change the flags",
@@ -281,7 +291,8 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		}
 		n.used = cluster.IsUsed(disk, metadata)
 		if n.host, err = cluster.HostID(disk, metadata, crand.Reader); err != nil {
-			return fmt.Errorf("%w; run this command with sudo, or give another --data", err)
+			return fmt.Errorf("%w; free some space if the disk is full, run this command with sudo, or give "+
+				"another --data", err)
 		}
 		return work(n)
 	})

@@ -24,7 +24,9 @@ type Store struct {
 // Dir returns the directory's path. The hyphen keeps it from colliding with a keyspace.
 func (s Store) Dir() string { return filepath.Join(s.DataDir, "node-identity") }
 
-func (s Store) keyFile() string         { return filepath.Join(s.Dir(), "node.key") }
+// KeyFile returns the path of the private key.
+func (s Store) KeyFile() string { return filepath.Join(s.Dir(), "node.key") }
+
 func (s Store) credentialsFile() string { return filepath.Join(s.Dir(), "credentials") }
 
 const keyFileBytesMax = 4 << 10
@@ -66,14 +68,14 @@ func (s Store) write(content saved) error {
 var errCorruptKey = errors.New("the node's private key is corrupt")
 
 func (s Store) readKey() (*nodeKey, error) {
-	text, err := vfs.ReadFile(s.FS, s.keyFile(), keyFileBytesMax)
+	text, err := vfs.ReadFile(s.FS, s.KeyFile(), keyFileBytesMax)
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the node's private key: %w; it must be readable by the user that runs "+
 			"the agent, and by no other", err)
 	}
 	private, err := certificate.ParseKey(text)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %w; run `helenus-agent join` with a new token to replace it", s.keyFile(),
+		return nil, fmt.Errorf("%s: %w: %w; run `helenus-agent join` with a new token to replace it", s.KeyFile(),
 			errCorruptKey, err)
 	}
 	return newNodeKey(private)
@@ -92,7 +94,7 @@ func (s Store) createKey() (*nodeKey, error) {
 		err = s.FS.SyncDir(s.DataDir)
 	}
 	if err == nil {
-		err = vfs.WriteFile(s.FS, s.keyFile(), text)
+		err = vfs.WriteFile(s.FS, s.KeyFile(), text)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create the node's private key: %w", err)
@@ -142,7 +144,7 @@ func Found(s Store, host helenus.HostID, authority []byte, now time.Time) error 
 // Erase deletes the node's key, so that its disk no longer gives access to the cluster's secrets.
 func (id *Identity) Erase() error {
 	s := id.opts.Store
-	if err := s.FS.Remove(s.keyFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := s.FS.Remove(s.KeyFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return s.FS.SyncDir(s.Dir())

@@ -135,7 +135,7 @@ func (id *Identity) Start(host helenus.HostID, securing bool) (err error) {
 		return ErrNotJoined
 	case id.key == nil || registered == nil || registered.TLS != id.key.fingerprint:
 		return fmt.Errorf("%s is missing, or is not the key that the cluster knows for host %s; get a token with "+
-			"`ctl join-token create` on another node, and run `helenus-agent join` here", id.opts.Store.keyFile(), host)
+			"`ctl join-token create` on another node, and run `helenus-agent join` here", id.opts.Store.KeyFile(), host)
 	}
 	return nil
 }
