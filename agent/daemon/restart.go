@@ -2,7 +2,6 @@ package daemon
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -27,9 +26,12 @@ func restartCheck(args []string) func(context.Context) (report.RestartCheck, err
 	program, noProgram := os.Executable()
 	slot := semaphore.NewWeighted(1)
 	return func(ctx context.Context) (report.RestartCheck, error) {
+		if noProgram != nil {
+			return report.RestartCheck{}, noProgram
+		}
 		ctx, cancel := context.WithTimeout(ctx, restartCheckTimeout)
 		defer cancel()
-		if err := cmp.Or(noProgram, slot.Acquire(ctx, 1)); err != nil {
+		if err := slot.Acquire(ctx, 1); err != nil {
 			return report.RestartCheck{}, err
 		}
 		defer slot.Release(1)

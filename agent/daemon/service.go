@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"os/user"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -111,6 +112,9 @@ func asServiceUser(file string, dirs []string, work func() error) (err error) {
 		// The agent creates dir and its siblings, such as the hints directory, so it needs to own the parent. A parent
 		// that has other content, such as /mnt, is left alone; the error of work then says what is missing.
 		parent := filepath.Dir(dir)
+		if slices.Contains([]string{"/", "/media", "/mnt", "/opt", "/srv"}, parent) {
+			continue // these belong to the system even if they are empty
+		}
 		if err := os.MkdirAll(parent, 0o755); err != nil {
 			return err
 		}
