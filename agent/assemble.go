@@ -754,6 +754,7 @@ func (a *Agent) openAdmin() error {
 		Resolve:      a.env.Resolve.Resolve,
 		ServesCQL:    func() bool { return a.Address() != "" },
 		Certificates: a.certs.InUse,
+		Blocked:      a.members.Blocked,
 		Node:         &handlers,
 		Member: func(id string) (operation.Node, error) {
 			if id == self.String() { // a node that has lost its network can still describe itself

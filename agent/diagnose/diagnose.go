@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"helenus"
 	"helenus/agent/config"
 	"helenus/internal/doctor"
 	"helenus/internal/operation"
@@ -35,7 +36,8 @@ type Options struct {
 	Resolve      func(ctx context.Context, host string) (netip.Addr, error)
 	ServesCQL    func() bool
 	Certificates func() []report.HostCertificate
-	Node         operation.Node // this node
+	Blocked      func(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
+	Node         operation.Node                                  // this node
 	Member       func(name string) (operation.Node, error)
 	Now          func() time.Time
 }
@@ -99,6 +101,13 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		Volumes:      a.volumes(),
 		Listeners:    a.listeners(ctx),
 		Certificates: a.opts.Certificates(),
+	}
+	blocked, err := a.opts.Blocked(ctx)
+	if err != nil {
+		return report.Host{}, report.Errorf(report.Overloaded, "cannot probe the other nodes: %v", err)
+	}
+	for _, id := range blocked {
+		out.Blocked = append(out.Blocked, id.String())
 	}
 	if s := a.opts.System; s != nil {
 		out.System = s.Describe()

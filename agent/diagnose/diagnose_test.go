@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus"
 	"helenus/agent/config"
 	"helenus/internal/report"
 	"helenus/store/vfs"
@@ -36,6 +37,7 @@ func TestGrowth(t *testing.T) {
 		Resolve:      func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
 		ServesCQL:    func() bool { return true },
 		Certificates: func() []report.HostCertificate { return nil },
+		Blocked:      func(context.Context) ([]helenus.HostID, error) { return nil, nil },
 		Now:          func() time.Time { return now }})
 	growth := func() *int64 {
 		h, err := a.host(t.Context(), report.Empty{})

@@ -188,6 +188,23 @@ func (d *Directory) Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.Ho
 	return d.opts.Cluster.Unresponsive(ctx, down)
 }
 
+// probesMax bounds the connections that Blocked opens. If every node asks, all nodes are still probed equally often.
+const probesMax = 32
+
+// Blocked returns the members that count as up but do not respond to this node, as when a firewall separates them and
+// their heartbeats arrive through others. It probes the members that follow this one in the metadata, and takes up to
+// two seconds.
+func (d *Directory) Blocked(ctx context.Context) ([]helenus.HostID, error) {
+	nodes := d.State().Nodes
+	self := slices.IndexFunc(nodes, func(n *meta.Node) bool { return n.HostID == d.Self() })
+	peers := slices.DeleteFunc(slices.Concat(nodes[self+1:], nodes[:max(self, 0)]),
+		func(n *meta.Node) bool { return !d.Alive(n.HostID) })
+	if len(peers) == 0 {
+		return nil, nil
+	}
+	return d.opts.Cluster.Unresponsive(ctx, peers[:min(len(peers), probesMax)])
+}
+
 // CheckMistaken is called when a node of another cluster expects to find its member with the given ID at this node's
 // address. It returns an error if this node is alone and has no data. In that case this node is probably the expected
 // member, which lost its data and then founded a new cluster because it is its own seed. The node must exit, or the

@@ -55,10 +55,11 @@ func TestDoctor(t *testing.T) {
 		return report.Diagnosis{Nodes: 3, Findings: []report.Finding{
 			{Rule: "racks", Severity: report.Critical, Problem: "P.", Why: "W.", Fix: "F"},
 			{Rule: "swap", Severity: report.Warning, Nodes: []string{"a", "b"}, Problem: "p.", Why: "w.", Fix: "f"},
+			{Rule: "swap", Severity: report.Warning, Nodes: []string{"c"}, Problem: "q.", Why: "w.", Fix: "f"},
 		}}, nil
 	}
-	sick.wants(t, "doctor", 2, "CRITICAL racks (cluster)\n  P.\n  Why: W.\n  Fix: F\n\n"+
-		"WARNING swap (a, b)\n  p.\n  Why: w.\n  Fix: f\n\nChecked 3 nodes: 1 critical, 1 warning.\n")
+	sick.wants(t, "doctor", 2, "CRITICAL racks\n  P.\n  Why: W.\n  Fix: F\n\n"+
+		"WARNING swap\n  a, b: p.\n  c: q.\n  Why: w.\n  Fix: f\n\nChecked 3 nodes: 1 critical, 2 warnings.\n")
 	sick.wants(t, "doctor --ignore racks -o json", 1, `"severity": "warning"`)
 	sick.wants(t, "doctor --ignore racks,swap", 0, "no problems found.\nSkipped racks, swap: excluded by --ignore.")
 	for _, line := range []string{"doctor --ignore swop", "doctor --nope", "doctor now", "doctor -o xml"} {

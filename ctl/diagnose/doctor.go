@@ -3,7 +3,6 @@
 package diagnose
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -141,9 +140,24 @@ func critical(d report.Diagnosis) (n int) {
 }
 
 func printDiagnosis(w io.Writer, d report.Diagnosis) {
-	for _, f := range d.Findings {
-		fmt.Fprintf(w, "%s %s (%s)\n  %s\n  Why: %s\n  Fix: %s\n\n", strings.ToUpper(string(f.Severity)), f.Rule,
-			cmp.Or(strings.Join(f.Nodes, ", "), "cluster"), f.Problem, f.Why, f.Fix)
+	// Findings that differ only in their nodes and figures share a heading, a reason and a fix.
+	for rest := slices.Clone(d.Findings); len(rest) > 0; {
+		first := rest[0]
+		alike := func(f report.Finding) bool {
+			return f.Rule == first.Rule && f.Severity == first.Severity && f.Why == first.Why && f.Fix == first.Fix
+		}
+		fmt.Fprintln(w, strings.ToUpper(string(first.Severity)), first.Rule)
+		for _, f := range rest {
+			switch {
+			case !alike(f):
+			case len(f.Nodes) == 0:
+				fmt.Fprintf(w, "  %s\n", f.Problem)
+			default:
+				fmt.Fprintf(w, "  %s: %s\n", strings.Join(f.Nodes, ", "), f.Problem)
+			}
+		}
+		fmt.Fprintf(w, "  Why: %s\n  Fix: %s\n\n", first.Why, first.Fix)
+		rest = slices.DeleteFunc(rest, alike)
 	}
 	result := "no problems found"
 	if len(d.Findings) > 0 {

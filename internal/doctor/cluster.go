@@ -49,7 +49,7 @@ func metadataQuorum(c *Cluster) []report.Finding {
 func connectivity(c *Cluster) (out []report.Finding) {
 	observers := map[string][]string{}
 	for _, n := range c.Nodes {
-		for _, id := range n.SeesDown {
+		for _, id := range slices.Concat(n.SeesDown, n.Host.Blocked) {
 			observers[id] = append(observers[id], n.Address)
 		}
 	}
@@ -58,8 +58,9 @@ func connectivity(c *Cluster) (out []report.Finding) {
 			out = append(out, report.Finding{
 				Severity: report.Critical,
 				Nodes:    []string{n.Address},
-				Problem:  "The node is running, but is marked down by " + list(by) + ".",
-				Why:      "Coordinators do not use a replica that they consider down, so it misses writes.",
+				Problem:  "The node is running, but cannot be reached from " + list(by) + ".",
+				Why: "Requests that those nodes coordinate have one replica fewer, and the node misses " +
+					"their writes.",
 				Fix: fmt.Sprintf("Allow TCP and UDP port %d between all nodes, and check: ctl statusgossip --all",
 					n.Port),
 			})

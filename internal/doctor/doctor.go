@@ -77,7 +77,7 @@ func rules() []rule {
 		{name: "replication-factor", check: replicationFactor},
 		{name: "few-replicas", check: fewReplicas, production: true},
 		{name: "simple-strategy", check: simpleStrategy},
-		{name: "racks", check: racks},
+		{name: "racks", check: racks, production: true},
 		{name: "token-imbalance", check: tokenImbalance},
 		{name: "load-imbalance", check: loadImbalance},
 		{name: "versions", check: versions},

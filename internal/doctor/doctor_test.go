@@ -82,7 +82,9 @@ func TestRules(t *testing.T) {
 			c.Metadata = &report.Metadata{Voters: []report.Voter{{Address: "a", Liveness: report.Up}, {Address: "b"}}}
 		}, "critical metadata-quorum [b]", "recovery.md"},
 		{func(_ *Cluster, n *Node) { n.SeesDown = []string{"id5"} },
-			"critical connectivity [10.0.0.5]", "marked down by 10.0.0.2"},
+			"critical connectivity [10.0.0.5]", "cannot be reached from 10.0.0.2"},
+		{func(_ *Cluster, n *Node) { n.Host.Blocked = []string{"id5"} },
+			"critical connectivity [10.0.0.5]", "TCP and UDP port 7000"},
 
 		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Serving = false },
 			"warning cql-port [10.0.0.2]", "ctl enablebinary"},
@@ -239,6 +241,7 @@ func TestSkippedChecksAreListed(t *testing.T) {
 	for i := range lab.Nodes {
 		n := &lab.Nodes[i]
 		n.Address, n.Host.System.SwapBytes, n.Host.System.OpenFilesMax = fmt.Sprint("127.0.0.", i+1), gib, 10240
+		n.Host.Volumes[0].FreeBytes = 150 * gib
 	}
 	if d := Diagnose(lab); len(d.Findings) > 0 || len(d.Skipped) != 1 || !strings.Contains(d.Skipped[0], "swap") {
 		t.Errorf("lab: %+v", d)

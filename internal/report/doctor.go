@@ -37,6 +37,8 @@ type Host struct {
 	Volumes      []Volume          `json:"volumes"`
 	Listeners    []Listener        `json:"listeners"`
 	Certificates []HostCertificate `json:"certificates"`
+	// Blocked has the host IDs of members that count as up, but did not respond to a probe from this node.
+	Blocked []string `json:"blocked,omitempty"`
 }
 
 // System is the state of a node's operating system. Zero limits are unknown.

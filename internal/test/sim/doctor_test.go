@@ -25,6 +25,15 @@ func TestDoctor(t *testing.T) {
 		}
 		const open = "open-port[10.0.0.1 10.0.0.2 10.0.0.3] open-port[10.0.0.1 10.0.0.2 10.0.0.3]"
 		wants(open)
+		cut := func(on bool) {
+			r.net.Cut(r.nodes[1].Host(), r.nodes[2].Host(), on)
+			r.net.Cut(r.nodes[2].Host(), r.nodes[1].Host(), on)
+		}
+		cut(true) // too recently for the failure detector to notice
+		wants("connectivity[10.0.0.2] connectivity[10.0.0.3] " + open)
+		cut(false)
+		r.RunFor(30 * time.Second)
+		wants(open)
 		r.operate(r.nodes[2], "/gossip/disable", "{}")
 		r.RunFor(30 * time.Second)
 		wants("connectivity[10.0.0.3] " + open)
