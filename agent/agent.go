@@ -24,6 +24,7 @@ import (
 	"helenus/agent/config"
 	"helenus/agent/coord"
 	"helenus/agent/diagnose"
+	"helenus/agent/fleet"
 	"helenus/agent/gossip"
 	"helenus/agent/health"
 	"helenus/agent/hint"
@@ -87,6 +88,8 @@ type Env struct {
 	Members gossip.Members
 	// Resolve looks up host names. nil uses the system resolver.
 	Resolve internode.Resolver
+	// Cloud is the AWS API. A node needs it only if ec2_bucket is set.
+	Cloud fleet.Cloud
 	// ReadFile reads a file such as cassandra-rackdc.properties. A relative name is relative to the configuration file.
 	// It returns fs.ErrNotExist for a missing file; nil means that there are no files.
 	ReadFile func(name string) ([]byte, error)
@@ -135,6 +138,7 @@ type Agent struct {
 	gossipKey  []byte          // from gossip_key_file, or nil
 	identity   *trust.Identity // nil unless certificates are managed
 	keeper     *trust.Keeper
+	fleet      *fleet.Fleet // nil unless ec2_bucket is set
 
 	cluster *cluster.Log
 	applied catalog.Published // the metadata that the store has applied
@@ -295,6 +299,9 @@ func (a *Agent) serve(ctx context.Context, native net.Listener) error {
 	}
 	if err := a.topology.AwaitBootstrap(ctx); err != nil {
 		return errors.Join(fmt.Errorf("agent: %w", err), native.Close())
+	}
+	if a.fleet != nil && !a.fleet.AwaitOpen(ctx) {
+		return native.Close()
 	}
 	member, stop := a.service.WhileMember(ctx)
 	made := a.makeFirstRole(member)

@@ -96,7 +96,8 @@ func (a *Agent) configure() error {
 			a.gossip.SetSeeds(addresses)
 			a.cluster.SetSeeds(addresses, unresolved)
 		}, a.env.Log)
-	return errors.Join(placeErr, helenus.Misconfigured(errors.Join(memoryErr, seedsErr, credentialsErr)))
+	return errors.Join(placeErr,
+		helenus.Misconfigured(errors.Join(memoryErr, seedsErr, credentialsErr, a.checkFleet())))
 }
 
 // placeTimeout bounds how long startup waits for a cloud's metadata service.
@@ -714,6 +715,7 @@ func (a *Agent) openAdmin() error {
 	builder := views.New(a.viewOptions())
 	a.controllers = append(a.mover.Controllers(), rebalancer.Controller(), scheduler.Controller(), a.repairs.Reaper(),
 		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser(), a.keeper.Controller())
+	a.openFleet(&handlers)
 
 	a.history = a.record()
 	reports := operate.New(operate.Options{

@@ -250,6 +250,9 @@ func (a *Agent) describeNode() (meta.Node, error) {
 	}
 	if known := a.place.Broadcast(); known.IsValid() {
 		n.Broadcast = netip.AddrPortFrom(known, n.Broadcast.Port())
+		if !a.cfg.HasBroadcastRPCAddress() { // as in Cassandra, so that clients in other regions reach the node
+			n.Native = netip.AddrPortFrom(known, n.Native.Port())
+		}
 	}
 	return n, nil
 }

@@ -171,8 +171,9 @@ func (a *Agent) newKeeper() *trust.Keeper {
 			a.audit.Record(audit.Record{Type: audit.AdminOperation, Interface: audit.Internode, Source: from,
 				User: "token " + token, Operation: "join " + host.String()})
 		},
-		Now: a.env.Now,
-		Log: a.loggers.For(settings.LogRing),
+		Vouch: a.vouch,
+		Now:   a.env.Now,
+		Log:   a.loggers.For(settings.LogRing),
 	})
 }
 

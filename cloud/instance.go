@@ -1,7 +1,7 @@
-// Package cloud identifies the cloud instance that a node runs on.
+// Package cloud describes the Amazon EC2 instance that a node runs on, and defines the values that the AWS API returns.
 //
-// The main type is Instance, a client for the Amazon EC2 instance metadata service (IMDS). agent/snitch queries it when
-// a node starts. No other package imports the AWS SDK.
+// The main type is Instance, a client for the instance metadata service (IMDS). The client for the API itself is in
+// package awsapi, because the SDK's service packages are too large to link into every test.
 package cloud
 
 import (
@@ -26,7 +26,7 @@ const MetadataURL = "http://169.254.169.254"
 const (
 	requestTimeout   = 5 * time.Second
 	dialTimeout      = time.Second
-	responseBytesMax = 4096
+	responseBytesMax = 32 << 10 // credentials and event lists take a few KiB
 )
 
 // InstanceOptions configures an Instance. The zero value uses IMDSv2 at MetadataURL.

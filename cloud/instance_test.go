@@ -78,7 +78,7 @@ func TestInstance(t *testing.T) {
 			"StatusCode: 404"},
 		{"first version", service{values: values, noTokens: true}, true, "us-east-1a", "192.0.2.54"},
 		{"nonsense", service{values: map[string]string{"placement/availability-zone": strings.Repeat("x", 1<<20),
-			"public-ipv4": "::1"}}, false, "4096 bytes or more", "not an IPv4 address"},
+			"public-ipv4": "::1"}}, false, "32768 bytes or more", "not an IPv4 address"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

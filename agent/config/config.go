@@ -125,20 +125,22 @@ type Config struct {
 	Policy                  Policy
 	Audit                   audit.Settings
 	// Certificates is CertificatesFiles or CertificatesManaged. CertificateLifetime applies to managed certificates.
-	Certificates         string
-	CertificateLifetime  time.Duration
-	CertificateNames     []string // DNS names and addresses for a managed certificate, besides the node's own
-	ClientTLS            ClientTLS
-	NodeTLS              NodeTLS
-	AdminAddress         string
-	AdminPort            int
-	AdminSocket          string // a path, AdminSocketAuto or AdminSocketNone
-	Metrics              bool
-	MetricsAddress       string // serves metrics to other hosts; empty: only on the admin port
-	MetricsPort          int
-	LogLevel             string // debug, info, warn or error
-	LogFormat            string // LogText or LogJSON
-	commitLogSyncDecided bool
+	Certificates        string
+	CertificateLifetime time.Duration
+	CertificateNames    []string // DNS names and addresses for a managed certificate, besides the node's own
+	// EC2Bucket is the S3 bucket through which EC2 instances find the cluster. Setting it turns on agent/fleet.
+	EC2Bucket, EC2BucketRegion string
+	ClientTLS                  ClientTLS
+	NodeTLS                    NodeTLS
+	AdminAddress               string
+	AdminPort                  int
+	AdminSocket                string // a path, AdminSocketAuto or AdminSocketNone
+	Metrics                    bool
+	MetricsAddress             string // serves metrics to other hosts; empty: only on the admin port
+	MetricsPort                int
+	LogLevel                   string // debug, info, warn or error
+	LogFormat                  string // LogText or LogJSON
+	commitLogSyncDecided       bool
 	// CommitLogReplayErrors selects how replay handles a mutation that cannot be decoded: ReplayStop or ReplaySetAside.
 	CommitLogReplayErrors string
 	// DiskFailurePolicy and CommitFailurePolicy select how the node reacts to a permanent disk failure.
@@ -146,6 +148,7 @@ type Config struct {
 	CommitFailurePolicy string
 	listenInterface     networkInterface
 	rpcInterface        networkInterface
+	broadcastRPCGiven   bool
 	auditIgnored        []string // keys of audit_logging_options that are set and have no effect
 }
 
@@ -281,6 +284,8 @@ func cluster(c *Config) []*setting {
 		boolean("auto_bootstrap", &c.AutoBootstrap, "true"),
 		text("replace_address_first_boot", &c.ReplaceAddress, "").was("replace_address", ""),
 		text("accept_stale_data", &c.AcceptStaleData, ""),
+		text("ec2_bucket", &c.EC2Bucket, ""),
+		text("ec2_bucket_region", &c.EC2BucketRegion, ""),
 		number("default_keyspace_rf", &c.DefaultKeyspaceRF, "1", 1, 1000),
 	}
 }

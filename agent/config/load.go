@@ -283,7 +283,7 @@ func (l *loader) check() {
 	if c.BroadcastAddress == "" {
 		c.BroadcastAddress = c.ListenAddress
 	}
-	if c.BroadcastRPCAddress == "" {
+	if c.broadcastRPCGiven = c.BroadcastRPCAddress != ""; !c.broadcastRPCGiven {
 		c.BroadcastRPCAddress = c.RPCAddress
 	}
 	if len(c.Seeds) == 0 {
@@ -366,3 +366,6 @@ func distance(a, b string) int {
 
 // socketPathBytesMax is the longest path of a Unix socket that all supported systems accept.
 const socketPathBytesMax = 103
+
+// HasBroadcastRPCAddress reports whether broadcast_rpc_address was set, rather than taken from rpc_address.
+func (c *Config) HasBroadcastRPCAddress() bool { return c.broadcastRPCGiven }

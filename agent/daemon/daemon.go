@@ -44,6 +44,7 @@ Usage:
   helenus-agent [flags]
   helenus-agent init [flags] [FILE]                  Create a cluster whose first node is this host
   helenus-agent join ADDRESS TOKEN [flags] [FILE]    Add this host to a cluster
+  helenus-agent init --ec2 [flags] [FILE]            Create or join a cluster on EC2; see init --ec2 --help
 
 Examples:
   helenus-agent --config /etc/helenus/helenus.yaml
@@ -69,6 +70,9 @@ func (o overrides) Set(s string) error {
 // Run executes a command line of helenus-agent. A node runs until ctx ends, with now as its clock. version
 // identifies the build. The error is flag.ErrHelp if only the usage was printed.
 func Run(ctx context.Context, version string, args []string, now func() time.Time) error {
+	if len(args) > 0 && (args[0] == "init" || args[0] == "join") && hasEC2Flag(args) {
+		return newSetup(os.Stdout, now).onEC2(ctx, args[0], args[1:])
+	}
 	if len(args) > 0 && args[0] == "init" {
 		return newSetup(os.Stdout, now).initialize(ctx, args[1:])
 	}
@@ -125,6 +129,10 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		[]string{loaded.Config.CommitLogDirectory}))...); err != nil {
 		return err
 	}
+	aws, err := cloudOf(&loaded.Config)
+	if err != nil {
+		return err
+	}
 	a, err := agent.New(loaded.Config,
 		agent.Env{
 			FS:           vfs.NewReal(),
@@ -144,6 +152,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			ReadFile:     beside(*file),
 			Reload:       reload,
 			CheckRestart: restartCheck(args),
+			Cloud:        aws,
 			Settings:     loaded.Origins,
 		})
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {

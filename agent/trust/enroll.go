@@ -1,6 +1,7 @@
 package trust
 
 import (
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"errors"
@@ -70,7 +71,7 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 	wait, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
 	state, err := meta.Await(wait, m.opts.States, func(s *meta.State) bool {
-		return registered(s.Security) || findToken(s.Security, r.Token) != nil
+		return registered(s.Security) || tokenKey(s.Security, r.Token) != nil
 	})
 	if _, revoked := m.id.Identify(from.Certificate); revoked {
 		return errRemoved
@@ -78,19 +79,24 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 	if err != nil {
 		return errUnknownToken
 	}
-	if token := findToken(state.Security, r.Token); token != nil {
-		if len(token.PublicKey) != ed25519.PublicKeySize || !ed25519.Verify(token.PublicKey, signed, r.Signature) {
+	if public := tokenKey(state.Security, r.Token); public != nil {
+		if len(public) != ed25519.PublicKeySize || !ed25519.Verify(public, signed, r.Signature) {
 			return errors.New("the token's signature is not valid for this connection")
 		}
-		out.Proof = memberProof(token.PublicKey, signed)
+		out.Proof = memberProof(public, signed)
 	}
 	if !registered(state.Security) { // then the token was found, and its signature has been verified
+		admit, err := m.vouch(ctx, state.Security, from, r)
+		if err != nil {
+			return err
+		}
 		var refusal error
 		state, err = m.update(ctx, func(state *meta.State, s *meta.Security, secrets *secrets) error {
 			if registered(s) {
 				return nil // by a concurrent request
 			}
-			if refusal = m.redeem(state, s, r); refusal == nil {
+			key := key // an earlier attempt may have been given another place
+			if refusal = m.redeem(state, s, *r, admit, &key); refusal == nil {
 				refusal = register(s, key, secrets)
 			}
 			return refusal
@@ -120,6 +126,16 @@ var (
 		"commit log and hints directories, then join again")
 )
 
+// tokenKey returns the public key of the ordinary or standing token with a hash, or nil. s may be nil.
+func tokenKey(s *meta.Security, hash tokenHash) []byte {
+	if token := findToken(s, hash); token != nil {
+		return token.PublicKey
+	} else if isStanding(s, hash) {
+		return s.InstanceToken
+	}
+	return nil
+}
+
 // findToken returns the token with a hash, or nil. s may be nil.
 func findToken(s *meta.Security, hash tokenHash) *meta.JoinToken {
 	if s != nil {
@@ -133,21 +149,37 @@ func findToken(s *meta.Security, hash tokenHash) *meta.JoinToken {
 }
 
 // redeem validates a join request, and decrements the remaining uses of its join token in s. It returns an error if the
-// request must be refused.
-func (m *Keeper) redeem(state *meta.State, s *meta.Security, r *joinRequest) error {
-	token, now := findToken(s, r.Token), m.opts.Now()
+// request must be refused. For the standing token, which has no uses, it calls admit instead, which completes key.
+func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admit Admission, key *meta.NodeKey) error {
+	switch token := findToken(s, r.Token); {
+	case admit != nil && isStanding(s, r.Token):
+		if err := admit(state, s, key); err != nil {
+			return err
+		}
+		if r.Replace = ""; key.Replaces != (helenus.HostID{}) {
+			r.Replace = key.Replaces.String()
+		}
+	case token == nil:
+		return errUnknownToken
+	case m.opts.Now().Unix() >= token.Expires:
+		return fmt.Errorf("the join token expired at %s; create a new one with `ctl join-token create`",
+			formatTime(time.Unix(token.Expires, 0)))
+	case token.Uses <= 0:
+		return errors.New("the join token has been used up; create a new one with `ctl join-token create`")
+	default:
+		token.Uses-- // s is discarded if the request is refused
+	}
+	return m.checkApplicant(state, s, &r)
+}
+
+// checkApplicant returns an error if the node cannot join, whatever its token is.
+func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequest) error {
+	now := m.opts.Now()
 	occupant := slices.IndexFunc(state.Nodes, func(n *meta.Node) bool {
 		return n.Broadcast == r.Address && n.HostID != r.Host
 	})
 	member := state.Node(r.Host) != nil
 	switch skew := time.Unix(r.Now, 0).Sub(now); {
-	case token == nil:
-		return errUnknownToken
-	case now.Unix() >= token.Expires:
-		return fmt.Errorf("the join token expired at %s; create a new one with `ctl join-token create`",
-			formatTime(time.Unix(token.Expires, 0)))
-	case token.Uses <= 0:
-		return errors.New("the join token has been used up; create a new one with `ctl join-token create`")
 	case r.Host == helenus.HostID{}:
 		return errors.New("the request has no host id")
 	case s.IsRevoked(r.Host) || slices.Contains(state.Departing, r.Host):
@@ -167,7 +199,6 @@ func (m *Keeper) redeem(state *meta.State, s *meta.Security, r *joinRequest) err
 	case !member && r.Replace != "" && meta.FindNode(state, r.Replace) == nil:
 		return fmt.Errorf("it replaces %q, which is not a member; `ctl status` lists them", r.Replace)
 	}
-	token.Uses--
 	return nil
 }
 
@@ -182,6 +213,7 @@ func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 		}
 	}
 	if old := s.Node(key.Host); old != nil {
+		key.Instance = cmp.Or(key.Instance, old.Instance)
 		*old, s.Rekey, s.Exposed = key, true, true // someone else may have the old key
 	} else {
 		s.Nodes = append(s.Nodes, key)

@@ -40,7 +40,8 @@ type joinRequest struct {
 	Address   netip.AddrPort // the node's storage address
 	Replace   string
 	Used      bool
-	Now       int64 // the node's clock, in Unix seconds
+	Now       int64         // the node's clock, in Unix seconds
+	Instance  meta.Instance `cbor:",omitzero"`
 }
 
 type joinResponse struct {
@@ -89,8 +90,10 @@ type Applicant struct {
 	Used    bool           // an agent has run in its data directory, so the cluster must already know Host
 	Address netip.AddrPort // its storage address
 	Replace string         // see Enrollment
-	Now     func() time.Time
-	Dial    Dial
+	// Instance has the region and ID of the node's EC2 instance. The standing token needs it.
+	Instance meta.Instance
+	Now      func() time.Time
+	Dial     Dial
 }
 
 // Joined is the result of Join.
@@ -127,8 +130,12 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 	if response.Refusal != "" {
 		return Joined{}, fmt.Errorf("%s refused this node: %s", address, response.Refusal)
 	}
-	if own := response.Security.Node(a.Host); own == nil || own.TLS != key.fingerprint || response.Epoch == 0 {
+	own := response.Security.Node(a.Host)
+	if own == nil || own.TLS != key.fingerprint || response.Epoch == 0 {
 		return Joined{}, fmt.Errorf("the response of %s does not contain this node's key", address)
+	}
+	if response.Security.Node(own.Replaces) != nil {
+		a.Replace = own.Replaces.String() // the cluster has chosen
 	}
 	content := saved{a.Host, response.Security, response.Epoch, Enrollment{response.Seeds, a.Replace}}
 	return response.Joined, a.Store.write(content)
@@ -178,6 +185,7 @@ func (a *Applicant) ask(
 		Replace:   a.Replace,
 		Used:      a.Used,
 		Now:       a.Now().Unix(),
+		Instance:  a.Instance,
 	}
 	if err = writeMessage(conn, []byte{wire.FirstJoin}, request); err == nil {
 		response, err = readMessage[joinResponse](conn, securityBytesMax)

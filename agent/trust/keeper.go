@@ -26,8 +26,10 @@ type KeeperOptions struct {
 	Settings map[string]string
 	// Enrolled is called after a node has redeemed a token.
 	Enrolled func(from netip.AddrPort, host helenus.HostID, token string)
-	Now      func() time.Time
-	Log      *slog.Logger
+	// Vouch checks that a caller with the standing token is the instance that it claims to be.
+	Vouch func(ctx context.Context, from netip.Addr, claimed meta.Instance) (Admission, error)
+	Now   func() time.Time
+	Log   *slog.Logger
 }
 
 // Keeper changes the cluster's credentials: for operators, for joining nodes, and after a node has been removed.
@@ -169,7 +171,7 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 // nodes have lost their keys, or if the only node with the secrets is removed while an open cluster is being secured.
 func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
 	next := s.Clone()
-	next.Previous, next.Cross, next.Tokens, next.Exposed = nil, nil, nil, false
+	next.Previous, next.Cross, next.Tokens, next.InstanceToken, next.Exposed = nil, nil, nil, nil, false
 	authority, err := newAuthority(nil, m.opts.Now())
 	if err == nil {
 		err = rekey(next, authority)

@@ -51,7 +51,7 @@ func (c Recover) apply(s *State) (*State, error) {
 	n.Schema = skipColumnIDs(s.Schema)
 	if s.Security != nil { // the lost changes may have used up or revoked any token
 		n.Security = s.Security.Clone()
-		n.Security.Tokens = nil
+		n.Security.Tokens, n.Security.InstanceToken = nil, nil
 		n.Security.Version++
 	}
 	return n, nil

@@ -33,6 +33,9 @@ type Security struct {
 	Exposed bool
 	Tokens  []JoinToken
 	Clients []ClientCertificate
+	// InstanceToken is the public key of the standing join token of EC2 instances, or nil. That token neither expires
+	// nor is used up, but it admits only a caller that EC2 vouches for; see docs/design/ec2.md.
+	InstanceToken []byte `cbor:",omitzero"`
 }
 
 // Fingerprint is the SHA-256 hash of a public key or of a certificate.
@@ -47,12 +50,27 @@ type NodeKey struct {
 	// Recipient is the public key with which DataKey is encrypted. DataKey is empty until a node that has the data key
 	// has encrypted it for this one.
 	Recipient, DataKey []byte
+	// Instance is the zero value unless the node runs on EC2.
+	Instance Instance `cbor:",omitzero"`
+	// Replaces is the member that this node was admitted to replace. It reserves that member from the moment of the
+	// admission, which is before the node first starts.
+	Replaces helenus.HostID `cbor:",omitzero"`
+}
+
+// Instance is the EC2 instance that a node runs on.
+type Instance struct {
+	Region, ID string
+	Group      string // its Auto Scaling group, or ""
+	// Terminated records that EC2 has reported the instance as terminated, which it does for only about an hour.
+	Terminated bool
 }
 
 // Revocation identifies a removed node.
 type Revocation struct {
 	Host helenus.HostID
 	TLS  Fingerprint
+	// Instance is the ID of the node's EC2 instance, if it had one.
+	Instance string `cbor:",omitzero"`
 }
 
 // JoinToken is the verifier of a join token. The token itself, which is the private key, is not stored.
@@ -102,8 +120,9 @@ func (s *Security) Revoke(host helenus.HostID, erased bool) {
 	if key == nil {
 		return
 	}
-	s.Revoked = append(s.Revoked, Revocation{host, key.TLS})
+	s.Revoked = append(s.Revoked, Revocation{host, key.TLS, key.Instance.ID})
 	s.Rekey, s.Exposed = true, s.Exposed || !erased
+	s.InstanceToken = nil // the node has read it, and could pose as a member to the next instance
 	s.Nodes = slices.DeleteFunc(s.Nodes, func(k NodeKey) bool { return k.Host == host })
 }
 

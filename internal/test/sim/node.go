@@ -21,6 +21,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/agent/config"
+	"helenus/agent/fleet"
 	"helenus/agent/gossip"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
@@ -88,6 +89,7 @@ type Options struct {
 	Disk         *vfs.Mem          // default: an empty disk
 	Skew         time.Duration     // offset of the node's clock
 	FeatureLevel meta.Level        // see agent.Env
+	Cloud        fleet.Cloud       // see agent.Env
 	// Unscheduled runs the node on a private network without the scheduler. Use it to inspect a disk rather than to
 	// test the node.
 	Unscheduled bool
@@ -241,6 +243,7 @@ func (n *Node) Start() error {
 		Now:          n.Now,
 		Rand:         n.rand.fill,
 		FeatureLevel: n.options.FeatureLevel,
+		Cloud:        n.options.Cloud,
 		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
 		Metrics:      l.metrics,
 		Build:        "sim",

@@ -1,0 +1,166 @@
+package daemon
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus/agent/config"
+	"helenus/agent/fleet"
+	"helenus/agent/trust"
+	"helenus/cloud"
+	"helenus/cloud/awsapi"
+)
+
+const ec2Usage = `Make this EC2 instance a node, without an operator and without a token.
+
+With init, the first instance to claim the cluster in the bucket creates it, and all others join. With join, the
+instance never creates a cluster. It replaces a member of its zone whose instance is terminated, if there is one. Its
+datacenter is the region, and its rack is the zone. The command waits as long as it has to, and says why.
+
+The instance and its Auto Scaling group need the tag helenus:cluster=NAME; see docs/design/ec2.md.
+
+Usage:
+  helenus-agent init --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
+  helenus-agent join --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
+
+Examples:
+  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --format-instance-store
+  helenus-agent join --ec2 --cluster shop --bucket shop-helenus --bucket-region us-east-1
+`
+
+// hasEC2Flag reports whether the arguments of init or join select their form for EC2, which has other flags.
+func hasEC2Flag(args []string) bool {
+	return slices.Contains(args, "--ec2") || slices.Contains(args, "-ec2")
+}
+
+// newCloud returns the AWS client for a bucket. It honors the SDK's variables for endpoints, which emulators need.
+func newCloud(bucket, region string) (*awsapi.Client, error) {
+	return awsapi.New(awsapi.Options{Bucket: bucket, BucketRegion: region,
+		MetadataURL: os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), Endpoint: os.Getenv("AWS_ENDPOINT_URL")})
+}
+
+// cloudOf returns agent.Env.Cloud for a configuration.
+func cloudOf(c *config.Config) (fleet.Cloud, error) {
+	if c.EC2Bucket == "" {
+		return nil, nil
+	}
+	return newCloud(c.EC2Bucket, c.EC2BucketRegion)
+}
+
+// onEC2 implements "helenus-agent init --ec2" and "helenus-agent join --ec2". command is init or join.
+func (s *setup) onEC2(ctx context.Context, command string, args []string) error {
+	f := s.flags(command, ec2Usage)
+	f.Bool("ec2", false, "Take the address and the location from the instance, and find the cluster through AWS")
+	f.StringVar(&s.cluster, "cluster", "", "Cluster `name`")
+	bucket := f.String("bucket", "", "S3 `bucket` that records the cluster and its join token")
+	region := f.String("bucket-region", "", "The bucket's `region` (default: the instance's)")
+	format := f.Bool("format-instance-store", false, "Format blank instance-store disks, and keep the data on them")
+	if _, err := s.parse(f, args); err != nil {
+		return err
+	}
+	switch {
+	case s.cluster == "" || *bucket == "":
+		return errors.New("--ec2 needs --cluster and --bucket")
+	case s.given["address"] || s.given["dc"] || s.given["rack"]:
+		return errors.New("--address, --dc and --rack cannot be combined with --ec2, which takes them from " +
+			"the instance")
+	case *format && s.given["data"]:
+		return errors.New("--data cannot be combined with --format-instance-store")
+	case s.file == "-":
+		return errors.New("--ec2 needs a FILE to write, because it also prepares the data directory")
+	}
+	instance, err := newCloud(*bucket, *region)
+	if err != nil {
+		return err
+	}
+	self, err := instance.Identity(ctx)
+	if err != nil {
+		return fmt.Errorf("%w; --ec2 works only on an EC2 instance with IMDSv2 enabled", err)
+	}
+	if *region == "" {
+		*region = self.Region
+	}
+	aws, err := newCloud(*bucket, *region)
+	if err != nil {
+		return err
+	}
+	s.Address, s.datacenter, s.rack = self.Private.String(), self.Region, self.Zone
+	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = strconv.Quote(*bucket), strconv.Quote(*region)
+	if err := s.useInstanceStore(ctx, *format); err != nil {
+		return err
+	}
+	c, err := s.inspect()
+	if err != nil {
+		return err
+	}
+	newcomer := fleet.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init"}
+	founded := false
+	if err := s.prepare(c, func(n node) (err error) {
+		founded, err = s.enter(ctx, newcomer, n, c)
+		return err
+	}); err != nil {
+		return err
+	}
+	running, err := s.finish(ctx, false)
+	if err == nil && founded {
+		s.printNextSteps(c, running)
+	}
+	return err
+}
+
+// useInstanceStore puts the data on the instance-store disks if format is set, and otherwise only points them out.
+func (s *setup) useInstanceStore(ctx context.Context, format bool) (err error) {
+	disks := cloud.HostInstanceStore()
+	if format {
+		if s.data, err = disks.Mount(ctx, serviceHome); err != nil {
+			return fmt.Errorf("--format-instance-store: %w", err)
+		}
+		fmt.Fprintf(s.out, "The instance-store disks are mounted at %s.\n", strings.Join(s.data, ", "))
+	} else if devices := disks.Devices(); len(devices) > 0 && !s.given["data"] {
+		fmt.Fprintf(s.out, "Not using the instance-store disks %s; --format-instance-store would.\n",
+			strings.Join(devices, ", "))
+	}
+	return nil
+}
+
+// enter gives the node its credentials, unless it has them. It reports whether it has created the cluster.
+func (s *setup) enter(ctx context.Context, newcomer fleet.Newcomer, n node, c *config.Config) (bool, error) {
+	if n.store.Belongs(n.host) {
+		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
+		return false, nil
+	}
+	if n.used {
+		return false, fmt.Errorf("%s has the data of an earlier node, but not its key; terminate this instance, or "+
+			"run `helenus-agent join` with a token", n.store.DataDir)
+	}
+	// The member checks the connection's source address, and an instance can have several.
+	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: newcomer.Self.Private.AsSlice()}}
+	newcomer.Node = trust.Applicant{Store: n.store, Host: n.host, Now: s.now,
+		Address: netip.AddrPortFrom(newcomer.Self.Private, uint16(c.StoragePort)),
+		Dial:    func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }}
+	last := ""
+	newcomer.Waiting = func(reason error) {
+		if reason.Error() != last {
+			last = reason.Error()
+			fmt.Fprintln(s.out, "Waiting:", last)
+		}
+	}
+	entered, err := newcomer.Enter(ctx)
+	switch {
+	case err != nil:
+		return false, err
+	case entered.Founder:
+		fmt.Fprintf(s.out, "This instance creates cluster %q. TLS, passwords and permissions are on.\n", c.ClusterName)
+		return true, trust.Found(n.store, n.host, nil, s.now())
+	}
+	s.shared, s.Seeds = entered.Settings, strings.Join(entered.Seeds, ",")
+	fmt.Fprintf(s.out, "Cluster %q has accepted this instance.\n", c.ClusterName)
+	return false, nil
+}

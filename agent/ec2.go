@@ -1,0 +1,77 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"time"
+
+	"helenus/agent/config"
+	"helenus/agent/fleet"
+	"helenus/agent/settings"
+	"helenus/agent/trust"
+	"helenus/internal/meta"
+	"helenus/internal/operation"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+)
+
+// This file wires up the automation for EC2.
+
+func (a *Agent) checkFleet() error {
+	if a.cfg.EC2Bucket != "" && (a.cfg.EC2BucketRegion == "" || a.cfg.Certificates != config.CertificatesManaged) {
+		return errors.New("ec2_bucket needs ec2_bucket_region and `certificates: managed`; " +
+			"`helenus-agent init --ec2` sets all three")
+	}
+	return nil
+}
+
+// openFleet adds the controllers of package fleet if ec2_bucket is set. They call operations on this node.
+func (a *Agent) openFleet(node operation.Node) {
+	if a.cfg.EC2Bucket == "" {
+		return
+	}
+	a.fleet = fleet.New(fleet.Options{
+		Cloud:   a.env.Cloud,
+		Cluster: a.cfg.ClusterName,
+		Self:    a.cluster.Self(),
+		States:  &a.applied,
+		Commit:  a.catalog.Commit,
+		Keeper:  a.keeper,
+		Alive:   a.members.Alive,
+		Abort:   a.mover.Abort,
+		Drain: func(ctx context.Context) error {
+			_, err := operation.Drain.Ask(ctx, node, report.Empty{})
+			return err
+		},
+		Decommission: func(ctx context.Context) error { return a.decommission(ctx, node) },
+		Events:       a.events.Record,
+		Address:      a.node.Broadcast.Addr(),
+		Exit:         func() { a.requestExit(nil) },
+		Now:          a.env.Now,
+		Log:          a.loggers.For(settings.LogRing),
+	})
+	a.controllers = append(a.controllers, a.fleet.Controllers()...)
+}
+
+// decommission does what ctl decommission does without --force, including the wait for the job.
+func (a *Agent) decommission(ctx context.Context, node operation.Node) error {
+	j, err := operation.Decommission.Ask(ctx, node, report.LeaveRequest{})
+	for err == nil && j.State == report.Running {
+		if !pause.For(ctx, time.Second) {
+			return ctx.Err()
+		}
+		j, err = a.jobs.Get(j.ID)
+	}
+	if err == nil && a.cluster.State().Node(a.cluster.Self()) != nil {
+		return errors.New("decommission " + string(j.State) + ": " + j.Error)
+	}
+	return err
+}
+
+func (a *Agent) vouch(ctx context.Context, from netip.Addr, claimed meta.Instance) (trust.Admission, error) {
+	if a.fleet == nil {
+		return nil, errors.New("this member cannot ask EC2 about instances, because it has no ec2_bucket setting")
+	}
+	return a.fleet.Vouch(ctx, from, claimed)
+}

@@ -1,0 +1,147 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"helenus/agent/job"
+	"helenus/cloud"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+)
+
+// watcher polls the metadata service, and drains the node before EC2 stops it.
+type watcher struct {
+	*Fleet
+	started  time.Time
+	reported []cloud.Event
+	drained  bool
+}
+
+func (w *watcher) step(ctx context.Context, _ *meta.State) error {
+	notices, err := w.opts.Cloud.Notices(ctx) // what could be read counts despite an error
+	if notices.Terminating {
+		w.terminating.Store(true)
+	}
+	for _, e := range notices.Events {
+		if !slices.Contains(w.reported, e) {
+			w.announce("EC2 has scheduled an event for this instance; the node drains shortly before it",
+				"event", e.Code, "not_before", e.NotBefore)
+		}
+	}
+	if err == nil || len(notices.Events) > 0 {
+		w.reported = notices.Events
+	}
+	switch reason := drainReason(notices, w.started, w.opts.Now()); {
+	case reason != "" && !w.drained:
+		w.announce("draining because EC2 is about to stop this instance", "reason", reason)
+		if err := w.opts.Drain(ctx); err != nil {
+			return err
+		}
+		w.drained = true
+	case reason == "" && w.drained && err == nil:
+		// Only a restart ends the drained mode.
+		w.announce("exiting in order to be restarted, because EC2 has not stopped this instance")
+		w.opts.Exit()
+	}
+	return err
+}
+
+// heartbeatInterval is how often a node restarts the timeout of its lifecycle hook.
+const heartbeatInterval = time.Minute
+
+// retiree prepares the node for its termination by its Auto Scaling group, and delays the termination until then.
+type retiree struct {
+	*Fleet
+	heartbeat time.Time // of the last successful one
+	waitsFor  string    // the last reason that was logged
+	ready     bool      // the instance may be terminated
+	done      bool      // AWS knows that
+}
+
+func (r *retiree) step(ctx context.Context, s *meta.State) error {
+	if !r.terminating.Load() || r.done || s.Security == nil {
+		return nil
+	}
+	self, err := r.opts.Cloud.Identity(ctx)
+	if err != nil {
+		return err
+	}
+	groups, err := r.opts.Cloud.Groups(ctx, self.Region, r.opts.Cluster)
+	if err != nil {
+		return err
+	}
+	group := groupOf(groups, self.ID)
+	if group.Name == "" {
+		return fmt.Errorf("instance %s is being terminated, but is in none of the cluster's groups", self.ID)
+	}
+	if !r.ready {
+		beating, stop := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		r.delay(ctx, self, group)
+		wg.Go(func() {
+			for pause.For(beating, heartbeatInterval) {
+				r.delay(beating, self, group)
+			}
+		})
+		err = r.prepare(ctx, self.Region, group)
+		stop()
+		wg.Wait()
+		if !r.ready {
+			return err
+		}
+	}
+	err = r.opts.Cloud.AllowTermination(ctx, self.Region, group.Name, self.ID)
+	r.done = err == nil
+	return err
+}
+
+// delay sends a heartbeat if one is due. A failure must not keep the node from preparing, since it then has less time.
+func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Group) {
+	if time.Since(r.heartbeat) < heartbeatInterval {
+		return
+	}
+	if err := r.opts.Cloud.DelayTermination(ctx, self.Region, group.Name, self.ID); err == nil {
+		r.heartbeat = time.Now()
+	} else if ctx.Err() == nil {
+		r.opts.Log.Warn("cannot delay the termination of this instance", "error", err)
+	}
+}
+
+// prepare drains or decommissions the node and sets r.ready, unless the node has to wait.
+func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group) (err error) {
+	var how exit
+	var wait error
+	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
+	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
+		how, wait = retire(r.opts.States.State(), r.opts.Self, p.Retiring, region, group, r.opts.Alive)
+		if wait != nil || how == atOnce || p.Retiring == r.opts.Self {
+			return job.ErrUnchanged
+		}
+		p.Retiring = r.opts.Self
+		return nil
+	}); err != nil {
+		return err
+	}
+	switch how {
+	case atOnce:
+	case byDrain:
+		r.announce("draining because the Auto Scaling group replaces this instance", "group", group.Name)
+		err = r.opts.Drain(ctx)
+	case byDecommission:
+		r.announce("decommissioning because the Auto Scaling group has shrunk", "group", group.Name,
+			"desired", group.Desired)
+		err = r.opts.Decommission(ctx)
+	default:
+		if reason := wait.Error(); reason != r.waitsFor {
+			r.waitsFor = reason
+			r.announce("delaying the termination of this instance", "reason", reason)
+		}
+		return nil
+	}
+	r.ready = err == nil
+	return err
+}

@@ -1,0 +1,39 @@
+package cloud
+
+import (
+	"errors"
+	"net/netip"
+)
+
+// ClusterTag is the tag whose value names the cluster of an instance or of an Auto Scaling group.
+const ClusterTag = "helenus:cluster"
+
+// The states of a Machine that matter to a cluster. EC2 has others, such as stopped and shutting-down.
+const (
+	Running    = "running"
+	Terminated = "terminated"
+)
+
+// Machine is an instance as the EC2 API describes it.
+type Machine struct {
+	ID, Zone, State string
+	Cluster         string     // the value of ClusterTag
+	Private, Public netip.Addr // the primary IPv4 addresses; either may be missing
+}
+
+// Group is an Auto Scaling group.
+type Group struct {
+	Name      string
+	Desired   int
+	Instances []string // their IDs
+}
+
+// Object is the content of an S3 object.
+type Object struct {
+	Data []byte
+	// Version is the object's ETag. It is empty if the object does not exist.
+	Version string
+}
+
+// ErrConflict means that a conditional write has failed, because the object is not at the expected version.
+var ErrConflict = errors.New("the object was changed concurrently")

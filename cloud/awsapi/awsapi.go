@@ -1,0 +1,228 @@
+// Package awsapi is the client for the parts of the EC2, Auto Scaling and S3 APIs that a cluster uses. It implements
+// fleet.Cloud with the credentials of the instance's IAM role.
+//
+// The SDK's service packages take minutes to compile, so only agent/daemon imports this package.
+package awsapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/autoscaling"
+	scaling "github.com/aws/aws-sdk-go-v2/service/autoscaling/types"
+	"github.com/aws/aws-sdk-go-v2/service/ec2"
+	compute "github.com/aws/aws-sdk-go-v2/service/ec2/types"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	storage "github.com/aws/aws-sdk-go-v2/service/s3/types"
+
+	"helenus/cloud"
+)
+
+const (
+	// callTimeout bounds one method, including the SDK's retries of throttled and failed requests.
+	callTimeout    = 10 * time.Second
+	objectBytesMax = 64 << 10
+	filterSizeMax  = 200 // EC2's limit on the values of a filter
+	// hookName is the lifecycle hook that delays the termination of an instance.
+	hookName = "helenus-terminate"
+)
+
+// Options configure a Client.
+type Options struct {
+	Bucket, BucketRegion string
+	// MetadataURL and Endpoint replace the addresses of the metadata service and of all APIs, unless they are empty.
+	MetadataURL, Endpoint string
+}
+
+// Client calls AWS. It is safe for concurrent use.
+//
+// It creates the SDK's clients for each call, instead of keeping them in fields. A Client is stored in an interface,
+// and the linker would then keep every one of the hundreds of methods of its fields' types.
+type Client struct {
+	*cloud.Instance
+	opts        Options
+	credentials aws.CredentialsProvider
+	endpoint    *string
+	http        *http.Client
+}
+
+// New returns a Client without contacting AWS.
+func New(o Options) (*Client, error) {
+	instance, err := cloud.NewInstance(cloud.InstanceOptions{URL: o.MetadataURL})
+	if err != nil {
+		return nil, err
+	}
+	c := &Client{Instance: instance, opts: o, credentials: instance.Credentials(), http: &http.Client{}}
+	if o.Endpoint != "" {
+		c.endpoint = &o.Endpoint
+	}
+	return c, nil
+}
+
+// Tagged returns the running instances of a region that have the cluster's tag.
+func (c *Client) Tagged(ctx context.Context, region, cluster string) ([]cloud.Machine, error) {
+	return c.describe(ctx, region, compute.Filter{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}},
+		compute.Filter{Name: new("instance-state-name"), Values: []string{cloud.Running}})
+}
+
+// Describe returns those of the given instances that EC2 lists in this account.
+func (c *Client) Describe(ctx context.Context, region string, ids ...string) (out []cloud.Machine, err error) {
+	// Unlike the parameter InstanceIds, a filter does not fail the whole request if one ID is unknown.
+	for some := range slices.Chunk(ids, filterSizeMax) {
+		found, err := c.describe(ctx, region, compute.Filter{Name: new("instance-id"), Values: some})
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, found...)
+	}
+	return out, nil
+}
+
+func (c *Client) describe(ctx context.Context, region string, by ...compute.Filter) (out []cloud.Machine, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	api := ec2.New(ec2.Options{
+		Region:       region,
+		Credentials:  c.credentials,
+		BaseEndpoint: c.endpoint,
+		HTTPClient:   c.http,
+	})
+	for request := (&ec2.DescribeInstancesInput{Filters: by}); ; {
+		page, err := api.DescribeInstances(ctx, request)
+		if err != nil {
+			return nil, fmt.Errorf("list the instances in %s: %w", region, err)
+		}
+		for _, r := range page.Reservations {
+			for i := range r.Instances {
+				out = append(out, machineOf(&r.Instances[i]))
+			}
+		}
+		if request.NextToken = page.NextToken; aws.ToString(page.NextToken) == "" {
+			return out, nil
+		}
+	}
+}
+
+func machineOf(i *compute.Instance) cloud.Machine {
+	m := cloud.Machine{ID: aws.ToString(i.InstanceId)}
+	if i.Placement != nil {
+		m.Zone = aws.ToString(i.Placement.AvailabilityZone)
+	}
+	if i.State != nil {
+		m.State = string(i.State.Name)
+	}
+	m.Private, _ = netip.ParseAddr(aws.ToString(i.PrivateIpAddress)) // an address that is missing stays invalid
+	m.Public, _ = netip.ParseAddr(aws.ToString(i.PublicIpAddress))
+	for _, tag := range i.Tags {
+		if aws.ToString(tag.Key) == cloud.ClusterTag {
+			m.Cluster = aws.ToString(tag.Value)
+		}
+	}
+	return m
+}
+
+func (c *Client) scaling(region string) *autoscaling.Client {
+	return autoscaling.New(autoscaling.Options{Region: region, Credentials: c.credentials, BaseEndpoint: c.endpoint,
+		HTTPClient: c.http})
+}
+
+// Groups returns the Auto Scaling groups of a region that have the cluster's tag.
+func (c *Client) Groups(ctx context.Context, region, cluster string) (out []cloud.Group, err error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	request := &autoscaling.DescribeAutoScalingGroupsInput{
+		Filters: []scaling.Filter{{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}}}}
+	for {
+		page, err := c.scaling(region).DescribeAutoScalingGroups(ctx, request)
+		if err != nil {
+			return nil, fmt.Errorf("list the Auto Scaling groups in %s: %w", region, err)
+		}
+		for _, g := range page.AutoScalingGroups {
+			group := cloud.Group{
+				Name:    aws.ToString(g.AutoScalingGroupName),
+				Desired: int(aws.ToInt32(g.DesiredCapacity)),
+			}
+			for _, i := range g.Instances {
+				group.Instances = append(group.Instances, aws.ToString(i.InstanceId))
+			}
+			out = append(out, group)
+		}
+		if request.NextToken = page.NextToken; aws.ToString(page.NextToken) == "" {
+			return out, nil
+		}
+	}
+}
+
+// DelayTermination restarts the timeout of the lifecycle hook that an instance is waiting in.
+func (c *Client) DelayTermination(ctx context.Context, region, group, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	_, err := c.scaling(region).RecordLifecycleActionHeartbeat(ctx, &autoscaling.RecordLifecycleActionHeartbeatInput{
+		AutoScalingGroupName: &group, LifecycleHookName: new(hookName), InstanceId: &id})
+	return err
+}
+
+// AllowTermination completes the lifecycle hook that an instance is waiting in.
+func (c *Client) AllowTermination(ctx context.Context, region, group, id string) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	_, err := c.scaling(region).CompleteLifecycleAction(ctx, &autoscaling.CompleteLifecycleActionInput{
+		AutoScalingGroupName: &group, LifecycleHookName: new(hookName), InstanceId: &id,
+		LifecycleActionResult: new("CONTINUE")})
+	return err
+}
+
+func (c *Client) s3() *s3.Client {
+	return s3.New(s3.Options{Region: c.opts.BucketRegion, Credentials: c.credentials, BaseEndpoint: c.endpoint,
+		HTTPClient: c.http, UsePathStyle: c.endpoint != nil})
+}
+
+// Get reads an object of the bucket. It returns the zero Object if there is none.
+func (c *Client) Get(ctx context.Context, key string) (cloud.Object, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	response, err := c.s3().GetObject(ctx, &s3.GetObjectInput{Bucket: &c.opts.Bucket, Key: &key})
+	if _, missing := errors.AsType[*storage.NoSuchKey](err); missing {
+		return cloud.Object{}, nil
+	}
+	var data []byte
+	if err == nil {
+		defer response.Body.Close()
+		data, err = io.ReadAll(io.LimitReader(response.Body, objectBytesMax))
+	}
+	if err != nil {
+		return cloud.Object{}, fmt.Errorf("read s3://%s/%s: %w", c.opts.Bucket, key, err)
+	}
+	return cloud.Object{Data: data, Version: aws.ToString(response.ETag)}, nil
+}
+
+// Put writes an object if it is still at o.Version, and otherwise fails with cloud.ErrConflict. After any error,
+// including that one, the write may have taken effect, because the SDK repeats a request whose response was lost.
+func (c *Client) Put(ctx context.Context, key string, o cloud.Object) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	request := &s3.PutObjectInput{Bucket: &c.opts.Bucket, Key: &key, Body: bytes.NewReader(o.Data)}
+	if o.Version == "" {
+		request.IfNoneMatch = new("*")
+	} else {
+		request.IfMatch = &o.Version
+	}
+	_, err := c.s3().PutObject(ctx, request)
+	var status interface{ HTTPStatusCode() int }
+	if errors.As(err, &status) &&
+		(status.HTTPStatusCode() == http.StatusPreconditionFailed || status.HTTPStatusCode() == http.StatusConflict) {
+		err = cloud.ErrConflict
+	}
+	if err != nil {
+		return fmt.Errorf("write s3://%s/%s: %w", c.opts.Bucket, key, err)
+	}
+	return nil
+}

@@ -1,0 +1,400 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/cryptotest"
+	"testing/synctest"
+	"time"
+
+	"helenus"
+	"helenus/agent/fleet"
+	"helenus/agent/trust"
+	"helenus/cloud"
+	"helenus/internal/cql/client"
+	placement "helenus/internal/ring"
+)
+
+// These tests run clusters on a fake AWS, with one Auto Scaling group for each zone. The tests themselves launch and
+// terminate the instances.
+
+const region = "us-east-1"
+
+// account is the state of the fake AWS.
+type account struct {
+	mu        sync.Mutex // guards everything below, and the fields of the instances
+	instances []*instance
+	desired   map[string]int // by zone, which is also the name of its group
+	object    cloud.Object
+	writes    int
+	down      bool // the APIs fail, but not the metadata service
+	readOnly  bool // the bucket refuses writes
+}
+
+func (a *account) with(change func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	change()
+}
+
+// instance is a node's machine. It implements fleet.Cloud.
+type instance struct {
+	*account
+	node    *Node
+	region  string
+	machine cloud.Machine
+	notices cloud.Notices
+	// unlisted instances are in another account, and ungrouped ones in no group of the cluster.
+	unlisted, ungrouped bool
+	released            bool // it has completed its lifecycle hook
+	heartbeats          int
+	waiting             string // the last reason of its Newcomer
+	founder, entered    bool
+	cancel              context.CancelFunc // stops its Newcomer
+}
+
+// call runs a request unless the API is down.
+func (i *instance) call(request func()) (err error) {
+	i.with(func() {
+		if i.down || i.machine.State == cloud.Terminated {
+			err = errors.New("RequestLimitExceeded")
+		} else {
+			request()
+		}
+	})
+	return err
+}
+
+func (i *instance) Identity(context.Context) (cloud.Identity, error) {
+	return cloud.Identity{ID: i.machine.ID, Region: i.region, Zone: i.machine.Zone, Private: i.machine.Private}, nil
+}
+
+func (i *instance) Notices(context.Context) (n cloud.Notices, _ error) {
+	i.with(func() { n = i.notices })
+	return n, nil
+}
+
+func (i *instance) list(region string, match func(cloud.Machine) bool) (out []cloud.Machine, err error) {
+	err = i.call(func() {
+		for _, other := range i.instances {
+			if !other.unlisted && other.region == region && match(other.machine) {
+				out = append(out, other.machine)
+			}
+		}
+	})
+	return out, err
+}
+
+func (i *instance) Tagged(_ context.Context, region, _ string) ([]cloud.Machine, error) {
+	return i.list(region, func(m cloud.Machine) bool { return m.State == cloud.Running })
+}
+
+func (i *instance) Describe(_ context.Context, region string, ids ...string) ([]cloud.Machine, error) {
+	return i.list(region, func(m cloud.Machine) bool { return slices.Contains(ids, m.ID) })
+}
+
+func (i *instance) Groups(context.Context, string, string) (out []cloud.Group, err error) {
+	err = i.call(func() {
+		for zone, desired := range i.desired {
+			g := cloud.Group{Name: zone, Desired: desired}
+			for _, other := range i.instances {
+				if other.machine.Zone == zone && !other.unlisted && !other.ungrouped {
+					g.Instances = append(g.Instances, other.machine.ID)
+				}
+			}
+			out = append(out, g)
+		}
+	})
+	return out, err
+}
+
+func (i *instance) DelayTermination(context.Context, string, string, string) error {
+	return i.call(func() { i.heartbeats++ })
+}
+
+func (i *instance) AllowTermination(context.Context, string, string, string) error {
+	return i.call(func() { i.released = true })
+}
+
+func (i *instance) Get(context.Context, string) (o cloud.Object, err error) {
+	err = i.call(func() { o = i.object })
+	return o, err
+}
+
+func (i *instance) Put(_ context.Context, _ string, o cloud.Object) error {
+	refusal := cloud.ErrConflict
+	err := i.call(func() {
+		if o.Version == i.object.Version && !i.readOnly {
+			i.writes++
+			i.object, refusal = cloud.Object{Data: o.Data, Version: fmt.Sprint(i.writes)}, nil
+		}
+	})
+	return errors.Join(err, refusal)
+}
+
+// ec2Cluster is a testCluster whose nodes run on instances.
+type ec2Cluster struct {
+	*testCluster
+	aws *account
+}
+
+func onEC2(t *testing.T, test func(r ec2Cluster)) {
+	cryptotest.SetGlobalRandom(t, 1)
+	synctest.Test(t, func(t *testing.T) {
+		r := ec2Cluster{&testCluster{Sim: New(t, 1), t: t, conns: map[*Node]*client.Conn{}},
+			&account{desired: map[string]int{region + "a": 1, region + "b": 1, region + "c": 1}}}
+		r.watchEpochs()
+		test(r)
+		for _, i := range r.aws.instances {
+			i.cancel()
+			if t.Failed() {
+				t.Logf("%s waits for %q:\n%s", i.node.name, i.waiting, quiet(i.node.Log()))
+			}
+		}
+		r.RunFor(time.Second)
+	})
+}
+
+// launch creates an instance in a zone, and runs what "helenus-agent init --ec2" runs on it, without starting the node.
+func (r ec2Cluster) launch(zone string, adjust ...func(*instance)) *instance {
+	return r.launchIn(region, zone, adjust...)
+}
+
+// launchIn is launch for any region. Outside the first one it runs "helenus-agent join --ec2".
+func (r ec2Cluster) launchIn(in, zone string, adjust ...func(*instance)) *instance {
+	index := len(r.Sim.nodes)
+	ctx, cancel := context.WithCancel(context.Background())
+	i := &instance{account: r.aws, region: in, cancel: cancel, machine: cloud.Machine{ID: fmt.Sprint("i-", index+1),
+		Zone: in + zone, State: cloud.Running, Cluster: "sim", Private: netip.MustParseAddr(address(index))}}
+	n, err := r.NewNode(Options{Name: fmt.Sprint("n", index+1), Address: address(index), Cloud: i,
+		Datacenter: helenus.Datacenter(in),
+		Rack:       helenus.Rack(in + zone), Settings: withSettings(nil, "certificates", "managed",
+			"server_encryption_options", "{internode_encryption: all}", "ec2_bucket", "b", "ec2_bucket_region",
+			region)})
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	i.node = n
+	for _, f := range adjust {
+		f(i)
+	}
+	r.aws.with(func() { r.aws.instances = append(r.aws.instances, i) })
+	r.Go("cloud-init of "+n.name, func(*Actor) {
+		self, _ := i.Identity(ctx)
+		host, err := n.storedHostID()
+		entered, stopped := fleet.Newcomer{Cloud: i, Cluster: "sim", Self: self, MayFound: in == region,
+			Waiting: func(reason error) { i.with(func() { i.waiting = reason.Error() }) },
+			Node: trust.Applicant{Store: n.trustStore(), Host: host, Address: netip.AddrPortFrom(n.host.addr, 7000),
+				Now: n.Now, Dial: n.host.Dial}}.Enter(ctx)
+		if entered.Founder {
+			err = errors.Join(err, trust.Found(n.trustStore(), host, nil, n.Now()))
+		}
+		if err != nil {
+			r.Errorf("%s: %v", n.name, err)
+		}
+		i.with(func() { i.founder, i.entered = entered.Founder, stopped == nil })
+	})
+	return i
+}
+
+// until runs the simulation until a condition on the fake AWS holds.
+func (r ec2Cluster) until(what string, condition func() bool) {
+	if !r.t.Failed() && !r.RunUntil(3*time.Minute, func() (ok bool) {
+		r.aws.with(func() { ok = condition() })
+		return ok
+	}) {
+		r.Errorf("timed out waiting until %s", what)
+	}
+}
+
+// start starts the node of each instance as soon as it has entered, and waits until the ring is stable.
+func (r ec2Cluster) start(all ...*instance) {
+	for all = slices.Clone(all); len(all) > 0 && !r.t.Failed(); {
+		at := -1
+		r.until("an instance has entered", func() bool {
+			at = slices.IndexFunc(all, func(i *instance) bool { return i.entered })
+			return at >= 0
+		})
+		if at >= 0 {
+			r.Restart(all[at].node)
+			r.nodes = append(r.nodes, all[at].node)
+			all = slices.Delete(all, at, at+1)
+		}
+	}
+	if r.t.Failed() {
+		return
+	}
+	r.awaitStable(3 * time.Minute)
+	r.until("there are three voters", func() bool { return r.agreed() && len(r.nodes[0].State().Voters) >= 3 })
+	r.RunFor(3 * time.Second)
+	if s := r.nodes[0].State(); !r.t.Failed() && len(s.Nodes) != len(r.nodes) {
+		r.Errorf("the cluster has %d members, want %d", len(s.Nodes), len(r.nodes))
+	}
+}
+
+// form boots three instances at once, and creates the table of the workload.
+func (r ec2Cluster) form() (a, b, c *instance) {
+	a, b, c = r.launch("a"), r.launch("b"), r.launch("c")
+	r.start(a, b, c)
+	r.regs = NewRegisters(map[helenus.Datacenter]int{region: 3})
+	r.regs.ClockSpread = r.ClockSpread
+	r.load = &Workload{Registers: r.regs, Table: "ks.r", Keys: 12, Pause: time.Second,
+		Datacenter: func(*Node) helenus.Datacenter { return region }}
+	r.define("CREATE KEYSPACE ks WITH replication = {'class': 'NetworkTopologyStrategy', '"+region+"': 3}",
+		WorkloadTable("ks.r"))
+	return a, b, c
+}
+
+func (r ec2Cluster) terminate(i *instance) {
+	r.aws.with(func() { i.machine.State = cloud.Terminated })
+	i.cancel()
+	i.node.Lose()
+	r.nodes = slices.DeleteFunc(slices.Clone(r.nodes), func(n *Node) bool { return n == i.node })
+}
+
+// waits checks that an instance stays out of the cluster for a reason.
+func (r ec2Cluster) waits(i *instance, reason string) {
+	r.until(i.node.name+" waits because "+reason, func() bool { return strings.Contains(i.waiting, reason) })
+	r.RunFor(20 * time.Second)
+	r.until(i.node.name+" still waits", func() bool { return !i.entered && strings.Contains(i.waiting, reason) })
+}
+
+func (r ec2Cluster) logs(i *instance, words string) {
+	r.until(i.node.name+" logs "+words, func() bool { return strings.Contains(i.node.Log(), words) })
+}
+
+// An instance is replaced when EC2 confirms its termination, and under no other circumstances.
+func TestEC2ReplacesOnlyTerminatedInstances(t *testing.T) {
+	onEC2(t, func(r ec2Cluster) {
+		a, b, c := r.form()
+		r.quorumLoad(2*time.Minute, a.node, b.node)
+		r.operate(a.node, "/certificates/rotate-ca", "{}") // which invalidates the token in the bucket
+		foreign := r.launch("c", func(i *instance) { i.unlisted = true })
+		ungrouped := r.launch("c", func(i *instance) { i.ungrouped = true })
+		r.waits(foreign, "EC2 does not list instance")
+		r.waits(ungrouped, "not in an Auto Scaling group")
+		foreign.cancel()
+		ungrouped.cancel()
+
+		r.aws.with(func() { c.notices.Spot = true })
+		r.logs(c, "drained: the node can be stopped")
+		r.aws.with(func() { c.machine.State = "stopped" })
+		c.node.Lose()
+		first, elsewhere := r.launch("c"), r.launch("b")
+		r.waits(first, "EC2 has not confirmed")
+		r.aws.with(func() { c.unlisted = true })
+		r.waits(first, "EC2 has not confirmed")
+		r.aws.with(func() { c.unlisted, r.aws.down = false, true })
+		r.terminate(c)
+		r.waits(first, "RequestLimitExceeded")
+		r.aws.with(func() { r.aws.down = false })
+
+		// The first successor is admitted but never starts, and the second dies while it joins.
+		r.until("the first successor has entered", func() bool { return first.entered })
+		second := r.launch("c")
+		r.waits(second, "already has 1 of 1 nodes")
+		r.terminate(first)
+		r.until("the second successor has entered", func() bool { return second.entered })
+		r.Restart(second.node)
+		r.until("it is copying", func() bool { return a.node.State().Movement != nil })
+		r.terminate(second)
+		r.start(r.launch("c"))
+		r.waits(elsewhere, "already has 1 of 1 nodes")
+		elsewhere.cancel()
+		r.wantNoFailedRequest()
+
+		r.aws.with(func() { r.aws.down = true })
+		r.stop(r.nodes...)
+		r.load.Nodes = r.nodes
+		r.settle(false) // which restarts all nodes
+	})
+}
+
+// Neither a founder that dies nor the loss of all instances leads to a second cluster.
+func TestEC2FoundsOneCluster(t *testing.T) {
+	onEC2(t, func(r ec2Cluster) {
+		r.aws.desired["eu-west-1a"] = 1
+		remote := r.launchIn("eu-west-1", "a")
+		r.waits(remote, "has not been created yet")
+		founder := r.launch("a")
+		r.until("the founder is chosen", func() bool { return founder.founder })
+		r.aws.with(func() { r.aws.readOnly = true })
+		r.Restart(founder.node)
+		b, c := r.launch("b"), r.launch("c")
+		r.waits(b, "instance i-2 is creating the cluster")
+		if !founder.node.Up() || founder.node.Agent().Address() != "" {
+			r.Errorf("the founder must run, but not serve clients before the bucket records its cluster")
+		}
+		r.terminate(founder)
+		r.aws.with(func() { r.aws.readOnly = false })
+		a := r.launch("a")
+		r.start(a, b, c, remote)
+
+		// A deleted object is not taken for the absence of a cluster, and comes back with another token.
+		var before cloud.Object
+		r.aws.with(func() { before, r.aws.object, r.aws.readOnly = r.aws.object, cloud.Object{}, true })
+		late := r.launch("a")
+		r.waits(late, "not recorded in the bucket")
+		r.RunFor(time.Minute)
+		r.aws.with(func() { r.aws.readOnly = false })
+		r.until("the object is back", func() bool {
+			return r.aws.object.Version != "" && string(r.aws.object.Data) != string(before.Data)
+		})
+
+		for _, i := range []*instance{a, b, c, remote} {
+			r.terminate(i)
+		}
+		r.waits(late, "none of its members responds")
+	})
+}
+
+func TestEC2LifecycleHooks(t *testing.T) {
+	onEC2(t, func(r ec2Cluster) {
+		a, b, c := r.form()
+		r.aws.with(func() { r.aws.desired[region+"a"] = 2 })
+		extra := r.launch("a")
+		r.start(extra)
+		r.quorumLoad(time.Minute, a.node)
+
+		// The group shrinks again, and two other groups want to replace their instances at the same time.
+		r.aws.with(func() { r.aws.desired[region+"a"], extra.notices.Terminating = 1, true })
+		r.until("the surplus node is leaving", func() bool {
+			n := a.node.State().Node(extra.node.HostID())
+			return n != nil && n.State == placement.Leaving
+		})
+		r.aws.with(func() { b.notices.Terminating, c.notices.Terminating = true, true })
+		r.until("it has left", func() bool { return extra.released && len(a.node.State().Nodes) == 3 })
+		r.terminate(extra)
+		for _, pair := range [][]*instance{{b, c}, {b, c}} {
+			at := -1
+			r.until("a node has drained", func() bool {
+				at = slices.IndexFunc(pair, func(i *instance) bool { return i.released && !i.node.lost })
+				return at >= 0
+			})
+			if r.t.Failed() {
+				return
+			}
+			next, other := r.launch(strings.TrimPrefix(pair[at].machine.Zone, region)), pair[1-at]
+			r.waits(next, "EC2 has not confirmed")
+			r.until("the other one waits", func() bool { return other.node.lost || !other.released })
+			r.terminate(pair[at])
+			r.until("its successor has entered", func() bool { return next.entered })
+			r.Restart(next.node)
+			r.nodes = append(r.nodes, next.node)
+		}
+		r.awaitStable(3 * time.Minute)
+		r.wantNoFailedRequest()
+
+		r.aws.with(func() { r.aws.desired[region+"a"], a.notices.Terminating = 0, true })
+		r.logs(a, "Not enough live nodes to maintain replication factor")
+		r.until("it keeps delaying", func() bool { return a.heartbeats > 1 && !a.released })
+		r.load.Nodes = r.nodes
+		r.settle(false)
+	})
+}
