@@ -11,9 +11,11 @@ import (
 	"runtime"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"helenus"
+	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/query"
 	"helenus/internal/assert"
@@ -211,6 +213,12 @@ func (c *conn) discountWait(since time.Time) {
 func (c *conn) logError(err error) {
 	if errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) {
 		return
+	}
+	// A failed handshake is how a revoked or forged client certificate is refused. A reset is no attempt to log in:
+	// load balancers end their health checks that way.
+	if state, secured := tlsState(c.nc); secured && !state.HandshakeComplete && !errors.Is(err, syscall.ECONNRESET) {
+		c.server.opts.Audit.Record(audit.Record{Type: audit.LoginError, Source: c.session.Client,
+			Operation: "TLS handshake", Error: err.Error()})
 	}
 	c.server.opts.Log.Debug("connection lost", "client", c.session.Client, "error", err)
 }

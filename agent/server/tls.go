@@ -77,7 +77,7 @@ func (m *maybeTLS) CloseWrite() error {
 }
 
 // tlsState returns the state of a connection's TLS session, or false if it is not encrypted. Call it only after the
-// client has sent a message; before that, the handshake may hold the TLS connection's lock.
+// first read has returned; before that, the handshake may hold the TLS connection's lock.
 func tlsState(nc net.Conn) (tls.ConnectionState, bool) {
 	if m, ok := nc.(*maybeTLS); ok {
 		if c := m.chosen.Load(); c != nil {

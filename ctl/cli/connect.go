@@ -231,6 +231,7 @@ func withRemedy(err error) error {
 	var unknown x509.UnknownAuthorityError
 	var name x509.HostnameError
 	var dial *net.OpError
+	var alert *net.OpError // crypto/tls has no exported type for the alerts of a peer
 	switch {
 	case errors.As(err, &dial) && errors.Is(dial, syscall.ECONNREFUSED) && isRemote(dial.Addr):
 		return fmt.Errorf("%w; the node is down, or accepts only local operators because it has no admin_address. "+
@@ -239,6 +240,9 @@ func withRemedy(err error) error {
 		return fmt.Errorf("%w; name the cluster's CA with --certfile, or run ctl login", err)
 	case errors.As(err, &name):
 		return fmt.Errorf("%w; use one of the node's own addresses, or name one with --server-name", err)
+	case errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate"):
+		return fmt.Errorf("%w; the node needs a valid client certificate in --usercert, and ctl cert list shows "+
+			"those that have neither expired nor been revoked", err)
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return fmt.Errorf("%w; the node has no TLS certificate (client_encryption_options), so run ctl on its "+
 			"machine or over ssh, without --ssl", err)
