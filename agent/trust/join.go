@@ -11,6 +11,7 @@ import (
 	"io"
 	"net"
 	"net/netip"
+	"slices"
 	"time"
 
 	"helenus"
@@ -138,7 +139,18 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 		a.Replace = own.Replaces.String() // the cluster has chosen
 	}
 	content := saved{a.Host, response.Security, response.Epoch, Enrollment{response.Seeds, a.Replace}}
+	if previous.servesAs(content) {
+		return response.Joined, nil // a repeated join changes nothing; a running agent keeps the file current itself
+	}
 	return response.Joined, a.Store.write(content)
+}
+
+// servesAs reports whether s lets the node do all that fresh would. It must have the node's current key, and that of
+// another node from which to fetch the rest. Until the node has started, it must also name the same node to replace.
+func (s *saved) servesAs(fresh saved) bool {
+	known := func(k meta.NodeKey) bool { old := s.Security.Node(k.Host); return old != nil && old.TLS == k.TLS }
+	return known(*fresh.Security.Node(fresh.Host)) && (len(s.Seeds) == 0 || s.Replace == fresh.Replace) &&
+		slices.ContainsFunc(fresh.Security.Nodes, func(k meta.NodeKey) bool { return k.Host != fresh.Host && known(k) })
 }
 
 // ask sends a join request. known is nil unless the node has joined before.
