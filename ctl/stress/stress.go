@@ -12,6 +12,7 @@ import (
 	"io"
 	"maps"
 	"math"
+	"net"
 	"slices"
 	"strconv"
 	"strings"
@@ -138,7 +139,7 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 
 func (f *stressFlags) register(cmd *cobra.Command) {
 	flags, w := cmd.Flags(), &f.cfg.Workload
-	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Nodes to connect to, as host:port")
+	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Nodes to connect to, as host or host:port")
 	flags.StringVar(&f.rate, "rate", "0", "Target operations per second, such as 20k (0 for unthrottled)")
 	flags.StringVarP(&f.operations, "operations", "n", "0", "Stop after this many operations (suffixes: k, m, b)")
 	flags.DurationVarP(&f.cfg.Duration, "duration", "d", 0, "Stop after this long (default for read and mixed: 30s)")
@@ -230,7 +231,13 @@ func (f *stressFlags) complete(kind string) error {
 			w.Table.Name = "wide"
 		}
 	}
-	f.cfg.Addresses = f.nodes
+	f.cfg.Addresses = nil
+	for _, node := range f.nodes {
+		if _, _, err := net.SplitHostPort(node); err != nil {
+			node = net.JoinHostPort(strings.Trim(node, "[]"), "9042")
+		}
+		f.cfg.Addresses = append(f.cfg.Addresses, node)
+	}
 	return f.mix(kind)
 }
 
