@@ -38,6 +38,8 @@ type process struct {
 	// These come from os/exec and net, or from a network namespace.
 	run             func(*exec.Cmd) error
 	dial, dialAdmin dialer
+	// username and password are sent if the node asks for them.
+	username, password string
 	// timeout overrides adminTimeout if it is longer.
 	timeout time.Duration
 }
@@ -166,9 +168,8 @@ func (p *process) kill() {
 
 func (p *process) connect(ctx context.Context) (*client.Conn, error) {
 	return client.Connect(ctx, fmt.Sprintf("%s:%d", p.host, p.cql),
-		client.Config{Dial: func(ctx context.Context, addr string) (net.Conn, error) {
-			return p.dial(ctx, "tcp", addr)
-		}})
+		client.Config{Username: p.username, Password: p.password,
+			Dial: func(ctx context.Context, addr string) (net.Conn, error) { return p.dial(ctx, "tcp", addr) }})
 }
 
 // session opens a CQL connection or fails the test.

@@ -3,6 +3,7 @@
 package e2e
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -10,6 +11,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -39,6 +41,14 @@ type ringLoad struct {
 	done  sync.WaitGroup
 	rows  [][]*register // by writer
 	mixed bool          // also delete rows, and insert rows that are never overwritten
+
+	pause         time.Duration // between the requests of a writer
+	perConnection int           // if positive, a writer moves to the next node after this many requests
+	// connectAttempts, if positive, counts a failed request when a writer cannot connect to that many nodes in a row.
+	connectAttempts int
+	// resend makes it no failure if a connection ends, or its node says that it is shutting down. Drivers send an
+	// idempotent request to the next node in these cases.
+	resend bool
 
 	took                    *metrics.Histogram // latency of successful requests, in ns
 	requests, failed, acked atomic.Int64
@@ -106,8 +116,17 @@ func (l *ringLoad) stopped() bool {
 // work runs one writer. It moves to the next node after any failure.
 func (l *ringLoad) work(w int) {
 	rng := rand.New(rand.NewPCG(uint64(time.Now().UnixNano()), uint64(w)))
+	attempts := 0
 	for at := w; !l.stopped(); at++ {
-		if err := l.workAt(l.nodes[at%len(l.nodes)], w, rng); err != nil {
+		err := l.workAt(l.nodes[at%len(l.nodes)], w, rng)
+		if errors.Is(err, errNoSession) {
+			wait(20 * time.Millisecond)
+			if attempts++; attempts != l.connectAttempts {
+				continue
+			}
+			l.failed.Add(1)
+		}
+		if attempts = 0; err != nil {
 			l.mu.Lock()
 			l.why[err.Error()]++
 			l.mu.Unlock()
@@ -129,28 +148,27 @@ const deleteEach = 5
 
 func (r *register) deletes(number int64) bool { return r.mixed && number%deleteEach == 0 }
 
+// errNoSession marks a failure to connect or to prepare the statements.
+var errNoSession = errors.New("no session")
+
 func (l *ringLoad) workAt(p *process, w int, rng *rand.Rand) error {
 	ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
 	defer cancel()
 	c, err := p.connect(ctx)
 	if err != nil {
-		wait(20 * time.Millisecond)
-		return nil
+		return fmt.Errorf("%w: %w", errNoSession, err)
 	}
 	defer c.Close()
-	insert, err := c.Prepare(ctx, insertText, "")
-	if err != nil {
-		return nil
+	insert, err1 := c.Prepare(ctx, insertText, "")
+	remove, err2 := c.Prepare(ctx, deleteText, "")
+	read, err3 := c.Prepare(ctx, selectText, "")
+	if err := cmp.Or(err1, err2, err3); err != nil {
+		return fmt.Errorf("%w: %w", errNoSession, err)
 	}
-	remove, err := c.Prepare(ctx, deleteText, "")
-	if err != nil {
-		return nil
-	}
-	read, err := c.Prepare(ctx, selectText, "")
-	if err != nil {
-		return nil
-	}
-	for !l.stopped() {
+	for sent := 0; !l.stopped() && (l.perConnection == 0 || sent < l.perConnection); sent++ {
+		if l.pause > 0 {
+			wait(l.pause)
+		}
 		ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
 		r, began := l.choose(w, rng), time.Now()
 		var err error
@@ -164,6 +182,9 @@ func (l *ringLoad) workAt(p *process, w int, rng *rand.Rand) error {
 		}
 		cancel()
 		l.requests.Add(1)
+		if err != nil && l.resend && nodeIsGone(err) {
+			return nil
+		}
 		if err != nil {
 			l.failed.Add(1)
 			return err
@@ -172,6 +193,15 @@ func (l *ringLoad) workAt(p *process, w int, rng *rand.Rand) error {
 		l.succeeded()
 	}
 	return nil
+}
+
+// nodeIsGone reports whether a request has failed only because its coordinator has stopped or is stopping.
+func nodeIsGone(err error) bool {
+	var response *helenus.Error
+	if errors.As(err, &response) {
+		return response.Code == helenus.CodeOverloaded && strings.Contains(response.Error(), "shutting down")
+	}
+	return !errors.Is(err, context.DeadlineExceeded)
 }
 
 // choose returns one of a writer's rows. A mixed load sometimes gets a new row that is never overwritten, so that a

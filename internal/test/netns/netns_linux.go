@@ -17,7 +17,8 @@ import (
 // HostsMax is how many hosts a network may have.
 const HostsMax = 250
 
-// Network is a bridge with hosts. Its methods are not safe for concurrent use, but the methods of its Hosts are.
+// Network is a bridge with hosts. Its methods are not safe for concurrent use, but those of its Hosts, except
+// Bind, are.
 type Network struct {
 	Hosts  []*Host
 	bridge *os.File
@@ -29,7 +30,8 @@ type Host struct {
 	Address netip.Addr
 	ns      *os.File
 	mac     net.HardwareAddr
-	port    int // interface index
+	port    int      // interface index
+	binds   []string // pairs of a source and a mount point; see Bind
 }
 
 // void is an unassigned MAC address. Packets sent to it are dropped silently.
@@ -212,9 +214,23 @@ func (n *Network) Limit(h *Host, bytesPerSecond int) error {
 	})
 }
 
+// Bind makes the host's processes see the file or directory source at the path target, which must exist. The
+// machine's own mounts are not changed. Bind must not be called concurrently with Start, and needs mount(8).
+func (h *Host) Bind(source, target string) { h.binds = append(h.binds, source, target) }
+
+// mountScript mounts the pairs of arguments before "--", and then runs the command after it.
+const mountScript = `while [ "$1" != -- ]; do mount -n --bind "$1" "$2" || exit; shift 2; done; shift; exec "$@"`
+
 // Start starts a process in the host. The process is killed when the test process exits.
 func (h *Host) Start(cmd *exec.Cmd) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	if len(h.binds) > 0 {
+		// A Go program cannot return from a mount namespace, so each process gets a new one with the same mounts.
+		cmd.SysProcAttr.Unshareflags = unix.CLONE_NEWNS
+		cmd.Args = slices.Concat([]string{"sh", "-c", mountScript, "sh"}, h.binds, []string{"--", cmd.Path},
+			cmd.Args[1:])
+		cmd.Path = "/bin/sh"
+	}
 	return enter(h.ns, cmd.Start)
 }
 
@@ -226,6 +242,15 @@ func (h *Host) Dial(ctx context.Context, network, address string) (conn net.Conn
 		return err
 	})
 	return conn, err
+}
+
+// Listen listens on an address of the host.
+func (h *Host) Listen(network, address string) (ln net.Listener, err error) {
+	err = enter(h.ns, func() (err error) {
+		ln, err = net.Listen(network, address)
+		return err
+	})
+	return ln, err
 }
 
 // Close releases the namespaces. They disappear once no process runs in them.

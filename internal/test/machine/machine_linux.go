@@ -1,0 +1,309 @@
+package machine
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"helenus/internal/test/netns"
+	"helenus/internal/test/testagent"
+	"helenus/internal/test/testlog"
+)
+
+// Machine is a server or a workstation. Its methods must be called from one goroutine at a time, except Try.
+type Machine struct {
+	*netns.Host
+	// Home is the working directory of commands, and their $HOME.
+	Home string
+	// Log has the output of all runs of the agent.
+	Log testlog.Buffer
+
+	t       *testing.T
+	root    string // holds the private directories
+	bin     string
+	stop    context.CancelFunc // kills the agent; nil unless it was started
+	stopped chan struct{}      // closed when the agent has exited for good
+}
+
+// serviceUser is the ID of the user and group helenus.
+const serviceUser = 990
+
+// New returns servers with the addresses 10.0.0.1 and up, and a workstation at the next address. It skips the test if
+// namespaces are not available.
+func New(t *testing.T, count int) (servers []*Machine, workstation *Machine) {
+	t.Helper()
+	network, err := netns.New(count + 1)
+	if err != nil {
+		t.Skip(err)
+	}
+	t.Cleanup(network.Close)
+	if _, err := exec.LookPath("setpriv"); err != nil {
+		t.Skip(err)
+	}
+	bin := t.TempDir()
+	check(t, os.Chmod(bin, 0o755))
+	for _, name := range []string{"ctl", "helenus-agent"} {
+		testagent.BuildAs(t, filepath.Join(bin, name))
+	}
+	var all []*Machine
+	for i, host := range network.Hosts {
+		m := &Machine{Host: host, Home: t.TempDir(), t: t, root: t.TempDir(), bin: bin}
+		if all = append(all, m); i < count {
+			m.makeServer()
+		}
+	}
+	return all[:count], all[count]
+}
+
+func (m *Machine) makeServer() {
+	for _, dir := range []string{"/var/lib", "/run", "/etc"} {
+		check(m.t, os.MkdirAll(m.Path(dir), 0o755))
+		m.Bind(m.Path(dir), dir)
+	}
+	// The service's user cannot enter the test's temporary directory.
+	m.Bind(m.bin, "/usr/local/bin")
+	m.bin = "/usr/local/bin"
+	for name, format := range map[string]string{
+		"/etc/passwd": "root:x:0:0::/root:/bin/sh\nhelenus:x:%[1]d:%[1]d::/var/lib/helenus:/bin/false\n",
+		"/etc/group":  "root:x:0:\nhelenus:x:%d:\n",
+	} {
+		check(m.t, os.WriteFile(m.Path(name), fmt.Appendf(nil, format, serviceUser), 0o644))
+	}
+	m.Wipe()
+	m.t.Cleanup(func() {
+		m.Kill()
+		if m.t.Failed() && m.Log.Len() > 0 {
+			m.t.Logf("log of %s:\n%s", m.Address, &m.Log)
+		}
+	})
+}
+
+// Wipe kills the agent, and leaves the server without configuration and data, as after a reinstallation.
+func (m *Machine) Wipe() {
+	m.Kill()
+	data := m.Path("/var/lib/helenus")
+	check(m.t, errors.Join(os.RemoveAll(m.Path("/etc/helenus")), os.RemoveAll(data), os.Mkdir(data, 0o750),
+		os.Chown(data, serviceUser, serviceUser)))
+}
+
+// Path returns where the test finds a file that a server sees under /etc or /var/lib, or a relative name in Home.
+func (m *Machine) Path(name string) string {
+	if filepath.IsAbs(name) {
+		return filepath.Join(m.root, name)
+	}
+	return filepath.Join(m.Home, name)
+}
+
+// Read returns the content of a file; see Path.
+func (m *Machine) Read(name string) string {
+	m.t.Helper()
+	text, err := os.ReadFile(m.Path(name))
+	check(m.t, err)
+	return string(text)
+}
+
+// Write creates or replaces a file; see Path.
+func (m *Machine) Write(name, text string) {
+	m.t.Helper()
+	check(m.t, os.WriteFile(m.Path(name), []byte(text), 0o600))
+}
+
+// Files returns the content of everything in a server's private directories, by path. Directories have no content.
+func (m *Machine) Files() map[string]string {
+	files := map[string]string{}
+	check(m.t, filepath.WalkDir(m.root, func(path string, _ fs.DirEntry, err error) error {
+		text, _ := os.ReadFile(path) // fails for a directory
+		files[strings.TrimPrefix(path, m.root)] = string(text)
+		return err
+	}))
+	return files
+}
+
+func (m *Machine) command(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, name, args...)
+	cmd.Dir, cmd.Env = m.Home, []string{"HOME=" + m.Home, "PATH=" + m.bin + ":" + os.Getenv("PATH"), "LANG=C.UTF-8"}
+	return cmd
+}
+
+// Try runs a shell script as root, and returns its standard output and error. It leaves out sudo.
+func (m *Machine) Try(script string) (string, error) {
+	var out testlog.Buffer
+	cmd := m.command(context.Background(), "sh", "-ec", strings.ReplaceAll(script, "sudo ", ""))
+	cmd.Stdout, cmd.Stderr = &out, &out
+	err := m.Start(cmd)
+	if err == nil {
+		err = cmd.Wait()
+	}
+	return out.String(), err
+}
+
+// Run is like Try, but ends the test unless the script succeeds and its output contains all of want.
+func (m *Machine) Run(script string, want ...string) string {
+	m.t.Helper()
+	out, err := m.Try(script)
+	if err != nil {
+		m.t.Fatalf("%s$ %s\n%s%v", m.Address, script, out, err)
+	}
+	m.expect(script, out, want)
+	return out
+}
+
+// Fail is like Run for a script that must fail.
+func (m *Machine) Fail(script string, want ...string) {
+	m.t.Helper()
+	out, err := m.Try(script)
+	if err == nil {
+		m.t.Fatalf("%s$ %s\n%swant an error", m.Address, script, out)
+	}
+	m.expect(script, out, want)
+}
+
+func (m *Machine) expect(script, out string, want []string) {
+	m.t.Helper()
+	m.t.Logf("%s$ %s\n%s", m.Address, script, out)
+	for _, text := range want {
+		if !strings.Contains(out, text) {
+			m.t.Errorf("the output lacks %q", text)
+		}
+	}
+}
+
+// StartAgent runs the agent as the user helenus, and waits until it serves clients. Like systemd, it starts the agent
+// again after ctl has stopped it.
+func (m *Machine) StartAgent() {
+	m.t.Helper()
+	ctx, stop := context.WithCancel(context.Background())
+	stopped := make(chan struct{})
+	m.stop, m.stopped = stop, stopped
+	go func() {
+		defer close(stopped)
+		for err := error(nil); err == nil; {
+			cmd := m.command(ctx, "setpriv", "--reuid=helenus", "--regid=helenus", "--clear-groups",
+				"--pdeathsig=keep", "helenus-agent", "--set", "memory_limit=256MiB")
+			cmd.Dir, cmd.Stdout, cmd.Stderr = "/", &m.Log, &m.Log
+			if err = m.Start(cmd); err == nil {
+				err = cmd.Wait()
+			}
+			fmt.Fprintf(&m.Log, "the agent has exited with error %v\n", err)
+		}
+	}()
+	m.AwaitReady()
+}
+
+// AwaitReady waits until the agent serves clients.
+func (m *Machine) AwaitReady() {
+	m.t.Helper()
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			return m.Dial(ctx, network, address)
+		}}}
+	testagent.Eventually(m.t, m.Address.String()+" to be ready", func() string {
+		select {
+		case <-m.stopped:
+			m.t.Fatalf("the agent of %s has failed", m.Address)
+		default:
+		}
+		response, err := client.Get("http://127.0.0.1:7199/readyz")
+		if err != nil {
+			return err.Error()
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			return response.Status
+		}
+		return ""
+	})
+}
+
+// Kill kills the agent if it runs.
+func (m *Machine) Kill() {
+	if m.stop != nil {
+		m.stop()
+		<-m.stopped
+		m.stop = nil
+	}
+}
+
+// Password waits until the server has created the initial superuser, and returns its password.
+func (m *Machine) Password() string {
+	m.t.Helper()
+	testagent.Eventually(m.t, "the initial superuser", func() string {
+		if strings.Contains(m.Log.String(), "created initial superuser") {
+			return ""
+		}
+		return "it is not in the log"
+	})
+	return strings.TrimSpace(m.Read("/var/lib/helenus/data/first-superuser-password"))
+}
+
+// Section returns the text under a second-level heading of a Markdown file.
+func Section(t *testing.T, file, heading string) string {
+	t.Helper()
+	text, err := os.ReadFile(file)
+	check(t, err)
+	_, section, found := strings.Cut(string(text), "\n## "+heading+"\n")
+	if !found {
+		t.Fatalf("%s has no section %q", file, heading)
+	}
+	section, _, _ = strings.Cut(section, "\n## ")
+	return section
+}
+
+var (
+	indentedBlock = regexp.MustCompile(`\n\n((?: {4}.*\n)+)`)
+	indentation   = regexp.MustCompile(`(?m)^ +`)
+	joinToken     = regexp.MustCompile(`helenus1-[0-9a-f-]+`)
+)
+
+// Blocks returns the indented code blocks of Markdown text, without their indentation.
+func Blocks(text string) (blocks []string) {
+	for _, m := range indentedBlock.FindAllStringSubmatch(text, -1) {
+		blocks = append(blocks, indentation.ReplaceAllString(m[1], ""))
+	}
+	return blocks
+}
+
+// Install creates a cluster on three servers with the commands of the file readme, and starts its agents. It skips
+// those that install the package, and appends initFlags to init. It returns the commands that each server has run.
+func Install(t *testing.T, readme string, servers []*Machine, initFlags string) (setup []string) {
+	t.Helper()
+	blocks := Blocks(Section(t, readme, "Install on real machines"))
+	if len(blocks) < 2 {
+		t.Fatalf("%s lacks the commands for the first host or for the others", readme)
+	}
+	token := "TOKEN"
+	for i, m := range servers {
+		for line := range strings.Lines(blocks[min(i, 1)]) {
+			line = strings.Replace(strings.TrimSpace(line), "TOKEN", token, 1)
+			if strings.HasPrefix(line, "sudo helenus-agent init") {
+				line += " " + initFlags
+			}
+			switch {
+			case strings.HasPrefix(line, "sudo apt "):
+			case strings.HasPrefix(line, "sudo helenus-agent "):
+				m.Run(line)
+				m.StartAgent()
+				setup = append(setup, line)
+			default:
+				token = joinToken.FindString(m.Run(line))
+			}
+		}
+	}
+	return setup
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
