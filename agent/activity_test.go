@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"helenus"
 	"helenus/internal/report"
 	"helenus/store/vfs"
 )
@@ -25,5 +26,27 @@ func TestSlowStatements(t *testing.T) {
 	if want := []string{"1 ks.t BEGIN BATCH DELETE FROM ks.t WHERE a = ? APPLY BATCH",
 		"2 ks.t INSERT INTO ks.t (a, v) VALUES (?, ?)"}; !slices.Equal(got, want) {
 		t.Errorf("%q", got)
+	}
+}
+
+// The events come from the metadata log and the audit log, and survive a restart.
+func TestEvents(t *testing.T) {
+	disk := vfs.NewMem()
+	r := start(t, disk)
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (a int PRIMARY KEY)", "ALTER TABLE ks.t ADD b int", "TRUNCATE ks.t")
+	post[report.Empty](r, "/flush", `{"keyspace": "ks"}`)
+	r.cql("DROP KEYSPACE ks")
+	r.stop()
+	var got []string
+	for _, e := range get[report.Events](start(t, disk), "/events").Events {
+		got = append(got, e.Text)
+	}
+	started := "127.0.0.1 started (version " + helenus.Version + ", build test)"
+	want := []string{"127.0.0.1 founded the cluster", started, "Keyspace ks was created",
+		"Table ks.t was created", "Table ks.t was altered", "Table ks.t was truncated",
+		"Operation flush was run on 127.0.0.1", "Keyspace ks was dropped", "127.0.0.1 was shut down",
+		started}
+	if !slices.Equal(got, want) {
+		t.Errorf("got  %q\nwant %q", got, want)
 	}
 }

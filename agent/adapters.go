@@ -155,14 +155,21 @@ func (a *Agent) record() *history.Recorder {
 	node := history.Subject{Errors: a.server.Stats().Errors.Load,
 		Reads:  []*metrics.Histogram{&l.Reads.Histogram, &l.Ranges.Histogram, &l.CASReads.Histogram},
 		Writes: []*metrics.Histogram{&l.Writes.Histogram, &l.CASWrites.Histogram}}
-	return history.New(a.env.Now, node, func(visit func(history.Subject)) {
+	tables := func(visit func(history.Subject)) {
 		a.store.VisitCounters(func(t *schema.Table, c *store.Counters) {
 			visit(history.Subject{
 				Keyspace: t.Keyspace,
 				Table:    t.Name,
+				System:   meta.IsSystemKeyspace(t.Keyspace),
 				Reads:    []*metrics.Histogram{&c.Reads.Histogram, &c.Ranges.Histogram},
 				Writes:   []*metrics.Histogram{&c.Writes.Histogram},
 			})
 		})
-	})
+	}
+	host := history.UnknownHost
+	if a.env.Host != nil {
+		host = func() history.Host { return a.env.Host(a.node.Broadcast.Addr()) }
+	}
+	return history.New(history.Options{Now: a.env.Now, Node: node, Tables: tables, Host: host,
+		Exists: func(keyspace, table string) bool { return a.applied.State().Schema.Find(keyspace, table) != nil }})
 }

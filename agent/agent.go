@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"time"
 
 	"helenus"
@@ -99,6 +100,9 @@ type Env struct {
 	CheckRestart func(context.Context) (report.RestartCheck, error)
 	// MemoryBytes is the memory of the host or container, or 0 if unknown.
 	MemoryBytes int64
+	// Host measures the machine and the process, for the console. It gets the node's address. nil means that nothing
+	// is known about them.
+	Host func(address netip.Addr) history.Host
 	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.
 	OpenFilesMax int
 	// System inspects the operating system for ctl doctor. nil skips the checks that need it.
@@ -176,6 +180,7 @@ type Agent struct {
 	logs        history.Logs
 	events      *history.Events
 	diagnose    *diagnose.Admin
+	archive     *history.Archive
 	admin       *admin.Server
 }
 
@@ -229,6 +234,7 @@ func (a *Agent) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	a.events.Started(a.node.Broadcast, a.env.Build)
 	// The background tasks outlive ctx, because draining clients depend on them.
 	back, stop := context.WithCancel(context.WithoutCancel(ctx))
 	defer stop()
@@ -280,7 +286,10 @@ func (a *Agent) Run(ctx context.Context) error {
 	}
 	a.coord.Close()
 	stopHints() // must come last, because the calls that were just cancelled have stored hints
-	return errors.Join(append(errs, <-hinted)...)
+	err = errors.Join(append(errs, <-hinted)...)
+	a.events.Stopped(a.node.Broadcast, err)
+	a.archive.SaveAll()
+	return err
 }
 
 // serve waits until this node is a member and has its data, then serves clients until ctx is done.
@@ -314,7 +323,7 @@ func (a *Agent) serve(ctx context.Context, native net.Listener) error {
 	return err
 }
 
-// tick advances the windows of recent latencies and disk usage, and saves the compaction history, once a minute until
+// tick advances the windows of recent latencies and disk usage, and saves the histories, once a minute until
 // ctx is done or requestExit is called.
 func (a *Agent) tick(ctx context.Context) error {
 	ticker := time.NewTicker(time.Minute)
@@ -330,6 +339,7 @@ func (a *Agent) tick(ctx context.Context) error {
 		a.store.Tick()
 		a.diagnose.Tick()
 		a.coord.Stats().Latencies.Tick()
+		a.archive.Save()
 		if err := a.compactions.Save(); err != nil {
 			a.env.Log.Warn("cannot save the compaction history", "error", err)
 		}

@@ -187,6 +187,7 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		NumTokens:       a.cfg.NumTokens,
 		InitialTokens:   initial,
 		OnStorageError:  a.trouble.Raise,
+		OnChange:        a.events.MetadataChanged,
 		JoinWithoutData: !a.cfg.AutoBootstrap,
 		Replaces:        a.env.Resolve.Replaced(&a.cfg),
 		AcceptDiverged:  a.cfg.AcceptStaleData,
@@ -238,6 +239,7 @@ func (a *Agent) openAudit() (err error) {
 		Settings:   a.cfg.Audit,
 		DefaultDir: a.dataDir() + "/audit.logs",
 		Host:       a.node.Broadcast,
+		OnChange:   func(r audit.Record) { a.events.Audited(a.node.Broadcast, r) },
 		IsRole:     func(name string) bool { return a.cluster.State().Roles.Find(name) != nil },
 		Now:        a.env.Now,
 		Log:        a.env.Log,
@@ -298,6 +300,7 @@ func (a *Agent) openNetwork() (err error) {
 		Seeds:               seeds,
 		Epoch:               func() meta.Epoch { return a.cluster.State().Epoch },
 		OnNewerEpoch:        a.cluster.NotifyEpoch,
+		OnLiveness:          a.events.LivenessChanged,
 		Cluster:             func() wire.ClusterID { return a.cluster.Identity().Cluster },
 		Rand:                a.env.Rand,
 		Log:                 a.loggers.For(settings.LogRing),
@@ -718,6 +721,7 @@ func (a *Agent) openAdmin() error {
 	a.openFleet(&handlers)
 
 	a.history = a.record()
+	a.archive = history.OpenArchive(a.plainFS, a.dataDir(), a.history, a.events, a.env.Log)
 	reports := operate.New(operate.Options{
 		Members:       a.members,
 		Service:       a.service,

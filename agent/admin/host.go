@@ -2,9 +2,12 @@ package admin
 
 import (
 	"fmt"
+	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -12,8 +15,10 @@ import (
 	"github.com/shirou/gopsutil/v3/disk"
 	"github.com/shirou/gopsutil/v3/load"
 	"github.com/shirou/gopsutil/v3/mem"
+	psnet "github.com/shirou/gopsutil/v3/net"
 	"golang.org/x/sys/unix"
 
+	"helenus/agent/history"
 	"helenus/internal/metrics"
 )
 
@@ -52,7 +57,7 @@ func HostMetrics(dirs []string) []metrics.Metric {
 	}
 	return []metrics.Metric{
 		busy("host_processors_busy", "CPU time used by all processes on the machine, summed over all CPUs.",
-			processors(func(t cpu.TimesStat) float64 { return t.User + t.System + t.Nice + t.Irq + t.Softirq })),
+			processors(busySeconds)),
 		busy("host_processors_stolen", "CPU time stolen by the hypervisor, summed over all CPUs.",
 			processors(func(t cpu.TimesStat) float64 { return t.Steal })),
 		busy("host_disk_busy", "Time during which the disk of a directory was serving requests.",
@@ -108,6 +113,66 @@ func diskBusy(dir string) (seconds float64, ok bool) {
 	counters, err := disk.IOCounters(name)
 	c, ok := counters[name]
 	return float64(c.IoTime) / 1e3, ok && err == nil
+}
+
+// MeasureHost measures the machine, this process, and the volumes that hold dirs. address is the node's address.
+func MeasureHost(dirs []string, address netip.Addr) history.Host {
+	h := history.UnknownHost()
+	h.MemoryBytes, h.DiskBusySeconds = MemoryBytes(), map[string]float64{}
+	if all, err := cpu.Times(false); err == nil && len(all) == 1 {
+		h.BusySeconds = busySeconds(all[0])
+		h.CPUSeconds = h.BusySeconds + all[0].Idle + all[0].Iowait + all[0].Steal
+	}
+	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
+		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
+	}
+	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
+		var size, resident int64 // in pages
+		if _, err := fmt.Sscan(string(text), &size, &resident); err == nil {
+			h.ResidentBytes = float64(resident * int64(os.Getpagesize()))
+		}
+	}
+	if received, sent, ok := traffic(address.IsLoopback()); ok {
+		h.ReceivedBytes, h.SentBytes = float64(received), float64(sent)
+	}
+	for _, dir := range dirs {
+		if u, err := disk.Usage(dir); err == nil && u.Total > 0 {
+			h.DiskUsed = max(h.DiskUsed, 1-float64(u.Free)/float64(u.Total))
+		}
+		if seconds, ok := diskBusy(dir); ok {
+			h.DiskBusySeconds[dir] = seconds
+		}
+	}
+	return h
+}
+
+func busySeconds(t cpu.TimesStat) float64 { return t.User + t.System + t.Nice + t.Irq + t.Softirq }
+
+// traffic returns the bytes that went through the loopback interface, or else through all others. It skips interfaces
+// without an IP address, such as the members of a bond, because their traffic would be counted twice.
+func traffic(loopback bool) (received, sent uint64, ok bool) {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return 0, 0, false
+	}
+	counters, err := psnet.IOCounters(true)
+	if err != nil {
+		return 0, 0, false
+	}
+	for _, in := range interfaces {
+		at := slices.IndexFunc(counters, func(c psnet.IOCountersStat) bool { return c.Name == in.Name })
+		if at < 0 || (in.Flags&net.FlagLoopback != 0) != loopback {
+			continue
+		}
+		addresses, _ := in.Addrs() // an interface that has just been removed has none
+		if slices.ContainsFunc(addresses, func(a net.Addr) bool {
+			ip, isIP := a.(*net.IPNet)
+			return isIP && !ip.IP.IsLinkLocalUnicast()
+		}) {
+			received, sent, ok = received+counters[at].BytesRecv, sent+counters[at].BytesSent, true
+		}
+	}
+	return received, sent, ok
 }
 
 // MemoryBytes returns the memory available to this process: the machine's, or the cgroup limit if that is lower. It

@@ -33,8 +33,10 @@ type Options struct {
 	// IsRole reports whether a role exists. A failed login is recorded with its user name only if that is a role,
 	// because people type their password into the wrong field.
 	IsRole func(name string) bool
-	Now    func() time.Time
-	Log    *slog.Logger
+	// OnChange is called with each record of a role change or an admin operation. It must not block, and may be nil.
+	OnChange func(Record)
+	Now      func() time.Time
+	Log      *slog.Logger
 }
 
 // Log is the audit log of one node. It is safe for concurrent use. A nil *Log is disabled and records nothing.
@@ -177,6 +179,9 @@ func (l *Log) Record(r Record) {
 		}
 		l.summaries[summaryKey{r.Type, to}].add(&r)
 	case rolesStream, adminStream:
+		if l.opts.OnChange != nil {
+			l.opts.OnChange(r)
+		}
 		if s := l.streams[to]; !s.awaitWritten(s.add(&r)) {
 			line := r.appendJSON(nil, l.host)
 			l.opts.Log.Warn("audit record is not on disk", "record", string(line[:len(line)-1]))

@@ -71,6 +71,9 @@ type Config struct {
 	// OnState is called with each State before it is published, and with each State that this node fetches before it is
 	// a member. It must not block, and may be nil.
 	OnState func(*meta.State)
+	// OnChange is called for each committed change that this node applies, but not for those that it skips by fetching
+	// a snapshot or replays at startup. It may be called again for the same change. It must not block, and may be nil.
+	OnChange func(before, after *meta.State)
 	// Seeds are the addresses that a new node contacts to find its cluster. If the only seed is the node itself, the
 	// node founds a cluster immediately.
 	Seeds []helenus.Endpoint
@@ -104,6 +107,9 @@ func (c *Config) fill() {
 	}
 	if c.OnStorageError == nil {
 		c.OnStorageError = func() {}
+	}
+	if c.OnChange == nil {
+		c.OnChange = func(_, _ *meta.State) {}
 	}
 	if c.OnState == nil {
 		c.OnState = func(*meta.State) {}
@@ -327,6 +333,7 @@ func (l *Log) decide(p *proposal) (*meta.State, error) {
 	if err := l.appendAndPublish(next, pub.history.with(e), []entry{e}); err != nil {
 		return nil, err
 	}
+	l.cfg.OnChange(pub.state, next)
 	return next, nil
 }
 
@@ -367,6 +374,7 @@ func (l *Log) extend(entries []entry) error {
 		if err != nil {
 			return err
 		}
+		l.cfg.OnChange(s, next)
 		s, h, fresh = next, h.with(e), append(fresh, e)
 	}
 	if len(fresh) == 0 {

@@ -18,7 +18,7 @@ func TestBrowser(t *testing.T) {
 	}
 	s := httptest.NewServer(mux(t, cluster()))
 	defer s.Close()
-	for _, page := range []string{"/", "/table?name=shop.orders"} {
+	for _, page := range []string{"/", "/node?id=one", "/table?name=shop.orders", "/events"} {
 		cmd := exec.CommandContext(t.Context(), browser,
 			browserFlags(t, "--enable-logging=stderr", "--dump-dom", s.URL+page)...)
 		var out, log bytes.Buffer

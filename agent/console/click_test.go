@@ -162,7 +162,7 @@ func TestClicks(t *testing.T) {
 	p.point("document.querySelector('tr[data-node]')", false)
 	p.wait("document.querySelectorAll('.pick').length > 1") // the row, and its place in the ring
 	p.point("document.querySelector('.plot svg')", false)
-	p.wait("document.querySelector('.plot output').textContent.includes('ago: ')")
+	p.wait("document.querySelector('.plot output').textContent.match(/^0[67]:\\d\\d:\\d\\d UTC: /) != null")
 	p.point(link("Tables"), true)
 	p.wait("location.pathname === '/tables' && document.readyState === 'complete'")
 	p.wait(
@@ -170,7 +170,8 @@ func TestClicks(t *testing.T) {
 	)
 	p.press(link("orders"), true, "refreshed > 0") // the page is fetched again meanwhile
 	p.wait("location.pathname === '/table' && document.readyState === 'complete'")
-	for _, name := range []string{"Hot partitions", "Slow statements", "Settings", "Overview"} {
+	for _, name := range []string{"Hot partitions", "Slow statements", "Events", "Log", "Doctor", "Settings",
+		"Overview"} {
 		p.point(link(name), true)
 		p.wait("document.readyState === 'complete' && document.querySelector('nav " +
 			"[aria-current]')?.textContent === '" + name + "'")

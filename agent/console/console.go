@@ -49,11 +49,13 @@ type Console struct {
 	pages map[string]*template.Template
 
 	// The locks are held while other nodes are queried, so that concurrent viewers share one round of requests. They
-	// are semaphores so that a viewer who disconnects stops waiting. No code holds both.
+	// are semaphores so that a viewer who disconnects stops waiting. No code holds two of them.
 	overviewsLock *semaphore.Weighted
 	overviews     map[overviewKey]cachedOverview
 	hotLock       *semaphore.Weighted
 	hot           cachedHotPage
+	diagnosisLock *semaphore.Weighted
+	diagnosis     *diagnosis
 }
 
 // overviewKey includes the viewer's level, because what the nodes report depends on it.
@@ -75,10 +77,11 @@ func New(opt Options) (*Console, error) {
 		overviewsLock: semaphore.NewWeighted(1),
 		overviews:     map[overviewKey]cachedOverview{},
 		hotLock:       semaphore.NewWeighted(1),
+		diagnosisLock: semaphore.NewWeighted(1),
 	}
 	frame, err := template.New("frame.html").Funcs(functions()).ParseFS(files, "frame.html", "parts.html")
-	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "settings", "problem",
-		"login"} {
+	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "events", "log",
+		"doctor", "settings", "problem", "login"} {
 		if err == nil {
 			c.pages[name], err = frame.Clone()
 		}
@@ -98,6 +101,9 @@ func (c *Console) Pages() map[string]http.Handler {
 		"/table":    c.page("table", c.table),
 		"/hot":      c.page("hot", c.hotPartitions),
 		"/slow":     c.page("slow", c.slow),
+		"/events":   c.page("events", c.events),
+		"/log":      c.page("log", c.log),
+		"/doctor":   c.page("doctor", c.doctor),
 		"/settings": c.page("settings", c.settings),
 	}
 }

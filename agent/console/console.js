@@ -9,8 +9,14 @@
   const number = {
     rate: v => v < 10 ? v.toFixed(1) : Math.round(v).toLocaleString('en'),
     micros: v => v <= 0 ? '–' : v < 1000 ? v.toFixed(0) + ' µs' : v < 1e6 ? (v / 1000).toFixed(v < 1e4 ? 1 : 0) + ' ms' : (v / 1e6).toFixed(1) + ' s',
+    percent: v => (v * 100).toFixed(0) + '%',
+    bytes: v => {
+      const power = Math.min(4, Math.max(0, Math.floor(Math.log2(v) / 10)));
+      return (v / 1024 ** power).toFixed(power ? 1 : 0) + ' ' + ['B', 'KiB', 'MiB', 'GiB', 'TiB'][power];
+    },
+    throughput: v => number.bytes(v) + '/s',
   };
-  const ago = s => s < 120 ? s + ' s ago' : s < 7200 ? Math.round(s / 60) + ' min ago' : (s / 3600).toFixed(1) + ' h ago';
+  const clock = seconds => new Date(seconds * 1000).toISOString().slice(11, 19) + ' UTC';
 
   function point() {
     for (const [i, plot] of main.querySelectorAll('.plot').entries()) {
@@ -24,8 +30,8 @@
       needle.setAttribute('class', 'needle');
       needle.setAttribute('d', `M${600 * at / Math.max(count - 1, 1)} 0V120`);
       svg.append(needle);
-      const said = lines.map((l, k) => values[k][at] < 0 ? 'unknown' : number[plot.dataset.unit](values[k][at]) + ' ' + l.dataset.name);
-      out.textContent = ago((count - 1 - at) * plot.dataset.step) + ': ' + said.join(', ');
+      const said = lines.map((l, k) => (values[k][at] < 0 ? '–' : number[plot.dataset.unit](values[k][at])) + ' ' + l.dataset.name);
+      out.textContent = clock(plot.dataset.end - (count - 1 - at) * plot.dataset.step) + ': ' + said.join(', ');
     }
   }
 

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -55,8 +56,14 @@ func cluster() operation.Handlers {
 				Series: report.Series{Reads: []float32{1, -1, 1200}, Writes: []float32{0, -1, 7},
 					Errors:  []float32{0, -1, 0},
 					ReadP50: []float32{1, -1, 2}, ReadP99: []float32{900, -1, 1500}, WriteP50: []float32{0, -1, 1},
-					WriteP99: []float32{0, -1, 300}},
-				Tables: []report.TableActivity{{Keyspace: "shop", Table: "orders", Reads: 1200, Writes: 7}}}),
+					WriteP99: []float32{0, -1, 300}, ReplicaReads: []float32{1, -1, 1700},
+					ReplicaWrites: []float32{0, -1, 21},
+					CPU:           []float32{0.1, -1, 0.37}, ProcessCPU: []float32{0.1, -1, 0.22},
+					Memory:   []float32{1, -1, 3 << 30},
+					DiskUsed: []float32{0.9, -1, 0.91}, DiskBusy: []float32{-1, -1, -1},
+					Received: []float32{0, -1, 7 << 20}, Sent: []float32{0, -1, 9 << 20}},
+				MemoryBytes: 16 << 30,
+				Tables:      []report.TableActivity{{Keyspace: "shop", Table: "orders", Reads: 1200, Writes: 7}}}),
 		answers(operation.Jobs,
 			report.Jobs{Jobs: []report.Job{{Kind: "compact", Target: nasty, State: report.Running, Done: 1, Total: 4,
 				ETASeconds: &left}, {Kind: "verify", State: report.Done}}}),
@@ -67,6 +74,23 @@ func cluster() operation.Handlers {
 			report.SlowStatements{Statements: []report.SlowStatement{{Statement: "SELECT a FROM t WHERE b = ? " + nasty,
 				Keyspace: "shop", Table: "orders",
 				Count: 3, TotalMicros: 4_000_000, LongestMicros: 2_500_000, Last: now, Client: "10.9.9.9:4444"}}}),
+		answers(operation.Events, report.Events{Events: []report.Event{
+			{Time: now.Add(-48 * time.Hour), Kind: report.SchemaEvent, ID: "epoch 9.1",
+				Text: "Table shop.orders was created"},
+			{Time: now.Add(-time.Hour), Kind: report.OperatorEvent, Text: "Operation flush was run", User: "alice",
+				Detail: nasty},
+			{Time: now.Add(-time.Minute), Kind: report.NodeEvent, Text: "10.0.0.3 was marked down", Warning: true}}}),
+		answers(operation.Logs, report.Logs{Records: []report.LogRecord{
+			{Time: now.Add(-24 * time.Hour), Level: "WARN", Message: "accept failed"},
+			{Time: now, Level: "ERROR", Message: "compaction failed",
+				Fields: []report.LogField{{Key: "error", Value: nasty}}}}}),
+		answers(operation.Doctor, report.Diagnosis{Nodes: 2, Findings: []report.Finding{{Rule: "disk-space",
+			Severity: report.Critical, Nodes: []string{"10.0.0.1"}, Problem: nasty, Why: "Writes will fail.",
+			Fix: "ctl clearsnapshot --all"}}}),
+		answers(operation.Host, report.Host{
+			Volumes: []report.Volume{{Directory: "/data", TotalBytes: 100 << 30, FreeBytes: 9 << 30}},
+			Certificates: []report.HostCertificate{{Use: "client", Expires: now.Add(-3 * time.Hour)},
+				{Use: "internode", Managed: true, Expires: now.Add(20 * 24 * time.Hour)}}}),
 		answers(operation.CompactionStats, report.CompactionStats{}),
 		answers(operation.TableStats, report.TableList{Tables: []report.TableStats{table}}),
 		answers(operation.Info, report.Info{HostID: "one", UptimeSeconds: 7200}),
@@ -129,6 +153,17 @@ func TestPages(t *testing.T) {
 		{"/", 200, []string{"1 of 3 nodes is down", "10.0.0.3 is down.", "10.0.0.2 is joining",
 			"repair is overdue for 2 of 9 ranges", "4 KiB", "streaming data from other nodes", "10%", "about 40 s left",
 			"25%", "90 s left", "shop.orders", "2,400"}},
+		{"/", 200, []string{"3,400</b> reads", "<td>91%", "<td>37%", "3 GiB", "7 MiB/s", ">1,700<", "compaction failed",
+			"10.0.0.3 was marked down", "1 finding</a>, 1 critical", "has no data from 10.0.0.3, not",
+			`class="partial"`, ">06:59:55</text>"}},
+		{"/node?id=one", 200, []string{"22%</b> this node", "–</b> busy", "of 16 GiB", "91% full", "9 GiB free",
+			"expired 3 h ago", "in 20 days", `href="/log?node=one"`}},
+		{"/events", 200, []string{"Dec 19 07:00", "06:00:00", "by alice", "seen by 10.0.0.1 and 10.0.0.2"}},
+		{"/log", 200, []string{"accept failed", "at least 2 times on 2 nodes", "error="}},
+		{"/log?node=two", 200, []string{"Errors and warnings on 10.0.0.2", "compaction failed"}},
+		{"/log?node=three", 200, []string{"Unknown."}},
+		{"/log?node=nobody", 404, nil},
+		{"/doctor", 200, []string{"1 finding", "Writes will fail.", "ctl clearsnapshot --all", "expired 3 h ago"}},
 		{"/?span=12h", 200, []string{`span=12h" aria-current="true"`}},
 		{"/node?id=one", 200, []string{"10.0.0.1 is up", "2 h"}},
 		{"/node?id=three", 200, []string{"10.0.0.3 is down"}},
@@ -212,7 +247,7 @@ func TestOverviewIsCached(t *testing.T) {
 	asked := 0
 	node := cluster()
 	for i := range node {
-		if run := node[i].Run; node[i].Name == operation.Ring.Name {
+		if run := node[i].Run; node[i].Name == operation.Ring.Name || node[i].Name == operation.Doctor.Name {
 			node[i].Run = func(ctx context.Context, q any) (any, error) { asked++; return run(ctx, q) }
 		}
 	}
@@ -220,8 +255,55 @@ func TestOverviewIsCached(t *testing.T) {
 	for range 5 {
 		get(h, "/")
 	}
-	if asked != 1 {
-		t.Errorf("the ring was asked for %d times", asked)
+	if asked != 2 {
+		t.Errorf("%d requests, want one for the ring and one for the doctor", asked)
+	}
+}
+
+// TestUnknownIsNotZero checks the overview of a cluster whose nodes are up but do not respond.
+func TestUnknownIsNotZero(t *testing.T) {
+	node := slices.DeleteFunc(cluster(), func(h operation.Handler) bool {
+		return h.Name == operation.History.Name || h.Name == operation.Doctor.Name
+	})
+	node = append(node, operation.History.By(func(context.Context, report.HistoryRequest) (report.History, error) {
+		return report.History{}, report.Errorf(report.Timeout, "too late")
+	}))
+	page := get(mux(t, node), "/").Body.String()
+	if zero := regexp.MustCompile(`>0(%| bytes| bytes/s| µs)?<|None\.|No tables yet`).FindString(page); zero != "" {
+		t.Errorf("%q in\n%s", zero, page)
+	}
+	if !strings.Contains(page, "no data") || !strings.Contains(page, "are unknown") {
+		t.Errorf("the page does not say what is unknown\n%s", page)
+	}
+}
+
+func TestFilters(t *testing.T) {
+	h := mux(t, cluster())
+	for target, hidden := range map[string]string{"/events?kind=schema": "alice", "/": "accept failed"} {
+		if page := get(h, target).Body.String(); strings.Contains(page, hidden) ||
+			!strings.Contains(page, "shop.orders was created") {
+			t.Errorf("%s shows %q, or lacks the schema change\n%s", target, hidden, page)
+		}
+	}
+}
+
+func TestTimeTicks(t *testing.T) {
+	end := now.Add(50 * time.Second)
+	for want, ticks := range map[string][]tick{
+		"06:48 06:51 06:54 06:57 07:00":       timeTicks(end, 5*time.Second, 180),
+		"20:00 22:00 00:00 02:00 04:00 06:00": timeTicks(now, 2*time.Minute, 360),
+		"":                                    timeTicks(end, 5*time.Second, 1),
+	} {
+		var got []string
+		for _, one := range ticks {
+			got = append(got, one.label)
+		}
+		if strings.Join(got, " ") != want {
+			t.Errorf("got %v, want %s", got, want)
+		}
+	}
+	if ticks := timeTicks(now.Add(time.Minute), time.Minute, 5); ticks[2] != (tick{0.75, "07:00"}) {
+		t.Errorf("misplaced: %v", ticks)
 	}
 }
 

@@ -13,17 +13,23 @@ import (
 	"helenus/internal/report"
 )
 
-// busiestMax and slowestMax limit the tables and slow statements on the overview page.
-const busiestMax, slowestMax = 8, 5
+const (
+	// These limit the lists on the overview page.
+	busiestMax, slowestMax, latestEventsMax, latestErrorsMax = 4, 5, 6, 5
+	// recordsMax limits the pages of events and of the log.
+	recordsMax = 200
+)
 
 type overviewPage struct {
 	*overview.Cluster
-	Rates, Latencies template.HTML
-	Rings            []ringPicture
-	LargestLoad      int64
-	Work             []overview.Work
-	Busiest          []overview.Table
-	Slow             slowStatements
+	Charts       []template.HTML
+	Rings        []ringPicture
+	Doctor       *diagnosis
+	LatestEvents eventList
+	LatestErrors logList
+	Work         []overview.Work
+	Busiest      []overview.Table
+	Slow         slowStatements
 }
 
 // slowStatements is the data of the "slow" template.
@@ -33,17 +39,20 @@ type slowStatements struct {
 }
 
 func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{History: report.HistoryRequest{Long: out.Long}, Tables: true})
+	cluster, err := c.look(ctx, overview.Request{History: report.HistoryRequest{Long: out.Long}, Tables: true,
+		Events: latestEventsMax, Log: 4 * latestErrorsMax})
 	if err != nil {
 		return err
 	}
 	p := &overviewPage{Cluster: cluster, Rings: rings(cluster), Work: cluster.Work(), Busiest: cluster.UserTables()}
-	p.Rates, p.Latencies = charts(&cluster.Series, cluster.Step)
-	for i := range cluster.Nodes {
-		if load := cluster.Nodes[i].LoadBytes; load != nil {
-			p.LargestLoad = max(p.LargestLoad, *load)
-		}
-	}
+	p.Charts = trafficCharts(cluster)
+	brief, cancel := context.WithTimeout(ctx, diagnosisWait)
+	defer cancel()
+	p.Doctor = c.diagnose(brief, false)
+	p.LatestEvents = eventList{out.At, cluster.Events[:min(len(cluster.Events), latestEventsMax)]}
+	recent := slices.DeleteFunc(slices.Clone(cluster.Log),
+		func(g overview.LogGroup) bool { return out.At.Sub(g.Time) > 12*time.Hour })
+	p.LatestErrors = logList{out.At, recent[:min(len(recent), latestErrorsMax)]}
 	overview.Busiest(p.Busiest)
 	p.Busiest = p.Busiest[:min(len(p.Busiest), busiestMax)]
 	p.Slow = slowStatements{cluster.At, cluster.Slow[:min(len(cluster.Slow), slowestMax)]}
@@ -53,15 +62,17 @@ func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) e
 
 type nodePage struct {
 	*overview.Cluster
-	Node             *overview.Node
-	Info             report.Info
-	Rates, Latencies template.HTML
-	Work             []overview.Work
+	Node         *overview.Node
+	Info         report.Info
+	Certificates []certificate
+	Charts       []template.HTML
+	Work         []overview.Work
 }
 
 func (c *Console) node(ctx context.Context, r *http.Request, out *content) error {
 	name := cmp.Or(r.FormValue("id"), c.opt.Address)
-	cluster, err := c.look(ctx, overview.Request{History: report.HistoryRequest{Long: out.Long}, Only: name})
+	cluster, err := c.look(ctx,
+		overview.Request{History: report.HistoryRequest{Long: out.Long}, Only: name, Tables: true, Hosts: true})
 	if err != nil {
 		return err
 	}
@@ -69,8 +80,9 @@ func (c *Console) node(ctx context.Context, r *http.Request, out *content) error
 		return report.Errorf(report.NotFound, "No node has the address or host ID %s.", name)
 	}
 	p := &nodePage{Cluster: cluster, Node: &cluster.Nodes[0], Work: cluster.Work()}
-	p.Rates, p.Latencies = charts(&cluster.Series, cluster.Step)
-	if p.Node.Liveness == report.Up {
+	if p.Node.Responded() {
+		p.Charts = append(trafficCharts(cluster), resourceCharts(cluster, p.Node)...)
+		p.Certificates = c.certificates(ctx, cluster, out.At)
 		if p.Info, err = operation.Info.Ask(ctx, c.to(&p.Node.Member), report.Empty{}); err != nil {
 			return err
 		}
@@ -81,6 +93,7 @@ func (c *Console) node(ctx context.Context, r *http.Request, out *content) error
 
 type tablesPage struct {
 	Keyspaces []keyspaceTables
+	Missing   []string
 	System    bool // list system keyspaces instead of user keyspaces
 }
 
@@ -94,7 +107,7 @@ func (c *Console) tables(ctx context.Context, r *http.Request, out *content) err
 	if err != nil {
 		return err
 	}
-	p := &tablesPage{System: r.FormValue("system") != ""}
+	p := &tablesPage{Missing: cluster.Missing, System: r.FormValue("system") != ""}
 	for _, ks := range cluster.About.Keyspaces {
 		if overview.IsSystem(ks.Name) != p.System {
 			continue
@@ -113,9 +126,9 @@ func (c *Console) tables(ctx context.Context, r *http.Request, out *content) err
 
 type tablePage struct {
 	*overview.Cluster
-	Table            overview.Table
-	Rates, Latencies template.HTML
-	Nodes            []tableAtNode
+	Table  overview.Table
+	Charts []template.HTML
+	Nodes  []tableAtNode
 }
 
 type tableAtNode struct {
@@ -146,7 +159,7 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 			}
 		}
 	}
-	p.Rates, p.Latencies = charts(&cluster.Series, cluster.Step)
+	p.Charts = tableCharts(cluster)
 	out.Title, out.Cluster, out.Body = name, cluster.About.Name, p
 	return nil
 }
@@ -157,6 +170,73 @@ func (c *Console) slow(ctx context.Context, _ *http.Request, out *content) error
 		return err
 	}
 	out.Title, out.Cluster, out.Body = "Slow statements", cluster.About.Name, slowStatements{cluster.At, cluster.Slow}
+	return nil
+}
+
+// eventList is the data of the "events" template.
+type eventList struct {
+	Now    time.Time
+	Events []overview.Event
+}
+
+type eventsPage struct {
+	eventList
+	Kind    report.EventKind // empty: all
+	Kinds   []report.EventKind
+	Missing []string
+	Hidden  bool // the viewer may not see users and details
+}
+
+func (c *Console) events(ctx context.Context, r *http.Request, out *content) error {
+	cluster, err := c.look(ctx, overview.Request{Events: recordsMax})
+	if err != nil {
+		return err
+	}
+	p := &eventsPage{eventList: eventList{Now: out.At}, Kind: report.EventKind(r.FormValue("kind")),
+		Missing: cluster.Missing, Hidden: operation.CallerOf(ctx).Level < operation.Administer}
+	for _, e := range cluster.Events {
+		if !slices.Contains(p.Kinds, e.Kind) {
+			p.Kinds = append(p.Kinds, e.Kind)
+		}
+		if (p.Kind == "" || p.Kind == e.Kind) && len(p.Events) < recordsMax {
+			p.Events = append(p.Events, e)
+		}
+	}
+	slices.Sort(p.Kinds)
+	out.Title, out.Cluster, out.Body = "Events", cluster.About.Name, p
+	return nil
+}
+
+// logList is the data of the "log" template.
+type logList struct {
+	Now    time.Time
+	Groups []overview.LogGroup
+}
+
+type logPage struct {
+	logList
+	Node    string // the address, if only one node is shown
+	Missing []string
+}
+
+// log shows the warnings and errors of the cluster grouped by message, or those of one node one by one.
+func (c *Console) log(ctx context.Context, r *http.Request, out *content) error {
+	name := r.FormValue("node")
+	cluster, err := c.look(ctx, overview.Request{Log: recordsMax, Only: name})
+	if err != nil {
+		return err
+	}
+	p := &logPage{logList: logList{out.At, cluster.Log}, Missing: cluster.Missing}
+	if name != "" {
+		if len(cluster.Nodes) == 0 {
+			return report.Errorf(report.NotFound, "No node has the address or host ID %s.", name)
+		}
+		p.Node, p.Groups = cluster.Nodes[0].Address, nil
+		for _, record := range slices.Backward(cluster.Nodes[0].Log) {
+			p.Groups = append(p.Groups, overview.LogGroup{LogRecord: record, Node: p.Node, Count: 1})
+		}
+	}
+	out.Title, out.Cluster, out.Body = "Log", cluster.About.Name, p
 	return nil
 }
 

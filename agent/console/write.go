@@ -3,6 +3,8 @@ package console
 import (
 	"fmt"
 	"html/template"
+	"strconv"
+	"strings"
 	"time"
 
 	"helenus/internal/bytesize"
@@ -13,7 +15,7 @@ import (
 // functions returns the formatting functions available to templates.
 func functions() template.FuncMap {
 	return template.FuncMap{
-		"size":   bytesize.Format,
+		"size":   overview.Size[int64],
 		"rate":   overview.Rate,
 		"micros": overview.Micros,
 		"last":   overview.Last,
@@ -31,12 +33,36 @@ func functions() template.FuncMap {
 			}
 			return fmt.Sprintf("%.0f%%", *share*100)
 		},
-		// of returns n as a percentage of most, for meters.
-		"of": func(n *int64, most int64) int {
-			if n == nil || most == 0 {
-				return 0
+		"meter":      meter,
+		"fraction":   overview.Percent,
+		"memory":     overview.Size[float32],
+		"throughput": overview.Throughput,
+		"join":       strings.Join,
+		// share returns the fraction that part is of whole. It is negative if either is unknown.
+		"share": func(part float32, whole int64) float32 {
+			if whole <= 0 {
+				return -1
 			}
-			return int(*n * 100 / most)
+			return part / float32(whole)
+		},
+		"used": func(v report.Volume) float32 {
+			if v.TotalBytes <= 0 {
+				return -1
+			}
+			return 1 - float32(v.FreeBytes)/float32(v.TotalBytes)
+		},
+		"count": func(n int) string {
+			if n < 0 {
+				return "–"
+			}
+			return strconv.Itoa(n)
+		},
+		// clock adds the date to the time of day unless it is today's.
+		"clock": func(now, t time.Time) string {
+			if t = t.UTC(); t.Format(time.DateOnly) == now.UTC().Format(time.DateOnly) {
+				return t.Format(time.TimeOnly)
+			}
+			return t.Format("Jan 2 15:04")
 		},
 		"hundredths": func(share float64) int { return int(share * 100) },
 		"hue":        func(i int) int { return i % hues },
@@ -66,4 +92,13 @@ func functions() template.FuncMap {
 			return "no"
 		},
 	}
+}
+
+// meter draws a fraction as a bar that changes its color above 80%, or nothing if the fraction is unknown.
+func meter(share float32) template.HTML {
+	if share < 0 {
+		return ""
+	}
+	//nolint:gosec // contains only a number
+	return template.HTML(fmt.Sprintf(`<meter max="100" high="80" optimum="0" value="%.0f"></meter>`, share*100))
 }

@@ -31,6 +31,7 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/config"
 	"helenus/agent/diagnose"
+	"helenus/agent/history"
 	"helenus/agent/settings"
 	"helenus/agent/trust"
 	"helenus/internal/adminsocket"
@@ -125,8 +126,8 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return again.Config, nil
 	}
 	registry := metrics.New()
-	if err := registry.Register(admin.HostMetrics(slices.Concat(loaded.Config.DataDirectories,
-		[]string{loaded.Config.CommitLogDirectory}))...); err != nil {
+	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
+	if err := registry.Register(admin.HostMetrics(dirs)...); err != nil {
 		return err
 	}
 	aws, err := cloudOf(&loaded.Config)
@@ -145,6 +146,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Build:        version,
 			PID:          os.Getpid(),
 			MemoryBytes:  memory,
+			Host:         func(address netip.Addr) history.Host { return admin.MeasureHost(dirs, address) },
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),
 			Background:   background,

@@ -47,7 +47,11 @@ type event struct {
 	target   wire.Target
 	liveness Liveness
 	reason   string
+	first    bool // the liveness was unknown before
 }
+
+// reasonShutdown is the reason why a node is down if it announced that itself.
+const reasonShutdown = "it was shut down"
 
 // tally holds counters since the start.
 type tally struct {
@@ -289,7 +293,7 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	regular := advanced && n.arrivals.add(at)
 	switch {
 	case textOf(n.values, KeyStatus) == StatusShutdown:
-		c.mark(n, Down, "it was shut down", at)
+		c.mark(n, Down, reasonShutdown, at)
 	case advanced && (direct || regular):
 		// Mark the node as up if the heartbeat came from the node itself, or soon after the previous one. A single
 		// heartbeat that another node relayed proves nothing: it may be an old one of a node that has long been dead.
@@ -301,8 +305,8 @@ func (c *core) mark(n *node, l Liveness, reason string, at time.Duration) {
 	if n.liveness == l {
 		return
 	}
+	c.events = append(c.events, event{n.target, l, reason, n.liveness == Unknown})
 	n.liveness, n.reason, n.since = l, reason, at
-	c.events = append(c.events, event{n.target, l, reason})
 	c.touch(n)
 }
 

@@ -43,6 +43,9 @@ type Options struct {
 	Epoch      func() meta.Epoch // this node's metadata epoch
 	// OnNewerEpoch is called when a member has a newer epoch than this node. It must not block, and may be nil.
 	OnNewerEpoch func(from wire.Target, e meta.Epoch)
+	// OnLiveness is called when a member goes down or comes back, but not for the first verdict on it. announced
+	// reports that the member shut down by itself. It must not block, and may be nil.
+	OnLiveness func(member helenus.Endpoint, up, announced bool)
 	// Cluster returns the cluster's ID, or zero until this node has joined. If it is nil, the node counts as joined.
 	Cluster func() wire.ClusterID
 	Rand    func(b []byte)
@@ -308,6 +311,9 @@ func (g *Gossip) publishLocked() []event {
 
 func (g *Gossip) logEvents(events []event) {
 	for _, e := range events {
+		if !e.first && g.opts.OnLiveness != nil {
+			g.opts.OnLiveness(e.target.Addr, e.liveness == Up, e.reason == reasonShutdown)
+		}
 		if e.liveness == Up {
 			g.opts.Log.Info("node is up", "address", e.target.Addr.String(), "host_id", e.target.ID.String())
 		} else {

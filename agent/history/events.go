@@ -23,8 +23,9 @@ const (
 type Events struct {
 	now func() time.Time
 
-	mu     sync.Mutex                          // guards the fields below
-	byKind map[report.EventKind][]report.Event // oldest first
+	mu      sync.Mutex                          // guards the fields below
+	byKind  map[report.EventKind][]report.Event // oldest first
+	version int                                 // counts the changes of byKind
 }
 
 // NewEvents returns an empty list.
@@ -47,6 +48,7 @@ func (e *Events) Record(event report.Event) {
 	known := e.byKind[event.Kind]
 	if event.ID == "" || !slices.ContainsFunc(known, func(k report.Event) bool { return k.ID == event.ID }) {
 		e.byKind[event.Kind] = newest(append(known, event), eventsMax)
+		e.version++
 	}
 }
 
@@ -62,6 +64,12 @@ func (e *Events) Handlers() operation.Handlers {
 		}
 		return report.Events{Events: events}, nil
 	})}
+}
+
+func (e *Events) changes() int {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.version
 }
 
 // list returns a copy of the newest events of each kind, oldest first.

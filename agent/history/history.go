@@ -1,8 +1,8 @@
-// Package history records a node's recent request rates, latencies and slow statements.
+// Package history records what happened on a node recently: request rates, latencies and resource usage (Recorder),
+// slow statements (Slow), log records (Logs) and cluster events (Events).
 //
-// The Recorder samples the node and its tables at two resolutions, and Slow aggregates slow statements by their text.
-// The console and ctl top read both through admin operations. Everything is bounded, kept in memory, and lost at a
-// restart.
+// The console and ctl read all of them through admin operations. Everything is bounded and kept in memory. An Archive
+// carries the time series and the events over a restart.
 package history
 
 import (
@@ -30,6 +30,7 @@ const (
 // Subject is the node or a table. Its histograms are in nanoseconds; those of the same kind are merged.
 type Subject struct {
 	Keyspace, Table string // empty for the node
+	System          bool   // a system table, which does not count as replica traffic
 	Reads, Writes   []*metrics.Histogram
 	Errors          func() uint64 // may be nil
 }
@@ -49,144 +50,131 @@ func sum(parts []*metrics.Histogram) (s metrics.Snapshot) {
 	return s
 }
 
+// Options are the sources of a Recorder.
+type Options struct {
+	Now  func() time.Time
+	Node Subject // the requests that the node coordinates
+	// Tables visits the tables that have been used since startup, and Exists reports whether any other table exists.
+	Tables func(visit func(Subject))
+	Exists func(keyspace, table string) bool
+	Host   func() Host
+}
+
+// Host is a measurement of the machine and of the node's process. A negative number means unknown.
+type Host struct {
+	// CPU time since some fixed point: of all CPUs together, the part of it that was not idle, and the node's part.
+	CPUSeconds, BusySeconds, ProcessSeconds float64
+	ReceivedBytes, SentBytes                float64 // since some fixed point
+	ResidentBytes                           float64
+	MemoryBytes                             int64              // of the machine or container; 0 if unknown
+	DiskUsed                                float64            // the used fraction of the fullest volume
+	DiskBusySeconds                         map[string]float64 // by directory, since some fixed point
+}
+
+// UnknownHost returns a Host in which nothing is measured.
+func UnknownHost() Host {
+	return Host{CPUSeconds: unknown, BusySeconds: unknown, ProcessSeconds: unknown, ReceivedBytes: unknown,
+		SentBytes: unknown, ResidentBytes: unknown, DiskUsed: unknown}
+}
+
 // Recorder samples the counters of the node and its tables.
 type Recorder struct {
-	now  func() time.Time
-	node Subject
-	// tables visits the tables that have been used.
-	tables func(visit func(Subject))
+	opts Options
 
 	mu      sync.Mutex // guards the fields below
 	tracked map[string]*tracks
+	added   int  // counts the subjects that were ever added to tracked
+	host    Host // the latest measurement
+	// counted has the requests of each user table at the last sample, and replica is the sum of their increases.
+	// Unlike the sum of the counters, it does not fall when a table is dropped.
+	counted map[string]requests
+	replica requests
 }
+
+type requests struct{ reads, writes int64 }
 
 // tracks is the history of one subject.
 type tracks struct {
-	of          Subject
-	short, long track
-	seen        int64 // the last step in which the subject existed
+	keyspace, table string
+	short, long     track
+	seen            int64 // the last step in which the subject had counters
 }
 
 // New returns a Recorder. Sampling starts with Run.
-func New(now func() time.Time, node Subject, tables func(visit func(Subject))) *Recorder {
-	return &Recorder{now: now, node: node, tables: tables, tracked: map[string]*tracks{}}
+func New(opts Options) *Recorder {
+	return &Recorder{opts: opts, tracked: map[string]*tracks{}}
 }
 
 // Run takes a sample every shortStep until ctx is done.
 func (r *Recorder) Run(ctx context.Context) error {
 	for {
-		now := r.now()
+		now := r.opts.Now()
 		next := now.Truncate(shortStep).Add(shortStep + sampleOffset)
 		if !pause.For(ctx, next.Sub(now)) {
 			return nil
 		}
-		r.record(r.now())
+		r.record(r.opts.Now())
 	}
 }
 
+func stepAt(t time.Time, step time.Duration) int64 { return t.Unix() / int64(step/time.Second) }
+
 func (r *Recorder) record(now time.Time) {
-	step := now.Unix() / int64(shortStep/time.Second)
+	step, host := stepAt(now, shortStep), r.opts.Host()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.add(step, r.node)
-	r.tables(func(s Subject) {
-		if r.tracked[s.name()] != nil || len(r.tracked) <= tablesMax {
-			r.add(step, s)
+	node := r.tracksLocked(Subject{})
+	counted := make(map[string]requests, len(r.counted))
+	r.opts.Tables(func(s Subject) {
+		name, one := s.name(), read(step, s)
+		if !s.System {
+			before := r.counted[name]
+			r.replica.reads += max(one.reads.Count-before.reads, 0)
+			r.replica.writes += max(one.writes.Count-before.writes, 0)
+			counted[name] = requests{one.reads.Count, one.writes.Count}
+		}
+		if t := r.tracksLocked(s); t != nil {
+			t.add(one)
+			t.seen = step
 		}
 	})
-	for name, t := range r.tracked { // forget dropped tables
-		if t.seen != step {
+	r.counted, r.host = counted, host
+	own := read(step, r.opts.Node)
+	own.replica, own.host = r.replica, host
+	node.add(own)
+	for name, t := range r.tracked {
+		switch {
+		case t == node || t.seen == step:
+		case r.opts.Exists(t.keyspace, t.table): // it has not been used since the restart
+			t.add(&reading{step: step})
+		default:
 			delete(r.tracked, name)
 		}
 	}
 }
 
-// add records a sample of one subject. r.mu must be held.
-func (r *Recorder) add(step int64, s Subject) {
-	t := r.tracked[s.name()]
-	if t == nil {
+// tracksLocked returns the history of a subject, or nil if too many tables are tracked.
+func (r *Recorder) tracksLocked(s Subject) *tracks {
+	t, width := r.tracked[s.name()], tableColumns
+	if s.Table == "" {
+		width = nodeColumns
+	}
+	if t == nil && (s.Table == "" || len(r.tracked) <= tablesMax) {
 		t = &tracks{
-			of:    s,
-			short: track{step: shortStep, count: shortCount},
-			long:  track{step: longStep, count: longCount},
+			keyspace: s.Keyspace,
+			table:    s.Table,
+			short:    track{step: shortStep, count: shortCount, width: width},
+			long:     track{step: longStep, count: longCount, width: width},
 		}
 		r.tracked[s.name()] = t
+		r.added++
 	}
-	t.seen = step
-	now := reading{reads: sum(s.Reads), writes: sum(s.Writes)}
-	if s.Errors != nil {
-		now.errors = s.Errors()
-	}
-	t.short.add(step, &now)
-	t.long.add(step/int64(longStep/shortStep), &now)
+	return t
 }
 
-// reading is a snapshot of a subject's cumulative counters.
-type reading struct {
-	reads, writes metrics.Snapshot
-	errors        uint64
-}
-
-// point is the rates and latencies of one step.
-type point struct{ reads, writes, errors, readP50, readP99, writeP50, writeP99 float32 }
-
-var unknown = point{-1, -1, -1, -1, -1, -1, -1}
-
-// track is a time series at one resolution.
-type track struct {
-	step   time.Duration
-	count  int
-	last   int64 // the newest step
-	before *reading
-	points []point // oldest first
-}
-
-// add records the reading at the end of a step. Steps that were missed, for example while the machine was suspended,
-// become unknown.
-func (t *track) add(step int64, now *reading) {
-	if t.before == nil {
-		t.before, t.last = now, step
-		return
-	}
-	if step <= t.last { // the same step, or the clock went backward
-		if t.last-step > int64(t.count) {
-			t.before, t.last, t.points = now, step, nil
-		}
-		return
-	}
-	passed := step - t.last
-	for range min(passed-1, int64(t.count)) {
-		t.points = append(t.points, unknown)
-	}
-	if passed == 1 {
-		t.points = append(t.points, between(t.before, now, t.step))
-	} else {
-		t.points = append(t.points, unknown)
-	}
-	if extra := len(t.points) - t.count; extra > 0 {
-		t.points = slices.Delete(t.points, 0, extra)
-	}
-	t.before, t.last = now, step
-}
-
-func between(before, now *reading, step time.Duration) point {
-	reads, writes := now.reads.Since(&before.reads), now.writes.Since(&before.writes)
-	rate := func(n int64) float32 { return float32(max(n, 0)) / float32(step.Seconds()) }
-	micros := func(s *metrics.Snapshot, p float64) float32 {
-		if s.Count <= 0 {
-			return 0
-		}
-		return float32(s.Percentile(p)) / 1000
-	}
-	return point{
-		reads:    rate(reads.Count),
-		writes:   rate(writes.Count),
-		errors:   rate(int64(now.errors - before.errors)),
-		readP50:  micros(&reads, 0.5),
-		readP99:  micros(&reads, 0.99),
-		writeP50: micros(&writes, 0.5),
-		writeP99: micros(&writes, 0.99),
-	}
+func (t *tracks) add(now *reading) {
+	t.short.add(now.step, now)
+	t.long.add(now.step/int64(longStep/shortStep), now)
 }
 
 // Handlers returns the operation that reads the history.
@@ -200,16 +188,17 @@ func (r *Recorder) Handlers() operation.Handlers {
 func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	out := report.History{Tables: []report.TableActivity{}}
+	out := report.History{Tables: []report.TableActivity{}, MemoryBytes: r.host.MemoryBytes}
 	chosen := r.tracked[q.Table]
 	if chosen == nil { // no activity yet
-		chosen = &tracks{short: track{step: shortStep}, long: track{step: longStep}}
+		chosen = &tracks{short: track{step: shortStep, width: tableColumns},
+			long: track{step: longStep, width: tableColumns}}
 	}
 	t := &chosen.short
 	if q.Long {
 		t = &chosen.long
 	}
-	out.StepSeconds, out.Step, out.Series = int64(t.step/time.Second), t.last, series(t.points)
+	out.StepSeconds, out.Step, out.Series = int64(t.step/time.Second), t.last, t.series()
 	for name, t := range r.tracked {
 		if name != "" {
 			out.Tables = append(out.Tables, t.activity())
@@ -221,40 +210,25 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 	return out, nil
 }
 
-func series(points []point) report.Series {
-	column := func(of func(*point) float32) []float32 {
-		out := make([]float32, len(points))
-		for i := range points {
-			out[i] = of(&points[i])
-		}
-		return out
-	}
-	return report.Series{
-		Reads:    column(func(p *point) float32 { return p.reads }),
-		Writes:   column(func(p *point) float32 { return p.writes }),
-		Errors:   column(func(p *point) float32 { return p.errors }),
-		ReadP50:  column(func(p *point) float32 { return p.readP50 }),
-		ReadP99:  column(func(p *point) float32 { return p.readP99 }),
-		WriteP50: column(func(p *point) float32 { return p.writeP50 }),
-		WriteP99: column(func(p *point) float32 { return p.writeP99 }),
-	}
-}
-
 // activity returns the mean rates and the highest p99 latencies of the last minute.
 func (t *tracks) activity() report.TableActivity {
-	out := report.TableActivity{Keyspace: t.of.Keyspace, Table: t.of.Table}
-	points, known := t.short.points, float32(0)
-	for _, p := range points[max(len(points)-int(time.Minute/shortStep), 0):] {
-		if p == unknown {
+	out := report.TableActivity{Keyspace: t.keyspace, Table: t.table}
+	// The rates are added to those of other nodes, so they must cover the whole minute even if this node was down for
+	// a part of it.
+	steps, known := float32(0), false
+	for p := range slices.Chunk(newest(t.short.values, int(time.Minute/shortStep)*tableColumns), tableColumns) {
+		if steps++; p[reads] == unknown {
 			continue
 		}
-		known++
-		out.Reads += p.reads
-		out.Writes += p.writes
-		out.ReadP99, out.WriteP99 = max(out.ReadP99, p.readP99), max(out.WriteP99, p.writeP99)
+		known = true
+		out.Reads += p[reads]
+		out.Writes += p[writes]
+		out.ReadP99, out.WriteP99 = max(out.ReadP99, p[readP99]), max(out.WriteP99, p[writeP99])
 	}
-	if known > 0 {
-		out.Reads, out.Writes = out.Reads/known, out.Writes/known
+	if !known {
+		out.Reads, out.Writes, out.ReadP99, out.WriteP99 = unknown, unknown, unknown, unknown
+		return out
 	}
+	out.Reads, out.Writes = out.Reads/steps, out.Writes/steps
 	return out
 }

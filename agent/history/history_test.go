@@ -2,6 +2,8 @@ package history
 
 import (
 	"context"
+	"fmt"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,16 +16,24 @@ import (
 type room struct {
 	*Recorder
 	reads, tableWrites metrics.Histogram
-	gone               bool // the table
+	gone, unused       bool // the table
+	machine            Host
+	now                func() time.Time
 }
 
 func newRoom() *room {
-	r := &room{}
+	r := &room{machine: UnknownHost(), now: time.Now}
 	none := []*metrics.Histogram{}
-	r.Recorder = New(time.Now, Subject{Reads: []*metrics.Histogram{&r.reads}, Writes: none}, func(visit func(Subject)) {
-		if !r.gone {
-			visit(Subject{Keyspace: "ks", Table: "t", Reads: none, Writes: []*metrics.Histogram{&r.tableWrites}})
-		}
+	r.Recorder = New(Options{
+		Now:  func() time.Time { return r.now() },
+		Node: Subject{Reads: []*metrics.Histogram{&r.reads}, Writes: none},
+		Tables: func(visit func(Subject)) {
+			if !r.gone && !r.unused {
+				visit(Subject{Keyspace: "ks", Table: "t", Reads: none, Writes: []*metrics.Histogram{&r.tableWrites}})
+			}
+		},
+		Exists: func(string, string) bool { return !r.gone },
+		Host:   func() Host { return r.machine },
 	})
 	return r
 }
@@ -100,5 +110,59 @@ func TestMissedSteps(t *testing.T) {
 			t.Errorf("got %v, want %v", got, want)
 			break
 		}
+	}
+}
+
+// epoch is the start of a long step.
+var epoch = time.Unix(1_200_000, 0)
+
+// work records the short steps from first to last, with five reads and five writes of the table in each.
+func (r *room) work(first, last int) {
+	for step := first; step <= last; step++ {
+		for range 5 {
+			r.reads.Record(int64(time.Millisecond))
+			r.tableWrites.Record(int64(time.Millisecond))
+		}
+		r.record(epoch.Add(time.Duration(step) * shortStep))
+	}
+}
+
+// A node that starts in the middle of a long step reports its true rate for that step.
+func TestFirstLongStep(t *testing.T) {
+	r := newRoom()
+	r.work(18, 48)
+	if got := r.ask(t, report.HistoryRequest{Long: true}).Series.Reads; !slices.Equal(got, []float32{1, 1}) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestReplicaTraffic(t *testing.T) {
+	r := newRoom()
+	r.work(0, 2)
+	r.gone = true
+	r.work(3, 3)
+	if got := r.ask(t, report.HistoryRequest{}).Series.ReplicaWrites; !slices.Equal(got, []float32{1, 1, 0}) {
+		t.Errorf("got %v", got)
+	}
+}
+
+func TestResources(t *testing.T) {
+	r := newRoom()
+	for step, h := range []Host{
+		UnknownHost(),
+		{CPUSeconds: 100, BusySeconds: 10, ProcessSeconds: 1, ReceivedBytes: 1000, SentBytes: 9000, ResidentBytes: 7,
+			DiskUsed: 0.5, DiskBusySeconds: map[string]float64{"a": 1, "b": 1}},
+		{CPUSeconds: 120, BusySeconds: 20, ProcessSeconds: 6, ReceivedBytes: 1500, SentBytes: 10, ResidentBytes: 8,
+			DiskUsed: 0.75, DiskBusySeconds: map[string]float64{"a": 2, "b": 3.5}},
+		UnknownHost(),
+	} {
+		r.machine = h
+		r.work(step, step)
+	}
+	s := r.ask(t, report.HistoryRequest{}).Series
+	got := fmt.Sprint(s.CPU, s.ProcessCPU, s.Memory, s.DiskUsed, s.DiskBusy, s.Received, s.Sent)
+	// The counter of sent bytes was reset.
+	if want := "[-1 0.5 -1] [-1 0.25 -1] [7 8 -1] [0.5 0.75 -1] [-1 0.5 -1] [-1 100 -1] [-1 -1 -1]"; got != want {
+		t.Errorf("got  %s\nwant %s", got, want)
 	}
 }

@@ -8,14 +8,15 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/bytesize"
 	"helenus/internal/operation"
 	"helenus/internal/overview"
 	"helenus/internal/pause"
@@ -44,6 +45,12 @@ const (
 // The size assumed when the terminal's is unknown.
 const defaultWidth, defaultHeight = 100, 40
 
+// printWidth is the width of output that is printed once. It is enough for all columns.
+const printWidth = 160
+
+// eventsMax limits the events on the screen.
+const eventsMax = 5
+
 func topCmd(c *cli.Context) *cobra.Command {
 	var once bool
 	var delay time.Duration
@@ -59,7 +66,7 @@ func topCmd(c *cli.Context) *cobra.Command {
 					return err
 				}
 				return c.Print(now, func(w io.Writer) {
-					fmt.Fprint(w, strings.Join(screen(now, defaultWidth, 1<<20, style{}), "\n"), "\n")
+					fmt.Fprint(w, strings.Join(screen(now, printWidth, 1<<20, style{}), "\n"), "\n")
 				})
 			}
 			return watch(cmd.Context(), c, delay)
@@ -74,7 +81,7 @@ func topCmd(c *cli.Context) *cobra.Command {
 func collect(ctx context.Context, c *cli.Context) (*overview.Cluster, error) {
 	here := c.Node()
 	to := func(m *report.Member) operation.Node { return cli.Member(here, m.HostID) }
-	return overview.Collect(ctx, here, to, overview.Request{Tables: true})
+	return overview.Collect(ctx, here, to, overview.Request{Tables: true, Events: eventsMax})
 }
 
 func watch(ctx context.Context, c *cli.Context, delay time.Duration) error {
@@ -132,13 +139,17 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	lines := []string{s.bold(c.About.Name) + "  " + c.Summary() + "  " + s.soft(c.At.Format("15:04:05")+" UTC"), ""}
 	series := &c.Series
 	for _, row := range []struct {
-		name             string
-		rates, latencies []float32
-	}{{"reads ", series.Reads, series.ReadP99}, {"writes", series.Writes, series.WriteP99}} {
-		lines = append(lines, fmt.Sprintf("%s %9s/s  p99: %8s  %s", row.name, overview.Rate(overview.Last(row.rates)),
-			overview.Micros(overview.Last(row.latencies)), s.good(sparkline(row.rates, max(width-42, 10)))))
+		name            string
+		rates, p50, p99 []float32
+	}{
+		{"reads ", series.Reads, series.ReadP50, series.ReadP99},
+		{"writes", series.Writes, series.WriteP50, series.WriteP99},
+	} {
+		lines = append(lines, fmt.Sprintf("%s %9s/s  p50: %7s  p99: %7s  %s", row.name,
+			overview.Rate(c.Latest(row.rates)), overview.Micros(c.Latest(row.p50)), overview.Micros(c.Latest(row.p99)),
+			s.good(sparkline(row.rates, max(min(width, defaultWidth)-48, 10)))))
 	}
-	if failed := overview.Last(series.Errors); failed > 0 {
+	if failed := c.Latest(series.Errors); failed > 0 {
 		lines = append(lines, s.bad("errors")+fmt.Sprintf(" %9s/s", overview.Rate(failed)))
 	}
 	for _, r := range c.Remarks() {
@@ -151,13 +162,14 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 	}
 	work, tables := c.Work(), c.UserTables()
 	overview.Busiest(tables)
-	// Jobs, slow statements and tables each get a share of the height. The node list gets the rest, but at least 3
-	// lines.
+	// Jobs, slow statements, events and tables each get a share of the height. The node list gets the rest, but at
+	// least 3 lines.
 	rest := height - len(lines) - 2
 	forWork := min(len(work), max(rest/4, 1))
 	forSlow := min(len(c.Slow), rest/6)
-	forTables := min(len(tables), max((rest-forWork-forSlow)/3, 1))
-	forNodes := max(rest-forWork-forSlow-forTables-6, 3)
+	forEvents := max(min(len(c.Events), rest/8, eventsMax), 0)
+	forTables := min(len(tables), max((rest-forWork-forSlow-forEvents)/3, 1))
+	forNodes := max(rest-forWork-forSlow-forEvents-forTables-8, 3)
 	lines = append(append(lines, ""), nodeLines(c, forNodes, width, s)...)
 	if len(tables) > 0 {
 		lines = append(append(lines, ""), tableLines(tables[:forTables], width, s)...)
@@ -175,12 +187,13 @@ func screen(c *overview.Cluster, width, height int, s style) []string {
 		}
 		lines = append(lines, truncate(fmt.Sprintf("%s  %-16s %s  %s", done, w.At, w.What, w.Left), width))
 	}
+	if forEvents > 0 {
+		lines = append(append(lines, ""), eventLines(c.Events[:forEvents], width, s)...)
+	}
 	return lines[:min(len(lines), max(height, 1))]
 }
 
 func nodeLines(c *overview.Cluster, count, width int, s style) []string {
-	rows := cli.Columns{}
-	rows.Add("NODE", "STATE", "DC", "RACK", "LOAD", "READS/S", "WRITES/S", "READ P99", "WRITE P99")
 	nodes := slices.Clone(c.Nodes)
 	if len(nodes) > count { // not all fit, so put unhealthy nodes first
 		slices.SortStableFunc(nodes, func(a, b overview.Node) int {
@@ -188,17 +201,7 @@ func nodeLines(c *overview.Cluster, count, width int, s style) []string {
 		})
 		nodes = nodes[:count]
 	}
-	for i := range nodes {
-		n := &nodes[i]
-		load := "?"
-		if n.LoadBytes != nil {
-			load = bytesize.Format(*n.LoadBytes)
-		}
-		rows.Add(n.Address, overview.State(&n.Member), n.Datacenter, n.Rack, load,
-			overview.Rate(overview.Last(n.Series.Reads)), overview.Rate(overview.Last(n.Series.Writes)),
-			overview.Micros(overview.Last(n.Series.ReadP99)), overview.Micros(overview.Last(n.Series.WriteP99)))
-	}
-	lines := lineUp(&rows, width, s)
+	lines := nodeRows(nodes, width, s)
 	for i := range nodes {
 		if overview.State(&nodes[i].Member) == "down" {
 			lines[i+1] = s.bad(lines[i+1])
@@ -208,6 +211,65 @@ func nodeLines(c *overview.Cluster, count, width int, s style) []string {
 		lines = append(lines, s.soft(fmt.Sprintf("and %d more", more)))
 	}
 	return lines
+}
+
+// nodeColumn is a column of the node list. On a narrow terminal, those with the highest rank are omitted first.
+type nodeColumn struct {
+	name string
+	rank int
+	text func(n *overview.Node) string
+}
+
+func nodeColumns() []nodeColumn {
+	rates := func(reads, writes []float32) string {
+		return overview.Rate(overview.Last(reads)) + "/" + overview.Rate(overview.Last(writes))
+	}
+	return []nodeColumn{
+		{"NODE", 0, func(n *overview.Node) string { return n.Address }},
+		{"STATE", 0, func(n *overview.Node) string { return overview.State(&n.Member) }},
+		{"DC", 6, func(n *overview.Node) string { return n.Datacenter }},
+		{"RACK", 6, func(n *overview.Node) string { return n.Rack }},
+		{"LOAD", 3, func(n *overview.Node) string {
+			if n.LoadBytes == nil {
+				return overview.Size(int64(-1))
+			}
+			return overview.Size(*n.LoadBytes)
+		}},
+		{"DISK", 0, func(n *overview.Node) string { return overview.Percent(overview.Last(n.Series.DiskUsed)) }},
+		{"CPU", 0, func(n *overview.Node) string { return overview.Percent(overview.Last(n.Series.CPU)) }},
+		{"MEMORY", 4, func(n *overview.Node) string { return overview.Size(overview.Last(n.Series.Memory)) }},
+		{"NET IN", 5, func(n *overview.Node) string { return overview.Throughput(overview.Last(n.Series.Received)) }},
+		{"NET OUT", 5, func(n *overview.Node) string { return overview.Throughput(overview.Last(n.Series.Sent)) }},
+		{"CLIENT R/W", 0, func(n *overview.Node) string { return rates(n.Series.Reads, n.Series.Writes) }},
+		{"REPLICA R/W", 1, func(n *overview.Node) string {
+			return rates(n.Series.ReplicaReads, n.Series.ReplicaWrites)
+		}},
+		{"READ P99", 2, func(n *overview.Node) string { return overview.Micros(overview.Last(n.Series.ReadP99)) }},
+		{"WRITE P99", 2, func(n *overview.Node) string { return overview.Micros(overview.Last(n.Series.WriteP99)) }},
+	}
+}
+
+// nodeRows returns a header and one line per node, with as many columns as fit into width.
+func nodeRows(nodes []overview.Node, width int, s style) []string {
+	for rank := 6; ; rank-- {
+		columns := slices.DeleteFunc(nodeColumns(), func(c nodeColumn) bool { return c.rank > rank })
+		rows := cli.Columns{}
+		add := func(text func(nodeColumn) string) {
+			var cells []string
+			for _, c := range columns {
+				cells = append(cells, text(c))
+			}
+			rows.Add(cells...)
+		}
+		add(func(c nodeColumn) string { return c.name })
+		for i := range nodes {
+			add(func(c nodeColumn) string { return c.text(&nodes[i]) })
+		}
+		tooWide := func(line string) bool { return utf8.RuneCountInString(line) > width }
+		if rank == 0 || !slices.ContainsFunc(lineUp(&rows, math.MaxInt, style{}), tooWide) {
+			return lineUp(&rows, width, s)
+		}
+	}
 }
 
 // healthRank is 0 for a node that needs attention, and 1 otherwise.
@@ -222,8 +284,17 @@ func tableLines(tables []overview.Table, width int, s style) []string {
 	rows := cli.Columns{}
 	rows.Add("TABLE", "SIZE", "READS/S", "WRITES/S", "READ P99", "WRITE P99")
 	for _, t := range tables {
-		rows.Add(t.Keyspace+"."+t.Name, bytesize.Format(t.Bytes()), overview.Rate(t.Reads), overview.Rate(t.Writes),
+		rows.Add(t.Keyspace+"."+t.Name, overview.Size(t.Bytes()), overview.Rate(t.Reads), overview.Rate(t.Writes),
 			overview.Micros(t.ReadP99), overview.Micros(t.WriteP99))
+	}
+	return lineUp(&rows, width, s)
+}
+
+func eventLines(events []overview.Event, width int, s style) []string {
+	rows := cli.Columns{}
+	rows.Add("UTC", "EVENT")
+	for _, e := range events {
+		rows.Add(e.Time.Format("Jan 2 15:04:05"), e.Text)
 	}
 	return lineUp(&rows, width, s)
 }

@@ -22,17 +22,26 @@ const (
 	concurrency = 16
 	// nodeTimeout bounds the queries to one node. A node that exceeds it is reported as not responding.
 	nodeTimeout = 3 * time.Second
+	// recordsMax is shared among the nodes as their limit on events and log records, so that a large cluster does not
+	// send more than a small one. Each node may still send recordsMin.
+	recordsMax, recordsMin = 1000, 3
 )
 
 // Cluster is a cluster at one moment, as one node sees it.
 type Cluster struct {
-	At       time.Time           `json:"at"`
-	About    report.Cluster      `json:"about"`
-	Nodes    []Node              `json:"nodes"` // sorted by datacenter, rack and address
-	Series   report.Series       `json:"series"`
-	Step     time.Duration       `json:"step_nanos"` // the resolution of Series
-	End      time.Time           `json:"end"`        // the end of the last step
-	Tables   []Table             `json:"tables"`     // sorted by name
+	At     time.Time      `json:"at"`
+	About  report.Cluster `json:"about"`
+	Nodes  []Node         `json:"nodes"` // sorted by datacenter, rack and address
+	Series report.Series  `json:"series"`
+	Step   time.Duration  `json:"step_nanos"` // the resolution of Series
+	End    time.Time      `json:"end"`        // the end of the last step
+	// Partial is parallel to the series. It marks the steps for which a node has no data, such as while it restarted.
+	Partial []bool `json:"partial"`
+	// Missing lists the nodes that are down or did not respond. No total includes them, not even for the past.
+	Missing  []string            `json:"missing"`
+	Events   []Event             `json:"events"` // newest first
+	Log      []LogGroup          `json:"log"`    // errors before warnings, then newest first
+	Tables   []Table             `json:"tables"` // sorted by name
 	Movement report.DataMovement `json:"movement"`
 	Repairs  report.RepairStatus `json:"repairs"`
 	// Slow lists the recent slow statements, by descending total time.
@@ -44,6 +53,10 @@ type Cluster struct {
 type Node struct {
 	report.Member
 	Series      report.Series          `json:"series"`
+	MemoryBytes int64                  `json:"memory_bytes,omitempty"` // of the machine or container
+	Host        *report.Host           `json:"-"`                      // nil unless requested
+	Events      []report.Event         `json:"-"`
+	Log         []report.LogRecord     `json:"-"`
 	Activity    []report.TableActivity `json:"activity"`
 	Tables      []report.TableStats    `json:"-"`
 	Jobs        []report.Job           `json:"jobs"`
@@ -58,7 +71,10 @@ type Node struct {
 	step int64 // the step length in seconds
 }
 
-// Table is the size and load of a table, summed over all nodes.
+// Responded reports whether the node has returned its reports.
+func (n *Node) Responded() bool { return n.Liveness != report.Down && n.FetchError == "" }
+
+// Table is the size and load of a table, summed over the nodes that responded. A negative value means unknown.
 type Table struct {
 	Keyspace    string  `json:"keyspace"`
 	Name        string  `json:"name"`
@@ -71,7 +87,7 @@ type Table struct {
 	WriteP99    float32 `json:"write_p99"`
 }
 
-// Bytes returns the size of the table on disk and in memory.
+// Bytes returns the size of the table on disk and in memory. It is negative if unknown.
 func (t Table) Bytes() int64 { return t.LoadBytes + t.MemoryBytes }
 
 // Request selects what Collect returns.
@@ -79,6 +95,10 @@ type Request struct {
 	History report.HistoryRequest
 	// Tables also collects table sizes, which is more expensive.
 	Tables bool
+	// Hosts also collects the volumes and certificates of each node.
+	Hosts bool
+	// Events is the most events of each kind, and Log the most warnings and errors, that each node returns.
+	Events, Log int
 	// Only restricts the view to the node with this address or host ID.
 	Only string
 }
@@ -95,7 +115,7 @@ func Collect(
 	}
 	c := &Cluster{At: time.Now().UTC()}
 	note := func(what string, err error) {
-		if err != nil {
+		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 			c.Problems = append(c.Problems, what+": "+err.Error())
 		}
 	}
@@ -104,7 +124,7 @@ func Collect(
 	c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
 	note("movement status", err)
 	c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
-	note("repairs", err)
+	note("repair status", err)
 	for _, m := range ring.Members {
 		if q.Only == "" || q.Only == m.Address || q.Only == m.HostID {
 			c.Nodes = append(c.Nodes, Node{Member: m})
@@ -114,6 +134,8 @@ func Collect(
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
 			CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
+	share := max(recordsMax/max(len(c.Nodes), 1), recordsMin)
+	q.Events, q.Log = min(q.Events, share), min(q.Log, share)
 	var g errgroup.Group
 	g.SetLimit(concurrency)
 	for i := range c.Nodes {
@@ -154,6 +176,22 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 		return err
 	}
 	n.Series, n.Activity, n.last, n.step = h.Series, h.Tables, h.Step, h.StepSeconds
+	n.MemoryBytes = h.MemoryBytes
+	if q.Hosts {
+		if host, err := operation.Host.Ask(ctx, at, report.Empty{}); err == nil {
+			n.Host = &host
+		}
+	}
+	if q.Events > 0 {
+		if events, err := operation.Events.Ask(ctx, at, report.EventsRequest{Limit: q.Events}); err == nil {
+			n.Events = events.Events
+		}
+	}
+	if q.Log > 0 {
+		if log, err := operation.Logs.Ask(ctx, at, report.LogsRequest{Problems: true, Limit: q.Log}); err == nil {
+			n.Log = log.Records
+		}
+	}
 	if jobs, err := operation.Jobs.Ask(ctx, at, report.Empty{}); err == nil {
 		n.Jobs = jobs.Jobs
 	}
@@ -183,10 +221,15 @@ func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving boo
 func (c *Cluster) add() {
 	c.addTables()
 	c.addSlow()
+	c.addEvents()
+	c.addLog()
 	var last int64
 	length := 0
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
+		if !n.Responded() {
+			c.Missing = append(c.Missing, n.Address)
+		}
 		if n.step > 0 {
 			c.Step = time.Duration(n.step) * time.Second
 		}
@@ -196,6 +239,17 @@ func (c *Cluster) add() {
 		return
 	}
 	c.End = time.Unix(last*int64(c.Step/time.Second), 0).UTC()
+	c.Partial = make([]bool, length)
+	for i := range c.Nodes {
+		// The steps before a node's series begins are complete without it: the node or the table is new.
+		n := &c.Nodes[i]
+		begin := length - len(n.Series.Reads) - int(min(last-n.last, int64(length)))
+		for at := max(begin, 0); at < length && len(n.Series.Reads) > 0; at++ {
+			if at-begin >= len(n.Series.Reads) || n.Series.Reads[at-begin] < 0 {
+				c.Partial[at] = true
+			}
+		}
+	}
 	plus := func(a, b float32) float32 { return a + b }
 	larger := func(a, b float32) float32 { return max(a, b) }
 	for _, column := range []struct {
@@ -205,14 +259,16 @@ func (c *Cluster) add() {
 		{func(s *report.Series) *[]float32 { return &s.Reads }, plus},
 		{func(s *report.Series) *[]float32 { return &s.Writes }, plus},
 		{func(s *report.Series) *[]float32 { return &s.Errors }, plus},
+		{func(s *report.Series) *[]float32 { return &s.ReplicaReads }, plus},
+		{func(s *report.Series) *[]float32 { return &s.ReplicaWrites }, plus},
 		{func(s *report.Series) *[]float32 { return &s.ReadP50 }, larger},
 		{func(s *report.Series) *[]float32 { return &s.ReadP99 }, larger},
 		{func(s *report.Series) *[]float32 { return &s.WriteP50 }, larger},
 		{func(s *report.Series) *[]float32 { return &s.WriteP99 }, larger},
 	} {
-		sum := make([]float32, length)
-		for i := range sum {
-			sum[i] = -1
+		total := make([]float32, length)
+		for i := range total {
+			total[i] = -1
 		}
 		for i := range c.Nodes {
 			n := &c.Nodes[i]
@@ -225,15 +281,34 @@ func (c *Cluster) add() {
 				if at < 0 || at >= length || v < 0 {
 					continue
 				}
-				if sum[at] < 0 {
-					sum[at] = v
+				if total[at] < 0 {
+					total[at] = v
 				} else {
-					sum[at] = column.join(sum[at], v)
+					total[at] = column.join(total[at], v)
 				}
 			}
 		}
-		*column.of(&c.Series) = sum
+		*column.of(&c.Series) = total
 	}
+}
+
+// Latest returns the current value of one of the cluster's series, like Last. It prefers a step that all nodes have
+// reported, because the newest one is often still missing on some.
+func (c *Cluster) Latest(values []float32) float32 {
+	for i := len(values) - 1; i >= max(len(values)-lastSteps, 0); i-- {
+		if i < len(c.Partial) && !c.Partial[i] && values[i] >= 0 {
+			return values[i]
+		}
+	}
+	return Last(values)
+}
+
+// sum adds two values of which either may be unknown. The result is unknown only if both are.
+func sum[T int | int64 | float32](a, b T) T {
+	if a < 0 {
+		return b
+	}
+	return a + max(b, 0)
 }
 
 func (c *Cluster) addTables() {
@@ -241,7 +316,8 @@ func (c *Cluster) addTables() {
 	table := func(keyspace, name string) *Table {
 		t := byName[[2]string{keyspace, name}]
 		if t == nil {
-			t = &Table{Keyspace: keyspace, Name: name}
+			t = &Table{Keyspace: keyspace, Name: name, LoadBytes: -1, MemoryBytes: -1, SSTables: -1, Reads: -1,
+				Writes: -1}
 			byName[[2]string{keyspace, name}] = t
 		}
 		return t
@@ -253,17 +329,18 @@ func (c *Cluster) addTables() {
 		for _, s := range n.Tables {
 			load += s.LiveBytes + s.MemtableBytes
 			t := table(s.Keyspace, s.Table)
-			t.LoadBytes += s.LiveBytes
-			t.MemoryBytes += s.MemtableBytes
-			t.SSTables += s.SSTables
+			t.LoadBytes, t.MemoryBytes = sum(t.LoadBytes, s.LiveBytes), sum(t.MemoryBytes, s.MemtableBytes)
+			t.SSTables = sum(t.SSTables, s.SSTables)
+			if s.Reads+s.Writes+s.RangeReads == 0 { // a table has no history until it is used
+				t.Reads, t.Writes = sum(t.Reads, 0), sum(t.Writes, 0)
+			}
 		}
 		if len(n.Tables) > 0 {
 			n.LoadBytes = &load
 		}
 		for _, a := range c.Nodes[i].Activity {
 			t := table(a.Keyspace, a.Table)
-			t.Reads += a.Reads
-			t.Writes += a.Writes
+			t.Reads, t.Writes = sum(t.Reads, a.Reads), sum(t.Writes, a.Writes)
 			t.ReadP99, t.WriteP99 = max(t.ReadP99, a.ReadP99), max(t.WriteP99, a.WriteP99)
 		}
 	}
@@ -281,16 +358,16 @@ func (c *Cluster) addSlow() {
 	for i := range c.Nodes {
 		for _, one := range c.Nodes[i].Slow {
 			at := key{one.Keyspace, one.Table, one.Statement}
-			sum := all[at]
-			if sum == nil {
+			total := all[at]
+			if total == nil {
 				all[at] = &one
 				continue
 			}
-			sum.Count += one.Count
-			sum.TotalMicros += one.TotalMicros
-			sum.LongestMicros = max(sum.LongestMicros, one.LongestMicros)
-			if one.Last.After(sum.Last) {
-				sum.Last, sum.Client = one.Last, one.Client
+			total.Count += one.Count
+			total.TotalMicros += one.TotalMicros
+			total.LongestMicros = max(total.LongestMicros, one.LongestMicros)
+			if one.Last.After(total.Last) {
+				total.Last, total.Client = one.Last, one.Client
 			}
 		}
 	}

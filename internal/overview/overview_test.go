@@ -2,9 +2,11 @@ package overview
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"helenus/internal/operation"
 	"helenus/internal/report"
@@ -49,6 +51,11 @@ func TestCollect(t *testing.T) {
 	if want := []float32{1, 100, 200, 4}; !slices.Equal(c.Series.ReadP99, want) {
 		t.Errorf("latencies %v, want %v", c.Series.ReadP99, want)
 	}
+	// Node 3 lacks the last step and node 10 lags. That both are younger than node 2 leaves no gap.
+	if want := []bool{false, false, false, true}; !slices.Equal(c.Partial, want) || c.Latest(c.Series.Reads) != 213 ||
+		!slices.Equal(c.Missing, []string{"10.0.0.4", "10.0.0.6"}) {
+		t.Errorf("partial %v, latest %v, missing %v", c.Partial, c.Latest(c.Series.Reads), c.Missing)
+	}
 	var order, silent []string
 	for _, n := range c.Nodes {
 		order = append(order, n.HostID)
@@ -90,6 +97,48 @@ func TestReplacementNodeSharesAddress(t *testing.T) {
 	}
 	if got := *c.Nodes[2].LoadBytes; got != 1500 || load != 7 {
 		t.Errorf("load %d, and the member's %d", got, load)
+	}
+}
+
+func TestUnknownValues(t *testing.T) {
+	up := report.Member{Address: "10.0.0.1", Liveness: report.Up}
+	c := Cluster{Nodes: []Node{{Member: up, FetchError: "too late",
+		Activity: []report.TableActivity{{Keyspace: "k", Table: "busy", Reads: 3}},
+		Tables:   []report.TableStats{{Keyspace: "k", Table: "idle"}, {Keyspace: "k", Table: "new", Writes: 5}}}}}
+	c.add()
+	var got []string
+	for _, table := range c.Tables {
+		got = append(got, table.Name+" "+Size(table.Bytes())+" "+Rate(table.Reads))
+	}
+	if want := []string{"busy – 3.0", "idle 0 bytes 0", "new 0 bytes –"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	if got := c.Summary(); got != "1 of 1 nodes did not respond" {
+		t.Error(got)
+	}
+}
+
+// An event that several nodes record is listed once, but a repetition is not swallowed.
+func TestEventsAreMerged(t *testing.T) {
+	event := func(second int64, kind report.EventKind, id, text string) report.Event {
+		return report.Event{Time: time.Unix(second, 0), Kind: kind, ID: id, Text: text}
+	}
+	c := Cluster{Nodes: []Node{
+		{Member: report.Member{Address: "a"}, Events: []report.Event{
+			event(10, report.NodeEvent, "", "down"), event(30, report.NodeEvent, "", "down"),
+			event(40, report.OperatorEvent, "", "roles"), event(9000, report.SchemaEvent, "7", "created")}},
+		{Member: report.Member{Address: "b"}, Events: []report.Event{
+			event(5, report.SchemaEvent, "7", "created"), event(12, report.NodeEvent, "", "down"),
+			event(41, report.OperatorEvent, "", "roles"), event(500, report.NodeEvent, "", "down")}},
+	}}
+	c.addEvents()
+	var got []string
+	for _, e := range c.Events {
+		got = append(got, fmt.Sprint(e.Time.Unix(), " ", e.Text, " ", e.SeenBy))
+	}
+	want := []string{"500 down [b]", "41 roles [b]", "40 roles [a]", "30 down [a]", "10 down [a b]", "5 created [b a]"}
+	if !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
 	}
 }
 

@@ -33,7 +33,9 @@ func (c *Cluster) Summary() string {
 			down++
 		}
 	}
-	switch {
+	switch silent := len(c.Missing); {
+	case down == 0 && silent > 0:
+		return fmt.Sprintf("%d of %d nodes did not respond", silent, total)
 	case total == 1 && down == 0:
 		return "The node is up"
 	case down == 0:
@@ -71,6 +73,9 @@ func (c *Cluster) Remarks() []Remark {
 			waiting[h.Address] += h.SizeBytes
 			needRepair[h.Address] = needRepair[h.Address] || len(h.Missed) > 0
 		}
+	}
+	for _, p := range c.Problems {
+		warnings = append(warnings, Remark{Warning, "Cannot read the " + p, ""})
 	}
 	if versions := c.schemaVersions(); versions > 1 {
 		warnings = append(warnings,
@@ -163,10 +168,37 @@ func Micros(v float32) string {
 	return fmt.Sprintf("%.1f s", v/1_000_000)
 }
 
+// Size formats a number of bytes. A negative value means unknown.
+func Size[T int64 | float32](bytes T) string {
+	if bytes < 0 {
+		return "–"
+	}
+	return bytesize.Format(int64(bytes))
+}
+
+// Throughput formats bytes per second. A negative value means unknown.
+func Throughput(v float32) string {
+	if v < 0 {
+		return "–"
+	}
+	return Size(v) + "/s"
+}
+
+// Percent formats a fraction. A negative value means unknown.
+func Percent(v float32) string {
+	if v < 0 {
+		return "–"
+	}
+	return fmt.Sprintf("%.0f%%", v*100)
+}
+
+// lastSteps is how old a value may be to count as current.
+const lastSteps = 3
+
 // Last returns the newest value of a time series, skipping unknown values. It returns -1 if the last three values are
 // all unknown.
 func Last(values []float32) float32 {
-	for i := len(values) - 1; i >= 0 && i > len(values)-4; i-- {
+	for i := len(values) - 1; i >= max(len(values)-lastSteps, 0); i-- {
 		if values[i] >= 0 {
 			return values[i]
 		}

@@ -18,8 +18,10 @@ type History struct {
 	StepSeconds int64  `json:"step_seconds"`
 	Step        int64  `json:"step"` // the time at which the last step ends, in units of StepSeconds since 1970
 	Series      Series `json:"series"`
-	// Tables has the last minute's activity of each table used since startup, sorted by name.
+	// Tables has the last minute's activity of each table that has a history, sorted by name.
 	Tables []TableActivity `json:"tables"`
+	// MemoryBytes is the memory of the machine or container, or 0 if unknown.
+	MemoryBytes int64 `json:"memory_bytes,omitempty"`
 }
 
 // End returns the end of the last step.
@@ -34,9 +36,20 @@ type Series struct {
 	ReadP99  []float32 `json:"read_p99"`  //
 	WriteP50 []float32 `json:"write_p50"` //
 	WriteP99 []float32 `json:"write_p99"` //
+
+	// The remaining series are empty for a table.
+	ReplicaReads  []float32 `json:"replica_reads,omitempty"`  // local reads of user tables, per second
+	ReplicaWrites []float32 `json:"replica_writes,omitempty"` //
+	CPU           []float32 `json:"cpu,omitempty"`            // the busy fraction of the machine's CPUs
+	ProcessCPU    []float32 `json:"process_cpu,omitempty"`    // the fraction that the node used
+	Memory        []float32 `json:"memory,omitempty"`         // resident bytes of the node's process
+	DiskUsed      []float32 `json:"disk_used,omitempty"`      // the used fraction of the fullest volume
+	DiskBusy      []float32 `json:"disk_busy,omitempty"`      // the fraction of the time that the busiest disk worked
+	Received      []float32 `json:"received,omitempty"`       // the machine's network traffic, in bytes per second
+	Sent          []float32 `json:"sent,omitempty"`           //
 }
 
-// TableActivity is the current load of one table on one node.
+// TableActivity is the current load of one table on one node. A negative value means unknown.
 type TableActivity struct {
 	Keyspace string  `json:"keyspace"`
 	Table    string  `json:"table"`
