@@ -8,7 +8,6 @@ import (
 	"net/netip"
 	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"helenus/agent/config"
@@ -92,7 +91,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 		return err
 	}
 	s.Address, s.datacenter, s.rack = self.Private.String(), self.Region, self.Zone
-	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = strconv.Quote(*bucket), strconv.Quote(*region)
+	s.set["ec2_bucket"], s.set["ec2_bucket_region"] = *bucket, *region
 	if err := s.useInstanceStore(ctx, *format); err != nil {
 		return err
 	}

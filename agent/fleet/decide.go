@@ -167,6 +167,11 @@ func retire(
 	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
 	if count(s, s.Security, region, group.Name,
 		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) <= group.Desired {
+		// A small cluster has one voter, and so has a cluster of three for a moment after a replacement. A decommission
+		// hands the vote over, but a drain does not.
+		if slices.Equal(s.Voters, []helenus.HostID{self}) {
+			return 0, errors.New("this node is the only metadata voter")
+		}
 		return byDrain, nil
 	}
 	if _, err := meta.Apply(s, meta.BeginMovement{Leaving: []helenus.HostID{self}}); err != nil {

@@ -147,6 +147,7 @@ func TestRetire(t *testing.T) {
 		want                    any
 	}{
 		{"same size", 1, 0, 2, func(*world) {}, byDrain},
+		{"only voter", 1, 0, 2, func(w *world) { w.Voters = w.Voters[:1] }, "only metadata voter"},
 		{"lowered", 1, 0, 1, func(*world) {}, byDecommission},
 		{"not a member", 9, 3, 1, func(*world) {}, atOnce},
 		{"joining", 5, 3, 1, func(w *world) { w.apply(t, meta.Join{Node: node(5, "a")}) }, atOnce},
@@ -160,6 +161,7 @@ func TestRetire(t *testing.T) {
 		}, "being moved"},
 	} {
 		w := newWorld(t)
+		w.Voters = []helenus.HostID{host(1), host(3), host(4)}
 		c.setUp(w)
 		got, err := retire(w.State, host(c.self), host(c.retiring), region, cloud.Group{Name: "a", Desired: c.desired},
 			w.alive)
