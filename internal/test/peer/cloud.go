@@ -20,6 +20,7 @@ const (
 	metadataMockVersion = "v1.13.0"
 	tofuVersion         = "1.11.5"
 	awsProviderVersion  = "6.46.0"
+	awsCLIVersion       = "1.45.11"
 )
 
 //go:embed requirements-cloud.txt
@@ -92,6 +93,15 @@ func Tofu(t testing.TB) (program, pluginDir string) {
 			"opentofu="+tofuVersion, "terraform-provider-aws="+awsProviderVersion))
 	})
 	return filepath.Join(prefix, "bin", "tofu"), filepath.Join(prefix, "plugins")
+}
+
+// AWSCLI returns the path of the AWS CLI, and the directory of its Python packages. It installs them on first use.
+func AWSCLI(t testing.TB) (program, packages string) {
+	t.Helper()
+	testenv.Need(t, testenv.Cloud, "python3")
+	python := environment(t, []byte("awscli=="+awsCLIVersion))
+	packages = python.Run(t, "-c", "import sysconfig; print(sysconfig.get_path('purelib'), end='')")
+	return python.program("aws"), packages
 }
 
 // CloudInit returns a command that runs cloud-init. On first use it unpacks the distribution's package into the cache,

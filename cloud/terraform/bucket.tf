@@ -1,0 +1,129 @@
+# The bucket holds what must outlive the instances:
+#
+#   helenus/NAME/   which instance founded the cluster, and the secret with which the others join
+#   packages/       the package that new instances install
+#   ca.pem          the certificate that clients trust
+#   backups/        whatever the operator copies there
+
+locals {
+  bucket        = local.first_region ? aws_s3_bucket.cluster[0].bucket : var.join.bucket
+  bucket_region = local.first_region ? local.region : var.join.region
+  bucket_arn    = "arn:${local.partition}:s3:::${local.bucket}"
+
+  cluster_key = "helenus/${var.cluster}/cluster.json"
+  ca_key      = "ca.pem"
+  ca_url      = "s3://${local.bucket}/${local.ca_key}"
+
+  package_format = endswith(var.package, ".rpm") ? "rpm" : "deb"
+  package_sha256 = filesha256(var.package)
+  package_url    = "s3://${local.bucket}/${aws_s3_object.package.key}"
+}
+
+resource "aws_s3_bucket" "cluster" {
+  count = local.first_region ? 1 : 0
+
+  bucket_prefix = "${local.name}-"
+  force_destroy = !var.deletion_protection
+  tags          = local.tags
+}
+
+resource "aws_s3_bucket_public_access_block" "cluster" {
+  count = length(aws_s3_bucket.cluster)
+
+  bucket                  = local.bucket
+  block_public_acls       = true
+  block_public_policy     = true
+  ignore_public_acls      = true
+  restrict_public_buckets = true
+}
+
+resource "aws_s3_bucket_server_side_encryption_configuration" "cluster" {
+  count = length(aws_s3_bucket.cluster)
+
+  bucket = local.bucket
+  rule {
+    apply_server_side_encryption_by_default {
+      sse_algorithm = "AES256"
+    }
+  }
+}
+
+# A node may overwrite a backup, but it cannot delete the previous version.
+resource "aws_s3_bucket_versioning" "cluster" {
+  count = length(aws_s3_bucket.cluster)
+
+  bucket = local.bucket
+  versioning_configuration {
+    status = "Enabled"
+  }
+}
+
+resource "aws_s3_bucket_lifecycle_configuration" "cluster" {
+  count = length(aws_s3_bucket.cluster)
+
+  bucket = aws_s3_bucket_versioning.cluster[0].bucket
+  rule {
+    id     = "expire-old-versions"
+    status = "Enabled"
+    filter {}
+    noncurrent_version_expiration {
+      noncurrent_days = 30
+    }
+    abort_incomplete_multipart_upload {
+      days_after_initiation = 7
+    }
+  }
+}
+
+resource "aws_s3_bucket_policy" "cluster" {
+  count = length(aws_s3_bucket.cluster)
+
+  bucket = aws_s3_bucket_public_access_block.cluster[0].bucket
+  policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [
+      {
+        Sid       = "RequireTLS"
+        Effect    = "Deny"
+        Principal = "*"
+        Action    = "s3:*"
+        Resource  = [local.bucket_arn, "${local.bucket_arn}/*"]
+        Condition = { Bool = { "aws:SecureTransport" = "false" } }
+      },
+      {
+        # Without this statement, everyone in the account who may read or write S3 could get the join secret, or
+        # point new instances at another cluster.
+        Sid       = "JoinSecretOnlyForNodes"
+        Effect    = "Deny"
+        Principal = "*"
+        Action    = ["s3:GetObject", "s3:GetObjectVersion", "s3:PutObject"]
+        Resource  = "${local.bucket_arn}/${local.cluster_key}"
+        Condition = {
+          ArnNotLike = { "aws:PrincipalArn" = "arn:${local.partition}:iam::${local.account}:role${local.role_path}*" }
+        }
+      },
+    ]
+  })
+}
+
+# The key contains the checksum, so an instance never gets a package other than the one that its user data names.
+resource "aws_s3_object" "package" {
+  region = local.bucket_region
+  bucket = local.bucket
+  key    = "packages/${local.region}/${local.package_sha256}.${local.package_format}"
+  source = var.package
+
+  # The launch template must switch to the new package before the old one is deleted.
+  lifecycle {
+    create_before_destroy = true
+  }
+}
+
+# The founder stores the value, so the password never appears in the Terraform state.
+resource "aws_secretsmanager_secret" "first_password" {
+  count = local.first_region ? 1 : 0
+
+  name_prefix = "${local.name}-first-password-"
+  description = "First password of the superuser cassandra in the Helenus cluster ${var.cluster}"
+  tags        = local.tags
+}

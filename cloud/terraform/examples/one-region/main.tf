@@ -1,0 +1,60 @@
+# A cluster of three nodes in a new VPC. docs/operations/ec2.md goes through it.
+
+terraform {
+  required_providers {
+    aws = {
+      source  = "registry.terraform.io/hashicorp/aws"
+      version = "~> 6.46.0"
+    }
+  }
+}
+
+variable "package" {
+  description = "Path of the rpm or deb from `make packages`."
+  type        = string
+}
+
+variable "deletion_protection" {
+  description = "Apply false before `destroy`."
+  type        = bool
+  default     = true
+}
+
+provider "aws" {
+  region = "us-east-2"
+}
+
+module "network" {
+  source = "../../modules/network"
+
+  name  = "shop"
+  cidr  = "10.10.0.0/16"
+  zones = ["us-east-2a", "us-east-2b", "us-east-2c"]
+}
+
+module "helenus" {
+  source = "../.."
+
+  cluster             = "shop"
+  package             = var.package
+  network             = module.network
+  nodes_per_zone      = 1
+  client_cidrs        = [module.network.cidr]
+  deletion_protection = var.deletion_protection
+}
+
+output "bucket" {
+  value = module.helenus.bucket
+}
+
+output "ca_url" {
+  value = module.helenus.ca_url
+}
+
+output "password_secret" {
+  value = module.helenus.password_secret
+}
+
+output "install_command" {
+  value = module.helenus.install_command
+}

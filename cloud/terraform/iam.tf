@@ -1,0 +1,106 @@
+locals {
+  # The bucket policy recognizes the roles of all regions by this path.
+  role_path = "/helenus/${var.cluster}/"
+}
+
+resource "aws_iam_role" "node" {
+  name = "${local.name}-${local.region}"
+  path = local.role_path
+  tags = local.tags
+  assume_role_policy = jsonencode({
+    Version = "2012-10-17"
+    Statement = [{
+      Effect    = "Allow"
+      Principal = { Service = "ec2.amazonaws.com" }
+      Action    = "sts:AssumeRole"
+    }]
+  })
+}
+
+resource "aws_iam_instance_profile" "node" {
+  name = aws_iam_role.node.name
+  path = local.role_path
+  role = aws_iam_role.node.name
+  tags = local.tags
+}
+
+# A node cannot launch, terminate or tag instances, resize a group, delete an object, or replace the package.
+data "aws_iam_policy_document" "node" {
+  statement {
+    # AWS does not allow these actions to be limited to resources.
+    sid       = "FindNodes"
+    actions   = ["ec2:DescribeInstances", "autoscaling:DescribeAutoScalingGroups"]
+    resources = ["*"]
+  }
+
+  statement {
+    sid     = "AnswerTerminationHook"
+    actions = ["autoscaling:CompleteLifecycleAction", "autoscaling:RecordLifecycleActionHeartbeat"]
+    resources = [
+      for name in values(local.group_names) :
+      "arn:${local.partition}:autoscaling:${local.region}:${local.account}:autoScalingGroup:*:autoScalingGroupName/${name}"
+    ]
+  }
+
+  statement {
+    # Without this action, S3 reports a missing object as "access denied".
+    sid       = "ListBucket"
+    actions   = ["s3:ListBucket"]
+    resources = [local.bucket_arn]
+  }
+
+  statement {
+    sid       = "FoundAndJoin"
+    actions   = ["s3:GetObject", "s3:PutObject"]
+    resources = ["${local.bucket_arn}/${local.cluster_key}"]
+  }
+
+  statement {
+    sid       = "InstallPackage"
+    actions   = ["s3:GetObject"]
+    resources = ["${local.bucket_arn}/packages/*"]
+  }
+
+  statement {
+    sid       = "PublishCA"
+    actions   = ["s3:PutObject"]
+    resources = ["${local.bucket_arn}/${local.ca_key}"]
+  }
+
+  statement {
+    sid       = "BackUpAndRestore"
+    actions   = ["s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"]
+    resources = ["${local.bucket_arn}/backups/*"]
+  }
+
+  dynamic "statement" {
+    for_each = aws_secretsmanager_secret.first_password
+    content {
+      sid       = "PublishFirstPassword"
+      actions   = ["secretsmanager:PutSecretValue"]
+      resources = [statement.value.arn]
+    }
+  }
+
+  # Amazon's managed policy for Systems Manager would also let a node read every parameter in the account.
+  dynamic "statement" {
+    for_each = var.session_manager ? [true] : []
+    content {
+      sid = "SessionManager"
+      actions = [
+        "ssm:UpdateInstanceInformation",
+        "ssmmessages:CreateControlChannel",
+        "ssmmessages:CreateDataChannel",
+        "ssmmessages:OpenControlChannel",
+        "ssmmessages:OpenDataChannel",
+      ]
+      resources = ["*"]
+    }
+  }
+}
+
+resource "aws_iam_role_policy" "node" {
+  name   = "node"
+  role   = aws_iam_role.node.name
+  policy = data.aws_iam_policy_document.node.json
+}

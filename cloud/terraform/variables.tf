@@ -1,0 +1,134 @@
+variable "cluster" {
+  description = "Name of the cluster. It must be unique in the AWS account, and cannot be changed later."
+  type        = string
+
+  validation {
+    condition     = can(regex("^[a-z][a-z0-9-]{0,23}$", var.cluster))
+    error_message = "The name must start with a letter, and have at most 24 lowercase letters, digits and hyphens."
+  }
+}
+
+variable "package" {
+  description = "Path of the rpm (for Amazon Linux) or deb (for Debian) that new instances install."
+  type        = string
+
+  validation {
+    condition     = can(regex("\\.(rpm|deb)$", var.package)) && fileexists(var.package)
+    error_message = "The package must be an existing .rpm or .deb file; build them with `make packages`."
+  }
+}
+
+variable "network" {
+  description = "The VPC, and a subnet for each availability zone. The subnets must reach the AWS APIs on port 443."
+  type = object({
+    vpc_id  = string
+    subnets = map(string)
+  })
+
+  validation {
+    condition     = length(var.network.subnets) == 3
+    error_message = "Give subnets in three zones, so that each zone holds one of three replicas."
+  }
+}
+
+variable "join" {
+  description = "For a further region of a cluster, the output `join` of the module in its first region."
+  type = object({
+    bucket = string
+    region = string
+  })
+  default = null
+}
+
+variable "nodes_per_zone" {
+  description = "Number of nodes in each zone. Lowering it decommissions nodes, one at a time."
+  type        = number
+  default     = 1
+
+  validation {
+    condition     = var.nodes_per_zone >= 1 && floor(var.nodes_per_zone) == var.nodes_per_zone
+    error_message = "The number of nodes per zone must be a whole number, and at least 1."
+  }
+}
+
+variable "instance_type" {
+  description = "Instance type of new instances."
+  type        = string
+  default     = "m7i.xlarge"
+}
+
+variable "image_id" {
+  description = "AMI of new instances. The default is the latest Amazon Linux 2023 for an rpm, or Debian 12 for a deb."
+  type        = string
+  default     = null
+}
+
+variable "volume" {
+  description = "The encrypted gp3 root volume of new instances. It also holds the data, unless instance_store is set."
+  type = object({
+    size_gib       = optional(number, 200)
+    iops           = optional(number, 3000)
+    throughput_mib = optional(number, 250)
+    kms_key_arn    = optional(string)
+  })
+  default = {}
+}
+
+variable "instance_store" {
+  description = "Format the local NVMe disks and keep the data there. They are erased when an instance stops."
+  type        = bool
+  default     = false
+}
+
+variable "settings" {
+  description = "Settings of helenus.yaml for new instances. They are stored in the user data, so put no secrets here."
+  type        = map(string)
+  default     = {}
+
+  validation {
+    condition     = !anytrue([for name, value in var.settings : can(regex("password['\"]?\\s*:", "${name}: ${value}"))])
+    error_message = "Settings must not contain passwords, because everyone who may describe an instance can read them."
+  }
+}
+
+variable "client_cidrs" {
+  description = "IPv4 ranges that may connect to the CQL port, 9042."
+  type        = set(string)
+  default     = []
+}
+
+variable "operator_cidrs" {
+  description = "IPv4 ranges that may connect to the admin port, 7199, and to ssh if key_name is set."
+  type        = set(string)
+  default     = []
+}
+
+variable "peer_cidrs" {
+  description = "IPv4 ranges of the cluster's nodes in other regions. They must be routed, for example by VPC peering."
+  type        = set(string)
+  default     = []
+}
+
+variable "key_name" {
+  description = "EC2 key pair for ssh. Debian needs one, because its images have no Session Manager agent."
+  type        = string
+  default     = null
+}
+
+variable "session_manager" {
+  description = "Let instances register with Systems Manager, which gives operators a shell without an open port."
+  type        = bool
+  default     = true
+}
+
+variable "deletion_protection" {
+  description = "Refuse to delete a group. If false, `destroy` deletes all nodes, their data, and the backups."
+  type        = bool
+  default     = true
+}
+
+variable "tags" {
+  description = "Additional tags for all resources."
+  type        = map(string)
+  default     = {}
+}
