@@ -152,6 +152,7 @@ func TestAttackerFillsConnectionLimit(t *testing.T) {
 				h.Error(err)
 			}
 		}
+		synctest.Wait() // for the last evicted connection to end
 		if n := len(h.server.Clients()); n != 4 {
 			h.Errorf("%d connections, want the limit of 4", n)
 		}
