@@ -177,8 +177,12 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 		return nil, cli.Errorf("%s presents the fingerprint sha256:%s, not the one that you gave; check the address, "+
 			"or use --certfile", c.Address(), top)
 	}
-	return nil, cli.Errorf("%s presents an unknown CA with the fingerprint sha256:%s; if ctl cert list on a node shows "+
-		"the same, pass it with --fingerprint, or use --certfile", c.Address(), top)
+	return nil, cli.Errorf(
+		"%s presents an unknown CA with the fingerprint sha256:%s; if ctl cert list on a node shows "+
+			"the same, pass it with --fingerprint, or use --certfile",
+		c.Address(),
+		top,
+	)
 }
 
 func fingerprintOf(cert *x509.Certificate) string {

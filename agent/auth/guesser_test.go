@@ -94,7 +94,7 @@ func TestAttackerGuesserRate(t *testing.T) {
 	}{
 		{"one address", func(int) netip.Addr { return here.Next() }, 10 + 30 + 1},
 		{"one address in two notations", func(i int) netip.Addr {
-			return address([]string{"10.9.9.9", "::ffff:10.9.9.9"}[i%2])
+			return address("%s", []string{"10.9.9.9", "::ffff:10.9.9.9"}[i%2])
 		}, 10 + 30 + 1},
 		{"one IPv6 subnet", func(i int) netip.Addr { return address("2001:db8::%x", i) }, 100 + 240 + 1},
 		{"one IPv6 site", func(i int) netip.Addr { return address("2001:db8:0:%x::1", i) }, 100 + 240 + 1},

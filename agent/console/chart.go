@@ -165,8 +165,8 @@ func timeTicks(end time.Time, step time.Duration, count int) (ticks []tick) {
 		return nil
 	}
 	var every time.Duration
-	for _, seconds := range []time.Duration{5, 15, 30, 60, 120, 180, 300, 600, 900, 1800, 3600, 7200} {
-		if every = seconds * time.Second; span <= ticksMax*every {
+	for _, seconds := range []int{5, 15, 30, 60, 120, 180, 300, 600, 900, 1800, 3600, 7200} {
+		if every = time.Duration(seconds) * time.Second; span <= ticksMax*every {
 			break
 		}
 	}

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"errors"
 	"io"
 	"net"
 	"strings"
@@ -58,13 +59,12 @@ func TestRefusals(t *testing.T) {
 					if !strings.Contains(a.log.String(), c.reason) || !strings.Contains(b.log.String(), c.reason) {
 						t.Errorf("the logs do not say why:\n%s%s", a.log, b.log)
 					}
-					for _, secret := range []string{testCluster.String(), target(2).ID.String()} {
-						if reason := w.err.(*Error).Reason; strings.Contains(reason, secret) {
-							t.Errorf("the refusal reveals %s: %s", secret, reason)
-						}
-					}
-					if by := w.err.(*Error).By; by != (helenus.HostID{}) && c.name != "own host id" {
-						t.Errorf("the refusal reveals host %s", by)
+					var refusal *Error
+					errors.As(w.err, &refusal)
+					if strings.Contains(refusal.Reason, testCluster.String()) ||
+						strings.Contains(refusal.Reason, target(2).ID.String()) ||
+						refusal.By != (helenus.HostID{}) && c.name != "own host id" {
+						t.Errorf("the refusal reveals an id: %+v", *refusal)
 					}
 					if n := b.Stats().Refused; n != 1 {
 						t.Errorf("%d refused", n)

@@ -59,10 +59,10 @@ func simple(c *Cluster) {
 
 // TestRules changes a healthy cluster, usually its second node, and expects one finding or none.
 func TestRules(t *testing.T) {
-	client := func(c *Cluster, days ...time.Duration) {
+	client := func(c *Cluster, days ...int) {
 		for _, d := range days {
 			c.Certificates.Certificates = append(c.Certificates.Certificates,
-				report.Certificate{Kind: "client", Name: "orders", ID: "ab12", Expires: c.Now.Add(d * day)})
+				report.Certificate{Kind: "client", Name: "orders", ID: "ab12", Expires: c.Now.AddDate(0, 0, d)})
 		}
 	}
 	triggered := map[string]bool{}

@@ -41,9 +41,10 @@ func TestLongSeries(t *testing.T) {
 func TestSeriesAfterStall(t *testing.T) {
 	s := NewSeries("")
 	var elapsed time.Duration
-	for _, millis := range []time.Duration{1000, 5000, 1000, 1000, 1000, 250} {
-		elapsed += millis * time.Millisecond
-		s.Add(stress.Interval{Span: millis * time.Millisecond, Elapsed: elapsed})
+	for _, millis := range []int{1000, 5000, 1000, 1000, 1000, 250} {
+		span := time.Duration(millis) * time.Millisecond
+		elapsed += span
+		s.Add(stress.Interval{Span: span, Elapsed: elapsed})
 	}
 	var spans []float64
 	for _, p := range s.Points {

@@ -391,14 +391,14 @@ func (s *site) checkConsole(username, password string) {
 		}
 	}
 	const console = "https://10.0.0.1:7199"
-	expect(http.StatusUnauthorized, false)(browser.Get(console))
+	expect(http.StatusUnauthorized, false)(browser.Get(console)) //nolint:bodyclose // expect closes it
 	form := url.Values{"username": {username}, "password": {password}, "next": {"/"}}
 	login, err := http.NewRequest(http.MethodPost, console+"/login", strings.NewReader(form.Encode()))
 	if err != nil {
 		s.t.Fatal(err)
 	}
 	login.Header = http.Header{"Origin": {console}, "Content-Type": {"application/x-www-form-urlencoded"}}
-	expect(http.StatusOK, true)(browser.Do(login))
+	expect(http.StatusOK, true)(browser.Do(login)) //nolint:bodyclose // expect closes it
 }
 
 // TestSecureClusterRotatesUnderLoad renews the nodes' certificates many times, and rotates the CA and the gossip key.
