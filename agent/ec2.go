@@ -3,11 +3,14 @@ package agent
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/netip"
+	"slices"
 	"time"
 
 	"helenus/agent/config"
 	"helenus/agent/fleet"
+	"helenus/agent/hint"
 	"helenus/agent/settings"
 	"helenus/agent/trust"
 	"helenus/internal/meta"
@@ -45,6 +48,7 @@ func (a *Agent) openFleet(node operation.Node) {
 			return err
 		},
 		Decommission: func(ctx context.Context) error { return a.decommission(ctx, node) },
+		CanStop:      func(ctx context.Context) error { return a.canStop(ctx, node) },
 		Events:       a.events.Record,
 		Address:      a.node.Broadcast.Addr(),
 		Exit:         func() { a.requestExit(nil) },
@@ -52,6 +56,25 @@ func (a *Agent) openFleet(node operation.Node) {
 		Log:          a.loggers.For(settings.LogRing),
 	})
 	a.controllers = append(a.controllers, a.fleet.Controllers()...)
+}
+
+// canStop applies the checks of ctl rolling to this node: every range keeps a local quorum without it, and it has no
+// undelivered hints.
+func (a *Agent) canStop(ctx context.Context, node operation.Node) error {
+	availability, err := operation.Availability.Ask(ctx, node,
+		report.AvailabilityRequest{Members: []string{a.cluster.Self().String()}, Consistency: "LOCAL_QUORUM"})
+	if err != nil {
+		return err
+	}
+	if len(availability.Unavailable) > 0 {
+		return fmt.Errorf("keyspace %s would have no local quorum without this node; raise its replication factor, "+
+			"or run ctl decommission",
+			availability.Unavailable[0].Keyspace)
+	}
+	if slices.ContainsFunc(a.hints.Hosts(), func(h hint.HostStats) bool { return h.Bytes > 0 }) {
+		return errors.New("this node has undelivered hints")
+	}
+	return nil
 }
 
 // decommission does what ctl decommission does without --force, including the wait for the job.

@@ -1,7 +1,9 @@
 package daemon
 
 import (
+	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"maps"
 	"net"
@@ -296,5 +298,23 @@ func TestNoConfiguration(t *testing.T) {
 	if err := Run(t.Context(), "test", nil, time.Now); err == nil ||
 		!strings.Contains(err.Error(), "helenus-agent init") {
 		t.Errorf("without a configuration: %v", err)
+	}
+}
+
+// A run that fails after a long wait must not delete what another run has set up meanwhile, for this node or beside it.
+func TestFailedSetupKeepsOtherData(t *testing.T) {
+	for _, other := range []string{"lib/one", "lib/two"} {
+		dir := t.TempDir()
+		failing := config.Config{DataDirectories: []string{dir + "/lib/one/data"},
+			CommitLogDirectory: dir + "/lib/one/commitlog"}
+		_ = newSetup(io.Discard, time.Now).prepare(&failing, func(node) error {
+			if _, err := setUp(t, "init", "--data", filepath.Join(dir, other), dir+"/helenus.yaml"); err != nil {
+				t.Fatal(err)
+			}
+			return context.Canceled
+		})
+		if _, err := os.Stat(filepath.Join(dir, other, "data/node-identity/credentials")); err != nil {
+			t.Errorf("%s: %v", other, err)
+		}
 	}
 }

@@ -23,7 +23,7 @@ With init, the first instance to claim the cluster in the bucket creates it, and
 instance never creates a cluster. It replaces a member of its zone whose instance is terminated, if there is one. Its
 datacenter is the region, and its rack is the zone. The command waits as long as it has to, and says why.
 
-The instance and its Auto Scaling group need the tag helenus:cluster=NAME; see docs/design/ec2.md.
+The instance and its Auto Scaling group need the tag helenus:cluster=NAME; see docs/operations/ec2.md.
 
 Usage:
   helenus-agent init --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
@@ -132,6 +132,7 @@ func (s *setup) useInstanceStore(ctx context.Context, format bool) (err error) {
 // enter gives the node its credentials, unless it has them. It reports whether it has created the cluster.
 func (s *setup) enter(ctx context.Context, newcomer fleet.Newcomer, n node, c *config.Config) (bool, error) {
 	if n.store.Belongs(n.host) {
+		s.shared = n.store.Settings() // in case the configuration is missing
 		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
 		return false, nil
 	}

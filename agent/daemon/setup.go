@@ -278,13 +278,15 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 	disk, data := vfs.NewReal(), c.DataDirectories[0]
 	n := node{store: trust.Store{FS: disk, DataDir: data}}
 	metadata := agent.MetadataDir(data)
-	var created []string
-	for _, dir := range []string{c.CommitLogDirectory, data, n.store.Dir(), metadata, metadata + "_copy"} {
-		if parent := nearestExisting(dir); parent != dir {
-			relative, _ := filepath.Rel(parent, dir) // parent is a prefix
-			created = append(created, filepath.Join(parent, strings.Split(relative, string(filepath.Separator))[0]))
+	var missing []string // the directories that this run may create, each before its parent
+	for _, dir := range directories(c) {
+		for existing := nearestExisting(dir); dir != existing; dir = filepath.Dir(dir) {
+			missing = append(missing, dir)
 		}
 	}
+	slices.SortFunc(missing, func(a, b string) int { return len(b) - len(a) })
+	own := slices.DeleteFunc([]string{n.store.Dir(), metadata, metadata + "_copy"},
+		func(dir string) bool { return nearestExisting(dir) == dir })
 	err := asServiceUser(s.file, directories(c), func() (err error) {
 		if err := checkDirectories(c); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
@@ -296,10 +298,15 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		}
 		return work(n)
 	})
-	if err != nil && !errors.Is(err, trust.ErrUncertain) {
-		for _, path := range created {
-			err = errors.Join(err, os.RemoveAll(path))
-		}
+	// work may have waited for hours, during which another run may have set the node up and started it.
+	if err == nil || errors.Is(err, trust.ErrUncertain) || cluster.IsUsed(disk, metadata) || n.store.Belongs(n.host) {
+		return err
+	}
+	for _, dir := range own {
+		err = errors.Join(err, os.RemoveAll(dir))
+	}
+	for _, dir := range missing {
+		_ = os.Remove(dir) // fails if something else has put files there
 	}
 	return err
 }

@@ -69,7 +69,7 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 	for _, n := range state.Nodes {
 		k := s.Node(n.HostID)
 		if k == nil || !k.Instance.Terminated || reserved[n.HostID] || n.State == ring.Joining ||
-			string(n.Datacenter) != c.region || string(n.Rack) != c.Zone {
+			k.Instance.Region != c.region || k.Instance.Zone != c.Zone {
 			continue
 		}
 		// EC2 reuses addresses, and a node can have a member's address only if it replaces that member.
@@ -110,9 +110,9 @@ func count(state *meta.State, s *meta.Security, region, group string, match func
 	return n
 }
 
-// abandoned returns the change that removes a joining node whose instance is terminated, or nil if there is none. Such
-// a node holds no data of its own, but would block all other changes of the ring. The result is never an abort that
-// would also remove a healthy node.
+// abandoned returns the change that gives up on a terminated node that was to receive data, or nil if there is none.
+// Waiting for it would block all other changes of the ring, including its own replacement. The result is never an abort
+// that would also remove a healthy joining node.
 func abandoned(s *meta.State, alive func(helenus.HostID) bool) meta.Change {
 	gone := func(id helenus.HostID) bool {
 		k := s.Security.Node(id)
@@ -130,7 +130,8 @@ func abandoned(s *meta.State, alive func(helenus.HostID) bool) meta.Change {
 			}
 		}
 	}
-	if lost > 0 && lost == joiners && s.Movement.Phase == meta.Copying {
+	if m := s.Movement; m != nil && m.Phase == meta.Copying && lost == joiners &&
+		(lost > 0 || slices.ContainsFunc(m.Waits, gone)) {
 		return meta.AbortMovement{Movement: s.Movement.Began}
 	}
 	return nil

@@ -56,7 +56,7 @@ func (w *world) apply(t *testing.T, c meta.Change) {
 
 func (w *world) admit(n int, zone string, replaces int) {
 	w.Security.Nodes = append(w.Security.Nodes, meta.NodeKey{Host: host(n), Replaces: host(replaces),
-		Instance: meta.Instance{Region: region, ID: fmt.Sprint("i-", n), Group: zone}})
+		Instance: meta.Instance{Region: region, Zone: zone, ID: fmt.Sprint("i-", n), Group: zone}})
 }
 
 func (w *world) terminate(nodes ...int) {
@@ -196,6 +196,17 @@ func TestAbandoned(t *testing.T) {
 		}
 		check(t, c.name, fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, c.want)
 	}
+}
+
+// A decommission whose receiver is terminated is aborted, so that the receiver can be replaced.
+func TestAbandonedReceiver(t *testing.T) {
+	w := newWorld(t)
+	w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(1)}})
+	w.Movement.Phase, w.Movement.Waits = meta.Copying, []helenus.HostID{host(2)}
+	w.terminate(3)
+	check(t, "a bystander", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "<nil>")
+	w.terminate(2)
+	check(t, "the receiver", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "meta.AbortMovement")
 }
 
 func TestDrainReason(t *testing.T) {

@@ -51,11 +51,13 @@ type Options struct {
 	Alive   func(helenus.HostID) bool
 	// Abort aborts the current movement. Drain and Decommission act on this node, and return when they have finished.
 	Abort, Drain, Decommission func(context.Context) error
-	Exit                       func()             // stops the agent, which its supervisor then restarts
-	Events                     func(report.Event) // records a cluster event
-	Address                    netip.Addr         // of this node, for events
-	Now                        func() time.Time
-	Log                        *slog.Logger
+	// CanStop returns an error if requests would fail without this node, or if data would be lost with it.
+	CanStop func(context.Context) error
+	Exit    func()             // stops the agent, which its supervisor then restarts
+	Events  func(report.Event) // records a cluster event
+	Address netip.Addr         // of this node, for events
+	Now     func() time.Time
+	Log     *slog.Logger
 }
 
 // Fleet is a node's part of the automation.
@@ -147,7 +149,7 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 		return nil, err
 	}
 	return func(state *meta.State, s *meta.Security, key *meta.NodeKey) (err error) {
-		key.Instance = meta.Instance{Region: c.region, ID: c.ID, Group: c.group.Name}
+		key.Instance = meta.Instance{Region: c.region, Zone: c.Zone, ID: c.ID, Group: c.group.Name}
 		key.Replaces, err = place(state, s, c, f.opts.Alive)
 		return err
 	}, nil

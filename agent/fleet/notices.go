@@ -118,6 +118,11 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group)
 	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
 		how, wait = retire(r.opts.States.State(), r.opts.Self, p.Retiring, region, group, r.opts.Alive)
+		if how == byDrain && p.Retiring != r.opts.Self { // otherwise this node may be drained already
+			if wait = r.opts.CanStop(ctx); wait != nil {
+				how = 0
+			}
+		}
 		if wait != nil || how == atOnce || p.Retiring == r.opts.Self {
 			return job.ErrUnchanged
 		}

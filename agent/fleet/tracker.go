@@ -36,7 +36,12 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	}
 	return t.opts.Keeper.EditKeys(ctx, func(_ *meta.State, s *meta.Security) error {
 		if key := s.Node(t.opts.Self); key != nil {
-			key.Instance = meta.Instance{Region: self.Region, ID: self.ID, Group: groupOf(groups, self.ID).Name}
+			key.Instance = meta.Instance{
+				Region: self.Region,
+				Zone:   self.Zone,
+				ID:     self.ID,
+				Group:  groupOf(groups, self.ID).Name,
+			}
 		}
 		return nil
 	})
@@ -87,13 +92,13 @@ func (t *tracker) markTerminated(ctx context.Context, id string) error {
 func (t *tracker) cleanUp(ctx context.Context, s *meta.State) (err error) {
 	switch c := abandoned(s, t.opts.Alive).(type) {
 	case meta.AbortMovement:
-		t.opts.Log.Warn("aborting the join of a terminated instance")
+		t.opts.Log.Warn("aborting a movement that waits for a terminated instance")
 		err = t.opts.Abort(ctx) // which refuses if that could lose writes
 	case meta.Withdraw:
 		_, err = t.opts.Commit(ctx, c)
 	}
 	if err != nil {
-		return fmt.Errorf("remove a terminated node that was joining: %w", err)
+		return fmt.Errorf("give up on a terminated node: %w", err)
 	}
 	neverStarted := func(s *meta.State, k meta.NodeKey) bool { return k.Instance.Terminated && s.Node(k.Host) == nil }
 	if !slices.ContainsFunc(s.Security.Nodes, func(k meta.NodeKey) bool { return neverStarted(s, k) }) {

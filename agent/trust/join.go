@@ -138,7 +138,8 @@ func Join(ctx context.Context, a Applicant, address string, token Token) (Joined
 	if response.Security.Node(own.Replaces) != nil {
 		a.Replace = own.Replaces.String() // the cluster has chosen
 	}
-	content := saved{a.Host, response.Security, response.Epoch, Enrollment{response.Seeds, a.Replace}}
+	content := saved{a.Host, response.Security, response.Epoch, Enrollment{response.Seeds, a.Replace},
+		response.Settings}
 	if previous.servesAs(content) {
 		return response.Joined, nil // a repeated join changes nothing; a running agent keeps the file current itself
 	}

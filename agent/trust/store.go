@@ -40,6 +40,8 @@ type saved struct {
 	Security *meta.Security
 	Epoch    meta.Epoch // of the metadata that Security is from; 0 until the founder has created the cluster
 	Enrollment
+	// Settings are those of Joined. They let a new host write the configuration for a data volume that was moved to it.
+	Settings map[string]string
 }
 
 // Enrollment holds what a node needs for its first start after `helenus-agent join`. It is stored apart from the
@@ -119,6 +121,12 @@ func (s Store) CheckKey() error {
 	return nil
 }
 
+// Settings returns the cluster's settings at the time of the node's join, or nil for the founder.
+func (s Store) Settings() map[string]string {
+	content, _ := s.read() // empty after an error
+	return content.Settings
+}
+
 // Belongs reports whether init or join has completed for the given host.
 func (s Store) Belongs(host helenus.HostID) bool {
 	content, _ := s.read() // empty after an error
@@ -156,5 +164,5 @@ func (id *Identity) save() error {
 	id.mu.Lock()
 	v, host := id.view.Load(), id.host
 	id.mu.Unlock()
-	return id.opts.Store.write(saved{Host: host, Security: v.security, Epoch: v.epoch})
+	return id.opts.Store.write(saved{Host: host, Security: v.security, Epoch: v.epoch, Settings: id.saved.Settings})
 }

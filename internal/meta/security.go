@@ -59,8 +59,8 @@ type NodeKey struct {
 
 // Instance is the EC2 instance that a node runs on.
 type Instance struct {
-	Region, ID string
-	Group      string // its Auto Scaling group, or ""
+	Region, Zone, ID string
+	Group            string // its Auto Scaling group, or ""
 	// Terminated records that EC2 has reported the instance as terminated, which it does for only about an hour.
 	Terminated bool
 }

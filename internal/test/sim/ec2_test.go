@@ -362,6 +362,8 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.start(extra)
 		r.quorumLoad(time.Minute, a.node)
 
+		r.define("CREATE KEYSPACE single WITH replication = {'class': 'NetworkTopologyStrategy', '"+region+"': 1}",
+			WorkloadTable("single.r"))
 		// The group shrinks again, and two other groups want to replace their instances at the same time.
 		r.aws.with(func() { r.aws.desired[region+"a"], extra.notices.Terminating = 1, true })
 		r.until("the surplus node is leaving", func() bool {
@@ -371,6 +373,8 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.aws.with(func() { b.notices.Terminating, c.notices.Terminating = true, true })
 		r.until("it has left", func() bool { return extra.released && len(a.node.State().Nodes) == 3 })
 		r.terminate(extra)
+		r.logs(b, "keyspace single would have no local quorum") // draining would destroy its only replica
+		r.define("DROP KEYSPACE single")
 		for _, pair := range [][]*instance{{b, c}, {b, c}} {
 			at := -1
 			r.until("a node has drained", func() bool {
