@@ -160,10 +160,8 @@ func retire(
 	case s.Movement != nil:
 		return 0, errors.New("data is being moved")
 	}
-	for _, n := range s.Nodes {
-		if n.HostID != self && !alive(n.HostID) {
-			return 0, fmt.Errorf("member %s is down", n.HostID)
-		}
+	if err := othersUp(s, self, alive); err != nil {
+		return 0, err
 	}
 	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
 	if count(s, s.Security, region, group.Name,
@@ -189,12 +187,39 @@ const (
 	eventPatience = 15 * time.Minute
 )
 
+// drainSpacing is how long after one node has drained for an event the others may still consider it up.
+const drainSpacing = time.Minute
+
+// mayDrainForEvent returns an error if another node is down or has just begun to drain. An event may start hours after
+// its announced time, so draining for it must never cost a quorum. Acknowledged writes are safe without a drain.
+func mayDrainForEvent(
+	s *meta.State, self helenus.HostID, p *progress, alive func(helenus.HostID) bool, now time.Time,
+) error {
+	if p.Draining != self && now.Sub(p.DrainingSince).Abs() < drainSpacing {
+		return fmt.Errorf("member %s is draining", p.Draining)
+	}
+	return othersUp(s, self, alive)
+}
+
+// othersUp returns an error if a member other than self is down.
+func othersUp(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
+	for _, n := range s.Nodes {
+		if n.HostID != self && !alive(n.HostID) {
+			return fmt.Errorf("member %s is down", n.HostID)
+		}
+	}
+	return nil
+}
+
 // drainReason returns why a node should be drained now, or "". started is when its process started.
 func drainReason(n cloud.Notices, started, now time.Time) string {
 	if n.Spot {
 		return "spot interruption"
 	}
 	for _, e := range n.Events {
+		if e.Code == "system-maintenance" { // work on the network or power supply, which may not affect the instance
+			continue
+		}
 		// An event stays listed for a while after it has rebooted the instance.
 		if since := now.Sub(e.NotBefore); started.Before(e.NotBefore) && since >= -eventLead && since < eventPatience {
 			return "scheduled event " + e.Code

@@ -220,6 +220,8 @@ func TestDrainReason(t *testing.T) {
 	}{
 		{"lifecycle hook", cloud.Notices{Terminating: true}, -time.Hour, 0, ""},
 		{"spot", cloud.Notices{Spot: true}, -time.Hour, 0, "spot interruption"},
+		{"maintenance", cloud.Notices{Events: []cloud.Event{{Code: "system-maintenance", NotBefore: start}}},
+			-time.Hour, 0, ""},
 		{"far ahead", event, -time.Hour, -3 * time.Minute, ""},
 		{"soon", event, -time.Hour, -time.Minute, "scheduled event system-reboot"},
 		{"late", event, -time.Hour, 10 * time.Minute, "scheduled event system-reboot"},
@@ -228,4 +230,17 @@ func TestDrainReason(t *testing.T) {
 	} {
 		check(t, c.name, drainReason(c.notices, start.Add(c.started), start.Add(c.now)), nil, c.want)
 	}
+}
+
+func TestOneNodeDrainsForEvents(t *testing.T) {
+	w, now := newWorld(t), time.Unix(1e9, 0)
+	other := &progress{Draining: host(2), DrainingSince: now}
+	may := func(name string, p *progress, at time.Time, want string) {
+		check(t, name, "yes", mayDrainForEvent(w.State, host(1), p, w.alive, at), want)
+	}
+	may("first", &progress{}, now, "yes")
+	may("at the same time", other, now.Add(time.Second), "is draining")
+	may("after the other is back", other, now.Add(time.Hour), "yes")
+	w.down = []int{2}
+	may("while the other is down", other, now.Add(time.Hour), "02000000-0000-0000-0000-000000000000 is down")
 }

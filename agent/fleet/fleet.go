@@ -73,6 +73,9 @@ type progress struct {
 	Open bool `json:"open"`
 	// Retiring is the last node that was allowed to complete its lifecycle hook. No other may while it is a member.
 	Retiring helenus.HostID `json:"retiring"`
+	// Draining is the last node that has drained for a scheduled event, at DrainingSince.
+	Draining      helenus.HostID `json:"draining,omitzero"`
+	DrainingSince time.Time      `json:"draining_since,omitzero"`
 }
 
 const (

@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"syscall"
 	"time"
 
 	"helenus/agent/trust"
@@ -128,9 +129,14 @@ func (n Newcomer) claim(ctx context.Context, e entry, version string, others []s
 		return err
 	}
 	for _, address := range others {
-		// Most of them do not respond, because they are waiting like this instance.
-		if member, _ := trust.InCluster(ctx, n.Node.Dial, address); member {
+		// An instance that is waiting like this one refuses the connection. A silent one may be a member behind a
+		// partition, whose entry was deleted.
+		switch member, err := trust.InCluster(ctx, n.Node.Dial, address); {
+		case member:
 			return fmt.Errorf("%s belongs to a cluster that is not recorded in the bucket; check --bucket", address)
+		case err != nil && !errors.Is(err, syscall.ECONNREFUSED):
+			return fmt.Errorf("%s has the cluster's tag and may be a member, but does not respond; check the security "+
+				"groups, or terminate it", address)
 		}
 	}
 	claim := entry{Region: n.Self.Region, Instance: n.Self.ID, Host: n.Node.Host.String()}

@@ -37,6 +37,11 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	}
 	switch reason := drainReason(notices, w.started, w.opts.Now()); {
 	case reason != "" && !w.drained:
+		if !notices.Spot {
+			if err := w.claimDrain(ctx); err != nil {
+				return fmt.Errorf("not draining for the %s: %w", reason, err)
+			}
+		}
 		w.announce("draining because EC2 is about to stop this instance", "reason", reason)
 		if err := w.opts.Drain(ctx); err != nil {
 			return err
@@ -48,6 +53,16 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 		w.opts.Exit()
 	}
 	return err
+}
+
+// claimDrain returns nil if this node may drain for a scheduled event. The compare-and-set lets only one of several
+// nodes with overlapping events go ahead.
+func (w *watcher) claimDrain(ctx context.Context) error {
+	return w.record.Update(ctx, func(_ *struct{}, p *progress) error {
+		err := mayDrainForEvent(w.opts.States.State(), w.opts.Self, p, w.opts.Alive, w.opts.Now())
+		p.Draining, p.DrainingSince = w.opts.Self, w.opts.Now()
+		return err
+	})
 }
 
 // heartbeatInterval is how often a node restarts the timeout of its lifecycle hook.

@@ -340,6 +340,14 @@ func TestEC2FoundsOneCluster(t *testing.T) {
 		var before cloud.Object
 		r.aws.with(func() { before, r.aws.object, r.aws.readOnly = r.aws.object, cloud.Object{}, true })
 		late := r.launch("a")
+		partition := func(cut bool) {
+			for _, member := range []*instance{a, b, c} {
+				r.Network().Cut(late.node.host, member.node.host, cut)
+			}
+		}
+		partition(true)
+		r.waits(late, "may be a member, but does not respond")
+		partition(false)
 		r.waits(late, "not recorded in the bucket")
 		r.RunFor(time.Minute)
 		r.aws.with(func() { r.aws.readOnly = false })
