@@ -759,6 +759,8 @@ func (a *Agent) openAdmin() error {
 		MemoryBytes:  a.env.MemoryBytes,
 		Resolve:      a.env.Resolve.Resolve,
 		ServesCQL:    func() bool { return a.Address() != "" },
+		Mode:         a.service.Mode,
+		FlushErrors:  a.store.FlushErrors,
 		Certificates: a.certs.InUse,
 		Blocked:      a.members.Blocked,
 		Node:         &handlers,

@@ -144,9 +144,15 @@ func TestFailedFlushIsRetried(t *testing.T) {
 	if err := s.Flush(context.Background(), def.ID); !errors.Is(err, syscall.ENOSPC) {
 		t.Fatalf("flush: %v", err)
 	}
+	if errs := s.FlushErrors(); len(errs) != 1 || !errors.Is(errs[0], syscall.ENOSPC) {
+		t.Errorf("FlushErrors after the failure: %v", errs)
+	}
 	must(t, put(t, s, def, 2, 2))
 	full.Store(false)
 	must(t, s.Flush(context.Background(), def.ID))
+	if errs := s.FlushErrors(); len(errs) > 0 {
+		t.Errorf("FlushErrors after the retry: %v", errs)
+	}
 	image := mem.CrashNone()
 	must(t, s.Close())
 	s, def = openTiny(t, image, nil)

@@ -211,10 +211,30 @@ func (t *table) flushInactiveLocked() error {
 	for _, g := range v.flushing {
 		g.writers.Wait()
 		if err := t.flushMemtable(g); err != nil {
-			return fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err)
+			err = fmt.Errorf("store: flush %s: %w", t.def.Load().QualifiedName(), err)
+			g.flushErr.Store(&err)
+			return err
 		}
 	}
 	return nil
+}
+
+// FlushErrors returns an error for each table whose last flush failed. Only the failure of a background flush makes
+// the store refuse writes, so WriteFailure does not show that of a flush which a caller requested.
+func (s *Store) FlushErrors() (errs []error) {
+	for _, t := range s.sortedTables() {
+		v := t.acquireView()
+		if v == nil {
+			continue
+		}
+		if len(v.flushing) > 0 { // memtables are flushed in order, so only the oldest can have failed
+			if err := v.flushing[0].flushErr.Load(); err != nil {
+				errs = append(errs, *err)
+			}
+		}
+		v.release()
+	}
+	return errs
 }
 
 // noteFlush updates the exponential moving average of flushed SSTable sizes. The caller holds filesMutex.

@@ -99,6 +99,8 @@ type tableMemtable struct {
 	// those that are newer than the drop, in case the column is added again. filesMutex guards it.
 	hasDroppedColumns bool
 	entries           index.Memtable // the index entries for its rows
+	// flushErr is why the last attempt to flush this memtable failed, if it did.
+	flushErr atomic.Pointer[error]
 }
 
 func (g *tableMemtable) ref() {

@@ -91,6 +91,16 @@ func (s *Store) AutoCompaction(id schema.TableID) bool {
 	return t != nil && !t.backgroundOff.Load()
 }
 
+// AutoCompactionDisabled returns the tables whose background compactions SetAutoCompaction has disabled.
+func (s *Store) AutoCompactionDisabled() (out []*schema.Table) {
+	for _, t := range s.sortedTables() {
+		if t.backgroundOff.Load() {
+			out = append(out, t.def.Load())
+		}
+	}
+	return out
+}
+
 // FilesOf returns the Data.db paths of the SSTables that may contain a partition key.
 func (s *Store) FilesOf(id schema.TableID, key []byte) ([]string, error) {
 	t := s.table(id)

@@ -35,6 +35,8 @@ type Options struct {
 	MemoryBytes  int64
 	Resolve      func(ctx context.Context, host string) (netip.Addr, error)
 	ServesCQL    func() bool
+	Mode         func() report.Mode
+	FlushErrors  func() []error // see store.Store.FlushErrors
 	Certificates func() []report.HostCertificate
 	Blocked      func(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
 	Node         operation.Node                                  // this node
@@ -45,6 +47,7 @@ type Options struct {
 // Admin diagnoses one node and its cluster. It is safe for concurrent use.
 type Admin struct {
 	opts     Options
+	started  time.Time
 	profiler profiler
 
 	mu      sync.Mutex // guards the fields below
@@ -54,7 +57,7 @@ type Admin struct {
 
 // New returns an Admin.
 func New(opts Options) *Admin {
-	return &Admin{opts: opts, sampled: opts.Now(), trends: map[string]trend{}}
+	return &Admin{opts: opts, started: opts.Now(), sampled: opts.Now(), trends: map[string]trend{}}
 }
 
 // Handlers returns the operations of this package.
@@ -96,11 +99,16 @@ func (a *Admin) doctor(ctx context.Context, _ report.Empty) (report.Diagnosis, e
 
 func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 	out := report.Host{
-		MemoryBytes:  a.opts.MemoryBytes,
-		MemoryLimit:  a.opts.Config.MemoryLimitBytes,
-		Volumes:      a.volumes(),
-		Listeners:    a.listeners(ctx),
-		Certificates: a.opts.Certificates(),
+		MemoryBytes:   a.opts.MemoryBytes,
+		MemoryLimit:   a.opts.Config.MemoryLimitBytes,
+		Volumes:       a.volumes(),
+		Listeners:     a.listeners(ctx),
+		Certificates:  a.opts.Certificates(),
+		Mode:          a.opts.Mode(),
+		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
+	}
+	for _, err := range a.opts.FlushErrors() {
+		out.FlushErrors = append(out.FlushErrors, err.Error())
 	}
 	blocked, err := a.opts.Blocked(ctx)
 	if err != nil {

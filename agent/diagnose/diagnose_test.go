@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"encoding/base64"
+	"errors"
 	"io"
 	"net/netip"
 	"reflect"
@@ -35,13 +36,15 @@ func TestGrowth(t *testing.T) {
 	now, disk := time.Unix(1e9, 0), &filling{}
 	a := New(Options{Config: &config.Config{DataDirectories: []string{"/data"}, CommitLogDirectory: "/log"}, FS: disk,
 		Resolve:      func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
+		Mode:         func() report.Mode { return report.Serving },
+		FlushErrors:  func() []error { return []error{errors.New("denied")} },
 		ServesCQL:    func() bool { return true },
 		Certificates: func() []report.HostCertificate { return nil },
 		Blocked:      func(context.Context) ([]helenus.HostID, error) { return nil, nil },
 		Now:          func() time.Time { return now }})
 	growth := func() *int64 {
 		h, err := a.host(t.Context(), report.Empty{})
-		if err != nil || len(h.Volumes) != 1 {
+		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 {
 			t.Fatal(h, err)
 		}
 		return h.Volumes[0].GrowthBytesPerDay

@@ -194,6 +194,10 @@ func (a *Admin) compactionStats(context.Context, report.Empty) (report.Compactio
 	slices.SortFunc(out.Pending, func(a, b report.PendingCompactions) int {
 		return cmp.Or(strings.Compare(a.Keyspace, b.Keyspace), strings.Compare(a.Table, b.Table))
 	})
+	for _, t := range a.opts.Store.AutoCompactionDisabled() {
+		out.Disabled = append(out.Disabled, t.Keyspace+"."+t.Name)
+	}
+	slices.Sort(out.Disabled)
 	for _, c := range a.opts.Store.Compactions() {
 		out.Active = append(out.Active,
 			report.Compaction{

@@ -68,6 +68,8 @@ func TestDoctor(t *testing.T) {
 	always(nil, report.Errorf(report.Forbidden, "no grant")).wants(t, "doctor", 3, "no grant")
 	always(nil, &operation.Unreachable{Address: "there", Cause: errors.New("refused")}).wants(t, "doctor -o json", 2,
 		`"rule": "node-unavailable"`)
+	always(nil, &operation.Unreachable{Address: "there", Cause: errors.New("refused")}).wants(t,
+		"doctor --ignore node-unavailable", 3, "no node was checked")
 	synctest.Test(t, func(t *testing.T) {
 		fake{respond: hang}.wants(t, "doctor", 2, "did not respond in time")
 	})

@@ -65,8 +65,14 @@ the check could not run. A node that does not respond is a critical finding.`,
 			if err != nil {
 				return unknown(err)
 			}
-			d.Findings = slices.DeleteFunc(d.Findings,
-				func(f report.Finding) bool { return slices.Contains(ignored, f.Rule) })
+			omit := func(f report.Finding) bool { return slices.Contains(ignored, f.Rule) }
+			// Without the finding that says why no node was checked, the cluster would pass for healthy.
+			for _, f := range d.Findings {
+				if d.Nodes == 0 && f.Rule == doctor.UnavailableRule && omit(f) {
+					return unknown(fmt.Errorf("no node was checked; name another with --host. %s", f.Problem))
+				}
+			}
+			d.Findings = slices.DeleteFunc(d.Findings, omit)
 			if len(ignored) > 0 {
 				d.Skipped = append(d.Skipped, strings.Join(ignored, ", ")+": excluded by --ignore")
 			}

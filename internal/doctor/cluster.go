@@ -47,13 +47,15 @@ func metadataQuorum(c *Cluster) []report.Finding {
 }
 
 func connectivity(c *Cluster) (out []report.Finding) {
+	// A node that is halted or has just started disagrees with its peers about who is up, without a network fault.
+	nodes := slices.DeleteFunc(c.responding(), func(n *Node) bool { return n.halted() || settling(&n.Host) })
 	observers := map[string][]string{}
-	for _, n := range c.Nodes {
+	for _, n := range nodes {
 		for _, id := range slices.Concat(n.SeesDown, n.Host.Blocked) {
 			observers[id] = append(observers[id], n.Address)
 		}
 	}
-	for _, n := range c.responding() {
+	for _, n := range nodes {
 		if by := observers[n.HostID]; len(by) > 0 {
 			out = append(out, report.Finding{
 				Severity: report.Critical,
@@ -258,6 +260,14 @@ func certificates(c *Cluster) (out []report.Finding) {
 				Fix:      "ctl cert issue ROLE FILE. If it is no longer used: ctl cert revoke " + cert.ID,
 			})
 		}
+	}
+	if c.Certificates.Rotating {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  "A rotation of the cluster's CA has been started, but not finished.",
+			Why:      "The previous CA is still trusted, so anyone who has its key can issue valid certificates.",
+			Fix:      "Give all clients the output of ctl cert ca, then: ctl cert rotate-ca --finish",
+		})
 	}
 	if c.Certificates.Exposed {
 		out = append(out, report.Finding{

@@ -127,6 +127,14 @@ func query(ctx context.Context, m report.Member, member func(string) (operation.
 	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
 		return n, err
 	}
+	hints, err := operation.HintSettings.Ask(ctx, at, report.Empty{})
+	if err != nil {
+		return n, err
+	}
+	n.Hints = &hints
+	if n.Tracing, err = operation.GetTraceProbability.Ask(ctx, at, report.Empty{}); err != nil {
+		return n, err
+	}
 	settings, err := operation.Settings.Ask(ctx, at, report.Empty{})
 	if err != nil {
 		return n, err

@@ -45,8 +45,21 @@ type Node struct {
 	Version     report.Version
 	Settings    []report.Setting
 	Compactions report.CompactionStats
+	Hints       *report.HintSettings
+	Tracing     report.TraceProbability
 	SeesDown    []string // the host IDs of the members that this node considers down
 }
+
+func (n *Node) drained() bool { return n.Host.Mode == report.Draining || n.Host.Mode == report.Drained }
+
+// halted reports whether the node has stopped gossiping and serving clients until it is restarted.
+func (n *Node) halted() bool { return n.drained() || n.Host.Mode == report.Stopped }
+
+// settleSeconds is how long a node that has started and its peers may take to connect and mark each other up.
+const settleSeconds = 30
+
+// settling reports whether the node started less than settleSeconds ago. A report without a mode has no uptime either.
+func settling(h *report.Host) bool { return h.Mode != "" && h.UptimeSeconds < settleSeconds }
 
 // rule is one check. Its findings need not have their Rule set.
 type rule struct {
@@ -58,8 +71,10 @@ type rule struct {
 
 func rules() []rule {
 	return []rule{
-		{name: "node-unavailable", check: eachNode(nodeUnavailable)},
+		{name: UnavailableRule, check: eachNode(nodeUnavailable)},
 		{name: "node-trouble", check: eachNode(nodeTrouble)},
+		{name: "node-drained", check: eachNode(nodeDrained)},
+		{name: "flush-failure", check: eachNode(flushFailure)},
 		{name: "incomplete", check: incomplete},
 		{name: "metadata-quorum", check: metadataQuorum},
 		{name: "connectivity", check: connectivity},
@@ -84,6 +99,9 @@ func rules() []rule {
 		{name: "settings", check: settings},
 		{name: "repair-overdue", check: repairOverdue},
 		{name: "compaction-backlog", check: eachNode(compactionBacklog)},
+		{name: "compaction-disabled", check: eachNode(compactionDisabled)},
+		{name: "handoff", check: eachNode(handoff)},
+		{name: "tracing", check: eachNode(tracing)},
 		{name: "certificates", check: certificates},
 	}
 }
@@ -99,8 +117,7 @@ func Rules() (names []string) {
 // Diagnose applies all rules. If several nodes have the same problem, they share a finding.
 func Diagnose(c *Cluster) report.Diagnosis {
 	out := report.Diagnosis{Nodes: len(c.responding()), Findings: []report.Finding{}}
-	// A cluster that no other host can reach is a lab, in which a laptop's swap and a single replica are normal.
-	lab := !slices.ContainsFunc(c.Nodes, func(n Node) bool { return !isLoopback(n.Address) })
+	lab := c.lab()
 	var skipped []string
 	for _, r := range rules() {
 		if r.production && lab {
@@ -130,10 +147,18 @@ func Diagnose(c *Cluster) report.Diagnosis {
 	return out
 }
 
+// lab reports whether no other host can reach the cluster. In a lab, a laptop's swap and a single replica are normal.
+func (c *Cluster) lab() bool {
+	return !slices.ContainsFunc(c.Nodes, func(n Node) bool { return !isLoopback(n.Address) })
+}
+
+// UnavailableRule is the name of the rule that reports nodes which could not be queried.
+const UnavailableRule = "node-unavailable"
+
 // Unavailable returns the finding about a node that could not be queried.
 func Unavailable(address, cause string) report.Finding {
 	return report.Finding{
-		Rule:     "node-unavailable",
+		Rule:     UnavailableRule,
 		Severity: report.Critical,
 		Nodes:    []string{address},
 		Problem:  "The node could not be checked: " + cause,
@@ -153,6 +178,7 @@ func (c *Cluster) unknown(lab bool) (out []string) {
 			func(h *report.Host) bool { return h.System == nil }},
 		{"time-sync: the kernel does not report the state of the clock",
 			func(h *report.Host) bool { return !lab && h.System != nil && h.System.ClockSynchronized == nil }},
+		{fmt.Sprintf("connectivity: less than %d seconds of uptime", settleSeconds), settling},
 		{"disk-growth: less than 6 hours of uptime", func(h *report.Host) bool {
 			return slices.ContainsFunc(h.Volumes, func(v report.Volume) bool { return v.GrowthBytesPerDay == nil })
 		}},

@@ -31,7 +31,9 @@ func healthy() *Cluster {
 			Settings: []report.Setting{{Name: "listen_address", Value: address},
 				{Name: "read_request_timeout", Value: "5000ms", Hot: true}, {Name: "auto_snapshot_ttl", Value: "1d"},
 				{Name: "commitlog_segment_size", Value: "1024KiB"}, {Name: "auto_snapshot", Value: "true"}},
+			Hints: &report.HintSettings{Enabled: true},
 			Host: report.Host{
+				Mode: report.Serving, UptimeSeconds: settleSeconds,
 				System: &report.System{OpenFiles: 500, OpenFilesMax: 1 << 20, MemoryMaps: 300, MemoryMapsMax: 65530,
 					Swappiness: 60, ClockSynchronized: new(true),
 					EphemeralPorts: []report.PortRange{{First: 32768, Last: 60999}}},
@@ -65,6 +67,10 @@ func TestRules(t *testing.T) {
 				report.Certificate{Kind: "client", Name: "orders", ID: "ab12", Expires: c.Now.AddDate(0, 0, d)})
 		}
 	}
+	isolate := func(c *Cluster, n *Node, mode report.Mode) {
+		n.Host.Mode, n.Host.Listeners[1].Serving = mode, false
+		n.SeesDown, c.Nodes[0].SeesDown = []string{"id1"}, []string{n.HostID}
+	}
 	triggered := map[string]bool{}
 	for i, tt := range []struct {
 		change func(c *Cluster, n *Node)
@@ -85,6 +91,23 @@ func TestRules(t *testing.T) {
 			"critical connectivity [10.0.0.5]", "cannot be reached from 10.0.0.2"},
 		{func(_ *Cluster, n *Node) { n.Host.Blocked = []string{"id5"} },
 			"critical connectivity [10.0.0.5]", "TCP and UDP port 7000"},
+		{func(c *Cluster, n *Node) { isolate(c, n, report.Drained) },
+			"critical node-drained [10.0.0.2]", "Restart the node"},
+		{func(c *Cluster, n *Node) { isolate(c, n, report.Draining) }, "critical node-drained [10.0.0.2]", "draining"},
+		{func(c *Cluster, n *Node) { isolate(c, n, report.Stopped) }, "critical node-trouble [10.0.0.2]", "policy"},
+		{func(c *Cluster, n *Node) { isolate(c, n, report.Starting); n.Host.UptimeSeconds-- }, "", ""},
+		{func(c *Cluster, n *Node) { isolate(c, n, report.Starting) },
+			"critical connectivity [10.0.0.1]; critical connectivity [10.0.0.2]; warning cql-port [10.0.0.2]", ""},
+		{func(_ *Cluster, n *Node) { n.Host.FlushErrors = []string{"permission denied", "other"} },
+			"critical flush-failure [10.0.0.2]", "2 tables failed: permission denied"},
+		{func(_ *Cluster, n *Node) { n.Compactions.Disabled = []string{"shop.orders"} },
+			"warning compaction-disabled [10.0.0.2]", "disabled for shop.orders"},
+		{func(_ *Cluster, n *Node) { n.Hints.Enabled = false }, "warning handoff [10.0.0.2]", "ctl enablehandoff"},
+		{func(_ *Cluster, n *Node) { n.Hints.Paused = true }, "warning handoff [10.0.0.2]", "ctl resumehandoff"},
+		{func(_ *Cluster, n *Node) { n.Hints.DisabledDatacenters = []string{"dc1"} },
+			"warning handoff [10.0.0.2]", "ctl enablehintsfordc dc1"},
+		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 1 }, "warning tracing [10.0.0.2]", "traces 100% of"},
+		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 0.01 }, "", ""},
 
 		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Serving = false },
 			"warning cql-port [10.0.0.2]", "ctl enablebinary"},
@@ -200,6 +223,7 @@ func TestRules(t *testing.T) {
 		{func(c *Cluster, _ *Node) { client(c, 5) }, "warning certificates []", "ctl cert revoke ab12"},
 		{func(c *Cluster, _ *Node) { client(c, 90, 5) }, "", ""},
 		{func(c *Cluster, _ *Node) { c.Certificates.Exposed = true }, "warning certificates []", "rotate-ca"},
+		{func(c *Cluster, _ *Node) { c.Certificates.Rotating = true }, "warning certificates []", "rotate-ca --finish"},
 	} {
 		c := healthy()
 		tt.change(c, &c.Nodes[1])
@@ -225,6 +249,37 @@ func TestRules(t *testing.T) {
 	}
 }
 
+func TestOneRemedyPerKeyspace(t *testing.T) {
+	for _, tt := range []struct {
+		class   string
+		options map[string]string
+		lab     bool
+		count   int
+		want    string
+	}{
+		{"NetworkTopologyStrategy", map[string]string{"east": "2", "west": "3"}, false, 2, "east:3,west:2"},
+		{"NetworkTopologyStrategy", map[string]string{"east": "2", "west": "3"}, true, 1, "east:2,west:2"},
+		{"NetworkTopologyStrategy", map[string]string{"east": "5", "typo": "3"}, false, 2, "east:4"},
+		{"SimpleStrategy", map[string]string{"replication_factor": "1"}, false, 2, "east:3,west:2"},
+	} {
+		c := healthy()
+		for i := range c.Nodes {
+			n := &c.Nodes[i]
+			n.Datacenter, n.Rack = []string{"east", "west"}[i/4], "rack1"
+			if tt.lab {
+				n.Address = fmt.Sprint("127.0.0.", i+1)
+			}
+		}
+		c.Keyspaces[0].Class, c.Keyspaces[0].Options = tt.class, tt.options
+		findings := Diagnose(c).Findings
+		if len(findings) != tt.count || slices.ContainsFunc(findings, func(f report.Finding) bool {
+			return !strings.HasSuffix(f.Fix, "ctl replication shop "+tt.want)
+		}) {
+			t.Errorf("%v: want %d findings with the remedy %s, got %+v", tt.options, tt.count, tt.want, findings)
+		}
+	}
+}
+
 func TestSkippedChecksAreListed(t *testing.T) {
 	c := healthy()
 	if d := Diagnose(c); len(d.Skipped) > 0 || d.Nodes != 6 {
@@ -232,7 +287,8 @@ func TestSkippedChecksAreListed(t *testing.T) {
 	}
 	c.Nodes[0].Host.System, c.Nodes[1].Host.Volumes[0].GrowthBytesPerDay = nil, nil
 	c.Nodes[2].Host.System.ClockSynchronized = nil
-	if d := Diagnose(c); len(d.Skipped) != 3 {
+	c.Nodes[3].Host.UptimeSeconds = 1
+	if d := Diagnose(c); len(d.Skipped) != 4 {
 		t.Errorf("with unknown values: %+v", d)
 	}
 

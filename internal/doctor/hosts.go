@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -21,7 +22,8 @@ const (
 	swappedBytesMax                      = 64 << 20
 	skewCritical                         = 10 * time.Second
 	// compactionsMax is also the backlog at which a node postpones automatic repairs.
-	compactionsMax = 32
+	compactionsMax      = 32
+	traceProbabilityMax = 0.01
 )
 
 func nodeUnavailable(n *Node) []report.Finding {
@@ -32,14 +34,39 @@ func nodeUnavailable(n *Node) []report.Finding {
 }
 
 func nodeTrouble(n *Node) []report.Finding {
-	if n.Trouble == "" {
+	if n.Trouble == "" && n.Host.Mode != report.Stopped {
 		return nil
 	}
 	return []report.Finding{{
 		Severity: report.Critical,
-		Problem:  "The node reports: " + n.Trouble,
+		Problem:  "The node reports: " + cmp.Or(n.Trouble, "stopped by a disk failure policy"),
 		Why:      "Requests that need this replica may fail, although the node is up.",
 		Fix:      "On the node: journalctl -u helenus. Then follow docs/operations/runbook.md.",
+	}}
+}
+
+func nodeDrained(n *Node) []report.Finding {
+	if !n.drained() {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Critical,
+		Problem:  "The node is " + strings.ToLower(string(n.Host.Mode)) + ".",
+		Why:      "It serves no requests and the other nodes consider it down, so its ranges have fewer replicas.",
+		Fix:      "Restart the node: systemctl restart helenus",
+	}}
+}
+
+func flushFailure(n *Node) []report.Finding {
+	errs := n.Host.FlushErrors
+	if len(errs) == 0 {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Critical,
+		Problem:  fmt.Sprintf("The last flush of %s failed: %s", count(len(errs), "table"), errs[0]),
+		Why:      "The memtables and the commit log cannot be freed, so the node will reject writes once they fill.",
+		Fix:      "On the node, check the permissions and the free space of the data directories, then: ctl flush",
 	}}
 }
 
@@ -47,12 +74,13 @@ func cqlPort(n *Node) (out []report.Finding) {
 	for _, l := range n.Host.Listeners {
 		switch {
 		case l.Kind != report.CQLListener:
+		case n.halted(), n.Host.Mode == report.Starting && settling(&n.Host): // enablebinary would not help
 		case !l.Serving && n.Movement != report.Joining:
 			out = append(out, report.Finding{
 				Severity: report.Warning,
 				Problem:  fmt.Sprintf("The node does not serve clients on port %d.", l.Port),
 				Why:      "The other nodes must coordinate its share of the requests.",
-				Fix:      "On the node: ctl enablebinary. If it has been drained, restart it.",
+				Fix:      "On the node: ctl enablebinary",
 			})
 		case isLoopback(l.Address) && !isLoopback(n.Address):
 			out = append(out, report.Finding{
@@ -297,5 +325,53 @@ func compactionBacklog(n *Node) []report.Finding {
 			worst.Table),
 		Why: "Reads must merge more SSTables, and automatic repair waits until the backlog has shrunk.",
 		Fix: fix,
+	}}
+}
+
+func compactionDisabled(n *Node) []report.Finding {
+	if len(n.Compactions.Disabled) == 0 {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem:  "Automatic compaction is disabled for " + list(n.Compactions.Disabled) + ".",
+		Why:      "SSTables pile up, so reads slow down and deleted data is not purged.",
+		Fix:      "On the node: ctl enableautocompaction",
+	}}
+}
+
+func handoff(n *Node) (out []report.Finding) {
+	if n.Hints == nil {
+		return nil
+	}
+	warn := func(problem, command string) {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  problem,
+			Why:      "A replica that was down lacks the writes that this node coordinated, until they are repaired.",
+			Fix:      "On the node: ctl " + command,
+		})
+	}
+	if !n.Hints.Enabled {
+		warn("Hinted handoff is disabled.", "enablehandoff")
+	}
+	if n.Hints.Paused {
+		warn("The delivery of hints is paused.", "resumehandoff")
+	}
+	for _, dc := range n.Hints.DisabledDatacenters {
+		warn("Hinted handoff is disabled for datacenter "+dc+".", "enablehintsfordc "+dc)
+	}
+	return out
+}
+
+func tracing(n *Node) []report.Finding {
+	if n.Tracing.Probability <= traceProbabilityMax {
+		return nil
+	}
+	return []report.Finding{{
+		Severity: report.Warning,
+		Problem:  fmt.Sprintf("The node traces %.3g%% of its requests.", 100*n.Tracing.Probability),
+		Why:      "Each trace causes additional writes, which take capacity away from clients.",
+		Fix:      "On the node: ctl settraceprobability 0",
 	}}
 }

@@ -88,17 +88,37 @@ func (s replicaSet) describe() string {
 	return fmt.Sprintf("Keyspace %s has replication factor %d in %s", s.Name, s.factor, s.where())
 }
 
-// command returns the command that gives s another replication factor, and keeps those of other datacenters.
-func (s replicaSet) command(factor int) string {
-	if s.datacenter == "" {
-		return fmt.Sprintf("ctl replication %s %d", s.Name, factor)
+// advisedFactor returns the replication factor closest to factor that suits a number of nodes. A small datacenter
+// cannot have three replicas, but a second one still protects against loss.
+func (c *Cluster) advisedFactor(factor, nodes int) int {
+	if factor > 0 && !c.lab() {
+		factor = max(factor, 3)
+	}
+	return min(factor, nodes)
+}
+
+// sharesRacks reports whether SimpleStrategy can put several replicas of a row into one of several racks.
+func sharesRacks(nodes []*Node, factor int) bool {
+	racks := len(byRack(nodes))
+	return racks > 1 && factor > 1 && len(nodes) > racks
+}
+
+// remedy returns the command that fixes the strategy and all replication factors of the keyspace of s. The command
+// replaces the whole replication, so one that fixed only s would undo the fixes of the keyspace's other findings.
+func (c *Cluster) remedy(s replicaSet) string {
+	datacenters := group(c.members(), func(n *Node) string { return n.Datacenter })
+	simple := s.datacenter == ""
+	if f := c.advisedFactor(s.factor, len(s.nodes)); simple && len(datacenters) <= 1 && !sharesRacks(s.nodes, f) {
+		return fmt.Sprintf("ctl replication %s %d", s.Name, f)
 	}
 	var factors []string
-	for _, dc := range slices.Sorted(maps.Keys(s.Options)) {
-		if dc != s.datacenter {
-			factors = append(factors, dc+":"+s.Options[dc])
-		} else if factor > 0 {
-			factors = append(factors, fmt.Sprint(dc, ":", factor))
+	for _, dc := range slices.Sorted(maps.Keys(datacenters)) {
+		factor := s.factor
+		if !simple {
+			factor, _ = strconv.Atoi(s.Options[dc])
+		}
+		if factor > 0 {
+			factors = append(factors, fmt.Sprint(dc, ":", c.advisedFactor(factor, len(datacenters[dc]))))
 		}
 	}
 	return fmt.Sprintf("ctl replication %s %s", s.Name, cmp.Or(strings.Join(factors, ","), "DATACENTER:FACTOR"))
@@ -116,7 +136,7 @@ func replicationFactor(c *Cluster) (out []report.Finding) {
 			Problem:  fmt.Sprintf("%s, which has %s.", s.describe(), count(len(s.nodes), "node")),
 			Why: "The missing replicas count as down, so requests at ALL fail, and a quorum survives " +
 				"fewer failures.",
-			Fix: "Add nodes, or: " + s.command(len(s.nodes)),
+			Fix: "Add nodes, or: " + c.remedy(s),
 		}
 		if len(s.nodes) < quorum(s.factor) {
 			f.Severity, f.Why = report.Critical, "Requests that need a quorum of these replicas always fail."
@@ -128,16 +148,14 @@ func replicationFactor(c *Cluster) (out []report.Finding) {
 
 func fewReplicas(c *Cluster) (out []report.Finding) {
 	for _, s := range c.replicaSets() {
-		// A small datacenter cannot do better, except that a second replica protects against loss.
-		better := min(len(s.nodes), 3)
-		if s.factor >= better {
+		if s.factor >= c.advisedFactor(s.factor, len(s.nodes)) {
 			continue
 		}
 		f := report.Finding{
 			Severity: report.Warning,
 			Problem:  s.describe() + ".",
 			Why:      "A quorum needs all of these replicas, so requests fail whenever a node is down or restarts.",
-			Fix:      s.command(better),
+			Fix:      c.remedy(s),
 		}
 		if s.factor == 1 && len(s.Options) == 1 {
 			f.Why = "Each row has only one copy, so the loss of a node loses data."
@@ -153,23 +171,20 @@ func simpleStrategy(c *Cluster) (out []report.Finding) {
 		if s.datacenter != "" {
 			continue
 		}
-		var factors []string
-		for _, dc := range slices.Sorted(maps.Keys(datacenters)) {
-			factors = append(factors, fmt.Sprint(dc, ":", min(s.factor, len(datacenters[dc]))))
-		}
-		f := report.Finding{Fix: fmt.Sprintf("ctl replication %s %s", s.Name, strings.Join(factors, ","))}
-		switch racks := len(byRack(s.nodes)); {
+		var f report.Finding
+		switch {
 		case len(datacenters) > 1:
 			f.Severity = report.Critical
 			f.Problem = fmt.Sprintf("Keyspace %s uses SimpleStrategy across %d datacenters.", s.Name, len(datacenters))
 			f.Why = "SimpleStrategy ignores datacenters, so some rows can have all or none of their replicas in one."
-		case racks > 1 && s.factor > 1 && len(s.nodes) > racks:
+		case sharesRacks(s.nodes, s.factor):
 			f.Severity = report.Warning
-			f.Problem = fmt.Sprintf("Keyspace %s uses SimpleStrategy across %d racks.", s.Name, racks)
+			f.Problem = fmt.Sprintf("Keyspace %s uses SimpleStrategy across %d racks.", s.Name, len(byRack(s.nodes)))
 			f.Why = "SimpleStrategy ignores racks, so the failure of one rack can take down several replicas of a row."
 		default:
 			continue
 		}
+		f.Fix = c.remedy(s)
 		out = append(out, f)
 	}
 	return out

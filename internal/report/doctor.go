@@ -39,6 +39,11 @@ type Host struct {
 	Certificates []HostCertificate `json:"certificates"`
 	// Blocked has the host IDs of members that count as up, but did not respond to a probe from this node.
 	Blocked []string `json:"blocked,omitempty"`
+	Mode    Mode     `json:"mode"`
+	// UptimeSeconds counts from when the node had opened its data, so it excludes the replay of the commit log.
+	UptimeSeconds int64 `json:"uptime_seconds"`
+	// FlushErrors has an error for each table whose last flush failed.
+	FlushErrors []string `json:"flush_errors,omitempty"`
 }
 
 // System is the state of a node's operating system. Zero limits are unknown.

@@ -197,6 +197,8 @@ type CompactionStats struct {
 	UptimeSeconds   float64              `json:"uptime_seconds"`
 	Last15Minutes   float64              `json:"last_15_minutes"` // compactions finished in that time
 	ThroughputBytes int64                `json:"throughput_bytes_per_second"`
+	// Disabled lists the tables for which disableautocompaction is in effect, as keyspace.table.
+	Disabled []string `json:"disabled,omitempty"`
 }
 
 // Compacted is a compaction that has finished successfully.

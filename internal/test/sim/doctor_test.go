@@ -13,9 +13,10 @@ import (
 // first.
 func TestDoctor(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 1}, func(r *testCluster) {
+		asked := r.nodes[0]
 		wants := func(want string) {
 			var got []string
-			d := admin[report.Diagnosis](r, r.nodes[0], "/doctor", "")
+			d := admin[report.Diagnosis](r, asked, "/doctor", "")
 			for _, f := range d.Findings {
 				got = append(got, fmt.Sprint(f.Rule, f.Nodes))
 			}
@@ -25,6 +26,24 @@ func TestDoctor(t *testing.T) {
 		}
 		const open = "open-port[10.0.0.1 10.0.0.2 10.0.0.3] open-port[10.0.0.1 10.0.0.2 10.0.0.3]"
 		wants(open)
+
+		r.operate(r.nodes[1], "/compactions/auto", `{"enabled": false}`)
+		r.operate(r.nodes[1], "/hints/settings", `{"paused": true}`)
+		r.operate(r.nodes[1], "/traces/probability", `{"probability": 1}`)
+		const leftovers = " compaction-disabled[10.0.0.2] handoff[10.0.0.2] tracing[10.0.0.2]"
+		wants(open + leftovers)
+		r.operate(r.nodes[1], "/drain", "{}")
+		r.RunFor(time.Minute)
+		wants("node-drained[10.0.0.2] " + open + leftovers)
+		asked = r.nodes[1]
+		wants("node-drained[10.0.0.2] " + open + leftovers)
+		asked = r.nodes[0]
+		r.stop(r.nodes[1])
+		r.restart(r.nodes[1])
+		wants(open)
+		r.RunFor(30 * time.Second)
+		wants(open)
+
 		cut := func(on bool) {
 			r.net.Cut(r.nodes[1].Host(), r.nodes[2].Host(), on)
 			r.net.Cut(r.nodes[2].Host(), r.nodes[1].Host(), on)
