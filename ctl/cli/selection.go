@@ -45,7 +45,7 @@ func (s *Selection) AddFlags(cmd *cobra.Command) {
 }
 
 // Members asks n for the ring and returns the selected members, sorted by datacenter, rack and address. It is an error
-// if none matches.
+// if a datacenter or rack matches none of them, so that a mistyped name cannot silently leave nodes out.
 func (s *Selection) Members(ctx context.Context, n operation.Node) ([]report.Member, error) {
 	ring, err := operation.Status.Ask(ctx, n, report.KeyspaceRequest{})
 	if err != nil {
@@ -56,14 +56,33 @@ func (s *Selection) Members(ctx context.Context, n operation.Node) ([]report.Mem
 			len(s.Racks) > 0 && !slices.Contains(s.Racks, m.Rack)
 	})
 	if len(out) == 0 {
-		return nil, Usagef("no node matches datacenter %s, rack %s; ctl status lists the nodes",
-			cmp.Or(strings.Join(s.Datacenters, ","), "*"), cmp.Or(strings.Join(s.Racks, ","), "*"))
+		return nil, noMatch(s.Datacenters, s.Racks)
+	}
+	for _, name := range s.Datacenters {
+		if !slices.ContainsFunc(out, func(m report.Member) bool { return m.Datacenter == name }) {
+			return nil, noMatch([]string{name}, s.Racks)
+		}
+	}
+	for _, name := range s.Racks {
+		if !slices.ContainsFunc(out, func(m report.Member) bool { return m.Rack == name }) {
+			return nil, noMatch(s.Datacenters, []string{name})
+		}
 	}
 	slices.SortFunc(out, func(a, b report.Member) int {
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
 			overview.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
 	return out, nil
+}
+
+func noMatch(datacenters, racks []string) error {
+	list := func(names []string) string {
+		if len(names) == 0 {
+			return "*"
+		}
+		return cmp.Or(strings.Join(names, ","), `""`)
+	}
+	return Usagef("no node matches datacenter %s, rack %s; ctl status lists the nodes", list(datacenters), list(racks))
 }
 
 // concurrentMembersMax limits how many nodes run a command at the same time.

@@ -56,6 +56,10 @@ func runGateway(line string) (code int, out, errs string) {
 }
 
 func TestOnSeveralMembers(t *testing.T) {
+	noMatch := func(what string) string {
+		return "ctl: no node matches " + what + "; ctl status lists the nodes\nSee 'ctl help' or 'ctl help " +
+			"<command>'.\n"
+	}
 	for _, tt := range []struct {
 		line      string
 		code      int
@@ -64,7 +68,10 @@ func TestOnSeveralMembers(t *testing.T) {
 		{"version", 0, "ReleaseVersion: of-here\n", ""},
 		{"version --rack r1 --dc dc1", 0,
 			"== 10.0.0.9 (dc1, r1)\nReleaseVersion: of-b\n== 10.0.0.10 (dc1, r1)\nReleaseVersion: of-a\n", ""},
-		{"version --dc dc2,dc3", 0, "== 10.0.0.4 (dc2, r1)\nReleaseVersion: of-d\n", ""},
+		{"version --dc dc2", 0, "== 10.0.0.4 (dc2, r1)\nReleaseVersion: of-d\n", ""},
+		{"version --dc dc2,dc3", 1, "", noMatch("datacenter dc3, rack *")},
+		{"version --rack r1,r33", 1, "", noMatch("datacenter *, rack r33")},
+		{"version --dc dc1,dc2 --rack r2", 1, "", noMatch("datacenter dc2, rack r2")},
 		{"version --rack r2", 1, "", "10.0.0.3: ctl: 10.0.0.3 does not answer: no route\n"},
 		{"version --rack r9", 1, "",
 			"ctl: no node matches datacenter *, rack r9; ctl status lists the nodes\nSee 'ctl help' or 'ctl help " +
