@@ -2,11 +2,14 @@ package agent
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
 	"strconv"
 
+	"helenus"
 	"helenus/agent/config"
 	"helenus/internal/adminsocket"
 )
@@ -70,6 +73,9 @@ func (a *Agent) open(ctx context.Context) (d listeners, err error) {
 	defer func() {
 		if err != nil {
 			d.close()
+		}
+		if errors.Is(err, fs.ErrPermission) { // unlike a port that is in use, this does not pass
+			err = helenus.Misconfigured(err)
 		}
 	}()
 	for _, l := range []struct {

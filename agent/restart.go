@@ -4,8 +4,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"slices"
 
+	"helenus"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
 	"helenus/internal/report"
+	"helenus/store"
+	"helenus/store/vfs"
 )
 
 // checkRestart returns an error if this node would not start again. ctl rolling calls it before it stops the node.
@@ -15,7 +22,7 @@ func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.Restar
 	}
 	out, err := a.env.CheckRestart(ctx)
 	if err == nil {
-		err = a.checkUnchanged()
+		err = a.checkUnchanged(ctx)
 	}
 	if err != nil {
 		return report.RestartCheck{}, report.Errorf(report.Conflict, "%s", err.Error())
@@ -23,8 +30,9 @@ func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.Restar
 	return out, nil
 }
 
-// checkUnchanged returns an error if the configuration file is valid by itself, but contradicts this node's data.
-func (a *Agent) checkUnchanged() error {
+// checkUnchanged returns an error if the configuration file is valid by itself, but contradicts this node's data or
+// names a port that another process holds.
+func (a *Agent) checkUnchanged(ctx context.Context) error {
 	cfg, err := a.env.Reload()
 	if err != nil {
 		return nil //nolint:nilerr // the installed build has accepted the file, so it has settings that are new
@@ -49,5 +57,38 @@ func (a *Agent) checkUnchanged() error {
 			errs = append(errs, fmt.Errorf("%s cannot change from %v to %v", s.name, s.old, s.next))
 		}
 	}
-	return errors.Join(errs...)
+	if dir := cfg.DataDirectories[0]; dir != a.dataDir() &&
+		cluster.StoredHostID(a.env.FS, MetadataDir(dir)) != a.cluster.Self() {
+		errs = append(errs, fmt.Errorf("the first of data_file_directories cannot change from %s to %s, which does "+
+			"not have this node's metadata", a.dataDir(), dir))
+	}
+	return errors.Join(append(errs, a.checkNewPorts(ctx, &cfg))...)
+}
+
+// checkNewPorts returns an error unless the ports of next can be bound. Those that this node holds will be free after
+// it has stopped.
+func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
+	for _, l := range next.Listeners() {
+		if slices.ContainsFunc(a.cfg.Listeners(), l.Collides) {
+			continue
+		}
+		ln, err := a.env.Net.Listen(ctx, l.String())
+		if err != nil {
+			return fmt.Errorf("cannot use %s %d: %w", l.PortSetting, l.Port, err)
+		}
+		_ = ln.Close() // never served
+	}
+	return nil
+}
+
+// CheckDirectories returns an error if a node would refuse to start because a directory that it has used is missing,
+// or because one belongs to another node. It writes nothing, and the node may be running.
+func CheckDirectories(cfg *config.Config, fsys vfs.FS, log *slog.Logger) error {
+	metadata := MetadataDir(cfg.DataDirectories[0])
+	host := cluster.StoredHostID(fsys, metadata)
+	if host == (helenus.HostID{}) && cluster.IsUsed(fsys, metadata) {
+		host = store.OwnerOf(fsys, cfg.CommitLogDirectory) // from which a start restores a corrupt host id
+	}
+	return store.CheckDirectories(store.Options{FS: fsys, Log: log, HostID: host, DataDir: cfg.DataDirectories[0],
+		MoreDataDirs: cfg.DataDirectories[1:], LogDir: cfg.CommitLogDirectory})
 }

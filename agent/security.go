@@ -165,6 +165,7 @@ func (a *Agent) newKeeper() *trust.Keeper {
 		Commit:   func(ctx context.Context, c meta.Change) (*meta.State, error) { return a.catalog.Commit(ctx, c) },
 		Alive:    func(id helenus.HostID) bool { return a.members.Alive(id) },
 		Settings: config.Shared(&a.cfg, a.env.Settings),
+		Binding:  config.Binding(&a.cfg),
 		Enrolled: func(from netip.AddrPort, host helenus.HostID, token string) {
 			a.env.Log.Info("registered the key of a joining node", "host_id", host, "address", from.Addr(),
 				"token", token)

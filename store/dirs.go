@@ -1,6 +1,7 @@
 package store
 
 import (
+	"bytes"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -47,23 +48,64 @@ func (o *Options) moreDirs() []string {
 	return append(slices.Clip(o.MoreDataDirs), o.LogDir)
 }
 
-// claim locks the directories and checks that none is missing.
+// CheckDirectories returns the error with which Open would refuse a missing or foreign directory. It takes no locks and
+// writes nothing, so the node may be running. It uses only FS, Log, HostID and the directories of opts. HostID is zero
+// if the node has none yet.
+func CheckDirectories(opts Options) error {
+	_, _, err := (&directories{opts: &opts}).survey()
+	return err
+}
+
+// claim locks the directories, checks that none is missing, and writes the markers that are new or corrupt.
 func (d *directories) claim() error {
-	more := d.opts.moreDirs()
-	for _, dir := range append([]string{d.opts.DataDir}, more...) {
+	for _, dir := range append([]string{d.opts.DataDir}, d.opts.moreDirs()...) {
 		lock, err := d.opts.FS.Lock(dir + "/lock")
 		if err != nil {
 			return fmt.Errorf("directory %s is in use by another process: %w", dir, err)
 		}
 		d.locks = append(d.locks, lock)
 	}
-	list, err := vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
-	there := !errors.Is(err, fs.ErrNotExist)
-	if err != nil && there {
+	markers, list, err := d.survey()
+	if err != nil {
 		return err
 	}
+	var text []byte
+	for _, m := range markers {
+		if m.value == "" {
+			var random [8]byte
+			d.opts.Rand(random[:])
+			m.value = hex.EncodeToString(d.opts.HostID[:]) + hex.EncodeToString(random[:])
+		}
+		if !m.stored {
+			if err := markerEnvelope.Write(d.opts.FS, m.dir+"/"+markerName, []byte(m.value)); err != nil {
+				return err
+			}
+		}
+		text = append(text, markerEnvelope.Seal([]byte(m.value+"\t"+m.dir))...)
+	}
+	if !bytes.Equal(text, list) {
+		return vfs.WriteFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, text)
+	}
+	return nil
+}
+
+// marker is the marker of one directory.
+type marker struct {
+	dir    string
+	value  string // empty if the directory is new
+	stored bool   // the directory has an intact marker file
+}
+
+// survey returns the markers of moreDirs and the content of the marker list. It fails if a directory is missing or
+// belongs to another node.
+func (d *directories) survey() (markers []marker, list []byte, err error) {
+	list, err = vfs.ReadFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, markerEnvelope.MaxBytes)
+	there := !errors.Is(err, fs.ErrNotExist)
+	if err != nil && there {
+		return nil, nil, err
+	}
 	where := map[string]string{} // maps each listed marker to the last known path of its directory
-	var marks, now []string
+	var marks []string
 	for _, line := range strings.Split(strings.TrimSuffix(string(list), "\n"), "\n") {
 		if entry, err := markerEnvelope.Unseal([]byte(line + "\n")); err == nil {
 			mark, dir, _ := strings.Cut(string(entry), "\t")
@@ -73,74 +115,67 @@ func (d *directories) claim() error {
 			d.warnOfCorruptMarker(d.opts.DataDir + "/" + markerListName)
 		}
 	}
-	for _, dir := range more {
-		mark, err := d.readOrCreateMarker(dir, where)
+	for _, dir := range d.opts.moreDirs() {
+		m, err := d.readMarker(dir, where)
 		if err != nil {
-			return err
+			return nil, nil, err
 		}
-		delete(where, mark)
-		now = append(now, string(markerEnvelope.Seal([]byte(mark+"\t"+dir))))
+		delete(where, m.value)
+		markers = append(markers, m)
 	}
 	for _, mark := range marks {
-		dir, missing := where[mark]
-		if !missing {
-			continue
+		if dir, missing := where[mark]; missing {
+			return nil, nil, helenus.Misconfigured(fmt.Errorf("the directory that was at %s is missing, and it holds "+
+				"SSTables or the commit log. List it in data_file_directories or commitlog_directory "+
+				"and check that its disk is mounted. "+
+				"If it is permanently lost or its files were moved, remove its line from %s/%s", dir, d.opts.DataDir,
+				markerListName))
 		}
-		return fmt.Errorf("the directory that was at %s is missing, and it holds SSTables or the commit log. "+
-			"List it in data_file_directories or commitlog_directory "+
-			"and check that its disk is mounted. "+
-			"If it is permanently lost or its files were moved, remove its line from %s/%s", dir, d.opts.DataDir,
-			markerListName)
 	}
-	if text := strings.Join(now, ""); text != string(list) {
-		return vfs.WriteFile(d.opts.FS, d.opts.DataDir+"/"+markerListName, []byte(text))
-	}
-	return nil
+	return markers, list, nil
 }
 
-// readOrCreateMarker returns the marker of dir, and creates one if the directory is new. The argument where is the
-// marker list from DataDir, as a map from each marker to its last known path. readOrCreateMarker fails if the directory
-// belongs to another node, or if the list shows that the directory should have a marker and it has none.
-func (d *directories) readOrCreateMarker(dir string, where map[string]string) (string, error) {
+// readMarker returns the marker of dir. The argument where is the marker list from DataDir, as a map from each marker
+// to its last known path. readMarker fails if the directory belongs to another node, or if the list shows that the
+// directory should have a marker and it has none.
+func (d *directories) readMarker(dir string, where map[string]string) (marker, error) {
 	text, err := markerEnvelope.Read(d.opts.FS, dir+"/"+markerName)
 	corrupt := errors.Is(err, vfs.ErrCorrupt)
 	if err != nil && !corrupt && !errors.Is(err, fs.ErrNotExist) {
-		return "", err
+		return marker{}, err
 	}
-	mark := string(text)
-	if corrupt { // restore it from the list
+	if corrupt {
 		d.warnOfCorruptMarker(dir + "/" + markerName)
-		for known, at := range where {
-			if at == dir {
-				return known, markerEnvelope.Write(d.opts.FS, dir+"/"+markerName, []byte(known))
-			}
+	}
+	switch mark, host := string(text), hex.EncodeToString(d.opts.HostID[:]); {
+	case mark == "":
+	case strings.HasPrefix(mark, host):
+		return marker{dir: dir, value: mark, stored: true}, nil
+	case d.opts.HostID == helenus.HostID{}:
+		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to the node with host id %.32s, but "+
+			"%s has no host id: is its disk mounted, and is it the directory that was listed first?", dir, mark,
+			d.opts.DataDir))
+	default:
+		return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s belongs to another node, with host id %.32s, "+
+			"but this node is %s: is the disk of %s mounted?", dir, mark, host, d.opts.DataDir))
+	}
+	for known, at := range where {
+		if at == dir && corrupt { // restore it from the list
+			return marker{dir: dir, value: known}, nil
+		}
+		if at == dir {
+			return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s had data of this node, but its marker "+
+				"file %s is missing: is its disk mounted? If the marker or the directory is permanently lost, remove "+
+				"its line from %s/%s", dir, markerName, d.opts.DataDir, markerListName))
 		}
 	}
-	host := hex.EncodeToString(d.opts.HostID[:])
-	if mark != "" && !strings.HasPrefix(mark, host) {
-		return "", fmt.Errorf("directory %s belongs to another node, with host id %.32s, but this node is %s: "+
-			"is the disk of %s mounted?", dir, mark, host, d.opts.DataDir)
-	}
-	if mark != "" {
-		return mark, nil
-	}
-	for _, known := range where {
-		if known == dir {
-			return "", fmt.Errorf("directory %s had data of this node, but its marker file %s is missing: is its "+
-				"disk mounted? If the marker or the directory is permanently lost, remove its line from %s/%s",
-				dir, markerName, d.opts.DataDir, markerListName)
-		}
-	}
-	var random [8]byte
-	d.opts.Rand(random[:])
-	mark = host + hex.EncodeToString(random[:])
-	return mark, markerEnvelope.Write(d.opts.FS, dir+"/"+markerName, []byte(mark))
+	return marker{dir: dir}, nil
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.
 func OwnerOf(fsys vfs.FS, dir string) (host helenus.HostID) {
 	if mark, err := markerEnvelope.Read(fsys, dir+"/"+markerName); err == nil && len(mark) >= 2*len(host) {
-		// This cannot fail: the checksum matched, so the marker is as readOrCreateMarker wrote it.
+		// This cannot fail: the checksum matched, so the marker is as claim wrote it.
 		_, _ = hex.Decode(host[:], mark[:2*len(host)])
 	}
 	return host

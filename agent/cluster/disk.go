@@ -89,17 +89,25 @@ func (l *Log) path(name string) string { return filepath.Join(l.cfg.Dir, name) }
 // HostID returns the host id of the node whose metadata is in dir, and generates it if the node is new. It lets the
 // node get a certificate before its first start. The node may be running.
 func HostID(fsys vfs.FS, dir string, random io.Reader) (helenus.HostID, error) {
-	l := &Log{fs: mirror{fsys, dir}, cfg: Config{Dir: dir, Rand: random}}
-	for _, one := range []string{dir, dir + copySuffix} {
-		if b, err := identityEnvelope.Read(fsys, filepath.Join(one, identityName)); err == nil &&
-			len(b) == len(l.self) {
-			return helenus.HostID(b), nil
-		}
+	if id := StoredHostID(fsys, dir); id != (helenus.HostID{}) {
+		return id, nil
 	}
+	l := &Log{fs: mirror{fsys, dir}, cfg: Config{Dir: dir, Rand: random}}
 	if err := l.fs.MkdirAll(dir); err != nil {
 		return l.self, fmt.Errorf("cluster: %w", err)
 	}
 	return l.identity()
+}
+
+// StoredHostID returns the host id in the metadata directory dir, or zero if there is no readable one. It writes
+// nothing.
+func StoredHostID(fsys vfs.FS, dir string) (id helenus.HostID) {
+	for _, one := range []string{dir, dir + copySuffix} {
+		if b, err := identityEnvelope.Read(fsys, filepath.Join(one, identityName)); err == nil && len(b) == len(id) {
+			return helenus.HostID(b)
+		}
+	}
+	return id
 }
 
 // IsUsed reports whether a node has ever started with its metadata in dir.

@@ -275,6 +275,7 @@ func (l *loader) check() {
 			"as in Cassandra, anonymous clients count as superusers")
 	}
 	l.checkManaged()
+	l.checkPorts()
 	if n := len(c.InitialToken); n > 0 && from("num_tokens") != "default" && n != c.NumTokens {
 		l.fail(from("initial_token"), "initial_token has %d tokens, num_tokens is %d", n, c.NumTokens)
 	} else if n > 0 {

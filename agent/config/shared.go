@@ -28,3 +28,8 @@ func Shared(c *Config, origins []Origin) map[string]string {
 	}
 	return out
 }
+
+// Binding returns, by name, the values of the shared settings that the flags of a joining node must not contradict.
+func Binding(c *Config) map[string]string {
+	return map[string]string{"cluster_name": c.ClusterName, "partitioner": c.Partitioner, "endpoint_snitch": c.Snitch}
+}

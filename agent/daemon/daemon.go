@@ -85,7 +85,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		"Read the configuration from this `file`, which uses cassandra.yaml's keys (default "+defaultConfigPath+")")
 	check := flags.Bool("check", false,
 		"Validate the configuration and the files it names, print each setting with its source, and exit")
-	onHost := flags.Bool("check-host", false, "Like --check, and also check this host's addresses and "+
+	onHost := flags.Bool("check-host", false, "Like --check, and also check this host's addresses, ports and "+
 		"directories (implied by --check for a file in "+filepath.Dir(defaultConfigPath)+")")
 	showVersion := flags.Bool("version", false, "Print the version and exit")
 	set := overrides{}
@@ -201,7 +201,7 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 		MemoryBytes: admin.MemoryBytes(), ReadFile: beside(file)})
 	if onHost || isServiceConfig(file) {
 		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, &loaded.Config),
-			checkHost(&loaded.Config))))
+			checkHost(&loaded.Config), agent.CheckDirectories(&loaded.Config, vfs.NewReal(), log))))
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 	"maps"
 	"net"
 	"os"
@@ -15,8 +16,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent"
 	"helenus/agent/config"
 	"helenus/agent/trust"
+	"helenus/internal/metrics"
+	"helenus/store/vfs"
 )
 
 // A mistake on the command line or in the file ends the program at once, with
@@ -226,8 +230,13 @@ func TestInitFlags(t *testing.T) {
 			[]string{dir + "/a/data", dir + "/b/data", dir + "/a/commitlog", dir + "/a/hints"}) {
 		t.Errorf("%+v", c)
 	}
+	if out, err := setUp(t, "init", "--set", "rpc_interface="+loopback.Name, "-"); err != nil ||
+		!strings.Contains(out, "\nrpc_interface: "+loopback.Name+"\n") {
+		t.Errorf("rpc_interface: %v\n%s", err, out)
+	}
 	for setting, want := range map[string]string{"rpc_address=192.0.2.1": "not an address of this host",
-		"hints_directory=" + file + "/hints": "cannot use directory"} {
+		"hints_directory=" + file + "/hints": "cannot use directory",
+		"native_transport_port=7199":         "native_transport_port and admin_port are both 7199"} {
 		err := Run(t.Context(), "test", []string{"--config", file, "--check-host", "--set", setting}, time.Now)
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v, want %q", setting, err, want)
@@ -238,13 +247,75 @@ func TestInitFlags(t *testing.T) {
 // A supervisor must retry if an interface is missing, which may appear later, but not if a setting is invalid.
 func TestPermanentErrors(t *testing.T) {
 	for setting, permanent := range map[string]bool{"num_tokens=many": true, "listen_interface=missing0": false,
-		"endpoint_snitch=PropertyFileSnitch": true, "gossip_key_file=missing": true} {
+		"endpoint_snitch=PropertyFileSnitch": true, "gossip_key_file=missing": true, "storage_port=9042": true} {
 		dir := t.TempDir()
 		err := Run(t.Context(), "test", []string{"--set", "data_file_directories=" + dir, "--set",
 			"commitlog_directory=" + dir, "--set", setting}, time.Now)
 		if err == nil || helenus.IsMisconfigured(err) != permanent {
 			t.Errorf("%s: %v; want permanent: %t", setting, err, permanent)
 		}
+	}
+}
+
+// --check-host and a start agree about directories that the node has used, and the start fails permanently.
+func TestUsedDirectories(t *testing.T) {
+	dir := t.TempDir()
+	args := func(data ...string) []string {
+		return []string{"--set", "data_file_directories=[" + dir + "/" + strings.Join(data, ","+dir+"/") + "]",
+			"--set", "commitlog_directory=" + dir + "/log", "--set", "log_level=error"}
+	}
+	loaded, err := load("", map[string]string{"data_file_directories": "[" + dir + "/a," + dir + "/b]",
+		"commitlog_directory": dir + "/log"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	node, err := agent.New(loaded.Config, agent.Env{FS: vfs.NewReal(), Net: agent.RealNet(), Now: time.Now,
+		Rand: random, Log: slog.New(slog.DiscardHandler), Metrics: metrics.New(), MemoryBytes: 1 << 30})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, data := range map[string][]string{"": {"a", "b", "new"}, "/b is missing": {"a"},
+		"listed first": {"b", "a"}} {
+		err := Run(t.Context(), "test", append(args(data...), "--check-host"), time.Now)
+		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("%v: %v, want %q", data, err, want)
+		}
+	}
+	if err := node.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if err := Run(t.Context(), "test", args("a"), time.Now); !helenus.IsMisconfigured(err) ||
+		!strings.Contains(err.Error(), "/b is missing") {
+		t.Errorf("start: %v", err)
+	}
+}
+
+func TestCheckPort(t *testing.T) {
+	held, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = held.Close() }()
+	c := config.Config{DataDirectories: []string{t.TempDir()}, CommitLogDirectory: t.TempDir(),
+		RPCAddress: "127.0.0.1", NativePort: held.Addr().(*net.TCPAddr).Port}
+	if err := checkHost(&c); err != nil {
+		t.Errorf("a port that the node may hold: %v", err)
+	}
+	c.NativePort = 942
+	ln, refusal := net.Listen("tcp", c.Listeners()[0].String())
+	if refusal == nil {
+		_ = ln.Close()
+	}
+	if err := checkHost(&c); (err != nil) != errors.Is(refusal, fs.ErrPermission) {
+		t.Errorf("a privileged port: %v, but binding it returns %v", err, refusal)
+	}
+}
+
+func TestChosenSettings(t *testing.T) {
+	s := setup{snitch: "SimpleSnitch", set: overrides{"cluster_name": "x", "num_tokens": "4"}}
+	got := s.chosen(&config.Config{ClusterName: "x", Snitch: "SimpleSnitch", Partitioner: "Murmur3Partitioner"})
+	if !maps.Equal(got, map[string]string{"cluster_name": "x", "endpoint_snitch": "SimpleSnitch"}) {
+		t.Errorf("chosen: %v", got)
 	}
 }
 
@@ -275,6 +346,7 @@ func TestSetupErrors(t *testing.T) {
 		"malformed or incomplete":      {"join", "127.0.0.1", token[:70]},
 		"cannot reach the cluster":     {"join", closed.Addr().String(), token},
 		"not an address of this host":  {"init", "--address", "192.0.2.1"},
+		"use --address e0":             {"init", "--set", "listen_interface=e0"},
 		"cannot use the CA":            {"init", "--ca", notCA},
 		"must be a PEM file":           {"init", "--ca", notCA + ".missing"},
 		"did you mean commitlog_sync?": {"init", "--set", "comitlog_sync=batch"},

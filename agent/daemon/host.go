@@ -74,11 +74,8 @@ func usableAddresses(all []net.Addr, preferIPv6 bool) []netip.Addr {
 // checkHost returns an error unless this user could run a node with this configuration on this host.
 func checkHost(c *config.Config) error {
 	errs := []error{checkDirectories(c)}
-	for _, a := range [][2]string{{"listen_address", c.ListenAddress}, {"rpc_address", c.RPCAddress},
-		{"admin_address", c.AdminAddress}, {"metrics_address", c.MetricsAddress}} {
-		if a[1] != "" {
-			errs = append(errs, checkLocal(a[0], a[1]))
-		}
+	for _, l := range c.Listeners() {
+		errs = append(errs, cmp.Or(checkLocal(l.HostSetting, l.Host), checkPort(l)))
 	}
 	// A node whose internode TLS is optional takes part in securing an open cluster, and creates its own key.
 	if _, err := os.Stat(trust.Store{DataDir: c.DataDirectories[0]}.Dir()); errors.Is(err, fs.ErrNotExist) &&
@@ -110,6 +107,21 @@ func checkLocal(name, address string) error {
 	ln, err := net.Listen("tcp", net.JoinHostPort(address, "0"))
 	if err != nil {
 		return fmt.Errorf("%s %s is not an address of this host: %w", name, address, err)
+	}
+	return ln.Close()
+}
+
+// checkPort returns an error if this user may not bind the port of l. A port that is in use passes, because the node
+// itself may be running; before a rolling restart, the node checks the ports that it does not hold.
+func checkPort(l config.Listener) error {
+	ln, err := net.Listen("tcp", l.String())
+	switch {
+	case errors.Is(err, unix.EADDRINUSE):
+		return nil
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("cannot use %s %d: %w; choose a port above 1023", l.PortSetting, l.Port, err)
+	case err != nil:
+		return fmt.Errorf("cannot use %s %d: %w", l.PortSetting, l.Port, err)
 	}
 	return ln.Close()
 }

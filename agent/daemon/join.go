@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/netip"
 	"os"
@@ -75,7 +76,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		belonged = n.store.Belongs(n.host)
 		joined, err := trust.Join(ctx, trust.Applicant{Store: n.store, Host: n.host, Used: n.used,
 			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: *replace, Now: s.now,
-			Dial: agent.RealNet().Dial}, member, token)
+			Dial: agent.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
 		if belonged && s.existing != nil && errors.Is(err, trust.ErrUnreachable) {
 			return nil // a repeated run must not fail because one member is down
 		}
@@ -92,6 +93,16 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	}
 	_, err = s.finish(ctx, !belonged)
 	return err
+}
+
+// chosen returns the settings of config.Binding that flags have given.
+func (s *setup) chosen(c *config.Config) map[string]string {
+	values := config.Binding(c)
+	maps.DeleteFunc(values, func(name, _ string) bool {
+		_, set := s.set[name]
+		return !set && (name != "endpoint_snitch" || s.snitch == "")
+	})
+	return values
 }
 
 func readToken(text string) (trust.Token, error) {

@@ -113,6 +113,8 @@ func (s *setup) parse(f *flag.FlagSet, args []string, required ...string) (value
 	}
 	f.Visit(func(one *flag.Flag) { s.given[one.Name] = true })
 	switch n := len(required); {
+	case s.set["listen_interface"] != "": // the address also goes into other settings, and to the cluster
+		return nil, fmt.Errorf("use --address %s instead of --set listen_interface", s.set["listen_interface"])
 	case len(values) < n:
 		return nil, fmt.Errorf("missing %s; see %s --help", required[len(values)], f.Name())
 	case len(values) > n+1:
@@ -167,6 +169,10 @@ func (s *setup) render() (string, *config.Config, error) {
 	}
 	maps.Copy(values, s.set)
 	take := func(name string) string {
+		if name == "rpc_address" && s.set[name] == "" && s.set["rpc_interface"] != "" {
+			delete(values, name)
+			name = "rpc_interface"
+		}
 		defer delete(values, name)
 		return name + ": " + values[name]
 	}
@@ -215,7 +221,7 @@ func (s *setup) inspect() (*config.Config, error) {
 		return nil, fmt.Errorf("%s already exists and is invalid; correct or remove it: %w", s.file, err)
 	}
 	have := &loaded.Config
-	withSet, err := config.Load(config.Sources{FileName: s.file, File: text, Flags: s.set})
+	withSet, err := config.Load(config.Sources{FileName: s.file, File: text, Flags: s.set, HostAddress: hostAddress})
 	if err != nil {
 		return nil, err
 	}

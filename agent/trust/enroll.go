@@ -6,6 +6,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"time"
@@ -198,6 +199,18 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 			"or use another --address", state.Nodes[occupant].HostID)
 	case !member && r.Replace != "" && meta.FindNode(state, r.Replace) == nil:
 		return fmt.Errorf("it replaces %q, which is not a member; `ctl status` lists them", r.Replace)
+	}
+	if self := state.Node(m.opts.Self); self != nil &&
+		self.Broadcast.Addr().IsLoopback() != r.Address.Addr().IsLoopback() {
+		return fmt.Errorf("its address is %s and this member's is %s, but other hosts cannot reach a loopback "+
+			"address, so all nodes or none must have one; use another --address", r.Address.Addr(),
+			self.Broadcast.Addr())
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.opts.Binding)) {
+		if value, chosen := r.Chosen[name]; chosen && value != m.opts.Binding[name] {
+			return fmt.Errorf("its %s is %q, but the cluster's is %q; omit the flag that sets it", name, value,
+				m.opts.Binding[name])
+		}
 	}
 	return nil
 }

@@ -41,8 +41,9 @@ type joinRequest struct {
 	Address   netip.AddrPort // the node's storage address
 	Replace   string
 	Used      bool
-	Now       int64         // the node's clock, in Unix seconds
-	Instance  meta.Instance `cbor:",omitzero"`
+	Now       int64             // the node's clock, in Unix seconds
+	Instance  meta.Instance     `cbor:",omitzero"`
+	Chosen    map[string]string `cbor:",omitempty"`
 }
 
 type joinResponse struct {
@@ -93,8 +94,10 @@ type Applicant struct {
 	Replace string         // see Enrollment
 	// Instance has the region and ID of the node's EC2 instance. The standing token needs it.
 	Instance meta.Instance
-	Now      func() time.Time
-	Dial     Dial
+	// Chosen has the settings of config.Binding that the operator has given, by name.
+	Chosen map[string]string
+	Now    func() time.Time
+	Dial   Dial
 }
 
 // Joined is the result of Join.
@@ -199,6 +202,7 @@ func (a *Applicant) ask(
 		Used:      a.Used,
 		Now:       a.Now().Unix(),
 		Instance:  a.Instance,
+		Chosen:    a.Chosen,
 	}
 	if err = writeMessage(conn, []byte{wire.FirstJoin}, request); err == nil {
 		response, err = readMessage[joinResponse](conn, securityBytesMax)

@@ -24,6 +24,8 @@ type KeeperOptions struct {
 	Alive  func(helenus.HostID) bool
 	// Settings are given to joining nodes; see Joined.
 	Settings map[string]string
+	// Binding has the settings that Applicant.Chosen must not contradict.
+	Binding map[string]string
 	// Enrolled is called after a node has redeemed a token.
 	Enrolled func(from netip.AddrPort, host helenus.HostID, token string)
 	// Vouch checks that a caller with the standing token is the instance that it claims to be.

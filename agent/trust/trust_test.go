@@ -9,6 +9,7 @@ import (
 	"crypto/x509/pkix"
 	"log/slog"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -165,6 +166,27 @@ func TestAttackerPosesAsMember(t *testing.T) {
 		Token{ca: certificate.Fingerprint(stolen.Chain[0])})
 	if err == nil || !strings.Contains(err.Error(), "impostor") {
 		t.Errorf("join: %v", err)
+	}
+}
+
+func TestApplicantMustFitCluster(t *testing.T) {
+	keeper := &Keeper{opts: KeeperOptions{Self: helenus.HostID{1}, Now: time.Now,
+		Binding: map[string]string{"endpoint_snitch": "Ec2Snitch", "cluster_name": "shop"}}}
+	for _, tt := range []struct{ member, applicant, snitch, want string }{
+		{"10.0.0.1:7000", "10.0.0.2:7000", "Ec2Snitch", ""},
+		{"127.0.0.1:7000", "127.0.0.2:7000", "Ec2Snitch", ""},
+		{"10.0.0.1:7000", "127.0.0.1:7000", "Ec2Snitch", "loopback"},
+		{"[::1]:7000", "10.0.0.2:7000", "Ec2Snitch", "loopback"},
+		{"10.0.0.1:7000", "10.0.0.2:7000", "SimpleSnitch", `the cluster's is "Ec2Snitch"`},
+	} {
+		state := meta.New(nil)
+		state.Nodes = []*meta.Node{{HostID: helenus.HostID{1}, Broadcast: netip.MustParseAddrPort(tt.member)}}
+		err := keeper.checkApplicant(state, &meta.Security{}, &joinRequest{Host: helenus.HostID{2},
+			Now: time.Now().Unix(), Address: netip.MustParseAddrPort(tt.applicant),
+			Chosen: map[string]string{"endpoint_snitch": tt.snitch}})
+		if (err == nil) != (tt.want == "") || err != nil && !strings.Contains(err.Error(), tt.want) {
+			t.Errorf("%+v: %v", tt, err)
+		}
 	}
 }
 
