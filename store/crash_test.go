@@ -165,6 +165,7 @@ func (h *history) again(def *schema.Table) {
 	receive(t, e, in)
 	if h.r.IntN(8) == 0 {
 		must(t, in.Discard())
+		return
 	}
 	must(t, s.Ingest(context.Background(), in))
 }
