@@ -272,6 +272,7 @@ func TestFaultyCluster(t *testing.T) {
 	for _, seed := range testenv.SeedList(few) {
 		layout := []Layout{fiveNodes, {Nodes: 5, Racks: 3, Replicas: 1}, {Nodes: 8, Datacenters: 2, Racks: 3},
 			{Nodes: 3, Racks: 3}}[seed%4]
+		layout.Managed = seed%3 == 2
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			inCluster(t, seed, layout, func(r *testCluster) {
 				now := r.Elapsed()
