@@ -47,11 +47,11 @@ func TestRequestLargerThanMemory(t *testing.T) {
 	inBubble(t, func(o *Options) { o.Budget = budget.New("native", 900<<10) }, func(h *harness) {
 		c := h.from("10.0.0.1", false)
 		defer c.Close()
-		for size, want := range map[int]string{450 << 10: "raise native_transport_max_request_data_in_flight",
-			1000 << 10: "enough memory for a message"} {
-			_, err := c.Query(h.Context(), "void", client.Bytes(make([]byte, size)))
-			wantError(h.T, err, helenus.CodeOverloaded, want)
-		}
+		// The order matters: the second request does not even fit the read buffer, which ends the connection.
+		_, err := c.Query(h.Context(), "void", client.Bytes(make([]byte, 450<<10)))
+		wantError(h.T, err, helenus.CodeOverloaded, "raise native_transport_max_request_data_in_flight")
+		_, err = c.Query(h.Context(), "void", client.Bytes(make([]byte, 1000<<10)))
+		wantError(h.T, err, helenus.CodeOverloaded, "enough memory for a message")
 		if held := h.server.stats.Held.Load(); held != 0 {
 			h.Errorf("%d requests were held", held)
 		}
