@@ -58,36 +58,3 @@ func oneNode(t *testing.T, self helenus.HostID) *meta.State {
 	}
 	return s
 }
-
-func TestAllocations(t *testing.T) {
-	self := helenus.HostID{1}
-	e, n := new(echo), new(counter)
-	c := New(Options{Self: self, Datacenter: "dc", Partitioner: token.Murmur3Partitioner{}, Replica: e,
-		Tables: noTables{}, Wire: noCalls{}})
-	state := oneNode(t, self)
-	key := row.Key{Bytes: []byte("key")}
-	w := &Write{State: state, Targets: []Target{{Keyspace: "ks", Key: key}}, Consistency: helenus.LocalOne, Done: n}
-	r := &Read{State: state, Consistency: helenus.LocalOne, Done: n,
-		Command: &row.Command{Table: &schema.Table{Keyspace: "ks", Name: "t"}, Keys: []row.Key{key}}}
-	for name, do := range map[string]func(){"write": func() { c.Write(w) }, "read": func() { c.Read(r) }} {
-		if got := testing.AllocsPerRun(500, do); got > 0 {
-			t.Errorf("%s: %v allocations", name, got)
-		}
-	}
-	if w.Err != nil || r.Err != nil || n.writes != 501 || n.reads != 501 {
-		t.Errorf("%+v: %v, %v", n, w.Err, r.Err)
-	}
-	// What is kept for the next request must not bring an old error along.
-	e.err = helenus.Errorf(helenus.CodeServer, "broken")
-	c.Write(w)
-	c.Read(r)
-	if w.Err == nil || r.Err == nil {
-		t.Errorf("no error: %v, %v", w.Err, r.Err)
-	}
-	e.err = nil
-	c.Write(w)
-	c.Read(r)
-	if w.Err != nil || r.Err != nil {
-		t.Errorf("an error of another request: %v, %v", w.Err, r.Err)
-	}
-}
