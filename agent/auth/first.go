@@ -2,7 +2,7 @@ package auth
 
 import (
 	"context"
-	"encoding/base64"
+	"encoding/base32"
 	"errors"
 	"io/fs"
 	"log/slog"
@@ -27,7 +27,7 @@ const (
 )
 
 const (
-	firstPasswordBytes = 18               // random bytes in a generated password
+	firstPasswordBytes = 15               // random bytes in a generated password
 	firstPause         = 10 * time.Second // delay between attempts
 )
 
@@ -98,7 +98,8 @@ func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) erro
 		if reset || password == "" {
 			chance := make([]byte, firstPasswordBytes)
 			g.opts.Rand(chance)
-			password = base64.RawURLEncoding.EncodeToString(chance)
+			// Only letters and digits: cqlsh takes a password that starts with a hyphen for a flag.
+			password = base32.StdEncoding.EncodeToString(chance)
 			if err := vfs.WriteFile(f.FS, file, []byte(password+"\n")); err != nil {
 				return err
 			}
