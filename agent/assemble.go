@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strconv"
@@ -406,7 +405,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 	a.paxos = paxos.New(paxos.Options{Store: a.store, Replica: a.replica, Wire: a.wire, Clock: a.clock, Partitioner: p,
 		Ledger: ledger, States: &a.applied, Tombstones: a.cfg.TombstoneFail, Panics: a.panics})
 
-	dir := cmp.Or(a.cfg.HintsDirectory, filepath.Join(filepath.Dir(a.cfg.CommitLogDirectory), "hints"))
+	dir := a.cfg.HintsDir()
 	a.hints, err = hint.Open(hint.Options{
 		FS:           a.plainFS,
 		Dir:          dir,

@@ -9,6 +9,8 @@
 package config
 
 import (
+	"cmp"
+	"path/filepath"
 	"time"
 
 	"helenus/agent/audit"
@@ -157,6 +159,11 @@ const (
 	CertificatesFiles   = "files"   // the operator supplies keystores and truststores, as with Cassandra
 	CertificatesManaged = "managed" // the cluster is its own CA; see agent/trust
 )
+
+// HintsDir returns hints_directory, or its default beside the commit log directory.
+func (c *Config) HintsDir() string {
+	return cmp.Or(c.HintsDirectory, filepath.Join(filepath.Dir(c.CommitLogDirectory), "hints"))
+}
 
 // Secured reports whether the storage port accepts only authenticated, encrypted connections.
 func (c *Config) Secured() bool {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"path/filepath"
 	"slices"
 
 	"golang.org/x/sys/unix"
@@ -87,8 +86,7 @@ func checkHost(c *config.Config) error {
 
 // directories returns the directories in which a node keeps its data.
 func directories(c *config.Config) []string {
-	hints := cmp.Or(c.HintsDirectory, filepath.Join(filepath.Dir(c.CommitLogDirectory), "hints"))
-	return slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, hints})
+	return slices.Concat(c.DataDirectories, []string{c.CommitLogDirectory, c.HintsDir()})
 }
 
 // checkDirectories returns an error unless the effective user can write or create all of the node's directories.
