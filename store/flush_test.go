@@ -73,3 +73,30 @@ func TestFlushBySize(t *testing.T) {
 		})
 	}
 }
+
+// A few rows in each of many tables fit in the memtable limit of a node with a memory_limit of 512 MiB.
+func TestManySmallTablesCauseNoFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, first := openTiny(t, vfs.NewMem(), func(o *Options) {
+			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<20, 1<<30
+		})
+		defer s.Close()
+		defs := []*schema.Table{first}
+		for i := 1; i < 2000; i++ {
+			def := *first
+			def.Name, def.ID[14], def.ID[15] = fmt.Sprint("many", i), byte(i>>8)+1, byte(i)
+			defs = append(defs, &def)
+		}
+		must(t, s.SetSchema(schemaOf(defs...), 2))
+		for _, def := range defs {
+			for key := range 3 {
+				must(t, put(t, s, def, key, key))
+			}
+		}
+		time.Sleep(2 * time.Second)
+		t.Logf("the memtables have %d bytes", s.MemoryBytes())
+		if n := s.stats.Flushes.Load(); n != 0 {
+			t.Errorf("%d flushes", n)
+		}
+	})
+}

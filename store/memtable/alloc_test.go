@@ -1,10 +1,12 @@
 package memtable
 
 import (
+	"cmp"
 	"encoding/binary"
 	"math/rand/v2"
 	"testing"
 
+	"helenus/internal/budget"
 	"helenus/internal/test/cputime"
 	"helenus/store/row"
 )
@@ -55,4 +57,28 @@ func BenchmarkInsert(b *testing.B) {
 	st := m.Stats()
 	b.ReportMetric(float64(st.Used)/float64(st.Partitions), "B/partition")
 	m.Unref()
+}
+
+// The memory of a memtable follows its data, whatever the number of shards.
+func TestMemoryFollowsData(t *testing.T) {
+	table := makeTable(t, "k bigint | c int | v blob")
+	for _, tt := range []struct{ shards, rows, bytesMax int }{
+		{8, 3, 8 << 10}, {96, 3, 8 << 10}, {8, 100, 128 << 10}, {96, 1000, 1 << 20},
+	} {
+		memory := budget.New("test", 1<<30)
+		m := New(Options{Partitioner: murmur, Shards: tt.shards, Budget: memory})
+		for _, encoded := range inserts(t, tt.rows) {
+			var u row.Update
+			if err := cmp.Or(u.Reset(encoded, table, murmur), m.Apply(&u)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if n := m.Bytes(); n > int64(tt.bytesMax) || n != memory.Used() || n < m.Stats().Used {
+			t.Errorf("%+v: the memtable has %d bytes, and the budget was charged %d", tt, n, memory.Used())
+		}
+		m.Unref()
+		if n := memory.Used(); n != 0 {
+			t.Errorf("%+v: %d bytes are still charged", tt, n)
+		}
+	}
 }

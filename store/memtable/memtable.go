@@ -54,7 +54,7 @@ type Memtable struct {
 	smallMax    int
 	all         []row.Slice
 	refs        atomic.Int64
-	bytes       atomic.Int64 // charged to the budget
+	memory      memory
 	partitions  atomic.Int64
 
 	pools   *Pools
@@ -90,6 +90,7 @@ func New(o Options) *Memtable {
 		shards:      make([]shard, o.Shards),
 		smallMax:    o.SmallBytesMax,
 		all:         row.AllRows(),
+		memory:      memory{heap: o.OnHeap, budget: o.Budget},
 		pools:       o.Pools,
 	}
 	m.refs.Store(1)
@@ -97,8 +98,8 @@ func New(o Options) *Memtable {
 	for i := range m.shards {
 		s := &m.shards[i]
 		s.stats = emptyStats()
-		s.arena.slabs.Store(new([]slab))
-		s.arena.heap, s.arena.budget, s.arena.total = o.OnHeap, o.Budget, &m.bytes
+		s.arena.chunks.Store(new([][]byte))
+		s.arena.memory = &m.memory
 		s.random = uint64(i) + 0x9e3779b97f4a7c15
 	}
 	return m
@@ -116,9 +117,10 @@ func (m *Memtable) Unref() {
 	n := m.refs.Add(-1)
 	if n == 0 {
 		for i := range m.shards {
-			m.shards[i].arena.free()
+			m.shards[i].arena.chunks.Store(new([][]byte))
 			m.shards[i].index = index{}
 		}
+		m.memory.free()
 	}
 	if n < 0 {
 		assert.That(false, "memtable: negative reference count")
@@ -211,7 +213,7 @@ func (m *Memtable) MinTimestamp(k row.Key) (least int64, ok bool) {
 }
 
 // Bytes returns the memory charged to the budget. It grows a slab at a time.
-func (m *Memtable) Bytes() int64 { return m.bytes.Load() }
+func (m *Memtable) Bytes() int64 { return m.memory.total.Load() }
 
 // Partitions returns the number of partitions.
 func (m *Memtable) Partitions() int { return int(m.partitions.Load()) }
