@@ -299,3 +299,29 @@ func TestImportRefusesLiveData(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// TestImportOfDBFilesOnly imports a copy of *.db, beside the leftovers of another SSTable. The result must be fit for
+// incremental backups and for streaming.
+func TestImportOfDBFilesOnly(t *testing.T) {
+	ctx := context.Background()
+	mem := vfs.NewMem()
+	snapshotOf(t, mem, "copy", 1)
+	for _, c := range []string{"TOC.txt", "Digest.crc32"} {
+		must(t, mem.Rename("copy/nb-1-big-"+c, "copy/nb-7-big-"+c))
+	}
+	s, def := openTiny(t, mem, func(o *Options) { o.Backups = true })
+	defer s.Close()
+	must(t, s.Import(ctx, def.ID, []string{"copy"}, transfer.ImportOptions{}))
+	to, _ := openTiny(t, vfs.NewMem(), nil)
+	defer to.Close()
+	e, err := s.Export(ctx, def.ID, []token.Range{token.Whole()})
+	must(t, err)
+	defer e.Close()
+	in, err := to.NewIncoming(def.ID)
+	must(t, err)
+	receive(t, e, in)
+	must(t, to.Ingest(ctx, in))
+	if got := fmt.Sprint(values(t, to, def)); got != "map[1:2]" {
+		t.Fatal(got)
+	}
+}

@@ -3,6 +3,7 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus/store/sstable"
 	"helenus/store/vfs"
@@ -39,7 +40,9 @@ func Backup(fsys vfs.FS, dir string, d sstable.Descriptor) error {
 			link(name)
 		}
 	}
-	link(toc) // last, so that a visible TOC implies a complete backup
+	if slices.Contains(names, toc) { // an imported SSTable may have none
+		link(toc) // last, so that a visible TOC implies a complete backup
+	}
 	if err == nil {
 		err = fsys.SyncDir(to)
 	}

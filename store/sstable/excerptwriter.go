@@ -237,7 +237,10 @@ func (w *ExcerptWriter) finishWhole() error {
 		return fmt.Errorf("%s: %w", Checksums, err)
 	}
 	for _, c := range slices.Sorted(maps.Keys(want)) {
-		got := w.sums[c]
+		got, sent := w.sums[c]
+		if !sent && slices.Contains(optionalComponents[:], c) {
+			continue
+		}
 		// Skip Statistics.db. It has checksums of its own, and Relabel may have changed it without updating
 		// Checksums.db.
 		if c != Statistics && (got.bytes != want[c].bytes || !slices.Equal(got.sums, want[c].sums)) {

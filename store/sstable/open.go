@@ -66,10 +66,13 @@ func (t *Table) open() error {
 	if err := t.openRows(); err != nil {
 		return err
 	}
-	if err := t.readLookup(); err != nil || !t.foreign {
+	if err := t.readLookup(); err != nil {
 		return err
 	}
-	return t.adopt()
+	if t.foreign {
+		return t.adopt()
+	}
+	return t.forgetAbsent()
 }
 
 // openRows opens the components needed for a sequential scan.

@@ -56,7 +56,8 @@ func (e *ImportError) Error() string {
 }
 
 // List returns the SSTables in a directory that is to be imported. An incomplete SSTable or an unsupported format is an
-// error, because skipping it would silently import only part of the data.
+// error, because skipping it would silently import only part of the data. What remains of an SSTable after the removal
+// of all its *.db files is ignored.
 func List(fsys vfs.FS, dir string) (out []Location, err error) {
 	names, err := fsys.List(dir)
 	if err != nil {
@@ -74,6 +75,14 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 	sets, incomplete, err := sstable.List(fsys, dir)
 	if err != nil {
 		return nil, err
+	}
+	leftovers, err := sstable.Leftovers(fsys, dir)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range leftovers {
+		d, _, _ := sstable.ParseFile(name)
+		incomplete = slices.DeleteFunc(incomplete, func(x sstable.Descriptor) bool { return x == d })
 	}
 	for _, d := range incomplete {
 		if !gone[d] {
