@@ -43,7 +43,7 @@ func (a *Agent) truncate(t query.TruncateTable) error {
 	ctx, cancel := context.WithTimeout(context.Background(), a.settings.Config().TruncateTimeout)
 	defer cancel()
 	return a.coord.Truncate(ctx, a.applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
-		return a.catalog.Commit(ctx, meta.Truncate{Table: t.Table.ID})
+		return a.catalog.Commit(ctx, meta.Truncate{Table: t.Table.ID, Millis: a.clock.Now().UnixMilli()})
 	})
 }
 

@@ -428,7 +428,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 	if err != nil {
 		return err
 	}
-	if a.store.Stats().LogCorruptions.Load() > 0 {
+	if stats := a.store.Stats(); stats.LogCorruptions.Load() > 0 || stats.TablesReplaced.Load() > 0 {
 		a.hints.NoteLoss()
 	}
 
@@ -533,7 +533,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Self:   a.cluster.Self(),
 		States: &a.applied,
 		Serve:  a.server.Run,
-		Flush:  a.store.FlushAll,
+		Drain:  a.store.Drain,
 		Listen: func(ctx context.Context) (net.Listener, error) {
 			return a.env.Net.Listen(ctx, net.JoinHostPort(a.cfg.RPCAddress, strconv.Itoa(a.cfg.NativePort)))
 		},

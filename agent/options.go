@@ -21,6 +21,7 @@ import (
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/commitlog"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
 
@@ -85,6 +86,8 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		Compactors:       cfg.ConcurrentCompactors,
 		AutoSnapshot:     cfg.AutoSnapshot,
 		AutoSnapshotTTL:  cfg.AutoSnapshotTTL,
+		RemovedAt:        a.removedAt,
+		DescribeCluster:  a.describeCluster,
 		OnHealthChange:   a.trouble.Raise,
 		StopOnCorruption: cfg.DiskFailurePolicy == config.FailureDie ||
 			cfg.DiskFailurePolicy == config.FailureStopParanoid,
@@ -105,6 +108,16 @@ func (a *Agent) gcBefore(t *schema.Table, now int64) token.Times {
 		return token.Times{}
 	}
 	return s.GCBefore(t, now)
+}
+
+// removedAt tells the store when a table was truncated or dropped.
+func (a *Agent) removedAt(id schema.TableID) int64 { return a.catalog.Applying().RemovedAt(id) }
+
+// describeCluster describes the cluster for a snapshot. It uses the applied State, which still has a table while the
+// store drops it.
+func (a *Agent) describeCluster() *snapshot.Cluster {
+	// There is no applied State yet if the store resumes an interrupted drop while it is being opened.
+	return storage.DescribeCluster(cmp.Or(a.applied.State(), a.cluster.State()), a.cluster.Self())
 }
 
 // owned returns the token ranges of a table that this node replicates.

@@ -1,6 +1,9 @@
 package agent
 
 import (
+	"encoding/json"
+	"os"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -36,8 +39,9 @@ func TestSnapshotOperations(t *testing.T) {
 	r.wants("SELECT name, keyspace_name, table_name, ephemeral FROM system_views.snapshots WHERE name = 'one'",
 		"'one' 'ks' 'a' false\n")
 	list := get[report.SnapshotList](r, "/snapshots").Snapshots
-	if len(list) != 3 || list[0].Name != "all" || list[0].Expires == nil || list[2].Expires != nil ||
-		list[2].DiskBytes <= list[2].TrueBytes {
+	// ks.b is empty, so it is not listed.
+	if len(list) != 2 || list[0].Name != "all" || list[0].Table != "a" || list[0].Expires == nil ||
+		list[1].Expires != nil || list[1].DiskBytes <= list[1].TrueBytes {
 		t.Errorf("%+v", list)
 	}
 	r.cql("DROP KEYSPACE ks")
@@ -56,4 +60,68 @@ func TestSnapshotOperations(t *testing.T) {
 		t.Error(code, body)
 	}
 	r.wants("SELECT name FROM system_views.snapshots", "")
+}
+
+// TestSnapshotRecreatesCluster replays the schema and the roles from a snapshot into an empty cluster. The snapshot is
+// that of a dropped table, which must show the cluster as it was before the DROP.
+func TestSnapshotRecreatesCluster(t *testing.T) {
+	settings := []string{"authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
+		"user_defined_functions_enabled=true", "materialized_views_enabled=true"}
+	replay := func(r *running, script []byte) {
+		for statement := range strings.SplitSeq(strings.TrimSpace(string(script)), ";\n") {
+			r.cql(statement)
+		}
+	}
+	script, err := os.ReadFile("testdata/snapshot.cql")
+	if err != nil {
+		t.Fatal(err)
+	}
+	disk := vfs.NewMem()
+	old := start(t, disk, settings...)
+	replay(old, script)
+	const describe = "DESCRIBE SCHEMA WITH INTERNALS"
+	state, described := old.State(), old.cql(describe)
+	old.cql(`DROP KEYSPACE "Shop"`)
+	snapshots, err := old.store.Snapshots()
+	if err != nil || len(snapshots) != 3 {
+		t.Fatal(snapshots, err)
+	}
+	read := func(name string) []byte {
+		var first []byte
+		for i, x := range snapshots {
+			b, err := vfs.ReadFile(disk, x.Dirs[0]+"/"+name, 1<<20)
+			if i == 0 {
+				first = b
+			}
+			if err != nil || string(b) != string(first) {
+				t.Fatalf("%s differs in %s: %v", name, x.Dirs[0], err)
+			}
+		}
+		return first
+	}
+
+	fresh := start(t, vfs.NewMem(), settings...)
+	replay(fresh, read("cluster_schema.cql"))
+	replay(fresh, read("roles.cql"))
+	fresh.wants(describe, described)
+	roles := fresh.State().Roles
+	for _, want := range state.Roles.Sorted() {
+		got := *roles.Find(want.Name)
+		if got.Generation = want.Generation; want.Name == "cassandra" {
+			got.Hash = want.Hash // an existing role keeps its password
+		}
+		if !reflect.DeepEqual(&got, want) {
+			t.Errorf("got role %+v, want %+v", got, *want)
+		}
+	}
+	if id, _ := roles.Identity("spiffe://shop/orders"); id.Role != "O'Brien/x" {
+		t.Errorf("the identity belongs to %q", id.Role)
+	}
+
+	var ring struct{ Nodes []struct{ Tokens []string } }
+	if err := json.Unmarshal(read("ring.json"), &ring); err != nil || len(ring.Nodes) != 1 ||
+		len(ring.Nodes[0].Tokens) != 4 ||
+		ring.Nodes[0].Tokens[0] != state.Partitioner.Format(state.Nodes[0].Tokens[0]) {
+		t.Errorf("got ring %+v, %v", ring, err)
+	}
 }

@@ -53,13 +53,7 @@ func (s *Store) Apply(w *PendingWrite) {
 		return
 	}
 	waited := s.memory.waitForSpace()
-	var err error
-	if waited {
-		err = s.health.refusal(w)
-	}
-	if err == nil {
-		err = w.appendToLog()
-	}
+	err := w.appendToLog()
 	if waited {
 		s.memory.wakeWriter()
 	}
@@ -82,6 +76,11 @@ func (w *PendingWrite) appendToLog() error {
 	s := w.store
 	s.memtableSwitch.RLock()
 	defer s.memtableSwitch.RUnlock()
+	// Check again, since the write may have waited for memory. Doing so under the lock also ensures that no write gets
+	// past the last flush of Drain.
+	if err := s.health.refusal(w); err != nil {
+		return err
+	}
 	for i := range w.targets {
 		x := &w.targets[i]
 		if x.memtable = x.t.pinMemtable(); x.memtable == nil {

@@ -28,14 +28,23 @@ func storedTables(sch *schema.Schema) []*schema.Table {
 	return out
 }
 
-// openTables opens the SSTables of all tables.
-func (s *Store) openTables() error {
+// openTables opens the SSTables of all tables. It returns the tables whose SSTables were replaced after a drain.
+func (s *Store) openTables() (replaced []*schema.Table, err error) {
 	first := s.tables.Load()
 	set := &tableSet{schema: first.schema, epoch: first.epoch, byID: make(map[schema.TableID]*table)}
 	for _, def := range storedTables(first.schema) {
-		t, err := openTable(s, def)
+		var t *table
+		var differs bool
+		if s.dirs.drain == nil {
+			t, err = openTable(s, def)
+		} else {
+			t, differs, err = s.openDrained(def, s.dirs.drain[def.ID])
+		}
 		if err != nil {
-			return err
+			return nil, err
+		}
+		if differs {
+			replaced = append(replaced, def)
 		}
 		set.byID[def.ID] = t
 		set.sorted = append(set.sorted, t)
@@ -43,7 +52,7 @@ func (s *Store) openTables() error {
 		s.tables.Store(set)
 	}
 	s.tables.Store(set)
-	return nil
+	return replaced, nil
 }
 
 // warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be left by a crash just
@@ -269,8 +278,9 @@ func (t *table) removeAllRows() error {
 	defer t.store.memory.wakeWriter()
 	defer v.release()
 	if len(v.files) > 0 && t.keepsSnapshots() {
-		if err := t.store.snapshots.TakeTimed(t.forSnapshot(v.files), "truncated-%d-%s",
-			t.store.opts.AutoSnapshotTTL); err != nil {
+		o := &t.store.opts
+		if err := t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.DescribeCluster()), "truncated-%d-%s",
+			o.removedAt(t.id, o.Now()), o.AutoSnapshotTTL); err != nil {
 			return err
 		}
 	}

@@ -181,7 +181,8 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	if c == nil || err != nil { // c is nil if the SSTable was compacted in the meantime
 		return err
 	}
-	err = s.snapshots.TakeTimed(t.forSnapshot([]*sstable.Table{f}), "scrub-%d-%s", s.opts.AutoSnapshotTTL)
+	err = s.snapshots.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.DescribeCluster()), "scrub-%d-%s",
+		s.opts.Now(), s.opts.AutoSnapshotTTL)
 	if err == nil && slices.Contains(c.def.Flags(), "counter") {
 		err = s.RenewCounterID()
 	}

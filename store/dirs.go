@@ -34,6 +34,7 @@ var markerEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 
 type directories struct {
 	opts  *Options
 	locks []io.Closer
+	drain drainRecord // as survey found it
 }
 
 // dataDirs returns all data directories, DataDir first.
@@ -104,11 +105,17 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 	if err != nil && there {
 		return nil, nil, err
 	}
+	if d.drain, err = d.opts.readDrainRecord(); err != nil {
+		return nil, nil, err
+	}
 	where := map[string]string{} // maps each listed marker to the last known path of its directory
 	var marks []string
 	for _, line := range strings.Split(strings.TrimSuffix(string(list), "\n"), "\n") {
 		if entry, err := markerEnvelope.Unseal([]byte(line + "\n")); err == nil {
 			mark, dir, _ := strings.Cut(string(entry), "\t")
+			if d.drain != nil && dir == d.opts.LogDir && !slices.Contains(d.opts.dataDirs(), dir) {
+				continue // the commit log of a drained node holds nothing, so its directory may have been emptied
+			}
 			where[mark] = dir
 			marks = append(marks, mark)
 		} else if there {
@@ -166,7 +173,8 @@ func (d *directories) readMarker(dir string, where map[string]string) (marker, e
 		if at == dir {
 			return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s had data of this node, but its marker "+
 				"file %s is missing: is its disk mounted? If the marker or the directory is permanently lost, remove "+
-				"its line from %s/%s", dir, markerName, d.opts.DataDir, markerListName))
+				"its line from %s/%s. The commit log directory may be emptied only after ctl drain", dir, markerName,
+				d.opts.DataDir, markerListName))
 		}
 	}
 	return marker{dir: dir}, nil

@@ -146,7 +146,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		return files, nil
 	}
 	if n.resumed {
-		if kept, err := t.store.snapshots.RecoverDropped(t.forSnapshot(nil), n.at); kept || err != nil {
+		if kept, err := t.store.snapshots.RecoverDropped(t.forSnapshot(nil, nil), n.at[t.id]); kept || err != nil {
 			return files, err
 		}
 	}
@@ -167,9 +167,9 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 			files = append(files, f)
 		}
 	}
-	dropped := t.forSnapshot(files)
+	dropped := t.forSnapshot(files, n.cluster)
 	dropped.Schema = n.from
-	return files, t.store.snapshots.TakeDropped(dropped, n.at, t.store.opts.AutoSnapshotTTL)
+	return files, t.store.snapshots.TakeDropped(dropped, n.at[t.id], t.store.opts.AutoSnapshotTTL)
 }
 
 func (t *table) warnOfPartialSnapshot(err error) {

@@ -13,6 +13,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/store/snapshot"
 	"helenus/store/vfs"
 )
 
@@ -21,9 +22,11 @@ import (
 // the tables, and the next start uses the definitions in this file to complete the drop. See
 // docs/format/directories.md.
 type dropRecord struct {
-	path    string
-	from    *schema.Schema // a schema that still contains the dropped tables
-	at      time.Time      // when they were dropped
+	path string
+	from *schema.Schema // a schema that still contains the dropped tables
+	// at holds the time at which each table was dropped. A node that was down applies several statements at once.
+	at      map[schema.TableID]time.Time
+	cluster *snapshot.Cluster // for the automatic snapshots; not stored
 	tables  []*table
 	resumed bool         // the file was found at startup, so a crash has interrupted the drop
 	left    atomic.Int32 // tables that are not removed yet
@@ -38,9 +41,14 @@ func (d *pendingDrops) writeRecord(from *schema.Schema, epoch uint64, tables []*
 	n := &dropRecord{
 		path:   fmt.Sprintf("%s/%s%020d", d.store.opts.DataDir, dropRecordPrefix, epoch),
 		from:   from,
-		at:     d.store.opts.Now(),
+		at:     map[schema.TableID]time.Time{},
 		tables: tables,
 	}
+	now := d.store.opts.Now()
+	for _, t := range tables {
+		n.at[t.id] = d.store.opts.removedAt(t.id, now)
+	}
+	n.describeCluster(&d.store.opts)
 	if err := dropRecordEnvelope.Write(d.store.opts.FS, n.path, n.encode()); err != nil {
 		d.store.opts.Log.Warn("cannot record a table drop; a crash now would leave the tables without a snapshot",
 			"error", err)
@@ -48,9 +56,17 @@ func (d *pendingDrops) writeRecord(from *schema.Schema, epoch uint64, tables []*
 	return n
 }
 
+func (n *dropRecord) describeCluster(o *Options) {
+	if slices.ContainsFunc(n.tables, (*table).keepsSnapshots) {
+		n.cluster = o.DescribeCluster()
+	}
+}
+
 func (n *dropRecord) encode() []byte {
+	b := binary.BigEndian.AppendUint64(nil, uint64(len(n.tables)))
 	keyspaces := map[string]*schema.Keyspace{}
 	for _, t := range n.tables {
+		b = binary.BigEndian.AppendUint64(append(b, t.id[:]...), uint64(n.at[t.id].UnixMilli()))
 		def := t.def.Load()
 		if keyspaces[def.Keyspace] == nil {
 			ks := *n.from.Keyspaces[def.Keyspace]
@@ -59,12 +75,16 @@ func (n *dropRecord) encode() []byte {
 		}
 		keyspaces[def.Keyspace].Tables[def.Name] = def
 	}
-	return meta.EncodeKeyspaces(binary.BigEndian.AppendUint64(nil, uint64(n.at.UnixMilli())), keyspaces)
+	return meta.EncodeKeyspaces(b, keyspaces)
 }
 
 func (n *dropRecord) decode(b []byte) error {
 	r := field.Read(b)
-	at := time.UnixMilli(int64(r.Uint64()))
+	at := map[schema.TableID]time.Time{}
+	for left := r.Uint64(); left > 0 && r.OK(); left-- {
+		id := schema.TableID(r.ID())
+		at[id] = time.UnixMilli(int64(r.Uint64()))
+	}
 	keyspaces, err := meta.DecodeKeyspaces(r.Rest())
 	if err != nil {
 		return err
@@ -143,6 +163,7 @@ func (d *pendingDrops) resume(notes []*dropRecord) {
 		if len(n.tables) == 0 {
 			d.removeRecord(n)
 		}
+		n.describeCluster(&d.store.opts)
 		d.enqueue(n)
 	}
 }

@@ -40,10 +40,11 @@ type WriteFailure struct {
 	Log       bool  // the commit log failed
 }
 
-// WriteFailure reports whether writes are refused. Options.OnHealthChange is called when that changes.
+// WriteFailure reports whether writes are refused because of a disk problem. Options.OnHealthChange is called when that
+// changes.
 func (s *Store) WriteFailure() WriteFailure {
 	f := s.health.failure.Load()
-	if f == nil {
+	if f == nil || errors.Is(f.err, errDrained) {
 		return WriteFailure{}
 	}
 	return WriteFailure{f.err, f.full, f.log}
@@ -78,6 +79,21 @@ func isStalled(err error) bool {
 // guarantee durability.
 func (h *health) refuseUntilRestart(err error) {
 	h.refuseWrites(&failure{err: err}, "disk write failed, refusing writes; fix the disk and restart the node")
+}
+
+// refuseForDrain refuses writes until a restart, without reporting a disk problem. It returns false if they are already
+// refused for good because of one.
+func (h *health) refuseForDrain() bool {
+	for {
+		old := h.failure.Load()
+		if old != nil && !old.full {
+			return errors.Is(old.err, errDrained)
+		}
+		if h.failure.CompareAndSwap(old, &failure{err: errDrained}) {
+			h.memory.setStallDisabled(true)
+			return true
+		}
+	}
 }
 
 // failFlush refuses writes after a failed flush. If the disk was full, resume retries the flush.

@@ -46,6 +46,9 @@ func (s *Store) replay() error {
 			return fmt.Errorf("store: replay: %w", err)
 		}
 	}
+	if s.dirs.drain != nil && stats.Records == 0 {
+		stats.Corruptions, stats.Catalog = nil, "" // whatever is missing from the log of a drained store was flushed
+	}
 	if r.warnOfLogCorruption(&stats); s.stats.LogCorruptions.Load() > 0 {
 		if err := s.RenewCounterID(); err != nil {
 			return err

@@ -32,11 +32,12 @@ func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.Table
 		s.compactors.wake()
 	}
 	var tables []snapshot.Table
+	cluster := s.opts.DescribeCluster()
 	for _, id := range ids {
 		if t := s.table(id); t != nil {
 			if files, err := t.acquireFiles(); err == nil {
 				defer t.releaseFiles(files)
-				tables = append(tables, t.forSnapshot(files))
+				tables = append(tables, t.forSnapshot(files, cluster))
 			}
 		}
 	}
@@ -61,8 +62,24 @@ func (s *Store) holdSchema(id schema.TableID) (exists bool, release func()) {
 	return s.table(id) != nil, s.schemaMutex.Unlock
 }
 
-func (t *table) forSnapshot(files []*sstable.Table) snapshot.Table {
-	return snapshot.Table{Schema: t.store.tables.Load().schema, Def: t.def.Load(), Dirs: t.dirs, Files: files}
+func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) snapshot.Table {
+	return snapshot.Table{
+		Schema:  t.store.tables.Load().schema,
+		Def:     t.def.Load(),
+		Dirs:    t.dirs,
+		Files:   files,
+		Cluster: cluster,
+	}
+}
+
+// removedAt returns the time for the name of a table's automatic snapshot.
+func (o *Options) removedAt(id schema.TableID, now time.Time) time.Time {
+	if o.RemovedAt != nil {
+		if millis := o.RemovedAt(id); millis != 0 {
+			return time.UnixMilli(millis)
+		}
+	}
+	return now
 }
 
 // snapshotBeforeCompaction snapshots all SSTables if Options.SnapshotBeforeCompaction is set.
@@ -75,7 +92,8 @@ func (t *table) snapshotBeforeCompaction() error {
 		return nil
 	}
 	defer v.release()
-	return t.store.snapshots.TakeTimed(t.forSnapshot(v.files), "%d-compact-%s", 0)
+	o := &t.store.opts
+	return t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.DescribeCluster()), "%d-compact-%s", o.Now(), 0)
 }
 
 // SetBackups switches incremental backups on or off.

@@ -74,6 +74,12 @@ type Options struct {
 	// AutoSnapshotTTL, or never if that is 0.
 	AutoSnapshot    bool
 	AutoSnapshotTTL time.Duration
+	// RemovedAt returns the time after which the automatic snapshot of a truncated or dropped table is named, in Unix
+	// milliseconds. All nodes should get the same result. If it is nil or returns 0, Now is used.
+	RemovedAt func(schema.TableID) int64
+	// DescribeCluster returns the files that describe the cluster in a snapshot. It may be nil, or return nil. For a
+	// dropped table it is called during SetSchema.
+	DescribeCluster func() *snapshot.Cluster
 	// Backups enables incremental backups. SetBackups changes it at run time.
 	Backups bool
 	// SnapshotBeforeCompaction makes a snapshot of a table before each compaction of it.
@@ -135,6 +141,9 @@ type Store struct {
 
 	counterID counterID
 
+	drained  atomic.Bool                  // Drain has succeeded
+	replaced map[schema.TableID]time.Time // see Replaced
+
 	memory          memtableMemory
 	compactors      compactors
 	transactionSeed [8]byte // random; see txnIDs
@@ -171,6 +180,9 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		opts.GCBefore = func(t *schema.Table, now int64) token.Times {
 			return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
 		}
+	}
+	if opts.DescribeCluster == nil {
+		opts.DescribeCluster = func() *snapshot.Cluster { return nil }
 	}
 	s := &Store{opts: opts, began: time.Now()}
 	s.memtableSwitch = newSharedMutex()
@@ -243,7 +255,8 @@ func (s *Store) openAll() error {
 	if err := s.counterID.load(&s.opts); err != nil {
 		return err
 	}
-	if err := s.openTables(); err != nil {
+	replaced, err := s.openTables()
+	if err != nil {
 		return err
 	}
 	notes, err := s.drops.openDropped(s.tables.Load())
@@ -257,6 +270,9 @@ func (s *Store) openAll() error {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}
 	if err := s.replay(); err != nil {
+		return err
+	}
+	if err := s.endDrain(replaced); err != nil {
 		return err
 	}
 	s.drops.resume(notes)
@@ -282,7 +298,12 @@ func (s *Store) Close() error {
 	s.stop()
 	s.memory.close()
 	s.run.Wait()
-	return s.closeParts()
+	var err error
+	if s.drained.Load() {
+		// A TRUNCATE, or a compaction that an operator requested, may have changed the SSTables since the drain.
+		err = s.recordDrain()
+	}
+	return errors.Join(err, s.closeParts())
 }
 
 // closeParts waits for flushes, truncations and compactions that are running. It closes the

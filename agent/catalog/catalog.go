@@ -6,6 +6,7 @@
 package catalog
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -41,8 +42,9 @@ type Options struct {
 // Catalog keeps the store in step with the metadata. It implements query.Metadata.
 type Catalog struct {
 	opts      Options
-	applying  lock.Mutex // held while a State is applied
-	truncated meta.Epoch // guarded by applying: truncations up to this epoch are done
+	applying  lock.Mutex                 // held while a State is applied
+	truncated meta.Epoch                 // guarded by applying: truncations up to this epoch are done
+	target    atomic.Pointer[meta.State] // see Applying
 }
 
 // New returns a Catalog. Call Recover before Commit, Apply or Run.
@@ -53,6 +55,9 @@ func New(opts Options) *Catalog {
 
 // State returns the newest metadata that the store has applied.
 func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
+
+// Applying returns the metadata that the store is being updated to, or was last updated to.
+func (c *Catalog) Applying() *meta.State { return cmp.Or(c.target.Load(), c.State()) }
 
 // Commit commits a change to the cluster metadata and applies it locally, so that the caller can use the result at
 // once. If only the second step fails, the change is still committed.
@@ -78,6 +83,7 @@ func (c *Catalog) Apply(state *meta.State) error {
 	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
 	c.applying.Lock()
 	defer c.applying.Unlock()
+	c.target.Store(state)
 	if c.State().Schema != state.Schema {
 		// Truncate before changing the schema. A table that was dropped and recreated with the same ID may have
 		// different columns now, and its old data must be removed while the store can still read it.

@@ -188,7 +188,7 @@ func (m *Monitor) Metrics() []metrics.Metric {
 			Kind: metrics.GaugeKind,
 			Read: func(emit func(metrics.Value)) {
 				n := 0.0
-				if m.opts.Store.Failure() != nil {
+				if m.opts.Store.WriteFailure().Err != nil {
 					n = 1
 				}
 				emit(metrics.Value{Number: n})

@@ -26,7 +26,7 @@ type Options struct {
 	States meta.Source
 	Listen func(context.Context) (net.Listener, error) // opens the CQL port again
 	Serve  func(context.Context, net.Listener) error   // serves clients until the context is done
-	Flush  func(context.Context) error                 // flushes all memtables
+	Drain  func(context.Context) error                 // refuses further writes and flushes all memtables
 	// Advertise updates this node's gossip state. Announce also sends it to all peers at once, without waiting.
 	Advertise, Announce func()
 	Leave               func() // tells peers that this node is going down, and finishes their requests
@@ -276,7 +276,7 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 	s.opts.Log.Info("draining")
 	s.stopNative()
 	s.opts.Leave()
-	if err := s.opts.Flush(ctx); err != nil {
+	if err := s.opts.Drain(ctx); err != nil {
 		return report.Empty{}, err
 	}
 	s.draining.Store(&drained)

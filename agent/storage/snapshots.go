@@ -86,7 +86,17 @@ func (a *Admin) listSnapshots(context.Context, report.Empty) (report.SnapshotLis
 		return cmp.Or(cmp.Compare(x.Tag, y.Tag), cmp.Compare(x.Keyspace, y.Keyspace), cmp.Compare(x.Table, y.Table))
 	})
 	out := report.SnapshotList{Snapshots: []report.Snapshot{}}
+	// Omit the tables of which a snapshot has no SSTable. If that is all of them, list one, since the snapshot still
+	// holds the schema and its name is taken.
+	listed := map[string]bool{}
 	for _, x := range all {
+		listed[x.Tag] = listed[x.Tag] || x.SSTables > 0
+	}
+	for _, x := range all {
+		if x.SSTables == 0 && listed[x.Tag] {
+			continue
+		}
+		listed[x.Tag] = true
 		out.Snapshots = append(out.Snapshots, report.Snapshot{
 			Name:             x.Tag,
 			Keyspace:         x.Keyspace,
@@ -97,6 +107,7 @@ func (a *Admin) listSnapshots(context.Context, report.Empty) (report.SnapshotLis
 			Created:          known(x.Created),
 			Expires:          known(x.Expires),
 			Ephemeral:        x.Ephemeral,
+			Directories:      x.Dirs,
 		})
 	}
 	return out, nil

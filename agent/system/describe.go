@@ -46,6 +46,25 @@ func (t *Tables) Describe(s *meta.State, use string, d *parse.Describe) (*Descri
 	return describe(elements, true), nil
 }
 
+// SchemaStatements returns a CQL script that recreates all user keyspaces, with the same table IDs and dropped columns.
+// It is the result of DESCRIBE SCHEMA WITH INTERNALS.
+func SchemaStatements(s *schema.Schema) string {
+	var b strings.Builder
+	for _, e := range schemaElements(s, &parse.Describe{Internals: true}) {
+		b.WriteString(e.statement + "\n\n")
+	}
+	return b.String()
+}
+
+func schemaElements(s *schema.Schema, d *parse.Describe) (out []element) {
+	for _, ks := range s.Sorted() {
+		if d.Full || !meta.IsSystemKeyspace(ks.Name) {
+			out = append(out, keyspaceElements(s, ks, d)...)
+		}
+	}
+	return out
+}
+
 func describe(elements []element, statements bool) *Description {
 	out := &Description{}
 	names := []string{"keyspace_name", "type", "name", "create_statement"}
@@ -128,16 +147,11 @@ func listing(s *meta.State, use string, what parse.DescribeKind) (out []element,
 	return out, nil
 }
 
-func described(s *schema.Schema, use string, d *parse.Describe) (out []element, err error) {
+func described(s *schema.Schema, use string, d *parse.Describe) ([]element, error) {
 	name := cmp.Or(d.Name.Name, d.Name.Keyspace)
 	switch d.What {
 	case parse.DescribeSchema:
-		for _, ks := range s.Sorted() {
-			if d.Full || !meta.IsSystemKeyspace(ks.Name) {
-				out = append(out, keyspaceElements(s, ks, d)...)
-			}
-		}
-		return out, nil
+		return schemaElements(s, d), nil
 	case parse.DescribeKeyspace:
 		ks, err := findKeyspace(s, cmp.Or(name, use))
 		if err != nil {

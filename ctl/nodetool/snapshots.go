@@ -165,6 +165,14 @@ func printSnapshots(w io.Writer, list report.SnapshotList, ephemeral bool) {
 	}
 	t.Write(w, " ")
 	fmt.Fprintf(w, "\nTotal TrueDiskSpaceUsed: %s\n\n", bytesize.Format(total))
+	// The directories follow nodetool's output instead of adding a column to it, because scripts parse that table.
+	heading := "Snapshot directories:\n"
+	for _, x := range list.Snapshots {
+		for _, dir := range x.Directories {
+			fmt.Fprintf(w, "%s  %s\n", heading, dir)
+			heading = ""
+		}
+	}
 }
 
 // instant formats t like Java's Instant, which omits a zero fraction of a second.

@@ -92,7 +92,7 @@ func everyChange(t testing.TB) []Change {
 		SetJob{Job{Kind: "balance", Request: "{}", Cursor: "c"}, 80},
 		BeginRepair{Repair{RepairID{1}, helenus.HostID{7}, []schema.TableID{{4}},
 			[]token.Range{{Left: token.FromInt64(1), Right: token.FromInt64(9)}}, 1700000000, true, 0, 0}},
-		LowerRepair{RepairID{1}, 1600000000}, EndRepair{RepairID{1}, true}, Truncate{schema.TableID{5}},
+		LowerRepair{RepairID{1}, 1600000000}, EndRepair{RepairID{1}, true}, Truncate{Table: schema.TableID{5}},
 		DiscardRepairTimes{1700000000},
 		RepairSteps{[]EndRepair{{RepairID{1}, true}, {RepairID{2}, false}},
 			[]Repair{{ID: RepairID{3}, Host: helenus.HostID{1}, Tables: []schema.TableID{{1}, {2}},
@@ -202,7 +202,7 @@ func repairedState(t testing.TB) *State {
 
 // truncatedState is repairedState with a truncation.
 func truncatedState(t testing.TB) *State {
-	return must(t, repairedState(t), Truncate{schema.TableID{5}})
+	return must(t, repairedState(t), Truncate{Table: schema.TableID{5}})
 }
 
 // accessedState is roledState with a role that is restricted to a datacenter and a CIDR group.

@@ -104,9 +104,9 @@ func FunctionResource(keyspace, name string, args []*types.Type) Resource {
 	return FunctionsResource(keyspace) + "/" + Resource(name+"["+strings.Join(classes, "^")+"]")
 }
 
-// function formats a function resource for messages, for example "<function ks.f(int, text)>".
-func (r Resource) function() string {
-	_, keyspace, rest := r.parts()
+// signature returns the name and the argument list of a function resource, for example "f" and "(int, text)".
+func (r Resource) signature() (name, arguments string) {
+	_, _, rest := r.parts()
 	name, classes, _ := strings.Cut(strings.TrimSuffix(rest, "]"), "[")
 	var args []string
 	for class := range strings.SplitSeq(classes, "^") {
@@ -114,7 +114,7 @@ func (r Resource) function() string {
 			args = append(args, t.String())
 		}
 	}
-	return "<function " + keyspace + "." + name + "(" + strings.Join(args, ", ") + ")>"
+	return name, "(" + strings.Join(args, ", ") + ")"
 }
 
 // parts splits a resource at its slashes. For "data/ks/t" it returns "data", "ks" and "t". For a role, name is the
@@ -187,7 +187,8 @@ func (r Resource) String() string {
 	case table == "*":
 		return "<all tables in " + name + ">"
 	case table != "" && kind == AllFunctions:
-		return r.function()
+		function, args := r.signature()
+		return "<function " + name + "." + function + args + ">"
 	case table != "":
 		return "<table " + name + "." + table + ">"
 	case kind == AllKeyspaces && name != "":

@@ -35,7 +35,7 @@ func TestDivergence(t *testing.T) {
 			"[] [column ks.t.a]"},
 		{"both recovered", []Change{recoverOn(1), add("a", types.Text)}, []Change{recoverOn(2), add("b", types.Int)},
 			"[] [column ks.t.a]"},
-		{"truncation", []Change{Truncate{base.Schema.Find("ks", "t").ID}}, []Change{recoverOn(1)}, "[] []"},
+		{"truncation", []Change{Truncate{Table: base.Schema.Find("ks", "t").ID}}, []Change{recoverOn(1)}, "[] []"},
 		{"movement", []Change{BeginMovement{Leaving: []helenus.HostID{{3}}, Force: true}}, []Change{recoverOn(1)},
 			"[] []"},
 		{"role", []Change{CreateRole{Name: "r"}}, []Change{recoverOn(1)}, "[] []"},

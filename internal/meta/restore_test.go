@@ -27,7 +27,7 @@ func TestRestoreTime(t *testing.T) {
 		{"one two hours later", first + 4*hour, first + 4*hour, first + 4*hour - PurgeMargin},
 	} {
 		if step.before == 0 {
-			s = must(t, s, Truncate{id})
+			s = must(t, s, Truncate{Table: id})
 		} else {
 			repair := repairOf(byte(i+1), step.before, token.Whole())
 			s = must(t, must(t, s, repair), EndRepair{repair.Repair.ID, true})

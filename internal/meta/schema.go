@@ -31,6 +31,7 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 	}
 	n := s.clone()
 	n.Schema = next
+	n.noteDrop(s.Schema, statement)
 	switch c := statement.(type) {
 	case ddl.AlterKeyspace:
 		if slices.ContainsFunc(c.Properties, func(p ddl.Property) bool { return p.Name == "replication" }) {
@@ -42,7 +43,7 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 		// The statement chose the table's ID itself, using WITH id. That may be the ID of a dropped table, whose rows a
 		// node that was down may still have. Recording a truncation makes such a node delete them.
 		if t := next.Find(c.Keyspace, c.Name); t.ID != c.ID {
-			n.truncate(t)
+			n.truncate(0, t)
 		}
 	case ddl.CreateView:
 		build := ViewBuild{View: next.Find(c.Keyspace, c.Name).ID}

@@ -96,6 +96,8 @@ type State struct {
 	Watermarks []RepairWatermark `cbor:"-"` // sorted by table id
 	// Truncations holds the latest TRUNCATE of each table that was ever truncated, sorted by table ID.
 	Truncations []Truncation
+	// Drops holds the latest statements that dropped tables, oldest first.
+	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
 	ViewBuilds []ViewBuild
 	// ReadersEpoch is the last epoch in which the replicas that serve reads changed for any token. WritersEpoch is the

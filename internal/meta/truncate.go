@@ -15,12 +15,17 @@ import (
 
 // Truncation is the last TRUNCATE of a table.
 type Truncation struct {
-	Table schema.TableID
-	Epoch Epoch
+	Table  schema.TableID
+	Epoch  Epoch
+	Millis int64 `cbor:",omitzero"` // see Truncate
 }
 
 // Truncate truncates a table and its materialized views.
-type Truncate struct{ Table schema.TableID }
+type Truncate struct {
+	Table schema.TableID
+	// Millis is the proposer's time, after which all nodes name their automatic snapshots. It may be 0.
+	Millis int64 `cbor:",omitzero"`
+}
 
 // Kind implements Change.
 func (Truncate) Kind() string { return "truncate" }
@@ -32,20 +37,20 @@ func (c Truncate) apply(s *State) (*State, error) {
 			hex.EncodeToString(c.Table[:]))
 	}
 	n := s.clone()
-	n.truncate(append([]*schema.Table{t}, s.Schema.ViewsOf(t)...)...)
+	n.truncate(c.Millis, append([]*schema.Table{t}, s.Schema.ViewsOf(t)...)...)
 	return n, nil
 }
 
 // truncate records a truncation of the tables in the epoch that is being built. It modifies s, which must be
 // unpublished.
-func (s *State) truncate(tables ...*schema.Table) {
+func (s *State) truncate(millis int64, tables ...*schema.Table) {
 	s.Truncations = slices.Clone(s.Truncations)
 	for _, t := range tables {
 		i, ok := s.findTruncation(t.ID)
 		if !ok {
 			s.Truncations = slices.Insert(s.Truncations, i, Truncation{Table: t.ID})
 		}
-		s.Truncations[i].Epoch = s.Epoch + 1
+		s.Truncations[i].Epoch, s.Truncations[i].Millis = s.Epoch+1, millis
 		s.keepTombstones(t.ID)
 	}
 }

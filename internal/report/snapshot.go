@@ -14,6 +14,8 @@ type Snapshot struct {
 	Created          *time.Time `json:"created"` // null if the manifest is missing
 	Expires          *time.Time `json:"expires"` // null: never
 	Ephemeral        bool       `json:"ephemeral"`
+	// Directories hold its files: at most one in each data directory.
+	Directories []string `json:"directories"`
 }
 
 // SnapshotList has all snapshots of a node, including those of dropped tables.

@@ -1,7 +1,7 @@
 // Package snapshot takes, lists and removes snapshots, and keeps incremental backups.
 //
 // A snapshot is a directory with hard links to a table's SSTables, a manifest, and the CQL statements that recreate the
-// table. The layout is Cassandra's.
+// table. The layout is Cassandra's, with three more files that describe the cluster; see Cluster.
 //
 // The manifest makes snapshots atomic. While a snapshot is being created or removed, its manifest marks it as expired.
 // So after a crash every snapshot that has not expired is complete, and the others are removed by the normal expiry.
@@ -75,10 +75,11 @@ func (s *Catalog) unlock(weight int64) { s.mutex.Release(weight) }
 
 // Table is a table to snapshot.
 type Table struct {
-	Schema *schema.Schema // contains Def and the types that it uses
-	Def    *schema.Table
-	Dirs   []string         // its directory in each data directory
-	Files  []*sstable.Table // the caller holds a reference on each
+	Schema  *schema.Schema // contains Def and the types that it uses
+	Def     *schema.Table
+	Dirs    []string         // its directory in each data directory
+	Files   []*sstable.Table // the caller holds a reference on each
+	Cluster *Cluster         // may be nil
 }
 
 // CheckTag returns an error if tag cannot be the name of a snapshot.
@@ -98,9 +99,11 @@ type Info struct {
 	Expires   time.Time // zero: never
 	Ephemeral bool      // taken by a Cassandra repair; operators must not remove it
 	DiskBytes int64     // size of all its files
-	TrueBytes int64     // size of the files that the live table no longer shares
+	TrueBytes int64     // size of the files that it shares with neither the live table nor other tables
 	// TrueSSTableBytes is TrueBytes without the manifest and schema.cql.
 	TrueSSTableBytes int64
+	SSTables         int
+	Dirs             []string // the directories that hold its files, the one with the manifest first
 }
 
 const (
@@ -239,7 +242,11 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 		if err != nil {
 			return err
 		}
+		x.Dirs = append(x.Dirs, dir)
 		for _, name := range names {
+			if sstable.IsData(name) {
+				x.SSTables++
+			}
 			info, err := fsys.Stat(dir + "/" + name)
 			if err != nil {
 				return err
@@ -248,7 +255,7 @@ func (x *snapshotDir) measure(fsys vfs.FS) error {
 				continue
 			}
 			x.DiskBytes += info.Size
-			if _, there := slices.BinarySearch(live, name); there {
+			if _, there := slices.BinarySearch(live, name); there || isClusterFile(name) {
 				continue
 			}
 			x.TrueBytes += info.Size
@@ -336,6 +343,9 @@ func (s *Catalog) link(t Table, tag string, ttl time.Duration) (err error) {
 		m.Files, err = s.linkFiles(t, dirs)
 	}
 	if err == nil {
+		err = t.Cluster.addTo(s.opts.FS, dir)
+	}
+	if err == nil { // this also syncs the directory
 		err = vfs.WriteFile(s.opts.FS, dir+"/"+schemaName, []byte(t.Schema.SnapshotStatements(def)))
 	}
 	if err == nil {
@@ -394,12 +404,12 @@ func (s *Catalog) linkFiles(t Table, dirs []string) (sets []string, err error) {
 	return sets, nil
 }
 
-// TakeTimed takes an automatic snapshot. The tag is built from the format string, with the time in Unix milliseconds
+// TakeTimed takes an automatic snapshot. The tag is built from the format string, with the time at in Unix milliseconds
 // and the table's name as arguments. If that tag is taken, the next millisecond is used.
-func (s *Catalog) TakeTimed(t Table, format string, ttl time.Duration) error {
+func (s *Catalog) TakeTimed(t Table, format string, at time.Time, ttl time.Duration) error {
 	s.lock(exclusive)
 	defer s.unlock(exclusive)
-	return s.linkAtFreeTime(t, format, s.opts.Now(), ttl)
+	return s.linkAtFreeTime(t, format, at, ttl)
 }
 
 // droppedTag is the format of the tag of a dropped table's snapshot.
@@ -434,7 +444,12 @@ func (s *Catalog) RecoverDropped(t Table, at time.Time) (complete bool, err erro
 func (s *Catalog) linkAtFreeTime(t Table, format string, now time.Time, ttl time.Duration) error {
 	for at := now.UnixMilli(); ; at++ {
 		if tag := fmt.Sprintf(format, at, t.Def.Name); !s.exists(t, tag) {
-			return s.link(t, tag, ttl)
+			err := s.link(t, tag, ttl)
+			if err == nil {
+				s.opts.Log.Info("took an automatic snapshot", "table", t.Def.QualifiedName(), "name", tag,
+					"dir", snapshotDirs(t.Dirs, tag)[0])
+			}
+			return err
 		}
 	}
 }

@@ -132,7 +132,9 @@ func (c *Planner) Plan(tree parse.Statement) (*Definition, error) {
 				Properties: c.keyspaceProperties(s.Name, s.Properties),
 			}), nil
 	case *parse.DropKeyspace:
-		return define("DROPPED", "KEYSPACE", s.Name, "", ddl.DropKeyspace{Name: s.Name, IfExists: s.IfExists}), nil
+		return defineDrop("KEYSPACE", s.Name, "", func(millis int64) meta.Change {
+			return ddl.DropKeyspace{Name: s.Name, IfExists: s.IfExists, Millis: millis}
+		}), nil
 	case *parse.CreateTable:
 		return c.planCreateTable(s)
 	case *parse.AlterTable:
@@ -143,8 +145,9 @@ func (c *Planner) Plan(tree parse.Statement) (*Definition, error) {
 		return d, err
 	case *parse.DropTable:
 		ks, err := c.KeyspaceOf(s.Table)
-		return define("DROPPED", "TABLE", ks, s.Table.Name,
-			ddl.DropTable{Keyspace: ks, Name: s.Table.Name, IfExists: s.IfExists}), err
+		return defineDrop("TABLE", ks, s.Table.Name, func(millis int64) meta.Change {
+			return ddl.DropTable{Keyspace: ks, Name: s.Table.Name, IfExists: s.IfExists, Millis: millis}
+		}), err
 	case *parse.CreateType:
 		return c.planCreateType(s)
 	case *parse.AlterType:
@@ -176,6 +179,12 @@ func (c *Planner) Plan(tree parse.Statement) (*Definition, error) {
 func define(change, target, keyspace, name string, m meta.Change) *Definition {
 	return &Definition{Change: func(Generator) meta.Change { return m },
 		Event: SchemaChange{Change: change, Target: target, Keyspace: keyspace, Name: name}}
+}
+
+// defineDrop is define for a statement that drops tables. Its change carries the time of the execution.
+func defineDrop(target, keyspace, name string, at func(millis int64) meta.Change) *Definition {
+	return &Definition{Change: func(x Generator) meta.Change { return at(x.NowMicros() / 1000) },
+		Event: SchemaChange{Change: "DROPPED", Target: target, Keyspace: keyspace, Name: name}}
 }
 
 // withoutTransactions lists the Accord transaction options that Cassandra 6's DESCRIBE prints for every table or

@@ -199,8 +199,9 @@ func (c *Planner) planDropView(s *parse.DropObject) (*Definition, error) {
 	if meta.IsSystemKeyspace(ks) {
 		return nil, helenus.Invalid("System keyspace '%s' is not user-modifiable", ks)
 	}
-	d := define("DROPPED", "TABLE", ks, s.Name.Name,
-		ddl.DropView{Keyspace: ks, Name: s.Name.Name, IfExists: s.IfExists})
+	d := defineDrop("TABLE", ks, s.Name.Name, func(millis int64) meta.Change {
+		return ddl.DropView{Keyspace: ks, Name: s.Name.Name, IfExists: s.IfExists, Millis: millis}
+	})
 	d.view = true
 	return d, err
 }

@@ -32,6 +32,7 @@ type AlterKeyspace struct {
 type DropKeyspace struct {
 	Name     string
 	IfExists bool
+	Millis   int64 `cbor:",omitzero"` // the proposer's time; see meta.Drop
 }
 
 // ColumnDef is a column of CREATE TABLE and ALTER TABLE ADD.
@@ -109,6 +110,7 @@ type DropTable struct {
 	Keyspace string
 	Name     string
 	IfExists bool
+	Millis   int64 `cbor:",omitzero"` // the proposer's time; see meta.Drop
 }
 
 // CreateType is CREATE TYPE.

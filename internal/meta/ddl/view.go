@@ -39,6 +39,7 @@ type DropView struct {
 	Keyspace string
 	Name     string
 	IfExists bool
+	Millis   int64 `cbor:",omitzero"` // the proposer's time; see meta.Drop
 }
 
 // Kind implements Statement.

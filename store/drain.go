@@ -1,0 +1,252 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"time"
+
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/store/index"
+	"helenus/store/repairhash"
+	"helenus/store/sstable"
+	"helenus/store/vfs"
+)
+
+// Cassandra's runbooks restore a table offline: drain the node, stop it, empty the commit log directory, replace the
+// table's *.db files, and start it. To a node, that looks like a lost commit log and lost SSTables, which it must not
+// take lightly. Drain therefore leaves a record that the commit log holds nothing, with the list of all SSTables. If
+// the next Open finds that record, it accepts an empty commit log directory, and takes any difference from the list to
+// be the operator's work.
+//
+// Open removes the record as its last step, before the first write is accepted. All earlier steps can be repeated, so
+// a start that fails or crashes changes nothing for the next one. See docs/format/directories.md.
+const (
+	drainedName  = "drained"
+	replacedName = "replaced"
+)
+
+var (
+	drainedEnvelope  = vfs.Envelope{Kind: "drained", Version: 1, MaxBytes: 1 << 30}
+	replacedEnvelope = vfs.Envelope{Kind: "replaced", Version: 1, MaxBytes: 1 << 30}
+)
+
+// drainRecord lists the SSTables that each table had when the store was drained. It is nil if the store was not
+// drained.
+type drainRecord map[schema.TableID]fingerprints
+
+// fingerprints maps the name of an SSTable, such as nb-1-big, to its sstable.Table.Fingerprint. The name alone does not
+// identify an SSTable, because sequence numbers are reused after a truncation and on other nodes.
+type fingerprints map[string]uint64
+
+// errDrained is the error of writes after Drain.
+var errDrained = errors.New("the node is drained and accepts no writes until it restarts")
+
+// Drain refuses all further writes, stops background compactions, flushes all tables, and records that the commit log
+// is no longer needed. Until the next Open, an operator may then empty the commit log directory and replace SSTables.
+// After an error, Drain can be called again.
+func (s *Store) Drain(ctx context.Context) error {
+	healthy := s.health.refuseForDrain()
+	if err := s.FlushAll(ctx); err != nil {
+		return err
+	}
+	if !healthy {
+		// After a disk failure, the SSTables on disk may differ from the ones in use.
+		s.opts.Log.Warn("the drain is not recorded because of an earlier disk failure; keep the commit log")
+		return nil
+	}
+	for _, t := range s.sortedTables() {
+		t.pauseAllCompactions()() // cancels the running ones
+	}
+	if err := s.recordDrain(); err != nil {
+		return err
+	}
+	s.drained.Store(true)
+	return nil
+}
+
+func (s *Store) recordDrain() error {
+	record := drainRecord{}
+	for _, t := range s.sortedTables() {
+		files, err := t.acquireFiles()
+		if err != nil {
+			continue // the table was dropped
+		}
+		record[t.id] = fingerprints{}
+		for _, f := range files {
+			record[t.id][f.Descriptor().String()] = f.Fingerprint()
+		}
+		t.releaseFiles(files)
+	}
+	if err := drainedEnvelope.Write(s.opts.FS, s.opts.DataDir+"/"+drainedName, codec.Append(nil, record)); err != nil {
+		return fmt.Errorf("store: record the drain: %w", err)
+	}
+	return nil
+}
+
+// Replaced returns the tables whose SSTables an operator has ever replaced while this node was drained and stopped,
+// each with the time of the last Open that found it so. The result is durable before Open returns, and does not change
+// afterwards. The caller must not modify it.
+//
+// Such a change does not pass through the commit log or any flush, so a backup of the table that was begun before that
+// time no longer leads to its present contents.
+func (s *Store) Replaced() map[schema.TableID]time.Time { return s.replaced }
+
+// readDrainRecord returns nil if there is no intact record.
+func (o *Options) readDrainRecord() (record drainRecord, err error) {
+	b, err := drainedEnvelope.Read(o.FS, o.DataDir+"/"+drainedName)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case errors.Is(err, vfs.ErrCorrupt):
+		o.Log.Warn("the record of the last drain is corrupt, starting as if the node had not been drained",
+			"error", err)
+		return nil, nil
+	case err == nil:
+		err = codec.Decode(b, &record)
+	}
+	return record, err
+}
+
+// openDrained opens a table after a drain, and reports whether its SSTables have been replaced since. was lists the
+// SSTables that it had then.
+func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, replaced bool, err error) {
+	for _, dir := range s.opts.tableDirs(def) {
+		if err := removeLeftovers(s.opts.FS, dir, was); err != nil {
+			return nil, false, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
+		}
+	}
+	if t, err = openTable(s, def); err != nil || was.match(t.view.files) {
+		return t, false, err
+	}
+	// Stop at an incomplete copy while the record still allows the operator to complete it.
+	for _, f := range t.view.files {
+		if cause := f.Corruption(); cause != nil {
+			t.close()
+			return nil, false, fmt.Errorf("store: the SSTables of %s were replaced, but %s is incomplete or corrupt: "+
+				"%w; copy all its files again, or remove them", def.QualifiedName(), f.Path(), cause)
+		}
+	}
+	// Index entries are tied to an SSTable only by its name, so they may describe other rows now.
+	t.close()
+	for _, dir := range t.dirs {
+		if err := errors.Join(vfs.RemoveAll(s.opts.FS, dir+"/"+index.DirName),
+			vfs.RemoveAll(s.opts.FS, dir+"/"+repairhash.DirName), s.opts.FS.SyncDir(dir)); err != nil {
+			return nil, false, fmt.Errorf("store: remove the indexes of replaced table %s: %w", def.QualifiedName(),
+				err)
+		}
+	}
+	t, err = openTable(s, def)
+	return t, true, err
+}
+
+// match reports whether files are the listed SSTables. One that has merely become unreadable still matches.
+func (was fingerprints) match(files []*sstable.Table) bool {
+	return len(was) == len(files) && !slices.ContainsFunc(files, func(f *sstable.Table) bool {
+		fingerprint, listed := was[f.Descriptor().String()]
+		return !listed || !f.Unreadable() && fingerprint != f.Fingerprint()
+	})
+}
+
+// removeLeftovers removes the files that remain in dir of SSTables whose *.db files were deleted.
+func removeLeftovers(fsys vfs.FS, dir string, was fingerprints) error {
+	gone, err := sstable.Leftovers(fsys, dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	// Every SSTable had a Checksums.db at the drain. One that has none now is Cassandra's, and the digest under its
+	// name is probably still that of ours.
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		d, c, _ := sstable.ParseFile(name)
+		if _, listed := was[d.String()]; !listed || c != sstable.Digest || slices.Contains(gone, name) {
+			continue
+		}
+		if _, ours := slices.BinarySearch(names, d.File(sstable.Checksums)); !ours {
+			gone = append(gone, name)
+		}
+	}
+	for _, name := range gone {
+		if err := fsys.Remove(dir + "/" + name); err != nil {
+			return err
+		}
+	}
+	if len(gone) == 0 {
+		return nil
+	}
+	return fsys.SyncDir(dir)
+}
+
+// endDrain acts on the tables that were found replaced, and then removes the record of the drain.
+func (s *Store) endDrain(replaced []*schema.Table) error {
+	if err := s.noteReplaced(replaced); err != nil {
+		return fmt.Errorf("store: record replaced SSTables: %w", err)
+	}
+	// This node's counter shards may have gone back to older versions; see counterIDName.
+	if slices.ContainsFunc(replaced, func(t *schema.Table) bool { return slices.Contains(t.Flags(), "counter") }) {
+		if err := s.RenewCounterID(); err != nil {
+			return err
+		}
+	}
+	for _, def := range replaced {
+		s.opts.Log.Warn("SSTables were replaced while the node was stopped; deleted rows may return. "+
+			"Run a full repair when all nodes are restored", "table", def.QualifiedName())
+		for _, view := range s.tables.Load().schema.ViewsOf(def) {
+			if !slices.Contains(replaced, view) {
+				s.opts.Log.Warn("a table was restored without its materialized view; run ctl verifyview --fix",
+					"table", def.QualifiedName(), "view", view.QualifiedName())
+			}
+		}
+	}
+	s.stats.TablesReplaced.Store(uint64(len(replaced)))
+	// Sync even if the file is missing, because an earlier process may have crashed between the two steps.
+	err := s.opts.FS.Remove(s.opts.DataDir + "/" + drainedName)
+	if err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = s.opts.FS.SyncDir(s.opts.DataDir)
+	}
+	if err != nil {
+		return fmt.Errorf("store: remove the record of the last drain: %w", err)
+	}
+	return nil
+}
+
+// noteReplaced loads the result of Replaced, and durably adds the given tables to it.
+func (s *Store) noteReplaced(tables []*schema.Table) error {
+	name, set := s.opts.DataDir+"/"+replacedName, s.tables.Load()
+	millis := map[schema.TableID]int64{}
+	b, err := replacedEnvelope.Read(s.opts.FS, name)
+	switch {
+	case err == nil:
+		err = codec.Decode(b, &millis)
+	case errors.Is(err, fs.ErrNotExist):
+		err = nil
+	case errors.Is(err, vfs.ErrCorrupt):
+		s.opts.Log.Warn("the list of replaced tables is corrupt, assuming that all were replaced", "error", err)
+		tables, err = storedTables(set.schema), nil
+	}
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(millis, func(id schema.TableID, _ int64) bool { return set.byID[id] == nil })
+	for _, def := range tables {
+		millis[def.ID] = s.opts.Now().UnixMilli()
+	}
+	s.replaced = make(map[schema.TableID]time.Time, len(millis))
+	for id, at := range millis {
+		s.replaced[id] = time.UnixMilli(at)
+	}
+	if len(tables) == 0 {
+		return nil
+	}
+	return replacedEnvelope.Write(s.opts.FS, name, codec.Append(nil, millis))
+}

@@ -1,0 +1,180 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+
+	"helenus/internal/cql/schema"
+	"helenus/store/commitlog"
+	"helenus/store/row"
+	"helenus/store/vfs"
+)
+
+// offline is a stopped store whose indexed table has the rows 7 and 8 in two SSTables. The directory "saved" has an
+// SSTable with the row 1, under the same name as the first of them.
+type offline struct {
+	t   *testing.T
+	mem *vfs.Mem
+	def *schema.Table
+	dir string
+}
+
+func newOffline(t *testing.T, drain bool) *offline {
+	ctx := context.Background()
+	def := *definition(t, 0, 864000)
+	def.Indexes = testIndexes[:1]
+	o := &offline{t: t, mem: vfs.NewMem(), def: def.Finish()}
+	snapshotOf(t, o.mem, "saved", 1)
+	s, err := o.open(o.mem)
+	must(t, err)
+	o.dir = s.DataDirs(def.ID)[0]
+	must(t, put(t, s, o.def, 7, 7))
+	must(t, s.Flush(ctx, def.ID))
+	must(t, s.table(def.ID).buildIndexes(ctx, nil, nil))
+	must(t, put(t, s, o.def, 8, 8))
+	if drain {
+		must(t, s.Drain(ctx))
+		if err := put(t, s, o.def, 9, 9); !errors.Is(err, errDrained) || s.WriteFailure().Err != nil {
+			t.Errorf("a write after the drain returned %v, and the disk failure is %v", err, s.WriteFailure().Err)
+		}
+	}
+	image := o.mem.CrashNone() // the record must not depend on a clean shutdown
+	must(t, s.Close())
+	o.mem = image
+	return o
+}
+
+func (o *offline) open(fs vfs.FS) (*Store, error) {
+	opts := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	opts.ManualCompaction, opts.manualIndexing = true, true
+	return Open(opts, schemaOf(o.def), 1)
+}
+
+// each calls f with the names in dir that end in suffix.
+func (o *offline) each(dir, suffix string, f func(name string)) {
+	names, err := o.mem.List(dir)
+	must(o.t, err)
+	for _, name := range names {
+		if strings.HasSuffix(name, suffix) {
+			f(name)
+		}
+	}
+}
+
+func (o *offline) remove(dir, suffix string) {
+	o.each(dir, suffix, func(name string) { must(o.t, o.mem.Remove(dir+"/"+name)) })
+	must(o.t, o.mem.SyncDir(dir))
+}
+
+// restore follows Cassandra's runbook.
+func (o *offline) restore() {
+	o.remove("log", "")
+	o.remove(o.dir, ".db")
+	o.each("saved", ".db", func(name string) { copyFile(o.t, o.mem, "saved/"+name, o.dir+"/"+name) })
+	must(o.t, o.mem.SyncDir(o.dir))
+}
+
+// check opens a store, and compares its rows and whether the table counts as replaced.
+func (o *offline) check(fs vfs.FS, rows string, replaced bool) {
+	o.t.Helper()
+	s, err := o.open(fs)
+	must(o.t, err)
+	defer s.Close()
+	if got := fmt.Sprint(values(o.t, s, o.def)); got != rows {
+		o.t.Errorf("got rows %s, want %s", got, rows)
+	}
+	if _, got := s.Replaced()[o.def.ID]; got != replaced {
+		o.t.Errorf("replaced is %t, want %t", got, replaced)
+	}
+	if n := s.Stats().LogCorruptions.Load(); n > 0 {
+		o.t.Errorf("%d commit log corruptions", n)
+	}
+	if !replaced {
+		return
+	}
+	c := everything(o.def)
+	c.Predicates = []row.Predicate{{Column: o.def.Column("v"), Values: [][]byte{number(2)}}}
+	if rowsOf(o.t, o.def, func() (row.Partitions, error) { return s.Read(c, Blocking) }, c) == "" {
+		o.t.Error("the index does not find the restored row")
+	}
+}
+
+func (o *offline) wantRefusal(words string) {
+	o.t.Helper()
+	s, err := o.open(o.mem)
+	if err == nil {
+		must(o.t, s.Close())
+	}
+	if err == nil || !strings.Contains(err.Error(), words) {
+		o.t.Errorf("Open returned %v, want an error with %q", err, words)
+	}
+}
+
+// TestOfflineRestore cuts the power after every file system operation of the first start after a restore.
+func TestOfflineRestore(t *testing.T) {
+	o := newOffline(t, true)
+	o.restore()
+	r := rand.New(rand.NewPCG(3, 4))
+	var images []*vfs.Mem
+	s, err := o.open(vfs.NewTraced(o.mem, nil, func(vfs.Op) { images = append(images, o.mem.Crash(r)) }))
+	must(t, err)
+	if n := s.Stats().TablesReplaced.Load(); n != 1 {
+		t.Errorf("%d tables were replaced, want 1", n)
+	}
+	must(t, s.Close())
+	for _, image := range images {
+		o.check(image, "map[1:2]", true)
+	}
+	o.check(o.mem, "map[1:2]", true)
+	o.remove("log", "")
+	o.wantRefusal("only after ctl drain") // a drain counts for one start
+}
+
+func TestOfflineRestoreOfCassandraFiles(t *testing.T) {
+	o := newOffline(t, true)
+	o.remove("saved", "Checksums.db")
+	o.restore()
+	o.check(o.mem, "map[1:2]", true)
+}
+
+func TestOfflineRestoreNeedsDrain(t *testing.T) {
+	o := newOffline(t, false)
+	o.restore()
+	o.wantRefusal("only after ctl drain")
+}
+
+func TestOfflineRestoreStopsAtIncompleteCopy(t *testing.T) {
+	for _, missing := range []string{"Data.db", "Index.db"} {
+		o := newOffline(t, true)
+		o.restore()
+		o.remove(o.dir, missing)
+		if missing == "Index.db" { // it can be rebuilt only from an intact Data.db
+			must(t, vfs.WriteFile(o.mem, o.dir+"/nb-1-big-Data.db", []byte("cut")))
+		}
+		o.wantRefusal("copy all its files again")
+		o.restore()
+		o.check(o.mem, "map[1:2]", true)
+	}
+}
+
+func TestDrainWithoutRestore(t *testing.T) {
+	for _, removed := range []string{"nothing", ".log", ""} {
+		o := newOffline(t, true)
+		o.remove("log", removed)
+		o.check(o.mem, "map[7:7 8:8]", false)
+	}
+}
+
+func TestTruncateAfterDrainIsNoRestore(t *testing.T) {
+	o := newOffline(t, false)
+	s, err := o.open(o.mem)
+	must(t, err)
+	must(t, s.Drain(context.Background()))
+	must(t, s.Truncate(context.Background(), o.def.ID))
+	must(t, s.Close())
+	o.check(o.mem, "map[]", false)
+}

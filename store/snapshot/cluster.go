@@ -1,0 +1,52 @@
+package snapshot
+
+import (
+	"maps"
+	"slices"
+
+	"helenus/internal/lock"
+	"helenus/store/vfs"
+)
+
+// The files that describe the whole cluster. Every table's part of a snapshot has them, so that they are copied,
+// expired and removed with it.
+const (
+	ClusterSchemaName = "cluster_schema.cql"
+	RolesName         = "roles.cql" // has password hashes
+	RingName          = "ring.json"
+)
+
+func isClusterFile(name string) bool {
+	return name == ClusterSchemaName || name == RolesName || name == RingName
+}
+
+// Cluster is the description of the cluster for one snapshot. The tables of the snapshot share one copy of each file
+// through hard links, because the size of the schema grows with their number. It is safe for concurrent use.
+type Cluster struct {
+	// Files holds the contents of the files, by name.
+	Files map[string][]byte
+
+	mutex   lock.Mutex
+	written string // guarded by mutex: the directory that has the latest copies
+}
+
+// addTo puts the files into a snapshot directory. The caller must sync the directory.
+func (c *Cluster) addTo(fsys vfs.FS, dir string) error {
+	if c == nil {
+		return nil
+	}
+	c.mutex.Lock()
+	defer c.mutex.Unlock()
+	from := c.written
+	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
+		// A link fails if the directories are on different volumes, or if the file has too many links.
+		if from != "" && fsys.Link(from+"/"+name, dir+"/"+name) == nil {
+			continue
+		}
+		if err := vfs.WriteFile(fsys, dir+"/"+name, c.Files[name]); err != nil {
+			return err
+		}
+		c.written = dir
+	}
+	return nil
+}
