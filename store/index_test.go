@@ -14,7 +14,6 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
-	"helenus/store/index"
 	"helenus/store/row"
 	"helenus/store/sstable"
 	"helenus/store/vfs"
@@ -35,11 +34,13 @@ type indexed struct {
 	words words
 	// manual: entries are made by steps only, so that many files have none for long.
 	manual bool
+	fanout int64
 }
 
 func (h *indexed) options() Options {
 	o := tiny(h.mem, commitlog.Group, h.r)
 	o.ManualCompaction, o.sortedEntriesMax, o.manualIndexing = true, 512<<10, h.manual
+	o.indexFanout = h.fanout
 	return o
 }
 
@@ -169,7 +170,7 @@ func TestReadsByIndex(t *testing.T) {
 	for _, seed := range testenv.SeedList(6) {
 		found := 0
 		h := &indexed{t: t, r: rand.New(rand.NewPCG(seed, 31)), mem: vfs.NewMem(), def: definition(t, 0, 864000),
-			epoch: 1, manual: seed%2 == 1}
+			epoch: 1, manual: seed%2 == 1, fanout: int64(seed % 3)}
 		h.words = words{r: h.r, filler: 30}
 		var err error
 		h.s, err = Open(h.options(), schemaOf(h.def), 1)
@@ -270,8 +271,7 @@ func TestEntriesOfAnotherFile(t *testing.T) {
 	must(t, h.s.Close())
 }
 
-// TestManyEntries: where more match than are held at once, and where entries are
-// sorted on disk, none is missing.
+// TestManyEntries checks that no entry is missing when a build sorts on disk and a range is read from buckets.
 func TestManyEntries(t *testing.T) {
 	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	o := h.options()
@@ -279,7 +279,7 @@ func TestManyEntries(t *testing.T) {
 	var err error
 	h.s, err = Open(o, schemaOf(h.def), 1)
 	must(t, err)
-	rows := index.BufferedEntriesMax*2 + 500
+	rows := 40_500
 	for k := 0; k < rows; k += 500 {
 		var text strings.Builder
 		fmt.Fprintf(&text, "partition %d\n", k)

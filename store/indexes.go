@@ -101,7 +101,7 @@ func (r *indexRead) source() index.Source {
 	return index.Source{
 		Command:   r.c,
 		Memtables: append(memtables, &r.v.active.entries),
-		Files:     r.v.files,
+		Files:     r.v.runs,
 		Meter:     &r.meter,
 		Options:   r.options(),
 	}

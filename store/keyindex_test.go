@@ -28,7 +28,7 @@ func TestKeyIndexes(t *testing.T) {
 		}
 		def.Finish()
 		o := tiny(vfs.NewMem(), commitlog.Group, r)
-		o.ManualCompaction = true
+		o.ManualCompaction, o.indexFanout = true, int64(seed%2)
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
 		used := 0

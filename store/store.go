@@ -104,6 +104,7 @@ type Options struct {
 	// table's own setting.
 	tableBytes       int64
 	sortedEntriesMax int64 // for tests: index.Options.SortBytes
+	indexFanout      int64 // for tests: index.Options.Fanout
 	manualIndexing   bool  // for tests: disables background index builds
 	replayBatchBytes int   // for tests: if not 0, overrides the constant of the same name
 }
@@ -218,6 +219,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		MemtableBudget: s.memory.budget,
 		MemtablePools:  s.memtablePools,
 		GraphBudget:    opts.Budget.Child("vector graphs", opts.CacheBytes),
+		Fanout:         opts.indexFanout,
 		SortBytes:      opts.sortedEntriesMax,
 		Background:     opts.Background,
 		Building:       opts.Indexing,

@@ -13,14 +13,9 @@ import (
 	"helenus/store/sstable"
 )
 
-const (
-	// pointReadRowsMax is how many candidate rows of one partition are read individually, each with a slice of its own.
-	// If there are more candidates, the rest of the partition is scanned.
-	pointReadRowsMax = 256
-	// BufferedEntriesMax limits how many entries of a term range are held in memory. A single term's entries are
-	// already in token order, but entries from several terms must be buffered and sorted.
-	BufferedEntriesMax = 20_000
-)
+// pointReadRowsMax is how many candidate rows of one partition are read individually, each with a slice of its own. If
+// there are more candidates, the rest of the partition is scanned.
+const pointReadRowsMax = 256
 
 // For returns an index that can serve a range read, or nil.
 func (t *Set) For(c *row.Command) *Index {
@@ -66,7 +61,7 @@ func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 type Source struct {
 	Command   *row.Command
 	Memtables []*Memtable
-	Files     []*sstable.Table
+	Files     *sstable.Runs
 	Meter     *row.Meter          // charged for the entries and rows that are read
 	Options   sstable.ReadOptions // for reading the rows of Files
 }
@@ -105,9 +100,10 @@ func (r *Cursor) allRows() *row.Filter {
 
 // entryFinder finds the entries of one index that match a read's predicates. spans are the ranges of terms to look for.
 type entryFinder struct {
-	r     *Cursor
-	x     *Index
-	spans []Span
+	r      *Cursor
+	x      *Index
+	spans  []Span
+	filter row.Filter // see filterFor
 }
 
 func (r *Cursor) newEntryFinder(x *Index) *entryFinder {
@@ -126,8 +122,10 @@ func (f *entryFinder) needsDeletions() bool {
 }
 
 // findEntries returns the entries in the order of tokens, or nil if there are none.
-func (f *entryFinder) findEntries() (row.Partition, error) {
-	parts, err := f.entrySources()
+func (f *entryFinder) findEntries() (row.Partition, error) { return mergeEntries(f.entrySources()) }
+
+// mergeEntries returns the merge of parts, or nil if there are none. If err is not nil, it closes them instead.
+func mergeEntries(parts []row.Partition, err error) (row.Partition, error) {
 	if err != nil {
 		for _, p := range parts {
 			err = errors.Join(err, p.Close())
@@ -144,108 +142,133 @@ func (f *entryFinder) findEntries() (row.Partition, error) {
 // order. A memtable or SSTable that has no entries for the index is represented by a scan of its rows. The caller must
 // close the iterators, even after an error.
 func (f *entryFinder) entrySources() (parts []row.Partition, err error) {
-	r := f.r
-	filter := row.Filter{Slices: []row.Slice{f.x.From(r.from.Command.Start, r.from.Command.After)}, Meter: r.from.Meter}
-	var collected sortedEntries
-	for _, g := range r.from.Memtables {
-		m := g.entries[f.x.Name]
-		if m == nil {
-			if !g.rows.IsEmpty() {
-				parts = append(parts, f.scanRows(g.rows.Range(r.from.Command.Table, r.from.Command.Start,
-					r.from.Command.End, *r.allRows())))
-			}
-			continue
-		}
-		if parts, err = f.appendEntries(parts, &collected, entriesInMemory{m, f.x.Table}, filter); err != nil {
+	from := &f.r.from
+	for _, g := range from.Memtables {
+		if parts, err = f.appendMemtable(parts, g); err != nil {
 			return parts, err
 		}
 	}
-	for _, file := range r.from.Files {
-		set := r.t.Entries(file, f.x)
-		if set == nil {
-			all := r.allRows()
-			parts = append(parts, f.scanRows(file.Range(r.from.Command.Start, r.from.Command.End, all, r.from.Options)))
-			continue
+	if !f.hasExactTerms() {
+		for _, run := range from.Files.Between(from.Command.Start, from.Command.End) {
+			parts = append(parts, &runEntries{f: f, rest: run})
 		}
-		r.sets = append(r.sets, set)
-		if parts, err = f.appendEntries(parts, &collected,
-			entriesOnDisk{set, sstable.ReadOptions{
-				NonBlocking: r.from.Options.NonBlocking,
-				Pages:       r.from.Options.Pages,
-			}}, filter); err != nil {
-			return parts, err
-		}
+		return parts, nil
 	}
-	if len(collected.from) > 0 {
-		collected.x, collected.spans, collected.filter = f.x, f.spans, filter
-		if err := collected.collect(); err != nil {
+	// Single terms are cheap to open, and an intersection needs the SSTables' own iterators in order to skip entries.
+	for _, file := range from.Files.Tables() {
+		if parts, err = f.appendFile(parts, file); err != nil {
 			return parts, err
 		}
-		parts = append(parts, &collected)
 	}
 	return parts, nil
 }
 
-// entrySource is a memtable or an SSTable that contains index entries.
-type entrySource interface {
+func (f *entryFinder) appendMemtable(parts []row.Partition, g *Memtable) (_ []row.Partition, err error) {
+	entries := g.entries[f.x.Name]
+	switch {
+	case g.rows.IsEmpty():
+		return parts, nil
+	case entries == nil:
+		return f.appendScan(parts, memtableSource{g.rows, f.r.from.Command.Table}, f.r.from.Meter), nil
+	}
+	for i := 0; i < len(f.spans) && err == nil; i++ {
+		if s := f.spans[i]; s.Exact() {
+			parts, err = f.appendTerm(parts, memtableSource{entries, f.x.Table}, s.From)
+		} else {
+			parts, err = f.appendMemtableRange(parts, g, entries, s)
+		}
+	}
+	return parts, err
+}
+
+func (f *entryFinder) appendFile(parts []row.Partition, file *sstable.Table) (_ []row.Partition, err error) {
+	r := f.r
+	set := r.t.Entries(file, f.x)
+	if set == nil {
+		return f.appendScan(parts, fileSource{file, r.from.Options}, r.from.Meter), nil
+	}
+	r.sets = append(r.sets, set)
+	entries := fileSource{set,
+		sstable.ReadOptions{NonBlocking: r.from.Options.NonBlocking, Pages: r.from.Options.Pages}}
+	for i := 0; i < len(f.spans) && err == nil; i++ {
+		if s := f.spans[i]; s.Exact() {
+			parts, err = f.appendTerm(parts, entries, s.From)
+		} else {
+			parts, err = f.appendFileRange(parts, entries, s)
+		}
+	}
+	return parts, err
+}
+
+// source is a memtable or an SSTable, of rows or of entries.
+type source interface {
 	get(k row.Key, f *row.Filter) (row.Partition, error)
 	scan(start, end row.Bound, f *row.Filter) row.Partitions
 }
 
-type entriesInMemory struct {
+type memtableSource struct {
 	m *memtable.Memtable
 	t *schema.Table
 }
 
-func (s entriesInMemory) get(k row.Key, f *row.Filter) (row.Partition, error) {
+func (s memtableSource) get(k row.Key, f *row.Filter) (row.Partition, error) {
 	return s.m.Get(s.t, k, *f)
 }
 
-func (s entriesInMemory) scan(start, end row.Bound, f *row.Filter) row.Partitions {
+func (s memtableSource) scan(start, end row.Bound, f *row.Filter) row.Partitions {
 	return s.m.Range(s.t, start, end, *f)
 }
 
-type entriesOnDisk struct {
-	set *sstable.Table
-	o   sstable.ReadOptions
+type fileSource struct {
+	file *sstable.Table
+	o    sstable.ReadOptions
 }
 
-func (s entriesOnDisk) get(k row.Key, f *row.Filter) (row.Partition, error) {
-	return s.set.Get(k, f, s.o)
+func (s fileSource) get(k row.Key, f *row.Filter) (row.Partition, error) {
+	return s.file.Get(k, f, s.o)
 }
 
-func (s entriesOnDisk) scan(start, end row.Bound, f *row.Filter) row.Partitions {
-	return s.set.Range(start, end, f, s.o)
+func (s fileSource) scan(start, end row.Bound, f *row.Filter) row.Partitions {
+	return s.file.Range(start, end, f, s.o)
 }
 
-// appendEntries opens the matching entries of one memtable or SSTable. The entries of a single term are already in
-// token order, so an iterator over them is appended to parts. The entries of a range of terms are not, so in that case
-// the source is added to the argument named all, which later sorts the entries of these sources together.
-func (f *entryFinder) appendEntries(
-	parts []row.Partition, all *sortedEntries, from entrySource, filter row.Filter,
-) ([]row.Partition, error) {
-	for i := range f.spans {
-		if !f.spans[i].Exact() {
-			all.from = append(all.from, from)
-			return parts, nil
-		}
-		p, err := from.get(Key(f.spans[i].From), &filter)
-		if err != nil {
-			return parts, err
-		}
-		if s, ok := p.(sstable.Skipper); ok {
-			// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
-			s.SkipBelow(f.r.firstToken(), math.MaxInt)
-		}
-		if p != nil {
-			parts = append(parts, p)
-		}
+// filterFor returns the filter that selects the entries of a span from the start of the read.
+func (f *entryFinder) filterFor(s Span) *row.Filter {
+	c := f.r.from.Command
+	if bytes.Equal(s.From, deletedTerm) {
+		// These entries refer to whole partitions, so they sort before the row at which the read resumes.
+		return &row.Filter{Slices: []row.Slice{f.x.From(c.Start, nil)}, Meter: f.r.from.Meter}
 	}
-	return parts, nil
+	if f.filter.Slices == nil {
+		f.filter = row.Filter{Slices: []row.Slice{f.x.From(c.Start, c.After)}, Meter: f.r.from.Meter}
+	}
+	return &f.filter
 }
 
-func (f *entryFinder) scanRows(ps row.Partitions) row.Partition {
-	return &rowScan{f: f, ps: ps}
+// appendTerm appends the entries of a single term, which are already in token order.
+func (f *entryFinder) appendTerm(parts []row.Partition, from source, term []byte) ([]row.Partition, error) {
+	p, err := from.get(Key(term), f.filterFor(Span{term, term}))
+	if p == nil {
+		return parts, err
+	}
+	if s, ok := p.(sstable.Skipper); ok {
+		// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
+		s.SkipBelow(f.r.firstToken(), math.MaxInt)
+	}
+	return append(parts, p), nil
+}
+
+// appendScan appends the entries that a scan of rows finds. If the read resumes inside a partition, that partition gets
+// a scan of its own, which skips the rows of earlier pages.
+func (f *entryFinder) appendScan(parts []row.Partition, rows source, meter *row.Meter) []row.Partition {
+	c := f.r.from.Command
+	start := c.Start
+	if len(c.After) > 0 && start.HasKey && start.Inclusive && !f.needsDeletions() {
+		rest := &row.Filter{Slices: row.SlicesAfter(nil, row.AllRows(), c.After, false), Meter: meter}
+		parts = append(parts, &rowScan{f: f, ps: rows.scan(start, start, rest)})
+		start.Inclusive = false
+	}
+	return append(parts, &rowScan{f: f, ps: rows.scan(start, c.End, &row.Filter{Slices: row.AllRows(), Meter: meter})})
 }
 
 // readEntry reads the next entry into nextEntry.
@@ -266,8 +289,8 @@ func (r *Cursor) readEntry() error {
 		if !r.from.Command.End.BeforeEnd(e.Key, r.t.storage.opts.Partitioner) {
 			return nil
 		}
-		r.nextEntry.Key = row.Key{Prefix: e.Key.Prefix, Bytes: append(r.nextEntry.Key.Bytes[:0], e.Key.Bytes...)}
-		r.nextEntry.Order, r.hasNext = append(r.nextEntry.Order[:0], e.Order...), true
+		r.nextEntry.copyFrom(e)
+		r.hasNext = true
 		return nil
 	}
 }
@@ -276,7 +299,13 @@ func (r *Cursor) readEntry() error {
 // until the next call. ok is false at the end.
 func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 	for r.hasNext {
-		r.key = append(r.key[:0], r.nextEntry.Key.Bytes...)
+		if r.key != nil && bytes.Equal(r.nextEntry.Key.Bytes, r.key) { // filterPartition did not need this entry
+			if err := r.readEntry(); err != nil {
+				return k, false, err
+			}
+			continue
+		}
+		r.key = append(orEmpty(r.key)[:0], r.nextEntry.Key.Bytes...)
 		k = row.Key{Prefix: r.nextEntry.Key.Prefix, Bytes: r.key}
 		*filter = r.from.Command.FilterFor(k, nil)
 		if err := r.filterPartition(k, filter); err != nil {
@@ -289,17 +318,17 @@ func (r *Cursor) Next(filter *row.Filter) (k row.Key, ok bool, err error) {
 	return k, false, nil
 }
 
-// filterPartition consumes all entries of the current partition and narrows the filter to their rows.
+// filterPartition narrows the filter to the rows that the entries of the current partition refer to. It reads no more
+// entries than it needs, because the page may end long before the partition does.
 func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 	byName := !r.x.OfPartitions() && len(r.from.Command.Table.Clustering) > 0
 	within := filter.Slices
 	r.slices = r.slices[:0]
-	for r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
+	for byName && len(r.slices) < pointReadRowsMax && r.hasNext && bytes.Equal(r.nextEntry.Key.Bytes, k.Bytes) {
 		order := r.nextEntry.Order
 		// An entry without a clustering refers to the whole partition, so no rows can be left out.
-		byName = byName && len(order) > 0
-		if byName && len(r.slices) < pointReadRowsMax &&
-			slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
+		byName = len(order) > 0
+		if byName && slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(order) }) {
 			r.slices = append(r.slices, row.RowSlice(r.from.Command.Table, row.Clustering{Order: order}))
 		}
 		if err := r.readEntry(); err != nil {

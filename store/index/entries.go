@@ -16,6 +16,9 @@ import (
 // DirName is the subdirectory of a table's directory that holds index entries.
 const DirName = "indexes"
 
+// seekBytes is the granularity at which a page finds its first entry in a large term or bucket.
+const seekBytes = 16 << 10
+
 func entriesDir(dir string, x *Index) string { return dir + "/" + DirName + "/" + x.Name }
 
 // Flush writes a memtable's index entries to disk. d and dir identify the SSTable to which the memtable's rows were
@@ -44,6 +47,7 @@ func (t *Set) writeEntries(x *Index, dir string, d sstable.Descriptor, m *memtab
 	return t.writeEntrySet(x, dir, d, int64(m.Partitions()), m.All(x.Table))
 }
 
+// writeEntrySet writes an SSTable of entries. terms must be at least the number of partitions in ps.
 func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms int64, ps row.Partitions) error {
 	s, to := t.storage, entriesDir(dir, x)
 	if err := s.opts.FS.MkdirAll(to); err != nil {
@@ -53,16 +57,21 @@ func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms in
 	if err != nil {
 		return errors.Join(err, ps.Close())
 	}
+	if x.servesRanges() && terms > s.shape.fanout {
+		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + sortingName + d.String() + ".runs"}
+	}
 	_, err = sstable.Write(sstable.WriterOptions{
-		FS:          s.opts.FS,
-		Dir:         to,
-		Table:       x.Table,
-		Partitioner: Partitioner{},
-		Descriptor:  d,
-		Txn:         txn,
-		Keys:        terms,
-		HostID:      s.opts.HostID,
-		Limits:      s.opts.Limits,
+		FS:               s.opts.FS,
+		Dir:              to,
+		Table:            x.Table,
+		Partitioner:      Partitioner{},
+		Descriptor:       d,
+		Txn:              txn,
+		Keys:             terms,
+		HostID:           s.opts.HostID,
+		Limits:           s.opts.Limits,
+		Bases:            sstable.Bases{MinTimestamp: entryTimestamp},
+		ColumnIndexBytes: seekBytes,
 	}, ps)
 	if err != nil {
 		return errors.Join(err, txn.Abort())

@@ -10,7 +10,7 @@ import (
 	"helenus/store/vfs"
 )
 
-// sortingName is the prefix of the temporary directories of external sorts.
+// sortingName is the prefix of the temporary files and directories of external sorts.
 const sortingName = "sorting-"
 
 // entryBuilder builds the entries of one index for one SSTable. It sorts them in memory, and falls back to an external

@@ -102,7 +102,7 @@ func (f *Feed) add(term, token, key, order []byte) {
 	}
 	f.builder.Begin(f.x.Table, f.arena.Bytes(term))
 	f.builder.BeginRow(token, key, order)
-	f.builder.Liveness(row.Liveness{Timestamp: 1, LocalTime: row.NoDeletionTime})
+	f.builder.Liveness(row.Liveness{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime})
 	f.builder.EndRow()
 	f.n++
 }
@@ -139,55 +139,4 @@ func (f *Feed) End() error {
 	f.builder.Reset()
 	f.arena.Reset()
 	return nil
-}
-
-// Entry identifies a row of the indexed table.
-type Entry struct {
-	Key   row.Key
-	Order []byte // the row's clustering order; empty if the entry refers to the whole partition
-}
-
-// Read decodes a row of the index's table. The result aliases r.
-func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
-	vs := row.ReadValues(x.Table.ClusteringTypes(), len(x.Table.Clustering), r.Clustering.Values)
-	token, _ := vs.Next()
-	e.Key.Bytes, _ = vs.Next()
-	e.Order, ok = vs.Next()
-	if !ok || len(token) != 8 {
-		return e, false
-	}
-	e.Key.Prefix = binary.BigEndian.Uint64(token)
-	return e, true
-}
-
-// From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
-// argument after is the Clustering.Order of a row in that partition. For an index on a regular column, the slice then
-// begins at the entry of that row.
-func (x *Index) From(start row.Bound, after []byte) row.Slice {
-	if start.Open {
-		return row.Slice{}
-	}
-	token := binary.BigEndian.AppendUint64(nil, start.Key.Prefix)
-	prefix := [][]byte{token}
-	if start.HasKey {
-		prefix = append(prefix, start.Key.Bytes)
-		// In other kinds of index, an entry may refer to the whole partition. It sorts before the entries of the
-		// partition's rows and must not be skipped.
-		if after != nil && x.kind == schema.Regular {
-			prefix = append(prefix, after)
-		}
-	}
-	_, at := row.AppendBound(nil, x.Table, prefix, false)
-	return row.Slice{Start: at.Order, StartValues: at.Values, StartSize: len(prefix)}
-}
-
-// Clustering returns the clustering of an entry in the index's table.
-func (x *Index) Clustering(e Entry) row.Clustering {
-	order := e.Order
-	if order == nil {
-		order = []byte{}
-	}
-	_, c := row.AppendClustering(nil, x.Table,
-		[][]byte{binary.BigEndian.AppendUint64(nil, e.Key.Prefix), e.Key.Bytes, order})
-	return c
 }

@@ -67,7 +67,6 @@ type vertexWriter struct {
 	next    uint32 // the next vertex to return
 	marked  bool
 	value   []byte
-	out     vertexPartition
 }
 
 // writeGraphs writes the graphs of an SSTable.
@@ -90,7 +89,7 @@ func (t *Set) writeGraphs(ctx context.Context, x *Index, f *sstable.Table) error
 func (v *vertexWriter) Next() (row.Partition, error) {
 	if !v.marked { // write a marker first, so that the SSTable exists even without vectors
 		v.marked = true
-		return v.vertexRow([]byte{0}, Entry{}, nil), nil
+		return newOneRow(v.x, placeholderTerm, Entry{}, nil), nil
 	}
 	if v.segment == nil || int(v.next) == v.segment.graph.Len() {
 		if v.segment != nil {
@@ -103,7 +102,7 @@ func (v *vertexWriter) Next() (row.Partition, error) {
 	i := v.next
 	v.next++
 	v.value = v.segment.graph.AppendVertex(v.value[:0], i)
-	return v.vertexRow(keyOfVertex(v.graph, i), v.segment.entries[i], v.value), nil
+	return newOneRow(v.x, keyOfVertex(v.graph, i), v.segment.entries[i], v.value), nil
 }
 
 // buildGraph builds the next graph, which is empty if no vectors are left.
@@ -133,49 +132,6 @@ func (v *vertexWriter) buildGraph() (err error) {
 
 // Close implements row.Partitions.
 func (v *vertexWriter) Close() error { return v.rows.ps.Close() }
-
-func (v *vertexWriter) vertexRow(key []byte, e Entry, vertex []byte) row.Partition {
-	o := &v.out
-	*o = vertexPartition{key: Key(key)}
-	o.row = row.Row{
-		Clustering: v.x.Clustering(e),
-		Deletion:   row.Live(),
-		Liveness:   row.Liveness{Timestamp: 1, LocalTime: row.NoDeletionTime},
-	}
-	if vertex != nil {
-		o.row.Cells = []row.Cell{{Timestamp: 1, LocalTime: row.NoDeletionTime, Value: vertex}}
-	}
-	return o
-}
-
-// vertexPartition is a partition with one row.
-type vertexPartition struct {
-	key      row.Key
-	row      row.Row
-	u        row.Unfiltered
-	returned bool
-}
-
-// Key implements row.Partition.
-func (p *vertexPartition) Key() row.Key { return p.key }
-
-// Deletion implements row.Partition.
-func (p *vertexPartition) Deletion() row.Deletion { return row.Live() }
-
-// StaticRow implements row.Partition.
-func (p *vertexPartition) StaticRow() *row.Row { return nil }
-
-// Close implements row.Partition.
-func (p *vertexPartition) Close() error { return nil }
-
-// Next implements row.Partition.
-func (p *vertexPartition) Next() (*row.Unfiltered, error) {
-	if p.returned {
-		return nil, nil
-	}
-	p.returned, p.u = true, row.Unfiltered{Row: &p.row}
-	return &p.u, nil
-}
 
 // loadSegment reads one graph from an SSTable of entries. An empty graph means that there are no more.
 func loadSegment(set *sstable.Table, x *Index, number uint32) (*graphSegment, error) {

@@ -29,6 +29,9 @@ type Partitioner = token.ByteOrderedPartitioner
 // termMax is the length in bytes at which terms are truncated.
 const termMax = 1 << 10
 
+// formatVersion is part of the hash in Index.Name, so that entries in another format are removed and rebuilt.
+const formatVersion = 2
+
 // Index is a secondary index of one column.
 type Index struct {
 	// Name is the name of the directory that holds the index's entries. It includes a hash of the column and the
@@ -79,7 +82,7 @@ func New(t *schema.Table, x *schema.Index) *Index {
 		i.frozen = col.Type
 	}
 	h := fnv.New64a()
-	fmt.Fprintf(h, "%x %d %s %s", t.ID, col.ID, col.Type, x.Part)
+	fmt.Fprintf(h, "%d %x %d %s %s", formatVersion, t.ID, col.ID, col.Type, x.Part)
 	if i.folds != 0 {
 		fmt.Fprintf(h, " folded by %b", i.folds)
 	}
@@ -93,15 +96,15 @@ func New(t *schema.Table, x *schema.Index) *Index {
 		fmt.Fprintf(h, " like %s %+v", i.likes.Mode, i.likes.Analysis)
 	}
 	i.Name = fmt.Sprintf("%s-%016x", x.Name, h.Sum64())
-	i.Table = table(t, i.Name, h.Sum64(), i.Vectors != nil)
+	i.Table = table(t, i.Name, h.Sum64())
 	return i
 }
 
 // table returns the definition of the hidden table that holds the entries of one index. Its partition key is the term.
 // Its clustering columns are the token, the partition key and the clustering of the indexed row, so the entries of one
-// term are in token order.
-func table(of *schema.Table, name string, id uint64, vectors bool) *schema.Table {
-	t := &schema.Table{ID: of.ID, Keyspace: of.Keyspace, Name: name, Options: schema.DefaultOptions(), NextColumnID: 4}
+// term are in token order. Only buckets and vector indexes use the column "block".
+func table(of *schema.Table, name string, id uint64) *schema.Table {
+	t := &schema.Table{ID: of.ID, Keyspace: of.Keyspace, Name: name, Options: schema.DefaultOptions(), NextColumnID: 5}
 	binary.BigEndian.PutUint64(t.ID[8:], id)
 	blob := types.Native(types.Blob)
 	t.PartitionKey = []*schema.Column{{Name: "term", Kind: schema.PartitionKey, Type: blob}}
@@ -109,10 +112,7 @@ func table(of *schema.Table, name string, id uint64, vectors bool) *schema.Table
 		t.Clustering = append(t.Clustering,
 			&schema.Column{ID: schema.ColumnID(i + 1), Name: name, Kind: schema.Clustering, Type: blob})
 	}
-	if vectors {
-		t.Regulars = []*schema.Column{{ID: t.NextColumnID, Name: "vertex", Kind: schema.Regular, Type: blob}}
-		t.NextColumnID++
-	}
+	t.Regulars = []*schema.Column{{ID: 4, Name: "block", Kind: schema.Regular, Type: blob}}
 	return t.Finish()
 }
 
@@ -145,6 +145,11 @@ func (x *Index) Serves(p *row.Predicate) bool {
 		return false // folded terms do not sort like the original texts
 	}
 	return x.part == "" || x.part == "full"
+}
+
+// servesRanges reports whether Spans may return a range of terms.
+func (x *Index) servesRanges() bool {
+	return x.Vectors == nil && (x.hasTextTerms() || x.folds == 0 && (x.part == "" || x.part == "full"))
 }
 
 // term appends to dst the term for an indexed value, normalized and truncated to termMax. values has one element, or a

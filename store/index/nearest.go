@@ -61,12 +61,11 @@ func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.P
 	if err := n.findNearest(); err != nil {
 		return err
 	}
-	found := &sortedEntries{}
+	var found []Entry
 	for _, b := range n.best {
-		found.rows = append(found.rows, n.x.Clustering(b.entry))
+		found = append(found, b.entry)
 	}
-	slices.SortFunc(found.rows, func(a, b row.Clustering) int { return bytes.Compare(a.Order, b.Order) })
-	r.t, r.x, r.from, r.entries = t, n.x, from, found
+	r.t, r.x, r.from, r.entries = t, n.x, from, newSortedEntries(n.x, found)
 	return r.readEntry()
 }
 
@@ -232,7 +231,7 @@ func (c *candidates) collect() error {
 			return err
 		}
 	}
-	for _, f := range n.from.Files {
+	for _, f := range n.from.Files.Tables() {
 		set := n.t.Entries(f, n.x)
 		var err error
 		if set == nil {

@@ -6,14 +6,14 @@ import (
 	"helenus/store/row"
 )
 
-// rowScan computes matching entries on the fly by scanning the rows of a memtable or SSTable that has no index entries.
+// rowScan computes matching entries on the fly by scanning the rows of a memtable or SSTable that has no index entries,
+// or too many matching ones to sort.
 type rowScan struct {
 	entriesOnly
 	f     *entryFinder
 	ps    row.Partitions
 	p     row.Partition
-	u     row.Unfiltered
-	out   row.Row
+	out   entryRow
 	term  []byte
 	whole bool // the whole current partition matches
 	ended bool
@@ -103,8 +103,5 @@ func (l *rowScan) isWanted(term []byte) bool {
 }
 
 func (l *rowScan) entry(k row.Key, order []byte) *row.Unfiltered {
-	l.out = row.Row{Clustering: l.f.x.Clustering(Entry{Key: k, Order: order}), Deletion: row.Live(),
-		Liveness: row.Liveness{Timestamp: 1, LocalTime: row.NoDeletionTime}}
-	l.u = row.Unfiltered{Row: &l.out}
-	return &l.u
+	return l.out.set(l.f.x, Entry{Key: k, Order: order}, nil)
 }

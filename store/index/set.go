@@ -31,6 +31,8 @@ type Options struct {
 	GraphBudget    *budget.Budget // limits the vector graphs that are cached
 	// SortBytes is how many bytes of entries a build sorts in memory before it spills to disk. Zero means 64 MiB.
 	SortBytes int64
+	// Fanout lets tests get buckets with few entries; see bucketShape. Zero means the default.
+	Fanout int64
 
 	// Background runs work at low priority and returns when it is done.
 	Background func(work func())
@@ -42,6 +44,7 @@ type Options struct {
 // Storage holds what the indexes of all tables share.
 type Storage struct {
 	opts   Options
+	shape  bucketShape
 	graphs graphCache
 	feeds  sync.Pool // *Feed
 	wake   chan struct{}
@@ -50,7 +53,7 @@ type Storage struct {
 // NewStorage returns a Storage. It starts no goroutine: the caller must call Set.Build whenever Woken fires.
 func NewStorage(opts Options) *Storage {
 	opts.SortBytes = cmp.Or(opts.SortBytes, sortedEntriesMax)
-	s := &Storage{opts: opts, wake: make(chan struct{}, 1)}
+	s := &Storage{opts: opts, shape: bucketShape{cmp.Or(opts.Fanout, fanoutDefault)}, wake: make(chan struct{}, 1)}
 	s.graphs.init(opts.GraphBudget)
 	return s
 }

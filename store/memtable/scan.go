@@ -84,6 +84,8 @@ func (s *scan) fill() bool {
 			if at, found = sh.seek(s.m.partitioner, s.last); found {
 				at = sh.index.next(at)
 			}
+		case !s.begun && !s.start.Open && s.start.HasKey:
+			at, _ = sh.seek(s.m.partitioner, s.start.Key)
 		case !s.begun && !s.start.Open:
 			// Start at the first key with this prefix. Next checks each key against the bound.
 			at, _ = sh.index.search(s.start.Key.Prefix, func(ref) int { return -1 })

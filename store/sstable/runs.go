@@ -119,16 +119,32 @@ func firstEndingAtOrAfter(run []runEntry, prefix uint64) int {
 	return sort.Search(len(run), func(i int) bool { return run[i].last >= prefix })
 }
 
+// between returns the part of a run that overlaps the bounds.
+func between(run []runEntry, start, end row.Bound) []runEntry {
+	if !start.Open {
+		run = run[firstEndingAtOrAfter(run, start.Key.Prefix):]
+	}
+	if !end.Open {
+		run = run[:sort.Search(len(run), func(i int) bool { return run[i].first > end.Key.Prefix })]
+	}
+	return run
+}
+
+// Between returns, for each run, the SSTables that overlap the bounds, in token order.
+func (r *Runs) Between(start, end row.Bound) [][]*Table {
+	out := make([][]*Table, len(r.runs))
+	for i, run := range r.runs {
+		for _, e := range between(run, start, end) {
+			out[i] = append(out[i], e.t)
+		}
+	}
+	return out
+}
+
 // Range returns one iterator for each run that overlaps the bounds.
 func (r *Runs) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) (out []row.Partitions) {
 	for _, run := range r.runs {
-		if !start.Open {
-			run = run[firstEndingAtOrAfter(run, start.Key.Prefix):]
-		}
-		if !end.Open {
-			run = run[:sort.Search(len(run), func(i int) bool { return run[i].first > end.Key.Prefix })]
-		}
-		switch len(run) {
+		switch run = between(run, start, end); len(run) {
 		case 0:
 		case 1:
 			out = append(out, run[0].t.Range(start, end, filter, o))

@@ -1,0 +1,126 @@
+package index
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+
+	"helenus/store/row"
+)
+
+// entryTimestamp is the timestamp of an entry. An SSTable with buckets adds the rank of the entry's term to it.
+const entryTimestamp = 1
+
+// Entry identifies a row of the indexed table.
+type Entry struct {
+	Key   row.Key
+	Order []byte // the row's clustering order; empty if the entry refers to the whole partition
+}
+
+// compare orders entries like the rows of one term.
+func (e Entry) compare(o Entry) int {
+	if e.Key.Prefix != o.Key.Prefix {
+		return cmp.Compare(e.Key.Prefix, o.Key.Prefix)
+	}
+	return cmp.Or(bytes.Compare(e.Key.Bytes, o.Key.Bytes), bytes.Compare(e.Order, o.Order))
+}
+
+func (e Entry) cloneIn(a *row.Arena) Entry {
+	return Entry{Key: row.Key{Prefix: e.Key.Prefix, Bytes: a.Bytes(e.Key.Bytes)}, Order: a.Bytes(e.Order)}
+}
+
+// copyFrom makes e a copy of o, and reuses e's memory.
+func (e *Entry) copyFrom(o Entry) {
+	e.Key = row.Key{Prefix: o.Key.Prefix, Bytes: append(e.Key.Bytes[:0], o.Key.Bytes...)}
+	e.Order = append(e.Order[:0], o.Order...)
+}
+
+// Read decodes a row of the index's table. The result aliases r.
+func (x *Index) Read(r *row.Row) (e Entry, ok bool) {
+	vs := row.ReadValues(x.Table.ClusteringTypes(), len(x.Table.Clustering), r.Clustering.Values)
+	token, _ := vs.Next()
+	e.Key.Bytes, _ = vs.Next()
+	e.Order, ok = vs.Next()
+	if !ok || len(token) != 8 {
+		return e, false
+	}
+	e.Key.Prefix = binary.BigEndian.Uint64(token)
+	return e, true
+}
+
+// From returns the slice that selects the entries of a term, beginning with those of the given partition. The optional
+// argument after is the Clustering.Order of a row in that partition. If the entries refer to rows, the slice then
+// begins at the entry of that row.
+func (x *Index) From(start row.Bound, after []byte) row.Slice {
+	if start.Open {
+		return row.Slice{}
+	}
+	token := binary.BigEndian.AppendUint64(nil, start.Key.Prefix)
+	prefix := [][]byte{token}
+	if start.HasKey {
+		prefix = append(prefix, start.Key.Bytes)
+		if after != nil && !x.OfPartitions() {
+			prefix = append(prefix, after)
+		}
+	}
+	_, at := row.AppendBound(nil, x.Table, prefix, false)
+	return row.Slice{Start: at.Order, StartValues: at.Values, StartSize: len(prefix)}
+}
+
+// entryRow encodes entries as rows of the index's table, one at a time.
+type entryRow struct {
+	entry  Entry // owns its memory
+	token  [8]byte
+	values [3][]byte
+	buf    []byte
+	cell   [1]row.Cell
+	row    row.Row
+	u      row.Unfiltered
+}
+
+// set returns the row of an entry, which is valid until the next call. block is the value of its column, or nil.
+func (o *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
+	o.entry.copyFrom(e)
+	binary.BigEndian.PutUint64(o.token[:], e.Key.Prefix)
+	o.values = [...][]byte{o.token[:], orEmpty(o.entry.Key.Bytes), orEmpty(o.entry.Order)}
+	o.row = row.Row{
+		Deletion: row.Live(),
+		Liveness: row.Liveness{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime},
+	}
+	o.buf, o.row.Clustering = row.AppendClustering(o.buf[:0], x.Table, o.values[:])
+	if block != nil {
+		o.cell[0] = row.Cell{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime, Value: block}
+		o.row.Cells = o.cell[:]
+	}
+	o.u.Row = &o.row
+	return &o.u
+}
+
+// holds reports whether e is the entry that was set last.
+func (o *entryRow) holds(e Entry) bool { return o.u.Row != nil && o.entry.compare(e) == 0 }
+
+// oneRow is a partition of the index's table that has a single row.
+type oneRow struct {
+	entriesOnly
+	key  row.Key
+	next *row.Unfiltered
+	out  entryRow
+}
+
+func newOneRow(x *Index, key []byte, e Entry, block []byte) *oneRow {
+	p := &oneRow{key: Key(key)}
+	p.next = p.out.set(x, e, block)
+	return p
+}
+
+// Key implements row.Partition.
+func (p *oneRow) Key() row.Key { return p.key }
+
+// Next implements row.Partition.
+func (p *oneRow) Next() (u *row.Unfiltered, _ error) {
+	u, p.next = p.next, nil
+	return u, nil
+}
+
+// Close implements row.Partition.
+func (p *oneRow) Close() error { return nil }

@@ -1,0 +1,224 @@
+package index
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"math"
+	"slices"
+
+	"helenus/store/memtable"
+	"helenus/store/row"
+	"helenus/store/sstable"
+)
+
+// This file finds the entries of a range of terms. They are stored in term order, but a read needs them in token order,
+// and only as many as fill its page.
+
+// memtableSortMax limits how many terms and entries of a memtable a read visits in order to sort them.
+const memtableSortMax = 1 << 16
+
+// bounds returns the span as a range of partition keys.
+func (s Span) bounds() (start, end row.Bound) {
+	start, end = row.Bound{Open: true}, row.KeyBound(Key(endTerm), false)
+	if s.From != nil {
+		start = row.KeyBound(Key(s.From), true)
+	}
+	if s.To != nil {
+		end = row.KeyBound(Key(s.To), true)
+	}
+	return start, end
+}
+
+// appendMemtableRange appends the entries that a memtable has in a range of terms. A memtable has no buckets, because
+// they would slow down every write. A page therefore either sorts all matches or scans the rows, and the more matches
+// there are, the shorter is the scan. The sort is given up once it has cost as much as the scan is expected to.
+func (f *entryFinder) appendMemtableRange(
+	parts []row.Partition, g *Memtable, entries *memtable.Memtable, s Span,
+) ([]row.Partition, error) {
+	terms, rows := memtableSource{entries, f.x.Table}, memtableSource{g.rows, f.r.from.Command.Table}
+	sorted, err := f.sortEntries(terms, s, row.InlineRows)
+	if sorted == nil && err == nil {
+		sorted, err = f.sortEntries(terms, s, min(f.estimateScan(rows), memtableSortMax))
+	}
+	switch {
+	case err != nil:
+		return parts, err
+	case sorted == nil:
+		return f.appendScan(parts, rows, f.r.from.Meter), nil
+	}
+	return append(parts, sorted), nil
+}
+
+// estimateScan returns how many rows a scan must visit to fill a page, judging by its first row.InlineRows.
+func (f *entryFinder) estimateScan(rows memtableSource) int {
+	var sample row.Meter
+	sample.Start(f.r.from.Command, true)
+	scan, matches := row.Merge(false, f.appendScan(nil, rows, &sample)...), 1
+	// The meter ends the sample with an error. Any other error will occur again in the read itself.
+	for u, _ := scan.Next(); u != nil; u, _ = scan.Next() {
+		matches++
+	}
+	if _ = scan.Close(); !sample.Long() {
+		return 0 // the sample reached the end of the read
+	}
+	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * row.InlineRows / matches
+}
+
+// appendFileRange appends the entries that an SSTable of entries has in a range of terms; see bucketShape.
+func (f *entryFinder) appendFileRange(parts []row.Partition, set fileSource, s Span) ([]row.Partition, error) {
+	shape := f.r.t.storage.shape
+	if set.file.Keys() <= shape.fanout {
+		return f.appendEachTerm(parts, set, s)
+	}
+	start, _ := s.bounds()
+	from, err := f.rankAt(set, start)
+	if err != nil {
+		return parts, err
+	}
+	after := row.KeyBound(Key(endTerm), true)
+	if s.To != nil {
+		after = row.KeyBound(Key(s.To), false)
+	}
+	upTo, err := f.rankAt(set, after)
+	if err != nil || upTo <= from {
+		return parts, err
+	}
+	level := shape.levelFor(upTo - from)
+	if level == 0 {
+		sorted, err := f.sortEntries(set, s, math.MaxInt)
+		if err != nil {
+			return parts, err
+		}
+		return append(parts, sorted), nil
+	}
+	size, filter := shape.bucketEntries(level), f.filterFor(s)
+	for first := from / size * size; first < upTo; first += size {
+		p, err := set.get(Key(bucketKey(level, first/size)), filter)
+		if p == nil {
+			return parts, cmp.Or(err, errors.New("index: read a range of terms: a bucket is missing"))
+		}
+		parts = append(parts, &bucketReader{f: f, blocks: p, from: from - first, upTo: upTo - first})
+	}
+	return parts, nil
+}
+
+// appendEachTerm appends an iterator for each term in a range.
+func (f *entryFinder) appendEachTerm(parts []row.Partition, from source, s Span) ([]row.Partition, error) {
+	start, end := s.bounds()
+	terms := from.scan(start, end, f.r.allRows())
+	for {
+		p, err := terms.Next()
+		if err == nil && p != nil {
+			parts, err = f.appendTerm(parts, from, bytes.Clone(p.Key().Bytes))
+		}
+		if p == nil || err != nil {
+			return parts, errors.Join(err, terms.Close())
+		}
+	}
+}
+
+// rankAt returns the number of entries that precede a position among the terms.
+func (f *entryFinder) rankAt(set fileSource, at row.Bound) (rank int64, err error) {
+	terms := set.scan(at, row.Bound{Open: true}, f.r.allRows())
+	defer func() { err = errors.Join(err, terms.Close()) }()
+	var u *row.Unfiltered
+	p, err := terms.Next()
+	if p != nil {
+		u, err = p.Next()
+	}
+	if u == nil || u.Row == nil {
+		return 0, cmp.Or(err, errors.New("index: read a range of terms: the end marker is missing"))
+	}
+	return u.Row.Liveness.Timestamp - entryTimestamp, nil
+}
+
+// sortEntries reads the entries of a range of terms into memory. It gives up and returns nil once it has visited more
+// than workMax terms and entries.
+func (f *entryFinder) sortEntries(from source, s Span, workMax int) (sorted *sortedEntries, err error) {
+	start, end := s.bounds()
+	terms := from.scan(start, end, f.filterFor(s))
+	defer func() { err = errors.Join(err, terms.Close()) }()
+	var entries []Entry
+	var arena row.Arena
+	var term row.Partition
+	for range workMax {
+		if term == nil {
+			if term, err = terms.Next(); term == nil || err != nil {
+				return newSortedEntries(f.x, entries), err
+			}
+		}
+		u, err := term.Next()
+		if err != nil {
+			return nil, err
+		}
+		if u == nil {
+			term = nil
+		} else if e, ok := f.x.Read(u.Row); ok {
+			entries = append(entries, e.cloneIn(&arena))
+		}
+	}
+	return nil, nil
+}
+
+// sortedEntries iterates over entries in memory.
+type sortedEntries struct {
+	entriesOnly
+	x    *Index
+	rest []Entry
+	out  entryRow
+}
+
+func newSortedEntries(x *Index, entries []Entry) *sortedEntries {
+	slices.SortFunc(entries, Entry.compare)
+	return &sortedEntries{x: x, rest: slices.CompactFunc(entries, func(a, b Entry) bool { return a.compare(b) == 0 })}
+}
+
+// Next implements row.Partition.
+func (c *sortedEntries) Next() (*row.Unfiltered, error) {
+	if len(c.rest) == 0 {
+		return nil, nil
+	}
+	e := c.rest[0]
+	c.rest = c.rest[1:]
+	return c.out.set(c.x, e, nil), nil
+}
+
+// Close implements row.Partition.
+func (c *sortedEntries) Close() error { return nil }
+
+// runEntries iterates over the entries of SSTables that are in token order and do not overlap. It opens one at a time,
+// so that a page does not pay for the SSTables beyond its end.
+type runEntries struct {
+	entriesOnly
+	f    *entryFinder
+	rest []*sstable.Table
+	open row.Partition
+}
+
+// Next implements row.Partition.
+func (c *runEntries) Next() (u *row.Unfiltered, err error) {
+	for {
+		if c.open != nil {
+			if u, err = c.open.Next(); u != nil || err != nil {
+				return u, err
+			}
+		}
+		if err := c.Close(); err != nil || len(c.rest) == 0 {
+			return nil, err
+		}
+		if c.open, err = mergeEntries(c.f.appendFile(nil, c.rest[0])); err != nil {
+			return nil, err
+		}
+		c.rest = c.rest[1:]
+	}
+}
+
+// Close implements row.Partition.
+func (c *runEntries) Close() error {
+	p := c.open
+	if c.open = nil; p == nil {
+		return nil
+	}
+	return p.Close()
+}
