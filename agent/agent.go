@@ -52,6 +52,7 @@ import (
 	"helenus/agent/trust"
 	"helenus/agent/wire"
 	"helenus/internal/assert"
+	"helenus/internal/bucket"
 	"helenus/internal/budget"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
@@ -91,6 +92,8 @@ type Env struct {
 	Resolve internode.Resolver
 	// Cloud is the AWS API. A node needs it only if ec2_bucket is set.
 	Cloud fleet.Cloud
+	// OpenBucket returns the bucket at a URL, for backups. It need not contact the store, and the bucket outlives ctx.
+	OpenBucket func(ctx context.Context, u bucket.URL) (bucket.Bucket, error)
 	// ReadFile reads a file such as cassandra-rackdc.properties. A relative name is relative to the configuration file.
 	// It returns fs.ErrNotExist for a missing file; nil means that there are no files.
 	ReadFile func(name string) ([]byte, error)

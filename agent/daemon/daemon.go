@@ -155,6 +155,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Reload:       reload,
 			CheckRestart: restartCheck(args),
 			Cloud:        aws,
+			OpenBucket:   openBucket,
 			Settings:     loaded.Origins,
 		})
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {

@@ -1,5 +1,5 @@
-// Package awsapi is the client for the parts of the EC2, Auto Scaling and S3 APIs that a cluster uses. It implements
-// fleet.Cloud with the credentials of the instance's IAM role.
+// Package awsapi is the client for the parts of the EC2, Auto Scaling and S3 APIs that a cluster uses. Client
+// implements fleet.Cloud with the credentials of the instance's IAM role. Bucket stores backups.
 //
 // The SDK's service packages take minutes to compile, so only agent/daemon imports this package.
 package awsapi
@@ -216,9 +216,7 @@ func (c *Client) Put(ctx context.Context, key string, o cloud.Object) error {
 		request.IfMatch = &o.Version
 	}
 	_, err := c.s3().PutObject(ctx, request)
-	var status interface{ HTTPStatusCode() int }
-	if errors.As(err, &status) &&
-		(status.HTTPStatusCode() == http.StatusPreconditionFailed || status.HTTPStatusCode() == http.StatusConflict) {
+	if status := statusOf(err); status == http.StatusPreconditionFailed || status == http.StatusConflict {
 		err = cloud.ErrConflict
 	}
 	if err != nil {

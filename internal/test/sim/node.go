@@ -244,6 +244,7 @@ func (n *Node) Start() error {
 		Rand:         n.rand.fill,
 		FeatureLevel: n.options.FeatureLevel,
 		Cloud:        n.options.Cloud,
+		OpenBucket:   l.openBucket,
 		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
 		Metrics:      l.metrics,
 		Build:        "sim",

@@ -43,6 +43,9 @@ type Sim struct {
 	Events int
 	// SuperuserPassword, if set, makes Node.Operate log in as the initial superuser.
 	SuperuserPassword string
+	// Objects holds the buckets of all nodes. To restore a backup in another simulation, assign it to that one's
+	// Objects before its nodes start.
+	Objects *ObjectStore
 
 	// delayRand draws event delays from delaySource, which is reseeded for each event.
 	delaySource *rand.PCG
@@ -125,7 +128,7 @@ func New(t testing.TB, seed uint64) *Sim {
 	s := &Sim{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now(), wake: make(chan struct{}, 1)}
 	s.delaySource = rand.NewPCG(0, 0)
 	s.delayRand = rand.New(s.delaySource)
-	s.net = newNetwork(s)
+	s.net, s.Objects = newNetwork(s), &ObjectStore{}
 	t.Cleanup(s.end)
 	return s
 }

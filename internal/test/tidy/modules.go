@@ -8,6 +8,8 @@ var allowedImporters = map[string][]string{
 	"github.com/hashicorp/memberlist":     {"agent/gossip"},
 	"go.etcd.io/raft/v3":                  {"agent/cluster"},
 	"github.com/aws/aws-sdk-go-v2":        {"cloud", "cloud/awsapi"},
+	"filippo.io/age":                      {"internal/bucket"},
+	"github.com/cespare/xxhash/v2":        {"internal/bucket"},
 	"github.com/bits-and-blooms/bloom/v3": {"store/sstable"},
 	"github.com/bits-and-blooms/bitset":   {"store/sstable"},
 	"github.com/klauspost/compress":       {"internal/compress"},

@@ -1,0 +1,253 @@
+package awsapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/aws/retry"
+	signer "github.com/aws/aws-sdk-go-v2/aws/signer/v4"
+	transport "github.com/aws/aws-sdk-go-v2/aws/transport/http"
+	"github.com/aws/aws-sdk-go-v2/config"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"helenus/internal/bucket"
+)
+
+// Bucket is a bucket.Bucket in Amazon S3 or a compatible store. Like Client, it creates the SDK's client for each call.
+type Bucket struct {
+	url    bucket.URL
+	limits bucketLimits
+	config aws.Config
+	region atomic.Pointer[string]
+}
+
+// bucketLimits are the limits of a Bucket that tests lower.
+type bucketLimits struct {
+	// stall is how long a connection may make no progress. There is no limit on a whole request, because no one limit
+	// would suit all sizes, links and throttles.
+	stall          time.Duration
+	backoff        time.Duration // the longest pause before a retry
+	firstPartBytes int           // the size of the first parts of a multipart upload
+}
+
+// OpenBucket returns the bucket at an S3 URL without contacting the store. Credentials come from the SDK's default
+// chain: environment variables, the shared files, a web identity, or the role of the container or instance.
+func OpenBucket(ctx context.Context, u bucket.URL) (*Bucket, error) {
+	return openBucket(ctx, u, bucketLimits{stall: 30 * time.Second, backoff: 5 * time.Second, firstPartBytes: 16 << 20})
+}
+
+func openBucket(ctx context.Context, u bucket.URL, limits bucketLimits) (*Bucket, error) {
+	client := transport.NewBuildableClient().WithTransportOptions(func(t *http.Transport) {
+		t.ForceAttemptHTTP2 = false // on a shared connection, one request's progress would hide another's stall
+		t.IdleConnTimeout = limits.stall / 2
+		t.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := (&net.Dialer{Timeout: limits.stall / 3}).DialContext(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return watchedConn{conn, limits.stall}, nil
+		}
+	})
+	cfg, err := config.LoadDefaultConfig(ctx, config.WithHTTPClient(client), config.WithRegion(u.Region),
+		config.WithDefaultRegion("us-east-1"))
+	if err != nil {
+		return nil, fmt.Errorf("open %s: load the AWS configuration: %w", u, err)
+	}
+	cfg.Logger = nil // the default writes to standard error, in a format of its own
+	b := &Bucket{url: u, limits: limits, config: cfg}
+	b.region.Store(&cfg.Region)
+	return b, nil
+}
+
+// watchedConn is a connection that fails when it has made no progress in either direction for some time.
+type watchedConn struct {
+	net.Conn
+	stall time.Duration
+}
+
+// Read implements net.Conn.
+func (c watchedConn) Read(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.stall)) // if the connection is closed, Read reports it
+	return c.Conn.Read(p)
+}
+
+// Write implements net.Conn. It also extends the deadline of the Read that is already waiting for the response.
+func (c watchedConn) Write(p []byte) (int, error) {
+	_ = c.SetDeadline(time.Now().Add(c.stall)) // if the connection is closed, Write reports it
+	return c.Conn.Write(p)
+}
+
+func (b *Bucket) client(region string) *s3.Client {
+	return s3.NewFromConfig(b.config, func(o *s3.Options) {
+		o.Region = region
+		if b.url.Endpoint != "" {
+			o.BaseEndpoint = &b.url.Endpoint
+		}
+		o.UsePathStyle = o.BaseEndpoint != nil
+		o.Retryer = retry.AddWithErrorCodes(retry.AddWithMaxBackoffDelay(o.Retryer, b.limits.backoff),
+			"ConditionalRequestConflict", "BadDigest")
+		// Uploads carry a CRC in a header. The SDK would add a SHA-256 of the body, which costs more CPU than all else,
+		// or a checksum in a trailer, which many compatible stores do not understand.
+		o.RequestChecksumCalculation = aws.RequestChecksumCalculationWhenRequired
+		o.ResponseChecksumValidation = aws.ResponseChecksumValidationWhenRequired
+		o.APIOptions = append(slices.Clip(o.APIOptions), signer.SwapComputePayloadSHA256ForUnsignedPayloadMiddleware)
+	})
+}
+
+// call sends one request, which the SDK repeats after a transient failure. op and name describe it in an error.
+func (b *Bucket) call(ctx context.Context, op, name string, request func(*s3.Client) error) error {
+	if _, err := b.config.Credentials.Retrieve(ctx); err != nil {
+		return b.wrap(op, name, cmp.Or(ctx.Err(), fmt.Errorf("%w: found no AWS credentials (%w); %s",
+			bucket.ErrDenied, err, credentialsRemedy)))
+	}
+	region := *b.region.Load()
+	err := request(b.client(region))
+	// S3 names the bucket's region when it rejects a request for another one. The URL thus needs no region, even if
+	// the nodes are in several.
+	if response, ok := errors.AsType[*transport.ResponseError](err); ok && response.Response != nil {
+		if actual := response.Response.Header.Get("X-Amz-Bucket-Region"); actual != "" && actual != region {
+			b.region.Store(&actual)
+			err = request(b.client(actual))
+		}
+	}
+	if err != nil {
+		return b.wrap(op, name, explain(err))
+	}
+	return nil
+}
+
+func (b *Bucket) wrap(op, name string, err error) error {
+	return fmt.Errorf("%s s3://%s/%s: %w", op, b.url.Bucket, *b.key(name), err)
+}
+
+func (b *Bucket) key(name string) *string { return new(b.url.Prefix + name) }
+
+const credentialsRemedy = "give each node an IAM role, or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the " +
+	"agent's environment"
+
+// explain turns an error of the SDK into one of package bucket, with the remedy.
+func explain(err error) error {
+	var code string
+	var api interface{ ErrorCode() string }
+	if errors.As(err, &api) {
+		code = api.ErrorCode()
+	}
+	var network net.Error
+	switch status := statusOf(err); {
+	case errors.Is(err, context.Canceled):
+		return context.Canceled
+	case code == "NoSuchKey":
+		return bucket.ErrNotFound
+	case status == http.StatusPreconditionFailed:
+		return bucket.ErrExists
+	case code == "NoSuchBucket":
+		return fmt.Errorf("%w; create the bucket, or correct the URL", bucket.ErrNoBucket)
+	case status == http.StatusInsufficientStorage || strings.Contains(code, "Quota") || code == "EntityTooLarge":
+		return fmt.Errorf("%w (%s); raise its quota, free some space, or shorten the retention", bucket.ErrFull, code)
+	case code == "RequestTimeTooSkewed":
+		return fmt.Errorf("%w (%s); correct the clock of this node or of the store", bucket.ErrDenied, code)
+	case slices.Contains([]string{"InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"}, code):
+		return fmt.Errorf("%w: the AWS credentials are wrong (%s); %s", bucket.ErrDenied, code, credentialsRemedy)
+	case status == http.StatusForbidden || status == http.StatusUnauthorized:
+		return fmt.Errorf("%w (%w); the nodes need s3:ListBucket, s3:GetObject, s3:PutObject, s3:DeleteObject and "+
+			"s3:AbortMultipartUpload", bucket.ErrDenied, cause(err))
+	case errors.As(err, &network):
+		return fmt.Errorf("%w (%w); check the endpoint in the URL, and DNS, firewalls and certificates",
+			bucket.ErrUnreachable, network)
+	}
+	return err
+}
+
+// cause returns the innermost error of a chain, without the SDK's request IDs and attempt counts.
+func cause(err error) error {
+	for errors.Unwrap(err) != nil {
+		err = errors.Unwrap(err)
+	}
+	return err
+}
+
+// statusOf returns the HTTP status of a failed request, or 0.
+func statusOf(err error) int {
+	var response interface{ HTTPStatusCode() int }
+	if errors.As(err, &response) {
+		return response.HTTPStatusCode()
+	}
+	return 0
+}
+
+// List implements bucket.Bucket.
+func (b *Bucket) List(ctx context.Context, prefix, after string, visit func(bucket.Object) error) error {
+	request := &s3.ListObjectsV2Input{}
+	if after != "" {
+		request.StartAfter = b.key(after)
+	}
+	return b.pages(ctx, prefix, request, func(page *s3.ListObjectsV2Output) error {
+		for _, o := range page.Contents {
+			key := aws.ToString(o.Key)
+			if strings.HasSuffix(key, "/") {
+				continue // consoles and some stores represent a directory by such an object
+			}
+			err := visit(bucket.Object{Name: strings.TrimPrefix(key, b.url.Prefix), Size: aws.ToInt64(o.Size)})
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// Dirs implements bucket.Bucket.
+func (b *Bucket) Dirs(ctx context.Context, prefix string) (out []string, err error) {
+	err = b.pages(ctx, prefix, &s3.ListObjectsV2Input{Delimiter: new("/")}, func(page *s3.ListObjectsV2Output) error {
+		for _, p := range page.CommonPrefixes {
+			out = append(out, strings.TrimSuffix(strings.TrimPrefix(aws.ToString(p.Prefix), *b.key(prefix)), "/"))
+		}
+		return nil
+	})
+	slices.Sort(out)
+	return out, err
+}
+
+// pages calls visit for each page of a listing of prefix.
+func (b *Bucket) pages(ctx context.Context, prefix string, request *s3.ListObjectsV2Input,
+	visit func(*s3.ListObjectsV2Output) error) error {
+	request.Bucket, request.Prefix = &b.url.Bucket, b.key(prefix)
+	for {
+		var page *s3.ListObjectsV2Output
+		err := b.call(ctx, "list", prefix, func(c *s3.Client) (err error) {
+			page, err = c.ListObjectsV2(ctx, request)
+			return err
+		})
+		if err == nil {
+			err = visit(page)
+		}
+		if err != nil || !aws.ToBool(page.IsTruncated) {
+			return err
+		}
+		if aws.ToString(page.NextContinuationToken) == aws.ToString(request.ContinuationToken) {
+			return b.wrap("list", prefix, errors.New("the store truncated the listing and cannot continue it"))
+		}
+		request.ContinuationToken = page.NextContinuationToken
+	}
+}
+
+// Delete implements bucket.Bucket.
+func (b *Bucket) Delete(ctx context.Context, name string) error {
+	err := b.call(ctx, "delete", name, func(c *s3.Client) error {
+		_, err := c.DeleteObject(ctx, &s3.DeleteObjectInput{Bucket: &b.url.Bucket, Key: b.key(name)})
+		return err
+	})
+	if errors.Is(err, bucket.ErrNotFound) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,220 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"helenus/internal/bucket"
+	"helenus/internal/pause"
+)
+
+// ObjectStore is an in-memory object store in which every bucket exists, whether its URL is of S3 or of a directory.
+// The zero value is empty and healthy. Change its exported fields only from the test's goroutine or from a callback of
+// the scheduler.
+//
+// A request is two events: its arrival, at which it takes effect, and the arrival of its response.
+type ObjectStore struct {
+	Latency time.Duration // the maximum delay of each of the two events; 0 means objectLatency
+	Full    bool          // makes Put fail with bucket.ErrFull
+	// Unreachable, if set, reports whether a node's requests time out, with bucket.ErrUnreachable.
+	Unreachable func(n *Node) bool
+	// Before and After, if set, are called by the scheduler at the two events of a request. Like a callback of Sim.At,
+	// they may crash nodes. If Before crashes the sender or returns an error, the request has no effect. An error from
+	// After is reported for a request that has taken effect.
+	Before, After func(r ObjectRequest) error
+
+	mu      sync.Mutex
+	objects map[string][]byte // by the URL of the bucket, a slash and the name
+}
+
+// ObjectRequest is a node's request to an ObjectStore.
+type ObjectRequest struct {
+	Node *Node
+	Op   string // put, get, list, dirs or delete
+	Name string // the object's name or the prefix, relative to the bucket's URL
+}
+
+const (
+	objectLatency = 10 * time.Millisecond
+	objectTimeout = 5 * time.Second // how long a request to an unreachable store takes
+)
+
+// Bucket returns a bucket of the store for the test's own use. It has no latency, faults or hooks.
+func (o *ObjectStore) Bucket(u bucket.URL) bucket.Bucket {
+	return &objectBucket{store: o, root: u.String() + "/"}
+}
+
+// openBucket is agent.Env.OpenBucket.
+func (l *incarnation) openBucket(_ context.Context, u bucket.URL) (bucket.Bucket, error) {
+	if l.node.unscheduled {
+		// Such a node often runs on a copy of another node's disk, and must not add to that node's backups.
+		return nil, bucket.ErrUnreachable
+	}
+	return &objectBucket{store: l.node.sim.Objects, root: u.String() + "/", user: l}, nil
+}
+
+// objectBucket is a bucket of an ObjectStore.
+type objectBucket struct {
+	store *ObjectStore
+	root  string
+	user  *incarnation // nil for the test
+}
+
+// request performs a request. It calls apply, with the store locked, if and when the request takes effect.
+func (b *objectBucket) request(ctx context.Context, op, name string, apply func() error) error {
+	locked := func() error {
+		b.store.mu.Lock()
+		defer b.store.mu.Unlock()
+		return apply()
+	}
+	err := ctx.Err()
+	if err == nil && b.user == nil {
+		err = locked()
+	} else if err == nil {
+		err = b.send(ctx, ObjectRequest{b.user.node, op, name}, locked)
+	}
+	if err != nil {
+		return fmt.Errorf("%s %s%s: %w", op, b.root, name, err)
+	}
+	return nil
+}
+
+// send passes a node's request through the scheduler, the faults and the hooks.
+func (b *objectBucket) send(ctx context.Context, r ObjectRequest, apply func() error) error {
+	o, lost := b.store, false
+	err := b.event(r, "request", func() error {
+		if lost = o.Unreachable != nil && o.Unreachable(r.Node); lost {
+			return bucket.ErrUnreachable
+		}
+		if o.Before != nil {
+			if err := o.Before(r); err != nil {
+				return err
+			}
+		}
+		switch {
+		case b.user.dead.Load():
+			return ErrCrashed
+		case o.Full && r.Op == "put":
+			return bucket.ErrFull
+		}
+		return apply()
+	})
+	if lost {
+		pause.For(ctx, objectTimeout)
+		return err
+	}
+	return b.event(r, "response", func() error {
+		if err == nil && o.After != nil {
+			return o.After(r)
+		}
+		return err
+	})
+}
+
+// event makes the scheduler call do after the store's latency, and returns its result. It fails if the node crashes.
+func (b *objectBucket) event(r ObjectRequest, kind string, do func() error) error {
+	err := ErrCrashed
+	if b.user.dead.Load() {
+		return err
+	}
+	r.Node.sim.wait(&event{name: fmt.Sprintf("%s bucket %s %s %s", r.Node.name, kind, r.Op, r.Name), owner: b.user,
+		delay:   func(r *rand.Rand) time.Duration { return upTo(cmp.Or(b.store.Latency, objectLatency))(r) },
+		blocked: r.Node.paused,
+		do: func() {
+			if !b.user.dead.Load() {
+				err = do()
+			}
+		},
+	})
+	if b.user.dead.Load() {
+		return ErrCrashed
+	}
+	return err
+}
+
+// Put implements bucket.Bucket.
+func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader) error {
+	data, err := io.ReadAll(r)
+	if err != nil {
+		return err
+	}
+	return b.request(ctx, "put", name, func() error {
+		if _, exists := b.store.objects[b.root+name]; exists {
+			return bucket.ErrExists
+		}
+		if b.store.objects == nil {
+			b.store.objects = map[string][]byte{}
+		}
+		b.store.objects[b.root+name] = data
+		return nil
+	})
+}
+
+// Get implements bucket.Bucket.
+func (b *objectBucket) Get(ctx context.Context, name string) (io.ReadCloser, error) {
+	var data []byte
+	err := b.request(ctx, "get", name, func() error {
+		var exists bool
+		if data, exists = b.store.objects[b.root+name]; !exists {
+			return bucket.ErrNotFound
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return io.NopCloser(bytes.NewReader(data)), nil
+}
+
+func (b *objectBucket) list(ctx context.Context, op, prefix, after string) (out []bucket.Object, err error) {
+	err = b.request(ctx, op, prefix, func() error {
+		for key, data := range b.store.objects {
+			if name, ours := strings.CutPrefix(key, b.root); ours && strings.HasPrefix(name, prefix) && name > after {
+				out = append(out, bucket.Object{Name: name, Size: int64(len(data))})
+			}
+		}
+		return nil
+	})
+	slices.SortFunc(out, func(a, b bucket.Object) int { return strings.Compare(a.Name, b.Name) })
+	return out, err
+}
+
+// List implements bucket.Bucket.
+func (b *objectBucket) List(ctx context.Context, prefix, after string, visit func(bucket.Object) error) error {
+	objects, err := b.list(ctx, "list", prefix, after)
+	for i := 0; err == nil && i < len(objects); i++ {
+		err = visit(objects[i])
+	}
+	return err
+}
+
+// Dirs implements bucket.Bucket.
+func (b *objectBucket) Dirs(ctx context.Context, prefix string) (out []string, err error) {
+	objects, err := b.list(ctx, "dirs", prefix, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, o := range objects {
+		if dir, _, deeper := strings.Cut(o.Name[len(prefix):], "/"); deeper {
+			out = append(out, dir)
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out), nil
+}
+
+// Delete implements bucket.Bucket.
+func (b *objectBucket) Delete(ctx context.Context, name string) error {
+	return b.request(ctx, "delete", name, func() error {
+		delete(b.store.objects, b.root+name)
+		return nil
+	})
+}
