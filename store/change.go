@@ -17,14 +17,22 @@ import (
 // storedTables lists the tables of a schema that store data, sorted by id.
 func storedTables(sch *schema.Schema) []*schema.Table {
 	var out []*schema.Table
-	for _, ks := range sch.Keyspaces {
-		for _, def := range ks.Tables {
-			if !def.Rendered {
-				out = append(out, def)
-			}
+	for _, def := range slices.Concat(tablesNotIn(sch.Keyspaces, nil), tablesNotIn(sch.Staged, nil)) {
+		if !def.Rendered {
+			out = append(out, def)
 		}
 	}
 	slices.SortFunc(out, func(a, b *schema.Table) int { return slices.Compare(a.ID[:], b.ID[:]) })
+	return out
+}
+
+// tablesNotIn returns the tables of those keyspaces that other does not have in the same version.
+func tablesNotIn(keyspaces, other map[string]*schema.Keyspace) (out []*schema.Table) {
+	for name, ks := range keyspaces {
+		if ks != other[name] {
+			out = slices.AppendSeq(out, maps.Values(ks.Tables))
+		}
+	}
 	return out
 }
 
@@ -127,24 +135,15 @@ func (s *Store) SetSchema(sch *schema.Schema, epoch uint64) error {
 // compare returns the tables that are new or changed in sch, and those that were dropped. Unchanged keyspaces are
 // skipped by pointer comparison, so changing one table is cheap even if there are thousands.
 func (set *tableSet) compare(sch *schema.Schema) (changed []*schema.Table, dropped []*table) {
-	for name, ks := range sch.Keyspaces {
-		if ks == set.schema.Keyspaces[name] {
-			continue
-		}
-		for _, def := range ks.Tables {
-			if t := set.byID[def.ID]; !def.Rendered && (t == nil || t.def.Load() != def) {
-				changed = append(changed, def)
-			}
+	old := set.schema
+	for _, def := range slices.Concat(tablesNotIn(sch.Keyspaces, old.Keyspaces), tablesNotIn(sch.Staged, old.Staged)) {
+		if t := set.byID[def.ID]; !def.Rendered && (t == nil || t.def.Load() != def) {
+			changed = append(changed, def)
 		}
 	}
-	for name, ks := range set.schema.Keyspaces {
-		if ks == sch.Keyspaces[name] {
-			continue
-		}
-		for _, def := range ks.Tables {
-			if t := set.byID[def.ID]; t != nil && sch.Table(def.ID) == nil {
-				dropped = append(dropped, t)
-			}
+	for _, def := range slices.Concat(tablesNotIn(old.Keyspaces, sch.Keyspaces), tablesNotIn(old.Staged, sch.Staged)) {
+		if t := set.byID[def.ID]; t != nil && sch.Table(def.ID) == nil {
+			dropped = append(dropped, t)
 		}
 	}
 	slices.SortFunc(changed, func(a, b *schema.Table) int { return slices.Compare(a.ID[:], b.ID[:]) })

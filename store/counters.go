@@ -76,7 +76,7 @@ func (s *Store) Tick() {
 // VisitCounters calls visit with the counters of every table that was read or written.
 func (s *Store) VisitCounters(visit func(*schema.Table, *Counters)) {
 	for _, t := range s.tables.Load().byID {
-		if t.counters.Reads.Used() || t.counters.Writes.Used() || t.counters.Ranges.Used() {
+		if !t.isStaged() && (t.counters.Reads.Used() || t.counters.Writes.Used() || t.counters.Ranges.Used()) {
 			visit(t.def.Load(), &t.counters)
 		}
 	}

@@ -68,12 +68,16 @@ func (n *dropRecord) encode() []byte {
 	for _, t := range n.tables {
 		b = binary.BigEndian.AppendUint64(append(b, t.id[:]...), uint64(n.at[t.id].UnixMilli()))
 		def := t.def.Load()
-		if keyspaces[def.Keyspace] == nil {
-			ks := *n.from.Keyspaces[def.Keyspace]
-			ks.Tables = map[string]*schema.Table{}
-			keyspaces[def.Keyspace] = &ks
+		key, from := def.Keyspace, n.from.Keyspaces
+		if def.Staged { // a live table of the same name may be dropped at the same time
+			key, from = "staged "+key, n.from.Staged
 		}
-		keyspaces[def.Keyspace].Tables[def.Name] = def
+		if keyspaces[key] == nil {
+			ks := *from[def.Keyspace]
+			ks.Tables = map[string]*schema.Table{}
+			keyspaces[key] = &ks
+		}
+		keyspaces[key].Tables[def.Name] = def
 	}
 	return meta.EncodeKeyspaces(b, keyspaces)
 }

@@ -84,7 +84,7 @@ func (o *Options) removedAt(id schema.TableID, now time.Time) time.Time {
 
 // snapshotBeforeCompaction snapshots all SSTables if Options.SnapshotBeforeCompaction is set.
 func (t *table) snapshotBeforeCompaction() error {
-	if !t.store.opts.SnapshotBeforeCompaction {
+	if !t.store.opts.SnapshotBeforeCompaction || t.isStaged() {
 		return nil
 	}
 	v := t.acquireView()
@@ -100,9 +100,9 @@ func (t *table) snapshotBeforeCompaction() error {
 func (s *Store) SetBackups(on bool) { s.backups.Store(on) }
 
 func (t *table) keepsBackups() bool {
-	return t.store.backups.Load() && t.def.Load().Options.IncrementalBackups
+	return t.store.backups.Load() && !t.isStaged() && t.def.Load().Options.IncrementalBackups
 }
 
 func (t *table) keepsSnapshots() bool {
-	return t.store.opts.AutoSnapshot && t.def.Load().Options.AllowAutoSnapshot
+	return t.store.opts.AutoSnapshot && !t.isStaged() && t.def.Load().Options.AllowAutoSnapshot
 }

@@ -36,10 +36,10 @@ type TableInfo struct {
 	Partitions    int64 // an estimate: a partition counts once per SSTable
 }
 
-// Tables lists all tables with their sizes.
+// Tables lists all live tables with their sizes.
 func (s *Store) Tables() []TableInfo {
 	var out []TableInfo
-	for _, t := range s.sortedTables() {
+	for _, t := range s.liveTables() {
 		v := t.acquireView()
 		if v == nil {
 			continue

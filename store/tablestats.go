@@ -42,10 +42,10 @@ type SizeBucket struct{ Begin, End, Count int64 }
 // levelsMax exceeds the highest level that leveled compaction produces.
 const levelsMax = 16
 
-// TableStats returns the statistics of all tables, sorted by id.
+// TableStats returns the statistics of all live tables, sorted by id.
 func (s *Store) TableStats() []TableStats {
 	var out []TableStats
-	for _, t := range s.sortedTables() {
+	for _, t := range s.liveTables() {
 		if v := t.acquireView(); v != nil {
 			out = append(out, t.stats(v))
 			v.release()

@@ -44,7 +44,7 @@ func (c *compaction) reportResult(written int64) {
 // Tables without any are left out.
 func (s *Store) PendingCompactions() map[*schema.Table]int {
 	out := map[*schema.Table]int{}
-	for _, t := range s.sortedTables() {
+	for _, t := range s.liveTables() {
 		if n := t.pendingCompactions(); n > 0 {
 			out[t.def.Load()] = n
 		}
@@ -93,7 +93,7 @@ func (s *Store) AutoCompaction(id schema.TableID) bool {
 
 // AutoCompactionDisabled returns the tables whose background compactions SetAutoCompaction has disabled.
 func (s *Store) AutoCompactionDisabled() (out []*schema.Table) {
-	for _, t := range s.sortedTables() {
+	for _, t := range s.liveTables() {
 		if t.backgroundOff.Load() {
 			out = append(out, t.def.Load())
 		}

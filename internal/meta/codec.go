@@ -27,7 +27,7 @@ var changeTypes = func() map[string]reflect.Type {
 	byKind := map[string]reflect.Type{}
 	for _, c := range []Change{
 		Found{}, Install{}, Register{}, Renew{}, Withdraw{}, SetVoters{}, Recover{}, SetJob{}, Truncate{}, ViewBuilt{},
-		SetSecurity{}, Depart{},
+		SetSecurity{}, Depart{}, Stage{}, Publish{},
 		Join{}, BeginMovement{}, Copied{}, EndMovement{}, AbortMovement{}, AcceptLoss{}, Cleaning{}, Cleaned{},
 		BeginReplication{}, ChangeReplicas{},
 		BeginRepair{}, LowerRepair{}, EndRepair{}, RepairSteps{}, DiscardRepairTimes{},
@@ -90,6 +90,7 @@ type encodedState struct {
 	State
 	PartitionerName string
 	Keyspaces       map[string]*schema.Keyspace // all keyspaces except the node-local ones
+	Staged          map[string]*schema.Keyspace `cbor:",omitzero"`
 	RoleList        []*Role                     // sorted by name
 	CIDRGroups      map[string][]netip.Prefix
 	Identities      map[string]Identity `cbor:",omitzero"`
@@ -108,7 +109,8 @@ type encodedWatermark struct {
 
 // EncodeState appends the encoding of s to dst. It leaves out the local keyspaces, which are built into each node.
 func EncodeState(dst []byte, s *State) []byte {
-	e := encodedState{State: *s, Keyspaces: maps.Clone(s.Schema.Keyspaces), RoleList: s.Roles.Sorted()}
+	e := encodedState{State: *s, Keyspaces: maps.Clone(s.Schema.Keyspaces), RoleList: s.Roles.Sorted(),
+		Staged: s.Schema.Staged}
 	maps.DeleteFunc(e.Keyspaces, func(_ string, ks *schema.Keyspace) bool { return ddl.IsLocal(ks) })
 	if s.Partitioner != nil {
 		e.PartitionerName = s.Partitioner.Name()
@@ -163,7 +165,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 		}
 		all[name] = ks
 	}
-	s.Schema = schema.New(all)
+	s.Schema = schema.New(all).WithStaged(e.Staged)
 	if len(e.RoleList)+len(e.CIDRGroups) > 0 {
 		s.Roles = s.Roles.clone()
 		maps.Copy(s.Roles.groups, e.CIDRGroups)

@@ -14,6 +14,8 @@ import (
 func (s *State) GCMode(t *schema.Table) string {
 	mode := t.Options.GCMode()
 	switch {
+	case t.Staged: // rows that a tombstone deletes may still arrive
+		return schema.GCDisabled
 	case mode != "" && mode != schema.GCRepair:
 		return mode
 	case !s.replicated(t.Keyspace), IsSystemKeyspace(t.Keyspace), mode == "" && t.Options.GCGraceSeconds == 0:

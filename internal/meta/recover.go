@@ -75,7 +75,7 @@ func skipColumnIDs(in *schema.Schema) *schema.Schema {
 		}
 		all[name] = &changed
 	}
-	return schema.New(all)
+	return schema.New(all).WithStaged(in.Staged)
 }
 
 // changesContent reports whether the change c, which led from s to next, affects stored data or who has

@@ -128,7 +128,7 @@ func (s *State) withRole(role *Role) *State {
 // unpublished.
 func (s *State) revokeOnDropped(c Change) {
 	switch c.(type) {
-	case ddl.DropKeyspace, ddl.DropTable, ddl.DropView, DropRole, ddl.DropFunction:
+	case ddl.DropKeyspace, ddl.DropTable, ddl.DropView, DropRole, ddl.DropFunction, Publish:
 	default:
 		return
 	}

@@ -46,11 +46,7 @@ func (s *State) applyDDL(statement ddl.Statement) (*State, error) {
 			n.truncate(0, t)
 		}
 	case ddl.CreateView:
-		build := ViewBuild{View: next.Find(c.Keyspace, c.Name).ID}
-		for _, node := range s.Nodes {
-			build.Hosts = append(build.Hosts, node.HostID)
-		}
-		n = n.withBuilds(append(slices.Clone(s.ViewBuilds), build))
+		n = n.withBuilds(append(slices.Clone(s.ViewBuilds), s.newViewBuild(next.Find(c.Keyspace, c.Name).ID)))
 	}
 	return n, nil
 }

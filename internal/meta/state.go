@@ -100,6 +100,8 @@ type State struct {
 	Drops []Drop `cbor:",omitzero"`
 	// ViewBuilds are the materialized views whose initial build has not finished on all members.
 	ViewBuilds []ViewBuild
+	// Staging is nil unless Schema has staged tables.
+	Staging *Staging `cbor:",omitzero"`
 	// ReadersEpoch is the last epoch in which the replicas that serve reads changed for any token. WritersEpoch is the
 	// same for the replicas that receive writes. A replica refuses a request whose coordinator chose the replicas at an
 	// earlier epoch, because the coordinator may have chosen the wrong nodes.

@@ -296,7 +296,7 @@ func (s *State) validate() error {
 			return fmt.Errorf("invalid repair %s", r.ID)
 		}
 	}
-	return s.Roles.validate()
+	return cmp.Or(s.validateStaged(), s.Roles.validate())
 }
 
 // validate checks that memberships refer to existing roles and have no cycles, and that CIDR groups are sorted.

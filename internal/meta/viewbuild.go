@@ -23,6 +23,15 @@ type ViewBuilt struct {
 // Kind implements Change.
 func (ViewBuilt) Kind() string { return "view_built" }
 
+// newViewBuild returns the build of a new view, in which all members take part.
+func (s *State) newViewBuild(view schema.TableID) ViewBuild {
+	build := ViewBuild{View: view}
+	for _, node := range s.Nodes {
+		build.Hosts = append(build.Hosts, node.HostID)
+	}
+	return build
+}
+
 // withBuilds returns a copy of s with ViewBuilds set to builds, omitting dropped views and hosts that have left.
 func (s *State) withBuilds(builds []ViewBuild) *State {
 	n := s.clone()

@@ -93,6 +93,9 @@ type Table struct {
 
 	Options Options
 	Compact Compact
+	// Staged is true for a table in Schema.Staged. Published is true for a live table that was staged before.
+	Staged    bool `cbor:",omitzero"`
+	Published bool `cbor:",omitzero"`
 	// HasMasks is true if any column is masked.
 	HasMasks bool `cbor:"-"`
 	// Virtual tables are those of virtual keyspaces, which clients cannot write.
@@ -161,6 +164,9 @@ type Replication struct {
 // Schema holds all keyspaces at one epoch.
 type Schema struct {
 	Keyspaces map[string]*Keyspace
-	tables    map[TableID]*Table
-	views     map[TableID][]*Table // by base table
+	// Staged holds tables that a job is filling before they become live. They are stored, and Table finds them, but
+	// they are in none of Keyspaces. Each has its final name, which a live table may have too.
+	Staged map[string]*Keyspace
+	tables map[TableID]*Table
+	views  map[TableID][]*Table // by base table
 }

@@ -196,7 +196,7 @@ func New(keyspaces map[string]*Keyspace) *Schema {
 	return s
 }
 
-// Table finds a table by id; nil when there is none.
+// Table finds a live or staged table by id; nil when there is none.
 func (s *Schema) Table(id TableID) *Table { return s.tables[id] }
 
 // Find finds a table by name; nil when keyspace or table do not exist.
@@ -214,7 +214,23 @@ func (s *Schema) With(ks *Keyspace) *Schema {
 		all[n] = k
 	}
 	all[ks.Name] = ks
-	return New(all)
+	return New(all).stage(s.Staged)
+}
+
+// WithStaged returns a Schema in which all staged keyspaces are replaced.
+func (s *Schema) WithStaged(staged map[string]*Keyspace) *Schema {
+	return New(s.Keyspaces).stage(staged)
+}
+
+// stage adds staged keyspaces to s, which must not be shared yet.
+func (s *Schema) stage(staged map[string]*Keyspace) *Schema {
+	s.Staged = staged
+	for _, ks := range staged {
+		for _, t := range ks.Tables {
+			s.tables[t.ID] = t
+		}
+	}
+	return s
 }
 
 // Without returns a copy of s without the named keyspace.
@@ -225,5 +241,5 @@ func (s *Schema) Without(name string) *Schema {
 			all[n] = k
 		}
 	}
-	return New(all)
+	return New(all).stage(s.Staged)
 }

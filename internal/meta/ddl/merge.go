@@ -1,0 +1,144 @@
+package ddl
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+)
+
+// Merge returns the schema with the contents of a keyspace from elsewhere, such as a backup, added to it.
+//
+//   - A missing keyspace is created. An existing one keeps its options.
+//   - A table replaces the table of the same name, whose indexes and views are dropped.
+//   - An index or view whose name is taken gets a numeric suffix.
+//   - Missing types, functions and aggregates are created. An existing type is replaced only if nothing uses it any
+//     more. Otherwise it must be able to read the values of the added type, as it can after ALTER TYPE.
+func (s *Catalog) Merge(in *schema.Keyspace) (_ *schema.Schema, err error) {
+	if s.Schema.Keyspaces[in.Name] == nil {
+		replication := map[string]string{"class": in.Replication.Class}
+		maps.Copy(replication, in.Replication.Options)
+		if s, err = (CreateKeyspace{Name: in.Name, Properties: []Property{
+			{Name: "replication", IsMap: true, Map: replication},
+			{Name: "durable_writes", Text: fmt.Sprint(in.DurableWrites)},
+		}}).apply(s); err != nil {
+			return nil, err
+		}
+		s = s.withKeyspace(copyNotes(s.Schema.Keyspaces[in.Name], in, "KEYSPACE", "", "", ""))
+	}
+	if s, err = s.withoutReplaced(in); err != nil {
+		return nil, err
+	}
+	if s, in, err = s.mergeTypes(in); err != nil {
+		return nil, err
+	}
+	ks := s.Schema.Keyspaces[in.Name]
+	for _, f := range in.SortedFunctions() {
+		if ks.Functions[f.Signature()] == nil && ks.Aggregates[f.Signature()] == nil {
+			ks = ks.WithFunction(f)
+		}
+	}
+	for _, a := range in.SortedAggregates() {
+		if ks.Functions[a.Signature()] == nil && ks.Aggregates[a.Signature()] == nil {
+			ks = ks.WithAggregate(a)
+		}
+	}
+	if ks, err = s.addTables(ks, in); err != nil {
+		return nil, err
+	}
+	return s.Schema.With(ks), nil
+}
+
+// withoutReplaced drops the tables that those of in replace, and their views.
+func (s *Catalog) withoutReplaced(in *schema.Keyspace) (*Catalog, error) {
+	ks := s.Schema.Keyspaces[in.Name]
+	for _, t := range in.SortedTables() {
+		if old := ks.Tables[t.Name]; t.View == nil && old != nil && old.View == nil {
+			for _, v := range s.Schema.ViewsOf(old) {
+				ks = ks.WithoutTable(v.Name)
+			}
+			ks = withoutNotes(ks, "TABLE", "COLUMN", t.Name, "").WithoutTable(t.Name)
+		}
+	}
+	for _, t := range in.SortedTables() {
+		if t.View == nil && ks.Tables[t.Name] != nil {
+			return nil, invalid("Cannot add table %s: a materialized view has that name; drop the view or choose "+
+				"another name", t.QualifiedName())
+		}
+	}
+	return s.withKeyspace(ks), nil
+}
+
+// mergeTypes adds the types of in to the schema. It also returns in, changed to use the definitions of the types that
+// exist already.
+func (s *Catalog) mergeTypes(in *schema.Keyspace) (*Catalog, *schema.Keyspace, error) {
+	order := in.TypesInOrder()
+	for _, u := range slices.Backward(order) { // a type can be dropped only after the types that contain it
+		if old := s.Schema.Keyspaces[in.Name].Types[u.Name]; old != nil && !old.Equal(u) {
+			if next, inUse := (DropType{Keyspace: in.Name, Name: u.Name}).apply(s); inUse == nil {
+				s = next
+			}
+		}
+	}
+	ks := s.Schema.Keyspaces[in.Name]
+	for _, u := range order {
+		u = in.Types[u.Name] // its fields may have been updated
+		switch old := ks.Types[u.Name]; {
+		case old == nil:
+			ks = copyNotes(ks.WithType(u), in, "TYPE", "FIELD", u.Name, u.Name)
+		case old.Equal(u):
+		case len(old.Elems) < len(u.Elems), !slices.EqualFunc(old.Elems[:len(u.Elems)], u.Elems, (*types.Type).Equal),
+			len(old.Elems) > len(u.Elems) && len(keyedBy(in, u.Name)) > 0:
+			return nil, nil, invalid("Cannot add type %s.%s: a type of that name with other fields is in use; "+
+				"choose another keyspace, or drop what uses the type", in.Name, u.Name)
+		default:
+			in = s.withKeyspace(in).withUserType(old).Schema.Keyspaces[in.Name]
+		}
+	}
+	return s.withKeyspace(ks), in, nil
+}
+
+// addTables adds the tables and views of in to ks, which has no table of the same name as one of the tables.
+func (s *Catalog) addTables(ks, in *schema.Keyspace) (*schema.Keyspace, error) {
+	added := schema.New(map[string]*schema.Keyspace{in.Name: in})
+	for _, def := range in.SortedTables() {
+		t := *def
+		if t.View != nil {
+			if base := added.Table(t.View.Base); base == nil || base.View != nil {
+				return nil, invalid("Cannot add materialized view %s without its table", t.QualifiedName())
+			}
+			for i := 1; ks.Tables[t.Name] != nil || t.Name != def.Name && in.Tables[t.Name] != nil; i++ {
+				t.Name = fmt.Sprintf("%s_%d", def.Name, i)
+			}
+		}
+		t.Indexes = nil
+		for _, x := range def.Indexes {
+			x.Name = freeIndexNameLike(ks.WithTable(&t), x.Name)
+			t.Indexes = append(t.Indexes, x)
+		}
+		slices.SortFunc(t.Indexes, func(a, b schema.Index) int { return cmp.Compare(a.Name, b.Name) })
+		if s.Schema.Table(t.ID) != nil {
+			return nil, config("Table id %s is not free", t.ID)
+		}
+		if err := checkTable(t.Finish()); err != nil {
+			return nil, err
+		}
+		ks = copyNotes(ks.WithTable(&t), in, "TABLE", "COLUMN", def.Name, t.Name)
+	}
+	return ks, nil
+}
+
+// copyNotes copies the comments and security labels of an object and its parts to the object newName of another
+// keyspace.
+func copyNotes(to, from *schema.Keyspace, kind, partKind, name, newName string) *schema.Keyspace {
+	for key, n := range from.Notes {
+		if p := strings.Split(key, "\x00"); p[1] == name && (p[0] == kind || p[0] == partKind) {
+			to = to.WithNote(schema.NoteKey(p[0], newName, p[2]), n)
+		}
+	}
+	return to
+}

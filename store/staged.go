@@ -1,0 +1,68 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
+	"helenus/store/compact"
+	"helenus/store/row"
+)
+
+// A staged table (see schema.Schema.Staged) is stored like any other, but gets no automatic snapshots and is left out
+// of the statistics, where it could be mistaken for the live table of the same name.
+
+func (t *table) isStaged() bool { return t.def.Load().Staged }
+
+// liveTables returns the tables that are not staged, sorted by id.
+func (s *Store) liveTables() []*table {
+	return slices.DeleteFunc(slices.Clone(s.sortedTables()), (*table).isStaged)
+}
+
+// Load applies an encoded update to a staged table without writing the commit log, so the update is durable only after
+// the next Flush. Like Apply, it blocks while the memtables are full. It may be called concurrently.
+func (s *Store) Load(update []byte) (err error) {
+	defer assert.Recover(&err)
+	id, _, err := row.PeekUpdate(update)
+	if err != nil {
+		return fmt.Errorf("store: load: %w", err)
+	}
+	t := s.table(id)
+	if t == nil || !t.isStaged() {
+		return errDropped(id)
+	}
+	if s.memory.waitForSpace() {
+		defer s.memory.wakeWriter()
+	}
+	if err := s.health.refusal(&PendingWrite{}); err != nil {
+		return err
+	}
+	defer s.memory.wakeFlusher()
+	s.memtableSwitch.RLock()
+	defer s.memtableSwitch.RUnlock()
+	g := t.pinMemtable()
+	if g == nil {
+		return errDropped(id)
+	}
+	defer g.writers.Done()
+	return t.applyUpdate(g, update)
+}
+
+// Merge flushes a table and merges its overlapping SSTables. It is a major compaction, except that a table with
+// time-window compaction keeps its windows apart, so that they can still expire one by one.
+func (s *Store) Merge(ctx context.Context, id schema.TableID) error {
+	t := s.table(id)
+	if t == nil {
+		return errDropped(id)
+	}
+	if o, err := s.opts.compactionOptions(t.def.Load()); err != nil || o.Strategy != compact.TimeWindow {
+		return s.Compact(ctx, id)
+	}
+	err := t.flush(ctx)
+	for more := true; more && err == nil; {
+		more, err = t.compact(ctx, compact.Pick)
+	}
+	return err
+}
