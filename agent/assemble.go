@@ -279,6 +279,7 @@ func (a *Agent) openStore(p token.Partitioner) (err error) {
 		a.loggers.For(settings.LogCompaction))
 	state := a.cluster.State()
 	if a.store, err = store.Open(storeOptions(a, p), state.Schema, uint64(state.Epoch)); err == nil {
+		a.clock.Hear(a.store.LastSecond())
 		a.applied.Publish(state)
 	}
 	return err
@@ -313,7 +314,7 @@ func (a *Agent) openNetwork() (err error) {
 		return err
 	}
 	opts := a.wireOptions(nil)
-	opts.Locate, opts.OtherProtocol = a.gossip.Locate, a.gossip.Accept
+	opts.Locate, opts.OtherProtocol, opts.Seconds = a.gossip.Locate, a.gossip.Accept, a.clock
 	a.keeper = a.newKeeper()
 	opts.Join = a.keeper.ServeJoin
 	opts.OnWrongCluster = func(expected helenus.HostID) {

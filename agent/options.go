@@ -69,6 +69,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		Log:              a.loggers.For(settings.LogCompaction),
 		Panics:           a.panics,
 		Now:              a.clock.Now,
+		Second:           a.clock.Second,
 		ExpiryNow:        a.clock.Steady,
 		GCBefore:         a.gcBefore,
 		Owned:            a.owned,

@@ -88,7 +88,7 @@ func TestBackupsOfIncoming(t *testing.T) {
 	sent, err := other.Export(ctx, def.ID, []token.Range{token.Whole()})
 	must(t, err)
 	defer sent.Close()
-	in, err := s.NewIncoming(def.ID)
+	in, err := s.NewIncoming(def.ID, nil)
 	must(t, err)
 	receive(t, sent, in)
 	must(t, s.Ingest(ctx, in))

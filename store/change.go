@@ -167,6 +167,7 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 		// Start the change counter at a value that no other table has had. Repair could otherwise mistake this table
 		// for an unchanged earlier table with the same id.
 		t.changeCounters.wholeTable.Store(s.tablesMade.Add(1) << 32)
+		t.view.active.lower = s.log.Appended()
 		fresh = append(fresh, t)
 	}
 	return fresh, nil

@@ -160,7 +160,7 @@ func (h *history) again(def *schema.Table) {
 	e, err := s.Export(context.Background(), def.ID, randomRanges(h.r))
 	must(t, err)
 	defer e.Close()
-	in, err := s.NewIncoming(def.ID)
+	in, err := s.NewIncoming(def.ID, nil)
 	must(t, err)
 	receive(t, e, in)
 	if h.r.IntN(8) == 0 {

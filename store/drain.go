@@ -192,6 +192,11 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 	if err := s.noteReplaced(replaced); err != nil {
 		return fmt.Errorf("store: record replaced SSTables: %w", err)
 	}
+	if len(replaced) > 0 {
+		if err := s.log.BreakArchive(); err != nil {
+			return err
+		}
+	}
 	// This node's counter shards may have gone back to older versions; see counterIDName.
 	if slices.ContainsFunc(replaced, func(t *schema.Table) bool { return slices.Contains(t.Flags(), "counter") }) {
 		if err := s.RenewCounterID(); err != nil {

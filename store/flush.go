@@ -82,6 +82,7 @@ func (s *Store) flushLoop(ctx context.Context) {
 			// A reader may have dropped the last reference to a flushed memtable, which frees memory but wakes no
 			// writer.
 			s.memory.wakeWriter()
+			s.trimArchive()
 			s.resume(ctx)
 		}
 		flushed := false
@@ -254,6 +255,8 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	var file *sstable.Table
 	var err error
 	if !g.memtable.IsEmpty() {
+		s.warnOfArchive(s.log.SyncArchive())
+		s.trimArchive()
 		if file, err = t.writeMemtable(g, g.upper); err != nil {
 			return err
 		}

@@ -317,7 +317,7 @@ func TestImportOfDBFilesOnly(t *testing.T) {
 	e, err := s.Export(ctx, def.ID, []token.Range{token.Whole()})
 	must(t, err)
 	defer e.Close()
-	in, err := to.NewIncoming(def.ID)
+	in, err := to.NewIncoming(def.ID, nil)
 	must(t, err)
 	receive(t, e, in)
 	must(t, to.Ingest(ctx, in))

@@ -66,6 +66,8 @@ func (t *table) forTransfer() *transfer.Table {
 type Incoming struct {
 	t           *table
 	staging     *transfer.Staging
+	ranges      []token.Range
+	announced   bool // Listener.Ingesting was called, and Listener.Ingested is due
 	discarded   bool
 	truncations uint64      // table.truncations at the start
 	gcBefore    token.Times // the tombstone purge horizon at the start
@@ -89,14 +91,16 @@ func (in *Incoming) Discard() error {
 	return err
 }
 
-// NewIncoming starts an Incoming for a table. It must be ended by Ingest or Discard. A crash discards it.
-func (s *Store) NewIncoming(id schema.TableID) (*Incoming, error) {
+// NewIncoming starts an Incoming for a table. It must be ended by Ingest or Discard. A crash discards it. ranges
+// are those that the SSTables are a copy of, for the Listener; nil means the whole ring.
+func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming, error) {
 	t := s.table(id)
 	if t == nil {
 		return nil, errDropped(id)
 	}
 	in := &Incoming{
 		t:           t,
+		ranges:      ranges,
 		staging:     transfer.NewStaging(t.forTransfer(), strconv.FormatUint(t.sequence.Add(1), 10)),
 		truncations: t.truncations.Load(),
 		gcBefore:    s.opts.gcBefore(t.def.Load()),
@@ -117,11 +121,22 @@ var ErrTruncated = errors.New("the table was truncated during the transfer")
 // The rows are reconciled with existing ones by timestamp. They bypass the commit log.
 func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	assert.That(!in.discarded, "store: Ingest after Discard would report success without adding any SSTable")
-	sets := in.staging.Staged()
-	if len(sets) > 0 {
-		if err := in.t.ingest(ctx, in, sets); err != nil {
-			return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
+	var err error
+	if sets := in.staging.Staged(); len(sets) > 0 {
+		err = in.t.ingest(ctx, in, sets)
+	} else if s.opts.Listener != nil {
+		// An empty copy matters too: it says that the ranges have no rows, whatever an earlier base backup has.
+		if err = in.t.filesMutex.LockContext(ctx); err == nil {
+			in.announceLocked()
+			in.t.filesMutex.Unlock()
 		}
+	}
+	if in.announced {
+		in.announced = false
+		s.opts.Listener.Ingested(in.t.def.Load())
+	}
+	if err != nil {
+		return fmt.Errorf("store: ingest SSTables into %s: %w", in.t.def.Load().QualifiedName(), err)
 	}
 	// A failure loses nothing, because the table has its own hard links to the files by now.
 	if err := in.Discard(); err != nil {
@@ -129,6 +144,14 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 			"dirs", in.t.dirs, "error", err)
 	}
 	return nil
+}
+
+// announceLocked tells the Listener that the SSTables are about to be added. The caller holds filesMutex.
+func (in *Incoming) announceLocked() {
+	if l := in.t.store.opts.Listener; l != nil && !in.t.isClosed() {
+		in.announced = true
+		l.Ingesting(in.t.def.Load(), in.ranges)
+	}
 }
 
 func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Location) error {
@@ -161,6 +184,7 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	if err != nil {
 		return errors.Join(err, txn.Abort())
 	}
+	in.announceLocked()
 	if err = txn.Commit(); err == nil {
 		if err = txn.Release(); err != nil {
 			err = fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)
@@ -349,7 +373,7 @@ func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o 
 	if err != nil {
 		return err
 	}
-	in, err := s.NewIncoming(t.id)
+	in, err := s.NewIncoming(t.id, nil)
 	if err != nil {
 		return err
 	}

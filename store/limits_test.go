@@ -149,7 +149,7 @@ func TestSingleOutputsRespectLimits(t *testing.T) {
 	want := partitionsIn(t, from, def, most)
 	e, err := from.Export(ctx, def.ID, most)
 	must(t, err)
-	in, err := to.NewIncoming(def.ID)
+	in, err := to.NewIncoming(def.ID, nil)
 	must(t, err)
 	receive(t, e, in)
 	e.Close()

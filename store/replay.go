@@ -36,6 +36,7 @@ func (s *Store) replay() error {
 		}
 	}
 	for _, t := range s.sortedTables() {
+		t.view.active.lower = cmp.Or(t.view.active.lower, s.log.Appended())
 		if t.flushedInReplay == (commitlog.Position{}) {
 			continue
 		}
@@ -224,6 +225,9 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	}
 	if rec.Covered(commitlog.TableID(id)) {
 		return nil, nil // already in an SSTable
+	}
+	if g := t.view.active; g.lower == (commitlog.Position{}) {
+		g.lower = commitlog.Position{Segment: rec.Pos.Segment, Offset: rec.Pos.Offset - 1}
 	}
 	prefix := r.s.opts.Partitioner.Prefix(key)
 	i, _ := bits.Mul64(prefix, uint64(len(r.workers)))

@@ -62,6 +62,10 @@ type Options struct {
 	// means 64 KiB.
 	ColumnIndexBytes int
 	CommitLog        commitlog.Options
+	// ArchiveBytes and Second are the commitlog.Options of the same names. If Second is nil, Now is used.
+	ArchiveBytes int64
+	Second       func() (second int64, jumps uint32)
+	Listener     Listener // may be nil
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool
@@ -185,6 +189,9 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if opts.DescribeCluster == nil {
 		opts.DescribeCluster = func() *snapshot.Cluster { return nil }
 	}
+	if opts.Second == nil {
+		opts.Second = func() (int64, uint32) { return opts.Now().Unix(), 0 }
+	}
 	s := &Store{opts: opts, began: time.Now()}
 	s.memtableSwitch = newSharedMutex()
 	s.memtablePools = memtable.NewPools()
@@ -268,9 +275,11 @@ func (s *Store) openAll() error {
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.OnSynced, lo.Witness = s.synced, s.opts.DataDir+"/"+logWitnessName
+	lo.ArchiveBytes, lo.Second = s.opts.ArchiveBytes, s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}
+	s.trimArchive()
 	if err := s.replay(); err != nil {
 		return err
 	}

@@ -45,6 +45,7 @@ type Clock struct {
 	drift           atomic.Int64 // the machine's clock minus the monotonic clock; see driftAt. Written under mu
 	setBack         atomic.Bool  // the machine's clock has jumped back, and the other members have not been asked since
 	failed          atomic.Bool  // the last write of the bounds failed
+	second          atomic.Pointer[secondState]
 
 	mu           sync.Mutex    // guards what follows; never held during I/O
 	raising      chan struct{} // closed when the bounds have been written; nil if no write is in progress

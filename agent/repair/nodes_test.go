@@ -235,7 +235,7 @@ func (n *testNode) end(c *nodes) {
 
 // copy transfers SSTables from another node's store, like agent/stream.
 func (c *nodes) copy(ctx context.Context, to *testNode, from Copy) error {
-	in, err := to.store.NewIncoming(from.Table)
+	in, err := to.store.NewIncoming(from.Table, nil)
 	if err != nil {
 		return err
 	}

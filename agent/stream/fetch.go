@@ -130,7 +130,7 @@ func isGone(err error) bool {
 func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
 	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
 	// the tombstones that may be needed to shadow the data that is still to come.
-	in, err := f.s.opts.Store.NewIncoming(c.Table.ID)
+	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, c.Ranges)
 	if err != nil {
 		return err
 	}

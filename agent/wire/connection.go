@@ -156,7 +156,7 @@ func (l *link) serve(nc net.Conn) {
 func (l *link) writeLoop(nc net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for {
+	for sentSecond := int64(0); ; {
 		for len(l.out) == 0 && l.cause == nil {
 			l.work.Wait()
 		}
@@ -169,6 +169,9 @@ func (l *link) writeLoop(nc net.Conn) {
 		}
 		l.writing = true
 		l.mu.Unlock()
+		if !isHeartbeat(b) {
+			b = l.w.withSecond(b, kindPing, &sentSecond)
+		}
 		_, err := nc.Write(b)
 		l.mu.Lock()
 		l.writing = false
@@ -237,6 +240,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 		case !ok:
 			return nil
 		case h.kind == kindPong:
+			l.w.opts.Seconds.Hear(int64(h.id))
 			continue
 		case h.kind != kindResponse && h.kind != kindFailure:
 			return garbagef("unexpected frame kind %d for a response", h.kind)

@@ -44,6 +44,7 @@ type inbound struct {
 	writing   bool
 	draining  bool // the reader will flush, so the writer need not be woken
 	closed    bool
+	second    int64 // the last second that was sent; see withSecond
 }
 
 // flushBytes is how many bytes of responses the reader collects before it writes them, and writeBytesMax is the size of
@@ -292,6 +293,11 @@ func (c *inbound) drain(r *frameReader, came time.Duration) error {
 			return err
 		case !ok:
 			return nil
+		case h.kind == kindPing && h.id != 0: // see withSecond
+			if c.access >= MemberAccess {
+				c.w.opts.Seconds.Hear(int64(h.id))
+			}
+			continue
 		case h.kind == kindPing:
 			c.append(header{kind: kindPong}, nil)
 			continue
@@ -492,6 +498,10 @@ func (c *inbound) flush() {
 func (c *inbound) writeLocked() {
 	c.writing = true
 	for !c.closed && len(c.out)+len(c.blocks) > 0 {
+		dated := len(c.blocks) > 0 // a block that is queued during the next write may need a later second
+		if dated || !isHeartbeat(c.out) {
+			c.out = c.w.withSecond(c.out, kindPong, &c.second)
+		}
 		if b := c.out; len(b) > 0 {
 			c.out, c.spare, c.unwritten = c.spare[:0], nil, c.unwritten+len(b)
 			c.sendLocked(b)
@@ -499,7 +509,7 @@ func (c *inbound) writeLocked() {
 				c.spare = b
 			}
 		}
-		if len(c.blocks) > 0 {
+		if dated && !c.closed {
 			b := c.blocks[0]
 			c.blocks = slices.Delete(c.blocks, 0, 1)
 			c.sendLocked(b.frame)

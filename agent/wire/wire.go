@@ -86,6 +86,8 @@ type Options struct {
 	OnWrongCluster func(expected helenus.HostID)
 	// Fence decides which process may speak for a host. If it is nil, any may.
 	Fence Fence
+	// Seconds is told the seconds of other nodes, and its own second is sent to them. It may be nil.
+	Seconds Seconds
 
 	NoCompression     bool
 	CompressBytes     int           // 4 KiB: shorter messages are not compressed
@@ -122,6 +124,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.Join == nil {
 		o.Join = func(net.Conn, Peer) error { return errors.New("this node does not accept join requests") }
+	}
+	if o.Seconds == nil {
+		o.Seconds = noSeconds{}
 	}
 	if o.Fence == nil {
 		o.Fence = noFence{}

@@ -75,6 +75,18 @@ func (l *Log) holdsLocked(table TableID, upTo Position) bool {
 	return false
 }
 
+// NeededAfter returns a position up to which all records of the table have been discarded.
+func (l *Log) NeededAfter(table TableID) Position {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, seg := range l.live {
+		if _, ok := seg.dirty[table]; ok {
+			return Position{Segment: seg.id}
+		}
+	}
+	return l.appended
+}
+
 // TotalSize returns the total size in bytes of the live segments.
 func (l *Log) TotalSize() int64 {
 	l.mu.Lock()

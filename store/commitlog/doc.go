@@ -12,6 +12,8 @@
 // A failed write or sync is permanent: the log rejects all further appends. The exception is running out of space for a
 // new segment, which is retried (StalledError).
 //
+// For continuous backups, the log can date its records and retain its segments until Read has copied them; see archive.
+//
 // docs/format/commitlog.md describes the format and how replay distinguishes a torn tail from corruption.
 package commitlog
 
@@ -90,6 +92,14 @@ type Options struct {
 	// instead of being mistaken for a new one.
 	Witness string
 
+	// ArchiveBytes switches archiving on if it is positive, and limits the size of the segments that are retained for
+	// Read. All segments that Open finds are retained until Archived is called.
+	ArchiveBytes int64
+
+	// Second dates the records while archiving is on. It returns Unix seconds that decrease only when jumps changes. It
+	// is called for every append, sometimes with the log's mutex held. The default is the system clock.
+	Second func() (second int64, jumps uint32)
+
 	// OnSynced completes all waiters of one sync. ws is reused after it returns. It runs on the completer goroutine; it
 	// may append, but must not wait for another waiter or for Close. By default it calls Synced on each waiter.
 	OnSynced func(ws []Waiter, err error)
@@ -124,6 +134,9 @@ func (o Options) withDefaults() (Options, error) {
 	o.FreeSegmentsMax = max(0, cmp.Or(o.FreeSegmentsMax, defaultFreeMax))
 	if o.OnSynced == nil {
 		o.OnSynced = completeEach
+	}
+	if o.Second == nil {
+		o.Second = func() (int64, uint32) { return time.Now().Unix(), 0 }
 	}
 	switch {
 	case o.Mode > Periodic:

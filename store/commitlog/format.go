@@ -21,9 +21,14 @@ const (
 	kindData   = 1
 	kindMarker = 2
 	kindClosed = 3
+	// The remaining kinds are written only while archiving is on.
+	kindDatedData = 4 // like kindData, and dated by the last time mark
+	kindTime      = 5
+	kindNote      = 6
 
 	dataOverhead = 1 + 2       // kind, number of tables
 	markerSize   = 1 + 16 + 12 // kind, table, position
+	timeSize     = 1 + 8 + 1   // kind, second, whether a gap precedes it
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -35,6 +40,12 @@ type segmentHeader struct {
 	previousEnd uint32 // where segment id-1 ends; 0 if it is not part of the log
 	segmentSize uint32
 	blockSize   uint32
+	lastSecond  int64 // of the last time mark before this segment; 0 if there is none
+}
+
+// canEndAt reports whether end is a plausible end of the segment.
+func (h *segmentHeader) canEndAt(end uint32) bool {
+	return end > 0 && end <= h.segmentSize && end%h.blockSize == 0
 }
 
 func appendSegmentHeader(dst []byte, h segmentHeader) []byte {
@@ -48,6 +59,7 @@ func appendSegmentHeader(dst []byte, h segmentHeader) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, h.previousEnd)
 	dst = binary.LittleEndian.AppendUint32(dst, h.segmentSize)
 	dst = binary.LittleEndian.AppendUint32(dst, h.blockSize)
+	dst = binary.LittleEndian.AppendUint64(dst, uint64(h.lastSecond))
 	dst = append(dst, make([]byte, headerSize-(len(dst)-start))...)
 	binary.LittleEndian.PutUint32(dst[start:], crc32.Checksum(dst[start+4:], castagnoli))
 	return dst
@@ -69,6 +81,7 @@ func parseSegmentHeader(b []byte) (h segmentHeader, ok bool, err error) {
 		previousEnd: binary.LittleEndian.Uint32(b[28:]),
 		segmentSize: binary.LittleEndian.Uint32(b[32:]),
 		blockSize:   binary.LittleEndian.Uint32(b[36:]),
+		lastSecond:  int64(binary.LittleEndian.Uint64(b[40:])),
 	}
 	if err := h.check(); err != nil {
 		return h, false, err
@@ -148,12 +161,28 @@ func parseData(body, tables []byte) (_, payload []byte, ok bool) {
 	if len(body) < dataOverhead {
 		return tables, nil, false
 	}
-	n := int(binary.LittleEndian.Uint16(body[1:])) * len(TableID{})
+	n := tablesBytes(body)
 	body = body[dataOverhead:]
 	if n == 0 || n > len(body) {
 		return tables, nil, false
 	}
 	return append(tables, body[:n]...), body[n:], true
+}
+
+// tablesBytes returns the size of the table ids in the body of a data record.
+func tablesBytes(body []byte) int { return int(binary.LittleEndian.Uint16(body[1:])) * len(TableID{}) }
+
+func appendTime(dst []byte, second int64, gap bool) []byte {
+	dst = binary.LittleEndian.AppendUint64(append(dst, kindTime), uint64(second))
+	if gap {
+		return append(dst, 1)
+	}
+	return append(dst, 0)
+}
+
+// parseTime reads the body of a time mark, kind included.
+func parseTime(body []byte) (second int64, gap bool) {
+	return int64(binary.LittleEndian.Uint64(body[1:])), body[9] != 0
 }
 
 // appendFrame appends body with its size and checksum.

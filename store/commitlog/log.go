@@ -60,6 +60,8 @@ type Log struct {
 	witnessed   bool                 // Options.Witness exists
 	covered     map[TableID]Position // per table, the position of its latest durable marker
 
+	archive archive
+
 	found   openScan // passed from Open to Replay
 	catalog catalog
 }
@@ -110,13 +112,22 @@ func (l *Log) append(tables []TableID, w Waiter, waits bool, parts [][]byte) (Po
 	if err := l.checkSize(payload, size, len(tables)); err != nil {
 		return Position{}, err
 	}
+	var now reading
+	if l.archive.on.Load() {
+		now = l.readClock()
+	}
 	l.mu.Lock()
 	g, err := l.reserveLocked(frameSize + size)
 	if err != nil {
 		l.mu.Unlock()
 		return Position{}, err
 	}
-	pos := l.putDataLocked(g, size, tables, parts)
+	kind := byte(kindData)
+	if l.archive.on.Load() {
+		kind = kindDatedData
+		l.dateLocked(g, now)
+	}
+	pos := l.putDataLocked(g, kind, size, tables, parts)
 	for _, t := range tables {
 		g.seg.dirty[t] = pos.Offset
 	}
@@ -147,6 +158,7 @@ func (l *Log) checkSize(payload, size, tables int) error {
 	}
 	limit := l.MaxPayload()
 	capacity := (l.opts.SegmentSize/l.opts.BlockSize - 2) * (l.opts.BlockSize - blockHeaderSize)
+	capacity -= frameSize + timeSize
 	if payload > limit {
 		return &TooLargeError{payload, limit}
 	}
@@ -156,7 +168,8 @@ func (l *Log) checkSize(payload, size, tables int) error {
 	return nil
 }
 
-// reserveLocked returns a group with space for a framed record of size bytes. It may release l.mu while it waits.
+// reserveLocked returns a group with space for a framed record of size bytes, and for a time mark while
+// archiving is on. It may release l.mu while it waits.
 func (l *Log) reserveLocked(size int) (*group, error) {
 	for {
 		if err := l.usableLocked(); err != nil {
@@ -175,7 +188,7 @@ func (l *Log) reserveLocked(size int) (*group, error) {
 			l.filling = g
 		}
 		// The segment's last block is reserved for the closing record.
-		blocks := g.blocksFor(size, l.opts.BlockSize)
+		blocks := g.blocksFor(size+l.archive.markRoom, l.opts.BlockSize)
 		end := int(g.start) + len(g.buf) + blocks*l.opts.BlockSize
 		switch {
 		case end > l.opts.SegmentSize-l.opts.BlockSize:
@@ -247,10 +260,10 @@ func (l *Log) newGroupLocked() *group {
 // putDataLocked copies a data record into g and returns its position. The copy is made with l.mu held. Copying outside
 // the mutex would require locking it again to tell the syncer that the record is complete, which costs more for typical
 // records.
-func (l *Log) putDataLocked(g *group, size int, tables []TableID, parts [][]byte) Position {
+func (l *Log) putDataLocked(g *group, kind byte, size int, tables []TableID, parts [][]byte) Position {
 	head := l.scratch[:frameSize+dataOverhead]
 	binary.LittleEndian.PutUint32(head, uint32(size))
-	head[frameSize] = kindData
+	head[frameSize] = kind
 	binary.LittleEndian.PutUint16(head[frameSize+1:], uint16(len(tables)))
 	crc := crc32.Update(0, castagnoli, head[:4])
 	crc = crc32.Update(crc, castagnoli, head[frameSize:])

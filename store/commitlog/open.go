@@ -36,6 +36,7 @@ func Open(fs vfs.FS, dir string, opts Options) (*Log, error) {
 		stopped: make(chan struct{}), completed: make(chan struct{}),
 		prepare: make(chan struct{}, 1), prepared: make(chan struct{})}
 	l.space = sync.NewCond(&l.mu)
+	l.setArchiveBytesLocked(opts.ArchiveBytes)
 	if err := fs.MkdirAll(dir); err != nil {
 		return nil, fmt.Errorf("commitlog: open: %w", err)
 	}
@@ -57,6 +58,9 @@ func (l *Log) scanDir() error {
 	if err != nil {
 		return fmt.Errorf("commitlog: open: %w", err)
 	}
+	a := &l.archive
+	a.exists = slices.Contains(names, continuityName)
+	a.mayExist, a.gap, a.markDue = a.exists, a.gap || !a.exists, true
 	var all []foundSegment
 	var headless []*slot
 	for _, name := range names {
@@ -134,11 +138,11 @@ func (l *Log) chooseLive(all []foundSegment, headless []*slot) ([]*slot, error) 
 		headless = slices.DeleteFunc(headless, func(s *slot) bool { return s == seg.slot })
 		l.found.live = append(l.found.live, seg)
 	}
-	for _, seg := range all {
-		if seg.id < newest.firstLive {
-			l.found.free = append(l.found.free, seg.slot)
-		}
+	old := slices.DeleteFunc(all, func(seg foundSegment) bool { return seg.id >= newest.firstLive })
+	for _, seg := range old {
+		l.found.free = append(l.found.free, seg.slot)
 	}
+	l.retainFound(old)
 	return headless, nil
 }
 

@@ -1,6 +1,7 @@
 package commitlog
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"runtime"
@@ -59,6 +60,7 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if !ready {
 		return stats, errors.New("commitlog: replay: called twice or after Close")
 	}
+	l.TrimArchive(0)
 	ends, covered, err := l.collect(&stats)
 	if err != nil {
 		return stats, err
@@ -71,8 +73,18 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 		return stats, err
 	}
 	l.covered = covered
+	first, err := l.firstSegment()
+	if err != nil {
+		return stats, fmt.Errorf("commitlog: replay: %w", err)
+	}
 	if err := l.recordCorruptions(&stats); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: save corrupt data: %w", err)
+	}
+	// Read finds most corruption by itself, but not the loss of the log's end.
+	l.archive.gap = l.archive.gap || len(live) == 0 || stats.Catalog != "" ||
+		slices.ContainsFunc(stats.Corruptions, func(d Corruption) bool { return !d.Unconfirmed && !d.Recovered })
+	if err := l.syncContinuity(); err != nil {
+		return stats, err
 	}
 	if n := len(live); n > 0 {
 		if err := l.writeCatalog(live, live[0].id); err != nil {
@@ -84,7 +96,7 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err := l.fs.SyncDir(l.dir); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: %w", err)
 	}
-	l.start(live, last)
+	l.start(live, last, first)
 	return stats, nil
 }
 
@@ -183,7 +195,7 @@ func (l *Log) collectSegment(i int, c *collected) {
 	seg := l.found.live[i]
 	sealedAt := uint32(0) // the segment's end; 0 if unknown, as for the newest segment
 	if i+1 < len(l.found.live) {
-		if at := l.found.live[i+1].previousEnd; at <= seg.segmentSize && at%seg.blockSize == 0 {
+		if at := l.found.live[i+1].previousEnd; seg.canEndAt(at) {
 			sealedAt = at
 		}
 	}
@@ -239,6 +251,7 @@ func (l *Log) deliver(
 		seg := &segment{
 			segmentHeader: found.segmentHeader,
 			end:           ends[i],
+			durable:       ends[i],
 			groups:        1,
 			slot:          found.slot,
 			dirty:         map[TableID]uint32{},
@@ -247,6 +260,7 @@ func (l *Log) deliver(
 			found.slot.seg = seg
 		}
 		live = append(live, seg)
+		l.archive.last.second = cmp.Or(found.lastSecond, l.archive.last.second)
 		book := dirtyTracker{seg: seg}
 		s := &scanner{
 			log:     l,
@@ -255,7 +269,10 @@ func (l *Log) deliver(
 		}
 		_, err := s.scan(ends[i], func(pos Position, body []byte) error {
 			last = pos
-			if body[0] != kindData {
+			if body[0] == kindTime {
+				l.archive.last.second, _ = parseTime(body)
+			}
+			if body[0] != kindData && body[0] != kindDatedData {
 				return nil
 			}
 			var ok bool
@@ -340,8 +357,9 @@ func (l *Log) syncFound() error {
 	return err
 }
 
-// start installs the replayed segments and starts the goroutines. Appends go to a new segment.
-func (l *Log) start(live []*segment, last Position) {
+// start installs the replayed segments and starts the goroutines. Appends go to a new segment, which has the id first
+// if there are no others.
+func (l *Log) start(live []*segment, last Position, first uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.live, l.appended, l.synced = live, last, last
@@ -352,11 +370,14 @@ func (l *Log) start(live []*segment, last Position) {
 		}
 	}
 	if len(live) == 0 {
-		l.live = []*segment{l.newSegment(1, 1, 0)}
+		l.live = []*segment{l.newSegment(first, first, 0)}
 	} else {
 		l.rollLocked()
 	}
 	l.found = openScan{}
+	if l.archive.on.Load() {
+		l.archive.last.jumps = l.readClock().jumps
+	}
 	l.replayed = true
 	go l.run()
 	go l.runCompleter()

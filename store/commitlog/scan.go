@@ -22,6 +22,7 @@ type scanner struct {
 	fileSize uint32
 	end      uint32 // end offset of the last good block
 
+	faulty      bool // set whenever something unreadable is skipped
 	gap         *gap // non-nil while searching for the next record start
 	gaps        []gap
 	corruptions []Corruption
@@ -76,7 +77,7 @@ func (s *scanner) blocks(f vfs.File, from, to uint32, fn func(Position, []byte) 
 		part := buf[:min(len(buf), int(to-from))]
 		n, err := f.ReadAt(part, int64(from))
 		if err != nil && !errors.Is(err, io.EOF) {
-			return fmt.Errorf("commitlog: replay segment %d: %w", s.seg.id, err)
+			return fmt.Errorf("commitlog: read segment %d: %w", s.seg.id, err)
 		}
 		clear(part[n:])
 		for len(part) > 0 {
@@ -135,7 +136,7 @@ func (s *scanner) openGap(off, block uint32, reason string) {
 		off = s.recordAt
 		s.record = s.record[:0]
 	}
-	s.gap = &gap{from: off, block: block, group: s.expectedGroup(), reason: reason}
+	s.gap, s.faulty = &gap{from: off, block: block, group: s.expectedGroup(), reason: reason}, true
 }
 
 // bad handles a block that fails its checksum or does not belong at this place in the segment. It opens a gap, or
@@ -149,7 +150,7 @@ func (s *scanner) bad(off uint32, block []byte) {
 	} else if h, _, ok := parseBlock(block); ok && h.segment != s.seg.id {
 		reason, solid = fmt.Sprintf("block belongs to segment %d", h.segment), false
 	}
-	if s.gap == nil {
+	if s.faulty = true; s.gap == nil {
 		s.openGap(off, off, reason)
 	}
 	if solid {
@@ -168,7 +169,7 @@ func (s *scanner) add(d Corruption) {
 	if s.seg.slot != nil {
 		d.File = s.log.slotPath(s.seg.slot.number)
 	}
-	s.corruptions = append(s.corruptions, d)
+	s.corruptions, s.faulty = append(s.corruptions, d), true
 }
 
 // finishSealed reports the gaps of a segment with a known end. All of it was durable, so every gap is corruption.
@@ -293,7 +294,7 @@ func (s *scanner) emit(record []byte, fn func(Position, []byte) error) error {
 		}
 	}
 	switch body[0] {
-	case kindData, kindMarker, kindClosed:
+	case kindData, kindMarker, kindClosed, kindDatedData, kindTime, kindNote:
 	default:
 		return s.log.corrupt(s.seg, s.recordAt,
 			fmt.Sprintf("unknown record kind %d, probably written by a newer release", body[0]))
@@ -307,15 +308,17 @@ func (s *scanner) emit(record []byte, fn func(Position, []byte) error) error {
 
 func wellFormed(body []byte) bool {
 	switch body[0] {
-	case kindData:
+	case kindData, kindDatedData:
 		return len(body) >= dataOverhead && checkTables(body)
 	case kindMarker:
 		return len(body) == markerSize
+	case kindTime:
+		return len(body) == timeSize
 	}
 	return true
 }
 
 func checkTables(body []byte) bool {
-	n := int(binary.LittleEndian.Uint16(body[1:])) * len(TableID{})
+	n := tablesBytes(body)
 	return n > 0 && n <= len(body)-dataOverhead
 }

@@ -12,6 +12,7 @@ import (
 type segment struct {
 	segmentHeader                    // firstLive is as of the segment's start
 	end           uint32             // end offset of its last sealed group
+	durable       uint32             // end offset of its last durable group; 0 if there is none
 	groups        uint32             // number of sealed groups
 	dirty         map[TableID]uint32 // tables that need it, with the offset of their last record
 	slot          *slot              // nil until its first group is written, or when its file is lost
@@ -19,7 +20,8 @@ type segment struct {
 
 func (l *Log) newSegment(id, firstLive uint64, previousEnd uint32) *segment {
 	return &segment{segmentHeader: segmentHeader{id: id, firstLive: firstLive, previousEnd: previousEnd,
-		segmentSize: uint32(l.opts.SegmentSize), blockSize: uint32(l.opts.BlockSize)},
+		segmentSize: uint32(l.opts.SegmentSize), blockSize: uint32(l.opts.BlockSize),
+		lastSecond: l.archive.last.second},
 		end: uint32(l.opts.BlockSize), dirty: map[TableID]uint32{}}
 }
 
@@ -104,6 +106,7 @@ func (l *Log) openSegment(seg *segment) error {
 
 // takeSlot returns a recycled file or creates a new one. On error the pool is unchanged.
 func (l *Log) takeSlot() (*slot, error) {
+	l.TrimArchive(0)
 	l.mu.Lock()
 	if len(l.files) > 0 {
 		s := l.files[0]
@@ -113,7 +116,7 @@ func (l *Log) takeSlot() (*slot, error) {
 			return nil, err
 		}
 		s.file = f
-		l.mu.Lock() // files[0] is still s: the preparer only appends
+		l.mu.Lock() // files[0] is still s: other goroutines only append
 		l.files = append(l.files[:0], l.files[1:]...)
 		l.stats.Recycled++
 		l.mu.Unlock()
@@ -141,8 +144,8 @@ func (l *Log) takeSlot() (*slot, error) {
 	return s, nil
 }
 
-// freeBefore recycles or deletes the files of segments before firstLive. The durable header already excludes them from
-// the log, so deletions need no sync.
+// freeBefore retains, recycles or deletes the files of segments before firstLive. The durable header already excludes
+// them from the log, so deletions need no sync.
 func (l *Log) freeBefore(firstLive uint64) error {
 	l.mu.Lock()
 	var surplus []*slot
@@ -152,6 +155,9 @@ func (l *Log) freeBefore(firstLive uint64) error {
 		case seg.id >= firstLive:
 			kept = append(kept, seg)
 		case seg.slot == nil: // never written to
+		case l.archive.on.Load() && seg.durable > 0:
+			seg.slot.seg, seg.dirty = nil, nil
+			l.archive.retained = append(l.archive.retained, seg)
 		default:
 			seg.slot.seg = nil
 			surplus = append(surplus, l.addToPoolLocked(seg.slot)...)
@@ -160,6 +166,7 @@ func (l *Log) freeBefore(firstLive uint64) error {
 	clear(l.clean[len(kept):])
 	l.clean = kept
 	l.mu.Unlock()
+	l.releaseRetained(0)
 	for _, s := range surplus {
 		if err := l.fs.Remove(l.slotPath(s.number)); err != nil {
 			return err

@@ -1,7 +1,10 @@
 package commitlog
 
 import (
+	"cmp"
+	"encoding/binary"
 	"errors"
+	"fmt"
 	"io/fs"
 	"path/filepath"
 
@@ -54,6 +57,31 @@ func (l *Log) resetWiped() error {
 		}
 	}
 	l.catalog, l.witnessed = catalog{}, false
-	clear(l.covered) // A new log starts again at segment 1, so the old positions would discard new records.
+	clear(l.covered) // A log without a witness starts again at segment 1, where they would discard new records.
 	return nil
+}
+
+// The restarts file lies beside the witness. It counts how often a new log has replaced a lost or emptied one.
+const restartsName = "commitlog.restarts"
+
+var restartsEnvelope = vfs.Envelope{Kind: "restarts", Version: 1, MaxBytes: 1 << 10}
+
+// firstSegment returns the id of the first segment if the log has none. Each replacement starts 2^32 segments after
+// the last, so that positions keep growing: an archive has those of the lost log.
+func (l *Log) firstSegment() (uint64, error) {
+	if len(l.found.live) > 0 || l.opts.Witness == "" {
+		return 1, nil
+	}
+	name, restarts := filepath.Join(filepath.Dir(l.opts.Witness), restartsName), uint32(1)
+	b, err := restartsEnvelope.Read(l.fs, name)
+	switch {
+	case err == nil && len(b) == 4:
+		restarts += binary.LittleEndian.Uint32(b)
+	case !errors.Is(err, fs.ErrNotExist):
+		return 0, fmt.Errorf("read %s: %w; remove it to start, and then back up to a new location", name,
+			cmp.Or(err, vfs.ErrCorrupt))
+	case !l.isWiped():
+		return 1, nil
+	}
+	return uint64(restarts)<<32 + 1, restartsEnvelope.Write(l.fs, name, binary.LittleEndian.AppendUint32(nil, restarts))
 }

@@ -35,8 +35,9 @@ type Excerpt struct {
 	headerIndex int    // index of the section whose header is cached; -1 if none
 	header      []byte // the cached section header
 	open        Component
-	file        vfs.File // the open component, other than Data and Statistics
-	content     []byte   // Statistics.db is served from this copy, because Relabel may replace the file at any time.
+	file        vfs.File // the open component, unless it is Data or in content
+	content     []byte   // the open component, if it is one that Relabel may replace at any time
+	statistics  []byte   // Statistics.db as of the start; set only for a whole SSTable
 }
 
 // section is a part of the stream that maps to a contiguous range of one file.
@@ -155,8 +156,13 @@ func (t *Table) offsetAfter(at token.Token) (int64, error) {
 }
 
 // initWhole sets up an excerpt of the entire SSTable.
-func (e *Excerpt) initWhole() error {
+func (e *Excerpt) initWhole() (err error) {
 	t := e.t
+	t.labelMutex.Lock() // so that the sizes belong to this version of Statistics.db
+	defer t.labelMutex.Unlock()
+	if e.statistics, err = t.statistics(); err != nil {
+		return err
+	}
 	body := append([]byte(t.o.Descriptor.Version), 0)
 	for _, c := range append(slices.Sorted(maps.Keys(t.sums)), Checksums, TOC) {
 		info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, c))
@@ -307,12 +313,12 @@ func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) {
 	if e.open != x.c {
 		e.Close()
-		if x.c == Statistics {
-			e.content, err = e.t.statistics()
-			if err == nil && int64(len(e.content)) != x.size {
-				err = fmt.Errorf("%s changed during the transfer", x.c)
-			}
-		} else {
+		switch x.c {
+		case Statistics:
+			e.content = e.statistics
+		case Checksums:
+			e.content, err = e.checksums(x.size)
+		default:
 			e.file, err = e.t.o.FS.OpenRead(path(e.t.o.Dir, e.t.o.Descriptor, x.c))
 		}
 		if err != nil {
@@ -320,7 +326,7 @@ func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) 
 		}
 		e.open = x.c
 	}
-	if x.c == Statistics {
+	if e.file == nil {
 		copy(b, e.content[offset:])
 		return nil
 	}
@@ -329,6 +335,24 @@ func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) 
 		return nil
 	}
 	return errors.Join(err, e.t.corrupt(x.c, offset, errShort))
+}
+
+// checksums returns Checksums.db as it was at the start, when it had the given size. The file is too large to keep in
+// memory for the life of the Excerpt, so any Relabel since then is undone instead.
+func (e *Excerpt) checksums(size int64) ([]byte, error) {
+	o := &e.t.o
+	current, err := vfs.ReadFile(o.FS, path(o.Dir, o.Descriptor, Checksums), componentBytesMax)
+	if err != nil {
+		return nil, err
+	}
+	original, err := withStatistics(current, o.Descriptor, e.statistics)
+	switch {
+	case err == nil && int64(len(original)) == size:
+		return original, nil
+	case int64(len(current)) == size: // it was out of date at the start, or is corrupt, which the receiver detects
+		return current, nil
+	}
+	return nil, fmt.Errorf("%s changed during the transfer", Checksums)
 }
 
 // Close closes any open component file, but does not release the Table. A later ReadAt reopens the file.

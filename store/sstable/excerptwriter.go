@@ -55,7 +55,7 @@ type ExcerptWriter struct {
 	files []incomingFile
 	out   *componentWriter
 	sums  checksums
-	saved map[Component][]byte // contents of the components that Finish checks
+	saved map[Component][]byte // contents of the components that Finish and ContentID need
 }
 
 type incomingFile struct {
@@ -209,7 +209,7 @@ func (w *ExcerptWriter) filePiece(b []byte) error {
 	if err := w.wrote(len(b)); err != nil {
 		return err
 	}
-	if f.c == Checksums {
+	if f.c == Checksums || f.c == Statistics {
 		w.saved[f.c] = append(w.saved[f.c], b...)
 	}
 	w.out.write(b)

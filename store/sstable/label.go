@@ -73,27 +73,10 @@ func relabel(fsys vfs.FS, dir string, d Descriptor, to Label) error {
 	if err != nil {
 		return err
 	}
-	l, err := d.Version.layout()
-	if err != nil {
+	text, was, err := withLabel(old, d, to)
+	if err != nil || was == to {
 		return err
 	}
-	m, err := decodeMeta(old, d.Version, l)
-	if err != nil {
-		return &corruptError{d.File(Statistics), -1, err}
-	}
-	if m.Label() == to {
-		return nil
-	}
-	parts, err := metaParts(old)
-	if err != nil {
-		return err
-	}
-	stats, at := parts[metaStats], m.labels
-	const levelSize = 4 + 8 // the level and the repair time
-	next := appendU64(appendU32(slices.Clone(stats[:at.level]), uint32(to.Level)), uint64(to.RepairedAt))
-	next = appendOptionalID(append(next, stats[at.level+levelSize:at.pending]...), to.PendingRepair)
-	parts[metaStats] = append(next, stats[at.transient:]...)
-	text := joinMeta(parts)
 	if err := vfs.WriteFile(fsys, name, text); err != nil {
 		return err
 	}
@@ -104,16 +87,46 @@ func relabel(fsys vfs.FS, dir string, d Descriptor, to Label) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	if err == nil {
+		b, err = withStatistics(b, d, text)
+	}
 	if err != nil {
 		return err
 	}
-	sums, copied, err := decodeChecksums(b)
+	return vfs.WriteFile(fsys, name, b)
+}
+
+// withLabel returns the contents of a Statistics.db with another label, and the label that it had.
+func withLabel(old []byte, d Descriptor, to Label) (text []byte, was Label, err error) {
+	l, err := d.Version.layout()
 	if err != nil {
-		return &corruptError{d.File(Checksums), -1, err}
+		return nil, was, err
+	}
+	m, err := decodeMeta(old, d.Version, l)
+	if err != nil {
+		return nil, was, &corruptError{d.File(Statistics), -1, err}
+	}
+	parts, err := metaParts(old)
+	if err != nil {
+		return nil, was, err
+	}
+	stats, at := parts[metaStats], m.labels
+	const levelSize = 4 + 8 // the level and the repair time
+	next := appendU64(appendU32(slices.Clone(stats[:at.level]), uint32(to.Level)), uint64(to.RepairedAt))
+	next = appendOptionalID(append(next, stats[at.level+levelSize:at.pending]...), to.PendingRepair)
+	parts[metaStats] = append(next, stats[at.transient:]...)
+	return joinMeta(parts), m.Label(), nil
+}
+
+// withStatistics returns the contents of a Checksums.db with the checksum and the copy of another Statistics.db.
+func withStatistics(old []byte, d Descriptor, statistics []byte) ([]byte, error) {
+	sums, copied, err := decodeChecksums(old)
+	if err != nil {
+		return nil, &corruptError{d.File(Checksums), -1, err}
 	}
 	w := newSumWriter(Statistics)
-	w.add(text)
+	w.add(statistics)
 	sums[Statistics] = w.finish()
-	copied[Statistics] = text
-	return vfs.WriteFile(fsys, name, sums.encode(copied))
+	copied[Statistics] = statistics
+	return sums.encode(copied), nil
 }

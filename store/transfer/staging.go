@@ -125,6 +125,9 @@ func (f *IncomingFile) Finish() error {
 	return err
 }
 
+// ContentID returns the sender's ExportFile.ContentID. It may be called after Finish, for a whole SSTable.
+func (f *IncomingFile) ContentID() (string, error) { return f.w.ContentID() }
+
 // Abort abandons the SSTable. Its files are deleted when the Staging is discarded.
 func (f *IncomingFile) Abort() { f.w.Abort() }
 

@@ -1,0 +1,143 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"slices"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/token"
+	"helenus/store/commitlog"
+	"helenus/store/sstable"
+	"helenus/store/transfer"
+)
+
+// This file has what a continuous backup needs from the store: base backups, the commit log as a stream of dated
+// records, and notice of the changes that bypass the commit log.
+
+// Listener is told about SSTables that enter a table without passing through the commit log.
+type Listener interface {
+	// Ingesting is called before Ingest commits its SSTables, even if there are none. ranges are those given to
+	// NewIncoming. It runs under a lock that excludes Base, and may call AppendNote.
+	Ingesting(t *schema.Table, ranges []token.Range)
+	// Ingested follows each Ingesting, whether or not the SSTables were added. It runs with no lock held, and may call
+	// Base.
+	Ingested(t *schema.Table)
+}
+
+// Base is a base backup of a table. Its SSTables and the table's commit log records after From give the table's
+// contents at At, or at any later position up to the next ingestion or truncation.
+type Base struct {
+	Export *transfer.Export // whole SSTables; the caller must close it
+	From   commitlog.Position
+	At     commitlog.Position // the end of the commit log, which is durable
+	Second int64              // the second of At; no row in the SSTables was written later
+}
+
+// Base returns a base backup of a table. With flush it flushes first, which moves From close to At.
+func (s *Store) Base(ctx context.Context, id schema.TableID, flush bool) (*Base, error) {
+	t := s.table(id)
+	if t == nil {
+		return nil, errDropped(id)
+	}
+	b, files, err := t.base(ctx, flush)
+	if err != nil {
+		return nil, fmt.Errorf("store: base backup of %s: %w", t.def.Load().QualifiedName(), err)
+	}
+	if b.Export, err = transfer.NewExport(ctx, t.forTransfer(), files, []token.Range{token.Whole()}); err != nil {
+		return nil, err
+	}
+	return b, nil
+}
+
+// base reads the SSTables and the positions in one step. With an earlier From, a restore could replay a row whose
+// tombstone a compaction has since purged from the SSTables. With a later one, it would miss the rows of a flush.
+func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable.Table, err error) {
+	s := t.store
+	if err := t.filesMutex.LockContext(ctx); err != nil {
+		return nil, nil, err
+	}
+	defer t.filesMutex.Unlock()
+	if f := s.WriteFailure(); f.Err != nil && !f.Temporary {
+		return nil, nil, f.Err // the SSTables that the next start finds may differ from those in use
+	}
+	if t.isClosed() {
+		return nil, nil, errDropped(t.id)
+	}
+	if flush {
+		defer s.compactors.wake()
+		// A gap that is pending must get its time mark now, or it would lie after From.
+		if _, _, err := s.log.Seal(); err != nil {
+			return nil, nil, err
+		}
+		if err := t.flushLocked(); err != nil {
+			return nil, nil, err
+		}
+	}
+	b = &Base{}
+	if b.At, b.Second, err = s.log.Seal(); err != nil {
+		return nil, nil, err
+	}
+	v := t.acquireView()
+	defer v.release()
+	// A table that gets no writes keeps its memtable for long, so the log may know a later position.
+	b.From = v.memtables()[0].lower
+	if needed := s.log.NeededAfter(commitlog.TableID(t.id)); needed.Compare(b.From) > 0 {
+		b.From = slices.MinFunc([]commitlog.Position{needed, b.At}, commitlog.Position.Compare)
+	}
+	files, err = t.acquireFiles()
+	return b, files, err
+}
+
+// SetArchiveBytes changes Options.ArchiveBytes. With 0, the retained segments are released and a gap begins.
+func (s *Store) SetArchiveBytes(limit int64) { s.warnOfArchive(s.log.SetArchiveBytes(limit)) }
+
+func (s *Store) warnOfArchive(err error) {
+	if err != nil {
+		s.opts.Log.Warn("cannot record a gap in the commit log archive; take a new base backup after the next restart",
+			"error", err)
+	}
+}
+
+// Archived releases the commit log segments that a ReadLog after upTo does not need.
+func (s *Store) Archived(upTo commitlog.Position) { s.log.Archived(upTo) }
+
+// RetainedLogBytes returns the size of the commit log segments that are kept only for the archive.
+func (s *Store) RetainedLogBytes() int64 { return s.log.RetainedBytes() }
+
+// AppendNote durably appends up to MutationBytesMax bytes to the commit log, for ReadLog. It is attempted even while
+// writes are refused. If it fails, ReadLog reports a gap in its place. It must not be called from WriteDone.
+func (s *Store) AppendNote(note []byte) (commitlog.Position, error) { return s.log.AppendNote(note) }
+
+// SealLog appends a durable time mark, and returns its position and second; see commitlog.Log.Seal.
+func (s *Store) SealLog() (commitlog.Position, int64, error) { return s.log.Seal() }
+
+// ReadLog calls fn for the durable commit log records in a range; see commitlog.Log.Read.
+func (s *Store) ReadLog(after, upTo commitlog.Position, fn func(*commitlog.Archived) error) error {
+	return s.log.Read(after, upTo, fn)
+}
+
+// LastSecond returns the second of the commit log's last time mark, or 0. After Open, Options.Second should continue
+// from there, because an earlier second causes a gap.
+func (s *Store) LastSecond() int64 { return s.log.LastSecond() }
+
+// trimArchive drops retained commit log segments if they take disk space that writes need. If SSTables share the log's
+// volume, that includes the space for flushing all memtables.
+func (s *Store) trimArchive() {
+	if s.log.RetainedBytes() == 0 {
+		return
+	}
+	need := int64(0)
+	log, err := s.opts.FS.DiskUsage(s.opts.LogDir)
+	if err == nil && slices.ContainsFunc(s.opts.dataDirs(), func(dir string) bool {
+		data, err := s.opts.FS.DiskUsage(dir)
+		return err == nil && data.Volume == log.Volume
+	}) {
+		need = 2 * s.opts.MemtableBytes
+		if s.WriteFailure().Temporary {
+			need = math.MaxInt64 / 2 // the disk is full already
+		}
+	}
+	s.log.TrimArchive(need)
+}
