@@ -155,7 +155,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Reload:       reload,
 			CheckRestart: restartCheck(args),
 			Cloud:        aws,
-			OpenBucket:   openBucket,
+			OpenBucket:   bucketOpener(*file),
 			Settings:     loaded.Origins,
 		})
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
@@ -201,7 +201,7 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 	err = agent.Check(loaded.Config, agent.Env{FS: vfs.NewReal(), Now: now, Net: agent.RealNet(), Log: log,
 		MemoryBytes: admin.MemoryBytes(), ReadFile: beside(file)})
 	if onHost || isServiceConfig(file) {
-		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, &loaded.Config),
+		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, directories(&loaded.Config)),
 			checkHost(&loaded.Config), agent.CheckDirectories(&loaded.Config, vfs.NewReal(), log))))
 	}
 	return err

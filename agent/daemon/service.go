@@ -40,15 +40,15 @@ func isServiceConfig(file string) bool {
 	return err == nil && file != "" && filepath.Dir(path) == filepath.Dir(defaultConfigPath)
 }
 
-// checkSandbox returns an error if file configures the service with a directory that the unit hides, makes read-only or
-// discards when the service stops.
-func checkSandbox(file string, c *config.Config) error {
+// checkSandbox returns an error if file configures the service, and the unit hides one of dirs, makes it read-only or
+// discards it when the service stops.
+func checkSandbox(file string, dirs []string) error {
 	// An operator who has run `systemctl edit helenus` may have lifted the restrictions.
 	_, unedited := os.Stat(filepath.Join(filepath.Dir(dropInFile), "override.conf"))
 	if !isServiceConfig(file) || !hasUnit() || unedited == nil {
 		return nil
 	}
-	for _, dir := range directories(c) {
+	for _, dir := range dirs {
 		for _, closed := range []string{"/boot", "/efi", "/etc", "/home", "/root", "/run/user", "/tmp", "/usr",
 			"/var/tmp"} {
 			if strings.HasPrefix(dir+"/", closed+"/") {

@@ -212,7 +212,7 @@ func (s *setup) inspect() (*config.Config, error) {
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return wanted, cmp.Or(checkLocal("--address", wanted.ListenAddress), checkWritable(s.file),
-			checkSandbox(s.file, wanted))
+			checkSandbox(s.file, directories(wanted)))
 	case err != nil:
 		return nil, fmt.Errorf("%w; run this command with sudo", err)
 	}

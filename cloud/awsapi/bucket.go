@@ -42,7 +42,8 @@ type bucketLimits struct {
 // OpenBucket returns the bucket at an S3 URL without contacting the store. Credentials come from the SDK's default
 // chain: environment variables, the shared files, a web identity, or the role of the container or instance.
 func OpenBucket(ctx context.Context, u bucket.URL) (*Bucket, error) {
-	return openBucket(ctx, u, bucketLimits{stall: 30 * time.Second, backoff: 5 * time.Second, firstPartBytes: 16 << 20})
+	return openBucket(ctx, u,
+		bucketLimits{stall: 30 * time.Second, backoff: 5 * time.Second, firstPartBytes: firstPartBytes})
 }
 
 func openBucket(ctx context.Context, u bucket.URL, limits bucketLimits) (*Bucket, error) {

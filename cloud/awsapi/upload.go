@@ -14,7 +14,8 @@ import (
 )
 
 const (
-	partCountMax = 10000 // S3's limit
+	firstPartBytes = 16 << 20
+	partCountMax   = 10000 // S3's limit
 	// partsPerSize is the number of parts after which their size doubles. An upload holds one part in memory and does
 	// not know the object's size. Parts of 16 MiB reach 23 GiB; beyond that, a part is at most 1/750 of what has been
 	// uploaded. The largest object has 2.4 TiB.

@@ -3,7 +3,7 @@
 #   helenus/NAME/   which instance founded the cluster, and the secret with which the others join
 #   packages/       the package that new instances install
 #   ca.pem          the certificate that clients trust
-#   backups/        whatever the operator copies there
+#   backups/        the backups, after `ctl backup enable s3://BUCKET/backups`
 
 locals {
   bucket        = local.first_region ? aws_s3_bucket.cluster[0].bucket : var.join.bucket
@@ -48,7 +48,7 @@ resource "aws_s3_bucket_server_side_encryption_configuration" "cluster" {
   }
 }
 
-# A node may overwrite a backup, but it cannot delete the previous version.
+# A node may overwrite or delete a backup, but it cannot delete the previous version.
 resource "aws_s3_bucket_versioning" "cluster" {
   count = length(aws_s3_bucket.cluster)
 
@@ -66,6 +66,10 @@ resource "aws_s3_bucket_lifecycle_configuration" "cluster" {
     id     = "expire-old-versions"
     status = "Enabled"
     filter {}
+    # Each pruned object leaves a delete marker, and many of them slow down listings.
+    expiration {
+      expired_object_delete_marker = true
+    }
     noncurrent_version_expiration {
       noncurrent_days = 30
     }

@@ -68,8 +68,9 @@ data "aws_iam_policy_document" "node" {
   }
 
   statement {
+    # Nodes prune their backups. The bucket has versioning, and they may not delete versions, so that can be undone.
     sid       = "BackUpAndRestore"
-    actions   = ["s3:GetObject", "s3:PutObject", "s3:AbortMultipartUpload"]
+    actions   = ["s3:GetObject", "s3:PutObject", "s3:DeleteObject", "s3:AbortMultipartUpload"]
     resources = ["${local.bucket_arn}/backups/*"]
   }
 

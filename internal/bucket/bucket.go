@@ -24,8 +24,12 @@ type Bucket interface {
 	Get(ctx context.Context, name string) (io.ReadCloser, error)
 	// List calls visit for each object at any depth below prefix whose name sorts after the name after, in bytewise
 	// order. It stops at the first error of visit and returns it. visit may call the other methods.
+	//
+	// Some stores, such as SeaweedFS, sort each element of a name by itself. The order is the same in all stores unless
+	// a directory "a" has a sibling such as "a-b" or "a.b", so avoid such names.
 	List(ctx context.Context, prefix, after string, visit func(Object) error) error
-	// Dirs returns the sorted names, without slashes, of the directories directly below prefix that contain objects.
+	// Dirs returns the sorted names, without slashes, of the directories directly below prefix. It may include
+	// directories whose objects have all been deleted.
 	Dirs(ctx context.Context, prefix string) ([]string, error)
 	// Delete removes an object, if it exists.
 	Delete(ctx context.Context, name string) error

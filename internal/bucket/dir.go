@@ -180,15 +180,8 @@ func (d *Dir) Dirs(ctx context.Context, prefix string) (out []string, err error)
 		return nil, d.explain("list", prefix, err)
 	}
 	for _, e := range entries {
-		if !strings.HasSuffix(e.Name, "/") {
-			continue
-		}
-		// Delete leaves empty directories, because removing one would race with a Put.
-		err := d.List(ctx, e.Name, "", func(Object) error { return fs.SkipAll })
-		if errors.Is(err, fs.SkipAll) {
+		if strings.HasSuffix(e.Name, "/") {
 			out = append(out, path.Base(e.Name))
-		} else if err != nil {
-			return nil, err
 		}
 	}
 	slices.Sort(out)
@@ -196,6 +189,7 @@ func (d *Dir) Dirs(ctx context.Context, prefix string) (out []string, err error)
 }
 
 // Delete implements Bucket. It is durable, so that a power failure cannot undo one deletion and keep a later one.
+// It leaves empty directories, because removing one would race with a Put.
 func (d *Dir) Delete(ctx context.Context, name string) error {
 	file, err := d.locate(ctx, name)
 	if err == nil {
@@ -230,8 +224,8 @@ func (d *Dir) explain(op, name string, err error) error {
 	case vfs.DiskFull(err):
 		err = fmt.Errorf("%w (%w); free some space, or shorten the retention", ErrFull, err)
 	case errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS):
-		err = fmt.Errorf("%w (%w); the agent's user must own the directory and have the same user ID on all nodes, "+
-			"and helenus.service cannot write below /etc, /home, /root or /usr", ErrDenied, err)
+		err = fmt.Errorf("%w (%w); the agent's user must own the directory, and have the same user ID on all "+
+			"nodes that share it", ErrDenied, err)
 	}
 	return fmt.Errorf("%s %s: %w", op, path.Join(d.root, name), err)
 }

@@ -66,11 +66,14 @@ func StartMoto(t testing.TB, host string, env ...string) Moto {
 	})}
 }
 
-// Environ returns the environment of this process for a program that must use moto. The developer's own AWS settings
-// are removed from it, so that the program cannot reach a real account.
-func (m Moto) Environ() []string {
+// Environ returns the environment of this process for a program that must use moto.
+func (m Moto) Environ() []string { return append(awsEnviron(), "AWS_ENDPOINT_URL="+m.URL) }
+
+// awsEnviron returns the environment of this process with the credentials of the emulators. The developer's own AWS
+// settings are removed from it, so that a program cannot reach a real account.
+func awsEnviron() []string {
 	env := []string{
-		"AWS_ENDPOINT_URL=" + m.URL, "AWS_ACCESS_KEY_ID=testing", "AWS_SECRET_ACCESS_KEY=testing",
+		"AWS_ACCESS_KEY_ID=testing", "AWS_SECRET_ACCESS_KEY=testing",
 		"AWS_CONFIG_FILE=" + os.DevNull, "AWS_SHARED_CREDENTIALS_FILE=" + os.DevNull,
 	}
 	for _, v := range os.Environ() {
@@ -85,14 +88,22 @@ func (m Moto) Environ() []string {
 // installs both from conda-forge on first use.
 func Tofu(t testing.TB) (program, pluginDir string) {
 	t.Helper()
+	prefix := conda(t, "tofu-"+tofuVersion+"-aws-"+awsProviderVersion,
+		"opentofu="+tofuVersion, "terraform-provider-aws="+awsProviderVersion)
+	return filepath.Join(prefix, "bin", "tofu"), filepath.Join(prefix, "plugins")
+}
+
+// conda returns the prefix of a named environment with packages from conda-forge, creating it on first use.
+func conda(t testing.TB, name string, packages ...string) string {
+	t.Helper()
 	testenv.Need(t, testenv.Cloud, "micromamba")
-	dir := cacheDir(t, "tofu-"+tofuVersion+"-aws-"+awsProviderVersion)
+	dir := cacheDir(t, name)
 	prefix := filepath.Join(dir, "env")
 	once(t, dir, func() {
-		output(t, exec.Command("micromamba", "create", "-q", "-y", "-p", prefix, "-c", "conda-forge",
-			"opentofu="+tofuVersion, "terraform-provider-aws="+awsProviderVersion))
+		args := append([]string{"create", "-q", "-y", "-p", prefix, "-c", "conda-forge"}, packages...)
+		output(t, exec.Command("micromamba", args...))
 	})
-	return filepath.Join(prefix, "bin", "tofu"), filepath.Join(prefix, "plugins")
+	return prefix
 }
 
 // AWSCLI returns the path of the AWS CLI, and the directory of its Python packages. It installs them on first use.

@@ -1,0 +1,183 @@
+package awsapi
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus/internal/bucket"
+	"helenus/internal/test/buckettest"
+	"helenus/internal/test/peer"
+)
+
+func TestConformance(t *testing.T) {
+	f := new(fakeS3)
+	buckettest.Run(t, f.open(t, time.Minute), fakePartBytes)
+	if f.created == 0 || len(f.uploads) > 0 {
+		t.Errorf("%d of %d multipart uploads were neither completed nor aborted", len(f.uploads), f.created)
+	}
+}
+
+func TestSeaweedFS(t *testing.T) {
+	const partBytes = 5 << 20 // S3's minimum
+	store := peer.StartSeaweed(t, "127.0.0.1")
+	setEnvironment(t, store.Environ()...)
+	buckettest.Run(t, openAt(t, store.URL("prefix"), time.Minute, partBytes), partBytes)
+
+	put := func(url string) error {
+		return openAt(t, url, time.Minute, partBytes).Put(t.Context(), "a", strings.NewReader("x"))
+	}
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "wrong")
+	if err := put(store.URL("prefix")); !errors.Is(err, bucket.ErrDenied) {
+		t.Errorf("with wrong credentials: got %v", err)
+	}
+}
+
+func TestErrors(t *testing.T) {
+	for _, c := range []struct {
+		status       int
+		code, remedy string
+		want         error
+	}{
+		{404, "NoSuchBucket", "create the bucket", bucket.ErrNoBucket},
+		{403, "SignatureDoesNotMatch", "AWS_SECRET_ACCESS_KEY", bucket.ErrDenied},
+		{403, "RequestTimeTooSkewed", "clock", bucket.ErrDenied},
+		{403, "AccessDenied", "s3:PutObject", bucket.ErrDenied},
+		{403, "QuotaExceeded", "raise its quota", bucket.ErrFull},
+		{507, "XMinioStorageFull", "free some space", bucket.ErrFull},
+	} {
+		f := &fakeS3{intercept: func(w http.ResponseWriter, _ *http.Request) bool {
+			refuse(w, c.status, c.code)
+			return true
+		}}
+		b := f.open(t, time.Minute)
+		_, getErr := b.Get(t.Context(), "a")
+		for _, err := range []error{b.Put(t.Context(), "a", strings.NewReader("x")), getErr} {
+			if !errors.Is(err, c.want) || !strings.Contains(err.Error(), c.remedy) ||
+				!strings.Contains(err.Error(), "s3://b/prefix/a") {
+				t.Errorf("%s: got %v", c.code, err)
+			}
+		}
+	}
+	setEnvironment(t)
+	if err := openAt(t, "s3://b", time.Minute, 1).Delete(t.Context(), "a"); !errors.Is(err, bucket.ErrDenied) {
+		t.Errorf("without credentials: got %v", err)
+	}
+}
+
+// TestUnreachable uses a port that accepts connections and never responds, and then one that refuses them.
+func TestUnreachable(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	setEnvironment(t, "AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=secret")
+	b := openAt(t, "s3://b?endpoint=http://"+silent.Addr().String(), 30*time.Millisecond, fakePartBytes)
+	for range 2 {
+		if err := b.Put(t.Context(), "a", strings.NewReader("x")); !errors.Is(err, bucket.ErrUnreachable) {
+			t.Errorf("got %v, want ErrUnreachable", err)
+		}
+		silent.Close()
+	}
+}
+
+// TestTransientFailures puts an object into a bucket of another region, which also fails every other request.
+func TestTransientFailures(t *testing.T) {
+	var requests int64
+	f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+		switch requests++; {
+		case !strings.Contains(r.Header.Get("Authorization"), "/eu-west-1/"):
+			w.Header().Set("X-Amz-Bucket-Region", "eu-west-1")
+			refuse(w, http.StatusMovedPermanently, "PermanentRedirect")
+		case requests%2 == 0:
+			refuse(w, http.StatusServiceUnavailable, "SlowDown")
+		default:
+			return false
+		}
+		return true
+	}}
+	var counters bucket.Counters
+	data := buckettest.Data(2 * fakePartBytes)
+	if err := bucket.Counted(f.open(t, time.Minute), &counters).Put(t.Context(), "a",
+		bytes.NewReader(data)); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(f.objects["prefix/a"], data) || requests != 9 || counters.Requests.Load() != requests {
+		t.Errorf("stored %d bytes with %d requests, of which %d were counted; want %d bytes with 9",
+			len(f.objects["prefix/a"]), requests, counters.Requests.Load(), len(data))
+	}
+}
+
+func TestCanceledUploadIsAborted(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	f := &fakeS3{intercept: func(_ http.ResponseWriter, r *http.Request) bool {
+		if r.URL.Query().Get("partNumber") == "2" {
+			cancel()
+		}
+		return false
+	}}
+	err := f.open(t, time.Minute).Put(ctx, "a", bytes.NewReader(make([]byte, 3*fakePartBytes)))
+	if !errors.Is(err, context.Canceled) || len(f.uploads) > 0 {
+		t.Errorf("got %v, and %d uploads remain", err, len(f.uploads))
+	}
+}
+
+// cutWriter breaks the connection after some bytes of the body.
+type cutWriter struct {
+	http.ResponseWriter
+	left int
+}
+
+func (c *cutWriter) Write(p []byte) (int, error) {
+	n, err := c.ResponseWriter.Write(p[:min(len(p), c.left)])
+	if c.left -= n; n < len(p) {
+		c.ResponseWriter.(http.Flusher).Flush()
+		panic(http.ErrAbortHandler)
+	}
+	return n, err
+}
+
+func TestDownloadResumes(t *testing.T) {
+	data := buckettest.Data(10000)
+	for name, c := range map[string]struct {
+		bytesPerRequest int
+		before          func(r *http.Request, object []byte)
+		want            string
+	}{
+		"progress":    {1000, func(*http.Request, []byte) {}, ""},
+		"no progress": {0, func(*http.Request, []byte) {}, "keeps breaking"},
+		"replaced":    {1000, func(_ *http.Request, object []byte) { object[0]++ }, "cannot resume"},
+		"no ranges":   {1000, func(r *http.Request, _ []byte) { r.Header.Del("Range") }, "cannot resume"},
+	} {
+		inner := &fakeS3{objects: map[string][]byte{"prefix/a": bytes.Clone(data)}}
+		f := &fakeS3{intercept: func(w http.ResponseWriter, r *http.Request) bool {
+			c.before(r, inner.objects["prefix/a"])
+			inner.ServeHTTP(&cutWriter{w, c.bytesPerRequest}, r)
+			return true
+		}}
+		got, err := buckettest.Read(t.Context(), f.open(t, time.Minute), "a")
+		if err == nil && (c.want != "" || !bytes.Equal(got, data)) ||
+			err != nil && (c.want == "" || !strings.Contains(err.Error(), c.want)) {
+			t.Errorf("%s: got %d bytes and error %v, want %q", name, len(got), err, c.want)
+		}
+	}
+}
+
+func TestPartSizes(t *testing.T) {
+	limits, total := bucketLimits{firstPartBytes: firstPartBytes}, 0
+	for count := range partCountMax {
+		size := limits.partBytes(count)
+		if size > max(firstPartBytes, total/750) {
+			t.Fatalf("a part of %d bytes follows %d bytes", size, total)
+		}
+		total += size
+	}
+	if total < 2<<40 {
+		t.Errorf("the largest object has only %d bytes", total)
+	}
+}

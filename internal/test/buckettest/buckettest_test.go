@@ -1,0 +1,14 @@
+package buckettest
+
+import (
+	"testing"
+
+	"helenus/internal/bucket"
+	"helenus/store/vfs"
+)
+
+func TestDir(t *testing.T) { Run(t, bucket.NewDir(vfs.NewReal(), t.TempDir()), 128<<10) }
+
+func TestWrappers(t *testing.T) {
+	Run(t, bucket.Checked(bucket.Counted(bucket.NewDir(vfs.NewMem(), "/"), new(bucket.Counters))), 64<<10)
+}
