@@ -98,7 +98,10 @@ func TestOfflineRestore(t *testing.T) {
 		r.increment(first, key, 10)
 		repair() // the hashes that this saves must not hide the restore from the next one
 		restore(first)
-		r.increment(first, key, 1) // its own shard has gone back to 5
+		if _, err := first.Disk().Stat("/data/counter_id"); err != nil {
+			r.Errorf("%s still uses the counter shard that has gone back: %v", first.name, err)
+		}
+		r.increment(first, key, 1)
 		repair()
 		wantRows(helenus.One, 3, 30)
 		r.wantsCounter(key, 16)
