@@ -1,4 +1,6 @@
 // Package buckettest is the conformance test for implementations of bucket.Bucket.
+//
+// The tests of each implementation call Run, so that the simulator and the fakes behave like the real stores.
 package buckettest
 
 import (
