@@ -18,6 +18,7 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/audit"
 	"helenus/agent/auth"
+	"helenus/agent/backup"
 	"helenus/agent/catalog"
 	"helenus/agent/certs"
 	"helenus/agent/clock"
@@ -164,6 +165,7 @@ type Agent struct {
 	hints       *hint.Hints
 	coord       *coord.Coordinator
 	tables      *system.Tables
+	backup      struct{ *backup.Backup } // the store listens through this field, which is set after the store is open
 	tracer      *tracing.Tracer
 	audit       *audit.Log
 	auth        *auth.Guard // nil if authentication is disabled

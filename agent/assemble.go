@@ -16,6 +16,7 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/audit"
 	"helenus/agent/auth"
+	"helenus/agent/backup"
 	"helenus/agent/catalog"
 	"helenus/agent/clock"
 	"helenus/agent/cluster"
@@ -77,6 +78,7 @@ func (a *Agent) assemble(p token.Partitioner) error {
 		func() error { a.openMovement(p); return nil },
 		a.registerVerbs, a.openAdmin,
 		func() error { return a.catalog.Recover() },
+		func() error { a.backup.Applied(a.applied.State()); return nil },
 	} {
 		if err := step(); err != nil {
 			return err
@@ -394,6 +396,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		CheckAlter: func(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
 			return a.topology.CheckSpaceForReplicas(ctx, s, c)
 		},
+		Applied:         func(s *meta.State) { a.backup.Applied(s) },
 		TruncateTimeout: func() time.Duration { return a.settings.Config().TruncateTimeout },
 		FS:              a.env.FS,
 		File:            a.dataDir() + "/metadata/truncated",
@@ -716,8 +719,28 @@ func (a *Agent) openAdmin() error {
 		Rand:           a.env.Rand,
 	})
 	builder := views.New(a.viewOptions())
+	member := func(id string) (operation.Node, error) {
+		if id == self.String() { // a node that has lost its network can still reach itself
+			return &handlers, nil
+		}
+		return a.members.Node(id)
+	}
+	a.backup.Backup = backup.New(backup.Options{
+		Self:      self,
+		States:    &a.applied,
+		Committed: a.cluster.State,
+		Commit:    a.catalog.Commit,
+		Store:     a.store,
+		Clock:     a.clock,
+		Jobs:      a.jobs,
+		Open:      a.env.OpenBucket,
+		Alive:     a.members.Alive,
+		Member:    member,
+		Log:       a.env.Log,
+	})
 	a.controllers = append(a.mover.Controllers(), rebalancer.Controller(), scheduler.Controller(), a.repairs.Reaper(),
 		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser(), a.keeper.Controller())
+	a.controllers = append(a.controllers, a.backup.Controllers()...)
 	a.openFleet(&handlers)
 
 	a.history = a.record()
@@ -744,6 +767,7 @@ func (a *Agent) openAdmin() error {
 		ClientBudget:  a.clients,
 		ClockSkews:    a.clock.Skews,
 		Repaired:      scheduler.Line,
+		Backup:        a.backup.Health,
 		Snitch:        a.place.Name(),
 		DynamicSnitch: a.dynamic != nil,
 		Generation:    a.generation,
@@ -764,25 +788,20 @@ func (a *Agent) openAdmin() error {
 		Certificates: a.certs.InUse,
 		Blocked:      a.members.Blocked,
 		Node:         &handlers,
-		Member: func(id string) (operation.Node, error) {
-			if id == self.String() { // a node that has lost its network can still describe itself
-				return &handlers, nil
-			}
-			return a.members.Node(id)
-		},
-		Now: a.env.Now,
+		Member:       member,
+		Now:          a.env.Now,
 	})
 	a.tables.Register(tables.Views())
 	a.tables.Register(reports.Views())
 	if err := a.env.Metrics.Register(slices.Concat(reports.Metrics(), tables.Metrics(), a.health.Metrics(),
-		a.certs.Metrics(),
+		a.certs.Metrics(), a.backup.Metrics(),
 		scheduler.Metrics())...); err != nil {
 		return err
 	}
 
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
-		builder, a.diagnose,
+		builder, a.diagnose, a.backup,
 		a.history, a.slow, &a.logs, a.events, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,

@@ -8,6 +8,7 @@ import (
 
 	"helenus"
 	"helenus/agent/auth"
+	"helenus/agent/backup"
 	"helenus/agent/config"
 	"helenus/agent/coord"
 	"helenus/agent/health"
@@ -46,6 +47,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		GroupWindow: cfg.CommitLogSyncGroupWindow,
 		Period:      cfg.CommitLogSyncPeriod,
 	}
+	log.ArchiveBytes = backup.ArchiveBytes(a.cluster.State(), a.cluster.Self())
 	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
 	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
 	switch cfg.CommitLogSync {
@@ -92,7 +94,8 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		OnHealthChange:   a.trouble.Raise,
 		StopOnCorruption: cfg.DiskFailurePolicy == config.FailureDie ||
 			cfg.DiskFailurePolicy == config.FailureStopParanoid,
-		Reserve: a.reserve,
+		Reserve:  a.reserve,
+		Listener: &a.backup,
 		PartitionWritten: func(p sstable.WrittenPartition) {
 			health.CheckPartition(p, a.settings.Config(), a.env.Log)
 		},

@@ -32,7 +32,9 @@ type Options struct {
 	Store     *store.Store
 	Replica   *replica.Replica
 	// CheckAlter rejects a change of replication whose data would not fit on the new replicas.
-	CheckAlter      func(context.Context, *meta.State, ddl.AlterKeyspace) error
+	CheckAlter func(context.Context, *meta.State, ddl.AlterKeyspace) error
+	// Applied is called when the store has applied a State, just before the State is published.
+	Applied         func(*meta.State)
 	TruncateTimeout func() time.Duration
 	FS              vfs.FS
 	File            string // stores the epoch of the last truncation carried out
@@ -97,6 +99,7 @@ func (c *Catalog) Apply(state *meta.State) error {
 	if err := c.applyTruncations(state); err != nil {
 		return err
 	}
+	c.opts.Applied(state)
 	c.opts.Published.Publish(state)
 	return nil
 }

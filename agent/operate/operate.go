@@ -27,6 +27,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/operation"
+	"helenus/internal/report"
 	"helenus/store"
 )
 
@@ -54,7 +55,8 @@ type Options struct {
 	ClientBudget *budget.Budget // memory for client requests
 	// ClockSkews returns how far each member's clock is ahead of the majority.
 	ClockSkews func(self helenus.HostID) map[helenus.HostID]time.Duration
-	Repaired   func() string // a one-line summary of the repair status
+	Repaired   func() string               // a one-line summary of the repair status
+	Backup     func() *report.BackupHealth // nil unless backup is enabled
 
 	Snitch        string
 	DynamicSnitch bool

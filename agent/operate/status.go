@@ -60,6 +60,7 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 	}
 	if err == nil {
 		out.Repair, out.Security = a.opts.Repaired(), securityWarning(a.opts.Members.State())
+		out.Backup = a.opts.Backup()
 	}
 	return out, err
 }

@@ -344,3 +344,9 @@ func (s *State) sameReplicasAs(old *State, r *Repair) bool {
 	}
 	return true
 }
+
+// SameRepairTimes reports whether a later State certainly has the same repair times as s. It compares no tokens.
+func (s *State) SameRepairTimes(later *State) bool {
+	return len(s.Watermarks) == len(later.Watermarks) &&
+		(len(s.Watermarks) == 0 || &s.Watermarks[0] == &later.Watermarks[0])
+}

@@ -15,6 +15,7 @@ const (
 	flushDeadline   = 10 * time.Minute
 	profileDeadline = 11 * time.Minute
 	repairDeadline  = 35 * time.Minute // scheduled sessions time out after 30
+	bucketDeadline  = 5 * time.Minute  // listing a large backup is slow
 	balanceDeadline = 5 * time.Minute  // planning a large ring is slow
 )
 
@@ -94,6 +95,37 @@ var (
 		"Show the progress of ring balancing.")
 	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, "balance_order", "/balance/order",
 		"Pause, resume or abort ring balancing.")
+)
+
+// Backup. Any node serves the first group, and calls the second on the members.
+var (
+	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, "backup_enable", "/backup/enable",
+		"Start backing up the cluster, or change the backup's settings.").within(bucketDeadline)
+	BackupDisable = change[report.Empty, report.BackupSettings](Administer, "backup_disable", "/backup/disable",
+		"Stop backing up the cluster, and keep the existing backup.")
+	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
+		"Show the newest restorable time and the uploads of each node.").within(bucketDeadline)
+	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
+		"List the restore windows, dropped tables and sizes of a backup.").within(bucketDeadline)
+	BackupSync = change[report.Empty, report.Empty](Administer, "backup_sync", "/backup/sync",
+		"Archive the commit logs of all live nodes up to now.").within(bucketDeadline)
+	BackupNow = job[report.BackupJobRequest](Operate, "backup_now", "/backup/now",
+		"Make a base backup on all nodes, and wait until it can be restored.")
+	BackupVerify = job[report.BackupVerifyRequest](Operate, "backup_verify", "/backup/verify",
+		"Check that every object of a backup exists and is intact.")
+	BackupPrune = job[report.BackupJobRequest](Operate, "backup_prune", "/backup/prune",
+		"Delete what is older than the backup's retention.")
+
+	BackupNode = query[report.Empty, report.BackupNode](View, "backup_node", "/backup/node",
+		"Show the uploads of this node.")
+	BackupProbe = change[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
+		"Check that this node can upload to a URL (used by backup_enable).").within(bucketDeadline)
+	BackupArchive = change[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
+		"Archive this node's commit log up to now (used by backup_sync).").within(bucketDeadline)
+	BackupPruneNode = change[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
+		"/backup/node/prune", "Prune this node's objects (used by backup_prune).").within(repairDeadline)
+	BackupAnnounce = change[report.BackupHealth, report.Empty](Administer, "backup_node_health", "/backup/node/health",
+		"Tell this node the newest restorable time (used by the leader).")
 )
 
 // Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.

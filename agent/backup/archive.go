@@ -1,0 +1,227 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/bucket"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+	"helenus/store/commitlog"
+	"helenus/store/row"
+)
+
+// uploader maintains this node's chain at one URL. It has three goroutines: one archives the commit log, one pins the
+// SSTables of tables that have changed outside the log, and one uploads base backups. A large upload thus delays
+// neither the archive nor the moment that a base backup captures.
+type uploader struct {
+	*Backup
+	url     string
+	cancel  context.CancelFunc
+	wg      sync.WaitGroup
+	scan    chan struct{} // wakes uploadBases
+	limiter *rate.Limiter // of SSTable uploads
+
+	archiving lock.Mutex // held during one pass over the commit log
+	files     lock.Mutex // serializes the methods of the Writer that require it
+
+	mu     sync.Mutex    // guards the fields below; never held together with Backup.mu
+	writer *chain.Writer // nil until the bucket was reached
+	// archived is the metadata at the start of the last complete pass, so the bucket has the notes for it.
+	archived     *meta.State
+	archiveErr   error
+	failingSince time.Time                // of archiveErr
+	logged       map[schema.TableID]int64 // bytes archived since each table's last base backup
+	pending      []*pendingBase           // pinned and not yet in a manifest, oldest first
+	failures     map[schema.TableID]*failure
+}
+
+func startUploader(ctx context.Context, b *Backup, url string) *uploader {
+	u := &uploader{Backup: b, url: url, scan: make(chan struct{}, 1), logged: map[schema.TableID]int64{},
+		failures: map[schema.TableID]*failure{}, limiter: rate.NewLimiter(1, uploadReadBytes)}
+	ctx, u.cancel = context.WithCancel(ctx)
+	for _, run := range []func(context.Context){u.archiveLog, u.captureChanged, u.uploadBases} {
+		u.wg.Go(func() { run(ctx) })
+	}
+	return u
+}
+
+func (u *uploader) stop() {
+	u.cancel()
+	u.wg.Wait()
+	u.release(func(*pendingBase) bool { return true })
+}
+
+func (u *uploader) settings() (report.BackupSettings, bucket.Recipients, error) {
+	settings := SettingsOf(u.state())
+	to, err := bucket.ParseRecipients(settings.Recipients)
+	return settings, to, err
+}
+
+// archiveLog archives the commit log at the configured interval until ctx is done.
+func (u *uploader) archiveLog(ctx context.Context) {
+	for {
+		began := time.Now()
+		_ = u.archive(ctx) // it records its error
+		// Wait in short steps, so that a shorter interval takes effect soon.
+		for time.Since(began) < seconds(SettingsOf(u.state()).ArchiveSeconds) {
+			if !pause.For(ctx, time.Second-time.Since(began)%time.Second) {
+				return
+			}
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+// archiveNow returns when the bucket has every write from before the call.
+func (u *uploader) archiveNow(ctx context.Context) error {
+	// A chunk can only promise that the seconds before the current one are complete.
+	for began, _ := u.opts.Clock.Second(); ; {
+		if now, _ := u.opts.Clock.Second(); now != began {
+			return u.archive(ctx)
+		} else if !pause.For(ctx, 50*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
+}
+
+// archive uploads the commit log up to its current end, and records the outcome.
+func (u *uploader) archive(ctx context.Context) error {
+	if err := u.archiving.LockContext(ctx); err != nil {
+		return err
+	}
+	defer u.archiving.Unlock()
+	s := u.state()
+	w, err := u.connect(ctx)
+	if err == nil {
+		err = u.archivePass(ctx, w)
+	}
+	if err == nil && u.needsMetadata(w.Progress()) {
+		u.noteAgain()
+		err = u.archivePass(ctx, w)
+	}
+	if ctx.Err() != nil {
+		return err
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	switch {
+	case err == nil:
+		if u.archiveErr != nil {
+			u.opts.Log.Info("commit log archiving has resumed", "url", u.url)
+		}
+		u.archived = s
+		signal(u.scan)
+	case u.archiveErr == nil:
+		u.opts.Log.Error("cannot archive the commit log; retrying", "url", u.url, "error", err)
+		u.failingSince = time.Now()
+	}
+	u.archiveErr = err
+	return err
+}
+
+// needsMetadata reports whether the metadata must be noted although it has not changed: after a gap, and as often as
+// base backups are made, because pruning keeps the log from the last note on.
+func (u *uploader) needsMetadata(p chain.Progress) bool {
+	return !p.HasMetadata || p.Archived-p.MetadataSecond >= SettingsOf(u.state()).BaseSeconds
+}
+
+// connect returns the Writer. The first call that reaches the bucket reads the chain. The caller holds archiving.
+func (u *uploader) connect(ctx context.Context) (*chain.Writer, error) {
+	if w := u.connected(); w != nil {
+		return w, nil
+	}
+	catalog, err := u.openOwn(ctx, u.url)
+	if err != nil {
+		return nil, err
+	}
+	w, err := catalog.NewWriter(ctx, u.opts.Self)
+	if err != nil {
+		return nil, err
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.writer = w
+	return w, nil
+}
+
+func (u *uploader) connected() *chain.Writer {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.writer
+}
+
+func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
+	_, to, err := u.settings()
+	if err != nil {
+		return err
+	}
+	end, _, err := u.opts.Store.SealLog()
+	if err != nil {
+		return fmt.Errorf("seal the commit log: %w", err)
+	}
+	s, run := u.state(), w.Progress().Run
+	for full := true; ; {
+		batch, after, err := w.NewBatch(ctx)
+		if err != nil {
+			return err
+		}
+		if after.Compare(end) <= 0 { // otherwise the log was rolled back, and ReadLog reports a gap
+			u.opts.Store.Archived(after)
+		}
+		if !full {
+			break
+		}
+		logged := map[schema.TableID]int64{}
+		err = u.opts.Store.ReadLog(after, end, func(r *commitlog.Archived) error {
+			if r.Kind == commitlog.Mutation && !countUpdates(s, r.Payload, logged) {
+				r.Payload = nil
+			}
+			return batch.Add(r)
+		})
+		if full = errors.Is(err, chain.ErrFull); err != nil && !full {
+			return fmt.Errorf("read the commit log: %w", err)
+		}
+		if err := w.Append(ctx, batch, to); err != nil {
+			return err
+		}
+		u.mu.Lock()
+		for id, n := range logged {
+			u.logged[id] += n
+		}
+		u.mu.Unlock()
+	}
+	if run != (commitlog.Position{}) && run != w.Progress().Run {
+		u.opts.Log.Warn("the commit log archive has a gap; making new base backups", "url", u.url)
+	}
+	return nil
+}
+
+// countUpdates adds the sizes of a mutation's updates to those of their tables. It reports whether a restore can need
+// the mutation. s must be at least as new as the mutation; a table that it lacks may have been dropped, and counts.
+func countUpdates(s *meta.State, mutation []byte, sizes map[schema.TableID]int64) (needed bool) {
+	for m := row.ReadMutation(mutation); ; {
+		update, ok := m.Next()
+		if !ok {
+			return needed
+		}
+		id, _, _ := row.PeekUpdate(update) // the store has checked it
+		if t := s.Schema.Table(id); t == nil {
+			needed = true
+		} else if chain.Includes(t) {
+			needed = true
+			sizes[id] += int64(len(update))
+		}
+	}
+}

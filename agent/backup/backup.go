@@ -1,0 +1,245 @@
+// Package backup uploads a node's data continuously, and serves the operations of ctl backup.
+//
+// Each node archives its commit log every few seconds (archive.go), and uploads base backups of its tables (bases.go).
+// Nodes do not coordinate, and writes never wait for the bucket. The metadata leader checks what can be restored, and
+// starts pruning (monitor.go). Package chain defines the objects and the rules, and package restore reads them back.
+// docs/design/backup.md explains the design.
+package backup
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/agent/backup/chain"
+	"helenus/agent/clock"
+	"helenus/agent/job"
+	"helenus/internal/bucket"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+	"helenus/internal/token"
+	"helenus/store"
+)
+
+// Options configure a Backup.
+type Options struct {
+	Self helenus.HostID
+	// States has the metadata that the store has applied. Committed returns the newest metadata, which the store may
+	// be applying right now.
+	States    meta.Source
+	Committed func() *meta.State
+	Commit    func(context.Context, meta.Change) (*meta.State, error)
+	Store     *store.Store
+	Clock     *clock.Clock
+	Jobs      *job.Runner
+	Open      func(context.Context, bucket.URL) (bucket.Bucket, error)
+	Alive     func(helenus.HostID) bool
+	// Member returns a client for the member with a host ID, which may be this node.
+	Member func(id string) (operation.Node, error)
+	Log    *slog.Logger
+}
+
+// Backup is one node's part of the cluster's backup. It is safe for concurrent use.
+type Backup struct {
+	opts     Options
+	record   record
+	counters bucket.Counters
+	monitor  monitor
+
+	noting lock.Mutex // held while the metadata is noted, so that the log has the epochs in order
+
+	mu       sync.Mutex  // guards the fields below
+	applied  *meta.State // what the node serves, or is about to
+	uploader *uploader   // nil unless this node uploads
+	// changed are the tables that have gained rows outside the commit log, and need a base backup at once.
+	changed map[schema.TableID]bool
+	wake    chan struct{} // signals a change of changed
+}
+
+// New returns a Backup. Call Applied before the node serves any request.
+func New(opts Options) *Backup {
+	return &Backup{
+		opts:    opts,
+		record:  record{Kind: Kind, States: opts.States, Commit: opts.Commit},
+		changed: map[schema.TableID]bool{},
+		wake:    make(chan struct{}, 1),
+	}
+}
+
+// ArchiveBytes returns how much unarchived commit log a node keeps under the metadata s, or 0 if it uploads nothing.
+func ArchiveBytes(s *meta.State, self helenus.HostID) int64 {
+	if settings := SettingsOf(s); uploads(settings, s.Node(self)) {
+		return settings.LogBytes
+	}
+	return 0
+}
+
+// uploads reports whether a member takes part in the backup. n may be nil.
+func uploads(settings report.BackupSettings, n *meta.Node) bool {
+	return settings.Enabled && n != nil &&
+		(len(settings.Datacenters) == 0 || slices.Contains(settings.Datacenters, string(n.Datacenter)))
+}
+
+// Applied must be called when the store has applied s, and before the node serves a request of that epoch. It notes s
+// in the commit log if a restore could depend on the change.
+func (b *Backup) Applied(s *meta.State) {
+	b.noting.Lock()
+	defer b.noting.Unlock()
+	before := b.state()
+	if before != nil && before.Epoch >= s.Epoch {
+		return
+	}
+	limit := ArchiveBytes(s, b.opts.Self)
+	b.opts.Store.SetArchiveBytes(limit)
+	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
+	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
+		ArchiveBytes(before, b.opts.Self) == 0) {
+		b.note(chain.NoteMetadata(before, s))
+	}
+	b.mu.Lock()
+	b.applied = s
+	b.mu.Unlock()
+	if limit == 0 || before == nil || before.Schema == s.Schema {
+		return
+	}
+	for _, t := range chain.Tables(s) {
+		if old := before.Schema.Table(t.ID); t.Published && (old == nil || old.Staged) {
+			b.Ingested(t)
+		}
+	}
+}
+
+// noteAgain notes the current metadata, which a run of the archive needs at its start.
+func (b *Backup) noteAgain() {
+	b.noting.Lock()
+	defer b.noting.Unlock()
+	b.note(chain.NoteMetadata(nil, b.state()))
+}
+
+// note appends to the commit log. A failure must not stop the node. It leaves a gap in the archive, so no restore
+// relies on the missing note.
+func (b *Backup) note(note []byte) {
+	if _, err := b.opts.Store.AppendNote(note); err != nil {
+		b.opts.Log.Warn("cannot write to the commit log; the backup will have a gap", "error", err)
+	}
+}
+
+func (b *Backup) state() *meta.State {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.applied
+}
+
+// backsUp reports whether this node uploads a table.
+func (b *Backup) backsUp(t *schema.Table) bool {
+	s := b.state()
+	return s != nil && chain.Includes(t) && ArchiveBytes(s, b.opts.Self) > 0
+}
+
+// Ingesting implements store.Listener.
+func (b *Backup) Ingesting(t *schema.Table, ranges []token.Range) {
+	// If backup is enabled just after this check, the first base backup waits for the store's lock and has the files.
+	if b.backsUp(t) {
+		b.note(chain.NoteBreak(t.ID, ranges))
+	}
+}
+
+// Ingested implements store.Listener.
+func (b *Backup) Ingested(t *schema.Table) {
+	if b.backsUp(t) {
+		b.mu.Lock()
+		b.changed[t.ID] = true
+		b.mu.Unlock()
+		signal(b.wake)
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// Controllers returns the cluster jobs: this node's uploads, and the leader's checks and pruning.
+func (b *Backup) Controllers() []job.Controller {
+	off := func(s *meta.State) bool { return !SettingsOf(s).Enabled }
+	return []job.Controller{
+		{Kind: Kind, OnNode: b.reconcile, Stop: func() { b.stopUploader(true) }},
+		{Kind: "backup_check", OnLeader: b.announce, Interval: checkInterval, Idle: off},
+		{Kind: "backup_prune", OnLeader: b.pruneIfDue, Interval: time.Minute, Idle: off},
+	}
+}
+
+// reconcile starts and stops the uploader as the settings change.
+func (b *Backup) reconcile(ctx context.Context, s *meta.State) error {
+	settings := SettingsOf(s)
+	active := uploads(settings, s.Node(b.opts.Self))
+	if u := b.current(); u != nil && (!active || u.url != settings.URL) {
+		b.stopUploader(false)
+	}
+	if u := b.current(); u != nil {
+		signal(u.scan) // a base backup may have been requested
+	} else if active {
+		u = startUploader(context.WithoutCancel(ctx), b, settings.URL)
+		b.mu.Lock()
+		b.uploader = u
+		b.mu.Unlock()
+	}
+	return nil
+}
+
+func (b *Backup) current() *uploader {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.uploader
+}
+
+// lastArchiveTimeout bounds how long a node that shuts down tries to archive the rest of its commit log.
+const lastArchiveTimeout = 5 * time.Second
+
+func (b *Backup) stopUploader(archive bool) {
+	u := b.current()
+	if u == nil {
+		return
+	}
+	if archive {
+		ctx, cancel := context.WithTimeout(context.Background(), lastArchiveTimeout)
+		defer cancel()
+		if err := u.archiveNow(ctx); err != nil {
+			b.opts.Log.Warn("the end of the commit log is archived only at the next start", "error", err)
+		}
+	}
+	u.stop()
+	b.mu.Lock()
+	b.uploader = nil
+	b.mu.Unlock()
+}
+
+// open returns the bucket at a URL. Its requests count towards this node's metrics.
+func (b *Backup) open(ctx context.Context, url string) (bucket.Bucket, error) {
+	u, err := bucket.ParseURL(url)
+	if err != nil {
+		return nil, report.Errorf(report.Invalid, "%v", err)
+	}
+	raw, err := b.opts.Open(ctx, u)
+	if err != nil {
+		return nil, err
+	}
+	return bucket.Counted(raw, &b.counters), nil
+}
+
+// openOwn opens this cluster's backup at a URL, without reading its chains.
+func (b *Backup) openOwn(ctx context.Context, url string) (*chain.Catalog, error) {
+	raw, err := b.open(ctx, url)
+	if err != nil {
+		return nil, err
+	}
+	return chain.OpenOwn(ctx, raw, b.opts.States.State().ClusterID)
+}

@@ -1,0 +1,438 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/bucket"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+	"helenus/store/transfer"
+)
+
+// pendingBase is a base backup whose SSTables are pinned for their upload.
+type pendingBase struct {
+	chain.Base
+	export *transfer.Export // its files are parallel to Files
+	taken  bool             // guarded by uploader.mu: uploadBases has it
+	left   int64            // guarded by uploader.mu: bytes that are not known to be in the bucket
+}
+
+// failure is why a table's base backup has failed.
+type failure struct {
+	err   error
+	count int
+	retry time.Time
+}
+
+const (
+	// pinnedMax is how long base backups wait for an unreachable bucket. Their SSTables take disk space that
+	// compactions cannot free.
+	pinnedMax = 10 * time.Minute
+	// logBytesMin is the least amount of log that makes a base backup due before its time.
+	logBytesMin = 1 << 30
+	// uploadReadBytes is the size of one read from an SSTable. It is large because such reads bypass the page cache.
+	uploadReadBytes = 512 << 10
+)
+
+// errTruncating means that a table was truncated while its base backup was being made.
+var errTruncating = errors.New("the table is being truncated")
+
+// capture pins the current SSTables of a table, and adds them to pending. It returns nil if the table is gone.
+func (u *uploader) capture(ctx context.Context, id schema.TableID, flush, take bool) (*pendingBase, error) {
+	s := u.state()
+	base, err := u.opts.Store.Base(ctx, id, flush)
+	if now := u.opts.Committed(); now.Schema.Table(id) == nil {
+		if err == nil {
+			base.Export.Close()
+		}
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	} else if now.TruncatedAt(id) != s.TruncatedAt(id) { // the files may be from before it or from after it
+		base.Export.Close()
+		return nil, errTruncating
+	}
+	p := &pendingBase{export: base.Export, taken: take, left: base.Export.Size(),
+		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second, Truncated: s.TruncatedAt(id)}}
+	key := chain.KeyOf(SettingsOf(s).Recipients)
+	for _, f := range base.Export.Files {
+		content, err := f.ContentID()
+		if err != nil {
+			base.Export.Close()
+			return nil, err
+		}
+		p.Files = append(p.Files, chain.File{ID: content, Size: f.Size(), Key: key})
+	}
+	// During a movement a table receives many streams. Only the newest base backup is worth its upload.
+	u.release(func(old *pendingBase) bool { return old.Table == id && !old.taken })
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.pending = append(u.pending, p)
+	delete(u.logged, id)
+	return p, nil
+}
+
+// release removes the base backups that match from pending, and unpins their SSTables. match runs under mu.
+func (u *uploader) release(match func(*pendingBase) bool) {
+	var matched []*pendingBase
+	u.mu.Lock()
+	u.pending = slices.DeleteFunc(u.pending, func(p *pendingBase) bool {
+		if !match(p) {
+			return false
+		}
+		matched = append(matched, p)
+		return true
+	})
+	u.mu.Unlock()
+	for _, p := range matched {
+		p.export.Close()
+	}
+}
+
+// captureChanged captures a base backup of each table right after rows have entered it outside the commit log. The
+// seconds from then on stay restorable, however long the upload takes.
+func (u *uploader) captureChanged(ctx context.Context) {
+	tick := time.NewTicker(10 * time.Second)
+	defer tick.Stop()
+	for {
+		u.Backup.mu.Lock()
+		ids := slices.SortedFunc(maps.Keys(u.changed),
+			func(a, b schema.TableID) int { return slices.Compare(a[:], b[:]) })
+		clear(u.changed)
+		u.Backup.mu.Unlock()
+		if u.mustUnpin() {
+			ids = nil // these tables are due as soon as the bucket is back
+			u.release(func(p *pendingBase) bool { return !p.taken })
+		}
+		for _, id := range ids {
+			p, err := u.capture(ctx, id, false, false)
+			if w := u.connected(); p != nil && w != nil && p.From.Compare(w.Progress().Run) < 0 {
+				_, err = u.capture(ctx, id, true, false) // its memtable has writes from before a gap
+			}
+			if err != nil {
+				u.failed(ctx, id, err)
+			}
+			signal(u.scan)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-u.wake:
+		case <-tick.C:
+		}
+	}
+}
+
+// mustUnpin reports whether waiting base backups could harm the node.
+func (u *uploader) mustUnpin() bool {
+	if free, reserve, err := u.opts.Store.Space(); err == nil && free < reserve {
+		return true
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return u.archiveErr != nil && time.Since(u.failingSince) > pinnedMax
+}
+
+// failed records that a table's base backup has failed, and when to try again.
+func (u *uploader) failed(ctx context.Context, id schema.TableID, err error) {
+	t := u.state().Schema.Table(id)
+	if ctx.Err() != nil || t == nil || errors.Is(err, errTruncating) {
+		return
+	}
+	u.opts.Log.Error("cannot make a base backup; retrying", "table", t.QualifiedName(), "url", u.url, "error", err)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	f := u.failures[id]
+	if f == nil {
+		f = new(failure)
+		u.failures[id] = f
+	}
+	f.err = fmt.Errorf("base backup of %s: %w", t.QualifiedName(), err)
+	f.retry = time.Now().Add(pause.Backoff{Min: 5 * time.Second, Max: 15 * time.Minute}.Delay(f.count))
+	f.count++
+}
+
+// uploadBases uploads the captured base backups and those that are due, whenever archiving works.
+func (u *uploader) uploadBases(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-u.scan:
+		}
+		u.mu.Lock()
+		w, s, works := u.writer, u.archived, u.archiveErr == nil
+		u.mu.Unlock()
+		if s != nil && works {
+			u.uploadRound(ctx, w, u.due(w, s))
+		}
+	}
+}
+
+// uploadRound uploads base backups one at a time, and those from captureChanged first. A table that is due is captured
+// only when its turn comes, so that few SSTables are pinned. Finished base backups share manifests.
+func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schema.TableID) {
+	var finished []*pendingBase
+	published := time.Now()
+	for ctx.Err() == nil {
+		var err error
+		p := u.take()
+		if p == nil && len(due) == 0 {
+			break
+		}
+		var id schema.TableID
+		if p != nil {
+			id = p.Table
+		} else {
+			id, due = due[0], due[1:]
+			p, err = u.capture(ctx, id, true, true)
+		}
+		if p != nil {
+			// Do not let small tables wait for the upload of a large one.
+			if p.export.Size() > manifestBytes || time.Since(published) > manifestInterval {
+				u.publish(ctx, w, finished)
+				finished, published = nil, time.Now()
+			}
+			if err = u.uploadFiles(ctx, w, p); err == nil {
+				finished = append(finished, p)
+			} else {
+				u.putBack(p, err)
+			}
+		}
+		if err != nil {
+			if u.failed(ctx, id, err); isBucketFailure(err) {
+				break
+			}
+		}
+	}
+	u.publish(ctx, w, finished)
+}
+
+const (
+	manifestInterval = 10 * time.Second
+	manifestBytes    = 256 << 20
+)
+
+func isBucketFailure(err error) bool {
+	return slices.ContainsFunc([]error{bucket.ErrUnreachable, bucket.ErrDenied, bucket.ErrNoBucket, bucket.ErrFull},
+		func(cause error) bool { return errors.Is(err, cause) })
+}
+
+// take returns the oldest captured base backup that may be uploaded now, or nil.
+func (u *uploader) take() *pendingBase {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, p := range u.pending {
+		if !p.taken && !u.backsOff(p.Table) {
+			p.taken = true
+			return p
+		}
+	}
+	return nil
+}
+
+// backsOff reports whether a table's base backup has failed too recently to try again. The caller holds mu.
+func (u *uploader) backsOff(id schema.TableID) bool {
+	return u.failures[id] != nil && time.Now().Before(u.failures[id].retry)
+}
+
+// putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause.
+func (u *uploader) putBack(p *pendingBase, err error) {
+	now, _ := u.opts.Clock.Second()
+	keep := isBucketFailure(err) && seconds(now-p.Second) < pinnedMax
+	u.release(func(other *pendingBase) bool {
+		if other == p {
+			p.taken = false
+		}
+		return other == p && !keep
+	})
+}
+
+// due returns the tables of s that need a base backup.
+func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
+	settings, cursor, _ := u.record.Load(u.state())
+	now, _ := u.opts.Clock.Second()
+	key := chain.KeyOf(settings.Recipients)
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	maps.DeleteFunc(u.failures, func(id schema.TableID, _ *failure) bool { return s.Schema.Table(id) == nil })
+	maps.DeleteFunc(u.logged, func(id schema.TableID, _ int64) bool { return s.Schema.Table(id) == nil })
+	for _, t := range chain.Tables(s) {
+		if u.backsOff(t.ID) || slices.ContainsFunc(u.pending, func(p *pendingBase) bool { return p.Table == t.ID }) {
+			continue
+		}
+		base := w.Base(t.ID)
+		if base == nil || base.Truncated < s.TruncatedAt(t.ID) || now-base.Second >= settings.BaseSeconds ||
+			base.Second < cursor.Requested && cursor.Requested <= now ||
+			len(base.Files) > 0 && base.Files[0].Key != key ||
+			u.logged[t.ID] > max(logBytesMin, base.Size()) { // replaying would take longer than downloading
+			out = append(out, t.ID)
+		}
+	}
+	return out
+}
+
+// uploadFiles uploads the SSTables of a base backup that the bucket lacks.
+func (u *uploader) uploadFiles(ctx context.Context, w *chain.Writer, p *pendingBase) error {
+	for i := range p.Files {
+		if err := u.files.LockContext(ctx); err != nil {
+			return err
+		}
+		err := u.uploadFile(ctx, w, p, i)
+		u.files.Unlock()
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *uploader) uploadFile(ctx context.Context, w *chain.Writer, p *pendingBase, i int) error {
+	settings, to, err := u.settings()
+	if err != nil {
+		return err
+	}
+	f, local := p.Files[i], p.export.Files[i]
+	if f.Key != chain.KeyOf(settings.Recipients) {
+		return errors.New("the encryption keys have changed")
+	}
+	rest := chain.Base{Files: p.Files[i:]}.Size()
+	progress := func(done int64) {
+		u.mu.Lock()
+		defer u.mu.Unlock()
+		p.left = rest - done
+	}
+	if !w.HasFile(f) {
+		// A corrupt SSTable must not replace a base backup that can be restored.
+		if err := p.export.Check(local); err != nil {
+			return err
+		}
+		r := &throttledReader{ctx: ctx, r: io.NewSectionReader(local, 0, f.Size), progress: progress, u: u}
+		if err := w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to); err != nil {
+			return err
+		}
+	}
+	progress(f.Size)
+	return nil
+}
+
+// throttledReader limits reads to the current rate limit of the settings.
+type throttledReader struct {
+	ctx      context.Context
+	r        io.Reader
+	u        *uploader
+	done     int64
+	progress func(done int64)
+}
+
+func (t *throttledReader) Read(b []byte) (int, error) {
+	n, err := t.r.Read(b[:min(len(b), uploadReadBytes)])
+	t.done += int64(n)
+	t.progress(t.done)
+	if limit := SettingsOf(t.u.state()).BytesPerSecond; limit > 0 {
+		t.u.limiter.SetLimit(rate.Limit(limit))
+		err = cmp.Or(t.u.limiter.WaitN(t.ctx, n), err)
+	}
+	return n, err
+}
+
+// publish uploads the manifest of base backups whose files are in the bucket.
+func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pendingBase) {
+	if len(finished) == 0 {
+		return
+	}
+	var bases []chain.Base
+	for _, p := range finished {
+		bases = append(bases, p.Base)
+	}
+	err := u.files.LockContext(ctx)
+	if err == nil {
+		err = w.AppendBases(ctx, bases)
+		u.files.Unlock()
+	}
+	if err != nil {
+		for _, p := range finished {
+			u.putBack(p, err)
+			u.failed(ctx, p.Table, err)
+		}
+		return
+	}
+	u.release(func(p *pendingBase) bool {
+		if !slices.Contains(finished, p) {
+			return false
+		}
+		delete(u.failures, p.Table)
+		return true
+	})
+}
+
+// prune deletes this node's objects that no restore to horizon or a later time needs.
+func (u *uploader) prune(ctx context.Context, horizon int64) (chain.Pruned, error) {
+	w := u.connected()
+	if w == nil {
+		return chain.Pruned{}, errors.New("the node has not reached the bucket yet")
+	}
+	if err := u.files.LockContext(ctx); err != nil {
+		return chain.Pruned{}, err
+	}
+	defer u.files.Unlock()
+	var pending []chain.Base
+	u.mu.Lock()
+	for _, p := range u.pending {
+		pending = append(pending, p.Base)
+	}
+	u.mu.Unlock()
+	return w.Prune(ctx, horizon, pending, true)
+}
+
+// status describes this node's uploads.
+func (u *uploader) status(out *report.BackupNode) {
+	s := u.state()
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for _, p := range u.pending {
+		out.PendingBytes += p.left
+	}
+	problem, oldest := u.archiveErr, int64(math.MaxInt64)
+	for _, t := range chain.Tables(s) {
+		if f := u.failures[t.ID]; f != nil {
+			problem = cmp.Or(problem, f.err)
+		}
+		second := int64(0)
+		if u.writer != nil {
+			if base := u.writer.Base(t.ID); base != nil {
+				second = base.Second
+			}
+		}
+		oldest = min(oldest, second)
+	}
+	if u.writer != nil {
+		out.Archived, out.OldestBase = timeOf(u.writer.Progress().Archived), timeOf(oldest)
+	}
+	if problem != nil {
+		out.Problem = problem.Error()
+	}
+}
+
+// timeOf converts Unix seconds, and 0 to nil.
+func timeOf(second int64) *time.Time {
+	if second == 0 {
+		return nil
+	}
+	t := time.Unix(second, 0).UTC()
+	return &t
+}

@@ -1,0 +1,259 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+	"golang.org/x/sync/errgroup"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/internal/codec"
+	"helenus/internal/meta"
+	"helenus/store/commitlog"
+)
+
+// formatVersion is the version of the objects that this build writes and reads.
+const formatVersion = 1
+
+// Cluster identifies the cluster that a backup belongs to. It is stored in the backup's marker object.
+type Cluster struct {
+	Version     int
+	ID          meta.ClusterID
+	Name        string
+	Partitioner string // the full class name
+}
+
+// ErrEmpty means that there is no backup at a URL.
+var ErrEmpty = errors.New("there is no backup at this URL; check the bucket and prefix, or that the directory is " +
+	"mounted on every node")
+
+// Catalog reads the chains of one cluster's backup. Part, State, OpenFile and Replay are safe for concurrent use; the
+// other methods are not.
+type Catalog struct {
+	Cluster Cluster
+
+	bucket  bucket.Bucket
+	chains  []*chain               // sorted by host id
+	layouts map[meta.Epoch]*layout // a cache, by content epoch
+}
+
+// Create marks a bucket as the backup of the cluster that s describes, unless it already is. It fails if the bucket
+// holds the backup of another cluster.
+func Create(ctx context.Context, b bucket.Bucket, s *meta.State) error {
+	marker := Cluster{formatVersion, s.ClusterID, s.ClusterName, s.Partitioner.Name()}
+	err := bucket.Checked(b).Put(ctx, markerName, bytes.NewReader(pack(nil, codec.Append(nil, marker))))
+	if err != nil && !errors.Is(err, bucket.ErrExists) {
+		return err
+	}
+	_, err = OpenOwn(ctx, b, s.ClusterID)
+	return err
+}
+
+// Open reads the marker of a backup. It returns ErrEmpty if there is none. Call Refresh to read the chains.
+func Open(ctx context.Context, b bucket.Bucket) (*Catalog, error) {
+	c := &Catalog{bucket: bucket.Checked(b), layouts: map[meta.Epoch]*layout{}}
+	err := read(ctx, c.bucket, markerName, func(r io.Reader) error { return decodeAll(r, &c.Cluster) })
+	switch {
+	case errors.Is(err, bucket.ErrNotFound):
+		return nil, ErrEmpty
+	case err != nil:
+		return nil, err
+	case c.Cluster.Version != formatVersion:
+		return nil, fmt.Errorf("the backup has format version %d, and this build reads only version %d; upgrade",
+			c.Cluster.Version, formatVersion)
+	}
+	return c, nil
+}
+
+// OpenOwn is like Open, but fails unless the backup belongs to the given cluster.
+func OpenOwn(ctx context.Context, b bucket.Bucket, id meta.ClusterID) (*Catalog, error) {
+	c, err := Open(ctx, b)
+	if err == nil && c.Cluster.ID != id {
+		return nil, fmt.Errorf("this URL holds the backup of another cluster (%q, id %s); choose another prefix",
+			c.Cluster.Name, uuid.UUID(c.Cluster.ID))
+	}
+	return c, err
+}
+
+// listingsMax is how many chains are listed at once.
+const listingsMax = 16
+
+// Refresh reads what the nodes have uploaded since the last call. It does not notice objects that were deleted since;
+// open a new Catalog for that.
+func (c *Catalog) Refresh(ctx context.Context) error {
+	names, err := c.bucket.Dirs(ctx, nodesPrefix)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		if id, err := uuid.Parse(strings.TrimSuffix(name, "/")); err == nil && c.chain(helenus.HostID(id)) == nil {
+			c.chains = append(c.chains, newChain(helenus.HostID(id)))
+		}
+	}
+	slices.SortFunc(c.chains, func(a, b *chain) int { return bytes.Compare(a.host[:], b.host[:]) })
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(listingsMax)
+	for _, one := range c.chains {
+		g.Go(func() error { return one.refresh(ctx, c.bucket, math.MaxUint64) })
+	}
+	return g.Wait()
+}
+
+// Hosts lists the nodes that have a chain, including former members.
+func (c *Catalog) Hosts() (out []helenus.HostID) {
+	for _, one := range c.chains {
+		out = append(out, one.host)
+	}
+	return out
+}
+
+func (c *Catalog) chain(host helenus.HostID) *chain {
+	if i := slices.IndexFunc(c.chains, func(one *chain) bool { return one.host == host }); i >= 0 {
+		return c.chains[i]
+	}
+	return nil
+}
+
+// layoutsMax bounds the cache of layouts. Searches go through the epochs in order, so they need only a few at a time.
+const layoutsMax = 16
+
+// layout returns the layout of a content epoch from the first chain that has a readable copy.
+func (c *Catalog) layout(ctx context.Context, content meta.Epoch) (l *layout, err error) {
+	if l = c.layouts[content]; l != nil {
+		return l, nil
+	}
+	for _, name := range c.stateNames(func(e entry) bool { return e.content == content }) {
+		if l, err = readLayout(ctx, c.bucket, name); !IsLost(err) {
+			break
+		}
+	}
+	if err == nil {
+		if len(c.layouts) >= layoutsMax {
+			clear(c.layouts)
+		}
+		c.layouts[content] = l
+	}
+	return l, err
+}
+
+// stateNames returns the names of the metadata entries that match, at most one of each chain.
+func (c *Catalog) stateNames(match func(entry) bool) (out []string) {
+	for _, one := range c.chains {
+		if i := slices.IndexFunc(one.states, match); i >= 0 {
+			out = append(out, sequencePrefix(one.host)+one.states[i].name())
+		}
+	}
+	return out
+}
+
+func readLayout(ctx context.Context, b bucket.Bucket, name string) (l *layout, err error) {
+	err = read(ctx, b, name, func(r io.Reader) error {
+		block, err := new(unpacker).next(r)
+		if err == nil {
+			l, err = decodeLayout(block)
+		}
+		return err
+	})
+	return l, err
+}
+
+// State returns the cluster metadata at a restore point, without the local keyspaces, the jobs and the cluster's keys.
+func (c *Catalog) State(ctx context.Context, p Point, keys bucket.Keys) (s *meta.State, err error) {
+	err = errors.New("the restore point names no metadata")
+	for _, name := range p.States {
+		err = read(ctx, c.bucket, name, func(r io.Reader) (err error) {
+			var u unpacker
+			var block []byte
+			if _, err = u.next(r); err == nil { // the layout
+				r, err = keys.Decrypt(r)
+			}
+			if err == nil {
+				block, err = u.next(r)
+			}
+			if err == nil {
+				s, err = meta.DecodeState(block, nil)
+			}
+			return err
+		})
+		if !IsLost(err) {
+			break
+		}
+	}
+	return s, err
+}
+
+// OpenFile returns an SSTable of a chain as an excerpt. A corrupt object makes the last Read fail.
+func (c *Catalog) OpenFile(ctx context.Context, host helenus.HostID, f File, keys bucket.Keys) (io.ReadCloser, error) {
+	name := filesPrefix(host) + f.name()
+	r, w := io.Pipe()
+	go func() {
+		w.CloseWithError(read(ctx, c.bucket, name, func(object io.Reader) error {
+			plain, err := keys.Decrypt(object)
+			if err == nil {
+				_, err = io.CopyBuffer(w, struct{ io.Reader }{plain}, make([]byte, 256<<10))
+			}
+			return err
+		}))
+	}()
+	return r, nil
+}
+
+// Replay calls fn for each mutation in a chunk that reached the node before the restore point. The mutation is valid
+// only during the call. A corrupt chunk causes an error, possibly after some calls.
+func (c *Catalog) Replay(ctx context.Context, p Point, host helenus.HostID, chunk Chunk, keys bucket.Keys,
+	fn func(at commitlog.Position, mutation []byte) error) error {
+	return read(ctx, c.bucket, sequencePrefix(host)+chunk.Name, func(object io.Reader) error {
+		plain, err := keys.Decrypt(object)
+		if err != nil {
+			return err
+		}
+		return readChunk(plain, p.Time, fn)
+	})
+}
+
+// holdAgeMax is how long a hold keeps pruning away if nobody releases it.
+const holdAgeMax = 7 * 24 * time.Hour
+
+// hold is the content of an object under holdsPrefix.
+type hold struct{ Time, Expires int64 }
+
+// Hold keeps pruning from deleting what a restore to the time at needs, until Release or for a week from now.
+func (c *Catalog) Hold(ctx context.Context, name string, at int64, now time.Time) error {
+	content := pack(nil, codec.Append(nil, hold{at, now.Add(holdAgeMax).Unix()}))
+	if err := c.bucket.Put(ctx, holdsPrefix+name, bytes.NewReader(content)); !errors.Is(err, bucket.ErrExists) {
+		return err
+	}
+	return nil
+}
+
+// Release ends a Hold.
+func (c *Catalog) Release(ctx context.Context, name string) error {
+	return c.bucket.Delete(ctx, holdsPrefix+name)
+}
+
+// Held returns the oldest time that a running restore needs, or math.MaxInt64. It deletes expired holds.
+func (c *Catalog) Held(ctx context.Context, now time.Time) (oldest int64, err error) {
+	oldest = math.MaxInt64
+	err = c.bucket.List(ctx, holdsPrefix, "", func(o bucket.Object) error {
+		var h hold
+		err := read(ctx, c.bucket, o.Name, func(r io.Reader) error { return decodeAll(r, &h) })
+		switch {
+		case err != nil && !IsLost(err):
+			return err
+		case h.Expires < now.Unix():
+			return c.bucket.Delete(ctx, o.Name)
+		}
+		oldest = min(oldest, h.Time)
+		return nil
+	})
+	return oldest, err
+}

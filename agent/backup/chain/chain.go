@@ -1,0 +1,293 @@
+package chain
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/commitlog"
+)
+
+// Base is a base backup of one table on one node. Its files and the log records after From give the table's contents at
+// any time after Second.
+type Base struct {
+	Table schema.TableID
+	// From is where replay begins. At is the end of the log when the files were chosen; they hold nothing newer.
+	From, At commitlog.Position
+	Second   int64
+	// Truncated is the epoch of the last TRUNCATE of the table that the node had carried out, or 0.
+	Truncated meta.Epoch
+	Files     []File
+
+	number uint64 // of its manifest
+}
+
+// Size returns the bytes of its files, before encryption.
+func (b Base) Size() (n int64) {
+	for _, f := range b.Files {
+		n += f.Size
+	}
+	return n
+}
+
+// File is one SSTable of a base backup.
+type File struct {
+	ID   string // its transfer.ExportFile.ContentID
+	Size int64  // in bytes, before encryption
+	// Key identifies the public keys that it is encrypted to, so that a change of keys uploads it again. It is empty
+	// if the file is not encrypted.
+	Key string `cbor:",omitzero"`
+}
+
+// KeyOf returns the File.Key for some age recipients.
+func KeyOf(recipients []string) string {
+	if len(recipients) == 0 {
+		return ""
+	}
+	sum := sha256.Sum256([]byte(strings.Join(slices.Sorted(slices.Values(recipients)), " ")))
+	return hex.EncodeToString(sum[:6])
+}
+
+func (f File) name() string {
+	if f.Key == "" {
+		return f.ID
+	}
+	return f.ID + "-" + f.Key
+}
+
+// Break records that rows entered some ranges of a table without passing the commit log, by streaming or import. From
+// then on, earlier base backups are incomplete for these ranges.
+type Break struct {
+	Table  schema.TableID
+	Ranges []token.Range // nil means the whole ring
+	At     commitlog.Position
+	Second int64
+}
+
+// manifest is the content of a manifest entry. It holds no row data and is not encrypted.
+type manifest struct {
+	Bases  []Base
+	Breaks []Break
+}
+
+// run is a stretch of the commit log that is archived without a gap, under a steady clock. It holds every record after
+// position after and up to end. A restore to T can use it if start < T <= seal.
+type run struct {
+	after, end  commitlog.Position
+	start, seal int64
+	first, last uint64             // the numbers of its first and last chunk
+	lastAfter   commitlog.Position // where its last chunk begins
+}
+
+func (r *run) holds(p commitlog.Position, second int64) bool {
+	return r.after.Compare(p) <= 0 && p.Compare(r.end) <= 0 && second >= r.start
+}
+
+// chain summarizes one node's sequence. Its size does not depend on the number of chunks.
+type chain struct {
+	host   helenus.HostID
+	runs   []run   // in the order of the sequence
+	states []entry // likewise
+	bases  map[schema.TableID][]Base
+	breaks map[schema.TableID][]Break
+
+	last     uint64   // the highest number so far
+	lastSeen []string // the names with that number; see add
+	hole     bool     // an entry is missing since the last chunk
+	lost     []string // describes the entries that are missing or unreadable, other than the pruned ones
+}
+
+func newChain(host helenus.HostID) *chain {
+	return &chain{host: host, bases: map[schema.TableID][]Base{}, breaks: map[schema.TableID][]Break{}}
+}
+
+// list calls visit for the entries of the sequence with numbers from first to last, in order.
+func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, visit func(entry) error) error {
+	prefix, done := sequencePrefix(c.host), errors.New("done")
+	err := b.List(ctx, prefix, prefix+numberText(first), func(o bucket.Object) error {
+		e, ok := parseEntry(strings.TrimPrefix(o.Name, prefix))
+		switch e.size = o.Size; {
+		case !ok:
+			return nil // not ours; if it replaced an entry, that one counts as missing
+		case e.number > last:
+			return done
+		}
+		return visit(e)
+	})
+	if errors.Is(err, done) {
+		return nil
+	}
+	return err
+}
+
+// refresh adds the entries that were uploaded since the last call, up to the number last.
+func (c *chain) refresh(ctx context.Context, b bucket.Bucket, last uint64) error {
+	return c.list(ctx, b, c.last, last, func(e entry) error {
+		if slices.Contains(c.lastSeen, e.name()) {
+			return nil
+		}
+		var m manifest
+		if e.kind == manifestEntry {
+			err := read(ctx, b, sequencePrefix(c.host)+e.name(), func(r io.Reader) error { return decodeAll(r, &m) })
+			if IsLost(err) {
+				return nil // the next entry finds this number missing
+			} else if err != nil {
+				return err
+			}
+		}
+		c.add(e, &m)
+		return nil
+	})
+}
+
+// add adds the next entry. Two entries can have the same number, if an upload that a node began before a restart
+// arrives after it. Both are true, and the one from after the restart says at least as much.
+func (c *chain) add(e entry, m *manifest) {
+	if e.number > c.last+1 {
+		if c.hole = true; c.last > 0 {
+			c.lost = append(c.lost, fmt.Sprintf("objects %s%s to %s are missing or corrupt", sequencePrefix(c.host),
+				numberText(c.last+1), numberText(e.number-1)))
+		}
+	}
+	if e.number > c.last {
+		c.last, c.lastSeen = e.number, c.lastSeen[:0]
+	}
+	c.lastSeen = append(c.lastSeen, e.name())
+	switch e.kind {
+	case chunkEntry:
+		c.addChunk(e)
+	case stateEntry:
+		c.states = append(c.states, e)
+	case manifestEntry:
+		for _, b := range m.Bases {
+			b.number = e.number
+			c.bases[b.Table] = append(c.bases[b.Table], b)
+		}
+		for _, x := range m.Breaks {
+			c.breaks[x.Table] = append(c.breaks[x.Table], x)
+		}
+	}
+}
+
+func (c *chain) addChunk(e entry) {
+	r := c.lastRun()
+	switch {
+	case c.hole:
+		// The missing entry may have been a break or metadata from this chunk's stretch of the log, so the run that
+		// follows begins only at the chunk's end.
+		c.hole = false
+		c.runs = append(c.runs, run{e.end, e.end, e.seal, e.seal, e.number, e.number, e.after})
+	case r != nil && (e.after == r.end || e.after == r.lastAfter): // the second case repeats a chunk; see add
+		if r.last, r.lastAfter = e.number, e.after; e.end.Compare(r.end) > 0 {
+			r.end, r.seal = e.end, e.seal
+		}
+	default:
+		c.runs = append(c.runs, run{e.after, e.end, e.start, e.seal, e.number, e.number, e.after})
+	}
+}
+
+func (c *chain) lastRun() *run {
+	if len(c.runs) == 0 {
+		return nil
+	}
+	return &c.runs[len(c.runs)-1]
+}
+
+// moment is a chain as of a time: the run that reaches the time, and the metadata that the node had applied.
+type moment struct {
+	*chain
+	run   *run
+	time  int64
+	state entry
+}
+
+// at returns the chain as of a time, ignoring metadata after epochMax. It reports false if the archive does not reach
+// that time. Runs overlap in time only if a clock was wrong; the later one then counts.
+func (c *chain) at(time int64, epochMax meta.Epoch) (moment, bool) {
+	for i := len(c.runs) - 1; i >= 0; i-- {
+		if r := &c.runs[i]; r.start < time && time <= r.seal {
+			return c.in(r, time, epochMax)
+		}
+	}
+	return moment{}, false
+}
+
+func (c *chain) in(r *run, time int64, epochMax meta.Epoch) (moment, bool) {
+	m := moment{chain: c, run: r, time: time}
+	for _, s := range slices.Backward(c.states) {
+		if s.start < time && s.epoch <= epochMax && r.holds(s.end, s.start) {
+			m.state = s
+			return m, true
+		}
+	}
+	return m, false
+}
+
+// base returns the newest base backup of a table that the moment's run continues, or nil.
+func (m moment) base(table schema.TableID) (newest *Base) {
+	all := m.bases[table]
+	for i := range all {
+		b := &all[i]
+		if b.Second < m.time && m.run.holds(b.From, b.Second) && m.run.holds(b.At, b.Second) &&
+			(newest == nil || b.At.Compare(newest.At) >= 0) {
+			newest = b
+		}
+	}
+	return newest
+}
+
+// broken returns the ranges in which the base backup and the log lack rows.
+func (m moment) broken(b *Base) (out []token.Range) {
+	for _, x := range m.breaks[b.Table] {
+		if x.Second < m.time && x.At.Compare(b.At) > 0 && m.run.holds(x.At, x.Second) {
+			if x.Ranges == nil {
+				return []token.Range{token.Whole()}
+			}
+			out = append(out, x.Ranges...)
+		}
+	}
+	return out
+}
+
+// IsLost reports whether an error means that an object of the backup is missing or corrupt. Retrying does not help.
+func IsLost(err error) bool {
+	return errors.Is(err, bucket.ErrNotFound) || errors.Is(err, bucket.ErrCorrupt)
+}
+
+// read passes an object to fn, and names the object in any error.
+func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) error) error {
+	r, err := b.Get(ctx, name)
+	if err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	defer r.Close()
+	err = fn(r)
+	// The checksum is at the end. If the content made no sense, it tells whether the object is corrupt.
+	if _, rest := io.Copy(io.Discard, r); rest != nil && (err == nil || IsLost(rest)) {
+		err = rest
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w", name, err)
+	}
+	return nil
+}
+
+// decodeAll decodes one block of CBOR.
+func decodeAll[T any](r io.Reader, v *T) error {
+	b, err := new(unpacker).next(r)
+	if err != nil {
+		return err
+	}
+	return codec.Decode(b, v)
+}

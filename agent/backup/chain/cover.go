@@ -1,0 +1,350 @@
+package chain
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+)
+
+// This file decides whether one time can be restored. The model in model_test.go checks these rules.
+
+// Query selects what to restore.
+type Query struct {
+	// Time is in Unix seconds; the restore has the writes from before it. Zero selects the newest time that can be
+	// restored. For a table or keyspace that was dropped, that is the time of the DROP.
+	Time            int64
+	Keyspace, Table string // empty selects all
+	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means all.
+	Datacenters []string
+}
+
+func (q Query) selects(t layoutTable) bool {
+	return (q.Keyspace == "" || q.Keyspace == t.Keyspace) && (q.Table == "" || q.Table == t.Name)
+}
+
+// foundIn reports whether the table or keyspace that q names exists in l.
+func (q Query) foundIn(l *layout) bool {
+	return q.Keyspace == "" || slices.ContainsFunc(l.Tables, q.selects)
+}
+
+func (q Query) target() string { return strings.TrimSuffix(q.Keyspace+"."+q.Table, ".") }
+
+func (q Query) includes(dc helenus.Datacenter) bool {
+	return len(q.Datacenters) == 0 || slices.Contains(q.Datacenters, string(dc))
+}
+
+// noEpochMax ignores no metadata.
+const noEpochMax = meta.Epoch(math.MaxUint64)
+
+// cut is all chains as of one time.
+type cut struct {
+	time     int64
+	epochMax meta.Epoch
+	state    entry // the newest metadata that any node had applied
+	layout   *layout
+	sources  []*source // parallel to layout.Nodes; nil if the node's archive does not reach the time
+}
+
+// source is one chain in a cut.
+type source struct {
+	moment
+	applied *layout // the metadata that this node had applied, which may be older than the cut's
+}
+
+// cover is what one chain knows of a table at the time of a cut.
+type cover struct {
+	base   *Base         // nil if the node had no rows of the table
+	broken []token.Range // it knows nothing of these
+}
+
+// cut returns the chains as of a time, or nil if none reaches it.
+func (c *Catalog) cut(ctx context.Context, time int64, epochMax meta.Epoch) (_ *cut, err error) {
+	x := &cut{time: time, epochMax: epochMax}
+	moments := map[helenus.HostID]moment{}
+	for _, one := range c.chains {
+		if m, ok := one.at(time, epochMax); ok {
+			if moments[one.host] = m; m.state.epoch > x.state.epoch {
+				x.state = m.state
+			}
+		}
+	}
+	if len(moments) == 0 {
+		return nil, nil
+	}
+	if x.layout, err = c.layout(ctx, x.state.content); err != nil {
+		return nil, err
+	}
+	x.sources = make([]*source, len(x.layout.Nodes))
+	for i, n := range x.layout.Nodes {
+		if m, ok := moments[n.Host]; ok {
+			applied, err := c.layout(ctx, m.state.content)
+			if err != nil && !IsLost(err) {
+				return nil, err
+			} else if err == nil {
+				x.sources[i] = m.source(applied)
+			}
+		}
+	}
+	return x, nil
+}
+
+// source returns nil if the chain lacks a system table, which can hold the only copy of a write to any other table.
+func (m moment) source(applied *layout) *source {
+	for _, id := range [...]schema.TableID{applied.Paxos, applied.Batches} {
+		if b := m.base(id); b == nil || m.broken(b) != nil {
+			return nil
+		}
+	}
+	return &source{m, applied}
+}
+
+// cover returns what the source knows of a table in the layout l, or nil if it knows nothing.
+func (s *source) cover(t *layoutTable, l *layout) *cover {
+	if s == nil {
+		return nil
+	}
+	if s.applied != l {
+		// A node serves no request for a table until it has applied the CREATE TABLE or the last TRUNCATE. Before
+		// that it has acknowledged no write that counts, so it is as good a replica as one that has no rows.
+		known := s.applied.table(t.ID)
+		if known == nil && t.Filled {
+			return nil
+		} else if known == nil || known.Truncated != t.Truncated {
+			return &cover{}
+		}
+	}
+	if b := s.base(t.ID); b != nil && b.Truncated == t.Truncated {
+		return &cover{b, s.broken(b)}
+	}
+	return nil
+}
+
+func (v *cover) knows(r token.Range) bool {
+	return v != nil && !slices.ContainsFunc(v.broken, r.Intersects)
+}
+
+// shortfall returns why a cut cannot restore what q selects, or "" if it can.
+func (x *cut) shortfall(q Query) string {
+	if x == nil {
+		return "the commit log archive does not cover that time"
+	}
+	if !q.foundIn(x.layout) {
+		return fmt.Sprintf("the backup has no table in %s at that time", q.target())
+	}
+	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
+	checked, covers, signature := map[string]bool{}, make([]*cover, len(x.sources)), []byte(nil)
+	for i := range x.layout.Tables {
+		t := &x.layout.Tables[i]
+		if !q.selects(*t) {
+			continue
+		}
+		signature = append(signature[:0], byte(t.Placement), byte(t.Placement>>8))
+		for n, s := range x.sources {
+			if covers[n] = s.cover(t, x.layout); covers[n] == nil {
+				signature = append(signature, '-')
+			} else if signature = append(signature, '+'); covers[n].broken != nil {
+				signature = fmt.Append(signature, covers[n].broken)
+			}
+		}
+		if checked[string(signature)] {
+			continue
+		}
+		checked[string(signature)] = true
+		if why := x.lacksMajority(q, &x.layout.Placements[t.Placement], covers); why != "" {
+			return fmt.Sprintf("table %s: %s", t.Table, why)
+		}
+	}
+	return ""
+}
+
+// lacksMajority describes the ranges for which no majority of the replicas is backed up. It returns "" if there is
+// none. A majority in each datacenter intersects every quorum, whether local or not.
+func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
+	short, missing := 0, map[string]bool{}
+	surplus := map[helenus.Datacenter]int{} // replicas that are backed up, less those that are not
+	for _, r := range p.Ranges {
+		clear(surplus)
+		group := func(n uint16) (dc helenus.Datacenter) {
+			if p.PerDatacenter {
+				dc = x.layout.Nodes[n].Datacenter
+			}
+			return dc
+		}
+		for _, n := range r.Replicas {
+			if p.PerDatacenter && !q.includes(group(n)) {
+				continue
+			}
+			if surplus[group(n)]--; covers[n].knows(r.Range) {
+				surplus[group(n)] += 2
+			}
+		}
+		lacks := false
+		for _, n := range r.Replicas {
+			if count, counted := surplus[group(n)]; counted && count <= 0 && !covers[n].knows(r.Range) {
+				lacks, missing[x.layout.Nodes[n].Host.String()] = true, true
+			}
+		}
+		if lacks {
+			short++
+		}
+	}
+	if short == 0 {
+		return ""
+	}
+	hosts := slices.Sorted(maps.Keys(missing))
+	if len(hosts) > 5 {
+		hosts = append(hosts[:5], fmt.Sprintf("%d more", len(hosts)-5))
+	}
+	return fmt.Sprintf("%d of %d token ranges lack a backup from a majority of their replicas (missing: %s)", short,
+		len(p.Ranges), strings.Join(hosts, ", "))
+}
+
+// boundaries returns, in ascending order, every second s for which a restore to s may differ from one to s+1 in whether
+// it is possible. All times in (boundaries[i-1], boundaries[i]] thus have the same outcome.
+func (c *Catalog) boundaries() (out []int64) {
+	for _, one := range c.chains {
+		for i := range one.runs {
+			out = append(out, one.runs[i].start, one.runs[i].seal)
+			out = one.appendBoundaries(out, &one.runs[i])
+		}
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// appendBoundaries leaves out the metadata and base backups that change no coverage, which are nearly all.
+func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
+	var content meta.Epoch
+	for _, s := range c.states {
+		if r.holds(s.end, s.start) && s.content != content {
+			out, content = append(out, s.start), s.content
+		}
+	}
+	for _, breaks := range c.breaks {
+		for _, x := range breaks {
+			if r.holds(x.At, x.Second) {
+				out = append(out, x.Second)
+			}
+		}
+	}
+	for table, bases := range c.bases {
+		for _, b := range bases {
+			if !r.holds(b.From, b.Second) {
+				continue
+			}
+			m := moment{chain: c, run: r, time: b.Second}
+			if old := m.base(table); old == nil || old.Truncated != b.Truncated || m.broken(old) != nil {
+				out = append(out, b.Second)
+			}
+		}
+	}
+	return out
+}
+
+// Window is a stretch of time in which every second can be restored. From and To are inclusive Unix seconds.
+type Window struct{ From, To int64 }
+
+// Windows returns the times at which everything that q selects can be restored, oldest first. It ignores q.Time.
+func (c *Catalog) Windows(ctx context.Context, q Query) (out []Window, err error) {
+	boundaries := c.boundaries()
+	for i := 1; i < len(boundaries); i++ {
+		x, err := c.cut(ctx, boundaries[i], noEpochMax)
+		switch {
+		case err != nil && !IsLost(err):
+			return nil, err
+		case x.shortfall(q) != "":
+		case len(out) > 0 && out[len(out)-1].To == boundaries[i-1]:
+			out[len(out)-1].To = boundaries[i]
+		default:
+			out = append(out, Window{boundaries[i-1] + 1, boundaries[i]})
+		}
+	}
+	return out, nil
+}
+
+// Newest returns the newest time at which everything that q selects can be restored, or 0 if there is none. It ignores
+// q.Time. held says why a later time cannot be restored although some node has archived it; it may be "".
+func (c *Catalog) Newest(ctx context.Context, q Query) (time int64, held string, err error) {
+	x, held, err := c.newest(ctx, q)
+	if x == nil {
+		return 0, held, err
+	}
+	return x.time, held, nil
+}
+
+func (c *Catalog) newest(ctx context.Context, q Query) (_ *cut, held string, _ error) {
+	// A clock that was ahead for a while leaves a run in the future. The newest entries say what time it really is.
+	var now int64
+	for _, one := range c.chains {
+		if r := one.lastRun(); r != nil {
+			now = max(now, r.seal)
+		}
+	}
+	for _, time := range slices.Backward(c.boundaries()) {
+		if time > now {
+			continue
+		}
+		x, err := c.cut(ctx, time, noEpochMax)
+		if err != nil && !IsLost(err) {
+			return nil, "", err
+		}
+		why := x.shortfall(q)
+		if why == "" {
+			return x, held, nil
+		}
+		if x != nil { // keep the earliest reason, which is the one that holds the restore window back
+			held = why
+		}
+	}
+	return nil, cmp.Or(held, "no node has archived its commit log yet"), nil
+}
+
+// Drop says when a table was dropped.
+type Drop struct {
+	Table Table
+	Time  int64 // in Unix seconds
+
+	epoch meta.Epoch // the first one without the table
+}
+
+// Drops lists the tables that were dropped, or replaced by a restore, while the backup ran, oldest first.
+func (c *Catalog) Drops(ctx context.Context) (out []Drop, err error) {
+	var states []entry
+	for _, one := range c.chains {
+		states = append(states, one.states...)
+	}
+	slices.SortFunc(states, func(a, b entry) int {
+		return cmp.Or(cmp.Compare(a.content, b.content), cmp.Compare(a.start, b.start))
+	})
+	var before *layout
+	for _, s := range slices.CompactFunc(states, func(a, b entry) bool { return a.content == b.content }) {
+		l, err := c.layout(ctx, s.content)
+		if IsLost(err) {
+			continue
+		} else if err != nil {
+			return nil, err
+		}
+		if before != nil {
+			exists := map[schema.TableID]bool{}
+			for _, t := range l.Tables {
+				exists[t.ID] = true
+			}
+			for _, t := range before.Tables {
+				if !exists[t.ID] {
+					out = append(out, Drop{t.Table, s.start, s.content})
+				}
+			}
+		}
+		before = l
+	}
+	return out, nil
+}

@@ -1,0 +1,98 @@
+// Package chain defines what a backup consists of, and decides which times it can restore.
+//
+// Each node uploads its own chain: base backups of its tables, and its commit log without end. Nodes do not coordinate.
+// A restore to time T takes what each chain had before T, as if all nodes had lost power then, and merges a majority of
+// the replicas of every token.
+//
+// A Writer appends to one chain and prunes it. A Catalog reads all chains of a cluster: it lists the restore window,
+// plans a restore, and reads the objects that the plan names. docs/design/backup.md explains the rules, and
+// docs/format/backup.md the objects.
+package chain
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+
+	"helenus"
+	"helenus/internal/meta"
+	"helenus/store/commitlog"
+)
+
+// The names of objects, relative to the backup's URL.
+const (
+	markerName  = "cluster"
+	nodesPrefix = "nodes/"
+	holdsPrefix = "holds/"
+)
+
+func sequencePrefix(host helenus.HostID) string { return nodesPrefix + host.String() + "/sequence/" }
+func filesPrefix(host helenus.HostID) string    { return nodesPrefix + host.String() + "/sstables/" }
+
+// entryKind says what an object in a chain's sequence holds.
+type entryKind string
+
+const (
+	chunkEntry    entryKind = "log"      // a stretch of the commit log
+	stateEntry    entryKind = "metadata" // the cluster metadata that the node applied
+	manifestEntry entryKind = "manifest" // base backups and breaks
+)
+
+// entry is one object in a chain's sequence. Its name holds all fields but size, so a listing is enough to tell what
+// the commit log archive covers. Only manifests have to be read.
+//
+// Whatever a stretch of the log says about metadata and breaks is uploaded before the chunk that holds the stretch.
+type entry struct {
+	number uint64 // counts from 1 without gaps; a missing number is a lost or pruned object
+	kind   entryKind
+	size   int64
+
+	// A chunk holds the records after one position, up to and including another. A metadata entry uses only end, for
+	// the position of its note.
+	after, end commitlog.Position
+	// No record of a chunk has a second before start, and no later record has a second before seal. A metadata entry
+	// uses only start, for the second in which the node applied it.
+	start, seal int64
+
+	epoch, content meta.Epoch // of a metadata entry: State.Epoch and State.ContentEpoch
+	hash           uint64     // of a manifest's content, so that different manifests never share a name
+}
+
+// numberText formats an entry's number so that names sort by it.
+func numberText(n uint64) string { return fmt.Sprintf("%012d", n) }
+
+func (e *entry) name() string {
+	head := numberText(e.number) + "-" + string(e.kind)
+	switch e.kind {
+	case chunkEntry:
+		return fmt.Sprintf("%s-%d-%d-%d-%d-%d-%d", head, e.after.Segment, e.after.Offset, e.end.Segment, e.end.Offset,
+			e.start, e.seal)
+	case stateEntry:
+		return fmt.Sprintf("%s-%d-%d-%d-%d-%d", head, e.end.Segment, e.end.Offset, e.start, e.epoch, e.content)
+	}
+	return fmt.Sprintf("%s-%d", head, e.hash)
+}
+
+// parseEntry is the inverse of entry.name. It reports false for any other text.
+func parseEntry(name string) (e entry, ok bool) {
+	parts := strings.Split(name, "-")
+	var n [8]uint64
+	if len(parts) < 3 || len(parts) > len(n) {
+		return e, false
+	}
+	for i, part := range parts {
+		n[i], _ = strconv.ParseUint(part, 10, 64) // the comparison below rejects what is not a number
+	}
+	position := func(i int) commitlog.Position { return commitlog.Position{Segment: n[i], Offset: uint32(n[i+1])} }
+	switch e.number, e.kind = n[0], entryKind(parts[1]); e.kind {
+	case chunkEntry:
+		e.after, e.end, e.start, e.seal = position(2), position(4), int64(n[6]), int64(n[7])
+	case stateEntry:
+		e.end, e.start, e.epoch, e.content = position(2), int64(n[4]), meta.Epoch(n[5]), meta.Epoch(n[6])
+	case manifestEntry:
+		e.hash = n[2]
+	default:
+		return e, false
+	}
+	return e, e.name() == name
+}

@@ -1,0 +1,187 @@
+package chain
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"helenus"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+)
+
+// Table names a table that is backed up.
+type Table struct {
+	ID             schema.TableID
+	Keyspace, Name string
+}
+
+// String returns keyspace.table.
+func (t Table) String() string { return t.Keyspace + "." + t.Name }
+
+// layout is the part of the metadata that planning needs: the tables and their replicas. It is not encrypted, so that
+// nodes can compute the restore window and prune without the private key.
+type layout struct {
+	Nodes      []layoutNode
+	Placements []placement
+	Tables     []layoutTable
+	// Paxos and Batches are the system tables that can hold the only copy of an acknowledged write.
+	Paxos, Batches schema.TableID
+}
+
+type layoutNode struct {
+	Host       helenus.HostID
+	Datacenter helenus.Datacenter
+}
+
+// placement lists the replicas that serve reads, for all keyspaces with one replication.
+type placement struct {
+	// PerDatacenter is set if each datacenter has quorums of its own.
+	PerDatacenter bool
+	Ranges        []replicaRange
+}
+
+type replicaRange struct {
+	Range    token.Range
+	Replicas []uint16 // indexes into layout.Nodes
+}
+
+type layoutTable struct {
+	Table
+	Placement uint16     // index into layout.Placements
+	Truncated meta.Epoch // of its last TRUNCATE, or 0
+	// Filled is set if the table already had rows when it appeared in the schema, because a restore published it.
+	Filled bool
+}
+
+// Includes reports whether nodes back up a table. They do for all user tables except materialized views, which a
+// restore rebuilds, and for the two system tables that can hold writes to them.
+func Includes(t *schema.Table) bool {
+	if meta.IsSystemKeyspace(t.Keyspace) {
+		return t.Keyspace == "system" && (t.Name == "paxos" || t.Name == "batches")
+	}
+	return t.View == nil && !t.Staged && !t.Virtual
+}
+
+// Tables returns the tables that Includes accepts.
+func Tables(s *meta.State) (out []*schema.Table) {
+	for _, ks := range s.Schema.Sorted() {
+		out = append(out, slices.DeleteFunc(ks.SortedTables(), func(t *schema.Table) bool { return !Includes(t) })...)
+	}
+	return out
+}
+
+func layoutOf(s *meta.State) *layout {
+	l := &layout{Paxos: s.Schema.Find("system", "paxos").ID, Batches: s.Schema.Find("system", "batches").ID}
+	nodes := map[helenus.HostID]uint16{}
+	for i, n := range s.Nodes {
+		nodes[n.HostID] = uint16(i)
+		l.Nodes = append(l.Nodes, layoutNode{n.HostID, n.Datacenter})
+	}
+	var placements []*ring.Placement
+	for _, t := range Tables(s) {
+		if meta.IsSystemKeyspace(t.Keyspace) {
+			continue
+		}
+		p := s.Placement(t.Keyspace)
+		i := slices.Index(placements, p)
+		if i < 0 {
+			i, placements = len(placements), append(placements, p)
+			l.Placements = append(l.Placements, placementOf(p, nodes))
+		}
+		l.Tables = append(l.Tables, layoutTable{
+			Table:     Table{t.ID, t.Keyspace, t.Name},
+			Placement: uint16(i),
+			Truncated: s.TruncatedAt(t.ID),
+			Filled:    t.Published,
+		})
+	}
+	return l
+}
+
+func placementOf(p *ring.Placement, nodes map[helenus.HostID]uint16) placement {
+	// A strategy that ignores datacenters reports its whole factor for every name, even the empty one.
+	out := placement{PerDatacenter: p.Strategy.FactorIn("") == 0}
+	for _, r := range p.Ranges() {
+		one := replicaRange{Range: r.Range}
+		for _, n := range r.Replicas {
+			one.Replicas = append(one.Replicas, nodes[n.HostID])
+		}
+		out.Ranges = append(out.Ranges, one)
+	}
+	return out
+}
+
+// table returns the table with an id, or nil.
+func (l *layout) table(id schema.TableID) *layoutTable {
+	if i := slices.IndexFunc(l.Tables, func(t layoutTable) bool { return t.ID == id }); i >= 0 {
+		return &l.Tables[i]
+	}
+	return nil
+}
+
+func decodeLayout(b []byte) (*layout, error) {
+	l := new(layout)
+	if err := codec.Decode(b, l); err != nil {
+		return nil, err
+	}
+	for _, t := range l.Tables {
+		if int(t.Placement) >= len(l.Placements) {
+			return nil, fmt.Errorf("table %s has no replicas", t.Table)
+		}
+	}
+	for _, p := range l.Placements {
+		for _, r := range p.Ranges {
+			if len(r.Replicas) > 0 && int(slices.Max(r.Replicas)) >= len(l.Nodes) {
+				return nil, errors.New("a replica is not a member")
+			}
+		}
+	}
+	return l, nil
+}
+
+// Note is what a node appends to its commit log for the backup, besides mutations. Exactly one field is set.
+type Note struct {
+	Metadata *Metadata `cbor:",omitzero"`
+	Break    *Break    `cbor:",omitzero"`
+}
+
+// Metadata is the cluster metadata as a node notes it, just before it starts to serve requests of that epoch.
+type Metadata struct {
+	Epoch, Content meta.Epoch
+	Layout, State  []byte // compressed
+	// Emptied are the tables that this epoch has created or truncated. The note is an empty base backup of each. Only
+	// Table and Truncated are set.
+	Emptied []Base
+}
+
+// NoteMetadata returns the note for a State. before is the State that the node used until now; it is nil if the node
+// has just started. The result leaves out the cluster's keys and its jobs.
+func NoteMetadata(before, s *meta.State) []byte {
+	stored := *s
+	stored.Jobs, stored.Security, stored.PagingKey = nil, nil, meta.PagingKey{}
+	m := &Metadata{Epoch: s.Epoch, Content: s.ContentEpoch,
+		Layout: pack(nil, codec.Append(nil, layoutOf(s))), State: pack(nil, meta.EncodeState(nil, &stored))}
+	for _, t := range Tables(s) {
+		truncated := s.TruncatedAt(t.ID)
+		if before != nil &&
+			(truncated != before.TruncatedAt(t.ID) || before.Schema.Table(t.ID) == nil && !t.Published) {
+			m.Emptied = append(m.Emptied, Base{Table: t.ID, Truncated: truncated})
+		}
+	}
+	return codec.Append(nil, Note{Metadata: m})
+}
+
+// NoteBreak returns the note that rows are about to enter some ranges of a table without passing the commit log. Nil
+// ranges mean the whole ring.
+func NoteBreak(table schema.TableID, ranges []token.Range) []byte {
+	return codec.Append(nil, Note{Break: &Break{Table: table, Ranges: ranges}})
+}
+
+func decodeNote(b []byte) (n Note, err error) {
+	err = codec.Decode(b, &n)
+	return n, err
+}

@@ -1,0 +1,349 @@
+package chain
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+	"helenus/store/commitlog"
+)
+
+// Plan says which objects make up a restore.
+type Plan struct {
+	Point    Point
+	Tables   []Table
+	Parts    []*Part
+	Warnings []string
+}
+
+// Point identifies a Plan in a few bytes per node, so that it fits into the cluster metadata. Catalog.Part expands it.
+type Point struct {
+	Time     int64      // in Unix seconds
+	Epoch    meta.Epoch // of the metadata at that time
+	EpochMax meta.Epoch // later metadata is ignored; see Query.Time
+	Query    Query
+	States   []string // the names of some copies of the metadata
+	Chains   []PointChain
+}
+
+// PointChain identifies one Part.
+type PointChain struct {
+	Host   helenus.HostID
+	Last   uint64 // the chain's length when the plan was made
+	Digest string
+}
+
+// Hosts lists the nodes whose chains the restore uses.
+func (p Point) Hosts() (out []helenus.HostID) {
+	for _, c := range p.Chains {
+		out = append(out, c.Host)
+	}
+	return out
+}
+
+// Part is what one chain contributes to a restore.
+type Part struct {
+	Host   helenus.HostID
+	Epoch  meta.Epoch // the newest metadata that the node had applied
+	Tables []TablePart
+	// Paxos and Batches are the node's system.paxos and system.batches. They have no Ranges.
+	Paxos, Batches TablePart
+	Chunks         []Chunk // in log order
+}
+
+// TablePart is one node's copy of one table: some SSTables, and the updates in the log after From.
+type TablePart struct {
+	ID schema.TableID
+	// Ranges are ascending and do not wrap. Rows outside them must not be used: the node was no replica there, so they
+	// may have been deleted since.
+	Ranges []token.Range
+	Files  []File
+	From   commitlog.Position
+}
+
+// Chunk is one object of the commit log archive.
+type Chunk struct {
+	Name string
+	Size int64 // in bytes, compressed
+}
+
+func (p *Part) all() []TablePart { return append(slices.Clip(p.Tables), p.Paxos, p.Batches) }
+
+func (p *Part) digest() string {
+	sum := sha256.Sum256(codec.Append(nil, p))
+	return hex.EncodeToString(sum[:8])
+}
+
+// UnrestorableError reports that a time cannot be restored.
+type UnrestorableError struct {
+	Time  int64 // 0 if no time at all can be restored
+	Cause string
+	// Before and After are the nearest times that can be restored, or 0.
+	Before, After int64
+}
+
+// FormatTime formats Unix seconds as ctl restore accepts them.
+func FormatTime(second int64) string { return time.Unix(second, 0).UTC().Format(time.RFC3339) }
+
+func (e *UnrestorableError) Error() string {
+	if e.Time == 0 {
+		return "the backup has no time that can be restored: " + e.Cause
+	}
+	var nearest []string
+	for _, t := range []int64{e.Before, e.After} {
+		if t != 0 {
+			nearest = append(nearest, FormatTime(t))
+		}
+	}
+	remedy := "no other time can be restored either"
+	if len(nearest) > 0 {
+		remedy = "the nearest restorable time is " + strings.Join(nearest, " or ")
+	}
+	return fmt.Sprintf("cannot restore to %s: %s; %s", FormatTime(e.Time), e.Cause, remedy)
+}
+
+// Plan plans a restore from what Refresh has read. It returns an *UnrestorableError if the backup cannot keep its
+// promise for that time. It checks that every object of the plan exists, and makes do without a chain that lacks one.
+func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
+	x, err := c.choose(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	plan := &Plan{Point: Point{Time: x.time, Epoch: x.state.epoch, EpochMax: x.epochMax, Query: q}}
+	states := c.stateNames(func(e entry) bool { return e.epoch == x.state.epoch })
+	plan.Point.States = states[:min(len(states), 3)]
+	for n, s := range x.sources {
+		part, err := x.part(ctx, c.bucket, q, n)
+		if err == nil && part != nil {
+			err = c.checkFiles(ctx, part)
+		}
+		switch {
+		case IsLost(err):
+			if x.sources[n] = nil; x.shortfall(q) != "" {
+				return nil, fmt.Errorf("cannot restore to %s: %w; without that node, %s", FormatTime(x.time), err,
+					x.shortfall(q))
+			}
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("the backup of node %s is not used: %v", s.host, err))
+		case err != nil:
+			return nil, err
+		case part != nil:
+			plan.Parts = append(plan.Parts, part)
+			plan.Point.Chains = append(plan.Point.Chains, PointChain{s.host, s.last, part.digest()})
+		}
+	}
+	x.describe(q, plan)
+	return plan, nil
+}
+
+// describe lists the tables of a plan, and warns of what it may lack.
+func (x *cut) describe(q Query, plan *Plan) {
+	absent := map[helenus.HostID]bool{}
+	seen := map[uint16]bool{} // by placement: whether it has a replica in the datacenters of q
+	for _, t := range x.layout.Tables {
+		if !q.selects(t) {
+			continue
+		}
+		if _, ok := seen[t.Placement]; !ok {
+			seen[t.Placement] = false
+			for _, r := range x.layout.Placements[t.Placement].Ranges {
+				for _, n := range r.Replicas {
+					if node := x.layout.Nodes[n]; q.includes(node.Datacenter) {
+						seen[t.Placement], absent[node.Host] = true, x.sources[n] == nil
+					}
+				}
+			}
+		}
+		if seen[t.Placement] {
+			plan.Tables = append(plan.Tables, t.Table)
+		} else {
+			plan.Warnings = append(plan.Warnings,
+				fmt.Sprintf("table %s is not restored: it had no replicas in a datacenter that is backed up", t.Table))
+		}
+	}
+	for _, n := range x.layout.Nodes {
+		if absent[n.Host] {
+			plan.Warnings = append(plan.Warnings, fmt.Sprintf("node %s has no backup of that time: writes at ONE that "+
+				"reached only this node are missing, and a logged batch that it stored may be incomplete", n.Host))
+		}
+	}
+}
+
+// choose returns the cut that q asks for, if it can be restored.
+func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
+	if q.Time == 0 {
+		return c.chooseNewest(ctx, q)
+	}
+	x, err := c.cut(ctx, q.Time, noEpochMax)
+	if err != nil {
+		return nil, err
+	}
+	refusal := &UnrestorableError{Time: q.Time, Cause: x.shortfall(q)}
+	if refusal.Cause == "" {
+		return x, nil
+	}
+	windows, err := c.Windows(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	for _, w := range windows {
+		if w.To < q.Time {
+			refusal.Before = w.To
+		} else if refusal.After == 0 {
+			refusal.After = w.From
+		}
+	}
+	return nil, refusal
+}
+
+func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
+	x, why, err := c.newest(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	// If the tables were dropped, a restore to the second of the DROP would lack the writes of that second. The next
+	// second has them, and the metadata from before the DROP still says which replicas count.
+	drops, err := c.Drops(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range slices.Backward(drops) {
+		if q.Keyspace == "" || x != nil && x.time > d.Time {
+			break
+		}
+		if !q.selects(layoutTable{Table: d.Table}) {
+			continue
+		}
+		last, err := c.cut(ctx, d.Time+1, d.epoch-1)
+		if err != nil && !IsLost(err) {
+			return nil, err
+		} else if last.shortfall(q) == "" {
+			return last, nil
+		}
+	}
+	if x == nil {
+		return nil, &UnrestorableError{Cause: why}
+	}
+	return x, nil
+}
+
+// part returns what node n of the layout contributes, or nil if its archive does not reach the time. A node that has
+// no rows of the selected tables still contributes, because it may store logged batches for them.
+func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part, error) {
+	s := x.sources[n]
+	if s == nil {
+		return nil, nil
+	}
+	whole := func(base *Base) TablePart { return TablePart{ID: base.Table, Files: base.Files, From: base.From} }
+	p := &Part{
+		Host:    s.host,
+		Epoch:   s.state.epoch,
+		Paxos:   whole(s.base(x.layout.Paxos)),
+		Batches: whole(s.base(x.layout.Batches)),
+	}
+	owned := make([][]token.Range, len(x.layout.Placements))
+	for i, placement := range x.layout.Placements {
+		for _, r := range placement.Ranges {
+			if slices.Contains(r.Replicas, uint16(n)) {
+				owned[i] = append(owned[i], r.Range)
+			}
+		}
+	}
+	for i := range x.layout.Tables {
+		t := &x.layout.Tables[i]
+		if v := s.cover(t, x.layout); q.selects(*t) && v != nil && v.base != nil {
+			one := whole(v.base)
+			one.Ranges = token.Normalize(slices.DeleteFunc(slices.Clone(owned[t.Placement]),
+				func(r token.Range) bool { return !v.knows(r) }))
+			if len(one.Ranges) > 0 {
+				p.Tables = append(p.Tables, one)
+			}
+		}
+	}
+	from := slices.MinFunc(p.all(), func(a, b TablePart) int { return a.From.Compare(b.From) }).From
+	reached, seal := from, int64(0)
+	err := s.list(ctx, b, s.run.first, s.run.last, func(e entry) error {
+		if e.kind == chunkEntry && e.start < x.time && e.after.Compare(reached) <= 0 {
+			if seal = max(seal, e.seal); e.end.Compare(reached) > 0 {
+				p.Chunks, reached = append(p.Chunks, Chunk{e.name(), e.size}), e.end
+			}
+		}
+		return nil
+	})
+	if err == nil && seal < x.time {
+		err = fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(s.host), reached,
+			bucket.ErrNotFound)
+	}
+	return p, err
+}
+
+// checkFiles returns an error that wraps bucket.ErrNotFound if an SSTable of a part is missing.
+func (c *Catalog) checkFiles(ctx context.Context, p *Part) error {
+	stored, err := listFiles(ctx, c.bucket, p.Host)
+	for _, t := range p.all() {
+		for _, f := range t.Files {
+			if _, ok := stored[f.name()]; !ok && err == nil {
+				return fmt.Errorf("%s%s: %w", filesPrefix(p.Host), f.name(), bucket.ErrNotFound)
+			}
+		}
+	}
+	return err
+}
+
+// listFiles returns the sizes of a chain's SSTable objects by File.name.
+func listFiles(ctx context.Context, b bucket.Bucket, host helenus.HostID) (map[string]int64, error) {
+	sizes, prefix := map[string]int64{}, filesPrefix(host)
+	return sizes, b.List(ctx, prefix, "", func(o bucket.Object) error {
+		sizes[strings.TrimPrefix(o.Name, prefix)] = o.Size
+		return nil
+	})
+}
+
+// Part returns the Part of one chain exactly as Plan did, without Refresh. If objects have been deleted since, the
+// error satisfies IsLost.
+func (c *Catalog) Part(ctx context.Context, p Point, host helenus.HostID) (*Part, error) {
+	changed := fmt.Errorf("the backup of node %s has lost objects since the restore was planned: %w", host,
+		bucket.ErrNotFound)
+	at := slices.Index(p.Hosts(), host)
+	if at < 0 {
+		return nil, fmt.Errorf("the restore does not use the backup of node %s", host)
+	}
+	one := newChain(host)
+	if err := one.refresh(ctx, c.bucket, p.Chains[at].Last); err != nil {
+		return nil, err
+	}
+	m, ok := one.at(p.Time, p.EpochMax)
+	if !ok {
+		return nil, changed
+	}
+	applied, err := readLayout(ctx, c.bucket, sequencePrefix(host)+m.state.name())
+	if err != nil {
+		return nil, err
+	}
+	x := &cut{time: p.Time}
+	for _, name := range p.States {
+		if x.layout, err = readLayout(ctx, c.bucket, name); !IsLost(err) {
+			break
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	n := slices.IndexFunc(x.layout.Nodes, func(n layoutNode) bool { return n.Host == host })
+	x.sources = make([]*source, len(x.layout.Nodes))
+	x.sources[n] = m.source(applied)
+	part, err := x.part(ctx, c.bucket, p.Query, n)
+	if err == nil && (part == nil || part.digest() != p.Chains[at].Digest) {
+		return nil, changed
+	}
+	return part, err
+}

@@ -1,0 +1,356 @@
+package chain
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"hash/fnv"
+	"io"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/store/commitlog"
+)
+
+// Writer appends to one node's chain. Only that node may have one.
+//
+// It is safe for concurrent use, with two exceptions: one goroutine calls NewBatch and Append, and one calls PutFile,
+// AppendBases and Prune. The second rule keeps Prune from deleting a file that a base backup is about to name.
+type Writer struct {
+	bucket bucket.Bucket
+	stored map[string]int64 // the SSTable objects in the bucket; see listFiles
+
+	appending lock.Mutex // held while entries are uploaded, so that they arrive in the order of their numbers
+	outbox    []upload   // guarded by appending
+
+	mu    sync.Mutex
+	chain *chain // guarded by mu; changed only while appending is held too
+}
+
+// upload is an entry that has its number. After a failure it is sent again unchanged, because the failed request may
+// have succeeded.
+type upload struct {
+	entry
+	content  []byte
+	manifest manifest
+}
+
+// NewWriter reads a node's chain in order to continue it.
+func (c *Catalog) NewWriter(ctx context.Context, host helenus.HostID) (_ *Writer, err error) {
+	w := &Writer{bucket: c.bucket, chain: newChain(host)}
+	if err = w.chain.refresh(ctx, c.bucket, math.MaxUint64); err == nil {
+		w.stored, err = listFiles(ctx, c.bucket, host)
+	}
+	return w, err
+}
+
+// NewBatch finishes the uploads that have failed. It returns an empty Batch, and the position in the commit log after
+// which it begins. Everything up to that position is in the bucket.
+func (w *Writer) NewBatch(ctx context.Context) (*Batch, commitlog.Position, error) {
+	if err := w.append(ctx); err != nil {
+		return nil, commitlog.Position{}, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	b := &Batch{chunk: entry{kind: chunkEntry}}
+	if r := w.chain.lastRun(); r != nil {
+		b.open, b.chunk.after, b.chunk.end, b.chunk.start, b.chunk.seal = true, r.end, r.end, r.seal, r.seal
+	}
+	return b, b.chunk.after, nil
+}
+
+// Append uploads a batch, unless it is empty. If that fails, the Writer keeps the batch for its next upload.
+func (w *Writer) Append(ctx context.Context, b *Batch, to bucket.Recipients) error {
+	if !b.open || b.chunk.end == b.chunk.after {
+		return nil
+	}
+	var uploads []upload
+	for _, s := range b.states {
+		content, err := encrypt(s.Layout, s.State, to)
+		if err != nil {
+			return err
+		}
+		uploads = append(uploads, upload{entry: s.entry, content: content})
+	}
+	if len(b.manifest.Bases)+len(b.manifest.Breaks) > 0 {
+		uploads = append(uploads, b.manifest.upload())
+	}
+	b.endBlock()
+	content, err := encrypt(nil, b.blocks, to)
+	if err != nil {
+		return err
+	}
+	return w.append(ctx, append(uploads, upload{entry: b.chunk, content: content})...)
+}
+
+// encrypt returns plain followed by the encryption of secret.
+func encrypt(plain, secret []byte, to bucket.Recipients) ([]byte, error) {
+	out := bytes.NewBuffer(append(make([]byte, 0, len(plain)+len(secret)+len(secret)/1000+4096), plain...))
+	err := encryptTo(out, bytes.NewReader(secret), to)
+	return out.Bytes(), err
+}
+
+func encryptTo(w io.Writer, r io.Reader, to bucket.Recipients) error {
+	sealed, err := to.Encrypt(w)
+	if err != nil {
+		return err
+	}
+	if _, err := io.Copy(sealed, r); err != nil {
+		return err
+	}
+	return sealed.Close()
+}
+
+func (m manifest) upload() upload {
+	content, sum := pack(nil, codec.Append(nil, m)), fnv.New64a()
+	sum.Write(content)
+	return upload{entry{kind: manifestEntry, hash: sum.Sum64()}, content, m}
+}
+
+// AppendBases uploads a manifest for base backups whose files PutFile has stored.
+func (w *Writer) AppendBases(ctx context.Context, bases []Base) error {
+	if err := w.append(ctx); err != nil { // the outbox must not grow while the bucket is unreachable
+		return err
+	}
+	return w.append(ctx, manifest{Bases: bases}.upload())
+}
+
+// append numbers some entries, and uploads them after those that have failed before.
+func (w *Writer) append(ctx context.Context, uploads ...upload) error {
+	if err := w.appending.LockContext(ctx); err != nil {
+		return err
+	}
+	defer w.appending.Unlock()
+	for _, u := range uploads {
+		u.number = w.chain.last + uint64(len(w.outbox)) + 1
+		w.outbox = append(w.outbox, u)
+	}
+	for len(w.outbox) > 0 {
+		u := &w.outbox[0]
+		err := w.bucket.Put(ctx, sequencePrefix(w.chain.host)+u.name(), bytes.NewReader(u.content))
+		if err != nil && !errors.Is(err, bucket.ErrExists) { // the same name means the same content
+			return err
+		}
+		w.mu.Lock()
+		w.chain.add(u.entry, &u.manifest)
+		w.mu.Unlock()
+		w.outbox = slices.Delete(w.outbox, 0, 1)
+	}
+	return nil
+}
+
+// HasFile reports whether an SSTable is in the bucket.
+func (w *Writer) HasFile(f File) bool {
+	_, ok := w.stored[f.name()]
+	return ok
+}
+
+// PutFile uploads an SSTable. content is its excerpt.
+func (w *Writer) PutFile(ctx context.Context, f File, content io.Reader, to bucket.Recipients) error {
+	r, sealed := io.Pipe()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		sealed.CloseWithError(encryptTo(sealed, content, to))
+	}()
+	err := w.bucket.Put(ctx, filesPrefix(w.chain.host)+f.name(), r)
+	r.Close()
+	<-done // the caller may close content next
+	if err != nil && !errors.Is(err, bucket.ErrExists) {
+		return err
+	}
+	w.stored[f.name()] = f.Size
+	return nil
+}
+
+// Progress is how far a chain has come.
+type Progress struct {
+	// Archived is the second before which the whole commit log is in the bucket. It is 0 for a new chain.
+	Archived int64
+	// Run identifies the stretch of the log since the last gap. Metadata and base backups from before it are useless.
+	Run commitlog.Position
+	// HasMetadata reports whether the run has the cluster metadata, and MetadataSecond is when it was last noted.
+	HasMetadata    bool
+	MetadataSecond int64
+}
+
+// Progress returns how far the chain has come.
+func (w *Writer) Progress() (p Progress) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if r := w.chain.lastRun(); r != nil {
+		m, ok := w.chain.in(r, math.MaxInt64, noEpochMax)
+		p = Progress{r.seal, r.after, ok, m.state.start}
+	}
+	return p
+}
+
+// Base returns the newest base backup of a table if it is complete and the log continues it, and nil otherwise.
+func (w *Writer) Base(table schema.TableID) *Base {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	last := w.chain.lastRun()
+	if last == nil {
+		return nil
+	}
+	open := *last
+	open.end.Segment = math.MaxUint64 // a manifest can arrive before the chunk with its position
+	m := moment{chain: w.chain, run: &open, time: math.MaxInt64}
+	b := m.base(table)
+	if b == nil || m.broken(b) != nil {
+		return nil
+	}
+	out := *b
+	return &out
+}
+
+// Pruned counts deleted objects.
+type Pruned struct{ Objects, Bytes int64 }
+
+// Prune deletes what no restore to horizon or a later time needs. It first deletes the start of the sequence, oldest
+// first, and then the SSTables that no remaining manifest names, so an interruption leaves a consistent chain. pending
+// are base backups that are not in a manifest yet. A chain that ends before horizon is deleted whole, unless its node
+// is still a member and may continue it.
+func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base, member bool) (sum Pruned, err error) {
+	// Work on a fresh listing. It also reveals objects that somebody else has deleted, so that they are replaced.
+	old := newChain(w.chain.host)
+	if err := old.refresh(ctx, w.bucket, math.MaxUint64); err != nil {
+		return sum, err
+	}
+	keep, err := old.firstNeeded(ctx, w.bucket, horizon, pending, member)
+	if err == nil && keep > 1 {
+		err = old.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
+			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+e.size
+			return w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name())
+		})
+	}
+	if err != nil {
+		return sum, err
+	}
+	named, err := w.reload(ctx)
+	if err != nil {
+		return sum, err
+	}
+	for _, b := range pending {
+		for _, f := range b.Files {
+			named[f.name()] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.stored)) {
+		if size := w.stored[name]; !named[name] {
+			delete(w.stored, name) // a request that fails may still delete the object
+			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
+				return sum, err
+			}
+			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+size
+		}
+	}
+	return sum, nil
+}
+
+// PruneStopped prunes the chain of a node that does not upload: a former member, or a member that the backup's settings
+// exclude. See Writer.Prune.
+func (c *Catalog) PruneStopped(ctx context.Context, host helenus.HostID, horizon int64, member bool) (Pruned, error) {
+	w := &Writer{bucket: c.bucket, chain: newChain(host)}
+	return w.Prune(ctx, horizon, nil, member)
+}
+
+// reload reads the chain from the bucket again, and returns the names of the files in its manifests. It forgets the
+// base backups that have lost a file, so that new ones are made.
+func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) {
+	fresh := newChain(w.chain.host)
+	stored, err := listFiles(ctx, w.bucket, fresh.host)
+	if err == nil {
+		err = fresh.refresh(ctx, w.bucket, math.MaxUint64)
+	}
+	if err == nil {
+		err = w.appending.LockContext(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer w.appending.Unlock()
+	if len(w.outbox) > 0 {
+		return nil, errors.New("an upload has failed and is being retried")
+	}
+	if err := fresh.refresh(ctx, w.bucket, math.MaxUint64); err != nil { // only what was appended meanwhile
+		return nil, err
+	}
+	named = map[string]bool{}
+	for table, bases := range fresh.bases {
+		fresh.bases[table] = slices.DeleteFunc(bases, func(b Base) (lost bool) {
+			for _, f := range b.Files {
+				_, ok := stored[f.name()]
+				named[f.name()], lost = true, lost || !ok
+			}
+			return lost
+		})
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	*w.chain, w.stored = *fresh, stored
+	return named, nil
+}
+
+// firstNeeded returns the number of the first entry that a restore to horizon or a later time can need.
+func (c *chain) firstNeeded(
+	ctx context.Context, b bucket.Bucket, horizon int64, pending []Base, member bool,
+) (uint64, error) {
+	i := slices.IndexFunc(c.runs, func(r run) bool { return r.seal >= horizon })
+	switch {
+	case i < 0 && !member:
+		return c.last + 1, nil
+	case len(c.runs) == 0:
+		return 0, nil
+	case i < 0:
+		i = len(c.runs) - 1
+	}
+	r := &c.runs[i]
+	keep, from := r.last, r.after
+	needed := slices.Clone(pending)
+	if m, ok := c.in(r, horizon, noEpochMax); ok {
+		l, err := readLayout(ctx, b, sequencePrefix(c.host)+m.state.name())
+		if err != nil && !IsLost(err) {
+			return 0, err
+		}
+		from = m.state.end
+		for table := range c.bases {
+			exists := err != nil || table == l.Paxos || table == l.Batches || l.table(table) != nil
+			if base := m.base(table); base != nil && exists {
+				needed = append(needed, *base)
+			}
+		}
+		horizon = m.time
+	} else {
+		horizon = r.start // the run has no metadata from before the horizon, so all of it may be needed
+	}
+	for _, bases := range c.bases {
+		for _, base := range bases {
+			if base.Second >= horizon {
+				needed = append(needed, base)
+			}
+		}
+	}
+	for _, base := range needed {
+		if keep = min(keep, cmp.Or(base.number, keep)); base.From.Compare(from) < 0 {
+			from = base.From
+		}
+	}
+	// The first chunk after a deleted entry does not count (see addChunk), so keep the last one that ends before from.
+	var before uint64
+	err := c.list(ctx, b, 0, r.last, func(e entry) error {
+		if e.kind == chunkEntry && (e.number < r.first || e.end.Compare(from) < 0) {
+			before = e.number
+		}
+		return nil
+	})
+	return min(keep, before), err
+}

@@ -1,0 +1,254 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/metrics"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+const (
+	// checkInterval is how often the leader computes the newest restorable time. Each check lists every chain once.
+	checkInterval = 15 * time.Second
+	checkTimeout  = 2 * time.Minute
+	// relistInterval is how often a check starts from a complete listing, which notices deleted objects.
+	relistInterval = time.Hour
+	pruneInterval  = time.Hour
+	// memberTimeout bounds the operations on members that do not touch the bucket.
+	memberTimeout = 5 * time.Second
+)
+
+// monitor computes what can be restored, and remembers the result.
+type monitor struct {
+	health atomic.Pointer[report.BackupHealth] // the newest result, from this node or from the leader
+
+	checking lock.Mutex // guards the fields below
+	url      string
+	catalog  *chain.Catalog
+	opened   time.Time
+
+	announced, pruned time.Time // each is used only by its controller
+}
+
+// check computes the newest restorable time from the bucket, with the code that plans restores.
+func (b *Backup) check(ctx context.Context, settings report.BackupSettings) *report.BackupHealth {
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
+	defer cancel()
+	newest, held, err := b.newest(ctx, settings)
+	h := &report.BackupHealth{Checked: b.opts.Clock.Now().UTC().Truncate(time.Second), Restorable: timeOf(newest)}
+	switch {
+	case err != nil:
+		h.Problem = fmt.Sprintf("cannot read the backup: %v", err)
+		if last := b.monitor.health.Load(); last != nil {
+			h.Restorable = last.Restorable
+		}
+	case newest == 0:
+		h.Problem = held
+	case settings.Enabled && h.Checked.Unix()-newest > lagMax(settings):
+		h.Problem = cmp.Or(held, "the nodes have stopped archiving their commit logs")
+	}
+	b.monitor.health.Store(h)
+	return h
+}
+
+// lagMax is how many seconds the newest restorable time may be behind without anything being wrong.
+func lagMax(settings report.BackupSettings) int64 { return 2*settings.ArchiveSeconds + 30 }
+
+func (b *Backup) newest(ctx context.Context, settings report.BackupSettings) (int64, string, error) {
+	m := &b.monitor
+	if err := m.checking.LockContext(ctx); err != nil {
+		return 0, "", err
+	}
+	defer m.checking.Unlock()
+	if m.url != settings.URL {
+		m.url, m.catalog = settings.URL, nil
+		m.health.Store(nil)
+	}
+	if m.catalog == nil || time.Since(m.opened) > relistInterval {
+		catalog, err := b.openOwn(ctx, settings.URL)
+		if err != nil {
+			return 0, "", err
+		}
+		m.catalog, m.opened = catalog, time.Now()
+	}
+	if err := m.catalog.Refresh(ctx); err != nil {
+		return 0, "", err
+	}
+	return m.catalog.Newest(ctx, chain.Query{Datacenters: settings.Datacenters})
+}
+
+// announce is the leader's periodic check. Every node learns the result, for ctl status and the metrics.
+func (b *Backup) announce(ctx context.Context, s *meta.State) error {
+	settings := SettingsOf(s)
+	if !settings.Enabled || time.Since(b.monitor.announced) < checkInterval/2 {
+		return nil
+	}
+	b.monitor.announced = time.Now()
+	h := b.check(ctx, settings)
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	// A node that misses the result keeps an older one, which makes the backup look worse and never better.
+	b.each(ctx, s.Nodes, func(ctx context.Context, _ int, n operation.Node) error {
+		_, err := operation.BackupAnnounce.Ask(ctx, n, *h)
+		return err
+	}, skipDown)
+	return nil
+}
+
+// Health returns the newest check of the backup that this node knows of. It returns nil if backup is not enabled.
+func (b *Backup) Health() *report.BackupHealth {
+	if !SettingsOf(b.opts.States.State()).Enabled {
+		return nil
+	}
+	return cmp.Or(b.monitor.health.Load(), &report.BackupHealth{Problem: "the leader has not checked the backup yet"})
+}
+
+// pruneIfDue is the leader's periodic pruning.
+func (b *Backup) pruneIfDue(ctx context.Context, s *meta.State) error {
+	settings := SettingsOf(s)
+	if !settings.Enabled || time.Since(b.monitor.pruned) < min(pruneInterval, seconds(settings.RetentionSeconds)) {
+		return nil
+	}
+	first := b.monitor.pruned.IsZero()
+	if b.monitor.pruned = time.Now(); first { // the nodes may only just have started
+		return nil
+	}
+	if _, _, err := b.prune(ctx, settings); err != nil && ctx.Err() == nil {
+		b.opts.Log.Warn("cannot prune the backup; will try again later", "url", settings.URL, "error", err)
+	}
+	return nil
+}
+
+// prune deletes what is older than the retention, and returns the oldest time that it has kept restorable. It always
+// keeps the newest restorable time, so a backup that has stopped working does not expire. Each member prunes its own
+// chain, because only it knows which objects its unfinished base backups will name.
+func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (horizon int64, sum chain.Pruned, _ error) {
+	s, now := b.opts.States.State(), b.opts.Clock.Steady()
+	catalog, err := b.openOwn(ctx, settings.URL)
+	if err == nil {
+		err = catalog.Refresh(ctx)
+	}
+	if err != nil {
+		return 0, sum, err
+	}
+	newest, _, err := catalog.Newest(ctx, chain.Query{Datacenters: settings.Datacenters})
+	if err != nil || newest == 0 {
+		return 0, sum, err
+	}
+	held, err := catalog.Held(ctx, now)
+	if err != nil {
+		return 0, sum, err
+	}
+	horizon = min(now.Unix()-settings.RetentionSeconds, newest, held)
+
+	members := b.uploaders(settings)
+	results := make([]report.BackupPruned, len(members))
+	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) (err error) {
+		results[i], err = operation.BackupPruneNode.Ask(ctx, n,
+			report.BackupHorizon{URL: settings.URL, Time: time.Unix(horizon, 0)})
+		return err
+	}, skipDown)
+	for _, host := range catalog.Hosts() {
+		// A node that has joined since s was read has a chain that is newer than s.
+		if uploads(settings, s.Node(host)) || uploads(settings, b.opts.Committed().Node(host)) {
+			continue
+		}
+		pruned, err := catalog.PruneStopped(ctx, host, horizon, b.opts.Committed().Node(host) != nil)
+		results, errs = append(results, report.BackupPruned(pruned)), append(errs, err)
+	}
+	for _, r := range results {
+		sum.Objects, sum.Bytes = sum.Objects+r.Objects, sum.Bytes+r.Bytes
+	}
+	return horizon, sum, errors.Join(errs...)
+}
+
+// uploaders returns the members that take part in the backup.
+func (b *Backup) uploaders(settings report.BackupSettings) (out []*meta.Node) {
+	for _, n := range b.opts.States.State().Nodes {
+		if uploads(settings, n) {
+			out = append(out, n)
+		}
+	}
+	return out
+}
+
+// downNodes says what each does about a member that is down.
+type downNodes bool
+
+const (
+	skipDown downNodes = true
+	failDown downNodes = false
+)
+
+// each calls fn for some members concurrently. It returns their errors, which name the member, parallel to nodes.
+func (b *Backup) each(ctx context.Context, nodes []*meta.Node,
+	fn func(ctx context.Context, i int, n operation.Node) error, down downNodes) []error {
+	errs := make([]error, len(nodes))
+	var wg sync.WaitGroup
+	for i, member := range nodes {
+		wg.Go(func() {
+			n, err := b.opts.Member(member.HostID.String())
+			if alive := b.opts.Alive(member.HostID); !alive && down == skipDown {
+				return
+			} else if !alive {
+				err = errors.New("the node is down")
+			} else if err == nil {
+				err = fn(ctx, i, n)
+			}
+			if err != nil {
+				errs[i] = fmt.Errorf("%s: %w", member.Broadcast.Addr(), err)
+			}
+		})
+	}
+	wg.Wait()
+	return errs
+}
+
+// Metrics returns the backup's metrics. The gauges have no value unless backup is enabled.
+func (b *Backup) Metrics() []metrics.Metric {
+	gauge := func(name, help string, unit metrics.Unit, read func() (float64, bool)) metrics.Metric {
+		return metrics.Metric{Name: name, Help: help, Unit: unit, Kind: metrics.GaugeKind,
+			Read: func(emit func(metrics.Value)) {
+				if n, ok := read(); ok {
+					emit(metrics.Value{Number: n})
+				}
+			}}
+	}
+	unix := func(t *time.Time) float64 {
+		if t == nil {
+			return 0
+		}
+		return float64(t.Unix())
+	}
+	own := func(pick func(report.BackupNode) float64) func() (float64, bool) {
+		return func() (float64, bool) { return pick(b.node()), b.current() != nil }
+	}
+	counter := func(n *atomic.Int64) func() float64 { return func() float64 { return float64(n.Load()) } }
+	return []metrics.Metric{
+		gauge("backup_restorable_timestamp", "The newest Unix time to which the cluster can be restored; 0 if none.",
+			metrics.Seconds, func() (float64, bool) {
+				if h := b.Health(); h != nil && !h.Checked.IsZero() {
+					return unix(h.Restorable), true
+				}
+				return 0, false
+			}),
+		gauge("backup_archived_timestamp", "The Unix time before which this node's commit log is in the backup.",
+			metrics.Seconds, own(func(n report.BackupNode) float64 { return unix(n.Archived) })),
+		gauge("backup_pending", "SSTables of base backups that wait for their upload.", metrics.Bytes,
+			own(func(n report.BackupNode) float64 { return float64(n.PendingBytes) })),
+		metrics.CounterFunc("backup_uploaded", "Data uploaded to the backup.", metrics.Bytes,
+			counter(&b.counters.BytesUp)),
+		metrics.CounterFunc("backup_requests", "Requests to the backup's bucket, except those of restores.",
+			metrics.None, counter(&b.counters.Requests)),
+	}
+}

@@ -1,0 +1,343 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus/agent/backup/chain"
+	"helenus/agent/job"
+	"helenus/internal/bucket"
+	"helenus/internal/bytesize"
+	"helenus/internal/meta"
+	"helenus/internal/operation"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+)
+
+// Handlers returns the operations of ctl backup.
+func (b *Backup) Handlers() operation.Handlers {
+	verify := job.Handle(b.opts.Jobs, operation.BackupVerify, b.verify)
+	return operation.Handlers{
+		operation.BackupEnable.By(b.enable),
+		operation.BackupDisable.By(b.disable),
+		operation.BackupStatus.By(b.status),
+		operation.BackupList.By(b.list),
+		operation.BackupSync.By(func(ctx context.Context, _ report.Empty) (report.Empty, error) {
+			return report.Empty{}, report.AsConflict(b.sync(ctx, syncTimeout))
+		}),
+		job.Handle(b.opts.Jobs, operation.BackupNow, b.now),
+		job.Handle(b.opts.Jobs, operation.BackupPrune, b.pruneJob),
+		{Spec: verify.Spec, Run: func(ctx context.Context, request any) (any, error) {
+			if err := checkFrom(ctx, request.(report.BackupVerifyRequest).From); err != nil {
+				return nil, err
+			}
+			return verify.Run(ctx, request)
+		}},
+
+		operation.BackupNode.By(func(context.Context, report.Empty) (report.BackupNode, error) {
+			return b.node(), nil
+		}),
+		operation.BackupProbe.By(b.probe),
+		operation.BackupArchive.By(func(ctx context.Context, _ report.Empty) (none report.Empty, err error) {
+			if u := b.current(); u != nil {
+				err = u.archiveNow(ctx)
+			}
+			return none, report.AsConflict(err)
+		}),
+		operation.BackupPruneNode.By(func(ctx context.Context, r report.BackupHorizon) (report.BackupPruned, error) {
+			u := b.current()
+			if u == nil || u.url != r.URL {
+				return report.BackupPruned{}, report.Errorf(report.Conflict, "this node does not upload to %s", r.URL)
+			}
+			pruned, err := u.prune(ctx, r.Time.Unix())
+			return report.BackupPruned(pruned), report.AsConflict(err)
+		}),
+		operation.BackupAnnounce.By(func(_ context.Context, h report.BackupHealth) (report.Empty, error) {
+			b.monitor.health.Store(&h)
+			return report.Empty{}, nil
+		}),
+	}
+}
+
+var errDisabled = report.Errorf(report.Conflict, "backup is not enabled; run ctl backup enable URL")
+
+// checkFrom keeps callers below the administer level from making the node read arbitrary URLs and directories.
+func checkFrom(ctx context.Context, from string) error {
+	if from != "" && operation.CallerOf(ctx).Level < operation.Administer {
+		return report.Errorf(report.Forbidden, "reading the backup at another URL needs the administer level")
+	}
+	return nil
+}
+
+// syncTimeout bounds how long a restore waits for the nodes to archive their newest writes.
+const syncTimeout = time.Minute
+
+// sync makes the live nodes archive their commit logs up to now.
+func (b *Backup) sync(ctx context.Context, timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	members := b.uploaders(SettingsOf(b.opts.States.State()))
+	return errors.Join(b.each(ctx, members, func(ctx context.Context, _ int, n operation.Node) error {
+		_, err := operation.BackupArchive.Ask(ctx, n, report.Empty{})
+		return err
+	}, skipDown)...)
+}
+
+func (b *Backup) node() report.BackupNode {
+	out := report.BackupNode{Uploaded: b.counters.BytesUp.Load(), Requests: b.counters.Requests.Load()}
+	if u := b.current(); u != nil {
+		u.status(&out)
+	}
+	return out
+}
+
+// nodes asks the members that upload for their state.
+func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down downNodes) []report.BackupNode {
+	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
+	defer cancel()
+	members := b.uploaders(settings)
+	if down == skipDown {
+		members = slices.DeleteFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) })
+	}
+	out := make([]report.BackupNode, len(members))
+	for i, err := range b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) (err error) {
+		out[i], err = operation.BackupNode.Ask(ctx, n, report.Empty{})
+		return err
+	}, failDown) {
+		if out[i].HostID, out[i].Address = members[i].HostID.String(),
+			members[i].Broadcast.Addr().String(); err != nil {
+			out[i].Problem = errors.Unwrap(err).Error()
+		}
+	}
+	return out
+}
+
+// statusTimeout keeps ctl backup status responsive when the bucket is not.
+const statusTimeout = 20 * time.Second
+
+func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatus, error) {
+	out := report.BackupStatus{Settings: SettingsOf(b.opts.States.State())}
+	out.Nodes = b.nodes(ctx, out.Settings, failDown)
+	if out.Settings.URL != "" {
+		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
+		defer cancel()
+		out.Health = b.check(ctx, out.Settings)
+	}
+	return out, nil
+}
+
+// failingMax is how long ctl backup now waits for a node that reports a problem.
+const failingMax = time.Minute
+
+// now requests base backups of all tables, and waits until a time after them can be restored.
+func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Progress) error {
+	requested, _ := b.opts.Clock.Second()
+	requested++ // a base backup of this second could lack writes from before the command
+	err := b.record.Update(ctx, func(settings *report.BackupSettings, c *cursor) error {
+		if !settings.Enabled {
+			return errDisabled
+		}
+		c.Requested = requested
+		return nil
+	})
+	p.Begin(0, "bytes")
+	var total int64
+	for worked := time.Now(); err == nil; {
+		settings := SettingsOf(b.opts.States.State())
+		if !settings.Enabled {
+			return errDisabled
+		}
+		problem := b.sync(ctx, syncTimeout) // each pass also makes a node look for due base backups
+		pending, newestBase, done := int64(0), int64(0), true
+		for _, n := range b.nodes(ctx, settings, skipDown) {
+			if n.Problem != "" {
+				problem = cmp.Or(problem, fmt.Errorf("%s: %s", n.Address, n.Problem))
+			}
+			if pending += n.PendingBytes; n.OldestBase == nil || n.OldestBase.Unix() < requested {
+				done = false
+			} else {
+				newestBase = max(newestBase, n.OldestBase.Unix())
+			}
+		}
+		p.Grow(max(0, pending-total))
+		total = max(total, pending)
+		p.Set(total - pending)
+		if done {
+			h := b.check(ctx, settings)
+			if h.Restorable != nil && h.Restorable.Unix() > newestBase {
+				p.SetSummary("restorable to " + chain.FormatTime(h.Restorable.Unix()))
+				return nil
+			}
+			problem = cmp.Or(problem, errors.New(cmp.Or(h.Problem, "too few nodes are up")))
+		}
+		if problem == nil {
+			worked = time.Now()
+		} else if time.Since(worked) > failingMax {
+			return fmt.Errorf("the base backup is incomplete, and the nodes keep trying: %w", problem)
+		}
+		if pending > 0 { // otherwise sync has set the pace
+			pause.For(ctx, 5*time.Second)
+		} else if problem != nil {
+			pause.For(ctx, time.Second)
+		}
+		err = ctx.Err()
+	}
+	return err
+}
+
+func (b *Backup) pruneJob(ctx context.Context, _ report.BackupJobRequest, p *job.Progress) error {
+	settings := SettingsOf(b.opts.States.State())
+	if settings.URL == "" {
+		return errDisabled
+	}
+	horizon, sum, err := b.prune(ctx, settings)
+	if horizon != 0 {
+		p.SetSummary(fmt.Sprintf("deleted %d objects (%s); kept what restores to %s or later need", sum.Objects,
+			bytesize.Format(sum.Bytes), chain.FormatTime(horizon)))
+	} else if err == nil {
+		p.SetSummary("deleted nothing, because no time can be restored yet")
+	}
+	return err
+}
+
+// read opens the backup at a URL, or the cluster's own if from is empty, and reads its chains.
+func (b *Backup) read(ctx context.Context, from string) (url string, _ *chain.Catalog, _ error) {
+	if url = cmp.Or(from, SettingsOf(b.opts.States.State()).URL); url == "" {
+		return "", nil, report.Errorf(report.Conflict, "this cluster has no backup; name one with --from URL")
+	}
+	raw, err := b.open(ctx, url)
+	if err != nil {
+		return "", nil, err
+	}
+	catalog, err := chain.Open(ctx, raw)
+	if err == nil {
+		err = catalog.Refresh(ctx)
+	}
+	if err != nil {
+		return "", nil, report.Errorf(report.Conflict, "cannot read the backup at %s: %v", url, err)
+	}
+	return url, catalog, nil
+}
+
+func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out report.BackupList, err error) {
+	if err := checkFrom(ctx, r.From); err != nil {
+		return out, err
+	}
+	url, catalog, err := b.read(ctx, r.From)
+	if err != nil {
+		return out, err
+	}
+	if r.From == "" && len(r.Datacenters) == 0 {
+		r.Datacenters = SettingsOf(b.opts.States.State()).Datacenters
+	}
+	out = report.BackupList{URL: url, Cluster: catalog.Cluster.Name, Windows: []report.BackupWindow{},
+		Dropped: []report.BackupDrop{}, Nodes: []report.BackupChain{}}
+	windows, err := catalog.Windows(ctx, chain.Query{Keyspace: r.Keyspace, Table: r.Table, Datacenters: r.Datacenters})
+	if err != nil {
+		return out, report.AsConflict(err)
+	}
+	for _, w := range windows {
+		out.Windows = append(out.Windows, report.BackupWindow{From: *timeOf(w.From), To: *timeOf(w.To)})
+	}
+	drops, err := catalog.Drops(ctx)
+	if err != nil {
+		return out, report.AsConflict(err)
+	}
+	for _, d := range drops {
+		if t := d.Table; cmp.Or(r.Keyspace, t.Keyspace) == t.Keyspace && cmp.Or(r.Table, t.Name) == t.Name {
+			out.Dropped = append(out.Dropped,
+				report.BackupDrop{Keyspace: t.Keyspace, Table: t.Name, Time: *timeOf(d.Time)})
+		}
+	}
+	for _, host := range catalog.Hosts() {
+		s, err := catalog.Summarize(ctx, host)
+		if err != nil {
+			return out, report.AsConflict(err)
+		}
+		one := report.BackupChain{HostID: host.String(), Archived: timeOf(s.Archived), NewestBase: timeOf(s.NewestBase),
+			Objects: int64(len(s.Objects)), Problems: s.Problems}
+		for _, o := range s.Objects {
+			one.Bytes += o.Size
+		}
+		out.Nodes = append(out.Nodes, one)
+	}
+	return out, nil
+}
+
+// verifyReaders is how many objects verify reads at once.
+const verifyReaders = 8
+
+// verify checks that the objects of a backup exist and match their checksums.
+func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *job.Progress) error {
+	_, catalog, err := b.read(ctx, r.From)
+	if err != nil {
+		return err
+	}
+	// Pruning meanwhile would look like lost objects. A read-only copy of a backup refuses the hold, and needs none.
+	if hold := "verify-" + p.ID(); catalog.Hold(ctx, hold, 0, b.opts.Clock.Now()) == nil {
+		defer func() { _ = catalog.Release(context.WithoutCancel(ctx), hold) }() // it expires otherwise
+	}
+	var problems []string
+	var objects []bucket.Object
+	p.Begin(0, "bytes")
+	for _, host := range catalog.Hosts() {
+		s, err := catalog.Summarize(ctx, host)
+		if err != nil {
+			return err
+		}
+		problems, objects = append(problems, s.Problems...), append(objects, s.Objects...)
+	}
+	if !r.Quick {
+		corrupt, err := verifyObjects(ctx, catalog, objects, p)
+		if err != nil {
+			return err
+		}
+		problems = append(problems, corrupt...)
+	}
+	if n := len(problems); n > 0 {
+		for _, problem := range problems {
+			b.opts.Log.Error("the backup is corrupt", "problem", problem)
+		}
+		return fmt.Errorf("found %d problems (the node's log lists all): %s; delete any corrupt object, so that "+
+			"restores use other replicas, then run ctl backup prune, which makes nodes replace what they lack", n,
+			strings.Join(problems[:min(n, 5)], "; "))
+	}
+	verb := map[bool]string{false: "are intact", true: "are present"}[r.Quick]
+	p.SetSummary(fmt.Sprintf("all %d objects %s", len(objects), verb))
+	return nil
+}
+
+// verifyObjects reads objects, and describes those that are missing or corrupt.
+func verifyObjects(
+	ctx context.Context, catalog *chain.Catalog, objects []bucket.Object, p *job.Progress,
+) (problems []string, _ error) {
+	for _, o := range objects {
+		p.Grow(o.Size)
+	}
+	var mu sync.Mutex
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(verifyReaders)
+	for _, o := range objects {
+		g.Go(func() error {
+			err := cmp.Or(ctx.Err(), catalog.Verify(ctx, o.Name))
+			if p.Add(o.Size); !chain.IsLost(err) {
+				return err
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			problems = append(problems, err.Error())
+			return nil
+		})
+	}
+	err := g.Wait()
+	slices.Sort(problems)
+	return problems, err
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/agent/backup/chain"
+	"helenus/agent/job"
+	"helenus/internal/bucket"
+	"helenus/internal/meta"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+// Kind is the kind of the metadata job that holds the backup's settings.
+const Kind = "backup"
+
+type record = job.Record[report.BackupSettings, cursor]
+
+type cursor struct {
+	// Requested is the Unix second of the last ctl backup now. Base backups from before it are due.
+	Requested int64
+}
+
+var defaults = report.BackupSettings{
+	BaseSeconds:      24 * 3600,
+	ArchiveSeconds:   10,
+	RetentionSeconds: 7 * 24 * 3600,
+	BytesPerSecond:   64 << 20,
+	LogBytes:         16 << 30,
+}
+
+// SettingsOf returns the backup's settings. Enabled is false and URL is empty if backup was never enabled.
+func SettingsOf(s *meta.State) report.BackupSettings {
+	settings, _, _ := record{Kind: Kind}.Load(s) // only this package writes the job
+	return settings
+}
+
+func seconds(n int64) time.Duration { return time.Duration(n) * time.Second }
+
+// changed returns the settings after a change, or an error that names an invalid one.
+func changed(s *meta.State, old report.BackupSettings, c report.BackupChange) (report.BackupSettings, error) {
+	next := old
+	if old.URL == "" {
+		next = defaults
+	}
+	next.Enabled = true
+	set(&next.URL, c.URL)
+	set(&next.BaseSeconds, c.BaseSeconds)
+	set(&next.ArchiveSeconds, c.ArchiveSeconds)
+	set(&next.RetentionSeconds, c.RetentionSeconds)
+	set(&next.DrillSeconds, c.DrillSeconds)
+	set(&next.BytesPerSecond, c.BytesPerSecond)
+	set(&next.LogBytes, c.LogBytes)
+	set(&next.Recipients, c.Recipients)
+	set(&next.Datacenters, c.Datacenters)
+	err := validate(s, &next)
+	if err != nil {
+		err = report.Errorf(report.Invalid, "%v", err)
+	}
+	return next, err
+}
+
+func set[T any](field, value *T) {
+	if value != nil {
+		*field = *value
+	}
+}
+
+// secondsMax keeps every interval far from overflowing a time.Duration.
+const secondsMax = 100 * 365 * 24 * 3600
+
+// validate checks the settings and normalizes their URL.
+func validate(s *meta.State, next *report.BackupSettings) error {
+	if next.URL == "" {
+		return errors.New("name where to store the backup, as in ctl backup enable s3://bucket/prefix")
+	}
+	u, err := bucket.ParseURL(next.URL)
+	if err != nil {
+		return err
+	}
+	next.URL = u.String()
+	if _, err := bucket.ParseRecipients(next.Recipients); err != nil {
+		return err
+	}
+	for _, dc := range next.Datacenters {
+		if !slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return n.Datacenter == helenus.Datacenter(dc) }) {
+			return fmt.Errorf("the cluster has no datacenter %q; ctl status lists them", dc)
+		}
+	}
+	switch {
+	case next.ArchiveSeconds < 1 || next.ArchiveSeconds > 3600:
+		return errors.New("the archive interval must be between 1s and 1h")
+	case next.BaseSeconds < 60 || next.RetentionSeconds < 60 || next.DrillSeconds != 0 && next.DrillSeconds < 60:
+		return errors.New("the base backup interval, the retention and the drill interval must be at least 1m")
+	case max(next.BaseSeconds, next.RetentionSeconds, next.DrillSeconds) > secondsMax:
+		return errors.New("the base backup interval, the retention and the drill interval must be at most 100 years")
+	case next.BytesPerSecond != 0 && next.BytesPerSecond < 1<<10:
+		return errors.New("the rate limit must be at least 1KiB per second, or 0 for no limit")
+	case next.LogBytes < 1<<20:
+		return errors.New("the limit of the unarchived commit log must be at least 1MiB")
+	}
+	return nil
+}
+
+// enable checks that every live node can upload to the bucket before it changes the settings, so that a mistake cannot
+// stop a backup that works.
+func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report.BackupSettings, err error) {
+	s := b.opts.States.State()
+	if next, err = changed(s, SettingsOf(s), c); err != nil {
+		return next, err
+	}
+	raw, err := b.open(ctx, next.URL)
+	if err == nil {
+		err = chain.Create(ctx, raw, s)
+	}
+	if err == nil {
+		err = errors.Join(b.each(ctx, b.uploaders(next), func(ctx context.Context, _ int, n operation.Node) error {
+			_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})
+			return err
+		}, skipDown)...)
+	}
+	if err != nil {
+		return next, report.Errorf(report.Conflict, "cannot back up to %s: %v", next.URL, err)
+	}
+	err = b.record.Update(ctx, func(settings *report.BackupSettings, _ *cursor) (err error) {
+		next, err = changed(s, *settings, c)
+		*settings = next
+		return err
+	})
+	return next, report.AsConflict(err)
+}
+
+// probeName is the object with which nodes test a bucket.
+const probeName = "probe-"
+
+// probe checks that this node reaches the same bucket as the node that has created the backup, and may write and delete
+// objects in it.
+func (b *Backup) probe(ctx context.Context, r report.BackupProbe) (none report.Empty, err error) {
+	raw, err := b.open(ctx, r.URL)
+	if err == nil {
+		_, err = chain.OpenOwn(ctx, raw, b.opts.States.State().ClusterID)
+	}
+	if err != nil {
+		return none, report.AsConflict(err)
+	}
+	name := probeName + b.opts.Self.String()
+	if err = raw.Put(ctx, name, bytes.NewReader(nil)); err == nil {
+		if err = raw.Put(ctx, name, bytes.NewReader(nil)); err == nil {
+			err = errors.New("the object store ignores If-None-Match, so it could overwrite parts of the backup; " +
+				"upgrade it")
+		}
+	}
+	if errors.Is(err, bucket.ErrExists) {
+		err = raw.Delete(ctx, name)
+	}
+	return none, report.AsConflict(err)
+}
+
+func (b *Backup) disable(ctx context.Context, _ report.Empty) (next report.BackupSettings, err error) {
+	_ = b.sync(ctx, lastArchiveTimeout) // best effort: an unreachable bucket is one reason to disable backup
+	err = b.record.Update(ctx, func(settings *report.BackupSettings, _ *cursor) error {
+		wasEnabled := settings.Enabled
+		settings.Enabled = false
+		if next = *settings; !wasEnabled {
+			return job.ErrUnchanged
+		}
+		return nil
+	})
+	return next, report.AsConflict(err)
+}

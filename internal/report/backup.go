@@ -1,0 +1,143 @@
+package report
+
+import "time"
+
+// BackupSettings configure the cluster's backup.
+type BackupSettings struct {
+	// Enabled is false after ctl backup disable. The other fields stay, so that the backup can still be restored.
+	Enabled bool   `json:"enabled"`
+	URL     string `json:"url"` // s3://bucket/prefix or file:///dir; empty if backup was never enabled
+	// BaseSeconds is the longest time between base backups, and ArchiveSeconds that between uploads of the commit log.
+	BaseSeconds    int64 `json:"base_seconds"`
+	ArchiveSeconds int64 `json:"archive_seconds"`
+	// RetentionSeconds is how far the restore window reaches back.
+	RetentionSeconds int64 `json:"retention_seconds"`
+	// DrillSeconds is the time between automatic drills, or 0 for none.
+	DrillSeconds int64 `json:"drill_seconds"`
+	// BytesPerSecond limits each node's upload of SSTables; 0 means no limit. The commit log is never throttled.
+	BytesPerSecond int64 `json:"bytes_per_second"`
+	// LogBytes is how much commit log a node keeps on disk while it cannot upload it.
+	LogBytes int64 `json:"log_bytes"`
+	// Recipients are the age public keys to encrypt to. With none, the backup is not encrypted.
+	Recipients []string `json:"recipients,omitempty"`
+	// Datacenters are the datacenters whose nodes upload. Empty means all.
+	Datacenters []string `json:"datacenters,omitempty"`
+}
+
+// BackupChange enables backup or changes its settings. Null fields keep their value, which is the default at first.
+type BackupChange struct {
+	URL              *string   `json:"url,omitempty"`
+	BaseSeconds      *int64    `json:"base_seconds,omitempty"`
+	ArchiveSeconds   *int64    `json:"archive_seconds,omitempty"`
+	RetentionSeconds *int64    `json:"retention_seconds,omitempty"`
+	DrillSeconds     *int64    `json:"drill_seconds,omitempty"`
+	BytesPerSecond   *int64    `json:"bytes_per_second,omitempty"`
+	LogBytes         *int64    `json:"log_bytes,omitempty"`
+	Recipients       *[]string `json:"recipients,omitempty"`
+	Datacenters      *[]string `json:"datacenters,omitempty"`
+}
+
+// BackupHealth is the result of checking the bucket with the code that plans restores.
+type BackupHealth struct {
+	Checked time.Time `json:"checked"`
+	// Restorable is the newest time to which all tables can be restored. It is null if there is none.
+	Restorable *time.Time `json:"restorable,omitempty"`
+	// Problem says why Restorable is null or lags behind; it is empty if it keeps up.
+	Problem string `json:"problem,omitempty"`
+}
+
+// BackupNode is the state of one node's uploads. The counts are since the node started.
+type BackupNode struct {
+	HostID  string `json:"host_id"`
+	Address string `json:"address"`
+	// Archived is the time before which the node's commit log is in the bucket, and OldestBase that of the oldest of
+	// its tables' newest base backups. Either is null if it is not known or some table has no base backup.
+	Archived     *time.Time `json:"archived,omitempty"`
+	OldestBase   *time.Time `json:"oldest_base,omitempty"`
+	PendingBytes int64      `json:"pending_bytes"` // SSTables that wait for their upload
+	Uploaded     int64      `json:"uploaded_bytes"`
+	Requests     int64      `json:"requests"`
+	Problem      string     `json:"problem,omitempty"` // the current error, or why the node did not respond
+}
+
+// BackupStatus is the response to backup status.
+type BackupStatus struct {
+	Settings BackupSettings `json:"settings"`
+	Health   *BackupHealth  `json:"health,omitempty"` // null if backup was never enabled
+	Nodes    []BackupNode   `json:"nodes"`            // the members that upload
+}
+
+// BackupProbe asks a node whether it can upload to a URL.
+type BackupProbe struct {
+	URL string `json:"url"`
+}
+
+// BackupListRequest asks for the contents of a backup.
+type BackupListRequest struct {
+	// From is the URL of a backup, which needs the administer level. Empty means the cluster's own.
+	From string `json:"from,omitempty"`
+	// Keyspace and Table limit the windows and the dropped tables.
+	Keyspace string `json:"keyspace,omitempty"`
+	Table    string `json:"table,omitempty"`
+	// Datacenters are those that were backed up. For the cluster's own backup, empty means the current setting.
+	Datacenters []string `json:"datacenters,omitempty"`
+}
+
+// BackupList is the contents of a backup.
+type BackupList struct {
+	URL     string         `json:"url"`
+	Cluster string         `json:"cluster"`
+	Windows []BackupWindow `json:"windows"` // oldest first
+	Dropped []BackupDrop   `json:"dropped"` // oldest first
+	Nodes   []BackupChain  `json:"nodes"`   // including former members
+}
+
+// BackupWindow is a stretch of time in which every second can be restored. Both ends are inclusive.
+type BackupWindow struct {
+	From time.Time `json:"from"`
+	To   time.Time `json:"to"`
+}
+
+// BackupDrop is a table that was dropped, or replaced by a restore.
+type BackupDrop struct {
+	Keyspace string    `json:"keyspace"`
+	Table    string    `json:"table"`
+	Time     time.Time `json:"time"`
+}
+
+// BackupChain is what one node has in a backup.
+type BackupChain struct {
+	HostID     string     `json:"host_id"`
+	Archived   *time.Time `json:"archived,omitempty"`    // the end of its commit log archive
+	NewestBase *time.Time `json:"newest_base,omitempty"` // the newest base backup of any table
+	Objects    int64      `json:"objects"`
+	Bytes      int64      `json:"bytes"`
+	Problems   []string   `json:"problems,omitempty"` // missing objects
+}
+
+// BackupVerifyRequest asks to check a backup.
+type BackupVerifyRequest struct {
+	From  string `json:"from,omitempty"`  // see BackupListRequest
+	Quick bool   `json:"quick,omitempty"` // only check that every object exists, without reading it
+}
+
+// Target implements job.Request.
+func (BackupVerifyRequest) Target() string { return "backup" }
+
+// BackupJobRequest starts backup now or backup prune, which have no parameters.
+type BackupJobRequest struct{}
+
+// Target implements job.Request.
+func (BackupJobRequest) Target() string { return "backup" }
+
+// BackupHorizon tells a node to prune its own objects.
+type BackupHorizon struct {
+	URL  string    `json:"url"`  // the backup for which Time was chosen
+	Time time.Time `json:"time"` // the oldest time that must stay restorable
+}
+
+// BackupPruned counts the objects that a node has deleted.
+type BackupPruned struct {
+	Objects int64 `json:"objects"`
+	Bytes   int64 `json:"bytes"`
+}
