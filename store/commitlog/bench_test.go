@@ -69,8 +69,13 @@ func (n nullFS) Create(name string) (vfs.File, error) {
 }
 
 // BenchmarkAppend measures the CPU time of an append without a waiter.
-func BenchmarkAppend(b *testing.B) {
-	l := open(b, nullFS{vfs.NewMem()}, commitlog.Options{})
+func BenchmarkAppend(b *testing.B) { benchmarkAppend(b, commitlog.Options{}) }
+
+// BenchmarkAppendArchiving adds the cost of reading the clock.
+func BenchmarkAppendArchiving(b *testing.B) { benchmarkAppend(b, commitlog.Options{ArchiveBytes: 1}) }
+
+func benchmarkAppend(b *testing.B, opts commitlog.Options) {
+	l := open(b, nullFS{vfs.NewMem()}, opts)
 	payload := make([]byte, 300)
 	tables := []commitlog.TableID{table(1)}
 	b.SetBytes(300)

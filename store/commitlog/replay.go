@@ -80,8 +80,9 @@ func (l *Log) Replay(fn func(r *Record) error) (ReplayStats, error) {
 	if err := l.recordCorruptions(&stats); err != nil {
 		return stats, fmt.Errorf("commitlog: replay: save corrupt data: %w", err)
 	}
-	// Read finds most corruption by itself, but not the loss of the log's end.
-	l.archive.gap = l.archive.gap || len(live) == 0 || stats.Catalog != "" ||
+	// Read finds most corruption by itself, but not the loss of the log's end. Only the catalog can show that the
+	// newest segment is missing, and a crash tears at most its last entries.
+	l.archive.gap = l.archive.gap || len(live) == 0 || len(l.catalog.segments) == 0 ||
 		slices.ContainsFunc(stats.Corruptions, func(d Corruption) bool { return !d.Unconfirmed && !d.Recovered })
 	if err := l.syncContinuity(); err != nil {
 		return stats, err
