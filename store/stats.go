@@ -62,7 +62,7 @@ func (s *Store) LoadBytes() int64 { return s.totalFileBytes.Load() }
 // MemoryBytes returns how much memory the memtables use.
 func (s *Store) MemoryBytes() int64 { return s.memory.budget.Used() }
 
-// MemtableSize returns how many partitions of a table are in memtables, and their size.
+// MemtableSize returns how many partitions of a table are in memtables, and the size of their data.
 func (s *Store) MemtableSize(id schema.TableID) (partitions, bytes int64) {
 	t := s.table(id)
 	if t == nil {
@@ -74,8 +74,9 @@ func (s *Store) MemtableSize(id schema.TableID) (partitions, bytes int64) {
 	}
 	defer v.release()
 	for _, g := range v.memtables() {
-		partitions += int64(g.memtable.Partitions())
-		bytes += g.memtable.Bytes()
+		m := g.memtable.Stats()
+		partitions += int64(m.Partitions)
+		bytes += m.Used - m.Wasted
 	}
 	return partitions, bytes
 }
