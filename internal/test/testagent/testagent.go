@@ -12,6 +12,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"helenus/internal/test/testenv"
 )
 
 // Build builds helenus-agent in a temporary directory and returns its path.
@@ -25,6 +27,7 @@ func Build(t testing.TB) string {
 // BuildAs builds the program at the given path, whose base name must be helenus-agent or ctl.
 func BuildAs(t testing.TB, binary string) {
 	t.Helper()
+	testenv.Uncached()
 	// Use go run with -exec cp instead of go build. go build would link the program every time, whereas go run caches
 	// the linked binary. With -exec cp it copies that binary instead of running it.
 	out, err := exec.Command("go", "run", "-exec", "cp", "helenus/cmd/"+filepath.Base(binary), binary).CombinedOutput()

@@ -36,8 +36,16 @@ func With(d Dependency) bool {
 			panic(fmt.Sprintf("HELENUS_WITH lists %q; use cassandra, clients, cloud, systemd or all", name))
 		}
 	}
-	return slices.Contains(listed, string(d)) || slices.Contains(listed, "all")
+	with := slices.Contains(listed, string(d)) || slices.Contains(listed, "all")
+	if with {
+		Uncached()
+	}
+	return with
 }
+
+// Uncached keeps .ci/test from reusing the result of the calling package. go test does not know which files a
+// subprocess reads, but it does track the variables that a test reads, and .ci/test changes this one in every run.
+func Uncached() { _ = os.Getenv("HELENUS_RUN") }
 
 // Need skips the test unless HELENUS_WITH lists the dependency and all programs are installed.
 func Need(t testing.TB, d Dependency, programs ...string) {
