@@ -35,7 +35,8 @@ test-long:
 
 # Install the packages on hosts with a real systemd; needs root, mmdebstrap and bsdtar, and downloads Debian once.
 test-hosts:
-	HELENUS_WITH=systemd go test -count=1 -timeout 30m -v ./internal/test/systemd
+	HELENUS_WITH=systemd go test -count=1 -timeout 30m -v -run '^Test(Packages|UserDataAndReboot)$$' \
+		./internal/test/systemd ./internal/test/e2e
 
 # Format the code and wrap lines at 120 columns.
 fmt:

@@ -124,6 +124,11 @@ func (s *site) load(servers []*machine.Machine, nodesStop bool) (finish func()) 
 		nodes = append(nodes, &process{t: s.t, host: m.Address.String(), cql: cqlPort, dial: s.dial,
 			username: "orders", password: ordersPassword})
 	}
+	return s.loadNodes(nodes, nodesStop)
+}
+
+// loadNodes is like load, with the addresses and credentials of nodes.
+func (s *site) loadNodes(nodes []*process, nodesStop bool) (finish func()) {
 	l := newLoad(s.t, helenus.Quorum, 0, nodes...)
 	l.pause, l.perConnection, l.mixed = 20*time.Millisecond, 100, true
 	for _, r := range slices.Concat(l.rows...) {

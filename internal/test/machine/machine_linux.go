@@ -22,6 +22,7 @@ import (
 // Machine is a server or a workstation. Its methods must be called from one goroutine at a time, except Try.
 type Machine struct {
 	*netns.Host
+	Shell
 	// Home is the working directory of commands, and their $HOME.
 	Home string
 	// Log has the output of all runs of the agent.
@@ -57,6 +58,7 @@ func New(t *testing.T, count int) (servers []*Machine, workstation *Machine) {
 	var all []*Machine
 	for i, host := range network.Hosts {
 		m := &Machine{Host: host, Home: t.TempDir(), t: t, root: t.TempDir(), bin: bin}
+		m.Shell = NewShell(t, host.Address.String(), m.Try)
 		if all = append(all, m); i < count {
 			m.makeServer()
 		}
@@ -146,37 +148,6 @@ func (m *Machine) Try(script string) (string, error) {
 	return out.String(), err
 }
 
-// Run is like Try, but ends the test unless the script succeeds and its output contains all of want.
-func (m *Machine) Run(script string, want ...string) string {
-	m.t.Helper()
-	out, err := m.Try(script)
-	if err != nil {
-		m.t.Fatalf("%s$ %s\n%s%v", m.Address, script, out, err)
-	}
-	m.expect(script, out, want)
-	return out
-}
-
-// Fail is like Run for a script that must fail.
-func (m *Machine) Fail(script string, want ...string) {
-	m.t.Helper()
-	out, err := m.Try(script)
-	if err == nil {
-		m.t.Fatalf("%s$ %s\n%swant an error", m.Address, script, out)
-	}
-	m.expect(script, out, want)
-}
-
-func (m *Machine) expect(script, out string, want []string) {
-	m.t.Helper()
-	m.t.Logf("%s$ %s\n%s", m.Address, script, out)
-	for _, text := range want {
-		if !strings.Contains(out, text) {
-			m.t.Errorf("the output lacks %q", text)
-		}
-	}
-}
-
 // StartAgent runs the agent as the user helenus, and waits until it serves clients. Like systemd, it starts the agent
 // again after ctl has stopped it.
 func (m *Machine) StartAgent() {
@@ -251,6 +222,7 @@ func Section(t *testing.T, file, heading string) string {
 	text, err := os.ReadFile(file)
 	check(t, err)
 	_, section, found := strings.Cut(string(text), "\n## "+heading+"\n")
+	section = "\n" + section // so that Blocks finds a block right below the heading
 	if !found {
 		t.Fatalf("%s has no section %q", file, heading)
 	}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus/internal/pause"
+	"helenus/internal/test/machine"
 	"helenus/internal/test/netns"
 	"helenus/internal/test/testenv"
 )
@@ -39,6 +40,7 @@ const (
 // Host is a machine that runs systemd. Try may be called from any goroutine while the host is up; the other methods
 // belong to the test's goroutine.
 type Host struct {
+	machine.Shell
 	// Net is the host's network namespace. Its Start method runs one of this machine's programs there.
 	Net  *netns.Host
 	Name string
@@ -67,6 +69,7 @@ func New(t testing.TB, n int) []*Host {
 	var hosts []*Host
 	for i, ns := range network.Hosts {
 		h := &Host{Net: ns, Name: fmt.Sprint("host", i+1), t: t, image: image, dir: t.TempDir()}
+		h.Shell = machine.NewShell(t, h.Name, h.Try)
 		for _, dir := range []string{"upper", "work", "root"} {
 			h.check(os.Mkdir(filepath.Join(h.dir, dir), 0o755))
 		}
@@ -191,16 +194,6 @@ func (h *Host) PowerOff() {
 		h.check(os.Remove(group))
 	}
 	h.check(os.Mkdir(h.cgroup, 0o755))
-}
-
-// Run is like Try, but fails the test if the script fails.
-func (h *Host) Run(script string) string {
-	h.t.Helper()
-	out, err := h.Try(script)
-	if err != nil {
-		h.t.Fatalf("%s: %s: %v\n%s", h.Name, script, err, out)
-	}
-	return out
 }
 
 // Try runs a shell script as root in /root, without a terminal, and returns its standard output and error, trimmed. The

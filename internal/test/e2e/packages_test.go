@@ -1,4 +1,6 @@
-package systemd
+//go:build linux
+
+package e2e
 
 import (
 	"encoding/json"
@@ -10,15 +12,17 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/test/machine"
+	"helenus/internal/test/systemd"
 	"helenus/internal/test/testenv"
 )
 
 // TestPackages follows the README and the installation guide on three hosts and an operator's machine.
 func TestPackages(t *testing.T) {
-	all := New(t, 4)
-	c := &cluster{T: t, nodes: all[:3], laptop: all[3]}
-	c.old = BuildPackages(t, "BUILD=old")
-	c.next = BuildPackages(t, "BUILD=next", "VERSION=99.0.0", "FORMATS=deb")
+	all := systemd.New(t, 4)
+	c := &packaged{T: t, nodes: all[:3], laptop: all[3]}
+	c.old = systemd.BuildPackages(t, "BUILD=old")
+	c.next = systemd.BuildPackages(t, "BUILD=next", "VERSION=99.0.0", "FORMATS=deb")
 	t.Run("rpm and apk", func(t *testing.T) { checkContents(t, c.old) })
 	step := func(name string, do func()) {
 		t.Log(name)
@@ -29,25 +33,26 @@ func TestPackages(t *testing.T) {
 	step("boot", c.boot)
 	step("install", c.install)
 	step("administer", c.administer)
-	load := StartLoad(t, c.laptop, c.nodes)
+	finish := c.load()
 	step("upgrade and downgrade", c.upgrade)
 	step("break the configuration", c.misconfigure)
 	step("reboot", c.reboot)
-	step("check the rows", load.Finish)
+	step("check the rows", finish)
 	step("run the container image", c.container)
 	step("lose a disk", c.loseDisk)
 	step("purge", c.purge)
 }
 
-type cluster struct {
+// packaged is a cluster that is installed from the OS packages.
+type packaged struct {
 	*testing.T
-	nodes     []*Host
-	laptop    *Host
+	nodes     []*systemd.Host
+	laptop    *systemd.Host
 	old, next string // directories with the packages of two builds
 }
 
-// one returns the only file that matches a pattern.
-func one(t *testing.T, dir, pattern string) string {
+// onlyFile returns the only file that matches a pattern.
+func onlyFile(t *testing.T, dir, pattern string) string {
 	t.Helper()
 	files, err := filepath.Glob(filepath.Join(dir, pattern))
 	if len(files) != 1 {
@@ -56,7 +61,7 @@ func one(t *testing.T, dir, pattern string) string {
 	return files[0]
 }
 
-func (c *cluster) read(path string) string {
+func (c *packaged) read(path string) string {
 	text, err := os.ReadFile("../../../" + path)
 	if err != nil {
 		c.Fatal(err)
@@ -64,50 +69,44 @@ func (c *cluster) read(path string) string {
 	return string(text)
 }
 
-// commands returns the indented lines in a section of a page, of which there must be n.
-func (c *cluster) commands(page, heading string, n int) (out []string) {
+// commands returns the lines of the code blocks in a section of a page, of which there must be n.
+func (c *packaged) commands(page, heading string, n int) []string {
 	c.Helper()
-	_, text, _ := strings.Cut(c.read(page), "\n## "+heading+"\n")
-	text, _, _ = strings.Cut(text, "\n## ")
-	for line := range strings.Lines(text) {
-		if strings.HasPrefix(line, "    ") {
-			out = append(out, strings.TrimSpace(line))
-		}
+	text := strings.Join(machine.Blocks(machine.Section(c.T, "../../../"+page, heading)), "")
+	lines := strings.Split(strings.TrimSpace(text), "\n")
+	if len(lines) != n {
+		c.Fatalf("%s has these commands under %q, want %d: %q", page, heading, n, lines)
 	}
-	if len(out) != n {
-		c.Fatalf("%s has these commands under %q, want %d: %q", page, heading, n, out)
-	}
-	return out
+	return lines
 }
 
-// prints runs a script that must succeed and print want.
-func (c *cluster) prints(h *Host, script, want string) {
-	c.Helper()
-	if out := h.Run(script); !strings.Contains(out, want) {
-		c.Fatalf("%s: %s: no %q in\n%s", h.Name, script, want, out)
+// load starts a checked load from the operator's machine, as the first superuser.
+func (c *packaged) load() (finish func()) {
+	const passwordFile = "/var/lib/helenus/data/first-superuser-password"
+	first := c.nodes[0]
+	s := &site{t: c.T, desk: &machine.Machine{Host: c.laptop.Net}}
+	s.trust(first.Run("ctl cert ca > ca.pem; cat ca.pem"))
+	first.Run("ctl cql 10.0.0.1 --certfile ca.pem -u cassandra -pwf " + passwordFile + ` -e "` +
+		registersSchema("'datacenter1': 3") + `"`)
+	password := first.Run("cat " + passwordFile)
+	var nodes []*process
+	for _, h := range c.nodes {
+		nodes = append(nodes, &process{t: c.T, host: h.Net.Address.String(), cql: cqlPort, dial: s.dial,
+			username: "cassandra", password: password})
 	}
-}
-
-// fails runs a script that must fail and print want.
-func (c *cluster) fails(h *Host, script, want string) string {
-	c.Helper()
-	out, err := h.Try(script)
-	if err == nil || !strings.Contains(out, want) {
-		c.Fatalf("%s: %s: %v, want a failure with %q\n%s", h.Name, script, err, want, out)
-	}
-	return out
+	return s.loadNodes(nodes, true)
 }
 
 // staysDown starts a node that cannot run, and checks that systemd gives up at once.
-func (c *cluster) staysDown(h *Host, reason string) {
+func (c *packaged) staysDown(h *systemd.Host, reason string) {
 	c.Helper()
-	c.fails(h, "systemctl restart helenus", "")
-	c.prints(h, "echo $(systemctl show --value -p ExecMainStatus -p ActiveState helenus)", "6 failed")
+	h.Fail("systemctl restart helenus")
+	h.Run("echo $(systemctl show --value -p ExecMainStatus -p ActiveState helenus)", "6 failed")
 	h.Await("journalctl --no-pager -u helenus -n 10 | grep -F '" + reason + "'")
 }
 
 // awaitAllUp waits until every node sees all three as up.
-func (c *cluster) awaitAllUp() {
+func (c *packaged) awaitAllUp() {
 	c.Helper()
 	for _, h := range c.nodes {
 		h.Await(`test "$(ctl status | grep -c ^UN)" = 3`)
@@ -115,7 +114,7 @@ func (c *cluster) awaitAllUp() {
 }
 
 // boot starts the hosts. The operator can log in to each node as ops, who may use sudo.
-func (c *cluster) boot() {
+func (c *packaged) boot() {
 	for _, h := range c.nodes {
 		// A busy test machine must not cause timeouts.
 		h.WriteFile("/etc/systemd/system.conf.d/test.conf", []byte("[Manager]\nDefaultEnvironment="+
@@ -135,20 +134,20 @@ func (c *cluster) boot() {
 		h.AwaitStartup()
 		h.Run("useradd --create-home --password '*' ops")
 		h.WriteFile("/home/ops/.ssh/authorized_keys", []byte(key+"\n"), 0o644)
-		deb := one(c.T, c.old, "*.deb")
+		deb := onlyFile(c.T, c.old, "*.deb")
 		h.Copy(deb, "/root/dist/"+filepath.Base(deb))
 	}
 }
 
 // install runs the README's commands. The third node keeps its data on two disks.
-func (c *cluster) install() {
+func (c *packaged) install() {
 	readme := c.commands("README.md", "Install on real machines", 5)
 	first, second, third := c.nodes[0], c.nodes[1], c.nodes[2]
 	first.Run(readme[0])
 	c.staysDown(first, "helenus-agent init")
-	c.fails(first, readme[1]+" --data /home/helenus", "helenus.service has no access to /home")
-	c.prints(first, readme[1], "Created cluster")
-	c.prints(first, readme[1], "already belongs")
+	first.Fail(readme[1]+" --data /home/helenus", "helenus.service has no access to /home")
+	first.Run(readme[1], "Created cluster")
+	first.Run(readme[1], "already belongs")
 	join := strings.Replace(readme[4], "TOKEN", regexp.MustCompile(`helenus1-\S+`).FindString(first.Run(readme[2])), 1)
 	second.Run(readme[3])
 	second.Run(join)
@@ -158,22 +157,22 @@ func (c *cluster) install() {
 	third.Run("umask 077; " + join + " --address port --data /mnt/disk1 --data /mnt/disk2")
 	c.awaitAllUp()
 	for _, h := range c.nodes {
-		c.prints(h, "stat -c %U /proc/$(systemctl show --value -p MainPID helenus)", "helenus")
+		h.Run("stat -c %U /proc/$(systemctl show --value -p MainPID helenus)", "helenus")
 		if out := h.Run("find /var/lib/helenus /mnt ! -user helenus ! -name mnt ! -name lost+found"); out != "" {
 			c.Errorf("%s: the service does not own\n%s", h.Name, out)
 		}
-		c.prints(h, "journalctl -u helenus", "Starting listening for CQL clients")
-		c.prints(h, "journalctl -u helenus", "Startup complete")
+		h.Run("journalctl -u helenus", "Starting listening for CQL clients")
+		h.Run("journalctl -u helenus", "Startup complete")
 	}
 }
 
 // administer checks who may use the admin socket, and that --all reports every node's error over ssh.
-func (c *cluster) administer() {
+func (c *packaged) administer() {
 	first := c.nodes[0]
-	c.fails(first, "sudo -u ops ctl status", "helenus")
+	first.Fail("sudo -u ops ctl status", "helenus")
 	first.Run("usermod -aG helenus ops; ctl -h 10.0.0.1 status")
-	c.prints(c.laptop, "ctl whoami", "ops")
-	out := c.fails(c.laptop, "ctl flush --all missing -o json", "")
+	c.laptop.Run("ctl whoami", "ops")
+	out := c.laptop.Fail("ctl flush --all missing -o json")
 	var results []struct{ Error string }
 	if err := json.Unmarshal([]byte(out), &results); err != nil || len(results) != 3 ||
 		slices.ContainsFunc(results, func(r struct{ Error string }) bool {
@@ -183,23 +182,23 @@ func (c *cluster) administer() {
 	}
 }
 
-func (c *cluster) upgrade() {
+func (c *packaged) upgrade() {
 	command := c.commands("docs/operations/install.md", "Upgrade", 1)[0]
-	c.fails(c.laptop, "ctl rolling upgrade --all", "already runs the installed build old")
+	c.laptop.Fail("ctl rolling upgrade --all", "already runs the installed build old")
 	for _, to := range [][2]string{{c.next, "next"}, {c.old, "old"}} {
 		for _, h := range c.nodes {
-			h.Copy(one(c.T, to[0], "*.deb"), "/home/ops/helenus.deb")
+			h.Copy(onlyFile(c.T, to[0], "*.deb"), "/home/ops/helenus.deb")
 		}
 		c.laptop.Run(command)
 		for _, h := range c.nodes {
-			c.prints(h, "ctl version -v", to[1])
+			h.Run("ctl version -v", to[1])
 		}
 	}
 }
 
 // misconfigure checks that ctl rolling leaves a node running that could not start again, and that such a node does not
 // restart in a loop.
-func (c *cluster) misconfigure() {
+func (c *packaged) misconfigure() {
 	h := c.nodes[1]
 	const mainPID, restore = "systemctl show --value -p MainPID helenus", "cp -a saved/. /etc/helenus; cd /etc/helenus; "
 	pid := h.Run("cp -a /etc/helenus saved; " + mainPID)
@@ -212,9 +211,9 @@ func (c *cluster) misconfigure() {
 	}
 	for _, m := range mistakes {
 		h.Run(restore + m[0])
-		c.fails(c.laptop, "ctl rolling restart --all", m[1])
+		c.laptop.Fail("ctl rolling restart --all", m[1])
 	}
-	c.fails(h, "sudo helenus-agent --check", "key: permission denied")
+	h.Fail("sudo helenus-agent --check", "key: permission denied")
 	if now := h.Run(mainPID); now != pid {
 		c.Fatalf("the node was restarted: its process is %s, and was %s", now, pid)
 	}
@@ -228,7 +227,7 @@ func (c *cluster) misconfigure() {
 }
 
 // reboot restarts the host with the data disks. They are noauto, so only the service's dependency mounts them.
-func (c *cluster) reboot() {
+func (c *packaged) reboot() {
 	h := c.nodes[2]
 	h.Reboot()
 	h.AwaitStartup()
@@ -239,7 +238,7 @@ func (c *cluster) reboot() {
 }
 
 // container runs the files, user and environment of the Containerfile in a chroot.
-func (c *cluster) container() {
+func (c *packaged) container() {
 	h := c.laptop
 	for _, program := range []string{"ctl", "helenus-agent"} {
 		h.Copy(c.old+"/package/"+program, "/image/usr/bin/"+program)
@@ -255,28 +254,28 @@ func (c *cluster) container() {
 		h.Await("journalctl -u " + unit + " | grep 'Startup complete' || ! systemctl is-active " + unit)
 	}
 	start("open")
-	c.prints(h, run+"ctl status", "UN  10.0.0.4")
-	c.fails(c.nodes[0], "ctl -h 10.0.0.4 status", "it has no admin_address")
-	c.prints(c.nodes[0], `ctl cql 10.0.0.4 -e "SELECT data_center FROM system.local"`, "east")
+	h.Run(run+"ctl status", "UN  10.0.0.4")
+	c.nodes[0].Fail("ctl -h 10.0.0.4 status", "it has no admin_address")
+	c.nodes[0].Run(`ctl cql 10.0.0.4 -e "SELECT data_center FROM system.local"`, "east")
 	h.Run("systemctl stop open; rm -r /image/var/lib/helenus/*")
 	h.Run(run + "helenus-agent init --cluster secure")
 	start("secure")
-	c.prints(h, run+"ctl cert ca", "BEGIN CERTIFICATE")
+	h.Run(run+"ctl cert ca", "BEGIN CERTIFICATE")
 	h.Run("systemctl stop secure")
 }
 
 // loseDisk checks that the first node does not found a second cluster when it has lost its data.
-func (c *cluster) loseDisk() {
+func (c *packaged) loseDisk() {
 	h := c.nodes[0]
 	h.Run("systemctl stop helenus; rm -r /var/lib/helenus/*")
 	c.staysDown(h, "this node has no key")
-	c.fails(h, c.commands("README.md", "Install on real machines", 5)[1], "already belongs to a cluster")
+	h.Fail(c.commands("README.md", "Install on real machines", 5)[1], "already belongs to a cluster")
 }
 
-func (c *cluster) purge() {
+func (c *packaged) purge() {
 	h := c.nodes[2]
 	h.Run(c.commands("docs/operations/install.md", "Uninstall", 1)[0] + " --yes")
-	c.fails(h, "systemctl is-active helenus", "inactive")
+	h.Fail("systemctl is-active helenus", "inactive")
 	if left := h.Run("find /etc /usr /run -name '*helenus*' ! -path '/run/systemd/*'"); left != "" {
 		c.Errorf("the purge has left\n%s", left)
 	}
@@ -294,18 +293,18 @@ func checkContents(t *testing.T, dist string) {
 		return string(out)
 	}
 	deb, rpm, apk := t.TempDir(), t.TempDir(), t.TempDir()
-	run("dpkg-deb", "--extract", one(t, dist, "*.deb"), deb)
-	run("bsdtar", "-xf", one(t, dist, "*.rpm"), "-C", rpm)
-	run("bsdtar", "-xf", one(t, dist, "*.apk"), "-C", apk)
+	run("dpkg-deb", "--extract", onlyFile(t, dist, "*.deb"), deb)
+	run("bsdtar", "-xf", onlyFile(t, dist, "*.rpm"), "-C", rpm)
+	run("bsdtar", "-xf", onlyFile(t, dist, "*.apk"), "-C", apk)
 	for _, dir := range []string{rpm, apk} {
 		run("diff", "--recursive", "--exclude=.*", deb, dir)
 		if out := run(dir+"/usr/bin/helenus-agent", "--version"); !strings.Contains(out, "(old)") {
 			t.Errorf("version: %s", out)
 		}
 	}
-	one(t, deb, "usr/share/doc/helenus/docs/operations/install.md")
-	one(t, deb, "usr/share/man/man1/ctl.1.gz")
-	header, err := os.ReadFile(one(t, dist, "*.rpm"))
+	onlyFile(t, deb, "usr/share/doc/helenus/docs/operations/install.md")
+	onlyFile(t, deb, "usr/share/man/man1/ctl.1.gz")
+	header, err := os.ReadFile(onlyFile(t, dist, "*.rpm"))
 	for script, inAPK := range map[string]string{"installed.sh": ".post-install", "removing.sh": ".pre-deinstall",
 		"removed.sh": ".post-deinstall"} {
 		script = "../../../cmd/packages/" + script
