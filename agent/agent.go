@@ -69,6 +69,8 @@ type Net interface {
 	Listen(ctx context.Context, address string) (net.Listener, error)
 	ListenPacket(ctx context.Context, address string) (net.PacketConn, error)
 	Dial(ctx context.Context, address string) (net.Conn, error)
+	// DialFrom is like Dial, but the connection comes from the local address source where that is possible.
+	DialFrom(ctx context.Context, source netip.Addr, address string) (net.Conn, error)
 }
 
 // Env is everything that a node takes from its environment.

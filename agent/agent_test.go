@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"net"
 	"net/http/httptest"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -50,6 +51,10 @@ func (portZero) ListenPacket(context.Context, string) (net.PacketConn, error) {
 
 func (portZero) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
+func (p portZero) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
+	return p.Dial(ctx, address)
 }
 
 // deterministicRand returns a source of bytes that differ between calls but not between runs.

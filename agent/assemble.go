@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"net"
 	"runtime"
 	"slices"
@@ -157,7 +158,7 @@ func (a *Agent) unlessDiskFull(err error) error {
 func (a *Agent) dataDir() string { return a.cfg.DataDirectories[0] }
 
 func (a *Agent) openCluster(p token.Partitioner) error {
-	err := catalog.CheckDataDir(a.env.FS, a.dataDir())
+	err := catalog.CheckDataDir(a.env.FS, a.dataDir(), MetadataDir(a.dataDir()))
 	if err != nil {
 		return helenus.Misconfigured(err)
 	}
@@ -252,7 +253,7 @@ func (a *Agent) openAudit() (err error) {
 }
 
 func (a *Agent) openClock() (err error) {
-	if a.clock, err = clock.Open(a.plainFS, a.dataDir()+"/metadata/clock", a.env.Now,
+	if a.clock, err = clock.Open(a.plainFS, MetadataDir(a.dataDir())+"/clock", a.env.Now,
 		a.loggers.For(settings.LogRing)); err != nil {
 		return err
 	}
@@ -289,7 +290,7 @@ func (a *Agent) openStore(p token.Partitioner) (err error) {
 
 // openNetwork creates gossip, the wire and the member directory. They send nothing until Run is called.
 func (a *Agent) openNetwork() (err error) {
-	if a.generation, err = gossip.NextGeneration(a.env.FS, a.dataDir()+"/metadata", a.env.Now(),
+	if a.generation, err = gossip.NextGeneration(a.env.FS, MetadataDir(a.dataDir()), a.env.Now(),
 		a.env.Log); err != nil {
 		return err
 	}
@@ -399,7 +400,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		Applied:         func(s *meta.State) { a.backup.Applied(s) },
 		TruncateTimeout: func() time.Duration { return a.settings.Config().TruncateTimeout },
 		FS:              a.env.FS,
-		File:            a.dataDir() + "/metadata/truncated",
+		File:            MetadataDir(a.dataDir()) + "/truncated",
 		Log:             a.env.Log,
 	})
 	ledger, err := paxos.NewLedger(a.cluster.State())
@@ -597,7 +598,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 			return a.mover.Fetch(ctx, c.From, c.Table, c.Ranges, c.Keep, c.Total, c.Done)
 		},
 		FS:       a.plainFS,
-		HashFile: a.dataDir() + "/metadata/hashes",
+		HashFile: MetadataDir(a.dataDir()) + "/hashes",
 		Now:      a.clock.Now,
 		Rand:     a.env.Rand,
 		Panics:   a.panics,
@@ -620,7 +621,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Confirm:     a.replica.Confirm,
 		OnWaiting:   a.trouble.Raise,
 		FS:          a.env.FS,
-		Cursor:      a.dataDir() + "/metadata/copied",
+		Cursor:      MetadataDir(a.dataDir()) + "/copied",
 		Log:         log,
 	})
 	a.topology = topology.New(topology.Options{
@@ -785,6 +786,7 @@ func (a *Agent) openAdmin() error {
 		ServesCQL:    func() bool { return a.Address() != "" },
 		Mode:         a.service.Mode,
 		FlushErrors:  a.store.FlushErrors,
+		AWS:          a.awsStatus,
 		Certificates: a.certs.InUse,
 		Blocked:      a.members.Blocked,
 		Node:         &handlers,
@@ -829,7 +831,7 @@ func (a *Agent) openAdmin() error {
 		Release:   helenus.ReleaseVersion,
 		Member:    a.members.Node,
 		Self:      a.node.Broadcast.Addr().String(),
-		Addresses: a.ownAddresses(),
+		Addresses: slices.Collect(maps.Values(a.ownAddresses())),
 		Auth:      a.auth,
 		TLS:       a.certs.Admin.ForServer(),
 		Audit:     a.audit,

@@ -98,3 +98,10 @@ func (a *Agent) vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	}
 	return a.fleet.Vouch(ctx, from, claimed)
 }
+
+func (a *Agent) awsStatus() *report.AWS {
+	if a.fleet == nil {
+		return nil
+	}
+	return a.fleet.Status()
+}

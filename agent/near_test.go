@@ -34,6 +34,10 @@ func (a *asked) Dial(_ context.Context, address string) (net.Conn, error) {
 	return near, nil
 }
 
+func (a *asked) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
+	return a.Dial(ctx, address)
+}
+
 // askedPackets notes where packets go.
 type askedPackets struct {
 	net.PacketConn

@@ -38,17 +38,20 @@ func (realNet) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return d.DialContext(ctx, "tcp", address)
 }
 
-// dialPeer connects to another node. On a host with several addresses, the kernel might choose a source address that
-// the peer does not know as this node's, so the connection is bound to listen_address. The kernel treats loopback
-// differently, and internode.Gate allows for that.
-func (a *Agent) dialPeer(ctx context.Context, address string) (net.Conn, error) {
-	source := a.node.Listen.Addr()
-	to, err := netip.ParseAddrPort(address)
-	if _, real := a.env.Net.(realNet); !real || err != nil || source.IsLoopback() || source.Is4() != to.Addr().Is4() {
-		return a.env.Net.Dial(ctx, address)
+// DialFrom implements Net. It does not bind to a loopback address, because the kernel treats those differently, and
+// internode.Gate allows for that.
+func (realNet) DialFrom(ctx context.Context, source netip.Addr, address string) (net.Conn, error) {
+	var d net.Dialer
+	if to, err := netip.ParseAddrPort(address); err == nil && !source.IsLoopback() && source.Is4() == to.Addr().Is4() {
+		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	}
-	d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))}
 	return d.DialContext(ctx, "tcp", address)
+}
+
+// dialPeer connects to another node. On a host with several addresses, the kernel might choose a source address that
+// the peer does not know as this node's, so the connection is bound to listen_address.
+func (a *Agent) dialPeer(ctx context.Context, address string) (net.Conn, error) {
+	return a.env.Net.DialFrom(ctx, a.node.Listen.Addr(), address)
 }
 
 // listeners are the sockets of a node.
@@ -139,8 +142,9 @@ func (a *Agent) openLocal(ctx context.Context, d *listeners) (err error) {
 	return nil
 }
 
-// ownAddresses returns the IP addresses that the configuration gives this node.
-func (a *Agent) ownAddresses() (out []netip.Addr) {
+// ownAddresses returns the IP addresses that the configuration gives this node, by the name or address that it uses.
+func (a *Agent) ownAddresses() map[string]netip.Addr {
+	out := map[string]netip.Addr{}
 	for _, host := range []string{a.cfg.ListenAddress, a.cfg.BroadcastAddress, a.cfg.RPCAddress,
 		a.cfg.BroadcastRPCAddress, a.cfg.AdminAddress} {
 		if host == "" {
@@ -148,7 +152,7 @@ func (a *Agent) ownAddresses() (out []netip.Addr) {
 		}
 		// 0.0.0.0 is left out, because some browsers let any web page reach this machine by it.
 		if addr, err := a.env.Resolve.Resolve(context.Background(), host); err == nil && !addr.IsUnspecified() {
-			out = append(out, addr)
+			out[host] = addr
 		}
 	}
 	return out

@@ -47,12 +47,9 @@ func (a *Agent) loadCredentials() (err error) {
 // certificateHosts returns the addresses and names at which clients may reach this node.
 func (a *Agent) certificateHosts() []string {
 	hosts := []string{"localhost", "127.0.0.1", "::1"}
-	for _, host := range []string{a.cfg.ListenAddress, a.cfg.BroadcastAddress, a.cfg.RPCAddress,
-		a.cfg.BroadcastRPCAddress, a.cfg.AdminAddress} {
+	for host, at := range a.ownAddresses() {
 		// Drivers connect to the addresses in system.peers, so a name is not enough.
-		if at, err := a.env.Resolve.Resolve(context.Background(), host); err == nil && !at.IsUnspecified() {
-			hosts = append(hosts, host, at.String())
-		}
+		hosts = append(hosts, host, at.String())
 	}
 	if a.place != nil && a.place.Broadcast().IsValid() {
 		hosts = append(hosts, a.place.Broadcast().String())

@@ -26,7 +26,7 @@ const restoreTimeout = time.Minute
 func (a *Agent) openLineage() (err error) {
 	a.lineage, err = lineage.Open(lineage.Options{
 		FS:          a.env.FS,
-		File:        a.dataDir() + "/metadata/lineage",
+		File:        MetadataDir(a.dataDir()) + "/lineage",
 		Self:        a.cluster.Self(),
 		AcceptStale: a.cfg.AcceptStaleData,
 		Rand:        a.env.Rand,

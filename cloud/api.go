@@ -26,6 +26,9 @@ type Group struct {
 	Name      string
 	Desired   int
 	Instances []string // their IDs
+	// Retained lists those of Instances whose termination the group has given up, because their lifecycle hook was not
+	// completed. They keep running until an operator terminates them.
+	Retained []string
 }
 
 // Object is the content of an S3 object.

@@ -150,8 +150,10 @@ func TestPages(t *testing.T) {
 		code   int
 		want   []string
 	}{
-		{"/", 200, []string{"1 of 3 nodes is down", "10.0.0.3 is down.", "10.0.0.2 is joining",
-			"repair is overdue for 2 of 9 ranges", "4 KiB", "streaming data from other nodes", "10%", "about 40 s left",
+		{"/", 200, []string{"1 of 3 nodes is down", "10.0.0.3: The node is down.",
+			"10.0.0.2 is joining",
+			"Repair is overdue for shop.orders (2 of 9 ranges)", "4 KiB", "streaming data from other nodes", "10%",
+			"about 40 s left",
 			"25%", "90 s left", "shop.orders", "2,400"}},
 		{"/", 200, []string{"3,400</b> reads", "<td>91%", "<td>37%", "3 GiB", "7 MiB/s", ">1,700<", "compaction failed",
 			"10.0.0.3 was marked down", "1 finding</a>, 1 critical", "has no data from 10.0.0.3, not",

@@ -263,7 +263,7 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 	if at == nil {
 		return report.Errorf(report.NotFound, "No node has the address or host ID %s.", p.Node)
 	}
-	slices.SortFunc(p.Members, overview.CompareAddresses)
+	slices.SortFunc(p.Members, report.CompareAddresses)
 	all, err := operation.Settings.Ask(ctx, at, report.Empty{})
 	if err != nil {
 		return err

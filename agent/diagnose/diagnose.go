@@ -38,10 +38,12 @@ type Options struct {
 	Mode         func() report.Mode
 	FlushErrors  func() []error // see store.Store.FlushErrors
 	Certificates func() []report.HostCertificate
-	Blocked      func(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
-	Node         operation.Node                                  // this node
-	Member       func(name string) (operation.Node, error)
-	Now          func() time.Time
+	// returns nil unless the node runs the automation for EC2
+	AWS     func() *report.AWS
+	Blocked func(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
+	Node    operation.Node                                  // this node
+	Member  func(name string) (operation.Node, error)
+	Now     func() time.Time
 }
 
 // Admin diagnoses one node and its cluster. It is safe for concurrent use.
@@ -105,6 +107,7 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		Listeners:     a.listeners(ctx),
 		Certificates:  a.opts.Certificates(),
 		Mode:          a.opts.Mode(),
+		AWS:           a.opts.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
 	for _, err := range a.opts.FlushErrors() {

@@ -38,6 +38,7 @@ func TestGrowth(t *testing.T) {
 		Resolve:      func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
 		Mode:         func() report.Mode { return report.Serving },
 		FlushErrors:  func() []error { return []error{errors.New("denied")} },
+		AWS:          func() *report.AWS { return nil },
 		ServesCQL:    func() bool { return true },
 		Certificates: func() []report.HostCertificate { return nil },
 		Blocked:      func(context.Context) ([]helenus.HostID, error) { return nil, nil },

@@ -166,10 +166,9 @@ func retire(
 	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
 	if count(s, s.Security, region, group.Name,
 		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) <= group.Desired {
-		// A small cluster has one voter, and so has a cluster of three for a moment after a replacement. A decommission
-		// hands the vote over, but a drain does not.
-		if slices.Equal(s.Voters, []helenus.HostID{self}) {
-			return 0, errors.New("this node is the only metadata voter")
+		// A decommission hands the vote over, but a drain does not.
+		if err := majorityWithout(s, self, alive); err != nil {
+			return 0, err
 		}
 		return byDrain, nil
 	}
@@ -199,6 +198,24 @@ func mayDrainForEvent(
 		return fmt.Errorf("member %s is draining", p.Draining)
 	}
 	return othersUp(s, self, alive)
+}
+
+// voterPatience is how long a notice waits for majorityWithout. It leaves half of a spot notice for the drain.
+const voterPatience = time.Minute
+
+// majorityWithout returns an error if the metadata needs this node's vote. Nothing can be replaced after such a node is
+// gone. In a cluster of three, each survivor is needed during a replacement, which ends with a moment in which one of
+// them is the only voter.
+func majorityWithout(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
+	others := slices.DeleteFunc(slices.Clone(s.Voters),
+		func(id helenus.HostID) bool { return id == self || !alive(id) })
+	switch {
+	case !s.IsVoter(self) || 2*len(others) > len(s.Voters):
+		return nil
+	case len(s.Voters) == 1:
+		return errors.New("this node is the only metadata voter")
+	}
+	return errors.New("the metadata voters have no majority without this node")
 }
 
 // othersUp returns an error if a member other than self is down.

@@ -62,7 +62,8 @@ type Options struct {
 
 // Fleet is a node's part of the automation.
 type Fleet struct {
-	opts        Options
+	opts        Options // its Cloud is monitor
+	monitor     *monitor
 	record      job.Record[struct{}, progress]
 	terminating atomic.Bool // the latest Notices.Terminating
 }
@@ -73,7 +74,7 @@ type progress struct {
 	Open bool `json:"open"`
 	// Retiring is the last node that was allowed to complete its lifecycle hook. No other may while it is a member.
 	Retiring helenus.HostID `json:"retiring"`
-	// Draining is the last node that has drained for a scheduled event, at DrainingSince.
+	// Draining is the last node that has drained for a notice, at DrainingSince.
 	Draining      helenus.HostID `json:"draining,omitzero"`
 	DrainingSince time.Time      `json:"draining_since,omitzero"`
 }
@@ -87,7 +88,9 @@ const (
 
 // New returns a Fleet. It does not contact AWS.
 func New(opts Options) *Fleet {
-	return &Fleet{opts: opts,
+	m := &monitor{Cloud: opts.Cloud, cluster: opts.Cluster, failures: map[string]failure{}}
+	opts.Cloud = m
+	return &Fleet{opts: opts, monitor: m,
 		record: job.Record[struct{}, progress]{Kind: "ec2", States: opts.States, Commit: opts.Commit}}
 }
 
@@ -99,6 +102,7 @@ func (f *Fleet) Controllers() []job.Controller {
 	all := []job.Controller{
 		{Kind: "ec2 bucket", OnLeader: publisher.step},
 		{Kind: "ec2 instances", OnNode: tracker.recordSelf, OnLeader: tracker.checkOthers},
+		{Kind: "ec2 groups", OnNode: f.monitor.step},
 		{Kind: "ec2 notices", OnNode: watcher.step},
 		{Kind: "ec2 lifecycle hook", OnNode: (&retiree{Fleet: f}).step},
 	}

@@ -2,11 +2,13 @@ package fleet
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
 	"time"
 
+	"helenus"
 	"helenus/agent/job"
 	"helenus/cloud"
 	"helenus/internal/meta"
@@ -18,6 +20,7 @@ type watcher struct {
 	*Fleet
 	started  time.Time
 	reported []cloud.Event
+	due      time.Time // since when a drain has been due; zero if none is
 	drained  bool
 }
 
@@ -35,12 +38,16 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	if err == nil || len(notices.Events) > 0 {
 		w.reported = notices.Events
 	}
-	switch reason := drainReason(notices, w.started, w.opts.Now()); {
+	reason := drainReason(notices, w.started, w.opts.Now())
+	if reason == "" && err == nil {
+		w.due = time.Time{}
+	} else if reason != "" && w.due.IsZero() {
+		w.due = time.Now()
+	}
+	switch {
 	case reason != "" && !w.drained:
-		if !notices.Spot {
-			if err := w.claimDrain(ctx); err != nil {
-				return fmt.Errorf("not draining for the %s: %w", reason, err)
-			}
+		if err := w.claimDrain(ctx, notices.Spot); err != nil {
+			return fmt.Errorf("not draining for the %s yet: %w", reason, err)
 		}
 		w.announce("draining because EC2 is about to stop this instance", "reason", reason)
 		if err := w.opts.Drain(ctx); err != nil {
@@ -55,11 +62,24 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 	return err
 }
 
-// claimDrain returns nil if this node may drain for a scheduled event. The compare-and-set lets only one of several
-// nodes with overlapping events go ahead.
-func (w *watcher) claimDrain(ctx context.Context) error {
-	return w.record.Update(ctx, func(_ *struct{}, p *progress) error {
-		err := mayDrainForEvent(w.opts.States.State(), w.opts.Self, p, w.opts.Alive, w.opts.Now())
+// claimDrain returns nil if this node may drain now. The compare-and-set lets only one of several nodes with
+// overlapping events go ahead. It also proves that another voter has the latest metadata, which matters if this node
+// has only just handed over to new voters.
+func (w *watcher) claimDrain(ctx context.Context, spot bool) error {
+	patient := time.Since(w.due) < voterPatience && len(w.opts.States.State().Nodes) > 1
+	if spot && !patient {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	return w.record.Update(ctx, func(_ *struct{}, p *progress) (err error) {
+		s := w.opts.States.State()
+		if !spot {
+			err = mayDrainForEvent(s, w.opts.Self, p, w.opts.Alive, w.opts.Now())
+		}
+		if err == nil && patient {
+			err = majorityWithout(s, w.opts.Self, w.opts.Alive)
+		}
 		p.Draining, p.DrainingSince = w.opts.Self, w.opts.Now()
 		return err
 	})
@@ -73,7 +93,7 @@ type retiree struct {
 	*Fleet
 	heartbeat time.Time // of the last successful one
 	waitsFor  string    // the last reason that was logged
-	ready     bool      // the instance may be terminated
+	gone      exit      // how the node has made way for the termination; 0 until it has
 	done      bool      // AWS knows that
 }
 
@@ -93,7 +113,18 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	if group.Name == "" {
 		return fmt.Errorf("instance %s is being terminated, but is in none of the cluster's groups", self.ID)
 	}
-	if !r.ready {
+	// The hook of a retained instance has ended, and the instance runs until an operator terminates it.
+	switch retained := slices.Contains(group.Retained, self.ID); {
+	case retained && r.gone == byDrain:
+		r.announce("exiting in order to be restarted, because the Auto Scaling group has retained this instance")
+		r.opts.Exit()
+		return nil
+	case retained && r.gone == 0:
+		return r.prepare(ctx, self.Region, group, true)
+	case retained:
+		r.done = true
+		return nil
+	case r.gone == 0:
 		beating, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		r.delay(ctx, self, group)
@@ -102,10 +133,10 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 				r.delay(beating, self, group)
 			}
 		})
-		err = r.prepare(ctx, self.Region, group)
+		err = r.prepare(ctx, self.Region, group, false)
 		stop()
 		wg.Wait()
-		if !r.ready {
+		if r.gone == 0 {
 			return err
 		}
 	}
@@ -126,13 +157,21 @@ func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Gr
 	}
 }
 
-// prepare drains or decommissions the node and sets r.ready, unless the node has to wait.
-func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group) (err error) {
+// prepare drains or decommissions the node and sets r.gone, unless the node has to wait. A retained node does not
+// drain, because no termination would follow, and the cluster would stay one node short.
+func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
 	var how exit
 	var wait error
 	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
 		how, wait = retire(r.opts.States.State(), r.opts.Self, p.Retiring, region, group, r.opts.Alive)
+		if how == byDrain && retained {
+			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
+			if p.Retiring == r.opts.Self {
+				p.Retiring = helenus.HostID{} // it was restarted after its drain, so another node may go
+				return nil
+			}
+		}
 		if how == byDrain && p.Retiring != r.opts.Self { // otherwise this node may be drained already
 			if wait = r.opts.CanStop(ctx); wait != nil {
 				how = 0
@@ -162,6 +201,8 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group)
 		}
 		return nil
 	}
-	r.ready = err == nil
+	if err == nil {
+		r.gone = how
+	}
 	return err
 }

@@ -152,6 +152,9 @@ func (c *Client) Groups(ctx context.Context, region, cluster string) (out []clou
 			}
 			for _, i := range g.Instances {
 				group.Instances = append(group.Instances, aws.ToString(i.InstanceId))
+				if i.LifecycleState == scaling.LifecycleStateTerminatingRetained {
+					group.Retained = append(group.Retained, aws.ToString(i.InstanceId))
+				}
 			}
 			out = append(out, group)
 		}

@@ -22,7 +22,7 @@ import (
 	"helenus/balance"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
-	"helenus/internal/overview"
+	"helenus/internal/report"
 )
 
 // Row is one result row, by column name. Null columns are absent.
@@ -254,7 +254,7 @@ func (r *reader) disambiguate() {
 			p.node.ID = net.JoinHostPort(p.node.ID, p.port)
 		}
 	}
-	slices.SortStableFunc(r.peers, func(a, b peer) int { return overview.CompareAddresses(a.node.ID, b.node.ID) })
+	slices.SortStableFunc(r.peers, func(a, b peer) int { return report.CompareAddresses(a.node.ID, b.node.ID) })
 }
 
 // gossip reads each node's state and load from system_views.gossip_info (Cassandra 4.1 and later). Without that table,

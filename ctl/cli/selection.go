@@ -14,7 +14,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/operation"
-	"helenus/internal/overview"
 	"helenus/internal/report"
 )
 
@@ -70,7 +69,7 @@ func (s *Selection) Members(ctx context.Context, n operation.Node) ([]report.Mem
 	}
 	slices.SortFunc(out, func(a, b report.Member) int {
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
-			overview.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
+			report.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
 	return out, nil
 }

@@ -53,7 +53,7 @@ func TestScreen(t *testing.T) {
 					t.Errorf("%d nodes, %d lines: no %q in\n%s", nodes, height, want, text)
 				}
 			}
-			if strings.Contains(text, "system") {
+			if strings.Contains(strings.ReplaceAll(text, "systemctl", ""), "system") {
 				t.Error("tables of the system are among the busiest")
 			}
 		}

@@ -190,7 +190,8 @@ func repairOverdue(c *Cluster) []report.Finding {
 	waits := c.Repairs.Waits
 	for _, t := range c.Repairs.Tables {
 		if t.Late > 0 {
-			tables, waits = append(tables, t.Keyspace+"."+t.Table), cmp.Or(waits, t.Waits)
+			tables, waits = append(tables,
+				fmt.Sprintf("%s.%s (%d of %d ranges)", t.Keyspace, t.Table, t.Late, t.Ranges)), cmp.Or(waits, t.Waits)
 		}
 	}
 	if len(tables) == 0 {

@@ -12,7 +12,6 @@ import (
 
 	"helenus/internal/meta/ddl"
 	"helenus/internal/operation"
-	"helenus/internal/overview"
 	"helenus/internal/report"
 )
 
@@ -54,7 +53,7 @@ func Collect(
 	}
 
 	slices.SortFunc(ring.Members, func(a, b report.Member) int {
-		return cmp.Or(overview.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
+		return cmp.Or(report.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
 	c.Nodes = make([]Node, len(ring.Members))
 	ctx, cancel := context.WithTimeout(ctx, nodesTimeout)

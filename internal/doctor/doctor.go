@@ -30,6 +30,9 @@ type Cluster struct {
 	Failures     []string            // the requests for the fields above that failed
 }
 
+// Down is the Error of a Node that was not queried, because the cluster considers it down.
+const Down = "down"
+
 // Keyspace is a keyspace with the distribution of its data.
 type Keyspace struct {
 	report.Keyspace
@@ -103,6 +106,8 @@ func rules() []rule {
 		{name: "handoff", check: eachNode(handoff)},
 		{name: "tracing", check: eachNode(tracing)},
 		{name: "certificates", check: certificates},
+		{name: "aws-api", check: eachNode(awsAPI)},
+		{name: "retained-instance", check: retainedInstances},
 	}
 }
 

@@ -108,6 +108,14 @@ func TestRules(t *testing.T) {
 			"warning handoff [10.0.0.2]", "ctl enablehintsfordc dc1"},
 		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 1 }, "warning tracing [10.0.0.2]", "traces 100% of"},
 		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 0.01 }, "", ""},
+		{func(c *Cluster, n *Node) {
+			n.Host.AWS = &report.AWS{Retained: []string{"i-1"}}
+			c.Nodes[0].Host.AWS = n.Host.AWS
+		}, "warning retained-instance []", "--instance-id i-1"},
+		{func(_ *Cluster, n *Node) {
+			n.Host.AWS = &report.AWS{Failures: []report.AWSFailure{{Action: "s3:GetObject", Seconds: 299},
+				{Action: "s3:PutObject", Seconds: 300, Error: "denied"}}}
+		}, "warning aws-api [10.0.0.2]", "s3:PutObject has failed for 5 minutes: denied"},
 
 		{func(_ *Cluster, n *Node) { n.Host.Listeners[1].Serving = false },
 			"warning cql-port [10.0.0.2]", "ctl enablebinary"},
@@ -205,8 +213,9 @@ func TestRules(t *testing.T) {
 		{func(_ *Cluster, n *Node) { n.Settings = n.Settings[:1] }, "", ""},
 		{func(c *Cluster, _ *Node) {
 			c.Repairs = report.RepairStatus{Waits: "paused",
-				Tables: []report.RepairTable{{Keyspace: "shop", Table: "orders", Late: 1}, {Table: "new", Never: 9}}}
-		}, "warning repair-overdue []", "overdue for shop.orders: paused."},
+				Tables: []report.RepairTable{{Keyspace: "shop", Table: "orders", Late: 1, Ranges: 9},
+					{Table: "new", Never: 9}}}
+		}, "warning repair-overdue []", "overdue for shop.orders (1 of 9 ranges): paused."},
 		{func(_ *Cluster, n *Node) {
 			n.Compactions = report.CompactionStats{ThroughputBytes: 64 << 20, Active: make([]report.Compaction, 1),
 				Pending: []report.PendingCompactions{{Tasks: 3}, {Keyspace: "shop", Table: "orders", Tasks: 30}}}

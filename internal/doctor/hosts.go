@@ -30,7 +30,11 @@ func nodeUnavailable(n *Node) []report.Finding {
 	if n.Error == "" {
 		return nil
 	}
-	return []report.Finding{Unavailable(n.Address, n.Error)}
+	f := Unavailable(n.Address, n.Error)
+	if n.Error == Down {
+		f.Problem = "The node is down."
+	}
+	return []report.Finding{f}
 }
 
 func nodeTrouble(n *Node) []report.Finding {

@@ -7,7 +7,6 @@ package overview
 import (
 	"cmp"
 	"context"
-	"net/netip"
 	"slices"
 	"time"
 
@@ -132,7 +131,7 @@ func Collect(
 	}
 	slices.SortFunc(c.Nodes, func(a, b Node) int {
 		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
-			CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
+			report.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
 	})
 	share := max(recordsMax/max(len(c.Nodes), 1), recordsMin)
 	q.Events, q.Log = min(q.Events, share), min(q.Log, share)
@@ -159,16 +158,6 @@ func Collect(
 
 // Moves reports whether a movement is in progress.
 func (c *Cluster) Moves() bool { return c.Movement.Phase != "" && c.Movement.Phase != "none" }
-
-// CompareAddresses orders IP addresses numerically: 10.0.0.9 before 10.0.0.10.
-func CompareAddresses(a, b string) int {
-	x, errX := netip.ParseAddr(a)
-	y, errY := netip.ParseAddr(b)
-	if errX != nil || errY != nil {
-		return cmp.Compare(a, b)
-	}
-	return x.Compare(y)
-}
 
 func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving bool) error {
 	h, err := operation.History.Ask(ctx, at, q.History)

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"helenus/internal/bytesize"
+	"helenus/internal/doctor"
 	"helenus/internal/report"
 )
 
@@ -46,25 +47,14 @@ func (c *Cluster) Summary() string {
 	return fmt.Sprintf("%d of %d nodes are down", down, total)
 }
 
-// Remarks returns the findings, most severe first.
+// Remarks returns what the doctor's rules find in the reports that an overview has, followed by what is too brief or
+// too harmless to be a finding, such as pending hints. The most severe come first.
 func (c *Cluster) Remarks() []Remark {
-	var trouble, warnings, notices []Remark
+	trouble, warnings := c.diagnose()
+	var notices []Remark
 	waiting, needRepair := map[string]int64{}, map[string]bool{}
 	for i := range c.Nodes {
 		n := &c.Nodes[i]
-		if n.Liveness != report.Up {
-			trouble = append(trouble,
-				Remark{Trouble, n.Address + " is down.",
-					"Restart it. If it is permanently lost, replace it with a new node, or remove it: " +
-						"ctl removenode " + n.HostID})
-		}
-		if n.Trouble != "" {
-			trouble = append(trouble, Remark{Trouble, n.Address + ": " + n.Trouble, "Check the node's disk and log."})
-		}
-		if skew := n.ClockSkew(); skew != "" {
-			warnings = append(warnings, Remark{Warning, "The clock of " + n.Address + " is " + skew + ".",
-				"Check its time synchronization."})
-		}
 		if n.FetchError != "" {
 			warnings = append(warnings,
 				Remark{Warning, n.Address + " is up, but its admin API did not respond: " + n.FetchError, ""})
@@ -81,13 +71,6 @@ func (c *Cluster) Remarks() []Remark {
 		warnings = append(warnings,
 			Remark{Warning, fmt.Sprintf("The nodes have %d versions of the schema.", versions),
 				"This normally resolves within seconds. If it persists, check ctl metadata status."})
-	}
-	for _, t := range c.Repairs.Tables {
-		if t.Late > 0 {
-			warnings = append(warnings,
-				Remark{Warning, fmt.Sprintf("%s.%s: repair is overdue for %d of %d ranges.", t.Keyspace, t.Table,
-					t.Late, t.Ranges), strings.TrimSpace("See ctl repair status. " + t.Waits)})
-		}
 	}
 	// Report each address once. A replacement node can have the same address as the dead node.
 	reported := map[string]bool{}
@@ -108,6 +91,28 @@ func (c *Cluster) Remarks() []Remark {
 		}
 	}
 	return append(append(append(trouble, warnings...), notices...), c.moving()...)
+}
+
+// diagnose returns the doctor's critical findings and its warnings. It sends no requests.
+func (c *Cluster) diagnose() (trouble, warnings []Remark) {
+	known := doctor.Cluster{Now: c.At, Repairs: c.Repairs, Nodes: make([]doctor.Node, len(c.Nodes))}
+	for i := range c.Nodes {
+		if known.Nodes[i].Member = c.Nodes[i].Member; c.Nodes[i].Liveness != report.Up {
+			known.Nodes[i].Error = doctor.Down
+		}
+	}
+	for _, f := range doctor.Diagnose(&known).Findings {
+		text := f.Problem
+		if len(f.Nodes) > 0 {
+			text = strings.Join(f.Nodes, ", ") + ": " + text
+		}
+		if f.Severity == report.Critical {
+			trouble = append(trouble, Remark{Trouble, text, f.Fix})
+		} else {
+			warnings = append(warnings, Remark{Warning, text, f.Fix})
+		}
+	}
+	return trouble, warnings
 }
 
 // moving returns the remarks on topology changes.

@@ -44,6 +44,21 @@ type Host struct {
 	UptimeSeconds int64 `json:"uptime_seconds"`
 	// FlushErrors has an error for each table whose last flush failed.
 	FlushErrors []string `json:"flush_errors,omitempty"`
+	AWS         *AWS     `json:"aws,omitempty"` // only if ec2_bucket is set
+}
+
+// AWS is what a node has learned from its requests to AWS.
+type AWS struct {
+	// Retained lists the cluster's instances in the node's region that are in the state Terminating:Retained.
+	Retained []string     `json:"retained,omitempty"`
+	Failures []AWSFailure `json:"failures,omitempty"`
+}
+
+// AWSFailure is an action of the AWS API whose latest call has failed.
+type AWSFailure struct {
+	Action  string `json:"action"`  // as in an IAM policy, such as s3:GetObject
+	Seconds int64  `json:"seconds"` // for how long all calls have failed
+	Error   string `json:"error"`
 }
 
 // System is the state of a node's operating system. Zero limits are unknown.

@@ -5,8 +5,10 @@
 package report
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 	"time"
 
@@ -404,4 +406,14 @@ func LivenessOf(alive bool) Liveness {
 		return Up
 	}
 	return Down
+}
+
+// CompareAddresses orders IP addresses numerically: 10.0.0.9 before 10.0.0.10.
+func CompareAddresses(a, b string) int {
+	x, errX := netip.ParseAddr(a)
+	y, errY := netip.ParseAddr(b)
+	if errX != nil || errY != nil {
+		return cmp.Compare(a, b)
+	}
+	return x.Compare(y)
 }

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net"
+	"net/netip"
 	"os"
 	"regexp"
 	"slices"
@@ -43,6 +44,10 @@ func (anyPort) ListenPacket(ctx context.Context, _ string) (net.PacketConn, erro
 
 func (anyPort) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", address)
+}
+
+func (p anyPort) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
+	return p.Dial(ctx, address)
 }
 
 // inProcess starts an agent in this process, with an in-memory file system.

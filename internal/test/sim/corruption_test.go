@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
 	"helenus/store/vfs"
@@ -218,7 +219,7 @@ func TestLostMetadata(t *testing.T) {
 				r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %d)", key, i))
 			}
 			rnd := rand.New(rand.NewPCG(seed, 11))
-			dir := victim.cfg.DataDirectories[0] + "/metadata"
+			dir := agent.MetadataDir(victim.cfg.DataDirectories[0])
 			corrupted := 0
 			// The founding node has no snapshot until it has fetched the log from its peers.
 			for i, prefix := range []string{"log-", "snapshot", "identity", "raft."} {

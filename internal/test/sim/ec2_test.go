@@ -53,6 +53,8 @@ type instance struct {
 	// unlisted instances are in another account, and ungrouped ones in no group of the cluster.
 	unlisted, ungrouped bool
 	released            bool // it has completed its lifecycle hook
+	retained            bool // its lifecycle hook has timed out
+	hookFails           bool // it may not complete its hook
 	heartbeats          int
 	waiting             string // the last reason of its Newcomer
 	founder, entered    bool
@@ -106,6 +108,9 @@ func (i *instance) Groups(context.Context, string, string) (out []cloud.Group, e
 			for _, other := range i.instances {
 				if other.machine.Zone == zone && !other.unlisted && !other.ungrouped {
 					g.Instances = append(g.Instances, other.machine.ID)
+					if other.retained {
+						g.Retained = append(g.Retained, other.machine.ID)
+					}
 				}
 			}
 			out = append(out, g)
@@ -119,7 +124,13 @@ func (i *instance) DelayTermination(context.Context, string, string, string) err
 }
 
 func (i *instance) AllowTermination(context.Context, string, string, string) error {
-	return i.call(func() { i.released = true })
+	var refusal error
+	err := i.call(func() {
+		if i.released = !i.hookFails; i.hookFails {
+			refusal = errors.New("AccessDenied")
+		}
+	})
+	return errors.Join(err, refusal)
 }
 
 func (i *instance) Get(context.Context, string) (o cloud.Object, err error) {
@@ -408,5 +419,56 @@ func TestEC2LifecycleHooks(t *testing.T) {
 		r.until("it keeps delaying", func() bool { return a.heartbeats > 1 && !a.released })
 		r.load.Nodes = r.nodes
 		r.settle(false)
+	})
+}
+
+// A spot notice during a replacement must not take away the voter that the replacement needs.
+func TestEC2SpotNoticeWaitsForVoters(t *testing.T) {
+	onEC2(t, func(r ec2Cluster) {
+		spot, lost, other := r.form()
+		// The survivor with the lower host ID is the only voter at the end of the replacement.
+		if other.node.HostID().String() < spot.node.HostID().String() {
+			spot, other = other, spot
+		}
+		r.terminate(lost)
+		next := r.launch("b")
+		r.until("the successor has entered", func() bool { return next.entered })
+		r.aws.with(func() { spot.notices.Spot = true })
+		r.logs(spot, "no majority without this node")
+		r.Restart(next.node)
+		r.nodes = append(r.nodes, next.node)
+		r.logs(spot, "drained: the node can be stopped")
+		r.terminate(spot)
+		r.start(r.launch(strings.TrimPrefix(spot.machine.Zone, region)))
+
+		// Without hope of a majority, the node still drains before the notice runs out.
+		r.terminate(next)
+		r.RunFor(convicted)
+		r.aws.with(func() { other.notices.Spot = true })
+		r.RunFor(90 * time.Second)
+		if !strings.Contains(other.node.Log(), "drained: the node can be stopped") {
+			r.Errorf("the last voter has not drained")
+		}
+	})
+}
+
+// A node whose instance is retained returns to service and lets others go first, and the doctor reports it.
+func TestEC2RetainedInstance(t *testing.T) {
+	onEC2(t, func(r ec2Cluster) {
+		a, b, c := r.form()
+		r.aws.with(func() { b.notices.Terminating, b.hookFails = true, true })
+		r.logs(b, "AccessDenied")
+		r.aws.with(func() { b.retained = true })
+		r.until("it exits", b.node.Exited)
+		r.stop(b.node)
+		r.Restart(b.node)
+		r.logs(b, "its group has retained it")
+
+		if found := r.operate(a.node, "/doctor", ""); !strings.Contains(found, "--instance-id "+b.machine.ID) ||
+			strings.Contains(found, "node-drained") {
+			r.Errorf("findings: %s", found)
+		}
+		r.aws.with(func() { c.notices.Terminating = true })
+		r.until("another node has drained", func() bool { return c.released })
 	})
 }

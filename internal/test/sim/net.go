@@ -383,6 +383,11 @@ func (d *dialing) end(c net.Conn, err error) bool {
 	return true
 }
 
+// DialFrom implements agent.Net. A host has only one address.
+func (p *nic) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
+	return p.Dial(ctx, address)
+}
+
 // Dial implements agent.Net. It takes one round trip.
 func (p *nic) Dial(ctx context.Context, address string) (net.Conn, error) {
 	addr, err := netip.ParseAddrPort(address)
