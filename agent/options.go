@@ -47,7 +47,6 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		GroupWindow: cfg.CommitLogSyncGroupWindow,
 		Period:      cfg.CommitLogSyncPeriod,
 	}
-	log.ArchiveBytes = backup.ArchiveBytes(a.cluster.State(), a.cluster.Self())
 	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
 	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
 	switch cfg.CommitLogSync {
@@ -94,8 +93,9 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		OnHealthChange:   a.trouble.Raise,
 		StopOnCorruption: cfg.DiskFailurePolicy == config.FailureDie ||
 			cfg.DiskFailurePolicy == config.FailureStopParanoid,
-		Reserve:  a.reserve,
-		Listener: &a.backup,
+		Reserve:      a.reserve,
+		ArchiveBytes: backup.ArchiveBytes(a.cluster.State(), a.cluster.Self()),
+		Listener:     &a.backup,
 		PartitionWritten: func(p sstable.WrittenPartition) {
 			health.CheckPartition(p, a.settings.Config(), a.env.Log)
 		},

@@ -42,12 +42,12 @@ type uploader struct {
 	failingSince time.Time                // of archiveErr
 	logged       map[schema.TableID]int64 // bytes archived since each table's last base backup
 	pending      []*pendingBase           // pinned and not yet in a manifest, oldest first
-	failures     map[schema.TableID]*failure
+	failures     map[schema.TableID]failure
 }
 
 func startUploader(ctx context.Context, b *Backup, url string) *uploader {
 	u := &uploader{Backup: b, url: url, scan: make(chan struct{}, 1), logged: map[schema.TableID]int64{},
-		failures: map[schema.TableID]*failure{}, limiter: rate.NewLimiter(1, uploadReadBytes)}
+		failures: map[schema.TableID]failure{}, limiter: rate.NewLimiter(1, uploadReadBytes)}
 	ctx, u.cancel = context.WithCancel(ctx)
 	for _, run := range []func(context.Context){u.archiveLog, u.captureChanged, u.uploadBases} {
 		u.wg.Go(func() { run(ctx) })

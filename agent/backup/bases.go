@@ -124,7 +124,7 @@ func (u *uploader) captureChanged(ctx context.Context) {
 				_, err = u.capture(ctx, id, true, false) // its memtable has writes from before a gap
 			}
 			if err != nil {
-				u.failed(ctx, id, err)
+				u.failed(ctx, err, id)
 			}
 			signal(u.scan)
 		}
@@ -147,23 +147,22 @@ func (u *uploader) mustUnpin() bool {
 	return u.archiveErr != nil && time.Since(u.failingSince) > pinnedMax
 }
 
-// failed records that a table's base backup has failed, and when to try again.
-func (u *uploader) failed(ctx context.Context, id schema.TableID, err error) {
-	t := u.state().Schema.Table(id)
-	if ctx.Err() != nil || t == nil || errors.Is(err, errTruncating) {
+// failed records that the base backups of some tables have failed, and when to try again.
+func (u *uploader) failed(ctx context.Context, err error, ids ...schema.TableID) {
+	if ctx.Err() != nil || errors.Is(err, errTruncating) {
 		return
 	}
-	u.opts.Log.Error("cannot make a base backup; retrying", "table", t.QualifiedName(), "url", u.url, "error", err)
+	if t := u.state().Schema.Table(ids[0]); t != nil {
+		err = fmt.Errorf("base backup of %s: %w", t.QualifiedName(), err)
+	}
+	u.opts.Log.Error("cannot make a base backup; retrying", "url", u.url, "tables", len(ids), "error", err)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	f := u.failures[id]
-	if f == nil {
-		f = new(failure)
-		u.failures[id] = f
+	for _, id := range ids {
+		count := u.failures[id].count
+		delay := pause.Backoff{Min: 5 * time.Second, Max: 15 * time.Minute}.Delay(count)
+		u.failures[id] = failure{err, count + 1, time.Now().Add(delay)}
 	}
-	f.err = fmt.Errorf("base backup of %s: %w", t.QualifiedName(), err)
-	f.retry = time.Now().Add(pause.Backoff{Min: 5 * time.Second, Max: 15 * time.Minute}.Delay(f.count))
-	f.count++
 }
 
 // uploadBases uploads the captured base backups and those that are due, whenever archiving works.
@@ -214,7 +213,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			}
 		}
 		if err != nil {
-			if u.failed(ctx, id, err); isBucketFailure(err) {
+			if u.failed(ctx, err, id); isBucketFailure(err) {
 				break
 			}
 		}
@@ -247,7 +246,7 @@ func (u *uploader) take() *pendingBase {
 
 // backsOff reports whether a table's base backup has failed too recently to try again. The caller holds mu.
 func (u *uploader) backsOff(id schema.TableID) bool {
-	return u.failures[id] != nil && time.Now().Before(u.failures[id].retry)
+	return time.Now().Before(u.failures[id].retry)
 }
 
 // putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause.
@@ -269,7 +268,7 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 	key := chain.KeyOf(settings.Recipients)
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	maps.DeleteFunc(u.failures, func(id schema.TableID, _ *failure) bool { return s.Schema.Table(id) == nil })
+	maps.DeleteFunc(u.failures, func(id schema.TableID, _ failure) bool { return s.Schema.Table(id) == nil })
 	maps.DeleteFunc(u.logged, func(id schema.TableID, _ int64) bool { return s.Schema.Table(id) == nil })
 	for _, t := range chain.Tables(s) {
 		if u.backsOff(t.ID) || slices.ContainsFunc(u.pending, func(p *pendingBase) bool { return p.Table == t.ID }) {
@@ -365,10 +364,12 @@ func (u *uploader) publish(ctx context.Context, w *chain.Writer, finished []*pen
 		u.files.Unlock()
 	}
 	if err != nil {
+		var ids []schema.TableID
 		for _, p := range finished {
 			u.putBack(p, err)
-			u.failed(ctx, p.Table, err)
+			ids = append(ids, p.Table)
 		}
+		u.failed(ctx, err, ids...)
 		return
 	}
 	u.release(func(p *pendingBase) bool {
@@ -409,9 +410,7 @@ func (u *uploader) status(out *report.BackupNode) {
 	}
 	problem, oldest := u.archiveErr, int64(math.MaxInt64)
 	for _, t := range chain.Tables(s) {
-		if f := u.failures[t.ID]; f != nil {
-			problem = cmp.Or(problem, f.err)
-		}
+		problem = cmp.Or(problem, u.failures[t.ID].err)
 		second := int64(0)
 		if u.writer != nil {
 			if base := u.writer.Base(t.ID); base != nil {

@@ -1,0 +1,107 @@
+package chain
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/store/commitlog"
+	"helenus/store/vfs"
+)
+
+func position(n int) commitlog.Position { return commitlog.Position{Segment: 1 << 32, Offset: uint32(n)} }
+
+// TestChunks archives a log that is larger than one chunk, with a gap in it, and reads it back up to a second.
+func TestChunks(t *testing.T) {
+	ctx := context.Background()
+	c := &Catalog{bucket: bucket.Checked(bucket.NewDir(vfs.NewMem(), "/"))}
+	private, public, _ := bucket.GenerateKey()
+	keys, _ := bucket.ParseKeys(private)
+	to, _ := bucket.ParseRecipients([]string{public})
+
+	var log []commitlog.Archived
+	random := rand.NewChaCha8([32]byte{})
+	for second := range int64(12) {
+		if second == 0 || second == 10 {
+			log = append(log, commitlog.Archived{Kind: commitlog.Gap})
+		}
+		payload := make([]byte, 1<<20)
+		_, _ = random.Read(payload)
+		log = append(log, commitlog.Archived{Kind: commitlog.Mark, Second: 100 + second},
+			commitlog.Archived{Kind: commitlog.Mutation, Payload: payload}, commitlog.Archived{Kind: commitlog.Mutation})
+	}
+	for i := range log {
+		log[i].Pos = position(i + 1)
+	}
+	for full := true; full; {
+		w, err := c.NewWriter(ctx, helenus.HostID{}) // as after a restart
+		if err != nil {
+			t.Fatal(err)
+		}
+		batch, after, _ := w.NewBatch(ctx)
+		full = slices.ContainsFunc(log[after.Offset:], func(r commitlog.Archived) bool { return batch.Add(&r) != nil })
+		if err := w.Append(ctx, batch, to); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := c.Refresh(ctx); err != nil {
+		t.Fatal(err)
+	}
+	var runs []string
+	for _, r := range c.chains[0].runs {
+		runs = append(runs, fmt.Sprintf("chunks %d-%d, seconds %d-%d", r.first, r.last, r.start, r.seal))
+	}
+	if want := []string{"chunks 1-2, seconds 100-109", "chunks 3-3, seconds 110-111"}; !slices.Equal(runs, want) {
+		t.Errorf("the runs are %q, want %q", runs, want)
+	}
+
+	replay := func(keys bucket.Keys) (count int, err error) {
+		err = c.chains[0].list(ctx, c.bucket, 0, 3, func(e entry) error {
+			return c.Replay(ctx, Point{Time: 109}, helenus.HostID{}, Chunk{Name: e.name()}, keys,
+				func(at commitlog.Position, mutation []byte) error {
+					if count++; !bytes.Equal(mutation, log[at.Offset-1].Payload) {
+						t.Errorf("the mutation at %s differs", at)
+					}
+					return nil
+				})
+		})
+		return count, err
+	}
+	if _, err := replay(bucket.Keys{}); !errors.Is(err, bucket.ErrNoKey) {
+		t.Errorf("without the key: %v", err)
+	}
+	if count, err := replay(keys); count != 9 || err != nil {
+		t.Errorf("replayed %d mutations, %v; want those of the 9 seconds before 109", count, err)
+	}
+}
+
+// FuzzDecode feeds arbitrary bytes to everything that reads a name or an object.
+func FuzzDecode(f *testing.F) {
+	for _, e := range []entry{{number: 1, kind: chunkEntry, after: position(1), end: position(2), start: 3, seal: 4},
+		{number: 2, kind: stateEntry, end: position(1), start: 3, epoch: 5, content: 4},
+		{number: 3, kind: manifestEntry, hash: 1 << 63}} {
+		if got, ok := parseEntry(e.name()); !ok || got != e {
+			f.Errorf("%s is parsed as %+v, %v", e.name(), got, ok)
+		}
+		f.Add([]byte(e.name()))
+	}
+	f.Add([]byte{100, 1, 2, 1, 0})
+	f.Add(manifest{Bases: []Base{{Files: []File{{ID: "a"}}}}}.upload().content)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if e, ok := parseEntry(string(b)); ok && e.name() != string(b) {
+			t.Errorf("%q is parsed as %q", b, e.name())
+		}
+		for _, object := range [][]byte{b, pack(nil, append(b, 0))} {
+			_ = readChunk(bytes.NewReader(object), 1<<62, func(commitlog.Position, []byte) error { return nil })
+			_ = decodeAll(bytes.NewReader(object), new(manifest))
+		}
+		_, _ = decodeLayout(b)
+		_, _ = decodeNote(b)
+	})
+}
