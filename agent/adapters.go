@@ -130,14 +130,13 @@ func (a *Agent) missed() (out []schedule.Missed) {
 	return out
 }
 
-// tableBytes returns the size of a table's SSTables on this node.
-func (a *Agent) tableBytes(id schema.TableID) int64 {
-	for _, f := range a.store.TableStats() {
-		if f.Table.ID == id {
-			return f.FileBytes
-		}
+// tableBytes returns the size of each table's SSTables on this node.
+func (a *Agent) tableBytes() map[schema.TableID]int64 {
+	out := map[schema.TableID]int64{}
+	for _, t := range a.store.Tables() {
+		out[t.Table.ID] = t.FileBytes
 	}
-	return 0
+	return out
 }
 
 // discardFutureRepairs removes repair times that a clock jump has left in the future. A node does so only if it is the

@@ -9,6 +9,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/report"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/cache"
@@ -197,17 +198,18 @@ func (a *Admin) repairMetrics() []metrics.Metric {
 // were never repaired are omitted.
 func (a *Admin) tombstonesKept(emit func(metrics.Value)) {
 	s, now := a.opts.Members.State(), a.opts.Now().Unix()
+	owned := map[*ring.Placement][]token.Range{}
 	for _, ks := range s.Schema.Sorted() {
-		var owned []token.Range
+		p := s.Placement(ks.Name)
 		for _, t := range ks.SortedTables() {
 			if s.GCMode(t) != schema.GCRepair || meta.IsSystemKeyspace(ks.Name) {
 				continue
 			}
-			if owned == nil {
-				owned = movement.Owned(s.Placement(ks.Name), a.opts.Members.Self())
+			if _, known := owned[p]; !known {
+				owned[p] = movement.Owned(p, a.opts.Members.Self())
 			}
 			before, least := s.GCBefore(t, now), now
-			for _, r := range owned {
+			for _, r := range owned[p] {
 				least = min(least, before.Least(r))
 			}
 			if least > 0 {

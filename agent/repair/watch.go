@@ -3,7 +3,6 @@ package repair
 import (
 	"context"
 	"maps"
-	"slices"
 	"time"
 
 	"helenus/agent/job"
@@ -71,7 +70,7 @@ func (r *Repairs) Marker() job.Controller {
 		Debounce: markDelay,
 		OnNode: func(ctx context.Context, s *meta.State) error {
 			for _, p := range s.Watermarks {
-				if slices.Equal(marked[p.Table].Steps, p.Times.Steps) || p.Times.Most() > r.opts.Now().Unix() {
+				if marked[p.Table].Equal(p.Times) || p.Times.Most() > r.opts.Now().Unix() {
 					continue
 				}
 				marked[p.Table] = p.Times

@@ -121,9 +121,11 @@ func EncodeState(dst []byte, s *State) []byte {
 	if s.Roles != nil && len(s.Roles.identities) > 0 {
 		e.Identities = s.Roles.identities
 	}
+	var distinct []token.Times
 	index := func(times token.Times) uint32 {
-		i := slices.IndexFunc(e.RepairTimes, func(steps []token.Step) bool { return slices.Equal(steps, times.Steps) })
+		i := slices.IndexFunc(distinct, times.Equal)
 		if i < 0 {
+			distinct = append(distinct, times)
 			i, e.RepairTimes = len(e.RepairTimes), append(e.RepairTimes, append([]token.Step{}, times.Steps...))
 		}
 		return uint32(i)
@@ -174,6 +176,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			s.Roles.byName[role.Name] = role
 		}
 	}
+	derived := derivedTimes{}
 	for _, p := range e.Repaired {
 		if int(max(p.Times, p.Discarded)) >= len(e.RepairTimes) {
 			return nil, fmt.Errorf("the repair times of table %s are missing", p.Table)
@@ -183,7 +186,7 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			Earlier:   p.Earlier,
 			Discarded: token.Times{Steps: e.RepairTimes[p.Discarded]},
 		}
-		s.Watermarks = append(s.Watermarks, watermark.with(token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
+		s.Watermarks = append(s.Watermarks, derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
 	}
 	if err := s.validate(); err != nil {
 		return nil, err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"fmt"
+	"maps"
 	"slices"
 
 	"helenus"
@@ -252,53 +253,107 @@ func (c LowerRepair) apply(s *State) (*State, error) {
 }
 
 func (c EndRepair) apply(s *State) (*State, error) {
-	i := s.findRepair(c.ID)
-	switch {
-	case i < 0 && !c.Success:
-		return s, nil
-	case i < 0:
-		return nil, helenus.Invalid("repair %s was aborted: its replicas changed, its tables were dropped, or it was "+
-			"cancelled. Run it again", c.ID)
+	if c.Success && s.findRepair(c.ID) < 0 {
+		return nil, ErrRepairAborted(c.ID)
 	}
-	n := s.clone()
-	n.Repairs = slices.Delete(slices.Clone(s.Repairs), i, i+1)
-	// A hint of unknown age lowers Before to 1. Such a repair guarantees nothing, so it records no watermark; otherwise
-	// the table would be shown as last repaired in 1970.
-	if r := &s.Repairs[i]; c.Success && r.AllReplicas && r.Before > 1 {
-		n.advanceWatermarks(r)
-	}
-	return n, nil
+	return s.endRepairs([]EndRepair{c}), nil
 }
 
-// advanceWatermarks records a successful repair of all replicas. It modifies s, which must be unpublished.
-func (s *State) advanceWatermarks(r *Repair) {
+// ErrRepairAborted returns the error for a repair that was removed from the metadata before it could succeed.
+func ErrRepairAborted(id RepairID) error {
+	return helenus.Invalid("repair %s was aborted: its replicas changed, its tables were dropped, or it was "+
+		"cancelled. Run it again", id)
+}
+
+// endRepairs returns the State after some repairs have ended. It skips those that are not running.
+func (s *State) endRepairs(ends []EndRepair) *State {
+	n := s
+	var proven []Repair
+	for _, end := range ends {
+		i := n.findRepair(end.ID)
+		if i < 0 {
+			continue
+		}
+		if n == s {
+			n = s.clone()
+			n.Repairs = slices.Clone(s.Repairs)
+		}
+		// A hint of unknown age lowers Before to 1. Such a repair guarantees nothing, so it records no watermark;
+		// otherwise the table would be shown as last repaired in 1970.
+		if r := n.Repairs[i]; end.Success && r.AllReplicas && r.Before > 1 {
+			proven = append(proven, r)
+		}
+		n.Repairs = slices.Delete(n.Repairs, i, i+1)
+	}
+	if len(proven) > 0 {
+		n.advanceWatermarks(proven)
+	}
+	return n
+}
+
+// advanceWatermarks records successful repairs of all replicas. It modifies s, which must be unpublished.
+func (s *State) advanceWatermarks(repairs []Repair) {
+	covering := map[schema.TableID][]*Repair{}
+	for i := range repairs {
+		for _, id := range repairs[i].Tables {
+			covering[id] = append(covering[id], &repairs[i])
+		}
+	}
 	s.Watermarks = slices.Clone(s.Watermarks)
-	type step struct{ from, to token.Times }
-	// Tables with equal times before the repair have equal times after it. steps caches each result, so that those
-	// tables share its memory.
-	var steps []step
-	for _, id := range r.Tables {
+	raise, derived := timesRaiser{done: map[token.TimesID][]raisedTimes{}}, derivedTimes{}
+	for _, id := range slices.SortedFunc(maps.Keys(covering), compareTables) {
 		i, ok := s.findWatermark(id)
 		if !ok {
 			s.Watermarks = slices.Insert(s.Watermarks, i, RepairWatermark{Table: id, Since: neverRepaired})
 		}
-		from := s.Watermarks[i].Times
-		at := slices.IndexFunc(steps, func(x step) bool { return slices.Equal(x.from.Steps, from.Steps) })
-		if at < 0 {
-			at = len(steps)
-			steps = append(steps, step{from, from.With(r.Ranges, r.Before)})
-		}
-		since := s.Watermarks[i].Since
-		if since == neverRepaired {
-			since = r.Before
-		}
 		p := &s.Watermarks[i]
-		p.Earlier = max(p.Earlier, latestBefore(from, r.Before-PurgeMargin))
-		if len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= steps[at].to.Least(token.Whole()) {
+		next, since := raise.by(p.Times, covering[id]), p.Since
+		if since == neverRepaired {
+			since = covering[id][0].Before
+		}
+		p.Earlier = max(p.Earlier, next.earlier)
+		if len(p.Discarded.Steps) > 0 && p.Discarded.Most() <= next.times.Least(token.Whole()) {
 			p.Discarded = token.Times{}
 		}
-		*p = p.with(steps[at].to, since)
+		*p = derived.with(*p, next.times, since)
 	}
+}
+
+// timesRaiser computes the repair times of tables after a batch of repairs. In a large ring, one table's times take
+// megabytes. So it computes each result once, keeps intermediate results in two buffers, and lets equal results share
+// their memory.
+type timesRaiser struct {
+	done     map[token.TimesID][]raisedTimes // by the times before the repairs
+	distinct []token.Times
+	buffers  [2][]token.Step
+}
+
+// raisedTimes is the result of some repairs.
+type raisedTimes struct {
+	repairs []*Repair
+	times   token.Times
+	earlier int64 // see RepairWatermark.Earlier
+}
+
+func (x *timesRaiser) by(from token.Times, repairs []*Repair) raisedTimes {
+	for _, known := range x.done[from.ID()] {
+		if slices.Equal(known.repairs, repairs) {
+			return known
+		}
+	}
+	out := raisedTimes{repairs: repairs, times: from}
+	for i, r := range repairs {
+		out.earlier = max(out.earlier, latestBefore(out.times, r.Before-PurgeMargin))
+		out.times = out.times.WithInto(x.buffers[i%2], r.Ranges, r.Before)
+		x.buffers[i%2] = out.times.Steps
+	}
+	i := slices.IndexFunc(x.distinct, out.times.Equal)
+	if i < 0 {
+		i, x.distinct = len(x.distinct), append(x.distinct, token.Times{Steps: slices.Clone(out.times.Steps)})
+	}
+	out.times = x.distinct[i]
+	x.done[from.ID()] = append(x.done[from.ID()], out)
+	return out
 }
 
 // pruneRepairs runs after every change. It cancels the repairs whose replicas differ from those in old or whose node

@@ -34,6 +34,26 @@ func (p RepairWatermark) with(times token.Times, since int64) RepairWatermark {
 	return next
 }
 
+// derivedTimes caches the derived fields of watermarks, so that tables with the same times share those too.
+type derivedTimes map[derivedKey]RepairWatermark
+
+type derivedKey struct {
+	times token.TimesID
+	since int64
+}
+
+// with is like p.with.
+func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) RepairWatermark {
+	key := derivedKey{times.ID(), since}
+	next, known := d[key]
+	if !known {
+		next = p.with(times, since)
+		d[key] = next
+	}
+	next.Table, next.Earlier, next.Discarded = p.Table, p.Earlier, p.Discarded
+	return next
+}
+
 // ImportableFrom returns, for each token of a table, the earliest write time in seconds that imported data may have. An
 // older row may have been deleted by a tombstone that is already purged, and importing it would bring it back.
 func (s *State) ImportableFrom(t *schema.Table) token.Times {
@@ -68,11 +88,7 @@ func (c RepairSteps) apply(s *State) (*State, error) {
 		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", len(c.Ended)+len(c.Begun),
 			repairsMax)
 	}
-	for _, end := range c.Ended {
-		if next, err := end.apply(s); err == nil {
-			s = next
-		}
-	}
+	s = s.endRepairs(c.Ended)
 	for _, r := range c.Begun {
 		if next, err := (BeginRepair{r}).apply(s); err == nil {
 			s = next

@@ -94,10 +94,11 @@ func SameReplicasIn(before, after *Placement, ranges []token.Range) bool {
 	if !sameStrategy(before.Strategy, after.Strategy) {
 		return false
 	}
-	for _, arc := range rangesBetween(mergeTokens(before.Topology.tokens, after.Topology.tokens)) {
-		if !sameNodes(before.Replicas(arc.Right), after.Replicas(arc.Right)) &&
-			slices.ContainsFunc(ranges, arc.Intersects) {
-			return false
+	for _, p := range [...]*Placement{before, after} {
+		for t := range p.Topology.Samples(ranges) {
+			if !sameNodes(before.Replicas(t), after.Replicas(t)) {
+				return false
+			}
 		}
 	}
 	return true

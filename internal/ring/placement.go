@@ -1,7 +1,9 @@
 package ring
 
 import (
+	"iter"
 	"slices"
+	"sort"
 
 	"helenus"
 	"helenus/internal/token"
@@ -122,6 +124,26 @@ func (p *Placement) Ranges() []RangeReplicas {
 		out[i] = RangeReplicas{arc, p.replicas[i]}
 	}
 	return out
+}
+
+// Samples yields one token from each part into which the ring's tokens divide the ranges. All tokens of a part have the
+// same replicas. Its cost depends on the size of the ranges, not on that of the ring.
+func (t *Topology) Samples(ranges []token.Range) iter.Seq[token.Token] {
+	return func(yield func(token.Token) bool) {
+		for _, r := range ranges {
+			for _, part := range r.Unwrap() {
+				i := sort.Search(len(t.tokens), func(i int) bool { return part.Left.Less(t.tokens[i]) })
+				for ; i < len(t.tokens) && (part.Right.IsMin() || t.tokens[i].Less(part.Right)); i++ {
+					if !yield(t.tokens[i]) {
+						return
+					}
+				}
+				if !yield(part.Right) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // rangesBetween splits the ring at the given sorted tokens. The i-th range ends at tokens[i] and starts after the

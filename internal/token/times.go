@@ -1,6 +1,7 @@
 package token
 
 import (
+	"iter"
 	"slices"
 	"sort"
 )
@@ -110,40 +111,69 @@ func (x Times) Most() int64 {
 }
 
 // With returns x with the time of every token in the ranges raised to at least the given time.
-func (x Times) With(ranges []Range, time int64) Times {
-	ranges = Normalize(ranges)
-	cuts := make([]Token, 0, len(x.Steps)+2*len(ranges)+1)
-	cuts = append(cuts, Token{})
-	for _, s := range x.Steps {
-		cuts = append(cuts, s.Left)
+func (x Times) With(ranges []Range, time int64) Times { return x.WithInto(nil, ranges, time) }
+
+// WithInto is like With, but stores the result's steps in buffer if they fit. buffer must not overlap x.Steps.
+func (x Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
+	ranges, time = Normalize(ranges), time-x.Plus
+	out := Times{slices.Grow(buffer[:0], len(x.Steps)+2*len(ranges)), x.Plus}
+	old, was := x.Steps, int64(0) // the steps that are left, and the time before the first of them
+	// advance copies the steps before the token to, raised to floor. It then skips a step that starts exactly there.
+	advance := func(to Token, toEnd bool, floor int64) {
+		for ; len(old) > 0 && (toEnd || !to.Less(old[0].Left)); old = old[1:] {
+			if was = old[0].Time; toEnd || old[0].Left != to {
+				out.add(Step{old[0].Left, max(was, floor)})
+			}
+		}
 	}
 	for _, r := range ranges {
-		cuts = append(cuts, r.Left, r.Right)
-	}
-	slices.SortFunc(cuts, Token.Compare)
-	var out []Step
-	// At each cut, old is the number of steps before it, in is the index of the first range that ends after it, and was
-	// is the time just before it.
-	old, in, was := 0, 0, int64(0)
-	for _, cut := range slices.Compact(cuts) {
-		for old < len(x.Steps) && !cut.Less(x.Steps[old].Left) {
-			old++
-		}
-		for in < len(ranges) && !ranges[in].Right.IsMin() && !cut.Less(ranges[in].Right) {
-			in++
-		}
-		now := int64(0)
-		if old > 0 {
-			now = x.Steps[old-1].Time
-		}
-		if in < len(ranges) && !cut.Less(ranges[in].Left) {
-			now = max(now, time-x.Plus)
-		}
-		if now != was {
-			out, was = append(out, Step{cut, now}), now
+		advance(r.Left, false, 0)
+		out.add(Step{r.Left, max(was, time)})
+		if advance(r.Right, r.Right.IsMin(), time); !r.Right.IsMin() {
+			out.add(Step{r.Right, was})
 		}
 	}
-	return Times{out, x.Plus}
+	advance(Token{}, true, 0)
+	return out
+}
+
+// TimesID identifies the memory of a Times. Values with the same ID are equal, so an ID can be the key of a cache.
+type TimesID struct {
+	first *Step
+	steps int
+	plus  int64
+}
+
+// ID returns the identity of x.
+func (x Times) ID() TimesID {
+	if len(x.Steps) == 0 {
+		return TimesID{plus: x.Plus}
+	}
+	return TimesID{&x.Steps[0], len(x.Steps), x.Plus}
+}
+
+// Equal reports whether x and y have the same steps and Plus. It takes constant time if they share their memory.
+func (x Times) Equal(y Times) bool {
+	return x.ID() == y.ID() || x.Plus == y.Plus && slices.Equal(x.Steps, y.Steps)
+}
+
+// Parts divides r, which must not cross the end of the ring, wherever the time changes. It yields each part with its
+// time.
+func (x Times) Parts(r Range) iter.Seq2[Range, int64] {
+	return func(yield func(Range, int64) bool) {
+		i, time := x.after(r.Left), int64(0)
+		if i > 0 {
+			time = x.Steps[i-1].Time
+		}
+		left := r.Left
+		for ; i < len(x.Steps) && (r.Right.IsMin() || x.Steps[i].Left.Less(r.Right)); i++ {
+			if !yield(Range{Left: left, Right: x.Steps[i].Left}, time+x.Plus) {
+				return
+			}
+			left, time = x.Steps[i].Left, x.Steps[i].Time
+		}
+		yield(Range{Left: left, Right: r.Right}, time+x.Plus)
+	}
 }
 
 // LaterThan returns a copy of x that keeps only the times later than the given one. The Time of all other steps becomes
@@ -153,15 +183,14 @@ func (x Times) LaterThan(time int64) Times {
 	if !slices.ContainsFunc(x.Steps, early) {
 		return x
 	}
-	out, was := Times{Plus: x.Plus}, int64(0)
+	out := Times{make([]Step, 0, len(x.Steps)), x.Plus}
 	for _, s := range x.Steps {
 		if early(s) {
 			s.Time = 0
 		}
-		if s.Time != was {
-			out.Steps, was = append(out.Steps, s), s.Time
-		}
+		out.add(s)
 	}
+	out.Steps = append([]Step(nil), out.Steps...) // often far shorter than x.Steps
 	return out
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/google/uuid"
 
 	"helenus/agent/job"
-	"helenus/agent/repair"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/report"
@@ -37,15 +36,20 @@ func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out rep
 			Proves:      r.AllReplicas,
 			Seconds:     max(0, seconds),
 		}
-		who := map[string]bool{}
+		who, seen := map[string]bool{}, map[*ring.Placement]bool{}
 		for _, id := range r.Tables {
 			t := state.Schema.Table(id)
 			if t == nil || !slices.Contains(in, t.ID) {
 				continue
 			}
 			one.Tables = append(one.Tables, t.QualifiedName())
-			for _, arcs := range repair.Group(state.Placement(t.Keyspace), r.Ranges, nil) {
-				for _, n := range arcs.Replicas {
+			p := state.Placement(t.Keyspace)
+			if seen[p] {
+				continue
+			}
+			seen[p] = true
+			for at := range p.Topology.Samples(r.Ranges) {
+				for _, n := range p.Replicas(at) {
 					who[n.Endpoint.Addr().String()] = true
 				}
 			}

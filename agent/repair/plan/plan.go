@@ -1,8 +1,11 @@
 // Package plan decides which ranges of which tables to repair next.
 //
-// A Cluster lists the Pieces of all tables, each with the time of its last repair. A Planner turns the pieces that are
-// due into Sessions, which agent/repair/schedule runs. The package does no I/O and never reads the clock, so a test can
+// A table consists of Pieces, each with one replica set and one time of its last repair. A Planner turns the pieces that
+// are due into Sessions, which agent/repair/schedule runs. The package does no I/O and never reads the clock, so a test can
 // simulate ten days in milliseconds.
+//
+// A large cluster has tens of millions of pieces, so they are never stored. They are computed from a table's Ring and
+// repair times, and only once for all tables that share both; see cohort.
 //
 // The rules are:
 //
@@ -15,6 +18,7 @@ package plan
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
@@ -26,22 +30,23 @@ import (
 // Table is a table that is repaired automatically.
 type Table struct {
 	ID       [16]byte
-	Group    string        // only tables of the same group share a session
+	Ring     *Ring         // only tables with the same Ring share a session
+	Proven   token.Times   // the last successful repairs, in seconds since 1970; 0: never
 	Interval time.Duration // the longest allowed time between repairs
 	Bytes    int64         // the size of one full replica
 	Created  time.Time     // zero if unknown
 }
 
-// Set is a replica set. Sets are interned, so they can be compared by pointer.
-type Set struct {
-	Hosts []helenus.HostID
-	Held  string // why its ranges cannot be repaired now; empty if they can
+// Ring is the placement of some tables: their replica sets, whose ranges together cover all tokens. It is immutable.
+type Ring struct {
+	Sets []*Set
 }
 
-// Arc is a range of the ring with its replicas.
-type Arc struct {
-	Range    token.Range
-	Replicas *Set
+// Set is a replica set of one Ring. Sets are compared by pointer.
+type Set struct {
+	Hosts  []helenus.HostID
+	Held   string        // why its ranges cannot be repaired now; empty if they can
+	Ranges []token.Range // normalized by token.Normalize
 }
 
 // Piece is a range of a table with one replica set and one repair time.
@@ -70,7 +75,6 @@ type Cluster struct {
 	Now         time.Time
 	Partitioner token.Partitioner
 	Tables      []Table
-	Pieces      []Piece
 	Nodes       map[helenus.HostID]Node
 	Busy        map[helenus.HostID]bool // nodes that are taking part in a repair
 	Blackouts   []window.Window         // times at which no repair starts
@@ -118,27 +122,26 @@ const (
 // writes, and early if a replica has missed writes without hints.
 func (c *Cluster) due(p *Piece) time.Time {
 	t := &c.Tables[p.Table]
-	for _, h := range p.Replicas.Hosts {
-		if lost := c.Nodes[h].Lost; lost.After(p.Proven) {
-			return earlier(lost, c.Now)
-		}
-	}
-	if p.Proven.IsZero() {
-		// The creation time is unknown, or came from a clock that was ahead. The piece is due at once.
-		if t.Created.IsZero() || t.Created.After(c.Now.Add(newTableWait)) {
-			return time.Time{}
-		}
-		return t.Created.Add(min(newTableWait, t.Interval/2))
-	}
 	due := p.Proven.Add(t.Interval / 2)
 	for _, h := range p.Replicas.Hosts {
+		n := c.Nodes[h]
+		if n.Lost.After(p.Proven) {
+			return earlier(n.Lost, c.Now)
+		}
 		// A replica has missed writes since the last repair, so repair early. But wait at least an eighth of the
 		// interval, or a node that keeps missing writes would be repaired continuously.
-		if back := c.Nodes[h].Back; back.After(p.Proven) {
-			due = earlier(due, later(back.Add(hintsWait), p.Proven.Add(t.Interval/8)))
+		if n.Back.After(p.Proven) {
+			due = earlier(due, later(n.Back.Add(hintsWait), p.Proven.Add(t.Interval/8)))
 		}
 	}
-	return due
+	switch {
+	case !p.Proven.IsZero():
+		return due
+	case t.Created.IsZero() || t.Created.After(c.Now.Add(newTableWait)):
+		// The creation time is unknown, or came from a clock that was ahead. The piece is due at once.
+		return time.Time{}
+	}
+	return t.Created.Add(min(newTableWait, t.Interval/2))
 }
 
 func earlier(a, b time.Time) time.Time {
@@ -197,58 +200,6 @@ func (c *Cluster) blackout() (until time.Time) {
 	return until
 }
 
-// Unwrapped returns the arcs in ring order, with the one that wraps around the ring split in two.
-func Unwrapped(arcs []Arc) []Arc {
-	out := make([]Arc, 0, len(arcs)+1)
-	for _, a := range arcs {
-		for _, r := range a.Range.Unwrap() {
-			out = append(out, Arc{r, a.Replicas})
-		}
-	}
-	slices.SortFunc(out, func(a, b Arc) int { return a.Range.Left.Compare(b.Range.Left) })
-	return out
-}
-
-// Pieces splits a table's arcs, which must come from Unwrapped, wherever the repair time changes. Adjacent arcs with
-// the same replicas and time are merged.
-func Pieces(table int, arcs []Arc, proven token.Times) []Piece {
-	steps := proven.Steps
-	out := make([]Piece, 0, len(arcs)+len(steps))
-	at := func(seconds int64) time.Time {
-		if seconds == 0 {
-			return time.Time{}
-		}
-		return time.Unix(seconds, 0)
-	}
-	add := func(p Piece) {
-		if n := len(out); n > 0 {
-			if last := &out[n-1]; last.Replicas == p.Replicas && last.Proven.Equal(p.Proven) &&
-				last.Range.Right == p.Range.Left && !p.Range.Left.IsMin() {
-				last.Range.Right = p.Range.Right
-				return
-			}
-		}
-		out = append(out, p)
-	}
-	step := 0 // the first step that starts after left
-	for _, a := range arcs {
-		left := a.Range.Left
-		for step < len(steps) && !left.Less(steps[step].Left) {
-			step++
-		}
-		var now int64
-		if step > 0 {
-			now = steps[step-1].Time
-		}
-		for ; step < len(steps) && (a.Range.Right.IsMin() || steps[step].Left.Less(a.Range.Right)); step++ {
-			add(Piece{table, token.Range{Left: left, Right: steps[step].Left}, a.Replicas, at(now)})
-			left, now = steps[step].Left, steps[step].Time
-		}
-		add(Piece{table, token.Range{Left: left, Right: a.Range.Right}, a.Replicas, at(now)})
-	}
-	return out
-}
-
 // Review is the repair state of one table.
 type Review struct {
 	Pieces, Never, Late int
@@ -256,27 +207,73 @@ type Review struct {
 	Next                *Piece    // the piece with the earliest deadline; nil if none is replicated
 }
 
-// Review returns the state of each table, parallel to c.Tables. It visits every piece.
+// Review returns the state of each table, parallel to c.Tables.
 func (c *Cluster) Review() []Review {
 	out := make([]Review, len(c.Tables))
-	for i := range c.Pieces {
-		p := &c.Pieces[i]
-		if len(p.Replicas.Hosts) < 2 {
-			continue
+	for _, tables := range c.cohorts() {
+		var all Review
+		var oldest, never Piece
+		for p := range c.Pieces(tables[0]) {
+			if len(p.Replicas.Hosts) < 2 {
+				continue
+			}
+			all.Pieces++
+			if p.Proven.IsZero() {
+				if all.Never++; all.Never == 1 {
+					never = p
+				}
+				continue
+			}
+			if all.Since.IsZero() || p.Proven.Before(all.Since) {
+				all.Since, oldest = p.Proven, p
+			}
+			if !c.Now.Before(c.Deadline(&p)) {
+				all.Late++
+			}
 		}
-		r := &out[p.Table]
-		r.Pieces++
-		if p.Proven.IsZero() {
-			r.Never++
-		} else if r.Since.IsZero() || p.Proven.Before(r.Since) {
-			r.Since = p.Proven
+		for _, table := range tables {
+			oldest.Table, never.Table = table, table
+			out[table] = c.completeReview(all, oldest, never)
 		}
-		deadline := c.Deadline(p)
+	}
+	return out
+}
+
+// completeReview adds to the review of a cohort what depends on the creation time of one of its tables. oldest is that
+// table's piece with the oldest repair, and never is one that was never repaired; either may be missing.
+func (c *Cluster) completeReview(r Review, oldest, never Piece) Review {
+	if r.Pieces > r.Never {
+		r.Next = &oldest
+	}
+	if r.Never > 0 {
+		deadline := c.Deadline(&never)
 		if !c.Now.Before(deadline) {
-			r.Late++
+			r.Late += r.Never
 		}
 		if r.Next == nil || deadline.Before(c.Deadline(r.Next)) {
-			r.Next = p
+			r.Next = &never
+		}
+	}
+	return r
+}
+
+// ProvenAt returns the oldest repair time of a node's ranges of each table, by index into c.Tables. The time is zero if
+// some range was never repaired. Tables of which the node has no range are left out.
+func (c *Cluster) ProvenAt(host helenus.HostID) map[int]time.Time {
+	out := map[int]time.Time{}
+	for _, tables := range c.cohorts() {
+		t, least := &c.Tables[tables[0]], int64(math.MaxInt64)
+		for _, set := range t.Ring.Sets {
+			if slices.Contains(set.Hosts, host) {
+				for _, r := range set.Ranges {
+					least = min(least, t.Proven.Least(r))
+				}
+			}
+		}
+		if least < math.MaxInt64 {
+			for _, table := range tables {
+				out[table] = provenTime(least)
+			}
 		}
 	}
 	return out
@@ -295,9 +292,15 @@ func (c *Cluster) Waits(p *Piece) string {
 
 // Due reports whether any piece is due and can be repaired now, ignoring busy nodes.
 func (c *Cluster) Due() bool {
-	return c.Hold == "" && c.blackout().IsZero() && slices.ContainsFunc(c.Pieces, func(p Piece) bool {
-		return len(p.Replicas.Hosts) > 1 && p.Replicas.Held == "" && !c.due(&p).After(c.Now) && c.Absent(&p) == ""
-	})
+	if c.Hold != "" || !c.blackout().IsZero() {
+		return false
+	}
+	for p := range c.leadingPieces() {
+		if len(p.Replicas.Hosts) > 1 && p.Replicas.Held == "" && !c.due(&p).After(c.Now) && c.Absent(&p) == "" {
+			return true
+		}
+	}
+	return false
 }
 
 // Wake returns a time at or before which the next piece becomes due.
@@ -306,8 +309,8 @@ func (c *Cluster) Wake() time.Time {
 	if until := c.blackout(); !until.IsZero() && until.Before(wake) {
 		wake = until
 	}
-	for i := range c.Pieces {
-		if at := c.due(&c.Pieces[i]); at.After(c.Now) && at.Before(wake) {
+	for p := range c.leadingPieces() {
+		if at := c.due(&p); at.After(c.Now) && at.Before(wake) {
 			wake = at
 		}
 	}

@@ -25,13 +25,10 @@ type model struct {
 	rnd     *rand.Rand
 	c       Cluster
 	p       *Planner
-	arcs    []Arc
-	proven  []token.Times
 	speed   []int64 // bytes a second, by table
 	running []*run
 	downs   []outage
 	begun   int
-	changed bool // what is proven
 }
 
 type run struct {
@@ -51,13 +48,13 @@ func newModel(t *testing.T, seed uint64) *model {
 	rnd := rand.New(rand.NewPCG(seed, 1))
 	m := &model{t: t, rnd: rnd, p: NewPlanner(),
 		c: Cluster{Now: epoch, Partitioner: token.Murmur3Partitioner{}, Nodes: map[helenus.HostID]Node{},
-			Intensity: 0.25}, changed: true}
+			Intensity: 0.25}}
 	for i := range 6 {
 		m.c.Nodes[host(i)] = Node{Name: fmt.Sprintf("10.0.0.%d", i+1), Alive: true}
 	}
-	m.arcs = ringOf(rnd, 6, 1+rnd.IntN(4))
+	ring := ringOf(rnd, 6, 1+rnd.IntN(4))
 	for i := range 2 + rnd.IntN(6) {
-		table := Table{ID: [16]byte{byte(i + 1)}, Group: "shop", Interval: 5 * day, Bytes: rnd.Int64N(1 << 20),
+		table := Table{ID: [16]byte{byte(i + 1)}, Ring: ring, Interval: 5 * day, Bytes: rnd.Int64N(1 << 20),
 			Created: epoch.Add(-30 * day)}
 		if rnd.IntN(3) == 0 {
 			table.Bytes = rnd.Int64N(200 << 30)
@@ -65,23 +62,23 @@ func newModel(t *testing.T, seed uint64) *model {
 		if rnd.IntN(4) == 0 {
 			table.Interval = []time.Duration{day, 7 * day}[rnd.IntN(2)]
 		}
-		var proven token.Times
 		if rnd.IntN(4) == 0 {
 			table.Created = epoch
 		} else {
-			for _, a := range m.arcs {
-				proven = proven.With([]token.Range{a.Range},
-					epoch.Add(-time.Duration(rnd.Int64N(int64(table.Interval/2)))).Unix())
+			for _, set := range ring.Sets {
+				for _, r := range set.Ranges {
+					table.Proven = table.Proven.With([]token.Range{r},
+						epoch.Add(-time.Duration(rnd.Int64N(int64(table.Interval/2)))).Unix())
+				}
 			}
 		}
-		m.c.Tables, m.proven, m.speed = append(m.c.Tables, table), append(m.proven, proven),
-			append(m.speed, (50+rnd.Int64N(100))<<20)
+		m.c.Tables, m.speed = append(m.c.Tables, table), append(m.speed, (50+rnd.Int64N(100))<<20)
 	}
 	return m
 }
 
 // ringOf is a ring of nodes with so many tokens each, and three replicas.
-func ringOf(rnd *rand.Rand, nodes, tokens int) (arcs []Arc) {
+func ringOf(rnd *rand.Rand, nodes, tokens int) *Ring {
 	type owned struct {
 		at   token.Token
 		node int
@@ -91,7 +88,7 @@ func ringOf(rnd *rand.Rand, nodes, tokens int) (arcs []Arc) {
 		all = append(all, owned{token.Token{Prefix: rnd.Uint64()}, i % nodes})
 	}
 	slices.SortFunc(all, func(a, b owned) int { return a.at.Compare(b.at) })
-	sets := map[string]*Set{}
+	ring, sets := &Ring{}, map[string]*Set{}
 	for i, o := range all {
 		var set Set
 		for j := i; len(set.Hosts) < 3; j++ {
@@ -102,23 +99,26 @@ func ringOf(rnd *rand.Rand, nodes, tokens int) (arcs []Arc) {
 		slices.SortFunc(set.Hosts, func(a, b helenus.HostID) int { return int(a[0]) - int(b[0]) })
 		key := fmt.Sprint(set)
 		if sets[key] == nil {
-			sets[key] = &set
+			sets[key], ring.Sets = &set, append(ring.Sets, &set)
 		}
-		arcs = append(arcs, Arc{token.Range{Left: all[(i+len(all)-1)%len(all)].at, Right: o.at}, sets[key]})
+		arc := token.Range{Left: all[(i+len(all)-1)%len(all)].at, Right: o.at}
+		sets[key].Ranges = token.Normalize(append(sets[key].Ranges, arc))
 	}
-	return Unwrapped(arcs)
+	return ring
+}
+
+// pieces returns the pieces of all tables.
+func (m *model) pieces() (all []Piece) {
+	for i := range m.c.Tables {
+		all = slices.AppendSeq(all, m.c.Pieces(i))
+	}
+	return all
 }
 
 // live simulates some days, and calls check after each event.
 func (m *model) live(days int, check func()) {
 	end := epoch.Add(time.Duration(days) * day)
 	for m.c.Now.Before(end) {
-		if m.changed {
-			m.c.Pieces, m.changed = m.c.Pieces[:0], false
-			for i := range m.c.Tables {
-				m.c.Pieces = append(m.c.Pieces, Pieces(i, m.arcs, m.proven[i])...)
-			}
-		}
 		check()
 		m.c.Busy = map[helenus.HostID]bool{}
 		for _, r := range m.running {
@@ -198,9 +198,9 @@ func (m *model) happen() {
 			r.how = Broken
 		}
 		if r.how == Done {
-			m.changed = true
 			for _, id := range r.Tables {
-				m.proven[id[0]-1] = m.proven[id[0]-1].With(r.Ranges, r.began.Add(-10*time.Second).Unix())
+				t := &m.c.Tables[id[0]-1]
+				t.Proven = t.Proven.With(r.Ranges, r.began.Add(-10*time.Second).Unix())
 			}
 		}
 		m.p.Ended(m.c.Now, m.c.Intensity, &r.Session, r.how, m.c.Now.Sub(r.began))
@@ -219,9 +219,8 @@ func TestTenDays(t *testing.T) {
 			m.downs = append(m.downs, down)
 		}
 		m.live(10, func() {
-			for i := range m.c.Pieces {
-				p := &m.c.Pieces[i]
-				if table := m.c.Tables[p.Table]; m.c.Now.Before(m.c.Deadline(p)) ||
+			for _, p := range m.pieces() {
+				if table := m.c.Tables[p.Table]; m.c.Now.Before(m.c.Deadline(&p)) ||
 					table.Interval == day && len(m.downs) > 0 && slices.Contains(p.Replicas.Hosts, down.host) &&
 						m.c.Now.After(down.from) && m.c.Now.Before(down.to.Add(8*time.Hour)) {
 					continue
@@ -246,9 +245,9 @@ func TestBlackouts(t *testing.T) {
 		}
 		begun := 0
 		m.live(10, func() {
-			for i := range m.c.Pieces {
-				if !m.c.Now.Before(m.c.Deadline(&m.c.Pieces[i])) {
-					t.Fatalf("seed %d, %v: %+v is late", seed, m.c.Now, m.c.Pieces[i])
+			for _, p := range m.pieces() {
+				if !m.c.Now.Before(m.c.Deadline(&p)) {
+					t.Fatalf("seed %d, %v: %+v is late", seed, m.c.Now, p)
 				}
 			}
 			if m.begun > begun && slices.ContainsFunc(m.running, func(r *run) bool {
@@ -258,5 +257,26 @@ func TestBlackouts(t *testing.T) {
 			}
 			begun = m.begun
 		})
+	}
+}
+
+// The tables of a cohort have their own deadlines for ranges that were never repaired.
+func TestReviewOfCohort(t *testing.T) {
+	ring := ringOf(rand.New(rand.NewPCG(1, 1)), 6, 1)
+	repaired := epoch.Add(-2 * day)
+	proven := token.Times{}.With(ring.Sets[1].Ranges, repaired.Unix())
+	c := Cluster{Now: epoch, Tables: []Table{
+		{Ring: ring, Proven: proven, Interval: 5 * day, Created: epoch.Add(-day)},
+		{Ring: ring, Proven: proven, Interval: 5 * day, Created: epoch.Add(-9 * day)},
+	}}
+	if got := c.cohorts(); len(got) != 1 || got[0][0] != 1 {
+		t.Fatalf("cohorts: %v", got)
+	}
+	young, old := c.Review()[0], c.Review()[1]
+	if young.Pieces != 7 || young.Never != 6 || young.Late != 0 || !c.Deadline(young.Next).Equal(epoch.Add(3*day)) {
+		t.Errorf("the young table: %+v", young)
+	}
+	if old.Late != 6 || !old.Since.Equal(repaired) || !c.Deadline(old.Next).Equal(epoch.Add(-4*day)) {
+		t.Errorf("the old table: %+v", old)
 	}
 }

@@ -1,6 +1,7 @@
 package plan
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -16,6 +17,8 @@ type Planner struct {
 	failures map[tableReplicas]*failureHistory
 	rests    map[helenus.HostID]time.Time // each node gets no new repair before this time
 	runs     map[helenus.HostID]int
+
+	seedBuffer []Piece // reused, because it takes megabytes in a large cluster
 }
 
 // tableReplicas identifies a table on one replica set. Failures are tracked for each such pair.
@@ -51,8 +54,8 @@ const (
 
 // NewPlanner returns a Planner without history.
 func NewPlanner() *Planner {
-	return &Planner{map[[16]byte]int64{}, map[tableReplicas]*failureHistory{}, map[helenus.HostID]time.Time{},
-		map[helenus.HostID]int{}}
+	return &Planner{budgets: map[[16]byte]int64{}, failures: map[tableReplicas]*failureHistory{},
+		rests: map[helenus.HostID]time.Time{}, runs: map[helenus.HostID]int{}}
 }
 
 // Next returns the sessions that may start now, and when to call it again if nothing changes.
@@ -67,29 +70,12 @@ func (p *Planner) Next(c *Cluster) (sessions []Session, wake time.Time) {
 		soon(until)
 		return nil, wake
 	}
-	var due []*Piece
-	for i := range c.Pieces {
-		if at := c.due(&c.Pieces[i]); at.After(c.Now) {
-			soon(at)
-		} else if len(c.Pieces[i].Replicas.Hosts) > 1 {
-			due = append(due, &c.Pieces[i])
-		}
-	}
-	if len(due) == 0 {
-		return nil, wake
-	}
-	slices.SortStableFunc(due, func(a, b *Piece) int { return c.Deadline(a).Compare(c.Deadline(b)) })
 	busy := map[helenus.HostID]bool{}
-	var neighbours map[*Set][]*Piece
-	for _, seed := range due {
-		if until, free := p.free(c, seed, busy); !free {
-			soon(until)
+	for _, seed := range p.seeds(c, soon) {
+		if slices.ContainsFunc(seed.Replicas.Hosts, func(h helenus.HostID) bool { return busy[h] }) {
 			continue
 		}
-		if neighbours == nil {
-			neighbours = bySet(c)
-		}
-		s := p.session(c, seed, neighbours[seed.Replicas])
+		s := p.session(c, &seed)
 		for _, h := range s.Replicas.Hosts {
 			busy[h] = true
 		}
@@ -99,20 +85,56 @@ func (p *Planner) Next(c *Cluster) (sessions []Session, wake time.Time) {
 	return sessions, wake
 }
 
-func bySet(c *Cluster) map[*Set][]*Piece {
-	out := map[*Set][]*Piece{}
-	for i := range c.Pieces {
-		out[c.Pieces[i].Replicas] = append(out[c.Pieces[i].Replicas], &c.Pieces[i])
+// seeds returns the most urgent piece of each replica set that is due and can be repaired now, earliest deadline first.
+// It calls soon with the times at which other pieces may become ready. The result is valid until the next call.
+func (p *Planner) seeds(c *Cluster, soon func(time.Time)) []Piece {
+	seeds := p.seedBuffer[:0]
+	for piece, tables := range c.leadingPieces() {
+		if !p.ready(c, &piece, tables, soon) {
+			continue
+		}
+		if last := len(seeds) - 1; last < 0 || seeds[last].Replicas != piece.Replicas {
+			if len(seeds) == cap(seeds) {
+				seeds = slices.Grow(seeds, len(c.Tables[piece.Table].Ring.Sets))
+			}
+			seeds = append(seeds, piece)
+		} else if c.Deadline(&piece).Before(c.Deadline(&seeds[last])) {
+			seeds[last] = piece
+		}
 	}
-	return out
+	slices.SortFunc(seeds, func(a, b Piece) int {
+		return cmp.Or(c.Deadline(&a).Compare(c.Deadline(&b)), a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
+	})
+	p.seedBuffer = seeds
+	return seeds
 }
 
-// free reports whether a piece can be repaired now. If not, until is the earliest time that it could be, when that is
-// known.
-func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (until time.Time, free bool) {
-	if t := p.failures[tableReplicasOf(c.Tables[piece.Table].ID, piece.Replicas)]; t != nil && t.until.After(c.Now) {
-		return t.until, false
+// ready reports whether a leading piece is due and can be repaired now in some table of its cohort. It sets piece.Table
+// to the first table that is not waiting for a retry.
+func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.Time)) bool {
+	for _, piece.Table = range tables {
+		if at := c.due(piece); at.After(c.Now) {
+			soon(at)
+			return false
+		}
+		if len(piece.Replicas.Hosts) < 2 {
+			return false
+		}
+		failed := p.failures[tableReplicasOf(c.Tables[piece.Table].ID, piece.Replicas)]
+		if failed != nil && failed.until.After(c.Now) {
+			soon(failed.until)
+			continue
+		}
+		until, free := p.free(c, piece)
+		soon(until)
+		return free
 	}
+	return false
+}
+
+// free reports whether the replicas of a piece can repair it now. If not, until is the earliest time that they could,
+// when that is known.
+func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
 	if piece.Replicas.Held != "" {
 		return time.Time{}, false
 	}
@@ -120,7 +142,7 @@ func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (
 	for _, h := range piece.Replicas.Hosts {
 		n := c.Nodes[h]
 		switch rest := p.rests[h]; {
-		case !n.Alive, busy[h], c.Busy[h]:
+		case !n.Alive, c.Busy[h]:
 			return time.Time{}, false
 		case rest.After(c.Now):
 			return rest, false
@@ -134,7 +156,7 @@ func (p *Planner) free(c *Cluster, piece *Piece, busy map[helenus.HostID]bool) (
 // session plans a session around one piece, the seed. If the seed exceeds the table's budget, the session covers only
 // its first part. If there is budget left, the session also takes those neighbours that are due soon. Neighbours are
 // the pieces with the same replicas as the seed.
-func (p *Planner) session(c *Cluster, seed *Piece, neighbours []*Piece) Session {
+func (p *Planner) session(c *Cluster, seed *Piece) Session {
 	table := &c.Tables[seed.Table]
 	limit, r := p.budget(table.ID), seed.Range
 	for c.bytes(seed.Table, r) > limit {
@@ -154,8 +176,8 @@ func (p *Planner) session(c *Cluster, seed *Piece, neighbours []*Piece) Session 
 	}
 	s.Bytes = c.bytes(seed.Table, r)
 	if p.shares(table, seed.Replicas) {
-		widen(c, &s, seed.Table, neighbours, limit)
-		p.join(c, &s, seed.Table, neighbours, limit)
+		widen(c, &s, seed.Table, limit)
+		p.join(c, &s, seed.Table, limit)
 	}
 	s.Ranges = token.Normalize(s.Ranges)
 	return s
@@ -167,10 +189,10 @@ func (c *Cluster) dueSoon(p *Piece) bool {
 }
 
 // widen adds more ranges of the session's table.
-func widen(c *Cluster, s *Session, table int, neighbours []*Piece, limit int64) {
+func widen(c *Cluster, s *Session, table int, limit int64) {
 	first := s.Ranges[0]
-	for _, n := range neighbours {
-		if n.Table != table || n.Range.Left == first.Left || !c.dueSoon(n) {
+	for _, n := range c.appendPieces(nil, table, s.Replicas) {
+		if n.Range.Left == first.Left || !c.dueSoon(&n) {
 			continue
 		}
 		if more := c.bytes(n.Table, n.Range); s.Bytes+more <= limit {
@@ -180,17 +202,22 @@ func widen(c *Cluster, s *Session, table int, neighbours []*Piece, limit int64) 
 }
 
 // join adds more tables for the session's ranges.
-func (p *Planner) join(c *Cluster, s *Session, table int, neighbours []*Piece, limit int64) {
-	group, seen := c.Tables[table].Group, map[int]bool{table: true}
-	for _, n := range neighbours {
-		t := &c.Tables[n.Table]
-		if seen[n.Table] || t.Group != group || !c.dueSoon(n) || !slices.ContainsFunc(s.Ranges, n.Range.Intersects) {
+func (p *Planner) join(c *Cluster, s *Session, table int, limit int64) {
+	var neighbours []Piece
+	for i := range c.Tables {
+		t := &c.Tables[i]
+		if i == table || t.Ring != c.Tables[table].Ring {
 			continue
 		}
-		seen[n.Table] = true
+		neighbours = c.appendPieces(neighbours[:0], i, s.Replicas)
+		if !slices.ContainsFunc(neighbours, func(n Piece) bool {
+			return c.dueSoon(&n) && slices.ContainsFunc(s.Ranges, n.Range.Intersects)
+		}) {
+			continue
+		}
 		var more int64
 		for _, r := range s.Ranges {
-			more += c.bytes(n.Table, r)
+			more += c.bytes(i, r)
 		}
 		if s.Bytes+more <= min(limit, p.budget(t.ID)) && p.shares(t, s.Replicas) {
 			s.Tables, s.Bytes = append(s.Tables, t.ID), s.Bytes+more

@@ -2,6 +2,7 @@ package schedule
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -84,28 +85,28 @@ func (s *Scheduler) clearMissed() {
 		return
 	}
 	s.cleared = v
+	proven := map[helenus.HostID]map[schema.TableID]time.Time{}
 	for _, m := range missed {
-		if before := v.provenAt(m.Host, m.Table); before.After(m.Last) {
+		if proven[m.Host] == nil {
+			proven[m.Host] = v.provenAt(m.Host)
+		}
+		if before := proven[m.Host][m.Table]; before.After(m.Last) {
 			s.opts.Repaired(m.Host, m.Table, before)
 		}
 	}
 }
 
-// provenAt returns the oldest repair time of a node's ranges of a table, or of all tables if table is zero. It returns
-// zero if some range was never repaired.
-func (v *view) provenAt(host helenus.HostID, table schema.TableID) (least time.Time) {
-	for i := range v.base.Pieces {
-		p := &v.base.Pieces[i]
-		if (table == schema.TableID{} || v.tables[p.Table].ID == table) && slices.Contains(p.Replicas.Hosts, host) {
-			if p.Proven.IsZero() {
-				return p.Proven
-			}
-			if least.IsZero() || p.Proven.Before(least) {
-				least = p.Proven
-			}
-		}
+// provenAt returns the oldest repair time of a node's ranges of each table, and under the zero ID that of all tables.
+// The time is zero if some range was never repaired.
+func (v *view) provenAt(host helenus.HostID) map[schema.TableID]time.Time {
+	out := map[schema.TableID]time.Time{}
+	for table, at := range v.base.ProvenAt(host) {
+		out[v.tables[table].ID] = at
 	}
-	return least
+	if len(out) > 0 {
+		out[schema.TableID{}] = slices.MinFunc(slices.Collect(maps.Values(out)), time.Time.Compare)
+	}
+	return out
 }
 
 // progress fills in the progress of the running repairs. It asks their participants, and ignores those that do not

@@ -70,7 +70,7 @@ type Options struct {
 	// LongestRequest returns the longest request timeout.
 	LongestRequest func() time.Duration
 	Rand           func(b []byte)
-	Bytes          func(schema.TableID) int64 // the size of a table's SSTables on this node
+	Bytes          func() map[schema.TableID]int64 // the size of each table's SSTables on this node
 	// Overload returns the reason why this node is too busy for a repair right now, or "" if it is not.
 	Overload func() string
 	// HintWindow returns how long hints are stored for a node that is down.
@@ -187,7 +187,12 @@ func (s *Scheduler) settle(e ended) {
 		s.ends = append(s.ends, meta.EndRepair{ID: e.repair, Success: e.how == plan.Done})
 	}
 	if s.planner != nil {
-		s.planner.Ended(s.opts.Now(), s.view().base.Intensity, &e.Session, e.how, e.took)
+		// A successful session ends with a pause, in which its replicas have already rested.
+		worked := e.took
+		if e.how == plan.Done {
+			worked = max(0, worked-s.opts.LongestRequest())
+		}
+		s.planner.Ended(s.opts.Now(), s.view().base.Intensity, &e.Session, e.how, worked)
 	}
 }
 
@@ -214,7 +219,7 @@ func (s *Scheduler) lead(ctx context.Context, _ *meta.State) error {
 		s.wake = c.Wake()
 		return nil
 	}
-	s.measure(v, c)
+	s.measure(c)
 	if now.Sub(s.asked) >= readyInterval {
 		s.pollNodes(ctx, now)
 	}
@@ -279,10 +284,9 @@ func replicasOf(state *meta.State, r *meta.Repair) (out []helenus.HostID) {
 		if t == nil {
 			continue
 		}
-		for _, arc := range state.Placement(t.Keyspace).Ranges() {
-			if slices.ContainsFunc(r.Ranges, arc.Range.Intersects) {
-				out = append(out, hosts(arc.Replicas)...)
-			}
+		p := state.Placement(t.Keyspace)
+		for at := range p.Topology.Samples(r.Ranges) {
+			out = append(out, hosts(p.Replicas(at))...)
 		}
 		break // all its tables have the same replicas
 	}
@@ -290,21 +294,24 @@ func replicasOf(state *meta.State, r *meta.Repair) (out []helenus.HostID) {
 }
 
 // measure estimates the total size of each table from this node's share of it.
-func (s *Scheduler) measure(v *view, c *plan.Cluster) {
+func (s *Scheduler) measure(c *plan.Cluster) {
 	c.Tables = slices.Clone(c.Tables)
-	shares := map[string]float64{}
-	for i, t := range v.tables {
-		share, known := shares[t.Keyspace]
+	bytes, shares := s.opts.Bytes(), map[*plan.Ring]float64{}
+	for i := range c.Tables {
+		t := &c.Tables[i]
+		share, known := shares[t.Ring]
 		if !known {
-			for _, arc := range v.state.Placement(t.Keyspace).Ranges() {
-				if slices.Contains(hosts(arc.Replicas), s.opts.Self) {
-					share += c.Partitioner.Share(arc.Range.Left, arc.Range.Right)
+			for _, set := range t.Ring.Sets {
+				if slices.Contains(set.Hosts, s.opts.Self) {
+					for _, r := range set.Ranges {
+						share += c.Partitioner.Share(r.Left, r.Right)
+					}
 				}
 			}
-			shares[t.Keyspace] = share
+			shares[t.Ring] = share
 		}
 		if share > 0 {
-			c.Tables[i].Bytes = int64(float64(s.opts.Bytes(t.ID)) / share)
+			t.Bytes = int64(float64(bytes[t.ID]) / share)
 		}
 	}
 }

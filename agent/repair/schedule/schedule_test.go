@@ -159,7 +159,14 @@ func (c *cluster) join(m *member) context.Context {
 			return nil, report.Errorf(report.Unreachable, "%s does not answer", name)
 		},
 		Repair: func(asked context.Context, w Work) error { return c.repair(ctx, asked, w) },
-		Bytes:  func(schema.TableID) int64 { return 1 << 20 }, Overload: func() string { return "" },
+		Bytes: func() map[schema.TableID]int64 {
+			out := map[schema.TableID]int64{}
+			for _, t := range m.s.view().tables {
+				out[t.ID] = 1 << 20
+			}
+			return out
+		},
+		Overload:   func() string { return "" },
 		HintWindow: func() time.Duration { return 3 * time.Hour },
 		Missed:     func() []Missed { return nil }, Repaired: func(helenus.HostID, schema.TableID, time.Time) {},
 		Runs: func() []report.RepairRun { return nil }, Note: func(meta.RepairID, bool) {},

@@ -184,13 +184,24 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 	if err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
-	names := map[*plan.Set][]string{}
-	for i := range v.base.Pieces {
-		p := &v.base.Pieces[i]
-		t := v.tables[p.Table]
-		if !in(t) || !within.Intersects(p.Range) {
+	var pieces []plan.Piece
+	for i, t := range v.tables {
+		if !in(t) {
 			continue
 		}
+		for p := range v.base.Pieces(i) {
+			if within.Intersects(p.Range) {
+				pieces = append(pieces, p)
+			}
+		}
+	}
+	// The tables of a view are sorted by keyspace and name.
+	slices.SortFunc(pieces, func(a, b plan.Piece) int {
+		return cmp.Or(a.Table-b.Table, a.Range.Left.Compare(b.Range.Left))
+	})
+	names := map[*plan.Set][]string{}
+	for _, p := range pieces {
+		t := v.tables[p.Table]
 		if names[p.Replicas] == nil {
 			for _, h := range p.Replicas.Hosts {
 				names[p.Replicas] = append(names[p.Replicas], v.state.Node(h).Broadcast.Addr().String())
@@ -209,9 +220,6 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 		}
 		out.Ranges = append(out.Ranges, one)
 	}
-	slices.SortStableFunc(out.Ranges, func(a, b report.RepairProof) int {
-		return cmp.Or(cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Table, b.Table))
-	})
 	return out, nil
 }
 

@@ -3,7 +3,6 @@ package schedule
 import (
 	"bytes"
 	"slices"
-	"strings"
 	"time"
 
 	"helenus"
@@ -25,7 +24,8 @@ type view struct {
 	tables   []*schema.Table // parallel to base.Tables
 	off      []*schema.Table // tables with automatic repair disabled
 	base     plan.Cluster    // without Now, Nodes and Busy
-	problem  error           // set if the schedule cannot be decoded
+	rings    map[*ring.Placement]*plan.Ring
+	problem  error // set if the schedule cannot be decoded
 }
 
 // view returns the view of the latest State, building it if necessary.
@@ -33,14 +33,16 @@ func (s *Scheduler) view() *view {
 	now := s.opts.States.State()
 	v := s.latest.Load()
 	if v == nil || v.state != now {
-		v = newView(now)
+		v = newView(now, v)
 		s.latest.Store(v)
 	}
 	return v
 }
 
-func newView(s *meta.State) *view {
-	v := &view{state: s}
+// newView returns the view of a State. It reuses the rings of the previous view, which may be nil, because they are
+// large and rarely change.
+func newView(s *meta.State, previous *view) *view {
+	v := &view{state: s, rings: map[*ring.Placement]*plan.Ring{}}
 	v.schedule, v.problem = read(s)
 	v.base = plan.Cluster{Partitioner: s.Partitioner, Intensity: v.schedule.Intensity}
 	if v.base.Intensity == 0 {
@@ -51,17 +53,18 @@ func newView(s *meta.State) *view {
 			v.base.Blackouts = append(v.base.Blackouts, w)
 		}
 	}
-	sets, arcs, groups := map[string]*plan.Set{}, map[*ring.Placement][]plan.Arc{}, map[*ring.Placement]string{}
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
 		if meta.IsSystemKeyspace(ks.Name) || p == nil {
 			continue // system keyspaces have no replicated rows on disk
 		}
-		if arcs[p] == nil {
-			arcs[p], groups[p] = arcsOf(p, sets), ks.Name
+		// Keyspaces with the same replication share a placement, and therefore share repairs.
+		if previous != nil && previous.rings[p] != nil {
+			v.rings[p] = previous.rings[p]
+		} else if v.rings[p] == nil {
+			v.rings[p] = ringOf(p)
 		}
-		group := groups[p] // keyspaces with the same replicas share repairs
-		for _, t := range sorted(ks.Tables) {
+		for _, t := range ks.SortedTables() {
 			interval := intervalOf(&v.schedule, t)
 			if t.Rendered || interval == 0 {
 				if !t.Rendered {
@@ -69,22 +72,12 @@ func newView(s *meta.State) *view {
 				}
 				continue
 			}
-			v.base.Pieces = append(v.base.Pieces, plan.Pieces(len(v.tables), arcs[p], s.RepairedTimes(t.ID))...)
 			v.tables = append(v.tables, t)
-			v.base.Tables = append(v.base.Tables,
-				plan.Table{ID: t.ID, Group: group, Interval: interval, Created: createdAt(t.ID)})
+			v.base.Tables = append(v.base.Tables, plan.Table{ID: t.ID, Ring: v.rings[p],
+				Proven: s.RepairedTimes(t.ID), Interval: interval, Created: createdAt(t.ID)})
 		}
 	}
 	return v
-}
-
-func sorted(tables map[string]*schema.Table) []*schema.Table {
-	out := make([]*schema.Table, 0, len(tables))
-	for _, t := range tables {
-		out = append(out, t)
-	}
-	slices.SortFunc(out, func(a, b *schema.Table) int { return strings.Compare(a.Name, b.Name) })
-	return out
 }
 
 // createdAt returns a table's creation time from its ID, or zero if the ID is not a time-based UUID.
@@ -95,26 +88,33 @@ func createdAt(id schema.TableID) time.Time {
 	return time.UnixMicro(types.TimeUUIDMicros(id))
 }
 
-// arcsOf returns the ranges of a placement with their replicas. sets interns equal replica sets, across placements too.
-func arcsOf(p *ring.Placement, sets map[string]*plan.Set) []plan.Arc {
-	moving := movingRanges(p)
-	out := make([]plan.Arc, 0, len(p.Topology.Tokens()))
-	for _, r := range p.Ranges() {
-		set := plan.Set{Hosts: hosts(r.Replicas)}
-		if moving(r) {
-			set.Held = "its data is moving to other nodes"
+// ringOf groups the ranges of a placement by their replicas.
+func ringOf(p *ring.Placement) *plan.Ring {
+	moving, arcs := movingRanges(p), p.Ranges()
+	out, sets := &plan.Ring{Sets: make([]*plan.Set, 0, len(arcs))}, make(map[string]*plan.Set, len(arcs))
+	var key []byte
+	for _, arc := range arcs {
+		replicas, held := hosts(arc.Replicas), ""
+		if moving(arc) {
+			held = "its data is moving to other nodes"
 		}
-		var key strings.Builder
-		key.WriteString(set.Held)
-		for _, h := range set.Hosts {
-			key.Write(h[:])
+		key = append(key[:0], held...)
+		for _, h := range replicas {
+			key = append(key, h[:]...)
 		}
-		if sets[key.String()] == nil {
-			sets[key.String()] = &set
+		set := sets[string(key)]
+		if set == nil {
+			set = &plan.Set{Hosts: replicas, Held: held}
+			sets[string(key)], out.Sets = set, append(out.Sets, set)
 		}
-		out = append(out, plan.Arc{Range: r.Range, Replicas: sets[key.String()]})
+		set.Ranges = append(set.Ranges, arc.Range)
 	}
-	return plan.Unwrapped(out)
+	for _, set := range out.Sets {
+		if len(set.Ranges) > 1 || set.Ranges[0].TrulyWraps() {
+			set.Ranges = token.Normalize(set.Ranges)
+		}
+	}
+	return out
 }
 
 func hosts(nodes []*ring.Node) []helenus.HostID {

@@ -1,0 +1,100 @@
+package plan
+
+import (
+	"iter"
+	"slices"
+	"time"
+
+	"helenus/internal/token"
+)
+
+// A cohort lists tables with the same Ring, repair times and interval, as indexes into Cluster.Tables. Their pieces
+// differ only in the deadlines of ranges that were never repaired, which count from the table's creation. The oldest
+// table is first, so that its pieces, the leading pieces, are always the most urgent ones.
+//
+// Small tables are repaired together and therefore stay in one cohort. The cost of planning grows with the number of
+// cohorts, not of tables.
+type cohort []int
+
+func (c *Cluster) cohorts() (out []cohort) {
+	type key struct {
+		ring     *Ring
+		proven   token.TimesID
+		interval time.Duration
+	}
+	index := map[key]int{}
+	for i := range c.Tables {
+		t := &c.Tables[i]
+		k := key{t.Ring, t.Proven.ID(), t.Interval}
+		at, known := index[k]
+		if !known {
+			at, index[k] = len(out), len(out)
+			out = append(out, nil)
+		}
+		out[at] = append(out[at], i)
+	}
+	for _, tables := range out {
+		slices.SortStableFunc(tables, func(a, b int) int { return c.Tables[a].Created.Compare(c.Tables[b].Created) })
+	}
+	return out
+}
+
+// leadingPieces yields the leading pieces of all cohorts. The pieces of one Set are consecutive.
+func (c *Cluster) leadingPieces() iter.Seq2[Piece, cohort] {
+	var rings []*Ring
+	byRing := map[*Ring][]cohort{}
+	for _, tables := range c.cohorts() {
+		ring := c.Tables[tables[0]].Ring
+		if byRing[ring] == nil {
+			rings = append(rings, ring)
+		}
+		byRing[ring] = append(byRing[ring], tables)
+	}
+	return func(yield func(Piece, cohort) bool) {
+		var pieces []Piece
+		for _, ring := range rings {
+			for _, set := range ring.Sets {
+				for _, tables := range byRing[ring] {
+					pieces = c.appendPieces(pieces[:0], tables[0], set)
+					for _, p := range pieces {
+						if !yield(p, tables) {
+							return
+						}
+					}
+				}
+			}
+		}
+	}
+}
+
+// Pieces yields the pieces of a table, one replica set after another.
+func (c *Cluster) Pieces(table int) iter.Seq[Piece] {
+	return func(yield func(Piece) bool) {
+		var pieces []Piece
+		for _, set := range c.Tables[table].Ring.Sets {
+			pieces = c.appendPieces(pieces[:0], table, set)
+			for _, p := range pieces {
+				if !yield(p) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// appendPieces appends the pieces of a table on one replica set, in ring order.
+func (c *Cluster) appendPieces(dst []Piece, table int, set *Set) []Piece {
+	for _, r := range set.Ranges {
+		for part, seconds := range c.Tables[table].Proven.Parts(r) {
+			dst = append(dst, Piece{table, part, set, provenTime(seconds)})
+		}
+	}
+	return dst
+}
+
+func provenTime(seconds int64) time.Time {
+	if seconds == 0 {
+		return time.Time{}
+	}
+	return time.Unix(seconds, 0)
+}

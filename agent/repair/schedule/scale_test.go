@@ -1,0 +1,116 @@
+package schedule
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"runtime"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/token"
+)
+
+// largeCluster returns 300 nodes with 256 tokens each in three datacenters, and 500 tables in 50 keyspaces with nine
+// replicas. Neighbouring ranges have different repair times, and all are due.
+func largeCluster(t *testing.T) *cluster {
+	c := foundRing(t, 0, 0, 0, 0)
+	commit := func(change meta.Change) {
+		if _, err := c.commit(t.Context(), change); err != nil {
+			t.Fatal(err)
+		}
+	}
+	rnd := rand.New(rand.NewPCG(3, 4))
+	for i := range 300 {
+		at := netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), 7000)
+		n := meta.Node{HostID: helenus.HostID{1, byte(i >> 8), byte(i)}, Broadcast: at, Listen: at, Native: at,
+			Datacenter: helenus.Datacenter(fmt.Sprint("dc", i%3)), Rack: "r1", Level: meta.CurrentLevel}
+		for range 256 {
+			n.Tokens = append(n.Tokens, token.Token{Prefix: rnd.Uint64()})
+		}
+		c.all = append(c.all, &member{id: n.HostID})
+		if i == 0 || i == 299 {
+			commit(meta.Register{Node: n})
+			continue
+		}
+		// Registering each node would build the ring 300 times. The last one builds it for all.
+		n.State = c.state.Nodes[0].State
+		c.state.Nodes = append(c.state.Nodes, &n)
+	}
+	var tables []schema.TableID
+	for k := range 50 {
+		name := fmt.Sprint("ks", k)
+		commit(ddl.CreateKeyspace{Name: name, Properties: []ddl.Property{{Name: "replication", IsMap: true,
+			Map: map[string]string{"class": "NetworkTopologyStrategy", "dc0": "3", "dc1": "3", "dc2": "3"}}}})
+		for i := range 10 {
+			tables = append(tables, schema.TableID{byte(i + 1), byte(k)})
+			commit(ddl.CreateTable{ID: tables[len(tables)-1], Keyspace: name, Name: fmt.Sprint("t", i),
+				PartitionKey: []string{"k"}, KeyClauses: 1,
+				Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
+		}
+	}
+	var halves [2][]token.Range
+	for i, arc := range c.state.Placement("ks0").Ranges() {
+		halves[i%2] = append(halves[i%2], arc.Range)
+	}
+	for i, ranges := range halves {
+		r := meta.Repair{ID: meta.RepairID{1}, Host: c.all[0].id, Tables: tables, Ranges: ranges, AllReplicas: true,
+			Before: time.Now().Add(time.Duration(i-4) * 24 * time.Hour).Unix()}
+		commit(meta.BeginRepair{Repair: r})
+		commit(meta.EndRepair{ID: r.ID, Success: true})
+	}
+	return c
+}
+
+// In a large cluster, no step of the scheduler allocates much, including the metadata entry that the step commits.
+func TestPlanningOfLargeCluster(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := largeCluster(t)
+		defer c.end()
+		for _, m := range c.all {
+			c.join(m)
+		}
+		s, measured := c.all[0].s, 0
+		defer s.work.Wait()
+		sizes := s.opts.Bytes
+		s.opts.Bytes = func() map[schema.TableID]int64 { measured++; return sizes() }
+		step := func(name string, f func()) {
+			var before, after runtime.MemStats
+			runtime.ReadMemStats(&before)
+			f()
+			runtime.ReadMemStats(&after)
+			bytes := after.TotalAlloc - before.TotalAlloc
+			if t.Logf("%s: %.1f MB", name, float64(bytes)/1e6); bytes > 50e6 {
+				t.Errorf("%s allocates too much", name)
+			}
+		}
+		lead := func() {
+			if err := s.lead(t.Context(), nil); err != nil {
+				t.Fatal(err)
+			}
+		}
+		step("the view of a new ring", func() { s.view() })
+		step("the first plan", lead)
+		if n := len(c.State().Repairs); n < 10 || len(c.State().Repairs[0].Tables) != 500 || measured != 1 {
+			t.Fatalf("%d repairs have begun, after measuring the tables %d times", n, measured)
+		}
+		step("planning while repairs run", lead)
+		first := c.State().Repairs[0]
+		time.Sleep(time.Minute)
+		step("recording the results and planning again", func() {
+			_ = s.account(t.Context(), nil)
+			time.Sleep(time.Minute)
+			lead()
+		})
+		if got := c.State().RepairedSince(first.Tables[499], first.Ranges[0]); got != first.Before {
+			t.Errorf("the repair time is %d, want %d", got, first.Before)
+		}
+		step("the status", func() { c.status() })
+	})
+}
