@@ -467,6 +467,8 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		Memory:      a.budget.Child("responses of other nodes", a.cfg.InFlightBytesMax),
 		Panics:      a.panics,
 		Log:         log,
+
+		MutationBytesMax: a.store.MutationBytesMax(),
 	})
 	viewWriter.Coordinator = a.coord
 	return nil

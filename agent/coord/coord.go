@@ -81,8 +81,10 @@ type Options struct {
 	// Memory limits the total size of the replica responses that are buffered at once. A read that would exceed the
 	// limit fails with Overloaded. Nil means no limit.
 	Memory *budget.Budget
-	Panics *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Log    *slog.Logger   // nil: nothing is logged
+	// MutationBytesMax is the size of the largest mutation that replicas accept. Zero means no limit.
+	MutationBytesMax int
+	Panics           *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
+	Log              *slog.Logger   // nil: nothing is logged
 }
 
 // Coordinator sends requests to replicas and counts their responses. It is safe for concurrent use.

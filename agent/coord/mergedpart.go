@@ -1,6 +1,7 @@
 package coord
 
 import (
+	"cmp"
 	"errors"
 
 	"helenus/agent/replica"
@@ -178,7 +179,8 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 		o.ps = row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
 		return o
 	}
-	o.diff = new(row.RepairDiff)
+	// A mutation can exceed SplitBytes by one cell, which may take 4/5 of the limit.
+	o.diff = &row.RepairDiff{SplitBytes: x.c.opts.MutationBytesMax / 16}
 	o.diff.Reset(t, &g.command.Filter, len(ps))
 	o.ps = &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
 	return o
@@ -212,7 +214,7 @@ func (r *repairing) Next() (row.Partition, error) {
 
 // Next implements row.Partition.
 func (p *repairingPart) Next() (*row.Unfiltered, error) {
-	if p.o.diff.SizeBytes() > repairBytes {
+	if d := p.o.diff; d.SizeBytes() > min(repairBytes, cmp.Or(d.SplitBytes, repairBytes)) {
 		p.o.repair()
 	}
 	return p.Partition.Next()

@@ -401,7 +401,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 	}
 	n.replica = replica.New(share)
 	o := Options{Wire: n.wire, Self: n.id, Datacenter: self.Datacenter, Partitioner: token.Murmur3Partitioner{},
-		Replica: n.replica, Tables: noTables{},
+		Replica: n.replica, Tables: noTables{}, MutationBytesMax: n.store.MutationBytesMax(),
 		Clock: clock.New(time.Now), Liveness: n, Hints: n.hints, States: n.states, Behind: share.Behind}
 	if o.Ledger, err = paxos.NewLedger(c.state); err != nil {
 		c.Fatal(err)

@@ -12,6 +12,8 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/meta/ddl"
 	"helenus/store/row"
 )
 
@@ -187,6 +189,23 @@ func TestReadRepair(t *testing.T) {
 		c.wantRows(2, helenus.All, c.command("ks"), "1=new")
 		if a, b := c.stored(0, "ks", 1), c.stored(2, "ks", 1); a != b {
 			t.Errorf("a range read left\n%s\n%s", a, b)
+		}
+	})
+}
+
+// A row that several writes have made larger than a mutation is repaired in pieces.
+func TestReadRepairOfOversizedRow(t *testing.T) {
+	s := three
+	s.columns = []ddl.ColumnDef{{Name: "w", Type: types.Native(types.Text)}}
+	runServing(t, s, func(c *nodes) {
+		value := strings.Repeat("x", c.all[0].store.MutationBytesMax()*2/3)
+		c.applyAt(1, "ks", "partition 1\nrow 1 live=5 v="+value+"@5")
+		c.applyAt(1, "ks", "partition 1\nrow 1 w="+value+"@6")
+		if _, err := c.read(0, helenus.All, c.command("ks", 1)); err != nil {
+			t.Fatal(err)
+		}
+		if want := c.stored(1, "ks", 1); c.stored(0, "ks", 1) != want || c.stored(2, "ks", 1) != want {
+			t.Error("the replicas differ after the read")
 		}
 	})
 }

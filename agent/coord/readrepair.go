@@ -9,7 +9,6 @@ import (
 	"helenus/agent/replica"
 	"helenus/agent/wire"
 	"helenus/internal/meta"
-	"helenus/store/row"
 )
 
 // readRepair sends replicas the data that they were missing in one part of a read. If a later read at the same
@@ -33,22 +32,24 @@ type readRepair struct {
 	timer  *time.Timer     // sends to the additional replicas; may be nil
 }
 
-// repairCall is the mutation for one replica.
+// repairCall sends one replica its mutations, one after another. There are several only if a row is too large for one.
 type repairCall struct {
-	repair   *readRepair
-	node     wire.Target
-	call     wire.Call
-	mutation replica.Mutation
-	sent     time.Time
-	acked    bool // the replica has applied it; guarded by repair.mu
+	repair    *readRepair
+	mutations [][]byte // immutable
+	next      int      // index of the mutation to send next
+	node      wire.Target
+	call      wire.Call
+	mutation  replica.Mutation
+	sent      time.Time
+	acked     bool // the replica has applied all mutations; guarded by repair.mu
 }
 
 // sendRepairs sends each replica of a part the data that it lacks, for the rows consumed so far.
 func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	r := &readRepair{c: x.c, x: x, epoch: x.r.State.Epoch, level: x.r.Consistency, blockFor: o.g.contacts.blockFor}
 	for i := range o.sources {
-		if b, some := o.diff.Take(nil, i); some {
-			r.calls = append(r.calls, r.newCall(target(o.g.replicaCalls[o.of[i]].node), b))
+		if mutations := o.diff.TakeAll(i); len(mutations) > 0 {
+			r.calls = append(r.calls, r.newCall(target(o.g.replicaCalls[o.of[i]].node), mutations))
 		}
 	}
 	calls := r.calls
@@ -69,18 +70,33 @@ func (x *replicatedRead) sendRepairs(o *mergedPart) {
 	r.send(calls)
 }
 
-func (r *readRepair) newCall(to wire.Target, mutation []byte) *repairCall {
-	c := &repairCall{repair: r, node: to, mutation: replica.Mutation{Epoch: r.epoch, Bytes: mutation}}
-	c.call = wire.Call{Verb: replica.VerbMutation, Request: &c.mutation, Timeout: r.c.timeouts().Read, Owner: c}
-	return c
+func (r *readRepair) newCall(to wire.Target, mutations [][]byte) *repairCall {
+	return &repairCall{repair: r, node: to, mutations: mutations}
 }
 
 func (r *readRepair) send(calls []*repairCall) {
-	r.c.stats.Repairs.Add(uint64(len(calls)))
 	for _, c := range calls {
 		c.sent = time.Now()
-		r.c.opts.Wire.Call(c.node, &c.call)
+		c.sendNext()
 	}
+}
+
+// sendNext sends the next mutation, unless there is none or the time is up. All mutations share one timeout, because
+// the purging of tombstones relies on a read repair arriving within it or never; see docs/design/tombstones.md.
+func (c *repairCall) sendNext() (sent bool) {
+	r := c.repair
+	timeout := r.c.timeouts().Read
+	if c.next > 0 {
+		if timeout -= time.Since(c.sent); c.next == len(c.mutations) || timeout <= 0 {
+			return false
+		}
+	}
+	c.mutation = replica.Mutation{Epoch: r.epoch, Bytes: c.mutations[c.next]}
+	c.call = wire.Call{Verb: replica.VerbMutation, Request: &c.mutation, Timeout: timeout, Owner: c}
+	c.next++
+	r.c.stats.Repairs.Add(1)
+	r.c.opts.Wire.Call(c.node, &c.call)
+	return true
 }
 
 // watch starts a timer that also sends the repair to the spare replicas, if it has not been acknowledged after the
@@ -119,19 +135,17 @@ func (r *readRepair) speculateLocked() (calls []*repairCall) {
 	if r.x == nil || len(r.others) == 0 {
 		return nil
 	}
-	var updates [][]byte
+	var mutations [][]byte
 	for _, c := range r.calls {
-		if c.acked {
-			continue
-		}
-		m := row.ReadMutation(c.mutation.Bytes)
-		for u, ok := m.Next(); ok; u, ok = m.Next() {
-			updates = append(updates, u)
+		if !c.acked {
+			mutations = append(mutations, c.mutations...)
 		}
 	}
-	b := row.AppendMutation(nil, updates...)
+	if len(mutations) == 0 {
+		return nil
+	}
 	for _, to := range r.others {
-		calls = append(calls, r.newCall(to, b))
+		calls = append(calls, r.newCall(to, mutations))
 	}
 	r.others = nil
 	r.left += len(calls)
@@ -140,11 +154,14 @@ func (r *readRepair) speculateLocked() (calls []*repairCall) {
 
 // CallDone implements wire.CallOwner.
 func (c *repairCall) CallDone(call *wire.Call) {
+	if call.Err == nil && c.sendNext() {
+		return
+	}
 	r := c.repair
 	r.mu.Lock()
 	x := r.x
 	r.left--
-	if call.Err == nil {
+	if call.Err == nil && c.next == len(c.mutations) {
 		r.need--
 		c.acked = true
 		// Record the latency only while the read is still waiting. A straggler must not raise the delay of

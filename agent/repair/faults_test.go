@@ -44,7 +44,7 @@ func (c *nodes) repairUnderFaults(r *rand.Rand, ends *[2]int) {
 		}
 		runner, ended := c.all[at], make(chan error, 1)
 		go func() {
-			_, err := runner.repairs.Run(runner.ctx, s)
+			_, err := runner.repairAndRecord(runner.ctx, s)
 			ended <- err
 		}()
 		pause.For(c.Context(), time.Duration(r.IntN(12_000))*time.Millisecond)

@@ -262,15 +262,18 @@ type rowsRequest struct {
 	Key, After, AfterValues []byte
 	// Until, if set, is the last row wanted from that partition.
 	Until, UntilValues []byte
+	// Held, if set, asks for the piece at Offset of a response that the replica holds; see rowsResponse.
+	Held   []byte
+	Offset uint64
 }
 
 // AppendTo implements wire.Message.
 func (m *rowsRequest) AppendTo(dst []byte) []byte {
 	dst = field.AppendRanges(m.appendTo(dst), m.Ranges)
-	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues} {
+	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues, m.Held} {
 		dst = field.AppendBlock(dst, b)
 	}
-	return dst
+	return types.AppendUnsignedVInt(dst, m.Offset)
 }
 
 // Decode implements wire.Message.
@@ -279,9 +282,10 @@ func (m *rowsRequest) Decode(b []byte) error {
 	*m = rowsRequest{}
 	m.read(&r)
 	m.Ranges = r.Ranges()
-	for _, to := range [...]*[]byte{&m.Behind, &m.Key, &m.After, &m.AfterValues, &m.Until, &m.UntilValues} {
+	for _, to := range [...]*[]byte{&m.Behind, &m.Key, &m.After, &m.AfterValues, &m.Until, &m.UntilValues, &m.Held} {
 		*to = r.Block()
 	}
+	m.Offset = r.Uvint()
 	if r.OK() && (len(m.Ranges) == 0) != (len(m.Key) > 0) {
 		return errors.New("repair: row request needs either ranges or a key")
 	}
@@ -291,18 +295,22 @@ func (m *rowsRequest) Decode(b []byte) error {
 // rowsResponse has the rows of consecutive ranges, in the format of row.Response.
 type rowsResponse struct {
 	Done uint64 // number of complete ranges; Data may also hold the start of the next one
+	// Held is set if Data is only a piece of the rows and more follow. It names the response, which the replica holds
+	// until its last piece was requested. This way a row can be larger than a message.
+	Held []byte
 	Data []byte
 }
 
 // AppendTo implements wire.Message.
 func (m *rowsResponse) AppendTo(dst []byte) []byte {
-	return append(types.AppendUnsignedVInt(dst, m.Done), m.Data...)
+	return append(field.AppendBlock(types.AppendUnsignedVInt(dst, m.Done), m.Held), m.Data...)
 }
 
 // Decode implements wire.Message.
 func (m *rowsResponse) Decode(b []byte) error {
 	r := field.Read(b)
 	m.Done = r.Uvint()
+	m.Held = r.Block()
 	m.Data = r.Rest()
 	return r.Done("repair: rows")
 }

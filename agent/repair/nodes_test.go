@@ -162,7 +162,7 @@ func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
 	n.wire, err = wire.New(wire.Options{Self: n.target, Identity: func() wire.Identity {
 		return wire.Identity{Cluster: wire.ClusterID{1}, Feature: 1}
 	},
-		Net: c.net.Host(self.Broadcast.Addr()), Rand: random, Log: quiet, Budget: budget.New("wire", 256<<20)})
+		Net: c.net.Host(self.Broadcast.Addr()), Rand: random, Log: quiet, Budget: budget.New("wire", 16<<20)})
 	if err != nil {
 		c.Fatal(err)
 	}
@@ -276,8 +276,13 @@ func (c *nodes) put(i int, text string) {
 	if err := row.ParseInto(&b, c.def, text); err != nil {
 		c.Fatal(err)
 	}
+	c.write(i, b.Finish(nil))
+}
+
+func (c *nodes) write(i int, mutation []byte) {
+	c.Helper()
 	w := &written{done: make(chan struct{})}
-	w.Epoch, w.Mutation, w.Owner = c.State().Epoch, b.Finish(nil), w
+	w.Epoch, w.Mutation, w.Owner = c.State().Epoch, mutation, w
 	c.all[i].replica.Write(&w.LocalWrite)
 	if <-w.done; w.Err != nil {
 		c.Fatal(w.Err)
@@ -307,9 +312,22 @@ func (c *nodes) session() Session {
 	return s
 }
 
+// repairAndRecord runs a session, and also waits for the part that Run leaves to the background.
+func (n *testNode) repairAndRecord(ctx context.Context, s Session) (Result, error) {
+	result, err := n.repairs.Run(ctx, s)
+	if !result.Proven {
+		return result, err
+	}
+	if err := n.repairs.settling.Acquire(ctx, settlingMax); err != nil {
+		return result, err
+	}
+	n.repairs.settling.Release(settlingMax)
+	return result, n.repairs.Ended()[0].Err
+}
+
 func (c *nodes) repair(at int, s Session) Result {
 	c.Helper()
-	result, err := c.all[at].repairs.Run(context.Background(), s)
+	result, err := c.all[at].repairAndRecord(context.Background(), s)
 	if err != nil {
 		c.Fatal(err)
 	}

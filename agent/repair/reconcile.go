@@ -2,10 +2,12 @@ package repair
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/field"
@@ -15,15 +17,14 @@ import (
 
 const (
 	sendBytes  = 256 << 10 // approximate size of one mutation
-	sendingMax = 8         // mutations in flight
+	sendingMax = 8         // mutations in flight; one of several times sendBytes counts as several
 )
 
 // reconcile reads the rows of one replica from each group, merges them, and sends each group the data that it lacks.
 func (x *session) reconcile(
 	ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions,
 ) (err error) {
-	out := &sending{x: x, ctx: ctx, table: t.ID}
-	out.writes.SetLimit(sendingMax)
+	out := &sending{x: x, ctx: ctx, table: t.ID, slots: semaphore.NewWeighted(sendingMax)}
 	defer func() {
 		if sent := out.writes.Wait(); err == nil {
 			err = sent
@@ -39,11 +40,7 @@ func (x *session) reconcile(
 	send := func() error {
 		for i, group := range groups {
 			rows := lacks.Rows(i)
-			mutation, some := lacks.Take(nil, i)
-			if !some {
-				continue
-			}
-			for _, mutation := range append(lacks.TakeSplit(i), mutation) {
+			for _, mutation := range lacks.TakeAll(i) {
 				if err := out.sendToGroup(t, group, mutation, rows); err != nil {
 					return err
 				}
@@ -98,6 +95,7 @@ type sending struct {
 	ctx    context.Context
 	table  schema.TableID
 	writes errgroup.Group
+	slots  *semaphore.Weighted
 	failed atomic.Bool // a write has failed, so send must stop
 }
 
@@ -138,7 +136,12 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	}
 	r.stats.SentRows.Add(int64(rows))
 	r.stats.SentBytes.Add(int64(len(mutation)))
+	slots := int64(min(max(len(mutation)/sendBytes, 1), sendingMax))
+	if err := s.slots.Acquire(s.ctx, slots); err != nil {
+		return err
+	}
 	s.writes.Go(func() error {
+		defer s.slots.Release(slots)
 		if err := r.ask(s.ctx, x.to[to], verbWrite, &writeRequest{about: x.of(s.table), Mutation: mutation},
 			nil); err != nil {
 			s.failed.Store(true)
@@ -238,9 +241,28 @@ func (s *source) more() error {
 	return nil
 }
 
+// responseBytesMax bounds the pieces of one response together, and therefore the size of a row that can be repaired.
+const responseBytesMax = 1 << 30
+
+// ask requests rows, and joins the pieces of the response.
 func (s *source) ask(q *rowsRequest) (a rowsResponse, err error) {
 	if err := s.x.r.ask(s.ctx, s.x.to[s.at], verbRows, q, &a); err != nil {
 		return a, s.x.failed(s.at, err)
+	}
+	for next := *q; len(a.Held) > 0; {
+		var piece rowsResponse
+		next.Held, next.Offset = a.Held, uint64(len(a.Data))
+		switch err = s.x.r.ask(s.ctx, s.x.to[s.at], verbRows, &next, &piece); {
+		case err != nil:
+		case len(piece.Data) == 0:
+			err = field.ErrShort
+		case len(a.Data)+len(piece.Data) > responseBytesMax:
+			err = errors.New("a row is larger than 1 GiB: delete it, or some of its collection elements")
+		}
+		if err != nil {
+			return a, s.x.failed(s.at, err)
+		}
+		a.Held, a.Data = piece.Held, append(a.Data, piece.Data...)
 	}
 	s.x.mu.Lock()
 	defer s.x.mu.Unlock()

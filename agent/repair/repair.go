@@ -27,6 +27,7 @@ import (
 	"helenus/internal/metrics"
 	"helenus/internal/token"
 	"helenus/store"
+	"helenus/store/repairhash"
 	"helenus/store/vfs"
 )
 
@@ -91,8 +92,8 @@ type Result struct {
 	// preview.
 	Unproven int64
 	Finished int64 // partitions with a Paxos round that was completed
-	// Proven reports whether the ranges were marked as repaired: all replicas have all writes from before the session's
-	// start.
+	// Proven reports whether all replicas have all writes from before the session's start, so that the ranges can be
+	// marked as repaired.
 	Proven bool
 }
 
@@ -155,9 +156,13 @@ type Stats struct {
 // final step, in which it only waits for older client requests to time out.
 const comparedMax = 4
 
+// settlingMax limits how many sessions of this coordinator take that final step in the background. It keeps one script
+// from filling the metadata with repairs.
+const settlingMax = 128
+
 // Repairs is a node's repair service. It coordinates sessions and serves the requests of other coordinators.
 //
-// Lock order: mu, then session.mu. No other lock is taken while sumCache.mu or recentHashes.mu is held.
+// Lock order: mu, then session.mu. No other lock is taken while sumCache.mu or recent.mu is held.
 type Repairs struct {
 	opts  Options
 	stats Stats
@@ -170,9 +175,12 @@ type Repairs struct {
 	wg         sync.WaitGroup
 	hashing    *semaphore.Weighted // limits hash requests to hashedMax
 	comparing  *semaphore.Weighted // limits sessions to comparedMax
+	settling   *semaphore.Weighted // limits sessions to settlingMax
 	hashed     chan struct{}       // signals KeepHashes that there are new hashes
 	confirmed  atomic.Uint64       // the epoch up to which older writes are known to have completed; see admit
-	recent     recentHashes
+	// complete hash results; a request for a sum is often followed by one for details
+	recent    recent[*repairhash.Hashes]
+	oversized recent[[]byte] // responses that are being fetched in pieces; see rowsResponse
 	// blockBytes is the approximate size of the blocks in which large partitions are compared.
 	blockBytes int
 	copyBytes  int64 // see copyBytesMin
@@ -194,6 +202,7 @@ func New(opts Options) *Repairs {
 		copyBytes:  copyBytesMin,
 		hashing:    semaphore.NewWeighted(hashedMax),
 		comparing:  semaphore.NewWeighted(comparedMax),
+		settling:   semaphore.NewWeighted(settlingMax),
 		running:    map[meta.RepairID]bool{},
 		runs:       map[*session]time.Time{},
 		copying:    map[string]*copying{},
@@ -204,7 +213,8 @@ func New(opts Options) *Repairs {
 	return r
 }
 
-// Close cancels the requests being served and waits for them. Run must not be called afterwards.
+// Close cancels the requests being served and the sessions that are settling, and waits for them. Run must not be
+// called afterwards.
 func (r *Repairs) Close() {
 	r.mu.Lock()
 	r.stop()
@@ -212,6 +222,7 @@ func (r *Repairs) Close() {
 	r.mu.Unlock()
 	r.wg.Wait()
 	r.recent.end()
+	r.oversized.end()
 }
 
 // Run is the status of a session that this node coordinates.

@@ -46,6 +46,67 @@ func TestSendsOnlyMissingRows(t *testing.T) {
 	})
 }
 
+// Run returns before the pause that the purge protocol requires, and the repair time is recorded only after it.
+func TestRepairTimeIsRecordedInBackground(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.put(0, "partition 1\nrow 1 live=5 v=x@5")
+		s := c.session()
+		var parts []token.Range
+		for i := range int64(20) {
+			s.Ranges = []token.Range{{Left: token.FromInt64(i), Right: token.FromInt64(i + 1)}}
+			if got, err := c.all[0].repairs.Run(c.Context(), s); err != nil || !got.Proven {
+				c.Fatalf("%+v, %v", got, err)
+			}
+			parts = append(parts, s.Ranges...)
+		}
+		pause.For(c.Context(), 9*time.Second)
+		state := c.State()
+		if len(state.Repairs) != len(parts) || len(state.Watermarks) > 0 {
+			c.Fatalf("during the pause: %d repairs, repair times %v", len(state.Repairs), state.Watermarks)
+		}
+		if _, err := c.commit(c.Context(), meta.EndRepair{ID: state.Repairs[0].ID}); err != nil {
+			c.Fatal(err)
+		}
+		pause.For(c.Context(), 2*time.Second)
+		for i, part := range parts {
+			if recorded := c.State().RepairedSince(c.def.ID, part) > 0; recorded != (i > 0) {
+				t.Errorf("range %d: recorded is %v, and only the first repair was cancelled", i, recorded)
+			}
+		}
+	})
+}
+
+// A row is repaired even if it is larger than a mutation, and than the memory for messages between nodes.
+func TestRowLargerThanMessageMemory(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.def = c.State().Schema.Find("ks", "single")
+		c.all[0].repairs.copyBytes = 1 << 30 // send rows even to empty replicas
+		for _, column := range []string{"v", "w"} {
+			var b row.Builder
+			b.Reset()
+			b.Begin(c.def, []byte{0, 0, 0, 1})
+			b.BeginRow()
+			value := make([]byte, 10<<20)
+			for i := range value {
+				value[i] = 'a' + byte(i%23)
+			}
+			b.Cell(c.def.Column(column), row.Cell{Timestamp: 5, LocalTime: row.NoDeletionTime, Value: value})
+			b.EndRow()
+			c.write(1, b.Finish(nil))
+		}
+		s := c.session()
+		s.Tables = []schema.TableID{c.def.ID}
+		for _, want := range []int64{2, 0} {
+			if got := c.repair(0, s); got.SentRows != want {
+				t.Errorf("%+v, want %d rows", got, want)
+			}
+		}
+		if n := len(c.all[1].repairs.oversized.of); n > 0 {
+			t.Errorf("the replica still holds %d responses", n)
+		}
+	})
+}
+
 // A replica is down but not yet detected as such. The error must give a remedy.
 func TestUnresponsiveReplica(t *testing.T) {
 	run(t, 3, func(c *nodes) {
@@ -65,7 +126,7 @@ func TestOverlappingRepairsAreSerialized(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 2 * (comparedMax + 1) {
 			wg.Go(func() {
-				if result, err := c.all[i%2].repairs.Run(context.Background(), c.session()); err != nil ||
+				if result, err := c.all[i%2].repairAndRecord(context.Background(), c.session()); err != nil ||
 					!result.Proven {
 					t.Errorf("session %d: %+v, %v", i, result, err)
 				}

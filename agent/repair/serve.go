@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"helenus"
@@ -44,6 +43,9 @@ const (
 	hashedMax    = 2       // concurrent hash computations
 	leavesMax    = 1 << 17 // per request
 	rowsBytesMax = 1 << 20 // approximate response size; a single row may exceed it
+	// pieceBytes is the size above which a response is sent in pieces. A small node has memory for only a few megabytes
+	// of messages.
+	pieceBytes = 2 * rowsBytesMax
 
 	yieldTime = 5 * time.Second // how long hashing pauses at a time while the node is overloaded; see yield
 	yieldsMax = 4               // the most pauses before one segment is hashed anyway
@@ -295,7 +297,7 @@ func (r *Repairs) withHashSlot(
 	return h, err
 }
 
-// ofTokens is a suffix for keys in recentHashes. It distinguishes the hashes of single tokens from the leaf hashes of
+// ofTokens is a suffix for keys in Repairs.recent. It distinguishes the hashes of single tokens from the leaf hashes of
 // the same request.
 const ofTokens = " tokens"
 
@@ -319,7 +321,7 @@ func (r *Repairs) tokens(ctx context.Context, q *wire.Request) (wire.Message, er
 }
 
 // blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
-// recentHashes.
+// Repairs.recent.
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
 	name := q.Message.(*blocksRequest).name()
 	out := &blocksResponse{}
@@ -352,70 +354,17 @@ func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 
 var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exists")
 
-// recentHashes holds the last recentHashesMax complete hash results, because a coordinator often follows a request for
-// a sum with a request for the leaves or blocks. All results are dropped when none has been added for recentHashesTTL.
-type recentHashes struct {
-	mu    sync.Mutex // guards the fields below
-	names []string
-	of    map[string]*repairhash.Hashes
-	timer *time.Timer
-}
-
-const (
-	recentHashesMax = 8
-	recentHashesTTL = time.Minute
-)
-
-func (k *recentHashes) take(name string) *repairhash.Hashes {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	return k.of[name]
-}
-
-func (k *recentHashes) put(name string, a *repairhash.Hashes) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.of[name] == nil {
-		k.names = append(k.names, name)
-	}
-	if k.of == nil {
-		k.of = map[string]*repairhash.Hashes{}
-	}
-	k.of[name] = a
-	if len(k.names) > recentHashesMax {
-		delete(k.of, k.names[0])
-		k.names = k.names[1:]
-	}
-	if k.timer == nil {
-		k.timer = time.AfterFunc(recentHashesTTL, k.forget)
-		return
-	}
-	k.timer.Reset(recentHashesTTL)
-}
-
-func (k *recentHashes) forget() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	k.names, k.of = nil, nil
-}
-
-func (k *recentHashes) end() {
-	k.forget()
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.timer != nil {
-		k.timer.Stop()
-	}
-}
-
 // rows serves a rowsRequest, up to rowsBytesMax.
 func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*rowsRequest)
+	if len(m.Held) > 0 {
+		return r.nextPiece(m)
+	}
 	t := r.opts.States.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}
-	block := wire.NewBlock(2 * rowsBytesMax)
+	block := wire.NewBlock(pieceBytes)
 	defer block.Release()
 	a := row.Response{Data: block.Bytes[:0]}
 	write := func(ps row.Partitions, c *row.Command) error {
@@ -429,7 +378,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 			return nil, err
 		}
 		err = write(ps, store.RangesCommand(t, ranges, m.Now))
-		return wire.BlockOf(&rowsResponse{Done: uint64(ps.Done()), Data: a.Data}), err
+		return r.firstPiece(uint64(ps.Done()), a.Data, err)
 	}
 	c := &row.Command{Table: t, Now: m.Now, Filter: row.Filter{Slices: row.AllRows()}}
 	c.Keys = []row.Key{{Prefix: r.opts.Partitioner.Prefix(m.Key), Bytes: m.Key}}
@@ -446,7 +395,39 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		return nil, err
 	}
 	err = write(ps, c)
-	return wire.BlockOf(&rowsResponse{Data: a.Data}), err
+	return r.firstPiece(0, a.Data, err)
+}
+
+// firstPiece returns the response with the rows that were read, and holds them if they exceed pieceBytes. Such rows
+// have outgrown the pooled block, so they need no copy.
+func (r *Repairs) firstPiece(done uint64, rows []byte, err error) (wire.Message, error) {
+	if err != nil {
+		return nil, err
+	}
+	out := &rowsResponse{Done: done, Data: rows}
+	if len(rows) > pieceBytes {
+		out.Held, out.Data = make([]byte, 16), rows[:pieceBytes]
+		r.opts.Rand(out.Held)
+		r.oversized.put(string(out.Held), rows)
+	}
+	return wire.BlockOf(out), nil
+}
+
+// nextPiece serves a request for more of a held response.
+func (r *Repairs) nextPiece(m *rowsRequest) (wire.Message, error) {
+	name := string(m.Held)
+	rows := r.oversized.take(name)
+	if m.Offset >= uint64(len(rows)) {
+		return nil, errors.New("the transfer of a large row was interrupted: repair again")
+	}
+	out := &rowsResponse{Data: rows[m.Offset:]}
+	if len(out.Data) > pieceBytes {
+		out.Held, out.Data = m.Held, out.Data[:pieceBytes]
+		r.oversized.put(name, rows) // restarts the timer
+	} else {
+		r.oversized.drop(name)
+	}
+	return wire.BlockOf(out), nil
 }
 
 // ascending returns the longest prefix of ranges that is in token order.

@@ -34,8 +34,11 @@ type session struct {
 	done   Progress
 }
 
-// Run coordinates a session and blocks until it ends. After an error or a cancellation the rows already sent remain,
-// and the ranges are not marked as repaired.
+// Run coordinates a session and blocks until the replicas are in sync. After an error or a cancellation the rows
+// already sent remain, and the ranges are not marked as repaired.
+//
+// The ranges may be marked as repaired only after a pause; see settle. That happens in the background, and Ended then
+// reports the outcome. If the session is Announced, Run waits for the pause itself, because its caller marks them.
 func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	x := &session{r: r, s: s}
 	r.stats.Running.Add(1)
@@ -57,28 +60,74 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 		err = x.tables(ctx)
 	}
 	leave()
-	if err == nil && proves && !pause.For(ctx, r.opts.LongestRequest()) {
-		// The wait above lets reads that began before the comparison finish. Their read repairs could still write old
-		// data, so the ranges must not be marked as repaired earlier.
-		err = ctx.Err()
+	background := proves && s.Announced.ID == (meta.RepairID{})
+	switch {
+	case err == nil && background:
+		err = x.settleInBackground(ctx)
+	case err == nil && proves:
+		err = x.settle(ctx)
 	}
 	if gone := context.Cause(ctx); err != nil && errors.As(gone, new(*helenus.Error)) {
 		err = gone
 	}
-	err = x.end(err)
-	x.trace("Repair %s finished: %s", x.about.ID, ending(err))
-	r.noteEnd(x, proves, err)
-	// With Announced, the ranges are marked as repaired only once the caller has committed the result.
-	x.result.Proven = proves && err == nil
-	if err != nil {
-		r.stats.Failed.Inc()
-		return x.result, err
+	if err != nil || !background {
+		err = x.conclude(proves, err)
 	}
-	r.stats.Succeeded.Inc()
-	return x.result, nil
+	x.trace("Repair %s finished: %s", x.about.ID, ending(err))
+	x.result.Proven = proves && err == nil
+	return x.result, err
 }
 
-// errOverlap reports that another repair covers a part of the session's tables and ranges.
+// settle waits until the reads that began before the comparison have finished. Their read repairs could still write old
+// data, so the ranges must not be marked as repaired earlier.
+func (x *session) settle(ctx context.Context) error {
+	if !pause.For(ctx, x.r.opts.LongestRequest()) {
+		return ctx.Err()
+	}
+	return nil
+}
+
+// settleInBackground starts a goroutine that settles and concludes the session. Until then the repair stays in the
+// metadata, so replicas keep deferring old hints, and a change of the replicas still aborts it.
+func (x *session) settleInBackground(ctx context.Context) error {
+	r := x.r
+	if s := r.opts.States.State(); s.Epoch >= x.about.Epoch && s.Repair(x.about.ID) == nil {
+		return meta.ErrRepairAborted(x.about.ID)
+	}
+	if err := r.settling.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err := r.member.Err(); err != nil {
+		r.settling.Release(1)
+		return err
+	}
+	r.wg.Go(func() {
+		defer r.settling.Release(1)
+		defer r.opts.Panics.Contain("repair")
+		if err := x.conclude(true, x.settle(r.member)); err != nil {
+			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", x.about.ID,
+				"error", err)
+		}
+	})
+	return nil
+}
+
+// conclude records the outcome of the session, and returns its final error.
+func (x *session) conclude(proves bool, err error) error {
+	err = x.end(err)
+	x.r.noteEnd(x, proves, err)
+	if err != nil {
+		x.r.stats.Failed.Inc()
+	} else {
+		x.r.stats.Succeeded.Inc()
+	}
+	return err
+}
+
+// errOverlap reports that another repair covers a part of the session's tables and ranges, or that the cluster already
+// runs meta.RepairsMax repairs.
 var errOverlap = errors.New("another repair is running in these ranges")
 
 // start acquires the session's concurrency slots and begins the session. A range can have only one repair at a time,
@@ -114,7 +163,7 @@ func (x *session) awaitOverlapping(ctx context.Context) error {
 				"node", other.Host)
 			x.trace("Waiting for repair %s, which covers some of the same ranges", other.ID)
 		}
-		return other == nil
+		return other == nil && len(s.Repairs) < meta.RepairsMax
 	})
 	return err
 }
@@ -235,7 +284,8 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	}
 	if state.Repair(one.ID) == nil {
 		_, err = meta.Apply(state, meta.BeginRepair{Repair: one})
-		if err == nil || state.OverlappingRepair(one.Tables, one.Ranges) != nil {
+		if err == nil || state.OverlappingRepair(one.Tables, one.Ranges) != nil ||
+			len(state.Repairs) >= meta.RepairsMax {
 			// If err was nil, the overlapping repair has ended since the commit, and the caller can retry.
 			err = errOverlap
 		}

@@ -1,9 +1,21 @@
 package storage
 
 import (
+	"math/bits"
+
 	"helenus/internal/metrics"
 	"helenus/store"
 )
+
+// detailedTablesMax is the number of tables above which their histograms have only the coarse buckets. All buckets take
+// 45 lines per histogram. The choice depends on the schema alone, so that histograms can be summed over nodes.
+const detailedTablesMax = 250
+
+// isCoarseBucket selects five latencies, a factor of eight apart: 131 µs, 1 ms, 8 ms, 67 ms and 537 ms.
+func isCoarseBucket(endNanos int64) bool {
+	n := bits.Len64(uint64(endNanos))
+	return n >= 17 && n <= 29 && n%3 == 2
+}
 
 // Metrics returns the per-table metrics. Unused tables are omitted.
 func (a *Admin) Metrics() []metrics.Metric {
@@ -16,9 +28,13 @@ func (a *Admin) Metrics() []metrics.Metric {
 			Kind:   kind,
 			Labels: []string{"keyspace", "table"},
 			Read: func(emit func(metrics.Value)) {
-				for _, f := range a.opts.Store.TableStats() {
+				tables := a.opts.Store.TableStats()
+				for _, f := range tables {
 					if v, ok := of(&f); ok {
 						v.Labels = []string{f.Table.Keyspace, f.Table.Name}
+						if len(tables) > detailedTablesMax {
+							v.Buckets = isCoarseBucket
+						}
 						emit(v)
 					}
 				}

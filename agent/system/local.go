@@ -27,12 +27,15 @@ func (t *Tables) local() []Record {
 	return []Record{rec}
 }
 
-func tokenTexts(s *meta.State, n *meta.Node) []string {
-	out := make([]string, len(n.Tokens))
-	for i, tok := range n.Tokens {
-		out[i] = s.Partitioner.Format(tok)
+// tokenTexts is deferred, because a large cluster has tens of thousands of tokens, and drivers poll the other columns.
+func tokenTexts(s *meta.State, n *meta.Node) deferred {
+	return func() any {
+		out := make([]string, len(n.Tokens))
+		for i, tok := range n.Tokens {
+			out[i] = s.Partitioner.Format(tok)
+		}
+		return out
 	}
-	return out
 }
 
 // others returns a row for each member except this node and joining nodes. Every column is filled in, because drivers

@@ -78,7 +78,7 @@ func render(cmd *row.Command, records []Record, p token.Partitioner) (row.Partit
 		if !wanted(cmd, k, p) {
 			continue
 		}
-		r, err := rowOf(t, rec)
+		r, err := rowOf(cmd, rec)
 		if err != nil {
 			return nil, err
 		}
@@ -149,7 +149,8 @@ func keyOf(t *schema.Table, rec Record) ([]byte, error) {
 }
 
 // rowOf converts a record to a row. Its cells have timestamp 0, so that WRITETIME works.
-func rowOf(t *schema.Table, rec Record) (*row.Row, error) {
+func rowOf(cmd *row.Command, rec Record) (*row.Row, error) {
+	t := cmd.Table
 	r := &row.Row{Liveness: row.Liveness{LocalTime: row.NoDeletionTime}, Deletion: row.Live()}
 	values := make([][]byte, len(t.Clustering))
 	for i, c := range t.Clustering {
@@ -165,10 +166,17 @@ func rowOf(t *schema.Table, rec Record) (*row.Row, error) {
 		if !there || v == nil {
 			continue
 		}
+		if compute, ok := v.(deferred); ok {
+			if selected := cmd.Filter.Regulars; selected != nil && !selected[i] && len(cmd.Predicates) == 0 {
+				continue
+			}
+			v = compute()
+		}
 		cells, err := cellsOf(c, v)
 		if err != nil {
 			return nil, fmt.Errorf("system: %s.%s: %w", t.QualifiedName(), c.Name, err)
 		}
+		r.Cells = slices.Grow(r.Cells, len(cells))
 		for _, cell := range cells {
 			cell.Column, cell.LocalTime = int32(i), row.NoDeletionTime
 			r.Cells = append(r.Cells, cell)
@@ -205,6 +213,7 @@ func cellsOf(c *schema.Column, v any) ([]row.Cell, error) {
 		if c.Type.Kind != types.Set {
 			return nil, fmt.Errorf("%T for %s", v, c.Type)
 		}
+		cells = make([]row.Cell, 0, len(v))
 		for _, e := range v {
 			err = add(e, nil, elems[0], nil)
 		}

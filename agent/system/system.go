@@ -20,6 +20,9 @@ import (
 // types.
 type Record map[string]any
 
+// deferred is a value of a Record that is expensive, and is therefore computed only if a read needs its column.
+type deferred func() any
+
 // Env provides the data shown in the system tables.
 type Env struct {
 	State func() *meta.State

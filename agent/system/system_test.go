@@ -254,6 +254,14 @@ func TestPeerRowsAreComplete(t *testing.T) {
 			!strings.Contains(got, `tokens[3]=""`) {
 			t.Errorf("%s:\n%s", table, got)
 		}
+		// Drivers poll the schema versions, and that must not format all tokens.
+		poll := command(s, "system", table)
+		for _, c := range poll.Table.Regulars {
+			poll.Filter.Regulars = append(poll.Filter.Regulars, c.Name == "schema_version")
+		}
+		if got = read(t, tables, poll); strings.Contains(got, "tokens") || !strings.Contains(got, "schema_version") {
+			t.Errorf("the schema versions of %s:\n%s", table, got)
+		}
 	}
 }
 

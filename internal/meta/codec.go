@@ -186,7 +186,8 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 			Earlier:   p.Earlier,
 			Discarded: token.Times{Steps: e.RepairTimes[p.Discarded]},
 		}
-		s.Watermarks = append(s.Watermarks, derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
+		s.Watermarks = append(s.Watermarks,
+			derived.with(watermark, token.Times{Steps: e.RepairTimes[p.Times]}, p.Since))
 	}
 	if err := s.validate(); err != nil {
 		return nil, err

@@ -49,8 +49,8 @@ import (
 // the largest error of a node's or client's clock that we tolerate.
 const PurgeMargin = 3600
 
-// repairsMax limits how many repairs run at once.
-const repairsMax = 1024
+// RepairsMax limits how many repairs run at once.
+const RepairsMax = 1024
 
 // RepairID is the UUID of a repair.
 type RepairID [16]byte
@@ -180,7 +180,7 @@ func (c BeginRepair) apply(s *State) (*State, error) {
 		return nil, fmt.Errorf("meta: the repair has no tables or no ranges")
 	case r.Before <= 0:
 		return nil, fmt.Errorf("meta: invalid repair time %d", r.Before)
-	case len(s.Repairs) >= repairsMax:
+	case len(s.Repairs) >= RepairsMax:
 		return nil, helenus.Invalid("%d repairs are already running: wait for some to finish", len(s.Repairs))
 	}
 	for _, id := range r.Tables {

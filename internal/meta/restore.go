@@ -84,9 +84,9 @@ type RepairSteps struct {
 func (RepairSteps) Kind() string { return "repair_steps" }
 
 func (c RepairSteps) apply(s *State) (*State, error) {
-	if len(c.Ended)+len(c.Begun) > repairsMax {
+	if len(c.Ended)+len(c.Begun) > RepairsMax {
 		return nil, fmt.Errorf("meta: %d repair steps in one change; the limit is %d", len(c.Ended)+len(c.Begun),
-			repairsMax)
+			RepairsMax)
 	}
 	s = s.endRepairs(c.Ended)
 	for _, r := range c.Begun {

@@ -95,6 +95,8 @@ type Value struct {
 	Labels    []string
 	Number    float64
 	Histogram *Snapshot // set for HistogramKind
+	// Buckets, if set, selects the buckets of Histogram that Prometheus gets, by their inclusive upper bound.
+	Buckets func(end int64) bool
 }
 
 // Metric describes one metric and how to read it. Read may be called from any goroutine at any time and must not block.

@@ -69,7 +69,11 @@ func metric(desc *prometheus.Desc, kind Kind, v Value, scale float64) (prometheu
 	switch kind {
 	case HistogramKind:
 		buckets := map[float64]uint64{}
-		v.Histogram.Buckets(func(end, cumulated int64) { buckets[float64(end)*scale] = uint64(cumulated) })
+		v.Histogram.Buckets(func(end, cumulated int64) {
+			if v.Buckets == nil || v.Buckets(end) {
+				buckets[float64(end)*scale] = uint64(cumulated)
+			}
+		})
 		return prometheus.NewConstHistogram(desc, uint64(v.Histogram.Count), float64(v.Histogram.Sum)*scale, buckets,
 			v.Labels...)
 	case CounterKind:

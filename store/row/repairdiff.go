@@ -11,7 +11,7 @@ import (
 // coordinator writes them back to stale replicas (read repair). It covers only the rows that the merge has consumed and
 // the columns that were requested, since nothing is known about the others.
 type RepairDiff struct {
-	// SplitBytes is the mutation size at which a row is split and continued in another mutation; see TakeSplit. A row
+	// SplitBytes is the mutation size at which a row is split and continued in another mutation; see TakeAll. A row
 	// that many writes have built up can exceed the maximum mutation size. Zero means that rows are not split.
 	SplitBytes int
 
@@ -85,10 +85,13 @@ func (l *RepairDiff) Take(dst []byte, i int) (mutation []byte, some bool) {
 	return dst, true
 }
 
-// TakeSplit returns the mutations for source i that were finished early because they reached SplitBytes. Take returns
-// the rest of the diff.
-func (l *RepairDiff) TakeSplit(i int) (mutations [][]byte) {
+// TakeAll returns the mutations that repair source i, and clears that source's diff. There is more than one only if a
+// row was split.
+func (l *RepairDiff) TakeAll(i int) (mutations [][]byte) {
 	mutations, l.sources[i].split = l.sources[i].split, nil
+	if last, some := l.Take(nil, i); some {
+		mutations = append(mutations, last)
+	}
 	return mutations
 }
 

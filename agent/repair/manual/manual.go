@@ -64,8 +64,7 @@ func (a *Admin) Handlers() operation.Handlers {
 }
 
 // sessionsMax limits the concurrent sessions of one repair. It can be high because only a few sessions compare data at
-// a time. The others have finished comparing, and only wait for older client requests to time out before they record
-// their result.
+// a time. The others wait for their turn, or for another repair of their ranges to end.
 const sessionsMax = 32
 
 // jobThreadsDefault is the default of --job-threads: how many sessions compare data at once.

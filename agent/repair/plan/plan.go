@@ -1,8 +1,8 @@
 // Package plan decides which ranges of which tables to repair next.
 //
-// A table consists of Pieces, each with one replica set and one time of its last repair. A Planner turns the pieces that
-// are due into Sessions, which agent/repair/schedule runs. The package does no I/O and never reads the clock, so a test can
-// simulate ten days in milliseconds.
+// A table consists of Pieces, each with one replica set and one time of its last repair. A Planner turns the pieces
+// that are due into Sessions, which agent/repair/schedule runs. The package does no I/O and never reads the clock, so a
+// test can simulate ten days in milliseconds.
 //
 // A large cluster has tens of millions of pieces, so they are never stored. They are computed from a table's Ring and
 // repair times, and only once for all tables that share both; see cohort.
