@@ -340,6 +340,9 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		id.Key = gossip.KeyID(a.gossipKey)
 		return id
 	}
+	// A request is charged twice while it is received. With less than this, a node could accept a cell that it can
+	// deliver to no other replica, not even by repair.
+	messageBytes := max(a.cfg.InFlightBytesMax, 2*a.cfg.MutationBytesMax)
 	return wire.Options{
 		Self:              a.self(),
 		Identity:          identity,
@@ -348,7 +351,7 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		Rand:              a.env.Rand,
 		Log:               a.loggers.For(settings.LogRing),
 		Panics:            a.panics,
-		Budget:            a.budget.Child("messages", a.cfg.InFlightBytesMax),
+		Budget:            a.budget.Child("messages", messageBytes),
 		ConnectTimeout:    connectTimeout,
 		TLS:               a.certs.Inbound.ForServer(),
 		Gate:              a.dialer.Gate(),

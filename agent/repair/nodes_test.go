@@ -162,7 +162,8 @@ func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
 	n.wire, err = wire.New(wire.Options{Self: n.target, Identity: func() wire.Identity {
 		return wire.Identity{Cluster: wire.ClusterID{1}, Feature: 1}
 	},
-		Net: c.net.Host(self.Broadcast.Addr()), Rand: random, Log: quiet, Budget: budget.New("wire", 16<<20)})
+		Net: c.net.Host(self.Broadcast.Addr()), Rand: random, Log: quiet, Budget: budget.New("wire", 8<<20),
+		FrameBytesMax: 4 << 20})
 	if err != nil {
 		c.Fatal(err)
 	}
