@@ -7,6 +7,7 @@
 //   - rolling: rolling restarts, upgrades and drains
 //   - top: a live view of the cluster
 //   - diagnose: doctor, pprof and bundle
+//   - backup: continuous backups and restores
 //   - cql: the CQL shell
 //   - balance: token balancing
 //   - stress: the load generator
@@ -20,6 +21,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus/ctl/backup"
 	"helenus/ctl/balance"
 	"helenus/ctl/cli"
 	"helenus/ctl/cql"
@@ -44,6 +46,6 @@ func modules() []cli.Module {
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),
-		stress.Module(), diagnose.Module(), own,
+		stress.Module(), diagnose.Module(), backup.Module(), own,
 	}
 }

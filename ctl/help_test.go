@@ -84,7 +84,8 @@ func TestExamples(t *testing.T) {
 				}
 			}
 			if slices.Contains(needMore, strings.Fields(found.CommandPath())[1]) || strings.Contains(line, ".json") ||
-				strings.Contains(line, "--contact") || strings.HasPrefix(line, "cql 10.") {
+				strings.Contains(line, "--contact") || strings.HasPrefix(line, "cql 10.") ||
+				strings.Contains(line, ".key") || strings.Contains(line, ".pub") {
 				continue
 			}
 			if _, out, errs := run(reachedNode{}, line); !strings.Contains(errs, "reached the node") {

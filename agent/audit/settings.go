@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -138,17 +137,11 @@ func parseCategories(text string) ([]string, error) {
 
 // parseSize accepts a number of bytes, as Cassandra does, or a number with a unit.
 func parseSize(text string, least, most int64) (int64, error) {
-	digits, scale := text, int64(1)
-	for _, u := range bytesize.Units(bytesize.TiB) {
-		if number, ok := strings.CutSuffix(text, u.Name); ok && u.Bytes >= scale {
-			digits, scale = strings.TrimSpace(number), u.Bytes
-		}
-	}
-	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 || n > most/scale || n*scale < least {
+	n, ok := bytesize.Parse(text)
+	if !ok || n < least || n > most {
 		return 0, fmt.Errorf("%q is not a size from %d to %d bytes, such as 16777216 or 16MiB", text, least, most)
 	}
-	return n * scale, nil
+	return n, nil
 }
 
 // filter decides which records the optional log takes. It is immutable.

@@ -422,8 +422,10 @@ func (u *uploader) status(out *report.BackupNode) {
 	if u.writer != nil {
 		out.Archived, out.OldestBase = timeOf(u.writer.Progress().Archived), timeOf(oldest)
 	}
-	if problem != nil {
+	if now, _ := u.opts.Clock.Second(); problem != nil {
 		out.Problem = problem.Error()
+	} else if out.Archived != nil && now-out.Archived.Unix() > lagMax(SettingsOf(s)) {
+		out.Problem = "its commit log archive is " + seconds(now-out.Archived.Unix()).String() + " behind"
 	}
 }
 

@@ -21,6 +21,8 @@ const (
 	// checkInterval is how often the leader computes the newest restorable time. Each check lists every chain once.
 	checkInterval = 15 * time.Second
 	checkTimeout  = 2 * time.Minute
+	// checkAgeMax is the age at which a result no longer shows that the backup works.
+	checkAgeMax = checkTimeout + 4*checkInterval
 	// relistInterval is how often a check starts from a complete listing, which notices deleted objects.
 	relistInterval = time.Hour
 	pruneInterval  = time.Hour
@@ -110,7 +112,29 @@ func (b *Backup) Health() *report.BackupHealth {
 	if !SettingsOf(b.opts.States.State()).Enabled {
 		return nil
 	}
-	return cmp.Or(b.monitor.health.Load(), &report.BackupHealth{Problem: "the leader has not checked the backup yet"})
+	h := *cmp.Or(b.monitor.health.Load(), &report.BackupHealth{Problem: "the leader has not checked the backup yet"})
+	if age := b.opts.Clock.Now().Sub(h.Checked); !h.Checked.IsZero() && age > checkAgeMax {
+		h.Problem = fmt.Sprintf("the leader has not checked the backup for %s", age.Truncate(time.Minute))
+	}
+	return b.withDrill(h)
+}
+
+// withDrill adds the state of the drills to the result of a check.
+func (b *Backup) withDrill(h report.BackupHealth) *report.BackupHealth {
+	s := b.opts.States.State()
+	settings, at, _ := b.record.Load(s)
+	h.Drill = LastDrill(s)
+	h.DrillOverdue = settings.Enabled && settings.DrillSeconds > 0 &&
+		b.opts.Clock.Now().Unix()-max(at.DrillsSince, at.Drill.Finished.Unix()) > 2*settings.DrillSeconds
+	return &h
+}
+
+// LastDrill returns the result of the last drill of the cluster's backup, or nil.
+func LastDrill(s *meta.State) *report.BackupDrill {
+	if _, at, _ := (record{Kind: Kind}).Load(s); !at.Drill.Finished.IsZero() {
+		return &at.Drill
+	}
+	return nil
 }
 
 // pruneIfDue is the leader's periodic pruning.
@@ -230,6 +254,7 @@ func (b *Backup) Metrics() []metrics.Metric {
 		}
 		return float64(t.Unix())
 	}
+	flag := func(on bool) float64 { return map[bool]float64{true: 1}[on] }
 	own := func(pick func(report.BackupNode) float64) func() (float64, bool) {
 		return func() (float64, bool) { return pick(b.node()), b.current() != nil }
 	}
@@ -244,6 +269,13 @@ func (b *Backup) Metrics() []metrics.Metric {
 			}),
 		gauge("backup_archived_timestamp", "The Unix time before which this node's commit log is in the backup.",
 			metrics.Seconds, own(func(n report.BackupNode) float64 { return unix(n.Archived) })),
+		gauge("backup_failing", "1 while this node's uploads fail or lag behind.", metrics.None,
+			own(func(n report.BackupNode) float64 { return flag(n.Problem != "") })),
+		gauge("backup_drill_failing", "1 if the last drill has failed, or the scheduled drills are not running.",
+			metrics.None, func() (float64, bool) {
+				h := b.Health()
+				return flag(h != nil && h.DrillProblem() != ""), h != nil
+			}),
 		gauge("backup_pending", "SSTables of base backups that wait for their upload.", metrics.Bytes,
 			own(func(n report.BackupNode) float64 { return float64(n.PendingBytes) })),
 		metrics.CounterFunc("backup_uploaded", "Data uploaded to the backup.", metrics.Bytes,

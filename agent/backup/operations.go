@@ -129,7 +129,7 @@ func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatu
 	if out.Settings.URL != "" {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
 		defer cancel()
-		out.Health = b.check(ctx, out.Settings)
+		out.Health = b.withDrill(*b.check(ctx, out.Settings))
 	}
 	return out, nil
 }
@@ -253,8 +253,8 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	}
 	for _, d := range drops {
 		if t := d.Table; cmp.Or(r.Keyspace, t.Keyspace) == t.Keyspace && cmp.Or(r.Table, t.Name) == t.Name {
-			out.Dropped = append(out.Dropped,
-				report.BackupDrop{Keyspace: t.Keyspace, Table: t.Name, Time: *timeOf(d.Time)})
+			out.Dropped = append(out.Dropped, report.BackupDrop{Keyspace: t.Keyspace, Table: t.Name,
+				Time: *timeOf(d.Time), InUse: b.opts.States.State().Schema.Find(t.Keyspace, t.Name) != nil})
 		}
 	}
 	for _, host := range catalog.Hosts() {

@@ -25,6 +25,10 @@ type record = job.Record[report.BackupSettings, cursor]
 type cursor struct {
 	// Requested is the Unix second of the last ctl backup now. Base backups from before it are due.
 	Requested int64
+	// Drill is the last drill of the backup at the current URL, and DrillsSince the Unix second at which the drills
+	// were scheduled.
+	Drill       report.BackupDrill
+	DrillsSince int64
 }
 
 var defaults = report.BackupSettings{
@@ -128,8 +132,14 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	if err != nil {
 		return next, report.Errorf(report.Conflict, "cannot back up to %s: %v", next.URL, err)
 	}
-	err = b.record.Update(ctx, func(settings *report.BackupSettings, _ *cursor) (err error) {
+	err = b.record.Update(ctx, func(settings *report.BackupSettings, at *cursor) (err error) {
 		next, err = changed(s, *settings, c)
+		if next.URL != settings.URL {
+			at.Drill = report.BackupDrill{}
+		}
+		if next.URL != settings.URL || next.DrillSeconds != settings.DrillSeconds || !settings.Enabled {
+			at.DrillsSince = b.opts.Clock.Now().Unix()
+		}
 		*settings = next
 		return err
 	})

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"errors"
 	"io"
 	"strings"
 
@@ -112,6 +113,27 @@ func Query[T any](c *Context, fetch func(context.Context) (T, error), text func(
 		Args: MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return PrintResult(cmd.Context(), c, fetch, text) },
 	}
+}
+
+// HealthCheck adapts cmd to monitoring systems, and returns it. cmd reports its verdict with Exit. All other errors
+// exit with ExitUnknown, because their usual codes would pass for a verdict.
+func HealthCheck(cmd *cobra.Command) *cobra.Command {
+	type step = func(*cobra.Command, []string) error
+	guard := func(run step) step {
+		return func(cmd *cobra.Command, args []string) error {
+			err := run(cmd, args)
+			if err == nil || errors.As(err, new(exitError)) {
+				return err
+			}
+			return Exit(ExitUnknown, err)
+		}
+	}
+	cmd.Args, cmd.RunE = guard(cmd.Args), guard(cmd.RunE)
+	cmd.PersistentPreRunE = guard(func(cmd *cobra.Command, args []string) error {
+		return cmd.Root().PersistentPreRunE(cmd, args)
+	})
+	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return Exit(ExitUnknown, err) })
+	return cmd
 }
 
 // MaxArgs returns a validator that applies CheckMaxArgs.

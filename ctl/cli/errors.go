@@ -19,6 +19,13 @@ const (
 	ExitFailure = 2 // the operation failed on the node
 )
 
+// The exit codes of a HealthCheck besides ExitOK. They are those of Nagios plugins.
+const (
+	ExitWarning  = 1
+	ExitCritical = 2
+	ExitUnknown  = 3 // the check could not run
+)
+
 // ErrReported is returned by a command that has already printed its error. It exits with ExitUsage.
 var ErrReported = errors.New("already reported")
 

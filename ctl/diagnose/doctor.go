@@ -35,13 +35,6 @@ func Module() cli.Module {
 	}}
 }
 
-// The exit codes of ctl doctor besides cli.ExitOK. They are those of Nagios plugins.
-const (
-	exitWarning  = 1
-	exitCritical = 2
-	exitUnknown  = 3
-)
-
 func doctorCmd(c *cli.Context) *cobra.Command {
 	var ignored []string
 	cmd := &cobra.Command{
@@ -49,27 +42,22 @@ func doctorCmd(c *cli.Context) *cobra.Command {
 
 The exit code is 0 without findings, 1 if all are warnings, 2 if one is critical, and 3 if
 the check could not run. A node that does not respond is a critical finding.`,
-		// Usage errors normally exit with 1, which monitoring would take for a warning.
-		Args: func(_ *cobra.Command, args []string) error { return unknown(cli.CheckMaxArgs(args, 0)) },
-		PersistentPreRunE: func(cmd *cobra.Command, args []string) error {
-			return unknown(cmd.Root().PersistentPreRunE(cmd, args))
-		},
+		Args: cli.MaxArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			for _, name := range ignored {
 				if !slices.Contains(doctor.Rules(), name) {
-					return unknown(fmt.Errorf("unknown rule %q; use one of: %s", name,
-						strings.Join(doctor.Rules(), ", ")))
+					return fmt.Errorf("unknown rule %q; use one of: %s", name, strings.Join(doctor.Rules(), ", "))
 				}
 			}
 			d, err := diagnose(cmd.Context(), c)
 			if err != nil {
-				return unknown(err)
+				return err
 			}
 			omit := func(f report.Finding) bool { return slices.Contains(ignored, f.Rule) }
 			// Without the finding that says why no node was checked, the cluster would pass for healthy.
 			for _, f := range d.Findings {
 				if d.Nodes == 0 && f.Rule == doctor.UnavailableRule && omit(f) {
-					return unknown(fmt.Errorf("no node was checked; name another with --host. %s", f.Problem))
+					return fmt.Errorf("no node was checked; name another with --host. %s", f.Problem)
 				}
 			}
 			d.Findings = slices.DeleteFunc(d.Findings, omit)
@@ -77,27 +65,19 @@ the check could not run. A node that does not respond is a critical finding.`,
 				d.Skipped = append(d.Skipped, strings.Join(ignored, ", ")+": excluded by --ignore")
 			}
 			if err := c.Print(d, func(w io.Writer) { printDiagnosis(w, d) }); err != nil {
-				return unknown(err)
+				return err
 			}
 			switch {
 			case critical(d) > 0:
-				return cli.Exit(exitCritical, nil)
+				return cli.Exit(cli.ExitCritical, nil)
 			case len(d.Findings) > 0:
-				return cli.Exit(exitWarning, nil)
+				return cli.Exit(cli.ExitWarning, nil)
 			}
 			return nil
 		},
 	}
-	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return unknown(err) })
 	cmd.Flags().StringSliceVar(&ignored, "ignore", nil, "Omit the findings of these `rules`")
-	return cmd
-}
-
-func unknown(err error) error {
-	if err == nil {
-		return nil
-	}
-	return cli.Exit(exitUnknown, err)
+	return cli.HealthCheck(cmd)
 }
 
 // diagnose asks the node at --host for a diagnosis. If that node cannot make one, that is the only finding.

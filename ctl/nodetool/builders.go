@@ -61,7 +61,7 @@ func runJob[Request any](
 		}
 		job, err := o.Ask(cmd.Context(), c.Node(), request)
 		if err == nil {
-			job, err = follow(cmd.Context(), c.Node(), job, func(report.Job) {})
+			job, err = cli.FollowJob(cmd.Context(), c.Node(), job, func(report.Job) {})
 		}
 		if err != nil {
 			return err

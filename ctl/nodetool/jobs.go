@@ -4,15 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/bytesize"
 	"helenus/internal/operation"
-	"helenus/internal/pause"
 	"helenus/internal/report"
 )
 
@@ -40,27 +37,12 @@ func watchJobCmd(c *cli.Context) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if job, err = watchProgress(cmd.Context(), c, n, job); err != nil {
+			if job, err = c.WatchJob(cmd.Context(), n, job); err != nil {
 				return err
 			}
 			return c.Print(job, func(w io.Writer) { fmt.Fprintf(w, "%s of %s: %s\n", job.Kind, job.Target, job.State) })
 		},
 	}
-}
-
-// watchProgress follows a job until it finishes, and prints its progress if the output format is text.
-func watchProgress(ctx context.Context, c *cli.Context, n operation.Node, job report.Job) (report.Job, error) {
-	printed := ""
-	job, err := follow(ctx, n, job, func(j report.Job) {
-		if line := progressLine(j); line != printed && c.Output == "text" {
-			printed = line
-			progress(c, line)
-		}
-	})
-	if c.Terminal && printed != "" {
-		fmt.Fprintln(c.Out)
-	}
-	return job, err
 }
 
 // chosenJob returns the job with the given ID, or the newest running job if id is empty.
@@ -78,32 +60,6 @@ func chosenJob(ctx context.Context, n operation.Node, id string) (report.Job, er
 		}
 	}
 	return report.Job{}, cli.Usagef("no job is running; see ctl jobs")
-}
-
-// progress prints a line of progress. On a terminal it overwrites the previous one.
-func progress(c *cli.Context, line string) {
-	if c.Terminal {
-		fmt.Fprintf(c.Out, "\r\x1b[K%s", line)
-		return
-	}
-	fmt.Fprintln(c.Out, line)
-}
-
-// progressLine describes a job's progress. Percentages are whole numbers, so that the line changes rarely.
-func progressLine(j report.Job) string {
-	parts := []string{fmt.Sprintf("%s of %s: ", j.Kind, j.Target)}
-	switch {
-	case j.Total == 0:
-		parts = append(parts, "started")
-	case j.Unit == "bytes":
-		parts = append(parts, fmt.Sprintf("%d%% of %s", j.Done*100/j.Total, bytesize.Format(j.Total)))
-	default:
-		parts = append(parts, fmt.Sprintf("%d of %d %s", j.Done, j.Total, j.Unit))
-	}
-	if j.ETASeconds != nil {
-		parts = append(parts, fmt.Sprintf(", %s left", time.Duration(*j.ETASeconds)*time.Second))
-	}
-	return strings.Join(parts, "")
 }
 
 func printJobs(w io.Writer, jobs []report.Job) {
@@ -124,29 +80,4 @@ func printJobs(w io.Writer, jobs []report.Job) {
 			j.Started.Format(time.RFC3339), j.Error})
 	}
 	cli.WriteTable(w, []string{"id", "kind", "target", "state", "progress", "left", "started", "error"}, rows)
-}
-
-// follow polls a job until it finishes, calling onProgress before each poll. It returns an error if the job failed or
-// was cancelled. Cancelling ctx stops the wait, not the job.
-func follow(ctx context.Context, n operation.Node, job report.Job, onProgress func(report.Job)) (report.Job, error) {
-	for job.State == report.Running {
-		onProgress(job)
-		if !pause.For(ctx, cli.PollInterval) {
-			return job, fmt.Errorf("stopped waiting, but job %s is still running; see ctl jobs: %w", job.ID, ctx.Err())
-		}
-		next, err := operation.Job.Ask(ctx, n, report.JobRequest{ID: job.ID})
-		if err != nil {
-			return job, fmt.Errorf("%w\nJob %s (%s) has started and may still be running; check ctl jobs, or ctl "+
-				"movement on any node", err, job.ID, job.Kind)
-		}
-		job = next
-	}
-	if job.State == report.Done {
-		return job, nil
-	}
-	kind := job.ErrorKind
-	if kind == "" {
-		kind = report.Internal
-	}
-	return job, report.Errorf(kind, "%s of %s: %s: %s", job.Kind, job.Target, job.State, job.Error)
 }

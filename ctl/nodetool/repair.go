@@ -31,7 +31,7 @@ func repairCmd(c *cli.Context) *cobra.Command {
 			n := c.Node()
 			job, err := operation.Repair.Ask(cmd.Context(), n, r)
 			if err == nil {
-				job, err = watchProgress(cmd.Context(), c, n, job)
+				job, err = c.WatchJob(cmd.Context(), n, job)
 			}
 			if err != nil {
 				return err

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 	"strings"
 	"time"
@@ -62,7 +61,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 		var change report.RepairScheduleChange
 		var seconds int64
 		if interval != "" && interval != "auto" {
-			d, err := parseDuration(interval, "d, h, m, s")
+			d, err := cli.ParseDuration(interval, "d, h, m, s")
 			if err != nil {
 				return err
 			}
@@ -106,7 +105,7 @@ func repairScheduleCmd(c *cli.Context) *cobra.Command {
 func printSchedule(w io.Writer, r report.RepairSchedule) {
 	line := func(name, value string) { fmt.Fprintf(w, "%-9s: %s\n", name, value) }
 	line("State", map[bool]string{true: "paused (run ctl repair resume to continue)", false: "on"}[r.Paused])
-	line("Interval", cmp.Or(formatSeconds(r.IntervalSeconds),
+	line("Interval", cmp.Or(cli.FormatSeconds(r.IntervalSeconds),
 		"7 days, or half of gc_grace_seconds if that is shorter, but at least 1 day"))
 	line("Blackouts", cmp.Or(strings.Join(r.Blackouts, ", "), "none"))
 	intensity := "a quarter of a node's time, more when a deadline is near"
@@ -116,25 +115,8 @@ func printSchedule(w io.Writer, r report.RepairSchedule) {
 	line("Intensity", intensity)
 	for _, rule := range r.Rules {
 		fmt.Fprintf(w, "%s: %s\n", rule.Name,
-			map[bool]string{true: "off", false: "every " + formatSeconds(rule.IntervalSeconds)}[rule.Off])
+			map[bool]string{true: "off", false: "every " + cli.FormatSeconds(rule.IntervalSeconds)}[rule.Off])
 	}
-}
-
-// formatSeconds formats a duration in its largest unit, such as "1.5 hours". It returns "" for less than a second.
-func formatSeconds(seconds int64) string {
-	for _, u := range []struct {
-		seconds int64
-		name    string
-	}{{24 * 3600, "day"}, {3600, "hour"}, {60, "minute"}, {1, "second"}} {
-		if n := float64(seconds) / float64(u.seconds); n >= 1 {
-			text := strconv.FormatFloat(math.Round(n*10)/10, 'f', -1, 64) + " " + u.name
-			if text != "1 "+u.name {
-				text += "s"
-			}
-			return text
-		}
-	}
-	return ""
 }
 
 func printRepairStatus(w io.Writer, s report.RepairStatus) {
@@ -149,7 +131,7 @@ func printRepairStatus(w io.Writer, s report.RepairStatus) {
 	}
 	for _, r := range s.Running {
 		fmt.Fprintf(w, "Running: %s, ranges: %d, by %s for %s%s\n", strings.Join(r.Tables, ", "), r.Ranges,
-			r.Coordinator, cmp.Or(formatSeconds(r.Seconds), "a moment"), formatRepairProgress(r.Run))
+			r.Coordinator, cmp.Or(cli.FormatSeconds(r.Seconds), "a moment"), formatRepairProgress(r.Run))
 	}
 	if len(s.Tables) == 0 {
 		return
@@ -171,7 +153,8 @@ func printRepairStatus(w io.Writer, s report.RepairStatus) {
 		} else {
 			since = ""
 		}
-		t.Add(one.Keyspace+"."+one.Table, cmp.Or(formatSeconds(one.IntervalSeconds), "off"), strconv.Itoa(one.Ranges),
+		t.Add(one.Keyspace+"."+one.Table, cmp.Or(cli.FormatSeconds(one.IntervalSeconds), "off"),
+			strconv.Itoa(one.Ranges),
 			since, deadline, strconv.Itoa(one.Late), one.Waits)
 	}
 	t.Write(w, "  ")
@@ -186,7 +169,7 @@ func formatRepairProgress(r *report.RepairRun) string {
 		return ", all compared"
 	}
 	return fmt.Sprintf(", %d%% compared, about %s left", 100*r.DoneBytes/r.TotalBytes,
-		cmp.Or(formatSeconds(*r.Left), "a second"))
+		cmp.Or(cli.FormatSeconds(*r.Left), "a second"))
 }
 
 func printProofs(w io.Writer, p report.RepairProofs) {

@@ -25,20 +25,6 @@ func printText(c *cli.Context, format string, args ...any) {
 	}
 }
 
-// parseDuration parses a duration in cassandra.yaml's syntax, such as "12h". units is the list of accepted units that
-// nodetool's error message shows.
-func parseDuration(text, units string) (time.Duration, error) {
-	digits := strings.TrimRight(text, "dhmsnu")
-	n, err := strconv.ParseInt(digits, 10, 32)
-	unit, ok := map[string]time.Duration{"d": 24 * time.Hour, "h": time.Hour, "m": time.Minute, "s": time.Second,
-		"ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond}[text[len(digits):]]
-	if err != nil || !ok || n < 0 {
-		return 0, cli.Usagef("Invalid duration: %s Accepted units:[%s] where case matters and only "+
-			"non-negative values.", text, units)
-	}
-	return time.Duration(n) * unit, nil
-}
-
 // inBrackets formats a list of keyspaces as nodetool does.
 func inBrackets(keyspaces []string) string {
 	if len(keyspaces) == 0 {
@@ -85,7 +71,7 @@ func snapshotCmd(c *cli.Context) *cobra.Command {
 func takeSnapshot(ctx context.Context, c *cli.Context, w *snapshotFlags) error {
 	options := "skipFlush=" + strconv.FormatBool(w.SkipFlush)
 	if w.ttl != "" {
-		d, err := parseDuration(w.ttl, "NANOSECONDS, MICROSECONDS, MILLISECONDS, SECONDS, MINUTES, HOURS, DAYS")
+		d, err := cli.ParseDuration(w.ttl, "NANOSECONDS, MICROSECONDS, MILLISECONDS, SECONDS, MINUTES, HOURS, DAYS")
 		if err != nil {
 			return err
 		}
@@ -233,7 +219,7 @@ func (r *clearFlags) parse(now time.Time) (string, error) {
 	case r.Name != "":
 		return "snapshot name [" + r.Name + "]", nil
 	case r.older != "":
-		d, err := parseDuration(r.older, "SECONDS, MINUTES, HOURS, DAYS")
+		d, err := cli.ParseDuration(r.older, "SECONDS, MINUTES, HOURS, DAYS")
 		at := now.Add(-d)
 		r.Before = &at
 		return fmt.Sprintf("[all snapshots] older than %d seconds.", d/time.Second), err

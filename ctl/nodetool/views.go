@@ -59,7 +59,7 @@ func verifyViewCmd(c *cli.Context) *cobra.Command {
 		job, err := operation.VerifyView.Ask(cmd.Context(), c.Node(),
 			report.VerifyViewRequest{Keyspace: r.Keyspace, View: r.View, Fix: fix})
 		if err == nil {
-			job, err = follow(cmd.Context(), c.Node(), job, func(report.Job) {})
+			job, err = cli.FollowJob(cmd.Context(), c.Node(), job, func(report.Job) {})
 		}
 		if err != nil {
 			return err

@@ -1,10 +1,11 @@
 // Package bytesize formats byte counts and defines the units they are written in.
 //
 // Format is for people and matches nodetool. Exact is for configuration values, which must parse back to the same
-// number. Parsers keep their own grammars, which Cassandra dictates, but take their units from this package.
+// number. Parsers whose grammar Cassandra dictates do not use Parse, but take their units from this package.
 package bytesize
 
 import (
+	"math"
 	"strconv"
 	"strings"
 )
@@ -47,6 +48,18 @@ func Lookup(name string) (bytes int64, ok bool) {
 		}
 	}
 	return 0, false
+}
+
+// Parse parses a whole number of bytes, or a whole number with a unit, such as "16MiB". It accepts what Exact returns.
+func Parse(text string) (bytes int64, ok bool) {
+	digits, scale := text, int64(1)
+	for _, u := range units {
+		if number, ok := strings.CutSuffix(text, u.Name); ok {
+			digits, scale = strings.TrimSpace(number), u.Bytes
+		}
+	}
+	n, err := strconv.ParseInt(digits, 10, 64)
+	return n * scale, err == nil && n >= 0 && n <= math.MaxInt64/scale
 }
 
 // Scale converts n bytes to the biggest unit in which the value is at least 1, but to no unit bigger than largest. For

@@ -44,6 +44,46 @@ type BackupHealth struct {
 	Restorable *time.Time `json:"restorable,omitempty"`
 	// Problem says why Restorable is null or lags behind; it is empty if it keeps up.
 	Problem string `json:"problem,omitempty"`
+	// Drill is the last drill, or null. DrillOverdue means that drills are scheduled, and that the last two are
+	// missing.
+	Drill        *BackupDrill `json:"drill,omitempty"`
+	DrillOverdue bool         `json:"drill_overdue,omitempty"`
+}
+
+// Summary returns the line about the backup in ctl status and the console.
+func (h *BackupHealth) Summary() string {
+	if h.Checked.IsZero() {
+		return h.Problem
+	}
+	text := "nothing can be restored"
+	if h.Restorable != nil {
+		text = "restorable to " + h.Restorable.UTC().Format(time.RFC3339)
+	}
+	if h.Problem != "" {
+		text += ": " + h.Problem
+	}
+	if problem := h.DrillProblem(); problem != "" {
+		text += "; " + problem
+	}
+	return text
+}
+
+// DrillProblem says why the drills do not prove that the backup can be restored. It is empty if nothing is wrong.
+func (h *BackupHealth) DrillProblem() string {
+	switch {
+	case h.Drill != nil && h.Drill.Problem != "":
+		return "the last drill failed: " + h.Drill.Problem
+	case h.DrillOverdue:
+		return "the scheduled drills are not running"
+	}
+	return ""
+}
+
+// BackupDrill is the result of a drill, which restores a sample of the backup into scratch space and checks it.
+type BackupDrill struct {
+	Finished time.Time `json:"finished"`
+	Summary  string    `json:"summary,omitempty"` // what it has checked
+	Problem  string    `json:"problem,omitempty"` // empty if it passed
 }
 
 // BackupNode is the state of one node's uploads. The counts are since the node started.
@@ -103,6 +143,7 @@ type BackupDrop struct {
 	Keyspace string    `json:"keyspace"`
 	Table    string    `json:"table"`
 	Time     time.Time `json:"time"`
+	InUse    bool      `json:"in_use"` // the cluster now has a table with this name
 }
 
 // BackupChain is what one node has in a backup.

@@ -1,0 +1,104 @@
+package backup
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"helenus/ctl/cli"
+	"helenus/internal/bytesize"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+func listCmd(c *cli.Context) *cobra.Command {
+	var request report.BackupListRequest
+	cmd := &cobra.Command{
+		Long: `Every second of a restore window can be restored. Without an argument, the windows are those
+in which all tables can be restored; one keyspace or table may have longer ones.`,
+		Args: cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 {
+				request.Keyspace, request.Table, _ = strings.Cut(args[0], ".")
+			}
+			list, err := operation.BackupList.Ask(cmd.Context(), c.Node(), request)
+			if err != nil {
+				return err
+			}
+			return c.Print(list, func(w io.Writer) {
+				fmt.Fprintf(w, "Backup of cluster %q at %s\n", list.Cluster, list.URL)
+				printWindows(w, list.Windows)
+				printDrops(w, c.Name, list.Dropped, request.From)
+				printChains(w, list.Nodes)
+			})
+		},
+	}
+	cmd.Flags().StringVar(&request.From, "from", "", "List the backup at this `URL` instead of the cluster's own")
+	cmd.Flags().StringSliceVar(&request.Datacenters, "datacenters", nil,
+		"The `names` of the datacenters that were backed up, if not all")
+	return cmd
+}
+
+func printWindows(w io.Writer, windows []report.BackupWindow) {
+	if len(windows) == 0 {
+		fmt.Fprintln(w, "\nThere is no restore window. ctl backup status says why.")
+		return
+	}
+	var rows [][]string
+	for _, one := range windows {
+		rows = append(rows, []string{formatTime(&one.From), formatTime(&one.To),
+			cli.FormatSeconds(one.To.Unix() - one.From.Unix() + 1)})
+	}
+	fmt.Fprintln(w)
+	cli.WriteTable(w, []string{"Restorable from", "To", "Length"}, rows)
+}
+
+// printDrops lists the dropped tables, each with a command that brings it back without replacing a live table.
+func printDrops(w io.Writer, program string, drops []report.BackupDrop, from string) {
+	if len(drops) == 0 {
+		return
+	}
+	var rows [][]string
+	for i, d := range drops {
+		name, to := d.Keyspace+"."+d.Table, formatTime(&d.Time)
+		// "latest" includes the writes in the second of the DROP, but it means the last table that had the name.
+		if from == "" && !d.InUse && !slices.ContainsFunc(drops[i+1:], func(later report.BackupDrop) bool {
+			return later.Keyspace == d.Keyspace && later.Table == d.Table
+		}) {
+			to = "latest"
+		}
+		command := fmt.Sprintf("%s restore %s --to %s", program, name, to)
+		if d.InUse {
+			command += " --as " + d.Table + "_restored"
+		}
+		if from != "" {
+			command += " --from '" + strings.ReplaceAll(from, "'", `'\''`) + "'"
+		}
+		rows = append(rows, []string{name, formatTime(&d.Time), command})
+	}
+	fmt.Fprintln(w)
+	cli.WriteTable(w, []string{"Dropped or replaced", "At", "To bring it back"}, rows)
+}
+
+func printChains(w io.Writer, nodes []report.BackupChain) {
+	var rows [][]string
+	var objects, bytes int64
+	for _, n := range nodes {
+		rows = append(rows, []string{n.HostID, formatTime(n.Archived), formatTime(n.NewestBase),
+			strconv.FormatInt(n.Objects, 10), bytesize.Format(n.Bytes)})
+		objects, bytes = objects+n.Objects, bytes+n.Bytes
+	}
+	rows = append(rows, []string{"Total", "", "", strconv.FormatInt(objects, 10), bytesize.Format(bytes)})
+	fmt.Fprintln(w)
+	cli.WriteTable(w, []string{"Host ID", "Log archived to", "Newest base backup", "Objects", "Size"}, rows)
+	for _, n := range nodes {
+		if len(n.Problems) > 0 {
+			fmt.Fprintf(w, "Problem in the backup of %s: %s (ctl backup verify --quick checks all objects)\n", n.HostID,
+				n.Problems[0])
+		}
+	}
+}

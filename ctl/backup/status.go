@@ -1,0 +1,105 @@
+package backup
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"helenus/ctl/cli"
+	"helenus/internal/bytesize"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+func statusCmd(c *cli.Context) *cobra.Command {
+	return cli.HealthCheck(&cobra.Command{
+		Long: `The node reads the bucket and computes the time with the code that plans restores.
+
+The exit code is 0 if the backup is current, 1 if it is current but a node or a drill has a
+problem, 2 if recent writes cannot be restored or backup is not enabled, and 3 if the check
+could not run.`,
+		Args: cli.MaxArgs(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			s, err := operation.BackupStatus.Ask(cmd.Context(), c.Node(), report.Empty{})
+			if err != nil {
+				return err
+			}
+			code, text := verdict(s)
+			if err := c.Print(s, func(w io.Writer) { printStatus(w, s, text) }); err != nil {
+				return err
+			}
+			return cli.Exit(code, nil)
+		},
+	})
+}
+
+// verdict returns the exit code of ctl backup status, and the first line of its output.
+func verdict(s report.BackupStatus) (code int, text string) {
+	switch h := s.Health; {
+	case h == nil:
+		return cli.ExitCritical, "CRITICAL: backup is not enabled; run ctl backup enable URL"
+	case !s.Settings.Enabled:
+		return cli.ExitCritical, "CRITICAL: backup is disabled; run ctl backup enable to resume it"
+	case h.Restorable == nil:
+		return cli.ExitCritical, "CRITICAL: nothing can be restored: " + h.Problem
+	case h.Problem != "":
+		return cli.ExitCritical, "CRITICAL: recent writes may not be restorable: " + h.Problem
+	case h.DrillProblem() != "":
+		return cli.ExitWarning, "WARNING: " + h.DrillProblem()
+	case slices.ContainsFunc(s.Nodes, func(n report.BackupNode) bool { return n.Problem != "" }):
+		return cli.ExitWarning, "WARNING: the backup is current, but not all nodes are uploading"
+	}
+	return cli.ExitOK, "OK: the backup is current"
+}
+
+func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
+	fmt.Fprintln(w, verdict)
+	h := s.Health
+	if h == nil {
+		return
+	}
+	// Ages are relative to the node's clock, because that of ctl's machine may differ.
+	ago := func(t *time.Time) string {
+		if t == nil {
+			return "-"
+		}
+		return cmp.Or(cli.FormatSeconds(h.Checked.Unix()-t.Unix()), "0 seconds") + " ago"
+	}
+	fmt.Fprintln(w)
+	if h.Restorable != nil {
+		printField(w, "Restorable to", formatTime(h.Restorable)+" ("+ago(h.Restorable)+")")
+	}
+	if d := h.Drill; d != nil && d.Problem != "" {
+		printField(w, "Last drill", "failed "+ago(&d.Finished)+": "+d.Problem)
+	} else if d != nil {
+		printField(w, "Last drill", "passed "+ago(&d.Finished)+": "+d.Summary)
+	}
+	printSettings(w, s.Settings)
+	if len(s.Nodes) == 0 {
+		return
+	}
+	var rows [][]string
+	for _, n := range s.Nodes {
+		rows = append(rows, []string{n.Address, ago(n.Archived), ago(n.OldestBase), bytesize.Format(n.PendingBytes),
+			bytesize.Format(n.Uploaded)})
+	}
+	fmt.Fprintln(w)
+	cli.WriteTable(w, []string{"Node", "Log archived", "Base backup", "Pending", "Uploaded since start"}, rows)
+	for _, n := range s.Nodes {
+		if n.Problem != "" {
+			fmt.Fprintf(w, "Problem on %s: %s\n", n.Address, n.Problem)
+		}
+	}
+}
+
+// formatTime formats a time as ctl restore accepts it, and nil as a dash.
+func formatTime(t *time.Time) string {
+	if t == nil {
+		return "-"
+	}
+	return t.UTC().Format(time.RFC3339)
+}

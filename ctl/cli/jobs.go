@@ -1,0 +1,79 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"helenus/internal/bytesize"
+	"helenus/internal/operation"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+)
+
+// WatchJob follows a job until it finishes, and prints its progress if the output format is text.
+func (c *Context) WatchJob(ctx context.Context, n operation.Node, job report.Job) (report.Job, error) {
+	printed := ""
+	job, err := FollowJob(ctx, n, job, func(j report.Job) {
+		if line := progressLine(j); line != printed && c.Output == "text" {
+			printed = line
+			c.ShowProgress(line)
+		}
+	})
+	if c.Terminal && printed != "" {
+		fmt.Fprintln(c.Out)
+	}
+	return job, err
+}
+
+// FollowJob polls a job until it finishes, calling onProgress before each poll. It returns an error if the job failed
+// or was cancelled. Cancelling ctx stops the wait, not the job.
+func FollowJob(ctx context.Context, n operation.Node, job report.Job, onProgress func(report.Job)) (report.Job, error) {
+	for job.State == report.Running {
+		onProgress(job)
+		if !pause.For(ctx, PollInterval) {
+			return job, fmt.Errorf("stopped waiting, but job %s is still running; see ctl jobs: %w", job.ID, ctx.Err())
+		}
+		next, err := operation.Job.Ask(ctx, n, report.JobRequest{ID: job.ID})
+		if err != nil {
+			return job, fmt.Errorf("%w\nJob %s (%s) has started and may still be running; check ctl jobs, or ctl "+
+				"movement on any node", err, job.ID, job.Kind)
+		}
+		job = next
+	}
+	if job.State == report.Done {
+		return job, nil
+	}
+	kind := job.ErrorKind
+	if kind == "" {
+		kind = report.Internal
+	}
+	return job, report.Errorf(kind, "%s of %s: %s: %s", job.Kind, job.Target, job.State, job.Error)
+}
+
+// ShowProgress prints a line of progress. On a terminal it overwrites the previous one.
+func (c *Context) ShowProgress(line string) {
+	if c.Terminal {
+		fmt.Fprintf(c.Out, "\r\x1b[K%s", line)
+		return
+	}
+	fmt.Fprintln(c.Out, line)
+}
+
+// progressLine describes a job's progress. Percentages are whole numbers, so that the line changes rarely.
+func progressLine(j report.Job) string {
+	parts := []string{fmt.Sprintf("%s of %s: ", j.Kind, j.Target)}
+	switch {
+	case j.Total == 0:
+		parts = append(parts, "started")
+	case j.Unit == "bytes":
+		parts = append(parts, fmt.Sprintf("%d%% of %s", j.Done*100/j.Total, bytesize.Format(j.Total)))
+	default:
+		parts = append(parts, fmt.Sprintf("%d of %d %s", j.Done, j.Total, j.Unit))
+	}
+	if j.ETASeconds != nil {
+		parts = append(parts, fmt.Sprintf(", %s left", time.Duration(*j.ETASeconds)*time.Second))
+	}
+	return strings.Join(parts, "")
+}
