@@ -189,14 +189,17 @@ func TestRetainedLogYieldsToFlushes(t *testing.T) {
 		mem.SetCapacity(1 << 20)
 		s, def := openTiny(t, mem, func(o *Options) { archiving(o); o.MemtableBytes = 128 << 10 })
 		defer s.Close()
-		retained := int64(0)
+		retained, free := int64(0), uint64(1<<20)
 		for i := range 1500 {
 			must(t, put(t, s, def, r.IntN(1000), i))
 			time.Sleep(2 * flushPause)
 			retained = max(retained, s.RetainedLogBytes())
+			u, err := mem.DiskUsage("data")
+			must(t, err)
+			free = min(free, u.Free)
 		}
-		if retained < 256<<10 || s.Failure() != nil {
-			t.Errorf("at most %d bytes were retained; the store's failure is %v", retained, s.Failure())
+		if retained < 256<<10 || free < 128<<10 {
+			t.Errorf("at most %d bytes were retained, and at times only %d were free", retained, free)
 		}
 	})
 }
