@@ -3,6 +3,7 @@ package wire
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -38,6 +39,7 @@ func TestSecondPrecedesMessages(t *testing.T) {
 			w.call = Call{Verb: verb, Request: &text{make([]byte, 64)}, Owner: w}
 			a.Call(b.self, &w.call)
 			time.Sleep(100 * time.Millisecond)
+			synctest.Wait()
 			if atHandler.Load() != second || atCaller.Load() != second+1 {
 				t.Errorf("verb %d in second %d: handled in %d, completed in %d", verb, second, atHandler.Load(),
 					atCaller.Load())
@@ -48,6 +50,7 @@ func TestSecondPrecedesMessages(t *testing.T) {
 		for range 3 {
 			a.ask(b.self, verbEcho, nil, 0)
 			time.Sleep(100 * time.Millisecond)
+			synctest.Wait()
 			of(a).second.Store(402)
 		}
 		if n := of(b).heard.Load(); n != 5 {
