@@ -19,7 +19,7 @@ import (
 // repairSettings disable hints and throttles, so that only repair delivers missed writes, at full speed.
 const repairSettings = streamsFree + "hinted_handoff_enabled: false\ncompaction_throughput: 0MiB/s\n"
 
-// repairedRing keeps the default timeouts, because a repair ends with a pause as long as the longest timeout.
+// repairedRing keeps the default timeouts, which determine how long a repair pauses before it records its time.
 func repairedRing(b *bench) *server {
 	return newHelenusNodes(b, "Helenus", helenusPeriodic+repairSettings, nil)
 }
@@ -74,6 +74,7 @@ func (s *server) measureRepair(what string, full bool) {
 	output := s.repair(full)
 	s.t.Logf("%s: %.1f s of CPU, %.1f s, %.1f MB between the nodes; %s",
 		what, (s.cpu() - cpu).Seconds(), time.Since(began).Seconds(), float64(loopbackBytes(s.t)-sent)/1e6, output)
+	wait(11 * time.Second) // or the next repair would be timed while it waits for this one's pause
 }
 
 // loopbackBytes returns the bytes transferred on the loopback device. Unlike per-connection counters it includes closed
