@@ -19,6 +19,7 @@ import (
 	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/backup"
+	"helenus/agent/backup/restore"
 	"helenus/agent/catalog"
 	"helenus/agent/certs"
 	"helenus/agent/clock"
@@ -168,6 +169,7 @@ type Agent struct {
 	coord       *coord.Coordinator
 	tables      *system.Tables
 	backup      struct{ *backup.Backup } // the store listens through this field, which is set after the store is open
+	restorer    *restore.Restorer
 	tracer      *tracing.Tracer
 	audit       *audit.Log
 	auth        *auth.Guard // nil if authentication is disabled

@@ -18,6 +18,7 @@ import (
 	"helenus/agent/audit"
 	"helenus/agent/auth"
 	"helenus/agent/backup"
+	"helenus/agent/backup/restore"
 	"helenus/agent/catalog"
 	"helenus/agent/clock"
 	"helenus/agent/cluster"
@@ -77,7 +78,7 @@ func (a *Agent) assemble(p token.Partitioner) error {
 		func() error { return a.openDataPath(p) },
 		func() error { a.openClientPath(p); return nil },
 		func() error { a.openMovement(p); return nil },
-		a.registerVerbs, a.openAdmin,
+		a.openRestore, a.registerVerbs, a.openAdmin,
 		func() error { return a.catalog.Recover() },
 		func() error { a.backup.Applied(a.applied.State()); return nil },
 	} {
@@ -646,13 +647,46 @@ func (a *Agent) openMovement(p token.Partitioner) {
 	})
 }
 
+func (a *Agent) openRestore() error {
+	ledger, err := paxos.NewLedger(a.cluster.State())
+	a.restorer = restore.New(restore.Options{
+		Self:    a.cluster.Self(),
+		States:  &a.applied,
+		Commit:  a.catalog.Commit,
+		Alive:   a.members.Alive,
+		Wire:    a.wire,
+		Store:   a.store,
+		Streams: a.stream,
+		Ledger:  ledger,
+		Backup:  backup.SettingsOf,
+		Sync: func(ctx context.Context) error {
+			_, err := operation.BackupSync.Ask(ctx, a.backup.Handlers(), report.Empty{})
+			return err
+		},
+		OpenBucket: a.env.OpenBucket,
+		KeyFile: func() ([]byte, error) {
+			if a.cfg.BackupKeyFile == "" {
+				return nil, nil
+			}
+			return a.readFile(a.cfg.BackupKeyFile)
+		},
+		FS:     a.env.FS,
+		Cursor: a.dataDir() + "/metadata/restored",
+		Now:    a.clock.Now,
+		Rand:   a.env.Rand,
+		Log:    a.env.Log,
+	})
+	return err
+}
+
 func (a *Agent) registerVerbs() error { return a.wire.Register(a.verbs()) }
 
 // verbs returns all requests that this node serves for others.
 func (a *Agent) verbs() []wire.Verb {
 	return slices.Concat(a.cluster.Verbs(), a.lineage.Verbs(), a.clock.Verbs(), a.gossip.Verbs(),
 		a.replica.Verbs(),
-		a.paxos.Verbs(), a.coord.Verbs(), a.hints.Verbs(), a.stream.Verbs(), a.repairs.Verbs(), a.relay.Verbs())
+		a.paxos.Verbs(), a.coord.Verbs(), a.hints.Verbs(), a.stream.Verbs(), a.repairs.Verbs(), a.relay.Verbs(),
+		a.restorer.Verbs())
 }
 
 // openAdmin creates the cluster jobs, and collects the handlers, system views and metrics of all subsystems for the
@@ -746,7 +780,7 @@ func (a *Agent) openAdmin() error {
 	})
 	a.controllers = append(a.mover.Controllers(), rebalancer.Controller(), scheduler.Controller(), a.repairs.Reaper(),
 		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser(), a.keeper.Controller())
-	a.controllers = append(a.controllers, a.backup.Controllers()...)
+	a.controllers = slices.Concat(a.controllers, a.backup.Controllers(), a.restorer.Controllers())
 	a.openFleet(&handlers)
 
 	a.history = a.record()
@@ -808,7 +842,7 @@ func (a *Agent) openAdmin() error {
 
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
-		builder, a.diagnose, a.backup,
+		builder, a.diagnose, a.backup, a.restorer,
 		a.history, a.slow, &a.logs, a.events, a.audit,
 		&cluster.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,

@@ -78,6 +78,9 @@ func (in *Incoming) File(wrote func(bytes int64) error) (*transfer.IncomingFile,
 	return in.staging.File(wrote)
 }
 
+// Copy adds an SSTable that this node has exported, usually from another table with the same columns.
+func (in *Incoming) Copy(from *transfer.ExportFile) error { return in.staging.Copy(from) }
+
 // Discard removes the staged SSTables and lets the table purge tombstones again. After Ingest it does nothing.
 func (in *Incoming) Discard() error {
 	in.t.mu.Lock()

@@ -72,6 +72,8 @@ type Config struct {
 	CompactionBytesPerSec   int64
 	AutoSnapshot            bool
 	AutoSnapshotTTL         time.Duration // 0: keep until cleared
+	// BackupKeyFile holds the private keys with which restores and drills decrypt backups. It may be empty.
+	BackupKeyFile string
 	// IncrementalBackups links each new SSTable into the table's backups directory. SnapshotBeforeCompaction snapshots
 	// the inputs of each compaction.
 	IncrementalBackups       bool
@@ -388,6 +390,7 @@ func storage(c *Config) []*setting {
 			"MiB/s"),
 		boolean("auto_snapshot", &c.AutoSnapshot, "true"),
 		duration("auto_snapshot_ttl", &c.AutoSnapshotTTL, "0s"),
+		text("backup_key_file", &c.BackupKeyFile, ""),
 		boolean("incremental_backups", &c.IncrementalBackups, "false"),
 		boolean("snapshot_before_compaction", &c.SnapshotBeforeCompaction, "false"),
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store/row"
 )
@@ -31,11 +30,7 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 			done(err)
 			return
 		}
-		t := s.Schema.Table(id)
-		if t != nil && s.GCMode(t) != schema.GCRepair &&
-			c.opts.Clock.Now().Sub(began) >= time.Duration(t.Options.GCGraceSeconds)*time.Second {
-			// The update is older than gc_grace_seconds, so a tombstone that deletes it may already have been purged,
-			// and applying it could resurrect data. With repair-based GC, the replicas make the equivalent check.
+		if t := s.Schema.Table(id); t != nil && s.Outlived(t, c.opts.Clock.Now().Sub(began)) {
 			continue
 		}
 		wanted = append(wanted, update)

@@ -24,7 +24,7 @@ func (a *Acceptor) Unfinished(
 		if err != nil {
 			return err
 		}
-		goOn, err := w.partitions(ps)
+		goOn, err := a.opts.Ledger.each(ps, w.row)
 		if closeErr := ps.Close(); err == nil {
 			err = closeErr
 		}
@@ -44,12 +44,15 @@ type ledgerScan struct {
 	state     *meta.State
 	before    int64
 	visit     func(schema.TableID, []byte) bool
-	record    record
 	deletions row.Builder
 	count     int // number of records in gone
 }
 
-func (w *ledgerScan) partitions(ps row.Partitions) (goOn bool, err error) {
+// each calls visit for the records in ps until it returns false or an error. It reports whether it reached the end.
+func (l *Ledger) each(
+	ps row.Partitions, visit func(table schema.TableID, key []byte, r *record) (bool, error),
+) (goOn bool, err error) {
+	var r record
 	for {
 		p, err := ps.Next()
 		if p == nil || err != nil {
@@ -66,28 +69,46 @@ func (w *ledgerScan) partitions(ps row.Partitions) (goOn bool, err error) {
 			if u.Row == nil {
 				continue
 			}
-			if goOn, err := w.row(p.Key().Bytes, u.Row); !goOn || err != nil {
-				return false, err
+			r = record{update: r.update[:0]}
+			for i := range u.Row.Cells {
+				if err := l.cell(&u.Row.Cells[i], &r); err != nil {
+					return false, err
+				}
+			}
+			names := row.ReadValues(l.Table.ClusteringTypes(), 1, u.Row.Clustering.Values)
+			if id, ok := names.Next(); ok && len(id) == len(schema.TableID{}) {
+				if goOn, err := visit(schema.TableID(id), p.Key().Bytes, &r); !goOn || err != nil {
+					return false, err
+				}
 			}
 		}
 	}
 }
 
-func (w *ledgerScan) row(key []byte, u *row.Row) (goOn bool, err error) {
-	l, r := w.a.opts.Ledger, &w.record
-	*r = record{update: r.update[:0]}
-	for i := range u.Cells {
-		if err := l.cell(&u.Cells[i], r); err != nil {
-			return false, err
+// NewestRounds calls visit with the update of each partition's newest round, unless a TRUNCATE or a repair has ended
+// that round. ps reads the merged system.paxos of a majority of the replicas, such as from a backup. s is the metadata
+// of that time, and now the time in Unix seconds.
+//
+// It includes rounds that are marked as applied, because the replica that applied one may not be among those whose rows
+// the caller has. Applying a round twice is harmless until a tombstone that deletes its rows can be purged.
+func (l *Ledger) NewestRounds(
+	ps row.Partitions, s *meta.State, now int64, visit func(table schema.TableID, at token.Token, update []byte) error,
+) error {
+	_, err := l.each(ps, func(table schema.TableID, key []byte, r *record) (bool, error) {
+		t, at := s.Schema.Table(table), s.Partitioner.Token(key)
+		switch {
+		case t == nil, len(r.update) == 0, r.ballot() != r.accepted, r.planned < s.TruncatedAt(table),
+			r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6,
+			!r.open() && min(r.accepted.Micros(), r.newest)/1e6 <= s.GCBefore(t, now).At(at):
+			return true, nil
 		}
-	}
-	names := row.ReadValues(l.Table.ClusteringTypes(), 1, u.Clustering.Values)
-	id, ok := names.Next()
-	var table schema.TableID
-	if !ok || len(id) != len(table) {
-		return true, nil
-	}
-	copy(table[:], id)
+		return true, visit(table, at, r.update)
+	})
+	return err
+}
+
+func (w *ledgerScan) row(table schema.TableID, key []byte, r *record) (goOn bool, err error) {
+	l := w.a.opts.Ledger
 	open := r.open() && !w.a.isVoid(table, r)
 	if newest := max(r.ballot().Micros(), r.promised.Micros()); !open &&
 		(newest <= w.a.floor(w.state, table, key).Micros() || w.state.Schema.Table(table) == nil) {

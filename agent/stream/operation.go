@@ -12,12 +12,13 @@ const (
 	Move
 	Rebuild // also a change of replication, which in Cassandra needs a rebuild
 	Repair
+	Restore
 )
 
 // String returns Cassandra's name, as in system_views.streaming.
 func (o Operation) String() string {
 	words := [...]string{"Other", "Bootstrap", "Unbootstrap", "Restore replica count", "Relocation", "Rebuild",
-		"Repair"}
+		"Repair", "Restore"}
 	if o >= Operation(len(words)) {
 		o = Other
 	}

@@ -90,7 +90,7 @@ func everyChange(t testing.TB) []Change {
 			schema.Replication{Class: "b", Options: map[string]string{"y": "2"}}}}, []helenus.HostID{{7}},
 			[]helenus.HostID{{7}}},
 		SetJob{Job{Kind: "balance", Request: "{}", Cursor: "c"}, 80},
-		Stage{SetJob{Job{Kind: "restore"}, 80}, []*schema.Keyspace{ks}},
+		Stage{SetJob{Job{Kind: "restore"}, 80}, []*schema.Keyspace{ks}, 79},
 		Publish{SetJob{Job{Kind: "restore"}, 81}, nil, &RoleImport{[]*Role{{Name: "r", Login: true}},
 			map[string][]netip.Prefix{"g": {netip.MustParsePrefix("10.0.0.0/8")}},
 			map[string]Identity{"spiffe://a": {"r", 3}}, "ops"}},

@@ -29,6 +29,9 @@ type Stage struct {
 	// Keyspaces hold the tables to stage, and the replication by which the job will place their data. Indexes and
 	// views are left to Publish. An empty list discards the staged tables.
 	Keyspaces []*schema.Keyspace
+	// Planned is the epoch in which the job has chosen the nodes that load the tables. Stage fails if the replicas have
+	// changed since.
+	Planned Epoch `cbor:",omitzero"`
 }
 
 // Publish makes staged tables live, and discards the remaining ones. It fails unless State.StagedInPlace is true.
@@ -117,7 +120,7 @@ func (c Stage) apply(s *State) (*State, error) {
 		return n, nil
 	}
 	n.Schema, n.Staging = s.Schema.WithStaged(staged), &Staging{Job: c.Job.Job.Kind, Epoch: s.Epoch + 1}
-	if !n.StagedInPlace() {
+	if !n.StagedInPlace() || s.WritersEpoch > c.Planned {
 		return nil, errReplicasChange
 	}
 	return n, nil
@@ -135,12 +138,9 @@ func (c Publish) apply(s *State) (*State, error) {
 		return nil, errReplicasChange
 	}
 	n.Schema, n.Staging = s.Schema.WithStaged(nil), nil
-	builds := slices.Clone(s.ViewBuilds)
-	for _, ks := range c.Keyspaces {
-		if ks, err = s.unstage(ks); err != nil {
-			return nil, err
-		}
-		if n.Schema, err = n.catalog().Merge(ks); err != nil {
+	builds, keyspaces := slices.Clone(s.ViewBuilds), slices.Clone(c.Keyspaces)
+	for i, ks := range keyspaces {
+		if keyspaces[i], err = s.unstage(ks); err != nil {
 			return nil, err
 		}
 		for _, t := range ks.SortedTables() {
@@ -149,7 +149,7 @@ func (c Publish) apply(s *State) (*State, error) {
 			}
 		}
 	}
-	if err := validateDefinitions(s.Schema, n.Schema); err != nil {
+	if n.Schema, err = n.Merged(keyspaces); err != nil {
 		return nil, err
 	}
 	if c.Roles != nil {
@@ -159,6 +159,17 @@ func (c Publish) apply(s *State) (*State, error) {
 		}
 	}
 	return n.withBuilds(builds), nil
+}
+
+// Merged returns the schema that publishing the keyspaces would result in.
+func (s *State) Merged(keyspaces []*schema.Keyspace) (_ *schema.Schema, err error) {
+	c := s.catalog()
+	for _, ks := range keyspaces {
+		if c.Schema, err = c.Merge(ks); err != nil {
+			return nil, err
+		}
+	}
+	return c.Schema, validateDefinitions(s.Schema, c.Schema)
 }
 
 // unstage returns a copy of in whose replication and tables are the staged ones, with the indexes that in gives them.

@@ -128,6 +128,22 @@ var (
 		"Tell this node the newest restorable time (used by the leader).")
 )
 
+// Restores and restore drills.
+var (
+	RestorePlan = change[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
+		"Check a restore and describe what it would do, without starting it.").within(flushDeadline)
+	Restore = change[report.RestoreRequest, report.Restore](Administer, "restore", "/restore/start",
+		"Start restoring tables from a backup.").within(flushDeadline)
+	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
+		"Show the progress or result of the latest restore or drill.")
+	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, "restore_abort", "/restore/abort",
+		"Abort the running restore or drill.")
+	RestoreKey = change[report.RestoreKey, report.Empty](Administer, "restore_key", "/restore/key",
+		"Give the running restore or drill its private key again.")
+	Drill = change[report.DrillRequest, report.Restore](Operate, "backup_drill", "/backup/drill",
+		"Start restoring a sample of the backup into scratch space, to check it.").within(flushDeadline)
+)
+
 // Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.
 var (
 	RepairStatus = query[report.TablesRequest, report.RepairStatus](View, "repair_status", "/repair/status",

@@ -127,6 +127,12 @@ func PeekUpdate(b []byte) (id schema.TableID, key []byte, err error) {
 	return id, key, nil
 }
 
+// AppendUpdateAs appends a copy of an update that belongs to the table with the given ID instead. That table must have
+// the same column IDs. PeekUpdate must have accepted the update.
+func AppendUpdateAs(dst []byte, id schema.TableID, update []byte) []byte {
+	return append(append(append(dst, update[:2]...), id[:]...), update[2+len(id):]...)
+}
+
 func readHeader(c *field.Reader) (id schema.TableID, key []byte, flags byte) {
 	if v := c.Byte(); v != UpdateVersion && c.OK() {
 		c.Failf("unknown update version %d", v)

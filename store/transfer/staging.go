@@ -7,11 +7,14 @@
 package transfer
 
 import (
+	"context"
 	"errors"
+	"io"
 	"slices"
 	"sync"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 	"helenus/store/sstable"
 	"helenus/store/vfs"
 )
@@ -94,6 +97,7 @@ type IncomingFile struct {
 	in  *Staging
 	dir string
 	w   *sstable.ExcerptWriter
+	d   sstable.Descriptor // set by Finish
 }
 
 // File starts receiving one SSTable. wrote, if not nil, is called after each write with its size. It may block to
@@ -118,15 +122,54 @@ func (f *IncomingFile) Received() int64 { return f.w.Received() }
 
 // Finish verifies the complete SSTable, syncs it and adds it to the Staging.
 func (f *IncomingFile) Finish() error {
-	d, err := f.w.Finish()
-	if err == nil {
-		f.in.addSet(f.dir, d)
+	var err error
+	if f.d, err = f.w.Finish(); err == nil {
+		f.in.addSet(f.dir, f.d)
 	}
 	return err
 }
 
 // ContentID returns the sender's ExportFile.ContentID. It may be called after Finish, for a whole SSTable.
 func (f *IncomingFile) ContentID() (string, error) { return f.w.ContentID() }
+
+// Trim removes the partitions outside the given ranges from the SSTable. It may be called once, after Finish. It copies
+// the blocks that remain, unless they all do.
+func (f *IncomingFile) Trim(ctx context.Context, ranges []token.Range) error {
+	in := f.in
+	whole, err := in.t.Open(in.dirIn(f.dir), f.d)
+	if err != nil {
+		return err
+	}
+	e, err := NewExport(ctx, in.t, []*sstable.Table{whole}, ranges)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	if len(e.Files) > 0 && e.Files[0].DataBytes() == whole.DataBytes() {
+		return nil
+	}
+	in.mu.Lock()
+	in.sets = slices.DeleteFunc(in.sets, func(x Location) bool { return x == Location{f.dir, f.d} })
+	in.mu.Unlock()
+	if len(e.Files) == 0 {
+		return nil
+	}
+	return in.Copy(e.Files[0])
+}
+
+// Copy adds an exported SSTable of this node to the Staging.
+func (in *Staging) Copy(from *ExportFile) error {
+	to, err := in.File(nil)
+	if err != nil {
+		return err
+	}
+	if _, err := io.CopyBuffer(to, io.NewSectionReader(from, 0, from.Size()),
+		make([]byte, min(from.Size(), 512<<10))); err != nil {
+		to.Abort()
+		return err
+	}
+	return to.Finish()
+}
 
 // Abort abandons the SSTable. Its files are deleted when the Staging is discarded.
 func (f *IncomingFile) Abort() { f.w.Abort() }

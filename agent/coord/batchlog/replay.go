@@ -194,34 +194,59 @@ type batchReader struct {
 // Partitions implements replica.ReadOwner.
 func (r *batchReader) Partitions(ps row.Partitions) error {
 	r.found, r.next = nil, row.Bound{Open: true}
-	t := r.command.Table
-	mutations, version := int32(t.Column("mutations").Position), int32(t.Column("version").Position)
 	live := row.Visible(ps, &r.command, true, nil)
 	for size := 0; ; {
 		p, err := live.Next()
 		if err != nil || p == nil {
 			return err
 		}
-		b := storedBatch{id: [16]byte(p.Key().Bytes)}
-		un, err := p.Next()
+		b, err := readBatch(r.command.Table, p)
 		if err != nil {
 			return err
-		}
-		if un != nil {
-			for _, cell := range un.Row.Cells {
-				switch cell.Column {
-				case version:
-					b.version, _ = types.ReadInt(cell.Value)
-				case mutations:
-					b.parts = append(b.parts,
-						storedPart{append([]byte(nil), cell.Path...), append([]byte(nil), cell.Value...)})
-				}
-			}
 		}
 		r.found = append(r.found, b)
 		if size += b.size(); size >= replayBytesMax || len(r.found) >= replayBatchesMax {
 			r.next = row.Bound{Key: row.Key{Prefix: p.Key().Prefix, Bytes: b.id[:]}, HasKey: true}
 			return nil
+		}
+	}
+}
+
+// readBatch decodes a live partition of t, which has the columns of system.batches.
+func readBatch(t *schema.Table, p row.Partition) (storedBatch, error) {
+	b := storedBatch{id: [16]byte(p.Key().Bytes)}
+	un, err := p.Next()
+	if un == nil || err != nil {
+		return b, err
+	}
+	for _, cell := range un.Row.Cells {
+		switch int(cell.Column) {
+		case t.Column("version").Position:
+			b.version, _ = types.ReadInt(cell.Value)
+		case t.Column("mutations").Position:
+			b.parts = append(b.parts, storedPart{slices.Clone(cell.Path), slices.Clone(cell.Value)})
+		}
+	}
+	return b, nil
+}
+
+// EachUpdate calls visit for each update that a replay of the batches in ps would write, with the start time of its
+// batch. ps reads t, a copy of system.batches from the Unix second now, such as one from a backup.
+func EachUpdate(ps row.Partitions, t *schema.Table, now int64, visit func(began time.Time, update []byte) error) error {
+	live := row.Visible(ps, &row.Command{Table: t, Now: now, Filter: row.Filter{Slices: row.AllRows()}}, true, nil)
+	for {
+		p, err := live.Next()
+		if p == nil || err != nil {
+			return err
+		}
+		b, err := readBatch(t, p)
+		for i := 0; i < len(b.parts) && b.version == replica.BatchVersion && err == nil; i++ {
+			m := row.ReadMutation(b.parts[i].mutation)
+			update, _ := m.Next()
+			err = visit(b.began(), update)
+		}
+		if err != nil {
+			return err
 		}
 	}
 }

@@ -1,0 +1,304 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/codec"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/report"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/row"
+)
+
+// sample is the part of a backup that a drill restores. A nil sample is the whole backup.
+type sample struct {
+	Tables []schema.TableID // as in the backup
+	Ranges ranges
+}
+
+// ranges are normalized token ranges. JSON holds them as CBOR, because a token may contain any bytes.
+type ranges []token.Range
+
+// MarshalJSON implements json.Marshaler.
+func (r ranges) MarshalJSON() ([]byte, error) {
+	return json.Marshal(codec.Append(nil, []token.Range(r)))
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (r *ranges) UnmarshalJSON(text []byte) error {
+	var b []byte
+	if err := json.Unmarshal(text, &b); err != nil {
+		return err
+	}
+	return codec.Decode(b, (*[]token.Range)(r))
+}
+
+// The limits of a drill.
+const (
+	drillBytesDefault = 8 << 30 // of SSTables to download
+	drillTablesMax    = 16
+	drillRangesMax    = 64
+	drillTimeout      = 12 * time.Hour
+)
+
+// newSample chooses ranges that had the same replicas, so that only a few chains are needed, and then as many tables as
+// fit into bytesMax. An SSTable is downloaded whole however few of its ranges are used. If no table fits, the sample
+// has the smallest.
+func newSample(random *rand.Rand, backup *meta.State, plan *chain.Plan, bytesMax int64) *sample {
+	tables := slices.Clone(plan.Tables)
+	random.Shuffle(len(tables), func(i, j int) { tables[i], tables[j] = tables[j], tables[i] })
+	all := slices.Clone(backup.Placement(tables[0].Keyspace).Ranges())
+	random.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	x := new(sample)
+	for _, r := range all {
+		if len(x.Ranges) < drillRangesMax && !slices.ContainsFunc(r.Replicas,
+			func(n *ring.Node) bool { return !slices.Contains(all[0].Replicas, n) }) {
+			x.Ranges = append(x.Ranges, r.Range)
+		}
+	}
+	x.Ranges = token.Normalize(x.Ranges)
+	bytes := map[schema.TableID]int64{}
+	for _, part := range plan.Parts {
+		for _, t := range part.Tables {
+			if len(x.restrict(t.Ranges)) > 0 {
+				bytes[t.ID] += fileBytes(t)
+			}
+		}
+	}
+	for _, t := range tables {
+		if bytes[t.ID] <= bytesMax && len(x.Tables) < drillTablesMax {
+			x.Tables, bytesMax = append(x.Tables, t.ID), bytesMax-bytes[t.ID]
+		}
+	}
+	if x.Tables == nil {
+		x.Tables = append(x.Tables,
+			slices.MinFunc(tables, func(a, b chain.Table) int { return cmp.Compare(bytes[a.ID], bytes[b.ID]) }).ID)
+	}
+	return x
+}
+
+// restrict returns those of the normalized ranges that are in the sample.
+func (x *sample) restrict(in []token.Range) []token.Range {
+	if x == nil {
+		return in
+	}
+	return intersect(in, x.Ranges)
+}
+
+// restrictPart returns what a chain contributes to the sample, or nil if that is nothing.
+func (x *sample) restrictPart(whole *chain.Part) *chain.Part {
+	if x == nil {
+		return whole
+	}
+	part := *whole
+	part.Tables = nil
+	for _, t := range whole.Tables {
+		if t.Ranges = x.restrict(t.Ranges); len(t.Ranges) > 0 && slices.Contains(x.Tables, t.ID) {
+			part.Tables = append(part.Tables, t)
+		}
+	}
+	if part.Tables == nil {
+		return nil
+	}
+	return &part
+}
+
+func (x *sample) describe(backup *meta.State) *report.Drill {
+	d := &report.Drill{Share: share(backup.Partitioner, x.Ranges)}
+	for _, id := range x.Tables {
+		d.Tables = append(d.Tables, backup.Schema.Table(id).QualifiedName())
+	}
+	slices.Sort(d.Tables)
+	return d
+}
+
+// LastDrill returns the result of the last drill that passed or failed, or nil if there has been none.
+func LastDrill(s *meta.State) *report.Restore { return load(s, drillKind).lastDrill() }
+
+func (c *cursor) lastDrill() *report.Restore {
+	if r := c.Result; r.Drill != nil && (r.State == report.Done || r.State == report.Failed) {
+		return &r
+	}
+	return c.Last
+}
+
+var errNoTables = errors.New("the backup has no tables")
+
+// startDrill plans and starts a drill of the cluster's own backup, at its newest restorable time.
+func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) error {
+	if err := checkIdle(r.opts.States.State(), drillKind); err != nil {
+		return err
+	}
+	d, err := r.newDraft(ctx, drillKind, report.RestoreRequest{Keyspace: q.Keyspace, Table: q.Table, Key: q.Key})
+	if err != nil {
+		return err
+	}
+	if len(d.plan.Tables) == 0 {
+		return errNoTables
+	}
+	var seed [32]byte
+	r.opts.Rand(seed[:])
+	d.Sample = newSample(rand.New(rand.NewChaCha8(seed)), d.src.state, d.plan, cmp.Or(q.BytesMax, drillBytesDefault))
+	if err := r.describe(d); err != nil {
+		return err
+	}
+	return r.start(ctx, d)
+}
+
+// drillInterval returns the time between scheduled drills, or 0 if there are none.
+func (r *Restorer) drillInterval(s *meta.State) time.Duration {
+	if b := r.opts.Backup(s); b.Enabled {
+		return time.Duration(b.DrillSeconds) * time.Second
+	}
+	return 0
+}
+
+// scheduleDrill starts a drill when one is due and the cluster is healthy. It runs on the metadata leader.
+func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
+	interval := r.drillInterval(s)
+	if interval == 0 || running(s) != nil || s.Movement != nil || s.UserTable() == "" ||
+		slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !r.opts.Alive(n.HostID) }) {
+		return nil
+	}
+	result := report.Restore{Started: r.now()}
+	switch last := load(s, drillKind).Result.Started; {
+	case last.IsZero(): // Only start the clock. A backup that has just been enabled has nothing to restore yet.
+	case r.now().Sub(last).Abs() < interval:
+		return nil
+	default:
+		err := r.startDrill(ctx, report.DrillRequest{})
+		if err == nil || ctx.Err() != nil || running(r.opts.States.State()) != nil {
+			return nil
+		}
+		r.opts.Log.Error("cannot start the scheduled restore drill", "error", err)
+		result.State, result.Error, result.Ended, result.Drill = report.Failed, explain(err), new(r.now()),
+			&report.Drill{}
+	}
+	return r.replace(ctx, drillKind, request{}, result)
+}
+
+// drillMustEnd returns how and why a drill ends early, or "" if it goes on. Unlike a restore it does not wait forever,
+// because nobody may be watching.
+func (r *Restorer) drillMustEnd(s *meta.State, j *run) (_ report.JobState, why string) {
+	switch {
+	case load(s, restoreKind).isRunning():
+		return report.Cancelled, "a restore has started"
+	case r.now().Sub(j.Result.Started) > drillTimeout:
+		return report.Failed, strings.Join(append([]string{"it did not finish within " + drillTimeout.String()},
+			r.status(s, j).Waiting...), "; ")
+	}
+	return "", ""
+}
+
+// flushMargin is how long before the restore point an SSTable must have been written to hold only earlier writes. A
+// node's second can be up to 10 s ahead of its clock.
+const flushMargin = 15
+
+// check reads every restored row in the ranges that this node has collected, and compares them with its live data.
+//
+// Most differences prove nothing, because clients choose timestamps and replicas differ. But the SSTables that this
+// node wrote before the restore point hold only writes that its own backup must have. Adding those SSTables to the
+// restored table must therefore change no row.
+func (w *worker) check(ctx context.Context) error {
+	// After a restart the live SSTables may have been added already, and the comparison would pass in any case.
+	var own []chain.TablePart
+	if w.saved.Tasks == 0 && slices.Contains(w.job.Point.Hosts(), w.opts.Self) {
+		c, err := w.openBackup(ctx, w.job.Asked.From)
+		if err != nil {
+			return err
+		}
+		part, err := c.Part(ctx, w.job.Point, w.opts.Self)
+		if err != nil {
+			return err
+		}
+		own = part.Tables
+	}
+	w.saved.Tasks, w.saved.Partitions, w.saved.ComparedBytes = 1, 0, 0
+	if err := w.save(); err != nil {
+		return err
+	}
+	for _, t := range w.tables {
+		var covered []token.Range
+		if i := slices.IndexFunc(own, func(p chain.TablePart) bool { return w.job.Mask.apply(p.ID) == t.ID }); i >= 0 {
+			covered = intersect(own[i].Ranges, w.merges(t))
+		}
+		if err := w.checkTable(ctx, t, covered); err != nil {
+			return fmt.Errorf("check %s: %w", t.QualifiedName(), err)
+		}
+		w.advanced(w.step.Bytes / int64(len(w.job.Nodes)*len(w.tables)))
+	}
+	return nil
+}
+
+// checkTable checks one table, and compares the covered ranges with the live table.
+func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []token.Range) error {
+	if len(w.merges(t)) == 0 {
+		return nil
+	}
+	now := w.opts.Now().Unix()
+	before, partitions, err := w.digest(ctx, t, now)
+	live := w.job.Mask.apply(t.ID)
+	if w.saved.Partitions += partitions; err != nil || len(covered) == 0 ||
+		w.opts.States.State().Schema.Table(live) == nil {
+		return err
+	}
+	export, err := w.opts.Store.Export(ctx, live, covered)
+	if err != nil {
+		return err
+	}
+	defer export.Close()
+	if err := w.ingest(ctx, t.ID, func(in *store.Incoming) error {
+		for _, f := range export.Files {
+			if x := f.Table(); x.Meta().HostID == w.opts.Self && x.Created() < w.job.Point.Time-flushMargin {
+				if err := cmp.Or(ctx.Err(), w.opts.Store.CheckSpaceFor(f.Size())); err != nil {
+					return err
+				}
+				if err := in.Copy(f); err != nil {
+					return err
+				}
+				w.saved.ComparedBytes += f.Size()
+			}
+		}
+		return nil
+	}); err != nil {
+		return err
+	}
+	after, _, err := w.digest(ctx, t, now)
+	if err == nil && after != before {
+		return fatalError{errors.New("the restored table lacks writes that this node had before the restore point; " +
+			"make a new base backup with ctl backup now")}
+	}
+	return err
+}
+
+// digest hashes the rows of a staged table that a client would see.
+func (w *worker) digest(ctx context.Context, t *schema.Table, now int64) (sum uint64, partitions int64, err error) {
+	err = w.scan(t, w.merges(t), func(ps row.Partitions) error {
+		var h row.Hasher
+		for live := row.Visible(ps, store.RangesCommand(t, w.merges(t), now), true, nil); ctx.Err() == nil; {
+			p, err := live.Next()
+			if p == nil || err != nil {
+				return err
+			}
+			hash, err := h.Partition(t, p, now)
+			if err != nil {
+				return err
+			}
+			sum, partitions = sum+hash, partitions+1
+		}
+		return ctx.Err()
+	})
+	return sum, partitions, err
+}

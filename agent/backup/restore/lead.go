@@ -1,0 +1,214 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus"
+	"helenus/agent/backup/chain"
+	"helenus/agent/job"
+	"helenus/internal/meta"
+	"helenus/internal/report"
+)
+
+// lead advances the running job by at most one step. It runs on the metadata leader.
+func (r *Restorer) lead(ctx context.Context, s *meta.State) error {
+	j := running(s)
+	if j == nil {
+		r.setLeading(nil)
+		return nil
+	}
+	err := r.advance(ctx, s, j)
+	if isFatal(err) && ctx.Err() == nil {
+		err = r.finish(ctx, j, report.Failed, err.Error())
+	}
+	r.setLeading(err)
+	return err
+}
+
+func (r *Restorer) setLeading(err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.leading = ""; err != nil {
+		r.leading = err.Error()
+	}
+}
+
+func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) error {
+	if j.kind == drillKind {
+		if state, why := r.drillMustEnd(s, j); state != "" {
+			return r.finish(ctx, j, state, why)
+		}
+	}
+	switch phase := j.phase(); {
+	case phase == report.RestorePrepare:
+		return r.stage(ctx, s, j)
+	case phase != report.RestoreBuild && !s.StagedInPlace():
+		r.opts.Log.Warn("the replicas have changed; the restore starts again", "id", j.ID)
+		return r.update(ctx, j, r.discard, func(c *cursor) { c.attempt, c.Step = attempt{}, 0 })
+	}
+	finished, results := true, report.Drill{}
+	for _, x := range r.poll(s, r.workers(s, j), question{}) {
+		current := x.err == nil && j.isAt(x.Mask, x.Step)
+		if current && x.Failure != "" {
+			return fatalError{fmt.Errorf("node %s: %s", x.address, x.Failure)}
+		}
+		finished = finished && current && x.Finished
+		results.Partitions, results.ComparedBytes = results.Partitions+x.Partitions,
+			results.ComparedBytes+x.ComparedBytes
+	}
+	switch next := j.Step + 1; {
+	case !finished:
+		return nil
+	case next == len(j.Steps):
+		if d := j.Result.Drill; d != nil {
+			d.Partitions, d.ComparedBytes = results.Partitions, results.ComparedBytes
+		}
+		return r.finish(ctx, j, report.Done, "")
+	case j.Steps[next].Phase == report.RestoreBuild:
+		return r.publish(ctx, s, j)
+	}
+	return r.update(ctx, j, nil, func(c *cursor) { c.Step++ })
+}
+
+// workers returns the nodes that must finish the current step.
+func (r *Restorer) workers(s *meta.State, j *run) []helenus.HostID {
+	if j.phase() != report.RestoreBuild {
+		return j.Nodes
+	}
+	// The tables are live. A node that is down builds its indexes when it is back.
+	return slices.DeleteFunc(slices.Clone(j.Nodes),
+		func(id helenus.HostID) bool { return s.Node(id) == nil || !r.opts.Alive(id) })
+}
+
+var errMovement = errors.New("data is moving between nodes; see ctl movement")
+
+// stage begins an attempt.
+func (r *Restorer) stage(ctx context.Context, s *meta.State, j *run) error {
+	if s.Movement != nil {
+		return errMovement
+	}
+	src, err := r.openSource(ctx, j)
+	if err != nil {
+		return err
+	}
+	m := r.newMask()
+	keyspaces, _, err := j.keyspaces(src.state, s, m)
+	if err != nil {
+		return err
+	}
+	parts := make([]*chain.Part, len(j.Point.Chains))
+	g, gctx := errgroup.WithContext(ctx)
+	g.SetLimit(transfersMax)
+	for i, host := range j.Point.Hosts() {
+		g.Go(func() (err error) {
+			parts[i], err = src.Part(gctx, j.Point, host)
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return err
+	}
+	a, _ := j.assign(s, src.state, keyspaces, parts, m)
+	a.Began = r.opts.Now()
+	return r.update(ctx, j, func(set meta.SetJob) meta.Change {
+		return meta.Stage{Job: set, Keyspaces: append(keyspaces, scratch(s, m)), Planned: s.Epoch}
+	}, func(c *cursor) { c.attempt, c.Step = a, 0 })
+}
+
+// publish makes the staged tables live. If the schema has changed so that they no longer fit in, the job waits for the
+// operator to remove the obstacle, rather than discard its work.
+func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
+	src, err := r.openSource(ctx, j)
+	if err != nil {
+		return err
+	}
+	var change meta.Publish
+	if change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask); err != nil {
+		return err
+	}
+	if j.Asked.Roles {
+		change.Roles = src.state.Roles.Export(j.Caller)
+	}
+	return r.update(ctx, j, func(set meta.SetJob) meta.Change {
+		change.Job = set
+		return change
+	}, func(c *cursor) { c.Step++ })
+}
+
+// finish ends a run, and discards its staged tables. A run that has published its tables counts as done.
+func (r *Restorer) finish(ctx context.Context, j *run, state report.JobState, why string) error {
+	err := r.update(ctx, j, r.discard, func(c *cursor) {
+		if c.phase() == report.RestoreBuild {
+			state, why = report.Done, ""
+		}
+		c.Result, c.attempt, c.Step = j.Result, attempt{}, 0
+		c.Result.State, c.Result.Error, c.Result.Ended = state, why, new(r.now())
+	})
+	if err == nil {
+		r.opts.Log.Log(ctx, levelOf(state), "restore ended", "kind", j.kind, "id", j.ID, "state", state, "reason", why)
+		r.release(ctx, j)
+	}
+	return err
+}
+
+func levelOf(state report.JobState) slog.Level {
+	if state == report.Failed {
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}
+
+// releaseTimeout bounds the release of a hold. One that stays behind only delays pruning until it expires.
+const releaseTimeout = 10 * time.Second
+
+func (r *Restorer) release(ctx context.Context, j *run) {
+	ctx, cancel := context.WithTimeout(ctx, releaseTimeout)
+	defer cancel()
+	c, err := r.openBackup(ctx, j.Asked.From)
+	if err == nil {
+		err = c.Release(ctx, j.ID)
+	}
+	if err != nil {
+		r.opts.Log.Warn("cannot release the restore's hold on the backup", "id", j.ID, "error", err)
+	}
+}
+
+// discard extends an update of a job to the removal of its staged tables.
+func (r *Restorer) discard(set meta.SetJob) meta.Change {
+	if cmp.Or(r.opts.States.State().Staging, &meta.Staging{}).Job != set.Job.Kind {
+		return set
+	}
+	return meta.Stage{Job: set}
+}
+
+func (r *Restorer) record(kind string) job.Record[request, cursor] {
+	return job.Record[request, cursor]{Kind: kind, States: r.opts.States, Commit: r.opts.Commit, Overwrite: true}
+}
+
+var errSuperseded = errors.New("the job has changed meanwhile")
+
+// update edits the cursor of j, unless the run has moved on since j was loaded. extend, if not nil, turns the update
+// into a change that does more in the same epoch.
+func (r *Restorer) update(ctx context.Context, j *run, extend func(meta.SetJob) meta.Change, edit func(*cursor)) error {
+	record := r.record(j.kind)
+	if extend != nil {
+		record.Commit = func(ctx context.Context, c meta.Change) (*meta.State, error) {
+			return r.opts.Commit(ctx, extend(c.(meta.SetJob)))
+		}
+	}
+	return record.Update(ctx, func(q *request, c *cursor) error {
+		if q.ID != j.ID || !c.isAt(j.Mask, j.Step) {
+			return errSuperseded
+		}
+		edit(c)
+		return nil
+	})
+}

@@ -1,0 +1,254 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"helenus/agent/backup/chain"
+	"helenus/internal/bucket"
+	"helenus/internal/bytesize"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+// draft is a run that has been planned, but not started.
+type draft struct {
+	run
+	src   *source
+	key   string
+	plan  *chain.Plan
+	shown report.RestorePlan
+}
+
+// syncTimeout bounds the wait for the nodes to archive their logs. A restore must work even if some cannot.
+const syncTimeout = 30 * time.Second
+
+// newDraft opens the backup that a request names, and finds the restore point.
+func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRequest) (*draft, error) {
+	if err := checkNames(q); err != nil {
+		return nil, err
+	}
+	s, d := r.opts.States.State(), &draft{src: new(source), key: q.Key}
+	own := r.opts.Backup(s)
+	if q.From == "" && own.URL == "" {
+		return nil, report.Errorf(report.Conflict, "this cluster has no backup; enable one with ctl backup enable, "+
+			"or restore from another with ctl restore --from URL")
+	}
+	if q.From == "" || q.From == own.URL {
+		if q.From = own.URL; len(q.Datacenters) == 0 {
+			q.Datacenters = own.Datacenters
+		}
+		soon, cancel := context.WithTimeout(ctx, syncTimeout)
+		defer cancel()
+		if err := r.opts.Sync(soon); err != nil && own.Enabled {
+			d.warn("the newest writes may not be in the backup yet: %v", err)
+		}
+	}
+	var id uuid.UUID
+	r.opts.Rand(id[:])
+	q.Key = ""
+	d.kind, d.request = kind, request{ID: id.String(), Asked: q, Keyed: d.key != ""}
+	if caller := operation.CallerOf(ctx); caller.Via != operation.ViaSocket && caller.Via != operation.ViaSystem {
+		d.Caller = caller.Name
+	}
+	return d, r.findPoint(ctx, s, d)
+}
+
+func checkNames(q report.RestoreRequest) error {
+	asKeyspace, _, qualified := strings.Cut(q.As, ".")
+	switch {
+	case q.Keyspace == "" && (q.Table != "" || q.As != ""):
+		return report.Errorf(report.Invalid, "name the keyspace or table to restore")
+	case q.Table == "" && qualified:
+		return report.Errorf(report.Invalid, "a keyspace can be restored only as another keyspace, not as %s", q.As)
+	case qualified && (asKeyspace == "" || strings.HasSuffix(q.As, ".")):
+		return report.Errorf(report.Invalid, "cannot restore as %q: use TABLE or KEYSPACE.TABLE", q.As)
+	case meta.IsSystemKeyspace(q.Keyspace), meta.IsSystemKeyspace(asKeyspace) && (qualified || q.Table == ""):
+		return report.Errorf(report.Invalid, "system keyspaces cannot be restored; use --roles to restore roles")
+	case q.Time < 0:
+		return report.Errorf(report.Invalid, "cannot restore to a time before 1970")
+	}
+	return nil
+}
+
+func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err error) {
+	q, src := &d.Asked, d.src
+	if src.keys, err = r.parseKeys(d.key); err != nil {
+		return err
+	}
+	if src.Catalog, err = r.openBackup(ctx, q.From); err != nil {
+		return err
+	}
+	if src.Cluster.Partitioner != s.Partitioner.Name() {
+		return fmt.Errorf("the backup was made with %s, and this cluster uses %s; restore into a cluster with the "+
+			"same partitioner", src.Cluster.Partitioner, s.Partitioner.Name())
+	}
+	if err = src.Refresh(ctx); err != nil {
+		return err
+	}
+	if d.plan, err = src.Plan(ctx,
+		chain.Query{Time: q.Time, Keyspace: q.Keyspace, Table: q.Table, Datacenters: q.Datacenters}); err != nil {
+		return err
+	}
+	d.Point, d.shown.Warnings = d.plan.Point, append(d.shown.Warnings, d.plan.Warnings...)
+	if src.state, err = src.State(ctx, d.Point, src.keys); err != nil {
+		return err
+	}
+	planned := map[string]bool{}
+	for _, t := range d.plan.Tables {
+		planned[t.Keyspace] = true
+	}
+	for _, t := range stagedTables(src.state.Schema.Keyspaces) {
+		if !planned[t.Keyspace] && !meta.IsSystemKeyspace(t.Keyspace) &&
+			(q.Keyspace == "" || q.Keyspace == t.Keyspace) {
+			planned[t.Keyspace], d.Skipped = true, append(d.Skipped, t.Keyspace)
+		}
+	}
+	return nil
+}
+
+func (d *draft) warn(format string, args ...any) {
+	d.shown.Warnings = append(d.shown.Warnings, fmt.Sprintf(format, args...))
+}
+
+// describe checks that a draft fits into the cluster, and completes d.shown.
+func (r *Restorer) describe(d *draft) error {
+	s, m := r.opts.States.State(), r.newMask()
+	keyspaces, warnings, err := d.keyspaces(d.src.state, s, m)
+	switch {
+	case err != nil:
+		return err
+	case len(keyspaces) == 0 && !d.Asked.Roles:
+		return errors.New(strings.Join(append([]string{"the backup has nothing to restore at " +
+			chain.FormatTime(d.Point.Time)}, d.plan.Warnings...), "; "))
+	}
+	a, e := d.assign(s, d.src.state, keyspaces, d.plan.Parts, m)
+	p := &d.shown
+	p.From, p.Cluster, p.Time = d.Asked.From, d.src.Cluster.Name, time.Unix(d.Point.Time, 0).UTC()
+	p.DownloadBytes, p.Warnings = a.Steps[0].Bytes, append(p.Warnings, warnings...)
+	if d.Asked.Roles {
+		p.Roles = len(d.src.state.Roles.Sorted())
+	}
+	if d.Sample == nil {
+		after, err := s.Merged(keyspaces)
+		if err != nil {
+			return err
+		}
+		d.describeSchema(s.Schema, after, keyspaces, m, e)
+	}
+	if s.Movement != nil {
+		d.warn("data is moving between nodes; the restore starts when that has finished")
+	}
+	for i, x := range r.poll(s, a.Nodes, question{Space: true}) {
+		n := report.RestoreNode{Address: x.address, NeededBytes: e.disk[a.Nodes[i]]}
+		if x.err != nil {
+			d.warn("%v; the restore will wait for it", x.err)
+		} else if n.FreeBytes = &x.FreeBytes; n.NeededBytes > x.FreeBytes {
+			return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; free some space, "+
+				"add nodes, or restore fewer tables at a time", n.Address, bytesize.Format(n.NeededBytes),
+				bytesize.Format(x.FreeBytes))
+		}
+		p.Nodes = append(p.Nodes, n)
+	}
+	return nil
+}
+
+// describeSchema lists the tables of a restore, and warns of the effects on the schema that may be unexpected.
+func (d *draft) describeSchema(before, after *schema.Schema, keyspaces []*schema.Keyspace, m mask, e estimate) {
+	for _, ks := range keyspaces {
+		for _, t := range ks.SortedTables() {
+			from, now := d.src.state.Schema.Table(m.apply(t.ID)), after.Table(t.ID)
+			old := before.Find(ks.Name, now.Name)
+			d.shown.Tables = append(d.shown.Tables, report.RestoreTable{
+				From:     from.QualifiedName(),
+				To:       now.QualifiedName(),
+				View:     t.View != nil,
+				Replaces: old != nil,
+				Bytes:    int64(e.tables[t.ID].whole()),
+			})
+			if t.Options.DefaultTTLSeconds > 0 {
+				d.warn("table %s has a default TTL; values that have expired since the restore point stay expired",
+					from.QualifiedName())
+			}
+			for _, x := range now.Indexes {
+				if !slices.ContainsFunc(t.Indexes, func(was schema.Index) bool { return was.Name == x.Name }) {
+					d.warn("the index on %s(%s) is named %s, because its name is taken", now.QualifiedName(), x.Column,
+						x.Name)
+				}
+			}
+			if old != nil {
+				d.warnOfDropped(before, after, old)
+			}
+		}
+	}
+}
+
+func (d *draft) warnOfDropped(before, after *schema.Schema, replaced *schema.Table) {
+	const text = "%s %s.%s is dropped, because the restored table did not have it"
+	for _, v := range before.ViewsOf(replaced) {
+		if after.Find(v.Keyspace, v.Name) == nil {
+			d.warn(text, "materialized view", v.Keyspace, v.Name)
+		}
+	}
+	for _, x := range replaced.Indexes {
+		if _, kept := after.Keyspaces[replaced.Keyspace].FindIndex(x.Name); kept == nil {
+			d.warn(text, "index", replaced.Keyspace, x.Name)
+		}
+	}
+}
+
+// start records a draft in the metadata, where the leader picks it up.
+func (r *Restorer) start(ctx context.Context, d *draft) error {
+	// Credentials for another cluster's backup may be read-only. If pruning then deletes an object, the restore fails.
+	if err := d.src.Hold(ctx, d.ID, d.Point.Time, r.opts.Now()); errors.Is(err, bucket.ErrUnreachable) {
+		return err
+	} else if err != nil {
+		r.opts.Log.Warn("cannot protect the backup from pruning during the restore", "error", err)
+	}
+	target := strings.TrimSuffix(d.Asked.Keyspace+"."+d.Asked.Table, ".")
+	result := report.Restore{ID: d.ID, State: report.Running, Target: target, As: d.Asked.As, From: d.Asked.From,
+		Roles: d.Asked.Roles, Time: d.shown.Time, Started: r.now(), Bytes: d.shown.DownloadBytes}
+	if d.Sample != nil {
+		result.Drill = d.Sample.describe(d.src.state)
+	}
+	if err := r.replace(ctx, d.kind, d.request, result); err != nil {
+		r.release(ctx, &d.run)
+		return err
+	}
+	r.holdKey(d.ID, d.key)
+	r.opts.Log.Info("restore started", "kind", d.kind, "id", d.ID, "target", target, "time", d.shown.Time)
+	return nil
+}
+
+// replace makes a run the latest of its kind, unless another one is in its way.
+func (r *Restorer) replace(ctx context.Context, kind string, next request, result report.Restore) error {
+	return r.record(kind).Update(ctx, func(q *request, c *cursor) error {
+		if err := checkIdle(r.opts.States.State(), kind); err != nil {
+			return err
+		}
+		*q, *c = next, cursor{Result: result, Last: c.lastDrill()}
+		return nil
+	})
+}
+
+// checkIdle returns an error if a run of the given kind cannot start now. A drill is not in the way of a restore.
+func checkIdle(s *meta.State, kind string) error {
+	switch {
+	case load(s, restoreKind).isRunning():
+		return report.Errorf(report.Conflict, "a restore is running; follow it with ctl restore watch, or stop it "+
+			"with ctl restore abort")
+	case load(s, kind).isRunning():
+		return report.Errorf(report.Conflict, "a drill is running; see ctl backup drill status")
+	}
+	return nil
+}
+
+func (r *Restorer) now() time.Time { return r.opts.Now().UTC().Truncate(time.Second) }

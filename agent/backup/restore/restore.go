@@ -1,0 +1,267 @@
+// Package restore restores tables from a backup, and runs restore drills.
+//
+// A restore is a cluster job. The metadata leader stages new tables (see meta.Stage) and takes the nodes through a list
+// of steps: they download the backup, merge the copies of each range on one replica, and copy the result to the others.
+// One change of the metadata then publishes the tables. A drill is the same job on a sample, and publishes nothing.
+//
+// Package chain decides which objects a restore needs. See docs/design/restore.md.
+package restore
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"helenus"
+	"helenus/agent/backup/chain"
+	"helenus/agent/job"
+	"helenus/agent/paxos"
+	"helenus/agent/stream"
+	"helenus/internal/bucket"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/report"
+	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/transfer"
+	"helenus/store/vfs"
+)
+
+// Options configure a Restorer.
+type Options struct {
+	Self    helenus.HostID
+	States  meta.Source
+	Commit  func(context.Context, meta.Change) (*meta.State, error)
+	Alive   func(helenus.HostID) bool
+	Wire    stream.Caller
+	Store   *store.Store
+	Streams *stream.Stream
+	Ledger  *paxos.Ledger
+
+	// Backup returns the settings of the cluster's own backup.
+	Backup func(*meta.State) report.BackupSettings
+	// Sync makes the live nodes archive their commit logs up to now.
+	Sync       func(context.Context) error
+	OpenBucket func(context.Context, bucket.URL) (bucket.Bucket, error)
+	// KeyFile returns the content of backup_key_file, or nil if that is not set.
+	KeyFile func() ([]byte, error)
+
+	FS     vfs.FS
+	Cursor string // the file that records this node's progress
+	Now    func() time.Time
+	Rand   func([]byte)
+	Log    *slog.Logger
+}
+
+// Restorer runs this node's part of restores and drills.
+type Restorer struct {
+	opts Options
+	done atomic.Int64 // bytes processed in the current step
+
+	mu       sync.Mutex // guards the fields below
+	progress progress
+	leading  string // why the leader's step has failed, if this node is the leader
+	key      heldKey
+}
+
+// New returns a Restorer.
+func New(opts Options) *Restorer { return &Restorer{opts: opts} }
+
+// The kinds of the two jobs. Each has its own record, so that neither overwrites the other's result.
+const (
+	restoreKind = "restore"
+	drillKind   = "restore_drill"
+)
+
+// pollInterval is how often the leader asks the nodes whether they have finished a step.
+const pollInterval = 250 * time.Millisecond
+
+// Controllers returns the cluster jobs. They are separate because a node's step blocks for as long as its work takes.
+func (r *Restorer) Controllers() []job.Controller {
+	return []job.Controller{
+		{Kind: restoreKind, OnLeader: r.lead, OnFollower: func() { r.setLeading(nil) }, Interval: pollInterval,
+			Idle: func(s *meta.State) bool { return running(s) == nil }},
+		{Kind: "restore_step", OnNode: r.work},
+		{Kind: drillKind, OnLeader: r.scheduleDrill, Interval: time.Minute, Idle: func(s *meta.State) bool {
+			return r.drillInterval(s) == 0
+		}},
+	}
+}
+
+// run is a restore or a drill, as the metadata stores it.
+type run struct {
+	kind string
+	request
+	cursor
+}
+
+// request is the part of a run that never changes.
+type request struct {
+	ID     string
+	Asked  report.RestoreRequest // without the key, and with the URL
+	Keyed  bool                  // the operator gave a key
+	Caller string                // the role whose access a restore of roles must not change
+	Point  chain.Point
+	// Skipped names the selected keyspaces that the backup has no data of.
+	Skipped []string `json:",omitzero"`
+	Sample  *sample  `json:",omitzero"` // only for a drill
+}
+
+// cursor is the progress of a run.
+type cursor struct {
+	Result report.Restore
+	Last   *report.Restore `json:",omitzero"` // the last drill before this one that passed or failed
+	attempt
+	Step int // the index of the current step
+}
+
+// attempt assigns the work to the nodes. It is zero until the tables are staged, and is replaced if their replicas
+// change.
+type attempt struct {
+	Mask  mask
+	Began time.Time
+	Nodes []helenus.HostID // those that have work
+	// Downloaders has, for each of Point.Chains, the index in Nodes of the node that downloads it, or -1.
+	Downloaders []int
+	Steps       []step
+}
+
+// step is a piece of work that all nodes finish before any of them starts the next.
+type step struct {
+	Phase    report.RestorePhase
+	From, To int   // the tables that it concerns, as indexes into stagedTables
+	Bytes    int64 // an estimate of what all nodes process
+}
+
+// mask gives the tables of an attempt their IDs. XOR with the mask turns a table's ID in the backup into its new ID and
+// back, so the metadata needs no list of pairs.
+type mask [16]byte
+
+func (m mask) apply(id schema.TableID) schema.TableID {
+	for i := range id {
+		id[i] ^= m[i]
+	}
+	return id
+}
+
+func (r *Restorer) newMask() (m mask) {
+	r.opts.Rand(m[:])
+	m[0], m[6], m[8] = m[0]|1, m[6]&0x0f, m[8]&0x3f // it is never zero, and keeps a UUID's version and variant
+	return m
+}
+
+// load returns the latest run of a kind. It is zero if there has been none, or if it cannot be decoded; the next run
+// then replaces it.
+func load(s *meta.State, kind string) *run {
+	q, c, err := job.Record[request, cursor]{Kind: kind}.Load(s)
+	if err != nil {
+		return &run{kind: kind}
+	}
+	return &run{kind, q, c}
+}
+
+// running returns the run in progress, or nil. If there are two, it returns the drill, which is about to be cancelled.
+func running(s *meta.State) *run {
+	for _, kind := range []string{drillKind, restoreKind} {
+		if j := load(s, kind); j.isRunning() {
+			return j
+		}
+	}
+	return nil
+}
+
+func (c *cursor) isRunning() bool { return c.Result.State == report.Running }
+
+func (c *cursor) phase() report.RestorePhase {
+	if c.Step >= len(c.Steps) {
+		return report.RestorePrepare
+	}
+	return c.Steps[c.Step].Phase
+}
+
+// isAt reports whether the job is still running, and in the given step of the given attempt.
+func (c *cursor) isAt(m mask, step int) bool { return c.isRunning() && c.Mask == m && c.Step == step }
+
+// scratchKeyspace holds staged copies of system.paxos and system.batches, which are never published. No CQL keyspace
+// can have its name.
+const scratchKeyspace = "restore.scratch"
+
+// stagedTables returns the tables that are being restored, in an order that all nodes agree on.
+func stagedTables(keyspaces map[string]*schema.Keyspace) (out []*schema.Table) {
+	for _, ks := range (&schema.Schema{Keyspaces: keyspaces}).Sorted() {
+		if ks.Name != scratchKeyspace {
+			out = append(out, ks.SortedTables()...)
+		}
+	}
+	return slices.DeleteFunc(out, func(t *schema.Table) bool { return t.View != nil })
+}
+
+// openBackup opens the backup at a URL.
+func (r *Restorer) openBackup(ctx context.Context, url string) (*chain.Catalog, error) {
+	u, err := bucket.ParseURL(url)
+	if err != nil {
+		return nil, report.Errorf(report.Invalid, "%v", err)
+	}
+	b, err := r.opts.OpenBucket(ctx, u)
+	if err != nil {
+		return nil, err
+	}
+	return chain.Open(ctx, b)
+}
+
+// source is an open backup, at the restore point of a run.
+type source struct {
+	*chain.Catalog
+	keys  bucket.Keys
+	state *meta.State // the metadata at the restore point
+}
+
+func (r *Restorer) openSource(ctx context.Context, j *run) (src *source, err error) {
+	src = new(source)
+	if src.keys, err = r.keys(j); err != nil {
+		return nil, err
+	}
+	if src.Catalog, err = r.openBackup(ctx, j.Asked.From); err != nil {
+		return nil, err
+	}
+	src.state, err = src.State(ctx, j.Point, src.keys)
+	return src, err
+}
+
+// fatalError marks an error that ends a run. After most other errors the run waits, and tries again.
+type fatalError struct{ error }
+
+func (e fatalError) Unwrap() error { return e.error }
+
+func isFatal(err error) bool {
+	return errors.As(err, new(fatalError)) || chain.IsLost(err) || errors.Is(err, bucket.ErrWrongKey) ||
+		transfer.IsCorrupt(err) || stream.IsCorrupt(err)
+}
+
+// intersect returns the tokens that are in both a and b, normalized.
+func intersect(a, b []token.Range) []token.Range {
+	return token.Complement(slices.Concat(token.Complement(a), token.Complement(b)))
+}
+
+// contains reports whether a token is in normalized ranges.
+func contains(ranges []token.Range, t token.Token) bool {
+	i, _ := slices.BinarySearchFunc(ranges, t, func(r token.Range, t token.Token) int {
+		if !r.Right.IsMin() && r.Right.Less(t) {
+			return -1
+		}
+		return 1
+	})
+	return i < len(ranges) && ranges[i].Contains(t)
+}
+
+// share returns the fraction of the ring that is in ranges.
+func share(p token.Partitioner, ranges []token.Range) (sum float64) {
+	for _, r := range ranges {
+		sum += p.Share(r.Left, r.Right)
+	}
+	return sum
+}

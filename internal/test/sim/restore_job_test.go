@@ -1,0 +1,392 @@
+package sim
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/backup/restore"
+	"helenus/internal/bucket"
+	"helenus/internal/report"
+	"helenus/internal/test/testenv"
+	"helenus/store"
+)
+
+// restoring is a cluster with a backup, for the tests of the restore job.
+type restoring struct{ *testCluster }
+
+const restoreURL = "s3://bucket/restore"
+
+// inRestoring runs a test on a cluster whose table ks.t has 40 rows in a base backup and 20 more in the log archive.
+func inRestoring(t *testing.T, l Layout, settings string, test func(r restoring)) {
+	inCluster(t, testenv.SeedList(1)[0], l, func(c *testCluster) {
+		r := restoring{c}
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int)")
+		r.insert(0, 40)
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q%s}`, restoreURL, settings))
+		r.awaitJob(r.nodes[0], admin[report.Job](c, r.nodes[0], "/backup/now", "{}"), "")
+		r.insert(40, 60)
+		test(r)
+	})
+}
+
+func (r restoring) insert(from, to int) {
+	for k := from; k < to; k++ {
+		r.exec(fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, %d)", k, k))
+	}
+}
+
+func (r restoring) exec(statements ...string) { r.must(r.nodes[0], helenus.Quorum, statements...) }
+
+// point returns a restore point after all writes so far, and before all later ones.
+func (r restoring) point() int64 {
+	r.RunFor(1500 * time.Millisecond)
+	defer r.RunFor(1500 * time.Millisecond)
+	return r.nodes[0].Now().Unix()
+}
+
+func jsonOf(request any) string {
+	text, _ := json.Marshal(request)
+	return string(text)
+}
+
+func (r restoring) start(q report.RestoreRequest) { r.operate(r.nodes[0], "/restore/start", jsonOf(q)) }
+
+// await polls a status until it satisfies done.
+func (r restoring) await(path, what string, done func(report.Restore) bool) (got report.Restore) {
+	for range 1200 {
+		if got = admin[report.Restore](r.testCluster, r.nodes[0], path, ""); done(got) || r.t.Failed() {
+			return got
+		}
+		r.RunFor(100 * time.Millisecond)
+	}
+	r.t.Fatalf("the job is not %s: %+v\n%s", what, got, tail(r.nodes[0].Log()))
+	return got
+}
+
+// ends waits for the end of a job, which must leave nothing staged.
+func (r restoring) ends(path string, want report.JobState, words string) report.Restore {
+	got := r.await(path, "over", func(x report.Restore) bool { return x.State != report.Running })
+	if got.State != want || !strings.Contains(got.Error, words) || r.nodes[0].State().Staging != nil {
+		r.t.Fatalf("the job has ended with %+v, want %s and %q", got, want, words)
+	}
+	r.RunFor(time.Second)
+	return got
+}
+
+func (r restoring) waitsFor(words string) {
+	r.await("/restore", "waiting for "+words,
+		func(x report.Restore) bool { return strings.Contains(strings.Join(x.Waiting, "\n"), words) })
+}
+
+func (r restoring) restore(q report.RestoreRequest) {
+	r.start(q)
+	r.ends("/restore", report.Done, "")
+}
+
+func (r restoring) wantRows(query string, want []string) {
+	if got := r.lines(query); !slices.Equal(got, want) || len(want[0]) == 0 {
+		r.t.Fatalf("%s returns\n%s\nwant\n%s", query, strings.Join(got, "\n"), strings.Join(want, "\n"))
+	}
+}
+
+// wantPlaced checks that exactly the replicas store each of a table's partitions. Call it before any read repairs them.
+func (r restoring) wantPlaced(keyspace, table string, partitions int) {
+	s, stored := r.nodes[0].State(), 0
+	for _, n := range r.nodes {
+		if err := n.inspect(s, func(data *store.Store) error {
+			return eachLive(data, s.Schema.Find(keyspace, table), func(p partitionID) {
+				if stored++; !s.Placement(keyspace).Replicates(n.HostID(), s.Partitioner.Token([]byte(p.key))) {
+					r.Errorf("%s stores partition %q, and is not its replica", n.name, p.key)
+				}
+			})
+		}); err != nil {
+			r.Errorf("%v", err)
+		}
+	}
+	if want := partitions * s.Placement(keyspace).Strategy.Factor(); stored != want {
+		r.Errorf("the nodes store %d partitions of %s.%s, want %d", stored, keyspace, table, want)
+	}
+}
+
+func (r restoring) backup() bucket.Bucket {
+	u, _ := bucket.ParseURL(restoreURL)
+	return r.Objects.Bucket(u)
+}
+
+func (r restoring) objectsWith(words string) (names []string) {
+	_ = r.backup().List(context.Background(), "", "", func(o bucket.Object) error {
+		if strings.Contains(o.Name, words) {
+			names = append(names, o.Name)
+		}
+		return nil
+	})
+	return names
+}
+
+// TestRestoreBringsBackSchemaAndRows restores a keyspace whose tables, types, indexes and views have all changed since.
+func TestRestoreBringsBackSchemaAndRows(t *testing.T) {
+	testenv.NeedLong(t)
+	inRestoring(t, fiveNodes, "", func(r restoring) {
+		r.define("CREATE TYPE ks.inner (a int)", "CREATE TYPE ks.outer (i frozen<inner>, s text)",
+			"CREATE TABLE ks.u (k int, c int, o outer, old text, back int, v int, PRIMARY KEY (k, c))",
+			"CREATE INDEX by_v ON ks.u (v)", "CREATE TABLE ks.n (k int PRIMARY KEY, n counter)",
+			"CREATE MATERIALIZED VIEW ks.w AS SELECT k, v FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL "+
+				"PRIMARY KEY (v, k)",
+			"CREATE TABLE ks.series (k int PRIMARY KEY) WITH compaction = {'class': 'TimeWindowCompactionStrategy'}")
+		for k := range 10 {
+			r.exec(fmt.Sprintf("INSERT INTO ks.u (k, c, o, old, back, v) VALUES (%d, 1, {i: {a: 1}, s: "+
+				"'x'}, 'o', 1, 7)", k),
+				fmt.Sprintf("UPDATE ks.n SET n = n + 2 WHERE k = %d", k%4),
+				fmt.Sprintf("INSERT INTO ks.series (k) VALUES (%d)", k))
+			if k == 5 {
+				r.awaitJob(r.nodes[0], admin[report.Job](r.testCluster, r.nodes[0], "/backup/now", "{}"), "")
+			}
+		}
+		r.define("ALTER TABLE ks.u DROP (old, back)", "ALTER TABLE ks.u ADD (back int, late int)")
+		r.exec("UPDATE ks.u SET late = 5, back = 2 WHERE k = 1 AND c = 1", "DELETE FROM ks.t WHERE k = 3")
+		queries := []string{"SELECT * FROM %s.t", "SELECT k, o.i.a, o.s, back, late FROM %s.u WHERE v = 7",
+			"SELECT * FROM %s.n", "SELECT * FROM %s.w", "SELECT * FROM %s.series"}
+		var want [][]string
+		for _, q := range queries {
+			want = append(want, r.lines(fmt.Sprintf(q, "ks")))
+		}
+		at := r.point()
+
+		r.exec("DELETE FROM ks.t WHERE k = 4", "UPDATE ks.n SET n = n + 100 WHERE k = 1", "TRUNCATE ks.series")
+		r.define("ALTER TYPE ks.inner ADD b int", "ALTER TABLE ks.u DROP late", "CREATE INDEX newer ON ks.t (v)",
+			"CREATE TABLE ks.other (k int PRIMARY KEY, o frozen<outer>)")
+		r.adminContains(r.nodes[1], "/restore/plan", jsonOf(report.RestoreRequest{Keyspace: "ks", Time: at}),
+			"index ks.newer is dropped")
+		for _, as := range []string{"", "copy"} {
+			r.restore(report.RestoreRequest{Keyspace: "ks", Time: at, As: as})
+			keyspace := cmp.Or(as, "ks")
+			r.wantPlaced(keyspace, "t", 59)
+			for i, q := range queries {
+				r.wantRows(fmt.Sprintf(q, keyspace), want[i])
+			}
+		}
+		r.exec("UPDATE ks.n SET n = n + 1 WHERE k = 1", "INSERT INTO ks.other (k, o) VALUES (1, {i: {b: 1}})")
+		r.wants(r.nodes[2], helenus.Quorum, "SELECT n FROM ks.n WHERE k = 1", "7")
+
+		// A table under another name gets its own view, and the restored table can be restored in turn.
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "t2"})
+		r.wantRows("SELECT * FROM ks.w_1", want[3])
+		r.exec("INSERT INTO ks.series (k) VALUES (99)", "DROP TABLE ks.series")
+		r.RunFor(20 * time.Second)
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "series"})
+		r.wantRows("SELECT * FROM ks.series", append(want[4], "99"))
+		if left := r.objectsWith("holds/"); len(left) > 0 {
+			r.Errorf("the restores have left %v", left)
+		}
+	})
+}
+
+// TestRestoreCompletesRoundsAndBatches restores to a time at which a lightweight transaction was accepted and a batch
+// was logged, but no replica had applied either.
+func TestRestoreCompletesRoundsAndBatches(t *testing.T) {
+	inRestoring(t, fiveNodes, "", func(r restoring) {
+		r.define("CREATE TABLE ks.p (k text PRIMARY KEY, v int)")
+		const latency = 200 * time.Millisecond
+		via := r.nodes[4]
+		keys := r.keysOf(3, r.replicasWithout(via)...)
+		// cutAfter runs a statement, and lets only its first messages reach the other nodes.
+		cutAfter := func(rounds int, text string) (at int64, err error) {
+			set := func(l *Link, cut bool) {
+				for _, n := range r.nodes[:4] {
+					r.Network().SetLink(n.host, via.host, l)
+					r.Network().Cut(via.host, n.host, cut)
+				}
+			}
+			r.wants(via, helenus.All, "SELECT * FROM ks.p WHERE k = 'none'", "")
+			slow := &Link{Delay: latency}
+			set(slow, false)
+			r.At(time.Duration(rounds)*latency-latency/2, "cut", func() { set(slow, true) })
+			r.At(1500*time.Millisecond, "point", func() { at = r.nodes[0].Now().Unix() })
+			_, err = r.query(via, helenus.Any, text)
+			r.RunFor(3 * time.Second)
+			set(nil, false)
+			r.RunFor(convicted)
+			return at, err
+		}
+		at, err := cutAfter(2, fmt.Sprintf("INSERT INTO ks.p (k, v) VALUES ('%s', 1) IF NOT EXISTS", keys[0]))
+		if err != nil {
+			r.t.Fatal(err)
+		}
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "p", As: "round", Time: at})
+		r.wantPlaced("ks", "round", 1)
+
+		r.exec("TRUNCATE ks.p")
+		at, _ = cutAfter(1, fmt.Sprintf("BEGIN BATCH INSERT INTO ks.p (k) VALUES ('%s') INSERT INTO ks.p (k) "+
+			"VALUES ('%s') APPLY BATCH", keys[1], keys[2]))
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "p", As: "batch", Time: at})
+		r.wantPlaced("ks", "batch", 2) // and not the round from before the TRUNCATE
+	})
+}
+
+// replicasWithout returns the replicas of some range that n does not replicate.
+func (r restoring) replicasWithout(n *Node) []*Node {
+	for _, x := range n.State().Placement("ks").Ranges() {
+		replicas := slices.DeleteFunc(slices.Clone(r.nodes),
+			func(m *Node) bool { return !n.State().Placement("ks").Replicates(m.HostID(), x.Range.Right) })
+		if !slices.Contains(replicas, n) {
+			return replicas
+		}
+	}
+	r.t.Fatalf("%s replicates all ranges", n.name)
+	return nil
+}
+
+// TestRestoreIntoAnotherCluster restores an encrypted backup of two datacenters into one with fewer nodes.
+func TestRestoreIntoAnotherCluster(t *testing.T) {
+	testenv.NeedLong(t)
+	private, public, _ := bucket.GenerateKey()
+	wrong, _, _ := bucket.GenerateKey()
+	var objects *ObjectStore
+	var want []string
+	inRestoring(t, Layout{Nodes: 6, Datacenters: 2, Replicas: 2}, fmt.Sprintf(`, "recipients": [%q]`, public),
+		func(r restoring) {
+			want, objects = r.lines("SELECT * FROM ks.t"), r.Objects
+			r.operate(r.nodes[0], "/backup/disable", "{}")
+		})
+	inCluster(t, 2, Layout{Nodes: 3}, func(c *testCluster) {
+		r := restoring{c}
+		r.Objects = objects
+		r.define("DROP KEYSPACE ks")
+		q := report.RestoreRequest{From: restoreURL}
+		for key, words := range map[string]string{"": "--key", wrong: "another key",
+			private: "gets 2 replicas in dc1"} {
+			q.Key = key
+			r.adminContains(r.nodes[0], "/restore/plan", jsonOf(q), words)
+		}
+		q.Key, r.Objects.Latency = private, 200*time.Millisecond
+		r.start(q)
+		r.await("/restore", "downloading", func(x report.Restore) bool { return x.Phase == report.RestoreDownload })
+		r.die(r.nodes...)
+		r.restart(r.nodes...)
+		r.waitsFor("private key")
+		r.adminContains(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: wrong}), "another key")
+		r.operate(r.nodes[1], "/restore/key", jsonOf(report.RestoreKey{Key: private}))
+		r.ends("/restore", report.Done, "")
+		r.wantPlaced("ks", "t", 60)
+		r.wantRows("SELECT * FROM ks.t", want)
+		for _, n := range r.nodes {
+			if strings.Contains(n.Log()+fmt.Sprint(n.State().Jobs), private) {
+				r.Errorf("%s has logged or stored the key", n.name)
+			}
+		}
+	})
+}
+
+// TestRestoreSurvivesRestartsAndMovements cuts a node's power in each phase, and then adds a node during a restore.
+func TestRestoreSurvivesRestartsAndMovements(t *testing.T) {
+	testenv.NeedLong(t)
+	inRestoring(t, fiveNodes, "", func(r restoring) {
+		want, at := r.lines("SELECT * FROM ks.t"), r.point()
+		r.exec("TRUNCATE ks.t")
+		reaches := func(phase report.RestorePhase) {
+			r.await("/restore", "in phase "+string(phase), func(x report.Restore) bool { return x.Phase == phase })
+		}
+		for _, n := range r.nodes {
+			n.SetDiskDelay(20 * time.Millisecond)
+		}
+		r.start(report.RestoreRequest{Keyspace: "ks", Time: at})
+		for i, phase := range []report.RestorePhase{report.RestoreDownload, report.RestoreCollect, report.RestoreMerge,
+			report.RestoreCopy} {
+			reaches(phase)
+			n := r.nodes[1+i]
+			r.die(n)
+			r.waitsFor("is down")
+			r.wants(r.nodes[0], helenus.Quorum, "SELECT * FROM ks.t", "")
+			r.Restart(n)
+		}
+		r.ends("/restore", report.Done, "")
+		r.wantPlaced("ks", "t", 60)
+
+		r.Objects.Unreachable = func(n *Node) bool { return n == r.nodes[2] }
+		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "moved", Time: at})
+		r.waitsFor("unreachable")
+		r.add()
+		reaches(report.RestorePrepare)
+		r.Objects.Unreachable = nil
+		r.awaitStable(3 * time.Minute)
+		r.ends("/restore", report.Done, "")
+		r.wantPlaced("ks", "moved", 60)
+		r.wantRows("SELECT * FROM ks.moved", want)
+	})
+}
+
+// TestFailedRestoreChangesNothing also checks that the staged tables leave no files or snapshots.
+func TestFailedRestoreChangesNothing(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		q := report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()}
+		r.insert(60, 70)
+		want, live := r.lines("SELECT * FROM ks.t"), r.nodes[0].State().Schema.Find("ks", "t")
+
+		r.Objects.Before = func(o ObjectRequest) error {
+			if o.Op == "get" && o.Node == r.nodes[1] && strings.Contains(o.Name, "/sstables/") {
+				return bucket.ErrUnreachable
+			}
+			return nil
+		}
+		r.start(q)
+		r.waitsFor("unreachable")
+		r.adminContains(r.nodes[2], "/restore/start", jsonOf(q), "a restore is running")
+		r.operate(r.nodes[2], "/restore/abort", "{}")
+		r.ends("/restore", report.Cancelled, "aborted")
+		r.Objects.Before = nil
+
+		for _, name := range r.objectsWith(r.nodes[1].HostID().String() + "/sstables/") {
+			ctx := context.Background()
+			object, _ := r.backup().Get(ctx, name)
+			content, _ := io.ReadAll(object)
+			content[len(content)/2]++
+			_ = r.backup().Delete(ctx, name)
+			_ = r.backup().Put(ctx, name, bytes.NewReader(content))
+		}
+		r.start(q)
+		r.ends("/restore", report.Failed, r.nodes[1].HostID().String())
+
+		r.wantRows("SELECT * FROM ks.t", want)
+		for _, n := range r.nodes {
+			dirs, _ := n.Disk().List("/data/ks")
+			dirs = slices.DeleteFunc(dirs, func(name string) bool { return !strings.HasPrefix(name, "t-") })
+			if !slices.Equal(dirs, []string{fmt.Sprintf("t-%x", live.ID[:])}) {
+				r.Errorf("%s has the directories %v", n.name, dirs)
+			}
+		}
+	})
+}
+
+func TestRestoreDrill(t *testing.T) {
+	testenv.NeedLong(t)
+	inRestoring(t, Layout{Nodes: 3}, `, "drill_seconds": 120`, func(r restoring) {
+		const path = "/restore?drill=true"
+		r.await(path, "scheduled", func(x report.Restore) bool { return !x.Started.IsZero() })
+		r.RunFor(2 * time.Minute)
+		r.await(path, "started", func(x report.Restore) bool { return x.State != "" })
+		passed := r.ends(path, report.Done, "")
+		if d := passed.Drill; d.Partitions != 60 || d.ComparedBytes == 0 {
+			r.Errorf("the drill has checked %+v", d)
+		}
+
+		r.Objects.Latency = 100 * time.Millisecond
+		r.operate(r.nodes[1], "/backup/drill", "{}")
+		r.die(r.nodes[2])
+		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "t2"})
+		r.await(path, "cancelled", func(x report.Restore) bool { return x.State == report.Cancelled })
+		if last := restore.LastDrill(r.nodes[0].State()); last.ID != passed.ID {
+			r.Errorf("the last drill is %+v, want %+v", last, passed)
+		}
+		r.restart(r.nodes[2])
+		r.ends("/restore", report.Done, "")
+	})
+}
