@@ -282,7 +282,7 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	if file != nil {
 		t.releaseFiles([]*sstable.Table{file}) // the view holds its own reference
 		if slices.ContainsFunc(t.indexes.All(), func(x *index.Index) bool { return x.Vectors != nil }) {
-			// A flush does not build the graphs of vector indexes, so have indexLoop build them.
+			// A flush does not build the segments of vector indexes, so have indexLoop build them.
 			s.indexes.Wake()
 		}
 	}

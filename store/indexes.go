@@ -115,6 +115,7 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 		return nil, ErrWouldBlock
 	}
 	r := &indexRead{readState: readState{t: t, c: c, v: v, mode: mode, pages: pagesMax}}
+	r.startMeter() // so that the search can be canceled
 	err := r.cursor.OpenNearest(t.indexes, r.source(), func(c *row.Command) (row.Partitions, error) {
 		v := t.acquireView()
 		if v == nil {
@@ -126,7 +127,7 @@ func (t *table) readNearest(c *row.Command, v *view, mode ReadMode) (row.Partiti
 		v.release()
 		return nil, err
 	}
-	r.startMeter()
+	r.startMeter() // noteLength must not count the search, which says nothing about other range reads
 	return r, nil
 }
 

@@ -95,7 +95,7 @@ func TestIndexPageCost(t *testing.T) {
 			b.Cell(def.Column("v"), liveCell(number(i*7919%rows)))
 		})
 		// A memtable has no buckets, so it costs most where sorting and scanning are equally bad.
-		for _, limit := range []workCounter{80 * page, 8 * page} {
+		for _, limit := range []workCounter{workCounter(rows/4 + 20*page), 8 * page} {
 			for _, matches := range []int{50, rows / 16, rows / 4, rows / 2, rows - 77} {
 				c := everything(def)
 				c.Limits.Rows = page

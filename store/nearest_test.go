@@ -13,9 +13,9 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
-	"helenus/store/graph"
 	"helenus/store/index"
 	"helenus/store/row"
+	"helenus/store/vector"
 	"helenus/store/vfs"
 )
 
@@ -89,7 +89,7 @@ func likenesses(t testing.TB, s *Store, c *row.Command, to []byte) (out []float3
 			if u == nil {
 				break
 			}
-			if l, ok := graph.Euclidean.Score(index.VectorOf(c.Table, e, p, u.Row, c.Now), to); ok {
+			if l, ok := vector.Euclidean.Score(index.VectorOf(c.Table, e, p, u.Row, c.Now), to); ok {
 				out = append(out, l)
 			}
 		}
@@ -104,7 +104,7 @@ func TestNearest(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 51))
 		def := vectorTable(t, dimension)
 		o := tiny(vfs.NewMem(), commitlog.Group, r)
-		o.ManualCompaction = true
+		o.ManualCompaction, o.sortedEntriesMax = true, int64(seed%2)<<11 // several segments per SSTable
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
 		for i := range 400 {
@@ -118,6 +118,9 @@ func TestNearest(t *testing.T) {
 			}
 			if r.IntN(3) == 0 {
 				all.Start = row.KeyBound(row.Key{Prefix: murmur.Prefix(number(7)), Bytes: number(7)}, true)
+			}
+			if k := number(r.IntN(40)); all.Start.Open && r.IntN(3) == 0 {
+				all.End = row.KeyBound(row.Key{Prefix: murmur.Prefix(k), Bytes: k}, r.IntN(2) == 0)
 			}
 			near := *all
 			near.Nearest = &row.Nearest{Column: def.Column("e"), To: randomVector(r, dimension), Rows: 1 + r.IntN(20)}
@@ -134,42 +137,8 @@ func TestNearest(t *testing.T) {
 	}
 }
 
-// TestGraphsInMemory checks that graphs that do not fit into memory together are loaded one after the other, and that
-// the graphs of deleted SSTables use no memory.
-func TestGraphsInMemory(t *testing.T) {
-	const dimension = 16
-	r := rand.New(rand.NewPCG(9, 51))
-	def := vectorTable(t, dimension)
-	o := tiny(vfs.NewMem(), commitlog.Group, r)
-	o.ManualCompaction, o.manualIndexing, o.CacheBytes = true, true, 40<<10
-	s, err := Open(o, schemaOf(def), 1)
-	must(t, err)
-	for range 4 {
-		for range 100 {
-			vectorStep(t, r, s, def, dimension)
-		}
-		must(t, s.Flush(context.Background(), def.ID))
-	}
-	must(t, s.table(def.ID).buildIndexes(context.Background(), nil, nil))
-	near := everything(def)
-	near.Nearest = &row.Nearest{Column: def.Column("e"), To: randomVector(r, dimension), Rows: 5}
-	for range 3 {
-		if got := likenesses(t, s, near, near.Nearest.To); len(got) != 5 {
-			t.Fatalf("%d rows", len(got))
-		}
-		if used := s.indexes.GraphBytes(); used == 0 || used > o.CacheBytes {
-			t.Fatalf("graphs take %d bytes of %d", used, o.CacheBytes)
-		}
-	}
-	must(t, s.Truncate(context.Background(), def.ID))
-	if used := s.indexes.GraphBytes(); used != 0 {
-		t.Errorf("graphs of no files take %d bytes", used)
-	}
-	must(t, s.Close())
-}
-
-// TestGraphAfterFlush: the background makes the graph of a file that was flushed.
-func TestGraphAfterFlush(t *testing.T) {
+// TestSegmentsAfterFlush checks that a flushed SSTable gets its vector index in the background.
+func TestSegmentsAfterFlush(t *testing.T) {
 	r := rand.New(rand.NewPCG(8, 51))
 	def := vectorTable(t, 4)
 	o := tiny(vfs.NewMem(), commitlog.Group, r)
@@ -186,7 +155,7 @@ func TestGraphAfterFlush(t *testing.T) {
 		select {
 		case <-tick.C:
 		case <-t.Context().Done():
-			t.Fatal("the graph is still missing")
+			t.Fatal("the index is still missing")
 		}
 	}
 	must(t, s.Close())

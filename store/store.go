@@ -225,7 +225,6 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Limits:         opts.limits,
 		MemtableBudget: s.memory.budget,
 		MemtablePools:  s.memtablePools,
-		GraphBudget:    opts.Budget.Child("vector graphs", opts.CacheBytes),
 		Fanout:         opts.indexFanout,
 		SortBytes:      opts.sortedEntriesMax,
 		Background:     opts.Background,

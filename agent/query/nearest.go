@@ -11,8 +11,8 @@ import (
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/store/graph"
 	"helenus/store/row"
+	"helenus/store/vector"
 )
 
 // nearestMax is the greatest LIMIT of ORDER BY ... ANN OF.
@@ -23,7 +23,7 @@ type nearestPlan struct {
 	column     *schema.Column
 	slot       int // index of the column in expr.Row.Values
 	to         expr.Expr
-	similarity graph.Similarity
+	similarity vector.Similarity
 }
 
 // vectorIndex returns the vector index of a column, or nil if there is none.
@@ -77,7 +77,7 @@ func (c *compiler) nearest(p *selectPlan, s *parse.Select) (bool, error) {
 		return true, err
 	}
 	n := &nearestPlan{column: col, slot: p.Slot(col), to: to}
-	if n.similarity, err = graph.ParseSimilarity(x.Similarity()); err != nil {
+	if n.similarity, err = vector.ParseSimilarity(x.Similarity()); err != nil {
 		return true, err
 	}
 	p.nearest = n
@@ -133,7 +133,7 @@ func (n *nearestPlan) begin(x *execution, r *selectRun) error {
 const componentMax = 1e17
 
 // checkVector refuses a vector that an index cannot rank.
-func checkVector(by graph.Similarity, v []byte) error {
+func checkVector(by vector.Similarity, v []byte) error {
 	for i := 0; i+4 <= len(v); i += 4 {
 		if x := math.Float32frombits(binary.BigEndian.Uint32(v[i:])); !(x >= -componentMax && x <= componentMax) {
 			return helenus.Invalid("Vectors with an index take only finite numbers up to %g, but vector[%d] is %g",
@@ -149,7 +149,7 @@ func checkVector(by graph.Similarity, v []byte) error {
 // rankedVector is a value that is written to a column with a vector index.
 type rankedVector struct {
 	value expr.Expr
-	by    graph.Similarity
+	by    vector.Similarity
 }
 
 // Eval implements expr.Expr.
@@ -165,7 +165,7 @@ func (e *rankedVector) Eval(x *expr.Env, r *expr.Row) (Value, error) {
 func ranked(t *schema.Table, col *schema.Column, value expr.Expr) expr.Expr {
 	if x := vectorIndex(t, col.Name); x != nil && col.Type.Kind == types.Vector &&
 		col.Type.Elems[0].Kind == types.Float {
-		if by, err := graph.ParseSimilarity(x.Similarity()); err == nil {
+		if by, err := vector.ParseSimilarity(x.Similarity()); err == nil {
 			return &rankedVector{value, by}
 		}
 	}

@@ -92,24 +92,17 @@ func (e *rankedEntry) unpack(block *field.Reader, from, upTo int64, by token.Par
 // bucketReader iterates over the entries of a bucket whose ranks within the bucket are in [from, upTo). It may begin up
 // to a block before the start of the read.
 type bucketReader struct {
-	entriesOnly
-	f          *entryFinder
+	by         token.Partitioner
 	blocks     row.Partition
 	from, upTo int64
 	block      field.Reader
-	out        entryRow
+	entry      rankedEntry
 }
 
-// Next implements row.Partition.
-func (b *bucketReader) Next() (*row.Unfiltered, error) {
+func (b *bucketReader) next() (*Entry, error) {
 	for {
-		var e rankedEntry
-		for e.unpack(&b.block, b.from, b.upTo, b.f.r.t.storage.opts.Partitioner) {
-			// A row has several entries if it has several terms, but a merge requires distinct rows.
-			if b.out.holds(e.Entry) {
-				continue
-			}
-			return b.out.set(b.f.x, e.Entry, nil), nil
+		if b.entry.unpack(&b.block, b.from, b.upTo, b.by) {
+			return &b.entry.Entry, nil
 		}
 		if err := b.block.Err(); err != nil {
 			return nil, fmt.Errorf("index: read a bucket: %w", err)
@@ -118,15 +111,14 @@ func (b *bucketReader) Next() (*row.Unfiltered, error) {
 		if block == nil {
 			return nil, err
 		}
-		b.block = field.Read(block)
+		b.block = field.Read(block.Cells[0].Value)
 	}
 }
 
-// Close implements row.Partition.
-func (b *bucketReader) Close() error { return b.blocks.Close() }
+func (b *bucketReader) close() error { return b.blocks.Close() }
 
-// nextBlock returns the block column of the next row, or nil at the end of the partition.
-func nextBlock(p row.Partition) ([]byte, error) {
+// nextBlock returns the next row, whose only cell is a block, or nil at the end of the partition.
+func nextBlock(p row.Partition) (*row.Row, error) {
 	u, err := p.Next()
 	if u == nil {
 		return nil, err
@@ -134,5 +126,5 @@ func nextBlock(p row.Partition) ([]byte, error) {
 	if u.Row == nil || len(u.Row.Cells) != 1 {
 		return nil, errors.New("index: read a block: the row has no value")
 	}
-	return u.Row.Cells[0].Value, nil
+	return u.Row, nil
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"helenus/internal/field"
+	"helenus/internal/pqueue"
 	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/vfs"
@@ -60,7 +61,7 @@ func (w *bucketWriter) Next() (row.Partition, error) {
 		if more, err := run.next(); !more {
 			return nil, err
 		}
-		b.runs.push(&run)
+		b.runs.Push(&run)
 	}
 	w.first += size
 	return b, nil
@@ -169,6 +170,9 @@ type runReader struct {
 	head        rankedEntry
 }
 
+// Before implements pqueue.Item.
+func (r *runReader) Before(other *runReader) bool { return r.head.compare(other.head.Entry) < 0 }
+
 // next advances head and reports whether there was another entry.
 func (r *runReader) next() (bool, error) {
 	for !r.head.unpack(&r.block, 0, math.MaxInt64, r.by) {
@@ -205,13 +209,11 @@ type bucketBlocks struct {
 	x     *Index
 	key   row.Key
 	first int64 // the lowest rank in the bucket
-	runs  heapOf[*runReader]
+	runs  pqueue.Queue[*runReader]
 	block []byte
 	last  Entry // owns its memory
 	out   entryRow
 }
-
-func (r *runReader) before(other *runReader) bool { return r.head.compare(other.head.Entry) < 0 }
 
 // Key implements row.Partition.
 func (b *bucketBlocks) Key() row.Key { return b.key }
@@ -233,9 +235,9 @@ func (b *bucketBlocks) Next() (*row.Unfiltered, error) {
 		case err != nil:
 			return nil, err
 		case more:
-			b.runs.fixTop()
+			b.runs.FixFirst()
 		default:
-			b.runs.pop()
+			b.runs.Pop()
 		}
 	}
 	return b.out.set(b.x, b.last, b.block), nil

@@ -109,7 +109,7 @@ func (t *Set) indexFile(ctx context.Context, f *sstable.Table, x *Index) (err er
 	}
 	t.storage.opts.Background(func() {
 		if x.Vectors != nil {
-			err = t.writeGraphs(ctx, x, f)
+			err = t.writeSegments(ctx, x, f)
 			return
 		}
 		b := &entryBuilder{t: t, x: x, f: f}

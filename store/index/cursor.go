@@ -2,7 +2,6 @@ package index
 
 import (
 	"bytes"
-	"errors"
 	"math"
 	"slices"
 
@@ -75,11 +74,11 @@ type Cursor struct {
 	x    *Index           // the index whose entries are read
 	sets []*sstable.Table // SSTables of entries; a reference is held on each
 
-	entries   row.Partition // in token order
-	nextEntry Entry         // owns its memory
-	hasNext   bool          // nextEntry is valid
-	key       []byte        // key of the current partition
-	slices    []row.Slice   // the rows of the current partition that may match
+	entries   entryIterator
+	nextEntry Entry       // owns its memory
+	hasNext   bool        // nextEntry is valid
+	key       []byte      // key of the current partition
+	slices    []row.Slice // the rows of the current partition that may match
 }
 
 // Open positions an unused Cursor before the first candidate. x must be the result of t.For. The Cursor must be
@@ -122,26 +121,12 @@ func (f *entryFinder) needsDeletions() bool {
 }
 
 // findEntries returns the entries in the order of tokens, or nil if there are none.
-func (f *entryFinder) findEntries() (row.Partition, error) { return mergeEntries(f.entrySources()) }
-
-// mergeEntries returns the merge of parts, or nil if there are none. If err is not nil, it closes them instead.
-func mergeEntries(parts []row.Partition, err error) (row.Partition, error) {
-	if err != nil {
-		for _, p := range parts {
-			err = errors.Join(err, p.Close())
-		}
-		return nil, err
-	}
-	if len(parts) == 0 {
-		return nil, nil
-	}
-	return row.Merge(false, parts...), nil
-}
+func (f *entryFinder) findEntries() (entryIterator, error) { return mergeEntries(f.entrySources()) }
 
 // entrySources opens the matching entries in each memtable and SSTable, and returns iterators that are each in token
 // order. A memtable or SSTable that has no entries for the index is represented by a scan of its rows. The caller must
 // close the iterators, even after an error.
-func (f *entryFinder) entrySources() (parts []row.Partition, err error) {
+func (f *entryFinder) entrySources() (parts []entryIterator, err error) {
 	from := &f.r.from
 	for _, g := range from.Memtables {
 		if parts, err = f.appendMemtable(parts, g); err != nil {
@@ -163,7 +148,7 @@ func (f *entryFinder) entrySources() (parts []row.Partition, err error) {
 	return parts, nil
 }
 
-func (f *entryFinder) appendMemtable(parts []row.Partition, g *Memtable) (_ []row.Partition, err error) {
+func (f *entryFinder) appendMemtable(parts []entryIterator, g *Memtable) (_ []entryIterator, err error) {
 	entries := g.entries[f.x.Name]
 	switch {
 	case g.rows.IsEmpty():
@@ -181,7 +166,7 @@ func (f *entryFinder) appendMemtable(parts []row.Partition, g *Memtable) (_ []ro
 	return parts, err
 }
 
-func (f *entryFinder) appendFile(parts []row.Partition, file *sstable.Table) (_ []row.Partition, err error) {
+func (f *entryFinder) appendFile(parts []entryIterator, file *sstable.Table) (_ []entryIterator, err error) {
 	r := f.r
 	set := r.t.Entries(file, f.x)
 	if set == nil {
@@ -246,7 +231,7 @@ func (f *entryFinder) filterFor(s Span) *row.Filter {
 }
 
 // appendTerm appends the entries of a single term, which are already in token order.
-func (f *entryFinder) appendTerm(parts []row.Partition, from source, term []byte) ([]row.Partition, error) {
+func (f *entryFinder) appendTerm(parts []entryIterator, from source, term []byte) ([]entryIterator, error) {
 	p, err := from.get(Key(term), f.filterFor(Span{term, term}))
 	if p == nil {
 		return parts, err
@@ -255,12 +240,12 @@ func (f *entryFinder) appendTerm(parts []row.Partition, from source, term []byte
 		// Skip the entries before the start of the read. The filter would drop them too, but more slowly.
 		s.SkipBelow(f.r.firstToken(), math.MaxInt)
 	}
-	return append(parts, p), nil
+	return append(parts, &termEntries{x: f.x, rows: p}), nil
 }
 
 // appendScan appends the entries that a scan of rows finds. If the read resumes inside a partition, that partition gets
 // a scan of its own, which skips the rows of earlier pages.
-func (f *entryFinder) appendScan(parts []row.Partition, rows source, meter *row.Meter) []row.Partition {
+func (f *entryFinder) appendScan(parts []entryIterator, rows source, meter *row.Meter) []entryIterator {
 	c := f.r.from.Command
 	start := c.Start
 	if len(c.After) > 0 && start.HasKey && start.Inclusive && !f.needsDeletions() {
@@ -271,25 +256,22 @@ func (f *entryFinder) appendScan(parts []row.Partition, rows source, meter *row.
 	return append(parts, &rowScan{f: f, ps: rows.scan(start, c.End, &row.Filter{Slices: row.AllRows(), Meter: meter})})
 }
 
-// readEntry reads the next entry into nextEntry.
+// readEntry reads the next distinct entry into nextEntry.
 func (r *Cursor) readEntry() error {
-	r.hasNext = false
-	for {
-		u, err := r.entries.Next()
-		if u == nil || err != nil {
+	hadEntry := r.hasNext
+	for r.hasNext = false; ; {
+		e, err := r.entries.next()
+		if e == nil {
 			return err
 		}
-		if u.Row == nil {
-			continue
-		}
-		e, ok := r.x.Read(u.Row)
-		if !ok || !r.from.Command.Start.AfterStart(e.Key, r.t.storage.opts.Partitioner) {
+		if hadEntry && e.compare(r.nextEntry) == 0 ||
+			!r.from.Command.Start.AfterStart(e.Key, r.t.storage.opts.Partitioner) {
 			continue
 		}
 		if !r.from.Command.End.BeforeEnd(e.Key, r.t.storage.opts.Partitioner) {
 			return nil
 		}
-		r.nextEntry.copyFrom(e)
+		r.nextEntry.copyFrom(*e)
 		r.hasNext = true
 		return nil
 	}
@@ -357,7 +339,7 @@ func (r *Cursor) filterPartition(k row.Key, filter *row.Filter) error {
 // Close releases the entries.
 func (r *Cursor) Close() (err error) {
 	if r.entries != nil {
-		err = r.entries.Close()
+		err = r.entries.close()
 	}
 	for _, set := range r.sets {
 		if err := set.Unref(); err != nil {

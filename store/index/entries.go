@@ -122,7 +122,6 @@ func (t *Set) openEntrySet(f *sstable.Table, x *Index) error {
 	if corrupt == nil {
 		return nil
 	}
-	s.graphs.forget(corrupt)
 	return corrupt.Unref()
 }
 
@@ -151,7 +150,6 @@ func (t *Set) Closed(f *sstable.Table, obsolete bool) {
 	delete(t.entries, f)
 	t.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(sets)) {
-		t.storage.graphs.forget(sets[name])
 		err := sets[name].Unref()
 		if obsolete {
 			err = errors.Join(err, t.removeEntrySets(f.Dir()+"/"+DirName+"/"+name,
@@ -260,7 +258,6 @@ func (t *Set) closeEntries(match func(name string) bool) (err error) {
 	}
 	t.mu.Unlock()
 	for _, set := range old {
-		t.storage.graphs.forget(set)
 		err = errors.Join(err, set.Unref())
 	}
 	return err

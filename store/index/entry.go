@@ -17,6 +17,9 @@ type Entry struct {
 	Order []byte // the row's clustering order; empty if the entry refers to the whole partition
 }
 
+// entryBytes is the size of an Entry without the bytes that it refers to.
+const entryBytes = 56
+
 // compare orders entries like the rows of one term.
 func (e Entry) compare(o Entry) int {
 	if e.Key.Prefix != o.Key.Prefix {
@@ -69,7 +72,6 @@ func (x *Index) From(start row.Bound, after []byte) row.Slice {
 
 // entryRow encodes entries as rows of the index's table, one at a time.
 type entryRow struct {
-	entry  Entry // owns its memory
 	token  [8]byte
 	values [3][]byte
 	buf    []byte
@@ -80,9 +82,8 @@ type entryRow struct {
 
 // set returns the row of an entry, which is valid until the next call. block is the value of its column, or nil.
 func (o *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
-	o.entry.copyFrom(e)
 	binary.BigEndian.PutUint64(o.token[:], e.Key.Prefix)
-	o.values = [...][]byte{o.token[:], orEmpty(o.entry.Key.Bytes), orEmpty(o.entry.Order)}
+	o.values = [...][]byte{o.token[:], orEmpty(e.Key.Bytes), orEmpty(e.Order)}
 	o.row = row.Row{
 		Deletion: row.Live(),
 		Liveness: row.Liveness{Timestamp: entryTimestamp, LocalTime: row.NoDeletionTime},
@@ -95,9 +96,6 @@ func (o *entryRow) set(x *Index, e Entry, block []byte) *row.Unfiltered {
 	o.u.Row = &o.row
 	return &o.u
 }
-
-// holds reports whether e is the entry that was set last.
-func (o *entryRow) holds(e Entry) bool { return o.u.Row != nil && o.entry.compare(e) == 0 }
 
 // oneRow is a partition of the index's table that has a single row.
 type oneRow struct {
@@ -124,3 +122,12 @@ func (p *oneRow) Next() (u *row.Unfiltered, _ error) {
 
 // Close implements row.Partition.
 func (p *oneRow) Close() error { return nil }
+
+// entriesOnly implements the partition-level methods of row.Partition for a partition that has only rows.
+type entriesOnly struct{}
+
+// Deletion implements row.Partition.
+func (entriesOnly) Deletion() row.Deletion { return row.Live() }
+
+// StaticRow implements row.Partition.
+func (entriesOnly) StaticRow() *row.Row { return nil }

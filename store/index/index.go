@@ -41,7 +41,7 @@ type Index struct {
 	Declared schema.Index
 	// Table is the definition of the hidden table of entries.
 	Table *schema.Table
-	// Vectors is set for a vector index, whose entries are graph vertices and have no terms.
+	// Vectors is set for a vector index, whose entries are the blocks of segments and have no terms.
 	Vectors *Vectors
 	column  schema.ColumnID
 	kind    schema.ColumnKind
@@ -88,7 +88,7 @@ func New(t *schema.Table, x *schema.Index) *Index {
 	}
 	if x.IsAttached() && col.Type.Kind == types.Vector {
 		i.Vectors = &Vectors{Column: col.ID, Dimension: col.Type.Dimension, Similarity: x.Similarity()}
-		fmt.Fprintf(h, " nearest by %s", i.Vectors.Similarity)
+		fmt.Fprintf(h, " segments by %s", i.Vectors.Similarity)
 	}
 	if x.IsSASI() {
 		i.likes = &likes{SASI: x.SASI(col.Type)}
@@ -97,6 +97,11 @@ func New(t *schema.Table, x *schema.Index) *Index {
 	}
 	i.Name = fmt.Sprintf("%s-%016x", x.Name, h.Sum64())
 	i.Table = table(t, i.Name, h.Sum64())
+	if i.Vectors != nil {
+		// A search reads single vectors, so a chunk is one page of the disk. It asks only for blocks that exist, so
+		// there is no Bloom filter.
+		i.Table.Options.Compression["chunk_length_in_kb"], i.Table.Options.BloomFilterFPChance = "4", 1
+	}
 	return i
 }
 

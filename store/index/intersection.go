@@ -1,12 +1,10 @@
 package index
 
 import (
-	"bytes"
 	"errors"
 	"math"
 	"slices"
 
-	"helenus/store/row"
 	"helenus/store/sstable"
 )
 
@@ -25,7 +23,7 @@ const (
 // findEntries returns the entries of the rows that may match the read, or nil if there are none. If several indexes can
 // serve the read, it returns the intersection of their entries. An index that has far more matching entries than the
 // most selective one is left out, because reading and filtering the rows is cheaper than going through its entries.
-func (r *Cursor) findEntries() (row.Partition, error) {
+func (r *Cursor) findEntries() (entryIterator, error) {
 	var single []*entryFinder
 	for _, x := range r.t.indexesFor(r.from.Command, indexesPerReadMax) {
 		if f := r.newEntryFinder(x); f.hasExactTerms() {
@@ -46,7 +44,7 @@ func (r *Cursor) findEntries() (row.Partition, error) {
 	for _, f := range used {
 		list, err := f.entryList()
 		if out.lists = append(out.lists, list); err != nil {
-			return nil, errors.Join(err, out.Close())
+			return nil, errors.Join(err, out.close())
 		}
 	}
 	return out, nil
@@ -118,28 +116,20 @@ func (r *Cursor) firstToken() uint64 {
 
 // entryCursor is a position in the entries of one memtable or SSTable.
 type entryCursor struct {
-	x       *Index
-	source  row.Partition
-	skipper sstable.Skipper // source as a Skipper, or nil if it cannot skip
-	head    *row.Unfiltered // the current entry; nil if it has not been read
+	source  entryIterator
+	skipper sstable.Skipper // the rows of source as a Skipper, or nil if they cannot be skipped
+	head    *Entry          // the current entry; nil if it has not been read
 	token   uint64          // token prefix of head
 	ended   bool
 }
 
 // read advances head to the next entry. At the end of the entries it leaves head nil and sets ended.
-func (c *entryCursor) read() error {
-	for c.head = nil; c.head == nil && !c.ended; {
-		u, err := c.source.Next()
-		if err != nil {
-			return err
-		}
-		if c.ended = u == nil; !c.ended && u.Row != nil {
-			if e, ok := c.x.Read(u.Row); ok {
-				c.head, c.token = u, e.Key.Prefix
-			}
-		}
+func (c *entryCursor) read() (err error) {
+	if c.head, err = c.source.next(); c.head != nil {
+		c.token = c.head.Key.Prefix
 	}
-	return nil
+	c.ended = c.head == nil && err == nil
+	return err
 }
 
 // sample advances by about sampleEntries entries. It returns their number and the token that it reached.
@@ -178,8 +168,10 @@ func (f *entryFinder) entryList() (entryList, error) {
 	parts, err := f.entrySources()
 	list := make(entryList, len(parts))
 	for i, p := range parts {
-		list[i] = entryCursor{x: f.x, source: p}
-		list[i].skipper, _ = p.(sstable.Skipper)
+		list[i].source = p
+		if term, ok := p.(*termEntries); ok {
+			list[i].skipper, _ = term.rows.(sstable.Skipper)
+		}
 	}
 	return list, err
 }
@@ -199,28 +191,26 @@ func (l entryList) seekToken(least uint64) (first uint64, found bool, err error)
 	return first, found, nil
 }
 
-// seekOrder returns the cursor that has the smallest entry at or after the given sort key, or nil if there is no such
+// seekOrder returns the cursor that has the smallest entry at or after the given one, or nil if there is no such
 // entry.
-func (l entryList) seekOrder(least []byte) (first *entryCursor, err error) {
+func (l entryList) seekOrder(least Entry) (first *entryCursor, err error) {
 	for i := range l {
 		c := &l[i]
-		for !c.ended && (c.head == nil || bytes.Compare(c.order(), least) < 0) {
+		for !c.ended && (c.head == nil || c.head.compare(least) < 0) {
 			if err := c.read(); err != nil {
 				return nil, err
 			}
 		}
-		if !c.ended && (first == nil || bytes.Compare(c.order(), first.order()) < 0) {
+		if !c.ended && (first == nil || c.head.compare(*first.head) < 0) {
 			first = c
 		}
 	}
 	return first, nil
 }
 
-func (c *entryCursor) order() []byte { return c.head.Row.Clustering.Order }
-
 func (l entryList) close() (err error) {
 	for i := range l {
-		err = errors.Join(err, l[i].source.Close())
+		err = errors.Join(err, l[i].source.close())
 	}
 	return err
 }
@@ -228,30 +218,29 @@ func (l entryList) close() (err error) {
 // intersection returns the entries that several indexes have in common. It first seeks to a token that occurs in every
 // index, which SSTables can do without decoding entries. Only then does it compare whole entries.
 type intersection struct {
-	entriesOnly
 	lists []entryList
 	token uint64 // lower bound for the next entry's token
-	order []byte // lower bound for the next entry's order
+	least Entry  // lower bound for the next entry; owns its memory
 }
 
-// Next implements row.Partition.
-func (c *intersection) Next() (*row.Unfiltered, error) {
+func (c *intersection) next() (*Entry, error) {
 	for {
 		if found, err := c.commonToken(); !found {
 			return nil, err
 		}
 		for i, list := range c.lists {
-			first, err := list.seekOrder(c.order)
+			first, err := list.seekOrder(c.least)
 			if first == nil {
 				return nil, err
 			}
-			differs := i > 0 && !bytes.Equal(first.order(), c.order) || first.token != c.token
-			if c.token, c.order = first.token, append(c.order[:0], first.order()...); differs {
+			differs := i > 0 && first.head.compare(c.least) != 0 || first.token != c.token
+			c.least.copyFrom(*first.head)
+			if c.token = first.token; differs {
 				break
 			}
 			if i == len(c.lists)-1 {
 				// Appending a zero byte gives the smallest order that is greater than this entry's.
-				c.order = append(c.order, 0)
+				c.least.Order = append(c.least.Order, 0)
 				return first.head, nil
 			}
 		}
@@ -275,22 +264,9 @@ func (c *intersection) commonToken() (found bool, err error) {
 	return true, nil
 }
 
-// Close implements row.Partition.
-func (c *intersection) Close() (err error) {
+func (c *intersection) close() (err error) {
 	for _, list := range c.lists {
 		err = errors.Join(err, list.close())
 	}
 	return err
 }
-
-// entriesOnly implements the partition-level methods of row.Partition for a plain sequence of entries.
-type entriesOnly struct{}
-
-// Key implements row.Partition.
-func (entriesOnly) Key() row.Key { return row.Key{} }
-
-// Deletion implements row.Partition.
-func (entriesOnly) Deletion() row.Deletion { return row.Live() }
-
-// StaticRow implements row.Partition.
-func (entriesOnly) StaticRow() *row.Row { return nil }

@@ -4,36 +4,42 @@ import (
 	"bytes"
 	"cmp"
 	"errors"
+	"math"
 	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/store/graph"
 	"helenus/store/row"
 	"helenus/store/sstable"
+	"helenus/store/vector"
 )
 
 const (
-	// exhaustiveRowsMax applies to a vector search that has a further predicate with an index of its own. If at most
-	// this many rows match that predicate, the search compares all of their vectors. If more rows match, it uses the
-	// graphs instead.
+	// A vector search with predicates reads all matching rows if they are at most exhaustiveRowsMax, or at most one in
+	// codesPerRowRead of all rows. The latter is how many quantized vectors can be scanned for the cost of reading a
+	// row.
 	exhaustiveRowsMax = 1000
-	// candidatesMax limits the candidates taken from each graph. If they are not enough, all rows are ranked
-	// exhaustively.
-	candidatesMax = 1 << 14
+	codesPerRowRead   = 512
+	// entriesPerRejection is how many entries of the predicates' index a search loads for each candidate that it has
+	// read in vain. The two take about equally long, so the search costs at most twice as much as the better of two
+	// plans: checking candidates until enough of them pass, and finding all matching rows first.
+	entriesPerRejection = 128
+	// batchMax is how many candidates from a memtable are collected before their rows are read.
+	batchMax = 2048
 )
 
-// nearestSearch finds the rows whose vectors are most similar to a given vector. It first collects candidates, by
-// searching the graphs of the SSTables and by comparing every vector in the memtables and in SSTables that have no
-// graph yet. It then reads the row of each candidate, because the vector may have been overwritten, or the row may be
-// deleted or fail the other predicates.
+// nearestSearch finds the rows whose vectors are most similar to a given vector. It gets candidates from the segments
+// of the SSTables, and by comparing every vector in the memtables and in SSTables that have no segments yet. It reads
+// the row of each candidate, because the vector may have been overwritten, or the row may be deleted or fail the other
+// predicates. It ends when no candidate is left that could beat the worst of the rows it has kept.
 type nearestSearch struct {
 	t          *Set
 	from       Source
 	read       func(*row.Command) (row.Partitions, error)
 	c          *row.Command
 	x          *Index
-	similarity graph.Similarity
+	similarity vector.Similarity
+	filter     *rowFilter // nil if no index serves the predicates
 
 	best  []ranked // the best rows so far, the most similar first
 	seen  map[string]bool
@@ -55,7 +61,7 @@ func byScore(a, b ranked) int { return cmp.Compare(b.score, a.score) }
 func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.Partitions, error)) (err error) {
 	c := from.Command
 	n := &nearestSearch{t: t, from: from, read: read, c: c, x: t.vectorIndex(c.Nearest.Column), seen: map[string]bool{}}
-	if n.similarity, err = graph.ParseSimilarity(n.x.Vectors.Similarity); err != nil {
+	if n.similarity, err = vector.ParseSimilarity(n.x.Vectors.Similarity); err != nil {
 		return err
 	}
 	if err := n.findNearest(); err != nil {
@@ -65,7 +71,7 @@ func (r *Cursor) OpenNearest(t *Set, from Source, read func(*row.Command) (row.P
 	for _, b := range n.best {
 		found = append(found, b.entry)
 	}
-	r.t, r.x, r.from, r.entries = t, n.x, from, newSortedEntries(n.x, found)
+	r.t, r.x, r.from, r.entries = t, n.x, from, newSortedEntries(found)
 	return r.readEntry()
 }
 
@@ -80,43 +86,134 @@ func (t *Set) vectorIndex(col *schema.Column) *Index {
 	return New(t.def.Load(), &schema.Index{Column: col.Name, Custom: true})
 }
 
-// findNearest fills n.best. It keeps fetching candidates until no remaining candidate could beat the worst row in
-// n.best.
-func (n *nearestSearch) findNearest() error {
+// findNearest fills n.best.
+func (n *nearestSearch) findNearest() (err error) {
 	all := *n.c
 	all.Nearest, all.Limits = nil, row.Limits{}
-	if n.t.For(&all) != nil {
-		if whole, err := n.rankRows(&all, exhaustiveRowsMax); whole || err != nil {
+	if x := n.t.For(&all); x != nil {
+		n.filter = &rowFilter{ofPartitions: n.x.OfPartitions()}
+		defer func() { err = errors.Join(err, n.filter.cursor.Close()) }()
+		if done, err := n.rankFewMatches(x, &all); done || err != nil {
 			return err
 		}
 	}
-	wanted := n.c.Nearest.Rows + n.c.Nearest.Rows/2 + 16
-	for ; wanted <= max(candidatesMax, 4*n.c.Nearest.Rows); wanted *= 4 {
-		n.best = n.best[:0]
-		clear(n.seen)
-		from := &candidates{n: n, wanted: wanted}
-		if err := from.collect(); err != nil {
-			return err
-		}
-		for _, candidate := range from.found {
-			if n.full() && candidate.score < n.best[len(n.best)-1].score {
-				break
-			}
-			if err := n.rankRow(candidate.entry); err != nil {
-				return err
-			}
-		}
-		if !from.more || n.full() && n.best[len(n.best)-1].score >= from.least {
-			return nil
-		}
+	unindexed, err := n.searchSegments()
+	for _, g := range n.from.Memtables {
+		unindexed = append(unindexed, memtableSource{g.rows, n.c.Table})
 	}
-	n.best = n.best[:0]
-	clear(n.seen)
-	_, err := n.rankRows(&all, 0)
+	for i := 0; i < len(unindexed) && err == nil; i++ {
+		err = n.compareAll(unindexed[i])
+	}
 	return err
 }
 
-func (n *nearestSearch) full() bool { return len(n.best) >= n.c.Nearest.Rows }
+// rankFewMatches opens n.filter on the index x for the predicates of c. If only a few rows match, it ranks them all and
+// returns true.
+func (n *nearestSearch) rankFewMatches(x *Index, c *row.Command) (done bool, err error) {
+	from, rows := n.from, int64(0)
+	for _, f := range from.Files.Tables() {
+		rows += f.Meta().Rows
+	}
+	from.Command = c
+	if err := n.filter.cursor.Open(n.t, x, from); err != nil {
+		return false, err
+	}
+	few := max(exhaustiveRowsMax, int(rows/codesPerRowRead))
+	if err := n.filter.load(few); err != nil || !n.filter.complete() {
+		return false, err
+	}
+	return n.rankRows(c, few) // an entry for a whole partition can stand for any number of rows
+}
+
+// searchSegments ranks the candidates from all SSTables that have segments, and returns the other SSTables.
+func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
+	search := vector.NewSearch(n.similarity, n.x.Vectors.Dimension, n.c.Nearest.To)
+	if search == nil {
+		return nil, nil
+	}
+	if !n.c.Start.Open {
+		search.TagMin = tagOf(Entry{Key: n.c.Start.Key})
+	}
+	if !n.c.End.Open {
+		search.TagMax = tagOf(Entry{Key: n.c.End.Key}) | (1<<tagRowBits - 1)
+	}
+	reader := &segmentReader{filter: &row.Filter{Slices: row.AllRows(), Meter: n.from.Meter}}
+	defer func() { err = errors.Join(err, reader.close()) }()
+	for _, f := range slices.Concat(n.from.Files.Between(n.c.Start, n.c.End)...) {
+		if set := n.t.Entries(f, n.x); set == nil {
+			unindexed = append(unindexed, fileSource{f, sstable.ReadOptions{Table: n.c.Table}})
+		} else if err := reader.addAll(search, set); err != nil {
+			return nil, err
+		}
+	}
+	for {
+		if search.Accept == nil && n.filter != nil && n.filter.complete() {
+			search.Accept = n.filter.accepts
+		}
+		candidate, ok, err := search.Next(n.floor())
+		if !ok {
+			return unindexed, err
+		}
+		block, err := reader.segments[candidate.Segment].row(candidate.Block)
+		if err != nil {
+			return nil, err
+		}
+		e, _ := n.x.Read(block)
+		if err := n.rankCandidate(e); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// compareAll ranks the vectors of a memtable, or of an SSTable without segments.
+func (n *nearestSearch) compareAll(from source) (err error) {
+	ps := from.scan(n.c.Start, n.c.End, &row.Filter{Slices: row.AllRows(), Meter: n.from.Meter})
+	defer func() { err = errors.Join(err, ps.Close()) }()
+	rows := vectorRows{ps: ps, table: n.c.Table, column: n.c.Nearest.Column}
+	var batch []ranked
+	var arena row.Arena
+	for !rows.ended {
+		value, err := rows.next()
+		if err != nil {
+			return err
+		}
+		if score, ok := n.similarity.Score(value, n.c.Nearest.To); ok && score > n.floor() {
+			batch = append(batch, ranked{rows.entry.cloneIn(&arena), score})
+		}
+		if len(batch) < batchMax && !rows.ended {
+			continue
+		}
+		slices.SortFunc(batch, byScore)
+		for i := 0; i < len(batch) && batch[i].score > n.floor(); i++ {
+			if err := n.rankCandidate(batch[i].entry); err != nil {
+				return err
+			}
+		}
+		batch = batch[:0]
+	}
+	return nil
+}
+
+// floor returns the score that a row must exceed to be among the best.
+func (n *nearestSearch) floor() float32 {
+	if len(n.best) < n.c.Nearest.Rows {
+		return float32(math.Inf(-1))
+	}
+	return n.best[len(n.best)-1].score
+}
+
+// rankCandidate ranks a candidate's row, unless it is known not to match.
+func (n *nearestSearch) rankCandidate(e Entry) error {
+	by, kept := n.t.storage.opts.Partitioner, len(n.seen)
+	if !n.c.Start.AfterStart(e.Key, by) || !n.c.End.BeforeEnd(e.Key, by) ||
+		n.filter != nil && n.filter.complete() && !n.filter.accepts(tagOf(e)) {
+		return nil
+	}
+	if err := n.rankRow(e); err != nil || n.filter == nil || len(n.seen) > kept {
+		return err
+	}
+	return n.filter.load(entriesPerRejection)
+}
 
 // rankRow reads one candidate row and keeps it if it is among the best.
 func (n *nearestSearch) rankRow(e Entry) error {
@@ -167,7 +264,7 @@ func (n *nearestSearch) rankRows(c *row.Command, rowsMax int) (whole bool, err e
 // considerRow keeps a row if it is among the best.
 func (n *nearestSearch) considerRow(p row.Partition, r *row.Row) {
 	likeness, ok := n.similarity.Score(VectorOf(n.c.Table, n.c.Nearest.Column, p, r, n.c.Now), n.c.Nearest.To)
-	if !ok || n.full() && likeness <= n.best[len(n.best)-1].score {
+	if !ok || likeness <= n.floor() {
 		return
 	}
 	n.order = append(append(append(n.order[:0], p.Key().Bytes...), 0), r.Clustering.Order...)
@@ -213,104 +310,13 @@ func VectorOf(t *schema.Table, col *schema.Column, p row.Partition, r *row.Row, 
 	return nil
 }
 
-// candidates collects the vectors from each memtable and SSTable that are most similar to the one searched for. Their
-// rows have not been read yet, so a candidate may be out of date.
-type candidates struct {
-	n      *nearestSearch
-	wanted int // candidates per source
-	found  []ranked
-	more   bool    // some source has further candidates
-	least  float32 // upper bound on the similarity of those further candidates
-}
-
-func (c *candidates) collect() error {
-	n := c.n
-	for _, g := range n.from.Memtables {
-		if err := c.compareAll(g.rows.Range(n.c.Table, n.c.Start, n.c.End,
-			row.Filter{Slices: row.AllRows()})); err != nil {
-			return err
-		}
-	}
-	for _, f := range n.from.Files.Tables() {
-		set := n.t.Entries(f, n.x)
-		var err error
-		if set == nil {
-			err = c.compareAll(f.Range(n.c.Start, n.c.End, &row.Filter{Slices: row.AllRows()},
-				sstable.ReadOptions{Table: n.c.Table}))
-		} else {
-			err = errors.Join(c.searchGraphs(set), set.Unref())
-		}
-		if err != nil {
-			return err
-		}
-	}
-	slices.SortFunc(c.found, byScore)
-	return nil
-}
-
-// addFound adds the candidates from one memtable, SSTable or graph, which must be sorted with the most similar first.
-// more says whether that source has further candidates.
-func (c *candidates) addFound(found []ranked, more bool) {
-	if len(found) > 0 && more {
-		if last := found[len(found)-1].score; !c.more || last > c.least {
-			c.more, c.least = true, last
-		}
-	}
-	c.found = append(c.found, found...)
-}
-
-// searchGraphs searches the graphs of one SSTable.
-func (c *candidates) searchGraphs(set *sstable.Table) error {
-	n, by := c.n, c.n.t.storage.opts.Partitioner
-	for number := uint32(0); ; number++ {
-		s, err := n.t.storage.graphs.get(segmentID{set, number}, n.x)
-		if err != nil || s.graph.Len() == 0 {
-			return err
-		}
-		from, upTo := s.verticesIn(func(k row.Key) bool { return n.c.Start.AfterStart(k, by) },
-			func(k row.Key) bool { return n.c.End.BeforeEnd(k, by) })
-		near, more := s.graph.Search(n.c.Nearest.To, c.wanted, from, upTo)
-		found := make([]ranked, 0, len(near))
-		for _, v := range near {
-			found = append(found, ranked{s.entries[v.Vertex], v.Score})
-		}
-		c.addFound(found, more)
-	}
-}
-
-// compareAll compares all vectors of a memtable, or of an SSTable without a graph.
-func (c *candidates) compareAll(ps row.Partitions) error {
-	rows := vectorRows{ps: ps, table: c.n.c.Table, column: c.n.c.Nearest.Column}
-	var found []ranked
-	more := false
-	for {
-		value, err := rows.next()
-		if value == nil || err != nil {
-			slices.SortFunc(found, byScore)
-			c.addFound(found[:min(len(found), c.wanted)], more || len(found) > c.wanted)
-			return errors.Join(err, ps.Close())
-		}
-		likeness, ok := c.n.similarity.Score(value, c.n.c.Nearest.To)
-		if !ok || more && likeness <= found[c.wanted-1].score {
-			continue
-		}
-		k := row.Key{Prefix: rows.key.Prefix, Bytes: bytes.Clone(rows.key.Bytes)}
-		found = append(found, ranked{Entry{Key: k, Order: bytes.Clone(rows.order)}, likeness})
-		if len(found) == 2*c.wanted {
-			slices.SortFunc(found, byScore)
-			found, more = found[:c.wanted], true
-		}
-	}
-}
-
 // vectorRows iterates over the rows that have a vector.
 type vectorRows struct {
 	ps     row.Partitions
 	table  *schema.Table
 	column *schema.Column
 	p      row.Partition
-	key    row.Key // partition key of the last row returned
-	order  []byte
+	entry  Entry // the last row returned
 	ended  bool
 }
 
@@ -323,7 +329,7 @@ func (r *vectorRows) next() ([]byte, error) {
 				r.ended = true
 				return nil, err
 			}
-			r.key, r.order = p.Key(), nil
+			r.entry = Entry{Key: p.Key()}
 			if r.column.Kind == schema.Static || r.column.Kind == schema.PartitionKey {
 				if v := VectorOf(r.table, r.column, p, nil, 0); v != nil {
 					return v, nil
@@ -340,7 +346,7 @@ func (r *vectorRows) next() ([]byte, error) {
 			r.p = nil
 		case u.Row != nil:
 			if v := VectorOf(r.table, r.column, r.p, u.Row, 0); v != nil {
-				r.order = u.Row.Clustering.Order
+				r.entry.Order = u.Row.Clustering.Order
 				return v, nil
 			}
 		}

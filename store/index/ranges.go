@@ -34,8 +34,8 @@ func (s Span) bounds() (start, end row.Bound) {
 // they would slow down every write. A page therefore either sorts all matches or scans the rows, and the more matches
 // there are, the shorter is the scan. The sort is given up once it has cost as much as the scan is expected to.
 func (f *entryFinder) appendMemtableRange(
-	parts []row.Partition, g *Memtable, entries *memtable.Memtable, s Span,
-) ([]row.Partition, error) {
+	parts []entryIterator, g *Memtable, entries *memtable.Memtable, s Span,
+) ([]entryIterator, error) {
 	terms, rows := memtableSource{entries, f.x.Table}, memtableSource{g.rows, f.r.from.Command.Table}
 	sorted, err := f.sortEntries(terms, s, row.InlineRows)
 	if sorted == nil && err == nil {
@@ -54,19 +54,19 @@ func (f *entryFinder) appendMemtableRange(
 func (f *entryFinder) estimateScan(rows memtableSource) int {
 	var sample row.Meter
 	sample.Start(f.r.from.Command, true)
-	scan, matches := row.Merge(false, f.appendScan(nil, rows, &sample)...), 1
+	scan, matches := &mergedEntries{parts: f.appendScan(nil, rows, &sample)}, 1
 	// The meter ends the sample with an error. Any other error will occur again in the read itself.
-	for u, _ := scan.Next(); u != nil; u, _ = scan.Next() {
+	for e, _ := scan.next(); e != nil; e, _ = scan.next() {
 		matches++
 	}
-	if _ = scan.Close(); !sample.Long() {
+	if _ = scan.close(); !sample.Long() {
 		return 0 // the sample reached the end of the read
 	}
 	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * row.InlineRows / matches
 }
 
 // appendFileRange appends the entries that an SSTable of entries has in a range of terms; see bucketShape.
-func (f *entryFinder) appendFileRange(parts []row.Partition, set fileSource, s Span) ([]row.Partition, error) {
+func (f *entryFinder) appendFileRange(parts []entryIterator, set fileSource, s Span) ([]entryIterator, error) {
 	shape := f.r.t.storage.shape
 	if set.file.Keys() <= shape.fanout {
 		return f.appendEachTerm(parts, set, s)
@@ -98,13 +98,18 @@ func (f *entryFinder) appendFileRange(parts []row.Partition, set fileSource, s S
 		if p == nil {
 			return parts, cmp.Or(err, errors.New("index: read a range of terms: a bucket is missing"))
 		}
-		parts = append(parts, &bucketReader{f: f, blocks: p, from: from - first, upTo: upTo - first})
+		parts = append(parts, &bucketReader{
+			by:     f.r.t.storage.opts.Partitioner,
+			blocks: p,
+			from:   from - first,
+			upTo:   upTo - first,
+		})
 	}
 	return parts, nil
 }
 
 // appendEachTerm appends an iterator for each term in a range.
-func (f *entryFinder) appendEachTerm(parts []row.Partition, from source, s Span) ([]row.Partition, error) {
+func (f *entryFinder) appendEachTerm(parts []entryIterator, from source, s Span) ([]entryIterator, error) {
 	start, end := s.bounds()
 	terms := from.scan(start, end, f.r.allRows())
 	for {
@@ -145,7 +150,7 @@ func (f *entryFinder) sortEntries(from source, s Span, workMax int) (sorted *sor
 	for range workMax {
 		if term == nil {
 			if term, err = terms.Next(); term == nil || err != nil {
-				return newSortedEntries(f.x, entries), err
+				return newSortedEntries(entries), err
 			}
 		}
 		u, err := term.Next()
@@ -162,49 +167,38 @@ func (f *entryFinder) sortEntries(from source, s Span, workMax int) (sorted *sor
 }
 
 // sortedEntries iterates over entries in memory.
-type sortedEntries struct {
-	entriesOnly
-	x    *Index
-	rest []Entry
-	out  entryRow
-}
+type sortedEntries struct{ rest []Entry }
 
-func newSortedEntries(x *Index, entries []Entry) *sortedEntries {
+func newSortedEntries(entries []Entry) *sortedEntries {
 	slices.SortFunc(entries, Entry.compare)
-	return &sortedEntries{x: x, rest: slices.CompactFunc(entries, func(a, b Entry) bool { return a.compare(b) == 0 })}
+	return &sortedEntries{entries}
 }
 
-// Next implements row.Partition.
-func (c *sortedEntries) Next() (*row.Unfiltered, error) {
-	if len(c.rest) == 0 {
-		return nil, nil
+func (c *sortedEntries) next() (e *Entry, _ error) {
+	if len(c.rest) > 0 {
+		e, c.rest = &c.rest[0], c.rest[1:]
 	}
-	e := c.rest[0]
-	c.rest = c.rest[1:]
-	return c.out.set(c.x, e, nil), nil
+	return e, nil
 }
 
-// Close implements row.Partition.
-func (c *sortedEntries) Close() error { return nil }
+func (c *sortedEntries) close() error { return nil }
 
 // runEntries iterates over the entries of SSTables that are in token order and do not overlap. It opens one at a time,
 // so that a page does not pay for the SSTables beyond its end.
 type runEntries struct {
-	entriesOnly
 	f    *entryFinder
 	rest []*sstable.Table
-	open row.Partition
+	open entryIterator
 }
 
-// Next implements row.Partition.
-func (c *runEntries) Next() (u *row.Unfiltered, err error) {
+func (c *runEntries) next() (e *Entry, err error) {
 	for {
 		if c.open != nil {
-			if u, err = c.open.Next(); u != nil || err != nil {
-				return u, err
+			if e, err = c.open.next(); e != nil || err != nil {
+				return e, err
 			}
 		}
-		if err := c.Close(); err != nil || len(c.rest) == 0 {
+		if err := c.close(); err != nil || len(c.rest) == 0 {
 			return nil, err
 		}
 		if c.open, err = mergeEntries(c.f.appendFile(nil, c.rest[0])); err != nil {
@@ -214,11 +208,10 @@ func (c *runEntries) Next() (u *row.Unfiltered, err error) {
 	}
 }
 
-// Close implements row.Partition.
-func (c *runEntries) Close() error {
-	p := c.open
-	if c.open = nil; p == nil {
+func (c *runEntries) close() error {
+	open := c.open
+	if c.open = nil; open == nil {
 		return nil
 	}
-	return p.Close()
+	return open.close()
 }

@@ -9,21 +9,18 @@ import (
 // rowScan computes matching entries on the fly by scanning the rows of a memtable or SSTable that has no index entries,
 // or too many matching ones to sort.
 type rowScan struct {
-	entriesOnly
 	f     *entryFinder
 	ps    row.Partitions
 	p     row.Partition
-	out   entryRow
+	out   Entry
 	term  []byte
 	whole bool // the whole current partition matches
 	ended bool
 }
 
-// Close implements row.Partition.
-func (l *rowScan) Close() error { return l.ps.Close() }
+func (l *rowScan) close() error { return l.ps.Close() }
 
-// Next implements row.Partition.
-func (l *rowScan) Next() (*row.Unfiltered, error) {
+func (l *rowScan) next() (*Entry, error) {
 	for !l.ended {
 		if l.p == nil {
 			p, err := l.ps.Next()
@@ -102,6 +99,7 @@ func (l *rowScan) isWanted(term []byte) bool {
 	return slices.ContainsFunc(l.f.spans, func(s Span) bool { return s.Contains(term) })
 }
 
-func (l *rowScan) entry(k row.Key, order []byte) *row.Unfiltered {
-	return l.out.set(l.f.x, Entry{Key: k, Order: order}, nil)
+func (l *rowScan) entry(k row.Key, order []byte) *Entry {
+	l.out = Entry{Key: k, Order: order}
+	return &l.out
 }

@@ -28,8 +28,8 @@ type Options struct {
 
 	MemtableBudget *budget.Budget // charged for entries in memory
 	MemtablePools  *memtable.Pools
-	GraphBudget    *budget.Budget // limits the vector graphs that are cached
 	// SortBytes is how many bytes of entries a build sorts in memory before it spills to disk. Zero means 64 MiB.
+	// The build of a vector index holds twice as many bytes of vectors.
 	SortBytes int64
 	// Fanout lets tests get buckets with few entries; see bucketShape. Zero means the default.
 	Fanout int64
@@ -43,19 +43,16 @@ type Options struct {
 
 // Storage holds what the indexes of all tables share.
 type Storage struct {
-	opts   Options
-	shape  bucketShape
-	graphs graphCache
-	feeds  sync.Pool // *Feed
-	wake   chan struct{}
+	opts  Options
+	shape bucketShape
+	feeds sync.Pool // *Feed
+	wake  chan struct{}
 }
 
 // NewStorage returns a Storage. It starts no goroutine: the caller must call Set.Build whenever Woken fires.
 func NewStorage(opts Options) *Storage {
 	opts.SortBytes = cmp.Or(opts.SortBytes, sortedEntriesMax)
-	s := &Storage{opts: opts, shape: bucketShape{cmp.Or(opts.Fanout, fanoutDefault)}, wake: make(chan struct{}, 1)}
-	s.graphs.init(opts.GraphBudget)
-	return s
+	return &Storage{opts: opts, shape: bucketShape{cmp.Or(opts.Fanout, fanoutDefault)}, wake: make(chan struct{}, 1)}
 }
 
 // Wake signals that some SSTable may be missing entries. It does not block.
@@ -68,9 +65,6 @@ func (s *Storage) Wake() {
 
 // Woken returns the channel that Wake signals.
 func (s *Storage) Woken() <-chan struct{} { return s.wake }
-
-// GraphBytes returns the memory used by cached vector graphs.
-func (s *Storage) GraphBytes() int64 { return s.opts.GraphBudget.Used() }
 
 // A Set is the secondary indexes of one table, with the open entries of its SSTables. It is safe for concurrent use.
 type Set struct {

@@ -1,4 +1,4 @@
-package graph
+package vector
 
 import "unsafe"
 
@@ -12,11 +12,11 @@ func hasWide() bool
 
 var wide = hasWide()
 
-// distance returns the squared Euclidean distance between two vectors of a Graph.
-func distance(a, b []float32) float32 {
+// distance returns the squared Euclidean distance between two points, the second encoded by appendFloats.
+func distance(a []float32, b []byte) float32 {
 	if !wide {
 		return distanceOf(a, b)
 	}
-	b = b[:len(a)]
+	b = b[:4*len(a)]
 	return distanceWide(unsafe.Pointer(unsafe.SliceData(a)), unsafe.Pointer(unsafe.SliceData(b)), len(a))
 }

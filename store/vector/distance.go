@@ -1,11 +1,10 @@
-package graph
+package vector
 
 // distanceOf is the portable implementation of distance.
-func distanceOf(a, b []float32) float32 {
-	b = b[:len(a)]
+func distanceOf(a []float32, b []byte) float32 {
 	var sums [4]float32
-	for i := 0; i+4 <= len(a); i += 4 {
-		d0, d1, d2, d3 := a[i]-b[i], a[i+1]-b[i+1], a[i+2]-b[i+2], a[i+3]-b[i+3]
+	for ; len(a) >= 4; a, b = a[4:], b[16:] {
+		d0, d1, d2, d3 := a[0]-floatAt(b), a[1]-floatAt(b[4:]), a[2]-floatAt(b[8:]), a[3]-floatAt(b[12:])
 		sums[0] += d0 * d0
 		sums[1] += d1 * d1
 		sums[2] += d2 * d2

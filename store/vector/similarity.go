@@ -1,11 +1,4 @@
-// Package graph implements approximate nearest neighbor (ANN) search for vector indexes.
-//
-// A Graph holds up to a few hundred thousand vectors in memory. Each vertex is a vector with edges to similar ones. A
-// search starts at the closest entry points and greedily follows edges until it finds no closer vertex, so it may miss
-// some results. Small graphs are searched exhaustively.
-//
-// The store builds one Graph per SSTable and saves it next to the SSTable. This package does no I/O.
-package graph
+package vector
 
 import (
 	"encoding/binary"
@@ -34,19 +27,7 @@ func ParseSimilarity(name string) (Similarity, error) {
 			return Similarity(s), nil
 		}
 	}
-	return 0, fmt.Errorf("graph: unknown similarity function %q", name)
-}
-
-// score converts a squared distance between two vectors of a Graph to Cassandra's similarity score. Higher is more
-// similar.
-func (s Similarity) score(distance float32, squares float64) float32 {
-	switch s {
-	case Cosine:
-		return 1 - distance/4
-	case Euclidean:
-		return 1 / (1 + distance)
-	}
-	return float32((1 + (squares-float64(distance))/2) / 2)
+	return 0, fmt.Errorf("vector: unknown similarity function %q", name)
 }
 
 // Score returns the similarity of two vectors in CQL encoding, or false if it is undefined.

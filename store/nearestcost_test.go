@@ -1,0 +1,151 @@
+package store
+
+import (
+	"encoding/binary"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus/store/row"
+	"helenus/store/vector"
+	"helenus/store/vfs"
+)
+
+// vectorLoad is a table of vectors in clusters. The column v holds the number of a row's cluster.
+type vectorLoad struct {
+	t        *testing.T
+	s        *Store
+	all      *row.Command
+	random   *rand.Rand
+	centers  [][]float64
+	vectors  [][]byte
+	clusters []int
+
+	indexBytesRead, bytesRead atomic.Int64
+}
+
+func newVectorLoad(t *testing.T, dimension, clusters, files, rowsPerFile int, cacheBytes int64) *vectorLoad {
+	l := &vectorLoad{t: t, random: rand.New(rand.NewPCG(1, 52)), centers: make([][]float64, clusters)}
+	for i := range clusters * dimension {
+		l.centers[i/dimension] = append(l.centers[i/dimension], l.random.NormFloat64())
+	}
+	o := roomy(vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+		if op.Kind == vfs.OpRead {
+			if l.bytesRead.Add(op.Size); strings.Contains(op.Name, "/near-") {
+				l.indexBytesRead.Add(op.Size)
+			}
+		}
+		return vfs.Fault{}
+	}))
+	o.CacheBytes = cacheBytes
+	def := vectorTable(t, dimension)
+	var err error
+	l.s, err = Open(o, schemaOf(def), 1)
+	must(t, err)
+	t.Cleanup(func() { must(t, l.s.Close()) })
+	for range files {
+		writeRows(t, l.s, rowsPerFile, func(b *row.Builder, _ int) {
+			cluster := l.random.IntN(clusters)
+			b.Begin(def, number(len(l.vectors)/2))
+			b.BeginRow(number(len(l.vectors) % 2))
+			l.vectors, l.clusters = append(l.vectors, l.near(cluster)), append(l.clusters, cluster)
+			b.Cell(def.Column("v"), liveCell(number(cluster)))
+			b.Cell(def.Column("e"), liveCell(l.vectors[len(l.vectors)-1]))
+		})
+		must(t, l.s.Flush(t.Context(), def.ID))
+	}
+	began := time.Now()
+	must(t, l.s.table(def.ID).buildIndexes(t.Context(), nil, nil))
+	t.Logf("indexing took %v per vector", time.Since(began)/time.Duration(len(l.vectors)))
+	l.all = everything(def)
+	return l
+}
+
+func (l *vectorLoad) near(cluster int) (v []byte) {
+	for _, f := range l.centers[cluster] {
+		v = binary.BigEndian.AppendUint32(v, math.Float32bits(float32(f+0.7*l.random.NormFloat64())))
+	}
+	return v
+}
+
+// search finds the ten rows that are nearest to a vector in a cluster, among the clusters from the given one on. It
+// returns the recall and the duration.
+func (l *vectorLoad) search(cluster, from int) (recall float64, took time.Duration) {
+	c := *l.all
+	c.Nearest = &row.Nearest{Column: c.Table.Column("e"), To: l.near(cluster), Rows: 10}
+	if from > 0 {
+		c.Predicates = []row.Predicate{{Column: c.Table.Column("v"), Op: row.GreaterOrEqual,
+			Values: [][]byte{number(from)}}}
+	}
+	began := time.Now()
+	got := likenesses(l.t, l.s, &c, c.Nearest.To)
+	took = time.Since(began)
+	var want []float32
+	for i, v := range l.vectors {
+		if l.clusters[i] >= from {
+			score, _ := vector.Euclidean.Score(v, c.Nearest.To)
+			want = append(want, score)
+		}
+	}
+	slices.Sort(want)
+	for _, score := range got {
+		if slices.Contains(want[len(want)-10:], score) {
+			recall += 0.1
+		}
+	}
+	return recall, took
+}
+
+// TestNearestBeyondCache checks that a query reads less than 1% of a vector index that is ten times as large as the
+// cache. The bytes of the rows count too.
+func TestNearestBeyondCache(t *testing.T) {
+	if testing.Short() {
+		t.Skip("1% of a small index is less than the ten rows of a result")
+	}
+	const clusters, warmUp, queries, cacheBytes = 200, 10, 40, 8 << 20
+	l := newVectorLoad(t, 128, clusters, 4, 37_000, cacheBytes)
+	var indexBytes int64
+	for _, f := range l.s.Indexes()[1].Files {
+		indexBytes += f.EntryBytes
+	}
+	recall, took := 0.0, time.Duration(0)
+	for i := -warmUp; i < queries; i++ {
+		if i == 0 {
+			recall, took = 0, 0
+			l.bytesRead.Store(0)
+			l.indexBytesRead.Store(0)
+		}
+		r, d := l.search(l.random.IntN(clusters), 0)
+		recall, took = recall+r/queries, took+d/queries
+	}
+	read := l.bytesRead.Load() / queries
+	t.Logf("index of %d bytes: a query read %d bytes, %d of them from the index, in %v; recall %.3f", indexBytes, read,
+		l.indexBytesRead.Load()/queries, took, recall)
+	if indexBytes < 10*cacheBytes || read >= indexBytes/100 || recall < 0.95 {
+		t.Errorf("a query read %d bytes for an index of %d, with recall %.3f", read, indexBytes, recall)
+	}
+}
+
+// TestNearestFailFilter checks a search whose nearest vectors all fail the predicate. The predicate's index must keep
+// it from reading their rows.
+func TestNearestFailFilter(t *testing.T) {
+	const clusters, queries, rows = 4, 10, 12_000
+	l := newVectorLoad(t, 32, clusters, 2, rows/2, 32<<20)
+	for from := range clusters {
+		recall, took, before := 0.0, time.Duration(0), l.s.cache.Stats()
+		for range queries {
+			r, d := l.search(0, from)
+			recall, took = recall+r/queries, took+d/queries
+		}
+		after := l.s.cache.Stats()
+		blocks := (after.Hits + after.Misses - before.Hits - before.Misses) / queries
+		t.Logf("%d of %d clusters fail: %d blocks in %v, recall %.2f", from, clusters, blocks, took, recall)
+		if recall < 0.95 || blocks > rows/clusters {
+			t.Errorf("%d of %d clusters fail: used %d blocks, recall %.2f", from, clusters, blocks, recall)
+		}
+	}
+}

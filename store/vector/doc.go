@@ -1,0 +1,54 @@
+// Package vector implements approximate nearest neighbor (ANN) search for vector indexes that need not fit in memory.
+//
+// A segment is an inverted file (IVF): k-means divides its vectors into lists, each with a centroid. A list stores one
+// bit per dimension for each member, from which a search estimates the member's distance and the error of that
+// estimate. This is RaBitQ (Gao and Long, SIGMOD 2024). A search reads the centroids, then the lists that may hold a
+// result, then the full vectors of the few members that may be one.
+//
+// A Builder turns vectors into numbered blocks, and a Search reads them through the interface Blocks; this package does
+// no I/O. docs/format/indexes.md describes the blocks.
+package vector
+
+import (
+	"encoding/binary"
+	"math"
+)
+
+// A Tag is 48 bits that the caller attaches to a vector. A search can reject the vector by its tag without reading it.
+type Tag uint64
+
+// header is block 0 of a segment. The pages of centroids, the lists and the vectors follow, in this order.
+type header struct {
+	Pages, Lists uint32
+	// Cosine bounds the cosine of the angle that a search expects between a query and one of its nearest neighbors, as
+	// seen from the neighbor's centroid. The lower it is, the more lists a search can rule out.
+	Cosine float32
+	// Norm is the largest norm of any vector. Only DotProduct uses it; see space.
+	Norm           float32
+	TagMin, TagMax Tag
+	// Exact is set for a segment so small that a search reads all of its vectors.
+	Exact bool
+}
+
+const (
+	// radiiBytes is the size of the smallest and the largest distance of a member, which precede a list's centroid.
+	radiiBytes = 8
+	// A member of a list is a 64-bit word, a float and the bits. The word holds the tag, the flag duplicate, and the
+	// upper bits of the float scale.
+	memberHeadBytes = 12
+	tagShift        = 16
+	duplicate       = 1 << 15 // the member has the same vector as the one before it
+)
+
+func scaleOf(word uint64) float32 { return math.Float32frombits(uint32(word%duplicate) << 16) }
+
+func floatAt(b []byte) float32 { return math.Float32frombits(binary.LittleEndian.Uint32(b)) }
+
+func appendFloats(dst []byte, floats ...float32) []byte {
+	for _, f := range floats {
+		dst = binary.LittleEndian.AppendUint32(dst, math.Float32bits(f))
+	}
+	return dst
+}
+
+func sqrt(f float32) float32 { return float32(math.Sqrt(float64(f))) }
