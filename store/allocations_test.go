@@ -4,10 +4,11 @@ package store_test
 
 import (
 	"context"
-	"helenus/store/commitlog"
-	"helenus/store/vfs"
 	"testing"
 	"time"
+
+	"helenus/store/commitlog"
+	"helenus/store/vfs"
 )
 
 // TestAllocations holds the store's hot paths to memory that is kept. Pools lose some of it

@@ -203,3 +203,25 @@ func TestRetainedLogYieldsToFlushes(t *testing.T) {
 		}
 	})
 }
+
+// A base backup can outlive its table, and a new table can have the same id and directory.
+func TestBaseOfRecreatedTable(t *testing.T) {
+	ctx, mem := context.Background(), vfs.NewMem()
+	s, def := openTiny(t, mem, archiving)
+	must(t, put(t, s, def, 1, 1))
+	b, err := s.Base(ctx, def.ID, true)
+	must(t, err)
+	must(t, s.SetSchema(schemaOf(), 2))
+	must(t, s.SetSchema(schemaOf(def), 3))
+	for key := 2; key < 5; key++ {
+		must(t, put(t, s, def, key, key))
+		must(t, s.Flush(ctx, def.ID))
+	}
+	b.Export.Close()
+	must(t, s.Close())
+	s, def = openTiny(t, mem, archiving)
+	defer s.Close()
+	if got := fmt.Sprint(values(t, s, def)); got != "map[2:2 3:3 4:4]" {
+		t.Errorf("the new table has the rows %s", got)
+	}
+}

@@ -158,12 +158,14 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 			continue
 		}
 		// A new table may have the id of one that was just dropped, so wait until the old files are gone.
-		s.drops.await(def.ID)
+		sequence := s.drops.await(def.ID)
 		t, err := openTable(s, def)
 		if err != nil {
 			closeAll(fresh)
 			return nil, err
 		}
+		// A stream or a backup may still hold SSTables of the old table, and deletes them by name when it ends.
+		t.sequence.Store(max(t.sequence.Load(), sequence))
 		// Start the change counter at a value that no other table has had. Repair could otherwise mistake this table
 		// for an unchanged earlier table with the same id.
 		t.changeCounters.wholeTable.Store(s.tablesMade.Add(1) << 32)

@@ -5,9 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"slices"
-	"time"
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
@@ -25,15 +23,9 @@ import (
 //
 // Open removes the record as its last step, before the first write is accepted. All earlier steps can be repeated, so
 // a start that fails or crashes changes nothing for the next one. See docs/format/directories.md.
-const (
-	drainedName  = "drained"
-	replacedName = "replaced"
-)
+const drainedName = "drained"
 
-var (
-	drainedEnvelope  = vfs.Envelope{Kind: "drained", Version: 1, MaxBytes: 1 << 30}
-	replacedEnvelope = vfs.Envelope{Kind: "replaced", Version: 1, MaxBytes: 1 << 30}
-)
+var drainedEnvelope = vfs.Envelope{Kind: "drained", Version: 1, MaxBytes: 1 << 30}
 
 // drainRecord lists the SSTables that each table had when the store was drained. It is nil if the store was not
 // drained.
@@ -87,14 +79,6 @@ func (s *Store) recordDrain() error {
 	}
 	return nil
 }
-
-// Replaced returns the tables whose SSTables an operator has ever replaced while this node was drained and stopped,
-// each with the time of the last Open that found it so. The result is durable before Open returns, and does not change
-// afterwards. The caller must not modify it.
-//
-// Such a change does not pass through the commit log or any flush, so a backup of the table that was begun before that
-// time no longer leads to its present contents.
-func (s *Store) Replaced() map[schema.TableID]time.Time { return s.replaced }
 
 // readDrainRecord returns nil if there is no intact record.
 func (o *Options) readDrainRecord() (record drainRecord, err error) {
@@ -189,9 +173,6 @@ func removeLeftovers(fsys vfs.FS, dir string, was fingerprints) error {
 
 // endDrain acts on the tables that were found replaced, and then removes the record of the drain.
 func (s *Store) endDrain(replaced []*schema.Table) error {
-	if err := s.noteReplaced(replaced); err != nil {
-		return fmt.Errorf("store: record replaced SSTables: %w", err)
-	}
 	if len(replaced) > 0 {
 		if err := s.log.BreakArchive(); err != nil {
 			return err
@@ -223,35 +204,4 @@ func (s *Store) endDrain(replaced []*schema.Table) error {
 		return fmt.Errorf("store: remove the record of the last drain: %w", err)
 	}
 	return nil
-}
-
-// noteReplaced loads the result of Replaced, and durably adds the given tables to it.
-func (s *Store) noteReplaced(tables []*schema.Table) error {
-	name, set := s.opts.DataDir+"/"+replacedName, s.tables.Load()
-	millis := map[schema.TableID]int64{}
-	b, err := replacedEnvelope.Read(s.opts.FS, name)
-	switch {
-	case err == nil:
-		err = codec.Decode(b, &millis)
-	case errors.Is(err, fs.ErrNotExist):
-		err = nil
-	case errors.Is(err, vfs.ErrCorrupt):
-		s.opts.Log.Warn("the list of replaced tables is corrupt, assuming that all were replaced", "error", err)
-		tables, err = storedTables(set.schema), nil
-	}
-	if err != nil {
-		return err
-	}
-	maps.DeleteFunc(millis, func(id schema.TableID, _ int64) bool { return set.byID[id] == nil })
-	for _, def := range tables {
-		millis[def.ID] = s.opts.Now().UnixMilli()
-	}
-	s.replaced = make(map[schema.TableID]time.Time, len(millis))
-	for id, at := range millis {
-		s.replaced[id] = time.UnixMilli(at)
-	}
-	if len(tables) == 0 {
-		return nil
-	}
-	return replacedEnvelope.Write(s.opts.FS, name, codec.Append(nil, millis))
 }

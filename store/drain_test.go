@@ -81,14 +81,15 @@ func (o *offline) restore() {
 // check opens a store, and compares its rows and whether the table counts as replaced.
 func (o *offline) check(fs vfs.FS, rows string, replaced bool) {
 	o.t.Helper()
+	_, drained := fs.Stat("data/" + drainedName) // an earlier Open may have finished the restore
 	s, err := o.open(fs)
 	must(o.t, err)
 	defer s.Close()
 	if got := fmt.Sprint(values(o.t, s, o.def)); got != rows {
 		o.t.Errorf("got rows %s, want %s", got, rows)
 	}
-	if _, got := s.Replaced()[o.def.ID]; got != replaced {
-		o.t.Errorf("replaced is %t, want %t", got, replaced)
+	if got := s.Stats().TablesReplaced.Load() > 0; got != (replaced && drained == nil) {
+		o.t.Errorf("replaced is %t, want %t", got, !got)
 	}
 	if n := s.Stats().LogCorruptions.Load(); n > 0 {
 		o.t.Errorf("%d commit log corruptions", n)

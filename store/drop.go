@@ -23,6 +23,8 @@ type pendingDrops struct {
 	queue   []*droppedTable
 	pending map[schema.TableID]*droppedTable // queued or being removed
 	workers int
+	// sequences has the last SSTable number of each table that was removed since the store was opened.
+	sequences map[schema.TableID]uint64
 }
 
 // droppedTable is a table whose files are being removed.
@@ -40,7 +42,7 @@ func (d *pendingDrops) enqueue(n *dropRecord) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.pending == nil {
-		d.pending = make(map[schema.TableID]*droppedTable)
+		d.pending, d.sequences = map[schema.TableID]*droppedTable{}, map[schema.TableID]uint64{}
 	}
 	n.left.Store(int32(len(n.tables)))
 	for _, t := range n.tables {
@@ -76,19 +78,24 @@ func (d *pendingDrops) work() {
 		}
 		d.mu.Lock()
 		delete(d.pending, x.t.id)
+		d.sequences[x.t.id] = x.t.sequence.Load()
 		d.mu.Unlock()
 		close(x.removed)
 	}
 }
 
-// await waits until the files of a dropped table are removed.
-func (d *pendingDrops) await(id schema.TableID) {
+// await waits until the files of a dropped table are removed, except those that are still being read. It returns
+// the number of the table's last SSTable, or 0 if no table with that id was dropped.
+func (d *pendingDrops) await(id schema.TableID) (sequence uint64) {
 	d.mu.Lock()
 	x := d.pending[id]
 	d.mu.Unlock()
 	if x != nil {
 		<-x.removed
 	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.sequences[id]
 }
 
 // awaitAll waits for all tables that have been dropped until now.
@@ -197,6 +204,9 @@ func (t *table) detachView() (*view, commitlog.Position) {
 // removeDir removes the table's index entries and saved repair hashes, and then its directories if they are empty. A
 // directory remains if it still contains open SSTables, snapshots or an operator's own files.
 func (t *table) removeDir() error {
+	if t.store.table(t.id) != nil {
+		return nil // a new table with the same id uses the directories now
+	}
 	var errs []error
 	for _, dir := range t.dirs {
 		if err := errors.Join(vfs.RemoveAll(t.store.opts.FS, dir+"/"+index.DirName),

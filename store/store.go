@@ -146,8 +146,7 @@ type Store struct {
 
 	counterID counterID
 
-	drained  atomic.Bool                  // Drain has succeeded
-	replaced map[schema.TableID]time.Time // see Replaced
+	drained atomic.Bool // Drain has succeeded
 
 	memory          memtableMemory
 	compactors      compactors

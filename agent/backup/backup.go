@@ -53,6 +53,9 @@ type Backup struct {
 	monitor  monitor
 
 	noting lock.Mutex // held while the metadata is noted, so that the log has the epochs in order
+	// filled is guarded by noting. It has the tables that gained rows after the store had created or truncated them,
+	// and before the metadata was noted. That note must not stand for an empty base backup of them.
+	filled []schema.TableID
 
 	mu       sync.Mutex  // guards the fields below
 	applied  *meta.State // what the node serves, or is about to
@@ -100,16 +103,19 @@ func (b *Backup) Applied(s *meta.State) {
 	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
 	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
 		ArchiveBytes(before, b.opts.Self) == 0) {
-		b.note(chain.NoteMetadata(before, s))
+		b.note(chain.NoteMetadata(before, s, b.filled))
 	}
+	filled := b.filled
+	b.filled = nil
 	b.mu.Lock()
 	b.applied = s
 	b.mu.Unlock()
-	if limit == 0 || before == nil || before.Schema == s.Schema {
+	if limit == 0 || before == nil || before.Schema == s.Schema && filled == nil {
 		return
 	}
 	for _, t := range chain.Tables(s) {
-		if old := before.Schema.Table(t.ID); t.Published && (old == nil || old.Staged) {
+		if old := before.Schema.Table(t.ID); t.Published && (old == nil || old.Staged) ||
+			slices.Contains(filled, t.ID) {
 			b.Ingested(t)
 		}
 	}
@@ -119,7 +125,7 @@ func (b *Backup) Applied(s *meta.State) {
 func (b *Backup) noteAgain() {
 	b.noting.Lock()
 	defer b.noting.Unlock()
-	b.note(chain.NoteMetadata(nil, b.state()))
+	b.note(chain.NoteMetadata(nil, b.state(), nil))
 }
 
 // note appends to the commit log. A failure must not stop the node. It leaves a gap in the archive, so no restore
@@ -145,9 +151,15 @@ func (b *Backup) backsUp(t *schema.Table) bool {
 // Ingesting implements store.Listener.
 func (b *Backup) Ingesting(t *schema.Table, ranges []token.Range) {
 	// If backup is enabled just after this check, the first base backup waits for the store's lock and has the files.
-	if b.backsUp(t) {
-		b.note(chain.NoteBreak(t.ID, ranges))
+	if !b.backsUp(t) {
+		return
 	}
+	b.noting.Lock()
+	defer b.noting.Unlock()
+	if s := b.state(); s.Schema.Table(t.ID) == nil || s.TruncatedAt(t.ID) != b.opts.Committed().TruncatedAt(t.ID) {
+		b.filled = append(b.filled, t.ID)
+	}
+	b.note(chain.NoteBreak(t.ID, ranges))
 }
 
 // Ingested implements store.Listener.

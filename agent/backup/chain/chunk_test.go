@@ -15,7 +15,9 @@ import (
 	"helenus/store/vfs"
 )
 
-func position(n int) commitlog.Position { return commitlog.Position{Segment: 1 << 32, Offset: uint32(n)} }
+func position(n int) commitlog.Position {
+	return commitlog.Position{Segment: 1 << 32, Offset: uint32(n)}
+}
 
 // TestChunks archives a log that is larger than one chunk, with a gap in it, and reads it back up to a second.
 func TestChunks(t *testing.T) {

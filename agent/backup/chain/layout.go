@@ -159,15 +159,16 @@ type Metadata struct {
 }
 
 // NoteMetadata returns the note for a State. before is the State that the node used until now; it is nil if the node
-// has just started. The result leaves out the cluster's keys and its jobs.
-func NoteMetadata(before, s *meta.State) []byte {
+// has just started. filled are tables that have gained rows since the store applied s. The result leaves out the
+// cluster's keys and its jobs.
+func NoteMetadata(before, s *meta.State, filled []schema.TableID) []byte {
 	stored := *s
 	stored.Jobs, stored.Security, stored.PagingKey = nil, nil, meta.PagingKey{}
 	m := &Metadata{Epoch: s.Epoch, Content: s.ContentEpoch,
 		Layout: pack(nil, codec.Append(nil, layoutOf(s))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
 		truncated := s.TruncatedAt(t.ID)
-		if before != nil &&
+		if before != nil && !slices.Contains(filled, t.ID) &&
 			(truncated != before.TruncatedAt(t.ID) || before.Schema.Table(t.ID) == nil && !t.Published) {
 			m.Emptied = append(m.Emptied, Base{Table: t.ID, Truncated: truncated})
 		}
