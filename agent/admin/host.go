@@ -8,8 +8,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/shirou/gopsutil/v3/cpu"
 	"github.com/shirou/gopsutil/v3/disk"
@@ -19,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus/agent/history"
+	"helenus/internal/cgroup"
 	"helenus/internal/metrics"
 )
 
@@ -175,23 +174,12 @@ func traffic(loopback bool) (received, sent uint64, ok bool) {
 	return received, sent, ok
 }
 
-// MemoryBytes returns the memory available to this process: the machine's, or the cgroup limit if that is lower. It
-// returns 0 if neither can be read.
+// MemoryBytes returns the memory available to this process: the machine's, or the limit of its cgroup if that is lower.
+// It returns 0 if the machine's memory cannot be read.
 func MemoryBytes() int64 {
-	total := int64(0)
-	if v, err := mem.VirtualMemory(); err == nil {
-		total = int64(v.Total)
+	v, err := mem.VirtualMemory()
+	if err != nil {
+		return 0
 	}
-	for _, name := range []string{"/sys/fs/cgroup/memory.max", "/sys/fs/cgroup/memory/memory.limit_in_bytes"} {
-		text, err := os.ReadFile(name)
-		if err != nil {
-			continue
-		}
-		// "No limit" is "max" in cgroup v2, and a huge number in v1.
-		if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil &&
-			(total == 0 || n < total) {
-			total = n
-		}
-	}
-	return total
+	return cgroup.MemoryBytes(os.DirFS("/"), int64(v.Total))
 }

@@ -83,7 +83,8 @@ func TestLinux(t *testing.T) {
 		"proc/sys/net/ipv4/ip_local_reserved_ports":                  "7000,9042-9043\n",
 		"sys/fs/cgroup/system.slice/helenus.service/memory.swap.max": "max\n",
 		"proc/self/mountinfo": "2 1 8:2 / /no/such rw shared:2 - ext4 /dev/b rw\n1 0 8:1 / / rw - btrfs /dev/a rw\n" +
-			"3 2 8:3 / /no/such rw - xfs /dev/c rw\n4 1 0:9 / /no/such\\040disk rw - nfs4 host:/ rw\n",
+			"3 2 8:3 / /no/such rw - xfs /dev/c rw\n4 1 0:9 / /no/such\\040disk rw - nfs4 host:/ rw\n" +
+			"5 1 0:10 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw\n",
 	} {
 		root[name] = &fstest.MapFile{Data: []byte(text)}
 	}

@@ -3,11 +3,11 @@ package diagnose
 import (
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"strconv"
 	"strings"
 
+	"helenus/internal/cgroup"
 	"helenus/internal/report"
 )
 
@@ -31,20 +31,13 @@ func (l Linux) Describe() *report.System {
 		OpenFilesMax:      l.number("proc/self/limits", "Max open files"),
 		MemoryMaps:        int64(strings.Count(l.read("proc/self/maps"), "\n")),
 		MemoryMapsMax:     l.number("proc/sys/vm/max_map_count", ""),
-		SwapBytes:         l.number("proc/meminfo", "SwapTotal:") << 10,
+		SwapBytes:         cgroup.SwapBytes(l.root, l.number("proc/meminfo", "SwapTotal:")<<10),
 		SwappedBytes:      l.number("proc/self/status", "VmSwap:") << 10,
 		Swappiness:        l.number("proc/sys/vm/swappiness", ""),
 		ClockSynchronized: l.synchronized(),
 		EphemeralPorts: portRanges(
 			strings.Join(strings.Fields(l.read("proc/sys/net/ipv4/ip_local_port_range")), "-")),
 		ReservedPorts: portRanges(l.read("proc/sys/net/ipv4/ip_local_reserved_ports")),
-	}
-	// The process's cgroup, or any above it, may limit swap. The file says "max" if it does not.
-	for group := l.after("proc/self/cgroup", "0::"); group != ""; group, _ = path.Split(strings.TrimRight(group, "/")) {
-		limit, err := strconv.ParseInt(l.after(path.Join("sys/fs/cgroup", group, "memory.swap.max"), ""), 10, 64)
-		if err == nil {
-			s.SwapBytes = min(s.SwapBytes, limit)
-		}
 	}
 	return s
 }
