@@ -88,6 +88,8 @@ type Env struct {
 	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
 	// requests. nil runs it directly. See store.Options.
 	Background func(work func())
+	// Openers is how many more goroutines may open SSTables at startup. See store.Options.
+	Openers int
 	// ListenSocket listens on the Unix socket of the admin API. nil means that the node has none.
 	ListenSocket func(path string) (net.Listener, error)
 	// Members probes peers, as gossip's second source of liveness. nil uses memberlist.

@@ -55,6 +55,7 @@ import (
 	"helenus/agent/tracing"
 	"helenus/agent/views"
 	"helenus/agent/wire"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
@@ -375,16 +376,17 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 
 	viewWriter := &struct{ *coord.Coordinator }{} // set below
 	a.replica = replica.New(replica.Options{
-		Self:     self,
-		Store:    a.store,
-		Wire:     a.wire,
-		Log:      log,
-		Readers:  a.cfg.ConcurrentReads,
-		QueueMax: readQueueMax,
-		States:   &a.applied,
-		Behind:   a.members.Behind,
-		Computed: a.tables,
-		Views:    viewWriter,
+		Self:      self,
+		Store:     a.store,
+		Wire:      a.wire,
+		Log:       log,
+		Readers:   a.cfg.ConcurrentReads,
+		QueueMax:  readQueueMax,
+		Responses: budget.NewPool(a.budget.Child("responses to other nodes", a.cfg.InFlightBytesMax)),
+		States:    &a.applied,
+		Behind:    a.members.Behind,
+		Computed:  a.tables,
+		Views:     viewWriter,
 		Truncated: func(ctx context.Context, id schema.TableID) error {
 			return errors.Join(a.coord.Batchlog().Truncated(ctx, id), a.hints.Truncated(ctx, id))
 		},
@@ -532,6 +534,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Log:           log,
 		Panics:        a.panics,
 		Budget:        a.clients,
+		Responses:     budget.NewPool(a.budget.Child("responses to clients", a.cfg.InFlightBytesMax)),
 		PreparedText:  a.engine.PreparedText,
 		FrameBytesMax: int(a.cfg.FrameBytesMax),
 		InFlightBytes: int(min(a.cfg.InFlightPerAddrBytesMax, connectionBytesMax)),

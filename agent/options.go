@@ -84,6 +84,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		LogBytesMax:      cfg.CommitLogTotalBytes,
 		CommitLog:        log,
 		Background:       a.env.Background,
+		Openers:          a.env.Openers,
 		SetAside:         cfg.CommitLogReplayErrors == config.ReplaySetAside,
 		Compactors:       cfg.ConcurrentCompactors,
 		AutoSnapshot:     cfg.AutoSnapshot,

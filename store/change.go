@@ -1,12 +1,15 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
 	"math"
 	"reflect"
 	"slices"
+	"sync"
+	"sync/atomic"
 
 	"helenus/internal/cql/schema"
 	"helenus/store/commitlog"
@@ -40,27 +43,51 @@ func tablesNotIn(keyspaces, other map[string]*schema.Keyspace) (out []*schema.Ta
 func (s *Store) openTables() (replaced []*schema.Table, err error) {
 	first := s.tables.Load()
 	set := &tableSet{schema: first.schema, epoch: first.epoch, byID: make(map[schema.TableID]*table)}
-	for _, def := range storedTables(first.schema) {
-		var t *table
-		var differs bool
+	defs := storedTables(first.schema)
+	opened, differs := make([]*table, len(defs)), make([]bool, len(defs))
+	err = s.openEach(len(defs), func(i int) (err error) {
 		if s.dirs.drain == nil {
-			t, err = openTable(s, def)
+			opened[i], err = openTable(s, defs[i])
 		} else {
-			t, differs, err = s.openDrained(def, s.dirs.drain[def.ID])
+			opened[i], differs[i], err = s.openDrained(defs[i], s.dirs.drain[defs[i].ID])
 		}
-		if err != nil {
-			return nil, err
+		return err
+	})
+	for i, t := range opened {
+		if t != nil {
+			set.byID[t.id], set.sorted = t, append(set.sorted, t)
 		}
-		if differs {
-			replaced = append(replaced, def)
+		if differs[i] {
+			replaced = append(replaced, defs[i])
 		}
-		set.byID[def.ID] = t
-		set.sorted = append(set.sorted, t)
-		// Publish the set after each table, so that closeParts closes the opened tables if a later one fails to open.
-		s.tables.Store(set)
 	}
-	s.tables.Store(set)
-	return replaced, nil
+	s.tables.Store(set) // also after an error, so that closeParts closes the tables that were opened
+	return replaced, err
+}
+
+// openEach calls open with each number below n until a call fails, and returns the first error. A call runs on its own
+// goroutine if one of Options.Openers is free, and otherwise on the caller's, so open may itself call openEach.
+func (s *Store) openEach(n int, open func(i int) error) error {
+	var running sync.WaitGroup
+	var failed atomic.Bool
+	errs := make([]error, n)
+	for i := 0; i < n && !failed.Load(); i++ {
+		run := func() {
+			if errs[i] = open(i); errs[i] != nil {
+				failed.Store(true)
+			}
+		}
+		if !s.openers.TryAcquire(1) {
+			run()
+			continue
+		}
+		running.Go(func() {
+			defer s.openers.Release(1)
+			run()
+		})
+	}
+	running.Wait()
+	return cmp.Or(errs...)
 }
 
 // warnOfOrphanDirs warns about table directories that belong to no table. Such a directory may be left by a crash just

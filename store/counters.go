@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/metrics"
 	"helenus/store/row"
@@ -43,7 +44,7 @@ func (t *sampledTimer) shouldTime() bool {
 // Finish closes the result of Read and records the read in the table's Counters. err is the read's error; a read that
 // failed with ErrWouldBlock is not recorded, because it will be retried.
 func (s *Store) Finish(ps row.Partitions, err error) error {
-	if !errors.Is(err, ErrWouldBlock) {
+	if !errors.Is(err, ErrWouldBlock) && !errors.Is(err, budget.ErrNoMemory) {
 		countRead(ps)
 	}
 	return ps.Close()

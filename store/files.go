@@ -61,12 +61,16 @@ func (t *table) openFiles() error {
 				return fmt.Errorf("SSTable %s exists in both %s and %s: rename the files of one of them", d,
 					same[0].Dir(), dir)
 			}
-			f, err := t.openOrReplaceUnreadable(dir, d, s.opts.created(dir+"/"+d.File(sstable.Data)))
-			if err != nil {
-				return err
-			}
-			files = append(files, f)
 			t.skipSequence(d)
+		}
+		opened := make([]*sstable.Table, len(sets))
+		err = s.openEach(len(sets), func(i int) (err error) {
+			opened[i], err = t.openOrReplaceUnreadable(dir, sets[i], s.opts.created(dir+"/"+sets[i].File(sstable.Data)))
+			return err
+		})
+		files = append(files, slices.DeleteFunc(opened, func(f *sstable.Table) bool { return f == nil })...)
+		if err != nil {
+			return err
 		}
 	}
 	t.replaceView(func(v *view) *view { return &view{active: v.active, files: files} })

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"helenus"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
@@ -102,8 +104,11 @@ type Options struct {
 	// Background runs I/O-heavy work and returns when it is done. It may use a low-priority thread, so that requests
 	// take precedence. If it is nil, the work runs on the calling goroutine.
 	Background func(work func())
+	// Openers is how many more goroutines may open tables and SSTables. With 0 they are opened one after the other,
+	// which keeps simulations deterministic.
+	Openers int
 
-	limits sstable.Limits // for tests
+	limits sstable.Limits // Open sets WriterBytes; the rest is for tests
 	// tableBytes lets tests set the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
 	// table's own setting.
 	tableBytes       int64
@@ -122,6 +127,8 @@ type Store struct {
 	cache *cache.Cache
 	keys  *cache.Cache // positions of keys in SSTables; may be the same as cache
 	rows  *rowCache    // nil: there is no row cache
+
+	openers *semaphore.Weighted // see openEach
 
 	indexes   *index.Storage
 	hasher    *repairhash.Hasher
@@ -170,6 +177,9 @@ type tableSet struct {
 	sorted []*table // by id
 }
 
+// writerBytesMin keeps a node with little memory from cutting its SSTables into tiny pieces.
+const writerBytesMin = 8 << 20
+
 // ErrClosed is returned by calls after Close.
 var ErrClosed = errors.New("store: closed")
 
@@ -191,7 +201,9 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if opts.Second == nil {
 		opts.Second = func() (int64, uint32) { return opts.Now().Unix(), 0 }
 	}
-	s := &Store{opts: opts, began: time.Now()}
+	// A writer's memory is mostly one component, so all writers together stay near an eighth of the node's memory.
+	opts.limits.WriterBytes = max(opts.Budget.Limit()/8/int64(1+max(1, opts.Compactors)), writerBytesMin)
+	s := &Store{opts: opts, began: time.Now(), openers: semaphore.NewWeighted(int64(opts.Openers))}
 	s.memtableSwitch = newSharedMutex()
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory

@@ -13,23 +13,24 @@ type TableStats struct {
 	Table    *schema.Table
 	Counters *Counters // live; they keep changing
 
-	Files          int
-	OldFiles       int // SSTables in a format version that is no longer written
-	Levels         []int
-	LevelBytes     []int64 // size of the Data.db files of each level
-	Fanout         int     // fanout of leveled compaction; 0 with other strategies
-	Windowed       bool    // the strategy is time-window compaction
-	LongestSeconds int64   // the widest timestamp span of one SSTable
-	LargestFile    int64
-	FileBytes      int64 // on disk
-	DataBytes      int64 // uncompressed rows
-	RepairedBytes  int64 // on disk
-	PendingBytes   int64 // on disk, in pending incremental repairs
-	Memory         sstable.Memory
-	FalsePositives uint64
-	Sizes, Cells   []SizeBucket // histograms of bytes and cells per partition
-	Partitions     int64        // an estimate: a partition counts once per SSTable and memtable
-	Droppable      float64      // the fraction of cells that are purgeable tombstones
+	Files           int
+	OldFiles        int // SSTables in a format version that is no longer written
+	Levels          []int
+	LevelBytes      []int64 // size of the Data.db files of each level
+	Fanout          int     // fanout of leveled compaction; 0 with other strategies
+	Windowed        bool    // the strategy is time-window compaction
+	LongestSeconds  int64   // the widest timestamp span of one SSTable
+	LargestFile     int64
+	FileBytes       int64 // on disk
+	DataBytes       int64 // uncompressed rows
+	RepairedBytes   int64 // on disk
+	PendingBytes    int64 // on disk, in pending incremental repairs
+	Memory          sstable.Memory
+	FilterFileBytes int64
+	FalsePositives  uint64
+	Sizes, Cells    []SizeBucket // histograms of bytes and cells per partition
+	Partitions      int64        // an estimate: a partition counts once per SSTable and memtable
+	Droppable       float64      // the fraction of cells that are purgeable tombstones
 
 	MemtableCells, MemtableBytes, MemtableMapped int64
 	Flushes                                      uint64
@@ -104,6 +105,7 @@ func (t *table) stats(v *view) TableStats {
 		out.Memory.Summary += memory.Summary
 		out.Memory.Compression += memory.Compression
 		out.Memory.Checksums += memory.Checksums
+		out.FilterFileBytes += f.FilterFileBytes()
 		out.FalsePositives += f.FalsePositives()
 		out.Partitions += f.Keys()
 		out.Sizes, out.Cells = merge(out.Sizes, &m.PartitionSizes), merge(out.Cells, &m.PartitionCells)

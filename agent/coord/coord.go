@@ -204,6 +204,7 @@ func (c *Coordinator) Read(r *Read) {
 		return
 	}
 	r.c, r.began, r.keepSpares, r.Command.Cancel = c, c.deadlines.now(), false, r
+	r.Command.Memory = r.Memory
 	c.startRead(r)
 }
 

@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/agent/wire"
+	"helenus/internal/budget"
 	"helenus/internal/ring"
 	"helenus/store/row"
 )
@@ -207,6 +208,10 @@ func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 		return nextStep{unused: g.clearLocked()}
 	}
 	s.took = took
+	if m, ok := call.Response.(*replica.ReadResponse); ok && call.Err == nil &&
+		!g.command.Memory.Cover(int(g.charged)+len(m.Data)) {
+		return g.endLocked(budget.ErrNoMemory)
+	}
 	s.noteLocked(call)
 	return g.proceedLocked(send)
 }

@@ -553,6 +553,73 @@ func TestConcurrentPartsShareMemory(t *testing.T) {
 	})
 }
 
+// TestReadsWaitForMemory starts reads while the pools of the coordinator and of the replicas are taken. They must wait
+// and succeed, or fail as overloaded if the memory does not come in time.
+func TestReadsWaitForMemory(t *testing.T) {
+	const readers, rows = 8, 6
+	var budgets [3]*budget.Budget // of the two replicas and of the coordinator
+	var pools [3]*budget.Pool
+	for i := range pools {
+		budgets[i] = budget.New("responses", 1<<20)
+		pools[i] = budget.NewPool(budgets[i])
+	}
+	runServing(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"},
+		replica: func(i int, o *replica.Options) { o.Responses = pools[i] }}, func(c *nodes) {
+		for i := range 2 * rows {
+			c.applyAt(i%2, "ks", fmt.Sprintf("partition 1\nrow %d live=5 v=%s@5", i/2, strings.Repeat("x", 100<<10)))
+		}
+		results := make(chan error, readers)
+		read := func() {
+			var claim budget.Claim
+			claim.SetPool(pools[2])
+			o := &countedRows{c: c.command("ks", 1), done: make(chan struct{}, 2)}
+			r := &Read{State: c.state, Consistency: helenus.All, Command: o.c, Done: o, Memory: &claim}
+			c.all[0].coord.Read(r)
+			<-o.done
+			if claim.Close(); r.Err == nil && o.rows != rows {
+				r.Err = fmt.Errorf("%d rows", o.rows)
+			}
+			results <- r.Err
+		}
+		take := func(p *budget.Pool) *budget.Claim {
+			var all budget.Claim
+			all.SetPool(p)
+			all.Cover(1 << 30)
+			return &all
+		}
+		for i, pool := range pools {
+			all := take(pool)
+			for range readers {
+				go read()
+			}
+			if time.Sleep(100 * time.Millisecond); len(results) > 0 {
+				t.Errorf("a read ended although pool %d was taken: %v", i, <-results)
+				go read()
+			}
+			all.Close()
+			for range readers {
+				if err := <-results; err != nil {
+					t.Errorf("after waiting for pool %d: %v", i, err)
+				}
+			}
+			synctest.Wait()
+		}
+		all := take(pools[2])
+		read()
+		var e *helenus.Error
+		if err := <-results; !errors.As(err, &e) || e.Code != helenus.CodeOverloaded {
+			t.Errorf("without memory: %v", err)
+		}
+		all.Close()
+		synctest.Wait()
+		for i, b := range budgets {
+			if b.Used() != 0 {
+				t.Errorf("%d bytes of pool %d are still held", b.Used(), i)
+			}
+		}
+	})
+}
+
 // TestAllMissing is scenario 24: many rows on one of two replicas.
 func TestAllMissing(t *testing.T) {
 	runServing(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"}}, func(c *nodes) {

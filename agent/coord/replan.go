@@ -1,12 +1,14 @@
 package coord
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
 
 	"helenus"
 	"helenus/agent/replica"
+	"helenus/internal/budget"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
@@ -114,8 +116,13 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 }
 
 // retryRead plans a read again if that can help, and returns false if err is final. It helps if the replicas have
-// changed. It also helps, once, if a range read failed at a replica that is down; see rangeParts.keepSpares.
+// changed. It also helps, once, if a range read failed at a replica that is down; see rangeParts.keepSpares. A read
+// that lacked memory is started again when it has got it.
 func (c *Coordinator) retryRead(r *Read, err error) bool {
+	if errors.Is(err, budget.ErrNoMemory) {
+		c.background.Go(func() { c.awaitMemory(r) })
+		return true
+	}
 	if err != nil && r.Command.Keys == nil && !r.keepSpares && metDeadReplica(err) {
 		r.keepSpares, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: a replica is down")
@@ -137,6 +144,26 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 	})
 	return true
+}
+
+// awaitMemory blocks until the memory for a read's response is available, and then starts the read again.
+func (c *Coordinator) awaitMemory(r *Read) {
+	defer c.opts.Panics.Contain("coord")
+	r.Trace.Event("Waiting for memory for the response")
+	// A new, empty result makes the owner drop the rows that it has, which nothing pays for during the wait.
+	if err := r.passPartitions(row.NoPartitions()); err != nil {
+		c.readDone(r, err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), r.deadline()-c.deadlines.now())
+	defer cancel()
+	if r.Memory.Wait(ctx) != nil {
+		c.readDone(r, helenus.Errorf(helenus.CodeOverloaded, "Timed out waiting for memory for a large response. Read "+
+			"less at a time, or raise native_transport_max_request_data_in_flight or memory_limit."))
+		return
+	}
+	r.Tombstones = 0
+	c.startRead(r)
 }
 
 // metDeadReplica reports whether a read has failed at a replica that could not be reached.

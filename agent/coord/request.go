@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/budget"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
@@ -74,6 +75,8 @@ type Read struct {
 	Done        ReadOwner
 	// Abandoned is set when nobody waits for the result any more. It may be nil.
 	Abandoned *atomic.Bool
+	// Memory, if not nil, becomes the command's Memory. When it cannot grow, the read waits for it and starts again.
+	Memory *budget.Claim
 	// Tombstones is set at the end to the highest number of tombstones that any remote replica scanned. The owner must
 	// count the tombstones of a local read itself.
 	Tombstones int

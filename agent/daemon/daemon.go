@@ -150,6 +150,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),
 			Background:   background,
+			Openers:      runtime.GOMAXPROCS(0),
 			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),
 			Reload:       reload,

@@ -180,6 +180,7 @@ func (f *fakeReplica) selected(c *row.Command) []*row.Buffered {
 }
 
 func (f *fakeReplica) Read(r *Read) {
+	r.Command.Memory = r.Memory
 	f.run(func() {
 		kept := f.selected(r.Command)
 		if f.elsewhere {

@@ -279,7 +279,7 @@ func (r *selectRun) writeGroup(x *execution) error {
 	if err := r.writeRow(x); err != nil || r.pageRows > 0 {
 		return err
 	}
-	return x.checkResultSize(x.req.Out.SizeBytes())
+	return x.checkResultSize(r.sizeBytes)
 }
 
 // endGroups writes the last group. Without GROUP BY, a group is written even if there were no rows.

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/budget"
+
 	"helenus"
 )
 
@@ -41,6 +43,37 @@ func TestUnpagedResultsAreBounded(t *testing.T) {
 			!strings.Contains(res.Err.Message, "set a page size")) {
 			t.Errorf("%s in pages of %d: %d rows, error %v", tt.text, tt.pageSize, len(out.rows), res.Err)
 		}
+	}
+}
+
+// TestPagesEndWithoutMemory reads while the pool for responses is taken. A page ends early, and an unpaged result
+// fails with the error on which the coordinator waits.
+func TestPagesEndWithoutMemory(t *testing.T) {
+	const rows = 20
+	to, pool := session(t), budget.NewPool(budget.New("responses", 1<<20))
+	mustRun(t, to, "CREATE TABLE p (k int, c int, v text, PRIMARY KEY (k, c))")
+	for i := range rows {
+		mustRun(t, to, fmt.Sprintf("INSERT INTO p (k, c, v) VALUES (0, %d, '%s')", i, strings.Repeat("x", 10_000)))
+	}
+	read := func(pageSize int) (int, *helenus.Error) {
+		var claim budget.Claim
+		claim.SetPool(pool)
+		defer claim.Close()
+		out, res := to.execute(&Request{Session: &to.session, Verb: VerbQuery, Text: "SELECT v FROM p", Memory: &claim,
+			Params: Params{Consistency: helenus.One, PageSize: pageSize}})
+		return len(out.rows), res.Err
+	}
+	if n, err := read(100); n != rows || err != nil {
+		t.Errorf("with memory: %d rows, %v", n, err)
+	}
+	var all budget.Claim
+	all.SetPool(pool)
+	all.Cover(1 << 30)
+	if n, err := read(100); n != 6 || err != nil { // 6 rows fit into the 64 KiB that need no claim
+		t.Errorf("without memory: %d rows, %v", n, err)
+	}
+	if _, err := read(0); err == nil || err.Message != budget.ErrNoMemory.Error() {
+		t.Errorf("unpaged, without memory: %v", err)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"helenus/agent/auth"
 	"helenus/agent/query/ddlplan"
 	"helenus/agent/query/expr"
+	"helenus/internal/budget"
 )
 
 // Session is the state of one client connection. Only USE changes Keyspace; the connection
@@ -99,6 +100,7 @@ type Request struct {
 	Batch            []BatchItem
 	Trace            *Trace // nil unless the client asked for tracing
 	Out              RowWriter
+	Memory           *budget.Claim // pays for the rows of a SELECT; may be nil
 	Owner            RequestOwner
 
 	Result Result

@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/agent/query/expr"
+	"helenus/internal/budget"
 	"helenus/store/row"
 )
 
@@ -30,6 +31,7 @@ type selectRun struct {
 
 	// Each call of consume resets the fields below.
 	rows        int // rows in this page
+	sizeBytes   int // their size
 	inPartition int // rows or groups returned from this partition
 	group       groupRun
 	sorted      []sortedRow
@@ -71,7 +73,7 @@ func (p *selectPlan) start(x *execution) {
 		return
 	}
 	x.read = Read{Command: &r.command, State: x.state, Consistency: r.level, Trace: x.req.Trace, Done: r,
-		Abandoned: &x.req.Session.Closed}
+		Abandoned: &x.req.Session.Closed, Memory: x.req.Memory}
 	x.engine.opts.Coordinator.Read(&x.read)
 }
 
@@ -307,7 +309,7 @@ func (r *selectRun) continueFrom(x *execution) error {
 func (r *selectRun) startResult(x *execution) {
 	x.req.Out.Begin(r.plan.resultMetadata, x.req.Params.SkipMetadata, x.metadataChanged)
 	r.rows, r.inPartition, r.hasNextPage, r.sorted, r.sortedBytes = 0, 0, false, nil, 0
-	r.group = groupRun{}
+	r.group, r.sizeBytes = groupRun{}, 0
 }
 
 // consume reads partitions and writes their rows until the page is full.
@@ -400,8 +402,11 @@ func (r *selectRun) takeRow(x *execution) error {
 		r.hasNextPage = r.pageFull(x) && r.mayHaveMore()
 		return nil
 	}
-	return x.checkResultSize(x.req.Out.SizeBytes())
+	return x.checkResultSize(r.sizeBytes)
 }
+
+// shortPageBytes is the size below which a page does not end for lack of memory.
+const shortPageBytes = 32 << 10
 
 // mayHaveMore reports whether rows may follow the page that ends here. As in Cassandra, it does not look ahead: clients
 // expect a paging state with a full page, and finding the next match may take long.
@@ -413,9 +418,10 @@ func (r *selectRun) mayHaveMore() bool {
 	return len(keys) == 0 || !r.pageEnd.partitionDone || !bytes.Equal(keys[len(keys)-1].Bytes, r.pageEnd.key)
 }
 
-// pageFull reports whether the page cannot take another row.
+// pageFull reports whether the page cannot take another row. That includes a lack of memory for a row of average size.
 func (r *selectRun) pageFull(x *execution) bool {
-	return r.pageRows > 0 && (r.rows >= r.pageRows || x.req.Out.SizeBytes() > x.engine.opts.Limits.PageBytesMax)
+	return r.pageRows > 0 && (r.rows >= r.pageRows || r.sizeBytes > x.engine.opts.Limits.PageBytesMax ||
+		r.sizeBytes > shortPageBytes && !r.command.Memory.Cover(r.sizeBytes+r.sizeBytes/r.rows))
 }
 
 // checkResultSize limits the size of an unpaged result.
@@ -436,6 +442,9 @@ func (r *selectRun) writeRow(x *execution) error {
 		x.req.Out.Cell(v.Bytes)
 	}
 	x.req.Out.EndRow()
+	if r.sizeBytes = x.req.Out.SizeBytes(); !r.command.Memory.Cover(r.sizeBytes) {
+		return budget.ErrNoMemory
+	}
 	return nil
 }
 
@@ -467,11 +476,15 @@ func (r *selectRun) keepForSorting(x *execution, order []byte) error {
 		r.sortedBytes += cellOverheadBytes + len(v.Bytes)
 	}
 	r.sorted = append(r.sorted, kept)
+	if !r.command.Memory.Cover(r.sortedBytes) {
+		return budget.ErrNoMemory
+	}
 	return x.checkResultSize(r.sortedBytes)
 }
 
 // finish ends the request after the last partition.
 func (r *selectRun) finish(x *execution, err error) {
+	r.command.Memory = nil // The read has ended and cannot start again, so the last group must not ask for memory.
 	if err == nil && r.plan.group != nil {
 		err = r.endGroups(x)
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"math"
 	"time"
@@ -8,6 +9,7 @@ import (
 	"helenus"
 	"helenus/agent/wire"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
@@ -143,6 +145,7 @@ type servedRead struct {
 	reader  row.CommandReader
 	command *row.Command
 	answer  row.Response
+	memory  budget.Claim
 	reply   ReadResponse
 }
 
@@ -151,6 +154,7 @@ func (r *Replica) newServedRead() *servedRead {
 		return s
 	}
 	s := &servedRead{r: r}
+	s.memory.SetPool(r.opts.Responses)
 	s.find = func(id schema.TableID) *schema.Table { return s.state.Schema.Table(id) }
 	return s
 }
@@ -172,9 +176,11 @@ func (r *Replica) serveRead(q *wire.Request) {
 		r.readComputed(s.command, s)
 		return
 	}
-	s.command.Cancel = s
-	r.Read(q.Message.(*ReadRequest).Epoch, s.command, s)
+	s.command.Cancel, s.command.Memory = s, &s.memory
+	s.start()
 }
+
+func (s *servedRead) start() { s.r.Read(s.request.Message.(*ReadRequest).Epoch, s.command, s) }
 
 func (s *servedRead) decode() (err error) {
 	defer assert.Recover(&err)
@@ -217,10 +223,30 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 const tombstonesMaxDefault = 100000
 
 // ReadDone implements ReadOwner.
-func (s *servedRead) ReadDone(err error) { s.finish(err) }
+func (s *servedRead) ReadDone(err error) {
+	if errors.Is(err, budget.ErrNoMemory) && s.r.ctx.Err() == nil {
+		s.r.wg.Go(s.awaitMemory)
+		return
+	}
+	s.finish(err)
+}
+
+// awaitMemory blocks until the memory for the response is available, and then starts the read again.
+func (s *servedRead) awaitMemory() {
+	defer s.r.opts.Panics.Contain("replica")
+	s.answer = row.Response{} // nothing pays for it during the wait
+	ctx, cancel := context.WithDeadline(s.r.ctx, s.request.Deadline())
+	defer cancel()
+	if s.memory.Wait(ctx) != nil {
+		s.finish(errAbandoned)
+		return
+	}
+	s.start()
+}
 
 func (s *servedRead) finish(err error) {
 	q, r := s.request, s.r
+	q.Held = s.memory.End()
 	var caught *assert.Panic
 	if errors.As(err, &caught) {
 		r.opts.Panics.Report(caught, "where", "replica", "from", q.From.String(), "table", s.table())

@@ -19,6 +19,7 @@ import (
 
 	"helenus"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/store"
@@ -75,6 +76,9 @@ type Options struct {
 	// more may wait; further reads are refused as Overloaded.
 	Readers  int
 	QueueMax int
+	// Responses pays for large responses to coordinators until they have been written. It may be nil. It must not be
+	// the Pool of a coordinator, which holds its memory while it waits for replicas.
+	Responses *budget.Pool
 	// TombstonesMax is how many tombstones a read for a coordinator may scan before it fails. 0 means Cassandra's
 	// default for tombstone_failure_threshold.
 	TombstonesMax int

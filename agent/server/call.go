@@ -7,6 +7,7 @@ import (
 	"helenus"
 	"helenus/agent/query"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/proto"
 )
@@ -25,6 +26,7 @@ type call struct {
 	names    []string
 	response []byte
 	rows     rowWriter
+	memory   budget.Claim
 	extras   proto.Extras
 	traced   func()
 	warning  string // backpressure warning, sent before the engine's warnings
@@ -96,7 +98,7 @@ func (k *call) fill(e proto.Envelope) {
 	d, r := &k.decoded, &k.request
 	r.Session, r.Owner = &k.conn.session, k
 	k.rows.call = k
-	r.Out = &k.rows
+	r.Out, r.Memory = &k.rows, &k.memory
 	switch e.Op {
 	case proto.OpQuery:
 		r.Verb = query.VerbQuery
@@ -218,6 +220,7 @@ func (k *call) abandon(err *helenus.Error) {
 	c := k.conn
 	c.server.stats.Errors.Add(1)
 	c.deliver(k, proto.OpError, proto.AppendError(nil, c.version, err), nil)
+	k.memory.Close()
 }
 
 // send queues the response and returns the call to the pool. It never waits for the client, because it may run on a
@@ -234,6 +237,9 @@ func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras)
 	defer c.mu.Unlock()
 	c.inFlight--
 	c.bodies -= k.cost
+	if c.queued.Add(k.memory.End()); c.closed {
+		c.queued.Release()
+	}
 	c.appendLocked(proto.Header{Version: c.version, Response: true, Stream: k.stream, Op: op}, answer, x)
 	c.wakeWriterLocked()
 	if c.closed {

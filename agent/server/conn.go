@@ -19,6 +19,7 @@ import (
 	"helenus/agent/auth"
 	"helenus/agent/query"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/cql/proto"
 )
 
@@ -64,16 +65,17 @@ type conn struct {
 	mu        sync.Mutex // guards what follows
 	cond      *sync.Cond // only the reader waits on this
 	out       *proto.Writer
-	inFlight  int    // requests
-	bodies    int    // bytes charged for requests in flight
-	unwritten int    // bytes taken from out but not yet written to the socket
-	charged   int    // bytes charged to the budget, never less than owedLocked
-	reported  int    // the value of inFlight last added to the server's stats
-	spare     []byte // buffer for the next write
-	writing   bool   // a goroutine is in writeLocked
-	draining  bool   // the reader is starting requests, and will flush their responses afterwards
-	closed    bool   // nothing is appended or written any more
-	gone      bool   // nc is closed
+	inFlight  int         // requests
+	bodies    int         // bytes charged for requests in flight
+	unwritten int         // bytes taken from out but not yet written to the socket
+	charged   int         // bytes charged to the budget, never less than owedLocked
+	reported  int         // the value of inFlight last added to the server's stats
+	queued    budget.Held // pays for the large responses in out
+	spare     []byte      // buffer for the next write
+	writing   bool        // a goroutine is in writeLocked
+	draining  bool        // the reader is starting requests, and will flush their responses afterwards
+	closed    bool        // nothing is appended or written any more
+	gone      bool        // nc is closed
 
 	wake chan struct{} // wakes the writer goroutine
 
@@ -402,6 +404,7 @@ func (c *conn) close() {
 	c.mu.Lock()
 	was := c.gone
 	c.closed, c.gone = true, true
+	c.queued.Release()
 	c.cond.Signal()
 	c.mu.Unlock()
 	if !was {

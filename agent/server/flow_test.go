@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"helenus/agent/query"
+	"helenus/internal/budget"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 )
@@ -171,6 +172,37 @@ func TestClientThatNeverReads(t *testing.T) {
 			h.Errorf("%d connections, want 1 after the timeout", n)
 		}
 		h.wantQuiet()
+	})
+}
+
+// TestResponsesAreHeldUntilWritten checks that a result's memory returns to the pool only when the client has read the
+// result or has gone away.
+func TestResponsesAreHeldUntilWritten(t *testing.T) {
+	responses := budget.New("responses", 64<<20)
+	inBubble(t, func(o *Options) {
+		inner := o.Engine
+		o.Responses = budget.NewPool(responses)
+		o.Engine = engineFunc(func(r *query.Request) {
+			r.Memory.Cover(1_000_000)
+			inner.Execute(r)
+		})
+	}, func(h *harness) {
+		for _, reads := range []bool{true, false} {
+			nc := h.raw("10.0.0.1")
+			send(nc, queries(2, "rows 1 1000000"))
+			if synctest.Wait(); responses.Used() < 1_000_000 {
+				h.Errorf("unread results hold %d bytes", responses.Used())
+			}
+			if reads {
+				h.readAnswers(nc, 2)
+			} else {
+				nc.Close()
+			}
+			if synctest.Wait(); responses.Used() != 0 {
+				h.Errorf("client reads: %t; %d bytes are still held", reads, responses.Used())
+			}
+			nc.Close()
+		}
 	})
 }
 

@@ -29,8 +29,10 @@ func (c *conn) writeLocked() {
 	for !c.closed && c.out.Len() > 0 {
 		b := c.out.Take(c.spare)
 		c.unwritten = len(b)
+		held := c.queued.Take()
 		c.mu.Unlock()
 		err := c.write(b)
+		held.Release()
 		if err != nil {
 			c.logError(err)
 			c.close()

@@ -68,6 +68,8 @@ type Options struct {
 	Log     *slog.Logger
 	Panics  *assert.Panics // counts and logs panics in requests; may be nil
 	Budget  *budget.Budget // memory for the requests and responses of all connections
+	// Responses pays for large results from their first row until they have been written. It may be nil.
+	Responses *budget.Pool
 
 	// TLS returns the configuration for a new connection. If it is nil, connections are unencrypted. TLSOptional also
 	// accepts unencrypted connections on the same port.
@@ -139,7 +141,11 @@ func New(opts Options) *Server {
 	}
 	s := &Server{opts: opts, conns: make(map[*conn]struct{}), hosts: make(map[netip.Addr]*host), now: clock.Cheap()}
 	s.SetLimits(opts.Limits)
-	s.calls.New = func() any { return new(call) }
+	s.calls.New = func() any {
+		k := new(call)
+		k.memory.SetPool(opts.Responses)
+		return k
+	}
 	return s
 }
 

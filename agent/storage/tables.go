@@ -102,6 +102,7 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 		UnrepairedBytes:      f.FileBytes - f.RepairedBytes - f.PendingBytes,
 		PendingRepairBytes:   f.PendingBytes,
 		FilterFalsePositives: f.FalsePositives,
+		FilterFileBytes:      f.FilterFileBytes,
 		FilterBytes:          f.Memory.Filter,
 		SummaryBytes:         f.Memory.Summary,
 		CompressionBytes:     f.Memory.Compression,

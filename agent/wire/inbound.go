@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/internal/acceptor"
+	"helenus/internal/budget"
 )
 
 // inbound is a connection that another node has opened: requests come in and responses go out. Fields that are neither
@@ -35,6 +36,7 @@ type inbound struct {
 	room      *sync.Cond // only the reader waits here
 	work      *sync.Cond // only the writer waits here
 	out       []byte
+	queued    budget.Held // pays for the large responses in out
 	spare     []byte
 	blocks    []*Block // responses to write after c.out, without copying them into it
 	unwritten int      // bytes taken from c.out or queued in c.blocks, but not yet written
@@ -407,6 +409,9 @@ func (c *inbound) coverLocked(n int) bool {
 func (c *inbound) owedLocked() int { return c.bodies + len(c.out) + c.unwritten }
 
 func (c *inbound) settleLocked() {
+	if c.closed {
+		c.queued.Release()
+	}
 	if d := c.charged - c.owedLocked(); d > 0 {
 		c.w.opts.Budget.Release(int64(d))
 		c.charged -= d
@@ -452,6 +457,7 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 	} else if !c.closed {
 		c.blocks, c.unwritten = append(c.blocks, b), c.unwritten+size
 	}
+	c.queued.Add(r.Held.Take())
 	if !c.draining && !c.writing {
 		c.work.Signal()
 	}
@@ -504,7 +510,9 @@ func (c *inbound) writeLocked() {
 		}
 		if b := c.out; len(b) > 0 {
 			c.out, c.spare, c.unwritten = c.spare[:0], nil, c.unwritten+len(b)
+			held := c.queued.Take()
 			c.sendLocked(b)
+			held.Release()
 			if cap(b) <= 2*keepBytes {
 				c.spare = b
 			}

@@ -6,6 +6,7 @@ import (
 
 	"helenus"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 )
 
 // Request is an incoming request. Its handler ends it by calling exactly one of Reply, Fail and Drop, and must not use
@@ -13,6 +14,8 @@ import (
 type Request struct {
 	Message Message // valid until the request is ended
 	From    helenus.HostID
+	// Held may be set by the handler. It is released when the response has been written or dropped.
+	Held budget.Held
 
 	w        *Wire
 	verb     *verb
@@ -141,6 +144,7 @@ func (r *Request) release() {
 		r.body = nil
 	}
 	r.enc.shrink()
+	r.Held.Release()
 	r.Message, r.verb, r.call, r.conn = nil, nil, nil, nil
 	w.requests.Put(r)
 }

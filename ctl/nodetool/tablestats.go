@@ -111,7 +111,7 @@ func tableStats() []tableStat {
 			whole(func(t *stats) int64 { return int64(t.FilterFalsePositives) }), "", false},
 		{"bloom_filter_false_ratio", "Bloom filter false ratio",
 			fraction(func(t *stats) float64 { return t.FilterFalseRatio }), "%.5f", false},
-		{"bloom_filter_space_used", "Bloom filter space used", whole(filterFiles), "", true},
+		{"bloom_filter_space_used", "Bloom filter space used", whole(func(t *stats) int64 { return t.FilterFileBytes }), "", true},
 		{"bloom_filter_off_heap_memory_used", "Bloom filter off heap memory used",
 			whole(func(t *stats) int64 { return t.FilterBytes }), "", true},
 		{"index_summary_off_heap_memory_used", "Index summary off heap memory used",
@@ -135,16 +135,6 @@ func tableStats() []tableStat {
 		{"droppable_tombstone_ratio", "Droppable tombstone ratio",
 			fraction(func(t *stats) float64 { return t.DroppableRatio }), "%.5f", false},
 	}
-}
-
-// filterHeaderBytes is the size of the header before the bit set in each Filter.db.
-const filterHeaderBytes = 8
-
-func filterFiles(t *report.TableStats) int64 {
-	if t.FilterBytes == 0 {
-		return 0
-	}
-	return t.FilterBytes + filterHeaderBytes*int64(t.SSTables)
 }
 
 func offHeap(t *report.TableStats) int64 {

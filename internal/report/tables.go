@@ -58,8 +58,9 @@ type TableStats struct {
 
 	FilterFalsePositives uint64  `json:"filter_false_positives"`
 	FilterFalseRatio     float64 `json:"filter_false_ratio"`
+	FilterFileBytes      int64   `json:"filter_file_bytes"`
 	// FilterBytes, SummaryBytes and CompressionBytes are the memory used by Bloom filters, index summaries and
-	// compression metadata.
+	// compression metadata outside the block cache.
 	FilterBytes      int64 `json:"filter_bytes"`
 	SummaryBytes     int64 `json:"summary_bytes"`
 	CompressionBytes int64 `json:"compression_bytes"`

@@ -106,7 +106,7 @@ func (c *Cache) Reserve(k Key, size int) Handle {
 		}
 		s.mu.Unlock()
 	}
-	return Handle{data: make([]byte, size)}
+	return Uncached(make([]byte, size))
 }
 
 // Insert publishes a reserved and filled block under k and returns it. If another goroutine inserted k first, it
@@ -184,6 +184,9 @@ func (c *Cache) Close() {
 	for i := range c.shards {
 		s := &c.shards[i]
 		s.mu.Lock()
+		for i := range s.views {
+			s.unlinkLocked(i)
+		}
 		for _, sl := range s.slabs {
 			unmap(sl.mem)
 			c.budget.Release(int64(c.slabSize))
@@ -199,6 +202,9 @@ type Handle struct {
 	slot  int32
 	data  []byte
 }
+
+// Uncached returns a Handle for a block on the Go heap.
+func Uncached(block []byte) Handle { return Handle{data: block} }
 
 // Bytes returns the block, valid until Release.
 func (h *Handle) Bytes() []byte { return h.data }

@@ -23,6 +23,7 @@ type shard struct {
 	hands      [slabClasses]hand
 	nextVictim int // the last slab considered for reassignment
 	use        [slabClasses]classUsage
+	views      map[int32]*view // by slot, for the blocks that have a Shortcut
 
 	hits, misses, evictions uint64
 }
@@ -38,6 +39,7 @@ type slot struct {
 	pins   int32
 	cached bool // the block is listed in shard.entries
 	recent bool // the CLOCK reference bit
+	linked bool // the block is listed in shard.views
 }
 
 // classUsage measures how well a size class uses its slabs; see takeSlabLocked.
@@ -63,7 +65,7 @@ type hand struct {
 
 func (s *shard) init(c *Cache) {
 	s.cache = c
-	s.entries = make(map[Key]int32)
+	s.entries, s.views = make(map[Key]int32), make(map[int32]*view)
 	s.slots, s.unused, s.slabs = nil, nil, nil
 	s.free = [slabClasses][]int32{}
 	s.hands = [slabClasses]hand{}
@@ -93,6 +95,9 @@ func (s *shard) allocLocked(class int) int32 {
 		// Try to take a slab from another class after every two slabs' worth of evictions.
 		if h.evictions > 2*(s.cache.slabSize>>class) || !s.evictLocked(class) {
 			h.evictions = 0
+			for i := range s.views {
+				s.collectHitsLocked(i)
+			}
 			if !s.takeSlabLocked(class) && !s.evictLocked(class) {
 				return noSlot
 			}
@@ -166,6 +171,9 @@ func (s *shard) evictLocked(class int) bool {
 		if at.pins > 0 || !at.cached {
 			continue
 		}
+		if at.linked {
+			s.collectHitsLocked(i)
+		}
 		if at.recent {
 			at.recent = false
 			continue
@@ -183,6 +191,9 @@ func (s *shard) dropLocked(i int32) {
 	at := &s.slots[i]
 	delete(s.entries, at.key)
 	at.cached = false
+	if at.linked {
+		s.unlinkLocked(i)
+	}
 	if at.pins == 0 {
 		s.freeLocked(i)
 	}

@@ -39,8 +39,9 @@ type Info struct {
 	Pending    [16]byte // the pending repair session, if any
 	Full       bool     // see sstable.Table.Full
 	Busy       bool     // part of another task, or corrupt
-	// Samples are the token prefixes of a sample of the SSTable's keys, taken at regular intervals.
-	Samples []uint64
+	// Samples returns the token prefixes of a sample of the SSTable's keys, taken at regular intervals. It may read
+	// from disk, and may be nil.
+	Samples func() []uint64
 }
 
 // InfoOf describes an open SSTable. gcBefore gives, by token, the time before which tombstones are purgeable.
@@ -62,7 +63,7 @@ func InfoOf(t *sstable.Table, gcBefore token.Times) Info {
 		Created:      t.Created(),
 		RepairedAt:   t.RepairedAt(),
 		Pending:      t.PendingRepair(),
-		Samples:      t.SampledPrefixes(),
+		Samples:      t.SampledPrefixes,
 		Full:         t.Full(),
 	}
 }

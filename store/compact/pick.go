@@ -277,19 +277,20 @@ func worthRewriting(t *Info, all []Info, s State, o Options) bool {
 	if len(others) == 0 {
 		return true
 	}
-	if len(t.Samples) < 2 {
-		return false
-	}
-	return fractionOutside(t, others)*t.Droppable > o.TombstoneThreshold
+	return t.Samples != nil && fractionOutside(t.Samples(), others)*t.Droppable > o.TombstoneThreshold
 }
 
-// fractionOutside estimates the fraction of t's keys that lie outside the key ranges of all others.
-func fractionOutside(t *Info, others []Info) float64 {
+// fractionOutside estimates the fraction of an SSTable's keys that lie outside the key ranges of all others. It
+// returns 0 if there are too few samples to tell.
+func fractionOutside(samples []uint64, others []Info) float64 {
+	if len(samples) < 2 {
+		return 0
+	}
 	outside := 0
-	for _, p := range t.Samples {
+	for _, p := range samples {
 		if !slices.ContainsFunc(others, func(o Info) bool { return o.First.Prefix <= p && p <= o.Last.Prefix }) {
 			outside++
 		}
 	}
-	return float64(outside) / float64(len(t.Samples))
+	return float64(outside) / float64(len(samples))
 }

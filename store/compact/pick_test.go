@@ -148,9 +148,11 @@ func parseInfo(t *testing.T, line string) Info {
 		case "busy":
 			i.Busy = true
 		case "samples":
+			var samples []uint64
 			for _, p := range strings.Split(value, ",") {
-				i.Samples = append(i.Samples, uint64(number(t, p)))
+				samples = append(samples, uint64(number(t, p)))
 			}
+			i.Samples = func() []uint64 { return samples }
 		default:
 			t.Fatalf("unknown word %q", w)
 		}

@@ -3,6 +3,8 @@ package row
 import (
 	"bytes"
 	"errors"
+
+	"helenus/internal/budget"
 )
 
 // ErrWouldBlock aborts an inline read, which is a read that runs on the goroutine of a network connection, if it needs
@@ -25,15 +27,17 @@ type Canceler interface {
 // Meter counts the work of one read. Memtables and SSTables charge it for everything that they
 // decode, so rows that are deleted or filtered out later count too. A nil Meter allows any work.
 type Meter struct {
-	left   int // work that remains until the next call of check
-	inline bool
-	long   bool
-	cancel Canceler
+	left     int // work that remains until the next call of check
+	inline   bool
+	long     bool
+	cancel   Canceler
+	memory   *budget.Claim
+	buffered int // see Buffer
 }
 
 // Start resets the meter for a command.
 func (m *Meter) Start(c *Command, inline bool) {
-	*m = Meter{left: InlineRows, inline: inline, cancel: c.Cancel}
+	*m = Meter{left: InlineRows, inline: inline, cancel: c.Cancel, memory: c.Memory}
 }
 
 // Spend records that the read has decoded some more rows; see Work. An inline read gets ErrWouldBlock once it exceeds
@@ -46,13 +50,34 @@ func (m *Meter) Spend(rows int) error {
 	if m.left -= rows; m.left >= 0 {
 		return nil
 	}
-	return m.check()
+	return m.check(rows)
 }
 
-func (m *Meter) check() error {
+// Buffer is called before the read enlarges a buffer for a large row. Like Spend, it returns the error with which the
+// read must fail.
+func (m *Meter) Buffer(moreBytes int) error {
+	if m == nil {
+		return nil
+	}
+	if m.inline && Work(moreBytes) > InlineRows {
+		m.long = true
+		return ErrWouldBlock
+	}
+	if m.buffered += moreBytes; !m.memory.Cover(m.buffered) {
+		return budget.ErrNoMemory
+	}
+	return nil
+}
+
+// check is called when the work has passed a multiple of InlineRows, which every row of a megabyte or more causes.
+// last is the work of the last row.
+func (m *Meter) check(last int) error {
 	m.long = true
 	if m.inline {
 		return ErrWouldBlock
+	}
+	if !m.memory.Cover(last << 10) { // before the reader copies the row
+		return budget.ErrNoMemory
 	}
 	m.left = InlineRows
 	if m.cancel == nil {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 
+	"helenus/internal/budget"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/token"
@@ -94,7 +95,7 @@ func (a *Response) Reset() {
 func (a *Response) Capacity() int { return cap(a.Data) + cap(a.hashed) }
 
 // Write fills the response from ps, the partitions that were read for c. It returns a *TombstonesError if
-// o.TombstonesMax is exceeded.
+// o.TombstonesMax is exceeded, and budget.ErrNoMemory if c.Memory cannot cover the response.
 func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	a.Reset()
 	a.c, a.o = c, o
@@ -200,6 +201,10 @@ func (a *Response) partition(p Partition) error {
 		more = a.emit(u, hashFrom)
 		if n := a.o.TombstonesMax; n > 0 && a.Tombstones > n {
 			return &TombstonesError{Table: a.c.Table.QualifiedName()}
+		}
+		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.
+		if !a.c.Memory.Cover(len(a.Data) + len(a.hashed)) {
+			return budget.ErrNoMemory
 		}
 	}
 	for !a.cut && a.inSlices() {

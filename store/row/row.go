@@ -13,6 +13,7 @@ package row
 import (
 	"math"
 
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 )
 
@@ -268,6 +269,9 @@ type Command struct {
 
 	// Cancel is polled during a long read. It may be nil.
 	Cancel Canceler
+	// Memory is grown to cover large rows and the response. The read fails with budget.ErrNoMemory if it cannot be. It
+	// may be nil.
+	Memory *budget.Claim
 	// Costly means that the caller runs user-defined functions on the rows. That may take long, so the read must not
 	// run on the goroutine of a network connection; see InlineRows.
 	Costly bool

@@ -19,18 +19,20 @@ import (
 // without NonBlocking.
 var ErrWouldBlock = row.ErrWouldBlock
 
-// blockFile is a component that is read in blocks: Data (whose blocks are its compression chunks, if any) or Index.
-// Every block's checksum is verified when it is read from disk.
+// blockFile is a component that is read in blocks: Data (whose blocks are its compression chunks, if any), Index, or
+// one of the paged components (see paged.go). Every block's checksum is verified when it is read from disk.
 type blockFile struct {
 	name         string
-	file         vfs.File
+	file         io.ReaderAt
 	cachedReader vfs.CachedReaderAt // file as a CachedReaderAt; nil if it has no non-blocking reads
+	resident     []byte             // the whole content, if it is kept on the heap
+	backup       io.ReaderAt        // a second copy, for blocks that are corrupt in file; may be nil
 	cache        *cache.Cache
-	number       uint64 // the file's ID in the cache
-	size         int64  // uncompressed size
-	stored       int64  // size on disk
+	key          cache.Key // of block 0
+	size         int64     // uncompressed size
+	stored       int64     // size on disk
 	blockSize    int64
-	sums         blockSums        // the checksum of each block, if the file is not compressed
+	sums         blockSums        // the checksum of each block, unless the file is compressed or is Checksums.db
 	info         *compressionInfo // the chunk offsets, if the file is compressed; otherwise nil
 	codec        compress.Codec
 	raw          sync.Pool   // *[]byte, for stored chunks
@@ -39,12 +41,30 @@ type blockFile struct {
 
 func (f *blockFile) blockLen(i int64) int { return int(min(f.blockSize, f.size-i*f.blockSize)) }
 
-// locate returns the file offset and stored size of block i. A compressed chunk's checksum follows it.
-func (f *blockFile) locate(i int64) (offset, size int64) {
+// storedBlock describes a block on disk.
+type storedBlock struct {
+	offset, size int64  // the size includes the checksum that follows a compressed chunk
+	sum          uint32 // set if the file has sums
+}
+
+// locate finds block i. It may have to read CompressionInfo.db or Checksums.db.
+func (f *blockFile) locate(i int64, nonBlocking bool) (b storedBlock, err error) {
 	if f.info == nil {
-		return i * f.blockSize, int64(f.blockLen(i))
+		b.offset, b.size = i*f.blockSize, int64(f.blockLen(i))
+		if f.sums.block > 0 {
+			b.sum, err = f.sums.sum(i, nonBlocking)
+		}
+		return b, err
 	}
-	return f.info.stored(int(i), f.stored)
+	if b.offset, b.size, err = f.info.stored(i, f.stored, nonBlocking); err != nil {
+		return b, err
+	}
+	// An implausible offset must not cause a huge allocation.
+	most := int64(f.codec.CompressBound(int(f.blockSize))) + f.blockSize
+	if size := b.size - chunkSumSize; b.offset < 0 || size <= 0 || size > most {
+		return b, f.corrupt(b.offset, fmt.Errorf("invalid compressed chunk size %d", size))
+	}
+	return b, nil
 }
 
 func (f *blockFile) corrupt(offset int64, cause error) error {
@@ -60,7 +80,10 @@ func (f *blockFile) report(err error) error {
 
 // get returns block i pinned in the cache, loading it on a miss.
 func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
-	k := cache.Key{File: f.number, Block: uint64(i)}
+	if f.resident != nil {
+		return cache.Uncached(f.resident[i*f.blockSize:][:f.blockLen(i)]), nil
+	}
+	k := cache.Key{File: f.key.File, Block: f.key.Block + uint64(i)}
 	if h, ok := f.cache.Get(k); ok {
 		return h, nil
 	}
@@ -80,14 +103,19 @@ func (f *blockFile) get(i int64, o *ReadOptions) (cache.Handle, error) {
 
 // load reads a block into dst.
 func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
-	if f.info == nil {
-		if err := f.readAt(dst, i*f.blockSize, nonBlocking); err != nil {
-			return err
-		}
-		return f.unpack(i, dst, dst)
+	at, err := f.locate(i, nonBlocking)
+	if err != nil {
+		return err
 	}
-	offset, size := f.locate(i)
-	if err := f.checkStored(offset, size); err != nil {
+	if f.info == nil {
+		if err = f.readAt(dst, at.offset, nonBlocking); err == nil {
+			err = f.unpack(at, dst, dst)
+		}
+		if err != nil && f.backup != nil {
+			if n, _ := f.backup.ReadAt(dst, at.offset); n == len(dst) {
+				return f.unpack(at, dst, dst)
+			}
+		}
 		return err
 	}
 	buf, _ := f.raw.Get().(*[]byte)
@@ -95,14 +123,14 @@ func (f *blockFile) load(i int64, dst []byte, nonBlocking bool) error {
 		buf = new([]byte)
 	}
 	defer f.raw.Put(buf)
-	if n := int(size + chunkSumSize); cap(*buf) < n {
-		*buf = make([]byte, n)
+	if int64(cap(*buf)) < at.size {
+		*buf = make([]byte, at.size)
 	}
-	raw := (*buf)[:size+chunkSumSize]
-	if err := f.readAt(raw, offset, nonBlocking); err != nil {
+	raw := (*buf)[:at.size]
+	if err := f.readAt(raw, at.offset, nonBlocking); err != nil {
 		return err
 	}
-	return f.unpack(i, raw, dst)
+	return f.unpack(at, raw, dst)
 }
 
 // spanReader reads byte ranges of an uncompressed file and verifies the checksums of their blocks. It bypasses the
@@ -133,8 +161,12 @@ func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
 		}
 	}
 	for at := max(start, r.checked.to); at < end; at += f.blockSize {
-		block := r.raw[at-r.from:][:f.blockLen(at/f.blockSize)]
-		if err := f.unpack(at/f.blockSize, block, block); err != nil {
+		stored, err := f.locate(at/f.blockSize, false)
+		if err != nil {
+			return nil, err
+		}
+		block := r.raw[at-r.from:][:stored.size]
+		if err := f.unpack(stored, block, block); err != nil {
 			return nil, err
 		}
 	}
@@ -142,29 +174,21 @@ func (r *spanReader) read(f *blockFile, from, to int64) ([]byte, error) {
 	return r.raw[from-r.from : to-r.from], nil
 }
 
-// checkStored rejects an implausible size of a compressed chunk. The size comes from the chunk offsets in
-// CompressionInfo.db, and a corrupt offset must not cause a huge allocation.
-func (f *blockFile) checkStored(offset, size int64) error {
-	if most := int64(f.codec.CompressBound(int(f.blockSize))) + f.blockSize; size <= 0 || size > most {
-		return f.corrupt(offset, fmt.Errorf("invalid compressed chunk size %d", size))
-	}
-	return nil
-}
-
 // unpack verifies a stored block and decompresses it into dst. For an uncompressed file, raw and dst may be the same.
-func (f *blockFile) unpack(i int64, raw, dst []byte) error {
-	offset, size := f.locate(i)
-	if f.info == nil {
-		if err := f.sums.check(i, raw); err != nil {
-			return f.corrupt(offset, err)
-		}
-		if &raw[0] != &dst[0] {
-			copy(dst, raw)
+func (f *blockFile) unpack(at storedBlock, raw, dst []byte) error {
+	if f.info != nil {
+		if err := f.info.unpack(f.codec, raw, dst); err != nil {
+			return f.corrupt(at.offset, err)
 		}
 		return nil
 	}
-	if err := f.info.unpack(f.codec, raw[:size+chunkSumSize], dst); err != nil {
-		return f.corrupt(offset, err)
+	if f.sums.block > 0 {
+		if err := f.sums.check(f.name, at, raw); err != nil {
+			return f.report(err)
+		}
+	}
+	if &raw[0] != &dst[0] {
+		copy(dst, raw)
 	}
 	return nil
 }
@@ -210,13 +234,25 @@ func (f *blockFile) readAt(b []byte, offset int64, nonBlocking bool) error {
 	if errors.Is(err, io.EOF) {
 		return f.corrupt(offset, errShort)
 	}
-	return f.report(fmt.Errorf("sstable: read %s at %d: %w", f.name, offset, err))
+	err = &readError{f.name, offset, err}
+	if vfs.ResourceExhausted(err) {
+		return err // a lack of file descriptors or memory says nothing about the file
+	}
+	return f.report(err)
 }
 
-func (f *blockFile) close() error {
-	f.cache.DropFile(f.number)
-	return f.file.Close()
+// readError is an I/O error.
+type readError struct {
+	file   string
+	offset int64
+	cause  error
 }
+
+func (e *readError) Error() string {
+	return fmt.Sprintf("sstable: read %s at %d: %v", e.file, e.offset, e.cause)
+}
+
+func (e *readError) Unwrap() error { return e.cause }
 
 // window is a cursor over the uncompressed bytes of a blockFile, which hides the block boundaries from its caller. peek
 // returns a slice of the current block if possible, and a copy if the requested bytes span several blocks. The slice is
@@ -227,6 +263,7 @@ type window struct {
 	pos    int64 // file position of buf[0]
 	handle cache.Handle
 	joined []byte
+	meter  *row.Meter // is asked before joined grows beyond joinedKeepBytes; may be nil
 	o      ReadOptions
 	ahead  readAhead
 }
@@ -253,9 +290,15 @@ func (w *window) open(f *blockFile, o ReadOptions) {
 	w.ahead.limit(0, readAheadBytes)
 }
 
+// joinedKeepBytes is the largest buffer that a closed window keeps for its next use.
+const joinedKeepBytes = 128 << 10
+
 func (w *window) close() {
 	w.handle.Release()
-	w.buf, w.o = nil, ReadOptions{}
+	w.buf, w.o, w.meter = nil, ReadOptions{}, nil
+	if cap(w.joined) > joinedKeepBytes {
+		w.joined = nil
+	}
 }
 
 // seek moves to pos, keeping the current buffer if it covers pos.
@@ -291,6 +334,13 @@ func (w *window) peek(n int) ([]byte, error) {
 	}
 	// The bytes span blocks, so collect them in joined. buf may point into joined itself or into a block; append
 	// handles both cases.
+	if n > max(cap(w.joined), joinedKeepBytes) {
+		size := max(n, cap(w.joined)+cap(w.joined)/4)
+		if err := w.meter.Buffer(size - cap(w.joined)); err != nil {
+			return nil, err
+		}
+		w.joined = make([]byte, 0, size)
+	}
 	w.joined = append(w.joined[:0], w.buf...)
 	for len(w.joined) < n {
 		at := w.pos + int64(len(w.joined))
@@ -320,7 +370,7 @@ func (w *window) more() (b []byte, ok bool, err error) {
 
 // load returns block i, which stays pinned until the next call.
 func (w *window) load(i int64) ([]byte, error) {
-	if w.o.Sequential {
+	if w.o.Sequential && w.f.resident == nil {
 		return w.ahead.load(w.f, i, w.o.Only != nil)
 	}
 	h, err := w.f.get(i, &w.o)
@@ -337,13 +387,11 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 	if r.index == i {
 		return r.block, nil
 	}
-	offset, size := f.locate(i)
-	if f.info != nil {
-		if err := f.checkStored(offset, size); err != nil {
-			return nil, err
-		}
-		size += chunkSumSize
+	at, err := f.locate(i, false)
+	if err != nil {
+		return nil, err
 	}
+	offset, size := at.offset, at.size
 	if offset < r.from || offset+size > r.from+int64(len(r.raw)) {
 		n := int64(0)
 		if had := int64(len(r.raw)); offset >= r.from && offset <= r.from+had {
@@ -357,7 +405,6 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 			r.raw = make([]byte, n)
 		}
 		r.raw, r.from = r.raw[:n], offset
-		var err error
 		if once {
 			err = f.readOnce(r.raw, offset)
 		} else {
@@ -374,7 +421,7 @@ func (r *readAhead) load(f *blockFile, i int64, once bool) ([]byte, error) {
 	}
 	r.block, r.index = r.block[:n], -1
 	raw := r.raw[offset-r.from:][:size]
-	if err := f.unpack(i, raw, r.block); err != nil {
+	if err := f.unpack(at, raw, r.block); err != nil {
 		return nil, err
 	}
 	r.index = i

@@ -2,6 +2,8 @@ package sstable
 
 import (
 	"bytes"
+	"encoding/binary"
+	"errors"
 	"fmt"
 	"hash/crc32"
 	"io"
@@ -37,6 +39,17 @@ type blockSums struct {
 	bytes int64
 	block int64 // block size; the last block may be shorter
 	sums  []uint32
+
+	// If file is set, sums is empty, and the checksums are read on demand from that file, starting at the offset at.
+	file *checksumsFile
+	at   int64
+}
+
+// checksumsFile is a large Checksums.db, which is paged. Only the file as a whole has a checksum. A corrupt entry
+// therefore first shows as a mismatch of the block that it covers, and verify then tells which of the two is wrong.
+type checksumsFile struct {
+	*blockFile
+	verify func() error // reads the file the first time, and then repeats the result
 }
 
 // sumWriter computes blockSums incrementally.
@@ -79,29 +92,53 @@ func (s *sumWriter) finish() blockSums {
 
 func (s *blockSums) blocks() int64 { return (s.bytes + s.block - 1) / s.block }
 
-// check verifies the length and checksum of block i.
-func (s *blockSums) check(i int64, block []byte) error {
-	want := min(s.block, s.bytes-i*s.block)
-	if int64(len(block)) != want || i >= int64(len(s.sums)) {
-		return fmt.Errorf("unexpected block of %d bytes", len(block))
+// sum returns the checksum of block i.
+func (s *blockSums) sum(i int64, nonBlocking bool) (uint32, error) {
+	if s.file == nil {
+		return s.sums[i], nil
 	}
-	if got := crc32.Checksum(block, castagnoli); got != s.sums[i] {
-		return fmt.Errorf("checksum mismatch: got %08x, expected %08x", got, s.sums[i])
-	}
-	return nil
+	var b [4]byte
+	err := s.file.copyAt(b[:], s.at+4*i, nonBlocking)
+	return binary.BigEndian.Uint32(b[:]), err
 }
 
-func (s *blockSums) checkAll(b []byte) (offset int64, err error) {
-	if int64(len(b)) != s.bytes {
-		return 0, fmt.Errorf("file is %d bytes, expected %d", len(b), s.bytes)
+// check verifies one block of the named file.
+func (s *blockSums) check(name string, at storedBlock, block []byte) error {
+	got := crc32.Checksum(block, castagnoli)
+	if got == at.sum {
+		return nil
 	}
-	for i := range int64(len(s.sums)) {
-		at := i * s.block
-		if err := s.check(i, b[at:min(at+s.block, s.bytes)]); err != nil {
-			return at, err
+	if s.file != nil {
+		if err := s.file.verify(); errors.Is(err, ErrCorrupt) {
+			return err
 		}
 	}
-	return 0, nil
+	return &corruptError{name, at.offset, fmt.Errorf("checksum mismatch: got %08x, expected %08x", got, at.sum)}
+}
+
+// checkAll verifies the named file, which has the given size.
+func (s *blockSums) checkAll(name string, r io.ReaderAt, size int64) error {
+	if size != s.bytes {
+		return &corruptError{name, -1, fmt.Errorf("file is %d bytes, expected %d", size, s.bytes)}
+	}
+	buf := make([]byte, min(size, max(1, checksumBlock(Checksums)/s.block)*s.block))
+	for offset := int64(0); offset < size; {
+		b := buf[:min(int64(len(buf)), size-offset)]
+		if n, err := r.ReadAt(b, offset); n < len(b) {
+			return err
+		}
+		for block := range slices.Chunk(b, int(s.block)) {
+			sum, err := s.sum(offset/s.block, false)
+			if err == nil {
+				err = s.check(name, storedBlock{offset: offset, sum: sum}, block)
+			}
+			if err != nil {
+				return err
+			}
+			offset += int64(len(block))
+		}
+	}
+	return nil
 }
 
 // checksums holds the block checksums of each component, as stored in Checksums.db, a component specific to Helenus.
@@ -139,42 +176,101 @@ func (c checksums) encode(copied componentCopies) []byte {
 	return appendU32(dst, crc32.Checksum(dst, castagnoli))
 }
 
+// decodeChecksums verifies and decodes a whole Checksums.db.
 func decodeChecksums(b []byte) (checksums, componentCopies, error) {
-	if len(b) < len(checksumsMagic)+1+2+4 || !bytes.HasPrefix(b, []byte(checksumsMagic)) {
-		return nil, nil, fmt.Errorf("bad magic number")
+	r, copied := bytes.NewReader(b), componentCopies{}
+	if err := verifyChecksums(r, r.Size()); err != nil {
+		return nil, nil, err
 	}
-	body := b[:len(b)-4]
-	tail := decoder{all: b, at: len(body)}
-	if tail.u32() != crc32.Checksum(body, castagnoli) {
-		return nil, nil, fmt.Errorf("checksum mismatch")
+	c, copies, err := scanChecksums(r, r.Size(), nil)
+	for name, at := range copies {
+		copied[name] = b[at.from:at.to]
 	}
-	d := decoder{all: body, at: len(checksumsMagic)}
-	if version := d.u8(); version != checksumsVersion {
-		return nil, nil, fmt.Errorf("unsupported version %d", version)
+	return c, copied, err
+}
+
+var errChecksum = errors.New("checksum mismatch")
+
+// verifyChecksums checks the final checksum of a Checksums.db.
+func verifyChecksums(r io.ReaderAt, size int64) error {
+	if size < 4 {
+		return errChecksum
 	}
-	c := checksums{}
-	for range d.count(uint64(d.u16()), 14) {
-		name := Component(d.block16())
-		var s blockSums
-		s.bytes, s.block = d.i64(), int64(d.u32())
-		if s.bytes < 0 || s.block < checksumBlockMin || s.block > checksumBlockMax {
-			d.failf("%s: invalid size %d or block size %d", name, s.bytes, s.block)
+	h, want := crc32.New(castagnoli), make([]byte, 4)
+	if _, err := io.Copy(h, io.NewSectionReader(r, 0, size-4)); err != nil {
+		return err
+	}
+	if n, err := r.ReadAt(want, size-4); n < 4 {
+		return err
+	}
+	if !bytes.Equal(h.Sum(nil), want) {
+		return errChecksum
+	}
+	return nil
+}
+
+// scanChecksums decodes the entries of a Checksums.db, and returns where the copies are. If paged is not nil, it skips
+// the checksums of Data and Index, and leaves them to be read from that file. They precede everything that Relabel can
+// change, so they stay in place while the SSTable is open. The other components have one checksum per 64 KiB.
+func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, map[Component]span, error) {
+	var d decoder
+	at := int64(0)
+	skip := func(n int64) span {
+		if n > size-4-at {
+			d.failf("%w", errShort)
 		}
-		if d.err != nil {
+		at += n
+		return span{at - n, at}
+	}
+	next := func(n int64) *decoder { // reads the next n bytes into d
+		if from := skip(n).from; d.err == nil {
+			d.all, d.at = make([]byte, n), 0
+			if got, err := r.ReadAt(d.all, from); got < len(d.all) {
+				d.err = &readError{string(Checksums), from, err}
+			}
+		}
+		return &d
+	}
+	name := func() Component {
+		n := int(next(2).u16())
+		return Component(next(int64(n)).take(n))
+	}
+	if magic := next(int64(len(checksumsMagic)) + 3).take(len(checksumsMagic)); string(magic) != checksumsMagic {
+		d.failf("bad magic number")
+	}
+	if version := d.u8(); version != checksumsVersion {
+		d.failf("unsupported version %d", version)
+	}
+	c, copies := checksums{}, map[Component]span{}
+	for range d.u16() {
+		of := name()
+		s := blockSums{bytes: next(12).i64(), block: int64(d.u32())}
+		if s.bytes < 0 || s.block < checksumBlockMin || s.block > checksumBlockMax || s.bytes/s.block > size {
+			d.failf("%s: invalid size %d or block size %d", of, s.bytes, s.block)
 			break
 		}
-		for range d.count(uint64(s.blocks()), 4) {
-			s.sums = append(s.sums, d.u32())
+		if paged != nil && (of == Data || of == Index) {
+			s.file, s.at = paged, skip(4*s.blocks()).from
+			paged.size = at
+		} else if next(4 * s.blocks()); d.err == nil {
+			s.sums = make([]uint32, s.blocks())
+			for i := range s.sums {
+				s.sums[i] = d.u32()
+			}
 		}
-		c[name] = s
+		c[of] = s
 	}
-	copied := componentCopies{}
-	for range d.count(uint64(d.u16()), 6) {
-		name := Component(d.block16())
-		copied[name] = d.block32()
+	for range next(2).u16() {
+		of := name()
+		copies[of] = skip(int64(next(4).u32()))
 	}
-	d.end()
-	return c, copied, d.err
+	if at != size-4 {
+		d.failf("%d trailing bytes", size-4-at)
+	}
+	if d.err != nil {
+		return nil, nil, d.err
+	}
+	return c, copies, nil
 }
 
 // sumReader computes the block checksums of r.

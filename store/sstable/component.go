@@ -24,7 +24,11 @@ type componentWriter struct {
 const writeBuffer = 256 << 10
 
 func createComponent(fs vfs.FS, dir string, d Descriptor, c Component) (*componentWriter, error) {
-	name := filepath.Join(dir, d.File(c))
+	return createFile(fs, filepath.Join(dir, d.File(c)), d, c)
+}
+
+// createFile is like createComponent, but writes the component under any name.
+func createFile(fs vfs.FS, name string, d Descriptor, c Component) (*componentWriter, error) {
 	f, err := fs.Create(name)
 	if err != nil {
 		return nil, fmt.Errorf("sstable: create %s: %w", d.File(c), err)
@@ -34,7 +38,8 @@ func createComponent(fs vfs.FS, dir string, d Descriptor, c Component) (*compone
 
 func (w *componentWriter) write(p []byte) {
 	w.size += int64(len(p))
-	if w.uncached {
+	if w.uncached || len(p) >= writeBuffer {
+		w.flush()
 		w.writeThrough(p)
 		return
 	}

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"encoding/binary"
 	"fmt"
 	"maps"
 	"math"
@@ -90,8 +91,13 @@ func (c *Chunking) codec() (compress.Codec, error) { return compress.ForTable(c.
 // compressionInfo is CompressionInfo.db.
 type compressionInfo struct {
 	Chunking
-	dataBytes int64 // uncompressed
-	offsets   []int64
+	dataBytes int64   // uncompressed
+	offsets   []int64 // only in a writer
+
+	// A reader looks up the offsets in the file.
+	file      *blockFile
+	offsetsAt int64
+	chunks    int64
 }
 
 func (c *compressionInfo) encode() []byte {
@@ -103,15 +109,18 @@ func (c *compressionInfo) encode() []byte {
 	dst = appendU32(appendU32(dst, uint32(c.ChunkBytes)), uint32(c.MaxStored))
 	dst = appendU64(dst, uint64(c.dataBytes))
 	dst = appendU32(dst, uint32(len(c.offsets)))
+	dst = slices.Grow(dst, 8*len(c.offsets))
 	for _, o := range c.offsets {
 		dst = appendU64(dst, uint64(o))
 	}
 	return dst
 }
 
-// decodeCompression decodes CompressionInfo.db for a Data file of storedBytes.
-func decodeCompression(b []byte, storedBytes int64) (*compressionInfo, error) {
-	d := decoder{all: b}
+// compressionHeadMax bounds the part of CompressionInfo.db that precedes the offsets.
+const compressionHeadMax = 16 << 10
+
+// decodeCompression decodes the start of a CompressionInfo.db of fileBytes, up to the offsets.
+func decodeCompression(d *decoder, fileBytes int64) (*compressionInfo, error) {
 	c := &compressionInfo{}
 	c.Class = d.utf()
 	for range d.count(uint64(d.u32()), 4) {
@@ -123,7 +132,8 @@ func decodeCompression(b []byte, storedBytes int64) (*compressionInfo, error) {
 	}
 	c.ChunkBytes, c.MaxStored = int(d.i32()), d.i32()
 	c.dataBytes = d.i64()
-	n := d.count(uint64(d.u32()), 8)
+	c.chunks = int64(d.u32())
+	c.offsetsAt = int64(d.at)
 	if d.err != nil {
 		return nil, d.err
 	}
@@ -131,29 +141,21 @@ func decodeCompression(b []byte, storedBytes int64) (*compressionInfo, error) {
 		return nil, err
 	}
 	// Cassandra's compaction appends an empty chunk to some files, so allow extra chunks.
-	if c.dataBytes < 0 || int64(n) < (c.dataBytes+int64(c.ChunkBytes)-1)/int64(c.ChunkBytes) {
-		return nil, fmt.Errorf("%d chunks of %d bytes cannot hold %d bytes", n, c.ChunkBytes, c.dataBytes)
+	if c.dataBytes < 0 || c.chunks < (c.dataBytes+int64(c.ChunkBytes)-1)/int64(c.ChunkBytes) {
+		return nil, fmt.Errorf("%d chunks of %d bytes cannot hold %d bytes", c.chunks, c.ChunkBytes, c.dataBytes)
 	}
-	c.offsets = make([]int64, n)
-	for i := range c.offsets {
-		c.offsets[i] = d.i64()
-		if i == 0 && c.offsets[0] != 0 || i > 0 && c.offsets[i] < c.offsets[i-1]+chunkSumSize {
-			d.failf("chunk %d has invalid offset %d", i, c.offsets[i])
-		}
+	if c.offsetsAt+8*c.chunks != fileBytes {
+		return nil, fmt.Errorf("%d bytes cannot hold the offsets of %d chunks", fileBytes-c.offsetsAt, c.chunks)
 	}
-	d.end()
-	if d.err == nil && n > 0 && c.offsets[n-1]+chunkSumSize > storedBytes {
-		d.failf("last chunk offset %d is beyond the data file of %d bytes", c.offsets[n-1], storedBytes)
-	}
-	return c, d.err
+	return c, nil
 }
 
-// stored returns the offset and size of compressed chunk i in a Data file of storedBytes. The size does not include the
+// stored returns the offset and size of compressed chunk i in a Data file of storedBytes. The size includes the
 // checksum that follows the chunk.
-func (c *compressionInfo) stored(i int, storedBytes int64) (offset, size int64) {
-	end := storedBytes
-	if i+1 < len(c.offsets) {
-		end = c.offsets[i+1]
-	}
-	return c.offsets[i], end - c.offsets[i] - chunkSumSize
+func (c *compressionInfo) stored(i, storedBytes int64, nonBlocking bool) (offset, size int64, err error) {
+	var b [16]byte // the offsets of this chunk and the next
+	binary.BigEndian.PutUint64(b[8:], uint64(storedBytes))
+	err = c.file.copyAt(b[:8*min(2, c.chunks-i)], c.offsetsAt+8*i, nonBlocking)
+	offset = int64(binary.BigEndian.Uint64(b[:]))
+	return offset, int64(binary.BigEndian.Uint64(b[8:])) - offset, err
 }

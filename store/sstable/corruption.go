@@ -20,8 +20,8 @@ func (t *Table) Corruption() error {
 }
 
 // ReportCorruption records err as the SSTable's corruption and calls OpenOptions.OnCorruption, unless an error has
-// already been recorded. It ignores corruption of components that reads do not depend on, because they can be rebuilt
-// or are used only for verification.
+// already been recorded. It ignores corruption of components that can be rebuilt, which a read records itself if it
+// depends on the corrupt block, and of those that are used only for verification.
 func (t *Table) ReportCorruption(err error) {
 	var c *corruptError
 	if t.unreadable == nil && errors.As(err, &c) {
@@ -31,6 +31,11 @@ func (t *Table) ReportCorruption(err error) {
 			}
 		}
 	}
+	t.recordCorruption(err)
+}
+
+// recordCorruption is like ReportCorruption, for an error that a read has met, whatever the component.
+func (t *Table) recordCorruption(err error) {
 	if t.corruption.CompareAndSwap(nil, &err) && t.o.OnCorruption != nil {
 		t.o.OnCorruption(t, err)
 	}
@@ -40,8 +45,8 @@ func (t *Table) ReportCorruption(err error) {
 // It claims to cover all keys and timestamps, so that compaction never purges a tombstone that may shadow its data. It
 // can be removed like any other Table.
 func OpenUnreadable(o OpenOptions, cause error) *Table {
-	t := &Table{o: o, unreadable: cause, summary: &summary{}, sums: checksums{}}
-	t.refs.Store(1)
+	t := newTable(o)
+	t.unreadable, t.summary = cause, &summary{}
 	t.meta = &Meta{
 		MinTimestamp:   math.MinInt64,
 		MaxTimestamp:   math.MaxInt64,
@@ -50,10 +55,8 @@ func OpenUnreadable(o OpenOptions, cause error) *Table {
 		PartitionSizes: newHistogram(sizeOffsets),
 		PartitionCells: newHistogram(cellOffsets),
 	}
-	if _, err := t.readChecksums(); err == nil && t.sums != nil {
-		if b, err := t.read(Filter); err == nil && b != nil {
-			t.filter, _ = decodeFilter(b)
-		}
+	if t.openChecksums() == nil && t.sums != nil {
+		_, _ = t.openLookup(Filter, nil) // without a filter, all reads fail
 	}
 	t.readSizes()
 	t.countBytes()

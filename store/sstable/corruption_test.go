@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -280,6 +281,7 @@ func FuzzParts(f *testing.F) {
 			f.Add(b)
 		}
 	}
+	blocks := newWorld(f, wideTable).cache
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := decodeHeader(b); err == nil {
 			if s, err := h.schema(); err == nil {
@@ -295,14 +297,19 @@ func FuzzParts(f *testing.F) {
 		metaParts(b)
 		_, _, _ = decodeChecksums(b)
 		parseTxn(b)
-		if s, err := decodeSummary(b, partitioner, 1<<40); err == nil {
-			s.find(partitioner, 1<<63, []byte("k"))
+		_, _, _ = scanChecksums(bytes.NewReader(b), int64(len(b)), &checksumsFile{blockFile: new(blockFile)})
+		tab := newTable(OpenOptions{Partitioner: partitioner, Cache: blocks})
+		tab.index = &blockFile{size: 1 << 40}
+		file := tab.residentFile(Summary, append([]byte{}, b...))
+		if s, err := tab.openSummary(file); err == nil {
+			_, _ = s.find(row.Key{Prefix: 1 << 63, Bytes: []byte("k")}, false)
 		}
-		if bf, err := decodeFilter(b); err == nil {
-			bf.mayContain(HashKey([]byte("k")))
+		if bf, err := openFilter(file); err == nil {
+			bf.probe(HashKey([]byte("k")))
 		}
-		if c, err := decodeCompression(b, int64(len(b))*2); err == nil && len(c.offsets) > 0 {
-			c.stored(len(c.offsets)-1, int64(len(b))*2)
+		if c, err := decodeCompression(&decoder{all: b}, file.size); err == nil && c.chunks > 0 {
+			c.file = file
+			_, _, _ = c.stored(c.chunks-1, file.size*2, false)
 		}
 	})
 }

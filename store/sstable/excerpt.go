@@ -213,13 +213,15 @@ func (e *Excerpt) initPartial(spans []span) error {
 			to := min(s.to, (x.first+blocks)*f.blockSize)
 			x.blocks, x.wanted = (to+f.blockSize-1)/f.blockSize-x.first, to-from
 			x.header = sectionHead + 4*x.blocks + 4
-			var last int64
-			x.offset, _ = f.locate(x.first)
-			last, x.size = f.locate(x.first + x.blocks - 1)
-			x.size += last - x.offset
-			if t.info != nil {
-				x.size += chunkSumSize
+			first, err := f.locate(x.first, false)
+			if err != nil {
+				return err
 			}
+			last, err := f.locate(x.first+x.blocks-1, false)
+			if err != nil {
+				return err
+			}
+			x.offset, x.size = first.offset, last.offset+last.size-first.offset
 			e.sections = append(e.sections, x)
 			from = to
 		}
@@ -230,19 +232,21 @@ func (e *Excerpt) initPartial(spans []span) error {
 
 // sectionHeader encodes a section's header, which has one number per block. For a compressed block, that is the stored
 // size, since the block carries its own checksum. For an uncompressed block, it is the CRC32C.
-func (e *Excerpt) sectionHeader(x *section) []byte {
+func (e *Excerpt) sectionHeader(x *section) ([]byte, error) {
 	f := e.t.data
 	b := appendU32(appendU32(e.header[:0], uint32(x.blocks)), uint32(f.blockLen(x.first+x.blocks-1)))
 	b = appendU64(appendU32(b, uint32(x.skip)), uint64(x.wanted))
 	for i := x.first; i < x.first+x.blocks; i++ {
-		if f.info != nil {
-			_, size := f.locate(i)
-			b = appendU32(b, uint32(size))
-		} else {
-			b = appendU32(b, f.sums.sums[i])
+		switch at, err := f.locate(i, false); {
+		case err != nil:
+			return nil, err
+		case f.info != nil:
+			b = appendU32(b, uint32(at.size-chunkSumSize))
+		default:
+			b = appendU32(b, at.sum)
 		}
 	}
-	return appendU32(b, crc32.Checksum(b, castagnoli))
+	return appendU32(b, crc32.Checksum(b, castagnoli)), nil
 }
 
 // Table returns the source SSTable.
@@ -254,7 +258,7 @@ func (e *Excerpt) Name() string { return e.t.o.Descriptor.File(Data) }
 // ID identifies the stream's contents. Excerpts with equal IDs produce the same bytes.
 func (e *Excerpt) ID() string {
 	h := crc32.New(castagnoli)
-	_ = binary.Write(h, binary.BigEndian, e.t.sums[Data].sums)
+	_ = binary.Write(h, binary.BigEndian, e.t.Fingerprint())
 	_, _ = h.Write(e.head)
 	for i := range e.sections {
 		x := &e.sections[i]
@@ -298,7 +302,12 @@ func (e *Excerpt) read(b []byte, offset int64) (int, error) {
 	offset -= x.at
 	if offset < x.header {
 		if e.headerIndex != i {
-			e.header, e.headerIndex = e.sectionHeader(x), i
+			var err error
+			if e.header, err = e.sectionHeader(x); err != nil {
+				e.headerIndex = -1
+				return 0, err
+			}
+			e.headerIndex = i
 		}
 		return copy(b, e.header[offset:]), nil
 	}

@@ -5,18 +5,30 @@ import (
 	"fmt"
 	"math"
 	"math/bits"
+	"slices"
 
 	"github.com/bits-and-blooms/bloom/v3"
 
 	"helenus/internal/token"
+	"helenus/store/cache"
 )
 
-// bloomFilter is Filter.db. It uses the library's bit set with Cassandra's hashing scheme.
+// bloomFilter is a Filter.db that is being built. It uses the library's bit set with Cassandra's hashing scheme.
 type bloomFilter struct {
-	bits    *bloom.BloomFilter
-	words   []uint64
+	filterHashing
+	bits  *bloom.BloomFilter
+	words []uint64
+}
+
+// filterHashing maps keys to the bits of a filter.
+type filterHashing struct {
 	hashes  int
-	inverse uint64 // 2^64 divided by the number of bits
+	size    uint64 // in bits
+	inverse uint64 // 2^64 divided by size
+}
+
+func hashingOf(words int64, hashes int) filterHashing {
+	return filterHashing{hashes, uint64(words) * 64, math.MaxUint64 / (uint64(words) * 64)}
 }
 
 // filterRates is Cassandra's table of false positive rates: entry [b-2][k-1] is for b bits per key and k hashes.
@@ -48,6 +60,7 @@ var filterRates = [...][]float64{
 const (
 	filterHashesMax = 64
 	filterExcess    = 20
+	filterHeadBytes = 8
 )
 
 // filterShape returns the bits per key and the number of hashes for a false positive rate.
@@ -83,8 +96,8 @@ func newFilter(keys int64, chance float64) *bloomFilter {
 }
 
 func filterOf(words []uint64, hashes int) *bloomFilter {
-	return &bloomFilter{bloom.FromWithM(words, uint(len(words))*64, uint(hashes)), words, hashes,
-		math.MaxUint64 / (uint64(len(words)) * 64)}
+	set := bloom.FromWithM(words, uint(len(words))*64, uint(hashes))
+	return &bloomFilter{hashingOf(int64(len(words)), hashes), set, words}
 }
 
 // KeyHash is a partition key's bloom filter hash. A read computes it once for all SSTables.
@@ -100,16 +113,15 @@ func HashKey(key []byte) KeyHash {
 }
 
 // position maps a hash to a bit index as Cassandra does: the absolute value of the signed remainder.
-func (f *bloomFilter) position(base uint64) uint64 {
+func (f *filterHashing) position(base uint64) uint64 {
 	if int64(base) < 0 {
 		base = -base
 	}
 	// Compute base % size by multiplying with the reciprocal, which is ten times faster than dividing. The quotient may
 	// be one too small, in which case size must be subtracted once more.
-	size := uint64(len(f.words)) * 64
 	quotient, _ := bits.Mul64(base, f.inverse)
-	p := base - quotient*size
-	return min(p, p-size)
+	p := base - quotient*f.size
+	return min(p, p-f.size)
 }
 
 // filterBuilder adds keys to a bloom filter. It collects the bit positions of many keys and then sets them in one tight
@@ -148,23 +160,8 @@ func (b *filterBuilder) filter() *bloomFilter {
 	return b.f
 }
 
-// mayContain returns true for every key that was added. A nil filter matches everything.
-func (f *bloomFilter) mayContain(h KeyHash) bool {
-	if f == nil {
-		return true
-	}
-	for range f.hashes { // usually exits early for an absent key
-		p := f.position(h.base)
-		if f.words[p>>6]>>(p&63)&1 == 0 {
-			return false
-		}
-		h.base += h.inc
-	}
-	return true
-}
-
 func (f *bloomFilter) append(dst []byte) []byte {
-	dst = appendU32(dst, uint32(f.hashes))
+	dst = appendU32(slices.Grow(dst, filterHeadBytes+8*len(f.words)), uint32(f.hashes))
 	dst = appendU32(dst, uint32(len(f.words)))
 	for _, w := range f.words {
 		dst = binary.LittleEndian.AppendUint64(dst, w)
@@ -172,22 +169,98 @@ func (f *bloomFilter) append(dst []byte) []byte {
 	return dst
 }
 
-func decodeFilter(b []byte) (*bloomFilter, error) {
-	d := decoder{all: b}
-	hashes := d.u32()
-	n := d.count(uint64(d.u32()), 8)
-	if d.err == nil && (hashes < 1 || hashes > filterHashesMax || n < 1) {
-		return nil, fmt.Errorf("invalid bloom filter: %d hashes, %d words", hashes, n)
+// filterFile is the Filter.db of an open SSTable.
+//
+// A key's bits are spread over the whole file. Reading them from disk would cost more than the index lookup that the
+// filter is meant to save, so a probe looks only at the blocks that are cached. A block is loaded after a lookup that
+// it might have saved.
+type filterFile struct {
+	filterHashing
+	file   *blockFile
+	blocks []cache.Shortcut
+	shift  int // a block has 2^shift words
+}
+
+func openFilter(file *blockFile) (*filterFile, error) {
+	d := file.decoderAt(0, filterHeadBytes)
+	hashes, words := d.u32(), int64(d.u32())
+	if hashes < 1 || hashes > filterHashesMax || words < 1 || filterHeadBytes+8*words != file.size ||
+		bits.OnesCount64(uint64(file.blockSize)) != 1 {
+		d.failf("invalid bloom filter: %d hashes, %d words in %d bytes", hashes, words, file.size)
 	}
-	words := make([]uint64, n)
-	for i := range words {
-		if w := d.take(8); w != nil {
-			words[i] = binary.LittleEndian.Uint64(w)
+	if d.err != nil {
+		return nil, file.invalid(0, d.err)
+	}
+	f := &filterFile{filterHashing: hashingOf(words, int(hashes)), file: file,
+		blocks: make([]cache.Shortcut, (file.size+file.blockSize-1)/file.blockSize),
+		shift:  bits.TrailingZeros64(uint64(file.blockSize / 8))}
+	return f, f.load(0)
+}
+
+// noBlock is the result of probe if it needed no uncached block.
+const noBlock = -1
+
+// probe reports whether the filter proves that a key is absent. If it does not, missing is an uncached block that might
+// prove it, or noBlock. A nil filter proves nothing.
+func (f *filterFile) probe(h KeyHash) (absent bool, missing int64) {
+	missing = noBlock
+	if f == nil {
+		return false, missing
+	}
+	for range f.hashes { // usually exits early for an absent key
+		p := f.position(h.base)
+		i := filterHeadBytes/8 + p>>6
+		var word uint64
+		if !f.blocks[i>>f.shift].Read(func(w cache.Words) { word = w.At(int(i & (1<<f.shift - 1))) }) {
+			missing = int64(i >> f.shift)
+		} else if word>>(p&63)&1 == 0 {
+			return true, noBlock
+		}
+		h.base += h.inc
+	}
+	return false, missing
+}
+
+// load makes a block available to probe.
+func (f *filterFile) load(block int64) error {
+	h, err := f.file.get(block, &ReadOptions{})
+	if f.file.resident != nil {
+		f.blocks[block].Keep(h.Bytes())
+	}
+	h.Link(&f.blocks[block])
+	h.Release()
+	return err
+}
+
+// checkFilter verifies that the filter contains every key. It holds a bounded piece of the filter in memory at a time,
+// and reads Index once for each piece.
+func (t *Table) checkFilter() error {
+	f := t.filter
+	if f == nil {
+		return nil
+	}
+	var r spanReader
+	for from, step := int64(filterHeadBytes), t.o.Limits.writer(); from < f.file.size; from += step {
+		to := min(from+step, f.file.size)
+		piece, first := f.file.resident, uint64(from-filterHeadBytes)*8
+		var err error
+		if piece != nil {
+			piece = piece[from:to]
+		} else if piece, err = r.read(f.file, from, to); err != nil {
+			return err
+		}
+		if err := t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error {
+			h := HashKey(e.key)
+			for range f.hashes {
+				if p := f.position(h.base) - first; p/8 < uint64(len(piece)) && piece[p/8]>>(p%8)&1 == 0 {
+					return t.corrupt(Filter, -1, fmt.Errorf("partition %#x is missing", e.key))
+				}
+				h.base += h.inc
+			}
+			return nil
+		}); err != nil {
+			return err
 		}
 	}
-	d.end()
-	if d.err != nil {
-		return nil, d.err
-	}
-	return filterOf(words, int(hashes)), nil
+	return nil
 }

@@ -127,10 +127,10 @@ func TestGoldenTablesRewritten(t *testing.T) {
 				}
 			}
 			compareMeta(t, ours.meta, tab.meta)
-			if tab.filter != nil && !bytes.Equal(ours.filter.append(nil), tab.filter.append(nil)) {
+			if tab.filter != nil && !bytes.Equal(content(t, ours.filter.file), content(t, tab.filter.file)) {
 				t.Error("another filter")
 			}
-			if !bytes.Equal(ours.summary.encode(ours.o.Table), tab.summary.encode(ours.o.Table)) {
+			if !bytes.Equal(content(t, ours.summary.file), content(t, tab.summary.file)) {
 				t.Error("another summary")
 			}
 		})

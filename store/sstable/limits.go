@@ -7,16 +7,18 @@ import (
 	"math"
 )
 
-// Limits are the maximum sizes that a reader accepts. A writer never exceeds them. A zero field means the default; only
-// tests set other values.
+// Limits are the maximum sizes that a reader accepts. A writer never exceeds them. A zero field means the default.
 //
-// A caller that can start another SSTable does so when Writer.Full reports true, at half of ComponentBytes. Flushes,
+// A caller that can start another SSTable does so when Writer.Full reports true, at half of WriterBytes. Flushes,
 // streaming and index builds must produce a single SSTable, so the writer trades lookup speed for size instead: it caps
 // the filter, samples the summary less densely, and uses larger compression chunks if it knows the size of the data. If
 // the data still does not fit, the write fails with ErrTooLarge before the SSTable is complete.
 type Limits struct {
-	// ComponentBytes bounds each component that is loaded whole, which is all but Data and Index. Default: 1 GiB.
+	// ComponentBytes bounds every component but Data and Index. Default: 1 GiB.
 	ComponentBytes int64
+	// WriterBytes is the size within which a writer tries to keep each of those components, because it builds them in
+	// memory. Default: ComponentBytes.
+	WriterBytes int64
 	// RowBytes bounds one encoded row. Default: 2 GiB, as in Cassandra.
 	RowBytes int64
 }
@@ -33,6 +35,8 @@ var ErrTooLarge = errors.New("too large for an SSTable")
 
 func (l Limits) component() int64 { return cmp.Or(l.ComponentBytes, componentBytesMax) }
 
+func (l Limits) writer() int64 { return min(cmp.Or(l.WriterBytes, componentBytesMax), l.component()) }
+
 func (l Limits) row() int64 { return cmp.Or(l.RowBytes, rowBytesMax) }
 
 // checkComponent returns an error if a reader would refuse a component of this size.
@@ -45,19 +49,19 @@ func (l Limits) checkComponent(d Descriptor, c Component, sizeBytes int64) error
 }
 
 // filterKeys returns the maximum number of keys for which a bloom filter is sized. A filter for that many keys takes
-// half of the component size limit.
+// half of WriterBytes.
 func (l Limits) filterKeys(chance float64) int64 {
 	if chance >= 1 {
 		return math.MaxInt64
 	}
 	bitsPerKey, _ := filterShape(chance)
-	return l.component() / 2 * 8 / int64(bitsPerKey)
+	return l.writer() / 2 * 8 / int64(bitsPerKey)
 }
 
 // fitChunks returns c with its chunk size doubled as often as necessary for dataBytes of data. CompressionInfo.db
-// stores one offset per chunk, and these offsets may take at most half of the component size limit.
+// stores one offset per chunk, and these offsets may take at most half of WriterBytes.
 func (l Limits) fitChunks(c Chunking, dataBytes int64) Chunking {
-	for c.Class != "" && c.ChunkBytes < chunkMax && dataBytes/int64(c.ChunkBytes)*8 > l.component()/2 {
+	for c.Class != "" && c.ChunkBytes < chunkMax && dataBytes/int64(c.ChunkBytes)*8 > l.writer()/2 {
 		c.ChunkBytes *= 2
 		c.MaxStored = int32(min(2*int64(c.MaxStored), math.MaxInt32))
 	}
@@ -70,10 +74,10 @@ func (w *Writer) Full() bool {
 	// Of the components that grow with the data, only Checksums.db and the summary need checking. Checksums.db is
 	// larger than CRC.db, and than CompressionInfo.db, of which it contains a copy.
 	sums := 8*len(w.data.info.offsets) + 4*len(w.data.out.sums.out.sums) + 4*len(w.index.sums.out.sums)
-	return w.partitions >= w.keysMax || max(int64(sums), w.summary.encodedBytes()) >= w.o.Limits.component()/2
+	return w.partitions >= w.keysMax || max(int64(sums), w.summary.encodedBytes()) >= w.o.Limits.writer()/2
 }
 
 // Full reports whether one of the SSTable's components has reached half of its size limit, which is when a compaction
 // starts a new SSTable (see Writer.Full). Compacting such SSTables together does not reduce their number unless their
 // keys overlap.
-func (t *Table) Full() bool { return t.largestComponent >= t.o.Limits.component()/2 }
+func (t *Table) Full() bool { return t.largestComponent >= t.o.Limits.writer()/2 }

@@ -7,12 +7,18 @@ type Memory struct {
 
 // Memory returns the SSTable's memory use by component.
 func (t *Table) Memory() Memory {
-	m := Memory{Summary: int64(len(t.summary.prefixes))*20 + int64(len(t.summary.keys))}
-	if t.filter != nil {
-		m.Filter = int64(len(t.filter.words)) * 8
+	var m Memory
+	if s := t.summary; s.file != nil {
+		m.Summary = int64(len(s.file.resident) + 16*len(s.pages))
+		if s.file.resident != nil {
+			m.Summary += 16 * int64(s.count)
+		}
+	}
+	if f := t.filter; f != nil {
+		m.Filter = int64(len(f.file.resident) + 8*len(f.blocks))
 	}
 	if t.info != nil {
-		m.Compression = int64(len(t.info.offsets)) * 8
+		m.Compression = int64(len(t.info.file.resident))
 	}
 	for _, s := range t.sums {
 		m.Checksums += int64(len(s.sums)) * 4
@@ -22,3 +28,6 @@ func (t *Table) Memory() Memory {
 
 // FalsePositives returns the number of bloom filter false positives since the SSTable was opened.
 func (t *Table) FalsePositives() uint64 { return t.falsePositives.Load() }
+
+// FilterFileBytes returns the size of Filter.db, or 0 if there is none.
+func (t *Table) FilterFileBytes() int64 { return t.sums[Filter].bytes }

@@ -1,20 +1,25 @@
 package sstable
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"maps"
 	"slices"
+	"sync"
 
+	"helenus/store/cache"
 	"helenus/store/row"
 	"helenus/store/vfs"
 )
 
-// Open opens an SSTable. It loads the statistics, compression info, filter and summary, and verifies them against
+// Open opens an SSTable. It reads the statistics and the headers of the other components, and verifies them against
 // Checksums.db. A foreign SSTable, which lacks that file, is verified in full and then gets one. Corrupt components are
-// rebuilt where possible; see rebuild. Corruption in the rows fails only the reads that reach it.
+// rebuilt where possible; see rebuild. Corruption in the parts that Open does not read fails only the reads that reach
+// it.
 func Open(o OpenOptions) (*Table, error) {
 	if o.Keys == nil {
 		o.Keys = o.Cache
@@ -39,14 +44,28 @@ func Open(o OpenOptions) (*Table, error) {
 	return t, nil
 }
 
-func open(o OpenOptions) (*Table, error) {
-	t := &Table{o: o}
+func newTable(o OpenOptions) *Table {
+	t := &Table{o: o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
 	t.refs.Store(1)
+	return t
+}
+
+// newCacheKey returns the cache key of the first of up to 2^48 blocks. All keys of an SSTable have the same File, so
+// that one pass over the cache removes them.
+func (t *Table) newCacheKey() cache.Key {
+	t.lastCacheKey.Block += 1 << 48
+	return t.lastCacheKey
+}
+
+func open(o OpenOptions) (*Table, error) {
+	t := newTable(o)
 	t.segmentCacheID = o.Keys.NextFile()
 	if err := t.open(); err != nil {
 		return nil, errors.Join(err, t.closeFiles())
 	}
-	t.data.onError, t.index.onError = t.ReportCorruption, t.ReportCorruption
+	for _, f := range t.files {
+		f.onError = t.recordCorruption
+	}
 	if t.sizeErr != nil {
 		t.ReportCorruption(t.sizeErr)
 	}
@@ -54,15 +73,19 @@ func open(o OpenOptions) (*Table, error) {
 }
 
 func (t *Table) closeFiles() (err error) {
-	for _, f := range []*blockFile{t.data, t.index} {
-		if f != nil && f.file != nil {
-			err = errors.Join(err, f.close())
+	t.o.Cache.DropFile(t.lastCacheKey.File)
+	for _, f := range t.files {
+		if open, ok := f.file.(io.Closer); ok {
+			err = errors.Join(err, open.Close())
 		}
 	}
 	return err
 }
 
 func (t *Table) open() error {
+	if err := t.openChecksums(); err != nil {
+		return err
+	}
 	if err := t.openRows(); err != nil {
 		return err
 	}
@@ -75,12 +98,9 @@ func (t *Table) open() error {
 	return t.forgetAbsent()
 }
 
-// openRows opens the components needed for a sequential scan.
+// openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
 func (t *Table) openRows() (err error) {
 	if t.layout, err = t.o.Descriptor.Version.layout(); err != nil {
-		return err
-	}
-	if _, err := t.readChecksums(); err != nil {
 		return err
 	}
 	if err := t.readMeta(); err != nil {
@@ -92,14 +112,19 @@ func (t *Table) openRows() (err error) {
 	if t.index, err = t.openFile(Index); err != nil {
 		return err
 	}
-	if err := t.readCompression(); err != nil {
-		return err
-	}
 	if t.foreign = t.sums == nil; t.foreign {
 		if err := t.sumAll(); err != nil {
 			return err
 		}
 	}
+	if err := t.readCompression(); err != nil {
+		return err
+	}
+	return t.useChecksums()
+}
+
+// useChecksums makes reads of Data and Index use t.sums.
+func (t *Table) useChecksums() error {
 	t.index.sums, t.data.sums = t.sums[Index], t.sums[Data]
 	t.index.blockSize = t.index.sums.block
 	if t.info == nil {
@@ -142,14 +167,14 @@ func (t *Table) read(c Component) ([]byte, error) {
 		if !listed {
 			return nil, t.corrupt(c, -1, errors.New("not listed in Checksums.db"))
 		}
-		if at, err := sums.checkAll(b); err != nil {
-			return b, t.corrupt(c, at, err)
-		}
+		return b, sums.checkAll(t.o.Descriptor.File(c), bytes.NewReader(b), int64(len(b)))
 	}
 	return b, nil
 }
 
+// readChecksums verifies and loads the whole of Checksums.db, if there is one.
 func (t *Table) readChecksums() (componentCopies, error) {
+	t.sums = nil
 	b, err := t.read(Checksums)
 	if err != nil || b == nil {
 		return nil, err
@@ -159,13 +184,57 @@ func (t *Table) readChecksums() (componentCopies, error) {
 	if err != nil {
 		return nil, t.corrupt(Checksums, -1, err)
 	}
+	return copied, t.setChecksums(sums)
+}
+
+// openChecksums is like readChecksums, but pages a large file. The entries that it reads are then not verified. A wrong
+// one makes Open find a component corrupt, and everything that rebuilds components calls readChecksums first.
+func (t *Table) openChecksums() error {
+	info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, Checksums))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if info.Size <= residentBytesMax {
+		_, err := t.readChecksums()
+		return err
+	}
+	t.largestComponent = info.Size
+	file, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, Checksums))
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	paged := &checksumsFile{t.newFile(Checksums, info.Size), sync.OnceValue(t.verifyChecksums)}
+	sums, copies, err := scanChecksums(file, info.Size, paged)
+	if err != nil {
+		return paged.invalid(-1, err)
+	}
+	t.compressionCopy = copies[CompressionInfo]
+	return t.setChecksums(sums)
+}
+
+func (t *Table) setChecksums(sums checksums) error {
 	for _, c := range []Component{Data, Index, Statistics} {
 		if _, ok := sums[c]; !ok {
-			return nil, t.corrupt(Checksums, -1, fmt.Errorf("%s is not listed", c))
+			return t.corrupt(Checksums, -1, fmt.Errorf("%s is not listed", c))
 		}
 	}
 	t.sums = sums
-	return copied, nil
+	return nil
+}
+
+// verifyChecksums verifies Checksums.db without loading it, if it is paged.
+func (t *Table) verifyChecksums() error {
+	if t.sums[Data].file == nil {
+		return nil
+	}
+	return t.withFile(Checksums, func(r io.ReaderAt, size int64) error {
+		err := verifyChecksums(r, size)
+		if errors.Is(err, errChecksum) {
+			return t.corrupt(Checksums, -1, err)
+		}
+		return err
+	})
 }
 
 // readMeta reads Statistics.db. It ignores a mismatch with Checksums.db and relies on the file's internal checksums,
@@ -187,20 +256,25 @@ func (t *Table) readMeta() error {
 	return t.SetSchema(t.o.Table)
 }
 
+// openFile opens Data or Index. closeFiles closes the file, also after an error.
 func (t *Table) openFile(c Component) (*blockFile, error) {
-	f := &blockFile{name: t.o.Descriptor.File(c), cache: t.o.Cache, number: t.o.Cache.NextFile()}
-	var err error
-	if f.file, err = t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c)); err != nil {
+	file, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
+	if err != nil {
 		if errors.Is(err, fs.ErrNotExist) {
 			err = t.corrupt(c, -1, errors.New("missing"))
 		}
 		return nil, err
 	}
-	f.cachedReader, _ = f.file.(vfs.CachedReaderAt)
-	if f.stored, err = f.file.Size(); err != nil {
+	f := t.newFile(c, 0)
+	f.file = file
+	f.cachedReader, _ = file.(vfs.CachedReaderAt)
+	if f.stored, err = file.Size(); err != nil {
 		return f, err
 	}
 	if want, known := t.sums[c]; known && c == Data && f.stored != want.bytes {
+		if err := t.verifyChecksums(); err != nil {
+			return f, err
+		}
 		t.sizeErr = f.corrupt(-1, fmt.Errorf("file is %d bytes, expected %d", f.stored, want.bytes))
 		f.stored = want.bytes // Go by the expected size, so that the blocks that do exist remain readable.
 	}
@@ -212,13 +286,17 @@ func (t *Table) openFile(c Component) (*blockFile, error) {
 }
 
 func (t *Table) readCompression() error {
-	b, err := t.read(CompressionInfo)
-	if err != nil || b == nil {
+	file, err := t.openPaged(CompressionInfo)
+	if err != nil || file == nil {
 		return err
 	}
 	f := t.data
-	if t.info, err = decodeCompression(b, f.stored); err != nil {
-		return t.corrupt(CompressionInfo, -1, err)
+	if t.info, err = decodeCompression(file.decoderAt(0, compressionHeadMax), file.size); err != nil {
+		return file.invalid(-1, err)
+	}
+	t.info.file = file
+	if at := t.compressionCopy; at.to > 0 {
+		file.backup = io.NewSectionReader(t.reopened(Checksums), at.from, at.to-at.from)
 	}
 	if t.info.dataBytes == 0 {
 		return t.corrupt(CompressionInfo, -1, errShort)
@@ -230,36 +308,59 @@ func (t *Table) readCompression() error {
 	return nil
 }
 
-// readLookup loads the summary and filter, and rebuilds them if they are missing or corrupt.
+// readLookup opens the summary and filter, and rebuilds them if they are missing or corrupt.
 func (t *Table) readLookup() error {
 	t.countBytes()
-	chance := t.meta.FilterChance
-	if b, err := t.read(Filter); err == nil && b != nil {
-		t.filter, _ = decodeFilter(b)
-	} else if err != nil && !errors.Is(err, ErrCorrupt) {
-		return err
+	var missing []Component
+	for _, c := range []Component{Filter, Summary} {
+		found, err := t.openLookup(c, nil)
+		if err != nil && !errors.Is(err, ErrCorrupt) {
+			return err
+		}
+		if !found && (c == Summary || t.meta.FilterChance < 1) {
+			missing = append(missing, c)
+		}
 	}
-	if b, err := t.read(Summary); err == nil && b != nil {
-		t.summary, _ = decodeSummary(b, t.o.Partitioner, t.index.size)
-	} else if err != nil && !errors.Is(err, ErrCorrupt) {
-		return err
-	}
-	if t.summary != nil && (t.filter != nil || chance >= 1) {
+	if len(missing) == 0 {
 		return nil
 	}
-	filtered, summed := t.filter != nil || chance >= 1, t.summary != nil
-	if err := t.rebuildLookup(chance); err != nil || t.o.ReadOnly {
+	if !t.foreign {
+		if _, err := t.readChecksums(); err != nil {
+			return err
+		}
+	}
+	files, err := t.rebuildLookup(missing)
+	if err != nil {
 		return err
 	}
-	files := map[Component][]byte{}
-	if !filtered {
-		files[Filter] = t.filter.append(nil)
+	if !t.o.ReadOnly {
+		if err := t.replaceFiles(files); err != nil {
+			return err
+		}
+		t.rebuilt, files = missing, nil
 	}
-	if !summed {
-		files[Summary] = t.summary.encode(t.o.Table)
+	for _, c := range missing {
+		if _, err := t.openLookup(c, files[c]); err != nil {
+			return err
+		}
 	}
-	t.rebuilt = slices.Sorted(maps.Keys(files))
-	return t.replaceFiles(files)
+	return nil
+}
+
+// openLookup opens the filter or the summary, from content if that is not nil. It reports whether it succeeded.
+func (t *Table) openLookup(c Component, content []byte) (found bool, err error) {
+	var file *blockFile
+	if content != nil {
+		file = t.residentFile(c, content)
+	} else if file, err = t.openPaged(c); file == nil {
+		return false, err
+	}
+	if c == Filter {
+		t.filter, err = openFilter(file)
+	} else {
+		t.summary, err = t.openSummary(file)
+	}
+	return err == nil, err
 }
 
 func (t *Table) countBytes() {
@@ -273,22 +374,28 @@ func (t *Table) countBytes() {
 	}
 }
 
-// rebuildLookup rebuilds the summary and filter in one pass over Index.
-func (t *Table) rebuildLookup(chance float64) error {
-	keys := filterBuilder{f: newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)}
-	s, n, interval := &summary{}, int64(0), intervalOf(t.o.Table)
-	err := t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
-		s.sample(n, interval, t.o.Limits, prefix, e.key, at)
+// rebuildLookup returns new contents for the filter, the summary or both, from one pass over Index.
+func (t *Table) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
+	var keys filterBuilder
+	if chance := t.meta.FilterChance; slices.Contains(wanted, Filter) {
+		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
+	}
+	s, n, interval := &summaryBuilder{}, int64(0), intervalOf(t.o.Table)
+	err := t.eachEntry(func(at int64, e *indexEntry, _ uint64) error {
+		s.sample(n, interval, t.o.Limits, e.key, at)
 		keys.add(e.key)
 		s.last = append(s.last[:0], e.key...)
 		n++
 		return nil
 	})
-	if err != nil {
-		return err
+	files := map[Component][]byte{}
+	if f := keys.filter(); f != nil {
+		files[Filter] = f.append(nil)
 	}
-	t.filter, t.summary = keys.filter(), s
-	return nil
+	if slices.Contains(wanted, Summary) {
+		files[Summary] = s.encode(t.o.Table)
+	}
+	return files, err
 }
 
 // eachEntry scans the index and checks that its keys are in order.

@@ -57,15 +57,6 @@ type segmentBuilder struct {
 // segmentReadBytes is the largest segment that is read from Index in one piece. Most are smaller.
 const segmentReadBytes = 32 << 10
 
-// segmentEnd returns the offset in Index.db at which a segment ends. The argument is the index of the segment's summary
-// entry.
-func (t *Table) segmentEnd(at int) int64 {
-	if at+1 < len(t.summary.offsets) {
-		return t.summary.offsets[at+1]
-	}
-	return t.index.size
-}
-
 // segment returns the segment of the given summary entry, pinned in the cache. It builds the segment on a miss.
 func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
 	k := cache.Key{File: t.segmentCacheID, Block: uint64(at)}
@@ -90,7 +81,10 @@ func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
 
 func (m *segmentBuilder) read(t *Table, at int) error {
 	m.prefixes, m.locations, m.keys = m.prefixes[:0], m.locations[:0], m.keys[:0]
-	from, end := t.summary.offsets[at], t.segmentEnd(at)
+	from, end, err := t.summary.segment(at, false)
+	if err != nil {
+		return err
+	}
 	if end-from > segmentReadBytes {
 		return m.readLarge(t, from, end)
 	}
@@ -124,7 +118,10 @@ func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) (key []byt
 // It always keeps the segment's last entry. Index.db stores keys, and computing a key's token is expensive, so
 // readWanted finds the start of each range by binary search instead of computing the token of every entry.
 func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) error {
-	from, end := t.summary.offsets[at], t.segmentEnd(at)
+	from, end, err := t.summary.segment(at, false)
+	if err != nil {
+		return err
+	}
 	if end-from > segmentReadBytes {
 		return m.read(t, at)
 	}
@@ -271,10 +268,11 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 		return false, err
 	}
 	if found {
-		e.key = want.key.Bytes
+		e.key, p.guessed = want.key.Bytes, true
 		// The segment holds no keys, so openAt compares the key with the one in Data. A mismatch means that another key
 		// has the same token prefix or, more rarely, that the SSTable is corrupt. Searching Index.db tells which.
-		if err = p.openAt(want.view, &e, want.key.Prefix, want.filter); !errors.Is(err, errKey) {
+		err = p.openAt(want.view, &e, want.key.Prefix, want.filter)
+		if p.guessed = false; !errors.Is(err, errKey) {
 			return err == nil, err
 		}
 	}
@@ -284,8 +282,12 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 // walk is the slow path of find, for keys that share a token prefix. It reads the segment's entries from Index.db one
 // by one and compares their keys.
 func (t *Table) walk(p *partition, at int, want pointLookup) (bool, error) {
-	w, end := &p.index.w, t.segmentEnd(at)
-	w.seek(t.summary.offsets[at])
+	w := &p.index.w
+	from, end, err := t.summary.segment(at, w.o.NonBlocking)
+	if err != nil {
+		return false, err
+	}
+	w.seek(from)
 	var e indexEntry
 	for w.pos < end {
 		if err := readEntry(w, &e, t.data.size); err != nil {

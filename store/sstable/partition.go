@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"
@@ -43,6 +44,7 @@ type partition struct {
 
 	key       []byte
 	anyKey    bool // take the key from Data instead of checking it
+	guessed   bool // only the token prefix has matched, so another key in Data is no sign of corruption
 	prefix    uint64
 	deletion  row.Deletion
 	hasStatic bool
@@ -76,6 +78,7 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	p.slice, p.inside, p.open, p.peeked = 0, false, row.Live(), false
 	p.block, p.items = -1, p.items[:0]
 	p.index.set(e)
+	p.w.meter = filter.Meter
 	if err := filter.Meter.Spend(1); err != nil {
 		return err
 	}
@@ -104,6 +107,9 @@ func (p *partition) readHeader() error {
 	if p.anyKey {
 		p.key = append(p.key[:0], b[2:n]...)
 	} else if !bytes.Equal(b[2:n], p.key) {
+		if p.guessed {
+			return errKey
+		}
 		return p.corrupt(errKey)
 	}
 	w.skip(n)
@@ -167,7 +173,7 @@ func (r *rowDecoder) copyCells() {
 
 func (p *partition) corrupt(err error) error {
 	var c *corruptError
-	if errors.As(err, &c) || errors.Is(err, ErrWouldBlock) {
+	if errors.As(err, &c) || errors.Is(err, ErrWouldBlock) || errors.Is(err, budget.ErrNoMemory) {
 		return err
 	}
 	return p.w.f.corrupt(p.w.pos, fmt.Errorf("partition %#x: %w", p.key, err))

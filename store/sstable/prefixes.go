@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"hash/crc64"
+	"io"
 )
 
 // AppendPrefixes appends the token prefixes of the SSTable's keys that lie in [first, last], in ascending order. It
@@ -13,7 +14,11 @@ func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, erro
 		return dst, t.unreadable
 	}
 	m := segmentBuilder{index: spanReader{ahead: true}}
-	for at := max(t.summary.findPrefix(first), 0); at < len(t.summary.offsets); at++ {
+	from, err := t.summary.before(first, false)
+	if err != nil {
+		return dst, err
+	}
+	for at := max(from, 0); at < t.summary.count; at++ {
 		if err := m.read(t, at); err != nil {
 			return dst, err
 		}
@@ -40,7 +45,13 @@ func (t *Table) Fingerprint() uint64 {
 	// two SSTables with different times can have identical Data files.
 	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
-	_ = binary.Write(h, binary.BigEndian, t.sums[Data].sums) // writing to a hash cannot fail
+	sums := t.sums[Data]
+	_ = binary.Write(h, binary.BigEndian, sums.sums) // writing to a hash cannot fail
+	if sums.file != nil {
+		if _, err := io.Copy(h, io.NewSectionReader(sums.file.file, sums.at, 4*sums.blocks())); err != nil {
+			return h.Sum64() // This matches no fingerprint that was computed from all checksums.
+		}
+	}
 	t.fingerprint.Store(h.Sum64())
 	return h.Sum64()
 }

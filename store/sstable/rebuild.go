@@ -16,7 +16,8 @@ import (
 // Checksums.db is removed, which makes the SSTable foreign. It returns the components it changed; the caller must then
 // reopen the SSTable.
 func rebuild(o OpenOptions) (rebuilt []Component, err error) {
-	t := &Table{o: o}
+	t := newTable(o)
+	defer func() { err = errors.Join(err, t.closeFiles()) }()
 	if t.layout, err = o.Descriptor.Version.layout(); err != nil {
 		return nil, err
 	}
@@ -88,15 +89,11 @@ func (t *Table) checkDataVerifiable() error {
 // check verifies one component. Statistics is verified by its internal checksums, because Cassandra's tools rewrite it.
 func (t *Table) check(c Component) error {
 	if c == Index { // may be too large to load whole
-		f, err := t.openFile(Index)
-		if f == nil {
-			return err
+		err := t.verifyFile(Index)
+		if errors.Is(err, fs.ErrNotExist) {
+			return t.corrupt(Index, -1, errors.New("missing"))
 		}
-		defer f.file.Close()
-		if err != nil {
-			return err
-		}
-		return t.verifyFile(f.file, Index, t.sums[Index])
+		return err
 	}
 	b, err := t.read(c)
 	if c == Statistics && b != nil {
@@ -114,9 +111,8 @@ func (t *Table) rebuildIndex() (err error) {
 		return err
 	}
 	if t.data, err = t.openFile(Data); err != nil {
-		return errors.Join(err, t.closeFiles())
+		return err
 	}
-	defer func() { err = errors.Join(err, t.closeFiles()) }()
 	if err := t.readCompression(); err != nil {
 		return err
 	}
@@ -127,13 +123,34 @@ func (t *Table) rebuildIndex() (err error) {
 	if err := t.checkDataVerifiable(); err != nil {
 		return err
 	}
+	name := path(t.o.Dir, t.o.Descriptor, Index)
+	out, err := createFile(t.o.FS, name+".tmp", t.o.Descriptor, Index)
+	if err != nil {
+		return err
+	}
+	if err = t.writeIndex(out); err == nil {
+		t.sums[Index], err = out.finish()
+	}
+	if out.close(); err != nil {
+		return errors.Join(err, t.o.FS.Remove(name+".tmp"))
+	}
+	if err := t.o.FS.Rename(name+".tmp", name); err != nil {
+		return err
+	}
+	if err := t.o.FS.SyncDir(t.o.Dir); err != nil {
+		return err
+	}
+	return t.replaceFiles(nil)
+}
+
+// writeIndex writes the index entries of all partitions in Data.
+func (t *Table) writeIndex(out *componentWriter) error {
 	w := &Writer{
 		o:      WriterOptions{ColumnIndexBytes: cmp.Or(t.o.ColumnIndexBytes, int(indexBlockWidthBase))},
 		layout: t.layout,
 	}
-	var index []byte
 	count := int64(0)
-	err = t.eachPartition(func(p *partition) error {
+	err := t.eachPartition(func(p *partition) error {
 		count++
 		w.block.start(p.w.pos - p.start)
 		for {
@@ -147,9 +164,10 @@ func (t *Table) rebuildIndex() (err error) {
 			w.block.add(u, p.w.pos-p.start, w)
 		}
 		w.block.end(p.w.pos-p.start+1, w)
-		index = appendUvint(appendBlock16(index, p.key), uint64(p.start))
-		index = w.block.appendPromoted(index, t.layout, p.deletion)
-		return nil
+		w.entry = appendUvint(appendBlock16(w.entry[:0], p.key), uint64(p.start))
+		w.entry = w.block.appendPromoted(w.entry, t.layout, p.deletion)
+		out.write(w.entry)
+		return out.err
 	})
 	if err != nil {
 		return err
@@ -157,7 +175,7 @@ func (t *Table) rebuildIndex() (err error) {
 	if want := t.meta.Partitions(); t.foreign && count != want {
 		return t.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
 	}
-	return t.replaceFiles(map[Component][]byte{Index: index})
+	return nil
 }
 
 // eachPartition scans Data without using Index. fn must read each partition to its end.
@@ -213,5 +231,12 @@ func (t *Table) writeChecksums() error {
 		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
 		return t.corrupt(Checksums, -1, err)
 	}
-	return vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, Checksums), b)
+	if err := vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, Checksums), b); err != nil || t.index == nil {
+		return err
+	}
+	// The SSTable is open, and its checksums were all loaded in order to write them. Page them from the new file.
+	if err := t.openChecksums(); err != nil {
+		return err
+	}
+	return t.useChecksums()
 }

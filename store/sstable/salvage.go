@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 	"syscall"
 
 	"helenus/internal/cql/schema"
@@ -29,7 +30,10 @@ type salvage struct {
 // with a nil key if an unknown number were lost. An error from lost stops the iteration.
 func (t *Table) Salvage(of *schema.Table, lost func(key []byte, err error) error) (row.Partitions, error) {
 	if t.unreadable != nil {
-		return t.salvageUnreadable(of, lost)
+		return t.salvageReopened(of, lost, t.unreadable)
+	}
+	if err := t.verifyChecksums(); errors.Is(err, ErrCorrupt) {
+		return t.salvageReopened(of, lost, err)
 	}
 	s := &salvage{t: t, lost: lost}
 	return s, s.begin(of)
@@ -50,19 +54,24 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 	return nil
 }
 
-// salvageUnreadable is Salvage for an SSTable that Open rejected. Most of its rows may still be intact, because Open
-// rejects an SSTable from Cassandra for a single bad byte in any component. If the rows cannot be verified by
-// checksums, all of them are reported as lost.
-func (t *Table) salvageUnreadable(of *schema.Table, lost func(key []byte, err error) error) (row.Partitions, error) {
-	rows := &Table{o: t.o}
+// salvageReopened is Salvage for an SSTable that Open rejected, or whose Checksums.db has turned out to be corrupt.
+// Most of its rows may still be intact, because Open rejects an SSTable from Cassandra for a single bad byte in any
+// component. If the rows cannot be verified by checksums, all of them are reported as lost, for the given cause.
+func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err error) error,
+	cause error) (_ row.Partitions, err error) {
+	rows := newTable(t.o)
 	rows.o.Table = of
-	rows.refs.Store(1)
-	err := rows.openRows()
+	if t.unreadable != nil {
+		err = rows.openChecksums()
+	}
+	if err == nil {
+		err = rows.openRows()
+	}
 	if err == nil {
 		err = rows.checkDataVerifiable()
 	}
 	if errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
-		return &salvage{}, errors.Join(lost(nil, t.unreadable), rows.closeFiles())
+		return &salvage{}, errors.Join(lost(nil, cause), rows.closeFiles())
 	}
 	if err != nil { // possibly transient, so do not declare the rows lost
 		return nil, errors.Join(err, rows.closeFiles())
@@ -148,10 +157,13 @@ func (s *salvage) Close() error {
 	return nil
 }
 
-// IndexCorrupt reports whether the recorded corruption is in Index, which can be rebuilt from Data.
+// IndexCorrupt reports whether the recorded corruption is in Index or in a paged component. No data is lost then, and
+// Salvage returns all partitions.
 func (t *Table) IndexCorrupt() bool {
 	var c *corruptError
-	return t.unreadable == nil && errors.As(t.Corruption(), &c) && c.file == t.o.Descriptor.File(Index)
+	return t.unreadable == nil && errors.As(t.Corruption(), &c) && slices.ContainsFunc(
+		[]Component{Index, Filter, Summary, CompressionInfo, Checksums},
+		func(derived Component) bool { return c.file == t.o.Descriptor.File(derived) })
 }
 
 // Unreadable reports whether t is a placeholder from OpenUnreadable.

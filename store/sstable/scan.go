@@ -96,11 +96,16 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 	}
 	// Start at the last summary entry with a smaller prefix. Its segment may already contain keys with the start's
 	// prefix.
-	from := max(t.summary.findPrefix(start.Key.Prefix), 0)
+	var from int
 	if start.HasKey {
-		from = max(from, t.summary.find(t.o.Partitioner, start.Key.Prefix, start.Key.Bytes))
+		from, r.err = t.summary.find(start.Key, o.NonBlocking)
+	} else {
+		from, r.err = t.summary.before(start.Key.Prefix, o.NonBlocking)
 	}
-	r.at = from - 1
+	if r.err != nil {
+		return r
+	}
+	r.at = max(from, 0) - 1
 	if _, r.err = r.nextSegment(); r.err == nil {
 		r.i = r.segment.find(start.Key.Prefix)
 	}
@@ -109,7 +114,7 @@ func (t *Table) Range(start, end row.Bound, filter *row.Filter, o ReadOptions) r
 
 // nextSegment advances to the next index segment. It returns false at the end.
 func (r *tableRange) nextSegment() (bool, error) {
-	if r.at+1 >= len(r.t.summary.offsets) {
+	if r.at+1 >= r.t.summary.count {
 		return false, nil
 	}
 	if r.builder == nil {
@@ -170,8 +175,10 @@ func (r *tableRange) next() (found bool, err error) {
 		r.done = true
 		return false, nil
 	}
-	if r.only != nil && r.skip(prefix) {
-		return false, nil
+	if r.only != nil {
+		if skipped, err := r.skip(prefix); skipped {
+			return false, err
+		}
 	}
 	pos, inIndex := r.segment.location(r.i)
 	e := indexEntry{dataPos: pos}
@@ -197,19 +204,21 @@ func (r *tableRange) next() (found bool, err error) {
 
 // skip reports whether the partition with this token prefix lies outside the ranges of ReadOptions.Only. If so, it also
 // moves the iterator forward to the start of the next range.
-func (r *tableRange) skip(prefix uint64) bool {
+func (r *tableRange) skip(prefix uint64) (bool, error) {
 	if r.only = rangesFrom(r.only, prefix); len(r.only) == 0 {
 		r.done = true
-		return true
+		return true, nil
 	}
 	wanted := r.only[0].Left.Prefix
 	if prefix >= wanted {
-		return false
+		return false, nil
 	}
 	if r.i = r.segment.find(wanted); r.i == r.segment.len() {
-		r.at = max(r.at, r.t.summary.findPrefix(wanted)-1) // skip the segments in between
+		at, err := r.t.summary.before(wanted, r.p.w.o.NonBlocking)
+		r.at = max(r.at, at-1) // skip the segments in between
+		return true, err
 	}
-	return true
+	return true, nil
 }
 
 // checkBounds checks that keys ascend, and reports whether the current partition is within the bounds.

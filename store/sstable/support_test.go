@@ -216,3 +216,13 @@ func schemaOf(fsys vfs.FS, dir string, d Descriptor) (*schema.Table, error) {
 	}
 	return m.header.schema()
 }
+
+// content returns all bytes of a component.
+func content(t *testing.T, f *blockFile) []byte {
+	t.Helper()
+	d := f.decoderAt(0, f.size)
+	if d.err != nil {
+		t.Fatal(d.err)
+	}
+	return d.all
+}

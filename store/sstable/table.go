@@ -46,7 +46,7 @@ type Table struct {
 	meta    *Meta
 	view    atomic.Pointer[schemaView]
 	other   atomic.Pointer[schemaView] // caches the mapping for the last ReadOptions.Table that differed from view
-	filter  *bloomFilter
+	filter  *filterFile                // nil: the SSTable has none
 	summary *summary
 	data    *blockFile
 	index   *blockFile
@@ -54,7 +54,10 @@ type Table struct {
 	sums    checksums
 	bytes   int64 // total size of all components
 
-	largestComponent int64 // size of the largest component that Limits.ComponentBytes applies to
+	files            []*blockFile // all that are open
+	lastCacheKey     cache.Key    // see newCacheKey
+	compressionCopy  span         // where a paged Checksums.db has its copy of CompressionInfo.db
+	largestComponent int64        // size of the largest component that Limits.ComponentBytes applies to
 
 	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. The checksums in the
 	// field sums were then computed when the SSTable was opened, so they prove nothing until the method adopt has
@@ -67,7 +70,8 @@ type Table struct {
 	// then nil.
 	unreadable error
 
-	fingerprint    atomic.Uint64 // 0 until computed
+	fingerprint    atomic.Uint64            // 0 until computed
+	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes
 	falsePositives atomic.Uint64
 	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O
 	level          atomic.Int32
@@ -246,9 +250,20 @@ func (t *Table) Covers(k row.Key) bool {
 		compareKeys(p, k.Prefix, k.Bytes, last.Prefix, last.Bytes) <= 0
 }
 
-// MayContain checks the key range and the bloom filter. If it returns false, the key is not in the SSTable.
+// MayContain checks the key range and the bloom filter, or the index if the filter is not cached. If it returns false,
+// the key is not in the SSTable.
 func (t *Table) MayContain(k row.Key) bool {
-	return t.Covers(k) && t.filter.mayContain(HashKey(k.Bytes))
+	if !t.Covers(k) {
+		return false
+	}
+	if absent, missing := t.filter.probe(HashKey(k.Bytes)); missing == noBlock {
+		return !absent
+	}
+	p, err := t.Get(k, &row.Filter{}, ReadOptions{})
+	if p != nil {
+		_ = p.Close() // read-only, so the error does not matter
+	}
+	return p != nil || err != nil
 }
 
 // Keys returns the number of partitions.
@@ -263,29 +278,59 @@ func (t *Table) Get(key row.Key, filter *row.Filter, o ReadOptions) (row.Partiti
 	} else {
 		hash = HashKey(key.Bytes)
 	}
-	if !t.filter.mayContain(hash) {
+	absent, missing := t.filter.probe(hash)
+	if absent {
 		return nil, nil
 	}
 	if t.unreadable != nil {
-		return nil, t.unreadable
-	}
-	at := t.summary.find(t.o.Partitioner, key.Prefix, key.Bytes)
-	if at < 0 {
-		return nil, nil
+		return nil, t.probeUnreadable(hash, missing, o.NonBlocking)
 	}
 	v, err := t.viewOf(o.Table)
 	if err != nil {
 		return nil, err
 	}
-	p := t.partition(o)
-	found, err := t.find(p, at, pointLookup{key, filter, v})
-	if err != nil || !found {
-		if err == nil {
-			t.falsePositives.Add(1)
-		}
-		return nil, errors.Join(err, p.Close())
+	at, prefix, err := t.summary.floor(key.Prefix, o.NonBlocking)
+	if at < 0 || err != nil {
+		return nil, err
 	}
-	return p, nil
+	p, want := t.partition(o), pointLookup{key, filter, v}
+	found, err := t.find(p, at, want)
+	if !found && err == nil && prefix == key.Prefix {
+		// The sample has the key's token prefix. Usually it is the key itself, so the sampled keys, which are not
+		// cached, are compared only now.
+		var exact int
+		if exact, err = t.summary.find(key, o.NonBlocking); err == nil && exact >= 0 && exact != at {
+			found, err = t.find(p, exact, want)
+		}
+	}
+	switch {
+	case err != nil:
+	case found:
+		return p, nil
+	case missing == noBlock:
+		t.falsePositives.Add(1)
+	case !o.NonBlocking && t.Corruption() == nil:
+		_ = t.filter.load(missing) // The lookup is complete without it, and an error is recorded as corruption.
+	}
+	return nil, errors.Join(err, p.Close())
+}
+
+// probeUnreadable returns nil if the filter of an unreadable SSTable proves that a key is absent. There is no index to
+// fall back on, so it loads the blocks that it needs, of which missing is one.
+func (t *Table) probeUnreadable(hash KeyHash, missing int64, nonBlocking bool) error {
+	for tries := 0; missing != noBlock && tries < t.filter.hashes; tries++ {
+		if nonBlocking {
+			return ErrWouldBlock
+		}
+		if t.filter.load(missing) != nil {
+			break
+		}
+		var absent bool
+		if absent, missing = t.filter.probe(hash); absent {
+			return nil
+		}
+	}
+	return t.unreadable
 }
 
 func (t *Table) partition(o ReadOptions) *partition {
@@ -310,10 +355,6 @@ type pointLookup struct {
 	filter *row.Filter
 	view   *schemaView
 }
-
-// SampledPrefixes returns the ascending token prefixes of the summary's samples, which approximate the key
-// distribution. The caller must not modify the slice.
-func (t *Table) SampledPrefixes() []uint64 { return t.summary.prefixes }
 
 // Path returns the path of the SSTable's Data.db.
 func (t *Table) Path() string { return t.Dir() + "/" + t.Descriptor().File(Data) }

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"hash/crc32"
@@ -83,7 +84,10 @@ func (t *Table) Verify(full bool) error {
 	if t.unreadable != nil {
 		return t.unreadable
 	}
-	for c, want := range t.sums {
+	if err := t.verifyChecksums(); err != nil {
+		return err
+	}
+	for c := range t.sums {
 		// Relabel may have changed this file, so verify it by its internal checksums instead.
 		if c == Statistics {
 			b, err := t.statistics()
@@ -95,13 +99,7 @@ func (t *Table) Verify(full bool) error {
 			}
 			continue
 		}
-		f, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
-		if err != nil {
-			return fmt.Errorf("sstable: verify %s: %w", t.o.Descriptor.File(c), err)
-		}
-		err = t.verifyFile(f, c, want)
-		f.Close()
-		if err != nil {
+		if err := t.verifyFile(c); err != nil {
 			return err
 		}
 	}
@@ -117,26 +115,26 @@ func (t *Table) Verify(full bool) error {
 	return t.checkRows()
 }
 
-func (t *Table) verifyFile(f vfs.File, c Component, want blockSums) error {
+// verifyFile compares a component with its checksums.
+func (t *Table) verifyFile(c Component) error {
+	want := t.sums[c]
+	return t.withFile(c, func(r io.ReaderAt, size int64) error {
+		return want.checkAll(t.o.Descriptor.File(c), r, size)
+	})
+}
+
+// withFile calls fn with the open file of a component.
+func (t *Table) withFile(c Component, fn func(r io.ReaderAt, size int64) error) error {
+	f, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
+	if err != nil {
+		return fmt.Errorf("sstable: verify %s: %w", t.o.Descriptor.File(c), err)
+	}
+	defer f.Close()
 	size, err := f.Size()
 	if err != nil {
 		return err
 	}
-	w := sumWriter{out: blockSums{block: want.block}}
-	if _, err := io.Copy(&w, io.NewSectionReader(f, 0, size)); err != nil {
-		return err
-	}
-	got := w.finish()
-	if got.bytes != want.bytes {
-		return t.corrupt(c, -1, fmt.Errorf("file is %d bytes, expected %d", got.bytes, want.bytes))
-	}
-	for i, s := range got.sums {
-		if s != want.sums[i] {
-			return t.corrupt(c, int64(i)*want.block,
-				fmt.Errorf("checksum mismatch: got %08x, expected %08x", s, want.sums[i]))
-		}
-	}
-	return nil
+	return fn(f, size)
 }
 
 // checkDigest compares Data with Digest.crc32, if there is one.
@@ -192,7 +190,8 @@ func (t *Table) checkCRC() error {
 	return nil
 }
 
-// checkRows reads every row and verifies that Index lists exactly the partitions in Data.
+// checkRows reads every row and verifies that Index lists exactly the partitions in Data, and that the summary and the
+// filter agree with Index.
 func (t *Table) checkRows() error {
 	p := t.newPartition()
 	o := ReadOptions{Sequential: true}
@@ -200,17 +199,24 @@ func (t *Table) checkRows() error {
 	p.index.w.open(t.index, o)
 	defer p.release()
 	next, n, sampled := int64(0), int64(0), 0
-	err := t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
+	samples := t.summary.reader(o)
+	defer samples.close()
+	sample, sampleAt, err := samples.read(0)
+	if err != nil {
+		return err
+	}
+	err = t.eachEntry(func(at int64, e *indexEntry, prefix uint64) error {
 		if e.dataPos != next {
 			return t.index.corrupt(at,
 				fmt.Errorf("partition %#x has Data offset %d, expected %d", e.key, e.dataPos, next))
 		}
-		if sampled < len(t.summary.offsets) && at == t.summary.offsets[sampled] &&
-			string(e.key) == string(t.summary.key(sampled)) {
-			sampled++
-		}
-		if t.filter != nil && !t.filter.mayContain(HashKey(e.key)) {
-			return t.corrupt(Filter, -1, fmt.Errorf("partition %#x is missing", e.key))
+		if at == sampleAt && bytes.Equal(e.key, sample) {
+			var err error
+			if sampled++; sampled < t.summary.count {
+				if sample, sampleAt, err = samples.read(sampled); err != nil {
+					return err
+				}
+			}
 		}
 		if err := p.openAt(t.view.Load(), e, prefix, allRows()); err != nil {
 			return err
@@ -226,13 +232,16 @@ func (t *Table) checkRows() error {
 	if err == nil && next != t.data.size {
 		err = t.data.corrupt(next, errors.New("trailing data without an index entry"))
 	}
-	if want := len(t.summary.offsets); err == nil && sampled != want {
+	if want := t.summary.count; err == nil && sampled != want {
 		err = t.corrupt(Summary, -1, fmt.Errorf("only %d of %d entries match the index", sampled, want))
 	}
 	if want := t.meta.Partitions(); err == nil && n != want {
 		err = t.corrupt(Statistics, -1, fmt.Errorf("expected %d partitions, found %d", want, n))
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return t.checkFilter()
 }
 
 // drain reads to the end of the partition and verifies that the rows ascend.

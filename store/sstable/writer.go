@@ -59,7 +59,7 @@ type Writer struct {
 	data    *dataWriter
 	index   *componentWriter
 	filter  filterBuilder
-	summary summary
+	summary summaryBuilder
 	stats   *collector
 	rows    rowEncoder
 	block   indexBlocks
@@ -249,7 +249,7 @@ func (w *Writer) encode(dst []byte, u *row.Unfiltered, previous int64) ([]byte, 
 
 // writeEntry adds the partition to Index, and to the summary and filter.
 func (w *Writer) writeEntry(key row.Key, start int64, deletion row.Deletion) {
-	w.summary.sample(w.partitions, intervalOf(w.o.Table), w.o.Limits, key.Prefix, key.Bytes, w.index.size)
+	w.summary.sample(w.partitions, intervalOf(w.o.Table), w.o.Limits, key.Bytes, w.index.size)
 	w.filter.add(key.Bytes)
 	w.partitions++
 	w.entry = appendBlock16(w.entry[:0], key.Bytes)

@@ -1,0 +1,237 @@
+package sstable
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math"
+	"sort"
+	"sync/atomic"
+
+	"helenus/internal/token"
+	"helenus/store/cache"
+	"helenus/store/row"
+)
+
+// summary is the Summary.db of an open SSTable: a sample of Index.db that narrows a lookup down to one index segment.
+//
+// The cache holds it in pages of consecutive samples, not in its file format. A page consists of the samples' token
+// prefixes, their offsets in Index, and the offset at which its last segment ends; each takes 8 bytes. A lookup
+// compares token prefixes, and reads the sampled keys from the file only if two prefixes are equal.
+type summary struct {
+	file        *blockFile
+	partitioner token.Partitioner
+	key         cache.Key // of page 0
+	count       int       // samples
+	tableBytes  int64     // the size of the samples and of their offsets in the file
+	indexBytes  int64
+	first, last []byte // keys of the SSTable
+	pages       []summaryPage
+}
+
+type summaryPage struct {
+	cached cache.Shortcut
+	// fence is the prefix of the page's first sample, or 0 until the page has been read. It outlives the page's
+	// eviction, so that a lookup needs only the page that has its key.
+	fence atomic.Uint64
+}
+
+const (
+	summaryHeadBytes = 24
+	pageSamples      = 2047 // just under 32 KiB
+)
+
+// openSummary reads the header of a summary, the keys at its end, and its first page.
+func (t *Table) openSummary(file *blockFile) (*summary, error) {
+	s := &summary{file: file, partitioner: t.o.Partitioner, key: t.newCacheKey(), indexBytes: t.index.size}
+	d := file.decoderAt(0, summaryHeadBytes)
+	// Skip the sampling interval. Lookups work with any interval, and with any sampling level.
+	d.u32()
+	s.count, s.tableBytes = int(d.u32()), d.i64()
+	keyBytes := file.size - summaryHeadBytes - s.tableBytes
+	if s.count < 1 || s.tableBytes < int64(s.count)*12 || keyBytes < 0 || keyBytes > 2*(4+math.MaxUint16) {
+		d.failf("invalid summary: %d entries in %d bytes", s.count, s.tableBytes)
+	}
+	if d.err != nil {
+		return nil, file.invalid(0, d.err)
+	}
+	d = file.decoderAt(file.size-keyBytes, keyBytes)
+	s.first, s.last = d.block32(), d.block32()
+	if d.end(); d.err != nil {
+		return nil, file.invalid(file.size-keyBytes, d.err)
+	}
+	s.pages = make([]summaryPage, (s.count+pageSamples-1)/pageSamples)
+	return s, s.read(0, false, func(cache.Words) {})
+}
+
+// floor returns the last sample whose token prefix is at most prefix, and that sample's prefix. at is -1 if there is
+// none.
+func (s *summary) floor(prefix uint64, nonBlocking bool) (at int, found uint64, err error) {
+	page := sort.Search(len(s.pages)-1, func(i int) bool {
+		fence := &s.pages[i+1].fence
+		if fence.Load() == 0 && err == nil {
+			err = s.read(i+1, nonBlocking, func(cache.Words) {})
+		}
+		return fence.Load() > prefix
+	})
+	if err != nil {
+		return -1, 0, err
+	}
+	err = s.read(page, nonBlocking, func(w cache.Words) {
+		if at = sort.Search(len(w)/2, func(i int) bool { return w.At(i) > prefix }) - 1; at >= 0 {
+			found = w.At(at)
+		}
+	})
+	return page*pageSamples + at, found, err
+}
+
+// before returns the last sample whose token prefix is less than prefix, or -1 if there is none.
+func (s *summary) before(prefix uint64, nonBlocking bool) (int, error) {
+	if prefix == 0 {
+		return -1, nil
+	}
+	at, _, err := s.floor(prefix-1, nonBlocking)
+	return at, err
+}
+
+// find returns the last sample at or before a key, or -1 if there is none.
+func (s *summary) find(k row.Key, nonBlocking bool) (int, error) {
+	last, prefix, err := s.floor(k.Prefix, nonBlocking)
+	if err != nil || last < 0 || prefix != k.Prefix {
+		return last, err
+	}
+	at, err := s.before(k.Prefix, nonBlocking)
+	r := s.reader(ReadOptions{NonBlocking: nonBlocking})
+	defer r.close()
+	return at + sort.Search(last-at, func(i int) bool {
+		var key []byte
+		if err == nil {
+			key, _, err = r.read(at + 1 + i)
+		}
+		return err != nil || s.partitioner.CompareTie(key, k.Bytes) > 0
+	}), err
+}
+
+// prefix returns the token prefix of a sample.
+func (s *summary) prefix(at int) (prefix uint64, err error) {
+	err = s.read(at/pageSamples, false, func(w cache.Words) { prefix = w.At(at % pageSamples) })
+	return prefix, err
+}
+
+// segment returns the offsets in Index.db between which the segment of a sample lies.
+func (s *summary) segment(at int, nonBlocking bool) (from, end int64, err error) {
+	err = s.read(at/pageSamples, nonBlocking, func(w cache.Words) {
+		i := len(w)/2 + at%pageSamples
+		from, end = int64(w.At(i)), int64(w.At(i+1))
+	})
+	return from, end, err
+}
+
+// read calls fn with a page. If the page is evicted during the call, fn sees arbitrary words and is called again.
+func (s *summary) read(page int, nonBlocking bool, fn func(cache.Words)) error {
+	p := &s.pages[page]
+	if p.cached.Read(fn) {
+		return nil
+	}
+	if nonBlocking {
+		return ErrWouldBlock
+	}
+	k := cache.Key{File: s.key.File, Block: s.key.Block + uint64(page)}
+	size := 16*min(pageSamples, s.count-page*pageSamples) + 8
+	var h cache.Handle
+	if s.file.resident != nil {
+		h = cache.Uncached(make([]byte, size))
+	} else {
+		h = s.file.cache.Reserve(k, size)
+	}
+	defer h.Release()
+	if err := s.decode(page, h.Bytes()); err != nil {
+		return err
+	}
+	if h = s.file.cache.Insert(k, h); s.file.resident != nil {
+		p.cached.Keep(h.Bytes())
+	}
+	h.Link(&p.cached)
+	words := cache.WordsOf(h.Bytes())
+	p.fence.Store(words.At(0))
+	fn(words)
+	return nil
+}
+
+// decode builds a page from the file, and checks that its samples and the next one are in order.
+func (s *summary) decode(page int, dst []byte) error {
+	r := s.reader(ReadOptions{Sequential: true})
+	defer r.close()
+	first, n := page*pageSamples, len(dst)/16
+	binary.LittleEndian.PutUint64(dst[16*n:], uint64(s.indexBytes))
+	var last []byte
+	var lastPrefix uint64
+	var lastOffset int64
+	for i := range min(n+1, s.count-first) {
+		key, offset, err := r.read(first + i)
+		if err != nil {
+			return err
+		}
+		prefix := s.partitioner.Prefix(key)
+		switch {
+		case first+i == 0 && (offset != 0 || !bytes.Equal(key, s.first)):
+			return s.file.corrupt(-1, errors.New("the first entry is not the first key"))
+		case i > 0 && (offset <= lastOffset || compareKeys(s.partitioner, lastPrefix, last, prefix, key) >= 0):
+			return s.file.corrupt(-1, fmt.Errorf("summary entry %d is out of order", first+i))
+		case i < n:
+			binary.LittleEndian.PutUint64(dst[8*i:], prefix)
+		}
+		binary.LittleEndian.PutUint64(dst[8*(n+i):], uint64(offset))
+		last, lastPrefix, lastOffset = append(last[:0], key...), prefix, offset
+	}
+	return nil
+}
+
+// sampleReader reads samples from Summary.db, which has a table of their positions and then the samples themselves.
+type sampleReader struct {
+	s                  *summary
+	positions, samples window
+}
+
+func (s *summary) reader(o ReadOptions) *sampleReader {
+	r := &sampleReader{s: s}
+	for _, w := range []*window{&r.positions, &r.samples} {
+		w.open(s.file, o)
+		w.ahead.limit(0, 1) // one block holds about a page
+	}
+	return r
+}
+
+func (r *sampleReader) close() {
+	r.positions.close()
+	r.samples.close()
+}
+
+// read returns the key of a sample, which is valid until the next call, and its offset in Index.
+func (r *sampleReader) read(at int) (key []byte, offset int64, err error) {
+	s := r.s
+	r.positions.seek(summaryHeadBytes + 4*int64(at))
+	b, err := r.positions.peek(8)
+	if err != nil {
+		return nil, 0, err
+	}
+	from, to := int64(binary.LittleEndian.Uint32(b)), s.tableBytes
+	if at+1 < s.count {
+		to = int64(binary.LittleEndian.Uint32(b[4:]))
+	}
+	if from < 4*int64(s.count) || to < from+8 || to > min(s.tableBytes, from+8+math.MaxUint16) {
+		return nil, 0, s.file.corrupt(-1,
+			fmt.Errorf("summary entry %d has invalid range %d to %d in %d bytes", at, from, to, s.tableBytes))
+	}
+	r.samples.seek(summaryHeadBytes + from)
+	if b, err = r.samples.peek(int(to - from)); err != nil {
+		return nil, 0, err
+	}
+	key = b[:to-from-8]
+	if offset = int64(binary.LittleEndian.Uint64(b[len(key):])); offset < 0 || offset >= s.indexBytes {
+		return nil, 0, s.file.corrupt(-1,
+			fmt.Errorf("summary entry %d has invalid offset %d in an index of %d bytes", at, offset, s.indexBytes))
+	}
+	return key, offset, nil
+}
