@@ -12,7 +12,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long test-hosts fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
+.PHONY: up down build test test-long test-hosts test-memory fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
@@ -79,6 +79,11 @@ bench-peer:
 # skipped if its language is not installed.
 clients:
 	HELENUS_WITH=clients go test -count=1 -timeout 40m -v ./internal/test/clients
+
+# Check that a node stays within memory_limit: 512MiB with PARTITIONS= small partitions (default 20 million) and with
+# large responses. Linux only; as root, the node runs in a cgroup. Needs 100 bytes per partition in TMPDIR.
+test-memory:
+	HELENUS_SOAK=1 go test ./internal/test/e2e -count=1 -timeout 6h -v -run '^TestBounded' $(PARTITIONS:%=-partitions=%)
 
 # Simulate whole clusters. SEED= is the first seed, HOURS= the simulated time under faults, RUN= one test.
 sim:
