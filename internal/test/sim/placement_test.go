@@ -77,7 +77,9 @@ type partitionID struct {
 
 // inspect opens the store on a copy of a node's disk.
 func (n *Node) inspect(s *meta.State, read func(*store.Store) error) error {
-	data, err := store.Open(store.Options{FS: n.disk.Kill(), DataDir: n.cfg.DataDirectories[0],
+	disk := n.disk.Kill()
+	disk.SetCapacity(1 << 40) // this store has no disk reserve, and the disk may be full
+	data, err := store.Open(store.Options{FS: disk, DataDir: n.cfg.DataDirectories[0],
 		LogDir:       n.cfg.CommitLogDirectory,
 		MoreDataDirs: n.cfg.DataDirectories[1:], HostID: n.HostID(), Partitioner: s.Partitioner,
 		Log: slog.New(slog.DiscardHandler),
