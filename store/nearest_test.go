@@ -20,8 +20,12 @@ import (
 )
 
 func vectorTable(t testing.TB, dimension int) *schema.Table {
+	return vectorTableOf(t, "k int | c int | v int, e blob", dimension)
+}
+
+func vectorTableOf(t testing.TB, columns string, dimension int) *schema.Table {
 	t.Helper()
-	def, err := row.ParseTable("k int | c int | v int, e blob")
+	def, err := row.ParseTable(columns)
 	must(t, err)
 	def.Column("e").Type = types.VectorOf(types.Native(types.Float), dimension)
 	def.Options.GCGraceSeconds = 864000

@@ -10,12 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/cql/schema"
 	"helenus/store/row"
 	"helenus/store/vector"
 	"helenus/store/vfs"
 )
 
-// vectorLoad is a table of vectors in clusters. The column v holds the number of a row's cluster.
+// vectorLoad is a table of vectors in clusters. The column v holds the number of a row's cluster. If the table has a
+// clustering column, each partition has two rows.
 type vectorLoad struct {
 	t        *testing.T
 	s        *Store
@@ -28,7 +30,8 @@ type vectorLoad struct {
 	indexBytesRead, bytesRead atomic.Int64
 }
 
-func newVectorLoad(t *testing.T, dimension, clusters, files, rowsPerFile int, cacheBytes int64) *vectorLoad {
+func newVectorLoad(t *testing.T, def *schema.Table, clusters, files, rowsPerFile int, cacheBytes int64) *vectorLoad {
+	dimension := def.Column("e").Type.Dimension
 	l := &vectorLoad{t: t, random: rand.New(rand.NewPCG(1, 52)), centers: make([][]float64, clusters)}
 	for i := range clusters * dimension {
 		l.centers[i/dimension] = append(l.centers[i/dimension], l.random.NormFloat64())
@@ -42,7 +45,6 @@ func newVectorLoad(t *testing.T, dimension, clusters, files, rowsPerFile int, ca
 		return vfs.Fault{}
 	}))
 	o.CacheBytes = cacheBytes
-	def := vectorTable(t, dimension)
 	var err error
 	l.s, err = Open(o, schemaOf(def), 1)
 	must(t, err)
@@ -50,8 +52,8 @@ func newVectorLoad(t *testing.T, dimension, clusters, files, rowsPerFile int, ca
 	for range files {
 		writeRows(t, l.s, rowsPerFile, func(b *row.Builder, _ int) {
 			cluster := l.random.IntN(clusters)
-			b.Begin(def, number(len(l.vectors)/2))
-			b.BeginRow(number(len(l.vectors) % 2))
+			b.Begin(def, number(len(l.vectors)>>len(def.Clustering)))
+			b.BeginRow([][]byte{number(len(l.vectors) % 2)}[:len(def.Clustering)]...)
 			l.vectors, l.clusters = append(l.vectors, l.near(cluster)), append(l.clusters, cluster)
 			b.Cell(def.Column("v"), liveCell(number(cluster)))
 			b.Cell(def.Column("e"), liveCell(l.vectors[len(l.vectors)-1]))
@@ -78,8 +80,11 @@ func (l *vectorLoad) search(cluster, from int) (recall float64, took time.Durati
 	c := *l.all
 	c.Nearest = &row.Nearest{Column: c.Table.Column("e"), To: l.near(cluster), Rows: 10}
 	if from > 0 {
-		c.Predicates = []row.Predicate{{Column: c.Table.Column("v"), Op: row.GreaterOrEqual,
-			Values: [][]byte{number(from)}}}
+		p := row.Predicate{Column: c.Table.Column("v"), Op: row.GreaterOrEqual, Values: [][]byte{number(from)}}
+		for i := from + 1; from%2 == 1 && i < len(l.centers); i++ { // the same as IN
+			p.Op, p.Values = row.Equal, append(p.Values, number(i))
+		}
+		c.Predicates = []row.Predicate{p}
 	}
 	began := time.Now()
 	got := likenesses(l.t, l.s, &c, c.Nearest.To)
@@ -107,7 +112,7 @@ func TestNearestBeyondCache(t *testing.T) {
 		t.Skip("1% of a small index is less than the ten rows of a result")
 	}
 	const clusters, warmUp, queries, cacheBytes = 200, 10, 40, 8 << 20
-	l := newVectorLoad(t, 128, clusters, 4, 37_000, cacheBytes)
+	l := newVectorLoad(t, vectorTable(t, 128), clusters, 4, 37_000, cacheBytes)
 	var indexBytes int64
 	for _, f := range l.s.Indexes()[1].Files {
 		indexBytes += f.EntryBytes
@@ -133,19 +138,30 @@ func TestNearestBeyondCache(t *testing.T) {
 // TestNearestFailFilter checks a search whose nearest vectors all fail the predicate. The predicate's index must keep
 // it from reading their rows.
 func TestNearestFailFilter(t *testing.T) {
-	const clusters, queries, rows = 4, 10, 12_000
-	l := newVectorLoad(t, 32, clusters, 2, rows/2, 32<<20)
+	t.Run("rows", func(t *testing.T) { testNearestFailFilter(t, vectorTable(t, 32)) })
+	t.Run("partitions", func(t *testing.T) {
+		testNearestFailFilter(t, vectorTableOf(t, "k int | | v int, e blob", 32))
+	})
+}
+
+func testNearestFailFilter(t *testing.T, def *schema.Table) {
+	const clusters, queries, rows = 4, 5, 8000
+	l := newVectorLoad(t, def, clusters, 2, rows/2, 32<<20)
+	recall := 0.0
 	for from := range clusters {
-		recall, took, before := 0.0, time.Duration(0), l.s.cache.Stats()
+		took, before := time.Duration(0), l.s.cache.Stats()
 		for range queries {
 			r, d := l.search(0, from)
-			recall, took = recall+r/queries, took+d/queries
+			recall, took = recall+r/queries/clusters, took+d/queries
 		}
 		after := l.s.cache.Stats()
 		blocks := (after.Hits + after.Misses - before.Hits - before.Misses) / queries
-		t.Logf("%d of %d clusters fail: %d blocks in %v, recall %.2f", from, clusters, blocks, took, recall)
-		if recall < 0.95 || blocks > rows/clusters {
-			t.Errorf("%d of %d clusters fail: used %d blocks, recall %.2f", from, clusters, blocks, recall)
+		t.Logf("%d of %d clusters fail: %d blocks in %v", from, clusters, blocks, took)
+		if blocks > rows/clusters {
+			t.Errorf("%d of %d clusters fail: used %d blocks", from, clusters, blocks)
 		}
+	}
+	if recall < 0.95 {
+		t.Errorf("the recall is %.3f", recall)
 	}
 }

@@ -86,7 +86,7 @@ type Cursor struct {
 func (r *Cursor) Open(t *Set, x *Index, from Source) (err error) {
 	assert.That(r.t == nil, "index: Cursor is opened twice")
 	r.t, r.x, r.from = t, x, from
-	if r.entries, err = r.findEntries(); err != nil || r.entries == nil {
+	if r.entries, err = r.findEntries(false); err != nil || r.entries == nil {
 		return err
 	}
 	return r.readEntry()

@@ -23,7 +23,9 @@ const (
 // findEntries returns the entries of the rows that may match the read, or nil if there are none. If several indexes can
 // serve the read, it returns the intersection of their entries. An index that has far more matching entries than the
 // most selective one is left out, because reading and filtering the rows is cheaper than going through its entries.
-func (r *Cursor) findEntries() (entryIterator, error) {
+//
+// If tokensSuffice is set, findEntries may return commonTokens instead of whole entries.
+func (r *Cursor) findEntries(tokensSuffice bool) (entryIterator, error) {
 	var single []*entryFinder
 	for _, x := range r.t.indexesFor(r.from.Command, indexesPerReadMax) {
 		if f := r.newEntryFinder(x); f.hasExactTerms() {
@@ -37,7 +39,7 @@ func (r *Cursor) findEntries() (entryIterator, error) {
 	if len(used) == 0 {
 		return nil, err
 	}
-	if r.x = used[0].x; len(used) == 1 {
+	if r.x = used[0].x; len(used) == 1 && !tokensSuffice {
 		return used[0].findEntries()
 	}
 	out := &intersection{}
@@ -46,6 +48,9 @@ func (r *Cursor) findEntries() (entryIterator, error) {
 		if out.lists = append(out.lists, list); err != nil {
 			return nil, errors.Join(err, out.close())
 		}
+	}
+	if tokensSuffice {
+		return &commonTokens{intersection: out}, nil
 	}
 	return out, nil
 }
@@ -269,4 +274,24 @@ func (c *intersection) close() (err error) {
 		err = errors.Join(err, list.close())
 	}
 	return err
+}
+
+// commonTokens returns an entry for each token that occurs in every list of an intersection. These entries have no key
+// and no clustering, and are several times faster to get, because SSTables do not decode them.
+type commonTokens struct {
+	*intersection
+	entry Entry
+	ended bool
+}
+
+func (c *commonTokens) next() (*Entry, error) {
+	if c.ended {
+		return nil, nil
+	}
+	if found, err := c.commonToken(); !found {
+		return nil, err
+	}
+	c.entry.Key.Prefix, c.ended = c.token, c.token == math.MaxUint64
+	c.token++
+	return &c.entry, nil
 }

@@ -20,10 +20,6 @@ const (
 	// row.
 	exhaustiveRowsMax = 1000
 	codesPerRowRead   = 512
-	// entriesPerRejection is how many entries of the predicates' index a search loads for each candidate that it has
-	// read in vain. The two take about equally long, so the search costs at most twice as much as the better of two
-	// plans: checking candidates until enough of them pass, and finding all matching rows first.
-	entriesPerRejection = 128
 	// batchMax is how many candidates from a memtable are collected before their rows are read.
 	batchMax = 2048
 )
@@ -115,11 +111,11 @@ func (n *nearestSearch) rankFewMatches(x *Index, c *row.Command) (done bool, err
 		rows += f.Meta().Rows
 	}
 	from.Command = c
-	if err := n.filter.cursor.Open(n.t, x, from); err != nil {
+	if err := n.filter.open(n.t, x, from); err != nil {
 		return false, err
 	}
 	few := max(exhaustiveRowsMax, int(rows/codesPerRowRead))
-	if err := n.filter.load(few); err != nil || !n.filter.complete() {
+	if err := n.filter.load(few + 1); err != nil || !n.filter.complete() {
 		return false, err
 	}
 	return n.rankRows(c, few) // an entry for a whole partition can stand for any number of rows
@@ -212,7 +208,7 @@ func (n *nearestSearch) rankCandidate(e Entry) error {
 	if err := n.rankRow(e); err != nil || n.filter == nil || len(n.seen) > kept {
 		return err
 	}
-	return n.filter.load(entriesPerRejection)
+	return n.filter.loadAfterRejection()
 }
 
 // rankRow reads one candidate row and keeps it if it is among the best.

@@ -26,25 +26,51 @@ type rowFilter struct {
 
 func (f *rowFilter) complete() bool { return f.starts != nil }
 
+// open starts to read the entries that match a command. x must be the result of t.For. The caller must close f.cursor,
+// even after an error.
+func (f *rowFilter) open(t *Set, x *Index, from Source) (err error) {
+	r := &f.cursor
+	r.t, r.x, r.from = t, x, from
+	r.entries, err = r.findEntries(f.ofPartitions || len(from.Command.Table.Clustering) == 0)
+	return err
+}
+
+// loadAfterRejection reads as many more entries as take about as long as reading one row in vain. A search thus costs
+// at most twice as much as the better of two plans: checking candidates until enough of them pass, and finding all
+// matching rows first.
+func (f *rowFilter) loadAfterRejection() error {
+	if _, fast := f.cursor.entries.(*commonTokens); fast {
+		return f.load(512)
+	}
+	return f.load(128)
+}
+
 // load reads up to n more entries.
 func (f *rowFilter) load(n int) error {
-	for n = min(n, rowFilterMax-len(f.tags)); n > 0 && f.cursor.hasNext; n-- {
-		e := f.cursor.nextEntry
-		if f.ofPartitions {
-			e.Order = nil
-		}
-		f.tags = append(f.tags, tagOf(e))
-		if err := f.cursor.readEntry(); err != nil {
+	if f.cursor.entries == nil {
+		f.finish()
+	}
+	for n = min(n, rowFilterMax-len(f.tags)); n > 0 && !f.complete(); n-- {
+		e, err := f.cursor.entries.next()
+		switch end := &f.cursor.from.Command.End; {
+		case err != nil:
 			return err
+		case e == nil || !end.Open && e.Key.Prefix > end.Key.Prefix:
+			f.finish()
+		case f.ofPartitions:
+			f.tags = append(f.tags, tagOf(Entry{Key: e.Key}))
+		default:
+			f.tags = append(f.tags, tagOf(*e))
 		}
 	}
-	if f.cursor.hasNext || f.complete() {
-		return nil
-	}
+	return nil
+}
+
+func (f *rowFilter) finish() {
 	slices.Sort(f.tags)
 	if len(f.tags) == 0 {
 		f.starts = []uint32{}
-		return nil
+		return
 	}
 	last := f.tags[len(f.tags)-1]
 	f.shift = bits.Len64(uint64(last-f.tags[0]) / uint64(len(f.tags)))
@@ -55,7 +81,6 @@ func (f *rowFilter) load(n int) error {
 		}
 	}
 	f.starts = append(f.starts, uint32(len(f.tags)))
-	return nil
 }
 
 func (f *rowFilter) slot(tag vector.Tag) uint64 { return uint64(tag-f.tags[0]) >> f.shift }

@@ -22,9 +22,7 @@ func TestRowFilter(t *testing.T) {
 				f.tags = append(f.tags, tagOf(*a))
 			}
 		}
-		if err := f.load(0); err != nil || !f.complete() {
-			t.Fatalf("%d entries: the filter is not complete: %v", n, err)
-		}
+		f.finish()
 		for e, accepted := range want {
 			if f.accepts(tagOf(*e)) != accepted {
 				t.Errorf("%d entries: accepts(%+v) = %v", n, *e, !accepted)
