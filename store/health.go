@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"path"
+	"strings"
 	"sync/atomic"
 
 	"helenus/store/commitlog"
+	"helenus/store/index"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
 	"helenus/store/vfs"
@@ -111,12 +113,13 @@ func (h *health) failFlush(err error) {
 			"other files")
 }
 
-// IsBulk reports whether a file is an SSTable component or a file of saved repair hashes. These large files must not
-// use the disk reserve (see vfs.Reserve). The store's other files may use it, because they are either small or, like a
-// commit log segment, needed to record a DROP or TRUNCATE.
+// IsBulk reports whether a file is an SSTable component, a temporary file of an index build, or a file of saved repair
+// hashes. These large files must not use the disk reserve (see vfs.Reserve). The store's other files may use it,
+// because they are either small or, like a commit log segment, needed to record a DROP or TRUNCATE.
 func IsBulk(name string) bool {
 	_, _, component := sstable.ParseFile(path.Base(name))
-	return component || path.Base(path.Dir(name)) == repairhash.DirName
+	return component || strings.HasPrefix(path.Base(name), index.SortingPrefix) ||
+		path.Base(path.Dir(name)) == repairhash.DirName
 }
 
 // failReserve refuses writes until the disk reserve has been refilled.

@@ -275,7 +275,15 @@ func TestEntriesOfAnotherFile(t *testing.T) {
 func TestManyEntries(t *testing.T) {
 	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	o := h.options()
-	o.MemtableBytes = 64 << 20
+	o.MemtableBytes, o.sortedEntriesMax, o.indexFanout, o.manualIndexing = 64<<20, 128<<10, 2, true
+	runs, runsMax := 0, 0
+	o.FS = vfs.NewFaulty(o.FS, func(op vfs.Op) vfs.Fault {
+		if strings.Contains(op.Name, "/sorting-") && strings.HasSuffix(op.Name, "Data.db") {
+			runs += map[vfs.OpKind]int{vfs.OpCreate: 1, vfs.OpRemove: -1}[op.Kind]
+			runsMax = max(runsMax, runs)
+		}
+		return vfs.Fault{}
+	})
 	var err error
 	h.s, err = Open(o, schemaOf(h.def), 1)
 	must(t, err)
@@ -294,6 +302,9 @@ func TestManyEntries(t *testing.T) {
 	def := *h.def
 	must(t, h.s.SetSchema(schemaOf(def.Finish()), h.epoch))
 	must(t, h.s.table(def.ID).buildIndexes(context.Background(), nil, nil))
+	if runs != 0 || runsMax < 5 || runsMax > 16 {
+		t.Errorf("the sort had up to %d runs at once, and left %d behind", runsMax, runs)
+	}
 	for text, p := range map[string]row.Predicate{"all": {Column: def.Column("v"), Op: row.GreaterOrEqual,
 		Values: [][]byte{number(0)}},
 		"one": {Column: def.Column("v"), Values: [][]byte{number(7)}}} {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -237,7 +238,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		MemtableBudget: s.memory.budget,
 		MemtablePools:  s.memtablePools,
 		Fanout:         opts.indexFanout,
-		SortBytes:      opts.sortedEntriesMax,
+		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Background:     opts.Background,
 		Building:       opts.Indexing,
 	})

@@ -9,9 +9,6 @@ import (
 	"helenus/store/sstable"
 )
 
-// sortedEntriesMax is the default of Options.SortBytes.
-const sortedEntriesMax = 64 << 20
-
 // reportedBuildBytes is the total SSTable size from which a build is reported to Options.Building.
 const reportedBuildBytes = 16 << 20
 

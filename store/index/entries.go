@@ -58,7 +58,7 @@ func (t *Set) writeEntrySet(x *Index, dir string, d sstable.Descriptor, terms in
 		return errors.Join(err, ps.Close())
 	}
 	if x.servesRanges() && terms > s.shape.fanout {
-		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + sortingName + d.String() + ".runs"}
+		ps = &bucketWriter{s: s, x: x, terms: ps, name: to + "/" + SortingPrefix + d.String() + ".runs"}
 	}
 	_, err = sstable.Write(sstable.WriterOptions{
 		FS:               s.opts.FS,
@@ -217,7 +217,7 @@ func (t *Set) Recover() error {
 func (t *Set) removeSorting(dir string) error {
 	names, err := t.storage.opts.FS.List(dir)
 	for _, name := range names {
-		if strings.HasPrefix(name, sortingName) {
+		if strings.HasPrefix(name, SortingPrefix) {
 			err = errors.Join(err, vfs.RemoveAll(t.storage.opts.FS, dir+"/"+name))
 		}
 	}

@@ -3,6 +3,7 @@ package index
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"helenus/store/memtable"
 	"helenus/store/row"
@@ -10,31 +11,31 @@ import (
 	"helenus/store/vfs"
 )
 
-// sortingName is the prefix of the temporary files and directories of external sorts.
-const sortingName = "sorting-"
+// SortingPrefix is the prefix of the temporary files and directories of external sorts.
+const SortingPrefix = "sorting-"
 
 // entryBuilder builds the entries of one index for one SSTable. It sorts them in memory, and falls back to an external
 // merge sort if they exceed Options.SortBytes.
 type entryBuilder struct {
-	t    *Set
-	x    *Index
-	f    *sstable.Table
-	dir  string // the temporary directory that holds the sorted runs
-	m    *memtable.Memtable
-	runs []*sstable.Table // sorted entries that did not fit into memory
-	keys int64            // terms in all runs
+	t               *Set
+	x               *Index
+	f               *sstable.Table
+	dir             string // the temporary directory that holds the sorted runs
+	m               *memtable.Memtable
+	runs            []*sstable.Table // sorted entries that did not fit into memory
+	spills, written int              // how many runs were written from memory, and how many in all
 }
 
 func (b *entryBuilder) build(ctx context.Context) (err error) {
 	fsys := b.t.storage.opts.FS
-	b.dir = entriesDir(b.f.Dir(), b.x) + "/" + sortingName + b.f.Descriptor().String()
+	b.dir = entriesDir(b.f.Dir(), b.x) + "/" + SortingPrefix + b.f.Descriptor().String()
 	if err := vfs.RemoveAll(fsys, b.dir); err != nil {
 		return err
 	}
 	b.resetMemtable()
 	defer func() {
 		b.m.Unref()
-		if len(b.runs) == 0 {
+		if b.written == 0 {
 			return
 		}
 		for _, f := range b.runs {
@@ -51,12 +52,18 @@ func (b *entryBuilder) build(ctx context.Context) (err error) {
 	if err := b.spill(); err != nil {
 		return err
 	}
+	terms, merged := mergeRuns(b.runs)
+	return b.t.writeEntrySet(b.x, b.f.Dir(), b.f.Descriptor(), terms, merged)
+}
+
+// mergeRuns returns the merge of some runs, and an upper bound on its number of terms.
+func mergeRuns(runs []*sstable.Table) (terms int64, merged row.Partitions) {
 	var from []row.Partitions
-	for _, f := range b.runs {
+	for _, f := range runs {
+		terms += f.Keys()
 		from = append(from, f.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{Sequential: true}))
 	}
-	merged := row.MergePartitions(Partitioner{}.CompareTie, false, from...)
-	return b.t.writeEntrySet(b.x, b.f.Dir(), b.f.Descriptor(), b.keys, merged)
+	return terms, row.MergePartitions(Partitioner{}.CompareTie, false, from...)
 }
 
 func (b *entryBuilder) resetMemtable() {
@@ -92,24 +99,43 @@ func (b *entryBuilder) feed(ctx context.Context) error {
 	}
 }
 
-// spill writes the entries in memory to disk as another run.
+// spill writes the entries in memory to disk as another run. Each open run takes memory and file descriptors, so
+// whenever there are enough runs of one size, spill merges them into a larger one.
 func (b *entryBuilder) spill() error {
-	s := b.t.storage
-	if err := s.opts.FS.MkdirAll(b.dir); err != nil {
+	if err := b.t.storage.opts.FS.MkdirAll(b.dir); err != nil {
 		return err
 	}
-	d := sstable.Descriptor{Version: sstable.VersionFor(0), ID: sstable.SequenceID(uint64(len(b.runs) + 1))}
-	keys := int64(b.m.Partitions())
+	err := b.addRun(int64(b.m.Partitions()), b.m.All(b.x.Table))
+	b.resetMemtable()
+	b.spills++
+	fanIn := 2 * int(b.t.storage.shape.fanout)
+	for n := b.spills; n%fanIn == 0 && err == nil; n /= fanIn {
+		small := slices.Clone(b.runs[len(b.runs)-fanIn:])
+		b.runs = b.runs[:len(b.runs)-fanIn]
+		err = b.addRun(mergeRuns(small))
+		for _, f := range small {
+			err = errors.Join(err, f.Unref(),
+				b.t.removeEntrySets(b.dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }))
+		}
+	}
+	return err
+}
+
+// addRun writes and opens a run.
+func (b *entryBuilder) addRun(terms int64, entries row.Partitions) error {
+	s := b.t.storage
+	b.written++
+	d := sstable.Descriptor{Version: sstable.VersionFor(0), ID: sstable.SequenceID(uint64(b.written))}
 	if _, err := sstable.Write(sstable.WriterOptions{
 		FS:          s.opts.FS,
 		Dir:         b.dir,
 		Table:       b.x.Table,
 		Partitioner: Partitioner{},
 		Descriptor:  d,
-		Keys:        keys,
+		Keys:        terms,
 		HostID:      s.opts.HostID,
 		Limits:      s.opts.Limits,
-	}, b.m.All(b.x.Table)); err != nil {
+	}, entries); err != nil {
 		return err
 	}
 	f, err := sstable.Open(sstable.OpenOptions{
@@ -124,7 +150,6 @@ func (b *entryBuilder) spill() error {
 	if err != nil {
 		return err
 	}
-	b.runs, b.keys = append(b.runs, f), b.keys+keys
-	b.resetMemtable()
+	b.runs = append(b.runs, f)
 	return nil
 }

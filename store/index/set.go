@@ -28,10 +28,10 @@ type Options struct {
 
 	MemtableBudget *budget.Budget // charged for entries in memory
 	MemtablePools  *memtable.Pools
-	// SortBytes is how many bytes of entries a build sorts in memory before it spills to disk. Zero means 64 MiB.
+	// SortBytes is how many bytes of entries a build sorts in memory before it spills to disk.
 	// The build of a vector index holds twice as many bytes of vectors.
 	SortBytes int64
-	// Fanout lets tests get buckets with few entries; see bucketShape. Zero means the default.
+	// Fanout lets tests get buckets and multi-pass sorts with few entries; see bucketShape. Zero means the default.
 	Fanout int64
 
 	// Background runs work at low priority and returns when it is done.
@@ -51,7 +51,6 @@ type Storage struct {
 
 // NewStorage returns a Storage. It starts no goroutine: the caller must call Set.Build whenever Woken fires.
 func NewStorage(opts Options) *Storage {
-	opts.SortBytes = cmp.Or(opts.SortBytes, sortedEntriesMax)
 	return &Storage{opts: opts, shape: bucketShape{cmp.Or(opts.Fanout, fanoutDefault)}, wake: make(chan struct{}, 1)}
 }
 
