@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -21,13 +22,16 @@ func (s *Store) liveTables() []*table {
 	return slices.DeleteFunc(slices.Clone(s.sortedTables()), (*table).isStaged)
 }
 
+// ErrInvalidUpdate is returned by Load for an update that cannot be applied, as opposed to a store that cannot take it.
+var ErrInvalidUpdate = errors.New("store: invalid update")
+
 // Load applies an encoded update to a staged table without writing the commit log, so the update is durable only after
 // the next Flush. Like Apply, it blocks while the memtables are full. It may be called concurrently.
 func (s *Store) Load(update []byte) (err error) {
 	defer assert.Recover(&err)
 	id, _, err := row.PeekUpdate(update)
 	if err != nil {
-		return fmt.Errorf("store: load: %w", err)
+		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
 	}
 	t := s.table(id)
 	if t == nil || !t.isStaged() {
@@ -47,7 +51,10 @@ func (s *Store) Load(update []byte) (err error) {
 		return errDropped(id)
 	}
 	defer g.writers.Done()
-	return t.applyUpdate(g, update)
+	if err := t.applyUpdate(g, update); err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalidUpdate, err)
+	}
+	return nil
 }
 
 // Merge flushes a table and merges its overlapping SSTables. It is a major compaction, except that a table with

@@ -30,7 +30,7 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 			done(err)
 			return
 		}
-		if t := s.Schema.Table(id); t != nil && s.Outlived(t, c.opts.Clock.Now().Sub(began)) {
+		if t := s.Schema.Table(id); t != nil && s.Outlived(t, c.opts.Clock.Now().Sub(began).Nanoseconds()) {
 			continue
 		}
 		wanted = append(wanted, update)

@@ -1,5 +1,5 @@
-// Package backup implements ctl backup, which controls and inspects the cluster's continuous backup. The nodes do the
-// work (see agent/backup), so ctl needs no access to the bucket.
+// Package backup implements ctl backup and ctl restore, which control the cluster's continuous backup. The nodes do
+// the work (see agent/backup), so ctl needs no access to the bucket.
 package backup
 
 import (
@@ -20,6 +20,11 @@ func Module() cli.Module {
 		return cli.InTopic(cli.TopicBackup,
 			cli.Define("backup", "Back up the cluster continuously to S3 or a shared directory",
 				"ctl backup enable s3://acme-backups/shop\nctl backup status\nctl backup list", backupCmd(c)),
+			cli.Define("restore [keyspace[.table]]", "Restore tables from a backup to a point in time",
+				`ctl restore shop.orders --to latest   # bring back a dropped table
+ctl restore shop.orders --to '10m ago' --as orders_before
+ctl restore shop --to 2026-03-01T14:30:00Z --dry-run
+ctl restore --to latest --from s3://acme-backups/shop --key backup.key --roles`, restoreCmd(c)),
 		)
 	}}
 }
@@ -42,6 +47,8 @@ ctl backup list shop.orders
 ctl backup list --from s3://acme-backups/shop   # the backup of another cluster`, listCmd(c)),
 		cli.Define("verify", "Check that every object of a backup exists and matches its checksum",
 			"ctl backup verify\nctl backup verify --quick", verifyCmd(c)),
+		cli.Define("drill [keyspace[.table]]", "Restore a sample of the backup into scratch space, and check it",
+			"ctl backup drill\nctl backup drill shop.orders --key backup.key", drillCmd(c)),
 		cli.Define("prune", "Delete what is older than the retention now, instead of within the hour",
 			"ctl backup prune", jobCmd(c, operation.BackupPrune, new(report.BackupJobRequest))),
 		cli.Define("keygen FILE", "Write a new private key for encrypted backups, and print its public key",

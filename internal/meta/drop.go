@@ -31,12 +31,19 @@ func (s *State) noteDrop(old *schema.Schema, statement ddl.Statement) {
 	case ddl.DropView:
 		keyspace, drop.Millis = c.Keyspace, c.Millis
 	}
-	if drop.Millis == 0 {
-		return
+	if drop.Millis != 0 {
+		s.addDrop(drop, old.Keyspaces[keyspace])
 	}
-	for _, t := range old.Keyspaces[keyspace].Tables {
-		if s.Schema.Table(t.ID) == nil {
-			drop.Tables = append(drop.Tables, t.ID)
+}
+
+// addDrop completes a Drop with the tables of the given keyspaces that s no longer has, and records it if there are
+// any. It modifies s, which must be unpublished.
+func (s *State) addDrop(drop Drop, old ...*schema.Keyspace) {
+	for _, ks := range old {
+		for _, t := range ks.Tables {
+			if s.Schema.Table(t.ID) == nil {
+				drop.Tables = append(drop.Tables, t.ID)
+			}
 		}
 	}
 	if len(drop.Tables) > 0 {

@@ -1,8 +1,6 @@
 package meta
 
 import (
-	"time"
-
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 )
@@ -62,8 +60,8 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 // Outlived reports whether a delayed write to a table is older than gc_grace_seconds. A tombstone that deletes it may
 // then have been purged, so applying it could resurrect data. With repair-based GC it is always false, and Late
 // decides.
-func (s *State) Outlived(t *schema.Table, age time.Duration) bool {
-	return s.GCMode(t) != schema.GCRepair && age >= time.Duration(t.Options.GCGraceSeconds)*time.Second
+func (s *State) Outlived(t *schema.Table, ageNanos int64) bool {
+	return s.GCMode(t) != schema.GCRepair && ageNanos >= int64(t.Options.GCGraceSeconds)*1e9
 }
 
 // Lateness is what a replica must do with a write that arrives long after the client sent it, such as a hint or a

@@ -40,6 +40,7 @@ type Publish struct {
 	// Keyspaces are merged into the schema; see ddl.Catalog.Merge. All their tables, except views, must be staged.
 	Keyspaces []*schema.Keyspace
 	Roles     *RoleImport `cbor:",omitzero"`
+	Millis    int64       `cbor:",omitzero"` // the proposer's time, for the tables that are replaced; see Drop
 }
 
 // RoleImport holds roles, CIDR groups and identities that replace those of the same names. Others are kept.
@@ -152,6 +153,7 @@ func (c Publish) apply(s *State) (*State, error) {
 	if n.Schema, err = n.Merged(keyspaces); err != nil {
 		return nil, err
 	}
+	n.addDrop(Drop{Millis: c.Millis}, s.Schema.Sorted()...)
 	if c.Roles != nil {
 		n.Roles = s.Roles.with(c.Roles, s.Epoch+1)
 		if err := n.Roles.validate(); err != nil {

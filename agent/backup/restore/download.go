@@ -19,6 +19,7 @@ import (
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/vfs"
 )
 
 // task is the download of one object.
@@ -153,8 +154,12 @@ func (w *worker) loadFile(ctx context.Context, src *source, part *chain.Part, t 
 			return err
 		}
 		if _, err := io.Copy(countingWriter{file, w.advanced}, object); err != nil {
-			file.Abort()
-			return err
+			if file.Abort(); vfs.DiskFull(err) {
+				return err
+			}
+			// The object's checksum is at its end, and tells whether the object is to blame.
+			_, rest := io.Copy(io.Discard, object)
+			return cmp.Or(rest, err)
 		}
 		if err := file.Finish(); err != nil {
 			return err
@@ -227,7 +232,7 @@ func (w *worker) replay(
 func (w *worker) load(buf []byte, id schema.TableID, update []byte) ([]byte, error) {
 	buf = row.AppendUpdateAs(buf[:0], w.job.Mask.apply(id), update)
 	err := w.opts.Store.Load(buf)
-	if err != nil && w.opts.Store.Failure() == nil { // otherwise the disk is full, or has failed
+	if errors.Is(err, store.ErrInvalidUpdate) {
 		err = fatalError{err}
 	}
 	return buf, err
@@ -248,7 +253,7 @@ func (w *worker) applyBatches(ctx context.Context, src *source, part *chain.Part
 			t, s := src.state.Schema.Table(id), src.state
 			if t == nil || !w.restores(id) || s.TruncatedAt(id) > part.Epoch ||
 				s.Late(id, s.Partitioner.Token(key), began.UnixMilli()) == meta.LateRefused ||
-				s.Outlived(t, at.Sub(began)) {
+				s.Outlived(t, at.Sub(began).Nanoseconds()) {
 				return ctx.Err()
 			}
 			buf, err = w.load(buf, id, update)

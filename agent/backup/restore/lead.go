@@ -27,9 +27,14 @@ func (r *Restorer) lead(ctx context.Context, s *meta.State) error {
 	}
 	err := r.advance(ctx, s, j)
 	if isFatal(err) && ctx.Err() == nil {
-		err = r.finish(ctx, j, report.Failed, err.Error())
+		err = r.finish(ctx, j, report.Failed, explain(err))
 	}
-	r.setLeading(err)
+	if errors.Is(err, errSuperseded) {
+		err = nil
+	}
+	if r.setLeading(err); errors.Is(err, errMovement) {
+		return nil // it can take hours, and is no failure
+	}
 	return err
 }
 
@@ -37,7 +42,7 @@ func (r *Restorer) setLeading(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.leading = ""; err != nil {
-		r.leading = err.Error()
+		r.leading = explain(err)
 	}
 }
 
@@ -130,7 +135,7 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	if err != nil {
 		return err
 	}
-	var change meta.Publish
+	change := meta.Publish{Millis: r.opts.Now().UnixMilli()}
 	if change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask); err != nil {
 		return err
 	}

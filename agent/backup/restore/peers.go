@@ -54,6 +54,9 @@ func (r *Restorer) handle(request *wire.Request) {
 		a.Key = r.key.text
 	}
 	r.mu.Unlock()
+	if err := r.opts.Streams.Waiting(); err != nil {
+		a.Waiting = err.Error()
+	}
 	if q.Space {
 		free, reserve, err := r.opts.Store.Space()
 		if err != nil {

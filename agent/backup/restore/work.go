@@ -85,10 +85,10 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.progress.Mask, r.progress.Step, r.progress.Finished = j.Mask, j.Step, false; isFatal(err) {
-		r.progress.Failure = err.Error()
+		r.progress.Failure = explain(err)
 		return nil
 	}
-	r.progress.Waiting = err.Error()
+	r.progress.Waiting = explain(err)
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"helenus"
 	"helenus/agent/backup/restore"
 	"helenus/internal/bucket"
+	"helenus/internal/cql/client"
 	"helenus/internal/report"
 	"helenus/internal/test/testenv"
 	"helenus/store"
@@ -193,6 +194,7 @@ func TestRestoreBringsBackSchemaAndRows(t *testing.T) {
 // TestRestoreCompletesRoundsAndBatches restores to a time at which a lightweight transaction was accepted and a batch
 // was logged, but no replica had applied either.
 func TestRestoreCompletesRoundsAndBatches(t *testing.T) {
+	testenv.NeedLong(t)
 	inRestoring(t, fiveNodes, "", func(r restoring) {
 		r.define("CREATE TABLE ks.p (k text PRIMARY KEY, v int)")
 		const latency = 200 * time.Millisecond
@@ -331,6 +333,10 @@ func TestFailedRestoreChangesNothing(t *testing.T) {
 		r.insert(60, 70)
 		want, live := r.lines("SELECT * FROM ks.t"), r.nodes[0].State().Schema.Find("ks", "t")
 
+		r.nodes[2].SetDiskFull(true)
+		r.adminContains(r.nodes[0], "/restore/start", jsonOf(q), "of disk space")
+		r.nodes[2].SetDiskFull(false)
+
 		r.Objects.Before = func(o ObjectRequest) error {
 			if o.Op == "get" && o.Node == r.nodes[1] && strings.Contains(o.Name, "/sstables/") {
 				return bucket.ErrUnreachable
@@ -388,5 +394,24 @@ func TestRestoreDrill(t *testing.T) {
 		}
 		r.restart(r.nodes[2])
 		r.ends("/restore", report.Done, "")
+	})
+}
+
+// TestRestoreRoles brings back a dropped role with its grant, and keeps the caller's new password.
+func TestRestoreRoles(t *testing.T) {
+	testenv.NeedLong(t)
+	inSecuredCluster(t, func(s *secured) {
+		r := restoring{s.testCluster}
+		s.administer("GRANT SELECT ON ks.r TO ann")
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.awaitJob(r.nodes[0], admin[report.Job](r.testCluster, r.nodes[0], "/backup/now", "{}"), "")
+		at := r.point()
+		s.administer("DROP ROLE ann", "ALTER ROLE cassandra WITH PASSWORD = 'newer'")
+		s.SuperuserPassword, s.passwords["cassandra"] = "newer", "newer"
+		r.restore(report.RestoreRequest{Time: at, Roles: true})
+		s.as("ann", r.nodes[1], func(c *client.Conn) error {
+			_, err := c.Query(context.Background(), "SELECT * FROM ks.r")
+			return err
+		})
 	})
 }

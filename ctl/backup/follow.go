@@ -1,0 +1,187 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"helenus/ctl/cli"
+	"helenus/internal/bucket"
+	"helenus/internal/bytesize"
+	"helenus/internal/operation"
+	"helenus/internal/pause"
+	"helenus/internal/report"
+)
+
+// follower shows the progress of a restore or a drill.
+type follower struct {
+	c          *cli.Context
+	job        report.RestoreJob
+	keyFile    string
+	background bool
+}
+
+func (f *follower) addFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.keyFile, "key", "", "Read the private key of an encrypted backup from this `file`")
+	cmd.Flags().BoolVar(&f.background, "background", false, "Return immediately instead of waiting for completion")
+}
+
+// followCmds returns the subcommands of parent that control its job, which is named what.
+func followCmds(c *cli.Context, parent, what string, job report.RestoreJob) []*cobra.Command {
+	query := func(o operation.Operation[report.RestoreJob, report.Restore]) *cobra.Command {
+		return cli.Query(c, func(ctx context.Context) (report.Restore, error) { return o.Ask(ctx, c.Node(), job) },
+			printRestore)
+	}
+	f := &follower{c: c, job: job}
+	watch := &cobra.Command{
+		Long: "Nodes keep a private key only in memory. If they have all restarted, pass it again with --key.",
+		Args: cli.MaxArgs(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			key, err := f.readKey()
+			if err != nil {
+				return err
+			}
+			return f.attach(cmd.Context(), c.Node(), key)
+		},
+	}
+	f.addFlags(watch)
+	return []*cobra.Command{
+		cli.Define("status", "Print the progress or result of the latest "+what, parent+" status",
+			query(operation.RestoreStatus)),
+		cli.Define("watch", "Follow the running "+what+" until it ends", parent+" watch", watch),
+		cli.Define("abort", "Stop the running "+what+" and discard its data", parent+" abort",
+			query(operation.RestoreAbort)),
+	}
+}
+
+// readKey returns the content of the file of --key, or "". It checks it here, so that no other file is sent by mistake.
+func (f *follower) readKey() (string, error) {
+	if f.keyFile == "" {
+		return "", nil
+	}
+	if strings.Contains(f.keyFile, privatePrefix) {
+		return "", cli.Usagef("--key needs the name of a file, not the key itself")
+	}
+	text, err := f.c.ReadInput(f.keyFile)
+	if err == nil {
+		_, err = bucket.ParseKeys(string(text))
+	}
+	if err != nil {
+		return "", cli.Usagef("--key: %w", err)
+	}
+	return string(text), nil
+}
+
+// verifiedIf makes an operation that carries a key refuse a node whose identity ctl has not verified.
+func verifiedIf[Request, Response any](
+	key string, o operation.Operation[Request, Response],
+) operation.Operation[Request, Response] {
+	if key != "" {
+		return o.Verified()
+	}
+	return o
+}
+
+// attach follows the latest job, after giving it the key, if there is one.
+func (f *follower) attach(ctx context.Context, n operation.Node, key string) error {
+	if key != "" {
+		if _, err := operation.RestoreKey.Verified().Ask(ctx, n, report.RestoreKey{Key: key}); err != nil {
+			return err
+		}
+	}
+	now, err := operation.RestoreStatus.Ask(ctx, n, f.job)
+	if err != nil {
+		return err
+	}
+	return f.follow(ctx, n, now)
+}
+
+// follow prints the progress of a job until it ends, and then its result. It returns an error unless the job succeeds.
+func (f *follower) follow(ctx context.Context, n operation.Node, now report.Restore) (err error) {
+	watch, printed := "ctl restore watch", ""
+	if f.job.Drill {
+		watch = "ctl backup drill watch"
+	}
+	for id := now.ID; now.State == report.Running && !f.background; {
+		// Unless it is overwritten, a line is printed only when more than the time estimate has changed.
+		if line := progressLine(now, f.c.Terminal); line != printed && f.c.Output == "text" {
+			printed = line
+			f.c.ShowProgress(progressLine(now, true))
+		}
+		if !pause.For(ctx, cli.PollInterval) {
+			return fmt.Errorf("stopped waiting, but the job continues; see %s: %w", watch, ctx.Err())
+		}
+		if now, err = operation.RestoreStatus.Ask(ctx, n, f.job); err != nil {
+			return fmt.Errorf("%w\nThe job may still be running; use %s on any node", err, watch)
+		} else if now.ID != id {
+			return cli.Errorf("the job has ended and another has started; the leader's log has its result")
+		}
+	}
+	if f.c.Terminal && printed != "" {
+		fmt.Fprintln(f.c.Out)
+	}
+	if err := f.c.Print(now, func(w io.Writer) { printRestore(w, now) }); err != nil {
+		return err
+	}
+	if now.State == report.Failed || now.State == report.Cancelled {
+		return cli.Errorf("%s, and no live table was changed: %s", now.State, now.Error)
+	}
+	return nil
+}
+
+func progressLine(r report.Restore, withETA bool) string {
+	line := string(r.Phase)
+	if r.Steps > 0 {
+		line = fmt.Sprintf("%d%%, step %d of %d (%s)", r.Percent, r.Step, r.Steps, r.Phase)
+	}
+	if r.ETASeconds != nil && withETA {
+		line += fmt.Sprintf(", about %s left", time.Duration(*r.ETASeconds)*time.Second)
+	}
+	if len(r.Waiting) > 0 {
+		line += "; waiting: " + r.Waiting[0]
+	}
+	return line
+}
+
+func printRestore(w io.Writer, r report.Restore) {
+	if r.State == "" {
+		fmt.Fprintln(w, "None has been run yet.")
+		return
+	}
+	printField(w, "State", string(r.State))
+	target := cmp.Or(r.Target, "all keyspaces")
+	if r.As != "" {
+		target += " as " + r.As
+	}
+	if d := r.Drill; d != nil {
+		target = fmt.Sprintf("%.3g%% of the ring in %s", 100*d.Share, strings.Join(d.Tables, ", "))
+	}
+	if r.ID != "" { // a scheduled drill can fail before it has a plan
+		printField(w, "Data", target)
+		printField(w, "Restore point", formatPoint(r.Time))
+		printField(w, "Backup", fmt.Sprintf("%s, %s to download", r.From, bytesize.Format(r.Bytes)))
+	}
+	printField(w, "Started", formatTime(&r.Started))
+	if r.Ended != nil {
+		printField(w, "Took", r.Ended.Sub(r.Started).String())
+	} else {
+		waiting := r.Waiting
+		r.Waiting = nil
+		printField(w, "Progress", progressLine(r, true))
+		for _, why := range waiting {
+			printField(w, "Waiting", why)
+		}
+	}
+	if d := r.Drill; d != nil && r.State == report.Done {
+		printField(w, "Checked", fmt.Sprintf("read %d partitions, which contain all of %s of older live data",
+			d.Partitions, bytesize.Format(d.ComparedBytes)))
+	}
+	if r.Error != "" {
+		printField(w, "Reason", r.Error)
+	}
+}

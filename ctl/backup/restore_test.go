@@ -1,0 +1,81 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/ctl/cli"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+)
+
+func TestParseTime(t *testing.T) {
+	now := time.Date(2026, 3, 1, 15, 0, 0, 0, time.FixedZone("CET", 3600))
+	for text, want := range map[string]string{
+		"latest": "1970-01-01T00:00:00Z", "2026-03-01T13:30:00Z": "2026-03-01T13:30:00Z",
+		"2026-03-01 14:30:00": "2026-03-01T13:30:00Z", "1h30m ago": "2026-03-01T12:30:00Z",
+		"2d": "2026-02-27T14:00:00Z", "": "", "yesterday": "", "-5m": "", "1969-01-01T00:00:00Z": "",
+	} {
+		second, err := parseTime(text, now)
+		if got := formatTime(new(time.Unix(second, 0))); (err != nil) != (want == "") || err == nil && got != want {
+			t.Errorf("%q is %s, %v; want %q", text, got, err, want)
+		}
+	}
+}
+
+// restoreNode is a node whose restore goes through the given states, one for each request of its status.
+type restoreNode struct {
+	states []report.Restore
+	asked  []string
+}
+
+func (n *restoreNode) Do(_ context.Context, s *operation.Spec, _ any) (any, error) {
+	n.asked = append(n.asked, s.Name)
+	if s.Name == operation.RestorePlan.Name {
+		return report.RestorePlan{Tables: []report.RestoreTable{{From: "ks.t", To: "ks.t", Replaces: true}}}, nil
+	}
+	next := n.states[0]
+	n.states = n.states[min(1, len(n.states)-1):]
+	return next, nil
+}
+
+func TestRestoreCommand(t *testing.T) {
+	running := report.Restore{ID: "1", State: report.Running, Target: "ks.t", Phase: report.RestoreMerge, Step: 3,
+		Steps: 5, Percent: 40, Waiting: []string{"node x is down"}}
+	done := report.Restore{ID: "1", State: report.Done, Ended: new(time.Time)}
+	failed := report.Restore{ID: "1", State: report.Failed, Ended: new(time.Time), Error: "an object is corrupt"}
+	for _, c := range []struct {
+		flags, input    string
+		states          []report.Restore
+		starts, succeed bool
+		want            string
+	}{
+		{"--dry-run", "y\n", []report.Restore{{}}, false, true, "replaces the live one"},
+		{"", "", []report.Restore{{}}, false, false, "use --yes"},
+		{"-o json", "y\n", []report.Restore{{}}, false, false, "needs --yes"},
+		{"", "y\n", []report.Restore{{}, running, done}, true, true,
+			"40%, step 3 of 5 (merge); waiting: node x is down"},
+		{"--yes", "", []report.Restore{{}, running, failed}, true, false, "no live table was changed: an object is"},
+		{"--yes -o json", "", []report.Restore{{}, running, done}, true, true, `"state": "done"`},
+		{"--yes", "", []report.Restore{running, running, done}, false, true, "already running"},
+		{"--yes --as other", "", []report.Restore{running, done}, true, true, "done"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &restoreNode{states: c.states}
+			var out bytes.Buffer
+			code := cli.Run(t.Context(), cli.Env{Args: strings.Fields("restore ks.t --to latest " + c.flags),
+				In: strings.NewReader(c.input), Out: &out, Err: &out, Dial: func(string) operation.Node { return n }},
+				Module())
+			if (code == 0) != c.succeed || slices.Contains(n.asked, operation.Restore.Name) != c.starts ||
+				!strings.Contains(out.String(), c.want) {
+				t.Errorf("%q with input %q: code %d after %v, want %q in\n%s", c.flags, c.input, code, n.asked, c.want,
+					&out)
+			}
+		})
+	}
+}
