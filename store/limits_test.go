@@ -25,6 +25,7 @@ func openLimited(t *testing.T, fs vfs.FS, def *schema.Table, limits sstable.Limi
 	o := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
 	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax, o.limits = true, 256<<20, 0, limits
 	o.CommitLog = commitlog.Options{SegmentSize: 4 << 20, PreparePause: -1}
+	o.Openers = 2
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
 	return s

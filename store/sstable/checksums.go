@@ -90,7 +90,13 @@ func (s *sumWriter) finish() blockSums {
 	return s.out
 }
 
-func (s *blockSums) blocks() int64 { return (s.bytes + s.block - 1) / s.block }
+// blocks returns the number of blocks, which is 0 for the zero blockSums.
+func (s *blockSums) blocks() int64 {
+	if s.block == 0 {
+		return 0
+	}
+	return (s.bytes + s.block - 1) / s.block
+}
 
 // sum returns the checksum of block i.
 func (s *blockSums) sum(i int64, nonBlocking bool) (uint32, error) {

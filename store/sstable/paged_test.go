@@ -203,3 +203,21 @@ func TestPagedComponentsAreRebuilt(t *testing.T) {
 		}
 	}
 }
+
+// TestFingerprintOfLargeData checks that a fingerprint depends on both ends and on the size of Data, and on no more.
+func TestFingerprintOfLargeData(t *testing.T) {
+	const blocks = 3 * fingerprintBlocks
+	fingerprint := func(changed int, bytes int64) uint64 {
+		sums := blockSums{bytes: bytes, block: 512, sums: make([]uint32, blocks)}
+		sums.sums[changed] = 1
+		return (&Table{meta: new(Meta), sums: checksums{Data: sums}}).Fingerprint()
+	}
+	base := fingerprint(blocks/2, blocks*512)
+	if fingerprint(blocks/2+1, blocks*512) != base {
+		t.Error("the fingerprint reads the middle of the checksums")
+	}
+	if fingerprint(0, blocks*512) == base || fingerprint(blocks-1, blocks*512) == base ||
+		fingerprint(blocks/2, blocks*512-1) == base {
+		t.Error("the fingerprint misses a change")
+	}
+}

@@ -1,10 +1,8 @@
 package sstable
 
 import (
-	"encoding/binary"
 	"fmt"
 	"hash/crc64"
-	"io"
 )
 
 // AppendPrefixes appends the token prefixes of the SSTable's keys that lie in [first, last], in ascending order. It
@@ -34,6 +32,10 @@ func (t *Table) AppendPrefixes(dst []uint64, first, last uint64) ([]uint64, erro
 	return dst, nil
 }
 
+// fingerprintBlocks is how many checksums from each end of a large Data.db go into its fingerprint, along with its
+// size. A start after a drain needs the fingerprints of all SSTables, and must not read more as they grow.
+const fingerprintBlocks = 1024
+
 // Fingerprint identifies the SSTable by its name and contents. It survives restarts and relabeling, and differs for a
 // later SSTable that reuses the name.
 func (t *Table) Fingerprint() uint64 {
@@ -45,12 +47,17 @@ func (t *Table) Fingerprint() uint64 {
 	// two SSTables with different times can have identical Data files.
 	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
-	sums := t.sums[Data]
-	_ = binary.Write(h, binary.BigEndian, sums.sums) // writing to a hash cannot fail
-	if sums.file != nil {
-		if _, err := io.Copy(h, io.NewSectionReader(sums.file.file, sums.at, 4*sums.blocks())); err != nil {
-			return h.Sum64() // This matches no fingerprint that was computed from all checksums.
+	sums, b := t.sums[Data], make([]byte, 0, 4)
+	for i, n := int64(0), sums.blocks(); i < n; i++ {
+		if i == fingerprintBlocks && n > 2*fingerprintBlocks {
+			_, _ = fmt.Fprintln(h, sums.bytes)
+			i = n - fingerprintBlocks
 		}
+		sum, err := sums.sum(i, false)
+		if err != nil {
+			return h.Sum64() // This matches no fingerprint that was computed without an error.
+		}
+		_, _ = h.Write(appendU32(b, sum)) // writing to a hash cannot fail
 	}
 	t.fingerprint.Store(h.Sum64())
 	return h.Sum64()
