@@ -778,6 +778,7 @@ func (a *Agent) openAdmin() error {
 		Jobs:      a.jobs,
 		Open:      a.env.OpenBucket,
 		Alive:     a.members.Alive,
+		LastDrill: restore.LastDrill,
 		Member:    member,
 		Log:       a.env.Log,
 	})

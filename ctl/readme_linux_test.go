@@ -80,7 +80,7 @@ func (r *reader) guarded() {
 func (r *reader) types(line, input string) string {
 	r.t.Helper()
 	m := program.FindStringSubmatchIndex(line)
-	name, args := line[m[2]:m[3]], words(line[m[1]:])
+	name, args := line[m[2]:m[3]], words(strings.ReplaceAll(line[m[1]:], "$PWD", r.dir))
 	if name == "ctl" && args[0] == "up" {
 		args = append(args, "--timeout=30m") // do not fail on a slow machine
 	}
@@ -115,7 +115,7 @@ func (r *reader) types(line, input string) string {
 }
 
 // TestReadme runs the README's commands for a local cluster in order, and then checks that every row of its load
-// exists.
+// and of its restored table exists.
 func TestReadme(t *testing.T) {
 	testenv.NeedLong(t)
 	_, text, begins := strings.Cut(pages(t)["../README.md"], "\n## Try it\n")
@@ -134,6 +134,11 @@ func TestReadme(t *testing.T) {
 			r.types("bin/ctl cql", statements.String())
 		}
 		for _, line := range typed.FindAllStringSubmatch(block, -1) {
+			if dir, ok := strings.CutPrefix(line[1], "mkdir -p "); ok {
+				if err := os.MkdirAll(filepath.Join(r.dir, dir), 0o755); err != nil {
+					t.Fatal(err)
+				}
+			}
 			if m := program.FindStringIndex(line[1]); m == nil || m[0] > 0 || strings.HasPrefix(line[1], "make test") {
 				continue
 			}
@@ -151,6 +156,12 @@ func TestReadme(t *testing.T) {
 	if out := r.types("bin/ctl cql",
 		"CONSISTENCY QUORUM\nSELECT count(*) FROM stress.standard;\n"); !strings.Contains(out, " 200000\n") {
 		t.Errorf("of 200,000 rows are left:\n%s", out)
+	}
+	if out := r.types("bin/ctl cql", "SELECT flight FROM tour.flights;\n"); !strings.Contains(out, "(2 rows)") {
+		t.Errorf("the dropped table has come back as:\n%s", out)
+	}
+	if out := r.types("bin/ctl status", ""); !strings.Contains(out, "\nBackup: ") {
+		t.Errorf("ctl status does not mention the backup:\n%s", out)
 	}
 	r.types("make down", "")
 }

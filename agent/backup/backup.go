@@ -40,6 +40,8 @@ type Options struct {
 	Jobs      *job.Runner
 	Open      func(context.Context, bucket.URL) (bucket.Bucket, error)
 	Alive     func(helenus.HostID) bool
+	// LastDrill returns the last drill that has passed or failed, or nil.
+	LastDrill func(*meta.State) *report.Restore
 	// Member returns a client for the member with a host ID, which may be this node.
 	Member func(id string) (operation.Node, error)
 	Log    *slog.Logger

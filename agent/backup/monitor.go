@@ -123,18 +123,13 @@ func (b *Backup) Health() *report.BackupHealth {
 func (b *Backup) withDrill(h report.BackupHealth) *report.BackupHealth {
 	s := b.opts.States.State()
 	settings, at, _ := b.record.Load(s)
-	h.Drill = LastDrill(s)
-	h.DrillOverdue = settings.Enabled && settings.DrillSeconds > 0 &&
-		b.opts.Clock.Now().Unix()-max(at.DrillsSince, at.Drill.Finished.Unix()) > 2*settings.DrillSeconds
-	return &h
-}
-
-// LastDrill returns the result of the last drill of the cluster's backup, or nil.
-func LastDrill(s *meta.State) *report.BackupDrill {
-	if _, at, _ := (record{Kind: Kind}).Load(s); !at.Drill.Finished.IsZero() {
-		return &at.Drill
+	since := at.DrillsSince
+	if d := b.opts.LastDrill(s); d != nil && cmp.Or(d.From, settings.URL) == settings.URL {
+		h.Drill, since = d, max(since, d.Ended.Unix())
 	}
-	return nil
+	h.DrillOverdue = settings.Enabled && settings.DrillSeconds > 0 &&
+		b.opts.Clock.Now().Unix()-since > 2*settings.DrillSeconds
+	return &h
 }
 
 // pruneIfDue is the leader's periodic pruning.

@@ -107,6 +107,7 @@ func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down
 	if down == skipDown {
 		members = slices.DeleteFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) })
 	}
+	slices.SortFunc(members, func(a, b *meta.Node) int { return a.Broadcast.Compare(b.Broadcast) })
 	out := make([]report.BackupNode, len(members))
 	for i, err := range b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) (err error) {
 		out[i], err = operation.BackupNode.Ask(ctx, n, report.Empty{})
@@ -200,7 +201,7 @@ func (b *Backup) pruneJob(ctx context.Context, _ report.BackupJobRequest, p *job
 	}
 	horizon, sum, err := b.prune(ctx, settings)
 	if horizon != 0 {
-		p.SetSummary(fmt.Sprintf("deleted %d objects (%s); kept what restores to %s or later need", sum.Objects,
+		p.SetSummary(fmt.Sprintf("deleted %d objects (%s) that only times before %s needed", sum.Objects,
 			bytesize.Format(sum.Bytes), chain.FormatTime(horizon)))
 	} else if err == nil {
 		p.SetSummary("deleted nothing, because no time can be restored yet")

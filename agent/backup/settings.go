@@ -25,9 +25,7 @@ type record = job.Record[report.BackupSettings, cursor]
 type cursor struct {
 	// Requested is the Unix second of the last ctl backup now. Base backups from before it are due.
 	Requested int64
-	// Drill is the last drill of the backup at the current URL, and DrillsSince the Unix second at which the drills
-	// were scheduled.
-	Drill       report.BackupDrill
+	// DrillsSince is the Unix second at which the drills were scheduled.
 	DrillsSince int64
 }
 
@@ -134,9 +132,6 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	}
 	err = b.record.Update(ctx, func(settings *report.BackupSettings, at *cursor) (err error) {
 		next, err = changed(s, *settings, c)
-		if next.URL != settings.URL {
-			at.Drill = report.BackupDrill{}
-		}
 		if next.URL != settings.URL || next.DrillSeconds != settings.DrillSeconds || !settings.Enabled {
 			at.DrillsSince = b.opts.Clock.Now().Unix()
 		}

@@ -37,6 +37,8 @@ func cluster() operation.Handlers {
 		{Address: "10.0.0.3", HostID: "three", Datacenter: "dc1", Rack: "r3", Liveness: report.Down,
 			Movement: report.Normal, Owns: &owns, TokenCount: 1, Tokens: []string{"77"}},
 	}}
+	ring.Backup = &report.BackupHealth{Checked: now, Restorable: new(time.Unix(1e9, 0)), Problem: "the bucket is full",
+		Drill: &report.Restore{State: report.Done, Ended: &now}}
 	table := report.TableStats{Keyspace: "shop", Table: "orders", LiveBytes: 3 << 20, SSTables: 4}
 	return operation.Handlers{
 		answers(operation.Ring, ring), answers(operation.Status, ring),
@@ -158,6 +160,7 @@ func TestPages(t *testing.T) {
 		{"/", 200, []string{"3,400</b> reads", "<td>91%", "<td>37%", "3 GiB", "7 MiB/s", ">1,700<", "compaction failed",
 			"10.0.0.3 was marked down", "1 finding</a>, 1 critical", "has no data from 10.0.0.3, not",
 			`class="partial"`, ">06:59:55</text>"}},
+		{"/", 200, []string{"Restorable to 2001-09-09 01:46:40 UTC", "the bucket is full", "The last drill passed"}},
 		{"/node?id=one", 200, []string{"22%</b> this node", "–</b> busy", "of 16 GiB", "91% full", "9 GiB free",
 			"expired 3 h ago", "in 20 days", `href="/log?node=one"`}},
 		{"/events", 200, []string{"Dec 19 07:00", "06:00:00", "by alice", "seen by 10.0.0.1 and 10.0.0.2"}},

@@ -60,7 +60,6 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 	}
 	if err == nil {
 		out.Repair, out.Security = a.opts.Repaired(), securityWarning(a.opts.Members.State())
-		out.Backup = a.opts.Backup()
 	}
 	return out, err
 }
@@ -122,6 +121,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		}
 		out.Members = append(out.Members, m)
 	}
+	out.Backup = a.opts.Backup()
 	return out, nil
 }
 

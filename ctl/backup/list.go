@@ -19,7 +19,10 @@ func listCmd(c *cli.Context) *cobra.Command {
 	var request report.BackupListRequest
 	cmd := &cobra.Command{
 		Long: `Every second of a restore window can be restored. Without an argument, the windows are those
-in which all tables can be restored; one keyspace or table may have longer ones.`,
+in which all tables can be restored; one keyspace or table may have longer ones.
+
+A dropped table is listed once the commit log has been archived, by default within 10 seconds.
+ctl restore KEYSPACE.TABLE --to latest works at once.`,
 		Args: cli.MaxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 {
@@ -32,7 +35,7 @@ in which all tables can be restored; one keyspace or table may have longer ones.
 			return c.Print(list, func(w io.Writer) {
 				fmt.Fprintf(w, "Backup of cluster %q at %s\n", list.Cluster, list.URL)
 				printWindows(w, list.Windows)
-				printDrops(w, c.Name, list.Dropped, request.From)
+				printDrops(w, c.Name, list.Dropped, request)
 				printChains(w, list.Nodes)
 			})
 		},
@@ -55,10 +58,11 @@ func printWindows(w io.Writer, windows []report.BackupWindow) {
 	}
 	fmt.Fprintln(w)
 	cli.WriteTable(w, []string{"Restorable from", "To", "Length"}, rows)
+	fmt.Fprintln(w, "Later writes, and tables that were dropped later, appear when the nodes have archived them.")
 }
 
 // printDrops lists the dropped tables, each with a command that brings it back without replacing a live table.
-func printDrops(w io.Writer, program string, drops []report.BackupDrop, from string) {
+func printDrops(w io.Writer, program string, drops []report.BackupDrop, asked report.BackupListRequest) {
 	if len(drops) == 0 {
 		return
 	}
@@ -66,7 +70,7 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, from str
 	for i, d := range drops {
 		name, to := d.Keyspace+"."+d.Table, formatTime(&d.Time)
 		// "latest" includes the writes in the second of the DROP, but it means the last table that had the name.
-		if from == "" && !d.InUse && !slices.ContainsFunc(drops[i+1:], func(later report.BackupDrop) bool {
+		if asked.From == "" && !d.InUse && !slices.ContainsFunc(drops[i+1:], func(later report.BackupDrop) bool {
 			return later.Keyspace == d.Keyspace && later.Table == d.Table
 		}) {
 			to = "latest"
@@ -75,8 +79,11 @@ func printDrops(w io.Writer, program string, drops []report.BackupDrop, from str
 		if d.InUse {
 			command += " --as " + d.Table + "_restored"
 		}
-		if from != "" {
-			command += " --from '" + strings.ReplaceAll(from, "'", `'\''`) + "'"
+		if asked.From != "" {
+			command += " --from " + cli.ShellQuote(asked.From)
+		}
+		if len(asked.Datacenters) > 0 {
+			command += " --datacenters " + cli.ShellQuote(strings.Join(asked.Datacenters, ","))
 		}
 		rows = append(rows, []string{name, formatTime(&d.Time), command})
 	}

@@ -73,10 +73,10 @@ func printStatus(w io.Writer, s report.BackupStatus, verdict string) {
 	if h.Restorable != nil {
 		printField(w, "Restorable to", formatTime(h.Restorable)+" ("+ago(h.Restorable)+")")
 	}
-	if d := h.Drill; d != nil && d.Problem != "" {
-		printField(w, "Last drill", "failed "+ago(&d.Finished)+": "+d.Problem)
+	if d := h.Drill; d != nil && d.State == report.Failed {
+		printField(w, "Last drill", "failed "+ago(d.Ended)+": "+d.Error)
 	} else if d != nil {
-		printField(w, "Last drill", "passed "+ago(&d.Finished)+": "+d.Summary)
+		printField(w, "Last drill", fmt.Sprintf("passed %s, with %d partitions", ago(d.Ended), d.Drill.Partitions))
 	}
 	printSettings(w, s.Settings)
 	if len(s.Nodes) == 0 {

@@ -100,7 +100,7 @@ func (w *scriptWriter) step(i int) (string, error) {
 	var line string
 	switch s.Op {
 	case balance.OpMove, "":
-		line = fmt.Sprintf("move %s %s %s%s", shellQuote(s.Node), shellQuote(s.From), shellQuote(s.To),
+		line = fmt.Sprintf("move %s %s %s%s", cli.ShellQuote(s.Node), cli.ShellQuote(s.From), cli.ShellQuote(s.To),
 			w.laterTokens(i, s.Node))
 	case balance.OpLeave:
 		line = "leave " + w.hereArgs(s.Node)
@@ -109,7 +109,8 @@ func (w *scriptWriter) step(i int) (string, error) {
 		if len(tokens) == 0 {
 			tokens = []string{s.To}
 		}
-		line = fmt.Sprintf("join %s %d %s%s", shellQuote(s.Node), len(tokens), shellQuote(strings.Join(tokens, ", ")),
+		line = fmt.Sprintf("join %s %d %s%s", cli.ShellQuote(s.Node), len(tokens),
+			cli.ShellQuote(strings.Join(tokens, ", ")),
 			w.laterTokens(i, s.Node))
 	default:
 		return "", cli.Exit(exitImpossible,
@@ -121,10 +122,10 @@ func (w *scriptWriter) step(i int) (string, error) {
 	var nodes []string
 	for _, id := range s.Cleanup {
 		if w.leaves[id] > i {
-			fmt.Fprintln(&out, w.ifPresent(i, id, "cleanup "+shellQuote(id)))
+			fmt.Fprintln(&out, w.ifPresent(i, id, "cleanup "+cli.ShellQuote(id)))
 			continue
 		}
-		nodes = append(nodes, shellQuote(id))
+		nodes = append(nodes, cli.ShellQuote(id))
 	}
 	if len(nodes) > 0 {
 		fmt.Fprintf(&out, "cleanup %s\n", strings.Join(nodes, " "))
@@ -137,7 +138,7 @@ func (w *scriptWriter) step(i int) (string, error) {
 func (w *scriptWriter) laterTokens(i int, node string) (out string) {
 	for _, s := range w.plan.Steps[i+1:] {
 		if s.Node == node && (s.Op == balance.OpMove || s.Op == "") {
-			out += " " + shellQuote(s.To)
+			out += " " + cli.ShellQuote(s.To)
 		}
 	}
 	return out
@@ -157,8 +158,8 @@ func (w *scriptWriter) ifPresent(i int, node, line string) string {
 // ring.
 func (w *scriptWriter) hereArgs(node string) string {
 	stays := w.stayingNode(node)
-	return strings.Join([]string{shellQuote(node), shellQuote(w.inStatus(node)), shellQuote(stays),
-		shellQuote(w.inStatus(stays))}, " ")
+	return strings.Join([]string{cli.ShellQuote(node), cli.ShellQuote(w.inStatus(node)), cli.ShellQuote(stays),
+		cli.ShellQuote(w.inStatus(stays))}, " ")
 }
 
 // stayingNode returns a node that remains in the ring, or fallback if there is none.
@@ -223,17 +224,4 @@ func (b *balancing) script(r *balance.Ring, p *balance.Plan) (string, error) {
 	}
 	out.WriteString(steps.String())
 	return out.String(), nil
-}
-
-// shellQuote quotes s if the shell requires it.
-func shellQuote(s string) string {
-	plain := s != ""
-	for _, c := range s {
-		plain = plain && (c >= '0' && c <= '9' || c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' ||
-			strings.ContainsRune("-._:", c))
-	}
-	if plain {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

@@ -14,7 +14,7 @@ func ParseDuration(text, units string) (time.Duration, error) {
 	n, err := strconv.ParseInt(digits, 10, 32)
 	unit, ok := map[string]time.Duration{"d": 24 * time.Hour, "h": time.Hour, "m": time.Minute, "s": time.Second,
 		"ms": time.Millisecond, "us": time.Microsecond, "ns": time.Nanosecond}[text[len(digits):]]
-	if err != nil || !ok || n < 0 {
+	if err != nil || !ok || n < 0 || n > int64(math.MaxInt64/unit) {
 		return 0, Usagef("Invalid duration: %s Accepted units:[%s] where case matters and only "+
 			"non-negative values.", text, units)
 	}

@@ -132,6 +132,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}
+	if ring.Backup != nil {
+		fmt.Fprintf(w, "Backup: %s\n", ring.Backup.Summary())
+	}
 	if ring.Security != "" {
 		fmt.Fprintf(w, "Security: %s\n", ring.Security)
 	}

@@ -108,3 +108,25 @@ groups:
         annotations:
           summary: The {{ $labels.use }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           do: For the CA, run ctl cert rotate-ca. Otherwise replace the keystore and run ctl reloadssl.
+      # Every node reports the leader's last check, so the newest report counts. If this Prometheus scrapes several
+      # clusters, add the label that names them to "by". Raise the 15 minutes if --archive-interval is over 5 minutes.
+      - alert: HelenusBackupBehind
+        expr: time() - max by (job) (helenus_backup_restorable_timestamp_seconds) > 900
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The backup cannot restore the writes of the last 15 minutes
+          do: ctl backup status names the cause. See docs/operations/backup.md.
+      - alert: HelenusBackupUploadFailing
+        expr: helenus_backup_failing > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The backup uploads of {{ $labels.instance }} fail or lag behind
+          do: ctl backup status shows the error. Check the node's credentials, and its network path or mount.
+      - alert: HelenusBackupDrillFailing
+        expr: max by (job) (helenus_backup_drill_failing) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The last restore drill failed, or the scheduled drills are not running
+          do: ctl backup status shows the result. Fix the cause, then run ctl backup drill.

@@ -33,7 +33,7 @@ func Collect(
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Now: now}
+	c := &Cluster{Now: now, Backup: ring.Backup}
 	note := func(what string, err error) bool {
 		if err != nil {
 			c.Failures = append(c.Failures, what+": "+err.Error())
@@ -147,6 +147,9 @@ func query(ctx context.Context, m report.Member, member func(string) (operation.
 		case other.Liveness == report.Down:
 			n.SeesDown = append(n.SeesDown, other.HostID)
 		}
+	}
+	if err == nil && ring.Backup != nil {
+		n.Backup, err = operation.BackupNode.Ask(ctx, at, report.Empty{})
 	}
 	return n, err
 }

@@ -26,8 +26,9 @@ type Cluster struct {
 	Keyspaces    []Keyspace
 	Metadata     *report.Metadata
 	Repairs      report.RepairStatus
-	Certificates report.Certificates // empty unless certificates are managed
-	Failures     []string            // the requests for the fields above that failed
+	Certificates report.Certificates  // empty unless certificates are managed
+	Backup       *report.BackupHealth // nil unless backup is enabled
+	Failures     []string             // the requests for the fields above that failed
 }
 
 // Down is the Error of a Node that was not queried, because the cluster considers it down.
@@ -50,6 +51,7 @@ type Node struct {
 	Compactions report.CompactionStats
 	Hints       *report.HintSettings
 	Tracing     report.TraceProbability
+	Backup      report.BackupNode
 	SeesDown    []string // the host IDs of the members that this node considers down
 }
 
@@ -101,6 +103,10 @@ func rules() []rule {
 		{name: "versions", check: versions},
 		{name: "settings", check: settings},
 		{name: "repair-overdue", check: repairOverdue},
+		{name: "backup", check: backupCurrent},
+		{name: "backup-upload", check: eachNode(backupUpload)},
+		{name: "backup-drill", check: backupDrill},
+		{name: "no-backup", check: noBackup, production: true},
 		{name: "compaction-backlog", check: eachNode(compactionBacklog)},
 		{name: "compaction-disabled", check: eachNode(compactionDisabled)},
 		{name: "handoff", check: eachNode(handoff)},

@@ -20,6 +20,7 @@ const gib = 1 << 30
 // healthy returns a production cluster of six nodes in three racks, with one keyspace.
 func healthy() *Cluster {
 	c := &Cluster{Now: time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), Metadata: &report.Metadata{Available: true}}
+	c.Backup = &report.BackupHealth{Checked: c.Now, Restorable: new(c.Now.Add(-time.Second))}
 	owns := map[string]float64{}
 	for i := range 6 {
 		address := fmt.Sprint("10.0.0.", i+1)
@@ -108,6 +109,24 @@ func TestRules(t *testing.T) {
 			"warning handoff [10.0.0.2]", "ctl enablehintsfordc dc1"},
 		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 1 }, "warning tracing [10.0.0.2]", "traces 100% of"},
 		{func(_ *Cluster, n *Node) { n.Tracing.Probability = 0.01 }, "", ""},
+
+		{func(c *Cluster, _ *Node) { c.Backup.Problem = "it is full" },
+			"critical backup []", "only to 2029-12-31T23:59:59Z: it is full"},
+		{func(c *Cluster, _ *Node) { c.Backup.Restorable, c.Backup.Problem = nil, "no base" },
+			"critical backup []", "Nothing can be restored"},
+		{func(c *Cluster, _ *Node) { c.Backup = &report.BackupHealth{Problem: "not checked yet"} }, "", ""},
+		{func(_ *Cluster, n *Node) { n.Backup.Problem = "denied" }, "warning backup-upload [10.0.0.2]", "denied"},
+		{func(c *Cluster, _ *Node) { c.Backup.Drill = &report.Restore{State: report.Failed, Error: "wrong key"} },
+			"warning backup-drill []", "failed: wrong key"},
+		{func(c *Cluster, _ *Node) { c.Backup.DrillOverdue = true }, "warning backup-drill []", "not running"},
+		{func(c *Cluster, _ *Node) { c.Backup.Drill = &report.Restore{State: report.Done} }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Backup = nil }, "warning no-backup []", "ctl backup enable"},
+		{func(c *Cluster, _ *Node) {
+			c.Backup = nil
+			for i := range c.Nodes {
+				c.Nodes[i].LoadBytes = new(int64(gib - 1))
+			}
+		}, "", ""},
 		{func(c *Cluster, n *Node) {
 			n.Host.AWS = &report.AWS{Retained: []string{"i-1"}}
 			c.Nodes[0].Host.AWS = n.Host.AWS

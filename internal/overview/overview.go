@@ -37,12 +37,13 @@ type Cluster struct {
 	// Partial is parallel to the series. It marks the steps for which a node has no data, such as while it restarted.
 	Partial []bool `json:"partial"`
 	// Missing lists the nodes that are down or did not respond. No total includes them, not even for the past.
-	Missing  []string            `json:"missing"`
-	Events   []Event             `json:"events"` // newest first
-	Log      []LogGroup          `json:"log"`    // errors before warnings, then newest first
-	Tables   []Table             `json:"tables"` // sorted by name
-	Movement report.DataMovement `json:"movement"`
-	Repairs  report.RepairStatus `json:"repairs"`
+	Missing  []string             `json:"missing"`
+	Events   []Event              `json:"events"` // newest first
+	Log      []LogGroup           `json:"log"`    // errors before warnings, then newest first
+	Tables   []Table              `json:"tables"` // sorted by name
+	Movement report.DataMovement  `json:"movement"`
+	Repairs  report.RepairStatus  `json:"repairs"`
+	Backup   *report.BackupHealth `json:"backup,omitempty"` // nil unless backup is enabled
 	// Slow lists the recent slow statements, by descending total time.
 	Slow     []report.SlowStatement `json:"slow"`
 	Problems []string               `json:"problems"` // the cluster-wide queries that failed
@@ -112,7 +113,7 @@ func Collect(
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{At: time.Now().UTC()}
+	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup}
 	note := func(what string, err error) {
 		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 			c.Problems = append(c.Problems, what+": "+err.Error())

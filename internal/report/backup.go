@@ -44,10 +44,10 @@ type BackupHealth struct {
 	Restorable *time.Time `json:"restorable,omitempty"`
 	// Problem says why Restorable is null or lags behind; it is empty if it keeps up.
 	Problem string `json:"problem,omitempty"`
-	// Drill is the last drill, or null. DrillOverdue means that drills are scheduled, and that the last two are
-	// missing.
-	Drill        *BackupDrill `json:"drill,omitempty"`
-	DrillOverdue bool         `json:"drill_overdue,omitempty"`
+	// Drill is the last drill that passed or failed, or null. DrillOverdue means that none has ended for two of the
+	// scheduled intervals.
+	Drill        *Restore `json:"drill,omitempty"`
+	DrillOverdue bool     `json:"drill_overdue,omitempty"`
 }
 
 // Summary returns the line about the backup in ctl status and the console.
@@ -71,19 +71,12 @@ func (h *BackupHealth) Summary() string {
 // DrillProblem says why the drills do not prove that the backup can be restored. It is empty if nothing is wrong.
 func (h *BackupHealth) DrillProblem() string {
 	switch {
-	case h.Drill != nil && h.Drill.Problem != "":
-		return "the last drill failed: " + h.Drill.Problem
+	case h.Drill != nil && h.Drill.State == Failed:
+		return "the last drill failed: " + h.Drill.Error
 	case h.DrillOverdue:
 		return "the scheduled drills are not running"
 	}
 	return ""
-}
-
-// BackupDrill is the result of a drill, which restores a sample of the backup into scratch space and checks it.
-type BackupDrill struct {
-	Finished time.Time `json:"finished"`
-	Summary  string    `json:"summary,omitempty"` // what it has checked
-	Problem  string    `json:"problem,omitempty"` // empty if it passed
 }
 
 // BackupNode is the state of one node's uploads. The counts are since the node started.

@@ -56,6 +56,10 @@ func TestDashboard(t *testing.T) {
 	defer func() { _ = c.Close() }() // never fails
 	p.query(c, "CREATE KEYSPACE shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
 	p.query(c, "CREATE TABLE shop.orders (id int PRIMARY KEY, item text)")
+	if err := p.call("/backup/enable", map[string]any{"url": "file://" + t.TempDir(), "archive_seconds": 1},
+		new(any)); err != nil {
+		t.Fatal(err)
+	}
 
 	dir, port := t.TempDir(), 0
 	testagent.Ports(t, &port)

@@ -87,8 +87,8 @@ func TestBoot(t *testing.T) {
 	h.WriteFile("/root/password", []byte(password), 0o600)
 	h.Run("ctl cert ca | cmp - ca.pem")
 	h.Run(documented(t, "node=") + "\n" + documented(t, "ctl stress write") + "\n" + documented(t, "ctl stress read"))
-	h.Run("ctl snapshot -t weekly; BUCKET=" + a.run("tofu", "output", "-raw", "bucket") + "; " +
-		documented(t, "sudo aws s3 sync"))
+	h.Run("BUCKET=" + a.run("tofu", "output", "-raw", "bucket") + "; " + documented(t, "sudo ctl backup enable"))
+	h.Run(documented(t, "sudo ctl backup now"))
 	for _, h := range hosts {
 		if strings.Contains(h.Run("journalctl --no-pager; cat /var/log/cloud-init*.log"), password) {
 			t.Errorf("the password is in the logs of %s", h.Name)

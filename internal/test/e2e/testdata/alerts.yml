@@ -21,6 +21,10 @@ tests:
       - {series: 'helenus_misrouted_requests_total{instance="a"}', values: '0x60 0+1x90'}
       - {series: 'helenus_clock_skew_seconds{instance="a"}', values: '0.01x60 -5x90'}
       - {series: 'helenus_clock_timestamps_ahead_seconds{instance="a"}', values: '0x60 3600x90'}
+      - {series: 'helenus_backup_restorable_timestamp_seconds{instance="a"}', values: '0+60x60 3600x90'}
+      - {series: 'helenus_backup_restorable_timestamp_seconds{instance="b"}', values: '0x150'}
+      - {series: 'helenus_backup_failing{instance="a"}', values: '0x60 1x90'}
+      - {series: 'helenus_backup_drill_failing{instance="a"}', values: '0x60 1x90'}
     promql_expr_test:
       - expr: ALERTS
         eval_time: 60m
@@ -40,3 +44,6 @@ tests:
           - {labels: '{alertname="HelenusClockSkew"}', value: 1}
           - {labels: '{alertname="HelenusTimestampsAhead"}', value: 1}
           - {labels: '{alertname="HelenusMisroutedRequests"}', value: 1}
+          - {labels: '{alertname="HelenusBackupBehind"}', value: 1}
+          - {labels: '{alertname="HelenusBackupUploadFailing"}', value: 1}
+          - {labels: '{alertname="HelenusBackupDrillFailing"}', value: 1}
