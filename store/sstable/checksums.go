@@ -108,6 +108,18 @@ func (s *blockSums) sum(i int64, nonBlocking bool) (uint32, error) {
 	return binary.BigEndian.Uint32(b[:]), err
 }
 
+// loaded returns s with all its checksums in memory and verified.
+func (s blockSums) loaded() (blockSums, error) {
+	if s.file == nil {
+		return s, nil
+	}
+	out, err := blockSums{bytes: s.bytes, block: s.block, sums: make([]uint32, s.blocks())}, s.file.verify()
+	for i := 0; i < len(out.sums) && err == nil; i++ {
+		out.sums[i], err = s.sum(int64(i), false)
+	}
+	return out, err
+}
+
 // check verifies one block of the named file.
 func (s *blockSums) check(name string, at storedBlock, block []byte) error {
 	got := crc32.Checksum(block, castagnoli)

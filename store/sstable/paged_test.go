@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
 
 	"helenus/internal/budget"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 	"helenus/store/cache"
 	"helenus/store/row"
 	"helenus/store/vfs"
@@ -219,5 +221,23 @@ func TestFingerprintOfLargeData(t *testing.T) {
 	if fingerprint(0, blocks*512) == base || fingerprint(blocks-1, blocks*512) == base ||
 		fingerprint(blocks/2, blocks*512-1) == base {
 		t.Error("the fingerprint misses a change")
+	}
+}
+
+// TestPagedContentID checks that the id covers the checksums that are not in memory, as the receiver's does.
+func TestPagedContentID(t *testing.T) {
+	w, d, _ := pagedSSTable(t, true, 12_000)
+	tab := w.open(d)
+	defer tab.Unref()
+	e, err := tab.Excerpt([]token.Range{token.Whole()})
+	if err != nil || tab.sums[Data].file == nil {
+		t.Fatalf("the checksums are not paged, or there is no excerpt: %v", err)
+	}
+	defer e.Close()
+	out := NewExcerptWriter(w.options("??"))
+	pour(t, e, out, rand.New(rand.NewPCG(1, 2)))
+	sent, sendErr := e.ContentID()
+	if received, err := out.ContentID(); sent != received || sendErr != nil || err != nil {
+		t.Errorf("the sender has %s, %v; the receiver has %s, %v", sent, sendErr, received, err)
 	}
 }
