@@ -68,7 +68,7 @@ bench-store:
 
 # Compare Helenus with a real Cassandra and write the ratios to bin/bench-peer.md; needs Java and Maven. It takes
 # about ten minutes, or 45 with SIZE=full. LOADS=insert,mixed selects loads, NODES=3 compares three nodes with
-# three, and WHAT=Indexes, Join or Repair measures those instead. FLAGS are those of internal/test/e2e/bench_test.go.
+# three, and WHAT=Indexes, Join, Repair or BulkLoad measures those instead. FLAGS: see internal/test/e2e/bench_test.go.
 bench-peer:
 	@mkdir -p $(BIN)
 	HELENUS_WITH=cassandra go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestBench$(or $(WHAT),Peer)$$' \

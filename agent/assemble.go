@@ -704,6 +704,7 @@ func (a *Agent) openAdmin() error {
 		Mover:    a.mover,
 		Jobs:     a.jobs,
 		Settings: a.settings,
+		Stream:   a.stream,
 		History:  a.compactions,
 		Started:  a.started,
 		Now:      a.env.Now,

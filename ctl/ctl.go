@@ -8,6 +8,7 @@
 //   - top: a live view of the cluster
 //   - diagnose: doctor, pprof and bundle
 //   - backup: continuous backups and restores
+//   - load: the bulk loader for SSTables
 //   - cql: the CQL shell
 //   - balance: token balancing
 //   - stress: the load generator
@@ -27,6 +28,7 @@ import (
 	"helenus/ctl/cql"
 	"helenus/ctl/diagnose"
 	"helenus/ctl/lab"
+	"helenus/ctl/load"
 	"helenus/ctl/nodetool"
 	"helenus/ctl/rolling"
 	"helenus/ctl/stress"
@@ -46,6 +48,6 @@ func modules() []cli.Module {
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),
-		stress.Module(), diagnose.Module(), backup.Module(), own,
+		stress.Module(), diagnose.Module(), backup.Module(), load.Module(), own,
 	}
 }

@@ -81,6 +81,14 @@ func (in *Incoming) File(wrote func(bytes int64) error) (*transfer.IncomingFile,
 // Copy adds an SSTable that this node has exported, usually from another table with the same columns.
 func (in *Incoming) Copy(from *transfer.ExportFile) error { return in.staging.Copy(from) }
 
+// Check applies the checks of an import to the SSTables that were received; see transfer.Staging.Check.
+func (in *Incoming) Check(o transfer.ImportOptions) error { return in.staging.Check(o) }
+
+// Split exports the SSTables that were received; see transfer.Staging.Split.
+func (in *Incoming) Split(ctx context.Context, parts [][]token.Range) ([]*transfer.Export, error) {
+	return in.staging.Split(ctx, parts)
+}
+
 // Discard removes the staged SSTables and lets the table purge tombstones again. After Ingest it does nothing.
 func (in *Incoming) Discard() error {
 	in.t.mu.Lock()

@@ -71,7 +71,7 @@ func describe(op *operation.Spec, schemas object) object {
 		in := "query"
 		if f.InPath {
 			in = "path"
-		} else if op.Changes {
+		} else if op.ContentType() == operation.JSONContent {
 			body = true
 			continue
 		}
@@ -81,6 +81,8 @@ func describe(op *operation.Spec, schemas object) object {
 	d["parameters"] = parameters
 	if body {
 		d["requestBody"] = object{"content": content(op.Request, schemas)}
+	} else if op.Upload {
+		d["requestBody"] = object{"content": object{operation.BinaryContent: object{}}}
 	}
 	return d
 }

@@ -15,6 +15,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -205,8 +206,12 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		if refused {
 			limit = refusedBodyBytesMax
 		}
-		r.Body = http.MaxBytesReader(w, r.Body, limit)
-		request, err := op.Decode(r)
+		// The server inspects the original request's Body to decide what to do with an unread rest, so use a copy.
+		decoded := *r
+		if decoded.Body = http.MaxBytesReader(w, r.Body, limit); op.Upload && !refused {
+			decoded.Body = uploadBody{r.Body, http.NewResponseController(w)}
+		}
+		request, err := op.Decode(&decoded)
 		if err != nil && refused {
 			request = reflect.Zero(op.Request).Interface()
 		} else if err != nil {
@@ -221,6 +226,18 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		}
 		s.respond(w, r, code, response, err)
 	})
+}
+
+// uploadBody is a request body of any size. bodyTimeout applies to each read of it, instead of to all together.
+type uploadBody struct {
+	io.ReadCloser
+	control *http.ResponseController
+}
+
+// Read implements io.Reader.
+func (b uploadBody) Read(p []byte) (int, error) {
+	_ = b.control.SetReadDeadline(time.Now().Add(bodyTimeout)) // if the connection is closed, Read reports it
+	return b.ReadCloser.Read(p)
 }
 
 // runOn runs an operation on the named member, or on this node if the name is empty.

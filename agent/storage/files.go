@@ -69,7 +69,7 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 		}
 	}
 	s := a.opts.Members.State()
-	o, err := a.importOptions(s, t, r.BringBackDeleted)
+	o, err := a.importOptions(s, t, s.Epoch, r.BringBackDeleted)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,8 @@ func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Em
 	if err != nil {
 		return report.Empty{}, err
 	}
-	o, err := a.importOptions(a.opts.Members.State(), t, r.BringBackDeleted)
+	s := a.opts.Members.State()
+	o, err := a.importOptions(s, t, s.Epoch, r.BringBackDeleted)
 	if err != nil {
 		return report.Empty{}, err
 	}
@@ -105,9 +106,10 @@ func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Em
 // old SSTables, because the tombstones that delete their rows may already have been purged.
 //
 // It returns an error while the table's data is moving. A new replica may already have finished streaming and would
-// miss the imported rows, which this node would later clean up.
+// miss the imported rows, which this node would later clean up. For the same reason, the import fails
+// if the replicas change after the epoch planned.
 func (a *Admin) importOptions(
-	s *meta.State, t *schema.Table, bringBackDeleted bool,
+	s *meta.State, t *schema.Table, planned meta.Epoch, bringBackDeleted bool,
 ) (o transfer.ImportOptions, err error) {
 	if p := s.Placement(t.Keyspace); p != nil && p.OtherRing() != nil {
 		return o, report.Errorf(report.Conflict, "cannot import into table %s while its data moves (since epoch %d), "+
@@ -118,14 +120,21 @@ func (a *Admin) importOptions(
 		o.From = func() token.Times { return a.opts.Members.State().ImportableFrom(t) }
 	}
 	o.Admit = func(ingest func() error) error {
-		err := a.opts.Replica.AsWrite(s.Epoch, ingest)
+		if _, err := a.importTable(t.Keyspace, t.Name); err != nil {
+			return err // it has got a view meanwhile
+		}
+		err := a.opts.Replica.AsWrite(planned, ingest)
 		if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
-			return report.Errorf(report.Conflict, "the replicas changed while the SSTables were being verified: "+
-				"retry when no data is moving (ctl movement)")
+			return errReplicasChanged()
 		}
 		return err
 	}
 	return o, nil
+}
+
+func errReplicasChanged() error {
+	return report.Errorf(report.Conflict, "the replicas changed while the SSTables were being verified: "+
+		"retry when no data is moving (ctl movement)")
 }
 
 // oneTable returns the table with the given name, or a NotFound error.

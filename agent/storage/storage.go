@@ -1,5 +1,5 @@
 // Package storage implements the admin operations on one node's tables: flush, compaction, cleanup, scrub, import,
-// snapshots, index rebuilds and statistics. It also renders the system tables and the metrics that describe them.
+// load, snapshots, index rebuilds and statistics. It also renders the system tables and the metrics that describe them.
 //
 // It validates requests against the cluster metadata, runs the long ones as local jobs, and leaves the work itself to
 // package store. Errors that nodetool also has keep nodetool's text.
@@ -11,11 +11,14 @@ import (
 	"slices"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"helenus/agent/job"
 	"helenus/agent/members"
 	"helenus/agent/movement"
 	"helenus/agent/replica"
 	"helenus/agent/settings"
+	"helenus/agent/stream"
 	"helenus/agent/system"
 	"helenus/internal/cql/schema"
 	"helenus/internal/operation"
@@ -29,6 +32,7 @@ type Options struct {
 	Store    *store.Store
 	Replica  *replica.Replica
 	Mover    *movement.Mover
+	Stream   *stream.Stream
 	Jobs     *job.Runner
 	Settings *settings.Settings
 	History  *CompactionHistory
@@ -38,10 +42,13 @@ type Options struct {
 }
 
 // Admin serves the operations on this node's tables.
-type Admin struct{ opts Options }
+type Admin struct {
+	opts    Options
+	uploads *semaphore.Weighted
+}
 
 // New returns an Admin.
-func New(opts Options) *Admin { return &Admin{opts} }
+func New(opts Options) *Admin { return &Admin{opts, semaphore.NewWeighted(uploadsMax)} }
 
 // Handlers returns the operations of this package.
 func (a *Admin) Handlers() operation.Handlers {
@@ -56,6 +63,9 @@ func (a *Admin) Handlers() operation.Handlers {
 		job.Handle(jobs, operation.Scrub, a.scrub),
 		operation.Flush.By(a.flush),
 		operation.Refresh.By(a.refresh),
+		operation.LoadPlan.By(a.planLoad),
+		operation.Load.By(a.load),
+		operation.LoadFetch.By(a.fetchLoad),
 		operation.TableStats.By(a.tableStats),
 		operation.GetEndpoints.By(a.endpoints),
 		operation.GetSSTables.By(a.sstables),

@@ -25,6 +25,13 @@ type Copy struct {
 	Table     *schema.Table
 	Ranges    []token.Range
 	Operation Operation
+	// Session, if not zero, is a session that the source has created with Offer. The copy then fetches its files
+	// instead of those of the source's table, and cannot start again.
+	Session uint64
+	// Ingest, if set, replaces Store.Ingest, so that it can check the SSTables first.
+	Ingest func(in *store.Incoming) error
+	// FailIfFull makes the copy fail if the disk is too full, instead of waiting for free space.
+	FailIfFull bool
 }
 
 const (
@@ -85,11 +92,11 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		switch {
 		case IsCorrupt(err) && errors.As(err, &e):
 			return &corruptError{c, e}
-		case isFull(err):
+		case isFull(err) && !c.FailIfFull:
 			s.opts.Log.Warn("stream aborted because the disk is nearly full; it restarts when there is free space",
 				"table", f.name, "from", c.From, "error", err)
 			pause.For(ctx, spaceCheckInterval)
-		case isGone(err):
+		case isGone(err) && c.Session == 0:
 			s.opts.Log.Info("stream restarts because its session has ended or the table was truncated", "table", f.name,
 				"from", c.From)
 		default:
@@ -134,7 +141,9 @@ func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
 	if err != nil {
 		return err
 	}
-	if err = f.fill(ctx, in, c, begin); err == nil {
+	if err = f.fill(ctx, in, c, begin); err == nil && c.Ingest != nil {
+		err = c.Ingest(in)
+	} else if err == nil {
 		err = f.s.opts.Store.Ingest(ctx, in)
 	}
 	if err != nil {
@@ -149,7 +158,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 	// source has applied them too, so that it does not send truncated data.
 	epoch := max(c.Epoch, f.s.opts.Truncated())
 	response, err := f.ask(ctx, verbOpen,
-		&openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: c.Ranges, Operation: c.Operation})
+		&openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: c.Ranges, Operation: c.Operation, Session: c.Session})
 	if err != nil {
 		return err
 	}
@@ -174,7 +183,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.awaitSpace(ctx, total); err != nil {
+	if err := f.awaitSpace(ctx, total, c.FailIfFull); err != nil {
 		return err
 	}
 	defer f.expect(0)

@@ -26,6 +26,7 @@ type openRequest struct {
 	Table     schema.TableID
 	Ranges    []token.Range
 	Operation Operation
+	Session   uint64 `cbor:",omitzero"` // see Copy.Session
 }
 
 // AppendTo implements wire.Message.

@@ -13,12 +13,13 @@ const (
 	Rebuild // also a change of replication, which in Cassandra needs a rebuild
 	Repair
 	Restore
+	Load
 )
 
 // String returns Cassandra's name, as in system_views.streaming.
 func (o Operation) String() string {
 	words := [...]string{"Other", "Bootstrap", "Unbootstrap", "Restore replica count", "Relocation", "Rebuild",
-		"Repair", "Restore"}
+		"Repair", "Restore", "Bulk Load"}
 	if o >= Operation(len(words)) {
 		o = Other
 	}

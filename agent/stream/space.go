@@ -25,9 +25,12 @@ func isFull(err error) bool {
 }
 
 // awaitSpace waits until bytes fit on the disk in addition to what other copies will still write, and reserves them.
-func (f *fetch) awaitSpace(ctx context.Context, bytes int64) error {
+func (f *fetch) awaitSpace(ctx context.Context, bytes int64, failIfFull bool) error {
 	for {
 		err := f.admit(ctx, bytes)
+		if failIfFull {
+			return err
+		}
 		if f.setWaiting(err); err == nil || !isFull(err) {
 			return err
 		}

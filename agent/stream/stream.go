@@ -183,6 +183,8 @@ type session struct {
 	began     time.Time
 	export    *transfer.Export
 	reads     []lock.Mutex // per file: a file allows one reader at a time
+	// throttle, if set, blocks until bytes may be sent.
+	throttle func(ctx context.Context, bytes int64) error
 
 	mu     sync.Mutex // guards the fields below
 	used   time.Time
@@ -195,6 +197,14 @@ type session struct {
 // not go to the receiver, so they must be in the SSTables that it gets (docs/design/movement.md, rule 9).
 func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*openRequest)
+	if m.Session != 0 {
+		one, err := s.begin(m.Session, q.From)
+		if err != nil {
+			return nil, err
+		}
+		defer one.end()
+		return one.describe(), nil
+	}
 	if err := s.opts.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
 	}
@@ -202,43 +212,77 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	if err != nil {
 		return nil, err
 	}
-	one := &session{
-		to:        q.From,
-		table:     x.Table(),
-		operation: m.Operation,
-		export:    x,
-		reads:     make([]lock.Mutex, len(x.Files)),
-		began:     time.Now(),
-		used:      time.Now(),
+	one := newSession(q.From, x, m.Operation)
+	if s.opts.Throttle != nil {
+		one.throttle = func(ctx context.Context, bytes int64) error { return s.opts.Throttle(ctx, one.to, bytes) }
 	}
 	s.mu.Lock()
 	full := len(s.sessions) >= sessionsMax
 	if !full {
-		s.last++
-		one.id = s.last
-		s.sessions[one.id] = one
+		s.addLocked(one)
 	}
 	s.mu.Unlock()
 	if full {
 		x.Close()
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "%d streams are open; try again later", sessionsMax)
 	}
-	response := &openResponse{Session: one.id}
-	for _, f := range x.Files {
+	return one.describe(), nil
+}
+
+// Offer creates a session in which one node may fetch SSTables that are not in this node's table; see Copy.Session. It
+// takes ownership of x. throttle replaces Options.Throttle, and may be nil. The caller must call withdraw, which ends
+// the session, and must limit the number of its offers.
+func (s *Stream) Offer(
+	to helenus.HostID, x *transfer.Export, op Operation, throttle func(ctx context.Context, bytes int64) error,
+) (session uint64, withdraw func()) {
+	one := newSession(to, x, op)
+	one.throttle = throttle
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addLocked(one)
+	return one.id, func() {
+		s.remove(one.id, to)
+		one.close()
+	}
+}
+
+func newSession(to helenus.HostID, x *transfer.Export, op Operation) *session {
+	return &session{to: to, table: x.Table(), operation: op, export: x, reads: make([]lock.Mutex, len(x.Files)),
+		began: time.Now(), used: time.Now()}
+}
+
+func (s *Stream) addLocked(one *session) {
+	s.last++
+	one.id = s.last
+	s.sessions[one.id] = one
+}
+
+func (o *session) describe() *openResponse {
+	response := &openResponse{Session: o.id}
+	for _, f := range o.export.Files {
 		response.Files = append(response.Files, file{ID: f.ID(), Size: f.Size()})
 	}
-	return response, nil
+	return response
+}
+
+// begin returns a node's session and registers a request with it. The caller must call the session's end method.
+func (s *Stream) begin(id uint64, of helenus.HostID) (*session, error) {
+	s.mu.Lock()
+	one := s.sessions[id]
+	s.mu.Unlock()
+	if one == nil || one.to != of || !one.begin() {
+		return nil, helenus.Errorf(codeGone, "stream %d no longer exists", id)
+	}
+	return one, nil
 }
 
 // use returns the file that a request names, and registers the request with the file's session, so that the file stays
 // open. The caller must call the session's end method afterwards.
 func (s *Stream) use(q *wire.Request) (*session, *transfer.ExportFile, error) {
 	m := q.Message.(*readRequest)
-	s.mu.Lock()
-	one := s.sessions[m.Session]
-	s.mu.Unlock()
-	if one == nil || one.to != q.From || !one.begin() {
-		return nil, nil, helenus.Errorf(codeGone, "stream %d no longer exists", m.Session)
+	one, err := s.begin(m.Session, q.From)
+	if err != nil {
+		return nil, nil, err
 	}
 	if int(m.File) >= len(one.export.Files) {
 		one.end()
@@ -270,8 +314,8 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 			"stream %d: cannot read %d bytes at offset %d of a file of size %d", m.Session, m.Length, m.Offset,
 			f.Size())
 	}
-	if s.opts.Throttle != nil {
-		if err := s.opts.Throttle(ctx, q.From, n); err != nil {
+	if one.throttle != nil {
+		if err := one.throttle(ctx, n); err != nil {
 			return nil, err
 		}
 	}

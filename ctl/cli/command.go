@@ -37,6 +37,9 @@ var topics = []Topic{
 	TopicCompaction, TopicBackup, TopicHints, TopicGossip, TopicCaches, TopicSettings, TopicSecurity, TopicOther,
 }
 
+// BringBackDeletedHelp is the help of --bring-back-deleted, in all commands that add SSTables to a table.
+const BringBackDeletedHelp = "Load the SSTables even if that may resurrect deleted rows whose tombstones were purged"
+
 // InTopic lists top-level commands under a topic, and returns them.
 func InTopic(topic Topic, cmds ...*cobra.Command) []*cobra.Command {
 	for _, cmd := range cmds {

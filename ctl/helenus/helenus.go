@@ -5,7 +5,6 @@
 package helenus
 
 import (
-	"bytes"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -101,7 +100,7 @@ func (c *Client) Do(ctx context.Context, o *operation.Spec, request any) (any, e
 		return nil, err
 	}
 	if body != nil {
-		req.Header.Set("Content-Type", "application/json")
+		req.Header.Set("Content-Type", o.ContentType())
 	}
 	if c.member != "" {
 		req.Header.Set(operation.MemberHeader, c.member)
@@ -126,12 +125,12 @@ func (c *Client) Metrics(ctx context.Context) ([]byte, error) {
 	return c.send(req)
 }
 
-func (c *Client) request(ctx context.Context, method, path string, body []byte) (*http.Request, error) {
+func (c *Client) request(ctx context.Context, method, path string, body io.Reader) (*http.Request, error) {
 	scheme := "http://"
 	if c.opt.TLS != nil {
 		scheme = "https://"
 	}
-	req, err := http.NewRequestWithContext(ctx, method, scheme+c.address+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, scheme+c.address+path, body)
 	if err != nil {
 		return nil, fmt.Errorf("address %q: %w", c.address, err)
 	}

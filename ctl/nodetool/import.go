@@ -47,7 +47,7 @@ func importCmd(c *cli.Context) *cobra.Command {
 		"Skip verification (SSTables not written by Helenus are always verified)")
 	f.BoolVarP(&r.Rows, "extended-verify", "e", false, "Also read every row during verification")
 	f.BoolVarP(&r.AnyTokens, "no-tokens", "t", false, "Accept partitions that this node is not a replica of")
-	f.BoolVar(&r.BringBackDeleted, "bring-back-deleted", false, bringBackHelp)
+	f.BoolVar(&r.BringBackDeleted, "bring-back-deleted", false, cli.BringBackDeletedHelp)
 	f.BoolVarP(&quick, "quick", "q", false, "Same as --no-verify --no-tokens")
 	f.BoolP("no-invalidate-caches", "c", false, "Ignored; the row cache never returns stale rows")
 	f.Bool("require-index-components", false, "Ignored; accepted for nodetool compatibility (-ri)")
@@ -64,8 +64,6 @@ func rebuildIndexCmd(c *cli.Context) *cobra.Command {
 	})
 }
 
-const bringBackHelp = "Load the SSTables even if that may resurrect deleted rows whose tombstones were purged"
-
 func refreshCmd(c *cli.Context) *cobra.Command {
 	back := false
 	cmd := call(c, operation.Refresh, func(args []string) (report.RefreshRequest, error) {
@@ -74,6 +72,6 @@ func refreshCmd(c *cli.Context) *cobra.Command {
 		}
 		return report.RefreshRequest{Keyspace: args[0], Table: args[1], BringBackDeleted: back}, nil
 	}, printNothing)
-	cmd.Flags().BoolVar(&back, "bring-back-deleted", false, bringBackHelp)
+	cmd.Flags().BoolVar(&back, "bring-back-deleted", false, cli.BringBackDeletedHelp)
 	return cmd
 }

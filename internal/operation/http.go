@@ -1,6 +1,7 @@
 package operation
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -42,9 +43,30 @@ func Fields(t reflect.Type) []Field {
 	return list
 }
 
-// Encode returns the HTTP path, with its query, for a request. An operation that changes something has a JSON body
-// instead of a query. Decode is the inverse.
-func (s *Spec) Encode(request any) (path string, body []byte, err error) {
+// The content types of request bodies. Requiring one of them prevents cross-site request forgery, because a web form
+// cannot post them.
+const (
+	JSONContent   = "application/json"
+	BinaryContent = "application/octet-stream"
+)
+
+// uploadField is the name of the request's field that holds the body of an upload.
+const uploadField = "Body"
+
+// ContentType returns the type of the operation's HTTP body, or "" if it has none. Unless that is JSONContent, the
+// request's fields are in the URL.
+func (s *Spec) ContentType() string {
+	switch {
+	case s.Upload:
+		return BinaryContent
+	case s.Changes:
+		return JSONContent
+	}
+	return ""
+}
+
+// Encode returns the HTTP path, with its query, and the body of a request. Decode is the inverse.
+func (s *Spec) Encode(request any) (path string, body io.Reader, err error) {
 	path = Prefix + s.Path
 	v, query := reflect.ValueOf(request), url.Values{}
 	for _, f := range Fields(s.Request) {
@@ -52,7 +74,7 @@ func (s *Spec) Encode(request any) (path string, body []byte, err error) {
 		switch {
 		case f.InPath:
 			path = strings.ReplaceAll(path, "{"+f.Name+"}", url.PathEscape(field.String()))
-		case s.Changes, f.Optional && field.IsZero():
+		case s.ContentType() == JSONContent, f.Optional && field.IsZero():
 		case field.Kind() == reflect.Slice:
 			for i := range field.Len() {
 				query.Add(f.Name, fmt.Sprint(field.Index(i)))
@@ -64,10 +86,15 @@ func (s *Spec) Encode(request any) (path string, body []byte, err error) {
 	if len(query) > 0 {
 		path += "?" + query.Encode()
 	}
-	if s.Changes {
-		if body, err = json.Marshal(request); err != nil {
+	switch s.ContentType() {
+	case BinaryContent:
+		body, _ = reflect.TypeAssert[io.Reader](v.FieldByName(uploadField))
+	case JSONContent:
+		text, err := json.Marshal(request)
+		if err != nil {
 			return "", nil, fmt.Errorf("encode the request of %s: %w", s.Name, err)
 		}
+		body = bytes.NewReader(text)
 	}
 	return path, body, nil
 }
@@ -75,14 +102,20 @@ func (s *Spec) Encode(request any) (path string, body []byte, err error) {
 // Decode parses an HTTP request into a value of type s.Request.
 func (s *Spec) Decode(r *http.Request) (any, error) {
 	request := reflect.New(s.Request)
-	var err error
-	if s.Changes {
+	kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type"))
+	switch want := s.ContentType(); {
+	case want != "" && r.ContentLength != 0 && (err != nil || kind != want):
+		err = report.Errorf(report.Invalid, "want Content-Type: %s", want)
+	case want == JSONContent:
 		err = decodeBody(request.Interface(), r)
-	} else {
+	default:
 		err = decodeQuery(request.Elem(), r)
 	}
 	if err != nil {
 		return nil, err
+	}
+	if s.Upload {
+		request.Elem().FieldByName(uploadField).Set(reflect.ValueOf(r.Body))
 	}
 	for _, f := range Fields(s.Request) {
 		if f.InPath {
@@ -92,14 +125,10 @@ func (s *Spec) Decode(r *http.Request) (any, error) {
 	return request.Elem().Interface(), nil
 }
 
-// decodeBody expects one JSON object without unknown fields. It requires the JSON content type to prevent cross-site
-// request forgery: a web form can post any other type across origins.
+// decodeBody expects one JSON object without unknown fields.
 func decodeBody(into any, r *http.Request) error {
 	if r.ContentLength == 0 {
 		return nil
-	}
-	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
-		return report.Errorf(report.Invalid, "want Content-Type: application/json")
 	}
 	d := json.NewDecoder(r.Body)
 	d.DisallowUnknownFields()

@@ -26,6 +26,9 @@ type Spec struct {
 	Level   Level // what a caller needs
 	Changes bool  // the operation changes state, and uses POST
 	Job     bool  // the operation starts a job and responds with it
+	// Upload means that the HTTP body is a stream of any size, which is the request's field Body, an io.Reader. The
+	// other fields are in the URL. Such an operation cannot be forwarded.
+	Upload bool
 	// Confidential makes a client refuse a node that it has not verified. ctl sets it for commands that carry keys or
 	// say whom to trust.
 	Confidential bool
@@ -51,6 +54,13 @@ func query[Request, Response any](level Level, name, path, summary string) Opera
 func change[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
 	o := define[Request, Response](level, name, path, summary)
 	o.Changes = true
+	return o
+}
+
+// upload defines a change that receives a stream of bytes; see Spec.Upload.
+func upload[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
+	o := change[Request, Response](level, name, path, summary)
+	o.Upload = true
 	return o
 }
 

@@ -1,7 +1,6 @@
 package operation
 
 import (
-	"bytes"
 	"context"
 	"net/http"
 	"net/http/httptest"
@@ -36,7 +35,7 @@ func TestRequestsRoundTrip(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r := httptest.NewRequest(tt.op.Method(), path, bytes.NewReader(body))
+		r := httptest.NewRequest(tt.op.Method(), path, body)
 		r.Header.Set("Content-Type", "application/json")
 		mux.ServeHTTP(httptest.NewRecorder(), r)
 		if failure != nil || !reflect.DeepEqual(got, tt.request) {

@@ -16,6 +16,7 @@ const (
 	profileDeadline = 11 * time.Minute
 	repairDeadline  = 35 * time.Minute // scheduled sessions time out after 30
 	bucketDeadline  = 5 * time.Minute  // listing a large backup is slow
+	loadDeadline    = 12 * time.Hour   // the client may throttle its upload
 	balanceDeadline = 5 * time.Minute  // planning a large ring is slow
 )
 
@@ -225,6 +226,12 @@ var (
 		"Import SSTables from directories on the node's machine.")
 	Refresh = change[report.RefreshRequest, report.Empty](Administer, "refresh", "/refresh",
 		"Load the SSTables that were placed in a table's directory.").within(flushDeadline)
+	LoadPlan = query[report.LoadPlanRequest, report.LoadPlan](Administer, "load_plan", "/load/plan",
+		"Check that SSTables can be loaded into a table.")
+	Load = upload[report.LoadRequest, report.Empty](Administer, "load", "/load",
+		"Send an excerpt of an SSTable to its replicas, and wait until all have it.").within(loadDeadline)
+	LoadFetch = change[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
+		"Fetch this replica's share of an excerpt (used by the node that received it).").within(time.Hour)
 	RebuildIndex = job[report.IndexesRequest](Operate, "rebuild_index", "/indexes/rebuild",
 		"Rebuild secondary indexes of a table.")
 	Rewrite = job[report.RewriteRequest](Operate, "rewrite", "/rewrite",

@@ -1,6 +1,7 @@
 package sstable
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -87,7 +88,8 @@ func (t *Table) Excerpt(ranges []token.Range) (*Excerpt, error) {
 		e.dataBytes += s.to - s.from
 	}
 	e.partitions = max(1, int64(float64(t.Keys())*float64(e.dataBytes)/float64(t.data.size)))
-	if e.dataBytes == t.data.size {
+	// The receiver of a whole SSTable needs Checksums.db, which Open does not add to a read-only one.
+	if e.dataBytes == t.data.size && !(t.foreign && t.o.ReadOnly) {
 		err = e.initWhole()
 	} else {
 		err = e.initPartial(spans)
@@ -105,6 +107,27 @@ func (t *Table) BytesInRanges(ranges []token.Range) (n int64, err error) {
 		n += s.to - s.from
 	}
 	return n, err
+}
+
+// Split divides the ring into ascending ranges that each hold about dataBytes of the SSTable, uncompressed. The last
+// may hold less, and a large partition makes its range larger.
+func (t *Table) Split(dataBytes int64) (out []token.Range, err error) {
+	var left token.Token
+	if t.DataBytes() > dataBytes {
+		var start int64
+		var previous []byte
+		err = t.eachEntry(func(_ int64, e *indexEntry, _ uint64) error {
+			if e.dataPos-start >= dataBytes {
+				if right := t.o.Partitioner.Token(bytes.Clone(previous)); left.Less(right) {
+					out = append(out, token.Range{Left: left, Right: right})
+					left, start = right, e.dataPos
+				}
+			}
+			previous = append(previous[:0], e.key...)
+			return nil
+		})
+	}
+	return append(out, token.Range{Left: left}), err
 }
 
 // spans returns the parts of the uncompressed Data file that hold the partitions in the given token ranges. The spans

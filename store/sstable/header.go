@@ -211,7 +211,8 @@ func resolveColumns(t *schema.Table, in []headerColumn, now []*schema.Column, ol
 	return out, nil
 }
 
-// schema reconstructs a table definition from the header.
+// schema reconstructs a table definition from the header. The header does not name the primary key's columns, so they
+// get names that other columns are unlikely to have.
 func (h *header) schema() (*schema.Table, error) {
 	t := &schema.Table{Keyspace: "unknown", Name: "unknown", Options: schema.DefaultOptions()}
 	add := func(group *[]*schema.Column, name string, kind schema.ColumnKind, ct *types.Type, reversed bool) {
@@ -224,14 +225,14 @@ func (h *header) schema() (*schema.Table, error) {
 		return nil, err
 	}
 	for i, ct := range key {
-		add(&t.PartitionKey, fmt.Sprintf("key%d", i), schema.PartitionKey, ct, false)
+		add(&t.PartitionKey, fmt.Sprintf("(key %d)", i), schema.PartitionKey, ct, false)
 	}
 	for i, class := range h.clustering {
 		ct, reversed, err := types.ParseClass(class)
 		if err != nil {
 			return nil, err
 		}
-		add(&t.Clustering, fmt.Sprintf("clustering%d", i), schema.Clustering, ct, reversed)
+		add(&t.Clustering, fmt.Sprintf("(clustering %d)", i), schema.Clustering, ct, reversed)
 	}
 	for _, g := range []struct {
 		to   *[]*schema.Column

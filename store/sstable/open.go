@@ -253,6 +253,11 @@ func (t *Table) readMeta() error {
 	if name := t.meta.Partitioner; name != t.o.Partitioner.Name() {
 		return fmt.Errorf("SSTable uses partitioner %s, expected %s", name, t.o.Partitioner.Name())
 	}
+	if t.o.Table == nil {
+		if t.o.Table, err = t.meta.header.schema(); err != nil {
+			return t.corrupt(Statistics, -1, err)
+		}
+	}
 	return t.SetSchema(t.o.Table)
 }
 

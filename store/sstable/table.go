@@ -21,7 +21,7 @@ type OpenOptions struct {
 	FS          vfs.FS
 	Dir         string
 	Descriptor  Descriptor
-	Table       *schema.Table
+	Table       *schema.Table // nil: derived from the SSTable, which suffices to verify it and to take excerpts
 	Partitioner token.Partitioner
 	Cache       *cache.Cache
 	Keys        *cache.Cache // cache for index segments; nil: Cache

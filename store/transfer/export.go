@@ -47,6 +47,33 @@ func NewExport(ctx context.Context, t *Table, files []*sstable.Table, ranges []t
 	return e, nil
 }
 
+// Split returns one Export of the staged SSTables for each list of ranges in parts. The caller must close them.
+func (in *Staging) Split(ctx context.Context, parts [][]token.Range) (out []*Export, err error) {
+	var files []*sstable.Table
+	defer func() { in.t.Release(files) }()
+	for _, x := range in.Staged() {
+		f, err := in.t.Open(in.dirIn(x.Dir), x.Descriptor)
+		if err != nil {
+			return nil, err
+		}
+		files = append(files, f)
+	}
+	for _, ranges := range parts {
+		for _, f := range files {
+			f.Ref()
+		}
+		e, err := NewExport(ctx, in.t, files, ranges)
+		if err != nil {
+			for _, e := range out {
+				e.Close()
+			}
+			return nil, err
+		}
+		out = append(out, e)
+	}
+	return out, nil
+}
+
 // ExportFile is the byte stream for the part of one SSTable that is sent: raw blocks as stored on disk, or the whole
 // SSTable. The receiver writes it to an IncomingFile, which verifies it against the SSTable's own checksums. Size,
 // DataBytes, Partitions and ReadAt are not safe for concurrent use.

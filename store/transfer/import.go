@@ -160,6 +160,16 @@ func (in *Staging) Import(x Location, o ImportOptions) error {
 	return nil
 }
 
+// Check validates the staged SSTables as Import does, and resets their level and repaired time.
+func (in *Staging) Check(o ImportOptions) error {
+	for _, x := range in.Staged() {
+		if err := in.t.checkImported(in.dirIn(x.Dir), x.Descriptor, o); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // linkOrCopy hard-links a file. It copies instead if the original must stay untouched or is on another file system.
 func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
 	// A hard link to a symbolic link would leave the table dependent on a file elsewhere.

@@ -3,8 +3,10 @@
 package e2e
 
 import (
+	"bytes"
 	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -12,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus"
+	"helenus/ctl"
 	"helenus/internal/report"
 	"helenus/internal/test/testagent"
 	"helenus/stress"
@@ -149,6 +152,13 @@ func newHelenusNodes(b *bench, name, more string, own func(p *process) string) *
 	s.load = func(data tableFiles) {
 		for _, p := range l.nodes {
 			p.load(data, true)
+		}
+	}
+	s.bulkLoad = func(dir string) {
+		var out bytes.Buffer
+		args := []string{"load", "-h", l.nodes[0].host, "-p", strconv.Itoa(l.nodes[0].admin), dir}
+		if ctl.Run(b.t.Context(), ctl.Env{Args: args, Out: &out, Err: &out}) != 0 {
+			b.t.Fatal(out.String())
 		}
 	}
 	s.join = func() (serverNode, string) {

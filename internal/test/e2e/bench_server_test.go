@@ -43,6 +43,8 @@ type server struct {
 	repair func(full bool) string
 	// load imports a copy of a table's SSTables on every node.
 	load func(data tableFiles)
+	// bulkLoad sends the SSTables in a directory KEYSPACE/TABLE to their replicas. Only for clusters of several nodes.
+	bulkLoad func(dir string)
 	// setMemoryLimit sets the limit for the next restart. It is nil for Cassandra.
 	setMemoryLimit func(limit string)
 	// warmDepth is the number of requests in flight per connection during JIT warm-up; 0 means no warm-up.
@@ -172,6 +174,7 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 			c.Nodetool(t, "import", "--quick", "--copy-data", data.Keyspace, data.Name, data.dir)
 		})
 	}
+	s.bulkLoad = func(dir string) { all[0].Tool(t, "BulkLoader", "-d", all[0].Address(), dir) }
 	s.join = func() (serverNode, string) {
 		c := peer.Start(t, peer.Options{Heap: heap, YAML: more, Measured: true, Seed: all[0],
 			Rack: fmt.Sprintf("rack%d", len(s.nodes)+1)})

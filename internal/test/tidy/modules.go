@@ -17,7 +17,7 @@ var allowedImporters = map[string][]string{
 	"github.com/fxamacker/cbor/v2":        {"internal/codec"},
 	"github.com/goccy/go-yaml":            {"internal/yaml"},
 	"github.com/spf13/cobra": {"ctl", "ctl/cli", "ctl/nodetool", "ctl/lab", "ctl/rolling",
-		"ctl/top", "ctl/diagnose", "ctl/cql", "ctl/balance", "ctl/stress", "ctl/backup"},
+		"ctl/top", "ctl/diagnose", "ctl/cql", "ctl/balance", "ctl/stress", "ctl/backup", "ctl/load"},
 	"github.com/spf13/pflag": {"ctl", "ctl/cli", "ctl/nodetool", "ctl/lab", "ctl/balance",
 		"ctl/stress"},
 	"github.com/olekukonko/tablewriter":           {"ctl/cli"},

@@ -1,0 +1,78 @@
+package load
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+	"sync"
+
+	"helenus/store/vfs"
+)
+
+// journalBytesMax is enough for a petabyte in pieces of the default size.
+const journalBytesMax = 128 << 20
+
+// journal records what an unfinished load has loaded. Its file has one digest per line. Failures to write it are
+// ignored, because they only make the next run repeat some work.
+type journal struct {
+	fs      vfs.FS
+	path    string
+	earlier map[string]bool // the entries of earlier runs
+
+	mu   sync.Mutex
+	file vfs.File // nil if there is none
+}
+
+// digest returns a journal entry or name that identifies some values.
+func digest(values ...any) string {
+	return fmt.Sprintf("%.16x", sha256.Sum256(fmt.Appendf(nil, "%#v", values)))
+}
+
+// openJournal opens or creates the journal with a name. If it fails, it also returns a journal that records nothing.
+func openJournal(fsys vfs.FS, dir, name string) (*journal, error) {
+	j := &journal{fs: fsys, path: filepath.Join(dir, "load-"+name), earlier: map[string]bool{}}
+	if dir == "" {
+		return j, errors.New("neither HOME nor XDG_CACHE_HOME is set")
+	}
+	if err := fsys.MkdirAll(dir); err != nil {
+		return j, err
+	}
+	open := fsys.OpenReadWrite
+	text, err := vfs.ReadFile(fsys, j.path, journalBytesMax)
+	if errors.Is(err, fs.ErrNotExist) {
+		open = fsys.Create
+	} else if err != nil {
+		return j, err
+	}
+	for _, entry := range strings.Fields(string(text)) {
+		j.earlier[entry] = true
+	}
+	file, err := open(j.path)
+	if err == nil {
+		j.file = file
+	}
+	return j, err
+}
+
+func (j *journal) has(entry string) bool { return j.earlier[entry] }
+
+func (j *journal) add(entry string) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if j.file != nil {
+		_, _ = fmt.Fprintln(j.file, entry)
+	}
+}
+
+// close closes the journal. It removes that of a complete load, so that the same command loads everything again.
+func (j *journal) close(complete bool) {
+	if j.file == nil {
+		return
+	}
+	if _ = j.file.Close(); complete {
+		_ = j.fs.Remove(j.path)
+	}
+}

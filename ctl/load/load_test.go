@@ -1,0 +1,75 @@
+package load
+
+import (
+	"context"
+	"io"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"helenus/internal/operation"
+	"helenus/internal/report"
+	"helenus/store/vfs"
+)
+
+func TestTableOf(t *testing.T) {
+	const id = "-ba1026fefd6511f1a38ba3a53c094b19"
+	for dir, want := range map[string]string{
+		"/shop/orders":                             "shop.orders",
+		"/data/shop/orders" + id:                   "shop.orders",
+		"/data/shop/orders" + id + "/snapshots/a":  "shop.orders",
+		"/data/shop/orders" + id + "/backups":      "shop.orders",
+		"/data/shop/snapshots" + id:                "shop.snapshots",
+		"/backups/snapshots/a/shop/orders/backups": "shop.orders",
+		"/orders": ".",
+	} {
+		if keyspace, table := tableOf(dir); keyspace+"."+table != want {
+			t.Errorf("%s: got %s.%s, want %s", dir, keyspace, table, want)
+		}
+	}
+}
+
+// TestThrottleAndJournal interrupts a throttled load. The next run must skip what was loaded, unless the table has been
+// truncated meanwhile.
+func TestThrottleAndJournal(t *testing.T) {
+	const bytesPerSec = 1000
+	journals := t.TempDir()
+	dirs, _ := filepath.Glob("../../store/sstable/testdata/oa_*")
+	run := func(version string, failAt int) (uploads int) {
+		synctest.Test(t, func(t *testing.T) {
+			began, bytes := time.Now(), int64(0)
+			l := &Loader{FS: vfs.NewReal(), BytesPerSec: bytesPerSec, Parallel: 1, PieceBytes: 100,
+				JournalDir: journals,
+				Warnings:   io.Discard, Node: operation.Handlers{
+					operation.LoadPlan.By(func(context.Context, report.LoadPlanRequest) (report.LoadPlan, error) {
+						return report.LoadPlan{Partitioner: "Murmur3Partitioner", Version: version}, nil
+					}),
+					operation.Load.By(func(_ context.Context, r report.LoadRequest) (report.Empty, error) {
+						if uploads == failAt {
+							return report.Empty{}, io.ErrClosedPipe
+						}
+						n, err := io.Copy(io.Discard, r.Body)
+						uploads, bytes = uploads+1, bytes+n
+						return report.Empty{}, err
+					}),
+				}}
+			if err := l.Prepare(t.Context(), dirs); err != nil {
+				t.Fatal(err)
+			}
+			if err := l.Run(t.Context()); (err == nil) != (failAt < 0) {
+				t.Fatalf("failing at upload %d: got %v", failAt, err)
+			}
+			// Virtual time passes only while the throttle waits.
+			want := (bytes - throttleBytes) / bytesPerSec
+			if got := int64(time.Since(began).Seconds()); failAt < 0 && (want <= 0 || got < want-1 || got > want+1) {
+				t.Errorf("%d bytes took %d s, want %d", bytes, got, want)
+			}
+		})
+		return uploads
+	}
+	run("old", 1)
+	if all, rest := run("new", -1), run("old", -1); rest != all-1 {
+		t.Errorf("after one upload, the resumed load made %d of %d", rest, all)
+	}
+}

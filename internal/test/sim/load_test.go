@@ -1,0 +1,182 @@
+package sim
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"helenus"
+	adminclient "helenus/ctl/helenus"
+	"helenus/ctl/load"
+	"helenus/internal/operation"
+	"helenus/internal/report"
+	"helenus/internal/test/testenv"
+	"helenus/store/vfs"
+)
+
+// loading is a cluster whose table ks.r has been snapshotted on all nodes, to be loaded into ks.copy.
+type loading struct {
+	*testCluster
+	keys    []string
+	files   *vfs.Mem // the operator's machine
+	dirs    []string
+	uploads int
+	// beforeUpload, if set, is called by the scheduler before each upload, with the number of earlier ones.
+	beforeUpload func(count int)
+	bringBack    bool
+}
+
+func inLoading(t *testing.T, layout Layout, test func(l *loading)) {
+	inCluster(t, 1, layout, func(r *testCluster) {
+		l := &loading{testCluster: r, files: vfs.NewMem()}
+		r.define(WorkloadTable("ks.copy"))
+		for i := range 40 {
+			l.keys = append(l.keys, fmt.Sprint("k", i))
+			r.must(r.nodes[0], helenus.All,
+				fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('k%d', %d) USING TIMESTAMP %[2]d", i, i+1))
+		}
+		for _, n := range r.nodes {
+			if n.options.Datacenter != "dc1" {
+				continue
+			}
+			r.operate(n, "/snapshots", `{"name": "kept", "keyspaces": ["ks"]}`)
+			dir := "/" + n.name + "/ks/copy"
+			l.dirs = append(l.dirs, dir)
+			for _, name := range everyFile(t, n.Disk(), "/data/ks") {
+				if _, file, ok := strings.Cut(name, "/snapshots/kept"); ok && strings.Contains(name, "/r-") {
+					data, err := vfs.ReadFile(n.Disk(), name, 1<<20)
+					if err = cmp.Or(err, l.files.MkdirAll(dir), vfs.WriteFile(l.files, dir+file, data)); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+		}
+		test(l)
+	})
+}
+
+// start runs ctl load through the first node. The function that it returns waits for the load, which must fail with
+// an error that contains words, or succeed if words is empty.
+func (l *loading) start() (wait func(words string) load.Progress) {
+	var done atomic.Bool
+	var err error
+	loader := &load.Loader{FS: l.files, Parallel: 1, PieceBytes: 300, JournalDir: "/cache", Warnings: io.Discard,
+		BringBackDeleted: l.bringBack}
+	l.uploads = 0
+	l.Go(fmt.Sprint("loader at ", l.Elapsed()), func(a *Actor) {
+		defer done.Store(true)
+		node := adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: l.nodes[0].host.Dial})
+		loader.Node = operation.Handlers{
+			operation.LoadPlan.By(func(ctx context.Context, r report.LoadPlanRequest) (report.LoadPlan, error) {
+				return operation.LoadPlan.Ask(ctx, node, r)
+			}),
+			operation.Load.By(func(ctx context.Context, r report.LoadRequest) (report.Empty, error) {
+				if count := l.uploads; l.beforeUpload != nil {
+					done := make(chan struct{})
+					l.At(0, "upload", func() { l.beforeUpload(count); close(done) })
+					<-done
+				}
+				l.uploads++
+				return operation.Load.Ask(ctx, node, r)
+			}),
+		}
+		if err = loader.Prepare(context.Background(), l.dirs); err == nil {
+			err = loader.Run(context.Background())
+		}
+	})
+	return func(words string) load.Progress {
+		if !l.RunUntil(5*time.Minute, done.Load) {
+			l.Errorf("the load did not finish")
+		} else if (err == nil) != (words == "") || err != nil && !strings.Contains(err.Error(), words) {
+			l.Errorf("the load ended with %v, want %q", err, words)
+		}
+		return loader.Progress()
+	}
+}
+
+// wantLoaded checks that each node has exactly those rows in ks.copy that it has in ks.r.
+func (l *loading) wantLoaded() {
+	l.verifyOwnership("ks")
+	for _, n := range l.nodes {
+		want, err1 := l.Replica(n, "ks.r", l.keys)
+		got, err2 := l.Replica(n, "ks.copy", l.keys)
+		if err := cmp.Or(err1, err2); err != nil || len(want.Partitions) == 0 ||
+			!maps.Equal(got.Partitions, want.Partitions) {
+			l.Errorf("%s has %v, want %v; error %v", n.name, got.Partitions, want.Partitions, err)
+		}
+	}
+}
+
+// TestLoadResumes loads the SSTables of one datacenter into two. A replica loses power during the load.
+func TestLoadResumes(t *testing.T) {
+	inLoading(t, Layout{Nodes: 6, Datacenters: 2, Replicas: 2}, func(l *loading) {
+		victim := l.nodes[3]
+		l.beforeUpload = func(count int) {
+			if count == 2 {
+				victim.CutPower(victim.Disk().CrashNone())
+			}
+		}
+		l.start()("replica 10.0.0.4")
+		l.beforeUpload = nil
+		l.RunFor(convicted)
+		l.start()("replica 10.0.0.4 is down")
+		l.restart(victim)
+		p, resumed := l.start()(""), l.uploads
+		if p.Resumed == 0 || p.Sent == 0 || p.Resumed+p.Sent != p.Total {
+			l.Errorf("progress of the resumed load: %+v", p)
+		}
+		l.wantLoaded()
+		l.RunFor(convicted) // the cluster stood still meanwhile, so its nodes suspect each other
+		if p := l.start()(""); p.Resumed > 0 || l.uploads <= resumed {
+			l.Errorf("a load after a complete one made %d uploads, and the resumed one %d: %+v", l.uploads, resumed, p)
+		}
+	})
+}
+
+// TestLoadIsRefused tests what makes a load unsafe, also when it happens while a replica is receiving the data.
+func TestLoadIsRefused(t *testing.T) {
+	testenv.NeedLong(t)
+	inLoading(t, Layout{Nodes: 3}, func(l *loading) {
+		first, second, third := l.nodes[0], l.nodes[1], l.nodes[2]
+		during := func(change func(), words string) {
+			second.Hold("/incoming/")
+			third.Hold("/incoming/")
+			wait := l.start()
+			l.RunFor(time.Second)
+			change()
+			second.Hold()
+			third.Hold()
+			wait(words)
+		}
+		during(func() { l.must(first, helenus.All, "TRUNCATE ks.copy") }, "was truncated or recreated")
+		during(func() {
+			l.define("CREATE MATERIALIZED VIEW ks.by_v AS SELECT * FROM ks.copy WHERE v IS NOT NULL AND " +
+				"k IS NOT NULL PRIMARY KEY (v, k)")
+		}, "has the materialized view")
+		l.define("DROP MATERIALIZED VIEW ks.by_v")
+		if got := l.count(first, helenus.All, "SELECT k FROM ks.copy"); got != 0 {
+			l.Errorf("refused loads have added %d rows", got)
+		}
+		for _, n := range l.nodes {
+			n.SetDiskFull(true)
+			l.start()("space")
+			n.SetDiskFull(false)
+		}
+		l.RunFor(time.Minute)
+		during(func() { l.add(); l.awaitStable(time.Minute) }, "the replicas changed")
+		l.start()("")
+		l.RunFor(time.Minute) // for the cleanup after the join
+		for _, n := range l.nodes {
+			if files := everyFile(t, n.Disk(), "/data"); strings.Contains(fmt.Sprint(files), "/incoming/") {
+				l.Errorf("%s has staged files left: %v", n.name, files)
+			}
+		}
+		l.wantLoaded()
+	})
+}
