@@ -4,6 +4,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"helenus/store/vfs"
 )
 
 // run is the syncer goroutine, the only writer of segments. It makes each group durable before it writes the next,
@@ -75,11 +77,8 @@ func (l *Log) write(g *group) error {
 		}
 	}
 	g.frame(l.opts.BlockSize)
-	if _, err := l.active.file.WriteAt(g.buf, int64(g.start)); err != nil {
+	if err := vfs.WriteDurablyAt(l.active.file, g.buf, int64(g.start)); err != nil {
 		return fmt.Errorf("commitlog: write segment %d: %w", g.seg.id, err)
-	}
-	if err := l.active.file.Sync(); err != nil {
-		return fmt.Errorf("commitlog: sync segment %d: %w", g.seg.id, err)
 	}
 	if err := l.noteMarkers(g.markers); err != nil {
 		return fmt.Errorf("commitlog: write the catalog: %w", err)

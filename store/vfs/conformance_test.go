@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -331,5 +332,23 @@ func TestReadCachedAt(t *testing.T) {
 	}
 	if err := c.ReadCachedAt(b, 10); !errors.Is(err, vfs.ErrNotCached) {
 		t.Errorf("read behind the end: %v", err)
+	}
+}
+
+func TestWriteDurablyAt(t *testing.T) {
+	name := t.TempDir() + "/file"
+	f, err := vfs.NewReal().Create(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := errors.Join(vfs.WriteDurablyAt(f, []byte("abcd"), 0), vfs.WriteDurablyAt(f, []byte("XYZ"), 2),
+		f.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := os.ReadFile(name); err != nil || string(got) != "abXYZ" {
+		t.Errorf("got %q, %v", got, err)
+	}
+	if vfs.WriteDurablyAt(f, []byte("a"), 0) == nil {
+		t.Error("wrote to a closed file")
 	}
 }

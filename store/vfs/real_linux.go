@@ -16,6 +16,19 @@ func fdatasync(f *os.File) error {
 	}
 }
 
+func (f *realFile) writeDurablyAt(b []byte, offset int64) (int, error) {
+	n, err := unix.Pwritev2(int(f.Fd()), [][]byte{b}, offset, unix.RWF_DSYNC)
+	switch {
+	case err == nil:
+		return n, nil
+	case errors.Is(err, errors.ErrUnsupported), errors.Is(err, unix.EINTR), DiskFull(err):
+		// The ordinary way may be able to use the disk reserve. It writes the same bytes again, so its sync cannot
+		// succeed for data that this attempt has lost.
+		return 0, nil
+	}
+	return 0, pathError("pwritev2", f.Name(), err)
+}
+
 var _ CachedReaderAt = (*realFile)(nil)
 
 // ReadCachedAt implements CachedReaderAt. It must not run concurrently with Close.

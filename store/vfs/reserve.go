@@ -234,6 +234,13 @@ func (f *reservedFile) WriteAt(p []byte, off int64) (n int, err error) {
 	return n, err
 }
 
+func (f *reservedFile) writeDurablyAt(b []byte, offset int64) (int, error) {
+	if d, ok := f.File.(durableWriter); ok {
+		return d.writeDurablyAt(b, offset)
+	}
+	return 0, nil
+}
+
 // Preallocate implements File.
 func (f *reservedFile) Preallocate(size int64) error {
 	return f.r.retry(f.name, size, func() error {

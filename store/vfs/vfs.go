@@ -63,6 +63,28 @@ type File interface {
 	Sync() error
 }
 
+// WriteDurablyAt writes b to f and makes those bytes durable. A real File on Linux needs only one system call for that,
+// which may leave earlier writes to f unsynced. As with Sync, do not retry after an error.
+func WriteDurablyAt(f File, b []byte, offset int64) error {
+	if d, ok := f.(durableWriter); ok {
+		n, err := d.writeDurablyAt(b, offset)
+		if err != nil || n == len(b) {
+			return err
+		}
+		b, offset = b[n:], offset+int64(n)
+	}
+	if _, err := f.WriteAt(b, offset); err != nil {
+		return err
+	}
+	return f.Sync()
+}
+
+// durableWriter is a File that can write and sync in one step. If writeDurablyAt returns a short count and no error,
+// the caller writes and syncs the rest in the ordinary way.
+type durableWriter interface {
+	writeDurablyAt(b []byte, offset int64) (n int, err error)
+}
+
 // CachedReaderAt is a File that can be read without blocking. ReadCachedAt is like ReadAt, but fails if the data is not
 // in the page cache. Only a real File on Linux implements it.
 type CachedReaderAt interface {
