@@ -85,6 +85,8 @@ type Env struct {
 	Metrics *metrics.Registry
 	Build   string // identifies the binary in ctl version
 	PID     int
+	// Cores is the number of CPUs that the node may use. With 0, as in simulations, no work is spread over cores.
+	Cores int
 	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
 	// requests. nil runs it directly. See store.Options.
 	Background func(work func())

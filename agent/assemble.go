@@ -361,6 +361,7 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		OnRemoved:         a.revoked,
 		OnPlaintextDenied: a.dialer.RequireTLS,
 		Fence:             a.lineage,
+		SmallConnections:  settings.PeerConnections(a.env.Cores),
 		IdleMax:           settings.IdleMax(a.env.OpenFilesMax),
 	}
 }
@@ -535,6 +536,8 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Panics:        a.panics,
 		Budget:        a.clients,
 		Responses:     budget.NewPool(a.budget.Child("responses to clients", a.cfg.InFlightBytesMax)),
+		Workers:       settings.Workers(a.env.Cores),
+		Detach:        a.engine.Detach,
 		PreparedText:  a.engine.PreparedText,
 		FrameBytesMax: int(a.cfg.FrameBytesMax),
 		InFlightBytes: int(min(a.cfg.InFlightPerAddrBytesMax, connectionBytesMax)),

@@ -83,6 +83,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		ColumnIndexBytes: int(cfg.ColumnIndexBytes),
 		LogBytesMax:      cfg.CommitLogTotalBytes,
 		CommitLog:        log,
+		Workers:          settings.Workers(a.env.Cores),
 		Background:       a.env.Background,
 		Openers:          a.env.Openers,
 		SetAside:         cfg.CommitLogReplayErrors == config.ReplaySetAside,

@@ -15,7 +15,8 @@ import (
 type WriteOwner interface {
 	// WriteDone is called exactly once, possibly from another goroutine. If w.Err is nil, the mutation is visible, and
 	// durable unless the commit log is in periodic mode. WriteDone must not call Apply: Apply may wait for a flush, and
-	// the flush may wait for this goroutine.
+	// the flush may wait for this goroutine. Writes that are in flight at the same time may complete in any order, and
+	// concurrently.
 	WriteDone(w *PendingWrite)
 }
 
@@ -31,6 +32,7 @@ type PendingWrite struct {
 
 	store   *Store
 	durable bool // sync the log before notifying Owner, even in periodic mode
+	shard   int  // the memtable shard of the first update; set only if the store has workers
 	targets []writeTarget
 	ids     []commitlog.TableID
 }
@@ -41,6 +43,7 @@ type writeTarget struct {
 	t        *table
 	memtable *tableMemtable
 	update   []byte
+	key      []byte // the partition key
 }
 
 // Apply starts a write and reports its outcome to w.Owner. It blocks only while the memtables or the commit log are
@@ -87,6 +90,10 @@ func (w *PendingWrite) appendToLog() error {
 			return errDropped(x.t.id)
 		}
 	}
+	if s.opts.Workers > 1 && len(w.targets) > 0 {
+		x := &w.targets[0]
+		w.shard = x.memtable.memtable.ShardOf(s.opts.Partitioner.Prefix(x.key))
+	}
 	var err error
 	if w.durable { // The branch is written out because storing either method in a variable would allocate.
 		_, err = s.log.AppendDurable(w.ids, w, w.Mutation)
@@ -118,7 +125,7 @@ func (w *PendingWrite) findTargets() (err error) {
 			}
 			return nil
 		}
-		id, _, err := row.PeekUpdate(update)
+		id, key, err := row.PeekUpdate(update)
 		if err != nil {
 			return fmt.Errorf("store: apply: %w", err)
 		}
@@ -126,7 +133,7 @@ func (w *PendingWrite) findTargets() (err error) {
 		if t == nil {
 			return errDropped(id)
 		}
-		w.targets = append(w.targets, writeTarget{t: t, update: update})
+		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
 		w.durable = w.durable || t.isSystem
 		if !contains(w.ids, id) {
 			w.ids = append(w.ids, commitlog.TableID(id))
@@ -153,26 +160,6 @@ func (h *health) logError(err error) error {
 		h.failLog(err)
 	}
 	return err
-}
-
-// synced is the commit log's callback after each sync. ws are the writes that the sync has made durable, or that have
-// failed if err is not nil.
-func (s *Store) synced(ws []commitlog.Waiter, err error) {
-	if err != nil {
-		s.health.failLog(err)
-	}
-	for _, w := range ws {
-		s.completeWrite(w, err)
-	}
-	// Wake the flusher only after the whole group has been applied, so that it compares up-to-date memtable sizes.
-	s.memory.wakeFlusher()
-}
-
-// completeWrite applies one synced write and notifies its owner. It recovers from a panic in the owner, so that the
-// other writes that shared the sync still complete.
-func (s *Store) completeWrite(w commitlog.Waiter, err error) {
-	defer s.opts.Panics.Contain("store")
-	w.Synced(err)
 }
 
 // Synced implements commitlog.Waiter. The record is durable now, so the mutation goes into

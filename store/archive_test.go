@@ -148,7 +148,7 @@ func (r *recorder) Ingesting(def *schema.Table, ranges []token.Range) {
 	if _, err := r.s.Base(ctx, def.ID, false); err == nil {
 		r.t.Error("Base is possible between a break and its SSTables")
 	}
-	r.calls = append(r.calls, fmt.Sprint("ingesting ", len(ranges), len(r.s.table(def.ID).view.files)))
+	r.calls = append(r.calls, fmt.Sprint("ingesting ", len(ranges), len(r.s.table(def.ID).view.Load().files)))
 }
 
 func (r *recorder) Ingested(def *schema.Table) {

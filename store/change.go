@@ -196,7 +196,7 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 		// Start the change counter at a value that no other table has had. Repair could otherwise mistake this table
 		// for an unchanged earlier table with the same id.
 		t.changeCounters.wholeTable.Store(s.tablesMade.Add(1) << 32)
-		t.view.active.lower = s.log.Appended()
+		t.view.Load().active.lower = s.log.Appended()
 		fresh = append(fresh, t)
 	}
 	return fresh, nil
@@ -236,7 +236,8 @@ func (t *table) setDefinition(def *schema.Table) error {
 
 // redefine publishes a new definition. It holds memtableSwitch to exclude writes that are applied on their callers'
 // goroutines (periodic mode). A write that had loaded the old definition would otherwise rewrite its partition without
-// the cells of newly added columns.
+// the cells of newly added columns. Synced writes need no lock: a write with a new column is in a later batch than any
+// write that has loaded the old definition, and batches do not overlap (see appliers).
 func (t *table) redefine(def *schema.Table) {
 	t.store.memtableSwitch.Lock()
 	defer t.store.memtableSwitch.Unlock()

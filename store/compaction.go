@@ -226,12 +226,12 @@ func markBusy(infos []compact.Info, task *compact.Task) {
 func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.view == nil || !c.requested && t.pauseCount != claimed {
+	if t.view.Load() == nil || !c.requested && t.pauseCount != claimed {
 		return false
 	}
 	busy := t.busyLocked()
 	for _, f := range c.files {
-		if busy[f] || !slices.Contains(t.view.files, f) {
+		if busy[f] || !slices.Contains(t.view.Load().files, f) {
 			return false
 		}
 	}

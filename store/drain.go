@@ -104,11 +104,11 @@ func (s *Store) openDrained(def *schema.Table, was fingerprints) (t *table, repl
 			return nil, false, fmt.Errorf("store: open %s: %w", def.QualifiedName(), err)
 		}
 	}
-	if t, err = openTable(s, def); err != nil || was.match(t.view.files) {
+	if t, err = openTable(s, def); err != nil || was.match(t.view.Load().files) {
 		return t, false, err
 	}
 	// Stop at an incomplete copy while the record still allows the operator to complete it.
-	for _, f := range t.view.files {
+	for _, f := range t.view.Load().files {
 		if cause := f.Corruption(); cause != nil {
 			t.close()
 			return nil, false, fmt.Errorf("store: the SSTables of %s were replaced, but %s is incomplete or corrupt: "+

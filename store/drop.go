@@ -161,7 +161,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		if g.memtable.IsEmpty() {
 			continue
 		}
-		f, err := t.writeMemtable(g, upTo)
+		written, err := t.writeMemtable(g, upTo)
 		// If the disk is full, snapshot only the SSTables that exist. Failing here would keep them from being removed.
 		if vfs.DiskFull(err) {
 			t.warnOfPartialSnapshot(err)
@@ -170,9 +170,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		if err != nil {
 			return files, err
 		}
-		if f != nil {
-			files = append(files, f)
-		}
+		files = append(files, written...)
 	}
 	dropped := t.forSnapshot(files, n.cluster)
 	dropped.Schema = n.from
@@ -193,11 +191,10 @@ func (t *table) detachView() (*view, commitlog.Position) {
 	defer s.memtableSwitch.Unlock()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	v := t.view
+	v := t.view.Swap(nil)
 	if v != nil {
 		s.totalFileBytes.Add(-v.fileBytes())
 	}
-	t.view = nil
 	return v, s.log.Appended()
 }
 

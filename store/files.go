@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus/internal/cql/types"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
@@ -164,10 +166,10 @@ func (t *table) descriptor(maxLocalTime int64) sstable.Descriptor {
 	return sstable.Descriptor{Version: sstable.VersionFor(maxLocalTime), ID: t.newID()}
 }
 
-// writeMemtable writes a memtable to a new SSTable and opens it. It returns nil if there was nothing to write, because
-// the memtable held only cells of dropped columns. upTo is the commit log position up to which the memtable contains
-// the table's writes; it is zero during replay.
-func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstable.Table, error) {
+// writeMemtable writes a memtable to new SSTables, usually one, and opens them. It returns none if the memtable held
+// only cells of dropped columns. upTo is the commit log position up to which the memtable contains the table's writes;
+// it is zero during replay.
+func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sstable.Table, error) {
 	s := t.store
 	started, stats, def := s.opts.Now(), g.memtable.Stats(), t.def.Load()
 	if g.hasDroppedColumns {
@@ -179,7 +181,6 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstab
 		Table:            def,
 		Partitioner:      s.opts.Partitioner,
 		Descriptor:       t.descriptor(stats.MaxLocalDeletionTime),
-		Keys:             int64(stats.Partitions),
 		HostID:           s.opts.HostID,
 		ColumnIndexBytes: s.opts.ColumnIndexBytes,
 		Bases: sstable.Bases{
@@ -197,15 +198,15 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstab
 	if err != nil {
 		return nil, err
 	}
-	o.Txn = txn
-	var meta *sstable.Meta
-	s.opts.Background(func() { meta, err = sstable.Write(o, g.memtable.All(def)) })
-	var written []*sstable.Table // none, or one
-	if err == nil && meta != nil {
-		written, err = t.openOutputs(o.Dir, []sstable.Descriptor{o.Descriptor}, started)
+	var written []*sstable.Table
+	outputs, err := t.writeParts(g, o, txn)
+	if err == nil {
+		written, err = t.openOutputs(o.Dir, outputs, started)
 	}
-	if err == nil && meta != nil && t.keepsBackups() {
-		err = snapshot.Backup(s.opts.FS, o.Dir, o.Descriptor)
+	for _, d := range outputs {
+		if err == nil && t.keepsBackups() {
+			err = snapshot.Backup(s.opts.FS, o.Dir, d)
+		}
 	}
 	if err != nil {
 		t.releaseFiles(written)
@@ -222,16 +223,48 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) (*sstab
 		s.health.refuseUntilRestart(err)
 		return nil, err
 	}
-	if meta == nil {
+	if len(written) == 0 {
 		return nil, nil
 	}
-	file := written[0]
-	t.indexes.Flush(&g.entries, o.Dir, o.Descriptor)
-	t.indexes.Open(file)
+	var fileBytes int64
+	for _, file := range written {
+		t.indexes.Flush(&g.entries, o.Dir, file.Descriptor())
+		t.indexes.Open(file)
+		fileBytes += file.Bytes()
+	}
 	s.opts.Log.Info("flushed", "table", o.Table.QualifiedName(), "partitions", stats.Partitions,
-		"memory_bytes", stats.Mapped,
-		"file_bytes", file.Bytes(), "took", s.opts.Now().Sub(started))
-	return file, nil
+		"memory_bytes", stats.Mapped, "file_bytes", fileBytes, "took", s.opts.Now().Sub(started))
+	return written, nil
+}
+
+// writeParts writes the parts of a memtable side by side, and returns the SSTables that are not empty. o holds the
+// options for the whole memtable.
+func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstable.Txn) ([]sstable.Descriptor, error) {
+	parts := t.partsFor(g)
+	outputs := []sstable.Descriptor{o.Descriptor}
+	for len(outputs) < parts {
+		outputs = append(outputs, sstable.Descriptor{Version: o.Descriptor.Version, ID: t.newID()})
+	}
+	for _, d := range outputs {
+		if err := txn.Add(d); err != nil {
+			return nil, err
+		}
+	}
+	var writers errgroup.Group
+	for i := range outputs {
+		o := o
+		ps, keys := g.memtable.Part(o.Table, i, parts)
+		o.Descriptor, o.Keys = outputs[i], int64(keys)
+		writers.Go(func() (err error) {
+			var meta *sstable.Meta
+			if t.store.opts.Background(func() { meta, err = sstable.Write(o, ps) }); meta == nil {
+				outputs[i] = sstable.Descriptor{}
+			}
+			return err
+		})
+	}
+	err := writers.Wait()
+	return slices.DeleteFunc(outputs, func(d sstable.Descriptor) bool { return d == sstable.Descriptor{} }), err
 }
 
 // pickDir returns the directory for a new SSTable: the one with the most free space. Directories on the same volume

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -86,16 +87,18 @@ func (s *Store) flushLoop(ctx context.Context) {
 			s.resume(ctx)
 		}
 		flushed := false
-		for ctx.Err() == nil && s.Failure() == nil && s.flushCandidate() != nil {
+		for ctx.Err() == nil && s.Failure() == nil && len(s.flushCandidates()) > 0 {
 			pause.For(ctx, flushPause)
-			t := s.flushCandidate()
-			if t == nil {
-				break
+			var flushes sync.WaitGroup
+			for _, t := range s.flushCandidates() {
+				flushes.Go(func() {
+					if err := t.flush(ctx); err != nil && !errors.Is(err, context.Canceled) {
+						s.health.failFlush(fmt.Errorf("store: flush: %w", err))
+					}
+				})
+				flushed = true
 			}
-			if err := t.flush(ctx); err != nil && !errors.Is(err, context.Canceled) {
-				s.health.failFlush(fmt.Errorf("store: flush: %w", err))
-			}
-			flushed = true
+			flushes.Wait()
 		}
 		if flushed {
 			s.compactors.wake()
@@ -103,33 +106,49 @@ func (s *Store) flushLoop(ctx context.Context) {
 	}
 }
 
-// flushCandidate returns the table to flush next, or nil if none needs it.
-func (s *Store) flushCandidate() *table {
-	if s.memory.isOverLimit() {
-		var largest *table
-		var bytes int64
-		for _, t := range s.sortedTables() {
-			if n := t.memoryBytes(); n > bytes {
-				largest, bytes = t, n
-			}
-		}
-		return largest
-	}
-	if s.opts.LogBytesMax > 0 && s.log.TotalSize() > s.opts.LogBytesMax {
+// FlushThreads returns how many tables, or parts of one table, a store with that many Options.Workers flushes at once
+// in the background. Flushing a row takes less than a tenth of the CPU time of writing it, so this leaves a margin.
+func FlushThreads(workers int) int { return max(1, workers/4) }
+
+// flushCandidates returns the tables to flush next, side by side.
+func (s *Store) flushCandidates() (tables []*table) {
+	switch {
+	case s.memory.isOverLimit():
+		tables = s.largestTables()
+	case s.opts.LogBytesMax > 0 && s.log.TotalSize() > s.opts.LogBytesMax:
 		ids, _ := s.log.OldestDirty()
 		slices.SortFunc(ids, func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
 		for _, id := range ids {
 			if t := s.table(schema.TableID(id)); t != nil {
-				return t
+				tables = append(tables, t)
 			}
 		}
 	}
-	for _, t := range s.sortedTables() {
-		if t.flushDue() {
-			return t
+	if len(tables) == 0 {
+		for _, t := range s.sortedTables() {
+			if t.flushDue() {
+				tables = append(tables, t)
+			}
 		}
 	}
-	return nil
+	return tables[:min(len(tables), FlushThreads(s.opts.Workers))]
+}
+
+// largestTables returns the table with the largest active memtable, followed by those with at least half as much.
+// Flushing smaller ones would write small SSTables and free little memory.
+func (s *Store) largestTables() (tables []*table) {
+	all, sizes, most := s.sortedTables(), map[*table]int64{}, int64(1)
+	for _, t := range all {
+		sizes[t] = t.memoryBytes()
+		most = max(most, sizes[t])
+	}
+	for _, t := range all {
+		if 2*sizes[t] >= most {
+			tables = append(tables, t)
+		}
+	}
+	slices.SortStableFunc(tables, func(a, b *table) int { return cmp.Compare(sizes[b], sizes[a]) })
+	return tables
 }
 
 // flushDue reports whether the active memtable is older than the table's memtable_flush_period_in_ms.
@@ -158,11 +177,11 @@ func (t *table) memoryBytes() int64 {
 // switchMemtable replaces the active memtable with an empty one. All of the table's log records up to the returned
 // position are in the inactive memtables, or are about to be applied to them.
 func (t *table) switchMemtable() (upTo commitlog.Position) {
-	s := t.store
+	s, fresh := t.store, t.newMemtable()
 	s.memtableSwitch.Lock()
 	defer s.memtableSwitch.Unlock()
 	upTo = s.log.Appended()
-	fresh := t.newMemtable(upTo)
+	fresh.lower = upTo
 	fresh.entries = t.indexes.NewMemtable(fresh.memtable)
 	t.replaceView(func(v *view) *view {
 		v.active.upper = upTo
@@ -247,40 +266,58 @@ func (t *table) noteFlush(bytes float64) {
 	t.flushBytes.Store(math.Float64bits(usual + 0.1*(bytes-usual)))
 }
 
-// flushMemtable writes one memtable and publishes the SSTable. The commit log must durably discard the memtable's
+// flushPartBytes is the least amount of a memtable that justifies an SSTable of its own.
+const flushPartBytes = 8 << 20
+
+// adjustFlushParts is called when a memtable of the given size has been written. It sets the number of parts for the
+// next flush so that flushing is twice as fast as the writes that have arrived meanwhile. More parts than necessary
+// would only make more work for compaction. The caller holds filesMutex.
+func (t *table) adjustFlushParts(flushedBytes int64) {
+	needed := 1 + 2*int64(max(1, t.flushParts))*t.memoryBytes()/flushedBytes
+	t.flushParts = int(min(needed, int64(FlushThreads(t.store.opts.Workers))))
+}
+
+// partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine.
+func (t *table) partsFor(g *tableMemtable) int {
+	if len(t.indexes.All()) > 0 {
+		return 1 // the memtable's index entries are ordered by value, and belong to one SSTable
+	}
+	most := g.memtable.Bytes() / cmp.Or(t.store.opts.flushPartBytes, flushPartBytes)
+	return max(1, min(t.flushParts, int(most)))
+}
+
+// flushMemtable writes one memtable and publishes its SSTables. The commit log must durably discard the memtable's
 // records before the SSTable can be compacted. Otherwise a compaction could purge a tombstone, and replay after a
 // restart would resurrect the row that it deleted.
 func (t *table) flushMemtable(g *tableMemtable) error {
 	s := t.store
-	var file *sstable.Table
+	var files []*sstable.Table
 	var err error
 	if !g.memtable.IsEmpty() {
 		s.warnOfArchive(s.log.SyncArchive())
 		s.trimArchive()
-		if file, err = t.writeMemtable(g, g.upper); err != nil {
+		if files, err = t.writeMemtable(g, g.upper); err != nil {
 			return err
 		}
 		s.stats.Flushes.Add(1)
 		t.flushes.Add(1)
-		if file != nil {
+		for _, file := range files {
 			t.noteFlush(float64(file.Bytes()))
 		}
+		t.adjustFlushParts(g.memtable.Bytes())
 	}
 	if err = s.log.DiscardSync(commitlog.TableID(t.id), g.upper); err != nil {
 		err = s.health.logError(err) // this also stops background compactions
 		t.undiscardedLog = g.upper
 	}
 	t.replaceView(func(v *view) *view {
-		next := &view{active: v.active, files: v.files}
+		next := &view{active: v.active, files: slices.Concat(v.files, files)}
 		next.flushing = slices.DeleteFunc(slices.Clone(v.flushing),
 			func(other *tableMemtable) bool { return other == g })
-		if file != nil {
-			next.files = append(slices.Clone(v.files), file)
-		}
 		return next
 	})
-	if file != nil {
-		t.releaseFiles([]*sstable.Table{file}) // the view holds its own reference
+	if len(files) > 0 {
+		t.releaseFiles(files) // the view holds its own reference
 		if slices.ContainsFunc(t.indexes.All(), func(x *index.Index) bool { return x.Vectors != nil }) {
 			// A flush does not build the segments of vector indexes, so have indexLoop build them.
 			s.indexes.Wake()

@@ -254,7 +254,6 @@ func (h *health) handleResumeError(f *failure, err error) {
 
 // isFlushing reports whether some memtables have not been written to SSTables yet.
 func (t *table) isFlushing() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.view != nil && len(t.view.flushing) > 0
+	v := t.view.Load()
+	return v != nil && len(v.flushing) > 0
 }

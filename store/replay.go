@@ -12,7 +12,6 @@ import (
 
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/sstable"
 	"helenus/store/vfs"
 )
 
@@ -36,7 +35,7 @@ func (s *Store) replay() error {
 		}
 	}
 	for _, t := range s.sortedTables() {
-		t.view.active.lower = cmp.Or(t.view.active.lower, s.log.Appended())
+		t.view.Load().active.lower = cmp.Or(t.view.Load().active.lower, s.log.Appended())
 		if t.flushedInReplay == (commitlog.Position{}) {
 			continue
 		}
@@ -226,7 +225,7 @@ func (r *replayer) addUpdate(rec *commitlog.Record, number int, update []byte) (
 	if rec.Covered(commitlog.TableID(id)) {
 		return nil, nil // already in an SSTable
 	}
-	if g := t.view.active; g.lower == (commitlog.Position{}) {
+	if g := t.view.Load().active; g.lower == (commitlog.Position{}) {
 		g.lower = commitlog.Position{Segment: rec.Pos.Segment, Offset: rec.Pos.Offset - 1}
 	}
 	prefix := r.s.opts.Partitioner.Prefix(key)
@@ -258,7 +257,7 @@ func (r *replayer) applyBatch(b *replayBatch) {
 		update := b.bytes[u.from:to:to]
 		err := b.reading.ResetAt(update, u.t.def.Load().WithDropped(), u.prefix)
 		if err == nil {
-			err = u.t.view.active.memtable.Load(&b.reading)
+			err = u.t.view.Load().active.memtable.Load(&b.reading)
 			u.t.changeCounters.countChange(b.reading.Key())
 		}
 		if err != nil {
@@ -319,7 +318,7 @@ func (r *replayer) close(succeeded bool) error {
 
 // finishReplay makes the replayed rows readable.
 func (t *table) finishReplay() error {
-	if err := t.view.active.memtable.Settle(t.def.Load().WithDropped()); err != nil {
+	if err := t.view.Load().active.memtable.Settle(t.def.Load().WithDropped()); err != nil {
 		return fmt.Errorf("%s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
@@ -360,29 +359,22 @@ func (r *replayer) flush() error {
 
 // flushLargest flushes the largest memtable during replay.
 func (r *replayer) flushLargest() error {
-	t := r.s.flushCandidate()
-	if t == nil {
+	candidates := r.s.flushCandidates()
+	if len(candidates) == 0 {
 		return nil
 	}
+	t := candidates[0]
 	if err := t.finishReplay(); err != nil {
 		return err
 	}
-	file, err := t.writeMemtable(t.view.active, commitlog.Position{})
+	files, err := t.writeMemtable(t.view.Load().active, commitlog.Position{})
 	if err != nil {
 		return err
 	}
 	t.flushedInReplay = r.at
 	fresh := t.newReplayMemtable()
-	t.replaceView(func(v *view) *view {
-		next := &view{active: fresh, files: v.files}
-		if file != nil {
-			next.files = append(slices.Clone(v.files), file)
-		}
-		return next
-	})
+	t.replaceView(func(v *view) *view { return &view{active: fresh, files: slices.Concat(v.files, files)} })
 	fresh.unref()
-	if file != nil {
-		t.releaseFiles([]*sstable.Table{file})
-	}
+	t.releaseFiles(files)
 	return nil
 }

@@ -213,8 +213,4 @@ func (c *rowCache) insertUnlessWritten(at cache.Key, gate *writeStripe, begun ui
 }
 
 // isCurrentView reports whether a view is the current one.
-func (t *table) isCurrentView(v *view) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.view == v
-}
+func (t *table) isCurrentView(v *view) bool { return t.view.Load() == v }

@@ -50,7 +50,8 @@ type Options struct {
 	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data
 	// may be purged. If it is nil, that time is now minus gc_grace_seconds.
 	GCBefore func(t *schema.Table, now int64) token.Times
-	// Owned returns the ranges of a table that this node owns, for unified compaction. Nil means the whole ring.
+	// Owned returns the ranges of a table that this node owns, for unified compaction and for the shards of
+	// memtables. Nil means the whole ring.
 	Owned  func(t *schema.Table) []token.Range
 	Rand   func(b []byte)
 	Budget *budget.Budget
@@ -102,6 +103,9 @@ type Options struct {
 	Indexing         func(t *schema.Table, total int64) (done func(bytes int64), end func(error))
 	Compactors       int  // maximum number of concurrent background compactions; 0 means 1
 	ManualCompaction bool // disables background compactions, for tests
+	// Workers is the number of goroutines that apply synced writes. It also determines the number of memtable shards
+	// and of concurrent flushes. If it is less than 2, the commit log's goroutine applies all writes.
+	Workers int
 	// Background runs I/O-heavy work and returns when it is done. It may use a low-priority thread, so that requests
 	// take precedence. If it is nil, the work runs on the calling goroutine.
 	Background func(work func())
@@ -116,8 +120,12 @@ type Options struct {
 	sortedEntriesMax int64 // for tests: index.Options.SortBytes
 	indexFanout      int64 // for tests: index.Options.Fanout
 	manualIndexing   bool  // for tests: disables background index builds
+	flushPartBytes   int64 // for tests: if not 0, overrides the constant of the same name
 	replayBatchBytes int   // for tests: if not 0, overrides the constant of the same name
 }
+
+// memtableShards returns the number of shards in a memtable.
+func (o *Options) memtableShards() int { return max(8, o.Workers) }
 
 // Store holds all data of one node. It is safe for concurrent use.
 type Store struct {
@@ -157,6 +165,7 @@ type Store struct {
 	drained atomic.Bool // Drain has succeeded
 
 	memory          memtableMemory
+	appliers        appliers
 	compactors      compactors
 	transactionSeed [8]byte // random; see txnIDs
 
@@ -220,6 +229,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if err := s.dirs.claim(); err != nil {
 		return nil, errors.Join(fmt.Errorf("store: %w", err), s.dirs.unlock())
 	}
+	s.appliers.init(s)
 	s.keyReadPool.New = func() any { return new(keyRead) }
 	s.cache = cache.New(opts.Budget.Child("block cache", opts.CacheBytes))
 	s.keys = s.cache
@@ -285,7 +295,7 @@ func (s *Store) openAll() error {
 	}
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
-	lo.OnSynced, lo.Witness = s.synced, s.opts.DataDir+"/"+logWitnessName
+	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
 	lo.ArchiveBytes, lo.Second = s.opts.ArchiveBytes, s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
@@ -341,6 +351,7 @@ func (s *Store) closeParts() error {
 	if s.log != nil {
 		errs = append(errs, s.log.Close())
 	}
+	s.appliers.pool.Close()
 	for _, t := range tables {
 		t.close()
 	}

@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
+	"helenus/internal/token"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/index"
@@ -38,8 +39,10 @@ type table struct {
 	// compactionMutex is held while compactions are paused; see pauseCompactions.
 	compactionMutex lock.Mutex
 
+	// view is nil once the table is closed. It is replaced with mu held, and read without it.
+	view atomic.Pointer[view]
+
 	mu       sync.Mutex // guards the fields below
-	view     *view
 	running  []*compaction
 	incoming []*Incoming // in start order
 	// pausers counts the callers that hold or wait for compactionMutex. Background compactions do not start while it is
@@ -56,6 +59,7 @@ type table struct {
 	flushes        atomic.Uint64
 	// flushBytes is the moving average of flushed SSTable sizes, as float64 bits. It is 0 before the first flush.
 	flushBytes    atomic.Uint64
+	flushParts    int           // see adjustFlushParts; filesMutex guards it
 	truncations   atomic.Uint64 // how often TRUNCATE removed all rows; changed while holding filesMutex
 	backgroundOff atomic.Bool   // automatic compaction is disabled
 
@@ -125,8 +129,9 @@ func newTable(s *Store, def *schema.Table) *table {
 	if s.rows != nil {
 		t.rowCacheID = s.rows.cache.NextFile()
 	}
-	t.view = &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
-	t.view.refs.Store(1)
+	v := &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
+	v.refs.Store(1)
+	t.view.Store(v)
 	return t
 }
 
@@ -144,19 +149,25 @@ func tableDir(data string, def *schema.Table) string {
 	return fmt.Sprintf("%s/%s/%s-%x", data, def.Keyspace, def.Name, def.ID[:])
 }
 
-func (t *table) newMemtable(lower commitlog.Position) *tableMemtable {
+func (t *table) newMemtable() *tableMemtable {
+	var owned []token.Range
+	if o := &t.store.opts; o.Owned != nil && o.Workers > 1 {
+		owned = o.Owned(t.def.Load())
+	}
 	return &tableMemtable{memtable: memtable.New(memtable.Options{
 		Partitioner: t.store.opts.Partitioner,
+		Shards:      t.store.opts.memtableShards(),
+		Owned:       owned,
 		Budget:      t.store.memory.budget,
 		Pools:       t.store.memtablePools,
 	}),
-		created: t.store.opts.Now(), lower: lower}
+		created: t.store.opts.Now()}
 }
 
 // newReplayMemtable returns the memtable for replayed records, which may include cells of dropped columns. It has no
 // index entries.
 func (t *table) newReplayMemtable() *tableMemtable {
-	g := t.newMemtable(commitlog.Position{})
+	g := t.newMemtable()
 	g.hasDroppedColumns, g.entries = true, index.Unindexed(g.memtable)
 	return g
 }
@@ -164,19 +175,19 @@ func (t *table) newReplayMemtable() *tableMemtable {
 // acquireView returns the current view for a reader, who must call release. It returns nil
 // if the table was dropped.
 func (t *table) acquireView() *view {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.view != nil {
-		t.view.refs.Add(1)
+	for {
+		v := t.view.Load()
+		if v == nil {
+			return nil
+		}
+		// A view without references has been replaced and released, and must not be revived.
+		if refs := v.refs.Load(); refs > 0 && v.refs.CompareAndSwap(refs, refs+1) {
+			return v
+		}
 	}
-	return t.view
 }
 
-func (t *table) isClosed() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.view == nil
-}
+func (t *table) isClosed() bool { return t.view.Load() == nil }
 
 func (v *view) fileBytes() (n int64) {
 	for _, f := range v.files {
@@ -201,7 +212,7 @@ func (v *view) release() {
 // be closed.
 func (t *table) replaceView(make func(old *view) *view) {
 	t.mu.Lock()
-	old := t.view
+	old := t.view.Load()
 	v := make(old)
 	v.t = t
 	if v.runs = old.runs; !slices.Equal(v.files, old.files) {
@@ -217,7 +228,7 @@ func (t *table) replaceView(make func(old *view) *view) {
 		f.Ref()
 	}
 	t.store.totalFileBytes.Add(v.fileBytes() - old.fileBytes())
-	t.view = v
+	t.view.Store(v)
 	t.mu.Unlock()
 	old.release()
 }
@@ -226,12 +237,11 @@ func (t *table) replaceView(make func(old *view) *view) {
 // applied. It returns nil if the table was dropped. The caller must hold Store.memtableSwitch for reading until the
 // write's record is in the commit log.
 func (t *table) pinMemtable() *tableMemtable {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.view == nil {
+	v := t.view.Load()
+	if v == nil {
 		return nil
 	}
-	g := t.view.active
+	g := v.active
 	g.writers.Add(1)
 	return g
 }
@@ -280,9 +290,8 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 func (t *table) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.view != nil {
-		t.store.totalFileBytes.Add(-t.view.fileBytes())
-		t.view.release()
-		t.view = nil
+	if v := t.view.Swap(nil); v != nil {
+		t.store.totalFileBytes.Add(-v.fileBytes())
+		v.release()
 	}
 }

@@ -117,7 +117,8 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	}
 	memory := admin.MemoryBytes()
 	limitHeap(settings.HeapLimitBytes(loaded.Config, memory))
-	addProcs(settings.BackgroundThreads(loaded.Config))
+	cores := runtime.GOMAXPROCS(0)
+	addProcs(settings.BackgroundThreads(loaded.Config, cores))
 	reload := func() (config.Config, error) {
 		again, err := load(*file, set)
 		if err != nil {
@@ -146,6 +147,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Build:        version,
 			PID:          os.Getpid(),
 			MemoryBytes:  memory,
+			Cores:        cores,
 			Host:         func(address netip.Addr) history.Host { return admin.MeasureHost(dirs, address) },
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),

@@ -98,8 +98,9 @@ type Engine struct {
 	prepared   preparedCache
 	protection atomic.Pointer[Protection] // the current guardrails, or nil
 	// diskWarned is when a client was last warned about a replica's disk usage, in Unix seconds.
-	diskWarned atomic.Int64
-	textRuns   atomic.Uint64 // number of executions of unprepared statements
+	diskWarned   atomic.Int64
+	preparedRuns atomic.Uint64
+	textRuns     atomic.Uint64 // number of executions of unprepared statements
 }
 
 // New returns an Engine.
@@ -152,6 +153,23 @@ func (e *Engine) Execute(req *Request) {
 	}
 }
 
+// Detach reports whether a request may be executed on another goroutine, at the same time as other such requests of its
+// session. That holds for prepared reads, and for prepared writes whose effect depends only on their timestamp. Detach
+// reserves the timestamp of such a write, so the writes of a session take effect in the order of the calls of Detach.
+func (e *Engine) Detach(req *Request) bool {
+	if req.Verb != VerbExecute {
+		return false
+	}
+	p := e.prepared.get(req.ID)
+	if p == nil || !p.detachable {
+		return false
+	}
+	if _, writes := p.statement.(*modifyPlan); writes && !req.Params.HasTimestamp {
+		req.reservedMicros = e.opts.Clock.Micros()
+	}
+	return true
+}
+
 func (x *execution) query() error {
 	x.engine.textRuns.Add(1)
 	c, err := x.compile(x.req.Text)
@@ -186,7 +204,10 @@ func (x *execution) run(s statement) error {
 }
 
 func (x *execution) executePrepared() error {
-	p := x.engine.prepared.use(x.req.ID, 1)
+	p := x.engine.prepared.get(x.req.ID)
+	if p != nil {
+		x.engine.preparedRuns.Add(1)
+	}
 	if p != nil && !p.statement.current(x.state) {
 		// The schema has changed since the statement was prepared. Drop it, so that the client prepares it again and
 		// learns the new result columns.

@@ -264,3 +264,42 @@ func TestViewsAreReadWhole(t *testing.T) {
 		}
 	}
 }
+
+func TestUsedStatementStaysPrepared(t *testing.T) {
+	to := session(t)
+	used := mustPrepare(t, to, "SELECT * FROM t WHERE k = 0")
+	for i := range 2000 {
+		mustPrepare(t, to, fmt.Sprintf("SELECT * FROM t WHERE k = %d", i+1))
+		to.engine.prepared.mu.Lock() // a lookup must not need it
+		kept := to.engine.PreparedText(used.id) != ""
+		to.engine.prepared.mu.Unlock()
+		if !kept {
+			t.Fatalf("evicted after %d other statements", i)
+		}
+	}
+}
+
+func TestDetach(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE lists (k int PRIMARY KEY, l list<int>)")
+	request := func(text string) *Request {
+		return &Request{Session: &to.session, Verb: VerbExecute, ID: mustPrepare(t, to, text).id,
+			Params: Params{Consistency: helenus.One}}
+	}
+	for _, text := range []string{"USE q", "INSERT INTO t (k, v) VALUES (1, 'a') IF NOT EXISTS",
+		"UPDATE lists SET l = l + [1] WHERE k = 1"} {
+		if to.engine.Detach(request(text)) {
+			t.Errorf("%s was detached", text)
+		}
+	}
+	first, second := request("INSERT INTO t (k, v) VALUES (1, 'first')"), request("DELETE FROM t WHERE k = 1")
+	read := request("SELECT v FROM t")
+	if !to.engine.Detach(first) || !to.engine.Detach(second) || !to.engine.Detach(read) {
+		t.Fatal("a plain read or write was not detached")
+	}
+	for _, r := range []*Request{second, first, read} {
+		if out, res := to.execute(r); res.Err != nil || len(out.rows) != 0 {
+			t.Errorf("the writes took effect in the order of execution: %d rows, error %v", len(out.rows), res.Err)
+		}
+	}
+}

@@ -27,7 +27,7 @@ type execution struct {
 	started         time.Time
 	took            time.Duration // time spent in the coordinator, which is nearly all of it; 0 if unknown
 	nowSeconds      int64
-	timestamp       int64 // the request's write timestamp; 0 until micros is called
+	timestamp       int64 // the request's write timestamp; 0 until micros is called, unless Detach has reserved it
 
 	// Buffers for the results of evaluating WHERE clauses. Their contents stay valid until the request ends.
 	parts [][]byte
@@ -60,7 +60,8 @@ func (x *execution) start(e *Engine, req *Request) {
 	x.beginAudit() // it may wait, so the metadata and the time are read afterwards
 	x.state = e.opts.Metadata.State()
 	x.Reset(e.node)
-	x.stmt, x.metadataChanged, x.timestamp, x.took = nil, false, 0, 0
+	x.stmt, x.metadataChanged, x.took = nil, false, 0
+	x.timestamp, req.reservedMicros = req.reservedMicros, 0
 	x.viewer = ""
 	x.trim()
 	x.parts, x.bytes, x.keys = x.parts[:0], x.bytes[:0], x.keys[:0]

@@ -53,6 +53,14 @@ func (p *modifyPlan) current(state *meta.State) bool {
 	return state.Schema.Table(p.table.ID) == p.table && p.functionCalls.current(state)
 }
 
+// dependsOnOrder reports whether the statement's effect can depend on when it is executed, even with a given timestamp.
+// New list elements, for example, are ordered by the time of execution.
+func (p *modifyPlan) dependsOnOrder() bool {
+	isList := func(c *schema.Column) bool { return c.IsComplex() && c.Type.Kind == types.List }
+	return p.conditional() || slices.ContainsFunc(p.table.Regulars, isList) ||
+		slices.ContainsFunc(p.table.Statics, isList)
+}
+
 func (p *modifyPlan) conditional() bool {
 	return p.ifNotExists || p.ifExists || len(p.conditions) > 0
 }

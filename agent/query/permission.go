@@ -12,15 +12,19 @@ import (
 	"helenus/internal/meta/ddl"
 )
 
-// rights returns the permissions of the session's role under the request's metadata. It caches them in the Session.
-func (x *execution) rights() *auth.Rights {
-	s := x.req.Session
-	if !s.rights.ValidFor(x.state.Roles) {
-		s.rights = x.engine.opts.Auth.Rights(x.state.Roles, s.User)
-		s.refused = x.engine.opts.Auth.Check(x.state.Roles, s.Principal, s.Client.Addr())
+// access returns what the session may do under the request's metadata. It caches the result in the Session.
+func (x *execution) access() *sessionAccess {
+	s, g := x.req.Session, x.engine.opts.Auth
+	a := s.access.Load()
+	if a == nil || !a.rights.ValidFor(x.state.Roles) {
+		a = &sessionAccess{g.Rights(x.state.Roles, s.User), g.Check(x.state.Roles, s.Principal, s.Client.Addr())}
+		s.access.Store(a)
 	}
-	return s.rights
+	return a
 }
+
+// rights returns the permissions of the session's role.
+func (x *execution) rights() *auth.Rights { return x.access().rights }
 
 // checkLoginAndPermissions returns an error if the session's role may not run a statement.
 // Every execution checks again, so that a REVOKE also works for open connections and
@@ -33,13 +37,12 @@ func (x *execution) checkLoginAndPermissions(s statement) error {
 	case g == nil:
 		return nil
 	}
-	rights := x.rights() // also updates Session.refused
-	switch {
-	case x.req.Session.refused != nil:
-		return x.req.Session.refused
+	switch a := x.access(); {
+	case a.refused != nil:
+		return a.refused
 	case g.Authorizes():
 		return x.checkPermissions(s)
-	case showsHashes(s) && !rights.Superuser():
+	case showsHashes(s) && !a.rights.Superuser():
 		return x.errNoPermission(meta.MaySelect, meta.TableResource("system_auth", "roles"))
 	}
 	return nil

@@ -9,16 +9,16 @@ import (
 	"helenus"
 )
 
-// preparedCache is an LRU cache of prepared statements by id, limited by their estimated size.
+// preparedCache holds prepared statements by id, limited by their estimated size. Every EXECUTE looks up a statement,
+// so a lookup takes no lock. The cache therefore approximates LRU with the second-chance algorithm.
 type preparedCache struct {
 	bytesMax int
+	byID     sync.Map // [16]byte to *list.Element; changed with mu held
 
-	mu    sync.Mutex // guards the fields below
-	byID  map[[16]byte]*list.Element
-	order *list.List // of *Prepared, most recently used in front
-	bytes int
-	// Executions and evictions since the start.
-	runs, evicted uint64
+	mu      sync.Mutex // guards the fields below
+	order   *list.List // of *Prepared; the back is the next candidate for eviction
+	bytes   int
+	evicted uint64
 }
 
 // Stats holds an Engine's statement counters. As in Cassandra, BATCH frames are not counted.
@@ -33,11 +33,16 @@ func (e *Engine) Stats() Stats {
 	c := &e.prepared
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Stats{Prepared: c.order.Len(), Evicted: c.evicted, PreparedRuns: c.runs, TextRuns: e.textRuns.Load()}
+	return Stats{
+		Prepared:     c.order.Len(),
+		Evicted:      c.evicted,
+		PreparedRuns: e.preparedRuns.Load(),
+		TextRuns:     e.textRuns.Load(),
+	}
 }
 
 func (c *preparedCache) init(bytesMax int) {
-	c.bytesMax, c.byID, c.order = bytesMax, make(map[[16]byte]*list.Element), list.New()
+	c.bytesMax, c.order = bytesMax, list.New()
 }
 
 // planBytes is the estimated size of a plan per byte of statement text.
@@ -45,22 +50,19 @@ const planBytes = 16
 
 func (p *Prepared) sizeBytes() int { return len(p.text)*planBytes + 512 }
 
-func (c *preparedCache) get(id []byte) *Prepared { return c.use(id, 0) }
-
-// use is like get, but also adds runs to the execution count while it holds the lock.
-func (c *preparedCache) use(id []byte, runs uint64) *Prepared {
+func (c *preparedCache) get(id []byte) *Prepared {
 	if len(id) != 16 {
 		return nil
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.byID[[16]byte(id)]
-	if e == nil {
+	e, ok := c.byID.Load([16]byte(id))
+	if !ok {
 		return nil
 	}
-	c.runs += runs
-	c.order.MoveToFront(e)
-	return e.Value.(*Prepared)
+	p := e.(*list.Element).Value.(*Prepared)
+	if !p.used.Load() { // a store would take the cache line from all other cores
+		p.used.Store(true)
+	}
+	return p
 }
 
 // PreparedText returns the text of a prepared statement; "" if the node does not know it.
@@ -74,28 +76,32 @@ func (e *Engine) PreparedText(id []byte) string {
 func (c *preparedCache) put(p *Prepared) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.byID[p.ID]; e != nil {
-		c.removeLocked(e)
-	}
-	c.byID[p.ID] = c.order.PushFront(p)
+	added := c.order.PushFront(p)
 	c.bytes += p.sizeBytes()
-	for c.bytes > c.bytesMax && c.order.Len() > 1 {
-		c.removeLocked(c.order.Back())
-		c.evicted++
+	if old, ok := c.byID.Swap(p.ID, added); ok {
+		c.bytes -= c.order.Remove(old.(*list.Element)).(*Prepared).sizeBytes()
+	}
+	for chances := c.order.Len(); c.bytes > c.bytesMax && c.order.Len() > 1; chances-- {
+		if e := c.order.Back(); e == added || chances > 0 && e.Value.(*Prepared).used.Swap(false) {
+			c.order.MoveToFront(e)
+		} else {
+			c.removeLocked(e)
+			c.evicted++
+		}
 	}
 }
 
 func (c *preparedCache) remove(id [16]byte) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e := c.byID[id]; e != nil {
-		c.removeLocked(e)
+	if e, ok := c.byID.Load(id); ok {
+		c.removeLocked(e.(*list.Element))
 	}
 }
 
 func (c *preparedCache) removeLocked(e *list.Element) {
 	p := c.order.Remove(e).(*Prepared)
-	delete(c.byID, p.ID)
+	c.byID.Delete(p.ID)
 	c.bytes -= p.sizeBytes()
 }
 
@@ -130,6 +136,12 @@ func (x *execution) prepare() error {
 	p := &Prepared{Params: c.Specs, Result: c.result, statement: c.stmt, text: x.req.Text, KeyIndexes: c.keyMarkers()}
 	if c.UsedDefaultKeyspace || !namesTables(c.stmt) {
 		p.keyspace = keyspace
+	}
+	switch s := c.stmt.(type) {
+	case *selectPlan:
+		p.detachable = true
+	case *modifyPlan:
+		p.detachable = !s.dependsOnOrder()
 	}
 	p.ID = md5.Sum([]byte(p.keyspace + p.text))
 	x.engine.prepared.put(p)

@@ -22,8 +22,13 @@ type Session struct {
 	// Closed is set when the connection has ended. Long reads then stop.
 	Closed atomic.Bool
 
-	rights  *auth.Rights // cached permissions of User; replaced when out of date
-	refused error        // why the session may run no more statements, or nil
+	access atomic.Pointer[sessionAccess] // replaced when out of date
+}
+
+// sessionAccess caches what a session may do under one version of the roles.
+type sessionAccess struct {
+	rights  *auth.Rights
+	refused error // why the session may run no more statements, or nil
 }
 
 // Verb is what a request asks for.
@@ -105,6 +110,8 @@ type Request struct {
 
 	Result Result
 
+	reservedMicros int64 // the write timestamp that Detach has taken from the clock, or 0
+
 	// plan is the engine's private state while the request runs. It is reused with the Request.
 	plan execution
 }
@@ -165,10 +172,12 @@ type Prepared struct {
 	KeyIndexes []int
 	Result     *ResultMetadata // nil when the statement returns no rows
 
-	statement statement
-	text      string
-	keyspace  string
-	audited   atomic.Pointer[[]auditEntry] // nil until the statement is first audited
+	statement  statement
+	text       string
+	keyspace   string
+	detachable bool                         // see Engine.Detach
+	used       atomic.Bool                  // executed since the cache last considered evicting it
+	audited    atomic.Pointer[[]auditEntry] // nil until the statement is first audited
 }
 
 // RowWriter takes a result's rows. If a read has to be repeated, Begin is called again, which

@@ -161,8 +161,9 @@ func newMutation() wire.Message { return new(Mutation) }
 // writeVerbs returns the verbs by which other nodes write here.
 func (r *Replica) writeVerbs() []wire.Verb {
 	return []wire.Verb{
-		{ID: VerbMutation, Name: "MUTATION", Lane: wire.Small, Timeout: 2 * time.Second, NewRequest: newMutation,
-			Handle: func(q *wire.Request) { r.atEpoch(q.Message.(*Mutation).Epoch, q, (*Replica).mutate) }},
+		{ID: VerbMutation, Name: "MUTATION", Lane: wire.Small, Spread: true, Timeout: 2 * time.Second,
+			NewRequest: newMutation,
+			Handle:     func(q *wire.Request) { r.atEpoch(q.Message.(*Mutation).Epoch, q, (*Replica).mutate) }},
 		{
 			ID:         VerbConfirm,
 			Name:       "CONFIRM",

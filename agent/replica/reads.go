@@ -122,7 +122,7 @@ func newReadResponse() wire.Message { return new(ReadResponse) }
 func (r *Replica) readVerbs() []wire.Verb {
 	handle := func(q *wire.Request) { r.atEpoch(q.Message.(*ReadRequest).Epoch, q, (*Replica).serveRead) }
 	return []wire.Verb{
-		{ID: VerbRead, Name: "READ", Lane: wire.Small, Timeout: 5 * time.Second,
+		{ID: VerbRead, Name: "READ", Lane: wire.Small, Spread: true, Timeout: 5 * time.Second,
 			NewRequest: newReadRequest, NewResponse: newReadResponse, Handle: handle},
 		{ID: VerbReadLarge, Name: "READ_LARGE", Lane: wire.Large, Timeout: 10 * time.Second,
 			NewRequest: newReadRequest, NewResponse: newReadResponse, Handle: handle},

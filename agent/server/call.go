@@ -57,7 +57,7 @@ func (c *conn) start(e proto.Envelope) {
 		k.failed(err)
 		return
 	}
-	c.server.opts.Engine.Execute(&k.request)
+	c.execute(&k.request)
 }
 
 // take decodes a frame into the call's request.

@@ -21,10 +21,11 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/cql/proto"
+	"helenus/internal/workers"
 )
 
 // conn is one client connection. Fields that are neither atomic nor guarded by mu belong to the reader goroutine. That
-// includes the session, since only the reader starts requests, in arrival order.
+// includes the session, since the reader starts in arrival order all requests that can change it.
 //
 // The reader repeats a read cycle: it reads from the socket, starts every complete request, and then writes the
 // responses that are ready.
@@ -48,6 +49,8 @@ type conn struct {
 	begins          time.Time // approximate start time of the current request; see beginTime
 	sinceRead       int       // number of requests started since begins was last updated
 	slice           timeSlice
+	collected       []*query.Request // admitted but not started; see execute
+	batch           workers.Batch
 	// waited estimates how long the last read's bytes were queued in the socket, given the time since the previous
 	// read. It is nil if the platform cannot tell.
 	waited func(busy time.Duration) time.Duration
@@ -114,6 +117,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		arrived: time.Now(),
 	}
 	c.cond = sync.NewCond(&c.mu)
+	c.batch.Do = c.startPart
 	c.decoder.FrameSizeMax = min(s.opts.FrameBytesMax, preAuthFrameMax)
 	if s.limits.Load().NewestOnly {
 		c.decoder.Oldest = proto.Highest
@@ -309,6 +313,7 @@ func (c *conn) envelope(e proto.Envelope) bool {
 		c.start(e)
 		return true
 	}
+	c.startCollected()
 	if err := c.handle(e); err != nil {
 		c.server.opts.Panics.Report(err, "client", c.session.Client, "message", e.Op.String())
 		c.respondError(e.Version, e.Stream, helenus.Errorf(helenus.CodeServer, "%s", err.Error()))

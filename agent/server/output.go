@@ -8,6 +8,7 @@ import (
 // flush writes all pending responses at once, unless another goroutine is already writing. The reader calls it after it
 // has started the requests from one socket read.
 func (c *conn) flush() {
+	c.startCollected()
 	told := c.count.Load()
 	c.count.Store(c.requests)
 	c.server.stats.Requests.Add(c.requests - told)

@@ -24,6 +24,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/meta"
+	"helenus/internal/workers"
 )
 
 // Engine executes requests. It is a *query.Engine except in tests.
@@ -63,6 +64,10 @@ type Options struct {
 	Tracer Tracer
 	// PreparedText, if set, returns the text of a prepared statement for its trace, or "" if the ID is unknown.
 	PreparedText func(id []byte) string
+	// Workers is the number of goroutines that help busy connections to start their requests; less than 2 means none.
+	// Detach is required if there are any; see query.Engine.Detach.
+	Workers int
+	Detach  func(*query.Request) bool
 	// Sampled, if set, reports whether to trace a request for which the client did not request tracing.
 	Sampled func() bool
 	Log     *slog.Logger
@@ -103,9 +108,10 @@ const inFlightBytesDefault = 8 << 20
 
 // Server serves the CQL native protocol on one listener.
 type Server struct {
-	opts  Options
-	stats Stats
-	calls sync.Pool // *call
+	opts    Options
+	stats   Stats
+	calls   sync.Pool     // *call
+	workers *workers.Pool // exists during Run
 
 	limits   atomic.Pointer[Limits]
 	rate     atomic.Pointer[rate.Limiter] // nil: no limit
@@ -172,6 +178,8 @@ func (s *Server) Run(ctx context.Context, ln net.Listener) error {
 	s.mu.Lock()
 	s.closed = false
 	s.mu.Unlock()
+	s.workers = workers.New(s.opts.Workers)
+	defer s.workers.Close()
 	open, cancel := context.WithCancel(context.WithoutCancel(ctx)) // connections outlive the listener
 	defer cancel()
 	s.run.Go(func() { s.watch(open) })

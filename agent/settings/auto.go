@@ -6,6 +6,7 @@ import (
 
 	"helenus/agent/config"
 	"helenus/internal/bytesize"
+	"helenus/store"
 )
 
 // The smallest automatic memory limit, and the limit used when the host's memory is unknown.
@@ -76,8 +77,23 @@ func limitConnections(cfg config.Config, openFilesMax int) config.Config {
 // each port except the CQL port.
 func IdleMax(openFilesMax int) int { return min(openFilesMax/16, 4096) }
 
-// BackgroundThreads returns how many threads write SSTables at once: one flush and the compactions.
-func BackgroundThreads(cfg config.Config) int { return 1 + auto(cfg, 0).ConcurrentCompactors }
+// Workers returns the number of goroutines that apply synced writes, and of those that help busy client connections.
+// With up to two cores there are none, because the connections and the commit log already keep both cores busy.
+func Workers(cores int) int {
+	if cores <= 2 {
+		return 0
+	}
+	return min(cores, 64) // each adds a shard to every memtable
+}
+
+// PeerConnections returns the most connections that carry reads and writes to one peer. Each can keep about four cores
+// busy.
+func PeerConnections(cores int) int { return min(max(1, cores/4), 16) }
+
+// BackgroundThreads returns how many threads write SSTables at once: the flushes and the compactions.
+func BackgroundThreads(cfg config.Config, cores int) int {
+	return store.FlushThreads(Workers(cores)) + auto(cfg, 0).ConcurrentCompactors
+}
 
 // heapShareMin sets the smallest share of the memory limit that must be left for the Go heap, which is 1/heapShareMin.
 // With less, the node would spend most of its time in garbage collection.

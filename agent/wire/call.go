@@ -56,7 +56,7 @@ func (w *Wire) Call(to Target, c *Call) {
 			c.fail(failed(to, helenus.CodeOverloaded, "too many peers"))
 			return
 		}
-		if p.links[v.Lane].call(v, c, timeout) {
+		if p.linkFor(v).call(v, c, timeout) {
 			return
 		}
 	}

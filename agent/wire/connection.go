@@ -141,6 +141,7 @@ func (l *link) serve(nc net.Conn) {
 	l.moved.Store(int64(now))
 	l.mu.Lock()
 	l.state, l.upSince, l.lastPing = linkUp, now, now
+	l.publishLoadLocked()
 	l.dueLocked(now + l.w.opts.HeartbeatInterval)
 	l.mu.Unlock()
 	read := make(chan struct{})

@@ -12,7 +12,8 @@ import (
 // Unreachable returns the hosts to which the last attempt to connect, on any lane, has failed.
 func (w *Wire) Unreachable() (hosts []helenus.HostID) {
 	w.eachLink(func(l *link) {
-		if id := l.p.to.ID; l.connectFailed && id != (helenus.HostID{}) && !slices.Contains(hosts, id) {
+		further := l != &l.p.links[l.lane] // no call depends on it; see linkFor
+		if id := l.p.to.ID; l.connectFailed && !further && id != (helenus.HostID{}) && !slices.Contains(hosts, id) {
 			hosts = append(hosts, id)
 		}
 	})

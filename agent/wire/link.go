@@ -19,14 +19,19 @@ type peer struct {
 	to      Target
 	budget  *budget.Budget // memory of the calls in flight to it, on all lanes
 	feature atomic.Uint32  // its feature level at the last handshake
-	links   [laneCount]link
+	links   []link         // by lane, followed by further links in the Small lane; see linkFor
 }
 
 func newPeer(w *Wire, to Target) *peer {
 	p := &peer{to: to, budget: budget.New(to.String(), int64(w.opts.PeerBytes))}
+	p.links = make([]link, int(laneCount)+w.opts.SmallConnections-1)
 	for i := range p.links {
 		l := &p.links[i]
-		l.w, l.p, l.lane, l.lastCall = w, p, Lane(i), w.now()
+		l.w, l.p, l.lane, l.lastCall = w, p, Small, w.now()
+		if i < int(laneCount) {
+			l.lane = Lane(i)
+		}
+		l.load.Store(notConnected)
 		l.retryAt, l.endedAt, l.heardAt = longAgo, longAgo, longAgo
 		l.overloaded = failed(to, helenus.CodeOverloaded, "too many requests in flight to this peer")
 		l.work = sync.NewCond(&l.mu)
@@ -108,6 +113,7 @@ type link struct {
 
 	lz4   atomic.Bool  // the peer accepts compressed frames
 	moved atomic.Int64 // when a byte was last read, since Wire.began
+	load  atomic.Int32 // the calls in flight, or notConnected; written under mu
 	// due is the time at which the link's tick method next has work, measured from Wire.began. It is written under mu.
 	// It is read without mu, so that the timer can cheaply skip the many idle links of a large cluster.
 	due atomic.Int64
@@ -234,6 +240,7 @@ func (l *link) connectLocked() bool {
 
 func (l *link) enqueueLocked(v *verb, c *Call, e *encoder, now, timeout time.Duration) {
 	id := l.calls.put(c, v, now+timeout)
+	l.publishLoadLocked()
 	if len(l.out) == 0 {
 		l.outSince = now
 	}
@@ -275,7 +282,9 @@ func (l *link) chargeLocked(n int) bool {
 	return true
 }
 
+// settleLocked is called after calls have ended or the state has changed.
 func (l *link) settleLocked() {
+	l.publishLoadLocked()
 	if d := l.charged - l.owedLocked(); d > 0 {
 		l.p.budget.Release(int64(d))
 		l.w.opts.Budget.Release(int64(d))

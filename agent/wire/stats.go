@@ -43,7 +43,7 @@ type PeerStats struct {
 	Lanes   []LaneStats
 }
 
-// LaneStats describes one connection to another node.
+// LaneStats describes one lane to another node.
 type LaneStats struct {
 	Lane     Lane
 	State    string // down, connecting, up
@@ -85,7 +85,12 @@ func (w *Wire) Stats() Stats {
 	for _, p := range order {
 		pf := PeerStats{Target: p.to, Feature: p.feature.Load(), Bytes: p.budget.Used()}
 		for i := range p.links {
-			pf.Lanes = append(pf.Lanes, p.links[i].facts(now))
+			if l := p.links[i].facts(now); i < int(laneCount) {
+				pf.Lanes = append(pf.Lanes, l)
+			} else {
+				pf.Lanes[Small].InFlight += l.InFlight
+				pf.Lanes[Small].Queued += l.Queued
+			}
 		}
 		f.Peers = append(f.Peers, pf)
 	}

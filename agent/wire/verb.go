@@ -57,6 +57,9 @@ type Verb struct {
 	Lane    Lane
 	Timeout time.Duration // the default for calls
 	Access  Access        // what a peer needs to send this verb; MemberAccess by default
+	// Spread lets calls use the further connections of Options.SmallConnections, where they can overtake each other
+	// and other calls. It requires the Small lane.
+	Spread bool
 	// NewRequest and NewResponse make empty values to decode into. If they are nil the
 	// message has no body, and the receiver gets nil.
 	NewRequest  func() Message
@@ -97,6 +100,8 @@ func newTable(in []Verb, panics *assert.Panics) ([]*verb, error) {
 			return nil, fmt.Errorf("wire: verb %d: the name %q is empty or taken", v.ID, v.Name)
 		case v.Lane >= laneCount:
 			return nil, fmt.Errorf("wire: verb %s: unknown %s", v.Name, v.Lane)
+		case v.Spread && v.Lane != Small:
+			return nil, fmt.Errorf("wire: verb %s: calls in the %s lane cannot be spread", v.Name, v.Lane)
 		case v.Timeout <= 0:
 			return nil, fmt.Errorf("wire: verb %s: invalid timeout %v", v.Name, v.Timeout)
 		}

@@ -94,6 +94,7 @@ type Options struct {
 	FrameBytesMax     int           // 32 MiB
 	PeerBytes         int           // 32 MiB: in flight to or from one peer
 	InFlightMax       int           // 32768: calls per lane, and requests per inbound connection
+	SmallConnections  int           // 1: the most connections to one peer in the Small lane
 	ConnectionsMax    int           // 16384 inbound connections
 	IdleMax           int           // no limit: inbound connections that have not completed the handshake
 	ConnectTimeout    time.Duration // 2 s, including the handshake
@@ -109,6 +110,7 @@ func (o *Options) setDefaults() {
 	o.FrameBytesMax = cmp.Or(o.FrameBytesMax, 32<<20)
 	o.PeerBytes = cmp.Or(o.PeerBytes, 32<<20)
 	o.InFlightMax = cmp.Or(o.InFlightMax, 32768)
+	o.SmallConnections = max(o.SmallConnections, 1)
 	o.ConnectionsMax = cmp.Or(o.ConnectionsMax, 16384)
 	o.ConnectTimeout = cmp.Or(o.ConnectTimeout, 2*time.Second)
 	o.BackoffMin = cmp.Or(o.BackoffMin, 100*time.Millisecond)

@@ -100,8 +100,9 @@ type Options struct {
 	// is called for every append, sometimes with the log's mutex held. The default is the system clock.
 	Second func() (second int64, jumps uint32)
 
-	// OnSynced completes all waiters of one sync. ws is reused after it returns. It runs on the completer goroutine; it
-	// may append, but must not wait for another waiter or for Close. By default it calls Synced on each waiter.
+	// OnSynced completes all waiters of one or more syncs, which are in log order. ws is reused after it returns. It
+	// runs on the completer goroutine; it may append, but must not wait for another waiter or for Close. By default it
+	// calls Synced on each waiter.
 	OnSynced func(ws []Waiter, err error)
 }
 

@@ -81,7 +81,7 @@ type Stats struct {
 	FreeSegments  int
 }
 
-// completion holds the waiters of one sync.
+// completion holds the waiters of one or more consecutive syncs.
 type completion struct {
 	ws  []Waiter
 	err error

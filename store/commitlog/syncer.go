@@ -132,6 +132,13 @@ func (l *Log) completeLocked(g *group, err error) {
 		return
 	}
 	l.stats.Waiting -= len(g.waiters)
+	// If the completer has fallen behind, give it one large batch, which it can divide among more cores.
+	if n := len(l.done); n > 0 && err == nil && l.done[n-1].err == nil {
+		l.done[n-1].ws = append(l.done[n-1].ws, g.waiters...)
+		clear(g.waiters)
+		g.waiters = g.waiters[:0]
+		return
+	}
 	l.done = append(l.done, completion{g.waiters, err})
 	g.waiters = nil
 	if n := len(l.spare); n > 0 {

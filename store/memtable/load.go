@@ -42,7 +42,7 @@ const (
 // Load is a faster Apply for bulk loading, such as commit log replay. The memtable must not be read until Settle is
 // called.
 func (m *Memtable) Load(u *row.Update) error {
-	return m.shards[m.shardOf(u.Key().Prefix)].load(m, u)
+	return m.shards[m.ShardOf(u.Key().Prefix)].load(m, u)
 }
 
 func (s *shard) load(m *Memtable, u *row.Update) error {

@@ -12,7 +12,7 @@
 package memtable
 
 import (
-	"math/bits"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -28,6 +28,8 @@ type Options struct {
 	Partitioner token.Partitioner
 	// Shards is the maximum number of concurrent writers. Zero means 8.
 	Shards int
+	// Owned holds the ranges that are divided among the shards; nil means the whole ring. Keys may lie outside them.
+	Owned []token.Range
 	// SmallBytesMax is the size above which a partition is stored as a skiplist of rows; 0 means 1 KiB. Smaller
 	// partitions are copied on every update.
 	SmallBytesMax int
@@ -51,6 +53,7 @@ const (
 type Memtable struct {
 	partitioner token.Partitioner
 	shards      []shard
+	splits      splits
 	smallMax    int
 	all         []row.Slice
 	refs        atomic.Int64
@@ -88,6 +91,7 @@ func New(o Options) *Memtable {
 	m := &Memtable{
 		partitioner: o.Partitioner,
 		shards:      make([]shard, o.Shards),
+		splits:      newSplits(o.Shards, o.Owned),
 		smallMax:    o.SmallBytesMax,
 		all:         row.AllRows(),
 		memory:      memory{heap: o.OnHeap, budget: o.Budget},
@@ -127,22 +131,25 @@ func (m *Memtable) Unref() {
 	}
 }
 
-// shardOf divides the prefix space into equal ranges, so that shards are in key order.
-func (m *Memtable) shardOf(prefix uint64) int {
-	hi, _ := bits.Mul64(prefix, uint64(len(m.shards)))
-	return int(hi)
+// ShardOf returns the number of the shard for a token prefix. Shards are in key order.
+func (m *Memtable) ShardOf(prefix uint64) int {
+	i, found := slices.BinarySearch(m.splits, prefix)
+	if found {
+		return i + 1
+	}
+	return i
 }
 
 // Apply merges an update into the memtable. Readers see it atomically. On error, none of it is applied.
 func (m *Memtable) Apply(u *row.Update) error {
-	return m.shards[m.shardOf(u.Key().Prefix)].apply(m, u)
+	return m.shards[m.ShardOf(u.Key().Prefix)].apply(m, u)
 }
 
 // Get returns a snapshot of a partition, or nil if the memtable has no data for it. t may be a different schema version
 // than that of the updates, since columns are stored by ID. Rows are limited to f's slices, but range tombstones are
 // not clipped and columns are not filtered. The caller must close the partition; closing it twice is harmless.
 func (m *Memtable) Get(t *schema.Table, k row.Key, f row.Filter) (row.Partition, error) {
-	s := &m.shards[m.shardOf(k.Prefix)]
+	s := &m.shards[m.ShardOf(k.Prefix)]
 	s.mu.RLock()
 	at, found := s.seek(m.partitioner, k)
 	if !found {
@@ -201,7 +208,7 @@ func (p *pinned) Close() error {
 // MinTimestamp returns the lowest timestamp written to a partition, which compaction needs before it purges a
 // tombstone. ok is false if the partition is absent.
 func (m *Memtable) MinTimestamp(k row.Key) (least int64, ok bool) {
-	s := &m.shards[m.shardOf(k.Prefix)]
+	s := &m.shards[m.ShardOf(k.Prefix)]
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	at, found := s.seek(m.partitioner, k)

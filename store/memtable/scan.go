@@ -17,6 +17,7 @@ type scan struct {
 	f          row.Filter
 
 	shard    int
+	endShard int // the first shard that is not scanned
 	begun    bool
 	last     row.Key // the previous key; aliases the arena
 	prefixes [scanBatch]uint64
@@ -29,9 +30,9 @@ type scan struct {
 // Range returns the partitions between two bounds in key order, each with the semantics of Get.
 func (m *Memtable) Range(t *schema.Table, start, end row.Bound, f row.Filter) row.Partitions {
 	m.Ref()
-	s := &scan{m: m, t: t, start: start, end: end, f: f}
+	s := &scan{m: m, t: t, start: start, end: end, f: f, endShard: len(m.shards)}
 	if !start.Open {
-		s.shard = m.shardOf(start.Key.Prefix)
+		s.shard = m.ShardOf(start.Key.Prefix)
 	}
 	return s
 }
@@ -39,6 +40,20 @@ func (m *Memtable) Range(t *schema.Table, start, end row.Bound, f row.Filter) ro
 // All returns all partitions, for a flush.
 func (m *Memtable) All(t *schema.Table) row.Partitions {
 	return m.Range(t, row.Bound{Open: true}, row.Bound{Open: true}, row.Filter{Slices: m.all})
+}
+
+// Part returns the partitions of one of several equal groups of shards, and their number. It lets a flush write the
+// groups side by side.
+func (m *Memtable) Part(t *schema.Table, part, parts int) (ps row.Partitions, count int) {
+	s := m.All(t).(*scan)
+	s.shard, s.endShard = part*len(m.shards)/parts, (part+1)*len(m.shards)/parts
+	for i := s.shard; i < s.endShard; i++ {
+		sh := &m.shards[i]
+		sh.mu.RLock()
+		count += sh.index.count
+		sh.mu.RUnlock()
+	}
+	return s, count
 }
 
 // Next implements row.Partitions.
@@ -56,7 +71,7 @@ func (s *scan) Next() (row.Partition, error) {
 			continue
 		}
 		if !s.end.BeforeEnd(k, s.m.partitioner) {
-			s.shard, s.n, s.next = len(s.m.shards), 0, 0
+			s.shard, s.n, s.next = s.endShard, 0, 0
 			return nil, nil
 		}
 		s.begun, s.last = true, k
@@ -74,7 +89,7 @@ func (s *scan) Next() (row.Partition, error) {
 
 // fill fetches the next batch of records. It returns false if there are none.
 func (s *scan) fill() bool {
-	for ; s.shard < len(s.m.shards); s.shard++ {
+	for ; s.shard < s.endShard; s.shard++ {
 		sh := &s.m.shards[s.shard]
 		sh.mu.RLock()
 		var at position

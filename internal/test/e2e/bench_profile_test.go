@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"runtime/pprof"
+	"runtime/trace"
 	"strings"
 	"testing"
 	"time"
@@ -38,7 +39,7 @@ func TestBenchProfile(t *testing.T) {
 	sh := shape{*connectionsFlag, *depthFlag}
 	kept, wide := table("kept", operations, 1), table("wide", operations/wideRows, wideRows)
 	for _, mode := range []struct{ name, more string }{{"group", ""}, {"periodic", helenusPeriodic}} {
-		profile(t, filepath.Join(dir, mode.name), "memory_limit: "+memory+"\n"+mode.more,
+		profile(newProcess(t, "memory_limit: "+memory+"\n"+mode.more), filepath.Join(dir, mode.name),
 			func(on *server, section func(name string, do func())) {
 				b := &bench{t: t, plan: nodePlan(sizes())}
 				put := func(name string, rows stress.Table, kind stress.Kind) {
@@ -76,8 +77,8 @@ func TestBenchProfile(t *testing.T) {
 
 // profile runs an agent in a child process of this test binary, so that it can profile itself. Each section of the load
 // gets its own profiles.
-func profile(t *testing.T, files, more string, load func(on *server, section func(name string, do func()))) {
-	p := newProcess(t, more)
+func profile(p *process, files string, load func(on *server, section func(name string, do func()))) {
+	t := p.t
 	p.cmd = exec.Command(os.Args[0], "-test.run=^TestBenchAgent$", "-test.timeout=0", "-agent", p.config())
 	p.cmd.Stderr = p.log
 	orders, err := p.cmd.StdinPipe()
@@ -137,10 +138,18 @@ func TestBenchAgent(t *testing.T) {
 	}
 }
 
+// traceVariable is an environment variable that makes TestBenchAgent also write execution traces.
+const traceVariable = "HELENUS_TEST_TRACE"
+
 func beginProfile(t *testing.T, name string, before *runtime.MemStats) {
 	f, err := os.Create(name + ".cpu.pprof")
 	if err == nil {
 		err = pprof.StartCPUProfile(f)
+	}
+	if err == nil && os.Getenv(traceVariable) != "" {
+		if f, err = os.Create(name + ".trace"); err == nil {
+			err = trace.Start(f)
+		}
 	}
 	if err != nil {
 		t.Error(err)
@@ -152,6 +161,7 @@ func beginProfile(t *testing.T, name string, before *runtime.MemStats) {
 func endProfile(t *testing.T, name string, before *runtime.MemStats) string {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
+	trace.Stop()
 	pprof.StopCPUProfile()
 	f, err := os.Create(name + ".allocs.pprof")
 	if err == nil {

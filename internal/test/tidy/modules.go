@@ -30,6 +30,7 @@ var allowedImporters = map[string][]string{
 	"github.com/shirou/gopsutil/v3":               {"agent/admin"},
 	"github.com/prometheus/client_golang":         {"internal/metrics"},
 	"golang.org/x/crypto":                         {"agent/auth"},
+	"golang.org/x/exp":                            {"internal/test/e2e"}, // reads execution traces
 	"golang.org/x/term":                           {"ctl/cli"},
 	"golang.org/x/text":                           {"internal/cql/fold"},
 	"gopkg.in/inf.v0":                             {"internal/cql/types", "agent/query/expr", "internal/java"},
@@ -50,6 +51,7 @@ var testOnly = map[string]bool{
 	"github.com/cockroachdb/datadriven": true,
 	"github.com/anishathalye/porcupine": true,
 	"github.com/gocql/gocql":            true,
+	"golang.org/x/exp":                  true,
 }
 
 // oneFile modules may be imported by one file of their package only.
