@@ -12,7 +12,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long test-hosts test-memory fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
+.PHONY: up down build test test-long test-hosts test-memory soak fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
@@ -84,6 +84,13 @@ clients:
 # large responses. Linux only; as root, the node runs in a cgroup. Needs 100 bytes per partition in TMPDIR.
 test-memory:
 	HELENUS_SOAK=1 go test ./internal/test/e2e -count=1 -timeout 6h -v -run '^TestBounded' $(PARTITIONS:%=-partitions=%)
+
+# Run five nodes under a checked load with repairs, backups and restarts, and plot their resources in bin/soak.svg.
+# LENGTH= is the duration and RATE= the requests per second. Linux only.
+soak:
+	@mkdir -p $(BIN)
+	go test ./internal/test/e2e -count=1 -timeout 0 -v -run '^TestSoak$$' -soak=$(or $(LENGTH),45m) \
+		$(RATE:%=-soak-rate=%) -out=$(abspath $(BIN)/soak.svg)
 
 # Simulate whole clusters. SEED= is the first seed, HOURS= the simulated time under faults, RUN= one test.
 sim:

@@ -19,9 +19,10 @@ import (
 type register struct {
 	key, row     int32
 	acked, tried int64
-	deleted      bool // the last acknowledged write was a DELETE
-	removing     bool // the last write sent was a DELETE
-	mixed        bool // see ringLoad
+	checked      int64 // the value of tried at the last read by a ringLoad
+	deleted      bool  // the last acknowledged write was a DELETE
+	removing     bool  // the last write sent was a DELETE
+	mixed        bool  // see ringLoad
 }
 
 const (

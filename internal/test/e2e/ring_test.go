@@ -41,6 +41,8 @@ type ringLoad struct {
 	done  sync.WaitGroup
 	rows  [][]*register // by writer
 	mixed bool          // also delete rows, and insert rows that are never overwritten
+	// bounded is set by bound.
+	bounded bool
 
 	pause         time.Duration // between the requests of a writer
 	perConnection int           // if positive, a writer moves to the next node after this many requests
@@ -49,6 +51,8 @@ type ringLoad struct {
 	// resend makes it no failure if a connection ends, or its node says that it is shutting down. Drivers send an
 	// idempotent request to the next node in these cases.
 	resend bool
+	// tookAt, if it is not nil, is like took for each coordinator.
+	tookAt map[*process]*metrics.Histogram
 
 	took                    *metrics.Histogram // latency of successful requests, in ns
 	requests, failed, acked atomic.Int64
@@ -76,6 +80,18 @@ func newLoad(t *testing.T, level helenus.Consistency, first int32, nodes ...*pro
 		l.rows = append(l.rows, rows)
 	}
 	return l
+}
+
+// bound makes the load a mixed one over a fixed set of rows, so that it can run for hours. It reads a row before it
+// overwrites it, so that a lost write cannot be hidden.
+func (l *ringLoad) bound() {
+	l.bounded = true
+	for w := range l.rows {
+		l.rows[w] = nil
+		for i := range 1000 {
+			l.rows[w] = append(l.rows[w], &register{key: l.first + int32(w*1000+i), mixed: true})
+		}
+	}
 }
 
 func (l *ringLoad) begin() {
@@ -173,7 +189,7 @@ func (l *ringLoad) workAt(p *process, w int, rng *rand.Rand) error {
 		r, began := l.choose(w, rng), time.Now()
 		var err error
 		switch {
-		case rng.IntN(ringReads) == 0:
+		case l.bounded && r.checked < r.tried, !l.bounded && rng.IntN(ringReads) == 0:
 			err = l.read(ctx, c, read, r)
 		case r.deletes(r.tried + 1):
 			err = l.write(ctx, c, remove, r)
@@ -190,6 +206,9 @@ func (l *ringLoad) workAt(p *process, w int, rng *rand.Rand) error {
 			return err
 		}
 		l.took.Record(int64(time.Since(began)))
+		if h := l.tookAt[p]; h != nil {
+			h.Record(int64(time.Since(began)))
+		}
 		l.succeeded()
 	}
 	return nil
@@ -207,6 +226,9 @@ func nodeIsGone(err error) bool {
 // choose returns one of a writer's rows. A mixed load sometimes gets a new row that is never overwritten, so that a
 // lost write cannot be hidden.
 func (l *ringLoad) choose(w int, rng *rand.Rand) *register {
+	if l.bounded {
+		return l.rows[w][rng.IntN(len(l.rows[w]))]
+	}
 	if at := rng.IntN(ringRows + 10); !l.mixed || at < ringRows {
 		return l.rows[w][at%ringRows]
 	}
@@ -249,6 +271,7 @@ func (l *ringLoad) read(ctx context.Context, c *client.Conn, read *client.Prepar
 	if err := r.compare(res); err != nil {
 		l.t.Errorf("under load at %s: %v", c.Addr(), err)
 	}
+	r.checked = r.tried
 	return nil
 }
 
