@@ -17,6 +17,7 @@ import (
 	"helenus/internal/operation"
 	"helenus/internal/report"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 	"helenus/store/vfs"
 )
 
@@ -177,6 +178,25 @@ func TestLoadIsRefused(t *testing.T) {
 				l.Errorf("%s has staged files left: %v", n.name, files)
 			}
 		}
+		l.wantLoaded()
+	})
+}
+
+// TestLoadOfOldRows loads rows that are older than the tombstones that the table may purge.
+func TestLoadOfOldRows(t *testing.T) {
+	testenv.NeedLong(t)
+	inLoading(t, Layout{Nodes: 3}, func(l *loading) {
+		l.jumpUntilRepaired(month / 2) // the first repair of a table purges nothing
+		l.jumpUntilRepaired(month)
+		if !l.RunUntil(5*time.Minute, func() bool {
+			s := l.nodes[0].State()
+			return s.ImportableFrom(s.Schema.Find("ks", "copy")).Least(token.Whole()) > 0
+		}) {
+			l.Errorf("the table purges no tombstones")
+		}
+		l.start()("deleted rows could come back")
+		l.bringBack = true
+		l.start()("")
 		l.wantLoaded()
 	})
 }
