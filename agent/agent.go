@@ -121,6 +121,8 @@ type Env struct {
 	// FeatureLevel is the level that this node claims to support; 0 means meta.CurrentLevel. Tests of
 	// rolling upgrades set it.
 	FeatureLevel meta.Level
+	// StreamUnitBytes is stream.Options.UnitBytes, for tests.
+	StreamUnitBytes int64
 	// Settings has each setting as it was loaded, with its origin, for system_views.settings.
 	Settings []config.Origin
 }

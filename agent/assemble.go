@@ -590,6 +590,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Truncated: a.replica.LastTruncation,
 		Throttle:  a.throttleStream,
 		Waits:     a.trouble.Raise,
+		UnitBytes: a.env.StreamUnitBytes,
 		Log:       log,
 	})
 	a.repairs = repair.New(repair.Options{

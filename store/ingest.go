@@ -24,18 +24,39 @@ import (
 // A receiver that mixed two different Exports could keep a row from the first and miss its tombstone, if a compaction
 // has purged the tombstone in between.
 func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Range) (*transfer.Export, error) {
+	if err := s.Flush(ctx, id); err != nil {
+		return nil, err
+	}
+	return s.ExportUnit(ctx, id, ranges, 0)
+}
+
+// ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only about that many bytes from the
+// start of the ranges; Export.Through says how far it got.
+func (s *Store) ExportUnit(
+	ctx context.Context, id schema.TableID, ranges []token.Range, unitBytes int64,
+) (*transfer.Export, error) {
 	t := s.table(id)
 	if t == nil {
 		return nil, errDropped(id)
-	}
-	if err := t.flush(ctx); err != nil {
-		return nil, err
 	}
 	files, err := t.acquireFiles()
 	if err != nil {
 		return nil, err
 	}
-	return transfer.NewExport(ctx, t.forTransfer(), files, ranges)
+	var through token.Token
+	var restBytes int64
+	if unitBytes > 0 {
+		through = sstable.Cut(files, s.opts.Partitioner, token.Normalize(ranges), unitBytes)
+	}
+	rest := token.Subtract(ranges, []token.Range{{Right: through}})
+	for _, r := range rest {
+		restBytes += sstable.EstimateBytes(files, r)
+	}
+	e, err := transfer.NewExport(ctx, t.forTransfer(), files, token.Subtract(ranges, rest))
+	if err == nil {
+		e.Through, e.RestBytes = through, restBytes
+	}
+	return e, err
 }
 
 func (t *table) forTransfer() *transfer.Table {
@@ -121,6 +142,9 @@ func (s *Store) NewIncoming(id schema.TableID, ranges []token.Range) (*Incoming,
 	t.incoming = append(t.incoming, in)
 	return in, nil
 }
+
+// Narrow reduces the ranges that were given to NewIncoming to those that the sender has chosen to send.
+func (in *Incoming) Narrow(ranges []token.Range) { in.ranges = ranges }
 
 // ErrTruncated is returned by Ingest if the table was truncated after NewIncoming.
 var ErrTruncated = errors.New("the table was truncated during the transfer")

@@ -102,7 +102,7 @@ type copyParams struct {
 	epoch     meta.Epoch // sources must have applied this epoch before they send (rule 9)
 	operation stream.Operation
 	lost      nodeSet // the dead replicas that an operator has declared lost; may be nil
-	cursor    *cursor // records progress, or nil
+	cursor    *cursor // records progress
 	// corrupt holds the sources that have a corrupt SSTable. They are used only if no others suffice.
 	corrupt map[origin]bool
 	// report publishes why the copy is stuck. One attempt to copy all ranges may take hours, so report is called as
@@ -146,6 +146,8 @@ type batch struct {
 	units  []int
 }
 
+func (b *batch) origin() origin { return origin{b.table.ID, b.from.HostID} }
+
 // round makes one attempt to copy all units from the sources that are up, and returns the units that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []unit, err error) {
 	batches, failed, err := m.plan(o, units)
@@ -153,6 +155,7 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 	status.failed(err)
 	sources := map[int]int{} // number of unfinished transfers per unit
 	for _, b := range batches {
+		b.ranges = o.cursor.missing(b.origin(), b.ranges)
 		for _, i := range b.units {
 			sources[i]++
 		}
@@ -166,7 +169,7 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 		r := <-results
 		running--
 		if stream.IsCorrupt(r.err) {
-			o.corrupt[origin{r.table.ID, r.from.HostID}] = true
+			o.corrupt[r.origin()] = true
 		}
 		var done []token.Range // ranges that are now complete
 		for _, i := range r.units {
@@ -175,8 +178,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 				done = append(done, units[i].copy.Range)
 			}
 		}
-		if err = errors.Join(err, r.err); o.cursor != nil {
-			err = errors.Join(err, o.cursor.add(r.table.ID, done))
+		if err = errors.Join(err, r.err); r.err == nil {
+			err = errors.Join(err, o.cursor.add(r.origin(), r.ranges, done))
 		}
 		if ctx.Err() == nil {
 			status.failed(err)
@@ -227,14 +230,21 @@ func (n *roundStatus) received() {
 }
 
 func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress func()) error {
+	if len(b.ranges) == 0 { // an earlier attempt has fetched them
+		return nil
+	}
+	var total, done, kept int64
 	c := stream.Copy{
 		From:      wire.Target{ID: b.from.HostID, Addr: b.from.Endpoint},
 		Epoch:     o.epoch,
 		Table:     b.table,
-		Ranges:    token.Normalize(b.ranges),
+		Ranges:    b.ranges,
 		Operation: o.operation,
+		Checkpoint: func(ranges []token.Range) error {
+			kept = done
+			return o.cursor.add(b.origin(), ranges, nil)
+		},
 	}
-	var total, done int64
 	err := m.transfer(ctx, c, func(n int64) {
 		total += n
 		m.progress.total.Add(n)
@@ -243,9 +253,9 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 		m.progress.done.Add(n)
 		onProgress()
 	})
-	if err != nil { // a failed transfer keeps no data
-		m.progress.done.Add(-done)
-		m.progress.total.Add(-total)
+	if err != nil { // a failed transfer keeps only the data up to its last checkpoint
+		m.progress.done.Add(kept - done)
+		m.progress.total.Add(kept - total)
 	}
 	return err
 }

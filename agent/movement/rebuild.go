@@ -75,13 +75,14 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
 	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {}}
-	if r.Job != "" {
-		o.cursor = &cursor{fs: m.opts.FS, name: m.opts.Cursor + "-again", job: r.Job}
-		units = m.remaining(o.cursor, s.WritersEpoch, units)
+	if o.cursor = (&cursor{fs: m.opts.FS, job: r.Job}); r.Job != "" {
+		o.cursor.name = m.opts.Cursor + "-again"
 	}
+	units = m.remaining(o.cursor, s.WritersEpoch, units)
 	for fruitless := 0; len(units) > 0; {
+		before := m.progress.done.Load()
 		left, err := m.round(ctx, o, units)
-		if fruitless++; len(left) < len(units) {
+		if fruitless++; len(left) < len(units) || m.progress.done.Load() > before {
 			fruitless = 0
 		}
 		if units = left; len(units) == 0 {

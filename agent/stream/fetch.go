@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -26,15 +27,20 @@ type Copy struct {
 	Ranges    []token.Range
 	Operation Operation
 	// Session, if not zero, is a session that the source has created with Offer. The copy then fetches its files
-	// instead of those of the source's table, and cannot start again.
+	// instead of those of the source's table, as one unit, and cannot start again.
 	Session uint64
 	// Ingest, if set, replaces Store.Ingest, so that it can check the SSTables first.
 	Ingest func(in *store.Incoming) error
 	// FailIfFull makes the copy fail if the disk is too full, instead of waiting for free space.
 	FailIfFull bool
+	// Checkpoint, if not nil, is called with the ranges of each unit but the last, once they are durable. An error ends
+	// the copy.
+	Checkpoint func([]token.Range) error
 }
 
 const (
+	// unitBytes is the most that a failure loses. A smaller unit would cut the source's SSTables into more pieces.
+	unitBytes = 1 << 30
 	// readBytes is the size of one read request. It is large because the source may read without read-ahead.
 	readBytes  = 512 << 10
 	depth      = 8 // requests in flight per file
@@ -52,15 +58,19 @@ type fetch struct {
 	name                string // the table's qualified name
 	operation           Operation
 	total, bytes, files atomic.Int64
-	progress            func(done int64)
+	begin, progress     func(bytes int64)
+	left                []token.Range         // the ranges that have not been ingested
+	kept                int64                 // the bytes of the units that have been ingested
+	flushed             bool                  // the source has flushed the table for this copy
 	expected            int64                 // the bytes that this copy has reserved in Stream.expected
 	waits               atomic.Pointer[error] // set while it waits for disk space
 }
 
-// Fetch streams a table's ranges from a node and ingests them atomically. begin is called with each change of the total
-// bytes, and progress with the bytes received; both may be nil. After a broken connection it resumes where it stopped.
-// If the source has lost the session, it starts again and reports negative progress.
-func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes int64)) error {
+// Fetch streams a table's ranges from a node. It ingests them in token order, in units that are each atomic, so after
+// an error the first units remain. begin is called with each change of the total bytes, and progress with the bytes
+// received; both may be nil. After a broken connection it resumes where it stopped. If the source has lost the session,
+// it starts the unit again and reports negative progress.
+func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes int64)) (err error) {
 	assert.That(len(c.Ranges) > 0, "stream: copy of %s has no ranges", c.Table.QualifiedName())
 	f := &fetch{
 		s:         s,
@@ -68,8 +78,17 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		from:      c.From,
 		name:      c.Table.QualifiedName(),
 		operation: c.Operation,
+		begin:     begin,
 		progress:  progress,
+		left:      token.Normalize(c.Ranges),
 	}
+	// The source flushes only for the first unit, so a later unit may have a row whose tombstone is still in the
+	// source's memtable. This Incoming stays empty; it keeps this node from purging such tombstones between units.
+	hold, err := s.opts.Store.NewIncoming(c.Table.ID, c.Ranges)
+	if err != nil {
+		return fmt.Errorf("stream: copy %s from %s: %w", f.name, c.From, err)
+	}
+	defer func() { err = errors.Join(err, hold.Discard()) }()
 	s.mu.Lock()
 	s.last++
 	f.number = s.last
@@ -80,10 +99,10 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 		delete(s.fetches, f)
 		s.mu.Unlock()
 	}()
-	for {
-		err := f.once(ctx, c, begin)
+	for len(f.left) > 0 {
+		err := f.unit(ctx, c)
 		if err == nil {
-			return nil
+			continue
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -103,10 +122,11 @@ func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes i
 			return fmt.Errorf("stream: copy %s from %s: %w", f.name, c.From, err)
 		}
 		if progress != nil {
-			progress(-f.bytes.Load())
+			progress(f.kept - f.bytes.Load())
 		}
-		f.bytes.Store(0)
+		f.bytes.Store(f.kept)
 	}
+	return nil
 }
 
 // corruptError reports a corrupt SSTable on the source. Its text is published through gossip, and is kept short so that
@@ -134,14 +154,17 @@ func isGone(err error) bool {
 	return errors.As(err, &e) && e.Code == codeGone || errors.Is(err, store.ErrTruncated)
 }
 
-func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
+// unit fetches and ingests the first unit of f.left.
+func (f *fetch) unit(ctx context.Context, c Copy) error {
 	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
 	// the tombstones that may be needed to shadow the data that is still to come.
-	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, c.Ranges)
+	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.left)
 	if err != nil {
 		return err
 	}
-	if err = f.fill(ctx, in, c, begin); err == nil && c.Ingest != nil {
+	rest, err := f.fill(ctx, in, c)
+	got := token.Subtract(f.left, rest)
+	if in.Narrow(got); err == nil && c.Ingest != nil {
 		err = c.Ingest(in)
 	} else if err == nil {
 		err = f.s.opts.Store.Ingest(ctx, in)
@@ -149,41 +172,56 @@ func (f *fetch) once(ctx context.Context, c Copy, begin func(int64)) error {
 	if err != nil {
 		return errors.Join(err, in.Discard())
 	}
-	return nil
+	f.left, f.kept = rest, f.bytes.Load()
+	if len(rest) == 0 || c.Checkpoint == nil {
+		return nil
+	}
+	return c.Checkpoint(got)
 }
 
-// fill fetches all files of the source into in.
-func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func(int64)) error {
+// fill fetches the files of one unit into in, and returns the ranges that the source has left for later units.
+func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
 	// A truncation from now on makes Ingest reject the files. For earlier truncations, require an epoch at which the
 	// source has applied them too, so that it does not send truncated data.
 	epoch := max(c.Epoch, f.s.opts.Truncated())
-	response, err := f.ask(ctx, verbOpen,
-		&openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: c.Ranges, Operation: c.Operation, Session: c.Session})
+	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: f.left,
+		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,
+		DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
 	if err != nil {
-		return err
+		return nil, err
 	}
+	f.flushed = true
 	var opened openResponse
 	if err := opened.Decode(response.Bytes); err != nil {
-		return err
+		return nil, err
 	}
 	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()
 		_, _ = f.call(ctx, verbClose, &closeRequest{opened.Session})
 	}()
+	if rest = token.Subtract(f.left, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.left) {
+		return nil, errors.New("the source offered a unit outside the requested ranges")
+	}
+	return rest, f.receive(ctx, in, &opened, c.FailIfFull)
+}
+
+// receive fetches all files of a session into in.
+func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openResponse, failIfFull bool) error {
 	total := int64(0)
 	for _, one := range opened.Files {
 		total += one.Size
 	}
-	before := f.total.Swap(total)
+	all := f.kept + total + opened.RestBytes
+	before := f.total.Swap(all)
 	f.files.Store(int64(len(opened.Files)))
-	if begin != nil {
-		begin(total - before)
+	if f.begin != nil {
+		f.begin(all - before)
 	}
 	if len(opened.Files) == 0 {
 		return nil
 	}
-	if err := f.awaitSpace(ctx, total, c.FailIfFull); err != nil {
+	if err := f.awaitSpace(ctx, total+opened.RestBytes, failIfFull); err != nil {
 		return err
 	}
 	defer f.expect(0)
@@ -192,7 +230,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy, begin func
 			return f.cause(ctx, opened.Session, uint64(i), err)
 		}
 	}
-	if received := f.bytes.Load(); received != total {
+	if received := f.bytes.Load() - f.kept; received != total {
 		assert.That(false, "stream: received %d bytes of %s, expected %d", received, f.name, total)
 	}
 	return nil

@@ -3,6 +3,7 @@ package stream
 import (
 	"errors"
 	"slices"
+	"time"
 
 	"helenus"
 	"helenus/internal/codec"
@@ -27,6 +28,14 @@ type openRequest struct {
 	Ranges    []token.Range
 	Operation Operation
 	Session   uint64 `cbor:",omitzero"` // see Copy.Session
+	// UnitBytes, if not 0, asks for only about that many bytes from the start of the ranges.
+	UnitBytes int64 `cbor:",omitzero"`
+	// Flushed is set if the source has flushed the table for an earlier unit of this copy.
+	Flushed bool `cbor:",omitzero"`
+	// DoneBytes and Elapsed are the size and duration of the earlier units, so that the source can show the progress
+	// of the whole copy.
+	DoneBytes int64         `cbor:",omitzero"`
+	Elapsed   time.Duration `cbor:",omitzero"`
 }
 
 // AppendTo implements wire.Message.
@@ -53,6 +62,9 @@ type file struct {
 type openResponse struct {
 	Session uint64
 	Files   []file
+	// Through and RestBytes are the fields of transfer.Export.
+	Through   token.Token `cbor:",omitzero"`
+	RestBytes int64       `cbor:",omitzero"`
 }
 
 // AppendTo implements wire.Message.
@@ -63,8 +75,8 @@ func (m *openResponse) Decode(b []byte) error {
 	if err := codec.Decode(b, m); err != nil {
 		return err
 	}
-	if slices.ContainsFunc(m.Files, func(f file) bool { return f.Size < 0 }) {
-		return errors.New("stream: open response has a negative file size")
+	if m.RestBytes < 0 || slices.ContainsFunc(m.Files, func(f file) bool { return f.Size < 0 }) {
+		return errors.New("stream: open response has a negative size")
 	}
 	return nil
 }

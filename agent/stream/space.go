@@ -11,8 +11,8 @@ import (
 	"helenus/store"
 )
 
-// A copy starts only when all of it fits on the disk. If the disk fills up meanwhile, the copy is aborted, which frees
-// its space, and restarts when it fits again: client writes take priority.
+// A copy starts only when all of it fits on the disk. If the disk fills up meanwhile, the current unit is aborted,
+// which frees its space, and restarts when the rest of the copy fits: client writes take priority.
 
 const (
 	spaceCheckInterval = 10 * time.Second // between checks of a full disk

@@ -1,8 +1,8 @@
 // Package stream copies token ranges of tables between nodes as SSTables.
 //
-// The receiver drives a transfer: it opens a session, in which the source pins the relevant SSTables, reads the files
-// in pieces, and ingests them all at once. Blocks are sent as they are on disk, without decoding rows. agent/movement
-// decides what to copy from where. See docs/format/stream.md.
+// The receiver drives a transfer, one unit of about 1 GiB at a time. For each unit it opens a session, in which the
+// source pins the relevant SSTables, reads the files in pieces, and ingests them all at once. Blocks are sent as they
+// are on disk, without decoding rows. agent/movement decides what to copy from where. See docs/format/stream.md.
 package stream
 
 import (
@@ -42,6 +42,8 @@ type Options struct {
 	Waits func()
 	Log   *slog.Logger
 	Wire  Caller // sends requests to other nodes
+	// UnitBytes is how much Fetch transfers before it ingests it. Zero means 1 GiB; only tests set it.
+	UnitBytes int64
 }
 
 // Stream serves SSTables to other nodes and fetches theirs. Lock order: mu, then session.mu.
@@ -180,7 +182,8 @@ type session struct {
 	to        helenus.HostID
 	table     string
 	operation Operation
-	began     time.Time
+	began     time.Time // when the first unit began
+	total     int64     // the bytes of all units; estimated for the later ones
 	export    *transfer.Export
 	reads     []lock.Mutex // per file: a file allows one reader at a time
 	// throttle, if set, blocks until bytes may be sent.
@@ -208,11 +211,17 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 	if err := s.opts.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
 	}
-	x, err := s.opts.Store.Export(ctx, m.Table, m.Ranges)
+	if !m.Flushed {
+		if err := s.opts.Store.Flush(ctx, m.Table); err != nil {
+			return nil, err
+		}
+	}
+	x, err := s.opts.Store.ExportUnit(ctx, m.Table, m.Ranges, m.UnitBytes)
 	if err != nil {
 		return nil, err
 	}
 	one := newSession(q.From, x, m.Operation)
+	one.began, one.sent, one.total = one.began.Add(-m.Elapsed), m.DoneBytes, one.total+m.DoneBytes
 	if s.opts.Throttle != nil {
 		one.throttle = func(ctx context.Context, bytes int64) error { return s.opts.Throttle(ctx, one.to, bytes) }
 	}
@@ -248,7 +257,7 @@ func (s *Stream) Offer(
 
 func newSession(to helenus.HostID, x *transfer.Export, op Operation) *session {
 	return &session{to: to, table: x.Table(), operation: op, export: x, reads: make([]lock.Mutex, len(x.Files)),
-		began: time.Now(), used: time.Now()}
+		began: time.Now(), used: time.Now(), total: x.Size() + x.RestBytes}
 }
 
 func (s *Stream) addLocked(one *session) {
@@ -258,7 +267,7 @@ func (s *Stream) addLocked(one *session) {
 }
 
 func (o *session) describe() *openResponse {
-	response := &openResponse{Session: o.id}
+	response := &openResponse{Session: o.id, Through: o.export.Through, RestBytes: o.export.RestBytes}
 	for _, f := range o.export.Files {
 		response.Files = append(response.Files, file{ID: f.ID(), Size: f.Size()})
 	}
@@ -442,7 +451,7 @@ func (s *Stream) Active() (out []Status) {
 				Operation: o.operation,
 				Sending:   true,
 				Bytes:     o.sent,
-				Total:     o.export.Size(),
+				Total:     o.total,
 				Files:     len(o.export.Files),
 			})
 		}

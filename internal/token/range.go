@@ -128,6 +128,11 @@ func Complement(ranges []Range) []Range {
 	return append(out, Range{Left: from})
 }
 
+// Subtract returns the tokens that are in ranges but not in others, in the form that Normalize returns.
+func Subtract(ranges, others []Range) []Range {
+	return Complement(append(Complement(ranges), others...))
+}
+
 func maxToken(a, b Token) Token {
 	if a.Less(b) {
 		return b

@@ -16,7 +16,11 @@ import (
 // until Close, even if a compaction replaces them, but pins no memtable.
 type Export struct {
 	Files []*ExportFile
-	t     *Table
+	// Through is the token at which the Export was cut off, or the minimum token if it is complete. RestBytes
+	// estimates the data in the requested ranges after that token.
+	Through   token.Token
+	RestBytes int64
+	t         *Table
 }
 
 // NewExport selects the parts of the SSTables in files that lie in ranges. It takes ownership of the caller's

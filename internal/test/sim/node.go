@@ -95,6 +95,9 @@ type Options struct {
 	Unscheduled bool
 }
 
+// streamUnitBytes is small, so that the tests of data movement stream in several units.
+const streamUnitBytes = 64 << 10
+
 // settings returns the default settings of a simulated node. The limits are tiny, so that even a short test causes
 // flushes, compactions and cache evictions.
 func settings(address string, seeds []string) map[string]string {
@@ -238,19 +241,20 @@ func (n *Node) Start() error {
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
 	a, err := agent.New(n.cfg, agent.Env{
-		FS:           l.files.watch(l.fs(n.disk)),
-		Net:          port,
-		Now:          n.Now,
-		Rand:         n.rand.fill,
-		FeatureLevel: n.options.FeatureLevel,
-		Cloud:        n.options.Cloud,
-		OpenBucket:   l.openBucket,
-		Log:          slog.New(slog.NewTextHandler(&n.log, nil)),
-		Metrics:      l.metrics,
-		Build:        "sim",
-		ReadFile:     n.readFile,
-		Resolve:      n.sim.resolve,
-		Members:      gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
+		FS:              l.files.watch(l.fs(n.disk)),
+		Net:             port,
+		Now:             n.Now,
+		Rand:            n.rand.fill,
+		FeatureLevel:    n.options.FeatureLevel,
+		StreamUnitBytes: streamUnitBytes,
+		Cloud:           n.options.Cloud,
+		OpenBucket:      l.openBucket,
+		Log:             slog.New(slog.NewTextHandler(&n.log, nil)),
+		Metrics:         l.metrics,
+		Build:           "sim",
+		ReadFile:        n.readFile,
+		Resolve:         n.sim.resolve,
+		Members:         gossip.NewProbes(n.sim.newRand(fmt.Sprintf("members %s %d", n.name, len(n.lives))).Uint64()),
 	})
 	if err == nil && l.dead.Load() {
 		err = errors.Join(ErrCrashed, a.Close())
