@@ -10,8 +10,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"time"
 
 	"helenus"
@@ -90,8 +92,6 @@ type Env struct {
 	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
 	// requests. nil runs it directly. See store.Options.
 	Background func(work func())
-	// Openers is how many more goroutines may open SSTables at startup. See store.Options.
-	Openers int
 	// ListenSocket listens on the Unix socket of the admin API. nil means that the node has none.
 	ListenSocket func(path string) (net.Listener, error)
 	// Members probes peers, as gossip's second source of liveness. nil uses memberlist.
@@ -125,6 +125,21 @@ type Env struct {
 	StreamUnitBytes int64
 	// Settings has each setting as it was loaded, with its origin, for system_views.settings.
 	Settings []config.Origin
+}
+
+// Machine returns what the automatic settings derive from. It uses only FS, Cores, MemoryBytes and OpenFilesMax.
+func (e *Env) Machine(cfg *config.Config) settings.Machine {
+	m := settings.Machine{Cores: e.Cores, MemoryBytes: e.MemoryBytes, OpenFilesMax: e.OpenFilesMax}
+	// Before the first start the directory does not exist, and will be created on its nearest ancestor's volume.
+	for dir := cfg.CommitLogDirectory; ; dir = filepath.Dir(dir) {
+		u, err := e.FS.DiskUsage(dir)
+		if err == nil {
+			m.LogDiskBytes = int64(min(u.Total, math.MaxInt64))
+		}
+		if err == nil || dir == filepath.Dir(dir) {
+			return m
+		}
+	}
 }
 
 // Agent is a node.
@@ -206,18 +221,19 @@ func New(cfg config.Config, env Env) (*Agent, error) {
 	if err != nil {
 		return nil, fmt.Errorf("agent: %w", err)
 	}
-	a := &Agent{cfg: settings.Resolve(cfg, env.MemoryBytes, env.OpenFilesMax), env: env, started: env.Now(),
+	machine := env.Machine(&cfg)
+	a := &Agent{cfg: settings.Resolve(cfg, machine), env: env, started: env.Now(),
 		exit: make(chan error, 1), events: history.NewEvents(env.Now), trouble: health.NewSignal()}
 	a.loggers = settings.NewLoggers(a.logs.Tee(env.Log.Handler()))
 	a.env.Log = a.loggers.For(settings.LogRoot)
 	a.settings = settings.New(settings.Options{
-		Config:       a.cfg,
-		Origins:      env.Settings,
-		MemoryBytes:  env.MemoryBytes,
-		OpenFilesMax: env.OpenFilesMax,
-		Log:          a.env.Log,
+		Config:  a.cfg,
+		Origins: env.Settings,
+		Machine: machine,
+		Log:     a.env.Log,
 	})
-	if most := a.cfg.ConnectionsMax; most != settings.Resolve(cfg, env.MemoryBytes, 0).ConnectionsMax {
+	machine.OpenFilesMax = 0
+	if most := a.cfg.ConnectionsMax; most != settings.Resolve(cfg, machine).ConnectionsMax {
 		a.env.Log.Warn("client connections are capped by the open file limit; raise it (ulimit -n, LimitNOFILE)",
 			"open_files_max", env.OpenFilesMax, "connections_max", most)
 	}

@@ -57,6 +57,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 	}
 	return store.Options{
 		CompactionThrottle: a.settings.Compaction.Wait,
+		CompactionBacklog:  a.settings.PaceCompaction,
 		Compacted:          a.compactions.Add,
 		Indexing: func(t *schema.Table, total int64) (func(int64), func(error)) {
 			return storage.ListIndexBuild(a.jobs, t, total)
@@ -85,7 +86,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		CommitLog:        log,
 		Workers:          settings.Workers(a.env.Cores),
 		Background:       a.env.Background,
-		Openers:          a.env.Openers,
+		Openers:          a.env.Cores,
 		SetAside:         cfg.CommitLogReplayErrors == config.ReplaySetAside,
 		Compactors:       cfg.ConcurrentCompactors,
 		AutoSnapshot:     cfg.AutoSnapshot,

@@ -276,7 +276,27 @@ func (s *Store) compactLoop(ctx context.Context) {
 				}
 			})
 		}
+		if s.opts.CompactionBacklog != nil {
+			s.opts.CompactionBacklog(s.backlog())
+		}
 	}
+}
+
+// backlogMax is the number of waiting compactions at which backlog stops counting.
+const backlogMax = 7
+
+// backlog returns how many background compactions are waiting for the running ones.
+func (s *Store) backlog() (n int) {
+	if len(s.Compactions()) == 0 {
+		return 0
+	}
+	for _, t := range s.sortedTables() {
+		if n < backlogMax && !t.backgroundOff.Load() {
+			_, waiting := t.pendingCompactions(backlogMax - n)
+			n += waiting
+		}
+	}
+	return n
 }
 
 // nextCompaction registers a compaction for the first table that needs one. It searches the tables round-robin,

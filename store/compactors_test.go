@@ -69,6 +69,11 @@ func TestConcurrentCompactions(t *testing.T) {
 		running[0].Table.Name != def.Name {
 		t.Fatalf("%+v", running)
 	}
+	flush(4)
+	flush(5)
+	if n := s.backlog(); n != 1 {
+		t.Errorf("the backlog is %d, want 1", n)
+	}
 	truncated := make(chan error, 1)
 	go func() { truncated <- s.Truncate(ctx, def.ID) }()
 	for claimed := false; !claimed; runtime.Gosched() {

@@ -95,6 +95,9 @@ type Options struct {
 	// CompactionThrottle is called with a number of bytes before a compaction writes them. It may block to limit the
 	// compaction's throughput. It may be nil.
 	CompactionThrottle func(ctx context.Context, bytes int64) error
+	// CompactionBacklog is called from time to time with the number of background compactions that are needed but
+	// cannot start yet, up to backlogMax. It may be nil.
+	CompactionBacklog func(waiting int)
 	// Compacted is called after each successful compaction. It may be nil.
 	Compacted func(Compacted)
 	// PartitionWritten is called for each partition that a flush or a compaction writes. It may be nil.

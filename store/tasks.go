@@ -45,34 +45,41 @@ func (c *compaction) reportResult(written int64) {
 func (s *Store) PendingCompactions() map[*schema.Table]int {
 	out := map[*schema.Table]int{}
 	for _, t := range s.liveTables() {
-		if n := t.pendingCompactions(); n > 0 {
-			out[t.def.Load()] = n
+		if running, waiting := t.pendingCompactions(pendingMax); running+waiting > 0 {
+			out[t.def.Load()] = running + waiting
 		}
 	}
 	return out
 }
 
-func (t *table) pendingCompactions() int {
+// pendingMax bounds the work of counting a table's waiting compactions, each of which takes a call of compact.Pick.
+const pendingMax = 1000
+
+// pendingCompactions returns how many compactions of the table are running, and how many more, up to a limit, it needs.
+func (t *table) pendingCompactions(limit int) (running, waiting int) {
 	t.mu.Lock()
-	n, busy := len(t.running), t.busyLocked()
+	running, busy := len(t.running), t.busyLocked()
 	t.mu.Unlock()
 	v := t.acquireView()
 	if v == nil {
-		return n
+		return running, 0
 	}
 	defer v.release()
 	def := t.def.Load()
 	now := t.compactionState(v)
 	options, err := t.store.opts.compactionOptions(def)
 	if err != nil {
-		return n // compactLoop logs this error
+		return running, 0 // compactLoop logs this error
 	}
 	infos := v.compactionInfos(t.gcBefore(def), busy)
-	for task := compact.Pick(infos, now, options); task != nil; task = compact.Pick(infos, now, options) {
+	for ; waiting < limit; waiting++ {
+		task := compact.Pick(infos, now, options)
+		if task == nil {
+			break
+		}
 		markBusy(infos, task)
-		n++
 	}
-	return n
+	return running, waiting
 }
 
 // SetAutoCompaction enables or disables background compactions of a table. The setting is not persisted.

@@ -56,7 +56,7 @@ type Config struct {
 	CommitLogSyncGroupWindow time.Duration
 	CommitLogSegmentBytes    int64
 	DiskReserveBytes         int64
-	CommitLogTotalBytes      int64
+	CommitLogTotalBytes      int64 // auto
 	MutationBytesMax         int64 // auto: half a commit log segment
 
 	MemtableHeapBytes       int64 // auto
@@ -67,9 +67,9 @@ type Config struct {
 	PreparedStatementsBytes int64 // auto
 	MemoryLimitBytes        int64 // auto: derived from the host's or container's memory
 	ColumnIndexBytes        int64
-	ConcurrentReads         int
-	ConcurrentCompactors    int // auto
-	CompactionBytesPerSec   int64
+	ConcurrentReads         int   // auto
+	ConcurrentCompactors    int   // auto
+	CompactionBytesPerSec   int64 // 0: no limit; may be AutoRate
 	AutoSnapshot            bool
 	AutoSnapshotTTL         time.Duration // 0: keep until cleared
 	// BackupKeyFile holds the private keys with which restores and drills decrypt backups. It may be empty.
@@ -95,7 +95,7 @@ type Config struct {
 	HintBytesPerSec          int64
 	HintFileBytesMax         int64
 	HintsPerHostBytesMax     int64 // 0: no limit
-	StreamBytesPerSec        int64 // total outbound; 0: no limit
+	StreamBytesPerSec        int64 // total outbound; 0: no limit; may be AutoRate
 	InterDCStreamBytesPerSec int64 // limit on streams to other datacenters
 	AutoCleanup              bool
 
@@ -353,7 +353,7 @@ func peers(c *Config) []*setting {
 		size("hinted_handoff_throttle", &c.HintBytesPerSec, "1024KiB"),
 		size("max_hints_file_size", &c.HintFileBytesMax, "128MiB"),
 		size("max_hints_size_per_host", &c.HintsPerHostBytesMax, "0B"),
-		rate("stream_throughput_outbound", &c.StreamBytesPerSec, "24MiB/s"),
+		auto(rate("stream_throughput_outbound", &c.StreamBytesPerSec, "auto")),
 		rate("inter_dc_stream_throughput_outbound", &c.InterDCStreamBytesPerSec, "24MiB/s"),
 		boolean("auto_cleanup", &c.AutoCleanup, "true"),
 	}
@@ -373,7 +373,7 @@ func storage(c *Config) []*setting {
 		boolean("commitlog_sync_decided", &c.commitLogSyncDecided, "false"),
 		size("commitlog_segment_size", &c.CommitLogSegmentBytes, "32MiB"),
 		size("min_free_space_per_drive", &c.DiskReserveBytes, "50MiB"),
-		size("commitlog_total_space", &c.CommitLogTotalBytes, "512MiB"),
+		auto(size("commitlog_total_space", &c.CommitLogTotalBytes, "auto")),
 		auto(size("max_mutation_size", &c.MutationBytesMax, "auto")),
 		auto(size("memtable_heap_space", &c.MemtableHeapBytes, "auto")),
 		auto(size("memtable_offheap_space", &c.MemtableOffHeapBytes, "auto")),
@@ -384,10 +384,10 @@ func storage(c *Config) []*setting {
 			"auto").was("prepared_statements_cache_size_mb", "MiB")),
 		auto(size("memory_limit", &c.MemoryLimitBytes, "auto")),
 		size("column_index_size", &c.ColumnIndexBytes, "64KiB"),
-		number("concurrent_reads", &c.ConcurrentReads, "32", 1, 1<<16),
+		auto(number("concurrent_reads", &c.ConcurrentReads, "auto", 1, 1<<16)),
 		auto(number("concurrent_compactors", &c.ConcurrentCompactors, "auto", 1, 1024)),
-		rate("compaction_throughput", &c.CompactionBytesPerSec, "64MiB/s").was("compaction_throughput_mb_per_sec",
-			"MiB/s"),
+		auto(rate("compaction_throughput", &c.CompactionBytesPerSec, "auto").was("compaction_throughput_mb_per_sec",
+			"MiB/s")),
 		boolean("auto_snapshot", &c.AutoSnapshot, "true"),
 		duration("auto_snapshot_ttl", &c.AutoSnapshotTTL, "0s"),
 		text("backup_key_file", &c.BackupKeyFile, ""),

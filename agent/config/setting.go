@@ -411,11 +411,19 @@ func size(name string, field *int64, fallback string) *setting {
 	}}
 }
 
+// AutoRate is the value of a throughput limit that is set to auto. It cannot be 0, which means no limit.
+const AutoRate = -1
+
 func rate(name string, field *int64, fallback string) *setting {
-	return &setting{name: name, fallback: fallback, set: func(v value) (err error) {
-		*field, err = v.measure(rateUnits)
-		return err
-	}}
+	return &setting{
+		name:     name,
+		fallback: fallback,
+		clear:    func() { *field = AutoRate },
+		set: func(v value) (err error) {
+			*field, err = v.measure(rateUnits)
+			return err
+		},
+	}
 }
 
 // measure parses a non-negative integer followed by one of units, and returns it in the base unit.

@@ -115,10 +115,9 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	if err != nil {
 		return err
 	}
-	memory := admin.MemoryBytes()
-	limitHeap(settings.HeapLimitBytes(loaded.Config, memory))
-	cores := runtime.GOMAXPROCS(0)
-	addProcs(settings.BackgroundThreads(loaded.Config, cores))
+	host := machine(&loaded.Config)
+	limitHeap(settings.HeapLimitBytes(loaded.Config, host.MemoryBytes))
+	addProcs(settings.BackgroundThreads(loaded.Config, host))
 	reload := func() (config.Config, error) {
 		again, err := load(*file, set)
 		if err != nil {
@@ -146,13 +145,12 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Metrics:      registry,
 			Build:        version,
 			PID:          os.Getpid(),
-			MemoryBytes:  memory,
-			Cores:        cores,
+			MemoryBytes:  host.MemoryBytes,
 			Host:         func(address netip.Addr) history.Host { return admin.MeasureHost(dirs, address) },
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),
 			Background:   background,
-			Openers:      runtime.GOMAXPROCS(0),
+			Cores:        host.Cores,
 			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),
 			Reload:       reload,
@@ -210,10 +208,16 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 	return err
 }
 
+// machine measures the host. It must be called before addProcs.
+func machine(cfg *config.Config) settings.Machine {
+	env := agent.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: admin.MemoryBytes()}
+	return env.Machine(cfg)
+}
+
 // show prints the effective value and the source of each setting.
 func show(to io.Writer, loaded *config.Loaded) {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	for _, s := range settings.Describe(loaded, admin.MemoryBytes()) {
+	for _, s := range settings.Describe(loaded, machine(&loaded.Config)) {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, cmp.Or(s.Value, "-"), s.From)
 	}
 	_ = w.Flush() // fails only if standard output is closed

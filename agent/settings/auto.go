@@ -15,11 +15,13 @@ const (
 	memoryLimitUnknown = 1 << 30
 )
 
-// As in Cassandra, concurrent_compactors defaults to the number of data directories, within these bounds.
-const (
-	compactorsMin = 2
-	compactorsMax = 8
-)
+// Machine is what the automatic settings derive from. A field is 0 if it is unknown.
+type Machine struct {
+	Cores        int
+	MemoryBytes  int64
+	LogDiskBytes int64 // the size of the volume that holds the commit log
+	OpenFilesMax int
+}
 
 const (
 	// connectionBytes is the memory budgeted for an idle client connection. connectionsMin is the lowest automatic
@@ -36,15 +38,15 @@ const (
 //   - idle connections 1/8
 //
 // The rest is left to the Go heap.
-func auto(cfg config.Config, hostBytes int64) config.Config {
+func auto(cfg config.Config, m Machine) config.Config {
 	set := func(to *int64, v int64) {
 		if *to == 0 {
 			*to = v
 		}
 	}
 	if cfg.MemoryLimitBytes == 0 {
-		cfg.MemoryLimitBytes = max(hostBytes/2, memoryLimitMin)
-		if hostBytes == 0 {
+		cfg.MemoryLimitBytes = max(m.MemoryBytes/2, memoryLimitMin)
+		if m.MemoryBytes == 0 {
 			cfg.MemoryLimitBytes = memoryLimitUnknown
 		}
 	}
@@ -58,10 +60,39 @@ func auto(cfg config.Config, hostBytes int64) config.Config {
 	}
 	set(&cfg.PreparedStatementsBytes, max(limit/256, 8<<20))
 	set(&cfg.MutationBytesMax, cfg.CommitLogSegmentBytes/2)
+	set(&cfg.CommitLogTotalBytes, logBytes(cfg.MemtableHeapBytes, m.LogDiskBytes))
 	if cfg.ConcurrentCompactors == 0 {
-		cfg.ConcurrentCompactors = min(max(len(cfg.DataDirectories), compactorsMin), compactorsMax)
+		// Each compactor may also build an index, which sorts 64 MiB in memory.
+		byCores := min(m.Cores/4, int(limit/(512<<20)), 16)
+		cfg.ConcurrentCompactors = max(2, min(len(cfg.DataDirectories), 8), byCores)
+	}
+	if cfg.ConcurrentReads == 0 { // the disk's queue depth; a reader mostly waits
+		cfg.ConcurrentReads = max(32, min(4*m.Cores, int(limit/(16<<20)), 256))
+	}
+	if cfg.StreamBytesPerSec == config.AutoRate { // at most a third of a 10 Gbit/s link
+		cfg.StreamBytesPerSec = int64(max(24, min(6*m.Cores, 400))) << 20
 	}
 	return cfg
+}
+
+// logBytes returns the automatic size of the commit log. A log that is smaller than the memtables causes flushes before
+// they are full, and a larger one takes longer to replay. With its recycled segments the log can occupy twice its size,
+// so it is limited to an eighth of its disk.
+func logBytes(memtableBytes, diskBytes int64) int64 {
+	n := min(2*memtableBytes, 8<<30)
+	if diskBytes > 0 {
+		n = min(n, diskBytes/8)
+	}
+	return max(n>>20, 512) << 20
+}
+
+// compactionRate returns the limit on compaction in bytes per second. An automatic limit grows by its base value with
+// each compaction that is waiting.
+func compactionRate(cfg *config.Config, cores, waiting int) int64 {
+	if cfg.CompactionBytesPerSec != config.AutoRate {
+		return cfg.CompactionBytesPerSec
+	}
+	return int64(max(64, 4*cores)*(1+waiting)) << 20
 }
 
 // limitConnections reserves half of the file descriptors for files and peers, so that idle clients cannot keep the
@@ -91,8 +122,8 @@ func Workers(cores int) int {
 func PeerConnections(cores int) int { return min(max(1, cores/4), 16) }
 
 // BackgroundThreads returns how many threads write SSTables at once: the flushes and the compactions.
-func BackgroundThreads(cfg config.Config, cores int) int {
-	return store.FlushThreads(Workers(cores)) + auto(cfg, 0).ConcurrentCompactors
+func BackgroundThreads(cfg config.Config, m Machine) int {
+	return store.FlushThreads(Workers(m.Cores)) + auto(cfg, m).ConcurrentCompactors
 }
 
 // heapShareMin sets the smallest share of the memory limit that must be left for the Go heap, which is 1/heapShareMin.
@@ -101,7 +132,7 @@ const heapShareMin = 8
 
 // CheckMemory returns an error if the memtables and caches leave too little of memory_limit for requests.
 func CheckMemory(cfg config.Config, hostBytes int64) error {
-	c := auto(cfg, hostBytes)
+	c := auto(cfg, Machine{MemoryBytes: hostBytes})
 	heap := HeapLimitBytes(c, 0)
 	if heap >= c.MemoryLimitBytes/heapShareMin {
 		return nil
@@ -115,13 +146,13 @@ func CheckMemory(cfg config.Config, hostBytes int64) error {
 
 // HeapLimitBytes returns the part of the memory limit that is left for the Go heap.
 func HeapLimitBytes(cfg config.Config, hostBytes int64) int64 {
-	c := auto(cfg, hostBytes)
+	c := auto(cfg, Machine{MemoryBytes: hostBytes})
 	return c.MemoryLimitBytes - c.FileCacheBytes - c.KeyCacheBytes - c.RowCacheBytes - 2*c.MemtableHeapBytes
 }
 
-// Describe returns the loaded settings with automatic values resolved for a host with hostBytes of memory.
-func Describe(loaded *config.Loaded, hostBytes int64) []config.Origin {
-	cfg := auto(loaded.Config, hostBytes)
+// Describe returns the loaded settings with automatic values resolved for a machine.
+func Describe(loaded *config.Loaded, m Machine) []config.Origin {
+	cfg := auto(loaded.Config, m)
 	byName, out := resolvedValues(&cfg), slices.Clone(loaded.Origins)
 	for i := range out {
 		if v, ok := byName[out[i].Name]; ok {
@@ -140,6 +171,9 @@ func resolvedValues(cfg *config.Config) map[string]string {
 		"file_cache_size":                                    bytesize.Exact(cfg.FileCacheBytes),
 		"prepared_statements_cache_size":                     bytesize.Exact(cfg.PreparedStatementsBytes),
 		"max_mutation_size":                                  bytesize.Exact(cfg.MutationBytesMax),
+		"commitlog_total_space":                              bytesize.Exact(cfg.CommitLogTotalBytes),
+		"concurrent_reads":                                   fmt.Sprint(cfg.ConcurrentReads),
+		"stream_throughput_outbound":                         bytesize.Exact(cfg.StreamBytesPerSec) + "/s",
 		"concurrent_compactors":                              fmt.Sprint(cfg.ConcurrentCompactors),
 		"native_transport_max_concurrent_connections":        fmt.Sprint(cfg.ConnectionsMax),
 		"native_transport_max_request_data_in_flight":        bytesize.Exact(cfg.InFlightBytesMax),
@@ -149,7 +183,8 @@ func resolvedValues(cfg *config.Config) map[string]string {
 	}
 }
 
-// Resolve returns cfg with all automatic values filled in. hostBytes and openFilesMax are 0 if unknown.
-func Resolve(cfg config.Config, hostBytes int64, openFilesMax int) config.Config {
-	return limitConnections(auto(cfg, hostBytes), openFilesMax)
+// Resolve returns cfg with all automatic values filled in, except compaction_throughput, which varies; see
+// Settings.PaceCompaction.
+func Resolve(cfg config.Config, m Machine) config.Config {
+	return limitConnections(auto(cfg, m), m.OpenFilesMax)
 }

@@ -1,10 +1,12 @@
 package settings
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
 	"helenus/agent/config"
+	"helenus/internal/bytesize"
 )
 
 // Settings that leave too little memory for requests are rejected at startup.
@@ -37,6 +39,43 @@ func TestConnectionsAreCappedByOpenFileLimit(t *testing.T) {
 		{5000, 0, 5000}, {0, 0, 0}} {
 		if got := limitConnections(config.Config{ConnectionsMax: tt.wanted}, tt.files).ConnectionsMax; got != tt.want {
 			t.Errorf("%d wanted of %d files: %d, want %d", tt.wanted, tt.files, got, tt.want)
+		}
+	}
+}
+
+func TestDefaultsGrowWithTheMachine(t *testing.T) {
+	const gib, tib = 1 << 30, 1 << 40
+	large := Machine{Cores: 96, MemoryBytes: 768 * gib, LogDiskBytes: 20 * tib}
+	for _, tt := range []struct {
+		machine  Machine
+		settings map[string]string
+		want     string // commit log, compactors, readers, streams, and compaction with 0 and 7 waiting
+	}{
+		{Machine{}, nil, "512MiB 2 32 24MiB 64MiB 512MiB"},
+		{Machine{Cores: 2, MemoryBytes: 4 * gib, LogDiskBytes: 100 * gib}, nil, "512MiB 2 32 24MiB 64MiB 512MiB"},
+		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 2 * tib}, nil, "8GiB 8 128 192MiB 128MiB 1GiB"},
+		{Machine{Cores: 32, MemoryBytes: 128 * gib, LogDiskBytes: 16 * gib}, nil, "2GiB 8 128 192MiB 128MiB 1GiB"},
+		{large, nil, "8GiB 16 256 400MiB 384MiB 3GiB"},
+		{large, map[string]string{"memory_limit": "1GiB"}, "512MiB 2 64 400MiB 384MiB 3GiB"},
+		{large, map[string]string{"commitlog_total_space": "64MiB", "concurrent_compactors": "1",
+			"concurrent_reads": "3", "stream_throughput_outbound": "5MiB/s", "compaction_throughput": "7MiB/s"},
+			"64MiB 1 3 5MiB 7MiB 7MiB"},
+		{large, map[string]string{"stream_throughput_outbound": "0MiB/s", "compaction_throughput": "0MiB/s"},
+			"8GiB 16 256 0B 0B 0B"},
+	} {
+		loaded, err := config.Load(config.Sources{Flags: tt.settings})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c := Resolve(loaded.Config, tt.machine)
+		s := New(Options{Config: c, Machine: tt.machine})
+		idle := s.Compaction.BytesPerSec()
+		s.PaceCompaction(7)
+		got := fmt.Sprintf("%s %d %d %s %s %s", bytesize.Exact(c.CommitLogTotalBytes), c.ConcurrentCompactors,
+			c.ConcurrentReads, bytesize.Exact(s.Streaming.BytesPerSec()), bytesize.Exact(idle),
+			bytesize.Exact(s.Compaction.BytesPerSec()))
+		if got != tt.want {
+			t.Errorf("%+v, %v: got %s, want %s", tt.machine, tt.settings, got, tt.want)
 		}
 	}
 }

@@ -46,11 +46,11 @@ func hotDuration(pick func(*config.Config) time.Duration) hot {
 func millisText(d time.Duration) string { return fmt.Sprintf("%dms", d.Milliseconds()) }
 
 // hotRate describes the limit of a Throttle.
-func hotRate(of func(*Settings) *Throttle, pick func(*config.Config) int64) hot {
+func hotRate(of func(*Settings) *Throttle, pick func(*Settings, *config.Config) int64) hot {
 	return hot{
 		text:   func(s *Settings) string { return bytesize.Exact(of(s).BytesPerSec()) + "/s" },
 		amount: func(s *Settings) int64 { return of(s).BytesPerSec() },
-		apply:  func(s *Settings, next *config.Config) { of(s).set(pick(next)) },
+		apply:  func(s *Settings, next *config.Config) { of(s).set(pick(s, next)) },
 	}
 }
 
@@ -110,11 +110,11 @@ func hotSettings() map[string]hot {
 			text: func(s *Settings) string { return fmt.Sprint(s.live.Load().IncrementalBackups) },
 		},
 		"compaction_throughput": hotRate(func(s *Settings) *Throttle { return &s.Compaction },
-			func(c *config.Config) int64 { return c.CompactionBytesPerSec }),
+			func(s *Settings, c *config.Config) int64 { return compactionRate(c, s.opts.Machine.Cores, s.waiting) }),
 		"stream_throughput_outbound": hotRate(func(s *Settings) *Throttle { return &s.Streaming },
-			func(c *config.Config) int64 { return c.StreamBytesPerSec }),
+			func(_ *Settings, c *config.Config) int64 { return c.StreamBytesPerSec }),
 		"inter_dc_stream_throughput_outbound": hotRate(func(s *Settings) *Throttle { return &s.InterDC },
-			func(c *config.Config) int64 { return c.InterDCStreamBytesPerSec }),
+			func(_ *Settings, c *config.Config) int64 { return c.InterDCStreamBytesPerSec }),
 		"concurrent_compactors": {
 			text:   func(s *Settings) string { return fmt.Sprint(s.live.Load().ConcurrentCompactors) },
 			amount: func(s *Settings) int64 { return int64(s.live.Load().ConcurrentCompactors) },
@@ -203,7 +203,7 @@ func (s *Settings) changeSetting(r report.SettingChange, changed func(*config.Co
 	if err != nil {
 		return report.Settings{}, report.Errorf(report.Invalid, "%s", err.Error())
 	}
-	next = Resolve(next, s.opts.MemoryBytes, s.opts.OpenFilesMax)
+	next = Resolve(next, s.opts.Machine)
 	s.noteChanged(next, r.Name)
 	if h.apply != nil {
 		h.apply(s, &next)

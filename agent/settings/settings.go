@@ -25,10 +25,8 @@ import (
 type Options struct {
 	Config  config.Config   // as returned by Resolve
 	Origins []config.Origin // the configuration as it was loaded
-	// MemoryBytes and OpenFilesMax are the arguments of Resolve.
-	MemoryBytes  int64
-	OpenFilesMax int
-	Log          *slog.Logger
+	Machine Machine         // the argument of Resolve
+	Log     *slog.Logger
 }
 
 // Settings is the live configuration of a node. It is safe for concurrent use, and reads take no lock.
@@ -39,6 +37,7 @@ type Settings struct {
 
 	opts       Options
 	changing   sync.Mutex // serializes changes of live, handoff and the throttles
+	waiting    int        // see PaceCompaction; guarded by changing
 	live       atomic.Pointer[live]
 	handoff    atomic.Pointer[hint.Settings]
 	traceShare atomic.Uint64 // the bits of a float64
@@ -48,7 +47,7 @@ type Settings struct {
 func New(opts Options) *Settings {
 	s, c := &Settings{opts: opts}, &opts.Config
 	s.live.Store(&live{Config: *c, changed: map[string]bool{}})
-	s.Compaction.set(c.CompactionBytesPerSec)
+	s.PaceCompaction(0)
 	s.Streaming.set(c.StreamBytesPerSec)
 	s.InterDC.set(c.InterDCStreamBytesPerSec)
 	hints := hint.Settings{
@@ -66,6 +65,15 @@ func New(opts Options) *Settings {
 
 // Config returns an immutable snapshot of the current configuration. Use Hints for the hint settings.
 func (s *Settings) Config() *config.Config { return &s.live.Load().Config }
+
+// PaceCompaction reports how many compactions are waiting to start. If compaction_throughput is auto, the limit follows
+// that backlog, so that compaction uses little of the disk while it keeps up, and more when it falls behind.
+func (s *Settings) PaceCompaction(waiting int) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	s.waiting = waiting
+	s.Compaction.set(compactionRate(s.Config(), s.opts.Machine.Cores, waiting))
+}
 
 // Hints returns the current hinted handoff settings.
 func (s *Settings) Hints() hint.Settings { return *s.handoff.Load() }

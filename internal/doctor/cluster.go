@@ -118,6 +118,7 @@ var perNodeSettings = []string{
 
 	"memory_limit", "memtable_heap_space", "memtable_offheap_space", "file_cache_size", "key_cache_size",
 	"prepared_statements_cache_size", "concurrent_compactors", "native_transport_max_concurrent_connections",
+	"commitlog_total_space", "concurrent_reads", "compaction_throughput", "stream_throughput_outbound",
 	"native_transport_max_request_data_in_flight", "native_transport_max_request_data_in_flight_per_ip",
 
 	"num_tokens", "initial_token", "allocate_tokens_for_local_replication_factor", "auto_bootstrap",
