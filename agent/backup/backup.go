@@ -104,8 +104,8 @@ func (b *Backup) Applied(s *meta.State) {
 	b.opts.Store.SetArchiveBytes(limit)
 	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
 	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
-		ArchiveBytes(before, b.opts.Self) == 0) {
-		b.note(chain.NoteMetadata(before, s, b.filled))
+		ArchiveBytes(before, b.opts.Self) == 0 || before.Job(Kind).Changed != s.Job(Kind).Changed) {
+		b.note(chain.NoteMetadata(before, s, restoreSettings(s), b.filled))
 	}
 	filled := b.filled
 	b.filled = nil
@@ -127,7 +127,14 @@ func (b *Backup) Applied(s *meta.State) {
 func (b *Backup) noteAgain() {
 	b.noting.Lock()
 	defer b.noting.Unlock()
-	b.note(chain.NoteMetadata(nil, b.state(), nil))
+	s := b.state()
+	b.note(chain.NoteMetadata(nil, s, restoreSettings(s), nil))
+}
+
+// restoreSettings requires that backup has been enabled in s.
+func restoreSettings(s *meta.State) chain.Settings {
+	settings := SettingsOf(s)
+	return chain.Settings{Changed: s.Job(Kind).Changed, Datacenters: settings.Datacenters, LagMax: lagMax(settings)}
 }
 
 // note appends to the commit log. A failure must not stop the node. It leaves a gap in the archive, so no restore

@@ -26,9 +26,10 @@ import (
 // pendingBase is a base backup whose SSTables are pinned for their upload.
 type pendingBase struct {
 	chain.Base
-	export *transfer.Export // its files are parallel to Files
-	taken  bool             // guarded by uploader.mu: uploadBases has it
-	left   int64            // guarded by uploader.mu: bytes that are not known to be in the bucket
+	export   *transfer.Export // its files are parallel to Files
+	captured time.Time
+	taken    bool  // guarded by uploader.mu: uploadBases has it
+	left     int64 // guarded by uploader.mu: bytes that are not known to be in the bucket
 }
 
 // failure is why a table's base backup has failed.
@@ -42,6 +43,8 @@ const (
 	// pinnedMax is how long base backups wait for an unreachable bucket. Their SSTables take disk space that
 	// compactions cannot free.
 	pinnedMax = 10 * time.Minute
+	// pinnedMin is how long an upload may keep its SSTables pinned while the disk is nearly full.
+	pinnedMin = time.Minute
 	// logBytesMin is the least amount of log that makes a base backup due before its time.
 	logBytesMin = 1 << 30
 	// uploadReadBytes is the size of one read from an SSTable. It is large because such reads bypass the page cache.
@@ -51,10 +54,19 @@ const (
 // errTruncating means that a table was truncated while its base backup was being made.
 var errTruncating = errors.New("the table is being truncated")
 
+// captureMode says what capture does besides pinning the SSTables.
+type captureMode uint8
+
+const (
+	asIs         captureMode = iota
+	flush                    // flush the table first
+	flushAndTake             // also, the caller uploads the result, so take must not return it
+)
+
 // capture pins the current SSTables of a table, and adds them to pending. It returns nil if the table is gone.
-func (u *uploader) capture(ctx context.Context, id schema.TableID, flush, take bool) (*pendingBase, error) {
+func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMode) (*pendingBase, error) {
 	s := u.state()
-	base, err := u.opts.Store.Base(ctx, id, flush)
+	base, err := u.opts.Store.Base(ctx, id, how != asIs)
 	if now := u.opts.Committed(); now.Schema.Table(id) == nil {
 		if err == nil {
 			base.Export.Close()
@@ -66,7 +78,7 @@ func (u *uploader) capture(ctx context.Context, id schema.TableID, flush, take b
 		base.Export.Close()
 		return nil, errTruncating
 	}
-	p := &pendingBase{export: base.Export, taken: take, left: base.Export.Size(),
+	p := &pendingBase{export: base.Export, captured: time.Now(), taken: how == flushAndTake, left: base.Export.Size(),
 		Base: chain.Base{Table: id, From: base.From, At: base.At, Second: base.Second, Truncated: s.TruncatedAt(id)}}
 	key := chain.KeyOf(SettingsOf(s).Recipients)
 	for _, f := range base.Export.Files {
@@ -119,9 +131,9 @@ func (u *uploader) captureChanged(ctx context.Context) {
 			u.release(func(p *pendingBase) bool { return !p.taken })
 		}
 		for _, id := range ids {
-			p, err := u.capture(ctx, id, false, false)
+			p, err := u.capture(ctx, id, asIs)
 			if w := u.connected(); p != nil && w != nil && p.From.Compare(w.Progress().Run) < 0 {
-				_, err = u.capture(ctx, id, true, false) // its memtable has writes from before a gap
+				_, err = u.capture(ctx, id, flush) // its memtable has writes from before a gap
 			}
 			if err != nil {
 				u.failed(ctx, err, id)
@@ -137,9 +149,18 @@ func (u *uploader) captureChanged(ctx context.Context) {
 	}
 }
 
+// checkSpace returns an error if the disk is nearly full. Compactions then need the space of the SSTables that they
+// replace, so none may stay pinned for long.
+func (u *uploader) checkSpace() error {
+	if free, reserve, err := u.opts.Store.Space(); err == nil && free < reserve {
+		return errors.New("the disk is nearly full; free some space")
+	}
+	return nil
+}
+
 // mustUnpin reports whether waiting base backups could harm the node.
 func (u *uploader) mustUnpin() bool {
-	if free, reserve, err := u.opts.Store.Space(); err == nil && free < reserve {
+	if u.checkSpace() != nil {
 		return true
 	}
 	u.mu.Lock()
@@ -198,7 +219,7 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			id = p.Table
 		} else {
 			id, due = due[0], due[1:]
-			p, err = u.capture(ctx, id, true, true)
+			p, err = u.capture(ctx, id, flushAndTake)
 		}
 		if p != nil {
 			// Do not let small tables wait for the upload of a large one.
@@ -251,8 +272,7 @@ func (u *uploader) backsOff(id schema.TableID) bool {
 
 // putBack keeps a base backup whose upload has failed for a few more attempts, if the bucket was the cause.
 func (u *uploader) putBack(p *pendingBase, err error) {
-	now, _ := u.opts.Clock.Second()
-	keep := isBucketFailure(err) && seconds(now-p.Second) < pinnedMax
+	keep := isBucketFailure(err) && time.Since(p.captured) < pinnedMax
 	u.release(func(other *pendingBase) bool {
 		if other == p {
 			p.taken = false
@@ -277,8 +297,8 @@ func (u *uploader) due(w *chain.Writer, s *meta.State) (out []schema.TableID) {
 		base := w.Base(t.ID)
 		if base == nil || base.Truncated < s.TruncatedAt(t.ID) || now-base.Second >= settings.BaseSeconds ||
 			base.Second < cursor.Requested && cursor.Requested <= now ||
-			len(base.Files) > 0 && base.Files[0].Key != key ||
-			u.logged[t.ID] > max(logBytesMin, base.Size()) { // replaying would take longer than downloading
+			!base.EncryptedWith(key) ||
+			u.logged[t.ID] > max(logBytesMin, base.Bytes()) { // replaying would take longer than downloading
 			out = append(out, t.ID)
 		}
 	}
@@ -309,7 +329,7 @@ func (u *uploader) uploadFile(ctx context.Context, w *chain.Writer, p *pendingBa
 	if f.Key != chain.KeyOf(settings.Recipients) {
 		return errors.New("the encryption keys have changed")
 	}
-	rest := chain.Base{Files: p.Files[i:]}.Size()
+	rest := chain.TotalSize(p.Files[i:])
 	progress := func(done int64) {
 		u.mu.Lock()
 		defer u.mu.Unlock()
@@ -320,7 +340,13 @@ func (u *uploader) uploadFile(ctx context.Context, w *chain.Writer, p *pendingBa
 		if err := p.export.Check(local); err != nil {
 			return err
 		}
-		r := &throttledReader{ctx: ctx, r: io.NewSectionReader(local, 0, f.Size), progress: progress, u: u}
+		r := &throttledReader{
+			ctx:      ctx,
+			r:        io.NewSectionReader(local, 0, f.Size),
+			progress: progress,
+			u:        u,
+			pinned:   p.captured,
+		}
 		if err := w.PutFile(ctx, f, bufio.NewReaderSize(r, uploadReadBytes), to); err != nil {
 			return err
 		}
@@ -334,6 +360,7 @@ type throttledReader struct {
 	ctx      context.Context
 	r        io.Reader
 	u        *uploader
+	pinned   time.Time // since when its base backup holds SSTables
 	done     int64
 	progress func(done int64)
 }
@@ -342,6 +369,10 @@ func (t *throttledReader) Read(b []byte) (int, error) {
 	n, err := t.r.Read(b[:min(len(b), uploadReadBytes)])
 	t.done += int64(n)
 	t.progress(t.done)
+	// A short upload goes on even then, because a node in trouble needs its backup most.
+	if time.Since(t.pinned) > pinnedMin {
+		err = cmp.Or(t.u.checkSpace(), err)
+	}
 	if limit := SettingsOf(t.u.state()).BytesPerSecond; limit > 0 {
 		t.u.limiter.SetLimit(rate.Limit(limit))
 		err = cmp.Or(t.u.limiter.WaitN(t.ctx, n), err)
@@ -397,7 +428,7 @@ func (u *uploader) prune(ctx context.Context, horizon int64) (chain.Pruned, erro
 		pending = append(pending, p.Base)
 	}
 	u.mu.Unlock()
-	return w.Prune(ctx, horizon, pending, true)
+	return w.Prune(ctx, horizon, pending)
 }
 
 // status describes this node's uploads.

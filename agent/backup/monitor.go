@@ -59,7 +59,6 @@ func (b *Backup) check(ctx context.Context, settings report.BackupSettings) *rep
 	case settings.Enabled && h.Checked.Unix()-newest > lagMax(settings):
 		h.Problem = cmp.Or(held, "the nodes have stopped archiving their commit logs")
 	}
-	b.monitor.health.Store(h)
 	return h
 }
 
@@ -86,7 +85,7 @@ func (b *Backup) newest(ctx context.Context, settings report.BackupSettings) (in
 	if err := m.catalog.Refresh(ctx); err != nil {
 		return 0, "", err
 	}
-	return m.catalog.Newest(ctx, chain.Query{Datacenters: settings.Datacenters})
+	return m.catalog.Newest(ctx, chain.Query{})
 }
 
 // announce is the leader's periodic check. Every node learns the result, for ctl status and the metrics.
@@ -96,15 +95,19 @@ func (b *Backup) announce(ctx context.Context, s *meta.State) error {
 		return nil
 	}
 	b.monitor.announced = time.Now()
-	h := b.check(ctx, settings)
+	b.publishHealth(ctx, b.check(ctx, settings))
+	return nil
+}
+
+// publishHealth sends the result of a check to all members.
+func (b *Backup) publishHealth(ctx context.Context, h *report.BackupHealth) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	// A node that misses the result keeps an older one, which makes the backup look worse and never better.
-	b.each(ctx, s.Nodes, func(ctx context.Context, _ int, n operation.Node) error {
+	b.each(ctx, b.opts.States.State().Nodes, func(ctx context.Context, _ int, n operation.Node) error {
 		_, err := operation.BackupAnnounce.Ask(ctx, n, *h)
 		return err
 	}, skipDown)
-	return nil
 }
 
 // Health returns the newest check of the backup that this node knows of. It returns nil if backup is not enabled.
@@ -160,7 +163,7 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 	if err != nil {
 		return 0, sum, err
 	}
-	newest, _, err := catalog.Newest(ctx, chain.Query{Datacenters: settings.Datacenters})
+	newest, _, err := catalog.Newest(ctx, chain.Query{})
 	if err != nil || newest == 0 {
 		return 0, sum, err
 	}

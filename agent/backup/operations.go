@@ -174,6 +174,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 		if done {
 			h := b.check(ctx, settings)
 			if h.Restorable != nil && h.Restorable.Unix() > newestBase {
+				b.publishHealth(ctx, h)
 				p.SetSummary("restorable to " + chain.FormatTime(h.Restorable.Unix()))
 				return nil
 			}
@@ -235,9 +236,6 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	url, catalog, err := b.read(ctx, r.From)
 	if err != nil {
 		return out, err
-	}
-	if r.From == "" && len(r.Datacenters) == 0 {
-		r.Datacenters = SettingsOf(b.opts.States.State()).Datacenters
 	}
 	out = report.BackupList{URL: url, Cluster: catalog.Cluster.Name, Windows: []report.BackupWindow{},
 		Dropped: []report.BackupDrop{}, Nodes: []report.BackupChain{}}

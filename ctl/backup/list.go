@@ -42,7 +42,7 @@ ctl restore KEYSPACE.TABLE --to latest works at once.`,
 	}
 	cmd.Flags().StringVar(&request.From, "from", "", "List the backup at this `URL` instead of the cluster's own")
 	cmd.Flags().StringSliceVar(&request.Datacenters, "datacenters", nil,
-		"The `names` of the datacenters that were backed up, if not all")
+		"Require only the datacenters with these `names` to be backed up, as when another was down")
 	return cmd
 }
 

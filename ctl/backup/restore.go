@@ -49,7 +49,7 @@ status, watch or abort, put -- before its name.`,
 		"Restore under this `name`: TABLE or KEYSPACE.TABLE, or KEYSPACE for a keyspace")
 	f.StringVar(&r.request.From, "from", "", "Restore from the backup at this `URL` instead of the cluster's own")
 	f.StringSliceVar(&r.request.Datacenters, "datacenters", nil,
-		"The `names` of the datacenters that were backed up, if not all")
+		"Require only the datacenters with these `names` to be backed up, as when another was down")
 	f.BoolVar(&r.request.Roles, "roles", false, "Also restore roles and their permissions, except your own role")
 	f.BoolVar(&r.dryRun, "dry-run", false, "Only print the plan")
 	f.BoolVar(&r.yes, "yes", false, "Do not ask for confirmation")

@@ -2,7 +2,9 @@ package bucket
 
 import (
 	"bytes"
+	"context"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -224,4 +226,23 @@ func TestDirRemovesStaleFiles(t *testing.T) {
 			t.Errorf("%s is not private: %v, %v", name, info, err)
 		}
 	}
+}
+
+// A broken connection often reports an error that wraps io.EOF. That says nothing about the object.
+func TestBrokenDownloadIsNotCorruption(t *testing.T) {
+	broken := io.MultiReader(strings.NewReader("some content"), iotest.ErrReader(fmt.Errorf("get: %w", io.EOF)))
+	r, err := Checked(fixedReader{r: broken}).Get(t.Context(), "a")
+	must(t, err)
+	if _, err := io.ReadAll(r); err == nil || errors.Is(err, ErrCorrupt) {
+		t.Errorf("got %v", err)
+	}
+}
+
+type fixedReader struct {
+	Bucket
+	r io.Reader
+}
+
+func (f fixedReader) Get(context.Context, string) (io.ReadCloser, error) {
+	return io.NopCloser(f.r), nil
 }

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"hash"
 	"io"
@@ -74,7 +73,7 @@ func (v *verifier) Read(p []byte) (int, error) {
 		return 0, v.err
 	}
 	rest, err := v.in.Peek(ChecksumBytes + 1)
-	if errors.Is(err, io.EOF) && !bytes.Equal(rest, v.sum.Sum(nil)) {
+	if err == io.EOF && !bytes.Equal(rest, v.sum.Sum(nil)) { //nolint:errorlint // a wrapped io.EOF is a network failure
 		err = fmt.Errorf("read %s: %w: its checksum does not match", v.name, ErrCorrupt)
 	}
 	if v.err = err; err != nil {

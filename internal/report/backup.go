@@ -112,7 +112,7 @@ type BackupListRequest struct {
 	// Keyspace and Table limit the windows and the dropped tables.
 	Keyspace string `json:"keyspace,omitempty"`
 	Table    string `json:"table,omitempty"`
-	// Datacenters are those that were backed up. For the cluster's own backup, empty means the current setting.
+	// Datacenters must have a majority of backed-up replicas. Empty means those that were backed up at the time.
 	Datacenters []string `json:"datacenters,omitempty"`
 }
 

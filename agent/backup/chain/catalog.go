@@ -131,7 +131,7 @@ func (c *Catalog) layout(ctx context.Context, content meta.Epoch) (l *layout, er
 	if l = c.layouts[content]; l != nil {
 		return l, nil
 	}
-	for _, name := range c.stateNames(func(e entry) bool { return e.content == content }) {
+	for _, name := range c.stateNames(content) {
 		if l, err = readLayout(ctx, c.bucket, name); !IsLost(err) {
 			break
 		}
@@ -145,11 +145,14 @@ func (c *Catalog) layout(ctx context.Context, content meta.Epoch) (l *layout, er
 	return l, err
 }
 
-// stateNames returns the names of the metadata entries that match, at most one of each chain.
-func (c *Catalog) stateNames(match func(entry) bool) (out []string) {
+// stateNames returns the name of each chain's newest metadata entry with a content epoch. Pruning deletes it last.
+func (c *Catalog) stateNames(content meta.Epoch) (out []string) {
 	for _, one := range c.chains {
-		if i := slices.IndexFunc(one.states, match); i >= 0 {
-			out = append(out, sequencePrefix(one.host)+one.states[i].name())
+		for _, s := range slices.Backward(one.states) {
+			if s.content == content {
+				out = append(out, sequencePrefix(one.host)+s.name())
+				break
+			}
 		}
 	}
 	return out

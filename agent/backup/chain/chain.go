@@ -28,14 +28,24 @@ type Base struct {
 	Second   int64
 	// Truncated is the epoch of the last TRUNCATE of the table that the node had carried out, or 0.
 	Truncated meta.Epoch
-	Files     []File
+	// Files is nil in a base backup that was read from a chain, to save memory; see chain.files.
+	Files []File
 
-	number uint64 // of its manifest
+	manifest *entry // the one that holds it
+	index    int    // in the manifest's Bases
+	bytes    int64  // of its files
+	key      string // of its files
 }
 
-// Size returns the bytes of its files, before encryption.
-func (b Base) Size() (n int64) {
-	for _, f := range b.Files {
+// Bytes returns the size of the files of a base backup from Writer.Base, before encryption.
+func (b *Base) Bytes() int64 { return b.bytes }
+
+// EncryptedWith reports whether the files of a base backup from Writer.Base have the given File.Key.
+func (b *Base) EncryptedWith(key string) bool { return b.bytes == 0 || b.key == key }
+
+// TotalSize returns the bytes of some files, before encryption.
+func TotalSize(files []File) (n int64) {
+	for _, f := range files {
 		n += f.Size
 	}
 	return n
@@ -94,13 +104,15 @@ func (r *run) holds(p commitlog.Position, second int64) bool {
 	return r.after.Compare(p) <= 0 && p.Compare(r.end) <= 0 && second >= r.start
 }
 
-// chain summarizes one node's sequence. Its size does not depend on the number of chunks.
+// chain summarizes one node's sequence. Its size does not depend on the number of chunks or SSTables.
 type chain struct {
 	host   helenus.HostID
 	runs   []run   // in the order of the sequence
 	states []entry // likewise
 	bases  map[schema.TableID][]Base
 	breaks map[schema.TableID][]Break
+	// accept, if set, sees each base backup with its files, and reports whether to add it.
+	accept func(*Base) bool
 
 	last     uint64   // the highest number so far
 	lastSeen []string // the names with that number; see add
@@ -170,14 +182,45 @@ func (c *chain) add(e entry, m *manifest) {
 	case stateEntry:
 		c.states = append(c.states, e)
 	case manifestEntry:
-		for _, b := range m.Bases {
-			b.number = e.number
+		for i, b := range m.Bases {
+			if c.accept != nil && !c.accept(&b) {
+				continue
+			}
+			if len(b.Files) > 0 {
+				b.key = b.Files[0].Key
+			}
+			b.manifest, b.index, b.bytes, b.Files = &e, i, TotalSize(b.Files), nil
 			c.bases[b.Table] = append(c.bases[b.Table], b)
 		}
 		for _, x := range m.Breaks {
 			c.breaks[x.Table] = append(c.breaks[x.Table], x)
 		}
 	}
+}
+
+// files reads the files of some base backups from their manifests. The result is parallel to bases.
+func (c *chain) files(ctx context.Context, b bucket.Bucket, bases []*Base) ([][]File, error) {
+	out, done := make([][]File, len(bases)), map[*entry]bool{}
+	for _, first := range bases {
+		if done[first.manifest] || first.bytes == 0 {
+			continue
+		}
+		done[first.manifest] = true
+		var m manifest
+		name := sequencePrefix(c.host) + first.manifest.name()
+		if err := read(ctx, b, name, func(r io.Reader) error { return decodeAll(r, &m) }); err != nil {
+			return nil, err
+		}
+		for i, base := range bases {
+			if base.manifest != first.manifest {
+				continue
+			} else if base.index >= len(m.Bases) {
+				return nil, fmt.Errorf("%s has been replaced: %w", name, bucket.ErrCorrupt)
+			}
+			out[i] = m.Bases[base.index].Files
+		}
+	}
+	return out, nil
 }
 
 func (c *chain) addChunk(e entry) {
@@ -213,14 +256,27 @@ type moment struct {
 }
 
 // at returns the chain as of a time, ignoring metadata after epochMax. It reports false if the archive does not reach
-// that time. Runs overlap in time only if a clock was wrong; the later one then counts.
+// that time.
 func (c *chain) at(time int64, epochMax meta.Epoch) (moment, bool) {
 	for i := len(c.runs) - 1; i >= 0; i-- {
-		if r := &c.runs[i]; r.start < time && time <= r.seal {
+		if r := &c.runs[i]; r.start < time && time <= r.seal && !c.misdated(i) {
 			return c.in(r, time, epochMax)
 		}
 	}
 	return moment{}, false
+}
+
+// misdated reports whether run i was made under a wrong clock. If a later run starts at an earlier time, one of the two
+// was. The last run counts as right, and otherwise the longer one.
+func (c *chain) misdated(i int) bool {
+	r := &c.runs[i]
+	for j := i + 1; j < len(c.runs); j++ {
+		later := &c.runs[j]
+		if later.start < r.start && (j == len(c.runs)-1 || later.seal-later.start > r.seal-r.start) {
+			return true
+		}
+	}
+	return false
 }
 
 func (c *chain) in(r *run, time int64, epochMax meta.Epoch) (moment, bool) {
@@ -273,7 +329,7 @@ func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) 
 	}
 	defer r.Close()
 	err = fn(r)
-	// The checksum is at the end. If the content made no sense, it tells whether the object is corrupt.
+	// The checksum is at the end. If the content made no sense, it shows whether the object is corrupt.
 	if _, rest := io.Copy(io.Discard, r); rest != nil && (err == nil || IsLost(rest)) {
 		err = rest
 	}

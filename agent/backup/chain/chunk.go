@@ -148,7 +148,7 @@ func readChunk(r io.Reader, before int64, fn func(commitlog.Position, []byte) er
 	var u unpacker
 	for r = bufio.NewReaderSize(r, 64<<10); ; {
 		block, err := u.next(r)
-		if errors.Is(err, io.EOF) {
+		if err == io.EOF { //nolint:errorlint // a wrapped io.EOF is a network failure
 			return nil
 		} else if err != nil {
 			return err

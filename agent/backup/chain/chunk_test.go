@@ -36,7 +36,8 @@ func TestChunks(t *testing.T) {
 		payload := make([]byte, 1<<20)
 		_, _ = random.Read(payload)
 		log = append(log, commitlog.Archived{Kind: commitlog.Mark, Second: 100 + second},
-			commitlog.Archived{Kind: commitlog.Mutation, Payload: payload}, commitlog.Archived{Kind: commitlog.Mutation})
+			commitlog.Archived{Kind: commitlog.Mutation, Payload: payload},
+			commitlog.Archived{Kind: commitlog.Mutation})
 	}
 	for i := range log {
 		log[i].Pos = position(i + 1)
@@ -106,4 +107,25 @@ func FuzzDecode(f *testing.F) {
 		_, _ = decodeLayout(b)
 		_, _ = decodeNote(b)
 	})
+}
+
+// TestRunsUnderWrongClocks checks which run pruning keeps after the clocks were ahead or behind for a while.
+func TestRunsUnderWrongClocks(t *testing.T) {
+	good, ahead, behind, later := run{start: 1000, seal: 2000}, run{start: 9000, seal: 9060}, run{start: 10, seal: 70},
+		run{start: 2060, seal: 4000}
+	for _, c := range []struct {
+		runs    []run
+		horizon int64
+		want    int // the index of the oldest run to keep
+	}{
+		{[]run{good, ahead, later}, 1500, 0},
+		{[]run{good, ahead, later}, 3000, 2},
+		{[]run{good, behind}, 5, 0},
+		{[]run{good, behind, later}, 1500, 0},
+	} {
+		one := chain{runs: c.runs}
+		if got := one.runAt(c.horizon); got != &c.runs[c.want] {
+			t.Errorf("with %v and the horizon %d, pruning keeps %v", c.runs, c.horizon, got)
+		}
+	}
 }

@@ -23,7 +23,8 @@ type Query struct {
 	// restored. For a table or keyspace that was dropped, that is the time of the DROP.
 	Time            int64
 	Keyspace, Table string // empty selects all
-	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means all.
+	// Datacenters limits the datacenters that must have a majority of backed-up replicas. Empty means those that were
+	// backed up at the time.
 	Datacenters []string
 }
 
@@ -37,10 +38,6 @@ func (q Query) foundIn(l *layout) bool {
 }
 
 func (q Query) target() string { return strings.TrimSuffix(q.Keyspace+"."+q.Table, ".") }
-
-func (q Query) includes(dc helenus.Datacenter) bool {
-	return len(q.Datacenters) == 0 || slices.Contains(q.Datacenters, string(dc))
-}
 
 // noEpochMax ignores no metadata.
 const noEpochMax = meta.Epoch(math.MaxUint64)
@@ -140,6 +137,11 @@ func (x *cut) shortfall(q Query) string {
 	if !q.foundIn(x.layout) {
 		return fmt.Sprintf("the backup has no table in %s at that time", q.target())
 	}
+	for _, dc := range q.Datacenters {
+		if !slices.ContainsFunc(x.layout.Nodes, func(n layoutNode) bool { return string(n.Datacenter) == dc }) {
+			return fmt.Sprintf("the cluster had no datacenter %q", dc)
+		}
+	}
 	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
 	checked, covers, signature := map[string]bool{}, make([]*cover, len(x.sources)), []byte(nil)
 	for i := range x.layout.Tables {
@@ -180,7 +182,7 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 			return dc
 		}
 		for _, n := range r.Replicas {
-			if p.PerDatacenter && !q.includes(group(n)) {
+			if p.PerDatacenter && !x.layout.includes(q, group(n)) {
 				continue
 			}
 			if surplus[group(n)]--; covers[n].knows(r.Range) {
@@ -221,7 +223,7 @@ func (c *Catalog) boundaries() (out []int64) {
 	return slices.Compact(out)
 }
 
-// appendBoundaries leaves out the metadata and base backups that change no coverage, which are nearly all.
+// appendBoundaries leaves out the metadata and base backups that change no coverage, which are most.
 func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
 	var content meta.Epoch
 	for _, s := range c.states {
@@ -237,13 +239,13 @@ func (c *chain) appendBoundaries(out []int64, r *run) []int64 {
 		}
 	}
 	for table, bases := range c.bases {
-		for _, b := range bases {
-			if !r.holds(b.From, b.Second) {
-				continue
-			}
-			m := moment{chain: c, run: r, time: b.Second}
-			if old := m.base(table); old == nil || old.Truncated != b.Truncated || m.broken(old) != nil {
-				out = append(out, b.Second)
+		var old *Base
+		for i := range bases {
+			if b := &bases[i]; r.holds(b.From, b.Second) {
+				if old == nil || old.Truncated != b.Truncated || old.Second > b.Second || c.breaks[table] != nil {
+					out = append(out, b.Second)
+				}
+				old = b
 			}
 		}
 	}
@@ -274,38 +276,41 @@ func (c *Catalog) Windows(ctx context.Context, q Query) (out []Window, err error
 // Newest returns the newest time at which everything that q selects can be restored, or 0 if there is none. It ignores
 // q.Time. held says why a later time cannot be restored although some node has archived it; it may be "".
 func (c *Catalog) Newest(ctx context.Context, q Query) (time int64, held string, err error) {
-	x, held, err := c.newest(ctx, q)
-	if x == nil {
-		return 0, held, err
+	n, err := c.newest(ctx, q)
+	if n.cut != nil {
+		time = n.time
 	}
-	return x.time, held, nil
+	return time, n.held, err
 }
 
-func (c *Catalog) newest(ctx context.Context, q Query) (_ *cut, held string, _ error) {
-	// A clock that was ahead for a while leaves a run in the future. The newest entries say what time it really is.
-	var now int64
-	for _, one := range c.chains {
-		if r := one.lastRun(); r != nil {
-			now = max(now, r.seal)
-		}
-	}
+// newestCut is the newest cut that can be restored.
+type newestCut struct {
+	*cut        // nil if there is none
+	held string // why the second after it cannot be restored, although some node has archived it
+	// reach is the newest time that any node has archived and at which the selected tables existed.
+	reach int64
+}
+
+func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 	for _, time := range slices.Backward(c.boundaries()) {
-		if time > now {
-			continue
-		}
 		x, err := c.cut(ctx, time, noEpochMax)
 		if err != nil && !IsLost(err) {
-			return nil, "", err
+			return n, err
+		} else if x == nil {
+			continue
+		}
+		if q.foundIn(x.layout) {
+			n.reach = max(n.reach, time)
 		}
 		why := x.shortfall(q)
 		if why == "" {
-			return x, held, nil
+			n.cut = x
+			return n, nil
 		}
-		if x != nil { // keep the earliest reason, which is the one that holds the restore window back
-			held = why
-		}
+		n.held = why
 	}
-	return nil, cmp.Or(held, "no node has archived its commit log yet"), nil
+	n.held = cmp.Or(n.held, "no node has archived its commit log yet")
+	return n, nil
 }
 
 // Drop says when a table was dropped.

@@ -54,7 +54,7 @@ type entry struct {
 	// uses only start, for the second in which the node applied it.
 	start, seal int64
 
-	epoch, content meta.Epoch // of a metadata entry: State.Epoch and State.ContentEpoch
+	epoch, content meta.Epoch // of a metadata entry; see Metadata
 	hash           uint64     // of a manifest's content, so that different manifests never share a name
 }
 

@@ -30,6 +30,24 @@ type layout struct {
 	Tables     []layoutTable
 	// Paxos and Batches are the system tables that can hold the only copy of an acknowledged write.
 	Paxos, Batches schema.TableID
+	Settings       Settings
+}
+
+// Settings are those settings of the backup that a restore must know.
+type Settings struct {
+	Changed     meta.Epoch // when the backup's settings last changed
+	Datacenters []string   // those that are backed up; empty means all
+	// LagMax is how many seconds one node's archive may be behind another's without anything being wrong.
+	LagMax int64
+}
+
+// includes reports whether a restore needs a majority of the replicas in a datacenter.
+func (l *layout) includes(q Query, dc helenus.Datacenter) bool {
+	names := q.Datacenters
+	if len(names) == 0 {
+		names = l.Settings.Datacenters
+	}
+	return len(names) == 0 || slices.Contains(names, string(dc))
 }
 
 type layoutNode struct {
@@ -74,8 +92,9 @@ func Tables(s *meta.State) (out []*schema.Table) {
 	return out
 }
 
-func layoutOf(s *meta.State) *layout {
-	l := &layout{Paxos: s.Schema.Find("system", "paxos").ID, Batches: s.Schema.Find("system", "batches").ID}
+func layoutOf(s *meta.State, settings Settings) *layout {
+	l := &layout{Settings: settings,
+		Paxos: s.Schema.Find("system", "paxos").ID, Batches: s.Schema.Find("system", "batches").ID}
 	nodes := map[helenus.HostID]uint16{}
 	for i, n := range s.Nodes {
 		nodes[n.HostID] = uint16(i)
@@ -151,8 +170,9 @@ type Note struct {
 
 // Metadata is the cluster metadata as a node notes it, just before it starts to serve requests of that epoch.
 type Metadata struct {
-	Epoch, Content meta.Epoch
-	Layout, State  []byte // compressed
+	Epoch         meta.Epoch
+	Content       meta.Epoch // of the last change that can have altered the layout
+	Layout, State []byte     // compressed
 	// Emptied are the tables that this epoch has created or truncated. The note is an empty base backup of each. Only
 	// Table and Truncated are set.
 	Emptied []Base
@@ -161,11 +181,11 @@ type Metadata struct {
 // NoteMetadata returns the note for a State. before is the State that the node used until now; it is nil if the node
 // has just started. filled are tables that have gained rows since the store applied s. The result leaves out the
 // cluster's keys and its jobs.
-func NoteMetadata(before, s *meta.State, filled []schema.TableID) []byte {
+func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.TableID) []byte {
 	stored := *s
 	stored.Jobs, stored.Security, stored.PagingKey = nil, nil, meta.PagingKey{}
-	m := &Metadata{Epoch: s.Epoch, Content: s.ContentEpoch,
-		Layout: pack(nil, codec.Append(nil, layoutOf(s))), State: pack(nil, meta.EncodeState(nil, &stored))}
+	m := &Metadata{Epoch: s.Epoch, Content: max(s.ContentEpoch, settings.Changed),
+		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
 		truncated := s.TruncatedAt(t.ID)
 		if before != nil && !slices.Contains(filled, t.ID) &&

@@ -120,8 +120,11 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 		return nil, err
 	}
 	plan := &Plan{Point: Point{Time: x.time, Epoch: x.state.epoch, EpochMax: x.epochMax, Query: q}}
-	states := c.stateNames(func(e entry) bool { return e.epoch == x.state.epoch })
-	plan.Point.States = states[:min(len(states), 3)]
+	for _, one := range c.chains { // name the copies that pruning keeps for this time
+		if m, ok := one.at(x.time, x.epochMax); ok && m.state.epoch == x.state.epoch && len(plan.Point.States) < 3 {
+			plan.Point.States = append(plan.Point.States, sequencePrefix(one.host)+m.state.name())
+		}
+	}
 	for n, s := range x.sources {
 		part, err := x.part(ctx, c.bucket, q, n)
 		if err == nil && part != nil {
@@ -157,7 +160,7 @@ func (x *cut) describe(q Query, plan *Plan) {
 			seen[t.Placement] = false
 			for _, r := range x.layout.Placements[t.Placement].Ranges {
 				for _, n := range r.Replicas {
-					if node := x.layout.Nodes[n]; q.includes(node.Datacenter) {
+					if node := x.layout.Nodes[n]; x.layout.includes(q, node.Datacenter) {
 						seen[t.Placement], absent[node.Host] = true, x.sources[n] == nil
 					}
 				}
@@ -206,7 +209,7 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 }
 
 func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
-	x, why, err := c.newest(ctx, q)
+	n, err := c.newest(ctx, q)
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +220,7 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		return nil, err
 	}
 	for _, d := range slices.Backward(drops) {
-		if q.Keyspace == "" || x != nil && x.time > d.Time {
+		if q.Keyspace == "" || n.cut != nil && n.time > d.Time {
 			break
 		}
 		if !q.selects(layoutTable{Table: d.Table}) {
@@ -230,10 +233,14 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 			return last, nil
 		}
 	}
-	if x == nil {
-		return nil, &UnrestorableError{Cause: why}
+	switch {
+	case n.cut == nil:
+		return nil, &UnrestorableError{Cause: n.held}
+	case n.reach-n.time > n.layout.Settings.LagMax:
+		// One keyspace that has lost a node must not take all others back by days, unless the operator asks for it.
+		return nil, &UnrestorableError{Time: n.reach, Cause: n.held, Before: n.time}
 	}
-	return x, nil
+	return n.cut, nil
 }
 
 // part returns what node n of the layout contributes, or nil if its archive does not reach the time. A node that has
@@ -243,7 +250,11 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 	if s == nil {
 		return nil, nil
 	}
-	whole := func(base *Base) TablePart { return TablePart{ID: base.Table, Files: base.Files, From: base.From} }
+	var bases []*Base // parallel to the TableParts, in the order in which they are made
+	whole := func(base *Base) TablePart {
+		bases = append(bases, base)
+		return TablePart{ID: base.Table, From: base.From}
+	}
 	p := &Part{
 		Host:    s.host,
 		Epoch:   s.state.epoch,
@@ -261,29 +272,43 @@ func (x *cut) part(ctx context.Context, b bucket.Bucket, q Query, n int) (*Part,
 	for i := range x.layout.Tables {
 		t := &x.layout.Tables[i]
 		if v := s.cover(t, x.layout); q.selects(*t) && v != nil && v.base != nil {
-			one := whole(v.base)
-			one.Ranges = token.Normalize(slices.DeleteFunc(slices.Clone(owned[t.Placement]),
-				func(r token.Range) bool { return !v.knows(r) }))
-			if len(one.Ranges) > 0 {
+			ranges := slices.DeleteFunc(slices.Clone(owned[t.Placement]),
+				func(r token.Range) bool { return !v.knows(r) })
+			if len(ranges) > 0 {
+				one := whole(v.base)
+				one.Ranges = token.Normalize(ranges)
 				p.Tables = append(p.Tables, one)
 			}
 		}
 	}
-	from := slices.MinFunc(p.all(), func(a, b TablePart) int { return a.From.Compare(b.From) }).From
+	files, err := s.files(ctx, b, bases)
+	if err != nil {
+		return nil, err
+	}
+	p.Paxos.Files, p.Batches.Files = files[0], files[1]
+	for i := range p.Tables {
+		p.Tables[i].Files = files[2+i]
+	}
+	p.Chunks, err = s.chunks(ctx, b, slices.MinFunc(bases, func(a, b *Base) int { return a.From.Compare(b.From) }).From)
+	return p, err
+}
+
+// chunks returns the chunks with the log after a position and before the moment.
+func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Position) (out []Chunk, _ error) {
 	reached, seal := from, int64(0)
-	err := s.list(ctx, b, s.run.first, s.run.last, func(e entry) error {
-		if e.kind == chunkEntry && e.start < x.time && e.after.Compare(reached) <= 0 {
+	err := m.list(ctx, b, m.run.first, m.run.last, func(e entry) error {
+		if e.kind == chunkEntry && e.start < m.time && e.after.Compare(reached) <= 0 {
 			if seal = max(seal, e.seal); e.end.Compare(reached) > 0 {
-				p.Chunks, reached = append(p.Chunks, Chunk{e.name(), e.size}), e.end
+				out, reached = append(out, Chunk{e.name(), e.size}), e.end
 			}
 		}
 		return nil
 	})
-	if err == nil && seal < x.time {
-		err = fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(s.host), reached,
+	if err == nil && seal < m.time {
+		err = fmt.Errorf("the commit log archive in %s after position %s: %w", sequencePrefix(m.host), reached,
 			bucket.ErrNotFound)
 	}
-	return p, err
+	return out, err
 }
 
 // checkFiles returns an error that wraps bucket.ErrNotFound if an SSTable of a part is missing.

@@ -25,28 +25,31 @@ type Summary struct {
 
 // Summarize lists the objects of one of the Hosts, and finds the missing ones.
 func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID) (*Summary, error) {
-	one := c.chain(host)
-	s := &Summary{Host: host, Problems: slices.Clone(one.lost)}
-	if r := one.lastRun(); r != nil {
-		s.Archived = r.seal
-	}
+	// Manifests that are newer than Refresh are ignored, because this listing could miss their files.
 	stored, err := listFiles(ctx, c.bucket, host)
 	if err != nil {
 		return nil, err
 	}
+	s, one := &Summary{Host: host}, newChain(host)
+	one.accept = func(b *Base) bool {
+		s.NewestBase = max(s.NewestBase, b.Second)
+		for _, f := range b.Files {
+			if _, ok := stored[f.name()]; !ok {
+				s.Problems = append(s.Problems, fmt.Sprintf("object %s%s is missing", filesPrefix(host), f.name()))
+			}
+		}
+		return false
+	}
+	if err := one.refresh(ctx, c.bucket, c.chain(host).last); err != nil {
+		return nil, err
+	}
+	if r := one.lastRun(); r != nil {
+		s.Archived = r.seal
+	}
 	for name, size := range stored {
 		s.Objects = append(s.Objects, bucket.Object{Name: filesPrefix(host) + name, Size: size})
 	}
-	for _, bases := range one.bases {
-		for _, b := range bases {
-			s.NewestBase = max(s.NewestBase, b.Second)
-			for _, f := range b.Files {
-				if _, ok := stored[f.name()]; !ok {
-					s.Problems = append(s.Problems, fmt.Sprintf("object %s%s is missing", filesPrefix(host), f.name()))
-				}
-			}
-		}
-	}
+	s.Problems = append(s.Problems, one.lost...)
 	slices.Sort(s.Problems)
 	s.Problems = slices.Compact(s.Problems)
 	slices.SortFunc(s.Objects, func(a, b bucket.Object) int { return strings.Compare(a.Name, b.Name) })

@@ -2,12 +2,10 @@ package chain
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"errors"
 	"hash/fnv"
 	"io"
-	"maps"
 	"math"
 	"slices"
 	"sync"
@@ -25,8 +23,10 @@ import (
 // It is safe for concurrent use, with two exceptions: one goroutine calls NewBatch and Append, and one calls PutFile,
 // AppendBases and Prune. The second rule keeps Prune from deleting a file that a base backup is about to name.
 type Writer struct {
-	bucket bucket.Bucket
-	stored map[string]int64 // the SSTable objects in the bucket; see listFiles
+	bucket   bucket.Bucket
+	host     helenus.HostID
+	departed bool             // the node has left the cluster
+	stored   map[string]int64 // the SSTable objects in the bucket; see listFiles
 
 	appending lock.Mutex // held while entries are uploaded, so that they arrive in the order of their numbers
 	outbox    []upload   // guarded by appending
@@ -45,7 +45,7 @@ type upload struct {
 
 // NewWriter reads a node's chain in order to continue it.
 func (c *Catalog) NewWriter(ctx context.Context, host helenus.HostID) (_ *Writer, err error) {
-	w := &Writer{bucket: c.bucket, chain: newChain(host)}
+	w := &Writer{bucket: c.bucket, host: host, chain: newChain(host)}
 	if err = w.chain.refresh(ctx, c.bucket, math.MaxUint64); err == nil {
 		w.stored, err = listFiles(ctx, c.bucket, host)
 	}
@@ -135,7 +135,7 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	}
 	for len(w.outbox) > 0 {
 		u := &w.outbox[0]
-		err := w.bucket.Put(ctx, sequencePrefix(w.chain.host)+u.name(), bytes.NewReader(u.content))
+		err := w.bucket.Put(ctx, sequencePrefix(w.host)+u.name(), bytes.NewReader(u.content))
 		if err != nil && !errors.Is(err, bucket.ErrExists) { // the same name means the same content
 			return err
 		}
@@ -161,7 +161,7 @@ func (w *Writer) PutFile(ctx context.Context, f File, content io.Reader, to buck
 		defer close(done)
 		sealed.CloseWithError(encryptTo(sealed, content, to))
 	}()
-	err := w.bucket.Put(ctx, filesPrefix(w.chain.host)+f.name(), r)
+	err := w.bucket.Put(ctx, filesPrefix(w.host)+f.name(), r)
 	r.Close()
 	<-done // the caller may close content next
 	if err != nil && !errors.Is(err, bucket.ErrExists) {
@@ -210,147 +210,4 @@ func (w *Writer) Base(table schema.TableID) *Base {
 	}
 	out := *b
 	return &out
-}
-
-// Pruned counts deleted objects.
-type Pruned struct{ Objects, Bytes int64 }
-
-// Prune deletes what no restore to horizon or a later time needs. It first deletes the start of the sequence, oldest
-// first, and then the SSTables that no remaining manifest names, so an interruption leaves a consistent chain. pending
-// are base backups that are not in a manifest yet. A chain that ends before horizon is deleted whole, unless its node
-// is still a member and may continue it.
-func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base, member bool) (sum Pruned, err error) {
-	// Work on a fresh listing. It also reveals objects that somebody else has deleted, so that they are replaced.
-	old := newChain(w.chain.host)
-	if err := old.refresh(ctx, w.bucket, math.MaxUint64); err != nil {
-		return sum, err
-	}
-	keep, err := old.firstNeeded(ctx, w.bucket, horizon, pending, member)
-	if err == nil && keep > 1 {
-		err = old.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
-			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+e.size
-			return w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name())
-		})
-	}
-	if err != nil {
-		return sum, err
-	}
-	named, err := w.reload(ctx)
-	if err != nil {
-		return sum, err
-	}
-	for _, b := range pending {
-		for _, f := range b.Files {
-			named[f.name()] = true
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(w.stored)) {
-		if size := w.stored[name]; !named[name] {
-			delete(w.stored, name) // a request that fails may still delete the object
-			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
-				return sum, err
-			}
-			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+size
-		}
-	}
-	return sum, nil
-}
-
-// PruneStopped prunes the chain of a node that does not upload: a former member, or a member that the backup's settings
-// exclude. See Writer.Prune.
-func (c *Catalog) PruneStopped(ctx context.Context, host helenus.HostID, horizon int64, member bool) (Pruned, error) {
-	w := &Writer{bucket: c.bucket, chain: newChain(host)}
-	return w.Prune(ctx, horizon, nil, member)
-}
-
-// reload reads the chain from the bucket again, and returns the names of the files in its manifests. It forgets the
-// base backups that have lost a file, so that new ones are made.
-func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) {
-	fresh := newChain(w.chain.host)
-	stored, err := listFiles(ctx, w.bucket, fresh.host)
-	if err == nil {
-		err = fresh.refresh(ctx, w.bucket, math.MaxUint64)
-	}
-	if err == nil {
-		err = w.appending.LockContext(ctx)
-	}
-	if err != nil {
-		return nil, err
-	}
-	defer w.appending.Unlock()
-	if len(w.outbox) > 0 {
-		return nil, errors.New("an upload has failed and is being retried")
-	}
-	if err := fresh.refresh(ctx, w.bucket, math.MaxUint64); err != nil { // only what was appended meanwhile
-		return nil, err
-	}
-	named = map[string]bool{}
-	for table, bases := range fresh.bases {
-		fresh.bases[table] = slices.DeleteFunc(bases, func(b Base) (lost bool) {
-			for _, f := range b.Files {
-				_, ok := stored[f.name()]
-				named[f.name()], lost = true, lost || !ok
-			}
-			return lost
-		})
-	}
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	*w.chain, w.stored = *fresh, stored
-	return named, nil
-}
-
-// firstNeeded returns the number of the first entry that a restore to horizon or a later time can need.
-func (c *chain) firstNeeded(
-	ctx context.Context, b bucket.Bucket, horizon int64, pending []Base, member bool,
-) (uint64, error) {
-	i := slices.IndexFunc(c.runs, func(r run) bool { return r.seal >= horizon })
-	switch {
-	case i < 0 && !member:
-		return c.last + 1, nil
-	case len(c.runs) == 0:
-		return 0, nil
-	case i < 0:
-		i = len(c.runs) - 1
-	}
-	r := &c.runs[i]
-	keep, from := r.last, r.after
-	needed := slices.Clone(pending)
-	if m, ok := c.in(r, horizon, noEpochMax); ok {
-		l, err := readLayout(ctx, b, sequencePrefix(c.host)+m.state.name())
-		if err != nil && !IsLost(err) {
-			return 0, err
-		}
-		from = m.state.end
-		for table := range c.bases {
-			exists := err != nil || table == l.Paxos || table == l.Batches || l.table(table) != nil
-			if base := m.base(table); base != nil && exists {
-				needed = append(needed, *base)
-			}
-		}
-		horizon = m.time
-	} else {
-		horizon = r.start // the run has no metadata from before the horizon, so all of it may be needed
-	}
-	for _, bases := range c.bases {
-		for _, base := range bases {
-			if base.Second >= horizon {
-				needed = append(needed, base)
-			}
-		}
-	}
-	for _, base := range needed {
-		if keep = min(keep, cmp.Or(base.number, keep)); base.From.Compare(from) < 0 {
-			from = base.From
-		}
-	}
-	// The first chunk after a deleted entry does not count (see addChunk), so keep the last one that ends before from.
-	var before uint64
-	err := c.list(ctx, b, 0, r.last, func(e entry) error {
-		if e.kind == chunkEntry && (e.number < r.first || e.end.Compare(from) < 0) {
-			before = e.number
-		}
-		return nil
-	})
-	return min(keep, before), err
 }

@@ -43,9 +43,7 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 			"or restore from another with ctl restore --from URL")
 	}
 	if q.From == "" || q.From == own.URL {
-		if q.From = own.URL; len(q.Datacenters) == 0 {
-			q.Datacenters = own.Datacenters
-		}
+		q.From = own.URL
 		soon, cancel := context.WithTimeout(ctx, syncTimeout)
 		defer cancel()
 		if err := r.opts.Sync(soon); err != nil && own.Enabled {

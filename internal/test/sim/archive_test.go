@@ -124,6 +124,28 @@ func TestRestoreWindowHasNoHole(t *testing.T) {
 	})
 }
 
+// A keyspace that has lost its only replica must not silently take a restore of the whole cluster back in time.
+func TestLatestThatLagsIsRefused(t *testing.T) {
+	withBackup(t, "", func(r *testCluster) {
+		r.fillLarge(1, 1)
+		r.RunFor(15 * time.Second)
+		r.die(r.nodes[3])
+		r.RunFor(time.Minute)
+		_, err := r.plan(chain.Query{})
+		refusal := new(chain.UnrestorableError)
+		if !errors.As(err, &refusal) || !strings.Contains(refusal.Cause, "large.t") {
+			r.t.Fatalf("the latest time: %v", err)
+		}
+		for _, q := range []chain.Query{{Time: refusal.Before}, {Keyspace: "ks"}} {
+			if _, err := r.plan(q); err != nil {
+				r.Errorf("%+v: %v", q, err)
+			}
+		}
+		_, err = r.plan(chain.Query{Keyspace: "ks", Datacenters: []string{"dc_1"}})
+		r.wantError("an unknown datacenter", err, "no datacenter")
+	})
+}
+
 // TestBucketOutage checks that writes go on, and that the archive catches up without a hole, even after restarts.
 func TestBucketOutage(t *testing.T) {
 	withBackup(t, "", func(r *testCluster) {
@@ -244,6 +266,9 @@ func TestBackupAfterClockJump(t *testing.T) {
 			if _, err := r.plan(chain.Query{Time: at}); (err == nil) != want {
 				r.Errorf("%d seconds ago: %v, want restorable = %v", now-at, err, want)
 			}
+		}
+		if _, err := r.plan(chain.Query{Time: now + 30*24*3600 - 75}); err == nil {
+			r.Errorf("the wrong time can be restored")
 		}
 		if plan, err := r.plan(chain.Query{}); err != nil || plan.Point.Time > now || plan.Point.Time < now-15 {
 			r.Errorf("at %d the newest restore point is %+v, %v", now, plan, err)

@@ -1,0 +1,180 @@
+package chain
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"math"
+	"slices"
+
+	"helenus"
+	"helenus/internal/bucket"
+	"helenus/store/commitlog"
+)
+
+// Pruned counts deleted objects.
+type Pruned struct{ Objects, Bytes int64 }
+
+// Prune deletes what no restore to horizon or a later time needs. It first deletes the start of the sequence, oldest
+// first, and then the SSTables that no remaining manifest names, so an interruption leaves a consistent chain. pending
+// are base backups that are not in a manifest yet.
+func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum Pruned, err error) {
+	// Work on a fresh listing. It also reveals objects that somebody else has deleted, so that they are replaced.
+	old := newChain(w.host)
+	if err := old.refresh(ctx, w.bucket, math.MaxUint64); err != nil {
+		return sum, err
+	}
+	var keep uint64
+	if r := old.runAt(horizon); r == nil && w.departed {
+		keep = old.last + 1
+	} else if r = cmp.Or(r, old.lastRun()); r != nil { // a member may continue its last run
+		keep, err = old.firstNeeded(ctx, w.bucket, r, horizon, pending)
+	}
+	if err == nil && keep > 1 {
+		err = old.list(ctx, w.bucket, 0, keep-1, func(e entry) error {
+			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+e.size
+			return w.bucket.Delete(ctx, sequencePrefix(old.host)+e.name())
+		})
+	}
+	if err != nil {
+		return sum, err
+	}
+	named, err := w.reload(ctx)
+	if err != nil {
+		return sum, err
+	}
+	for _, b := range pending {
+		for _, f := range b.Files {
+			named[f.name()] = true
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(w.stored)) {
+		if size := w.stored[name]; !named[name] {
+			delete(w.stored, name) // a request that fails may still delete the object
+			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
+				return sum, err
+			}
+			sum.Objects, sum.Bytes = sum.Objects+1, sum.Bytes+size
+		}
+	}
+	return sum, nil
+}
+
+// PruneStopped prunes the chain of a node that does not upload: a former member, or a member that the backup's settings
+// exclude. A former member's chain is deleted whole once it ends before horizon. See Writer.Prune.
+func (c *Catalog) PruneStopped(ctx context.Context, host helenus.HostID, horizon int64, member bool) (Pruned, error) {
+	w := &Writer{bucket: c.bucket, host: host, departed: !member}
+	return w.Prune(ctx, horizon, nil)
+}
+
+// reload reads the chain from the bucket again, and returns the names of the files in its manifests. It forgets the
+// base backups that have lost a file, so that new ones are made.
+func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) {
+	stored, err := listFiles(ctx, w.bucket, w.host)
+	fresh, named := newChain(w.host), map[string]bool{}
+	fresh.accept = func(b *Base) bool {
+		complete := true
+		for _, f := range b.Files {
+			_, ok := stored[f.name()]
+			named[f.name()], complete = true, complete && ok
+		}
+		return complete
+	}
+	if err == nil {
+		err = fresh.refresh(ctx, w.bucket, math.MaxUint64)
+	}
+	if err == nil {
+		err = w.appending.LockContext(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer w.appending.Unlock()
+	if len(w.outbox) > 0 {
+		return nil, errors.New("an upload has failed and is being retried")
+	}
+	if err := fresh.refresh(ctx, w.bucket, math.MaxUint64); err != nil { // only what was appended meanwhile
+		return nil, err
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.chain, w.stored, fresh.accept = fresh, stored, nil
+	return named, nil
+}
+
+// runAt returns the oldest run that a restore to horizon or a later time can need, or nil if all end before it.
+func (c *chain) runAt(horizon int64) (first *run) {
+	for i := range c.runs {
+		r := &c.runs[i]
+		if r.seal < horizon {
+			continue
+		}
+		// A run that is dated in the future is needed no longer once a later one spans the horizon.
+		if first = cmp.Or(first, r); !c.misdated(i) {
+			if r.start < horizon {
+				return r
+			}
+			break
+		}
+	}
+	return first
+}
+
+// firstNeeded returns the number of the first entry that a restore to horizon or a later time can need from run r.
+func (c *chain) firstNeeded(
+	ctx context.Context, b bucket.Bucket, r *run, horizon int64, pending []Base,
+) (uint64, error) {
+	bases, from, err := c.neededBases(ctx, b, r, horizon)
+	if err != nil {
+		return 0, err
+	}
+	first := r.last
+	for _, base := range append(bases, pending...) {
+		if base.manifest != nil {
+			first = min(first, base.manifest.number)
+		}
+		if base.From.Compare(from) < 0 {
+			from = base.From
+		}
+	}
+	// The first chunk after a deleted entry does not count (see addChunk), so keep the last one that ends before from.
+	var before uint64
+	err = c.list(ctx, b, 0, r.last, func(e entry) error {
+		if e.kind == chunkEntry && (e.number < r.first || e.end.Compare(from) < 0) {
+			before = e.number
+		}
+		return nil
+	})
+	return min(first, before), err
+}
+
+// neededBases returns the newest base backup before horizon of each table that existed then, and all later ones. It
+// also returns the position of the oldest metadata that is needed.
+func (c *chain) neededBases(
+	ctx context.Context, b bucket.Bucket, r *run, horizon int64,
+) (needed []Base, metadata commitlog.Position, _ error) {
+	if m, ok := c.in(r, horizon, noEpochMax); ok {
+		l, err := readLayout(ctx, b, sequencePrefix(c.host)+m.state.name())
+		if err != nil && !IsLost(err) {
+			return nil, metadata, err
+		}
+		metadata = m.state.end
+		for table := range c.bases {
+			exists := err != nil || table == l.Paxos || table == l.Batches || l.table(table) != nil
+			if base := m.base(table); base != nil && exists {
+				needed = append(needed, *base)
+			}
+		}
+	} else { // the run has no metadata from before the horizon, so all of it may be needed
+		horizon, metadata = r.start, r.after
+	}
+	for _, bases := range c.bases {
+		for _, base := range bases {
+			if base.Second >= horizon && base.From.Compare(r.after) >= 0 {
+				needed = append(needed, base)
+			}
+		}
+	}
+	return needed, metadata, nil
+}
