@@ -12,7 +12,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long test-hosts test-memory soak fmt vet check lint vuln bench bench-store bench-peer clients sim fuzz dist packages
+.PHONY: up down build test test-long test-hosts test-memory soak fmt vet check lint vuln bench bench-store bench-peer charts clients sim fuzz dist packages
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
@@ -68,12 +68,18 @@ bench-store:
 
 # Compare Helenus with a real Cassandra and write the ratios to bin/bench-peer.md; needs Java and Maven. It takes
 # about ten minutes, or 45 with SIZE=full. LOADS=insert,mixed selects loads, NODES=3 compares three nodes with
-# three, and WHAT=Indexes, Join, Repair or BulkLoad measures those instead. FLAGS: see internal/test/e2e/bench_test.go.
+# three, and SHAPES=1x64,256x1 sets the concurrency. WHAT=Indexes, Join, Repair, BulkLoad or Sustained (with ROWS=)
+# measures those instead. FLAGS: see internal/test/e2e/bench_test.go.
 bench-peer:
 	@mkdir -p $(BIN)
 	HELENUS_WITH=cassandra go test ./internal/test/e2e -count=1 -timeout 3h -v -run '^TestBench$(or $(WHAT),Peer)$$' \
 		-measure -size=$(or $(SIZE),smoke) -loads=$(LOADS) -nodes=$(or $(NODES),1) \
-		-out=$(abspath $(BIN)/bench-peer$(NODES:%=-%).md) $(FLAGS)
+		$(SHAPES:%=-shapes=%) $(ROWS:%=-disk-rows=%) \
+		-out=$(abspath $(BIN)/bench-peer$(WHAT:%=-%)$(NODES:%=-%).md) $(FLAGS)
+
+# Redraw the charts of docs/benchmarks.md from the figures in docs/benchmarks.txt.
+charts:
+	go test ./internal/test/chart -count=1 -rewrite
 
 # Run cqlsh and the drivers for Python, Go, Node, Java and Rust against real nodes. Needs Python; a driver is
 # skipped if its language is not installed.

@@ -11,6 +11,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,6 +35,8 @@ type server struct {
 	compact func() // compacts the on-disk table and waits; safe on any goroutine
 	kill    func()
 	restart func() time.Duration // after kill; returns the startup time
+	// compacting reports whether compactions are running or pending. Only for single nodes.
+	compacting func() bool
 	// join adds a node in a new rack and waits until it is ready. It returns the node and its log. Only for clusters of
 	// several nodes.
 	join func() (n serverNode, log string)
@@ -150,6 +153,14 @@ func newCassandra(t *testing.T, name, heap, more string, nodes int) *server {
 	}
 	s.flush = func() { each(func(c *peer.Cassandra) { c.Nodetool(t, "flush") }) }
 	s.compact = func() { each(func(c *peer.Cassandra) { c.Nodetool(t, "compact", "bench", "disk") }) }
+	s.compacting = func() bool {
+		output := all[0].Nodetool(t, "compactionstats")
+		pending := regexp.MustCompile(`pending tasks:?\s+(\d+)`).FindStringSubmatch(output) // includes running ones
+		if pending == nil {
+			t.Fatalf("cannot parse the output of compactionstats:\n%s", output)
+		}
+		return pending[1] != "0"
+	}
 	s.kill = func() { each(func(c *peer.Cassandra) { c.Kill() }) }
 	s.restart = func() time.Duration {
 		began := time.Now()
@@ -202,6 +213,14 @@ func newHelenus(t *testing.T, name, more string, starts int) *server {
 	}
 	s := &server{t: t, name: name, nodes: []serverNode{p.node()}, flush: p.flush, compact: p.compactDisk, kill: p.kill,
 		restart: p.startTimed}
+	s.compacting = func() bool {
+		var stats report.CompactionStats
+		if err := p.call("/compactions", nil, &stats); err != nil {
+			t.Fatal(err)
+		}
+		return len(stats.Active) > 0 ||
+			slices.ContainsFunc(stats.Pending, func(p report.PendingCompactions) bool { return p.Tasks > 0 })
+	}
 	s.setMemoryLimit = func(limit string) {
 		text, err := os.ReadFile(p.config())
 		if err != nil {

@@ -20,16 +20,18 @@ import (
 
 // Benchmark flags. For sizes, 0 selects the default for -size.
 var (
-	benchFlag      = flag.Bool("measure", false, "run the TestBench functions, which load real processes for minutes")
-	sizeFlag       = flag.String("size", "smoke", "smoke or full")
-	nodesFlag      = flag.Int("nodes", 1, "nodes on each side: 1 or 3")
-	loadsFlag      = flag.String("loads", "", "comma-separated loads to run; all by default")
-	outFlag        = flag.String("out", "", "file for the report")
-	roundsFlag     = flag.Int("rounds", 0, "rounds of each load")
-	cellFlag       = flag.Duration("cell", 0, "duration of each measurement at saturation")
-	pacedFlag      = flag.Duration("paced", 0, "duration of each measurement at a fixed rate")
-	warmFlag       = flag.Duration("warm", 0, "longest warm-up of a load")
-	ratesFlag      = flag.String("rates", "", "comma-separated fixed rates, in operations per second")
+	benchFlag  = flag.Bool("measure", false, "run the TestBench functions, which load real processes for minutes")
+	sizeFlag   = flag.String("size", "smoke", "smoke or full")
+	nodesFlag  = flag.Int("nodes", 1, "nodes on each side: 1 or 3")
+	loadsFlag  = flag.String("loads", "", "comma-separated loads to run; all by default")
+	outFlag    = flag.String("out", "", "file for the report")
+	roundsFlag = flag.Int("rounds", 0, "rounds of each load")
+	cellFlag   = flag.Duration("cell", 0, "duration of each measurement at saturation")
+	pacedFlag  = flag.Duration("paced", 0, "duration of each measurement at a fixed rate")
+	warmFlag   = flag.Duration("warm", 0, "longest warm-up of a load")
+	ratesFlag  = flag.String("rates", "", "comma-separated fixed rates, in operations per second")
+	shapesFlag = flag.String("shapes", "",
+		"connections x requests in flight on each for all loads, as in 1x64,256x1")
 	diskRowsFlag   = flag.Uint64("disk-rows", 0, "rows of the data set that is larger than the cache")
 	rowsFlag       = flag.Int("rows", 200_000, "rows of TestBenchIndexes")
 	vectorsFlag    = flag.Int("vectors", 100_000, "vectors of TestBenchIndexes")
@@ -52,8 +54,8 @@ func benchWanted(t *testing.T) {
 	if *sizeFlag != "smoke" && *sizeFlag != "full" {
 		t.Fatalf("-size is %q; use smoke or full", *sizeFlag)
 	}
-	if (*tlsFlag || *auditFlag) && t.Name() != "TestBenchPeer" {
-		t.Fatal("-tls and -audit apply only to TestBenchPeer")
+	if (*tlsFlag || *auditFlag || *shapesFlag != "") && t.Name() != "TestBenchPeer" {
+		t.Fatal("-tls, -audit and -shapes apply only to TestBenchPeer")
 	}
 }
 
@@ -124,7 +126,7 @@ func TestBenchPeer(t *testing.T) {
 	}
 	b.disk = append(b.disk, diskCost(t))
 	b.start()
-	defer b.write() // report partial results after a failure, too
+	defer func() { saveReport(t, b.report()) }() // report partial results after a failure, too
 	b.fill()
 	for _, l := range b.loads {
 		if l.phase == inMemory && b.wanted(l) {
@@ -189,7 +191,28 @@ func newBench(t *testing.T) *bench {
 	default:
 		t.Fatalf("-nodes is %d; use 1 or 3", nodes)
 	}
+	b.reshape()
 	return b
+}
+
+// reshape applies -shapes. The loads then run at fixed rates only if -rates asks for that.
+func (b *bench) reshape() {
+	var shapes []shape
+	for _, word := range benchWords(*shapesFlag) {
+		var sh shape
+		if _, err := fmt.Sscanf(word+"\n", "%dx%d\n", &sh.connections, &sh.depth); err != nil ||
+			min(sh.connections, sh.depth) < 1 {
+			b.t.Fatalf("-shapes has %q; use connections x requests in flight on each, as in 8x64", word)
+		}
+		shapes = append(shapes, sh)
+	}
+	for i := range b.loads {
+		if l := &b.loads[i]; len(shapes) > 0 && !l.compacting {
+			if l.shapes = shapes; *ratesFlag == "" {
+				l.rates = nil
+			}
+		}
+	}
 }
 
 func (b *bench) loadNames() []string {
@@ -264,16 +287,14 @@ func (b *bench) crash() {
 	}
 }
 
-// write logs the report and saves it to the file given by -out.
-func (b *bench) write() {
-	text := b.report()
-	b.t.Log("\n" + text)
-	file := *outFlag
-	if file == "" {
+// saveReport logs a report and saves it to the file given by -out.
+func saveReport(t *testing.T, text string) {
+	t.Log("\n" + text)
+	if *outFlag == "" {
 		return
 	}
-	if err := os.WriteFile(file, []byte(text), 0o644); err != nil {
-		b.t.Error(err)
+	if err := os.WriteFile(*outFlag, []byte(text), 0o644); err != nil {
+		t.Error(err)
 	}
 }
 
