@@ -82,6 +82,7 @@ func TestSoak(t *testing.T) {
 	stop()
 	t.Logf("the nodes and the load used %.2f CPUs", (s.cpu()-setup).Seconds()/time.Since(s.began).Seconds())
 
+	s.checkPanics()
 	s.checkGrowth()
 	p := s.nodes[0]
 	s.registers.check(p, "at the end")
@@ -206,6 +207,18 @@ func (s *soak) disturb(round int) {
 	awaitLiveness(s.t, s.nodes, s.nodes, true)
 	summary := s.nodes[round%soakNodes].repair(report.RepairRequest{Keyspace: "k", Full: round%4 == 3})
 	s.t.Logf("%s: %s was %s and restarted; %s", time.Since(s.began).Round(time.Second), victim.host, how, summary)
+}
+
+// checkPanics fails the test if a node has logged a panic. A node survives one in a request, and the loads tolerate
+// failed requests, so nothing else would show it.
+func (s *soak) checkPanics() {
+	for _, p := range s.nodes {
+		for line := range strings.Lines(p.log.String()) {
+			if strings.Contains(line, "panic") {
+				s.t.Errorf("%s: %s", p.host, line)
+			}
+		}
+	}
 }
 
 // scope says where a gauge is measured, and where it must not grow.
