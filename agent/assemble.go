@@ -605,6 +605,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		LongestRequest: a.settings.LongestRequest,
 		Throttle:       a.throttleStream,
 		Overload:       a.health.Overload,
+		Cores:          a.env.Cores,
 		Unfinished:     a.paxos.Unfinished,
 		Finish:         a.coord.Finish,
 		Copy: func(ctx context.Context, c repair.Copy) error {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
@@ -107,7 +106,7 @@ func (t *table) nextCleanupStep(
 	}
 	defer t.compactionMutex.Unlock()
 	t.mu.Lock()
-	claimed, free, running := t.pauseCount, t.pausers == 0, slices.Clone(t.running)
+	claimed, free, busy := t.pauseCount, t.pausers == 0, t.busyLocked()
 	t.mu.Unlock()
 	if !free {
 		return step, nil
@@ -143,12 +142,11 @@ func (t *table) nextCleanupStep(
 		if err != nil {
 			return step, err
 		}
-		other := slices.IndexFunc(running, func(c *compaction) bool { return slices.Contains(c.files, f) })
 		switch {
 		case inside == f.DataBytes():
 			tidy[f.Descriptor()] = true
-		case other >= 0:
-			step.busy = running[other]
+		case busy[f] != nil:
+			step.busy = busy[f]
 		case f.Corruption() != nil && inside > 0:
 			step.corrupt = append(step.corrupt,
 				fmt.Errorf("cannot remove unowned partitions from corrupt SSTable %s: %w",
@@ -167,10 +165,8 @@ func (t *table) nextCleanupStep(
 		step.done = step.busy == nil
 		return step, nil
 	}
-	for _, f := range c.files {
-		c.bytes += f.Bytes()
-	}
-	if err := c.checkSpace(); err != nil {
+	c.bytes = compact.Bytes(c.files)
+	if err := c.reserveSpace(); err != nil {
 		return step, err
 	}
 	if step.busy = nil; t.registerCompaction(c, claimed) {

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -14,6 +15,10 @@ import (
 	"helenus/store/sstable"
 )
 
+// shardBytes is the largest SSTable that a compaction aims to write. Smaller ones free disk space sooner and spread
+// over more cores, but each takes file descriptors and is searched separately by a vector query.
+const shardBytes = 1 << 30
+
 // compaction is a compaction in progress.
 type compaction struct {
 	t          *table
@@ -23,10 +28,11 @@ type compaction struct {
 	state      compact.State
 	gcBefore   token.Times // the tombstone purge horizon; see Options.GCBefore
 	options    compact.Options
-	files      []*sstable.Table // the inputs; a reference is held on each
-	outputs    []*sstable.Table // the outputs, once open; a reference is held on each
+	files      []*sstable.Table // the inputs that were chosen; they may have been released
 	bytes      int64            // total size of the inputs
-	written    int64            // total size of the outputs, after success
+	spaceBytes int64            // the disk space that is set aside for each step; see reserveSpace
+	written    int64            // total size of the outputs of the steps so far
+	borrowed   int              // idle workers that the current step uses besides its own; guarded by compactors.mu
 	requested  bool             // an operator requested it and waits for it; other compactions are paused
 	keepRanges []token.Range    // set for a cleanup: partitions outside these ranges are dropped
 	// onLost is set if the compaction is a scrub. It is called for each partition that cannot be read; see
@@ -36,6 +42,9 @@ type compaction struct {
 	ended    chan struct{}
 	progress struct{ done, total atomic.Int64 }
 
+	// held are the inputs that have not been replaced yet, and the outputs so far. The compaction has a reference on
+	// each, and no other compaction may take them. It is guarded by t.mu.
+	held      []*sstable.Table
 	cancelled bool               // guarded by t.mu
 	stopped   bool               // an operator cancelled this compaction; guarded by t.mu
 	cancel    context.CancelFunc // guarded by t.mu; nil until it runs
@@ -164,11 +173,8 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 			return nil, nil
 		}
 		c.files = filesNamed(v.files, slices.Concat(c.task.Inputs, c.task.Expired))
-		c.bytes = 0
-		for _, f := range c.files {
-			c.bytes += f.Bytes()
-		}
-		err := c.checkSpace()
+		c.bytes = compact.Bytes(c.files)
+		err := c.reserveSpace()
 		if ordered && err != nil {
 			return nil, err
 		}
@@ -187,14 +193,14 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 	return c, nil
 }
 
-// busyLocked returns the SSTables that are being compacted. The caller holds t.mu. The caller must acquire its view
-// after this call. Otherwise a compaction could finish in between, and the caller could pick inputs that were already
-// replaced.
-func (t *table) busyLocked() map[*sstable.Table]bool {
-	busy := map[*sstable.Table]bool{}
+// busyLocked returns the compaction of each SSTable that is being compacted. The caller holds t.mu. The caller must
+// acquire its view after this call. Otherwise a compaction could finish in between, and the caller could pick inputs
+// that were already replaced.
+func (t *table) busyLocked() map[*sstable.Table]*compaction {
+	busy := map[*sstable.Table]*compaction{}
 	for _, c := range t.running {
-		for _, f := range c.files {
-			busy[f] = true
+		for _, f := range c.held {
+			busy[f] = c
 		}
 	}
 	return busy
@@ -202,11 +208,11 @@ func (t *table) busyLocked() map[*sstable.Table]bool {
 
 // compactionInfos describes the view's SSTables to the compaction strategy. Corrupt SSTables are reported as busy, so
 // that the strategy does not choose them.
-func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]bool) []compact.Info {
+func (v *view) compactionInfos(gcBefore token.Times, busy map[*sstable.Table]*compaction) []compact.Info {
 	var out []compact.Info
 	for _, f := range v.files {
 		info := compact.InfoOf(f, gcBefore)
-		info.Busy = busy[f] || f.Corruption() != nil
+		info.Busy = busy[f] != nil || f.Corruption() != nil
 		out = append(out, info)
 	}
 	return out
@@ -231,7 +237,7 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	}
 	busy := t.busyLocked()
 	for _, f := range c.files {
-		if busy[f] || !slices.Contains(t.view.Load().files, f) {
+		if busy[f] != nil || !slices.Contains(t.view.Load().files, f) {
 			return false
 		}
 	}
@@ -239,6 +245,7 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	for _, f := range c.files {
 		f.Ref()
 	}
+	c.held = slices.Clone(c.files)
 	c.id = t.compactionIDs.next(t.store)
 	t.running = append(t.running, c)
 	t.rounds.Count(c.task)
@@ -253,7 +260,7 @@ func (c *compaction) unregister() {
 	t.mu.Lock()
 	t.running = slices.DeleteFunc(t.running, func(o *compaction) bool { return o == c })
 	t.mu.Unlock()
-	t.releaseFiles(c.files)
+	t.releaseFiles(c.held)
 	close(c.ended)
 }
 
@@ -284,22 +291,8 @@ func (c *compaction) run(ctx context.Context) error {
 	if err := t.snapshotBeforeCompaction(); err != nil {
 		return err
 	}
-	job := c.job()
-	defer func() { t.releaseFiles(c.outputs) }()
 	started := s.opts.Now()
-	var result *compact.Result
-	var err error
-	s.opts.Background(func() {
-		switch {
-		case c.keepRanges != nil:
-			result, err = compact.Trim(ctx, job, c.keepRanges)
-		case c.onLost != nil:
-			result, err = compact.Scrub(ctx, job, c.onLost)
-		default:
-			result, err = compact.Run(ctx, job)
-		}
-	})
-	if err != nil {
+	if err := c.runSteps(ctx); err != nil {
 		s.stats.AbortedCompactions.Add(1)
 		t.mu.Lock()
 		stopped := c.stopped
@@ -312,8 +305,6 @@ func (c *compaction) run(ctx context.Context) error {
 		}
 		return err
 	}
-	t.indexes.BuildFor(ctx, c.outputs)
-	written := t.finishCompaction(job, result, c.outputs)
 	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", c.task.Reason, "files", len(c.files),
 		"took", s.opts.Now().Sub(started))
 	if c.onLost != nil || c.keepRanges != nil {
@@ -322,29 +313,98 @@ func (c *compaction) run(ctx context.Context) error {
 	if c.onLost != nil {
 		s.health.notify() // a corrupt SSTable is gone
 	}
-	if c.written = written; c.keepRanges == nil {
-		c.reportResult(written)
+	if c.keepRanges == nil {
+		c.reportResult(c.written)
 	}
 	return nil
 }
 
-func (c *compaction) job() *compact.Job {
+// runSteps replaces the inputs range by range; see compact.NextStep. After an error, the completed steps remain.
+func (c *compaction) runSteps(ctx context.Context) error {
+	def, rest := c.outputDefinition(), filesNamed(c.files, c.task.Inputs)
+	c.progress.total.Store(dataBytesOf(rest))
+	for first := true; first || len(rest) > 0; first = false {
+		inputs, splitAt := compact.NextStep(rest, c.spaceBytes)
+		job := c.job(def, inputs)
+		if first {
+			job.TxnID, job.Expired = c.id, filesNamed(c.files, c.task.Expired)
+		} else {
+			// Snapshots or streams may have kept the earlier inputs on the disk.
+			if err := c.checkSpace(compact.Bytes(inputs)); err != nil {
+				return err
+			}
+			job.TxnID = c.t.newTxnID()
+		}
+		if splitAt != nil {
+			job.Borders, job.MaxBytes, job.Level, job.LevelOf = splitAt, 0, inputs[0].Level(), nil
+		}
+		outputs, err := c.runStep(ctx, job)
+		if err != nil {
+			return err
+		}
+		if rest = withoutFiles(rest, inputs); splitAt != nil {
+			rest = append(rest, outputs...)
+			c.progress.total.Add(dataBytesOf(outputs))
+		} else {
+			c.written += compact.Bytes(outputs)
+		}
+	}
+	return nil
+}
+
+// runStep runs one job, puts its outputs in the place of its inputs, and releases the inputs.
+func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*sstable.Table, err error) {
 	t, s := c.t, c.t.store
-	return &compact.Job{
+	job.Open = func(written []sstable.Descriptor) (err error) {
+		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
+		return err
+	}
+	job.Workers = 1 + s.compactors.borrow(c, len(job.Borders))
+	defer s.compactors.borrow(c, 0)
+	var result *compact.Result
+	s.opts.Background(func() {
+		switch {
+		case c.keepRanges != nil:
+			result, err = compact.Trim(ctx, job, c.keepRanges)
+		case c.onLost != nil:
+			result, err = compact.Scrub(ctx, job, c.onLost)
+		default:
+			result, err = compact.Run(ctx, job)
+		}
+	})
+	if err != nil {
+		t.releaseFiles(outputs)
+		return nil, err
+	}
+	t.indexes.BuildFor(ctx, outputs, job.Workers)
+	old := slices.Concat(job.Inputs, job.Expired)
+	t.mu.Lock()
+	c.held = append(c.held, outputs...)
+	t.mu.Unlock()
+	t.finishCompaction(old, result, outputs)
+	t.mu.Lock()
+	c.held = withoutFiles(c.held, old)
+	t.mu.Unlock()
+	t.releaseFiles(old)
+	return outputs, nil
+}
+
+// job returns the job of a step that merges the given inputs.
+func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Job {
+	t, s := c.t, c.t.store
+	done, written := c.progress.done.Load(), c.written
+	job := &compact.Job{
 		FS:               s.opts.FS,
 		Dir:              c.dir,
-		Table:            c.outputDefinition(),
+		Table:            def,
 		Partitioner:      s.opts.Partitioner,
-		Inputs:           filesNamed(c.files, c.task.Inputs),
-		Expired:          filesNamed(c.files, c.task.Expired),
+		Inputs:           inputs,
 		Outside:          t.outside,
 		Now:              c.state.Now,
 		GCBefore:         c.gcBefore,
 		OnlyRepaired:     c.options.OnlyRepaired,
 		NewID:            t.newID,
-		TxnID:            c.id,
 		Level:            c.task.Level,
-		LevelOf:          c.task.LevelOf,
 		MaxBytes:         c.task.MaxBytes,
 		Borders:          c.task.Borders,
 		HostID:           s.opts.HostID,
@@ -352,12 +412,28 @@ func (c *compaction) job() *compact.Job {
 		Throttle:         s.opts.CompactionThrottle,
 		Appended:         s.opts.PartitionWritten,
 		Limits:           s.opts.limits,
-		Open: func(outputs []sstable.Descriptor) (err error) {
-			c.outputs, err = t.openOutputs(c.dir, outputs, s.opts.Now())
-			return err
-		},
-		Progress: func(done, total int64) { c.progress.total.Store(total); c.progress.done.Store(done) },
+		Background:       s.opts.Background,
+		Progress:         func(n, _ int64) { c.progress.done.Store(done + n) },
 	}
+	if c.task.LevelOf != nil {
+		job.LevelOf = func(n int64) int32 { return c.task.LevelOf(written + n) }
+	}
+	if limit := c.options.ShardBytes; limit > 0 && compact.Bytes(inputs) > limit && c.onLost == nil {
+		job.Borders = compact.Borders(inputs, limit)
+	}
+	return job
+}
+
+func dataBytesOf(files []*sstable.Table) (n int64) {
+	for _, f := range files {
+		n += f.DataBytes()
+	}
+	return n
+}
+
+// withoutFiles returns a new slice with the SSTables of files that are not in some.
+func withoutFiles(files, some []*sstable.Table) []*sstable.Table {
+	return slices.DeleteFunc(slices.Clone(files), func(f *sstable.Table) bool { return slices.Contains(some, f) })
 }
 
 // newID returns an unused id for a new SSTable. It skips the ids of SSTables that an operator has copied into the
@@ -384,6 +460,9 @@ func (t *table) isTaken(id sstable.ID) bool {
 
 func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) {
 	parsed, err := compact.ParseOptions(def.Options.Compaction)
+	if parsed.Strategy != compact.UnifiedStrategy { // which has its own options for that
+		parsed.ShardBytes = cmp.Or(o.shardBytes, shardBytes)
+	}
 	if o.tableBytes > 0 {
 		parsed.TableBytes = o.tableBytes
 	}
@@ -427,8 +506,8 @@ func (t *table) compactionState(v *view) compact.State {
 	return out
 }
 
-// finishCompaction publishes a view with the outputs in place of the inputs, and returns the size of the outputs.
-func (t *table) finishCompaction(job *compact.Job, result *compact.Result, fresh []*sstable.Table) (written int64) {
+// finishCompaction publishes a view with the outputs in place of the inputs.
+func (t *table) finishCompaction(old []*sstable.Table, result *compact.Result, fresh []*sstable.Table) {
 	t.filesMutex.Lock()
 	defer t.filesMutex.Unlock()
 	for _, f := range fresh {
@@ -439,16 +518,11 @@ func (t *table) finishCompaction(job *compact.Job, result *compact.Result, fresh
 			t.store.opts.Log.Error("compaction output does not match the schema", "file", f.Path(), "error", err)
 		}
 		t.indexes.Open(f)
-		written += f.Bytes()
 	}
-	old := slices.Concat(job.Inputs, job.Expired)
 	t.replaceView(func(v *view) *view {
-		files := slices.DeleteFunc(slices.Clone(v.files),
-			func(f *sstable.Table) bool { return slices.Contains(old, f) })
-		return &view{active: v.active, flushing: v.flushing, files: append(files, fresh...)}
+		return &view{active: v.active, flushing: v.flushing, files: append(withoutFiles(v.files, old), fresh...)}
 	})
 	result.Retire()
-	return written
 }
 
 // filesNamed returns the SSTables in files whose descriptors are in ds.

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,17 +36,44 @@ type compactors struct {
 func (c *compactors) hasWorkerFor(bytes int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all, large := 0, 0
+	all, large := c.usedLocked()
+	return all < c.workersMax && (bytes < largeCompaction || c.workersMax == 1 || large < c.workersMax-1)
+}
+
+// usedLocked returns how many workers are in use, and how many of them by large compactions. A compaction that an
+// operator has requested brings its own first worker.
+func (c *compactors) usedLocked() (all, large int) {
 	for _, r := range c.running {
-		if r.requested {
-			continue
+		n := r.borrowed
+		if !r.requested {
+			n++
 		}
-		all++
-		if r.bytes >= largeCompaction {
-			large++
+		if all += n; r.bytes >= largeCompaction {
+			large += n
 		}
 	}
-	return all < c.workersMax && (bytes < largeCompaction || c.workersMax == 1 || large < c.workersMax-1)
+	return all, large
+}
+
+// borrow lends a compaction up to wanted idle workers in place of those that it has, and returns their number. It
+// leaves one worker for small compactions.
+func (c *compactors) borrow(one *compaction, wanted int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if one.borrowed > 0 {
+		c.wake()
+	}
+	one.borrowed = 0
+	used, _ := c.usedLocked()
+	one.borrowed = max(0, min(wanted, c.workersMax-1-used))
+	return one.borrowed
+}
+
+// workers returns the current value of Options.Compactors.
+func (c *compactors) workers() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.workersMax
 }
 
 // SetCompactors sets how many background compactions may run at once. Running compactions are not interrupted.
@@ -56,13 +84,14 @@ func (s *Store) SetCompactors(workers int) {
 	s.compactors.wake()
 }
 
-// pendingBytesIn returns an upper bound on what running compactions will still write to a data directory.
-func (c *compactors) pendingBytesIn(data string) (n int64) {
+// pendingBytesIn returns the space in a data directory that is set aside for running compactions, except one, which
+// may be nil.
+func (c *compactors) pendingBytesIn(data string, except *compaction) (n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.running {
-		if dataDirOf(r.dir) == data {
-			n += r.bytes
+		if dataDirOf(r.dir) == data && r != except {
+			n += r.spaceBytes
 		}
 	}
 	return n
@@ -71,21 +100,42 @@ func (c *compactors) pendingBytesIn(data string) (n int64) {
 // dataDirOf returns the data directory that contains a table's directory.
 func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 
-// checkSpace returns an error if the compaction's output may not fit on the disk along with the output of other
-// compactions and flushes. A full disk would stop all writes.
-func (c *compaction) checkSpace() error {
-	s := c.t.store
-	if len(c.task.Inputs) == 0 {
+// reserveSpace decides how much disk space each step of the compaction may take, and returns an error if that is not
+// free. Steps should be large enough to keep all workers busy and to merge overlapping inputs at once. If that takes
+// more than half of the free space, they are smaller, at the cost of first splitting the inputs that span many others.
+func (c *compaction) reserveSpace() error {
+	s, inputs := c.t.store, filesNamed(c.files, c.task.Inputs)
+	if c.spaceBytes = compact.Bytes(inputs); len(inputs) == 0 {
 		return nil
 	}
+	if shard := cmp.Or(s.opts.shardBytes, shardBytes); c.spaceBytes > 2*shard {
+		u, err := s.opts.FS.DiskUsage(c.dir)
+		if err != nil {
+			return err
+		}
+		free := int64(min(u.Free, freeBytesMax)) - s.compactors.pendingBytesIn(dataDirOf(c.dir), c)
+		least, unsplit := compact.StepBytes(inputs)
+		wanted := max(unsplit, shard*int64(s.compactors.workers()))
+		c.spaceBytes = min(c.spaceBytes, max(min(wanted, free/2), least, 2*shard))
+	}
+	return c.checkSpace(c.spaceBytes)
+}
+
+// freeBytesMax avoids overflows, because some file systems report unlimited space.
+const freeBytesMax = 1 << 56
+
+// checkSpace returns an error if an output of this size may not fit on the disk along with the output of other
+// compactions and flushes. A full disk would stop all writes.
+func (c *compaction) checkSpace(bytes int64) error {
+	s := c.t.store
 	u, err := s.opts.FS.DiskUsage(c.dir)
 	if err != nil {
 		return err
 	}
-	// Leave space for the flushes that may happen meanwhile, but no more than the size of the compaction itself. A
-	// small compaction finishes before flushes need much space, and may even free some.
-	flushes := min(2*s.opts.MemtableBytes, c.bytes)
-	needed := uint64(c.bytes + s.compactors.pendingBytesIn(dataDirOf(c.dir)) + flushes)
+	// Leave space for the flushes that may happen meanwhile, but no more than the size of the output itself. A small
+	// compaction finishes before flushes need much space, and may even free some.
+	flushes := min(2*s.opts.MemtableBytes, bytes)
+	needed := uint64(bytes + s.compactors.pendingBytesIn(dataDirOf(c.dir), c) + flushes)
 	if u.Free >= needed {
 		return nil
 	}
@@ -114,10 +164,10 @@ func (s *Store) Space() (free, reserve int64, err error) {
 		if err != nil {
 			return 0, 0, err
 		}
-		reserve += s.compactors.pendingBytesIn(dir)
+		reserve += s.compactors.pendingBytesIn(dir, nil)
 		if !slices.Contains(volumes, u.Volume) {
 			volumes = append(volumes, u.Volume)
-			free += int64(min(u.Free, 1<<56)) // some file systems report unlimited space; avoid overflow
+			free += int64(min(u.Free, freeBytesMax))
 		}
 	}
 	return free, reserve, nil

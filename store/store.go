@@ -120,6 +120,7 @@ type Options struct {
 	// tableBytes lets tests set the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
 	// table's own setting.
 	tableBytes       int64
+	shardBytes       int64 // for tests: if not 0, overrides the constant of the same name
 	sortedEntriesMax int64 // for tests: index.Options.SortBytes
 	indexFanout      int64 // for tests: index.Options.Fanout
 	manualIndexing   bool  // for tests: disables background index builds
@@ -253,6 +254,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Fanout:         opts.indexFanout,
 		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Background:     opts.Background,
+		Builders:       func() int { return s.compactors.workers() - 1 },
 		Building:       opts.Indexing,
 	})
 	s.hasher = &repairhash.Hasher{

@@ -25,9 +25,7 @@ func (c *compaction) reportResult(written int64) {
 	s := c.t.store
 	s.stats.Compactions.Add(1)
 	s.stats.CompactedBytes.Add(uint64(written))
-	for _, f := range c.files {
-		s.stats.CompactedData.Add(uint64(f.DataBytes()))
-	}
+	s.stats.CompactedData.Add(uint64(dataBytesOf(c.files)))
 	if s.opts.Compacted != nil {
 		s.opts.Compacted(Compacted{
 			ID:       c.id,

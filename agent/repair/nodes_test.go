@@ -179,7 +179,7 @@ func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
 			return c.commit(ctx, change)
 		},
 		Overload: func() string { return "" }, LongestRequest: func() time.Duration { return 10 * time.Second },
-		FS: fs, HashFile: "/data/hashes", Now: time.Now, Rand: random, Log: quiet})
+		FS: fs, HashFile: "/data/hashes", Cores: 32, Now: time.Now, Rand: random, Log: quiet})
 	n.repairs.LoadHashes()
 	if err := n.wire.Register(append(n.replica.Verbs(), n.repairs.Verbs()...)); err != nil {
 		c.Fatal(err)

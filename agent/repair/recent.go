@@ -6,9 +6,11 @@ import (
 	"time"
 )
 
-// recent holds the last recentMax results that a coordinator may follow up on, by name. All results are dropped when
+// recent holds the last results that a coordinator may follow up on, by name. All results are dropped when
 // none has been added for recentTTL, so a coordinator that fails leaves nothing behind.
 type recent[T any] struct {
+	size int // how many results it holds
+
 	mu    sync.Mutex // guards the fields below
 	names []string   // oldest first
 	of    map[string]T
@@ -16,7 +18,7 @@ type recent[T any] struct {
 }
 
 const (
-	recentMax = 8
+	recentMin = 8
 	recentTTL = time.Minute
 )
 
@@ -37,7 +39,7 @@ func (k *recent[T]) put(name string, result T) {
 		k.of = map[string]T{}
 	}
 	k.of[name] = result
-	if len(k.names) > recentMax {
+	if len(k.names) > k.size {
 		delete(k.of, k.names[0])
 		k.names = k.names[1:]
 	}

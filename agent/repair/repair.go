@@ -130,6 +130,8 @@ type Options struct {
 	LongestRequest func() time.Duration
 	// Throttle, if set, blocks until bytes may be sent to a node.
 	Throttle func(ctx context.Context, to helenus.HostID, bytes int64) error
+	// Cores is the number of processors, or 0 if unknown. See window.
+	Cores int
 	// Overload, if set, returns why this node should slow down hashing, or "".
 	Overload func() string
 	// HashFile is the file on FS that KeepHashes writes and LoadHashes reads.
@@ -152,6 +154,10 @@ type Stats struct {
 	Running                       metrics.Gauge
 }
 
+// window returns how many segments a session has hashed at once. A replica hashes twice as many at once, which takes
+// up to a quarter of its cores.
+func (o *Options) window() int { return max(1, min(o.Cores/8, 8)) }
+
 // comparedMax limits how many sessions compare data at once on this coordinator. A session gives up its slot before its
 // final step, in which it only waits for older client requests to time out.
 const comparedMax = 4
@@ -173,7 +179,7 @@ type Repairs struct {
 	member     context.Context
 	stopMember context.CancelFunc
 	wg         sync.WaitGroup
-	hashing    *semaphore.Weighted // limits hash requests to hashedMax
+	hashing    *semaphore.Weighted // limits concurrent hash computations
 	comparing  *semaphore.Weighted // limits sessions to comparedMax
 	settling   *semaphore.Weighted // limits sessions to settlingMax
 	hashed     chan struct{}       // signals KeepHashes that there are new hashes
@@ -200,7 +206,7 @@ func New(opts Options) *Repairs {
 		opts:       opts,
 		blockBytes: 128 << 10,
 		copyBytes:  copyBytesMin,
-		hashing:    semaphore.NewWeighted(hashedMax),
+		hashing:    semaphore.NewWeighted(int64(2 * opts.window())),
 		comparing:  semaphore.NewWeighted(comparedMax),
 		settling:   semaphore.NewWeighted(settlingMax),
 		running:    map[meta.RepairID]bool{},
@@ -208,6 +214,7 @@ func New(opts Options) *Repairs {
 		copying:    map[string]*copying{},
 		hashed:     make(chan struct{}, 1),
 	}
+	r.recent.size, r.oversized.size = recentMin*opts.window(), recentMin
 	r.ctx, r.stop = context.WithCancel(context.Background())
 	r.member, r.stopMember = context.WithCancel(context.Background())
 	return r

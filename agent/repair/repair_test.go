@@ -438,3 +438,22 @@ func TestImportedRepairedMarksAreNotTrusted(t *testing.T) {
 		}
 	})
 }
+
+// Segments that are hashed at once are each repaired from their own responses.
+func TestRepairsSegmentsHashedTogether(t *testing.T) {
+	run(t, 2, func(c *nodes) {
+		for k := range 200 {
+			c.put(k%2, fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", k))
+		}
+		s, reports := c.session(), 0
+		s.Ranges, s.Progress = nil, func(Progress) { reports++ }
+		for i := range uint64(2 * gridsMax) { // two segments; the last range ends at the minimum token
+			const width = 1 << 63 / gridsMax
+			s.Ranges = append(s.Ranges,
+				token.Range{Left: token.Token{Prefix: i * width}, Right: token.Token{Prefix: (i + 1) * width}})
+		}
+		if got := c.repair(0, s); got.SentRows != 200 || reports != 3 || c.content(0) != c.content(1) {
+			t.Errorf("%+v, %d progress reports", got, reports)
+		}
+	})
+}

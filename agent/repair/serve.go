@@ -40,7 +40,6 @@ const (
 
 	roundsMax    = 1024    // keys per response
 	servedMax    = 64      // requests waiting or being served
-	hashedMax    = 2       // concurrent hash computations
 	leavesMax    = 1 << 17 // per request
 	rowsBytesMax = 1 << 20 // approximate response size; a single row may exceed it
 	// pieceBytes is the size above which a response is sent in pieces. A small node has memory for only a few megabytes
@@ -281,7 +280,7 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, er
 	return response, nil
 }
 
-// withHashSlot runs hash in one of the hashedMax slots, and counts what it read.
+// withHashSlot runs hash in one of the hashing slots, and counts what it read.
 func (r *Repairs) withHashSlot(
 	ctx context.Context, hash func() (*repairhash.Hashes, error),
 ) (*repairhash.Hashes, error) {

@@ -383,16 +383,59 @@ func (x *session) tables(ctx context.Context) error {
 		if x.tableBytes = one.held; x.s.Preview {
 			x.tableBytes = nil
 		}
-		for i := range one.parts {
-			before := x.result // no lock needed: nothing else runs between segments
-			if err := x.segment(ctx, one.id, &one.parts[i]); err != nil {
+		for parts := range slices.Chunk(one.parts, x.r.opts.window()) {
+			if err := x.segments(ctx, one.id, parts); err != nil {
 				return x.named(one.id, err)
 			}
-			x.traceSent(before)
-			x.progress(one.parts[i].bytes, 0)
 		}
 	}
 	return nil
+}
+
+// segments has the replicas hash several segments at once, which is most of the work, and then repairs them one after
+// another.
+func (x *session) segments(ctx context.Context, table schema.TableID, parts []segment) error {
+	responses, err := x.hashSegments(ctx, table, parts)
+	for i := 0; i < len(parts) && err == nil; i++ {
+		before := x.result // no lock needed: nothing else runs between segments
+		var copied bool
+		if copied, err = x.streamToEmptyReplicas(ctx, table, responses[i]); copied {
+			return x.segments(ctx, table, parts[i:])
+		}
+		if err == nil {
+			err = x.segment(ctx, table, &parts[i], responses[i])
+		}
+		if err == nil {
+			x.traceSent(before)
+			x.progress(parts[i].bytes, 0)
+		}
+	}
+	return err
+}
+
+// firstRequest normally asks only for the sums and the changed tokens. A full repair asks for the leaves at once, so
+// that no replica responds with a cached sum.
+func (x *session) firstRequest(table schema.TableID, s *segment) *hashRequest {
+	return &hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full, Changes: !x.s.Full}
+}
+
+// hashSegments returns every replica's response to the first request for each segment.
+func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts []segment) ([][]hashResponse, error) {
+	if x.r.opts.States.State().Schema.Table(table) == nil {
+		return nil, errNoTable
+	}
+	responses := make([][]hashResponse, len(parts))
+	for i := range responses {
+		responses[i] = make([]hashResponse, len(x.to))
+	}
+	for _, wave := range x.waves {
+		if err := inParallel(len(parts), func(i int) error {
+			return x.askHashes(ctx, wave, x.firstRequest(table, &parts[i]), &parts[i], responses[i])
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return responses, nil
 }
 
 func (x *session) named(id schema.TableID, err error) error {
@@ -456,25 +499,13 @@ func (x *session) failed(i int, err error) error {
 	return fmt.Errorf("replica %s: %w", x.to[i].Addr.Addr(), err)
 }
 
-// segment compares one segment and repairs its differences. It tries the cheapest comparison first: the sums, then the
-// changed tokens, then the leaves. Leaves that hold too many partitions are subdivided.
-func (x *session) segment(ctx context.Context, table schema.TableID, s *segment) error {
-	t, responses := x.r.opts.States.State().Schema.Table(table), make([]hashResponse, len(x.to))
+// segment compares one segment, given the responses of hashSegments, and repairs its differences. It tries the cheapest
+// comparison first: the sums, then the changed tokens, then the leaves. Leaves that hold too many partitions are
+// subdivided.
+func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
+	t, first := x.r.opts.States.State().Schema.Table(table), x.firstRequest(table, s)
 	if t == nil {
 		return errNoTable
-	}
-	// The first request normally asks only for the sums and the changed tokens. A full repair asks for the leaves at
-	// once, so that no replica responds with a cached sum.
-	first := hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full, Changes: !x.s.Full}
-	for _, wave := range x.waves {
-		if err := x.askHashes(ctx, wave, &first, s, responses); err != nil {
-			return err
-		}
-	}
-	if copied, err := x.streamToEmptyReplicas(ctx, table, responses); err != nil {
-		return err
-	} else if copied {
-		return x.segment(ctx, table, s)
 	}
 	partitions := x.count(responses, s.depth == 0)
 	ones, like := bySum(responses)
@@ -482,7 +513,7 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 		return nil
 	}
 	if first.Changes {
-		if found, err := x.compareChangedTokens(ctx, &first, responses, ones, like); err != nil {
+		if found, err := x.compareChangedTokens(ctx, first, responses, ones, like); err != nil {
 			return err
 		} else if found != nil {
 			return x.repairDifferences(ctx, t, s, found, ones, like)
@@ -505,7 +536,11 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment)
 		return x.repairDifferences(ctx, t, s, found, ones, like)
 	}
 	for _, part := range subdivide(s, found, partitions) {
-		if err := x.segment(ctx, table, &part); err != nil {
+		responses, err := x.hashSegments(ctx, table, []segment{part})
+		if err == nil {
+			err = x.segment(ctx, table, &part, responses[0])
+		}
+		if err != nil {
 			return err
 		}
 	}

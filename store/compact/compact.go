@@ -81,6 +81,8 @@ type Options struct {
 	Unchecked          bool
 	OnlyRepaired       bool // purge tombstones only in repaired SSTables
 	Strategy           Strategy
+	// ShardBytes is the size above which the store cuts a compaction's output; see Borders. It is not a table option.
+	ShardBytes int64
 
 	// The following options apply to leveled compaction.
 	TableBytes int64 // target size of an SSTable above level 0

@@ -128,7 +128,7 @@ func (l *levels) sizeTieredZero(s State, o Options) *Task {
 		}
 		return 1
 	})
-	if bucket := bestBucket(buckets(idle, o), s, o); len(bucket) > 0 {
+	if bucket := bestBucket(idle, s, o); len(bucket) > 0 {
 		return &Task{Reason: "level 0 backlog", Inputs: ids(bucket)}
 	}
 	return nil

@@ -2,6 +2,7 @@ package compact
 
 import (
 	"bytes"
+	"cmp"
 	"slices"
 	"sort"
 
@@ -116,7 +117,7 @@ func pickIn(group, all []Info, s State, o Options) *Task {
 	case UnifiedStrategy:
 		return pickUnified(group, all, s, o)
 	}
-	bucket := bestBucket(buckets(rest, o), s, o)
+	bucket := bestBucket(rest, s, o)
 	if len(bucket) > 0 || len(expired) > 0 {
 		t := &Task{Reason: "similar sizes", Inputs: ids(bucket), Expired: ids(expired)}
 		if len(bucket) == 0 {
@@ -152,26 +153,61 @@ func without(tables, some []Info) []Info {
 	return slices.DeleteFunc(slices.Clone(tables), func(t Info) bool { return has(some, t) })
 }
 
+// isShard reports whether an SSTable is so large that it may be one of several outputs of a compaction.
+func (o *Options) isShard(t Info) bool {
+	return t.Full || o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/8
+}
+
+const (
+	// densityKeysMin is the number of keys from which the first and last key show what part of the ring an SSTable
+	// was written for.
+	densityKeysMin = 8
+	tierBytesMax   = 1 << 46 // keeps the sums of a bucket from overflowing
+)
+
+// sized is an SSTable with the size that decides its tier.
+type sized struct {
+	Info
+	tierBytes int64
+}
+
+// byTier sorts SSTables by the size that decides their tier. A shard belongs to the tier of the whole output that it is
+// a part of, so its size is scaled up to all tokens of the node.
+func byTier(tables []Info, s State, o Options) []sized {
+	out := make([]sized, len(tables))
+	var owned ownedRanges
+	for i, t := range tables {
+		if out[i] = (sized{t, t.Bytes}); o.isShard(t) && t.Keys >= densityKeysMin {
+			if owned == nil {
+				owned = ownedRangesOf(s)
+			}
+			out[i].tierBytes = int64(min(owned.density(tables[i:i+1], t.Keys), tierBytesMax))
+		}
+	}
+	slices.SortStableFunc(out, func(a, b sized) int { return cmp.Compare(a.tierBytes, b.tierBytes) })
+	return out
+}
+
 // buckets groups SSTables of similar size. tables must be sorted by size.
-func buckets(tables []Info, o Options) [][]Info {
+func buckets(tables []Info, s State, o Options) [][]Info {
 	type bucket struct {
 		average int64
 		tables  []Info
 	}
 	var all []*bucket
 next:
-	for _, t := range tables {
+	for _, t := range byTier(tables, s, o) {
 		for _, b := range all {
 			low, high := float64(b.average)*o.BucketLow, float64(b.average)*o.BucketHigh
-			if (low < float64(t.Bytes) && float64(t.Bytes) < high) ||
-				(t.Bytes < o.MinTableBytes && b.average < o.MinTableBytes) {
+			if (low < float64(t.tierBytes) && float64(t.tierBytes) < high) ||
+				(t.tierBytes < o.MinTableBytes && b.average < o.MinTableBytes) {
 				n := int64(len(b.tables))
-				b.average = (b.average*n + t.Bytes) / (n + 1)
-				b.tables = append(b.tables, t)
+				b.average = (b.average*n + t.tierBytes) / (n + 1)
+				b.tables = append(b.tables, t.Info)
 				continue next
 			}
 		}
-		all = append(all, &bucket{t.Bytes, []Info{t}})
+		all = append(all, &bucket{t.tierBytes, []Info{t.Info}})
 	}
 	var out [][]Info
 	for _, b := range all {
@@ -180,46 +216,42 @@ next:
 	return out
 }
 
-// bestBucket returns the SSTables of the bucket that is most worth compacting, or nil if no bucket has MinThreshold
-// SSTables. It takes the first MaxThreshold SSTables of a bucket, and prefers the bucket with the larger SSTables.
-// Cassandra does the same for SSTables that are read equally often. Helenus does not count reads per SSTable, since
-// that would add a contended write to every read.
-func bestBucket(buckets [][]Info, s State, o Options) (best []Info) {
+// bestBucket returns the SSTables of similar size that are most worth compacting, or nil if no bucket has reached
+// MinThreshold. It prefers the bucket with the larger SSTables. Cassandra does the same for SSTables that are read
+// equally often. Helenus does not count reads per SSTable, since that would add a contended write to every read.
+func bestBucket(tables []Info, s State, o Options) (best []Info) {
 	var bestAverage int64
-	for _, b := range buckets {
-		b = b[:min(len(b), o.MaxThreshold)]
-		if mergeCount(b, s) < o.MinThreshold {
+	for _, b := range buckets(tables, s, o) {
+		if b = mergeable(b, o.MinThreshold, s, o); len(b) == 0 {
 			continue
 		}
-		var size int64
-		for i := range b {
-			size += b[i].Bytes
-		}
-		if average := size / int64(len(b)); best == nil || average > bestAverage {
+		if average := bytesOf(b) / int64(len(b)); best == nil || average > bestAverage {
 			best, bestAverage = b, average
 		}
 	}
 	return best
 }
 
-// mergeCount returns how many SSTables the given ones count as, for comparison with a compaction threshold. That is
-// normally their number. But a compaction whose output reaches the SSTable size limit writes several SSTables of
-// similar size, and merging those again and again would never end. So if any SSTable has reached that limit, mergeCount
-// returns the largest number of them that overlap at one key.
-func mergeCount(tables []Info, s State) (n int) {
-	if !slices.ContainsFunc(tables, func(t Info) bool { return t.Full }) {
-		return len(tables)
-	}
-	for i := range tables {
-		first, depth := Info{First: tables[i].First, Last: tables[i].First}, 0
-		for k := range tables {
-			if overlap(&first, &tables[k], s) {
-				depth++
+// mergeable returns those of the SSTables that should be merged, or nil if they have not reached the threshold. That is
+// normally the first MaxThreshold. But shards would only be cut in the same way again, so they count by how many of
+// them overlap at one key, and are merged one set of overlapping SSTables at a time.
+func mergeable(tables []Info, threshold int, s State, o Options) []Info {
+	if slices.ContainsFunc(tables, o.isShard) {
+		for _, set := range connected(tables, func(t Info) span { return span{t.First.Prefix, t.Last.Prefix} }) {
+			deepest := slices.MaxFunc(sections(set, s), func(a, b []Info) int { return len(a) - len(b) })
+			if len(deepest) > o.MaxThreshold {
+				return deepest[:o.MaxThreshold]
+			}
+			if len(deepest) >= threshold {
+				return set
 			}
 		}
-		n = max(n, depth)
+		tables = slices.DeleteFunc(slices.Clone(tables), o.isShard)
 	}
-	return n
+	if len(tables) < threshold {
+		return nil
+	}
+	return tables[:min(len(tables), o.MaxThreshold)]
 }
 
 // overlap reports whether the key ranges of two SSTables overlap.
@@ -237,7 +269,7 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 	if o.IgnoreOverlaps {
 		return out
 	}
-	for {
+	for len(out) > 0 {
 		n := len(out)
 		stay := without(all, out)
 		out = slices.DeleteFunc(out, func(t Info) bool {
@@ -246,9 +278,10 @@ func fullyExpired(candidates, all []Info, s State, o Options) []Info {
 			})
 		})
 		if len(out) == n {
-			return out
+			break
 		}
 	}
+	return out
 }
 
 // mayPurge reports whether the SSTable's tombstones may be purged at all. Purging is forbidden during a repair session

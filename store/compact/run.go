@@ -9,6 +9,8 @@ import (
 	"sort"
 	"sync/atomic"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"
@@ -51,6 +53,9 @@ type Job struct {
 	LevelOf  func(writtenBytes int64) int32 // see Task
 	TxnID    [16]byte                       // a version 1 UUID
 	HostID   [16]byte
+	// Workers is how many of the shards between Borders are written at once; 0 means 1. Background, if set, runs each.
+	Workers    int
+	Background func(work func())
 	// Open, if set, is called with the outputs before the replacement is committed. An error aborts the
 	// compaction, so the inputs are never released in favour of an output that cannot be read.
 	Open func(outputs []sstable.Descriptor) error
@@ -61,7 +66,10 @@ type Job struct {
 	// Throttle, if set, is called with the number of bytes written since the last call. It may block.
 	Throttle func(ctx context.Context, bytes int64) error
 	// Progress, if set, is called periodically with the input bytes processed so far.
+	// Like the other callbacks except Open, it must be safe for concurrent use if there are several workers.
 	Progress func(done, total int64)
+
+	read, written atomic.Int64 // by all workers: uncompressed bytes of inputs, and stored bytes of finished outputs
 }
 
 // Result is a committed compaction. The old files remain until Retire has been called and all references to the inputs
@@ -99,9 +107,55 @@ func Run(ctx context.Context, j *Job) (*Result, error) {
 		if len(j.Inputs) == 0 {
 			return nil, nil
 		}
-		return j.write(j.writerOptions(ctx, txn), j.merged(ctx))
+		return j.writeShards(ctx, txn)
 	})
 }
+
+// writeShards merges the inputs, and writes each shard between Borders to its own SSTables.
+func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Descriptor, error) {
+	all := spanOf(j.Inputs[0])
+	for _, t := range j.Inputs {
+		all = span{min(all.first, spanOf(t).first), max(all.last, spanOf(t).last)}
+	}
+	shards := all.cut(j.Borders)
+	if len(shards) == 1 {
+		open := row.Bound{Open: true}
+		return j.write(j.writerOptions(ctx, txn), j.merged(ctx, open, open, math.MaxInt64))
+	}
+	outputs := make([][]sstable.Descriptor, len(shards))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(max(1, j.Workers))
+	o := j.writerOptions(ctx, txn)
+	for i, s := range shards {
+		g.Go(func() (err error) {
+			work := func() { outputs[i], err = j.writeShard(ctx, o, s) }
+			if j.Background == nil {
+				work()
+			} else {
+				j.Background(work)
+			}
+			return err
+		})
+	}
+	err := g.Wait()
+	return slices.Concat(outputs...), err
+}
+
+func (j *Job) writeShard(ctx context.Context, o sstable.WriterOptions, s span) ([]sstable.Descriptor, error) {
+	var keys, dataBytes float64
+	for _, t := range j.Inputs {
+		n := float64(t.EstimateKeys(s.tokens()))
+		keys, dataBytes = keys+n, dataBytes+n*float64(t.DataBytes())/float64(max(1, t.Keys()))
+	}
+	o.Keys = min(o.Keys, int64(keysMargin*keys)+1)
+	// A bound without a key comes before all keys with its prefix, whatever the partitioner.
+	start := row.Bound{Key: row.Key{Prefix: s.first}, Inclusive: true}
+	end := row.Bound{Key: row.Key{Prefix: s.last + 1}, Open: s.last == math.MaxUint64}
+	return j.write(o, j.merged(ctx, start, end, int64(dataBytes)))
+}
+
+// keysMargin is the factor by which an output's bloom filter is sized above the estimate of its keys.
+const keysMargin = 1.2
 
 // replace replaces the job's old SSTables with the outputs of write, in one transaction.
 func (j *Job) replace(op sstable.Operation, write func(*sstable.Txn) ([]sstable.Descriptor, error)) (*Result, error) {
@@ -130,7 +184,7 @@ func (j *Job) replace(op sstable.Operation, write func(*sstable.Txn) ([]sstable.
 	return r, nil
 }
 
-// write writes ps to one or more SSTables, split at MaxBytes and Borders, and closes ps.
+// write writes ps to one or more SSTables, split at MaxBytes, and closes ps.
 func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.Descriptor, err error) {
 	var w *sstable.Writer
 	defer func() {
@@ -139,13 +193,12 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		}
 		err = errors.Join(err, ps.Close())
 	}()
-	var written, keysLeft int64
+	var keysLeft int64
 	for _, t := range j.Inputs {
 		keysLeft += t.Keys()
 	}
-	borders := j.Borders
 	end := func() error {
-		written += w.StoredBytes()
+		j.written.Add(w.StoredBytes())
 		keysLeft -= w.Partitions()
 		o.Keys = min(o.Keys, keysLeft)
 		m, err := w.Finish()
@@ -165,19 +218,10 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		if p == nil {
 			return out, end()
 		}
-		crossed := false
-		for len(borders) > 0 && p.Key().Prefix > borders[0] {
-			borders, crossed = borders[1:], true
-		}
-		if crossed && w != nil {
-			if err := end(); err != nil {
-				return nil, errors.Join(err, p.Close())
-			}
-		}
 		if w == nil {
 			o.Descriptor.ID = j.NewID()
 			if j.LevelOf != nil {
-				o.Level = j.LevelOf(written)
+				o.Level = j.LevelOf(j.written.Load())
 			}
 			if w, err = sstable.NewWriter(o); err != nil {
 				return nil, errors.Join(err, p.Close())
@@ -226,28 +270,14 @@ func (j *Job) writerOptions(ctx context.Context, txn *sstable.Txn) sstable.Write
 		}
 	}
 	o.Intervals = mergeIntervals(o.Intervals)
-	// Size each output's bloom filter for its share of the keys, plus 20% because partition sizes vary.
+	// Size each output's bloom filter for its share of the keys.
 	if j.MaxBytes > 0 && bytes > j.MaxBytes {
-		o.Keys = min(o.Keys, int64(1.2*float64(o.Keys)*float64(j.MaxBytes)/float64(bytes))+1)
-	}
-	if n := j.shardsCovered(); n > 1 {
-		o.Keys = min(o.Keys, int64(1.2*float64(o.Keys)/float64(n))+1)
+		o.Keys = min(o.Keys, int64(keysMargin*float64(o.Keys)*float64(j.MaxBytes)/float64(bytes))+1)
 	}
 	if j.Throttle != nil {
 		o.Wrote = func(n int64) error { return j.Throttle(ctx, n) }
 	}
 	return o
-}
-
-// shardsCovered returns how many of the shards between Borders the inputs overlap.
-func (j *Job) shardsCovered() int {
-	first, last := uint64(math.MaxUint64), uint64(0)
-	for _, t := range j.Inputs {
-		first, last = min(first, t.FirstKey().Prefix), max(last, t.LastKey().Prefix)
-	}
-	from, _ := slices.BinarySearch(j.Borders, first)
-	to, _ := slices.BinarySearch(j.Borders, last)
-	return to - from + 1
 }
 
 // mergeIntervals sorts intervals and merges those that overlap or touch.
@@ -265,12 +295,11 @@ func mergeIntervals(in []sstable.Interval) (out []sstable.Interval) {
 	return out
 }
 
-// merged returns the merged and purged contents of the inputs.
-func (j *Job) merged(ctx context.Context) row.Partitions {
-	open := row.Bound{Open: true}
-	sources := sstable.NewRuns(j.Inputs).Range(open, open, &row.Filter{Slices: row.AllRows()},
+// merged returns the merged and purged contents of the inputs between two bounds. Its progress counts up to dataBytes.
+func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64) row.Partitions {
+	sources := sstable.NewRuns(j.Inputs).Range(start, end, &row.Filter{Slices: row.AllRows()},
 		sstable.ReadOptions{Sequential: true, Table: j.Table})
-	p := &progress{job: j}
+	p := &progress{job: j, left: dataBytes, seeks: !start.Open}
 	for _, t := range j.Inputs {
 		p.total += t.DataBytes()
 	}
@@ -331,18 +360,26 @@ type positioned interface{ Position() int64 }
 type progress struct {
 	job   *Job
 	at    []positioned
-	total int64
+	total int64 // of the whole job
+	last  int64 // the sum of the positions at the last report
+	left  int64 // how much more this shard may add to the job's progress
+	seeks bool  // the first report follows a seek, whose distance is not progress
 }
 
 func (p *progress) report() {
 	if p.job.Progress == nil {
 		return
 	}
-	var done int64
+	var now int64
 	for _, a := range p.at {
-		done += a.Position()
+		now += a.Position()
 	}
-	p.job.Progress(min(done, p.total), p.total)
+	if p.seeks {
+		p.last, p.seeks = now, false
+	}
+	read := min(now-p.last, p.left)
+	p.last, p.left = now, p.left-read
+	p.job.Progress(min(p.job.read.Add(read), p.total), p.total)
 }
 
 // cancellable stops iterating when the context is done, even within a partition.

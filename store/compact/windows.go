@@ -31,10 +31,10 @@ func pickWindows(group, all []Info, s State, o Options) *Task {
 	for _, at := range slices.Backward(slices.Sorted(maps.Keys(by))) {
 		tables := by[at]
 		if at >= newest {
-			if bucket := bestBucket(buckets(tables, o), s, o); len(bucket) > 0 {
+			if bucket := bestBucket(tables, s, o); len(bucket) > 0 {
 				return &Task{Reason: "similar sizes in the newest window", Inputs: ids(bucket)}
 			}
-		} else if tables = tables[:min(len(tables), o.MaxThreshold)]; mergeCount(tables, s) >= 2 {
+		} else if tables = mergeable(tables, 2, s, o); len(tables) > 0 {
 			return &Task{Reason: "closed time window", Inputs: ids(tables)}
 		}
 	}

@@ -5,6 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"helenus/store/sstable"
 )
@@ -68,34 +71,47 @@ func (t *Set) indexFiles(ctx context.Context, files []*sstable.Table, all []*Ind
 	if indexing := t.storage.opts.Building; progress == nil && indexing != nil && total >= reportedBuildBytes {
 		progress, end = indexing(t.def.Load(), total)
 	}
-	for _, m := range todo {
+	var reporting sync.Mutex
+	err := errors.Join(append(errs, inParallel(todo, t.storage.opts.Builders(), func(m missingEntries) error {
 		err := t.indexFile(ctx, m.file, m.index)
 		if err == nil {
 			err = t.openEntrySet(m.file, m.index)
 		}
-		if errs = append(errs, err); progress != nil {
+		if progress != nil {
+			reporting.Lock()
+			defer reporting.Unlock()
 			progress(m.file.Bytes())
 		}
-	}
-	err := errors.Join(errs...)
+		return err
+	}))...)
 	end(err)
 	return err
 }
 
-// BuildFor builds the entries of a compaction's outputs before they become visible. An error is only logged: Open then
-// finds the entries missing and requests a Build.
-func (t *Set) BuildFor(ctx context.Context, files []*sstable.Table) {
+// BuildFor builds the entries of a compaction's outputs before they become visible, on up to workers goroutines. An
+// error is only logged: Open then finds the entries missing and requests a Build.
+func (t *Set) BuildFor(ctx context.Context, files []*sstable.Table, workers int) {
+	var todo []missingEntries
 	for _, f := range files {
-		var err error
 		for _, x := range t.All() {
-			if err == nil {
-				err = t.indexFile(ctx, f, x)
-			}
-		}
-		if err != nil && ctx.Err() == nil {
-			t.storage.opts.Log.Warn("cannot index compaction output, will retry in the background", "error", err)
+			todo = append(todo, missingEntries{f, x})
 		}
 	}
+	err := inParallel(todo, workers, func(m missingEntries) error { return t.indexFile(ctx, m.file, m.index) })
+	if err != nil && ctx.Err() == nil {
+		t.storage.opts.Log.Warn("cannot index compaction output, will retry in the background", "error", err)
+	}
+}
+
+// inParallel calls build for everything in todo, on up to workers goroutines, and returns the first error. Compactions
+// cut large SSTables by token range, so building them side by side also splits the work by token range.
+func inParallel(todo []missingEntries, workers int, build func(missingEntries) error) error {
+	var g errgroup.Group
+	g.SetLimit(max(1, workers))
+	for _, m := range todo {
+		g.Go(func() error { return build(m) })
+	}
+	return g.Wait()
 }
 
 // indexFile builds the entries of one index from the rows of an SSTable.

@@ -36,6 +36,8 @@ type Options struct {
 
 	// Background runs work at low priority and returns when it is done.
 	Background func(work func())
+	// Builders returns how many SSTables Set.Build may index at once.
+	Builders func() int
 	// Building, if not nil, is called when a large background build starts, with the total size of the SSTables to
 	// index. It returns functions to call after each SSTable and at the end.
 	Building func(t *schema.Table, total int64) (done func(bytes int64), end func(error))

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"helenus/internal/lock"
 	"helenus/store/vfs"
 )
 
@@ -28,6 +29,7 @@ import (
 // If the SSTables span several directories, each has a copy of the log. A COMMIT in any copy commits the transaction:
 // recovery completes the other copies before it deletes anything.
 type Txn struct {
+	adding lock.Mutex // serializes Add, the only method that may be called concurrently
 	fs     vfs.FS
 	dirs   []string // Add uses the first
 	name   string
@@ -137,6 +139,8 @@ func (t *Txn) Add(d Descriptor) error { return t.AddIn(t.dirs[0], d) }
 
 // AddIn is like Add, for any of the transaction's directories.
 func (t *Txn) AddIn(dir string, d Descriptor) error {
+	t.adding.Lock()
+	defer t.adding.Unlock()
 	if t.ended {
 		return t.wrap("add to", errEnded)
 	}

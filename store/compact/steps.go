@@ -1,0 +1,115 @@
+package compact
+
+import (
+	"cmp"
+	"math"
+	"slices"
+
+	"helenus/internal/token"
+	"helenus/store/sstable"
+)
+
+// A large compaction cuts its output into shards, and runs as a series of steps. A step merges inputs that overlap no
+// other input, and is an ordinary compaction with its own transaction. It therefore frees its inputs, and needs no
+// rules of its own for crashes or for purging tombstones. See docs/design/files.md.
+
+// span is a range of token prefixes that includes both ends.
+type span struct{ first, last uint64 }
+
+func spanOf(t *sstable.Table) span { return span{t.FirstKey().Prefix, t.LastKey().Prefix} }
+
+func (s span) tokens() token.Range {
+	return token.Range{Left: token.Token{Prefix: max(s.first, 1) - 1}, Right: token.Token{Prefix: s.last}}
+}
+
+// cut returns the parts into which the borders divide s.
+func (s span) cut(borders []uint64) (out []span) {
+	for _, b := range borders {
+		if s.first <= b && b < s.last {
+			out = append(out, span{s.first, b})
+			s.first = b + 1
+		}
+	}
+	return append(out, s)
+}
+
+// Borders returns the token prefixes that divide the SSTables' data into shards of at most about shardBytes. It halves
+// the ring repeatedly, so the shards of any two compactions are either disjoint or nested. Overlapping outputs
+// therefore never form a chain around the ring, which only one large step could merge.
+func Borders(tables []*sstable.Table, shardBytes int64) (out []uint64) {
+	var halve func(tables []*sstable.Table, s span)
+	halve = func(tables []*sstable.Table, s span) {
+		tables = slices.DeleteFunc(slices.Clone(tables), func(t *sstable.Table) bool {
+			return spanOf(t).last < s.first || s.last < spanOf(t).first
+		})
+		if s.first == s.last || sstable.EstimateBytes(tables, s.tokens()) <= shardBytes {
+			return
+		}
+		middle := s.first + (s.last-s.first)/2
+		halve(tables, span{s.first, middle})
+		out = append(out, middle)
+		halve(tables, span{middle + 1, s.last})
+	}
+	halve(tables, span{0, math.MaxUint64})
+	return out
+}
+
+// connected returns the sets of SSTables that overlap directly or through others, in token order.
+func connected[T any](tables []T, spanOf func(T) span) (out [][]T) {
+	var last uint64
+	for _, t := range slices.SortedStableFunc(slices.Values(tables), func(a, b T) int {
+		return cmp.Compare(spanOf(a).first, spanOf(b).first)
+	}) {
+		if len(out) == 0 || spanOf(t).first > last {
+			out = append(out, nil)
+		}
+		out[len(out)-1], last = append(out[len(out)-1], t), max(last, spanOf(t).last)
+	}
+	return out
+}
+
+// Bytes returns the total size of the SSTables on disk.
+func Bytes(tables []*sstable.Table) (n int64) {
+	for _, t := range tables {
+		n += t.Bytes()
+	}
+	return n
+}
+
+// StepBytes returns the size of the largest step that merging the inputs takes. If the inputs that overlap many others
+// are first split, that is least. Otherwise it is unsplit.
+func StepBytes(inputs []*sstable.Table) (least, unsplit int64) {
+	for _, t := range inputs {
+		least = max(least, t.Bytes())
+	}
+	for _, set := range connected(inputs, spanOf) {
+		unsplit = max(unsplit, Bytes(set))
+	}
+	return least, unsplit
+}
+
+// NextStep chooses the inputs of the next step, up to a total of spaceBytes if possible. If too many inputs overlap, it
+// returns the widest of them and the borders at which to split it. The outputs of that step are inputs of later ones.
+func NextStep(inputs []*sstable.Table, spaceBytes int64) (step []*sstable.Table, splitAt []uint64) {
+	if Bytes(inputs) <= spaceBytes {
+		return inputs, nil
+	}
+	sets, left := connected(inputs, spanOf), spaceBytes
+	for _, set := range sets {
+		if left -= Bytes(set); left < 0 {
+			break
+		}
+		step = append(step, set...)
+	}
+	if len(step) > 0 {
+		return step, nil
+	}
+	borders, widest := Borders(sets[0], spaceBytes/2), 1
+	step = sets[0] // if no input crosses a border, as with huge partitions
+	for _, t := range sets[0] {
+		if n := len(spanOf(t).cut(borders)); n > widest {
+			step, splitAt, widest = []*sstable.Table{t}, borders, n
+		}
+	}
+	return step, splitAt
+}

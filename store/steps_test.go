@@ -1,0 +1,151 @@
+package store
+
+import (
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"helenus/internal/cql/schema"
+	"helenus/store/commitlog"
+	"helenus/store/compact"
+	"helenus/store/sstable"
+	"helenus/store/vfs"
+)
+
+// testShardBytes is well above the fixed size of an SSTable's components, which is about 24 KiB.
+const testShardBytes = 256 << 10
+
+// openSharded opens a store with small shards, and a table that is not compressed and purges tombstones at once.
+func openSharded(t *testing.T, fs vfs.FS, compactors int) (*Store, *schema.Table) {
+	def := definition(t, 0, 0)
+	def.Options.Compression = map[string]string{"enabled": "false"}
+	o := tiny(fs, commitlog.Periodic, rand.New(rand.NewPCG(1, 1)))
+	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
+	o.shardBytes, o.Compactors = testShardBytes, compactors
+	s, err := Open(o, schemaOf(def), 1)
+	must(t, err)
+	return s, def
+}
+
+func runsOf(s *Store, def *schema.Table) *sstable.Runs {
+	v := s.table(def.ID).acquireView()
+	defer v.release()
+	return v.runs
+}
+
+// writeShards writes the keys in [from, to) and compacts them into shards.
+func writeShards(t *testing.T, s *Store, def *schema.Table, from, to int) {
+	before := runsOf(s, def).Tables()
+	for key := from; key < to; key++ {
+		text := fmt.Sprintf("partition %d\nrow a,1 v=1@1 w=%s@1", key, strings.Repeat("w", 4500))
+		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+	}
+	must(t, s.Flush(t.Context(), def.ID))
+	_, err := s.table(def.ID).compact(t.Context(), pickForRewrite(withoutFiles(runsOf(s, def).Tables(), before)[0]))
+	must(t, err)
+}
+
+// TestCompactionOnFullDisk runs a major compaction on a disk that is 85 % full, and crashes it throughout. One SSTable
+// spans all others, and has purgeable tombstones for their rows.
+func TestCompactionOnFullDisk(t *testing.T) {
+	const keys = 2700
+	mem, chance := vfs.NewMem(), rand.New(rand.NewPCG(2, 2))
+	var mu sync.Mutex
+	var crashing bool
+	var images []*vfs.Mem
+	s, def := openSharded(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
+		mu.Lock()
+		defer mu.Unlock()
+		if crashing && strings.Contains(op.Name, "_txn_") && chance.IntN(60) == 0 {
+			images = append(images, mem.Crash(chance))
+		}
+		return vfs.Fault{}
+	}), 4)
+	defer s.Close()
+	for i := range 3 {
+		writeShards(t, s, def, i*keys/3, (i+1)*keys/3)
+	}
+	for key := 0; key < keys; key += 20 {
+		text := fmt.Sprintf("partition %d del=2/%d", key, deletedSecond)
+		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)
+	}
+	must(t, s.Flush(t.Context(), def.ID))
+	want := values(t, s, def)
+	u, err := mem.DiskUsage("data")
+	must(t, err)
+	mem.SetCapacity(int64(u.Total-u.Free) * 100 / 85)
+	mu.Lock()
+	crashing = true
+	mu.Unlock()
+	must(t, s.Compact(t.Context(), def.ID))
+	files, partitions := runsOf(s, def), int64(0)
+	for _, f := range files.Tables() {
+		partitions += f.Keys()
+	}
+	if got := values(t, s, def); len(want) != keys-keys/20 || !maps.Equal(got, want) ||
+		partitions != int64(len(want)) || files.Depth() != 1 {
+		t.Errorf("%d of %d rows, in %d partitions and %d runs", len(got), len(want), partitions, files.Depth())
+	}
+	if len(images) < 3 {
+		t.Fatalf("only %d crashes", len(images))
+	}
+	for i, image := range images {
+		image.SetCapacity(1 << 30) // a crash can bring back files whose removal was not synced
+		crashed, _ := openSharded(t, image, 1)
+		if got := values(t, crashed, def); !maps.Equal(got, want) {
+			t.Errorf("crash %d: %d rows, want %d", i, len(got), len(want))
+		}
+		must(t, crashed.Close())
+	}
+}
+
+// TestCompactionBorrowsIdleWorkers holds the first outputs until three are being written. It hangs if they are not.
+func TestCompactionBorrowsIdleWorkers(t *testing.T) {
+	var outputs atomic.Int32
+	three := make(chan struct{})
+	s, def := openSharded(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+		if op.Kind == vfs.OpCreate && strings.HasSuffix(op.Name, "-Data.db") {
+			switch outputs.Add(1) { // the first is the flush
+			case 2, 3:
+				<-three
+			case 4:
+				close(three)
+			}
+		}
+		return vfs.Fault{}
+	}), 3)
+	defer s.Close()
+	writeShards(t, s, def, 0, 200)
+	if got := values(t, s, def); len(got) != 200 {
+		t.Errorf("%d rows", len(got))
+	}
+}
+
+// TestShardsKeepTheirTier checks that size-tiered compaction merges the shards of two small outputs with each other,
+// but neither with themselves nor with the equally large shards of a larger output.
+func TestShardsKeepTheirTier(t *testing.T) {
+	s, def := openSharded(t, vfs.NewMem(), 1)
+	defer s.Close()
+	def.Options.Compaction["min_sstable_size"] = "1"
+	writeShards(t, s, def, 0, 1200)
+	large := runsOf(s, def).Tables()
+	writeShards(t, s, def, 1200, 1350)
+	writeShards(t, s, def, 1350, 1500)
+	for i, more := 0, true; more; i++ {
+		var err error
+		if more, err = s.table(def.ID).compact(t.Context(), compact.Pick); err != nil || i > 20 {
+			t.Fatalf("compaction %d: %v", i, err)
+		}
+	}
+	files := runsOf(s, def)
+	if gone := withoutFiles(large, files.Tables()); len(gone) > 0 || files.Depth() != 2 ||
+		slices.ContainsFunc(files.Tables(), func(f *sstable.Table) bool { return f.Bytes() > 2*testShardBytes }) {
+		t.Errorf("%d SSTables in %d runs; %d of the large output's were rewritten", len(files.Tables()), files.Depth(),
+			len(gone))
+	}
+}
