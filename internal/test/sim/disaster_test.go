@@ -100,18 +100,23 @@ func TestDisasters(t *testing.T) {
 func (d *disaster) any() *Node { return d.nodes[d.Rand().IntN(len(d.nodes))] }
 
 // try sends a request that may fail. It returns the job that the request has started, if any.
-func (d *disaster) try(n *Node, path, body string) (j report.Job) {
-	d.do("operator", func(*Actor) error {
+func (r *testCluster) try(n *Node, path, body string) report.Job {
+	return tryAdmin[report.Job](r, n, path, body)
+}
+
+// tryAdmin is like admin for a request that may fail. It then returns the zero value.
+func tryAdmin[T any](r *testCluster, n *Node, path, body string) (out T) {
+	r.do("operator", func(*Actor) error {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
 		text, err := n.Operate(ctx, path, body)
 		if err != nil || body != "" {
-			d.Note("%s %s at %s: %v", path, body, n.name, err)
+			r.Note("%s %s at %s: %v", path, body, n.name, err)
 		}
-		_ = json.Unmarshal([]byte(text), &j) // not every response is a job
+		_ = json.Unmarshal([]byte(text), &out) // not every response is a T
 		return nil
 	})
-	return j
+	return out
 }
 
 // prepare adds a second datacenter if wanted, and data that makes a movement take some seconds.

@@ -298,7 +298,7 @@ func (l *incarnation) fs(disk *vfs.Mem) vfs.FS {
 		return disk
 	}
 	return vfs.NewFaulty(disk, func(op vfs.Op) (fault vfs.Fault) {
-		if l.dead.Load() {
+		if l.dead.Load() || !op.Mutates() && n.sim.instantReads.Load() {
 			return fault
 		}
 		n.sim.wait(&event{name: n.name + " " + op.String(), owner: l,

@@ -36,6 +36,9 @@ type Sim struct {
 	nodes []*Node
 	// failed is set by the first Errorf.
 	failed atomic.Bool
+	// instantReads lets the disk operations that change nothing bypass the scheduler. That halves the cost of a test
+	// that handles many files.
+	instantReads atomic.Bool
 	// After, if set, is called after each event, once all goroutines are blocked. It may inspect any state and may
 	// start unscheduled nodes. It must not call Run or any other method that runs the scheduler.
 	After func(event string)

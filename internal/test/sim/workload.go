@@ -66,13 +66,7 @@ func (w *Workload) Script(until time.Duration) func(a *Actor) {
 	return func(a *Actor) {
 		a.Pause = w.Pause
 		conns := map[*Node]*client.Conn{}
-		defer func() {
-			for _, n := range a.sim.nodes { // in a deterministic order
-				if c := conns[n]; c != nil {
-					_ = c.Close() // no request is in flight
-				}
-			}
-		}()
+		defer a.closeAll(conns)
 		for {
 			a.Turn()
 			if a.sim.Elapsed() >= until {
@@ -87,6 +81,15 @@ func (w *Workload) Script(until time.Duration) func(a *Actor) {
 				a.sim.Errorf("%s at %s: %v", a.Name, n.name, err)
 				return
 			}
+		}
+	}
+}
+
+// closeAll closes an actor's connections, in a deterministic order.
+func (a *Actor) closeAll(conns map[*Node]*client.Conn) {
+	for _, n := range a.sim.nodes {
+		if c := conns[n]; c != nil {
+			_ = c.Close() // no request is in flight
 		}
 	}
 }

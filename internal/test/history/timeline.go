@@ -1,0 +1,362 @@
+package history
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/client"
+)
+
+// Timeline records when writes began and when they were acknowledged, and checks a restored keyspace against the
+// guarantee in docs/design/backup.md. It is safe for concurrent use.
+//
+// Each partition has one writer, and each write has a greater number than those before it. The number is the value,
+// and also the timestamp where the client may choose one, so a restore that went by timestamps would fail.
+type Timeline struct {
+	keyspace string
+	now      func() time.Time
+
+	mu          sync.Mutex         // guards the fields below, and every write
+	writes      map[Place][]*write // oldest first
+	batches     [][]Place
+	truncations []*write
+	writers     int
+}
+
+// The tables of a Timeline. Each has a key k and a value v.
+const (
+	plain     = "plain"     // inserts, deletes, TTLs, logged batches and lightweight transactions
+	counted   = "counted"   // counters; the nth increment of a partition adds 1<<n, so that each can be told apart
+	truncated = "truncated" // inserts of new rows, and Truncate
+	purged    = "purged"    // Fill and Thin; its tombstones are purged by the next compaction
+)
+
+var timelineTables = []string{plain, counted, truncated, purged}
+
+// Place is a partition of a Timeline.
+type Place struct {
+	Table string
+	Key   int
+}
+
+// Value is the content of a partition. It is zero if there is none.
+type Value struct {
+	Number  int64
+	Expires bool
+}
+
+// write is a request. It may have taken effect at any time since it began, unless it was acknowledged.
+type write struct {
+	leaves       Value
+	began, acked time.Time
+}
+
+func (w *write) ackedBefore(t time.Time) bool { return !w.acked.IsZero() && w.acked.Before(t) }
+
+func (w *write) String() string {
+	const format = "15:04:05.000"
+	if w.acked.IsZero() {
+		return fmt.Sprintf("%v from %s, failed", w.leaves, w.began.UTC().Format(format))
+	}
+	return fmt.Sprintf("%v from %s to %s", w.leaves, w.began.UTC().Format(format), w.acked.UTC().Format(format))
+}
+
+// NewTimeline returns an empty Timeline. now is the true time.
+func NewTimeline(keyspace string, now func() time.Time) *Timeline {
+	return &Timeline{keyspace: keyspace, now: now, writes: map[Place][]*write{}}
+}
+
+// Tables returns the statements that create the tables.
+func (l *Timeline) Tables() (out []string) {
+	for _, name := range timelineTables {
+		rest := map[string]string{counted: "counter)", purged: "bigint) WITH gc_grace_seconds = 0"}[name]
+		if rest == "" {
+			rest = "bigint)"
+		}
+		out = append(out, fmt.Sprintf("CREATE TABLE %s.%s (k int PRIMARY KEY, v %s", l.keyspace, name, rest))
+	}
+	return out
+}
+
+// begin records the start of a write to some partitions.
+func (l *Timeline) begin(leaves Value, places ...Place) *write {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w := &write{leaves: leaves, began: l.now()}
+	for _, p := range places {
+		l.writes[p] = append(l.writes[p], w)
+	}
+	if len(places) > 1 {
+		l.batches = append(l.batches, places)
+	}
+	return w
+}
+
+func (l *Timeline) acknowledge(w *write) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	w.acked = l.now()
+}
+
+func (l *Timeline) query(
+	ctx context.Context, c *client.Conn, level helenus.Consistency, text string,
+) (*client.Result, error) {
+	req := c.QueryRequest(strings.ReplaceAll(text, "$", l.keyspace+"."))
+	req.Params.Consistency = level
+	return c.Do(ctx, req)
+}
+
+// send sends a write, and records its acknowledgment. In text, $ precedes the name of a table.
+func (l *Timeline) send(ctx context.Context, c *client.Conn, level helenus.Consistency, w *write, text string) error {
+	_, err := l.query(ctx, c, level, text)
+	if err == nil {
+		l.acknowledge(w)
+	}
+	return err
+}
+
+// Truncate truncates one of the tables.
+func (l *Timeline) Truncate(ctx context.Context, c *client.Conn) error {
+	w := l.begin(Value{})
+	l.mu.Lock()
+	l.truncations = append(l.truncations, w)
+	l.mu.Unlock()
+	return l.send(ctx, c, helenus.All, w, "TRUNCATE $"+truncated)
+}
+
+// purgedRows is the number of rows that Fill writes.
+const purgedRows = 30
+
+// Fill writes the rows that Thin deletes. All nodes must be up.
+func (l *Timeline) Fill(ctx context.Context, c *client.Conn) error {
+	for k := range purgedRows {
+		if err := l.send(ctx, c, helenus.All, l.begin(Value{Number: 1}, Place{purged, k}),
+			fmt.Sprintf("INSERT INTO $%s (k, v) VALUES (%d, 1) USING TIMESTAMP 1", purged, k)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Thin deletes two thirds of the rows of Fill from all replicas. Once their tombstones are purged, nothing would hide
+// an outdated copy in a backup. Call it only while no data moves.
+func (l *Timeline) Thin(ctx context.Context, c *client.Conn) error {
+	for k := range purgedRows * 2 / 3 {
+		if err := l.send(ctx, c, helenus.All, l.begin(Value{}, Place{purged, k}),
+			fmt.Sprintf("DELETE FROM $%s USING TIMESTAMP 2 WHERE k = %d", purged, k)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Writer sends the writes of one client.
+type Writer struct {
+	*Timeline
+	first      int   // its lowest key
+	number     int64 // of its last write
+	increments int
+	seen       map[int]int64 // by key, the last value that its lightweight transactions have seen
+}
+
+const (
+	// A writer has writerKeys keys. Those for batches, which are never overwritten, and those for lightweight
+	// transactions begin at these offsets.
+	writerKeys, freshKeys, conditionalKeys = 3 << 24, 1 << 24, 2 << 24
+
+	incrementsMax = 60 // of one counter
+	// ShortTTL is how long after the last write a Timeline can be checked. By then the short TTLs have expired.
+	ShortTTL = 3 * time.Second
+)
+
+// Writer returns a new writer, for use by one goroutine.
+func (l *Timeline) Writer() *Writer {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.writers++
+	return &Writer{Timeline: l, first: l.writers * writerKeys, seen: map[int]int64{}}
+}
+
+// Write sends a random write at a level that must be QUORUM or LOCAL_QUORUM, and returns its error.
+func (w *Writer) Write(ctx context.Context, c *client.Conn, r *rand.Rand, level helenus.Consistency) error {
+	w.number += 2 // a batch uses two new keys
+	n := w.number
+	// Recent keys are overwritten and older ones are not, so that later writes cannot hide a loss.
+	recent, fresh := w.first+int(n/8)+r.IntN(8), w.first+freshKeys+int(n)
+	insert := func(table string, key int, ttl time.Duration) string {
+		return fmt.Sprintf("INSERT INTO $%s (k, v) VALUES (%d, %d) USING TIMESTAMP %d AND TTL %d", table, key, n, n,
+			ttl/time.Second)
+	}
+	send := func(text string, leaves Value, places ...Place) error {
+		return w.send(ctx, c, level, w.begin(leaves, places...), text)
+	}
+	switch r.IntN(12) {
+	case 0, 1:
+		return send(insert(plain, recent, 0), Value{Number: n}, Place{plain, recent})
+	case 2:
+		return send(insert(plain, recent, 365*24*time.Hour), Value{n, true}, Place{plain, recent})
+	case 3:
+		return send(insert(plain, recent, ShortTTL), Value{}, Place{plain, recent})
+	case 4:
+		return send(fmt.Sprintf("DELETE FROM $%s USING TIMESTAMP %d WHERE k = %d", plain, n, recent), Value{},
+			Place{plain, recent})
+	case 5, 6:
+		return send(insert(truncated, fresh, 0), Value{Number: n}, Place{truncated, fresh})
+	case 7, 8, 9:
+		return send("BEGIN BATCH "+insert(plain, fresh, 0)+"; "+insert(plain, fresh+1, 0)+"; APPLY BATCH",
+			Value{Number: n}, Place{plain, fresh}, Place{plain, fresh + 1})
+	case 10:
+		key, by := w.first+w.increments/incrementsMax, int64(1)<<(w.increments%incrementsMax)
+		w.increments++
+		return send(fmt.Sprintf("UPDATE $%s SET v = v + %d WHERE k = %d", counted, by, key), Value{Number: by},
+			Place{counted, key})
+	}
+	return w.compareAndSet(ctx, c, level, w.first+conditionalKeys+int(n/64)+r.IntN(2))
+}
+
+func (w *Writer) compareAndSet(ctx context.Context, c *client.Conn, level helenus.Consistency, key int) error {
+	expected := "null"
+	if n := w.seen[key]; n != 0 {
+		expected = fmt.Sprint(n)
+	}
+	x := w.begin(Value{Number: w.number}, Place{plain, key})
+	res, err := w.query(ctx, c, level,
+		fmt.Sprintf("UPDATE $%s SET v = %d WHERE k = %d IF v = %s", plain, w.number, key, expected))
+	if err != nil {
+		return err
+	}
+	rows, err := res.All()
+	switch {
+	case err != nil:
+	case rows[0][0][0] == 1:
+		w.seen[key] = w.number
+		w.acknowledge(x)
+	case len(rows[0]) > 1 && rows[0][1] != nil: // a write that had failed has taken effect
+		w.seen[key] = int64(binary.BigEndian.Uint64(rows[0][1]))
+	}
+	return err
+}
+
+// Read returns the contents of the tables.
+func (l *Timeline) Read(ctx context.Context, c *client.Conn, level helenus.Consistency) (map[Place]Value, error) {
+	out := map[Place]Value{}
+	for _, table := range timelineTables {
+		columns := "k, v"
+		if table == plain {
+			columns += ", ttl(v)"
+		}
+		req := c.QueryRequest(fmt.Sprintf("SELECT %s FROM %s.%s", columns, l.keyspace, table))
+		req.Params.Consistency, req.Params.PageSize = level, 5000
+		for row, err := range c.Rows(ctx, req) {
+			if err == nil && row[1] == nil {
+				err = errors.New("a row has no value")
+			}
+			if err != nil {
+				return nil, fmt.Errorf("read table %s: %w", table, err)
+			}
+			out[Place{table, int(binary.BigEndian.Uint32(row[0]))}] = Value{int64(binary.BigEndian.Uint64(row[1])),
+				len(row) > 2 && row[2] != nil}
+		}
+	}
+	return out, nil
+}
+
+// Check returns an error unless found is a correct result of a restore to the time at, given the largest error of a
+// node's clock. It also returns how many partitions the restore had to have a write of.
+func (l *Timeline) Check(found map[Place]Value, at time.Time, clockError time.Duration) (required int, _ error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	from, to := at.Add(-clockError), at.Add(clockError)
+	var wrong []string
+	for p, v := range found {
+		if l.writes[p] == nil {
+			wrong = append(wrong, fmt.Sprintf("%v has %v, and was never written", p, v))
+		}
+	}
+	for p, writes := range l.writes {
+		if slices.ContainsFunc(writes, func(w *write) bool { return w.ackedBefore(from) }) {
+			required++
+		}
+		if !l.allows(p, found[p], from, to) {
+			wrong = append(wrong, fmt.Sprintf("%v has %v after the writes %v", p, found[p], writes))
+		}
+	}
+	if slices.Sort(wrong); len(wrong) > 0 {
+		return required, fmt.Errorf("%d partitions are wrong; the truncations were %v:\n%s", len(wrong), l.truncations,
+			strings.Join(wrong[:min(len(wrong), 10)], "\n"))
+	}
+	return required, nil
+}
+
+// allows reports whether a partition may have the value v in a restore that has all writes that were acknowledged
+// before from, and none that began after to.
+func (l *Timeline) allows(p Place, v Value, from, to time.Time) bool {
+	writes := l.writes[p]
+	switch p.Table {
+	case counted:
+		for _, w := range writes {
+			if has := v.Number&w.leaves.Number != 0; has && w.began.After(to) || !has && w.ackedBefore(from) {
+				return false
+			}
+			v.Number &^= w.leaves.Number
+		}
+		return v.Number == 0
+	case truncated:
+		for _, t := range l.truncations {
+			if t.ackedBefore(from) && writes[0].ackedBefore(t.began) {
+				return v == Value{}
+			} else if (v == Value{}) && !t.began.After(to) && !t.ackedBefore(writes[0].began) {
+				return true
+			}
+		}
+	}
+	for _, w := range slices.Backward(writes) {
+		if w.leaves == v && !w.began.After(to) {
+			return true
+		} else if w.ackedBefore(from) {
+			return false
+		}
+	}
+	return v == Value{}
+}
+
+// CheckBatches returns an error if found has only a part of a logged batch.
+func (l *Timeline) CheckBatches(found map[Place]Value) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, b := range l.batches {
+		if found[b[0]] != found[b[1]] {
+			return fmt.Errorf("the batch %v is incomplete: %v has %v, and %v has %v", l.writes[b[0]], b[0], found[b[0]],
+				b[1], found[b[1]])
+		}
+	}
+	return nil
+}
+
+// String returns the numbers of acknowledged and of all writes, by table.
+func (l *Timeline) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	acked, all := map[string]int{}, map[string]int{}
+	for p, writes := range l.writes {
+		for _, w := range writes {
+			if all[p.Table]++; !w.acked.IsZero() {
+				acked[p.Table]++
+			}
+		}
+	}
+	var parts []string
+	for _, table := range slices.Sorted(maps.Keys(all)) {
+		parts = append(parts, fmt.Sprintf("%s %d/%d", table, acked[table], all[table]))
+	}
+	return strings.Join(parts, ", ")
+}
