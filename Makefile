@@ -12,7 +12,7 @@ GOVULNCHECK := golang.org/x/vuln/cmd/govulncheck@v1.10.0
 PKG         ?= ./internal/test/sim ./...
 FUZZTIME    ?= 30s
 
-.PHONY: up down build test test-long test-hosts test-memory soak fmt vet check lint vuln bench bench-store bench-peer charts clients sim fuzz dist packages
+.PHONY: up down build test test-long test-hosts test-memory soak fmt vet check lint vuln bench bench-store bench-peer bench-backup charts clients sim fuzz dist packages
 
 # Start a three-node cluster on this machine, in the background. Running it again is harmless.
 up: build
@@ -80,6 +80,11 @@ bench-peer:
 # Redraw the charts of docs/benchmarks.md from the figures in docs/benchmarks.txt.
 charts:
 	go test ./internal/test/chart -count=1 -rewrite
+
+# Measure what backup costs and how fast a restore is, against SeaweedFS; needs micromamba. NODES=3 uses three nodes.
+bench-backup:
+	HELENUS_WITH=cloud go test ./internal/test/e2e -count=1 -timeout 1h -v -run '^TestBenchBackup$$' \
+		-measure -nodes=$(or $(NODES),1) $(FLAGS)
 
 # Run cqlsh and the drivers for Python, Go, Node, Java and Rust against real nodes. Needs Python; a driver is
 # skipped if its language is not installed.

@@ -59,6 +59,7 @@ type server struct {
 type serverNode struct {
 	address string // for clients
 	peers   string // internode address, or ""
+	admin   string // the address of Helenus's admin API
 	dir     string // parent of all its files
 	pid     func() int
 }
@@ -255,7 +256,7 @@ func newHelenus(t *testing.T, name, more string, starts int) *server {
 // node is the agent as a part of a server.
 func (p *process) node() serverNode {
 	n := serverNode{address: net.JoinHostPort(p.host, strconv.Itoa(p.cql)), dir: p.dir,
-		pid: func() int { return p.cmd.Process.Pid }}
+		admin: net.JoinHostPort(p.operator, strconv.Itoa(p.admin)), pid: func() int { return p.cmd.Process.Pid }}
 	if p.messages != 0 {
 		n.peers = p.storage()
 	}

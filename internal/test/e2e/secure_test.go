@@ -45,8 +45,9 @@ const (
 
 	cqlPort        = 9042 // each host has its own network
 	ordersPassword = "tea for two"
-	// superuserCQL runs the statements that follow it on the desk, after logIn.
-	superuserCQL = "ctl -h 10.0.0.1 --certfile ca.pem -u cassandra -pwf first.password cql -e "
+	// superuserCtl runs the command that follows it on the desk, after logIn, and superuserCQL the statements.
+	superuserCtl = "ctl -h 10.0.0.1 --certfile ca.pem -u cassandra -pwf first.password "
+	superuserCQL = superuserCtl + "cql -e "
 )
 
 func newSite(t *testing.T, servers int) *site {
@@ -103,13 +104,19 @@ func registersSchema(replication string) string {
 		"CREATE TABLE k.registers (key int, row int, value bigint, PRIMARY KEY (key, row));"
 }
 
-// createOrders creates the table of a ringLoad and the role orders, and waits until every server knows them.
-func (s *site) createOrders(replication string) {
+// createOrders creates the table of a ringLoad and the role orders, and waits until the servers know them.
+func (s *site) createOrders(replication string, servers []*machine.Machine) {
 	s.t.Helper()
 	s.desk.Run(superuserCQL + `"` + registersSchema(replication) +
 		"CREATE ROLE orders WITH LOGIN = true AND PASSWORD = '" + ordersPassword + "'; " +
 		`GRANT MODIFY ON KEYSPACE k TO orders; GRANT SELECT ON KEYSPACE k TO orders"`)
-	for _, m := range s.servers {
+	s.awaitOrders(servers)
+}
+
+// awaitOrders waits until the role orders can read its empty table through each of the servers.
+func (s *site) awaitOrders(servers []*machine.Machine) {
+	s.t.Helper()
+	for _, m := range servers {
 		s.await(s.desk, fmt.Sprintf(`ctl cql %s --certfile ca.pem -u orders -pw '%s' -e "SELECT * FROM k.registers"`,
 			m.Address, ordersPassword), "0 rows")
 	}
@@ -226,7 +233,7 @@ func TestSecureClusterGrowsAndShrinks(t *testing.T) {
 	}
 	s.awaitRing(s.servers...)
 
-	s.createOrders("'datacenter1': 2, 'east': 1")
+	s.createOrders("'datacenter1': 2, 'east': 1", s.servers)
 	finish := s.load(slices.Concat(s.servers[1:], s.servers[:1]), true)
 	east[1].Run("ctl decommission")
 	if _, err := os.Stat(east[1].Path(keyFile)); err == nil {
@@ -413,7 +420,7 @@ func TestSecureClusterRotatesUnderLoad(t *testing.T) {
 	machine.Install(t, readmeFile, s.servers, "--set certificate_lifetime=10s")
 	s.logIn()
 	s.awaitRing(s.servers...)
-	s.createOrders("'datacenter1': 3")
+	s.createOrders("'datacenter1': 3", s.servers)
 	for _, m := range s.servers {
 		m.Log.Reset()
 	}

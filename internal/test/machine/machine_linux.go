@@ -12,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 
 	"helenus/internal/test/netns"
@@ -27,13 +28,19 @@ type Machine struct {
 	Home string
 	// Log has the output of all runs of the agent.
 	Log testlog.Buffer
+	// Env has further environment variables for the agent.
+	Env []string
 
 	t       *testing.T
 	root    string // holds the private directories
 	bin     string
+	pid     atomic.Int64       // of the agent
 	stop    context.CancelFunc // kills the agent; nil unless it was started
 	stopped chan struct{}      // closed when the agent has exited for good
 }
+
+// MemoryLimit is the memory_limit of the agents, in bytes.
+const MemoryLimit = 256 << 20
 
 // serviceUser is the ID of the user and group helenus.
 const serviceUser = 990
@@ -159,9 +166,11 @@ func (m *Machine) StartAgent() {
 		defer close(stopped)
 		for err := error(nil); err == nil; {
 			cmd := m.command(ctx, "setpriv", "--reuid=helenus", "--regid=helenus", "--clear-groups",
-				"--pdeathsig=keep", "helenus-agent", "--set", "memory_limit=256MiB")
+				"--pdeathsig=keep", "helenus-agent", "--set", fmt.Sprintf("memory_limit=%dMiB", MemoryLimit>>20))
 			cmd.Dir, cmd.Stdout, cmd.Stderr = "/", &m.Log, &m.Log
+			cmd.Env = append(cmd.Env, m.Env...)
 			if err = m.Start(cmd); err == nil {
+				m.pid.Store(int64(cmd.Process.Pid))
 				err = cmd.Wait()
 			}
 			fmt.Fprintf(&m.Log, "the agent has exited with error %v\n", err)
@@ -169,6 +178,9 @@ func (m *Machine) StartAgent() {
 	}()
 	m.AwaitReady()
 }
+
+// PID returns the process ID of the agent's latest run.
+func (m *Machine) PID() int { return int(m.pid.Load()) }
 
 // AwaitReady waits until the agent serves clients.
 func (m *Machine) AwaitReady() {

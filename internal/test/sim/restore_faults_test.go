@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-"os"
+	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
