@@ -233,7 +233,7 @@ func (s *backupSite) bulkLoad(kind stress.Kind, first, count uint64) stress.Conf
 func (s *backupSite) run(cfg stress.Config) {
 	if res, err := stress.Run(s.t.Context(), cfg); err != nil {
 		s.t.Fatal(err)
-	} else if res.ErrorCount() > 0 || res.Operations != cfg.Operations {
+	} else if res.ErrorCount() > 0 || uint64(res.Operations) != cfg.Operations {
 		s.t.Fatalf("%d of %d operations have succeeded: %v\n%s", res.Operations, cfg.Operations, res.Errors,
 			strings.Join(res.Samples, "\n"))
 	}

@@ -21,9 +21,10 @@ type plant struct {
 // edit replaces old, which must occur exactly once in the file.
 type edit struct{ file, old, new string }
 
-// disasters detects the bugs that need a particular disaster. It runs with plantedSeeds.
+// disasters and restores detect the bugs that need particular faults. They run with plantedSeeds.
 const (
 	disasters    = "internal/test/sim:^TestDisasters$"
+	restores     = "internal/test/sim:^TestRestoreUnderFaults$"
 	plantedSeeds = "HELENUS_SEEDS=40"
 )
 
@@ -113,6 +114,13 @@ var plants = []plant{
 		{"internal/meta/purge.go", " && (s.Watermarks[i].latest <= now || now == 0)", ""}}},
 	{"timestamps stay ahead after a correction", "clocks", "internal/test/sim:^TestClockJumps$", []edit{
 		{"agent/clock/members.go", "		c.stepBackLocked(machine + offset)\n", "		_ = machine\n"}}},
+
+	{"messages carry no second", "backup 2", restores, []edit{{"agent/wire/second.go",
+		"if second == *sent {", "if true {"}}},
+	{"a restore replays the log from before the base backup", "backup 6", restores, []edit{
+		{"agent/backup/restore/download.go", "at.Compare(t.From) > 0 &&", ""}}},
+	{"a minority of the replicas is enough for a restore", "backup 12", restores, []edit{
+		{"agent/backup/chain/cover.go", "counted && count <= 0 &&", "counted && count < -1 &&"}}},
 }
 
 // planted returns the contents of the modified files, by name.
@@ -174,7 +182,7 @@ func TestPlantedFaults(t *testing.T) {
 				t.Fatalf("build: %v\n%s", err, out)
 			}
 			cmd := exec.Command(binary, "-test.failfast", "-test.run", test)
-			if p.found == disasters {
+			if p.found == disasters || p.found == restores {
 				cmd.Env = append(os.Environ(), plantedSeeds)
 			}
 			out, err := cmd.CombinedOutput()

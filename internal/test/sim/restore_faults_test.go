@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"os"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -25,7 +24,7 @@ import (
 // fails. It then destroys the cluster, restores it onto three nodes at several times, and checks each result against
 // the guarantee in docs/design/backup.md. The seed chooses the cluster's variant, the order of events and the faults.
 func TestRestoreUnderFaults(t *testing.T) {
-	for _, seed := range testenv.SeedList(max(6, 100*testenv.Soak())) {
+	for _, seed := range testenv.SeedList(max(4, 100*testenv.Soak())) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			b := &backedUp{skewed: seed%2 == 1, jumps: seed%3 == 2, periodic: seed%5 == 3}
 			layout := Layout{Nodes: 5, Racks: 3,
@@ -52,8 +51,6 @@ func TestRestoreUnderFaults(t *testing.T) {
 				clusterIn(r.t, seed, Layout{Nodes: 3, Racks: 3}, func(target *testCluster) {
 					target.Objects, b.testCluster = b.Objects, target
 					b.restoreSome()
-					os.WriteFile("/tmp/backuptest/trace2", []byte(target.Trace()), 0o644)
-					os.WriteFile("/tmp/backuptest/trace1", []byte(r.Trace()), 0o644)
 					b.loseAll(b.nodes...) // skips the final repair, which would have nothing to find
 				})
 			})
@@ -78,7 +75,10 @@ type backedUp struct {
 	// unreachable has the elapsed time until which a node cannot reach the bucket.
 	unreachable map[*Node]time.Duration
 
-	events  []int64 // Unix seconds at which a restore is most likely to go wrong
+	events []int64 // Unix seconds at which a restore is most likely to go wrong
+	stalls []int64 // those of them at which a node was stalled
+	// weak has the nodes that have missed writes or were stalled. A restore should have to rely on their chains.
+	weak    map[helenus.HostID]bool
 	copies  []backupCopy
 	crashes int
 }
@@ -271,15 +271,22 @@ func (b *backedUp) live() {
 		steps = slices.Insert(steps, 1+b.Rand().IntN(3), b.jump)
 	}
 	// A node that is down misses writes, which then depend on the backups of the other two replicas.
-	b.crash(b.anyNode(), 10*time.Second)
-	b.RunFor(8 * time.Second)
+	absent := b.anyNode()
+	b.weak = map[helenus.HostID]bool{absent.HostID(): true}
+	b.kill(absent)
+	b.RunFor(6 * time.Second)
+	b.Restart(absent)
 	for _, step := range steps {
 		if b.t.Failed() {
 			return
 		}
 		step()
 		b.events = append(b.events, b.now().Unix())
-		b.RunFor(b.upTo(8 * time.Second))
+		if b.stalled != nil && !b.t.Failed() {
+			b.stalls, b.weak[b.stalled.HostID()] = append(b.stalls, b.now().Unix()+2), true
+			b.RunFor(archiveSeconds * time.Second)
+		}
+		b.RunFor(b.upTo(4 * time.Second))
 		b.stalled = nil
 		b.copyBackup()
 	}
@@ -314,7 +321,8 @@ func (b *backedUp) replace() {
 func (b *backedUp) decommission() {
 	near := slices.DeleteFunc(slices.Clone(b.nodes), func(n *Node) bool { return n.options.Datacenter != "dc1" })
 	n := near[b.Rand().IntN(len(near))]
-	id := n.Agent().HostID()
+	b.RunUntil(time.Minute, n.Up)
+	id := n.HostID()
 	gone := func() bool {
 		return slices.ContainsFunc(b.nodes, func(x *Node) bool { return x.Up() && x.State().Node(id) == nil })
 	}
@@ -428,24 +436,34 @@ func (b *backedUp) restoreSome() {
 	if required := b.restore(last, 0); required < 50 {
 		b.Errorf("the newest restore had to have only %d partitions", required)
 	}
-	b.restore(other, []int64{other.windows[0].From, 0}[b.Rand().IntN(2)])
-	for done, tries := 0, 0; done < 1 && tries < 1000; tries++ {
-		c, at := usable[b.Rand().IntN(len(usable))], b.events[b.Rand().IntN(len(b.events))]+b.Rand().Int64N(8)-2
+	if b.Rand().IntN(4) == 0 {
+		b.restore(other, other.windows[0].From)
+	} else {
+		b.restoreNear(usable, b.events)
+	}
+	b.restoreNear(usable, b.stalls)
+}
+
+// restoreNear restores a time around one of some events, from any of the copies that has it.
+func (b *backedUp) restoreNear(copies []backupCopy, events []int64) {
+	for range 1000 {
+		c, at := copies[b.Rand().IntN(len(copies))], events[b.Rand().IntN(len(events))]+b.Rand().Int64N(6)-2
 		if c.has(at) {
 			b.restore(c, at)
-			done++
+			return
 		}
 	}
 }
 
-// withoutChains returns the URL of a backup that lacks the chains of up to two nodes, and can still restore a time.
+// withoutChains returns the URL of a backup that lacks the chains of up to three nodes, and can still restore a time.
 func (b *backedUp) withoutChains(c backupCopy, at int64) (url string, plan *chain.Plan) {
 	plan, err := b.catalog(c.url).Plan(context.Background(), chain.Query{Time: at})
 	if err != nil {
 		b.t.Fatalf("%s has the windows %v: %v", c.url, c.windows, err)
 	}
 	url, hosts := c.url, plan.Point.Hosts()
-	for _, i := range b.Rand().Perm(len(hosts))[:2*b.Rand().IntN(2)] {
+	hosts = slices.DeleteFunc(hosts, func(h helenus.HostID) bool { return b.weak[h] && b.Rand().IntN(4) > 0 })
+	for _, i := range b.Rand().Perm(len(hosts))[:min(len(hosts), 3*b.Rand().IntN(2))] {
 		fewer := fmt.Sprint(url, "-", b.Events, "-", i)
 		b.Objects.copy(url, fewer, func(name string) bool { return !strings.Contains(name, hosts[i].String()) })
 		if p, err := b.catalog(fewer).Plan(context.Background(), chain.Query{Time: plan.Point.Time}); err == nil {
