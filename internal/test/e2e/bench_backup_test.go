@@ -60,13 +60,15 @@ func TestBenchBackup(t *testing.T) {
 	b.backUpNow()
 
 	b.uploads("commit log archive", func() { b.insert(without) })
-	b.restore("from the commit log archive", "from_log", "/sequence/")
+	archived := time.Now().Unix()
+	wait(time.Second) // so that no base backup is from before that time
 	b.uploads("base backup", func() {
 		cpu := b.with.cpu()
 		b.backUpNow()
 		t.Logf("base backup: %.2f s of CPU", (b.with.cpu() - cpu).Seconds())
 	})
-	b.restore("from the base backup", "from_base", "/sstables/")
+	b.restore("from the base backup", 0, "/sstables/")
+	b.restore("from the commit log archive", archived, "/sequence/")
 	for _, s := range []*server{without, b.with} {
 		for _, n := range s.nodes {
 			t.Logf("memory %s: at most %d MiB of 256", s.name, peakBytes(t, n.pid())>>20)
@@ -143,10 +145,12 @@ func (b *backupBench) uploads(what string, do func()) {
 }
 
 // restore compares a restore under another name with a download of the objects in a directory of each chain.
-func (b *backupBench) restore(what, as, directory string) {
+func (b *backupBench) restore(what string, to int64, directory string) {
+	const as = "restored"
+	bytes, plain := b.download(directory) // first, because the restored table is backed up in turn
 	cpu := b.with.cpu()
 	r := ask(b, operation.Restore, report.RestoreRequest{Keyspace: b.data.Keyspace, Table: b.data.Name, As: as,
-		Key: b.key})
+		Time: to, Key: b.key})
 	began := time.Now()
 	for ; r.State == report.Running; r = ask(b, operation.RestoreStatus, report.RestoreJob{}) {
 		wait(100 * time.Millisecond)
@@ -155,7 +159,6 @@ func (b *backupBench) restore(what, as, directory string) {
 		b.t.Fatalf("%+v", r)
 	}
 	took, used := time.Since(began), b.with.cpu()-cpu
-	bytes, plain := b.download(directory)
 	b.t.Logf("restore %s: %d MiB at %.0f MiB/s with %.1f s of CPU; plain download: %d MiB at %.0f MiB/s", what,
 		r.Bytes>>20, float64(r.Bytes)/(1<<20)/took.Seconds(), used.Seconds(), bytes>>20,
 		float64(bytes)/(1<<20)/plain.Seconds())
