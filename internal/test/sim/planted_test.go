@@ -62,7 +62,7 @@ var plants = []plant{
 	// There is no plant for the rule that sources wait for writes in flight: a flush also waits for them, so plain
 	// writes are never lost. Only the model detects its absence.
 	{"sources do not flush", "9", "data is copied",
-		[]edit{{"store/ingest.go", "if err := t.flush(ctx); err != nil {", "if err := ctx.Err(); err != nil {"}}},
+		[]edit{{"agent/stream/stream.go", "if !m.Flushed {", "if false {"}}},
 	{"readers change when the first node has its data", "phases", "all new replicas have their data",
 		[]edit{{"internal/meta/movement.go",
 			"	if len(m.Waits) == 0 {\n		m.Phase, n.readersChange = Switched, true",
