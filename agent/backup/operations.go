@@ -77,8 +77,9 @@ func checkFrom(ctx context.Context, from string) error {
 	return nil
 }
 
-// syncTimeout bounds how long a restore waits for the nodes to archive their newest writes.
-const syncTimeout = time.Minute
+// syncTimeout bounds how long a restore waits for the nodes to archive their newest writes. A restore must work
+// even if some cannot.
+const syncTimeout = 30 * time.Second
 
 // sync makes the live nodes archive their commit logs up to now.
 func (b *Backup) sync(ctx context.Context, timeout time.Duration) error {

@@ -74,6 +74,8 @@ type Restore struct {
 	Ended   *time.Time `json:"ended,omitempty"`
 	Error   string     `json:"error,omitempty"` // why it failed or was cancelled
 	Drill   *Drill     `json:"drill,omitempty"`
+	// Warnings are those of its plan, such as the tables that are not restored.
+	Warnings []string `json:"warnings,omitempty"`
 
 	// The remaining fields are set only while it is running.
 	Phase      RestorePhase `json:"phase,omitempty"`

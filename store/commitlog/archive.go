@@ -28,14 +28,14 @@ type archive struct {
 	on atomic.Bool // written under Log.mu
 
 	// The following fields are guarded by Log.mu.
-	bytesMax int64
-	markRoom int        // bytes to reserve with each record for a time mark; 0 while archiving is off
-	last     reading    // of the last time mark
-	markDue  bool       // the next record needs a time mark even in the same second
-	gap      bool       // the next time mark must have the gap flag
-	gapAt    Position   // the last time mark with that flag
-	upTo     Position   // see Log.Archived
-	retained []*segment // oldest first; all are older than Log.clean and Log.live
+	bytesMax  int64
+	markBytes int        // bytes to reserve with each record for a time mark; 0 while archiving is off
+	last      reading    // of the last time mark
+	markDue   bool       // the next record needs a time mark even in the same second
+	gap       bool       // the next time mark must have the gap flag
+	gapAt     Position   // the last time mark with that flag
+	upTo      Position   // see Log.Archived
+	retained  []*segment // oldest first; all are older than Log.clean and Log.live
 
 	fileMutex lock.Mutex // held while the continuity file changes; taken before Log.mu
 	mayExist  bool       // the continuity file may exist
@@ -72,9 +72,9 @@ func (l *Log) SetArchiveBytes(limit int64) error {
 func (l *Log) setArchiveBytesLocked(limit int64) {
 	a := &l.archive
 	a.on.Store(limit > 0)
-	a.bytesMax, a.markRoom = limit, frameSize+timeSize
+	a.bytesMax, a.markBytes = limit, frameSize+timeSize
 	if limit <= 0 {
-		a.bytesMax, a.markRoom, a.upTo, a.gap = 0, 0, Position{}, true
+		a.bytesMax, a.markBytes, a.upTo, a.gap = 0, 0, Position{}, true
 	}
 }
 

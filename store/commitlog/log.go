@@ -188,7 +188,7 @@ func (l *Log) reserveLocked(size int) (*group, error) {
 			l.filling = g
 		}
 		// The segment's last block is reserved for the closing record.
-		blocks := g.blocksFor(size+l.archive.markRoom, l.opts.BlockSize)
+		blocks := g.blocksFor(size+l.archive.markBytes, l.opts.BlockSize)
 		end := int(g.start) + len(g.buf) + blocks*l.opts.BlockSize
 		switch {
 		case end > l.opts.SegmentSize-l.opts.BlockSize:

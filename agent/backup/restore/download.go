@@ -157,7 +157,7 @@ func (w *worker) loadFile(ctx context.Context, src *source, part *chain.Part, t 
 			if file.Abort(); vfs.DiskFull(err) {
 				return err
 			}
-			// The object's checksum is at its end, and tells whether the object is to blame.
+			// The object's checksum is at its end, and shows whether the object is to blame.
 			_, rest := io.Copy(io.Discard, object)
 			return cmp.Or(rest, err)
 		}

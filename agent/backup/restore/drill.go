@@ -212,9 +212,8 @@ const flushMargin = 15
 // node wrote before the restore point hold only writes that its own backup must have. Adding those SSTables to the
 // restored table must therefore change no row.
 func (w *worker) check(ctx context.Context) error {
-	// After a restart the live SSTables may have been added already, and the comparison would pass in any case.
 	var own []chain.TablePart
-	if w.saved.Tasks == 0 && slices.Contains(w.job.Point.Hosts(), w.opts.Self) {
+	if slices.Contains(w.job.Point.Hosts(), w.opts.Self) {
 		c, err := w.openBackup(ctx, w.job.Asked.From)
 		if err != nil {
 			return err
@@ -225,11 +224,7 @@ func (w *worker) check(ctx context.Context) error {
 		}
 		own = part.Tables
 	}
-	w.saved.Tasks, w.saved.Partitions, w.saved.ComparedBytes = 1, 0, 0
-	if err := w.save(); err != nil {
-		return err
-	}
-	for _, t := range w.tables {
+	for _, t := range w.tables[w.saved.Tasks:] {
 		var covered []token.Range
 		if i := slices.IndexFunc(own, func(p chain.TablePart) bool { return w.job.Mask.apply(p.ID) == t.ID }); i >= 0 {
 			covered = intersect(own[i].Ranges, w.merges(t))
@@ -244,7 +239,7 @@ func (w *worker) check(ctx context.Context) error {
 
 // checkTable checks one table, and compares the covered ranges with the live table.
 func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []token.Range) error {
-	if len(w.merges(t)) == 0 {
+	if w.saved.Tasks++; len(w.merges(t)) == 0 {
 		return nil
 	}
 	now := w.opts.Now().Unix()
@@ -259,6 +254,7 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 		return err
 	}
 	defer export.Close()
+	var compared int64
 	if err := w.ingest(ctx, t.ID, func(in *store.Incoming) error {
 		for _, f := range export.Files {
 			if x := f.Table(); x.Meta().HostID == w.opts.Self && x.Created() < w.job.Point.Time-flushMargin {
@@ -268,15 +264,15 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 				if err := in.Copy(f); err != nil {
 					return err
 				}
-				w.saved.ComparedBytes += f.Size()
+				compared += f.Size()
 			}
 		}
-		return nil
+		return w.save() // with the live rows added, a second attempt at this table would pass in any case
 	}); err != nil {
 		return err
 	}
 	after, _, err := w.digest(ctx, t, now)
-	if err == nil && after != before {
+	if w.saved.ComparedBytes += compared; err == nil && after != before {
 		return fatalError{errors.New("the restored table lacks writes that this node had before the restore point; " +
 			"make a new base backup with ctl backup now")}
 	}

@@ -60,7 +60,7 @@ func (r *Restorer) advance(ctx context.Context, s *meta.State, j *run) error {
 		return r.update(ctx, j, r.discard, func(c *cursor) { c.attempt, c.Step = attempt{}, 0 })
 	}
 	finished, results := true, report.Drill{}
-	for _, x := range r.poll(s, r.workers(s, j), question{}) {
+	for _, x := range r.poll(s, r.workers(s, j), pollRequest{}) {
 		current := x.err == nil && j.isAt(x.Mask, x.Step)
 		if current && x.Failure != "" {
 			return fatalError{fmt.Errorf("node %s: %s", x.address, x.Failure)}

@@ -109,7 +109,7 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 	out.Phase, out.Step, out.Steps = j.phase(), min(j.Step+1, len(j.Steps)), len(j.Steps)
 	var inStep, done, total int64
 	hosts, workers := members(s), r.workers(s, j)
-	for i, x := range r.poll(s, hosts, question{}) {
+	for i, x := range r.poll(s, hosts, pollRequest{}) {
 		if x.Leading != "" {
 			out.Waiting = append(out.Waiting, x.Leading)
 		}

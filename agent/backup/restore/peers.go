@@ -20,14 +20,14 @@ const verbRestore wire.VerbID = 110
 
 const pollTimeout = 3 * time.Second
 
-// question is the request of verbRestore.
-type question struct {
+// pollRequest is the request of verbRestore.
+type pollRequest struct {
 	KeyOf string // the ID of a run whose key the sender needs, or ""
 	Space bool   // the sender needs FreeBytes
 }
 
-// answer is the response of verbRestore.
-type answer struct {
+// pollResponse is the response of verbRestore.
+type pollResponse struct {
 	progress
 	DoneBytes int64  // in the step
 	FreeBytes int64  // the disk space that a restore may use
@@ -43,13 +43,13 @@ func (r *Restorer) Verbs() []wire.Verb {
 }
 
 func (r *Restorer) handle(request *wire.Request) {
-	var q question
+	var q pollRequest
 	if err := codec.Decode(request.Message.(*wire.Block).Bytes, &q); err != nil {
 		request.Fail(err)
 		return
 	}
 	r.mu.Lock()
-	a := answer{progress: r.progress, DoneBytes: r.done.Load(), Leading: r.leading}
+	a := pollResponse{progress: r.progress, DoneBytes: r.done.Load(), Leading: r.leading}
 	if q.KeyOf == r.key.run {
 		a.Key = r.key.text
 	}
@@ -68,9 +68,9 @@ func (r *Restorer) handle(request *wire.Request) {
 	request.Reply(&wire.Block{Bytes: codec.Append(nil, &a)})
 }
 
-// polled is the outcome of a question to one node.
+// polled is the outcome of a request to one node.
 type polled struct {
-	answer
+	pollResponse
 	address string
 	err     error
 
@@ -81,7 +81,7 @@ type polled struct {
 // CallDone implements wire.CallOwner.
 func (p *polled) CallDone(c *wire.Call) {
 	if p.err = c.Err; p.err == nil {
-		p.err = codec.Decode(c.Response.(*wire.Block).Bytes, &p.answer)
+		p.err = codec.Decode(c.Response.(*wire.Block).Bytes, &p.pollResponse)
 	}
 	if p.err != nil {
 		p.err = fmt.Errorf("node %s is not responding: %w", p.address, p.err)
@@ -90,7 +90,7 @@ func (p *polled) CallDone(c *wire.Call) {
 }
 
 // poll asks some nodes at once. It takes at most pollTimeout.
-func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q question) []polled {
+func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q pollRequest) []polled {
 	out := make([]polled, len(hosts))
 	var wg sync.WaitGroup
 	for i, host := range hosts {
@@ -152,7 +152,7 @@ func (r *Restorer) keys(j *run) (bucket.Keys, error) {
 	}
 	s := r.opts.States.State()
 	for _, hosts := range [][]helenus.HostID{{r.opts.Self}, members(s)} {
-		for _, x := range r.poll(s, hosts, question{KeyOf: j.ID}) {
+		for _, x := range r.poll(s, hosts, pollRequest{KeyOf: j.ID}) {
 			if x.Key != "" {
 				r.holdKey(j.ID, x.Key)
 				return r.parseKeys(x.Key)

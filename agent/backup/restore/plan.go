@@ -28,9 +28,6 @@ type draft struct {
 	shown report.RestorePlan
 }
 
-// syncTimeout bounds the wait for the nodes to archive their logs. A restore must work even if some cannot.
-const syncTimeout = 30 * time.Second
-
 // newDraft opens the backup that a request names, and finds the restore point.
 func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRequest) (*draft, error) {
 	if err := checkNames(q); err != nil {
@@ -42,11 +39,9 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 		return nil, report.Errorf(report.Conflict, "this cluster has no backup; enable one with ctl backup enable, "+
 			"or restore from another with ctl restore --from URL")
 	}
-	if q.From == "" || q.From == own.URL {
+	if u, err := bucket.ParseURL(q.From); q.From == "" || err == nil && u.String() == own.URL {
 		q.From = own.URL
-		soon, cancel := context.WithTimeout(ctx, syncTimeout)
-		defer cancel()
-		if err := r.opts.Sync(soon); err != nil && own.Enabled {
+		if err := r.opts.Sync(ctx); err != nil && own.Enabled {
 			d.warn("the newest writes may not be in the backup yet: %v", err)
 		}
 	}
@@ -145,7 +140,7 @@ func (r *Restorer) describe(d *draft) error {
 	if s.Movement != nil {
 		d.warn("data is moving between nodes; the restore starts when that has finished")
 	}
-	for i, x := range r.poll(s, a.Nodes, question{Space: true}) {
+	for i, x := range r.poll(s, a.Nodes, pollRequest{Space: true}) {
 		n := report.RestoreNode{Address: x.address, NeededBytes: e.disk[a.Nodes[i]]}
 		if x.err != nil {
 			d.warn("%v; the restore will wait for it", x.err)
@@ -203,6 +198,9 @@ func (d *draft) warnOfDropped(before, after *schema.Schema, replaced *schema.Tab
 	}
 }
 
+// warningsMax limits the warnings in the result of a run, which is kept in the metadata.
+const warningsMax = 10
+
 // start records a draft in the metadata, where the leader picks it up.
 func (r *Restorer) start(ctx context.Context, d *draft) error {
 	// Credentials for another cluster's backup may be read-only. If pruning then deletes an object, the restore fails.
@@ -213,7 +211,12 @@ func (r *Restorer) start(ctx context.Context, d *draft) error {
 	}
 	target := strings.TrimSuffix(d.Asked.Keyspace+"."+d.Asked.Table, ".")
 	result := report.Restore{ID: d.ID, State: report.Running, Target: target, As: d.Asked.As, From: d.Asked.From,
-		Roles: d.Asked.Roles, Time: d.shown.Time, Started: r.now(), Bytes: d.shown.DownloadBytes}
+		Roles: d.Asked.Roles, Time: d.shown.Time, Started: r.now(), Bytes: d.shown.DownloadBytes,
+		Warnings: d.shown.Warnings}
+	if n := len(result.Warnings); n > warningsMax {
+		result.Warnings = append(result.Warnings[:warningsMax:warningsMax],
+			fmt.Sprintf("and %d more, which --dry-run lists", n-warningsMax))
+	}
 	if d.Sample != nil {
 		result.Drill = d.Sample.describe(d.src.state)
 	}
