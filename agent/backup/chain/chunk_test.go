@@ -95,7 +95,7 @@ func FuzzDecode(f *testing.F) {
 		f.Add([]byte(e.name()))
 	}
 	f.Add([]byte{100, 1, 2, 1, 0})
-	f.Add(manifest{Bases: []Base{{Files: []File{{ID: "a"}}}}}.upload().content)
+	f.Add(manifest{Bases: []Base{{Files: []File{{ID: "a"}}}}}.upload().plain)
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if e, ok := parseEntry(string(b)); ok && e.name() != string(b) {
 			t.Errorf("%q is parsed as %q", b, e.name())

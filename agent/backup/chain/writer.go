@@ -27,6 +27,7 @@ type Writer struct {
 	host     helenus.HostID
 	departed bool             // the node has left the cluster
 	stored   map[string]int64 // the SSTable objects in the bucket; see listFiles
+	batch    Batch            // reused, because every write passes through its buffers
 
 	appending lock.Mutex // held while entries are uploaded, so that they arrive in the order of their numbers
 	outbox    []upload   // guarded by appending
@@ -39,8 +40,9 @@ type Writer struct {
 // have succeeded.
 type upload struct {
 	entry
-	content  []byte
-	manifest manifest
+	plain, secret []byte // its content; the second part is encrypted
+	to            bucket.Recipients
+	manifest      manifest
 }
 
 // NewWriter reads a node's chain in order to continue it.
@@ -53,14 +55,15 @@ func (c *Catalog) NewWriter(ctx context.Context, host helenus.HostID) (_ *Writer
 }
 
 // NewBatch finishes the uploads that have failed. It returns an empty Batch, and the position in the commit log after
-// which it begins. Everything up to that position is in the bucket.
+// which it begins. Everything up to that position is in the bucket. The Batch is valid until the next call.
 func (w *Writer) NewBatch(ctx context.Context) (*Batch, commitlog.Position, error) {
 	if err := w.append(ctx); err != nil {
 		return nil, commitlog.Position{}, err
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	b := &Batch{chunk: entry{kind: chunkEntry}}
+	b := &w.batch
+	*b = Batch{chunk: entry{kind: chunkEntry}, records: b.records[:0], blocks: b.blocks[:0]}
 	if r := w.chain.lastRun(); r != nil {
 		b.open, b.chunk.after, b.chunk.end, b.chunk.start, b.chunk.seal = true, r.end, r.end, r.seal, r.seal
 	}
@@ -74,28 +77,31 @@ func (w *Writer) Append(ctx context.Context, b *Batch, to bucket.Recipients) err
 	}
 	var uploads []upload
 	for _, s := range b.states {
-		content, err := encrypt(s.Layout, s.State, to)
-		if err != nil {
-			return err
-		}
-		uploads = append(uploads, upload{entry: s.entry, content: content})
+		uploads = append(uploads, upload{entry: s.entry, plain: s.Layout, secret: s.State, to: to})
 	}
 	if len(b.manifest.Bases)+len(b.manifest.Breaks) > 0 {
 		uploads = append(uploads, b.manifest.upload())
 	}
 	b.endBlock()
-	content, err := encrypt(nil, b.blocks, to)
-	if err != nil {
-		return err
-	}
-	return w.append(ctx, append(uploads, upload{entry: b.chunk, content: content})...)
+	return w.append(ctx, append(uploads, upload{entry: b.chunk, secret: b.blocks, to: to})...)
 }
 
-// encrypt returns plain followed by the encryption of secret.
-func encrypt(plain, secret []byte, to bucket.Recipients) ([]byte, error) {
-	out := bytes.NewBuffer(append(make([]byte, 0, len(plain)+len(secret)+len(secret)/1000+4096), plain...))
-	err := encryptTo(out, bytes.NewReader(secret), to)
-	return out.Bytes(), err
+// put uploads plain followed by the encryption of secret. An object that exists is no error, because the same name
+// means the same content.
+func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.Reader, to bucket.Recipients) error {
+	r, sealed := io.Pipe()
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		sealed.CloseWithError(encryptTo(sealed, secret, to))
+	}()
+	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r))
+	r.Close()
+	<-done // the caller may close secret next
+	if errors.Is(err, bucket.ErrExists) {
+		return nil
+	}
+	return err
 }
 
 func encryptTo(w io.Writer, r io.Reader, to bucket.Recipients) error {
@@ -112,7 +118,7 @@ func encryptTo(w io.Writer, r io.Reader, to bucket.Recipients) error {
 func (m manifest) upload() upload {
 	content, sum := pack(nil, codec.Append(nil, m)), fnv.New64a()
 	sum.Write(content)
-	return upload{entry{kind: manifestEntry, hash: sum.Sum64()}, content, m}
+	return upload{entry: entry{kind: manifestEntry, hash: sum.Sum64()}, plain: content, manifest: m}
 }
 
 // AppendBases uploads a manifest for base backups whose files PutFile has stored.
@@ -135,8 +141,8 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	}
 	for len(w.outbox) > 0 {
 		u := &w.outbox[0]
-		err := w.bucket.Put(ctx, sequencePrefix(w.host)+u.name(), bytes.NewReader(u.content))
-		if err != nil && !errors.Is(err, bucket.ErrExists) { // the same name means the same content
+		err := w.put(ctx, sequencePrefix(w.host)+u.name(), u.plain, bytes.NewReader(u.secret), u.to)
+		if err != nil {
 			return err
 		}
 		w.mu.Lock()
@@ -155,16 +161,7 @@ func (w *Writer) HasFile(f File) bool {
 
 // PutFile uploads an SSTable. content is its excerpt.
 func (w *Writer) PutFile(ctx context.Context, f File, content io.Reader, to bucket.Recipients) error {
-	r, sealed := io.Pipe()
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		sealed.CloseWithError(encryptTo(sealed, content, to))
-	}()
-	err := w.bucket.Put(ctx, filesPrefix(w.host)+f.name(), r)
-	r.Close()
-	<-done // the caller may close content next
-	if err != nil && !errors.Is(err, bucket.ErrExists) {
+	if err := w.put(ctx, filesPrefix(w.host)+f.name(), nil, content, to); err != nil {
 		return err
 	}
 	w.stored[f.name()] = f.Size
