@@ -60,8 +60,9 @@ func (u *unpacker) next(r io.Reader) ([]byte, error) {
 }
 
 const (
-	// chunkBlockBytes is how many bytes of records are compressed together.
-	chunkBlockBytes = 256 << 10
+	// chunkBlockBytes is how many bytes of records are compressed together. It leaves space for one more record below
+	// 64 KiB, the limit of the faster of the two LZ4 compressors in package compress.
+	chunkBlockBytes = 48 << 10
 	// chunkBytes is the compressed size at which a chunk is full. A chunk is built in memory.
 	chunkBytes = 8 << 20
 )
