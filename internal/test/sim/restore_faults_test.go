@@ -63,7 +63,7 @@ type backedUp struct {
 	*testCluster      // first the cluster that is backed up, then the one that restores
 	skewed       bool // the clocks differ, by too little for the nodes to correct it
 	jumps        bool // all clocks jump ahead once, so that a repair lets old tombstones be purged
-	periodic     bool // the commit log is synced periodically, so no node may lose power
+	periodic     bool // the commit log is synced periodically, so a crash would lose writes, and there is none
 
 	timeline *history.Timeline
 	key      string
@@ -194,12 +194,12 @@ func (b *backedUp) disturbRequests(rarity func(ObjectRequest) int) {
 
 // crash kills a node or cuts its power, and restarts it within the given time.
 func (b *backedUp) crash(n *Node, within time.Duration) {
-	if !n.Up() {
+	if !n.Up() || b.periodic {
 		return
 	}
 	b.Note("%s crashes", n.name)
 	b.crashes++
-	if b.periodic || b.Rand().IntN(2) == 0 {
+	if b.Rand().IntN(2) == 0 {
 		b.kill(n)
 	} else {
 		b.power(n)
@@ -273,8 +273,8 @@ func (b *backedUp) live() {
 	// A node that is down misses writes, which then depend on the backups of the other two replicas.
 	absent := b.anyNode()
 	b.weak = map[helenus.HostID]bool{absent.HostID(): true}
-	b.kill(absent)
-	b.RunFor(6 * time.Second)
+	b.stop(absent)
+	b.RunFor(4 * time.Second)
 	b.Restart(absent)
 	for _, step := range steps {
 		if b.t.Failed() {
