@@ -325,8 +325,10 @@ func (g *partRead) timerFired(send []*replicaCall) nextStep {
 	defer g.mu.Unlock()
 	now := time.Now()
 	switch {
-	case g.ended || g.released || now.Before(g.fireAt):
-		return nextStep{} // the timer was set during an earlier use of this pooled partRead
+	case g.ended || g.released || len(g.responses) == 0 || now.Before(g.fireAt):
+		// The timer was set during an earlier use of this pooled partRead. Between prepare and begin, fireAt and
+		// deadline are still those of that use, and only the lack of responses shows that the read has not started.
+		return nextStep{}
 	case !now.Before(g.deadline):
 		return g.endLocked(g.errNotEnough())
 	}
