@@ -158,6 +158,12 @@ func (o *Options) isShard(t Info) bool {
 	return t.Full || o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/8
 }
 
+// isPart reports whether an SSTable is large enough to be one of several outputs of a flush or a compaction. The limit
+// is 2 MiB by default, which is about what the smallest part of a parallel flush takes after compression.
+func (o *Options) isPart(t Info) bool {
+	return t.Full || o.ShardBytes > 0 && t.Bytes >= o.ShardBytes/512
+}
+
 const (
 	// densityKeysMin is the number of keys from which the first and last key show what part of the ring an SSTable
 	// was written for.
@@ -232,23 +238,50 @@ func bestBucket(tables []Info, s State, o Options) (best []Info) {
 	return best
 }
 
-// mergeable returns those of the SSTables that should be merged, or nil if they have not reached the threshold. That is
-// normally the first MaxThreshold. But shards would only be cut in the same way again, so they count by how many of
-// them overlap at one key, and are merged one set of overlapping SSTables at a time.
+// mergeable returns those of the SSTables that should be merged, or nil if they have not reached the threshold. If all
+// are small, that is the first MaxThreshold. But merging the disjoint parts of one output would not help any read, so
+// larger SSTables count by how many of them overlap at one key, and are merged one overlapping set at a time.
 func mergeable(tables []Info, threshold int, s State, o Options) []Info {
-	if slices.ContainsFunc(tables, o.isShard) {
-		for _, set := range connected(tables, func(t Info) span { return span{t.First.Prefix, t.Last.Prefix} }) {
-			deepest := slices.MaxFunc(sections(set, s), func(a, b []Info) int { return len(a) - len(b) })
-			if len(deepest) > o.MaxThreshold {
-				return deepest[:o.MaxThreshold]
-			}
-			if len(deepest) >= threshold {
-				return set
-			}
-		}
-		tables = slices.DeleteFunc(slices.Clone(tables), o.isShard)
+	if !slices.ContainsFunc(tables, o.isPart) {
+		return byCount(tables, threshold, o)
 	}
-	if len(tables) < threshold {
+	sets := connected(tables, func(t Info) span { return span{t.First.Prefix, t.Last.Prefix} })
+	for _, set := range sets {
+		deepest := slices.MaxFunc(sections(set, s), func(a, b []Info) int { return len(a) - len(b) })
+		if len(deepest) > o.MaxThreshold {
+			return deepest[:o.MaxThreshold]
+		}
+		if len(deepest) >= threshold {
+			return set
+		}
+	}
+	return neighbors(slices.Concat(sets...), threshold, o)
+}
+
+// neighbors returns SSTables that are worth merging only to have fewer files, or nil. tables must be in token order.
+// No shard lies between those returned. Otherwise their output would overlap that shard and be merged with it, which
+// would cut out the same small SSTables again, without end.
+func neighbors(tables []Info, threshold int, o Options) []Info {
+	for len(tables) > 0 {
+		n := slices.IndexFunc(tables, o.isShard)
+		if n < 0 {
+			n = len(tables)
+		}
+		needed := threshold
+		if slices.ContainsFunc(tables[:n], o.isPart) {
+			needed = o.MaxThreshold
+		}
+		if out := byCount(tables[:n], needed, o); out != nil {
+			return out
+		}
+		tables = tables[min(n+1, len(tables)):]
+	}
+	return nil
+}
+
+// byCount returns the first MaxThreshold SSTables, or nil if there are fewer than needed.
+func byCount(tables []Info, needed int, o Options) []Info {
+	if len(tables) < needed {
 		return nil
 	}
 	return tables[:min(len(tables), o.MaxThreshold)]

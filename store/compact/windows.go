@@ -16,8 +16,8 @@ func (o *Options) window(t *Info) int64 {
 }
 
 // pickWindows returns the next time-window compaction among the SSTables in group, or nil. It considers the newest
-// window first. That window still receives flushes and is compacted by size. In each older window, all SSTables are
-// merged into one.
+// window first. That window still receives flushes and is compacted by size. In each older window, SSTables are
+// merged until none overlap; see mergeable.
 func pickWindows(group, all []Info, s State, o Options) *Task {
 	by := map[int64][]Info{}
 	newest := int64(0)
