@@ -76,38 +76,61 @@ func (m *copyState) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
 // Decode implements wire.Message.
 func (m *copyState) Decode(b []byte) error { return codec.Decode(b, m) }
 
-// streamToEmptyReplicas makes replicas that are nearly empty stream the table's SSTables from the fullest replica. A
-// replica qualifies only if both its size estimate for the table and its hashed bytes in this segment are small. The
-// estimate alone is not enough, because the source's SSTables may be full of expired or deleted data. It reports
+// holdings are the size estimates of one table: for each replica, one for each of the session's ranges.
+type holdings []sizeResponse
+
+// totals returns each replica's bytes.
+func (h holdings) totals() []int64 {
+	out := make([]int64, len(h))
+	for i := range h {
+		for _, s := range h[i].Sizes {
+			out[i] += s.Bytes
+		}
+	}
+	return out
+}
+
+// lacking returns those of the session's ranges in which a replica has almost none of the source's data, and the
+// source's bytes in them. It judges each range separately, so that an interrupted copy continues with the rest.
+func (h holdings) lacking(replica, source int, ranges []token.Range) (out []token.Range, bytes int64) {
+	for i, s := range h[source].Sizes {
+		if h[replica].Sizes[i].Bytes <= s.Bytes/copySizeRatio {
+			out, bytes = append(out, ranges[i]), bytes+s.Bytes
+		}
+	}
+	return out, bytes
+}
+
+// streamToEmptyReplicas makes replicas stream the ranges in which they are nearly empty from the fullest replica. A
+// replica qualifies only if both its size estimates for those ranges and its hashed bytes in this segment are small.
+// The estimates alone are not enough, because the source's SSTables may be full of expired or deleted data. It reports
 // whether streaming was attempted, in which case the caller must compare the segment again.
 func (x *session) streamToEmptyReplicas(
 	ctx context.Context, table schema.TableID, responses []hashResponse,
 ) (done bool, err error) {
-	held := x.tableBytes
-	if held == nil {
+	if x.held == nil {
 		return false, nil
 	}
-	fullest := 0
-	for i := range held {
-		if held[i] > held[fullest] {
-			fullest = i
-		}
-	}
+	totals := x.held.totals()
+	fullest := slices.Index(totals, slices.Max(totals))
 	var empty []int
-	for i := range held {
-		if held[i] <= held[fullest]/copySizeRatio && responses[i].Bytes < responses[fullest].Bytes/copySizeRatio &&
-			x.receives(i) {
-			empty = append(empty, i)
+	var lacking [][]token.Range
+	for i := range x.held {
+		if responses[i].Bytes >= responses[fullest].Bytes/copySizeRatio || !x.receives(i) {
+			continue
+		}
+		if ranges, bytes := x.held.lacking(i, fullest, x.s.Ranges); bytes >= x.r.copyBytes {
+			empty, lacking = append(empty, i), append(lacking, ranges)
 		}
 	}
-	if held[fullest] < x.r.copyBytes || len(empty) == 0 {
+	if len(empty) == 0 {
 		return false, nil
 	}
-	x.tableBytes = nil // at most once per table
+	x.held = nil // at most once per table
 	err = inParallel(len(empty), func(i int) error {
 		to := x.to[empty[i]]
 		x.trace("%s is nearly empty and streams the SSTables of %s", to.Addr.Addr(), x.to[fullest].Addr.Addr())
-		err := x.copy(ctx, to, &copyRequest{about: x.of(table), From: x.to[fullest].ID, Ranges: x.s.Ranges})
+		err := x.copy(ctx, to, &copyRequest{about: x.of(table), From: x.to[fullest].ID, Ranges: lacking[i]})
 		if err != nil && ctx.Err() == nil {
 			x.r.opts.Log.Warn("SSTable streaming failed, falling back to row-level repair", "node", to,
 				"from", x.to[fullest], "error", err)

@@ -272,6 +272,33 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 	})
 }
 
+// A replica that has received the first half of the ring in an interrupted copy streams the rest.
+func TestInterruptedCopyContinues(t *testing.T) {
+	run(t, 2, func(c *nodes) {
+		value := strings.Repeat("v", 3000)
+		for k := range 300 {
+			c.put(0, fmt.Sprintf("partition %d\nrow 1 live=5 v=%s@5", k, value))
+		}
+		s, left := c.session(), token.Whole().Left
+		s.Ranges = nil
+		for i := range uint64(gridsMax) { // half of the ring, and tiny ranges that fill its segment
+			right := token.Token{Prefix: 1<<63 + i}
+			s.Ranges, left = append(s.Ranges, token.Range{Left: left, Right: right}), right
+		}
+		arrived := Copy{From: c.all[0].target.ID, Table: c.def.ID, Total: func(int64) {}, Done: func(int64) {},
+			Ranges: []token.Range{{Left: token.Whole().Left, Right: left}}}
+		if err := c.copy(context.Background(), c.all[1], arrived); err != nil {
+			t.Fatal(err)
+		}
+		s.Ranges = append(s.Ranges, token.Range{Left: left, Right: token.Whole().Right})
+		c.all[0].repairs.copyBytes = 1 << 10
+		got := c.repair(0, s)
+		if got.CopiedBytes == 0 || got.SentRows != 0 || c.content(0) != c.content(1) {
+			t.Errorf("%+v", got)
+		}
+	})
+}
+
 // A copy ends with its repair, even after its request's buffer was reused for another repair.
 func TestCopyEndsWithItsRepair(t *testing.T) {
 	run(t, 2, func(c *nodes) {

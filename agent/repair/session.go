@@ -22,12 +22,12 @@ import (
 
 // session is a running Session.
 type session struct {
-	r          *Repairs
-	s          Session
-	about      about
-	to         []wire.Target
-	waves      [][]int // groups of replicas that hash at the same time
-	tableBytes []int64 // each replica's estimated size of the current table; nil disables streaming
+	r     *Repairs
+	s     Session
+	about about
+	to    []wire.Target
+	waves [][]int  // groups of replicas that hash at the same time
+	held  holdings // of the current table; nil disables streaming
 
 	mu     sync.Mutex // guards the fields below
 	result Result
@@ -361,7 +361,7 @@ func (r *Repairs) Note(id meta.RepairID, runs bool) {
 func (x *session) tables(ctx context.Context) error {
 	type planned struct {
 		id    schema.TableID
-		held  []int64 // bytes per replica
+		held  holdings
 		parts []segment
 	}
 	var plan []planned
@@ -379,9 +379,9 @@ func (x *session) tables(ctx context.Context) error {
 	}
 	x.progress(0, total)
 	for _, one := range plan {
-		x.traceTable(one.id, one.held, len(one.parts))
-		if x.tableBytes = one.held; x.s.Preview {
-			x.tableBytes = nil
+		x.traceTable(one.id, one.held.totals(), len(one.parts))
+		if x.held = one.held; x.s.Preview {
+			x.held = nil
 		}
 		for parts := range slices.Chunk(one.parts, x.r.opts.window()) {
 			if err := x.segments(ctx, one.id, parts); err != nil {
@@ -462,10 +462,9 @@ func (x *session) of(table schema.TableID) about {
 	return a
 }
 
-// sizes returns the largest estimate of any replica for each range, and each replica's total bytes.
-func (x *session) sizes(ctx context.Context, table schema.TableID) (out []size, held []int64, err error) {
-	out, held = make([]size, len(x.s.Ranges)), make([]int64, len(x.to))
-	responses := make([]sizeResponse, len(x.to))
+// sizes returns the largest estimate of any replica for each range, and the estimates of all replicas.
+func (x *session) sizes(ctx context.Context, table schema.TableID) (out []size, responses holdings, err error) {
+	out, responses = make([]size, len(x.s.Ranges)), make(holdings, len(x.to))
 	err = inParallel(len(x.to), func(i int) error {
 		err := x.r.ask(ctx, x.to[i], verbSize, &sizeRequest{about: x.of(table), Ranges: x.s.Ranges}, &responses[i])
 		if err == nil && len(responses[i].Sizes) != len(out) {
@@ -476,13 +475,12 @@ func (x *session) sizes(ctx context.Context, table schema.TableID) (out []size, 
 	if err != nil {
 		return nil, nil, err
 	}
-	for k, a := range responses {
+	for _, a := range responses {
 		for i, s := range a.Sizes {
 			out[i] = size{max(out[i].Partitions, s.Partitions), max(out[i].Bytes, s.Bytes)}
-			held[k] += s.Bytes
 		}
 	}
-	return out, held, nil
+	return out, responses, nil
 }
 
 // failed adds the address of replica i and a remedy to err.
