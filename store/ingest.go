@@ -16,13 +16,8 @@ import (
 	"helenus/store/transfer"
 )
 
-// Export returns a table's data in the given ranges, for streaming. It flushes first, so the result contains every
+// Export returns all of a table's data in the given ranges at once. It flushes first, so the result contains every
 // write that completed before the call. The caller must close it.
-//
-// An interrupted transfer can resume at any byte while the Export is open. Once the Export is closed, the receiver
-// needs a new one, and must start from the beginning unless the new Export's SSTables all have the same IDs as before.
-// A receiver that mixed two different Exports could keep a row from the first and miss its tombstone, if a compaction
-// has purged the tombstone in between.
 func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Range) (*transfer.Export, error) {
 	if err := s.Flush(ctx, id); err != nil {
 		return nil, err
@@ -32,6 +27,9 @@ func (s *Store) Export(ctx context.Context, id schema.TableID, ranges []token.Ra
 
 // ExportUnit is like Export, but does not flush. If unitBytes is not 0, it exports only about that many bytes from the
 // start of the ranges; Export.Through says how far it got.
+//
+// A receiver must take all data of a token from one Export. If it mixed two, it could keep a row from the first and
+// miss its tombstone, which a compaction has purged in between.
 func (s *Store) ExportUnit(
 	ctx context.Context, id schema.TableID, ranges []token.Range, unitBytes int64,
 ) (*transfer.Export, error) {

@@ -41,7 +41,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	defer m.progress.end()
 	defer m.setWaiting(nil)
 	m.opts.Log.Info("streaming for movement started", "movement", began)
-	left := m.remaining(&m.cursor, began, m.units(s))
+	left := m.remaining(&m.cursor, began, m.pieces(s))
 	o := copyParams{
 		epoch:     began,
 		operation: m.operation(s),
@@ -89,12 +89,12 @@ func (m *Mover) operation(s *meta.State) stream.Operation {
 	return operation
 }
 
-// remaining opens a cursor and returns the units that it has not recorded as copied.
-func (m *Mover) remaining(c *cursor, began meta.Epoch, units []unit) []unit {
+// remaining opens a cursor and returns the pieces that it has not recorded as copied.
+func (m *Mover) remaining(c *cursor, began meta.Epoch, pieces []piece) []piece {
 	if err := c.open(began); err != nil {
 		m.opts.Log.Warn("cannot read streaming progress, copying all ranges again", "error", err)
 	}
-	return slices.DeleteFunc(units, func(u unit) bool { return c.has(u.table.ID, u.copy.Range) })
+	return slices.DeleteFunc(pieces, func(p piece) bool { return c.has(p.table.ID, p.copy.Range) })
 }
 
 // copyParams holds the parameters shared by all transfers of one movement or rebuild.
@@ -117,21 +117,21 @@ type origin struct {
 	from  helenus.HostID
 }
 
-// unit is one token range of one table. It is complete once it has been fetched from all its sources.
-type unit struct {
+// piece is one token range of one table. It is complete once it has been fetched from all its sources.
+type piece struct {
 	table *schema.Table
 	copy  *ring.RangeFetch
 }
 
-// units lists what this node must copy for the current movement.
-func (m *Mover) units(s *meta.State) (out []unit) {
+// pieces lists what this node must copy for the current movement.
+func (m *Mover) pieces(s *meta.State) (out []piece) {
 	for _, ks := range s.Copies() {
 		for i := range ks.Copies {
 			if ks.Copies[i].To.HostID != m.opts.Self {
 				continue
 			}
 			for _, t := range ks.Keyspace.SortedTables() {
-				out = append(out, unit{t, &ks.Copies[i]})
+				out = append(out, piece{t, &ks.Copies[i]})
 			}
 		}
 	}
@@ -143,20 +143,20 @@ type batch struct {
 	table  *schema.Table
 	from   *ring.Node
 	ranges []token.Range
-	units  []int
+	pieces []int
 }
 
 func (b *batch) origin() origin { return origin{b.table.ID, b.from.HostID} }
 
-// round makes one attempt to copy all units from the sources that are up, and returns the units that failed.
-func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []unit, err error) {
-	batches, failed, err := m.plan(o, units)
+// round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
+func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
+	batches, failed, err := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
 	status.failed(err)
-	sources := map[int]int{} // number of unfinished transfers per unit
+	sources := map[int]int{} // number of unfinished transfers per piece
 	for _, b := range batches {
 		b.ranges = o.cursor.missing(b.origin(), b.ranges)
-		for _, i := range b.units {
+		for _, i := range b.pieces {
 			sources[i]++
 		}
 	}
@@ -172,10 +172,10 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 			o.corrupt[r.origin()] = true
 		}
 		var done []token.Range // ranges that are now complete
-		for _, i := range r.units {
+		for _, i := range r.pieces {
 			failed[i] = failed[i] || r.err != nil
 			if sources[i]--; sources[i] == 0 && !failed[i] {
-				done = append(done, units[i].copy.Range)
+				done = append(done, pieces[i].copy.Range)
 			}
 		}
 		if err = errors.Join(err, r.err); r.err == nil {
@@ -195,9 +195,9 @@ func (m *Mover) round(ctx context.Context, o copyParams, units []unit) (left []u
 	for running > 0 {
 		end()
 	}
-	for i, u := range units {
+	for i, p := range pieces {
 		if failed[i] {
-			left = append(left, u)
+			left = append(left, p)
 		}
 	}
 	return left, err
@@ -300,37 +300,37 @@ func (m *Mover) Fetch(
 	}, total, done)
 }
 
-// plan chooses the sources of each unit and groups the work into batches. failed holds the units with too few live
+// plan chooses the sources of each piece and groups the work into batches. failed holds the pieces with too few live
 // sources, and err describes one of them.
-func (m *Mover) plan(o copyParams, units []unit) (batches []*batch, failed map[int]bool, err error) {
+func (m *Mover) plan(o copyParams, pieces []piece) (batches []*batch, failed map[int]bool, err error) {
 	by := map[origin]*batch{}
 	failed = map[int]bool{}
-	for i, u := range units {
-		sources, lack := sourcesAmong(u.copy, nil, func(id helenus.HostID) bool {
-			return m.opts.Alive(id) && !o.corrupt[origin{u.table.ID, id}]
+	for i, p := range pieces {
+		sources, lack := sourcesAmong(p.copy, nil, func(id helenus.HostID) bool {
+			return m.opts.Alive(id) && !o.corrupt[origin{p.table.ID, id}]
 		})
 		if lack != nil {
 			lost := o.lost
-			if meta.IsSystemKeyspace(u.table.Keyspace) {
+			if meta.IsSystemKeyspace(p.table.Keyspace) {
 				lost = allNodes
 			}
-			sources, lack = m.sources(u.copy, lost)
+			sources, lack = m.sources(p.copy, lost)
 		}
 		if lack != nil {
 			failed[i] = true
-			err = fmt.Errorf("%s: %w", u.table.QualifiedName(), lack)
+			err = fmt.Errorf("%s: %w", p.table.QualifiedName(), lack)
 			continue
 		}
 		for _, from := range sources {
-			k := origin{u.table.ID, from.HostID}
+			k := origin{p.table.ID, from.HostID}
 			b := by[k]
 			if b == nil {
-				b = &batch{table: u.table, from: from}
+				b = &batch{table: p.table, from: from}
 				by[k] = b
 				batches = append(batches, b)
 			}
-			b.ranges = append(b.ranges, u.copy.Range)
-			b.units = append(b.units, i)
+			b.ranges = append(b.ranges, p.copy.Range)
+			b.pieces = append(b.pieces, i)
 		}
 	}
 	return batches, failed, err

@@ -33,19 +33,19 @@ func isPreviewHost(id helenus.HostID) bool {
 // PreviewRebuild returns what a rebuild would copy, or why it would fail.
 func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error) {
 	s := m.opts.States.State()
-	units, err := m.rebuildUnits(s, r, nil)
+	pieces, err := m.rebuildPieces(s, r, nil)
 	if err == nil {
-		_, _, err = m.plan(copyParams{}, units)
+		_, _, err = m.plan(copyParams{}, pieces)
 	}
 	if err != nil {
 		return nil, helenus.Invalid("%s", err.Error())
 	}
-	for _, u := range slices.CompactFunc(units, func(a, b unit) bool { return a.copy == b.copy }) {
-		if len(out) == 0 || out[len(out)-1].Keyspace.Name != u.table.Keyspace {
-			out = append(out, meta.KeyspaceCopies{Keyspace: s.Schema.Keyspaces[u.table.Keyspace]})
+	for _, p := range slices.CompactFunc(pieces, func(a, b piece) bool { return a.copy == b.copy }) {
+		if len(out) == 0 || out[len(out)-1].Keyspace.Name != p.table.Keyspace {
+			out = append(out, meta.KeyspaceCopies{Keyspace: s.Schema.Keyspaces[p.table.Keyspace]})
 		}
 		last := &out[len(out)-1]
-		last.Copies = append(last.Copies, *u.copy)
+		last.Copies = append(last.Copies, *p.copy)
 	}
 	return out, nil
 }

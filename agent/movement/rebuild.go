@@ -64,7 +64,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	}
 	defer m.copying.Unlock()
 	s := m.opts.States.State()
-	units, err := m.rebuildUnits(s, r, streamed)
+	pieces, err := m.rebuildPieces(s, r, streamed)
 	if err != nil {
 		return false, err
 	}
@@ -78,14 +78,14 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	if o.cursor = (&cursor{fs: m.opts.FS, job: r.Job}); r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
 	}
-	units = m.remaining(o.cursor, s.WritersEpoch, units)
-	for fruitless := 0; len(units) > 0; {
+	pieces = m.remaining(o.cursor, s.WritersEpoch, pieces)
+	for fruitless := 0; len(pieces) > 0; {
 		before := m.progress.done.Load()
-		left, err := m.round(ctx, o, units)
-		if fruitless++; len(left) < len(units) || m.progress.done.Load() > before {
+		left, err := m.round(ctx, o, pieces)
+		if fruitless++; len(left) < len(pieces) || m.progress.done.Load() > before {
 			fruitless = 0
 		}
-		if units = left; len(units) == 0 {
+		if pieces = left; len(pieces) == 0 {
 			break
 		}
 		if ctx.Err() == nil && fruitless == stalledRoundsMax {
@@ -173,8 +173,8 @@ func (m *Mover) noteNewKeyspaces(s *meta.State, streamed map[string]bool) {
 	}
 }
 
-// rebuildUnits lists what a rebuild copies.
-func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, streamed map[string]bool) (out []unit, err error) {
+// rebuildPieces lists what a rebuild copies.
+func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool) (out []piece, err error) {
 	var without []string // keyspaces without a source
 	for _, ks := range s.Schema.Sorted() {
 		p := s.Placement(ks.Name)
@@ -190,7 +190,7 @@ func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, streamed map[string]bool)
 			c := &copies[i]
 			if len(c.From) > 0 {
 				for _, t := range ks.SortedTables() {
-					out = append(out, unit{t, c})
+					out = append(out, piece{t, c})
 				}
 				continue
 			}
@@ -211,8 +211,8 @@ func (m *Mover) rebuildUnits(s *meta.State, r Rebuild, streamed map[string]bool)
 		r.Notify(fmt.Sprintf("Not rebuilt, because no other replica is an allowed source: %s.",
 			strings.Join(without, ", ")))
 	}
-	if len(without) > 0 && len(streamed) == 0 && !slices.ContainsFunc(out, func(u unit) bool {
-		return !meta.IsSystemKeyspace(u.table.Keyspace)
+	if len(without) > 0 && len(streamed) == 0 && !slices.ContainsFunc(out, func(p piece) bool {
+		return !meta.IsSystemKeyspace(p.table.Keyspace)
 	}) {
 		return nil, helenus.Invalid("nothing can be rebuilt: no other replica of %s is an allowed source. "+
 			"Choose other sources, or load a backup (ctl import)", strings.Join(without, ", "))

@@ -46,7 +46,7 @@ var plants = []plant{
 	{"replicas serve reads that were planned before", "3", "late reads are refused", []edit{{"agent/replica/replica.go",
 		"r.admit(planned, readersEpoch,", "r.admit(planned, func(*meta.State) meta.Epoch { return 0 },"}}},
 	{"nothing is copied", "8", "data is copied",
-		[]edit{{"agent/movement/copy.go", "began, m.units(s))", "began, m.units(s)[:0])"}}},
+		[]edit{{"agent/movement/copy.go", "began, m.pieces(s))", "began, m.pieces(s)[:0])"}}},
 	{"any one replica is copied", "8", "data is copied", []edit{{"agent/movement/copy.go",
 		"return []*ring.Node{c.Predecessor}, nil", "return []*ring.Node{c.From[0].Nodes[0]}, nil"}}},
 	{"too few replicas are merged", "8", "quorums are merged for a dead node",
