@@ -359,7 +359,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
 		return err
 	}
-	job.Workers = 1 + s.compactors.borrow(c, len(job.Borders))
+	job.Workers = func() int { return 1 + s.compactors.borrow(c, len(job.Borders)) }
 	defer s.compactors.borrow(c, 0)
 	var result *compact.Result
 	s.opts.Background(func() {
@@ -376,7 +376,7 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		t.releaseFiles(outputs)
 		return nil, err
 	}
-	t.indexes.BuildFor(ctx, outputs, job.Workers)
+	t.indexes.BuildFor(ctx, outputs, job.Workers())
 	old := slices.Concat(job.Inputs, job.Expired)
 	t.mu.Lock()
 	c.held = append(c.held, outputs...)

@@ -32,40 +32,37 @@ type compactors struct {
 	running    []*compaction // in start order
 }
 
-// hasWorkerFor reports whether another background compaction of this size may begin.
+// hasWorkerFor reports whether another background compaction of this size may begin. Borrowed workers count as free,
+// because the borrower gives them up as it finishes its current shards.
 func (c *compactors) hasWorkerFor(bytes int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	all, large := c.usedLocked()
+	all, large, _ := c.usedLocked()
 	return all < c.workersMax && (bytes < largeCompaction || c.workersMax == 1 || large < c.workersMax-1)
 }
 
-// usedLocked returns how many workers are in use, and how many of them by large compactions. A compaction that an
-// operator has requested brings its own first worker.
-func (c *compactors) usedLocked() (all, large int) {
+// usedLocked returns how many background compactions are running, how many of them are large, and how many more workers
+// are borrowed. A compaction that an operator has requested brings its own first worker.
+func (c *compactors) usedLocked() (all, large, borrowed int) {
 	for _, r := range c.running {
-		n := r.borrowed
-		if !r.requested {
-			n++
+		if borrowed += r.borrowed; r.requested {
+			continue
 		}
-		if all += n; r.bytes >= largeCompaction {
-			large += n
+		if all++; r.bytes >= largeCompaction {
+			large++
 		}
 	}
-	return all, large
+	return all, large, borrowed
 }
 
 // borrow lends a compaction up to wanted idle workers in place of those that it has, and returns their number. It
-// leaves one worker for small compactions.
+// leaves one worker for small compactions. The compaction calls it again before each shard.
 func (c *compactors) borrow(one *compaction, wanted int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if one.borrowed > 0 {
-		c.wake()
-	}
 	one.borrowed = 0
-	used, _ := c.usedLocked()
-	one.borrowed = max(0, min(wanted, c.workersMax-1-used))
+	all, _, borrowed := c.usedLocked()
+	one.borrowed = max(0, min(wanted, c.workersMax-1-all-borrowed))
 	return one.borrowed
 }
 

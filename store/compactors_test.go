@@ -40,6 +40,20 @@ func TestWorkersForCompactions(t *testing.T) {
 	}
 }
 
+// TestBorrowedWorkersYield checks that a compaction with all idle workers does not keep other large ones from starting,
+// and that it then gets fewer.
+func TestBorrowedWorkersYield(t *testing.T) {
+	c, first := compactors{workersMax: 16}, &compaction{bytes: largeCompaction}
+	c.register(first)
+	if n := c.borrow(first, 100); n != 14 || !c.hasWorkerFor(largeCompaction) {
+		t.Fatalf("borrowed %d workers; another may start: %v", n, c.hasWorkerFor(largeCompaction))
+	}
+	c.register(&compaction{bytes: largeCompaction})
+	if n := c.borrow(first, 100); n != 13 {
+		t.Errorf("borrowed %d workers beside another compaction", n)
+	}
+}
+
 // TestConcurrentCompactions: of one table, too, one compaction does not wait
 // for the other; truncation ends both, and what they worked on stays away.
 func TestConcurrentCompactions(t *testing.T) {

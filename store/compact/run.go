@@ -53,8 +53,9 @@ type Job struct {
 	LevelOf  func(writtenBytes int64) int32 // see Task
 	TxnID    [16]byte                       // a version 1 UUID
 	HostID   [16]byte
-	// Workers is how many of the shards between Borders are written at once; 0 means 1. Background, if set, runs each.
-	Workers    int
+	// Workers returns how many of the shards between Borders may be written at once; nil means 1. It is asked again
+	// before each shard. Background, if set, runs each.
+	Workers    func() int
 	Background func(work func())
 	// Open, if set, is called with the outputs before the replacement is committed. An error aborts the
 	// compaction, so the inputs are never released in favour of an output that cannot be read.
@@ -124,10 +125,16 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 	}
 	outputs := make([][]sstable.Descriptor, len(shards))
 	g, ctx := errgroup.WithContext(ctx)
-	g.SetLimit(max(1, j.Workers))
+	running, ended := 0, make(chan struct{}, len(shards))
 	o := j.writerOptions(ctx, txn)
 	for i, s := range shards {
+		for running > 0 && (len(ended) > 0 || j.Workers == nil || running >= j.Workers()) {
+			<-ended
+			running--
+		}
+		running++
 		g.Go(func() (err error) {
+			defer func() { ended <- struct{}{} }()
 			work := func() { outputs[i], err = j.writeShard(ctx, o, s) }
 			if j.Background == nil {
 				work()
