@@ -25,11 +25,12 @@ import (
 // neither the archive nor the moment that a base backup captures.
 type uploader struct {
 	*Backup
-	url     string
-	cancel  context.CancelFunc
-	wg      sync.WaitGroup
-	scan    chan struct{} // wakes uploadBases
-	limiter *rate.Limiter // of SSTable uploads
+	url       string
+	notBefore commitlog.Position // the log up to here is from before backup was enabled with this URL
+	cancel    context.CancelFunc
+	wg        sync.WaitGroup
+	scan      chan struct{} // wakes uploadBases
+	limiter   *rate.Limiter // of SSTable uploads
 
 	archiving lock.Mutex // held during one pass over the commit log
 	files     lock.Mutex // serializes the methods of the Writer that require it
@@ -45,9 +46,16 @@ type uploader struct {
 	failures     map[schema.TableID]failure
 }
 
-func startUploader(ctx context.Context, b *Backup, url string) *uploader {
-	u := &uploader{Backup: b, url: url, scan: make(chan struct{}, 1), logged: map[schema.TableID]int64{},
-		failures: map[schema.TableID]failure{}, limiter: rate.NewLimiter(1, uploadReadBytes)}
+func startUploader(ctx context.Context, b *Backup, url string, notBefore commitlog.Position) *uploader {
+	u := &uploader{
+		Backup:    b,
+		url:       url,
+		notBefore: notBefore,
+		scan:      make(chan struct{}, 1),
+		logged:    map[schema.TableID]int64{},
+		failures:  map[schema.TableID]failure{},
+		limiter:   rate.NewLimiter(1, uploadReadBytes),
+	}
 	ctx, u.cancel = context.WithCancel(ctx)
 	for _, run := range []func(context.Context){u.archiveLog, u.captureChanged, u.uploadBases} {
 		u.wg.Go(func() { run(ctx) })
@@ -173,7 +181,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 	}
 	s, run := u.state(), w.Progress().Run
 	for full := true; ; {
-		batch, after, err := w.NewBatch(ctx)
+		batch, after, err := w.NewBatch(ctx, u.notBefore)
 		if err != nil {
 			return err
 		}

@@ -25,6 +25,7 @@ import (
 	"helenus/internal/report"
 	"helenus/internal/token"
 	"helenus/store"
+	"helenus/store/commitlog"
 )
 
 // Options configure a Backup.
@@ -49,10 +50,11 @@ type Options struct {
 
 // Backup is one node's part of the cluster's backup. It is safe for concurrent use.
 type Backup struct {
-	opts     Options
-	record   record
-	counters bucket.Counters
-	monitor  monitor
+	opts       Options
+	record     record
+	counters   bucket.Counters
+	monitor    monitor
+	reconciled bool // reconcile has run before; only it uses this field
 
 	noting lock.Mutex // held while the metadata is noted, so that the log has the epochs in order
 	// filled is guarded by noting. It has the tables that gained rows after the store had created or truncated them,
@@ -199,7 +201,7 @@ func (b *Backup) Controllers() []job.Controller {
 }
 
 // reconcile starts and stops the uploader as the settings change.
-func (b *Backup) reconcile(ctx context.Context, s *meta.State) error {
+func (b *Backup) reconcile(ctx context.Context, s *meta.State) (err error) {
 	settings := SettingsOf(s)
 	active := uploads(settings, s.Node(b.opts.Self))
 	if u := b.current(); u != nil && (!active || u.url != settings.URL) {
@@ -208,11 +210,21 @@ func (b *Backup) reconcile(ctx context.Context, s *meta.State) error {
 	if u := b.current(); u != nil {
 		signal(u.scan) // a base backup may have been requested
 	} else if active {
-		u = startUploader(context.WithoutCancel(ctx), b, settings.URL)
+		// The log on disk may hold writes that were meant for another bucket, encrypted. Only a node that has just
+		// started continues from wherever its chain ends.
+		var notBefore commitlog.Position
+		if b.reconciled {
+			if notBefore, _, err = b.opts.Store.SealLog(); err != nil {
+				return err
+			}
+			b.noteAgain()
+		}
+		u = startUploader(context.WithoutCancel(ctx), b, settings.URL, notBefore)
 		b.mu.Lock()
 		b.uploader = u
 		b.mu.Unlock()
 	}
+	b.reconciled = true
 	return nil
 }
 

@@ -295,6 +295,12 @@ func (b *Backup) verify(ctx context.Context, r report.BackupVerifyRequest, p *jo
 		}
 		problems, objects = append(problems, s.Problems...), append(objects, s.Objects...)
 	}
+	// The loss of a whole chain leaves no hole.
+	if _, err := catalog.Plan(ctx, chain.Query{}); errors.As(err, new(*chain.UnrestorableError)) {
+		problems = append(problems, err.Error())
+	} else if err != nil && !chain.IsLost(err) {
+		return err
+	}
 	if !r.Quick {
 		corrupt, err := verifyObjects(ctx, catalog, objects, p)
 		if err != nil {

@@ -117,18 +117,11 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	if next, err = changed(s, SettingsOf(s), c); err != nil {
 		return next, err
 	}
-	raw, err := b.open(ctx, next.URL)
-	if err == nil {
-		err = chain.Create(ctx, raw, s)
-	}
-	if err == nil {
-		err = errors.Join(b.each(ctx, b.uploaders(next), func(ctx context.Context, _ int, n operation.Node) error {
-			_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})
-			return err
-		}, skipDown)...)
-	}
-	if err != nil {
-		return next, report.Errorf(report.Conflict, "cannot back up to %s: %v", next.URL, err)
+	// Other changes must work while the bucket is full, because a shorter retention is one remedy for that.
+	if old := SettingsOf(s); !old.Enabled || old.URL != next.URL || !slices.Equal(old.Datacenters, next.Datacenters) {
+		if err := b.prepare(ctx, s, next); err != nil {
+			return next, report.Errorf(report.Conflict, "cannot back up to %s: %v", next.URL, err)
+		}
 	}
 	err = b.record.Update(ctx, func(settings *report.BackupSettings, at *cursor) (err error) {
 		next, err = changed(s, *settings, c)
@@ -141,6 +134,21 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	return next, report.AsConflict(err)
 }
 
+// prepare creates the backup's marker, and has the nodes probe the bucket.
+func (b *Backup) prepare(ctx context.Context, s *meta.State, next report.BackupSettings) error {
+	raw, err := b.open(ctx, next.URL)
+	if err == nil {
+		err = chain.Create(ctx, raw, s)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.Join(b.each(ctx, b.uploaders(next), func(ctx context.Context, _ int, n operation.Node) error {
+		_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})
+		return err
+	}, skipDown)...)
+}
+
 // probeName is the object with which nodes test a bucket.
 const probeName = "probe-"
 
@@ -150,6 +158,10 @@ func (b *Backup) probe(ctx context.Context, r report.BackupProbe) (none report.E
 	raw, err := b.open(ctx, r.URL)
 	if err == nil {
 		_, err = chain.OpenOwn(ctx, raw, b.opts.States.State().ClusterID)
+	}
+	if errors.Is(err, chain.ErrEmpty) {
+		err = errors.New("this node does not see what another node has written there; a directory must be on a " +
+			"file system that all nodes share")
 	}
 	if err != nil {
 		return none, report.AsConflict(err)

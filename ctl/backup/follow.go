@@ -22,12 +22,13 @@ import (
 type follower struct {
 	c          *cli.Context
 	job        report.RestoreJob
-	keyFile    string
+	keyFiles   []string
 	background bool
 }
 
 func (f *follower) addFlags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.keyFile, "key", "", "Read the private key of an encrypted backup from this `file`")
+	cmd.Flags().StringArrayVar(&f.keyFiles, "key", nil,
+		"Read the private key of an encrypted backup from this `file` (repeatable)")
 	cmd.Flags().BoolVar(&f.background, "background", false, "Return immediately instead of waiting for completion")
 }
 
@@ -59,22 +60,23 @@ func followCmds(c *cli.Context, parent, what string, job report.RestoreJob) []*c
 	}
 }
 
-// readKey returns the content of the file of --key, or "". It checks it here, so that no other file is sent by mistake.
-func (f *follower) readKey() (string, error) {
-	if f.keyFile == "" {
-		return "", nil
+// readKey returns the contents of the files of --key, or "". It checks them here, so that no other file is sent by
+// mistake.
+func (f *follower) readKey() (keys string, _ error) {
+	for _, name := range f.keyFiles {
+		if strings.Contains(name, privatePrefix) {
+			return "", cli.Usagef("--key needs the name of a file, not the key itself")
+		}
+		text, err := f.c.ReadInput(name)
+		if err == nil {
+			_, err = bucket.ParseKeys(string(text))
+		}
+		if err != nil {
+			return "", cli.Usagef("--key: %w", err)
+		}
+		keys += strings.TrimSuffix(string(text), "\n") + "\n"
 	}
-	if strings.Contains(f.keyFile, privatePrefix) {
-		return "", cli.Usagef("--key needs the name of a file, not the key itself")
-	}
-	text, err := f.c.ReadInput(f.keyFile)
-	if err == nil {
-		_, err = bucket.ParseKeys(string(text))
-	}
-	if err != nil {
-		return "", cli.Usagef("--key: %w", err)
-	}
-	return string(text), nil
+	return keys, nil
 }
 
 // verifiedIf makes an operation that carries a key refuse a node whose identity ctl has not verified.

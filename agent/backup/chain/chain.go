@@ -98,6 +98,7 @@ type run struct {
 	start, seal int64
 	first, last uint64             // the numbers of its first and last chunk
 	lastAfter   commitlog.Position // where its last chunk begins
+	cutShort    bool               // it ends because an object is lost
 }
 
 func (r *run) holds(p commitlog.Position, second int64) bool {
@@ -229,14 +230,16 @@ func (c *chain) addChunk(e entry) {
 	case c.hole:
 		// The missing entry may have been a break or metadata from this chunk's stretch of the log, so the run that
 		// follows begins only at the chunk's end.
-		c.hole = false
-		c.runs = append(c.runs, run{e.end, e.end, e.seal, e.seal, e.number, e.number, e.after})
+		if c.hole = false; r != nil {
+			r.cutShort = true
+		}
+		c.runs = append(c.runs, run{e.end, e.end, e.seal, e.seal, e.number, e.number, e.after, false})
 	case r != nil && (e.after == r.end || e.after == r.lastAfter): // the second case repeats a chunk; see add
 		if r.last, r.lastAfter = e.number, e.after; e.end.Compare(r.end) > 0 {
 			r.end, r.seal = e.end, e.seal
 		}
 	default:
-		c.runs = append(c.runs, run{e.after, e.end, e.start, e.seal, e.number, e.number, e.after})
+		c.runs = append(c.runs, run{e.after, e.end, e.start, e.seal, e.number, e.number, e.after, false})
 	}
 }
 
@@ -325,7 +328,7 @@ func IsLost(err error) bool {
 func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) error) error {
 	r, err := b.Get(ctx, name)
 	if err != nil {
-		return fmt.Errorf("read %s: %w", name, err)
+		return err // it names the object
 	}
 	defer r.Close()
 	err = fn(r)
@@ -333,10 +336,10 @@ func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) 
 	if _, rest := io.Copy(io.Discard, r); rest != nil && (err == nil || IsLost(rest)) {
 		err = rest
 	}
-	if err != nil {
+	if err != nil && !strings.Contains(err.Error(), name) {
 		return fmt.Errorf("read %s: %w", name, err)
 	}
-	return nil
+	return err
 }
 
 // decodeAll decodes one block of CBOR.

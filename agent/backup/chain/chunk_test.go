@@ -47,7 +47,7 @@ func TestChunks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		batch, after, _ := w.NewBatch(ctx)
+		batch, after, _ := w.NewBatch(ctx, commitlog.Position{})
 		full = slices.ContainsFunc(log[after.Offset:], func(r commitlog.Archived) bool { return batch.Add(&r) != nil })
 		if err := w.Append(ctx, batch, to); err != nil {
 			t.Fatal(err)

@@ -135,7 +135,8 @@ func (x *cut) shortfall(q Query) string {
 		return "the commit log archive does not cover that time"
 	}
 	if !q.foundIn(x.layout) {
-		return fmt.Sprintf("the backup has no table in %s at that time", q.target())
+		return fmt.Sprintf("the backup has no table in %s (give names without quotes, and a table instead of its view)",
+			q.target())
 	}
 	for _, dc := range q.Datacenters {
 		if !slices.ContainsFunc(x.layout.Nodes, func(n layoutNode) bool { return string(n.Datacenter) == dc }) {
@@ -192,7 +193,7 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 		lacks := false
 		for _, n := range r.Replicas {
 			if count, counted := surplus[group(n)]; counted && count <= 0 && !covers[n].knows(r.Range) {
-				lacks, missing[x.layout.Nodes[n].Host.String()] = true, true
+				lacks, missing[x.layout.Nodes[n].String()] = true, true
 			}
 		}
 		if lacks {
@@ -206,8 +207,12 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 	if len(hosts) > 5 {
 		hosts = append(hosts[:5], fmt.Sprintf("%d more", len(hosts)-5))
 	}
-	return fmt.Sprintf("%d of %d token ranges lack a backup from a majority of their replicas (missing: %s)", short,
+	why := fmt.Sprintf("%d of %d token ranges lack a backup from a majority of their replicas (missing: %s)", short,
 		len(p.Ranges), strings.Join(hosts, ", "))
+	if len(surplus) > 1 {
+		why += "; --datacenters can leave out a datacenter"
+	}
+	return why
 }
 
 // boundaries returns, in ascending order, every second s for which a restore to s may differ from one to s+1 in whether
@@ -215,8 +220,9 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 func (c *Catalog) boundaries() (out []int64) {
 	for _, one := range c.chains {
 		for i := range one.runs {
-			out = append(out, one.runs[i].start, one.runs[i].seal)
-			out = one.appendBoundaries(out, &one.runs[i])
+			if r := &one.runs[i]; !one.misdated(i) {
+				out = one.appendBoundaries(append(out, r.start, r.seal), r)
+			}
 		}
 	}
 	slices.Sort(out)
@@ -292,24 +298,25 @@ type newestCut struct {
 }
 
 func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
+	newestWhy, found := "", false // the newest obstacle, preferably from a time at which the tables existed
 	for _, time := range slices.Backward(c.boundaries()) {
 		x, err := c.cut(ctx, time, noEpochMax)
 		if err != nil && !IsLost(err) {
 			return n, err
-		} else if x == nil {
-			continue
 		}
-		if q.foundIn(x.layout) {
-			n.reach = max(n.reach, time)
+		if n.reach = max(n.reach, time); x != nil && !q.foundIn(x.layout) {
+			n.reach = 0
 		}
 		why := x.shortfall(q)
 		if why == "" {
 			n.cut = x
 			return n, nil
 		}
-		n.held = why
+		if n.held = why; x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
+			newestWhy, found = why, q.foundIn(x.layout)
+		}
 	}
-	n.held = cmp.Or(n.held, "no node has archived its commit log yet")
+	n.held = cmp.Or(newestWhy, "no node has archived its commit log yet")
 	return n, nil
 }
 

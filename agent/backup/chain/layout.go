@@ -53,7 +53,10 @@ func (l *layout) includes(q Query, dc helenus.Datacenter) bool {
 type layoutNode struct {
 	Host       helenus.HostID
 	Datacenter helenus.Datacenter
+	Address    string
 }
+
+func (n layoutNode) String() string { return n.Address + " in " + string(n.Datacenter) }
 
 // placement lists the replicas that serve reads, for all keyspaces with one replication.
 type placement struct {
@@ -98,7 +101,7 @@ func layoutOf(s *meta.State, settings Settings) *layout {
 	nodes := map[helenus.HostID]uint16{}
 	for i, n := range s.Nodes {
 		nodes[n.HostID] = uint16(i)
-		l.Nodes = append(l.Nodes, layoutNode{n.HostID, n.Datacenter})
+		l.Nodes = append(l.Nodes, layoutNode{n.HostID, n.Datacenter, n.Broadcast.Addr().String()})
 	}
 	var placements []*ring.Placement
 	for _, t := range Tables(s) {

@@ -97,7 +97,7 @@ func FormatTime(second int64) string { return time.Unix(second, 0).UTC().Format(
 
 func (e *UnrestorableError) Error() string {
 	if e.Time == 0 {
-		return "the backup has no time that can be restored: " + e.Cause
+		return "cannot restore to any time: " + e.Cause
 	}
 	var nearest []string
 	for _, t := range []int64{e.Before, e.After} {
@@ -176,7 +176,7 @@ func (x *cut) describe(q Query, plan *Plan) {
 	for _, n := range x.layout.Nodes {
 		if absent[n.Host] {
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("node %s has no backup of that time: writes at ONE that "+
-				"reached only this node are missing, and a logged batch that it stored may be incomplete", n.Host))
+				"reached only this node are missing, and a logged batch that it stored may be incomplete", n))
 		}
 	}
 }
@@ -236,8 +236,9 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 	switch {
 	case n.cut == nil:
 		return nil, &UnrestorableError{Cause: n.held}
-	case n.reach-n.time > n.layout.Settings.LagMax:
-		// One keyspace that has lost a node must not take all others back by days, unless the operator asks for it.
+	case n.reach-n.time > n.layout.Settings.LagMax, n.reach > n.time && slices.ContainsFunc(n.sources,
+		func(s *source) bool { return s != nil && s.run.cutShort && s.run.seal == n.time }):
+		// A lost node or object must not take the restore back in time, unless the operator asks for that time.
 		return nil, &UnrestorableError{Time: n.reach, Cause: n.held, Before: n.time}
 	}
 	return n.cut, nil

@@ -3,7 +3,6 @@ package chain
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"math"
 	"slices"
@@ -91,8 +90,10 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		return nil, err
 	}
 	defer w.appending.Unlock()
-	if len(w.outbox) > 0 {
-		return nil, errors.New("an upload has failed and is being retried")
+	for _, u := range w.outbox { // uploads fail while the bucket is full, which is when pruning matters most
+		for i := range u.manifest.Bases {
+			fresh.accept(&u.manifest.Bases[i])
+		}
 	}
 	if err := fresh.refresh(ctx, w.bucket, math.MaxUint64); err != nil { // only what was appended meanwhile
 		return nil, err

@@ -55,8 +55,9 @@ func (c *Catalog) NewWriter(ctx context.Context, host helenus.HostID) (_ *Writer
 }
 
 // NewBatch finishes the uploads that have failed. It returns an empty Batch, and the position in the commit log after
-// which it begins. Everything up to that position is in the bucket. The Batch is valid until the next call.
-func (w *Writer) NewBatch(ctx context.Context) (*Batch, commitlog.Position, error) {
+// which it begins. The log up to that position is not needed any more. If the chain ends before notBefore, it continues
+// from there, with a gap. The Batch is valid until the next call.
+func (w *Writer) NewBatch(ctx context.Context, notBefore commitlog.Position) (*Batch, commitlog.Position, error) {
 	if err := w.append(ctx); err != nil {
 		return nil, commitlog.Position{}, err
 	}
@@ -64,10 +65,12 @@ func (w *Writer) NewBatch(ctx context.Context) (*Batch, commitlog.Position, erro
 	defer w.mu.Unlock()
 	b := &w.batch
 	*b = Batch{chunk: entry{kind: chunkEntry}, records: b.records[:0], blocks: b.blocks[:0]}
-	if r := w.chain.lastRun(); r != nil {
-		b.open, b.chunk.after, b.chunk.end, b.chunk.start, b.chunk.seal = true, r.end, r.end, r.seal, r.seal
+	r := w.chain.lastRun()
+	if r == nil || r.end.Compare(notBefore) < 0 {
+		return b, notBefore, nil
 	}
-	return b, b.chunk.after, nil
+	b.open, b.chunk.after, b.chunk.end, b.chunk.start, b.chunk.seal = true, r.end, r.end, r.seal, r.seal
+	return b, r.end, nil
 }
 
 // Append uploads a batch, unless it is empty. If that fails, the Writer keeps the batch for its next upload.
@@ -136,7 +139,9 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	}
 	defer w.appending.Unlock()
 	for _, u := range uploads {
-		u.number = w.chain.last + uint64(len(w.outbox)) + 1
+		if u.number = w.chain.last + 1; len(w.outbox) > 0 {
+			u.number = w.outbox[len(w.outbox)-1].number + 1
+		}
 		w.outbox = append(w.outbox, u)
 	}
 	for len(w.outbox) > 0 {
@@ -146,7 +151,9 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 			return err
 		}
 		w.mu.Lock()
-		w.chain.add(u.entry, &u.manifest)
+		if !slices.Contains(w.chain.lastSeen, u.name()) { // Prune may have listed it already
+			w.chain.add(u.entry, &u.manifest)
+		}
 		w.mu.Unlock()
 		w.outbox = slices.Delete(w.outbox, 0, 1)
 	}

@@ -27,6 +27,12 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 		if q.Sample != nil && len(ks.Tables) == 0 {
 			continue
 		}
+		for _, t := range ks.SortedTables() {
+			if q.Asked.As != "" && t.View == nil && live.Schema.Find(ks.Name, t.Name) != nil {
+				return nil, nil, fmt.Errorf("%s.%s exists, and --as never replaces a table; choose another name, or "+
+					"drop it", ks.Name, t.Name)
+			}
+		}
 		replication, warning, err := replicationIn(live, ks)
 		if err != nil {
 			return nil, nil, err

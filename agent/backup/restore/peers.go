@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"time"
 
@@ -130,6 +131,19 @@ func (r *Restorer) holdKey(run, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.key = heldKey{run, text, r.opts.States.State().Epoch}
+}
+
+// offerKey holds the key of a run that is about to start, so that peers find it as soon as they learn of the run.
+func (r *Restorer) offerKey(run, text string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.key = heldKey{run, text, math.MaxUint64}
+}
+
+func (r *Restorer) holdsKey(run string) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.key.run == run
 }
 
 // forgetKey drops the key if s shows that its run has ended.

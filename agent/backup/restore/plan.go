@@ -220,7 +220,9 @@ func (r *Restorer) start(ctx context.Context, d *draft) error {
 	if d.Sample != nil {
 		result.Drill = d.Sample.describe(d.src.state)
 	}
+	r.offerKey(d.ID, d.key)
 	if err := r.replace(ctx, d.kind, d.request, result); err != nil {
+		r.holdKey("", "")
 		r.release(ctx, &d.run)
 		return err
 	}

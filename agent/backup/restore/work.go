@@ -58,6 +58,9 @@ type worker struct {
 func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	r.forgetKey(s)
 	j := running(s)
+	if j != nil && j.Keyed && !r.holdsKey(j.ID) {
+		_, _ = r.keys(j) // fetch it early, so that the run survives the restart of any node; a step reports a failure
+	}
 	if j == nil || !slices.Contains(j.Nodes, r.opts.Self) {
 		return nil
 	}

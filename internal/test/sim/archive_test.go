@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -146,6 +147,30 @@ func TestLatestThatLagsIsRefused(t *testing.T) {
 	})
 }
 
+// A new URL gets nothing from before it was set, and verify notices the loss of whole chains.
+func TestNewBackupURL(t *testing.T) {
+	withBackup(t, `, "archive_seconds": 600`, func(r *testCluster) {
+		r.operate(r.nodes[0], "/backup/enable", `{"url": "s3://bucket/other"}`)
+		r.RunFor(5 * time.Second)
+		r.writeRows(20, 25)
+		for _, name := range r.objectNames("nodes/") {
+			_ = r.objects().Delete(context.Background(), name)
+		}
+		r.runJob(r.nodes[0], "/backup/verify", fmt.Sprintf(`{"from": %q}`, backupURL), "cannot restore")
+		r.RunFor(5 * time.Second)
+		enabled := r.nodes[0].Now().Unix()
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, backupURL))
+		r.runJob(r.nodes[1], "/backup/now", "{}", "")
+		for _, name := range r.objectNames("nodes/") {
+			if fields := strings.Split(name, "-"); strings.Contains(name, "-log-") {
+				if start, _ := strconv.ParseInt(fields[len(fields)-2], 10, 64); start < enabled {
+					r.Errorf("%s is from before %d", name, enabled)
+				}
+			}
+		}
+	})
+}
+
 // TestBucketOutage checks that writes go on, and that the archive catches up without a hole, even after restarts.
 func TestBucketOutage(t *testing.T) {
 	withBackup(t, "", func(r *testCluster) {
@@ -207,6 +232,14 @@ func TestPruning(t *testing.T) {
 		}
 		r.runJob(r.nodes[0], "/backup/verify", "{}", "")
 
+		// A full bucket can be pruned.
+		r.Objects.Full = true
+		r.RunFor(30 * time.Second)
+		r.operate(r.nodes[0], "/backup/enable", `{"retention_seconds": 60}`)
+		r.runJob(r.nodes[1], "/backup/prune", "{}", "")
+		r.Objects.Full = false
+		r.windows(1)
+
 		// A backup that has stopped does not expire.
 		r.operate(r.nodes[0], "/backup/disable", "{}")
 		r.RunFor(5 * time.Minute)
@@ -238,6 +271,9 @@ func TestLostObjects(t *testing.T) {
 		}
 		if _, err := r.plan(chain.Query{Time: r.nodes[0].Now().Unix() - 15}); err == nil {
 			r.Errorf("a time after the lost chunks can be restored")
+		}
+		if plan, err := r.plan(chain.Query{}); err == nil {
+			r.Errorf("the latest time is silently %d seconds ago", r.nodes[0].Now().Unix()-plan.Point.Time)
 		}
 		if list := admin[report.BackupList](r, r.nodes[0], "/backup/list", ""); slices.ContainsFunc(list.Nodes,
 			func(n report.BackupChain) bool { return len(n.Problems) != 1 }) {

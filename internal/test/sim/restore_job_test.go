@@ -181,6 +181,12 @@ func TestRestoreBringsBackSchemaAndRows(t *testing.T) {
 		// A table under another name gets its own view, and the restored table can be restored in turn.
 		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", As: "t2"})
 		r.wantRows("SELECT * FROM ks.w_1", want[3])
+		r.do("operator", func(*Actor) error {
+			again := report.RestoreRequest{Keyspace: "ks", Table: "t", As: "t2"}
+			_, err := r.nodes[0].Operate(context.Background(), "/restore/start", jsonOf(again))
+			r.wantError("restoring as a table that exists", err, "never replaces")
+			return nil
+		})
 		r.exec("INSERT INTO ks.series (k) VALUES (99)", "DROP TABLE ks.series")
 		r.RunFor(20 * time.Second)
 		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "series"})
