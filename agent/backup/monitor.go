@@ -38,6 +38,7 @@ type monitor struct {
 	url      string
 	catalog  *chain.Catalog
 	opened   time.Time
+	changed  meta.Epoch // of the settings when catalog was opened
 
 	announced, pruned time.Time // each is used only by its controller
 }
@@ -75,12 +76,13 @@ func (b *Backup) newest(ctx context.Context, settings report.BackupSettings) (in
 		m.url, m.catalog = settings.URL, nil
 		m.health.Store(nil)
 	}
-	if m.catalog == nil || time.Since(m.opened) > relistInterval {
+	changed := b.opts.States.State().Job(Kind).Changed
+	if m.catalog == nil || m.changed != changed || time.Since(m.opened) > relistInterval {
 		catalog, err := b.openOwn(ctx, settings.URL)
 		if err != nil {
 			return 0, "", err
 		}
-		m.catalog, m.opened = catalog, time.Now()
+		m.catalog, m.opened, m.changed = catalog, time.Now(), changed
 	}
 	if err := m.catalog.Refresh(ctx); err != nil {
 		return 0, "", err
