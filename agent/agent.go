@@ -155,6 +155,9 @@ type Agent struct {
 	budget   *budget.Budget
 	clients  *budget.Budget // memory for client requests
 	trouble  health.Signal
+
+	ownedRanges ownedRanges
+
 	// reserve is disk space set aside for emergencies. env.FS uses this space when the disk is full. plainFS never
 	// does. It is meant for large or frequently rewritten files that are not needed to start the node or to free space.
 	reserve *vfs.Reserve

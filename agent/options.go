@@ -4,7 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"net/netip"
+	"sync"
 
 	"helenus"
 	"helenus/agent/auth"
@@ -19,6 +21,7 @@ import (
 	"helenus/agent/storage"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/commitlog"
@@ -133,7 +136,34 @@ func (a *Agent) owned(t *schema.Table) []token.Range {
 	if s == nil { // the store is being opened
 		return nil
 	}
-	return movement.Owned(s.Placement(t.Keyspace), a.cluster.Self())
+	return a.ownedRanges.of(s, t.Keyspace, a.cluster.Self())
+}
+
+// ownedRanges caches movement.Owned by keyspace. Every new memtable needs the result, and computing it walks the whole
+// ring.
+type ownedRanges struct {
+	mu         sync.Mutex
+	byKeyspace map[string]placedRanges
+}
+
+type placedRanges struct {
+	placement *ring.Placement
+	ranges    []token.Range
+}
+
+// of returns the ranges of a keyspace that self replicates. The caller must not modify them.
+func (o *ownedRanges) of(s *meta.State, keyspace string, self helenus.HostID) []token.Range {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if p := s.Placement(keyspace); o.byKeyspace[keyspace].placement != p {
+		if o.byKeyspace == nil {
+			o.byKeyspace = map[string]placedRanges{}
+		}
+		maps.DeleteFunc(o.byKeyspace,
+			func(name string, r placedRanges) bool { return r.placement != s.Placement(name) })
+		o.byKeyspace[keyspace] = placedRanges{p, movement.Owned(p, self)}
+	}
+	return o.byKeyspace[keyspace].ranges
 }
 
 func queryLimits(cfg *config.Config) query.Limits {

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/cql/schema"
 	"helenus/store/vfs"
 )
 
@@ -116,5 +117,19 @@ func TestDefaultFactor(t *testing.T) {
 	for name, want := range map[string]string{"a": "3", "b": "3", "c": "2"} {
 		r.wants("SELECT replication['replication_factor'] FROM system_schema.keyspaces WHERE keyspace_name = '"+name+
 			"'", "'"+want+"'\n")
+	}
+}
+
+func TestOwnedRangesAreCached(t *testing.T) {
+	r := start(t, vfs.NewMem())
+	r.cql(keyspaceKS)
+	table := &schema.Table{Keyspace: "ks"}
+	first := r.owned(table)
+	if len(first) == 0 || &r.owned(table)[0] != &first[0] {
+		t.Errorf("the ranges %v were computed again", first)
+	}
+	r.cql("DROP KEYSPACE ks")
+	if got := r.owned(table); len(got) > 0 {
+		t.Errorf("the ranges of a dropped keyspace are %v", got)
 	}
 }
