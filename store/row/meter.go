@@ -69,6 +69,13 @@ func (m *Meter) Buffer(moreBytes int) error {
 	return nil
 }
 
+// Unbuffer is called when the read drops a buffer, with the sum of what it has passed to Buffer for it.
+func (m *Meter) Unbuffer(bytes int) {
+	if m != nil {
+		m.buffered -= bytes
+	}
+}
+
 // check is called when the work has passed a multiple of InlineRows, which every row of a megabyte or more causes.
 // last is the work of the last row.
 func (m *Meter) check(last int) error {

@@ -258,14 +258,15 @@ func (e *readError) Unwrap() error { return e.cause }
 // returns a slice of the current block if possible, and a copy if the requested bytes span several blocks. The slice is
 // valid until the next call of any method other than skip.
 type window struct {
-	f      *blockFile
-	buf    []byte
-	pos    int64 // file position of buf[0]
-	handle cache.Handle
-	joined []byte
-	meter  *row.Meter // is asked before joined grows beyond joinedKeepBytes; may be nil
-	o      ReadOptions
-	ahead  readAhead
+	f       *blockFile
+	buf     []byte
+	pos     int64 // file position of buf[0]
+	handle  cache.Handle
+	joined  []byte
+	meter   *row.Meter // is asked before joined grows beyond joinedKeepBytes; may be nil
+	metered int        // what meter has been charged for joined
+	o       ReadOptions
+	ahead   readAhead
 }
 
 // readAhead serves sequential reads without the block cache. It reads larger pieces of the file and decompresses one
@@ -295,7 +296,8 @@ const joinedKeepBytes = 128 << 10
 
 func (w *window) close() {
 	w.handle.Release()
-	w.buf, w.o, w.meter = nil, ReadOptions{}, nil
+	w.meter.Unbuffer(w.metered)
+	w.buf, w.o, w.meter, w.metered = nil, ReadOptions{}, nil, 0
 	if cap(w.joined) > joinedKeepBytes {
 		w.joined = nil
 	}
@@ -339,6 +341,7 @@ func (w *window) peek(n int) ([]byte, error) {
 		if err := w.meter.Buffer(size - cap(w.joined)); err != nil {
 			return nil, err
 		}
+		w.metered += size - cap(w.joined)
 		w.joined = make([]byte, 0, size)
 	}
 	w.joined = append(w.joined[:0], w.buf...)

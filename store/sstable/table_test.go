@@ -1,11 +1,13 @@
 package sstable
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
 	"testing"
 
+	"helenus/internal/budget"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -195,5 +197,30 @@ func TestOverlaps(t *testing.T) {
 			t.Errorf("%s: overlaps the range before the first key", p.Name())
 		}
 		tab.Unref()
+	}
+}
+
+// TestClosedPartitionIsNotCharged reads a large row many times with one meter, as a read of several keys does.
+func TestClosedPartitionIsNotCharged(t *testing.T) {
+	w := newWorld(t, "k int || v text")
+	ks := w.parse("partition 1\nrow v=" + strings.Repeat("x", 256<<10) + "@1")
+	tab := w.open(w.write(NB, ks))
+	defer tab.Unref()
+	memory := budget.New("responses", 64<<20)
+	c, filter := &row.Command{Memory: new(budget.Claim)}, &row.Filter{Slices: row.AllRows(), Meter: new(row.Meter)}
+	c.Memory.SetPool(budget.NewPool(memory))
+	filter.Meter.Start(c, false)
+	for range 20 {
+		p, err := tab.Get(ks[0].PartitionKey, filter, ReadOptions{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, err = p.Next()
+		if err = errors.Join(err, p.Close()); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if used := memory.Used(); used == 0 || used > 2<<20 {
+		t.Errorf("reading 256 KiB at a time has claimed %d bytes", used)
 	}
 }
