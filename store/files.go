@@ -239,6 +239,9 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 
 // writeParts writes the parts of a memtable side by side, and returns the SSTables that are not empty. o holds the
 // options for the whole memtable.
+//
+// All tables share FlushThreads slots for their writers. A small memtable needs no slot, because its writer takes
+// little time and memory, and should not wait for a large one.
 func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstable.Txn) ([]sstable.Descriptor, error) {
 	parts := t.partsFor(g)
 	outputs := []sstable.Descriptor{o.Descriptor}
@@ -256,6 +259,10 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 		ps, keys := g.memtable.Part(o.Table, i, parts)
 		o.Descriptor, o.Keys = outputs[i], int64(keys)
 		writers.Go(func() (err error) {
+			if t.fullParts(g) > 0 {
+				t.store.flushSlots <- struct{}{}
+				defer func() { <-t.store.flushSlots }()
+			}
 			var meta *sstable.Meta
 			if t.store.opts.Background(func() { meta, err = sstable.Write(o, ps) }); meta == nil {
 				outputs[i] = sstable.Descriptor{}

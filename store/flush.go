@@ -277,13 +277,18 @@ func (t *table) adjustFlushParts(flushedBytes int64) {
 	t.flushParts = int(min(needed, int64(FlushThreads(t.store.opts.Workers))))
 }
 
-// partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine.
+// partsFor returns the number of SSTables to which a memtable is written, each by its own goroutine. No index
+// can appear before the flush has ended, because setDefinition needs filesMutex.
 func (t *table) partsFor(g *tableMemtable) int {
 	if len(t.indexes.All()) > 0 {
 		return 1 // the memtable's index entries are ordered by value, and belong to one SSTable
 	}
-	most := g.memtable.Bytes() / cmp.Or(t.store.opts.flushPartBytes, flushPartBytes)
-	return max(1, min(t.flushParts, int(most)))
+	return max(1, min(t.flushParts, t.fullParts(g)))
+}
+
+// fullParts returns how many times a memtable holds flushPartBytes.
+func (t *table) fullParts(g *tableMemtable) int {
+	return int(g.memtable.Bytes() / cmp.Or(t.store.opts.flushPartBytes, flushPartBytes))
 }
 
 // flushMemtable writes one memtable and publishes its SSTables. The commit log must durably discard the memtable's

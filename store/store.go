@@ -141,7 +141,8 @@ type Store struct {
 	keys  *cache.Cache // positions of keys in SSTables; may be the same as cache
 	rows  *rowCache    // nil: there is no row cache
 
-	openers *semaphore.Weighted // see openEach
+	openers    *semaphore.Weighted // see openEach
+	flushSlots chan struct{}       // see writeParts
 
 	indexes   *index.Storage
 	hasher    *repairhash.Hasher
@@ -216,8 +217,10 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		opts.Second = func() (int64, uint32) { return opts.Now().Unix(), 0 }
 	}
 	// A writer's memory is mostly one component, so all writers together stay near an eighth of the node's memory.
-	opts.limits.WriterBytes = max(opts.Budget.Limit()/8/int64(1+max(1, opts.Compactors)), writerBytesMin)
+	writers := int64(FlushThreads(opts.Workers) + max(1, opts.Compactors))
+	opts.limits.WriterBytes = max(opts.Budget.Limit()/8/writers, writerBytesMin)
 	s := &Store{opts: opts, began: time.Now(), openers: semaphore.NewWeighted(int64(opts.Openers))}
+	s.flushSlots = make(chan struct{}, FlushThreads(opts.Workers))
 	s.memtableSwitch = newSharedMutex()
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory
