@@ -182,6 +182,7 @@ func (l *link) writeLoop(nc net.Conn) {
 		}
 		if err != nil && l.cause == nil {
 			l.cause = fmt.Errorf("write: %w", err)
+			l.publishLoadLocked()
 		}
 	}
 }

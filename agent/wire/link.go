@@ -432,6 +432,7 @@ func (l *link) cut(cause error) {
 	if l.cause == nil || errors.Is(cause, errClosing) {
 		l.cause = cause
 	}
+	l.publishLoadLocked()
 	nc, stop := l.nc, l.stop
 	l.work.Broadcast()
 	l.mu.Unlock()

@@ -28,12 +28,12 @@ func (p *peer) linkFor(v *verb) *link {
 	return best
 }
 
-// notConnected is the load of a link that is not up.
+// notConnected is the load of a link that is not up, or is being closed.
 const notConnected = -1
 
 // publishLoadLocked updates l.load.
 func (l *link) publishLoadLocked() {
-	if l.state == linkUp {
+	if l.state == linkUp && l.cause == nil {
 		l.load.Store(int32(l.calls.used()))
 	} else {
 		l.load.Store(notConnected)

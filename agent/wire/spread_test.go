@@ -44,3 +44,16 @@ func TestBusyPeerGetsFurtherConnections(t *testing.T) {
 		})
 	}
 }
+
+func TestClosingLinkGetsNoCalls(t *testing.T) {
+	p := &peer{links: make([]link, laneCount+1)}
+	first, further := &p.links[Small], &p.links[laneCount]
+	first.load.Store(busyCalls)
+	two(t, nil, func(a, _ *node) {
+		further.w, further.state, further.cause = a.Wire, linkUp, errIdle
+		further.publishLoadLocked()
+		if p.linkFor(&verb{Verb: Verb{Lane: Small, Spread: true}}) != first {
+			t.Error("a call was given to a connection that is being closed")
+		}
+	})
+}
