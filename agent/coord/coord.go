@@ -14,6 +14,7 @@
 package coord
 
 import (
+	"context"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -79,7 +80,8 @@ type Options struct {
 	States meta.Source
 	Behind func(from helenus.HostID, e meta.Epoch)
 	// Memory limits the total size of the replica responses that are buffered at once. A read that would exceed the
-	// limit fails with Overloaded. Nil means no limit.
+	// limit fails with Overloaded. Reads with a Claim wait for each other long before that, but a Claim that holds its
+	// whole pool allows any size, and this limit is then the only one. Nil means no limit.
 	Memory *budget.Budget
 	// MutationBytesMax is the size of the largest mutation that replicas accept. Zero means no limit.
 	MutationBytesMax int
@@ -98,13 +100,14 @@ type Coordinator struct {
 	reads  sync.Pool // *localRead
 
 	// For reads from several nodes.
-	replicatedReads sync.Pool      // *replicatedRead
-	partReadPool    sync.Pool      // *partRead
-	latencies       tableLatencies // latencies of reads
-	repairs         tableLatencies // latencies of read repairs
-	streams         atomic.Int32   // the number of reads that are running on a goroutine of their own
-	background      sync.WaitGroup // tracks the goroutines that Close must wait for
-	closed          chan struct{}
+	replicatedReads sync.Pool       // *replicatedRead
+	partReadPool    sync.Pool       // *partRead
+	latencies       tableLatencies  // latencies of reads
+	repairs         tableLatencies  // latencies of read repairs
+	streams         atomic.Int32    // the number of reads that are running on a goroutine of their own
+	background      sync.WaitGroup  // tracks the goroutines that Close must wait for
+	ctx             context.Context // canceled by Close
+	cancel          context.CancelFunc
 
 	replicatedWrites sync.Pool // *replicatedWrite
 	deadlines        deadlines
@@ -146,7 +149,8 @@ func (l *Latencies) Tick() {
 
 // New returns a Coordinator.
 func New(opts Options) *Coordinator {
-	c := &Coordinator{opts: opts, closed: make(chan struct{})}
+	c := &Coordinator{opts: opts}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
 	if opts.Log == nil {
 		c.opts.Log = slog.New(slog.DiscardHandler)
 	}
@@ -157,7 +161,7 @@ func New(opts Options) *Coordinator {
 			Partitioner: opts.Partitioner,
 			Clock:       opts.Clock,
 			Ledger:      opts.Ledger,
-			Closed:      c.closed,
+			Closed:      c.ctx.Done(),
 			Contentions: &c.stats.Contentions,
 			Unavailable: &c.stats.Unavailable,
 		})
@@ -169,7 +173,7 @@ func New(opts Options) *Coordinator {
 			Replica:    opts.Replica,
 			States:     opts.States,
 			Go:         c.background.Go,
-			Closed:     c.closed,
+			Closed:     c.ctx.Done(),
 			Replayed:   &c.stats.Replayed,
 			Panics:     opts.Panics,
 			Log:        c.opts.Log,

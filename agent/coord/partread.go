@@ -35,10 +35,11 @@ type partRead struct {
 	deadline     time.Time
 	fireAt       time.Time
 	timer        *time.Timer
-	openCalls    int  // number of calls that have not ended
-	ended        bool // the owner has been notified, or is about to be
-	released     bool // the owner does not need it any more
-	charged      int64
+	openCalls    int   // number of calls that have not ended
+	ended        bool  // the owner has been notified, or is about to be
+	released     bool  // the owner does not need it any more
+	charged      int64 // to Options.Memory
+	received     int64 // this part's share of replicatedRead.received
 
 	// The result, which the owner reads after it has been notified. If the digests matched, dataReplica is the index of
 	// the replica whose data stands for all replicas. It is -1 if the responses must be merged.
@@ -208,9 +209,11 @@ func (s *replicaCall) note(call *wire.Call, took time.Duration, send []*replicaC
 		return nextStep{unused: g.clearLocked()}
 	}
 	s.took = took
-	if m, ok := call.Response.(*replica.ReadResponse); ok && call.Err == nil &&
-		!g.command.Memory.Cover(int(g.charged)+len(m.Data)) {
-		return g.endLocked(budget.ErrNoMemory)
+	if m, ok := call.Response.(*replica.ReadResponse); ok && call.Err == nil && len(m.Data) > 0 {
+		g.received += int64(len(m.Data))
+		if !g.command.Memory.Cover(int(g.x.received.Add(int64(len(m.Data))))) {
+			return g.endLocked(budget.ErrNoMemory)
+		}
 	}
 	s.noteLocked(call)
 	return g.proceedLocked(send)
@@ -465,6 +468,10 @@ func (g *partRead) release() (unused bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.released = true
+	if g.received > 0 {
+		g.x.received.Add(-g.received)
+		g.received = 0
+	}
 	if g.charged > 0 {
 		g.c.opts.Memory.Release(g.charged)
 		g.charged = 0

@@ -1,9 +1,16 @@
 package coord
 
 import (
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"helenus"
+
+	"helenus/internal/budget"
 	"helenus/internal/ring"
 )
 
@@ -22,4 +29,55 @@ func TestStaleTimerIgnoresPreparedRead(t *testing.T) {
 			}
 		}
 	})
+}
+
+// startClaimedRead starts a read of some keys at node 0, with a Claim on pool.
+func (c *nodes) startClaimedRead(pool *budget.Pool, keys ...int) (*Read, *countedRows) {
+	o := &countedRows{c: c.command("ks", keys...), done: make(chan struct{}, 2)}
+	r := &Read{State: c.state, Consistency: helenus.All, Command: o.c, Done: o, Memory: new(budget.Claim),
+		Abandoned: new(atomic.Bool)}
+	r.Memory.SetPool(pool)
+	c.all[0].coord.Read(r)
+	return r, o
+}
+
+// withLargeRows runs a test on two replicas that have a row of 100 KiB in each of the partitions 0 to 3.
+func withLargeRows(t *testing.T, test func(*nodes)) {
+	runServing(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"}}, func(c *nodes) {
+		for i := range 8 {
+			c.applyAt(i%2, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=%s@5", i/2, strings.Repeat("x", 100<<10)))
+		}
+		test(c)
+	})
+}
+
+func TestClaimCoversAllParts(t *testing.T) {
+	withLargeRows(t, func(c *nodes) {
+		memory := budget.New("responses", 64<<20)
+		r, o := c.startClaimedRead(budget.NewPool(memory), 0, 1, 2, 3)
+		if <-o.done; r.Err != nil || memory.Used() < 3*400<<10 {
+			t.Errorf("a read of 400 KiB has claimed %d bytes: %v", memory.Used(), r.Err)
+		}
+	})
+}
+
+func TestWaitForMemoryIsCanceled(t *testing.T) {
+	for name, cancel := range map[string]func(*Read, *budget.Claim){
+		"shutdown":       func(r *Read, _ *budget.Claim) { r.c.cancel() },
+		"abandoned read": func(r *Read, other *budget.Claim) { r.Abandoned.Store(true); other.Close() },
+	} {
+		withLargeRows(t, func(c *nodes) {
+			pool := budget.NewPool(budget.New("responses", 1<<20))
+			var other budget.Claim
+			other.SetPool(pool)
+			other.Cover(1 << 30)
+			r, o := c.startClaimedRead(pool, 0)
+			time.Sleep(100 * time.Millisecond)
+			cancel(r, &other)
+			var e *helenus.Error
+			if <-o.done; !errors.As(r.Err, &e) || e.Code != helenus.CodeReadTimeout {
+				t.Errorf("%s: the read ended with %v", name, r.Err)
+			}
+		})
+	}
 }

@@ -51,7 +51,7 @@ func (c *Coordinator) whenNewerState(planned *meta.State, end time.Duration, the
 			case <-timeout.C:
 				then(nil)
 				return
-			case <-c.closed:
+			case <-c.ctx.Done():
 				then(nil)
 				return
 			}
@@ -155,15 +155,30 @@ func (c *Coordinator) awaitMemory(r *Read) {
 		c.readDone(r, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), r.deadline()-c.deadlines.now())
-	defer cancel()
-	if r.Memory.Wait(ctx) != nil {
-		c.readDone(r, helenus.Errorf(helenus.CodeOverloaded, "Timed out waiting for memory for a large response. Read "+
-			"less at a time, or raise native_transport_max_request_data_in_flight or memory_limit."))
+	if err := c.claimMemory(r); err != nil {
+		c.readDone(r, err)
 		return
 	}
 	r.Tombstones = 0
 	c.startRead(r)
+}
+
+// claimMemory waits until a read's Claim has grown. It fails if the read times out or is abandoned, or if the node
+// shuts down.
+func (c *Coordinator) claimMemory(r *Read) error {
+	if err := r.Canceled(); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, r.deadline()-c.deadlines.now())
+	defer cancel()
+	switch err := r.Memory.Wait(ctx); {
+	case errors.Is(err, context.DeadlineExceeded):
+		return helenus.Errorf(helenus.CodeOverloaded, "Timed out waiting for memory for a large response. Read "+
+			"less at a time, or raise native_transport_max_request_data_in_flight or memory_limit.")
+	case err != nil:
+		return r.errCanceled()
+	}
+	return r.Canceled()
 }
 
 // metDeadReplica reports whether a read has failed at a replica that could not be reached.

@@ -3,6 +3,7 @@ package coord
 import (
 	"errors"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"helenus"
@@ -52,6 +53,9 @@ type replicatedRead struct {
 	partsCounted int // number of parts whose rows have been added to rows
 	reader       partsReader
 
+	// received is the size of the responses of all parts that have not been released. The read's Claim covers it.
+	received atomic.Int64
+
 	mu        sync.Mutex // guards the fields below
 	partReads []*partRead
 	pending   int // parts that have not ended
@@ -83,6 +87,7 @@ func (c *Coordinator) readReplicas(r *Read) {
 	}
 	x.r, x.p, x.rows, x.partsRead, x.partsCounted = r, p, 0, 0, 0
 	x.err, x.ended, x.ownerNotified = nil, false, false
+	x.received.Store(0)
 	var err error
 	var here bool
 	if r.Command.Keys != nil {
@@ -159,7 +164,7 @@ func (x *replicatedRead) planRange() (here bool, err error) {
 // Close waits for requests that run on their own goroutines. They finish once their calls to other nodes have
 // completed.
 func (c *Coordinator) Close() {
-	close(c.closed)
+	c.cancel()
 	c.background.Wait()
 }
 

@@ -102,6 +102,10 @@ func (r *Read) Canceled() error {
 	if r.c.deadlines.now() < r.deadline() && (r.Abandoned == nil || !r.Abandoned.Load()) {
 		return nil
 	}
+	return r.errCanceled()
+}
+
+func (r *Read) errCanceled() error {
 	return &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: r.Consistency, Required: 1,
 		Message: "Operation timed out - received only 0 responses."}
 }
