@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"helenus"
@@ -73,6 +74,7 @@ func TestWaitForMemoryIsCanceled(t *testing.T) {
 			other.Cover(1 << 30)
 			r, o := c.startClaimedRead(pool, 0)
 			time.Sleep(100 * time.Millisecond)
+			synctest.Wait()
 			cancel(r, &other)
 			var e *helenus.Error
 			if <-o.done; !errors.As(r.Err, &e) || e.Code != helenus.CodeReadTimeout {
