@@ -188,7 +188,7 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 			continue
 		}
 		pruned, err := catalog.PruneStopped(ctx, host, horizon, b.opts.Committed().Node(host) != nil)
-		results, errs = append(results, report.BackupPruned(pruned)), append(errs, err)
+		sum.Objects, sum.Bytes, errs = sum.Objects+pruned.Objects, sum.Bytes+pruned.Bytes, append(errs, err)
 	}
 	for _, r := range results {
 		sum.Objects, sum.Bytes = sum.Objects+r.Objects, sum.Bytes+r.Bytes

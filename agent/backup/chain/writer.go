@@ -99,7 +99,7 @@ func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.R
 		sealed.CloseWithError(encryptTo(sealed, secret, to))
 	}()
 	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r))
-	r.Close()
+	_ = r.Close() // it unblocks the encryption, and never fails
 	<-done // the caller may close secret next
 	if errors.Is(err, bucket.ErrExists) {
 		return nil

@@ -180,7 +180,7 @@ func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 	default:
 		err := r.startDrill(ctx, report.DrillRequest{})
 		if err == nil || ctx.Err() != nil || running(r.opts.States.State()) != nil {
-			return nil
+			return nil //nolint:nilerr // a shutdown, or a run that an operator has just started, is no failed drill
 		}
 		r.opts.Log.Error("cannot start the scheduled restore drill", "error", err)
 		result.State, result.Error, result.Ended, result.Drill = report.Failed, explain(err), new(r.now()),
