@@ -17,8 +17,6 @@ import (
 	"helenus/agent/admin"
 	"helenus/agent/audit"
 	"helenus/agent/auth"
-	"helenus/agent/backup"
-	"helenus/agent/backup/restore"
 	"helenus/agent/catalog"
 	"helenus/agent/clock"
 	"helenus/agent/cluster"
@@ -655,38 +653,6 @@ func (a *Agent) openMovement(p token.Partitioner) {
 	})
 }
 
-func (a *Agent) openRestore() error {
-	ledger, err := paxos.NewLedger(a.cluster.State())
-	a.restorer = restore.New(restore.Options{
-		Self:    a.cluster.Self(),
-		States:  &a.applied,
-		Commit:  a.catalog.Commit,
-		Alive:   a.members.Alive,
-		Wire:    a.wire,
-		Store:   a.store,
-		Streams: a.stream,
-		Ledger:  ledger,
-		Backup:  backup.SettingsOf,
-		Sync: func(ctx context.Context) error {
-			_, err := operation.BackupSync.Ask(ctx, a.backup.Handlers(), report.Empty{})
-			return err
-		},
-		OpenBucket: a.env.OpenBucket,
-		KeyFile: func() ([]byte, error) {
-			if a.cfg.BackupKeyFile == "" {
-				return nil, nil
-			}
-			return a.readFile(a.cfg.BackupKeyFile)
-		},
-		FS:     a.env.FS,
-		Cursor: a.dataDir() + "/metadata/restored",
-		Now:    a.clock.Now,
-		Rand:   a.env.Rand,
-		Log:    a.env.Log,
-	})
-	return err
-}
-
 func (a *Agent) registerVerbs() error { return a.wire.Register(a.verbs()) }
 
 // verbs returns all requests that this node serves for others.
@@ -774,20 +740,7 @@ func (a *Agent) openAdmin() error {
 		}
 		return a.members.Node(id)
 	}
-	a.backup.Backup = backup.New(backup.Options{
-		Self:      self,
-		States:    &a.applied,
-		Committed: a.cluster.State,
-		Commit:    a.catalog.Commit,
-		Store:     a.store,
-		Clock:     a.clock,
-		Jobs:      a.jobs,
-		Open:      a.env.OpenBucket,
-		Alive:     a.members.Alive,
-		LastDrill: restore.LastDrill,
-		Member:    member,
-		Log:       a.env.Log,
-	})
+	a.openBackup(member)
 	a.controllers = append(a.mover.Controllers(), rebalancer.Controller(), scheduler.Controller(), a.repairs.Reaper(),
 		a.repairs.Marker(), builder.Controller(), builder.Verifier(), a.health.Advertiser(), a.keeper.Controller())
 	a.controllers = slices.Concat(a.controllers, a.backup.Controllers(), a.restorer.Controllers())
