@@ -204,6 +204,8 @@ func TestCorruptionOnOneReplica(t *testing.T) {
 				}
 				r.RunFor(time.Second)
 			}
+			// The final repair fails while a replica has a corrupt Data.db, so scrub first, as an operator must.
+			r.runJob(victim, "/scrub", "{}", "")
 		})
 	}
 }
