@@ -100,7 +100,7 @@ func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.R
 	}()
 	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r))
 	_ = r.Close() // it unblocks the encryption, and never fails
-	<-done // the caller may close secret next
+	<-done        // the caller may close secret next
 	if errors.Is(err, bucket.ErrExists) {
 		return nil
 	}
