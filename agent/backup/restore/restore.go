@@ -244,7 +244,7 @@ func isFatal(err error) bool {
 
 // intersect returns the tokens that are in both a and b, normalized.
 func intersect(a, b []token.Range) []token.Range {
-	return token.Complement(slices.Concat(token.Complement(a), token.Complement(b)))
+	return token.Subtract(a, token.Complement(b))
 }
 
 // contains reports whether a token is in normalized ranges.
