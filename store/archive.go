@@ -16,7 +16,7 @@ import (
 // This file has what a continuous backup needs from the store: base backups, the commit log as a stream of dated
 // records, and notice of the changes that bypass the commit log.
 
-// Listener is told about SSTables that enter a table without passing through the commit log.
+// Listener is notified of SSTables that enter a table without passing through the commit log.
 type Listener interface {
 	// Ingesting is called before Ingest commits its SSTables, even if there are none. ranges are those given to
 	// NewIncoming. It runs under a lock that excludes Base, and may call AppendNote.

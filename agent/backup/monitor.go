@@ -32,7 +32,7 @@ const (
 
 // monitor computes what can be restored, and remembers the result.
 type monitor struct {
-	health atomic.Pointer[report.BackupHealth] // the newest result, from this node or from the leader
+	health atomic.Pointer[report.BackupHealth] // the newest result that publishHealth has sent
 
 	checking lock.Mutex // guards the fields below
 	url      string

@@ -199,7 +199,7 @@ func (a *Admin) distribute(ctx context.Context, in *store.Incoming, t *schema.Ta
 	return a.ingestLoaded(ctx, in, l, r.Version)
 }
 
-// send has a replica fetch an export, and closes that. It gives up if the replica goes down.
+// send has a replica fetch an export, and closes that. It fails if the replica goes down.
 func (a *Admin) send(ctx context.Context, to, self *meta.Node, x *transfer.Export, r report.LoadFetchRequest) error {
 	// The client limits the rate of a load. The limit on all of this node's streaming is meant for its own share of a
 	// movement, and would be divided among the replicas of the whole cluster.

@@ -86,7 +86,7 @@ type Options struct {
 	OnWrongCluster func(expected helenus.HostID)
 	// Fence decides which process may speak for a host. If it is nil, any may.
 	Fence Fence
-	// Seconds is told the seconds of other nodes, and its own second is sent to them. It may be nil.
+	// Seconds receives the seconds of other nodes, and supplies the one that is sent to them. It may be nil.
 	Seconds Seconds
 
 	NoCompression     bool

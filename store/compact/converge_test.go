@@ -74,7 +74,7 @@ func shardBorders(data []int64, slot int) []uint64 {
 		shardBorders(data[half:], slot+half))
 }
 
-// settle runs compactions until none is needed, and returns their number. It gives up at limit.
+// settle runs compactions until none is needed, and returns their number. It stops at limit.
 func (m *model) settle(limit int) (n int) {
 	for ; n < limit; n++ {
 		task := Pick(m.tables, m.s, m.o)

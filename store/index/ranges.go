@@ -138,7 +138,7 @@ func (f *entryFinder) rankAt(set fileSource, at row.Bound) (rank int64, err erro
 	return u.Row.Liveness.Timestamp - entryTimestamp, nil
 }
 
-// sortEntries reads the entries of a range of terms into memory. It gives up and returns nil once it has visited more
+// sortEntries reads the entries of a range of terms into memory. It stops and returns nil once it has visited more
 // than workMax terms and entries.
 func (f *entryFinder) sortEntries(from source, s Span, workMax int) (sorted *sortedEntries, err error) {
 	start, end := s.bounds()
