@@ -21,7 +21,7 @@ linters:
       rules:
         # viper lower-cases every key, so it must not read the server's configuration.
         viper:
-          files: ["!**/ctl/clusters/*.go"]
+          files: ["!**/ctl/cli/ctlconfig/*.go"]
           deny:
             - pkg: github.com/spf13/viper
               desc: use viper only for ctl's own settings

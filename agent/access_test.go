@@ -6,7 +6,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus/internal/cql/client"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // A change of a role's network restrictions applies at once, also to open connections.

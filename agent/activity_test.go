@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"helenus"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // Slow statements are listed without their values, until an operator disables that.

@@ -6,14 +6,14 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/admin/history"
+	"helenus/agent/cluster/members"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
-	"helenus/agent/history"
-	"helenus/agent/members"
+	"helenus/agent/network/wire"
 	"helenus/agent/query"
 	"helenus/agent/repair/schedule"
 	"helenus/agent/replica"
-	"helenus/agent/settings"
-	"helenus/agent/wire"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -26,7 +26,7 @@ import (
 
 // slowLog implements query.SlowStatements.
 type slowLog struct {
-	settings *settings.Settings
+	settings *liveconfig.Settings
 	slow     *history.Slow
 }
 

@@ -17,54 +17,54 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/admin"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
+	"helenus/agent/admin/diagnose"
+	"helenus/agent/admin/history"
+	"helenus/agent/admin/httpapi"
+	"helenus/agent/admin/relay"
+	"helenus/agent/admin/ringops"
+	"helenus/agent/admin/tableops"
 	"helenus/agent/backup"
 	"helenus/agent/backup/restore"
-	"helenus/agent/catalog"
-	"helenus/agent/certs"
 	"helenus/agent/clock"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/catalog"
+	"helenus/agent/cluster/ec2"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/lineage"
+	"helenus/agent/cluster/members"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/cluster/snitch"
 	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
-	"helenus/agent/diagnose"
-	"helenus/agent/fleet"
-	"helenus/agent/gossip"
-	"helenus/agent/health"
 	"helenus/agent/hint"
-	"helenus/agent/history"
-	"helenus/agent/internode"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
-	"helenus/agent/lineage"
-	"helenus/agent/members"
+	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/internode"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/query"
-	"helenus/agent/relay"
+	"helenus/agent/query/system"
 	"helenus/agent/repair"
 	"helenus/agent/replica"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
+	"helenus/agent/security/ca"
+	"helenus/agent/security/tlsconfig"
 	"helenus/agent/server"
-	"helenus/agent/settings"
-	"helenus/agent/snitch"
-	"helenus/agent/storage"
-	"helenus/agent/stream"
-	"helenus/agent/system"
-	"helenus/agent/topology"
 	"helenus/agent/tracing"
-	"helenus/agent/trust"
-	"helenus/agent/wire"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/assert"
 	"helenus/internal/bucket"
 	"helenus/internal/budget"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
-	"helenus/store/vfs"
 )
 
 // Net is the network of a node.
@@ -99,7 +99,7 @@ type Env struct {
 	// Resolve looks up host names. nil uses the system resolver.
 	Resolve internode.Resolver
 	// Cloud is the AWS API. A node needs it only if ec2_bucket is set.
-	Cloud fleet.Cloud
+	Cloud ec2.Cloud
 	// OpenBucket returns the bucket at a URL, for backups. It need not contact the store, and the bucket outlives ctx.
 	OpenBucket func(ctx context.Context, u bucket.URL) (bucket.Bucket, error)
 	// ReadFile reads a file such as cassandra-rackdc.properties. A relative name is relative to the configuration file.
@@ -128,8 +128,8 @@ type Env struct {
 }
 
 // Machine returns what the automatic settings derive from. It uses only FS, Cores, MemoryBytes and OpenFilesMax.
-func (e *Env) Machine(cfg *config.Config) settings.Machine {
-	m := settings.Machine{Cores: e.Cores, MemoryBytes: e.MemoryBytes, OpenFilesMax: e.OpenFilesMax}
+func (e *Env) Machine(cfg *config.Config) liveconfig.Machine {
+	m := liveconfig.Machine{Cores: e.Cores, MemoryBytes: e.MemoryBytes, OpenFilesMax: e.OpenFilesMax}
 	// Before the first start the directory does not exist, and will be created on its nearest ancestor's volume.
 	for dir := cfg.CommitLogDirectory; ; dir = filepath.Dir(dir) {
 		u, err := e.FS.DiskUsage(dir)
@@ -149,8 +149,8 @@ type Agent struct {
 	started time.Time
 	exit    chan error // sending on it makes Run return that error
 
-	settings *settings.Settings
-	loggers  *settings.Loggers
+	settings *liveconfig.Settings
+	loggers  *liveconfig.Loggers
 	panics   *assert.Panics
 	budget   *budget.Budget
 	clients  *budget.Budget // memory for client requests
@@ -169,13 +169,13 @@ type Agent struct {
 	dynamic    *snitch.Dynamic // nil if disabled
 	seeds      *internode.Seeds
 	dialer     *internode.Dialer
-	certs      *certs.Set
-	gossipKey  []byte          // from gossip_key_file, or nil
-	identity   *trust.Identity // nil unless certificates are managed
-	keeper     *trust.Keeper
-	fleet      *fleet.Fleet // nil unless ec2_bucket is set
+	certs      *tlsconfig.Set
+	gossipKey  []byte       // from gossip_key_file, or nil
+	identity   *ca.Identity // nil unless certificates are managed
+	keeper     *ca.Keeper
+	fleet      *ec2.Fleet // nil unless ec2_bucket is set
 
-	cluster *cluster.Log
+	cluster *metalog.Log
 	applied catalog.Published // the metadata that the store has applied
 	catalog *catalog.Catalog
 	lineage *lineage.Lineage
@@ -186,7 +186,7 @@ type Agent struct {
 	members *members.Directory
 
 	store       *store.Store
-	compactions *storage.CompactionHistory
+	compactions *tableops.CompactionHistory
 	replica     *replica.Replica
 	paxos       *paxos.Acceptor
 	hints       *hint.Hints
@@ -206,7 +206,7 @@ type Agent struct {
 	controllers []job.Controller
 	stream      *stream.Stream
 	mover       *movement.Mover
-	topology    *topology.Admin
+	topology    *ringops.Admin
 	repairs     *repair.Repairs
 	history     *history.Recorder
 	slow        *history.Slow
@@ -214,7 +214,7 @@ type Agent struct {
 	events      *history.Events
 	diagnose    *diagnose.Admin
 	archive     *history.Archive
-	admin       *admin.Server
+	admin       *httpapi.Server
 }
 
 // New opens a node's data and creates its subsystems. It accepts no connections, but may contact other members to
@@ -226,11 +226,11 @@ func New(cfg config.Config, env Env) (*Agent, error) {
 	}
 	env.FS = vfs.Confine(env.FS)
 	machine := env.Machine(&cfg)
-	a := &Agent{cfg: settings.Resolve(cfg, machine), env: env, started: env.Now(),
+	a := &Agent{cfg: liveconfig.Resolve(cfg, machine), env: env, started: env.Now(),
 		exit: make(chan error, 1), events: history.NewEvents(env.Now), trouble: health.NewSignal()}
-	a.loggers = settings.NewLoggers(a.logs.Tee(env.Log.Handler()))
-	a.env.Log = a.loggers.For(settings.LogRoot)
-	a.settings = settings.New(settings.Options{
+	a.loggers = liveconfig.NewLoggers(a.logs.Tee(env.Log.Handler()))
+	a.env.Log = a.loggers.For(liveconfig.LogRoot)
+	a.settings = liveconfig.New(liveconfig.Options{
 		Config:  a.cfg,
 		Origins: env.Settings,
 		Machine: machine,
@@ -238,7 +238,7 @@ func New(cfg config.Config, env Env) (*Agent, error) {
 		Log:     a.env.Log,
 	})
 	machine.OpenFilesMax = 0
-	if most := a.cfg.ConnectionsMax; most != settings.Resolve(cfg, machine).ConnectionsMax {
+	if most := a.cfg.ConnectionsMax; most != liveconfig.Resolve(cfg, machine).ConnectionsMax {
 		a.env.Log.Warn("client connections are capped by the open file limit; raise it (ulimit -n, LimitNOFILE)",
 			"open_files_max", env.OpenFilesMax, "connections_max", most)
 	}
@@ -466,4 +466,4 @@ func (a *Agent) Mover() *movement.Mover { return a.mover }
 func (a *Agent) Events() *history.Events { return a.events }
 
 // IsRemoved reports whether a node has exited because it is no longer a member of its cluster.
-func IsRemoved(err error) bool { return errors.Is(err, cluster.ErrRemoved) }
+func IsRemoved(err error) bool { return errors.Is(err, metalog.ErrRemoved) }

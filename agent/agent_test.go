@@ -17,13 +17,13 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/auth"
 	"helenus/agent/config"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testlog"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // running is an Agent that serves on ephemeral ports.

@@ -14,54 +14,54 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/admin"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
-	"helenus/agent/catalog"
+	"helenus/agent/admin/console"
+	"helenus/agent/admin/diagnose"
+	"helenus/agent/admin/history"
+	"helenus/agent/admin/httpapi"
+	"helenus/agent/admin/nodestatus"
+	"helenus/agent/admin/relay"
+	"helenus/agent/admin/ringops"
+	"helenus/agent/admin/tableops"
 	"helenus/agent/clock"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/catalog"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/members"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/cluster/snitch"
 	"helenus/agent/config"
-	"helenus/agent/console"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
 	"helenus/agent/coord/batchlog"
-	"helenus/agent/diagnose"
-	"helenus/agent/gossip"
-	"helenus/agent/health"
 	"helenus/agent/hint"
-	"helenus/agent/history"
-	"helenus/agent/internode"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
-	"helenus/agent/members"
+	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
-	"helenus/agent/operate"
+	"helenus/agent/movement/rebalance"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/internode"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/query"
-	"helenus/agent/rebalance"
-	"helenus/agent/relay"
+	"helenus/agent/query/system"
 	"helenus/agent/repair"
 	"helenus/agent/repair/manual"
 	"helenus/agent/repair/schedule"
 	"helenus/agent/replica"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 	"helenus/agent/server"
-	"helenus/agent/settings"
-	"helenus/agent/snitch"
-	"helenus/agent/storage"
-	"helenus/agent/stream"
-	"helenus/agent/system"
-	"helenus/agent/topology"
 	"helenus/agent/tracing"
 	"helenus/agent/views"
-	"helenus/agent/wire"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
-	"helenus/store/vfs"
 )
 
 // assemble creates the subsystems in dependency order. A few dependencies are circular, such as the one between the
@@ -90,7 +90,7 @@ func (a *Agent) assemble(p token.Partitioner) error {
 
 // configure validates the configuration and loads the files and other data that it refers to. It writes nothing.
 func (a *Agent) configure() error {
-	memoryErr, placeErr := settings.CheckMemory(a.cfg, a.env.MemoryBytes), a.findPlace()
+	memoryErr, placeErr := liveconfig.CheckMemory(a.cfg, a.env.MemoryBytes), a.findPlace()
 	credentialsErr := a.loadCredentials() // may add seeds
 	var seedsErr error
 	a.seeds, seedsErr = internode.NewSeeds(&a.cfg, a.env.Resolve,
@@ -178,7 +178,7 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		return err
 	}
 	seeds, unresolved := a.seeds.Current()
-	options := cluster.Config{
+	options := metalog.Config{
 		Dir:             MetadataDir(a.dataDir()),
 		ClusterName:     a.cfg.ClusterName,
 		Partitioner:     p,
@@ -198,12 +198,12 @@ func (a *Agent) openCluster(p token.Partitioner) error {
 		UnresolvedSeeds: unresolved,
 		Allocate:        a.tokenAllocator(),
 		Rand:            reader(a.env.Rand),
-		Log:             a.loggers.For(settings.LogRing),
+		Log:             a.loggers.For(liveconfig.LogRing),
 	}
 	if err := a.applyIdentity(&options); err != nil {
 		return err
 	}
-	if a.cluster, err = cluster.Open(a.env.FS, options); err != nil {
+	if a.cluster, err = metalog.Open(a.env.FS, options); err != nil {
 		return err
 	}
 	if err := a.startIdentity(); err != nil {
@@ -255,7 +255,7 @@ func (a *Agent) openAudit() (err error) {
 
 func (a *Agent) openClock() (err error) {
 	if a.clock, err = clock.Open(a.plainFS, MetadataDir(a.dataDir())+"/clock", a.env.Now,
-		a.loggers.For(settings.LogRing)); err != nil {
+		a.loggers.For(liveconfig.LogRing)); err != nil {
 		return err
 	}
 	return a.env.Metrics.Register(a.clock.Metrics()...)
@@ -272,15 +272,15 @@ func (a *Agent) openJobs() (err error) {
 			Dir:    dir,
 			States: &a.applied,
 			Leads:  a.leads,
-			Log:    a.loggers.For(settings.LogAdmin),
+			Log:    a.loggers.For(liveconfig.LogAdmin),
 		})
 	}
 	return err
 }
 
 func (a *Agent) openStore(p token.Partitioner) (err error) {
-	a.compactions = storage.OpenHistory(a.plainFS, a.dataDir()+"/compactions.history",
-		a.loggers.For(settings.LogCompaction))
+	a.compactions = tableops.OpenHistory(a.plainFS, a.dataDir()+"/compactions.history",
+		a.loggers.For(liveconfig.LogCompaction))
 	state := a.cluster.State()
 	if a.store, err = store.Open(storeOptions(a, p), state.Schema, uint64(state.Epoch)); err == nil {
 		a.clock.Hear(a.store.LastSecond())
@@ -307,7 +307,7 @@ func (a *Agent) openNetwork() (err error) {
 		OnLiveness:          a.events.LivenessChanged,
 		Cluster:             func() wire.ClusterID { return a.cluster.Identity().Cluster },
 		Rand:                a.env.Rand,
-		Log:                 a.loggers.For(settings.LogRing),
+		Log:                 a.loggers.For(liveconfig.LogRing),
 		Now:                 a.env.Now,
 		PhiConvictThreshold: a.cfg.PhiConvictThreshold,
 		Members:             a.env.Members,
@@ -350,7 +350,7 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		Verbs:             verbs,
 		Net:               a.dialer,
 		Rand:              a.env.Rand,
-		Log:               a.loggers.For(settings.LogRing),
+		Log:               a.loggers.For(liveconfig.LogRing),
 		Panics:            a.panics,
 		Budget:            a.budget.Child("messages", messageBytes),
 		ConnectTimeout:    a.cfg.InternodeConnectTimeout,
@@ -361,8 +361,8 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		OnRemoved:         a.revoked,
 		OnPlaintextDenied: a.dialer.RequireTLS,
 		Fence:             a.lineage,
-		SmallConnections:  settings.PeerConnections(a.env.Cores),
-		IdleMax:           settings.IdleMax(a.env.OpenFilesMax),
+		SmallConnections:  liveconfig.PeerConnections(a.env.Cores),
+		IdleMax:           liveconfig.IdleMax(a.env.OpenFilesMax),
 	}
 }
 
@@ -376,10 +376,10 @@ func (a *Agent) responsePool(name string) *budget.Pool {
 
 // openDataPath creates the subsystems below the query engine that serve reads and writes.
 func (a *Agent) openDataPath(p token.Partitioner) error {
-	self, log := a.cluster.Self(), a.loggers.For(settings.LogRing)
+	self, log := a.cluster.Self(), a.loggers.For(liveconfig.LogRing)
 	a.tables = system.NewTables(system.Env{State: a.applied.State, Self: self, Generation: int32(a.generation),
 		PeerSchema: a.members.SchemaVersion, Snitch: a.place.Name(),
-		KeyspaceViews: storage.Estimates{Self: self, States: &a.applied, Store: a.store}.Views()})
+		KeyspaceViews: tableops.Estimates{Self: self, States: &a.applied, Store: a.store}.Views()})
 
 	viewWriter := &struct{ *coord.Coordinator }{} // set below
 	a.replica = replica.New(replica.Options{
@@ -434,7 +434,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		Behind:       a.members.Behind,
 		Commit:       a.catalog.Commit,
 		Now:          a.clock.Now,
-		Log:          a.loggers.For(settings.LogHints),
+		Log:          a.loggers.For(liveconfig.LogHints),
 		SegmentBytes: min(a.cfg.HintFileBytesMax, hintSegmentBytesMax),
 		BufferBytes:  a.cfg.InFlightBytesMax,
 		Forward:      a.giveHints,
@@ -499,7 +499,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 
 // openClientPath creates the query engine, the CQL server, and the subsystems that decide whether clients are served.
 func (a *Agent) openClientPath(p token.Partitioner) {
-	log := a.loggers.For(settings.LogCQL)
+	log := a.loggers.For(liveconfig.LogCQL)
 	var authenticator server.Authenticator
 	if a.cfg.Authenticator != config.AllowAllAuthenticator {
 		a.auth = auth.New(auth.Options{
@@ -554,7 +554,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 		Panics:          a.panics,
 		Budget:          a.clients,
 		Responses:       a.responsePool("responses to clients"),
-		Workers:         settings.Workers(a.env.Cores),
+		Workers:         liveconfig.Workers(a.env.Cores),
 		Detach:          a.engine.Detach,
 		PreparedText:    a.engine.PreparedText,
 		FrameBytesMax:   int(a.cfg.FrameBytesMax),
@@ -603,7 +603,7 @@ func (a *Agent) openClientPath(p token.Partitioner) {
 
 // openMovement creates streaming, movements and repair.
 func (a *Agent) openMovement(p token.Partitioner) {
-	self, log := a.cluster.Self(), a.loggers.For(settings.LogRing)
+	self, log := a.cluster.Self(), a.loggers.For(liveconfig.LogRing)
 	a.stream = stream.New(stream.Options{
 		Store:     a.store,
 		Wire:      a.wire,
@@ -664,7 +664,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Cursor:      MetadataDir(a.dataDir()) + "/copied",
 		Log:         log,
 	})
-	a.topology = topology.New(topology.Options{
+	a.topology = ringops.New(ringops.Options{
 		Members:  a.members,
 		Mover:    a.mover,
 		States:   &a.applied,
@@ -672,7 +672,7 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Jobs:     a.jobs,
 		Settings: a.settings,
 		Allocate: a.tokenAllocator(),
-		Voters:   func() []cluster.VoterStatus { return a.cluster.Status().Voters },
+		Voters:   func() []metalog.VoterStatus { return a.cluster.Status().Voters },
 		Trouble:  a.health.TroubleOf,
 		Service:  a.service,
 		Depart:   a.depart,
@@ -693,9 +693,9 @@ func (a *Agent) verbs() []wire.Verb {
 // openAdmin creates the cluster jobs, and collects the handlers, system views and metrics of all subsystems for the
 // admin API and the console.
 func (a *Agent) openAdmin() error {
-	self, log := a.cluster.Self(), a.loggers.For(settings.LogRing)
+	self, log := a.cluster.Self(), a.loggers.For(liveconfig.LogRing)
 	var handlers operation.Handlers // set below; cluster jobs call operations on this node through it
-	tables := storage.New(storage.Options{
+	tables := tableops.New(tableops.Options{
 		Members:    a.members,
 		Store:      a.store,
 		Replica:    a.replica,
@@ -780,7 +780,7 @@ func (a *Agent) openAdmin() error {
 
 	a.history = a.record()
 	a.archive = history.OpenArchive(a.plainFS, a.dataDir(), a.history, a.events, a.env.Log)
-	reports := operate.New(a.reportOptions(scheduler))
+	reports := nodestatus.New(a.reportOptions(scheduler))
 	a.diagnose = diagnose.New(diagnose.Options{
 		Config:       &a.cfg,
 		System:       a.env.System,
@@ -810,7 +810,7 @@ func (a *Agent) openAdmin() error {
 		reports, a.jobs, a.service, a.loggers, a.certs, a.keeper, a.topology, tables, repairs, rebalancer, scheduler,
 		builder, a.diagnose, a.backup, a.restorer,
 		a.history, a.slow, &a.logs, a.events, a.audit,
-		&cluster.Admin{Log: a.cluster},
+		&metalog.Admin{Log: a.cluster},
 		&gossip.Admin{Gossip: a.gossip, Self: self, CheckServing: a.service.CheckServing,
 			ServesClients: func() bool { return a.Address() != "" }, ReloadSeeds: a.reloadSeeds, Log: a.env.Log},
 		&hint.Admin{Hints: a.hints, State: a.cluster.State, Alive: a.members.Alive},
@@ -823,8 +823,8 @@ func (a *Agent) openAdmin() error {
 	return a.openAdminServer(handlers)
 }
 
-func (a *Agent) reportOptions(scheduler *schedule.Scheduler) operate.Options {
-	return operate.Options{
+func (a *Agent) reportOptions(scheduler *schedule.Scheduler) nodestatus.Options {
+	return nodestatus.Options{
 		Members:       a.members,
 		Service:       a.service,
 		Health:        a.health,
@@ -860,7 +860,7 @@ func (a *Agent) reportOptions(scheduler *schedule.Scheduler) operate.Options {
 
 // openAdminServer creates the admin API and the console, which serve handlers.
 func (a *Agent) openAdminServer(handlers operation.Handlers) error {
-	log := a.loggers.For(settings.LogAdmin)
+	log := a.loggers.For(liveconfig.LogAdmin)
 	var checked operation.Handlers // set below; unlike handlers, it checks the caller
 	pages, err := console.New(console.Options{Node: &checked, HostID: a.cluster.Self().String(),
 		Member:  func(name string) (operation.Node, error) { return a.admin.Member(name) },
@@ -868,7 +868,7 @@ func (a *Agent) openAdminServer(handlers operation.Handlers) error {
 	if err != nil {
 		return err
 	}
-	a.admin, err = admin.New(admin.Options{
+	a.admin, err = httpapi.New(httpapi.Options{
 		Registry:  a.env.Metrics,
 		Metrics:   a.cfg.Metrics,
 		Log:       log,
@@ -884,7 +884,7 @@ func (a *Agent) openAdminServer(handlers operation.Handlers) error {
 		Pages:     pages.Pages(),
 		Assets:    pages.Assets(),
 		LoginForm: pages.LoginForm,
-		IdleMax:   min(settings.IdleMax(a.env.OpenFilesMax), adminIdleMax),
+		IdleMax:   min(liveconfig.IdleMax(a.env.OpenFilesMax), adminIdleMax),
 	}, handlers)
 	if err == nil {
 		checked = a.admin.Table()
@@ -912,7 +912,7 @@ func (a *Agent) viewOptions() views.Options {
 		Jobs:       a.jobs,
 		Commit:     a.catalog.Commit,
 		Now:        a.env.Now,
-		Log:        a.loggers.For(settings.LogRing),
+		Log:        a.loggers.For(liveconfig.LogRing),
 		Pause:      2 * time.Second,
 		PieceBytes: a.replica.ViewPieceBytes(),
 	}

@@ -12,11 +12,11 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testagent"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // auditFiles returns the complete lines of one of a node's audit logs.

@@ -7,8 +7,8 @@ import (
 	"helenus/agent/backup/chain"
 	"helenus/agent/backup/restore"
 	"helenus/agent/paxos"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // openBackup creates the backup. member returns a client for a member, which may be this node.

@@ -17,14 +17,14 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/agent/auth"
 	"helenus/agent/job"
+	"helenus/agent/security/auth"
 	"helenus/ctl"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/assert"
-	"helenus/internal/operation"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testlog"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestBundleHasNoSecrets plants secrets and row data in every way by which they reach a node's settings, log, events

@@ -8,7 +8,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/types"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // An applied LWT is visible to later reads, even if existing data has timestamps in the future, from a client or from

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // No increment is lost or counted twice across concurrent updates, flushes and restarts.

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestAddColumnDroppedInFuture: the client learns that writes to the column will be ignored.

@@ -8,15 +8,15 @@ import (
 	"slices"
 	"time"
 
+	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
-	"helenus/agent/fleet"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/hint"
-	"helenus/agent/settings"
-	"helenus/agent/trust"
+	"helenus/agent/security/ca"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // This file wires up the automation for EC2.
@@ -34,7 +34,7 @@ func (a *Agent) openFleet(node operation.Node) {
 	if a.cfg.EC2Bucket == "" {
 		return
 	}
-	a.fleet = fleet.New(fleet.Options{
+	a.fleet = ec2.New(ec2.Options{
 		Cloud:   a.env.Cloud,
 		Cluster: a.cfg.ClusterName,
 		Self:    a.cluster.Self(),
@@ -53,7 +53,7 @@ func (a *Agent) openFleet(node operation.Node) {
 		Address:      a.node.Broadcast.Addr(),
 		Exit:         func() { a.requestExit(nil) },
 		Now:          a.env.Now,
-		Log:          a.loggers.For(settings.LogRing),
+		Log:          a.loggers.For(liveconfig.LogRing),
 	})
 	a.controllers = append(a.controllers, a.fleet.Controllers()...)
 }
@@ -92,7 +92,7 @@ func (a *Agent) decommission(ctx context.Context, node operation.Node) error {
 	return err
 }
 
-func (a *Agent) vouch(ctx context.Context, from netip.Addr, claimed meta.Instance) (trust.Admission, error) {
+func (a *Agent) vouch(ctx context.Context, from netip.Addr, claimed meta.Instance) (ca.Admission, error) {
 	if a.fleet == nil {
 		return nil, errors.New("this member cannot ask EC2 about instances, because it has no ec2_bucket setting")
 	}

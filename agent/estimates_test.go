@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/proto"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The estimates that Spark's connector reads add up to the table, and their ranges cover the ring.

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/test/peer"
 	"helenus/internal/test/randcql"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // onDisk is a node with its files on the real disk, where ctl and Cassandra's tools can see them.

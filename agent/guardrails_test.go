@@ -13,7 +13,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/testlog"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // guarded are the settings of testdata/guardrails.txt.

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestIndexes: declared indexes are shown as Cassandra 5.0.9 shows them, and are there

@@ -3,7 +3,7 @@ package agent
 import (
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestTupleLiteralOfUserType: as in Cassandra, a tuple literal may list the fields of a user type.

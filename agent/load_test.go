@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/vfs"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // TestLoad runs ctl load with TLS and a password, on SSTables that Cassandra wrote. The result must equal that of an

@@ -7,7 +7,7 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestMasks runs testdata/masks.txt, which covers column masks and permissions on functions. Its results are those of

@@ -18,7 +18,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus/internal/cql/client"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // selfSigned returns a client certificate with the given identity, and the same as PEM for a truststore.

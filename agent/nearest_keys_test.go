@@ -4,7 +4,7 @@ import (
 	"errors"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestNearestByKeyColumns: vectors in the primary key are found, in memory and in files.

@@ -11,7 +11,7 @@ import (
 
 	"helenus"
 	"helenus/agent/config"
-	"helenus/internal/adminsocket"
+	"helenus/internal/adminapi/adminsocket"
 )
 
 // realNet is the host's network.

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestOpenAPI compares the OpenAPI document with the one in testdata, and checks that every operation has a handler.
@@ -26,7 +26,7 @@ func TestOpenAPI(t *testing.T) {
 		t.Errorf("the admin API changed (%v): a line in CHANGELOG.md, then go test ./agent -run TestOpenAPI -rewrite",
 			err)
 	}
-	table, err := os.ReadFile("../internal/operation/table.go")
+	table, err := os.ReadFile("../internal/adminapi/operation/table.go")
 	if err != nil {
 		t.Fatal(err)
 	}

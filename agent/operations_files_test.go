@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // TestImportOfASnapshot restores truncated rows on a running node.

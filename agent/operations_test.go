@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // get decodes the response of the admin API into a report.

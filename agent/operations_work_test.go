@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/metrics"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/test/testagent"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // post sends a request with a body and decodes the response.

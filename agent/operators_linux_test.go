@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"helenus/ctl/helenus"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/ctl/adminclient"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // dialAsNobody connects from a thread that has dropped root. The thread stays locked, so it ends with its goroutine.
@@ -29,7 +29,7 @@ func dialAsNobody(ctx context.Context, address string) (nc net.Conn, err error) 
 				return
 			}
 		}
-		nc, err = helenus.DialSocketOrPort(ctx, address)
+		nc, err = adminclient.DialSocketOrPort(ctx, address)
 	}()
 	<-done
 	return nc, err
@@ -41,9 +41,9 @@ func TestAttackerLocalUser(t *testing.T) {
 		t.Skip("needs root, to become another user")
 	}
 	s := startSecured(t)
-	port := helenus.New("127.0.0.1:" + s.port)
-	socket := port.With(helenus.Options{Dial: dialAsNobody})
-	for want, c := range map[report.ErrorKind]*helenus.Client{report.Forbidden: socket, report.Unauthenticated: port} {
+	port := adminclient.New("127.0.0.1:" + s.port)
+	socket := port.With(adminclient.Options{Dial: dialAsNobody})
+	for want, c := range map[report.ErrorKind]*adminclient.Client{report.Forbidden: socket, report.Unauthenticated: port} {
 		for _, n := range []operation.Node{c, c.To("127.0.0.1")} {
 			_, stop := operation.SwitchBinary.Ask(t.Context(), n, report.Switch{})
 			_, snapshot := operation.Snapshot.Ask(t.Context(), n, report.SnapshotRequest{})

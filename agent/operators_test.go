@@ -23,10 +23,10 @@ import (
 	"time"
 
 	"helenus/ctl"
-	"helenus/internal/adminsocket"
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/adminsocket"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // secured is a node with passwords, permissions and TLS, and one role per access level, which has the level's name and

@@ -8,17 +8,17 @@ import (
 	"net/netip"
 
 	"helenus"
-	"helenus/agent/auth"
+	"helenus/agent/admin/ringops"
+	"helenus/agent/admin/tableops"
 	"helenus/agent/backup"
 	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
-	"helenus/agent/health"
+	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
 	"helenus/agent/query"
+	"helenus/agent/security/auth"
 	"helenus/agent/server"
-	"helenus/agent/settings"
-	"helenus/agent/storage"
-	"helenus/agent/topology"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -68,7 +68,7 @@ func (a *Agent) uncompressed(peer helenus.HostID) bool {
 // tokenAllocator returns the function that chooses the tokens of a joining node, or nil for random tokens.
 func (a *Agent) tokenAllocator() func(*meta.State, meta.Node, int) []token.Token {
 	if a.cfg.AllocateKeyspace == "" {
-		return topology.TokenAllocator(a.cfg.AllocateRF, a.env.Rand, a.env.Log)
+		return ringops.TokenAllocator(a.cfg.AllocateRF, a.env.Rand, a.env.Log)
 	}
 	return func(s *meta.State, joins meta.Node, count int) []token.Token {
 		factor := 0
@@ -80,7 +80,7 @@ func (a *Agent) tokenAllocator() func(*meta.State, meta.Node, int) []token.Token
 			a.env.Log.Warn("allocate_tokens_for_keyspace names no keyspace with replicas in this datacenter",
 				"keyspace", a.cfg.AllocateKeyspace, "assumed_factor", factor)
 		}
-		return topology.TokenAllocator(factor, a.env.Rand, a.env.Log)(s, joins, count)
+		return ringops.TokenAllocator(factor, a.env.Rand, a.env.Log)(s, joins, count)
 	}
 }
 
@@ -104,7 +104,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		CompactionBacklog:  a.settings.PaceCompaction,
 		Compacted:          a.compactions.Add,
 		Indexing: func(t *schema.Table, total int64) (func(int64), func(error)) {
-			return storage.ListIndexBuild(a.jobs, t, total)
+			return tableops.ListIndexBuild(a.jobs, t, total)
 		},
 		FS:                a.env.FS,
 		DataDir:           cfg.DataDirectories[0],
@@ -112,7 +112,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		LogDir:            cfg.CommitLogDirectory,
 		HostID:            a.cluster.Self(),
 		Partitioner:       p,
-		Log:               a.loggers.For(settings.LogCompaction),
+		Log:               a.loggers.For(liveconfig.LogCompaction),
 		Panics:            a.panics,
 		Now:               a.clock.Now,
 		Second:            a.clock.Second,
@@ -128,7 +128,7 @@ func storeOptions(a *Agent, p token.Partitioner) store.Options {
 		ColumnIndexBytes:  columnIndexBytes(cfg),
 		LogBytesMax:       cfg.CommitLogTotalBytes,
 		CommitLog:         log,
-		Workers:           settings.Workers(a.env.Cores),
+		Workers:           liveconfig.Workers(a.env.Cores),
 		Background:        a.env.Background,
 		Openers:           a.env.Cores,
 		SetAside:          cfg.CommitLogReplayErrors == config.ReplaySetAside,
@@ -174,7 +174,7 @@ func (a *Agent) removedAt(id schema.TableID) int64 { return a.catalog.Applying()
 // store drops it.
 func (a *Agent) describeCluster() *snapshot.Cluster {
 	// There is no applied State yet if the store resumes an interrupted drop while it is being opened.
-	return storage.DescribeCluster(cmp.Or(a.applied.State(), a.cluster.State()), a.cluster.Self())
+	return tableops.DescribeCluster(cmp.Or(a.applied.State(), a.cluster.State()), a.cluster.Self())
 }
 
 // owned returns the token ranges of a table that this node replicates.
@@ -319,7 +319,7 @@ func (a *Agent) access() (out auth.Access) {
 	if a.cfg.CIDR.Mode == config.MonitorCIDRs {
 		out.Groups = auth.MonitorGroups
 		out.OnViolation = func(role string, from netip.Addr) {
-			a.loggers.For(settings.LogAdmin).Warn("role used from an address outside its CIDR groups", "role", role,
+			a.loggers.For(liveconfig.LogAdmin).Warn("role used from an address outside its CIDR groups", "role", role,
 				"address", from)
 		}
 	}

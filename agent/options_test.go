@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // With any valid table options, rows can be read from the memtable, from SSTables, after a compaction and after a

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"helenus"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // A panic in a request, here in a disk read, fails that request only. It blocks neither other requests to the partition

@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 func TestFullQueryLog(t *testing.T) {

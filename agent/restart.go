@@ -8,11 +8,11 @@ import (
 	"slices"
 
 	"helenus"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 	"helenus/store"
-	"helenus/store/vfs"
 )
 
 // checkRestart returns an error if this node would not start again. ctl rolling calls it before it stops the node.
@@ -58,7 +58,7 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 		}
 	}
 	if dir := cfg.DataDirectories[0]; dir != a.dataDir() &&
-		cluster.StoredHostID(a.env.FS, MetadataDir(dir)) != a.cluster.Self() {
+		metalog.StoredHostID(a.env.FS, MetadataDir(dir)) != a.cluster.Self() {
 		errs = append(errs, fmt.Errorf("the first of data_file_directories cannot change from %s to %s, which does "+
 			"not have this node's metadata", a.dataDir(), dir))
 	}
@@ -85,8 +85,8 @@ func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
 // or because one belongs to another node. It writes nothing, and the node may be running.
 func CheckDirectories(cfg *config.Config, fsys vfs.FS, log *slog.Logger) error {
 	metadata := MetadataDir(cfg.DataDirectories[0])
-	host := cluster.StoredHostID(fsys, metadata)
-	if host == (helenus.HostID{}) && cluster.IsUsed(fsys, metadata) {
+	host := metalog.StoredHostID(fsys, metadata)
+	if host == (helenus.HostID{}) && metalog.IsUsed(fsys, metadata) {
 		host = store.OwnerOf(fsys, cfg.CommitLogDirectory) // from which a start restores a corrupt host id
 	}
 	return store.CheckDirectories(store.Options{FS: fsys, Log: log, HostID: host, DataDir: cfg.DataDirectories[0],

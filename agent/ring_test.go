@@ -16,7 +16,7 @@ import (
 
 	"helenus/agent/config"
 	"helenus/internal/metrics"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // located is a network that reports the address of the storage port and emulates the EC2 metadata service.

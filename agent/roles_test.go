@@ -15,7 +15,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // users are connections to one node, one per role in a data-driven test.

@@ -11,13 +11,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
-	"helenus/agent/audit"
-	"helenus/agent/certs"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
-	"helenus/agent/gossip"
-	"helenus/agent/settings"
-	"helenus/agent/trust"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/ca"
+	"helenus/agent/security/tlsconfig"
 	"helenus/internal/meta"
 )
 
@@ -28,9 +28,9 @@ func MetadataDir(dataDir string) string { return dataDir + "/metadata" }
 
 // loadCredentials reads the node's key, the gossip key and the certificates. It writes nothing.
 func (a *Agent) loadCredentials() (err error) {
-	var managed certs.Managed
+	var managed tlsconfig.Managed
 	if a.cfg.Certificates == config.CertificatesManaged {
-		a.identity, err = trust.Open(trust.Options{Store: trust.Store{FS: a.env.FS, DataDir: a.dataDir()},
+		a.identity, err = ca.Open(ca.Options{Store: ca.Store{FS: a.env.FS, DataDir: a.dataDir()},
 			Hosts: a.certificateHosts(), Lifetime: a.cfg.CertificateLifetime, Now: a.env.Now, Log: a.env.Log})
 		if err != nil {
 			return err
@@ -40,7 +40,7 @@ func (a *Agent) loadCredentials() (err error) {
 		a.cfg.Seeds = slices.Concat(a.cfg.Seeds, joined.Seeds)
 		a.cfg.ReplaceAddress = cmp.Or(joined.Replace, a.cfg.ReplaceAddress)
 	}
-	a.certs, err = certs.Load(&a.cfg, a.readFile, managed, a.env.Log)
+	a.certs, err = tlsconfig.Load(&a.cfg, a.readFile, managed, a.env.Log)
 	return errors.Join(err, a.loadGossipKey())
 }
 
@@ -101,23 +101,23 @@ func (a *Agent) prober() gossip.Members {
 func (a *Agent) securing() bool { return a.cfg.NodeTLS.Optional }
 
 // applyIdentity adds what managed certificates require to the configuration of the metadata log.
-func (a *Agent) applyIdentity(c *cluster.Config) error {
+func (a *Agent) applyIdentity(c *metalog.Config) error {
 	if a.identity == nil {
 		return nil
 	}
 	c.NeverFound, c.OnState = true, a.identity.Follow
 	switch {
 	case a.identity.Prepared():
-		host, err := cluster.HostID(a.env.FS, c.Dir, c.Rand)
-		if c.Founding = a.identity.Founding(host); err != nil || c.Founding == nil || cluster.IsUsed(a.env.FS, c.Dir) {
+		host, err := metalog.HostID(a.env.FS, c.Dir, c.Rand)
+		if c.Founding = a.identity.Founding(host); err != nil || c.Founding == nil || metalog.IsUsed(a.env.FS, c.Dir) {
 			return err
 		}
 		return a.checkNoCluster(c.Seeds)
-	case a.securing() || cluster.IsUsed(a.env.FS, c.Dir):
+	case a.securing() || metalog.IsUsed(a.env.FS, c.Dir):
 		return nil // startIdentity decides
 	}
 	// No file has been created yet, so init or join can still be run.
-	return helenus.Misconfigured(trust.ErrNotJoined)
+	return helenus.Misconfigured(ca.ErrNotJoined)
 }
 
 // checkNoCluster returns an error if a seed is in a cluster. init has checked that too, but the seeds may have been
@@ -129,7 +129,7 @@ func (a *Agent) checkNoCluster(seeds []helenus.Endpoint) error {
 			continue
 		}
 		asked.Go(func() error {
-			if member, _ := trust.InCluster(context.Background(), a.env.Net.Dial, seed.String()); member {
+			if member, _ := ca.InCluster(context.Background(), a.env.Net.Dial, seed.String()); member {
 				return fmt.Errorf("seed %s already belongs to a cluster, so this node does not create a second "+
 					"one; empty its data directory, and add it with `helenus-agent join`", seed)
 			}
@@ -149,14 +149,14 @@ func (a *Agent) startIdentity() error {
 		return nil
 	}
 	if s := a.cluster.State(); a.cluster.Corruption() == nil && len(s.Nodes) > 0 && s.Node(a.cluster.Self()) == nil {
-		return cluster.ErrRemoved // it may have erased its key
+		return metalog.ErrRemoved // it may have erased its key
 	}
 	return helenus.Misconfigured(a.identity.Start(a.cluster.Self(), a.securing()))
 }
 
 // newKeeper returns the service behind join tokens and ctl cert.
-func (a *Agent) newKeeper() *trust.Keeper {
-	return trust.NewKeeper(a.identity, trust.KeeperOptions{
+func (a *Agent) newKeeper() *ca.Keeper {
+	return ca.NewKeeper(a.identity, ca.KeeperOptions{
 		Self:     a.cluster.Self(),
 		States:   a.cluster,
 		Commit:   func(ctx context.Context, c meta.Change) (*meta.State, error) { return a.catalog.Commit(ctx, c) },
@@ -171,7 +171,7 @@ func (a *Agent) newKeeper() *trust.Keeper {
 		},
 		Vouch: a.vouch,
 		Now:   a.env.Now,
-		Log:   a.loggers.For(settings.LogRing),
+		Log:   a.loggers.For(liveconfig.LogRing),
 	})
 }
 
@@ -185,7 +185,7 @@ func (a *Agent) refusedPeer(from netip.AddrPort, reason string) {
 // it already knows that it has left.
 func (a *Agent) revoked() {
 	if s := a.cluster.State(); len(s.Nodes) == 0 || s.Node(a.cluster.Self()) != nil {
-		a.requestExit(cluster.ErrRemoved)
+		a.requestExit(metalog.ErrRemoved)
 	}
 }
 

@@ -8,11 +8,11 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/test/testlog"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // wantsSetting checks the value of a setting and its source.

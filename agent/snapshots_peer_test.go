@@ -11,7 +11,7 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/peer"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestPeerTakesSnapshots loads a snapshot of tables with all kinds of options into Cassandra. It must accept

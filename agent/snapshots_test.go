@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // TestSnapshotOperations covers valid and invalid snapshot requests, and system_views.snapshots.

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/auth"
-	"helenus/agent/cluster"
-	"helenus/agent/lineage"
-	"helenus/agent/settings"
-	"helenus/agent/wire"
+	"helenus/agent/cluster/lineage"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/network/wire"
+	"helenus/agent/security/auth"
 )
 
 // restoreTimeout bounds how long startup waits for other members, for example to restore corrupt metadata. After that
@@ -30,7 +30,7 @@ func (a *Agent) openLineage() (err error) {
 		Self:        a.cluster.Self(),
 		AcceptStale: a.cfg.AcceptStaleData,
 		Rand:        a.env.Rand,
-		Log:         a.loggers.For(settings.LogRing),
+		Log:         a.loggers.For(liveconfig.LogRing),
 		Member: func(id helenus.HostID) bool {
 			s := a.cluster.State()
 			return len(s.Nodes) == 0 || s.Node(id) != nil // a joining node trusts its seeds
@@ -111,7 +111,7 @@ func (a *Agent) checkpointed() lineage.Node {
 // IsStale reports whether a node has exited because it was superseded by a copy of itself, was rolled
 // back, or has metadata that a recovery has abandoned.
 func IsStale(err error) bool {
-	return errors.Is(err, lineage.ErrStale) || errors.Is(err, cluster.ErrDiverged)
+	return errors.Is(err, lineage.ErrStale) || errors.Is(err, metalog.ErrDiverged)
 }
 
 // idleListener never accepts a connection. It lets a wire run for outbound calls only.

@@ -18,7 +18,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
 	"helenus/internal/test/peer"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // More tables: HELENUS_WITH=cassandra go test ./agent -run TestPeerSwapsFiles -swaps 200 -swapseed 5

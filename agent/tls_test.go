@@ -15,16 +15,16 @@ import (
 	"time"
 
 	"helenus/agent/config"
-	"helenus/internal/certificate"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/pki"
+	"helenus/internal/vfs"
 )
 
 // keystore returns a PEM file with a key, its certificate and the CA's certificate.
 func keystore(t *testing.T) string {
 	t.Helper()
-	authority, err := certificate.New("test", time.Now(), time.Now().Add(time.Hour))
+	authority, err := pki.New("test", time.Now(), time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -78,7 +78,7 @@ func TestClientTLS(t *testing.T) {
 
 // javaStore is a key store as Java's keytool wrote it, or PEM of OpenSSL.
 func javaStore(t *testing.T, name string) string {
-	store, err := os.ReadFile("../internal/certificate/testdata/" + name)
+	store, err := os.ReadFile("../internal/pki/testdata/" + name)
 	if err != nil {
 		t.Fatal(err)
 	}

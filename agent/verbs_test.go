@@ -3,8 +3,8 @@ package agent
 import (
 	"testing"
 
-	"helenus/agent/wire"
-	"helenus/store/vfs"
+	"helenus/agent/network/wire"
+	"helenus/internal/vfs"
 )
 
 // Every verb must be listed here with who may send it, so that adding one is a decision about access too.

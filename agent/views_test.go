@@ -7,9 +7,9 @@ import (
 	"testing"
 
 	"helenus/agent/config"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The system views show the real values, and null for what is not measured.

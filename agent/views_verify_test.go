@@ -13,13 +13,13 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/replica"
 	"helenus/agent/views"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // viewsBuilt waits until all views are built and have all later writes, which are applied asynchronously.

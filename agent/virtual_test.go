@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 func TestCommentsAndLabelsInSystemViews(t *testing.T) {

@@ -7,11 +7,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/ctl/clusters"
+	"helenus/ctl/cli/ctlconfig"
 )
 
 func clustersCmd(c *cli.Context) *cobra.Command {
-	cmd := cli.Query(c, func(context.Context) ([]clusters.Cluster, error) {
+	cmd := cli.Query(c, func(context.Context) ([]ctlconfig.Cluster, error) {
 		f, err := c.ConfigFile()
 		if err != nil {
 			return nil, err
@@ -21,7 +21,7 @@ func clustersCmd(c *cli.Context) *cobra.Command {
 				"or see docs/operations/ctl.md")
 		}
 		return f.Clusters(), nil
-	}, func(w io.Writer, all []clusters.Cluster) {
+	}, func(w io.Writer, all []ctlconfig.Cluster) {
 		var rows [][]string
 		for _, one := range all {
 			isDefault := ""

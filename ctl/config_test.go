@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // echoNode reports as its version the address and member that it was reached through.

@@ -16,7 +16,7 @@
 //   - stress: the load generator
 //
 // Otherwise the families do not import each other. Package cli holds what they share: global flags, ctl.yaml, output
-// formats and exit codes. Commands reach a node only through internal/operation or CQL, and never change its data
+// formats and exit codes. Commands reach a node only through internal/adminapi/operation or CQL, and never change its data
 // files.
 package ctl
 
@@ -34,8 +34,8 @@ import (
 	"helenus/ctl/load"
 	"helenus/ctl/migrate"
 	"helenus/ctl/nodetool"
-	"helenus/ctl/offline"
 	"helenus/ctl/rolling"
+	"helenus/ctl/sstabletool"
 	"helenus/ctl/stress"
 	"helenus/ctl/top"
 )
@@ -53,6 +53,6 @@ func modules() []cli.Module {
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),
-		stress.Module(), diagnose.Module(), backup.Module(), load.Module(), migrate.Module(), offline.Module(), own,
+		stress.Module(), diagnose.Module(), backup.Module(), load.Module(), migrate.Module(), sstabletool.Module(), own,
 	}
 }

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
 )
 
 // emptyNode responds to every operation with a zero value.

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
 	"helenus/stress/classic"
 )
 

@@ -21,12 +21,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"helenus/ctl/cassandra"
+	"helenus/ctl/adminclient"
+	"helenus/ctl/cassandra/cqlring"
+	"helenus/ctl/cassandra/jmx"
+	"helenus/ctl/cassandra/jmxadmin"
 	"helenus/ctl/cli"
-	"helenus/ctl/helenus"
-	"helenus/ctl/jmx"
-	"helenus/ctl/jmxnode"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/test/peer"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
@@ -147,7 +147,7 @@ func TestPeerJMX(t *testing.T) {
 			tourStep{want: `(?s)2 nodes.*shop.orders`}.run(t, release, live, "top")
 			r := jmxRecording{}
 			recorded := func(line string) (int, string) {
-				return r.run(t, line, first.JMXAddress(), func(address string) jmxnode.Server {
+				return r.run(t, line, first.JMXAddress(), func(address string) jmxadmin.Server {
 					return tourClient(t, release, address)
 				})
 			}
@@ -195,7 +195,7 @@ func startTour(t *testing.T, release string) (first *peer.Cassandra, login strin
 	if release != peer.Release {
 		login += "--certfile " + peer.JMXCertificate(t) + " "
 	}
-	session, err := cassandra.Dial(cassandra.Login{})(t.Context(), net.JoinHostPort(first.Address(), "9042"))
+	session, err := cqlring.Dial(cqlring.Login{})(t.Context(), net.JoinHostPort(first.Address(), "9042"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -235,7 +235,7 @@ func awaitTable(t *testing.T, login, table string, nodes int) {
 	})
 }
 
-func tourClient(t *testing.T, release, address string) jmxnode.Server {
+func tourClient(t *testing.T, release, address string) jmxadmin.Server {
 	o := cli.TLSOptions{}
 	if release != peer.Release {
 		o = cli.TLSOptions{Enabled: true, CAFile: peer.JMXCertificate(t)}
@@ -244,7 +244,7 @@ func tourClient(t *testing.T, release, address string) jmxnode.Server {
 	if err != nil {
 		t.Error(err)
 	}
-	return jmx.New(address, jmx.Options{Dial: helenus.DialPort, TLS: config, Username: peer.JMXUser,
+	return jmx.New(address, jmx.Options{Dial: adminclient.DialPort, TLS: config, Username: peer.JMXUser,
 		Password: peer.JMXPassword})
 }
 
@@ -358,18 +358,18 @@ type jmxTraffic struct {
 }
 
 // run runs a command line. If connect is nil, it plays the traffic back; otherwise it records it.
-func (r jmxRecording) run(t *testing.T, line, address string, connect func(string) jmxnode.Server) (int, string) {
+func (r jmxRecording) run(t *testing.T, line, address string, connect func(string) jmxadmin.Server) (int, string) {
 	if r[line] == nil {
 		r[line] = &jmxTraffic{Results: map[string]jmx.Result{}}
 	}
-	server := func(name, address string) jmxnode.Server {
+	server := func(name, address string) jmxadmin.Server {
 		s := &tapedServer{t: t, name: name, jmxTraffic: r[line]}
 		if connect != nil {
 			s.real = connect(address)
 		}
 		return s
 	}
-	n := jmxnode.New(server("first", address), address, func(member string) (jmxnode.Server, string) {
+	n := jmxadmin.New(server("first", address), address, func(member string) (jmxadmin.Server, string) {
 		return server(member, net.JoinHostPort(member, "7199")), member
 	})
 	defer n.Close()
@@ -408,7 +408,7 @@ type tapedServer struct {
 	*jmxTraffic
 	t      *testing.T
 	name   string
-	real   jmxnode.Server
+	real   jmxadmin.Server
 	events jmx.Subscription
 }
 

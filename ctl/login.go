@@ -17,12 +17,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus/ctl/adminclient"
 	"helenus/ctl/cli"
-	"helenus/ctl/clusters"
-	"helenus/ctl/helenus"
-	"helenus/internal/certificate"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/ctl/cli/ctlconfig"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pki"
 )
 
 func loginCmd(c *cli.Context) *cobra.Command {
@@ -52,9 +52,9 @@ a node.`,
 func logoutCmd(c *cli.Context) *cobra.Command {
 	return cli.Define("logout NAME", "Remove a cluster and its stored password from ctl.yaml", "ctl logout prod",
 		&cobra.Command{Args: oneName, RunE: func(_ *cobra.Command, args []string) error {
-			path, err := clusters.Own(c.Getenv)
+			path, err := ctlconfig.Own(c.Getenv)
 			if err == nil {
-				err = clusters.Remove(path, args[0])
+				err = ctlconfig.Remove(path, args[0])
 			}
 			if err != nil {
 				return cli.Error(err)
@@ -76,7 +76,7 @@ func oneName(_ *cobra.Command, args []string) error {
 	if len(args) == 0 {
 		return cli.Usagef("give a name for the cluster, such as prod")
 	}
-	if err := clusters.CheckName(args[0]); err != nil {
+	if err := ctlconfig.CheckName(args[0]); err != nil {
 		return cli.UsageError(err)
 	}
 	return cli.CheckMaxArgs(args, 1)
@@ -85,7 +85,7 @@ func oneName(_ *cobra.Command, args []string) error {
 // login stores nothing unless the node has accepted the credentials.
 func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget bool) error {
 	a := &c.Access
-	path, err := clusters.Own(c.Getenv)
+	path, err := ctlconfig.Own(c.Getenv)
 	switch {
 	case err != nil:
 		return cli.Error(err)
@@ -94,9 +94,9 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 	case fingerprint != "" && a.TLS.CAFile != "":
 		return cli.Usagef("--fingerprint and --certfile cannot be used together")
 	}
-	l := clusters.Login{Address: c.Address(), Username: a.Username, ServerName: a.TLS.ServerName,
+	l := ctlconfig.Login{Address: c.Address(), Username: a.Username, ServerName: a.TLS.ServerName,
 		CertFile: absolute(a.TLS.CertFile), KeyFile: absolute(a.TLS.KeyFile)}
-	_, near := helenus.OwnAddress(ctx, c.Host)
+	_, near := adminclient.OwnAddress(ctx, c.Host)
 	if l.TLS = c.TLSOptions().Enabled || fingerprint != "" || !near; l.TLS {
 		if l.CA, err = findCA(ctx, c, fingerprint); err != nil {
 			return err
@@ -113,7 +113,7 @@ func login(ctx context.Context, c *cli.Context, name, fingerprint string, forget
 	if !forget {
 		l.Password, _ = c.Password() // an error would have failed the request
 	}
-	isDefault, err := clusters.Save(path, name, l)
+	isDefault, err := ctlconfig.Save(path, name, l)
 	if err != nil {
 		return cli.Errorf("store the login: %v", err)
 	}
@@ -149,7 +149,7 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
-	nc, err := helenus.DialPort(ctx, c.Address())
+	nc, err := adminclient.DialPort(ctx, c.Address())
 	if err != nil {
 		return nil, &operation.Unreachable{Address: c.Address(), Cause: err}
 	}
@@ -186,6 +186,6 @@ func findCA(ctx context.Context, c *cli.Context, fingerprint string) ([]byte, er
 }
 
 func fingerprintOf(cert *x509.Certificate) string {
-	sum := certificate.Fingerprint(cert.Raw)
+	sum := pki.Fingerprint(cert.Raw)
 	return hex.EncodeToString(sum[:])
 }

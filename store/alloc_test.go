@@ -12,10 +12,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // warmed is a store with one table of rows, each a partition.

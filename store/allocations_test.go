@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // TestAllocations holds the store's hot paths to memory that is kept. Pools lose some of it

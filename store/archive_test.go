@@ -14,8 +14,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 func archiving(o *Options) { o.ArchiveBytes = 1 << 30 }

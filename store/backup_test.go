@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // TestBackups: with incremental backups what each flush writes stays in the directory backups, whatever becomes of the

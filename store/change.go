@@ -12,9 +12,9 @@ import (
 	"sync/atomic"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // storedTables lists the tables of a schema that store data, sorted by id.

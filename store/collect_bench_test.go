@@ -11,10 +11,10 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // gcSeconds is the CPU time that the collector has used.

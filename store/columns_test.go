@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // droppedAt is ALTER TABLE DROP w USING TIMESTAMP, and addedAgain ADD w.

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"helenus/internal/test/testlog"
+	"helenus/internal/vfs"
 	"helenus/store/compact"
-	"helenus/store/vfs"
 )
 
 // TestWorkersForCompactions: the last place is not for a large one.

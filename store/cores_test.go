@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // chargedOwner charges virtual time for each completed write, in place of the CPU time of applying it.

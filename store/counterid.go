@@ -9,7 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/lock"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The value of a counter is the sum of its shards, and each shard belongs to one counter id. A node increments a

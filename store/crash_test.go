@@ -14,8 +14,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // TestCrashAfterEveryOperation runs random histories of several tables and,

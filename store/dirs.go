@@ -11,8 +11,8 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/vfs"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // A node must not start if one of its data or commit log directories is missing, because it would lose rows and

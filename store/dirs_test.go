@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // TestMultipleDataDirectories: files are spread, compacted across directories, kept by snapshots and found again.

@@ -9,10 +9,10 @@ import (
 
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/index"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Cassandra's runbooks restore a table offline: drain the node, stop it, empty the commit log directory, replace the

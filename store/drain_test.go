@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // offline is a stopped store whose indexed table has the rows 7 and 8 in two SSTables. The directory "saved" has an

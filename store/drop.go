@@ -7,11 +7,11 @@ import (
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // pendingDrops removes the files of dropped tables in the background. Several workers run at once, because each removal

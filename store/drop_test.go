@@ -10,8 +10,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/repairhash"
-	"helenus/store/vfs"
 )
 
 // TestDropInBackground: a keyspace of many tables is gone at once, and the next

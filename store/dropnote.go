@@ -13,8 +13,8 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/field"
 	"helenus/internal/meta"
+	"helenus/internal/vfs"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // dropRecord is a file that holds the definitions of the tables that one schema change has dropped. It exists until

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
-	"helenus/store/vfs"
 )
 
 // TestCrashAfterDrop crashes the node at every point after a drop has been acknowledged. The next start must leave one

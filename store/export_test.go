@@ -14,10 +14,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // randomRanges is often the whole ring, or nearly.

@@ -16,9 +16,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // openTiny opens a store of one table.

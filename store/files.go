@@ -12,12 +12,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/cql/types"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // openFiles rolls interrupted SSTable transactions forward or back, and opens the table's SSTables.

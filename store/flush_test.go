@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // filesOf returns the files that have these descriptors.

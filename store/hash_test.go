@@ -9,10 +9,10 @@ import (
 
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/repairhash"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 func (w *warmed) hashes(leaves int) []uint64 {

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // health tracks whether the store accepts writes. After a disk error it refuses them: until space is freed if the disk

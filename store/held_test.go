@@ -11,9 +11,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
-	"helenus/store/vfs"
 )
 
 // TestCompactionHoldsNoMemory: however long a compaction takes, what is flushed

@@ -12,10 +12,10 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // snapshotOf makes a snapshot of a table with some rows and copies it to a directory.

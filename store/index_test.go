@@ -13,10 +13,10 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 var testIndexes = []schema.Index{{Name: "by_v", Column: "v"}, {Name: "by_w", Column: "w"}, {Name: "by_s", Column: "s"},

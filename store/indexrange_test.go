@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // workCounter counts the rows and entries that reads visit, in steps of row.InlineRows.

@@ -10,9 +10,9 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestKeyIndexes: an index of a column of the key finds what a look at all rows finds. Beside other replicas the

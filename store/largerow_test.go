@@ -9,8 +9,8 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // largeRows is a store with a table whose rows have a map.

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/compact"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // TestLevels: after many writes each level above 0 holds what it may, its files do not

@@ -6,10 +6,10 @@ import (
 	"io/fs"
 	"path"
 
+	"helenus/internal/vfs"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // liveDirs are the data directories of all tables. An import must not take files from them. Moving the files would

@@ -9,9 +9,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
-	"helenus/store/vfs"
 )
 
 // TestPartialCompactionsKeepTheData mixes writes with compactions of some SSTables and with garbage collections, for

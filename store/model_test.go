@@ -14,9 +14,9 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // This file is the slow, obvious store: a list of all that was ever done, from

@@ -12,11 +12,11 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/row"
 	"helenus/store/vector"
-	"helenus/store/vfs"
 )
 
 func vectorTable(t testing.TB, dimension int) *schema.Table {

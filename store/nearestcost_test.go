@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/row"
 	"helenus/store/vector"
-	"helenus/store/vfs"
 )
 
 // vectorLoad is a table of vectors in clusters. The column v holds the number of a row's cluster. If the table has a

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestNewestRowDecidesRead: reads by key, which may leave older files out, show what

@@ -10,9 +10,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/compact"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestPurge: what was deleted or has expired goes with a compaction after

@@ -11,9 +11,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestReadRanges: a read of some ranges returns just the partitions in them, from files and

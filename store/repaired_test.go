@@ -7,9 +7,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // TestPendingRepairs: files that a Cassandra wrote in the middle of an incremental repair wait

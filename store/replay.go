@@ -11,9 +11,9 @@ import (
 	"sync"
 
 	"helenus/internal/checked"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // replay applies the commit log records that are not in SSTables yet, and flushes memtables that grow too large along

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"helenus/internal/test/cputime"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // BenchmarkReplay opens a store whose log holds 300,000 rows that no file has.

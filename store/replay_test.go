@@ -7,8 +7,8 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // TestReplayInLittleMemory: what a node with less memory than its log has cannot

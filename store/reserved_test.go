@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // Release 0.3.0 accepted keyspaces with the names of the node's files, and stored their tables where it could.

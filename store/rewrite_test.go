@@ -9,7 +9,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestRewrite: after ALTER TABLE files get the new compression one by one, and keep their

@@ -11,10 +11,10 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // hashed is a store that saves the hashes of every range, however small.

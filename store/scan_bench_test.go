@@ -7,10 +7,10 @@ import (
 
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // BenchmarkScan reads 100 partitions of one cached file, or all of them. cpu-ns

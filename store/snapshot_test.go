@@ -14,11 +14,11 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // keptIn reads v of each partition of a snapshot's files.

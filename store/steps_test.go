@@ -11,10 +11,10 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // testShardBytes is well above the fixed size of an SSTable's components, which is about 24 KiB.

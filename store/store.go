@@ -19,6 +19,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/commitlog"
 	"helenus/store/index"
@@ -27,7 +28,6 @@ import (
 	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Options configure a Store.

@@ -11,9 +11,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // sweep is a store whose files are corrupted one at a time. It has rows in an SSTable, rows in the commit log, and rows

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/vfs"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // TestOperatorsCompactions: what files ask for waits while an operator wants no compactions; one that he stops leaves

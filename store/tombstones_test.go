@@ -8,8 +8,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/metrics"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 func TestNoteScan(t *testing.T) {

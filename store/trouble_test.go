@@ -16,11 +16,11 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/test/testlog"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // TestSchemaFollowedLater: a change that the disk refuses is repeated as a

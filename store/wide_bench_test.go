@@ -11,10 +11,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // wide is a store with partitions of 100 rows of five columns of 36 bytes.

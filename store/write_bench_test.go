@@ -17,10 +17,10 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // BenchmarkWrite is what a written row costs with everything that follows: log

@@ -11,13 +11,13 @@ import (
 	"golang.org/x/time/rate"
 
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 )

@@ -15,11 +15,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/store/transfer"
 )
 

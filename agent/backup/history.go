@@ -11,10 +11,10 @@ import (
 	"helenus"
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // This file keeps a rolled-back or cloned cluster from adding to the history of its original. Claims give each chain

@@ -13,11 +13,11 @@ import (
 
 	"helenus"
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 const (

@@ -13,13 +13,13 @@ import (
 
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/bytesize"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // Handlers returns the operations of ctl backup.

@@ -12,10 +12,10 @@ import (
 	"helenus"
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Kind is the kind of the metadata job that holds the backup's settings.

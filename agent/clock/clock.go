@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"helenus/internal/checked"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // reserve is how far the upper bound stored on disk is ahead of the clock. After a crash the node waits until the clock

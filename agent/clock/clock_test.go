@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/test/testlog"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // machine is a clock that tests set.

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 )
 
 // auditOptions defines audit_logging_options. Package audit parses the values, because ctl enableauditlog sets them,

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 )
 
 func TestAuditOptions(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 )
 
 // Config holds every setting that Helenus implements. In fields marked "auto", zero lets the package that uses the
@@ -144,7 +144,7 @@ type Config struct {
 	Certificates        string
 	CertificateLifetime time.Duration
 	CertificateNames    []string // DNS names and addresses for a managed certificate, besides the node's own
-	// EC2Bucket is the S3 bucket through which EC2 instances find the cluster. Setting it turns on agent/fleet.
+	// EC2Bucket is the S3 bucket through which EC2 instances find the cluster. Setting it turns on agent/cluster/ec2.
 	EC2Bucket, EC2BucketRegion string
 	ClientTLS                  ClientTLS
 	NodeTLS                    NodeTLS
@@ -171,7 +171,7 @@ type Config struct {
 // The values of Certificates.
 const (
 	CertificatesFiles   = "files"   // the operator supplies keystores and truststores, as with Cassandra
-	CertificatesManaged = "managed" // the cluster is its own CA; see agent/trust
+	CertificatesManaged = "managed" // the cluster is its own CA; see agent/security/ca
 )
 
 // HintsDir returns hints_directory, or its default beside the commit log directory.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 )
 
 // load loads a configuration from one file's text and no other source.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 	"helenus/internal/ring"

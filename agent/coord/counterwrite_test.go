@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
 	"helenus/internal/token"

@@ -5,7 +5,7 @@ import (
 	"net/netip"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/ring"
 )
 

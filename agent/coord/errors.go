@@ -5,8 +5,8 @@ import (
 	"fmt"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 )
 

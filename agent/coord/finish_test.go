@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"helenus/agent/clock"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
-	"helenus/agent/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"

@@ -9,7 +9,7 @@ import (
 
 	"helenus"
 	"helenus/agent/coord/lwt"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 )
 

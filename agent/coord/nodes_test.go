@@ -17,9 +17,9 @@ import (
 	"helenus"
 	"helenus/agent/clock"
 	"helenus/agent/hint"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -28,10 +28,10 @@ import (
 	"helenus/internal/ring"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // nodes is a cluster in one process: each node with a store in memory, a
@@ -298,7 +298,7 @@ func (c *nodes) metadata(s spec) *meta.State {
 	return state
 }
 
-// systemKeyspace has what is stored of keyspace system, as agent/system defines it.
+// systemKeyspace has what is stored of keyspace system, as agent/query/system defines it.
 func systemKeyspace() *schema.Keyspace {
 	t := &schema.Table{ID: schema.TableID{0xBA}, Keyspace: "system", Name: "batches", Options: schema.DefaultOptions(),
 		NextColumnID: 3}

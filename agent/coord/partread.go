@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
-	"helenus/agent/wire"
 )
 
 // TestRoundRules forces for rules of docs/design/conditional.md the order of events that

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"

@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
-	"helenus/agent/wire"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
 )

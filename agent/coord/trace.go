@@ -4,8 +4,8 @@ import (
 	"fmt"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/store/row"
 )
 

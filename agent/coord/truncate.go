@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"

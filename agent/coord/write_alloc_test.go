@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/token"
 )
 

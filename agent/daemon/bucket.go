@@ -5,7 +5,7 @@ import (
 
 	"helenus/cloud/awsapi"
 	"helenus/internal/bucket"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // bucketOpener returns agent.Env.OpenBucket for a node with the given configuration file.

@@ -28,16 +28,16 @@ import (
 
 	"helenus"
 	"helenus/agent"
-	"helenus/agent/admin"
+	"helenus/agent/admin/diagnose"
+	"helenus/agent/admin/history"
+	"helenus/agent/admin/httpapi"
 	"helenus/agent/config"
-	"helenus/agent/diagnose"
-	"helenus/agent/history"
-	"helenus/agent/settings"
-	"helenus/agent/trust"
-	"helenus/internal/adminsocket"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/security/ca"
+	"helenus/internal/adminapi/adminsocket"
 	"helenus/internal/escape"
 	"helenus/internal/metrics"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 const usage = `Run a Helenus node in the foreground.
@@ -117,8 +117,8 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return err
 	}
 	host := machine(&loaded.Config)
-	limitHeap(settings.HeapLimitBytes(loaded.Config, host.MemoryBytes))
-	addProcs(settings.BackgroundThreads(loaded.Config, host))
+	limitHeap(liveconfig.HeapLimitBytes(loaded.Config, host.MemoryBytes))
+	addProcs(liveconfig.BackgroundThreads(loaded.Config, host))
 	reload := func() (config.Config, error) {
 		again, err := load(*file, set)
 		if err != nil {
@@ -128,7 +128,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	}
 	registry := metrics.New()
 	dirs := slices.Concat(loaded.Config.DataDirectories, []string{loaded.Config.CommitLogDirectory})
-	if err := registry.Register(admin.HostMetrics(dirs)...); err != nil {
+	if err := registry.Register(httpapi.HostMetrics(dirs)...); err != nil {
 		return err
 	}
 	aws, err := cloudOf(&loaded.Config)
@@ -147,7 +147,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Build:        version,
 			PID:          os.Getpid(),
 			MemoryBytes:  host.MemoryBytes,
-			Host:         func(address netip.Addr) history.Host { return admin.MeasureHost(dirs, address) },
+			Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),
 			Background:   background,
@@ -201,7 +201,7 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 	}
 	show(os.Stdout, loaded)
 	err = agent.Check(loaded.Config, agent.Env{FS: vfs.NewReal(), Now: now, Net: agent.RealNet(), Log: log,
-		MemoryBytes: admin.MemoryBytes(), ReadFile: beside(file)})
+		MemoryBytes: httpapi.MemoryBytes(), ReadFile: beside(file)})
 	if onHost || isServiceConfig(file) {
 		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, directories(&loaded.Config)),
 			checkHost(&loaded.Config), agent.CheckDirectories(&loaded.Config, vfs.NewReal(), log))))
@@ -210,15 +210,15 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 }
 
 // machine measures the host. It must be called before addProcs.
-func machine(cfg *config.Config) settings.Machine {
-	env := agent.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: admin.MemoryBytes()}
+func machine(cfg *config.Config) liveconfig.Machine {
+	env := agent.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: httpapi.MemoryBytes()}
 	return env.Machine(cfg)
 }
 
 // show prints the effective value and the source of each setting.
 func show(to io.Writer, loaded *config.Loaded) {
 	w := tabwriter.NewWriter(to, 0, 0, 2, ' ', 0)
-	for _, s := range settings.Describe(loaded, machine(&loaded.Config)) {
+	for _, s := range liveconfig.Describe(loaded, machine(&loaded.Config)) {
 		fmt.Fprintf(w, "%s\t%s\t%s\n", s.Name, cmp.Or(s.Value, "-"), s.From)
 	}
 	_ = w.Flush() // fails only if standard output is closed
@@ -283,7 +283,7 @@ func resolve(config, name string) string {
 // checkPrivate returns an error if every local user may access the gossip key or the node's key. A file that cannot be
 // read is reported when the node loads it.
 func checkPrivate(file string, c *config.Config) error {
-	keys := []string{trust.Store{DataDir: c.DataDirectories[0]}.KeyFile()}
+	keys := []string{ca.Store{DataDir: c.DataDirectories[0]}.KeyFile()}
 	if c.GossipKeyFile != "" {
 		keys = append(keys, resolve(file, c.GossipKeyFile))
 	}

@@ -18,9 +18,9 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/agent/config"
-	"helenus/agent/trust"
+	"helenus/agent/security/ca"
 	"helenus/internal/metrics"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // A mistake on the command line or in the file ends the program at once, with
@@ -199,12 +199,12 @@ func TestInit(t *testing.T) {
 	if err := os.RemoveAll(filepath.Join(dir, "data")); err != nil {
 		t.Fatal(err)
 	}
-	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, trust.ErrNotJoined) ||
+	if err := Run(t.Context(), "test", []string{"--config", file}, time.Now); !errors.Is(err, ca.ErrNotJoined) ||
 		!helenus.IsMisconfigured(err) {
 		t.Errorf("start without data: %v", err)
 	}
 	if err := Run(t.Context(), "test", []string{"--config", file, "--check-host"}, time.Now); !errors.Is(err,
-		trust.ErrNotJoined) {
+		ca.ErrNotJoined) {
 		t.Errorf("--check-host without data: %v", err)
 	}
 }

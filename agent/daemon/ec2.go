@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
-	"helenus/agent/fleet"
-	"helenus/agent/trust"
+	"helenus/agent/security/ca"
 	"helenus/cloud"
 	"helenus/cloud/awsapi"
 )
@@ -46,7 +46,7 @@ func newCloud(bucket, region string) (*awsapi.Client, error) {
 }
 
 // cloudOf returns agent.Env.Cloud for a configuration.
-func cloudOf(c *config.Config) (fleet.Cloud, error) {
+func cloudOf(c *config.Config) (ec2.Cloud, error) {
 	if c.EC2Bucket == "" {
 		return nil, nil
 	}
@@ -99,7 +99,7 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err != nil {
 		return err
 	}
-	newcomer := fleet.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init"}
+	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init"}
 	founded := false
 	if err := s.prepare(c, func(n node) (err error) {
 		founded, err = s.enter(ctx, newcomer, n, c)
@@ -130,7 +130,7 @@ func (s *setup) useInstanceStore(ctx context.Context, format bool) (err error) {
 }
 
 // enter gives the node its credentials, unless it has them. It reports whether it has created the cluster.
-func (s *setup) enter(ctx context.Context, newcomer fleet.Newcomer, n node, c *config.Config) (bool, error) {
+func (s *setup) enter(ctx context.Context, newcomer ec2.Newcomer, n node, c *config.Config) (bool, error) {
 	if n.store.Belongs(n.host) {
 		s.shared = n.store.Settings() // in case the configuration is missing
 		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
@@ -142,7 +142,7 @@ func (s *setup) enter(ctx context.Context, newcomer fleet.Newcomer, n node, c *c
 	}
 	// The member checks the connection's source address, and an instance can have several.
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: newcomer.Self.Private.AsSlice()}}
-	newcomer.Node = trust.Applicant{Store: n.store, Host: n.host, Now: s.now,
+	newcomer.Node = ca.Applicant{Store: n.store, Host: n.host, Now: s.now,
 		Address: netip.AddrPortFrom(newcomer.Self.Private, uint16(c.StoragePort)),
 		Dial:    func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }}
 	last := ""
@@ -158,7 +158,7 @@ func (s *setup) enter(ctx context.Context, newcomer fleet.Newcomer, n node, c *c
 		return false, err
 	case entered.Founder:
 		fmt.Fprintf(s.out, "This instance creates cluster %q. TLS, passwords and permissions are on.\n", c.ClusterName)
-		return true, trust.Found(n.store, n.host, nil, s.now())
+		return true, ca.Found(n.store, n.host, nil, s.now())
 	}
 	s.shared, s.Seeds = entered.Settings, strings.Join(entered.Seeds, ",")
 	fmt.Fprintf(s.out, "Cluster %q has accepted this instance.\n", c.ClusterName)

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"helenus/agent/config"
-	"helenus/agent/trust"
+	"helenus/agent/security/ca"
 )
 
 // hostAddress returns the address of the named network interface. For config.AddressAuto it returns the address that
@@ -77,9 +77,9 @@ func checkHost(c *config.Config) error {
 		errs = append(errs, cmp.Or(checkLocal(l.HostSetting, l.Host), checkPort(l)))
 	}
 	// A node whose internode TLS is optional takes part in securing an open cluster, and creates its own key.
-	if _, err := os.Stat(trust.Store{DataDir: c.DataDirectories[0]}.Dir()); errors.Is(err, fs.ErrNotExist) &&
+	if _, err := os.Stat(ca.Store{DataDir: c.DataDirectories[0]}.Dir()); errors.Is(err, fs.ErrNotExist) &&
 		c.Certificates == config.CertificatesManaged && !c.NodeTLS.Optional {
-		errs = append(errs, trust.ErrNotJoined)
+		errs = append(errs, ca.ErrNotJoined)
 	}
 	return errors.Join(errs...)
 }

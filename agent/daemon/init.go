@@ -14,9 +14,9 @@ import (
 	"syscall"
 
 	"helenus/agent"
-	"helenus/agent/auth"
 	"helenus/agent/config"
-	"helenus/agent/trust"
+	"helenus/agent/security/auth"
+	"helenus/agent/security/ca"
 )
 
 const initUsage = `Create a cluster whose first node is this host, with TLS, passwords and permissions turned on.
@@ -99,7 +99,7 @@ func (s *setup) initialize(ctx context.Context, args []string) error {
 			return err
 		}
 		created = true
-		return trust.Found(n.store, n.host, authority, s.now())
+		return ca.Found(n.store, n.host, authority, s.now())
 	}); err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (s *setup) checkSeeds(ctx context.Context, c *config.Config) error {
 		if seed = strings.TrimSpace(seed); seed == "" || seed == c.ListenAddress {
 			continue
 		}
-		switch member, err := trust.InCluster(ctx, agent.RealNet().Dial, withPort(seed, c.StoragePort)); {
+		switch member, err := ca.InCluster(ctx, agent.RealNet().Dial, withPort(seed, c.StoragePort)); {
 		case member:
 			return fmt.Errorf("%s already belongs to a cluster, so no second one was created. To add this "+
 				"host to it, run `ctl join-token create` there, and the command that it prints here", seed)

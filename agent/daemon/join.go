@@ -14,8 +14,8 @@ import (
 
 	"helenus/agent"
 	"helenus/agent/config"
-	"helenus/agent/internode"
-	"helenus/agent/trust"
+	"helenus/agent/network/internode"
+	"helenus/agent/security/ca"
 )
 
 const joinUsage = `Add this host to a cluster.
@@ -74,10 +74,10 @@ func (s *setup) join(ctx context.Context, args []string) error {
 	belonged := false
 	if err := s.prepare(c, func(n node) error {
 		belonged = n.store.Belongs(n.host)
-		joined, err := trust.Join(ctx, trust.Applicant{Store: n.store, Host: n.host, Used: n.used,
+		joined, err := ca.Join(ctx, ca.Applicant{Store: n.store, Host: n.host, Used: n.used,
 			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: *replace, Now: s.now,
 			Dial: agent.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
-		if belonged && s.existing != nil && errors.Is(err, trust.ErrUnreachable) {
+		if belonged && s.existing != nil && errors.Is(err, ca.ErrUnreachable) {
 			return nil // a repeated run must not fail because one member is down
 		}
 		s.shared, s.Seeds = joined.Settings, strings.Join(joined.Seeds, ",")
@@ -105,15 +105,15 @@ func (s *setup) chosen(c *config.Config) map[string]string {
 	return values
 }
 
-func readToken(text string) (trust.Token, error) {
+func readToken(text string) (ca.Token, error) {
 	if text == "-" {
 		b, err := io.ReadAll(io.LimitReader(os.Stdin, tokenBytesMax))
 		if err != nil {
-			return trust.Token{}, fmt.Errorf("read the token: %w", err)
+			return ca.Token{}, fmt.Errorf("read the token: %w", err)
 		}
 		text = string(b)
 	}
-	return trust.ParseToken(text)
+	return ca.ParseToken(text)
 }
 
 // sourceAddress returns the local address from which this host reaches another. It sends nothing.

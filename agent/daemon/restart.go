@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // restartCheckTimeout exceeds the time that --check may wait for a cloud's metadata service.

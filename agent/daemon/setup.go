@@ -24,10 +24,10 @@ import (
 
 	"helenus"
 	"helenus/agent"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
-	"helenus/agent/trust"
-	"helenus/store/vfs"
+	"helenus/agent/security/ca"
+	"helenus/internal/vfs"
 )
 
 // defaultConfigPath is read if --config is not given. The systemd service reads it too.
@@ -277,7 +277,7 @@ func nearestExisting(path string) string {
 
 // node is the data directory of the node that is being set up.
 type node struct {
-	store trust.Store
+	store ca.Store
 	host  helenus.HostID
 	used  bool // an agent has run in it
 }
@@ -287,7 +287,7 @@ type node struct {
 // know the new key.
 func (s *setup) prepare(c *config.Config, work func(node) error) error {
 	disk, data := vfs.NewReal(), c.DataDirectories[0]
-	n := node{store: trust.Store{FS: disk, DataDir: data}}
+	n := node{store: ca.Store{FS: disk, DataDir: data}}
 	metadata := agent.MetadataDir(data)
 	var missing []string // the directories that this run may create, each before its parent
 	for _, dir := range directories(c) {
@@ -302,15 +302,15 @@ func (s *setup) prepare(c *config.Config, work func(node) error) error {
 		if err := checkDirectories(c); err != nil {
 			return fmt.Errorf("%w; run this command with sudo, and give --data an empty or new directory", err)
 		}
-		n.used = cluster.IsUsed(disk, metadata)
-		if n.host, err = cluster.HostID(disk, metadata, crand.Reader); err != nil {
+		n.used = metalog.IsUsed(disk, metadata)
+		if n.host, err = metalog.HostID(disk, metadata, crand.Reader); err != nil {
 			return fmt.Errorf("%w; free some space if the disk is full, run this command with sudo, or give "+
 				"another --data", err)
 		}
 		return work(n)
 	})
 	// work may have waited for hours, during which another run may have set the node up and started it.
-	if err == nil || errors.Is(err, trust.ErrUncertain) || cluster.IsUsed(disk, metadata) || n.store.Belongs(n.host) {
+	if err == nil || errors.Is(err, ca.ErrUncertain) || metalog.IsUsed(disk, metadata) || n.store.Belongs(n.host) {
 		return err
 	}
 	for _, dir := range own {

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Admin serves the admin operations on stored hints. The operations on hint settings are in package settings.

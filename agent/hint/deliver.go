@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"

@@ -12,14 +12,14 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // Caller sends requests to other nodes; *wire.Wire implements it.

@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"time"
 
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/meta"

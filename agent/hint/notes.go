@@ -11,7 +11,7 @@ import (
 	"helenus"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // notesName is the name of the hint state file, a small file beside the segments that is rewritten whenever its

@@ -8,7 +8,7 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // queue holds the hints for one node, oldest first: the segments, then the buffer. Hints.mu guards its fields, except

@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The files are described in docs/format/hints.md.

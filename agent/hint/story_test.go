@@ -20,8 +20,8 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -29,8 +29,8 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestScenarios runs the scenarios of hints: node 0 keeps them, the others get

@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // metadata is an in-memory metadata log.

@@ -26,12 +26,12 @@ import (
 
 	"github.com/google/uuid"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Limits on local jobs.

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 func open(t *testing.T, fs vfs.FS) *Runner {

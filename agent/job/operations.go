@@ -7,9 +7,9 @@ import (
 
 	"github.com/google/uuid"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/assert"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Request is the request of a local job.

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // TestHandlers starts, shows and cancels a job through the admin operations.

@@ -14,11 +14,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // Options configure a Service.

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/agent/stream"
-	"helenus/agent/wire"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"

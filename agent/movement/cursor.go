@@ -13,7 +13,7 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // cursor records which ranges this node has copied for one movement or rebuild, so that it can resume after a restart.

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/ring"

@@ -16,17 +16,17 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/stream"
-	"helenus/agent/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/ring"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
-	"helenus/store/vfs"
 )
 
 // Store deletes data outside the given ranges.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/stream"
+	"helenus/agent/movement/stream"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"

@@ -16,8 +16,8 @@ import (
 
 	"helenus"
 	"helenus/agent/clock"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"

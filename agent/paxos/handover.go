@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"

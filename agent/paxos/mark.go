@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 )

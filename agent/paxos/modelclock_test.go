@@ -10,9 +10,9 @@ import (
 
 	"helenus"
 	"helenus/agent/clock"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // correctClocks responds to requests for the time with the true one.

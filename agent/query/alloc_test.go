@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // idle completes at once: writes without doing anything, reads with one

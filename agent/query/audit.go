@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 	"helenus/internal/assert"
 	"helenus/internal/cql/parse"
 )

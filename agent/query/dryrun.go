@@ -5,9 +5,9 @@ import (
 	"encoding/binary"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // CheckSchema applies DDL statements in order to a private copy of s, and reports which of them fail. It does not check

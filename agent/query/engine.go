@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
 	"helenus/agent/query/expr"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 	"helenus/internal/assert"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"

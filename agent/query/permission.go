@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/agent/auth"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"

@@ -5,7 +5,7 @@ import (
 	"strconv"
 
 	"helenus"
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 	"helenus/internal/cql/parse"
 )
 

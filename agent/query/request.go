@@ -5,9 +5,9 @@ import (
 	"sync/atomic"
 
 	"helenus"
-	"helenus/agent/auth"
 	"helenus/agent/query/ddlplan"
 	"helenus/agent/query/expr"
+	"helenus/agent/security/auth"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
 )

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"

@@ -15,8 +15,8 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -24,10 +24,10 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // nodes is a cluster in one process, each node with a store in memory, a replica and
@@ -234,7 +234,7 @@ func (n *testNode) end(c *nodes) {
 	}
 }
 
-// copy transfers SSTables from another node's store, like agent/stream.
+// copy transfers SSTables from another node's store, like agent/movement/stream.
 func (c *nodes) copy(ctx context.Context, to *testNode, from Copy) error {
 	in, err := to.store.NewIncoming(from.Table, nil)
 	if err != nil {

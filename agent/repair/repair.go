@@ -19,17 +19,17 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/repairhash"
-	"helenus/store/vfs"
 )
 
 // Session describes one repair. Every one of Replicas must replicate all Ranges of all Tables.

@@ -13,8 +13,8 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/pause"
+	"helenus/internal/vfs"
 	"helenus/store/repairhash"
-	"helenus/store/vfs"
 )
 
 // The hash cache is saved every savePeriod, and also saveDelay after new hashes were computed. For a large cache the

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"helenus/internal/pause"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // restartCase is what happens between two repairs, around the restart of one node.

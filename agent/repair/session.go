@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"

@@ -12,7 +12,7 @@ import (
 
 	"helenus"
 	"helenus/agent/config"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/store/row"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/types"
 	"helenus/internal/field"

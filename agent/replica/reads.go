@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"

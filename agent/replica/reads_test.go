@@ -8,7 +8,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/token"
 	"helenus/store/row"
 )

@@ -4,7 +4,7 @@ import (
 	"errors"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/store/row"
 )
 

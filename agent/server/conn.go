@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
 	"helenus/agent/query"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"

@@ -242,7 +242,7 @@ func (e *fakeEngine) count() int {
 	return e.executed
 }
 
-// fakeState publishes states as agent/cluster does.
+// fakeState publishes states as agent/cluster/metalog does.
 type fakeState struct {
 	mu      sync.Mutex
 	now     *meta.State

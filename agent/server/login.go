@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/audit"
-	"helenus/agent/auth"
+	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
 )

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/auth"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 )

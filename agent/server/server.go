@@ -17,9 +17,9 @@ import (
 	"golang.org/x/time/rate"
 
 	"helenus"
-	"helenus/agent/audit"
 	"helenus/agent/clock"
 	"helenus/agent/query"
+	"helenus/agent/security/audit"
 	"helenus/agent/tracing"
 	"helenus/internal/acceptor"
 	"helenus/internal/assert"

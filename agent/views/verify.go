@@ -8,10 +8,10 @@ import (
 	"slices"
 
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/store/matview"
 	"helenus/store/row"
 )

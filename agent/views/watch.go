@@ -7,9 +7,9 @@ import (
 	"slices"
 
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
 	"helenus/internal/token"
 )
 

@@ -14,9 +14,9 @@ import (
 	"strings"
 
 	"helenus/balance"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Ring returns the ring of n's cluster, with each node's load and the user keyspaces.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"testing"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // TestLoadsExcludeEverywhereStrategy checks that such keyspaces are subtracted from the loads, and that an outdated

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/agent/admin"
+	"helenus/agent/admin/httpapi"
 	"helenus/agent/job"
 	"helenus/ctl"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // node is a node with one keyspace, ks.
@@ -142,7 +142,7 @@ func runLines(t *testing.T, of func(*job.Runner) operation.Handlers, lines []lin
 		t.Fatal(err)
 	}
 	defer journal.Close()
-	s, err := admin.New(admin.Options{Registry: metrics.New(), Log: quiet}, of(journal))
+	s, err := httpapi.New(httpapi.Options{Registry: metrics.New(), Log: quiet}, of(journal))
 	if err != nil {
 		t.Fatal(err)
 	}

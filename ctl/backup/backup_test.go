@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // cannedNode responds to every operation with one value, which may be an error or nil for the zero response.

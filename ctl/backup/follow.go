@@ -11,11 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // follower shows the progress of a restore or a drill.

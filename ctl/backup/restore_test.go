@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 func TestParseTime(t *testing.T) {

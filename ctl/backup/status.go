@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 func statusCmd(c *cli.Context) *cobra.Command {

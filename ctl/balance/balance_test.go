@@ -15,8 +15,8 @@ import (
 
 	"helenus/balance"
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // ringNode is a fake node whose ring and keyspaces are set by the test.

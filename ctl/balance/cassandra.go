@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"helenus/balance"
+	"helenus/ctl/cassandra/orchestrate"
 	"helenus/ctl/cli"
-	"helenus/ctl/orchestrate"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/window"
 )
 

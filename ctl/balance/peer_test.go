@@ -20,9 +20,9 @@ import (
 	"time"
 
 	"helenus/balance"
-	"helenus/ctl/cassandra"
+	"helenus/ctl/balance/paste"
+	"helenus/ctl/cassandra/cqlring"
 	"helenus/ctl/cli"
-	"helenus/ctl/paste"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/peer"
 	"helenus/internal/test/testagent"
@@ -75,7 +75,7 @@ func (c *cluster) query(t *testing.T, text string) {
 // ring reads the cluster's ring over CQL, and keeps only the given keyspace.
 func (c *cluster) ring(t *testing.T, keyspace string) *balance.Ring {
 	t.Helper()
-	r, err := cassandra.ReadRing(t.Context(), cassandra.Dial(cassandra.Login{}), c.contact(), false)
+	r, err := cqlring.ReadRing(t.Context(), cqlring.Dial(cqlring.Login{}), c.contact(), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func (c *cluster) agree(t *testing.T) {
 		return ""
 	})
 	testagent.Eventually(t, "all nodes in the system tables", func() string {
-		r, err := cassandra.ReadRing(t.Context(), cassandra.Dial(cassandra.Login{}), c.contact(), false)
+		r, err := cqlring.ReadRing(t.Context(), cqlring.Dial(cqlring.Login{}), c.contact(), false)
 		if err != nil || len(r.Nodes) != len(c.nodes) {
 			return fmt.Sprint(r, err)
 		}

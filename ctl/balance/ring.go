@@ -11,9 +11,9 @@ import (
 
 	"helenus/balance"
 	"helenus/balance/live"
-	"helenus/ctl/cassandra"
+	"helenus/ctl/balance/paste"
+	"helenus/ctl/cassandra/cqlring"
 	"helenus/ctl/cli"
-	"helenus/ctl/paste"
 )
 
 // source holds the flags that say where to read the ring from.
@@ -90,7 +90,7 @@ func (s *source) read(ctx context.Context, c *cli.Context) (*balance.Ring, error
 		if err != nil {
 			return nil, err
 		}
-		login := cassandra.Login{User: c.Access.Username, Password: password}
+		login := cqlring.Login{User: c.Access.Username, Password: password}
 		if login.Dial, err = c.CQLDialer(c.TLSOptions()); err != nil {
 			return nil, err
 		}
@@ -98,7 +98,7 @@ func (s *source) read(ctx context.Context, c *cli.Context) (*balance.Ring, error
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9042")
 		}
-		return cassandra.ReadRing(ctx, cassandra.Dial(login), address, s.sizes == "" || s.sizes == sizesEstimates)
+		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.sizes == "" || s.sizes == sizesEstimates)
 	}
 	return live.Ring(ctx, c.Node())
 }

@@ -17,10 +17,10 @@ import (
 	"helenus/balance/live"
 	"helenus/balance/planner"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // runs returns the subcommands that control balancing inside a Helenus cluster.

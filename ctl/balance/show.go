@@ -11,8 +11,8 @@ import (
 
 	"helenus/balance"
 	"helenus/balance/planner"
+	"helenus/ctl/balance/picture"
 	"helenus/ctl/cli"
-	"helenus/ctl/picture"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
 )

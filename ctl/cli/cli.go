@@ -20,9 +20,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
-	"helenus/internal/operation"
 )
 
 // PollInterval is how often commands poll a node for the progress of a job.

@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"helenus/ctl/clusters"
-	"helenus/ctl/helenus"
+	"helenus/ctl/adminclient"
+	"helenus/ctl/cli/ctlconfig"
 )
 
 // localCommands lists the commands that do not address a cluster, and so ignore ctl.yaml and CTL_* variables.
@@ -21,8 +21,8 @@ var localCommands = strings.Fields("up down man help completion clusters login l
 	"__completeNoDesc")
 
 // ConfigFile reads ctl.yaml. If there is none, it returns an empty file whose Path is "".
-func (c *Context) ConfigFile() (*clusters.File, error) {
-	f, err := clusters.Read(clusters.Find(c.Getenv), c.Getenv("HOME"))
+func (c *Context) ConfigFile() (*ctlconfig.File, error) {
+	f, err := ctlconfig.Read(ctlconfig.Find(c.Getenv), c.Getenv("HOME"))
 	if err != nil {
 		return nil, Usagef("%v", err)
 	}
@@ -119,7 +119,7 @@ func hasFlag(root *cobra.Command, command []string, flag string) bool {
 
 // useCluster directs requests to the cluster's configured address. If --host was given, it then names a member to which
 // that node relays them.
-func (c *Context) useCluster(chosen *clusters.Cluster, cmd *cobra.Command) error {
+func (c *Context) useCluster(chosen *ctlconfig.Cluster, cmd *cobra.Command) error {
 	host, port := entryPoint(chosen)
 	if cmd.Flags().Changed("host") && c.member == "" {
 		c.member = c.Host
@@ -136,7 +136,7 @@ func (c *Context) useCluster(chosen *clusters.Cluster, cmd *cobra.Command) error
 }
 
 // entryPoint returns the address of the admin API through which a cluster is reached.
-func entryPoint(cluster *clusters.Cluster) (host, port string) {
+func entryPoint(cluster *ctlconfig.Cluster) (host, port string) {
 	if host, port, err := net.SplitHostPort(cluster.Address); err == nil {
 		return host, port
 	}
@@ -146,9 +146,9 @@ func entryPoint(cluster *clusters.Cluster) (host, port string) {
 // memberName translates --host for the node at entry, which knows its peers only by IP address and host ID. It returns
 // "" if --host means that node itself.
 func memberName(ctx context.Context, host, entry string) string {
-	if address, near := helenus.OwnAddress(ctx, host); near {
+	if address, near := adminclient.OwnAddress(ctx, host); near {
 		// The node of a machine also listens on 127.0.0.1, unless several nodes share the loopback interface.
-		own, _ := helenus.OwnAddress(ctx, entry)
+		own, _ := adminclient.OwnAddress(ctx, entry)
 		if address == own || address.String() == defaultHost && own.IsValid() && !own.IsLoopback() {
 			return ""
 		}
@@ -164,14 +164,14 @@ func memberName(ctx context.Context, host, entry string) string {
 // bypasses reports whether the command is for a loopback address, while the cluster is reached through another machine.
 // Scripts on a node say -h localhost, or nothing at all to nodetool, and must not end up at a different node because
 // someone has run ctl login there.
-func (c *Context) bypasses(cluster *clusters.Cluster, cmd *cobra.Command) bool {
+func (c *Context) bypasses(cluster *ctlconfig.Cluster, cmd *cobra.Command) bool {
 	if cluster.SSH != "" || !cmd.Flags().Changed("host") && !c.AsNodetool() {
 		return false
 	}
-	if address, _ := helenus.OwnAddress(cmd.Context(), c.Host); !address.IsLoopback() {
+	if address, _ := adminclient.OwnAddress(cmd.Context(), c.Host); !address.IsLoopback() {
 		return false
 	}
 	entry, _ := entryPoint(cluster)
-	_, near := helenus.OwnAddress(cmd.Context(), entry)
+	_, near := adminclient.OwnAddress(cmd.Context(), entry)
 	return !near
 }

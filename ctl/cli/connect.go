@@ -17,11 +17,11 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"helenus/ctl/helenus"
-	"helenus/ctl/jmxnode"
+	"helenus/ctl/adminclient"
+	"helenus/ctl/cassandra/jmxadmin"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/escape"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Access holds the global flags that say who the user is and how to trust the node. They apply alike to the admin API
@@ -165,17 +165,17 @@ func (c *Context) newNode(address string) (operation.Node, error) {
 	}
 	client, err := c.Client(address)
 	return &detector{helenus: client,
-		cassandra: sync.OnceValues(func() (*jmxnode.Node, error) { return c.cassandraAt(address) })}, err
+		cassandra: sync.OnceValues(func() (*jmxadmin.Node, error) { return c.cassandraAt(address) })}, err
 }
 
 // Client returns the HTTP client for a Helenus node, for those who need more of it than its operations.
 //
 // A user who has named a role or a client certificate acts as that role, over TCP. Anyone else acts as their operating
 // system user, over the Unix socket if the node has one on this machine or on the ssh host.
-func (c *Context) Client(address string) (*helenus.Client, error) {
+func (c *Context) Client(address string) (*adminclient.Client, error) {
 	a, o := &c.Access, c.TLSOptions()
 	host, _, _ := net.SplitHostPort(address)
-	_, near := helenus.OwnAddress(context.Background(), host)
+	_, near := adminclient.OwnAddress(context.Background(), host)
 	named := a.Username != "" || o.CertFile+o.KeyFile != ""
 	switch {
 	case named && a.Socket != "":
@@ -185,7 +185,7 @@ func (c *Context) Client(address string) (*helenus.Client, error) {
 	case !named && (near || a.Socket != "" || c.ssh != "" && !o.Enabled):
 		return c.localClient(address), nil
 	}
-	options := helenus.Options{Username: a.Username, Dial: helenus.DialPort}
+	options := adminclient.Options{Username: a.Username, Dial: adminclient.DialPort}
 	if c.ssh != "" {
 		options.Dial = sshForward(c.ssh)
 	}
@@ -198,7 +198,7 @@ func (c *Context) Client(address string) (*helenus.Client, error) {
 	if options.Password, err = c.requiredPassword(); err != nil {
 		return nil, err
 	}
-	return helenus.New(address).With(options), nil
+	return adminclient.New(address).With(options), nil
 }
 
 // requiredPassword is Password, but fails if --username has none.
@@ -211,18 +211,18 @@ func (c *Context) requiredPassword() (string, error) {
 }
 
 // localClient returns a client that acts as the operating system user.
-func (c *Context) localClient(address string) *helenus.Client {
+func (c *Context) localClient(address string) *adminclient.Client {
 	dial := socketDialer(c.Access.Socket)
 	if c.ssh != "" {
 		dial = sshSocket(c.ssh, c.Access.Socket)
 	}
-	return helenus.New(address).With(helenus.Options{Dial: dial})
+	return adminclient.New(address).With(adminclient.Options{Dial: dial})
 }
 
 // socketDialer returns a dialer for the socket at path or, if that is empty, for the node's default socket.
-func socketDialer(path string) helenus.Dialer {
+func socketDialer(path string) adminclient.Dialer {
 	if path == "" {
-		return helenus.DialSocketOrPort
+		return adminclient.DialSocketOrPort
 	}
 	return func(ctx context.Context, _ string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "unix", path)
@@ -232,7 +232,7 @@ func socketDialer(path string) helenus.Dialer {
 // CQLAddress returns the address at which the node at --host serves clients. On the node's own machine it asks without
 // credentials first, because those that were given for CQL need not suit the admin port.
 func (c *Context) CQLAddress(ctx context.Context) (string, error) {
-	if _, near := helenus.OwnAddress(ctx, c.Host); near && c.Dial == nil {
+	if _, near := adminclient.OwnAddress(ctx, c.Host); near && c.Dial == nil {
 		var n operation.Node = c.localClient(c.Address())
 		if c.member != "" {
 			n = Member(n, c.member)

@@ -7,8 +7,8 @@ import (
 	"io"
 	"sync"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // Exit codes, which match nodetool's. A command that returns a plain error exits with ExitFailure, unless the error

@@ -7,11 +7,11 @@ import (
 	"net"
 	"sync"
 
-	"helenus/ctl/helenus"
-	"helenus/ctl/jmx"
-	"helenus/ctl/jmxnode"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/ctl/adminclient"
+	"helenus/ctl/cassandra/jmx"
+	"helenus/ctl/cassandra/jmxadmin"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // JMX says how to reach the JMX servers of a Cassandra cluster.
@@ -26,10 +26,10 @@ type JMX struct {
 }
 
 // Node returns a client for the node at j.Address. It does not connect yet. The caller must close it.
-func (j JMX) Node() *jmxnode.Node { return jmxnode.New(j.client(j.Address), j.Address, j.member) }
+func (j JMX) Node() *jmxadmin.Node { return jmxadmin.New(j.client(j.Address), j.Address, j.member) }
 
 // member implements jmxnode.Connect.
-func (j JMX) member(ip string) (jmxnode.Server, string) {
+func (j JMX) member(ip string) (jmxadmin.Server, string) {
 	host, port, _ := net.SplitHostPort(j.Address) // it has been dialed, so it is valid
 	address := net.JoinHostPort(ip, port)
 	if j.SSH == "" {
@@ -52,7 +52,7 @@ func (j JMX) member(ip string) (jmxnode.Server, string) {
 // dialMember connects directly to a member's JMX port. Its error does not wrap the cause, so that withRemedy adds no
 // advice for Helenus nodes.
 func dialMember(ctx context.Context, address string) (net.Conn, error) {
-	nc, err := helenus.DialPort(ctx, address)
+	nc, err := adminclient.DialPort(ctx, address)
 	if err != nil {
 		return nil, errors.New(err.Error() + "; the node is down, or its JMX listens only on loopback, which is " +
 			"Cassandra's default. In that case set ssh for the cluster in ctl.yaml")
@@ -60,18 +60,18 @@ func dialMember(ctx context.Context, address string) (net.Conn, error) {
 	return nc, nil
 }
 
-func (j JMX) client(address string) jmxnode.Server {
+func (j JMX) client(address string) jmxadmin.Server {
 	if j.SSH != "" {
 		return jmx.New(address, j.options(address, sshForward(j.SSH, keepAlive)))
 	}
-	return jmx.New(address, j.options(address, helenus.DialPort))
+	return jmx.New(address, j.options(address, adminclient.DialPort))
 }
 
-func (j JMX) options(address string, dial helenus.Dialer) jmx.Options {
+func (j JMX) options(address string, dial adminclient.Dialer) jmx.Options {
 	o := jmx.Options{Dial: dial, TLS: j.TLS, Username: j.Username, Password: j.Password}
 	if j.guarded && j.Username != "" && j.TLS == nil {
 		host, _, _ := net.SplitHostPort(address)
-		_, near := helenus.OwnAddress(context.Background(), host)
+		_, near := adminclient.OwnAddress(context.Background(), host)
 		o.WithholdPassword = !near
 	}
 	return o
@@ -81,7 +81,7 @@ func (j JMX) options(address string, dial helenus.Dialer) jmx.Options {
 type connections struct {
 	mu        sync.Mutex
 	nodes     map[string]operation.Node
-	cassandra []*jmxnode.Node
+	cassandra []*jmxadmin.Node
 }
 
 func newConnections() *connections { return &connections{nodes: map[string]operation.Node{}} }
@@ -96,7 +96,7 @@ func (s *connections) close() {
 //
 // With --jmx it trusts the node as nodetool does: it does not check the name in the certificate, and it sends the
 // password even without TLS. Otherwise the rules for a Helenus node apply.
-func (c *Context) cassandraAt(address string) (*jmxnode.Node, error) {
+func (c *Context) cassandraAt(address string) (*jmxadmin.Node, error) {
 	j, o := JMX{Address: address, SSH: c.ssh, Username: c.Access.Username, guarded: !c.Access.JMX}, c.TLSOptions()
 	o.VerifyName = j.guarded
 	var err error
@@ -117,8 +117,8 @@ func (c *Context) cassandraAt(address string) (*jmxnode.Node, error) {
 // for it. A JMX server hangs up on HTTP, and the operation is then sent through JMX. No operation can run twice,
 // because a port speaks only one of the two.
 type detector struct {
-	helenus   *helenus.Client
-	cassandra func() (*jmxnode.Node, error)
+	helenus   *adminclient.Client
+	cassandra func() (*jmxadmin.Node, error)
 
 	mu    sync.Mutex
 	found operation.Gateway

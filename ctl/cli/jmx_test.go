@@ -17,8 +17,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // flush runs a command that sends one operation, and returns its exit code and errors.

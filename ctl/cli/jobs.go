@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // WatchJob follows a job until it finishes, and prints its progress if the output format is text.

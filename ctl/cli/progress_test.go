@@ -6,8 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // stalledNode has a job that makes no progress for 100 polls, so that its time estimate grows.

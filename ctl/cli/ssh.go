@@ -17,7 +17,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/semaphore"
 
-	"helenus/ctl/helenus"
+	"helenus/ctl/adminclient"
 	"helenus/internal/escape"
 )
 
@@ -54,7 +54,7 @@ func (c *Context) tunnelCmd() *cobra.Command {
 
 // sshSocket returns a dialer that runs ctl on host, so that the node sees the ssh user at its Unix socket. If ctl
 // cannot run there, as in an account that only allows forwarding, the dialer forwards to the admin port instead.
-func sshSocket(host, socket string) helenus.Dialer {
+func sshSocket(host, socket string) adminclient.Dialer {
 	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		nc, err := startSSH(ctx, "-T", "--", host, "ctl", tunnelCommand, quote("--socket="+socket), quote(address))
@@ -76,7 +76,7 @@ func sshSocket(host, socket string) helenus.Dialer {
 }
 
 // sshForward returns a dialer that tunnels through host with "ssh -W" and any other options.
-func sshForward(host string, options ...string) helenus.Dialer {
+func sshForward(host string, options ...string) adminclient.Dialer {
 	return func(ctx context.Context, address string) (net.Conn, error) {
 		nc, err := startSSH(ctx, slices.Concat(options, []string{"-W", address, "--", host})...)
 		if err != nil {

@@ -7,7 +7,7 @@ import (
 	"os"
 	"strings"
 
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 )
 
 // TLSOptions configures TLS for connections to a node, with cqlsh's semantics. The files may be PEM or Java key stores.
@@ -55,7 +55,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		if err != nil {
 			return nil, Usagef("%s: %v", cmp.Or(o.FlagName, "--certfile"), err)
 		}
-		trust, err := certificate.ParseTrust(text)
+		trust, err := pki.ParseTrust(text)
 		if err != nil {
 			return nil, Usagef("%s: %s contains no certificate", cmp.Or(o.FlagName, "--certfile"), CAFile)
 		}
@@ -72,7 +72,7 @@ func readKeys(name, password string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := certificate.Decode(data, password)
+	text, err := pki.Decode(data, password)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}

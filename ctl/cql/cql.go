@@ -2,7 +2,7 @@
 //
 // It parses the flags, decides where statements come from (a terminal, a file, a pipe or -e), finds the node's CQL
 // address and connects, with TLS and credentials if needed. Executing statements and printing results is left to
-// ctl/cqlshell.
+// ctl/cql/cqlshell.
 package cql
 
 import (
@@ -21,7 +21,7 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/ctl/cqlshell"
+	"helenus/ctl/cql/cqlshell"
 	"helenus/internal/cql/client"
 	"helenus/internal/escape"
 )

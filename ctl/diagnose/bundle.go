@@ -17,9 +17,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 	"testing/synctest"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // fake is a node whose responses are empty, unless respond returns one.

@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/doctor"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Module returns the commands.

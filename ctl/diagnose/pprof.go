@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // written is the result of a command that writes a file.

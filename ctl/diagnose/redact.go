@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // Three measures keep secrets and row data out of a bundle:

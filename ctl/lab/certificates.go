@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 )
 
 // authorityFile holds the lab's certificate authority, including its private key. trustedFile holds only its
@@ -26,7 +26,7 @@ func (l lab) makeAuthority() error {
 		return nil
 	}
 	now := time.Now()
-	authority, err := certificate.New("lab "+l.dir, now.Add(-time.Hour), now.AddDate(labYears, 0, 0))
+	authority, err := pki.New("lab "+l.dir, now.Add(-time.Hour), now.AddDate(labYears, 0, 0))
 	if err != nil {
 		return fmt.Errorf("create the lab's certificate authority: %w", err)
 	}
@@ -49,7 +49,7 @@ func (n labNode) certify(authorityFile, host string) error {
 	if err != nil {
 		return err
 	}
-	authority, err := certificate.Parse(text)
+	authority, err := pki.Parse(text)
 	if err != nil {
 		return fmt.Errorf("%s: %w", authorityFile, err)
 	}

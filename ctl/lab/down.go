@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 func downCmd(c *cli.Context) *cobra.Command {

@@ -20,8 +20,8 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
 )
 

@@ -17,9 +17,9 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // pollTimeout limits one round of requests to the nodes, in case one of them hangs.

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/escape"
 	"helenus/internal/pause"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Module returns the command load.

@@ -10,9 +10,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // convert is start for SSTables that must be converted. It writes one piece at a time to a temporary directory, so that

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"sync"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // journalBytesMax is enough for a petabyte in pieces of the default size.

@@ -1,7 +1,7 @@
 // Package load implements ctl load, which sends SSTables to their replicas.
 //
 // A Loader cuts each SSTable into pieces by token, and uploads them as excerpts to one node, which passes them on (see
-// agent/storage). It records the pieces that all their replicas have in a journal, so that a later run can skip them.
+// agent/admin/tableops). It records the pieces that all their replicas have in a journal, so that a later run can skip them.
 // Loading a piece twice does no harm, because its cells keep their timestamps. An SSTable in a format that nodes do not
 // read is converted first, one piece at a time.
 package load
@@ -22,16 +22,16 @@ import (
 	"golang.org/x/time/rate"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // Loader performs one load. Set its exported fields, then call Prepare and Run. It never writes to the directories that

@@ -10,13 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/codec"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 func TestTableOf(t *testing.T) {

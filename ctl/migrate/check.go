@@ -12,9 +12,9 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Findings is the result of Check.

@@ -18,11 +18,11 @@ import (
 	"helenus"
 	"helenus/ctl/cli"
 	"helenus/ctl/load"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/client"
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Module returns the command migrate.

@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"helenus/ctl/cli"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Files reads snapshots from the source's nodes. host is a node's address, and dir an absolute path on that node.

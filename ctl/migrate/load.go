@@ -14,9 +14,9 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/ctl/load"
-	"helenus/internal/operation"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // LoadOptions are the settings of Load.

@@ -17,12 +17,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Cluster says how to reach one of the two clusters.

@@ -8,10 +8,10 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // access is the content of the source's system_auth, by table.

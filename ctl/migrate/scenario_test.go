@@ -16,11 +16,11 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // rig is a source and a target on which the same scenarios run, whether they are simulated or real.

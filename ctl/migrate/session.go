@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/ctl/cassandra"
+	"helenus/ctl/cassandra/cqlring"
 	"helenus/ctl/cli"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
@@ -117,7 +117,7 @@ func (s *session) define(ctx context.Context, statements ...string) error {
 func (s *session) rows(ctx context.Context, level helenus.Consistency, text string) (out []row, err error) {
 	err = s.send(ctx, query{text: text, level: level},
 		func(ctx context.Context, conn *client.Conn, req *proto.Request) error {
-			rows, err := cassandra.Rows(ctx, conn, req)
+			rows, err := cqlring.Rows(ctx, conn, req)
 			if err != nil {
 				return fmt.Errorf("%s: %w", text, err)
 			}
@@ -132,7 +132,7 @@ func (s *session) rows(ctx context.Context, level helenus.Consistency, text stri
 // addresses returns the CQL address of each member of the cluster, by host ID.
 func (s *session) addresses(ctx context.Context) (out map[string]string, err error) {
 	err = s.send(ctx, query{}, func(ctx context.Context, conn *client.Conn, _ *proto.Request) (err error) {
-		out, err = cassandra.Addresses(ctx, conn, s.address)
+		out, err = cqlring.Addresses(ctx, conn, s.address)
 		return err
 	})
 	return out, err
@@ -198,7 +198,7 @@ func isInvalid(err error) bool {
 }
 
 // row is a decoded row of a system table. Its methods return the zero value for a column that is null or missing.
-type row cassandra.Row
+type row cqlring.Row
 
 func (r row) text(column string) string {
 	s, _ := r[column].(string)

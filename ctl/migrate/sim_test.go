@@ -16,15 +16,15 @@ import (
 	"time"
 
 	"helenus"
+	admin "helenus/ctl/adminclient"
 	"helenus/ctl/cli"
-	admin "helenus/ctl/helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/operation"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/internal/test/sim"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // simRig has two simulated Helenus clusters.

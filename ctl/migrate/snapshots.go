@@ -10,9 +10,9 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/ctl/load"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // writes returns a digest of the write counts of the paused tables on all nodes of both clusters.

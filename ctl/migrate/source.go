@@ -14,9 +14,9 @@ import (
 	"helenus"
 	"helenus/ctl/cli"
 	"helenus/ctl/load"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/types"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

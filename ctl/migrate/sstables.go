@@ -17,11 +17,11 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/ctl/load"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // batch is the unit that is copied, loaded and recorded in the journal. It is one SSTable of a node's snapshot, or all

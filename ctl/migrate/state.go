@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"helenus/ctl/cli"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // state is what a migration must remember between runs. It is saved before each change that would otherwise be

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/vfs"
 )
 
 // TestAuditCommands runs the commands against a real audit log, so that a flag that the node would refuse is noticed.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/certificate"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pki"
 )
 
 func joinTokenCmd(c *cli.Context) *cobra.Command {
@@ -116,12 +116,12 @@ func issueCmd(c *cli.Context) *cobra.Command {
 			if len(args) != 2 {
 				return cli.Usagef("expected a role and a file name")
 			}
-			key, err := certificate.NewKey()
+			key, err := pki.NewKey()
 			if err != nil {
 				return err
 			}
-			public, err1 := certificate.EncodePublicKey(key.Public())
-			private, err2 := certificate.Keystore(key)
+			public, err1 := pki.EncodePublicKey(key.Public())
+			private, err2 := pki.Keystore(key)
 			if err := cmp.Or(err1, err2); err != nil {
 				return err
 			}

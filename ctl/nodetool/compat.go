@@ -8,8 +8,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // This file accepts the parts of nodetool's syntax that cobra cannot express.

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // nodetoolCommands lists the commands of nodetool in Cassandra 5.0.9.

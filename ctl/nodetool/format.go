@@ -6,8 +6,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // This file implements nodetool's -F json and -F yaml, which keep nodetool's field names and structure. The global -o

@@ -10,8 +10,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // guardrail is what nodetool shows as one guardrail: a single setting, or the fail and warn settings of a threshold, in

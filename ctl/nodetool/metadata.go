@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // metadataCmd groups the commands for the metadata log. nodetool has no equivalent, because Cassandra 5.0 has no such

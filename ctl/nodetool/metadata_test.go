@@ -4,7 +4,7 @@ import (
 	"context"
 	"testing"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 func (f *fakeNode) metadataStatus(context.Context, report.Empty) (report.Metadata, error) {

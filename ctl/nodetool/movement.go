@@ -11,10 +11,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/overview"
-	"helenus/internal/report"
 )
 
 func decommissionCmd(c *cli.Context) *cobra.Command {

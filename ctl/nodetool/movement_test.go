@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // TestTopologyPreviewsAndErrors uses a node that supports only read-only operations.

@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // fakeNode responds like the Cassandra node whose nodetool output is in testdata.

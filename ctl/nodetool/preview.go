@@ -9,10 +9,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/overview"
-	"helenus/internal/report"
 )
 
 // runJobWithDryRun is like runJob, but adds a --dry-run flag. With that flag, the command sends its request to the

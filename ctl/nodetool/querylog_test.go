@@ -11,10 +11,10 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/audit"
+	"helenus/agent/security/audit"
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/vfs"
 )
 
 // TestQueryLogCommands runs the commands against a real log, and dumps its files.

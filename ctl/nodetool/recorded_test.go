@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/ctl/adminclient"
 	"helenus/ctl/cli"
-	"helenus/ctl/helenus"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
 )
 
 // TestRecordedCluster compares the output, byte for byte, with nodetool's on a three-node Cassandra 5.0.9 cluster.
@@ -29,7 +29,7 @@ func TestRecordedCluster(t *testing.T) {
 		_, _ = w.Write(text)
 	}))
 	defer server.Close()
-	dial := func(string) operation.Node { return helenus.New(strings.TrimPrefix(server.URL, "http://")) }
+	dial := func(string) operation.Node { return adminclient.New(strings.TrimPrefix(server.URL, "http://")) }
 	for file, line := range map[string]string{
 		"status": "status tour", "ring": "ring tour", "describecluster": "describecluster",
 		"describering": "describering tour", "describering-pp": "-pp describering tour",

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus/ctl/cassandra/orchestrate"
 	"helenus/ctl/cli"
-	"helenus/ctl/orchestrate"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // repairCmd returns ctl repair. It accepts the flags of nodetool repair, with the same meanings.

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // repairGateway is a gateway whose members repair until they are released.

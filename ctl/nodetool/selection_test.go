@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // gateway relays operations in a four-node cluster, one member of which is down.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // printText prints a message only if the output format is text.

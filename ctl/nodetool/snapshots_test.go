@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // TestSnapshotCommands compares messages and exit codes with those of nodetool 5.0.9.

@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // notCounted is printed for a statistic that Helenus does not track.

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"helenus/ctl/adminclient"
 	"helenus/ctl/cli"
-	"helenus/ctl/helenus"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // recordedNode serves, as admin API responses, the data behind the Cassandra 5.0.9 nodetool output in testdata/work.
@@ -36,7 +36,7 @@ func recordedNode(t *testing.T) func(string) operation.Node {
 		_, _ = w.Write(text)
 	}))
 	t.Cleanup(server.Close)
-	return func(string) operation.Node { return helenus.New(strings.TrimPrefix(server.URL, "http://")) }
+	return func(string) operation.Node { return adminclient.New(strings.TrimPrefix(server.URL, "http://")) }
 }
 
 func only(t *testing.T, text []byte, names []string) []byte {

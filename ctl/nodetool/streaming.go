@@ -8,7 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // bytesPerMegabit converts from megabits, which is nodetool's default unit for stream throughput.

@@ -9,8 +9,8 @@ import (
 	"unicode"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // This file has the parts of tablestats that appear only for a table with deleted data or large partitions.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // levelsShown is the number of LCS levels that nodetool prints.

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // TestLevelsOfTables: as nodetool tablestats of Cassandra 5.0.9 shows such tables.

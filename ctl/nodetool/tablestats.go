@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 )
 
 // tableStat is one line of tablestats. Its value is an int64 or a float64.

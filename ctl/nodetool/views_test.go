@@ -7,8 +7,8 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // As in nodetool, a view is named by two arguments or as keyspace.view.

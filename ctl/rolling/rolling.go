@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // Module returns the rolling command.

@@ -10,8 +10,8 @@ import (
 	"testing/synctest"
 
 	"helenus/ctl/cli"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // racks is a fake cluster of nodes a to c in racks r1 to r3, reached through a.

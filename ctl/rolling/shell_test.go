@@ -4,7 +4,7 @@ import (
 	"os"
 	"testing"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 func TestAddressIsNotACommand(t *testing.T) {

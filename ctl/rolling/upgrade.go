@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // outdated returns the members that do not run the target build yet.

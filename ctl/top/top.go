@@ -1,5 +1,5 @@
 // Package top implements ctl top, a live view of the cluster in the terminal. It shows the same data as the web
-// console, collected by internal/overview.
+// console, collected by internal/adminapi/overview.
 package top
 
 import (
@@ -17,11 +17,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/escape"
-	"helenus/internal/operation"
-	"helenus/internal/overview"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 )
 
 // Module returns the top command.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/overview"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
 )
 
 // crowd returns a cluster with the given number of nodes, the last of which is down.

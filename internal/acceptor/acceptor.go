@@ -1,4 +1,4 @@
-// Package acceptor provides the accept loop shared by agent/wire, agent/server and agent/admin.
+// Package acceptor provides the accept loop shared by agent/network/wire, agent/server and agent/admin/httpapi.
 //
 // Run is the loop, Unread puts back bytes that were read to detect a connection's protocol, and Idle limits the number
 // of silent connections. Authentication is left to the caller.

@@ -16,7 +16,7 @@ import (
 	"testing/iotest"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 func must(t *testing.T, err error) {

@@ -11,7 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // fileSystem is the part of vfs.FS that a Dir uses.

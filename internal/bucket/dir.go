@@ -15,7 +15,7 @@ import (
 	"syscall"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 const (

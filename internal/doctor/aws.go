@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // This file has the rules for clusters on EC2.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 )
 
 // backupCurrent reports a backup whose newest restorable time is missing or old. A node that has just started has not

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 )
 
 // This file has the rules that compare nodes, and those on cluster-wide state.

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // Cluster is the input of the rules.

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 const gib = 1 << 30

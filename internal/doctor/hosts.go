@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 )
 
 // This file has the rules that look at one node at a time.

@@ -8,8 +8,8 @@ import (
 	"strconv"
 	"strings"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 	"helenus/internal/ring"
 )
 

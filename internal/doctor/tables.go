@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
-	"helenus/internal/report"
 )
 
 // This file has the rules on the data in tables.

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"helenus/internal/lock"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // archive is the state that the log keeps for a reader who copies it elsewhere; see Log.Read. While archiving is on,

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // tap is a log with archiving on, together with its clock and an archiver's position.

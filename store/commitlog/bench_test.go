@@ -5,8 +5,8 @@ import (
 	"sync"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // parked is a writer that waits as a request does, on one reused token.

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The catalog is a file that holds a second copy of the metadata that would be lost with a corrupt segment: the list of

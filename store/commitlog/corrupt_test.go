@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // written creates a log of several segments, some recycled, with one record per group. If closed is set, it ends with a

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"io"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Corruption describes an unreadable range of a segment. Records that overlap the range are lost; all others are

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // TestCrashAfterEveryOperation runs random histories and, after each operation

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // FuzzReplay replays arbitrary bytes, both as they are and with checksums fixed up so that the fuzzer reaches the code

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // history is the fixed workload of the golden files: a multi-block record, a two-table record, an empty record,

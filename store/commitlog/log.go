@@ -9,7 +9,7 @@ import (
 
 	"helenus/internal/assert"
 	"helenus/internal/checked"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Log is an open commit log. It is safe for concurrent use, except for Replay and Close.

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 func TestManyWriters(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 // TestParallelReplay uses a log large enough for segments to be verified concurrently. The records and the reported

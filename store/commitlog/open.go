@@ -7,7 +7,7 @@ import (
 	"slices"
 	"sync"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // openScan is what Open has found in the log's directory: the segments to replay, and the files that are free for

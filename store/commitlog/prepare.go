@@ -3,7 +3,7 @@ package commitlog
 import (
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // preparePiece is the size of each write that fills a new segment file with zeros.

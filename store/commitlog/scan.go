@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // scanner reads the records of one segment. After a bad block it continues with the next good one, whose header says

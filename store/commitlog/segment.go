@@ -4,7 +4,7 @@ import (
 	"fmt"
 
 	"helenus/internal/assert"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // segment is a numbered part of the log. It is stored in a reusable file, called a slot.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // stallPause is the delay between attempts to start a segment.

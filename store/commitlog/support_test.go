@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 const dir = "log"

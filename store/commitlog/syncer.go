@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // run is the syncer goroutine, the only writer of segments. It makes each group durable before it writes the next,

@@ -8,7 +8,7 @@ import (
 	"io/fs"
 	"path/filepath"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // This file handles the witness file, which proves that the log has existed; see Options.Witness. The witness is

@@ -4,8 +4,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 func witnessed() commitlog.Options {

@@ -13,9 +13,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Outside describes the table's data outside a compaction. Before the compaction purges a tombstone, it checks that the

@@ -11,8 +11,8 @@ import (
 	"helenus/internal/field"
 	"helenus/internal/pqueue"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // bucketWriter supplies the partitions of an SSTable of entries: the terms, then endTerm, then the buckets.

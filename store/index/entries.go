@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/internal/vfs"
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // DirName is the subdirectory of a table's directory that holds index entries.

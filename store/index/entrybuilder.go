@@ -5,10 +5,10 @@ import (
 	"errors"
 	"slices"
 
+	"helenus/internal/vfs"
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // SortingPrefix is the prefix of the temporary files and directories of external sorts.

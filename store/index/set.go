@@ -11,10 +11,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/memtable"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Options configure a Storage.

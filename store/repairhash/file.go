@@ -12,7 +12,7 @@ import (
 
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // This file stores savedHashes; docs/format/hashes.md describes the format. The files are not synced, because a corrupt

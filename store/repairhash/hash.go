@@ -23,10 +23,10 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/field"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/memtable"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // A Hasher hashes the tables of one store. It is safe for concurrent use.

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // BackupsName is the subdirectory of a table's directory that holds incremental backups, as in Cassandra: a hard link

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"helenus/internal/lock"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // The files that describe the whole cluster. Every table's part of a snapshot has them, so that they are copied,

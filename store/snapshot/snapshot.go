@@ -27,8 +27,8 @@ import (
 	"helenus"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Options configure a Catalog.

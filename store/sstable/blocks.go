@@ -10,9 +10,9 @@ import (
 
 	"helenus/internal/checked"
 	"helenus/internal/compress"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // ErrWouldBlock is returned by a NonBlocking read that needs a block that is not cached. The caller should retry

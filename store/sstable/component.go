@@ -5,7 +5,7 @@ import (
 	"hash/crc32"
 
 	"helenus/internal/compress"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // componentWriter is a buffered sequential writer for one component. It computes block checksums as it writes.

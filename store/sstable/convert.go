@@ -10,9 +10,9 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // Conversion says what must happen to an SSTable before a table can use it.

@@ -15,8 +15,8 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 func (w *world) must(err error) {

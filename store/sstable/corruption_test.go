@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"helenus/internal/test/testenv"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // everything opens an SSTable and reads it through every access path. It fails the test if any rows differ from want.

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // ID distinguishes the SSTables of one table. Helenus writes decimal sequence numbers, and also reads Cassandra's

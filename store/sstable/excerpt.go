@@ -13,8 +13,8 @@ import (
 	"sort"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // Excerpt is the streaming form of an SSTable: the partitions in a set of token ranges, as a byte stream from which an

@@ -12,8 +12,8 @@ import (
 
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestExcerpts streams random ranges of all kinds of SSTable. The received SSTable must pass Verify and contain exactly

@@ -8,7 +8,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // CheckSchema verifies that an imported SSTable matches its table in the types of the partition key, clustering and

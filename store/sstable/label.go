@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"slices"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Label is the mutable part of an SSTable's metadata: its compaction level and repair state.

@@ -13,9 +13,9 @@ import (
 	"sync"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // Open opens an SSTable. It reads the statistics and the headers of the other components, and verifies them against

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Cassandra needs only Data, Index, Statistics and, for a compressed SSTable, CompressionInfo. Operators rely on that:

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // TestOptionalComponents opens and verifies an SSTable with every subset of the components that Cassandra does not

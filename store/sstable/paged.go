@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Filter.db, Summary.db, CompressionInfo.db and Checksums.db grow with the data. They are therefore paged: read by

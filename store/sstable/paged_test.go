@@ -12,9 +12,9 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // countingFS counts the bytes that are read from each component.

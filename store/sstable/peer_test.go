@@ -15,8 +15,8 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/peer"
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // export copies an SSTable to the real file system for Cassandra's tools.

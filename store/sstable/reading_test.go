@@ -11,9 +11,9 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 func TestNonBlockingReadsOnlyWhatIsCached(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // rebuild repairs the components of a corrupt SSTable that can be derived from the others. Statistics and

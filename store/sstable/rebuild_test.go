@@ -5,8 +5,8 @@ import (
 	"math/rand/v2"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // spoiledForeign writes an SSTable without Checksums.db and corrupts one component.

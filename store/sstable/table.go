@@ -13,9 +13,9 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // OpenOptions specifies which SSTable to open and how.

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"helenus/internal/lock"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Txn adds and removes SSTables atomically with respect to crashes. It uses Cassandra's transaction log format, so

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestTxnClosesLogOnWriteError checks that a transaction closes its log even if writing the final record fails.

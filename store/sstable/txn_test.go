@@ -10,8 +10,8 @@ import (
 	"syscall"
 	"testing"
 
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 const (

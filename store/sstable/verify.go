@@ -11,8 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"helenus/internal/vfs"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 // cassandraComponents lists the components that Cassandra may have written.

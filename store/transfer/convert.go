@@ -7,8 +7,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // Batch is the unit in which SSTables enter a table: one that is used as it is, or some that are converted together.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // ImportOptions control the import of SSTables that an operator has copied to this node. The zero value matches

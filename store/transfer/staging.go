@@ -16,8 +16,8 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 // DirName is the subdirectory of a table's directory in which SSTables are staged. The store deletes it at startup.

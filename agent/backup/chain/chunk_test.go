@@ -11,8 +11,8 @@ import (
 
 	"helenus"
 	"helenus/internal/bucket"
+	"helenus/internal/vfs"
 	"helenus/store/commitlog"
-	"helenus/store/vfs"
 )
 
 func position(n int) commitlog.Position {

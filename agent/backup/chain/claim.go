@@ -15,7 +15,7 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
 	"helenus/internal/lock"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // This file makes sure that only one copy of a node's disks continues its chain. Before every upload to the sequence, a

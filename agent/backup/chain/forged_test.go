@@ -11,7 +11,7 @@ import (
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // forgery is the content of a chain, which can restore second 15 until it is changed. Anybody can compute checksums.

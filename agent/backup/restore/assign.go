@@ -6,9 +6,9 @@ import (
 
 	"helenus"
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

@@ -13,11 +13,11 @@ import (
 
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"

@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/ring"
 )
 

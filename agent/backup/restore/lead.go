@@ -14,8 +14,8 @@ import (
 	"helenus"
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // lead advances the running job by at most one step. It runs on the metadata leader.

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Handlers returns the operations that plan, start, show and abort restores and drills.

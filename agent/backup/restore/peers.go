@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // verbRestore asks a node for its progress. docs/format/restore.md specifies its messages.

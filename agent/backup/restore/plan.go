@@ -12,13 +12,13 @@ import (
 
 	"helenus/agent/backup"
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // draft is a run that has been planned, but not started.

@@ -18,17 +18,17 @@ import (
 	"helenus"
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
+	"helenus/agent/movement/stream"
 	"helenus/agent/paxos"
-	"helenus/agent/stream"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/transfer"
-	"helenus/store/vfs"
 )
 
 // Options configure a Restorer.

@@ -12,16 +12,16 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
-	"helenus/agent/stream"
-	"helenus/agent/wire"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/wire"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
-	"helenus/internal/report"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/index"
-	"helenus/store/vfs"
 )
 
 // progress is how far this node has come. It is saved in Options.Cursor, and sent to the leader.

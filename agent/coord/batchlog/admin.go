@@ -3,8 +3,8 @@ package batchlog
 import (
 	"context"
 
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 )
 
 // Handlers returns the admin operation that replays all of l at once, however young its batches are.

@@ -19,8 +19,8 @@ import (
 
 	"helenus"
 	"helenus/agent/clock"
+	"helenus/agent/network/wire"
 	"helenus/agent/replica"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"

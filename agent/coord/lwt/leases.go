@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 )

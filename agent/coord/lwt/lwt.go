@@ -13,9 +13,9 @@ import (
 
 	"helenus"
 	"helenus/agent/clock"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/tracing"
-	"helenus/agent/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"

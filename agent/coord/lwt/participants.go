@@ -6,10 +6,10 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/agent/tracing"
-	"helenus/agent/wire"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"

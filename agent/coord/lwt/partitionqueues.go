@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
-	"helenus/agent/wire"
 	"helenus/internal/assert"
 	"helenus/store/row"
 )

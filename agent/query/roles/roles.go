@@ -11,8 +11,8 @@ import (
 	"net/netip"
 
 	"helenus"
-	"helenus/agent/auth"
 	"helenus/agent/query/expr"
+	"helenus/agent/security/auth"
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"

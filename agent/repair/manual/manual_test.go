@@ -8,11 +8,11 @@ import (
 
 	"helenus"
 	"helenus/agent/repair"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

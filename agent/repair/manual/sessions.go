@@ -13,9 +13,9 @@ import (
 	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/tracing"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 )

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"helenus/agent/system"
+	"helenus/agent/query/system"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"

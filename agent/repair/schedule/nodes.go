@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 )
 
 // Missed records that a node has missed writes to a table for which there are no hints. If Host is the reporting node

@@ -21,11 +21,11 @@ import (
 	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/repair/plan"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

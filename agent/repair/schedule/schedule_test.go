@@ -16,14 +16,14 @@ import (
 
 	"helenus"
 	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // cluster has real metadata and Schedulers, but its repairs only take time.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"helenus/agent/job"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/window"
 )
 

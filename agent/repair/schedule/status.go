@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"helenus/agent/repair/plan"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/metrics"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

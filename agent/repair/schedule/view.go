@@ -7,10 +7,10 @@ import (
 
 	"helenus"
 	"helenus/agent/repair/plan"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/internal/window"

@@ -16,10 +16,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
-	"helenus/store/vfs"
 )
 
 const helenusName = "Helenus"

@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"helenus/internal/bucket"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 func TestDir(t *testing.T) { Run(t, bucket.NewDir(vfs.NewReal(), t.TempDir()), 128<<10) }

@@ -20,11 +20,11 @@ import (
 	"helenus"
 	assembly "helenus/agent"
 	"helenus/agent/config"
-	"helenus/ctl/cqlshell"
+	"helenus/ctl/cql/cqlshell"
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testagent"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // anyPort is an agent.Net that listens on free ports and sends the CQL address to itself.

@@ -8,9 +8,9 @@ import (
 	"sync"
 	"testing"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/report"
 	"helenus/internal/test/testagent"
 )
 

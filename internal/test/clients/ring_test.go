@@ -16,8 +16,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/testagent"
 )
 

@@ -15,7 +15,7 @@ import (
 
 	"helenus"
 	"helenus/ctl"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
 	"helenus/stress"
 )

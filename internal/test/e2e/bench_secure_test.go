@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 )
 
 var (
@@ -24,13 +24,13 @@ var (
 // benchSecurity produces the settings that -tls and -audit ask for. Helenus and Cassandra get the same YAML.
 type benchSecurity struct {
 	t         *testing.T
-	authority *certificate.Authority
+	authority *pki.Authority
 }
 
 // newBenchSecurity returns the settings of one cluster.
 func newBenchSecurity(t *testing.T) benchSecurity {
 	t.Helper()
-	authority, err := certificate.New("bench", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
+	authority, err := pki.New("bench", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

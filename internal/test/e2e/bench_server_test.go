@@ -20,9 +20,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	ctl "helenus/ctl/helenus"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	ctl "helenus/ctl/adminclient"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/peer"
 )
 

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 	"helenus/stress"
 )
 

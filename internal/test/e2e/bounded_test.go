@@ -21,15 +21,15 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cgroup"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/row"
 	"helenus/store/sstable"
-	"helenus/store/vfs"
 )
 
 var boundedPartitions = flag.Int64("partitions", 20_000_000, "number of partitions in TestBoundedPartitions")

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/history"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
@@ -101,7 +101,7 @@ func newStutteringLab(t *testing.T, buildFlags []string) *stutteringLab {
 	if *coverDirFlag != "" {
 		env = append(env, "GOCOVERDIR="+*coverDirFlag)
 		buildFlags = append(buildFlags, "-covermode=atomic", "-coverpkg=helenus/cmd/helenus-agent,"+
-			"helenus/agent/coord/...,helenus/agent/wire,helenus/agent/paxos,helenus/agent/replica")
+			"helenus/agent/coord/...,helenus/agent/network/wire,helenus/agent/paxos,helenus/agent/replica")
 	}
 	l := &lab{t: t, binary: testagent.Build(t, append(buildFlags, "-tags=invariants")...),
 		more: shortTimeouts + "num_tokens: 2\nmaterialized_views_enabled: true\n"}

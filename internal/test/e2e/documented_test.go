@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 	"helenus/internal/test/testagent"
 )
 
@@ -132,7 +132,7 @@ func filesOfSettings(t *testing.T) map[string]string {
 		fmt.Fprint(w, "us-east-1a")
 	}))
 	t.Cleanup(ec2.Close)
-	authority, err := certificate.New("test", time.Now().Add(-time.Hour), time.Now().Add(time.Hour))
+	authority, err := pki.New("test", time.Now().Add(-time.Hour), time.Now().Add(time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

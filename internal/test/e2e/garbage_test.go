@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
 )
 

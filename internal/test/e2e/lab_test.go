@@ -19,8 +19,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"helenus/internal/certificate"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pki"
 	"helenus/internal/test/netns"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testlog"
@@ -168,7 +168,7 @@ func (l *lab) configure(p *process, at place, more string) {
 // encrypted returns per-node settings that give each node a certificate and encrypt all internode connections.
 func encrypted(t *testing.T) (own func(p *process) string) {
 	t.Helper()
-	authority, err := certificate.New("lab", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
+	authority, err := pki.New("lab", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/history"
 )
 

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
 )
 

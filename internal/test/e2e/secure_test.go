@@ -23,7 +23,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 	"helenus/internal/test/machine"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
@@ -68,7 +68,7 @@ func (s *site) trustCA() {
 
 func (s *site) trust(pem string) {
 	s.t.Helper()
-	trust, err := certificate.ParseTrust([]byte(pem))
+	trust, err := pki.ParseTrust([]byte(pem))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -343,7 +343,7 @@ func TestSecureClusterFromAnotherHost(t *testing.T) {
 	s.checkConsole("ops", "on call")
 
 	// The cluster gets a CA whose key the test knows, as a removed node might. The identity in ops.pem is public.
-	authority, err := certificate.New("known", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
+	authority, err := pki.New("known", time.Now().Add(-time.Hour), time.Now().Add(24*time.Hour))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -367,18 +367,18 @@ func TestSecureClusterFromAnotherHost(t *testing.T) {
 }
 
 // forge returns a key and a certificate from authority with the subject of the client certificate in genuine.
-func forge(t *testing.T, authority *certificate.Authority, genuine string) string {
+func forge(t *testing.T, authority *pki.Authority, genuine string) string {
 	pair, err1 := tls.X509KeyPair([]byte(genuine), []byte(genuine))
-	key, err2 := certificate.NewKey()
+	key, err2 := pki.NewKey()
 	if err := cmp.Or(err1, err2); err != nil {
 		t.Fatal(err)
 	}
-	leaf, err := authority.Sign(certificate.Subject{Name: pair.Leaf.Subject.CommonName, URI: pair.Leaf.URIs[0],
+	leaf, err := authority.Sign(pki.Subject{Name: pair.Leaf.Subject.CommonName, URI: pair.Leaf.URIs[0],
 		NotBefore: time.Now().Add(-time.Minute), NotAfter: time.Now().Add(time.Hour)}, key.Public())
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := certificate.Keystore(key, leaf.Raw, authority.Certificate().Raw)
+	text, err := pki.Keystore(key, leaf.Raw, authority.Certificate().Raw)
 	if err != nil {
 		t.Fatal(err)
 	}

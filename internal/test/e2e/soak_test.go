@@ -21,8 +21,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
-	"helenus/internal/report"
 	"helenus/internal/test/chart"
 	"helenus/stress"
 )

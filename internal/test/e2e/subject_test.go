@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/peer"
 	"helenus/internal/test/testenv"
 )

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // admin calls a node's admin API and decodes the response.

@@ -13,8 +13,8 @@ import (
 
 	"helenus"
 	"helenus/agent/backup/chain"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
 )
 

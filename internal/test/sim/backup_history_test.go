@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"helenus/agent/backup"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // These tests start copies of a cluster's disks that reach the bucket of the original.

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
 )
 

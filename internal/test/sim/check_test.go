@@ -15,7 +15,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestEpochsFindBugs checks that Epochs detects different metadata at one epoch, and a decreasing epoch.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 )
 

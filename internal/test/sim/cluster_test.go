@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/certificate"
 	"helenus/internal/cql/client"
+	"helenus/internal/pki"
 	"helenus/internal/test/cputime"
 	"helenus/internal/test/testenv"
 )
@@ -28,7 +28,7 @@ type testCluster struct {
 	regs      *Registers
 	load      *Workload
 	conns     map[*Node]*client.Conn // cached by conn
-	authority *certificate.Authority // the CA of a Managed cluster
+	authority *pki.Authority         // the CA of a Managed cluster
 }
 
 // inCluster runs test on a newly formed cluster that has the workload table ks.r.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // TestHistoryAndEvents checks what the console shows after a crash, a clean restart, a join and a decommission.

@@ -14,7 +14,7 @@ import (
 	"helenus/agent"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // everyFile lists the files below a directory, except lock files.

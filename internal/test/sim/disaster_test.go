@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	placement "helenus/internal/ring"
 	"helenus/internal/test/history"
 	"helenus/internal/token"

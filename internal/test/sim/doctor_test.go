@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // TestDoctor runs the rules on the reports of real nodes. The cluster is not secured, which is its only problem at

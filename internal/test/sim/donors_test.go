@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // withoutHints returns a layout in which a write stays on the replicas that first stored it.

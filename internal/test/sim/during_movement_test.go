@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // This file tests what operators and clients can do during a topology change.

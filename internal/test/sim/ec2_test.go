@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/fleet"
-	"helenus/agent/trust"
+	"helenus/agent/cluster/ec2"
+	"helenus/agent/security/ca"
 	"helenus/cloud"
 	"helenus/internal/cql/client"
 	placement "helenus/internal/ring"
@@ -199,12 +199,12 @@ func (r ec2Cluster) launchIn(in, zone string, adjust ...func(*instance)) *instan
 	r.Go("cloud-init of "+n.name, func(*Actor) {
 		self, _ := i.Identity(ctx)
 		host, err := n.storedHostID()
-		entered, stopped := fleet.Newcomer{Cloud: i, Cluster: "sim", Self: self, MayFound: in == region,
+		entered, stopped := ec2.Newcomer{Cloud: i, Cluster: "sim", Self: self, MayFound: in == region,
 			Waiting: func(reason error) { i.with(func() { i.waiting = reason.Error() }) },
-			Node: trust.Applicant{Store: n.trustStore(), Host: host, Address: netip.AddrPortFrom(n.host.addr, 7000),
+			Node: ca.Applicant{Store: n.trustStore(), Host: host, Address: netip.AddrPortFrom(n.host.addr, 7000),
 				Now: n.Now, Dial: n.host.Dial}}.Enter(ctx)
 		if entered.Founder {
-			err = errors.Join(err, trust.Found(n.trustStore(), host, nil, n.Now()))
+			err = errors.Join(err, ca.Found(n.trustStore(), host, nil, n.Now()))
 		}
 		if err != nil {
 			r.Errorf("%s: %v", n.name, err)

@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/certificate"
+	"helenus/internal/pki"
 )
 
 // keystores returns a truststore and one keystore per node, all from a new certificate authority.
 func keystores(t *testing.T, nodes int) map[string]string {
 	t.Helper()
-	authority, err := certificate.New("sim", time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0))
+	authority, err := pki.New("sim", time.Now().Add(-time.Hour), time.Now().AddDate(1, 0, 0))
 	if err != nil {
 		t.Fatal(err)
 	}

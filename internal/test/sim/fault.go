@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus/agent"
-	"helenus/agent/cluster"
-	"helenus/store/vfs"
+	"helenus/agent/cluster/metalog"
+	"helenus/internal/vfs"
 )
 
 // Kind is a type of fault.
@@ -300,9 +300,9 @@ func (s *Sim) Restart(n *Node) {
 			life := len(n.lives)
 			err := n.Start()
 			switch {
-			case err == nil || n.lives[life].dead.Load() || errors.Is(err, cluster.ErrRemoved):
+			case err == nil || n.lives[life].dead.Load() || errors.Is(err, metalog.ErrRemoved):
 				return
-			case n.mayBeStale && (agent.IsStale(err) || errors.Is(err, cluster.ErrCloned)):
+			case n.mayBeStale && (agent.IsStale(err) || errors.Is(err, metalog.ErrCloned)):
 				return
 			case !errors.Is(err, errDisk) && !(n.filled && vfs.ResourceExhausted(err)):
 				s.Errorf("start of %s: %v\n%s", n.name, err, tail(n.Log()))

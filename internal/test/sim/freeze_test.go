@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestFreeze writes the frozen cluster of this version for TestReleasedClusters. A release that adds a kind of file

@@ -11,7 +11,7 @@ import (
 	"sync"
 	"testing/synctest"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // openFiles tracks the files that one incarnation of a node has open.

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"helenus"
-	adminclient "helenus/ctl/helenus"
+	adminclient "helenus/ctl/adminclient"
 	"helenus/ctl/load"
-	"helenus/internal/operation"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // loading is a cluster whose table ks.r has been snapshotted on all nodes, to be loaded into ks.copy.

@@ -16,31 +16,31 @@ import (
 
 	"helenus"
 	"helenus/agent"
-	"helenus/agent/cluster"
-	"helenus/agent/trust"
-	"helenus/agent/wire"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/network/wire"
+	"helenus/agent/security/ca"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
-	"helenus/internal/certificate"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/pki"
+	"helenus/internal/vfs"
 )
 
 // These tests cover clusters with managed certificates, and the attackers of docs/SECURITY.md on the storage port.
 
-func (n *Node) trustStore() trust.Store { return trust.Store{FS: n.disk, DataDir: "/data"} }
+func (n *Node) trustStore() ca.Store { return ca.Store{FS: n.disk, DataDir: "/data"} }
 
 func (n *Node) storedHostID() (helenus.HostID, error) {
-	return cluster.HostID(n.disk, agent.MetadataDir("/data"), crand.Reader)
+	return metalog.HostID(n.disk, agent.MetadataDir("/data"), crand.Reader)
 }
 
 // initAndJoin does what init does on the first node, starts that node, and does what join does on the others.
 func (r *testCluster) initAndJoin() {
 	first := r.nodes[0]
-	r.authority, _ = certificate.New("sim", time.Now().AddDate(-1, 0, 0), time.Now().AddDate(9, 0, 0))
+	r.authority, _ = pki.New("sim", time.Now().AddDate(-1, 0, 0), time.Now().AddDate(9, 0, 0))
 	text, _ := r.authority.PEM() // Found reports an error of either
 	host, err := first.storedHostID()
 	if err == nil {
-		err = trust.Found(first.trustStore(), host, text, first.Now())
+		err = ca.Found(first.trustStore(), host, text, first.Now())
 	}
 	if err == nil {
 		err = r.Form(r.nodes[:1], time.Minute)
@@ -61,11 +61,11 @@ func (r *testCluster) joinToken(at *Node, uses int) report.JoinToken {
 // join does what helenus-agent join does on a stopped node.
 func (r *testCluster) join(n *Node, t report.JoinToken, replace string) (err error) {
 	r.do("join of "+n.name, func(*Actor) error {
-		applicant := trust.Applicant{Store: n.trustStore(), Used: cluster.IsUsed(n.disk, agent.MetadataDir("/data")),
+		applicant := ca.Applicant{Store: n.trustStore(), Used: metalog.IsUsed(n.disk, agent.MetadataDir("/data")),
 			Address: netip.AddrPortFrom(n.host.addr, 7000), Replace: replace, Now: n.Now, Dial: n.Dial}
-		token, parseErr := trust.ParseToken(t.Token)
+		token, parseErr := ca.ParseToken(t.Token)
 		if applicant.Host, err = n.storedHostID(); err == nil {
-			_, err = trust.Join(context.Background(), applicant, t.Address, token)
+			_, err = ca.Join(context.Background(), applicant, t.Address, token)
 		}
 		return parseErr
 	})
@@ -112,7 +112,7 @@ func (r *testCluster) wantNoFailedRequest() {
 // serverCertificate connects to a node's storage port as a client that trusts ca, and returns the serial number.
 func (r *testCluster) serverCertificate(n *Node, ca string) (serial string, err error) {
 	r.do("client", func(*Actor) error {
-		trusted, parseErr := certificate.ParseTrust([]byte(ca))
+		trusted, parseErr := pki.ParseTrust([]byte(ca))
 		socket, dialErr := n.Dial(context.Background(), netip.AddrPortFrom(n.host.addr, 7000).String())
 		if dialErr != nil {
 			return dialErr
@@ -149,7 +149,7 @@ func TestRenewalAndRotation(t *testing.T) {
 		r.operate(r.nodes[2], "/certificates/rotate-gossip-key", "{}")
 		r.operate(r.nodes[3], "/certificates/rotate-ca", "{}")
 		r.adminContains(r.nodes[3], "/certificates/rotate-ca", "{}", "a CA rotation is in progress")
-		current := string(certificate.Encode(r.nodes[3].State().Security.Chain...))
+		current := string(pki.Encode(r.nodes[3].State().Security.Chain...))
 		if err := errors.Join(trusts(previous), trusts(current)); err != nil {
 			r.Errorf("during the rotation: %v", err)
 		}
@@ -305,7 +305,7 @@ func (r *testCluster) wantAudited(n *Node, words string) {
 
 // stolenCertificate returns the node certificate that whoever has a copy of the node's disk can present.
 func (r *testCluster) stolenCertificate(n *Node) []tls.Certificate {
-	id, err := trust.Open(trust.Options{Store: trust.Store{FS: n.disk.Kill(), DataDir: "/data"}, Now: time.Now,
+	id, err := ca.Open(ca.Options{Store: ca.Store{FS: n.disk.Kill(), DataDir: "/data"}, Now: time.Now,
 		Hosts: []string{n.options.Address}, Lifetime: time.Hour, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		r.t.Fatal(err)
@@ -320,7 +320,7 @@ func (r *testCluster) stolenCertificate(n *Node) []tls.Certificate {
 func TestAttackerOnTheNetwork(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Managed: true}, func(r *testCluster) {
 		target, member := r.nodes[0], r.nodes[1].HostID()
-		other, _ := certificate.New("other", time.Now().Add(-time.Hour), time.Now().Add(time.Hour))
+		other, _ := pki.New("other", time.Now().Add(-time.Hour), time.Now().Add(time.Hour))
 		text, _ := other.Issue("node", r.nodes[1].options.Address)
 		forged, err := tls.X509KeyPair(text, text)
 		if err != nil {
@@ -579,7 +579,7 @@ func TestInitOnWipedHost(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Managed: true}, func(r *testCluster) {
 		wiped := r.blankNode()
 		host, err := wiped.storedHostID()
-		if err = errors.Join(err, trust.Found(wiped.trustStore(), host, nil, wiped.Now())); err != nil {
+		if err = errors.Join(err, ca.Found(wiped.trustStore(), host, nil, wiped.Now())); err != nil {
 			t.Fatal(err)
 		}
 		r.do("operator", func(*Actor) error {

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 )
 
 // forced forces specific orders of events on a cluster of four nodes. Its key has three replicas: other (the metadata

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	placement "helenus/internal/ring"
 )
 

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/cluster"
+	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
 	"helenus/internal/meta"
 	placement "helenus/internal/ring"
@@ -79,7 +79,7 @@ func (r *testCluster) awaitStable(within time.Duration) {
 // removed stops a node that has left the cluster and drops it from the test.
 func (r *testCluster) removed(gone *Node) {
 	r.do("operator", func(*Actor) error {
-		if err := gone.Stop(); !errors.Is(err, cluster.ErrRemoved) {
+		if err := gone.Stop(); !errors.Is(err, metalog.ErrRemoved) {
 			return err
 		}
 		return nil

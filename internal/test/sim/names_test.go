@@ -12,7 +12,7 @@ import (
 
 	"helenus"
 	"helenus/internal/meta/ddl"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // hostileNames returns names that try to leave a directory, to be taken for one of the node's own files, or to control

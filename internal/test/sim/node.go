@@ -20,14 +20,14 @@ import (
 
 	"helenus"
 	"helenus/agent"
+	"helenus/agent/cluster/ec2"
+	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
-	"helenus/agent/fleet"
-	"helenus/agent/gossip"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // Node is a simulated machine with a disk and a network host, on which an agent can be started, crashed and restarted.
@@ -89,7 +89,7 @@ type Options struct {
 	Disk         *vfs.Mem          // default: an empty disk
 	Skew         time.Duration     // offset of the node's clock
 	FeatureLevel meta.Level        // see agent.Env
-	Cloud        fleet.Cloud       // see agent.Env
+	Cloud        ec2.Cloud         // see agent.Env
 	// Unscheduled runs the node on a private network without the scheduler. Use it to inspect a disk rather than to
 	// test the node.
 	Unscheduled bool

@@ -23,12 +23,12 @@ import (
 	"github.com/spf13/pflag"
 
 	"helenus"
+	adminclient "helenus/ctl/adminclient"
 	"helenus/ctl/cli"
-	adminclient "helenus/ctl/helenus"
 	"helenus/ctl/nodetool"
-	"helenus/internal/operation"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // This file tests the effect of each nodetool command and flag with the scripts in testdata/nodetool. A script has one

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/proto"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
 )
 

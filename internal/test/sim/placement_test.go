@@ -7,10 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/report"
 	"helenus/store"
 	"helenus/store/row"
 )

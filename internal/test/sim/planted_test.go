@@ -82,14 +82,14 @@ var plants = []plant{
 		[]edit{noDonors, {"internal/ring/fetches.go", "			leaving = slices.Delete(leaving, i, i+1)\n", ""}}},
 	// Lightweight transactions have the same barrier, and it comes first, so remove both.
 	{"sources stream immediately", "9", "sources know of the movement", []edit{
-		{"agent/stream/stream.go", "if err := s.opts.Confirm(ctx, m.Epoch); err != nil {",
+		{"agent/movement/stream/stream.go", "if err := s.opts.Confirm(ctx, m.Epoch); err != nil {",
 			"if err := ctx.Err(); err != nil {"},
 		{"agent/paxos/handover.go", "a.opts.Replica.AtEpoch(q.Message.(*Range).Epoch, q, a.records)", "a.records(q)"},
 		{"agent/paxos/handover.go", "err := a.opts.Replica.Confirm(ctx, m.Epoch)", "err := ctx.Err()"}}},
 	// There is no plant for the rule that sources wait for writes in flight: a flush also waits for them, so plain
 	// writes are never lost. Only the model detects its absence.
 	{"sources do not flush", "9", "data is copied",
-		[]edit{{"agent/stream/stream.go", "if !m.Flushed {", "if false {"}}},
+		[]edit{{"agent/movement/stream/stream.go", "if !m.Flushed {", "if false {"}}},
 	{"readers change when the first node has its data", "phases", "all new replicas have their data",
 		[]edit{{"internal/meta/movement.go",
 			"	if len(m.Waits) == 0 {\n		m.Phase, n.readersChange = Switched, true",
@@ -143,14 +143,14 @@ var plants = []plant{
 	},
 	{"movements wait for lost nodes", "forced commands", trials(69, disasters), []edit{{"agent/movement/gap.go",
 		"return slices.Contains(s.Movement.Lost, id) && !alive(id)", "return false"}}},
-	{"clones are not fenced", "lineage", trials(455, disasters), []edit{{"agent/lineage/history.go",
+	{"clones are not fenced", "lineage", trials(455, disasters), []edit{{"agent/cluster/lineage/history.go",
 		"return have.sameProcess(m) && have.checkpoint >= m.checkpoint",
 		"return !have.sameProcess(m) && have.generation == m.generation || have.sameProcess(m) && have.checkpoint >= " +
 			"m.checkpoint"}}},
-	{"rollbacks are not detected", "lineage", trials(253, disasters), []edit{{"agent/lineage/history.go",
+	{"rollbacks are not detected", "lineage", trials(253, disasters), []edit{{"agent/cluster/lineage/history.go",
 		" && have.checkpoint >= m.checkpoint", ""}}},
 	{"a diverged node follows a recovery", "metadata", "internal/test/sim:^TestRecoveryOnPartitionedNode$", []edit{
-		{"agent/cluster/diverged.go", "if d == nil {", "if true {"}}},
+		{"agent/cluster/metalog/diverged.go", "if d == nil {", "if true {"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$", []edit{
 		{"internal/meta/voters.go", "if s.Level < Level2 ||", "if true ||"}}},
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$", []edit{
@@ -164,7 +164,7 @@ var plants = []plant{
 		"messages carry no second",
 		"backup 2",
 		trials(350, backedUp, skewedClocks, "batches"),
-		[]edit{{"agent/wire/second.go",
+		[]edit{{"agent/network/wire/second.go",
 			"if second == *sent {", "if true {"}},
 	},
 	{"a restore replays the log from before the base backup", "backup 6", trials(150, backedUp, "truncation"), []edit{

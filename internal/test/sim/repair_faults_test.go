@@ -10,7 +10,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // TestRepairsUnderFaults runs scheduled and manual repairs during crashes, partitions, disk faults and topology

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	placement "helenus/internal/ring"
 	"helenus/internal/test/testenv"
 )

@@ -12,9 +12,9 @@ import (
 
 	"helenus"
 	"helenus/agent/backup/restore"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/testenv"
 	"helenus/store"
 )

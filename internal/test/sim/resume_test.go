@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 )
 
 // TestJoinResumes kills a joining node ten times. Each kill may cost only the units that were in flight, which is one

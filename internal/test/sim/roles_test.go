@@ -12,7 +12,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // secured is a cluster of three nodes with passwords, permissions and masks, and the roles ann and bob.

@@ -13,10 +13,10 @@ import (
 
 	"helenus"
 	"helenus/ctl"
-	adminclient "helenus/ctl/helenus"
+	adminclient "helenus/ctl/adminclient"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/proto"
-	"helenus/internal/operation"
-	"helenus/internal/report"
 	"helenus/internal/token"
 )
 

@@ -9,8 +9,8 @@ import (
 
 	"helenus"
 
-	"helenus/agent/wire"
-	"helenus/internal/report"
+	"helenus/agent/network/wire"
+	"helenus/internal/adminapi/report"
 )
 
 // A persisted setting reaches a node that is down and a node that joins later, and so does its removal.

@@ -14,7 +14,7 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // world is a single node with writers, for crash tests.

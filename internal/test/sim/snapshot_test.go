@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
-	"helenus/store/vfs"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
 )
 
 // restoreOffline empties a stopped node's commit log directory, and replaces the *.db files of some tables of ks with

@@ -12,7 +12,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/internal/test/testenv"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // inFiveNodes runs a test on five nodes with a counter table. The first three nodes passed to the test replicate key.

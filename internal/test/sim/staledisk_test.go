@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // staleDisks is the part of a disaster in which a node is cloned or rolled back instead of lost.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/report"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/history"
-	"helenus/store/vfs"
+	"helenus/internal/vfs"
 )
 
 // faultClass is something that may happen to a trial's cluster. Transient faults recur in the background. Incidents

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/report"
 	"helenus/internal/test/history"
 	"helenus/internal/test/testenv"
 )

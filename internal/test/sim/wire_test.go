@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent/wire"
+	"helenus/agent/network/wire"
 	"helenus/internal/budget"
 	"helenus/internal/test/testenv"
 )

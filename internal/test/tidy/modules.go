@@ -5,8 +5,8 @@ import "strings"
 // allowedImporters lists the packages that may import each third-party module; "*" allows all. An unlisted module may
 // not be imported.
 var allowedImporters = map[string][]string{
-	"github.com/hashicorp/memberlist":     {"agent/gossip"},
-	"go.etcd.io/raft/v3":                  {"agent/cluster"},
+	"github.com/hashicorp/memberlist":     {"agent/cluster/gossip"},
+	"go.etcd.io/raft/v3":                  {"agent/cluster/metalog"},
 	"github.com/aws/aws-sdk-go-v2":        {"cloud", "cloud/awsapi"},
 	"filippo.io/age":                      {"internal/bucket"},
 	"github.com/cespare/xxhash/v2":        {"internal/bucket"},
@@ -17,21 +17,21 @@ var allowedImporters = map[string][]string{
 	"github.com/fxamacker/cbor/v2":        {"internal/codec"},
 	"github.com/goccy/go-yaml":            {"internal/yaml"},
 	"github.com/spf13/cobra": {"ctl", "ctl/cli", "ctl/nodetool", "ctl/lab", "ctl/rolling",
-		"ctl/top", "ctl/diagnose", "ctl/cql", "ctl/balance", "ctl/stress", "ctl/backup", "ctl/load", "ctl/offline",
+		"ctl/top", "ctl/diagnose", "ctl/cql", "ctl/balance", "ctl/stress", "ctl/backup", "ctl/load", "ctl/sstabletool",
 		"ctl/migrate",
 		"internal/test/sim"},
 	"github.com/spf13/pflag": {"ctl", "ctl/cli", "ctl/nodetool", "ctl/lab", "ctl/balance",
 		"ctl/stress", "internal/test/sim"},
 	"github.com/olekukonko/tablewriter":           {"ctl/cli"},
-	"github.com/spf13/viper":                      {"ctl/clusters"},
-	"github.com/spf13/cast":                       {"ctl/clusters"}, // used by viper's API
-	"github.com/peterh/liner":                     {"ctl/cqlshell"},
-	"github.com/pavlo-v-chernykh/keystore-go/v4":  {"internal/certificate"},
-	"software.sslmate.com/src/go-pkcs12":          {"internal/certificate"},
-	"github.com/youmark/pkcs8":                    {"internal/certificate"},
-	"github.com/shirou/gopsutil/v3":               {"agent/admin"},
+	"github.com/spf13/viper":                      {"ctl/cli/ctlconfig"},
+	"github.com/spf13/cast":                       {"ctl/cli/ctlconfig"}, // used by viper's API
+	"github.com/peterh/liner":                     {"ctl/cql/cqlshell"},
+	"github.com/pavlo-v-chernykh/keystore-go/v4":  {"internal/pki"},
+	"software.sslmate.com/src/go-pkcs12":          {"internal/pki"},
+	"github.com/youmark/pkcs8":                    {"internal/pki"},
+	"github.com/shirou/gopsutil/v3":               {"agent/admin/httpapi"},
 	"github.com/prometheus/client_golang":         {"internal/metrics"},
-	"golang.org/x/crypto":                         {"agent/auth"},
+	"golang.org/x/crypto":                         {"agent/security/auth"},
 	"golang.org/x/exp":                            {"internal/test/e2e"}, // reads execution traces
 	"golang.org/x/term":                           {"ctl/cli"},
 	"golang.org/x/text":                           {"internal/cql/fold"},

@@ -50,7 +50,7 @@ func Checked(src *Source) (findings []Finding) {
 				case "sync.Mutex", "sync.RWMutex", "sync.Pool":
 					findings = append(findings, src.at("checked", s.Pos(), "use checked.%s", s.Sel.Name))
 				case "filepath.Join", "path.Join":
-					if p.Path != "agent/daemon" && p.Path != "agent/config" && p.Path != "store/vfs" {
+					if p.Path != "agent/daemon" && p.Path != "agent/config" && p.Path != "internal/vfs" {
 						findings = append(findings, src.at("checked", s.Pos(), "use vfs.Join"))
 					}
 				}

@@ -1,0 +1,116 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
+)
+
+const (
+	// diagnosisTTL is how long the doctor's findings are reused. Its checks cost much more than an overview.
+	diagnosisTTL = 30 * time.Second
+	// diagnosisWait is how long the overview page waits for them, because it must stay responsive when nodes hang.
+	diagnosisWait = 3 * time.Second
+)
+
+// diagnosis is a result of the doctor operation.
+type diagnosis struct {
+	report.Diagnosis
+	At  time.Time
+	Err error
+}
+
+// Critical returns the number of critical findings.
+func (d *diagnosis) Critical() (n int) {
+	for _, f := range d.Findings {
+		if f.Severity == report.Critical {
+			n++
+		}
+	}
+	return n
+}
+
+// Rules returns the names of the rules that found something, most severe first.
+func (d *diagnosis) Rules() (names []string) {
+	for _, f := range d.Findings {
+		if !slices.Contains(names, f.Rule) {
+			names = append(names, f.Rule)
+		}
+	}
+	return names
+}
+
+// diagnose returns findings that are at most diagnosisTTL old. A failure is reused as well, unless retry is set. The
+// result is shared and must not be modified.
+func (c *Console) diagnose(ctx context.Context, retry bool) *diagnosis {
+	if err := c.diagnosisLock.Acquire(ctx, 1); err != nil {
+		return &diagnosis{Err: err}
+	}
+	defer c.diagnosisLock.Release(1)
+	if d := c.diagnosis; d != nil && c.opt.Now().Sub(d.At).Abs() < diagnosisTTL && (d.Err == nil || !retry) {
+		return d
+	}
+	d := &diagnosis{}
+	d.Diagnosis, d.Err = operation.Doctor.Ask(ctx, c.opt.Node, report.Empty{})
+	if ctx.Err() != nil { // the nodes that were cut off would be reported as not responding
+		d = &diagnosis{Err: ctx.Err()}
+	}
+	d.At = c.opt.Now()
+	if !errors.Is(d.Err, context.Canceled) { // a viewer who has left must not spoil the page for others
+		c.diagnosis = d
+	}
+	return d
+}
+
+type doctorPage struct {
+	*diagnosis
+	Certificates []certificate // the one that expires first is first
+	Missing      []string
+}
+
+// certificate is a row of the "certificates" template.
+type certificate struct {
+	Owner, Use string
+	Managed    bool
+	Expires    *time.Time
+	Now        time.Time
+}
+
+// certificatesMax limits the list on the doctor's page.
+const certificatesMax = 50
+
+func (c *Console) doctor(ctx context.Context, _ *http.Request, out *content) error {
+	cluster, err := c.look(ctx, overview.Request{Hosts: true})
+	if err != nil {
+		return err
+	}
+	certificates := c.certificates(ctx, cluster, out.At)
+	p := &doctorPage{c.diagnose(ctx, true), certificates[:min(len(certificates), certificatesMax)], cluster.Missing}
+	out.Title, out.Cluster, out.Body, out.Every = "Doctor", cluster.About.Name, p, int(diagnosisTTL/time.Second)
+	return nil
+}
+
+// certificates lists the certificates that the nodes present and the cluster's CA, by expiry.
+func (c *Console) certificates(ctx context.Context, cluster *overview.Cluster, now time.Time) (out []certificate) {
+	for i := range cluster.Nodes {
+		if n := &cluster.Nodes[i]; n.Host != nil {
+			for _, one := range n.Host.Certificates {
+				out = append(out, certificate{n.Address, one.Use, one.Managed, &one.Expires, now})
+			}
+		}
+	}
+	managed, _ := operation.Certificates.Ask(ctx, c.opt.Node, report.Empty{}) // fails if the cluster has no CA
+	for _, one := range managed.Certificates {
+		if one.Kind == "ca" {
+			out = append(out, certificate{"the cluster", "CA", false, &one.Expires, now})
+		}
+	}
+	slices.SortStableFunc(out, func(a, b certificate) int { return a.Expires.Compare(*b.Expires) })
+	return out
+}

@@ -1,0 +1,187 @@
+package console
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/http/httptest"
+	"net/netip"
+	"os/exec"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/httpapi"
+	"helenus/agent/security/auth"
+	"helenus/internal/meta"
+	"helenus/internal/metrics"
+	"helenus/internal/token"
+)
+
+// secretHash is the bcrypt hash of "secret", at the lowest cost.
+const secretHash = "$2a$04$UKc.iWI7ucozCssU/XSMg..JWWDo5GUAs84FyISpjo/S33DfmYK9y"
+
+// secured is the console behind an admin server that has the superusers root and ops, and the role app.
+type secured struct {
+	*httpapi.Server
+	t *testing.T
+
+	mu    sync.Mutex
+	state *meta.State
+	now   time.Time
+}
+
+func newSecured(t *testing.T) *secured {
+	s := &secured{t: t, state: meta.New(nil), now: now}
+	at := netip.MustParseAddrPort("127.0.0.1:7000")
+	s.apply(meta.Found{ClusterID: meta.ClusterID{1}, ClusterName: "c", Partitioner: token.Murmur3Partitioner{}.Name()},
+		meta.Register{Node: meta.Node{HostID: helenus.HostID{1}, Broadcast: at, Listen: at, Native: at,
+			Datacenter: "dc", Rack: "r", Tokens: []token.Token{token.FromInt64(0)}, Level: meta.CurrentLevel}},
+		meta.CreateRole{Name: "root", Login: true, Superuser: true, Hash: secretHash},
+		meta.CreateRole{Name: "ops", Login: true, Superuser: true, Hash: secretHash},
+		meta.CreateRole{Name: "app", Login: true, Hash: secretHash})
+	random := func(b []byte) { _, _ = rand.Read(b) }
+	c := newConsole(t, cluster())
+	server, err := httpapi.New(httpapi.Options{Registry: metrics.New(), Log: slog.New(slog.DiscardHandler),
+		Pages: c.Pages(), Assets: c.Assets(), LoginForm: c.LoginForm, Rand: random,
+		Now: func() time.Time { s.mu.Lock(); defer s.mu.Unlock(); return s.now },
+		Auth: auth.New(auth.Options{Authorize: true, Rand: random,
+			State: func() *meta.State { s.mu.Lock(); defer s.mu.Unlock(); return s.state }}),
+		TLS: testTLS(t),
+	}, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Server = server
+	return s
+}
+
+// testTLS returns a server configuration with httptest's certificate.
+func testTLS(t *testing.T) func() *tls.Config {
+	s := httptest.NewTLSServer(nil)
+	t.Cleanup(s.Close)
+	return func() *tls.Config { return s.TLS }
+}
+
+func (s *secured) apply(changes ...meta.Change) {
+	s.t.Helper()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range changes {
+		var err error
+		if s.state, err = meta.Apply(s.state, c); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
+func (s *secured) send(method, path, cookie string, body io.Reader) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(method, "https://db1:7199"+path, body)
+	r.Header.Set("Origin", "https://db1:7199")
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	r.Header.Set("Cookie", cookie)
+	w := httptest.NewRecorder()
+	s.ServeHTTP(w, r)
+	return w
+}
+
+// login returns the session's cookie, or "" if the login is refused.
+func (s *secured) login(role string) string {
+	w := s.send("POST", "/login", "", strings.NewReader("password=secret&username="+role))
+	cookie, _, _ := strings.Cut(w.Header().Get("Set-Cookie"), ";")
+	return cookie
+}
+
+func (s *secured) works(cookie string) bool { return s.send("GET", "/tables", cookie, nil).Code == 200 }
+
+func TestSessionsEnd(t *testing.T) {
+	no, otherHash := false, strings.Replace(secretHash, "$04$", "$05$", 1)
+	for name, end := range map[string]func(s *secured, cookie string){
+		"logout":   func(s *secured, cookie string) { s.send("POST", "/logout", cookie, nil) },
+		"password": func(s *secured, _ string) { s.apply(meta.AlterRole{Name: "ops", Hash: &otherHash}) },
+		"no login": func(s *secured, _ string) { s.apply(meta.AlterRole{Name: "ops", Login: &no}) },
+		"no level": func(s *secured, _ string) { s.apply(meta.AlterRole{Name: "ops", Superuser: &no}) },
+		"dropped and created again": func(s *secured, _ string) {
+			s.apply(meta.DropRole{Name: "ops"},
+				meta.CreateRole{Name: "ops", Login: true, Superuser: true, Hash: secretHash})
+		},
+		"idle": func(s *secured, _ string) { s.now = s.now.Add(time.Hour) },
+		"old": func(s *secured, cookie string) {
+			for i := range 24 {
+				if !s.works(cookie) {
+					s.t.Fatalf("a session in use ended after %d half hours", i)
+				}
+				s.now = s.now.Add(30 * time.Minute)
+			}
+		},
+		"too many": func(s *secured, _ string) {
+			others := s.login("root")
+			for range 40 {
+				s.login("ops")
+			}
+			if !s.works(others) {
+				s.t.Error("one role ended the session of another")
+			}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := newSecured(t)
+			cookie := s.login("ops")
+			if !s.works(cookie) || s.works(cookie+"x") || s.login("app") != "" {
+				t.Fatal("the login lets the wrong callers in")
+			}
+			if end(s, cookie); s.works(cookie) {
+				t.Error("the session goes on")
+			}
+		})
+	}
+}
+
+// TestLoginInBrowser logs in and out with the keyboard and the mouse, with TLS and on plain loopback.
+func TestLoginInBrowser(t *testing.T) {
+	browser, err := exec.LookPath("chromium")
+	if err != nil || testing.Short() {
+		t.Skip("needs chromium; runs in make test-long")
+	}
+	s := newSecured(t)
+	ln, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- s.Run(t.Context(), ln) }()
+	t.Cleanup(func() { <-ended })
+	p := openPage(t, browser, "about:blank")
+	p.must("Security.setIgnoreCertificateErrors", map[string]any{"ignore": true}, new(any))
+	const atForm = "document.readyState === 'complete' && document.querySelector('.login') != null"
+	login := func(role, password string) {
+		p.wait(atForm)
+		for _, field := range [][2]string{{"username", role}, {"password", password}} {
+			p.point("document.querySelector('[name="+field[0]+"]')", true)
+			p.must("Input.insertText", map[string]any{"text": field[1]}, new(any))
+		}
+		p.point("document.querySelector('.login button')", true)
+	}
+	const loggedIn = "document.querySelector('.role span')?.textContent === 'ops' && " +
+		"document.getElementById('live').textContent === 'live'"
+	for _, scheme := range []string{"https", "http"} {
+		p.must("Page.navigate", map[string]any{"url": fmt.Sprintf("%s://%s/tables", scheme, ln.Addr())}, new(any))
+		login("ops", "wrong")
+		p.wait("document.querySelector('[role=alert]')?.textContent.includes('incorrect')")
+		login("app", "secret")
+		p.wait("document.querySelector('[role=alert]')?.textContent.includes('GRANT SELECT ON ALL MBEANS')")
+		login("ops", "secret")
+		p.wait(loggedIn + " && location.pathname === '/tables' && document.cookie === ''")
+		p.point("document.querySelector('.role button')", true)
+		p.wait(atForm + " && location.pathname === '/'")
+	}
+	login("ops", "secret")
+	p.wait(loggedIn)
+	s.apply(meta.DropRole{Name: "ops"})
+	p.wait(atForm) // the next refresh finds that the session has ended
+}

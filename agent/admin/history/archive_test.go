@@ -1,0 +1,181 @@
+package history
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/test/testenv"
+	"helenus/internal/test/testlog"
+	"helenus/internal/vfs"
+)
+
+// archived is a room that has started at some step, with its files in the root of a disk.
+type archived struct {
+	*room
+	archive *Archive
+	events  *Events
+	log     fmt.Stringer
+}
+
+func startAt(disk vfs.FS, step int) *archived {
+	a := &archived{room: newRoom()}
+	a.now = func() time.Time { return epoch.Add(time.Duration(step) * shortStep) }
+	log, text := testlog.New()
+	a.events, a.log = NewEvents(a.now), text
+	_ = disk.MkdirAll("/data") // OpenArchive reports a disk that does not work
+	a.archive = OpenArchive(disk, "/data", a.Recorder, a.events, log)
+	return a
+}
+
+// stoppedNode returns the disk of a node that ran from step 0 to step 2.
+func stoppedNode() vfs.FS {
+	disk := vfs.NewMem()
+	a := startAt(disk, 0)
+	a.work(0, 2)
+	a.events.Record(report.Event{Kind: report.CloudEvent, ID: "i-1", Text: "a notice", User: "alice"})
+	a.archive.SaveAll()
+	return disk
+}
+
+func TestRestart(t *testing.T) {
+	for _, tt := range []struct {
+		name        string
+		step        int
+		node, table []float32
+	}{
+		{"soon", 4, []float32{1, 1, -1, -1, 1}, []float32{1, 1, -1, -1, 0}},
+		{"a day later", 17280, []float32{1}, []float32{0}},
+		{"with the clock set back", 1, []float32{1, 1}, []float32{1, 0}},
+		{"with the clock far back", -9000, []float32{1}, []float32{0}},
+	} {
+		a := startAt(stoppedNode(), tt.step)
+		a.unused = true
+		if h := a.ask(t, report.HistoryRequest{}); !h.End().Equal(a.now()) {
+			t.Errorf("%s: old values look current, because the history ends at %s", tt.name, h.End())
+		}
+		a.work(tt.step, tt.step+1)
+		node := a.ask(t, report.HistoryRequest{}).Series.Reads
+		table := a.ask(t, report.HistoryRequest{Table: "ks.t"}).Series.Writes
+		if !slices.Equal(node, tt.node) || !slices.Equal(table, tt.table) {
+			t.Errorf("%s: node %v, table %v; want %v, %v", tt.name, node, table, tt.node, tt.table)
+		}
+		a.events.Record(report.Event{Kind: report.CloudEvent, ID: "i-1", Text: "the same notice"})
+		if e := a.events.list(0); len(e) != 1 || e[0].Text != "a notice" || !e[0].Time.Equal(epoch) {
+			t.Errorf("%s: events %v", tt.name, e)
+		}
+	}
+}
+
+// After a crash, the steps since a table was last saved are unknown.
+func TestCrash(t *testing.T) {
+	disk := vfs.NewMem()
+	a := startAt(disk, 0)
+	a.work(0, 1)
+	a.archive.Save()
+	a.work(2, 2)
+	a.archive.Save()
+	a = startAt(disk, 2)
+	got := fmt.Sprint(a.ask(t, report.HistoryRequest{}).Series.Reads,
+		a.ask(t, report.HistoryRequest{Table: "ks.t"}).Series.Writes)
+	if want := "[1 1] [1 -1]"; got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+// A corrupt file costs only its own contents, and the node's past is then unknown rather than absent.
+func TestCorruptFile(t *testing.T) {
+	for _, name := range []string{nodeFile, tablesFile, eventsFile} {
+		disk := stoppedNode()
+		if err := vfs.WriteFile(disk, "/data/"+name, []byte("helenus series 1\tgarbage")); err != nil {
+			t.Fatal(err)
+		}
+		a := startAt(disk, 2)
+		h := a.ask(t, report.HistoryRequest{})
+		lost := map[string]bool{
+			nodeFile:   len(h.Series.Reads) == shortCount && slices.Max(h.Series.Reads) == unknown,
+			tablesFile: len(h.Tables) == 0,
+			eventsFile: len(a.events.list(0)) == 0,
+		}
+		for file, got := range lost {
+			if got != (file == name) {
+				t.Errorf("%s is corrupt; %s lost: %t", name, file, got)
+			}
+		}
+		if !strings.Contains(a.log.String(), name) {
+			t.Errorf("the log does not name %s: %s", name, a.log)
+		}
+		a.archive.SaveAll()
+		if log := startAt(disk, 2).log.String(); log != "" {
+			t.Errorf("%s was not replaced: %s", name, log)
+		}
+	}
+}
+
+// A full disk keeps the old files, is logged once per file, and delays nothing beyond the next save.
+func TestFullDisk(t *testing.T) {
+	disk, full := stoppedNode(), true
+	a := startAt(vfs.NewFaulty(disk, func(op vfs.Op) (f vfs.Fault) {
+		if full && op.Kind == vfs.OpWrite {
+			f.Err = syscall.ENOSPC
+		}
+		return f
+	}), 2)
+	a.work(2, 3)
+	a.events.Record(report.Event{Kind: report.NodeEvent, Text: "later"})
+	for _, want := range []string{"[1 1 -1] 1", "[1 1 1] 2"} {
+		a.archive.Save()
+		a.archive.Save()
+		next := startAt(disk, 3)
+		if got := fmt.Sprint(next.ask(t, report.HistoryRequest{}).Series.Reads, len(next.events.list(0))); got != want {
+			t.Errorf("full: %t; got %s, want %s", full, got, want)
+		}
+		full = false
+	}
+	if n := strings.Count(a.log.String(), "cannot save"); n != 2 {
+		t.Errorf("%d warnings: %s", n, a.log)
+	}
+}
+
+func TestFormat(t *testing.T) {
+	disk, got := stoppedNode(), ""
+	for _, name := range []string{nodeFile, tablesFile, eventsFile} {
+		file, err := vfs.ReadFile(disk, "/data/"+name, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got += fmt.Sprintf("%s %q\n", name, file)
+	}
+	const golden = "testdata/v1.txt"
+	if testenv.Rewrite() {
+		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if want, err := os.ReadFile(golden); err != nil || got != string(want) {
+		t.Errorf("the format has changed (%v):\n%s", err, got)
+	}
+}
+
+// Whatever a file holds, the node goes on recording and can report its history.
+func FuzzRestore(f *testing.F) {
+	seed := startAt(stoppedNode(), 2)
+	f.Add(seed.encode(false))
+	f.Add(seed.encode(true))
+	f.Add([]byte(`{"events":[{"kind":"node"}]}`))
+	f.Fuzz(func(t *testing.T, body []byte) {
+		a := startAt(vfs.NewMem(), 2)
+		_, _ = a.restore(body), a.events.restore(body)
+		a.work(2, 3)
+		h := a.ask(t, report.HistoryRequest{})
+		if _, err := json.Marshal(h); err != nil || len(h.Series.Reads) > shortCount {
+			t.Errorf("%d steps: %v", len(h.Series.Reads), err)
+		}
+	})
+}

@@ -1,0 +1,55 @@
+package history
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"helenus/agent/security/audit"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+)
+
+func TestEventsAreBoundedByKind(t *testing.T) {
+	e := NewEvents(time.Now)
+	e.Record(report.Event{Kind: report.TopologyEvent, Text: "rare"})
+	for i := range 2 * eventsMax {
+		e.Record(report.Event{Kind: report.SchemaEvent, Text: fmt.Sprint(i)})
+	}
+	all := e.list(0)
+	if len(all) != 1+eventsMax || !slices.ContainsFunc(all, func(e report.Event) bool { return e.Text == "rare" }) ||
+		len(e.list(3)) != 4 {
+		t.Errorf("%d events, %d with a limit", len(all), len(e.list(3)))
+	}
+}
+
+func TestAuditedEvents(t *testing.T) {
+	e, self := NewEvents(time.Now), netip.MustParseAddrPort("10.0.0.1:7000")
+	for _, r := range []audit.Record{
+		{Type: audit.AdminOperation, User: "ann", Source: netip.MustParseAddrPort("10.9.9.9:1"),
+			Operation: `flush {"a":1}`},
+		{Type: audit.AdminOperation, User: "ann", Operation: "drain", Scope: "10.0.0.2"},
+		{Type: audit.AdminOperation, User: "ann", Operation: "profileload"},
+		{Type: audit.AdminOperation, User: "bob", Operation: "move", Error: "no"},
+		{Type: audit.DropRole, User: "bob", Operation: "DROP ROLE ann", Scope: "ann"},
+	} {
+		e.Audited(self, r)
+	}
+	for level, want := range map[operation.Level][]string{
+		operation.Administer: {`Operation flush was run on 10.0.0.1|ann from 10.9.9.9|{"a":1}`,
+			"Operation move failed on 10.0.0.1|bob|error: no", "Roles or permissions were changed|bob|DROP ROLE ann"},
+		operation.Operate: {"Operation flush was run on 10.0.0.1||", "Operation move failed on 10.0.0.1||",
+			"Roles or permissions were changed||"},
+	} {
+		events, err := operation.Events.Ask(as(level), e.Handlers(), report.EventsRequest{})
+		var got []string
+		for _, one := range events.Events {
+			got = append(got, one.Text+"|"+one.User+"|"+one.Detail)
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Errorf("%s: got %q, %v; want %q", level, got, err, want)
+		}
+	}
+}

@@ -1,0 +1,161 @@
+package history
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"helenus"
+	"helenus/agent/security/audit"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/ring"
+)
+
+// This file derives events from what a node already observes: its own lifetime, gossip, the metadata log and the audit
+// log.
+
+// Started records that this node has started.
+func (e *Events) Started(self helenus.Endpoint, build string) {
+	e.Record(report.Event{
+		Kind: report.NodeEvent,
+		Text: fmt.Sprintf("%s started (version %s, build %s)", self.Addr(), helenus.Version, build),
+	})
+}
+
+// Stopped records that this node has stopped, because of err if that is not nil.
+func (e *Events) Stopped(self helenus.Endpoint, err error) {
+	if err == nil {
+		e.LivenessChanged(self, false, true) // the same text as on other nodes, so that it is listed once
+		return
+	}
+	e.Record(report.Event{Kind: report.NodeEvent, Text: self.Addr().String() + " stopped because of an error",
+		Warning: true, Detail: err.Error()})
+}
+
+// LivenessChanged records that gossip has marked a member up or down. announced reports that it shut down by itself.
+func (e *Events) LivenessChanged(member helenus.Endpoint, up, announced bool) {
+	event := report.Event{Kind: report.NodeEvent, Text: member.Addr().String()}
+	switch {
+	case up:
+		event.Text += " is up again"
+	case announced:
+		event.Text += " was shut down"
+	default:
+		event.Text, event.Warning = event.Text+" stopped responding and was marked down", true
+	}
+	e.Record(event)
+}
+
+// Audited records the audit record of an admin operation or a role change. The text says only what kind of change it
+// was, because everyone who can open the console sees it.
+func (e *Events) Audited(self helenus.Endpoint, r audit.Record) {
+	event := report.Event{Time: r.Time, Kind: report.OperatorEvent, User: r.User, Detail: r.Operation,
+		Warning: r.Error != ""}
+	switch name, arguments, _ := strings.Cut(r.Operation, " "); {
+	case r.Type != audit.AdminOperation && r.Error == "":
+		event.Text = "Roles or permissions were changed"
+	case r.Type != audit.AdminOperation:
+		event.Text = "Roles or permissions may have been changed"
+	case r.Scope != "": // it was forwarded, and the member that ran it has its own record
+		return
+	case name == operation.ProfileLoad.Name:
+		return // an open page of hot partitions runs this every few seconds
+	case r.Error == "":
+		event.Text, event.Detail = fmt.Sprintf("Operation %s was run on %s", name, self.Addr()), arguments
+	default:
+		event.Text, event.Detail = fmt.Sprintf("Operation %s failed on %s", name, self.Addr()), arguments
+	}
+	if r.Source.IsValid() {
+		event.User += " from " + r.Source.Addr().Unmap().String()
+	}
+	if r.Error != "" {
+		event.Detail = strings.TrimSpace(event.Detail + " error: " + r.Error)
+	}
+	e.Record(event)
+}
+
+// MetadataChanged records the effects of one metadata change on the members and the schema. Every node derives the same
+// events with the same IDs from it.
+func (e *Events) MetadataChanged(before, after *meta.State) {
+	count := 0
+	record := func(kind report.EventKind, format string, args ...any) {
+		count++
+		e.Record(report.Event{Kind: kind, ID: fmt.Sprintf("epoch %d.%d", after.Epoch, count),
+			Text: fmt.Sprintf(format, args...)})
+	}
+	if !slices.Equal(before.Nodes, after.Nodes) {
+		for _, n := range after.Nodes {
+			if what := memberChange(before, n); what != "" {
+				record(report.TopologyEvent, "%s %s", n.Broadcast.Addr(), what)
+			}
+		}
+		for _, n := range before.Nodes {
+			switch {
+			case after.Node(n.HostID) != nil:
+			case n.State == ring.Joining:
+				record(report.TopologyEvent, "%s was removed before it had joined", n.Broadcast.Addr())
+			default:
+				record(report.TopologyEvent, "%s left the cluster", n.Broadcast.Addr())
+			}
+		}
+	}
+	if before.Schema != after.Schema {
+		for _, text := range schemaChanges(before, after) {
+			record(report.SchemaEvent, "%s", text)
+		}
+		return // a truncation that comes with a schema change is only a precaution
+	}
+	for _, t := range after.Truncations {
+		if t.Epoch != after.Epoch {
+			continue
+		}
+		if table := after.Schema.Table(t.Table); table != nil {
+			record(report.SchemaEvent, "Table %s was truncated", table.QualifiedName())
+		}
+	}
+}
+
+// memberChange describes how n differs from its entry in an earlier state. It returns "" if nothing of interest does.
+func memberChange(before *meta.State, n *meta.Node) string {
+	old := before.Node(n.HostID)
+	switch {
+	case old == nil && len(before.Nodes) == 0:
+		return "founded the cluster"
+	case old == nil && before.Node(n.Replaces) != nil:
+		return "began to replace " + before.Node(n.Replaces).Broadcast.Addr().String()
+	case old == nil && n.State == ring.Joining:
+		return "began to join"
+	case old == nil || old.State == ring.Joining && n.State == ring.Normal:
+		return fmt.Sprintf("joined the cluster in datacenter %s, rack %s", n.Datacenter, n.Rack)
+	case old.Broadcast != n.Broadcast:
+		return "is the new address of " + old.Broadcast.String()
+	case old.State == n.State:
+		return ""
+	case n.State == ring.Leaving:
+		return "began to leave"
+	case n.State == ring.Moving:
+		return "began to move its tokens"
+	case old.State == ring.Leaving:
+		return "stays in the cluster, because its removal was aborted"
+	case slices.Equal(old.Tokens, n.Tokens):
+		return "keeps its tokens, because the move was aborted"
+	}
+	return "moved its tokens"
+}
+
+// schemaChanges describes the changes of user keyspaces. A dropped keyspace stands for everything in it.
+func schemaChanges(before, after *meta.State) (out []string) {
+	verbs := map[string]string{"CREATED": "created", "UPDATED": "altered", "DROPPED": "dropped"}
+	for _, d := range ddl.Diff(before.Schema, after.Schema) {
+		if meta.IsSystemKeyspace(d.Keyspace) || d.Name != "" && after.Schema.Keyspaces[d.Keyspace] == nil {
+			continue
+		}
+		name := strings.TrimSuffix(d.Keyspace+"."+d.Name, ".")
+		out = append(out, fmt.Sprintf("%s%s %s was %s", d.Target[:1], strings.ToLower(d.Target[1:]), name,
+			verbs[d.Change]))
+	}
+	return out
+}

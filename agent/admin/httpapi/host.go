@@ -1,0 +1,185 @@
+package httpapi
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+
+	"github.com/shirou/gopsutil/v3/cpu"
+	"github.com/shirou/gopsutil/v3/disk"
+	"github.com/shirou/gopsutil/v3/load"
+	"github.com/shirou/gopsutil/v3/mem"
+	psnet "github.com/shirou/gopsutil/v3/net"
+	"golang.org/x/sys/unix"
+
+	"helenus/agent/admin/history"
+	"helenus/internal/cgroup"
+	"helenus/internal/metrics"
+)
+
+// HostMetrics returns metrics on the machine: CPU, memory, load, and the volumes that hold dirs. Values that cannot be
+// read are omitted.
+func HostMetrics(dirs []string) []metrics.Metric {
+	memory := func(pick func(*mem.VirtualMemoryStat) uint64) func(func(metrics.Value)) {
+		return func(emit func(metrics.Value)) {
+			if v, err := mem.VirtualMemory(); err == nil {
+				emit(metrics.Value{Number: float64(pick(v))})
+			}
+		}
+	}
+	space := func(pick func(*disk.UsageStat) uint64) func(func(metrics.Value)) {
+		return func(emit func(metrics.Value)) {
+			for _, dir := range dirs {
+				if u, err := disk.Usage(dir); err == nil {
+					emit(metrics.Value{Labels: []string{dir}, Number: float64(pick(u))})
+				}
+			}
+		}
+	}
+	gauge := func(name, help string, unit metrics.Unit, read func(func(metrics.Value)),
+		labels ...string) metrics.Metric {
+		return metrics.Metric{Name: name, Help: help, Unit: unit, Kind: metrics.GaugeKind, Labels: labels, Read: read}
+	}
+	busy := func(name, help string, read func(func(metrics.Value)), labels ...string) metrics.Metric {
+		return metrics.Metric{
+			Name:   name,
+			Help:   help,
+			Unit:   metrics.Seconds,
+			Kind:   metrics.CounterKind,
+			Labels: labels,
+			Read:   read,
+		}
+	}
+	return []metrics.Metric{
+		busy("host_processors_busy", "CPU time used by all processes on the machine, summed over all CPUs.",
+			processors(busySeconds)),
+		busy("host_processors_stolen", "CPU time stolen by the hypervisor, summed over all CPUs.",
+			processors(func(t cpu.TimesStat) float64 { return t.Steal })),
+		busy("host_disk_busy", "Time during which the disk of a directory was serving requests.",
+			func(emit func(metrics.Value)) {
+				for _, dir := range dirs {
+					if seconds, ok := diskBusy(dir); ok {
+						emit(metrics.Value{Labels: []string{dir}, Number: seconds})
+					}
+				}
+			}, "directory"),
+		gauge("host_memory_total", "Memory of the machine.", metrics.Bytes,
+			memory(func(v *mem.VirtualMemoryStat) uint64 { return v.Total })),
+		gauge("host_memory_available", "Memory available without swapping.", metrics.Bytes,
+			memory(func(v *mem.VirtualMemoryStat) uint64 { return v.Available })),
+		gauge("host_load_1m", "One-minute load average.", metrics.None,
+			func(emit func(metrics.Value)) {
+				if v, err := load.Avg(); err == nil {
+					emit(metrics.Value{Number: v.Load1})
+				}
+			}),
+		gauge("host_processors", "CPUs available to this process.", metrics.None,
+			func(emit func(metrics.Value)) { emit(metrics.Value{Number: float64(runtime.NumCPU())}) }),
+		gauge("host_disk_total", "Size of the volume of a directory.", metrics.Bytes,
+			space(func(u *disk.UsageStat) uint64 { return u.Total }), "directory"),
+		gauge("host_disk_free", "Free space on the volume of a directory.", metrics.Bytes,
+			space(func(u *disk.UsageStat) uint64 { return u.Free }), "directory"),
+	}
+}
+
+// processors returns a function that emits the CPU time that pick selects, in seconds, summed over all CPUs.
+func processors(pick func(cpu.TimesStat) float64) func(func(metrics.Value)) {
+	return func(emit func(metrics.Value)) {
+		if all, err := cpu.Times(false); err == nil && len(all) == 1 {
+			emit(metrics.Value{Number: pick(all[0])})
+		}
+	}
+}
+
+// diskBusy returns the total I/O time of the block device that holds dir. ok is false for network and multi-device file
+// systems.
+func diskBusy(dir string) (seconds float64, ok bool) {
+	var at unix.Stat_t
+	if unix.Stat(dir, &at) != nil {
+		return 0, false
+	}
+	//nolint:unconvert // other systems have another type
+	device, err := os.Readlink(fmt.Sprintf("/sys/dev/block/%d:%d", unix.Major(uint64(at.Dev)),
+		unix.Minor(uint64(at.Dev))))
+	if err != nil {
+		return 0, false
+	}
+	name := filepath.Base(device)
+	counters, err := disk.IOCounters(name)
+	c, ok := counters[name]
+	return float64(c.IoTime) / 1e3, ok && err == nil
+}
+
+// MeasureHost measures the machine, this process, and the volumes that hold dirs. address is the node's address.
+func MeasureHost(dirs []string, address netip.Addr) history.Host {
+	h := history.UnknownHost()
+	h.MemoryBytes, h.DiskBusySeconds = MemoryBytes(), map[string]float64{}
+	if all, err := cpu.Times(false); err == nil && len(all) == 1 {
+		h.BusySeconds = busySeconds(all[0])
+		h.CPUSeconds = h.BusySeconds + all[0].Idle + all[0].Iowait + all[0].Steal
+	}
+	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
+		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
+	}
+	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
+		var size, resident int64 // in pages
+		if _, err := fmt.Sscan(string(text), &size, &resident); err == nil {
+			h.ResidentBytes = float64(resident * int64(os.Getpagesize()))
+		}
+	}
+	if received, sent, ok := traffic(address.IsLoopback()); ok {
+		h.ReceivedBytes, h.SentBytes = float64(received), float64(sent)
+	}
+	for _, dir := range dirs {
+		if u, err := disk.Usage(dir); err == nil && u.Total > 0 {
+			h.DiskUsed = max(h.DiskUsed, 1-float64(u.Free)/float64(u.Total))
+		}
+		if seconds, ok := diskBusy(dir); ok {
+			h.DiskBusySeconds[dir] = seconds
+		}
+	}
+	return h
+}
+
+func busySeconds(t cpu.TimesStat) float64 { return t.User + t.System + t.Nice + t.Irq + t.Softirq }
+
+// traffic returns the bytes that went through the loopback interface, or else through all others. It skips interfaces
+// without an IP address, such as the members of a bond, because their traffic would be counted twice.
+func traffic(loopback bool) (received, sent uint64, ok bool) {
+	interfaces, err := net.Interfaces()
+	if err != nil {
+		return 0, 0, false
+	}
+	counters, err := psnet.IOCounters(true)
+	if err != nil {
+		return 0, 0, false
+	}
+	for _, in := range interfaces {
+		at := slices.IndexFunc(counters, func(c psnet.IOCountersStat) bool { return c.Name == in.Name })
+		if at < 0 || (in.Flags&net.FlagLoopback != 0) != loopback {
+			continue
+		}
+		addresses, _ := in.Addrs() // an interface that has just been removed has none
+		if slices.ContainsFunc(addresses, func(a net.Addr) bool {
+			ip, isIP := a.(*net.IPNet)
+			return isIP && !ip.IP.IsLinkLocalUnicast()
+		}) {
+			received, sent, ok = received+counters[at].BytesRecv, sent+counters[at].BytesSent, true
+		}
+	}
+	return received, sent, ok
+}
+
+// MemoryBytes returns the memory available to this process: the machine's, or the limit of its cgroup if that is lower.
+// It returns 0 if the machine's memory cannot be read.
+func MemoryBytes() int64 {
+	v, err := mem.VirtualMemory()
+	if err != nil {
+		return 0
+	}
+	return cgroup.MemoryBytes(os.DirFS("/"), int64(v.Total))
+}

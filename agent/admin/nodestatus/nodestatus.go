@@ -1,0 +1,100 @@
+// Package nodestatus reports on a node as a whole: the read-only operations that combine several subsystems (ctl status,
+// info, netstats, tpstats and others), the matching tables in system_views, and the node-wide metrics.
+//
+// It changes nothing, and no other subsystem depends on it. An operation on a single subsystem belongs in that
+// subsystem's Handlers.
+package nodestatus
+
+import (
+	"context"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/history"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/members"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/coord"
+	"helenus/agent/hint"
+	"helenus/agent/lifecycle"
+	"helenus/agent/lifecycle/health"
+	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
+	"helenus/agent/network/wire"
+	"helenus/agent/query"
+	"helenus/agent/repair"
+	"helenus/agent/replica"
+	"helenus/agent/server"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/assert"
+	"helenus/internal/budget"
+	"helenus/store"
+)
+
+// Options are the subsystems that an Admin reports on.
+type Options struct {
+	Members  *members.Directory
+	Service  *lifecycle.Service
+	Health   *health.Monitor
+	Settings *liveconfig.Settings
+	Loggers  *liveconfig.Loggers
+	Store    *store.Store
+	Gossip   *gossip.Gossip
+	Hints    *hint.Hints
+	Wire     *wire.Wire
+	Replica  *replica.Replica
+	Coord    *coord.Coordinator
+	Engine   *query.Engine
+	Server   *server.Server
+	Mover    *movement.Mover
+	Stream   *stream.Stream
+	Repairs  *repair.Repairs
+	Slow     *history.Slow
+	Logs     *history.Logs
+
+	Panics       *assert.Panics // panics in requests
+	ClientBudget *budget.Budget // memory for client requests
+	// ClockSkews returns how far each member's clock is ahead of the majority.
+	ClockSkews func(self helenus.HostID) map[helenus.HostID]time.Duration
+	Repaired   func() string               // a one-line summary of the repair status
+	Backup     func() *report.BackupHealth // nil unless backup is enabled
+
+	Snitch        string
+	DynamicSnitch bool
+	Generation    int64 // the gossip generation
+	Build         string
+	PID           int
+	Started       time.Time
+	Now           func() time.Time
+}
+
+// Admin serves the node-wide reports.
+type Admin struct {
+	opts      Options
+	collected collected
+}
+
+// New returns an Admin.
+func New(opts Options) *Admin { return &Admin{opts: opts} }
+
+// Handlers returns the operations of this package.
+func (a *Admin) Handlers() operation.Handlers {
+	return operation.Handlers{
+		operation.Ready.By(a.ready),
+		operation.Status.By(a.status),
+		operation.Ring.By(a.ring),
+		operation.Info.By(a.info),
+		operation.DescribeCluster.By(a.describeCluster),
+		operation.DescribeRing.By(a.ranges),
+		operation.Version.By(a.version),
+		operation.CheckSchema.By(func(ctx context.Context, r report.SchemaCheckRequest) (report.SchemaCheck, error) {
+			return a.opts.Engine.CheckSchema(ctx, a.opts.Members.State(), r.Statements)
+		}),
+		operation.ClientStats.By(a.clients),
+		operation.ProxyHistograms.By(a.latencies),
+		operation.TPStats.By(a.poolStats),
+		operation.NetStats.By(a.network),
+		operation.GCStats.By(a.collections),
+	}
+}

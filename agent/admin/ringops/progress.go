@@ -1,0 +1,80 @@
+package ringops
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/agent/cluster/members"
+	"helenus/agent/job"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pause"
+)
+
+// progressInterval is how often a job polls the bytes streamed.
+const progressInterval = 2 * time.Second
+
+// measured runs work, and meanwhile updates p from measure.
+func measured(
+	ctx context.Context, p *job.Progress, measure func(context.Context) (done, total int64), work func() error,
+) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var all int64
+	wg.Go(func() {
+		for pause.For(ctx, progressInterval) {
+			if done, total := measure(ctx); total > 0 {
+				all = total
+				p.Begin(total, "bytes")
+				p.Set(done)
+			}
+		}
+	})
+	err := work()
+	cancel()
+	wg.Wait()
+	if err == nil {
+		p.Set(all)
+	}
+	return report.AsConflict(err)
+}
+
+// changeRing runs a callback that starts a movement and waits for it to end. Meanwhile changeRing reports the
+// movement's progress to p. The job cannot be cancelled meanwhile. host is the member that moves, or zero for a change
+// of replication.
+func (a *Admin) changeRing(ctx context.Context, p *job.Progress, host helenus.HostID, change func() error) error {
+	p.RefuseCancel("the cluster would keep moving the data. To abort the movement, run ctl movement abort")
+	defer p.RefuseCancel("")
+	if ctx.Err() != nil {
+		return ctx.Err()
+	}
+	return measured(ctx, p, a.copiedFor(host), change)
+}
+
+// copiedFor returns a function that measures the bytes streamed by all nodes in the movement of host.
+func (a *Admin) copiedFor(host helenus.HostID) func(context.Context) (done, total int64) {
+	var receivers []report.Receiver
+	copied := map[string]int64{} // the last report of each receiver, by host ID
+	return func(ctx context.Context) (done, total int64) {
+		s := a.opts.Members.State()
+		if s.Movement == nil || !s.Movement.Changes(host) && (host != helenus.HostID{} || len(s.Movement.Before) == 0) {
+			return 0, 0
+		}
+		if receivers == nil {
+			receivers = a.estimate(ctx, s.Copies()).Receivers
+		}
+		for i := range receivers {
+			r := &receivers[i]
+			if !slices.ContainsFunc(s.Movement.Waits, func(id helenus.HostID) bool { return id.String() == r.HostID }) {
+				copied[r.HostID] = r.Bytes
+			} else if m, err := members.Query(ctx, a.opts.Members, r.HostID, operation.Movement); err == nil {
+				copied[r.HostID], r.Bytes = m.DoneBytes, max(r.Bytes, m.TotalBytes)
+			}
+			done, total = done+copied[r.HostID], total+r.Bytes
+		}
+		return done, total
+	}
+}

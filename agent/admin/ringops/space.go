@@ -1,0 +1,100 @@
+package ringops
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"helenus/agent/cluster/members"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+)
+
+// fits rejects a movement that would fill a disk, unless the movement is forced. It first waits for pending cleanups,
+// and then uses the same estimate as the dry run. A node that does not report its free space does not block the
+// movement.
+func (a *Admin) fits(ctx context.Context, c meta.BeginMovement) error {
+	a.opts.Members.AwaitPeers(ctx)
+	if c.Force {
+		return nil
+	}
+	next, err := a.opts.Mover.Ready(ctx, c)
+	if err != nil {
+		return report.AsConflict(err)
+	}
+	if err := a.CheckSpace(ctx, next); err != nil {
+		return report.Errorf(report.Conflict, "%s. With --force the change starts anyway, "+
+			"and streaming pauses whenever a disk lacks space", err.Error())
+	}
+	return nil
+}
+
+// CheckSpace returns an error if a movement would fill the disk of some node. begun is the metadata just after the
+// movement has begun. It need not have been committed, so a movement can be checked in advance.
+func (a *Admin) CheckSpace(ctx context.Context, begun *meta.State) error {
+	return checkReceivers(a.receivers(ctx, begun.Copies()).Receivers)
+}
+
+// CheckSpaceForReplicas rejects an ALTER KEYSPACE whose data would not fit on the new replicas. If another movement is
+// in progress it accepts the change, and the leader checks the space before it moves the keyspace.
+func (a *Admin) CheckSpaceForReplicas(ctx context.Context, s *meta.State, c ddl.AlterKeyspace) error {
+	next, err := meta.Apply(s, c)
+	if err != nil || len(next.Altered) == 0 {
+		return nil //nolint:nilerr // the leader rejects an invalid change with its own error
+	}
+	begun, err := meta.Apply(next, meta.BeginReplication{})
+	if err != nil {
+		return nil //nolint:nilerr // another movement is in progress
+	}
+	return a.CheckSpace(ctx, begun)
+}
+
+func checkReceivers(receivers []report.Receiver) error {
+	var full []string
+	for _, r := range receivers {
+		if !r.Fits() {
+			full = append(full, fmt.Sprintf("%s would receive about %s and has %s free, but reserves %s for flushes "+
+				"and compactions",
+				r.Address, bytesize.Format(r.Bytes), bytesize.Format(*r.FreeBytes), bytesize.Format(r.ReserveBytes)))
+		}
+	}
+	if len(full) > 0 {
+		return report.Errorf(report.Conflict, "the data would not fit: %s. Free some space there, or add nodes first",
+			strings.Join(full, "; "))
+	}
+	return nil
+}
+
+// density estimates the size of one full replica of a keyspace, by extrapolating from this node's share, or from
+// another node's if this one has none. It includes memtables, because a source flushes them before it streams.
+func (a *Admin) density(ctx context.Context, keyspace string) float64 {
+	s := a.opts.Members.State()
+	shares := members.Shares(s, s.Placement(keyspace))
+	if share := shares[a.opts.Members.Self()]; share > 0 {
+		bytes := int64(0)
+		for _, f := range a.opts.Store.TableStats() {
+			if f.Table.Keyspace == keyspace {
+				bytes += f.FileBytes + f.MemtableBytes
+			}
+		}
+		return float64(bytes) / share
+	}
+	for _, n := range s.Nodes {
+		if shares[n.HostID] == 0 || !a.opts.Members.Alive(n.HostID) {
+			continue
+		}
+		if stats, err := members.Query(ctx, a.opts.Members, n.HostID.String(), operation.Metrics); err == nil {
+			bytes := 0.0
+			for _, v := range append(stats.Values("table_load"), stats.Values("table_memtable_data")...) {
+				if v.Labels["keyspace"] == keyspace {
+					bytes += v.Number
+				}
+			}
+			return bytes / shares[n.HostID]
+		}
+	}
+	return 0
+}

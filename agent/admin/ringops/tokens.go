@@ -1,0 +1,98 @@
+package ringops
+
+import (
+	"encoding/binary"
+	"fmt"
+	"log/slog"
+	"slices"
+
+	"helenus/balance"
+	"helenus/balance/vnode"
+	"helenus/internal/meta"
+	"helenus/internal/token"
+)
+
+// TokenAllocator returns the function that chooses the tokens of a joining node (cluster.Config.Allocate). It evens out
+// the data per token in the node's datacenter for the given replication factor
+// (allocate_tokens_for_local_replication_factor), so a node with twice the tokens stores twice the data. For factor 0
+// it returns nil, which means random tokens.
+//
+// The choice is deterministic, except for the first node of a datacenter. So if two nodes join at once, one is rejected
+// and retries with the newer State.
+//
+// More than allocatedTokensMax tokens are chosen at random: that many are nearly even anyway, and allocating them would
+// delay startup.
+func TokenAllocator(factor int, rand func([]byte), log *slog.Logger) func(*meta.State, meta.Node, int) []token.Token {
+	if factor == 0 {
+		return nil
+	}
+	return func(s *meta.State, joins meta.Node, count int) []token.Token {
+		if count > allocatedTokensMax {
+			return randomTokens(s, count, rand)
+		}
+		tokens, err := joinTokens(s, &joins, count, factor, rand)
+		if err != nil { // a ring that cannot be planned must not keep a node from joining
+			log.Warn("token allocation failed; using random tokens", "error", err)
+			return randomTokens(s, count, rand)
+		}
+		return tokens
+	}
+}
+
+const allocatedTokensMax = 64
+
+func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]byte)) ([]token.Token, error) {
+	r, err := balance.NewRing(s.Partitioner.Name())
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range s.Nodes {
+		if n.HostID == joins.HostID {
+			continue
+		}
+		node := balance.Node{ID: n.HostID.String(), DC: string(n.Datacenter), Rack: string(n.Rack)}
+		for _, t := range n.Tokens {
+			at, err := r.ParseToken(s.Partitioner.Format(t))
+			if err != nil {
+				return nil, fmt.Errorf("node %s: %w", n.HostID, err)
+			}
+			node.Tokens = append(node.Tokens, at)
+		}
+		r.Nodes = append(r.Nodes, node)
+	}
+	var seed [8]byte
+	rand(seed[:])
+	at, err := vnode.JoinTokens(r,
+		balance.Join{ID: joins.HostID.String(), DC: string(joins.Datacenter), Rack: string(joins.Rack)},
+		count, factor, binary.BigEndian.Uint64(seed[:]))
+	if err != nil {
+		return nil, err
+	}
+	tokens := make([]token.Token, len(at))
+	for i, p := range at {
+		if tokens[i], err = s.Partitioner.Parse(r.FormatToken(p)); err != nil {
+			return nil, err
+		}
+	}
+	return tokens, nil
+}
+
+func randomTokens(s *meta.State, count int, rand func([]byte)) []token.Token {
+	taken := make(map[token.Token]bool)
+	for _, n := range s.Nodes {
+		for _, t := range n.Tokens {
+			taken[t] = true
+		}
+	}
+	tokens := make([]token.Token, 0, count)
+	for len(tokens) < count {
+		var key [16]byte
+		rand(key[:])
+		if t := s.Partitioner.Token(key[:]); !taken[t] {
+			taken[t] = true
+			tokens = append(tokens, t)
+		}
+	}
+	slices.SortFunc(tokens, token.Token.Compare)
+	return tokens
+}

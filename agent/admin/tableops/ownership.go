@@ -1,0 +1,63 @@
+package tableops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"helenus/agent/movement"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// verifyOwnership returns an error if this node stores partitions of a table outside the token ranges that it
+// replicates. Such partitions are invisible to reads and to repair.
+func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
+	s, self := a.opts.Members.State(), a.opts.Members.Self()
+	p := s.Placement(t.Keyspace)
+	if p == nil {
+		return nil // dropped
+	}
+	foreign := token.Complement(movement.Owned(p, self))
+	if _, local := p.Strategy.(ring.Local); local || len(foreign) == 0 {
+		return nil
+	}
+	ps, err := a.opts.Store.ReadRanges(t, foreign, nil, a.opts.Now().Unix())
+	if err != nil {
+		return err
+	}
+	count, first, err := countPartitions(ctx, ps, s.Partitioner)
+	if err = errors.Join(err, ps.Close()); err != nil || count == 0 {
+		return err
+	}
+	remedy := "if the other nodes have them, remove them with ctl cleanup; " +
+		"otherwise take a snapshot first and import it on their replicas"
+	switch {
+	case a.opts.Members.State().WritersEpoch != s.WritersEpoch:
+		remedy = "the ring changed during the check; run it again"
+	case slices.ContainsFunc(s.Leftovers, func(l meta.Leftover) bool { return l.Host == self }):
+		remedy = "the cleanup after the last topology change has not finished; run the check again when it has"
+	}
+	return fmt.Errorf("table %s has %d partitions outside this node's token ranges, the first at token %s: %s",
+		t.QualifiedName(), count, s.Partitioner.Format(first), remedy)
+}
+
+// countPartitions returns the number of partitions and the token of the first.
+func countPartitions(
+	ctx context.Context, ps row.Partitions, by token.Partitioner,
+) (n int, first token.Token, err error) {
+	for ; ctx.Err() == nil; n++ {
+		p, err := ps.Next()
+		if err != nil || p == nil {
+			return n, first, err
+		}
+		if n == 0 {
+			first = by.Token(p.Key().Bytes)
+		}
+	}
+	return n, first, ctx.Err()
+}

@@ -1,0 +1,262 @@
+package tableops
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/store"
+	"helenus/store/compact"
+)
+
+const (
+	// heavyReadSpan is how long a table counts as affected after a read above a tombstone threshold. It is longer than
+	// the interval at which the repair scheduler polls the nodes.
+	heavyReadSpan = 15 * time.Minute
+	// Expired SSTables waste space if they take at least wasteBytesMin and 1/wasteShare of their table.
+	wasteBytesMin, wasteShare = 64 << 20, 5
+	// blockersShown is how many of the SSTables that block expired ones are named.
+	blockersShown = 3
+	// keptLinesMax limits the summary of a compaction, which may cover thousands of tables.
+	keptLinesMax = 20
+)
+
+// Pressed returns the tables that an early repair would relieve, because it would release tombstones that slow down
+// reads, or expired SSTables that waste space.
+func (a *Admin) Pressed() (out []*schema.Table) {
+	state := a.opts.Members.State()
+	for _, info := range a.opts.Store.Tables() {
+		if t := info.Table; state.GCMode(t) == schema.GCRepair {
+			if r := a.opts.Store.Retention(t.ID); a.hasHeavyReads(&r) || wastes(r.Expired.Bytes, &r) {
+				out = append(out, t)
+			}
+		}
+	}
+	return out
+}
+
+func (a *Admin) hasHeavyReads(r *store.Retention) bool {
+	return a.opts.Clock().Sub(r.HeavyRead.At).Abs() < heavyReadSpan
+}
+
+func wastes(bytes int64, r *store.Retention) bool {
+	return bytes >= wasteBytesMin && bytes*wasteShare >= r.FileBytes
+}
+
+// retention reports the deleted and expired data of a table, and explains why it is kept.
+func (a *Admin) retention(t *schema.Table) report.Retention {
+	r, state := a.opts.Store.Retention(t.ID), a.opts.Members.State()
+	out := report.Retention{Mode: state.GCMode(t), Held: r.Held + r.Unrepaired, Purgeable: r.Purgeable,
+		ExpiredBytes: r.Expired.Bytes + r.Blocked.Bytes}
+	out.WastesSpace = wastes(out.ExpiredBytes, &r)
+	var held []string
+	if r.Held > 0 {
+		held = append(held, tombstonesText(r.Held))
+	}
+	if a.hasHeavyReads(&r) {
+		out.HeavyRead = &report.HeavyRead{Tombstones: r.HeavyRead.Tombstones, Failed: r.HeavyRead.Failed}
+	}
+	if r.Expired.SSTables > 0 {
+		held = append(held, expiredText(r.Expired))
+	}
+	if len(held) > 0 {
+		h := a.horizonHold(state, t, &r)
+		h.What = strings.Join(held, " and ")
+		out.Holds = append(out.Holds, h)
+	}
+	out.Holds = append(out.Holds, otherHolds(t, &r)...)
+	return out
+}
+
+// horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
+func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
+	mode, alter := state.GCMode(t), "ALTER TABLE "+t.QualifiedName()+" WITH "
+	switch {
+	case r.Receiving:
+		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
+			Until: "the transfer ends", Release: "none; ctl netstats shows the progress"}
+	case mode == schema.GCRepair:
+		return a.repairHold(state, t, r.Horizon)
+	case mode == schema.GCDisabled:
+		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
+			Release: alter + "tombstone_gc = {'mode': 'repair'}"}
+	case mode == schema.GCImmediate:
+		h = report.Hold{Why: "they are less than a minute old", After: time.Unix(r.Horizon, 0),
+			Release: purgeCommand(t, r)}
+	default:
+		grace := int64(t.Options.GCGraceSeconds)
+		h = report.Hold{Why: fmt.Sprintf("gc_grace_seconds is %d", grace), After: time.Unix(r.Horizon+grace, 0),
+			Release: alter + "gc_grace_seconds = SECONDS, then " + purgeCommand(t, r)}
+		if p := state.Placement(t.Keyspace); p != nil && p.Strategy.Factor() > 1 {
+			h.Release = command("repair", t) + ", so that deleted rows cannot return, then " + h.Release
+		}
+	}
+	h.After = h.After.UTC()
+	h.Until = h.After.Format(time.RFC3339)
+	return h
+}
+
+// repairHold explains which repair moves the purge horizon of a table to the given time.
+func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) report.Hold {
+	at, second := state.ReleasingRepairTime(t.ID, horizon, a.opts.Clock().Unix())
+	h := report.Hold{
+		Why: "tombstone_gc is 'repair': gc_grace_seconds does not apply, and a repair must first confirm that all " +
+			"replicas have the deletes",
+		// A repair records a time that is the longest request timeout before its start.
+		After:   time.Unix(at, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
+		Release: command("repair", t),
+	}
+	switch after := h.After.Format(time.RFC3339); {
+	case second:
+		h.Until = "the table's second repair, which must start an hour after its first and after " + after
+		h.Release += ", now and again after that time"
+	case h.After.After(a.opts.Clock()):
+		h.Until = "a repair that starts after " + after
+		h.Release += " after that time"
+	default:
+		h.Until = "the next repair"
+	}
+	if down := a.downReplicas(state, t); len(down) > 0 {
+		h.Why += fmt.Sprintf(", which it cannot while %s is down", down[0])
+		h.Release = fmt.Sprintf("start or replace %s, then %s", strings.Join(down, ", "), h.Release)
+	}
+	return h
+}
+
+// downReplicas returns the addresses of the nodes that store a part of a table and are down.
+func (a *Admin) downReplicas(state *meta.State, t *schema.Table) (out []string) {
+	strategy := state.Placement(t.Keyspace).Strategy
+	for _, n := range state.Nodes {
+		if !a.opts.Members.Alive(n.HostID) && strategy.FactorIn(n.Datacenter) > 0 {
+			out = append(out, n.Broadcast.Addr().String())
+		}
+	}
+	return out
+}
+
+// otherHolds explains the data that is kept although the purge horizon has passed it.
+func otherHolds(t *schema.Table, r *store.Retention) (out []report.Hold) {
+	if r.Blocked.SSTables > 0 {
+		h := report.Hold{What: expiredText(r.Blocked), Why: "the memtable has data that is no newer",
+			Until: "that data is compacted with them or expires", Release: purgeCommand(t, r)}
+		if len(r.Blockers) > 0 {
+			var names []string
+			for _, d := range r.Blockers[:min(len(r.Blockers), blockersShown)] {
+				names = append(names, d.String())
+			}
+			if more := len(r.Blockers) - len(names); more > 0 {
+				names = append(names, fmt.Sprintf("%d more", more))
+			}
+			h.Why = "overlapping SSTables have data that is no newer (" + strings.Join(names, ", ") + ")"
+		}
+		out = append(out, h)
+	}
+	if r.Unrepaired > 0 {
+		out = append(out, report.Hold{What: tombstonesText(r.Unrepaired),
+			Why:   "their SSTables are in a repair session of Cassandra, or only_purge_repaired_tombstones is set",
+			Until: "their SSTables are marked as repaired", Release: command("repair", t)})
+	}
+	if r.Purgeable > 0 {
+		out = append(out, report.Hold{What: tombstonesText(r.Purgeable) + " that reads no longer count",
+			Why: "no compaction has merged them with all older data yet", Until: "such a compaction",
+			Release: purgeCommand(t, r)})
+	}
+	return out
+}
+
+// purgeCommand returns the command that removes purgeable data. A major compaction would merge all time windows.
+func purgeCommand(t *schema.Table, r *store.Retention) string {
+	if r.Windowed {
+		return command("garbagecollect", t)
+	}
+	return command("compact", t)
+}
+
+// command returns the ctl command that runs on a table on all nodes.
+func command(name string, t *schema.Table) string {
+	return fmt.Sprintf("ctl %s --all %s %s", name, t.Keyspace, t.Name)
+}
+
+func tombstonesText(n int64) string {
+	if n == 1 {
+		return "1 tombstone"
+	}
+	return fmt.Sprintf("about %d tombstones", n)
+}
+
+func expiredText(n compact.Amount) string {
+	noun := "SSTables"
+	if n.SSTables == 1 {
+		noun = "SSTable"
+	}
+	return fmt.Sprintf("%d expired %s (%s)", n.SSTables, noun, bytesize.Format(n.Bytes))
+}
+
+// explainKept logs what a compaction that an operator requested could not purge from user tables, and returns that as
+// text for the operator.
+func (a *Admin) explainKept(tables []*schema.Table) string {
+	var lines []string
+	for _, t := range tables {
+		if meta.IsSystemKeyspace(t.Keyspace) {
+			continue
+		}
+		for _, h := range a.retention(t).Holds {
+			a.opts.Log.Info("compaction kept deleted data", "table", t.QualifiedName(), "what", h.What, "why", h.Why,
+				"until", h.Until, "release", h.Release)
+			lines = append(lines, fmt.Sprintf("%s: %s To release them: %s", t.QualifiedName(), &h, h.Release))
+		}
+	}
+	if more := len(lines) - keptLinesMax; more > 0 {
+		lines = append(lines[:keptLinesMax], fmt.Sprintf("%d more are in the node's log and in ctl tablestats.", more))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// troubles lists the user tables about which ctl doctor warns.
+func (a *Admin) troubles(context.Context, report.Empty) (report.TableTroubles, error) {
+	out := report.TableTroubles{Tables: []report.TableTrouble{}}
+	large := a.opts.Settings.Config().Partitions.WarnBytes
+	for _, f := range a.opts.Store.TableStats() {
+		if meta.IsSystemKeyspace(f.Table.Keyspace) {
+			continue
+		}
+		one := report.TableTrouble{Keyspace: f.Table.Keyspace, Table: f.Table.Name, Retention: a.retention(f.Table)}
+		if n := len(f.Sizes); large > 0 && n > 0 && f.Sizes[n-1].Begin > large {
+			one.LargePartitionBytes = f.Sizes[n-1].Begin
+		}
+		if one.Retention.HeavyRead != nil || one.Retention.WastesSpace || one.LargePartitionBytes > 0 {
+			out.Tables = append(out.Tables, one)
+		}
+	}
+	return out, nil
+}
+
+// hasLargePartitions reports whether largePartitions may find any in a table.
+func (a *Admin) hasLargePartitions(f *store.TableStats) bool {
+	c, n := &a.opts.Settings.Config().Partitions, len(f.Sizes)
+	return c.Listed && n > 0 && f.Sizes[n-1].End >= c.ListedBytesMin
+}
+
+func (a *Admin) largePartitions(ctx context.Context, r report.TablesRequest) (report.LargePartitions, error) {
+	out, c := report.LargePartitions{Partitions: []report.LargePartition{}}, &a.opts.Settings.Config().Partitions
+	tables, err := a.Tables(r)
+	if err != nil || !c.Listed {
+		return out, err
+	}
+	for _, t := range tables {
+		largest, err := a.opts.Store.LargestPartitions(ctx, t.ID, c.ListedBytesMin, c.ListedMax)
+		if err != nil {
+			return out, err
+		}
+		for _, p := range largest {
+			out.Partitions = append(out.Partitions,
+				report.LargePartition{Keyspace: t.Keyspace, Table: t.Name, Key: t.FormatKey(p.Key), Bytes: p.Bytes})
+		}
+	}
+	return out, nil
+}

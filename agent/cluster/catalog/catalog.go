@@ -1,0 +1,162 @@
+// Package catalog applies the cluster metadata to this node's store, and publishes what it has applied.
+//
+// The newest metadata from agent/cluster/metalog can name tables that the store does not have yet. Statements, client events
+// and system tables therefore read the metadata from Published, which lags slightly behind. A version of the metadata
+// is published only after the store has adopted its schema and has carried out its truncations.
+package catalog
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"helenus"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/replica"
+	"helenus/internal/assert"
+	"helenus/internal/checked"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/meta/ddl"
+	"helenus/internal/vfs"
+	"helenus/store"
+)
+
+// Options configure a Catalog.
+type Options struct {
+	Published *Published
+	Cluster   *metalog.Log
+	Store     *store.Store
+	Replica   *replica.Replica
+	// CheckAlter rejects a change of replication whose data would not fit on the new replicas.
+	CheckAlter func(context.Context, *meta.State, ddl.AlterKeyspace) error
+	// Applied is called when the store has applied a State, just before the State is published.
+	Applied         func(*meta.State)
+	TruncateTimeout func() time.Duration
+	FS              vfs.FS
+	File            string // stores the epoch of the last truncation carried out
+	Log             *slog.Logger
+}
+
+// Catalog keeps the store in step with the metadata. It implements query.Metadata.
+type Catalog struct {
+	opts      Options
+	applying  lock.Mutex                 // held while a State is applied
+	truncated meta.Epoch                 // guarded by applying: truncations up to this epoch are done
+	target    atomic.Pointer[meta.State] // see Applying
+}
+
+// New returns a Catalog. Call Recover before Commit, Apply or Run.
+func New(opts Options) *Catalog {
+	assert.That(opts.Published.State() != nil, "catalog: the State that the store was opened with is not published")
+	return &Catalog{opts: opts}
+}
+
+// State returns the newest metadata that the store has applied.
+func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
+
+// Applying returns the metadata that the store is being updated to, or was last updated to.
+func (c *Catalog) Applying() *meta.State { return cmp.Or(c.target.Load(), c.State()) }
+
+// Commit commits a change to the cluster metadata and applies it locally, so that the caller can use the result at
+// once. If only the second step fails, the change is still committed.
+func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, error) {
+	if alter, ok := change.(ddl.AlterKeyspace); ok {
+		if err := c.opts.CheckAlter(ctx, c.State(), alter); err != nil {
+			return nil, helenus.Invalid("%s", err.Error())
+		}
+	}
+	state, err := c.opts.Cluster.Commit(ctx, change)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.Apply(state); err != nil {
+		return nil, fmt.Errorf("the change is committed, but this node's store has not applied it yet and "+
+			"will retry: %w", err)
+	}
+	return state, nil
+}
+
+// Apply updates the store to match state, and then publishes state.
+func (c *Catalog) Apply(state *meta.State) error {
+	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
+	c.applying.Lock()
+	defer c.applying.Unlock()
+	c.target.Store(state)
+	if c.State().Schema != state.Schema {
+		// Truncate before changing the schema. A table that was dropped and recreated with the same ID may have
+		// different columns now, and its old data must be removed while the store can still read it.
+		if err := c.truncate(state); err != nil {
+			return err
+		}
+	}
+	if err := c.opts.Store.SetSchema(state.Schema, uint64(state.Epoch)); err != nil {
+		return err
+	}
+	if err := c.applyTruncations(state); err != nil {
+		return err
+	}
+	c.opts.Applied(state)
+	c.opts.Published.Publish(state)
+	return nil
+}
+
+// followRetry is the delay after a failed Apply.
+const followRetry = time.Second
+
+// Run applies the changes that other nodes commit, and retries failed ones, until ctx is done.
+func (c *Catalog) Run(ctx context.Context) error {
+	for {
+		changed := c.opts.Cluster.Changed()
+		var again <-chan time.Time
+		if err := c.Apply(c.opts.Cluster.State()); err != nil {
+			c.opts.Log.Error("cannot apply the schema to the store; retrying", "error", err)
+			again = time.After(followRetry)
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+		case <-again:
+		}
+	}
+}
+
+// Published holds the newest metadata that the store has applied. It is separate from Catalog because the store needs
+// it, and so it must be created before the store. It holds nil until the first call of Publish.
+type Published struct {
+	state atomic.Pointer[meta.State]
+
+	mu      checked.Mutex
+	changed chan struct{} // guarded by mu; closed by the next Publish
+}
+
+// State implements meta.Source.
+func (p *Published) State() *meta.State { return p.state.Load() }
+
+// Changed implements meta.Source.
+func (p *Published) Changed() <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.changed == nil {
+		p.changed = make(chan struct{})
+	}
+	return p.changed
+}
+
+// Publish replaces the published metadata with s, unless the published version is at least as new.
+func (p *Published) Publish(s *meta.State) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if old := p.state.Load(); old != nil && old.Epoch >= s.Epoch {
+		return
+	}
+	p.state.Store(s)
+	if p.changed != nil {
+		close(p.changed)
+		p.changed = nil
+	}
+}

@@ -1,0 +1,252 @@
+package ec2
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/cloud"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+)
+
+// candidate is an instance that EC2 has vouched for.
+type candidate struct {
+	cloud.Machine
+	region string
+	group  cloud.Group
+}
+
+// verify checks that a caller is the running instance that it claims to be, and that the instance is meant for this
+// cluster. listed and groups are what AWS returns to this cluster's role, so they have nothing of other accounts.
+func verify(
+	cluster string, claimed meta.Instance, from netip.Addr, listed []cloud.Machine, groups []cloud.Group,
+) (candidate, error) {
+	at := slices.IndexFunc(listed, func(m cloud.Machine) bool { return m.ID == claimed.ID })
+	if at < 0 {
+		return candidate{}, fmt.Errorf("EC2 does not list instance %s in this account in %s", claimed.ID,
+			claimed.Region)
+	}
+	c := candidate{listed[at], claimed.Region, groupOf(groups, claimed.ID)}
+	switch {
+	case c.State != cloud.Running:
+		return c, fmt.Errorf("instance %s is %s", c.ID, c.State)
+	case from != c.Private && from != c.Public:
+		return c, fmt.Errorf("the request came from %s, which is not an address of instance %s; nodes must reach "+
+			"each other without NAT", from, c.ID)
+	case c.Cluster != cluster:
+		return c, fmt.Errorf("instance %s does not have the tag %s=%s", c.ID, cloud.ClusterTag, cluster)
+	case c.group.Name == "":
+		return c, fmt.Errorf("instance %s is not in an Auto Scaling group with the tag %s=%s", c.ID, cloud.ClusterTag,
+			cluster)
+	}
+	return c, nil
+}
+
+// place decides how a candidate joins. It returns the member to replace, or zero for an additional node. An error means
+// that the candidate cannot join now.
+func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.HostID) bool) (helenus.HostID, error) {
+	var none helenus.HostID
+	if slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return k.Instance.ID == c.ID }) ||
+		slices.ContainsFunc(s.Revoked, func(r meta.Revocation) bool { return r.Instance == c.ID }) {
+		return none, fmt.Errorf("instance %s has joined before; terminate it, so that a new one takes its place", c.ID)
+	}
+	reserved := map[helenus.HostID]bool{} // the members that are being replaced
+	for _, k := range s.Nodes {
+		if state.Node(k.Replaces) != nil {
+			reserved[k.Replaces] = true
+		}
+	}
+	var lost *meta.Node
+	for _, n := range state.Nodes {
+		if n.Replaces != none && state.Node(n.Replaces) != nil {
+			reserved[n.Replaces] = true // by an operator
+		}
+	}
+	for _, n := range state.Nodes {
+		k := s.Node(n.HostID)
+		if k == nil || !k.Instance.Terminated || reserved[n.HostID] || n.State == ring.Joining ||
+			k.Instance.Region != c.region || k.Instance.Zone != c.Zone {
+			continue
+		}
+		// EC2 reuses addresses, and a node can have a member's address only if it replaces that member.
+		if lost == nil || n.Listen.Addr() == c.Private {
+			lost = n
+		}
+	}
+	switch {
+	case lost == nil:
+	case alive(lost.HostID):
+		return none, fmt.Errorf("member %s is still up, although EC2 reports its instance as terminated", lost.HostID)
+	case len(reserved) > 0:
+		return none, errors.New("another member is being replaced")
+	case state.Movement != nil:
+		return none, errors.New("data is being moved; `ctl movement` shows its progress")
+	default:
+		return lost.HostID, nil
+	}
+	// A group launches the successor of an instance before that one is terminated. The successor must wait for it,
+	// because as an additional node it would leave the predecessor's place empty for good.
+	if nodes := count(state, s, c.region, c.group.Name,
+		func(k meta.NodeKey) bool { return !reserved[k.Host] }); nodes >= c.group.Desired {
+		return none, fmt.Errorf("group %s already has %d of %d nodes, and EC2 has not confirmed that one in %s is "+
+			"terminated; if a member is lost for good, terminate its instance or use `ctl removenode`", c.group.Name,
+			nodes, c.group.Desired, c.Zone)
+	}
+	return none, nil
+}
+
+// count returns how many of a group's nodes match. That includes nodes that are admitted but have not started yet.
+func count(state *meta.State, s *meta.Security, region, group string, match func(meta.NodeKey) bool) (n int) {
+	for _, k := range s.Nodes {
+		if k.Instance.Region == region && k.Instance.Group == group && !slices.Contains(state.Departing, k.Host) &&
+			match(k) {
+			n++
+		}
+	}
+	return n
+}
+
+// abandoned returns the change that gives up on a terminated node that was to receive or give up data, or nil if
+// there is none. Waiting for it would block all other changes of the ring, including its own replacement. The result is
+// never an abort that would also remove a healthy joining node.
+func abandoned(s *meta.State, alive func(helenus.HostID) bool) meta.Change {
+	gone := func(id helenus.HostID) bool {
+		k := s.Security.Node(id)
+		return k != nil && k.Instance.Terminated && !alive(id)
+	}
+	joiners, lost := 0, 0 // of the movement
+	for _, n := range s.Nodes {
+		switch {
+		case n.State != ring.Joining:
+		case s.Movement == nil && gone(n.HostID):
+			return meta.Withdraw{Host: n.HostID}
+		case s.Movement != nil && s.Movement.Changes(n.HostID):
+			if joiners++; gone(n.HostID) {
+				lost++
+			}
+		}
+	}
+	if m := s.Movement; m != nil && m.Phase == meta.Copying && lost == joiners &&
+		(lost > 0 || slices.ContainsFunc(m.Waits, gone)) {
+		return meta.AbortMovement{Movement: s.Movement.Began}
+	}
+	if m := s.Movement; m != nil {
+		donors := slices.DeleteFunc(slices.Clone(m.Donors),
+			func(id helenus.HostID) bool { return !gone(id) || !m.NeedsDonor(id) })
+		if len(donors) > 0 {
+			return meta.ReleaseDonors{Movement: m.CopyEpoch(), Hosts: donors}
+		}
+	}
+	return nil
+}
+
+// exit is how a node goes when its group terminates its instance.
+type exit int
+
+const (
+	atOnce         exit = iota + 1 // it has no data
+	byDrain                        // the next instance replaces it
+	byDecommission                 // the group has shrunk
+)
+
+// retire decides what a node does when its group wants to terminate it. retiring is progress.Retiring. An error means
+// that the node must delay its termination.
+func retire(
+	s *meta.State, self, retiring helenus.HostID, region string, group cloud.Group, alive func(helenus.HostID) bool,
+) (exit, error) {
+	me := s.Node(self)
+	switch {
+	case me == nil || me.State == ring.Joining && (s.Movement == nil || s.Movement.Phase == meta.Copying):
+		return atOnce, nil
+	case retiring != self && s.Node(retiring) != nil:
+		return 0, fmt.Errorf("member %s has not left or been replaced yet", retiring)
+	case s.Movement != nil:
+		return 0, errors.New("data is being moved")
+	}
+	if err := othersUp(s, self, alive); err != nil {
+		return 0, err
+	}
+	// place never lets a group have more nodes than its desired size, so a surplus means that the size was lowered.
+	if count(s, s.Security, region, group.Name,
+		func(k meta.NodeKey) bool { return !k.Instance.Terminated }) <= group.Desired {
+		// A decommission hands the vote over, but a drain does not.
+		if err := majorityWithout(s, self, alive); err != nil {
+			return 0, err
+		}
+		return byDrain, nil
+	}
+	if _, err := meta.Apply(s, meta.BeginMovement{Leaving: []helenus.HostID{self}}); err != nil {
+		return 0, fmt.Errorf("the group's desired size was lowered, but this node cannot leave: %w", err)
+	}
+	return byDecommission, nil
+}
+
+const (
+	// eventLead is how long before a scheduled event the node drains.
+	eventLead = 2 * time.Minute
+	// eventPatience is how long a drained node waits for the event. EC2 names only its earliest start, and some events
+	// never stop the instance.
+	eventPatience = 15 * time.Minute
+)
+
+// drainSpacing is how long after one node has drained for an event the others may still consider it up.
+const drainSpacing = time.Minute
+
+// mayDrainForEvent returns an error if another node is down or has just begun to drain. An event may start hours after
+// its announced time, so draining for it must never cost a quorum. Acknowledged writes are safe without a drain.
+func mayDrainForEvent(
+	s *meta.State, self helenus.HostID, p *progress, alive func(helenus.HostID) bool, now time.Time,
+) error {
+	if p.Draining != self && now.Sub(p.DrainingSince).Abs() < drainSpacing {
+		return fmt.Errorf("member %s is draining", p.Draining)
+	}
+	return othersUp(s, self, alive)
+}
+
+// voterPatience is how long a notice waits for majorityWithout. It leaves half of a spot notice for the drain.
+const voterPatience = time.Minute
+
+// majorityWithout returns an error if the metadata needs this node's vote. Nothing can be replaced after such a node is
+// gone. In a cluster of three, each survivor is needed until the end of a replacement.
+func majorityWithout(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
+	others := slices.DeleteFunc(slices.Clone(s.Voters),
+		func(id helenus.HostID) bool { return id == self || !alive(id) })
+	switch {
+	case !s.IsVoter(self) || 2*len(others) > len(s.Voters):
+		return nil
+	case len(s.Voters) == 1:
+		return errors.New("this node is the only metadata voter")
+	}
+	return errors.New("the metadata voters have no majority without this node")
+}
+
+// othersUp returns an error if a member other than self is down.
+func othersUp(s *meta.State, self helenus.HostID, alive func(helenus.HostID) bool) error {
+	for _, n := range s.Nodes {
+		if n.HostID != self && !alive(n.HostID) {
+			return fmt.Errorf("member %s is down", n.HostID)
+		}
+	}
+	return nil
+}
+
+// drainReason returns why a node should be drained now, or "". started is when its process started.
+func drainReason(n cloud.Notices, started, now time.Time) string {
+	if n.Spot {
+		return "spot interruption"
+	}
+	for _, e := range n.Events {
+		if e.Code == "system-maintenance" { // work on the network or power supply, which may not affect the instance
+			continue
+		}
+		// An event stays listed for a while after it has rebooted the instance.
+		if since := now.Sub(e.NotBefore); started.Before(e.NotBefore) && since >= -eventLead && since < eventPatience {
+			return "scheduled event " + e.Code
+		}
+	}
+	return ""
+}

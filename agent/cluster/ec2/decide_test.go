@@ -1,0 +1,255 @@
+package ec2
+
+import (
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/cloud"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+)
+
+const region = "us-east-1"
+
+func host(n int) helenus.HostID { return helenus.HostID{byte(n)} }
+
+func address(n int) netip.Addr { return netip.AddrFrom4([4]byte{10, 0, 0, byte(n)}) }
+
+// world is a cluster of nodes 1 to 4 in zones a, a, b and c. Each zone has a group of the same name.
+type world struct {
+	*meta.State
+	down []int
+}
+
+func newWorld(t *testing.T) *world {
+	w := &world{State: meta.New(nil)}
+	security := &meta.Security{}
+	w.apply(t, meta.Found{ClusterID: meta.ClusterID{1}, ClusterName: "shop", Partitioner: "Murmur3Partitioner",
+		Security: security})
+	for i, zone := range []string{"a", "a", "b", "c"} {
+		w.apply(t, meta.Register{Node: node(i+1, zone)})
+		w.admit(i+1, zone, 0)
+	}
+	return w
+}
+
+func node(n int, zone string) meta.Node {
+	at := netip.AddrPortFrom(address(n), 7000)
+	return meta.Node{HostID: host(n), Broadcast: at, Listen: at, Native: at, Datacenter: region,
+		Rack: helenus.Rack(zone), Level: meta.CurrentLevel,
+		Tokens: []token.Token{token.Murmur3Partitioner{}.Token([]byte{byte(n)})}}
+}
+
+func (w *world) apply(t *testing.T, c meta.Change) {
+	t.Helper()
+	var err error
+	if w.State, err = meta.Apply(w.State, c); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (w *world) admit(n int, zone string, replaces int) {
+	w.Security.Nodes = append(w.Security.Nodes, meta.NodeKey{Host: host(n), Replaces: host(replaces),
+		Instance: meta.Instance{Region: region, Zone: zone, ID: fmt.Sprint("i-", n), Group: zone}})
+}
+
+func (w *world) terminate(nodes ...int) {
+	for _, n := range nodes {
+		w.Security.Node(host(n)).Instance.Terminated = true
+	}
+	w.down = append(w.down, nodes...)
+}
+
+func (w *world) alive(id helenus.HostID) bool { return !slices.Contains(w.down, int(id[0])) }
+
+// check compares a decision with want, which is the formatted result or a part of the error.
+func check(t *testing.T, name string, got any, err error, want string) {
+	t.Helper()
+	if err != nil && (len(want) < 8 || !strings.Contains(err.Error(), want)) || err == nil && fmt.Sprint(got) != want {
+		t.Errorf("%s: got %v, %v; want %q", name, got, err, want)
+	}
+}
+
+func TestVerify(t *testing.T) {
+	public := netip.MustParseAddr("192.0.2.1")
+	for _, c := range []struct {
+		name   string
+		from   netip.Addr
+		change func(*cloud.Machine, *cloud.Group)
+		want   string
+	}{
+		{"private address", address(1), func(*cloud.Machine, *cloud.Group) {}, "a"},
+		{"public address", public, func(*cloud.Machine, *cloud.Group) {}, "a"},
+		{"impostor", address(2), func(*cloud.Machine, *cloud.Group) {}, "not an address of instance"},
+		{"other account", address(1), func(m *cloud.Machine, _ *cloud.Group) { m.ID = "i-2" }, "does not list"},
+		{"stopped", address(1), func(m *cloud.Machine, _ *cloud.Group) { m.State = "stopped" }, "is stopped"},
+		{"other cluster", address(1), func(m *cloud.Machine, _ *cloud.Group) { m.Cluster = "x" }, "have the tag"},
+		{"other group", address(1), func(_ *cloud.Machine, g *cloud.Group) { g.Instances = nil }, "not in an Auto"},
+	} {
+		m := cloud.Machine{ID: "i-1", State: cloud.Running, Cluster: "shop", Private: address(1), Public: public}
+		g := cloud.Group{Name: "a", Instances: []string{"i-1"}}
+		c.change(&m, &g)
+		got, err := verify("shop", meta.Instance{Region: region, ID: "i-1"}, c.from, []cloud.Machine{m},
+			[]cloud.Group{g})
+		check(t, c.name, got.group.Name, err, c.want)
+	}
+}
+
+func TestPlace(t *testing.T) {
+	const full = "already has 2 of 2 nodes"
+	for _, c := range []struct {
+		name  string
+		setUp func(*world, *candidate)
+		want  string // the node to replace, or 0
+	}{
+		{"all up", func(*world, *candidate) {}, full},
+		{"scale out", func(_ *world, c *candidate) { c.group.Desired = 3 }, "0"},
+		{"only down", func(w *world, _ *candidate) { w.down = []int{2} }, full},
+		{"terminated", func(w *world, _ *candidate) { w.terminate(2) }, "2"},
+		{"terminated, and scale out", func(w *world, c *candidate) { w.terminate(2); c.group.Desired = 3 }, "2"},
+		{"terminated but up", func(w *world, _ *candidate) { w.terminate(2); w.down = nil }, "is still up"},
+		{"other zone", func(w *world, _ *candidate) { w.terminate(3) }, full},
+		{"other region", func(w *world, c *candidate) { w.terminate(2); c.region = "eu-west-1" }, "0"},
+		{"reused address", func(w *world, c *candidate) { w.terminate(1, 2); c.Private = address(2) }, "2"},
+		{"reserved", func(w *world, _ *candidate) { w.terminate(2); w.admit(5, "a", 2) }, full},
+		{"one at a time", func(w *world, _ *candidate) { w.terminate(2, 3); w.admit(5, "b", 3) }, "being replaced"},
+		{"replaced by an operator", func(w *world, _ *candidate) {
+			w.apply(t, meta.Join{Node: node(5, "b"), Replaces: host(3)})
+			w.terminate(2)
+		}, "being replaced"},
+		{"movement", func(w *world, _ *candidate) {
+			w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(4)}})
+			w.terminate(2)
+		}, "being moved"},
+		{"member", func(w *world, c *candidate) { w.terminate(2); c.ID = "i-1" }, "joined before"},
+		{"removed", func(w *world, c *candidate) { w.Security.Revoke(host(1), true); c.ID = "i-1" }, "joined before"},
+	} {
+		w := newWorld(t)
+		newcomer := candidate{cloud.Machine{ID: "i-9", Zone: "a", Private: address(9)}, region,
+			cloud.Group{Name: "a", Desired: 2}}
+		c.setUp(w, &newcomer)
+		got, err := place(w.State, w.Security, newcomer, w.alive)
+		check(t, c.name, got[0], err, c.want)
+	}
+}
+
+func TestRetire(t *testing.T) {
+	for _, c := range []struct {
+		name                    string
+		self, retiring, desired int
+		setUp                   func(*world)
+		want                    any
+	}{
+		{"same size", 1, 0, 2, func(*world) {}, byDrain},
+		{"only voter", 1, 0, 2, func(w *world) { w.Voters = w.Voters[:1] }, "only metadata voter"},
+		{"lowered", 1, 0, 1, func(*world) {}, byDecommission},
+		{"not a member", 9, 3, 1, func(*world) {}, atOnce},
+		{"joining", 5, 3, 1, func(w *world) { w.apply(t, meta.Join{Node: node(5, "a")}) }, atOnce},
+		{"own turn", 1, 1, 1, func(*world) {}, byDecommission},
+		{"turn of another", 1, 3, 1, func(*world) {}, "has not left"},
+		{"previous one is gone", 1, 9, 2, func(*world) {}, byDrain},
+		{"another is down", 1, 0, 2, func(w *world) { w.down = []int{4} }, "00 is down"},
+		{"successor never started", 1, 0, 2, func(w *world) { w.admit(5, "a", 0); w.terminate(5) }, byDrain},
+		{"movement", 1, 0, 1, func(w *world) {
+			w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(4)}})
+		}, "being moved"},
+	} {
+		w := newWorld(t)
+		w.Voters = []helenus.HostID{host(1), host(3), host(4)}
+		c.setUp(w)
+		got, err := retire(w.State, host(c.self), host(c.retiring), region, cloud.Group{Name: "a", Desired: c.desired},
+			w.alive)
+		check(t, c.name, got, err, fmt.Sprint(c.want))
+	}
+}
+
+func TestAbandoned(t *testing.T) {
+	for _, c := range []struct {
+		name       string
+		copying    bool
+		terminated []int
+		want       string
+	}{
+		{"waiting and up", false, []int{1}, "<nil>"},
+		{"waiting", false, []int{6}, "meta.Withdraw"},
+		{"copying", true, []int{5, 6}, "meta.AbortMovement"},
+		{"copying beside a healthy node", true, []int{6}, "<nil>"},
+	} {
+		w := newWorld(t)
+		for _, n := range []int{5, 6} {
+			w.apply(t, meta.Join{Node: node(n, "a")})
+			w.admit(n, "a", 0)
+		}
+		if c.copying {
+			w.apply(t, meta.BeginMovement{Joining: []helenus.HostID{host(5), host(6)}})
+			w.Movement.Phase = meta.Copying // without tables there is nothing to copy
+		}
+		w.terminate(c.terminated...)
+		if w.Node(host(6)).State != ring.Joining {
+			t.Fatal("node 6 is not joining")
+		}
+		check(t, c.name, fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, c.want)
+	}
+}
+
+// A decommission whose receiver is terminated is aborted, so that the receiver can be replaced.
+func TestAbandonedReceiver(t *testing.T) {
+	w := newWorld(t)
+	w.apply(t, meta.BeginMovement{Leaving: []helenus.HostID{host(1)}})
+	w.Movement.Phase, w.Movement.Waits = meta.Copying, []helenus.HostID{host(2)}
+	w.terminate(3)
+	check(t, "a bystander", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "<nil>")
+	w.terminate(2)
+	check(t, "the receiver", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "meta.AbortMovement")
+}
+
+// A movement does not wait for the data of a terminated node, which cannot be replaced until the movement has ended.
+func TestAbandonedDonor(t *testing.T) {
+	w := newWorld(t)
+	w.apply(t, meta.Decommission(host(1), false))
+	check(t, "a live donor", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "<nil>")
+	w.terminate(1)
+	check(t, "a terminated donor", fmt.Sprintf("%T", abandoned(w.State, w.alive)), nil, "meta.ReleaseDonors")
+}
+
+func TestDrainReason(t *testing.T) {
+	start := time.Unix(1e9, 0)
+	event := cloud.Notices{Events: []cloud.Event{{Code: "system-reboot", NotBefore: start}}}
+	for _, c := range []struct {
+		name         string
+		notices      cloud.Notices
+		started, now time.Duration // relative to the event
+		want         string
+	}{
+		{"lifecycle hook", cloud.Notices{Terminating: true}, -time.Hour, 0, ""},
+		{"spot", cloud.Notices{Spot: true}, -time.Hour, 0, "spot interruption"},
+		{"maintenance", cloud.Notices{Events: []cloud.Event{{Code: "system-maintenance", NotBefore: start}}},
+			-time.Hour, 0, ""},
+		{"far ahead", event, -time.Hour, -3 * time.Minute, ""},
+		{"soon", event, -time.Hour, -time.Minute, "scheduled event system-reboot"},
+		{"late", event, -time.Hour, 10 * time.Minute, "scheduled event system-reboot"},
+		{"never came", event, -time.Hour, 20 * time.Minute, ""},
+		{"after the reboot", event, 2 * time.Minute, 3 * time.Minute, ""},
+	} {
+		check(t, c.name, drainReason(c.notices, start.Add(c.started), start.Add(c.now)), nil, c.want)
+	}
+}
+
+func TestOneNodeDrainsForEvents(t *testing.T) {
+	w, now := newWorld(t), time.Unix(1e9, 0)
+	other := &progress{Draining: host(2), DrainingSince: now}
+	may := func(name string, p *progress, at time.Time, want string) {
+		check(t, name, "yes", mayDrainForEvent(w.State, host(1), p, w.alive, at), want)
+	}
+	may("first", &progress{}, now, "yes")
+	may("at the same time", other, now.Add(time.Second), "is draining")
+	may("after the other is back", other, now.Add(time.Hour), "yes")
+	w.down = []int{2}
+	may("while the other is down", other, now.Add(time.Hour), "02000000-0000-0000-0000-000000000000 is down")
+}

@@ -1,0 +1,208 @@
+package ec2
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/agent/job"
+	"helenus/cloud"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+)
+
+// watcher polls the metadata service, and drains the node before EC2 stops it.
+type watcher struct {
+	*Fleet
+	started  time.Time
+	reported []cloud.Event
+	due      time.Time // since when a drain has been due; zero if none is
+	drained  bool
+}
+
+func (w *watcher) step(ctx context.Context, _ *meta.State) error {
+	notices, err := w.opts.Cloud.Notices(ctx) // what could be read counts despite an error
+	if notices.Terminating {
+		w.terminating.Store(true)
+	}
+	for _, e := range notices.Events {
+		if !slices.Contains(w.reported, e) {
+			w.announce("EC2 has scheduled an event for this instance; the node drains shortly before it",
+				"event", e.Code, "not_before", e.NotBefore)
+		}
+	}
+	if err == nil || len(notices.Events) > 0 {
+		w.reported = notices.Events
+	}
+	reason := drainReason(notices, w.started, w.opts.Now())
+	if reason == "" && err == nil {
+		w.due = time.Time{}
+	} else if reason != "" && w.due.IsZero() {
+		w.due = time.Now()
+	}
+	switch {
+	case reason != "" && !w.drained:
+		if err := w.claimDrain(ctx, notices.Spot); err != nil {
+			return fmt.Errorf("not draining for the %s yet: %w", reason, err)
+		}
+		w.announce("draining because EC2 is about to stop this instance", "reason", reason)
+		if err := w.opts.Drain(ctx); err != nil {
+			return err
+		}
+		w.drained = true
+	case reason == "" && w.drained && err == nil:
+		// Only a restart ends the drained mode.
+		w.announce("exiting in order to be restarted, because EC2 has not stopped this instance")
+		w.opts.Exit()
+	}
+	return err
+}
+
+// claimDrain returns nil if this node may drain now. The compare-and-set lets only one of several nodes with
+// overlapping events go ahead. It also proves that another voter has the latest metadata, which matters if this node
+// has only just handed over to new voters.
+func (w *watcher) claimDrain(ctx context.Context, spot bool) error {
+	patient := time.Since(w.due) < voterPatience && len(w.opts.States.State().Nodes) > 1
+	if spot && !patient {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	return w.record.Update(ctx, func(_ *struct{}, p *progress) (err error) {
+		s := w.opts.States.State()
+		if !spot {
+			err = mayDrainForEvent(s, w.opts.Self, p, w.opts.Alive, w.opts.Now())
+		}
+		if err == nil && patient {
+			err = majorityWithout(s, w.opts.Self, w.opts.Alive)
+		}
+		p.Draining, p.DrainingSince = w.opts.Self, w.opts.Now()
+		return err
+	})
+}
+
+// heartbeatInterval is how often a node restarts the timeout of its lifecycle hook.
+const heartbeatInterval = time.Minute
+
+// retiree prepares the node for its termination by its Auto Scaling group, and delays the termination until then.
+type retiree struct {
+	*Fleet
+	heartbeat time.Time // of the last successful one
+	waitsFor  string    // the last reason that was logged
+	gone      exit      // how the node has made way for the termination; 0 until it has
+	done      bool      // AWS knows that
+}
+
+func (r *retiree) step(ctx context.Context, s *meta.State) error {
+	if !r.terminating.Load() || r.done || s.Security == nil {
+		return nil
+	}
+	self, err := r.opts.Cloud.Identity(ctx)
+	if err != nil {
+		return err
+	}
+	groups, err := r.opts.Cloud.Groups(ctx, self.Region, r.opts.Cluster)
+	if err != nil {
+		return err
+	}
+	group := groupOf(groups, self.ID)
+	if group.Name == "" {
+		return fmt.Errorf("instance %s is being terminated, but is in none of the cluster's groups", self.ID)
+	}
+	// The hook of a retained instance has ended, and the instance runs until an operator terminates it.
+	switch retained := slices.Contains(group.Retained, self.ID); {
+	case retained && r.gone == byDrain:
+		r.announce("exiting in order to be restarted, because the Auto Scaling group has retained this instance")
+		r.opts.Exit()
+		return nil
+	case retained && r.gone == 0:
+		return r.prepare(ctx, self.Region, group, true)
+	case retained:
+		r.done = true
+		return nil
+	case r.gone == 0:
+		beating, stop := context.WithCancel(ctx)
+		var wg sync.WaitGroup
+		r.delay(ctx, self, group)
+		wg.Go(func() {
+			for pause.For(beating, heartbeatInterval) {
+				r.delay(beating, self, group)
+			}
+		})
+		err = r.prepare(ctx, self.Region, group, false)
+		stop()
+		wg.Wait()
+		if r.gone == 0 {
+			return err
+		}
+	}
+	err = r.opts.Cloud.AllowTermination(ctx, self.Region, group.Name, self.ID)
+	r.done = err == nil
+	return err
+}
+
+// delay sends a heartbeat if one is due. A failure must not keep the node from preparing, since it then has less time.
+func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Group) {
+	if time.Since(r.heartbeat) < heartbeatInterval {
+		return
+	}
+	if err := r.opts.Cloud.DelayTermination(ctx, self.Region, group.Name, self.ID); err == nil {
+		r.heartbeat = time.Now()
+	} else if ctx.Err() == nil {
+		r.opts.Log.Warn("cannot delay the termination of this instance", "error", err)
+	}
+}
+
+// prepare drains or decommissions the node and sets r.gone, unless the node has to wait. A retained node does not
+// drain, because no termination would follow, and the cluster would stay one node short.
+func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group, retained bool) (err error) {
+	var how exit
+	var wait error
+	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
+	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
+		how, wait = retire(r.opts.States.State(), r.opts.Self, p.Retiring, region, group, r.opts.Alive)
+		if how == byDrain && retained {
+			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
+			if p.Retiring == r.opts.Self {
+				p.Retiring = helenus.HostID{} // it was restarted after its drain, so another node may go
+				return nil
+			}
+		}
+		if how == byDrain && p.Retiring != r.opts.Self { // otherwise this node may be drained already
+			if wait = r.opts.CanStop(ctx); wait != nil {
+				how = 0
+			}
+		}
+		if wait != nil || how == atOnce || p.Retiring == r.opts.Self {
+			return job.ErrUnchanged
+		}
+		p.Retiring = r.opts.Self
+		return nil
+	}); err != nil {
+		return err
+	}
+	switch how {
+	case atOnce:
+	case byDrain:
+		r.announce("draining because the Auto Scaling group replaces this instance", "group", group.Name)
+		err = r.opts.Drain(ctx)
+	case byDecommission:
+		r.announce("decommissioning because the Auto Scaling group has shrunk", "group", group.Name,
+			"desired", group.Desired)
+		err = r.opts.Decommission(ctx)
+	default:
+		if reason := wait.Error(); reason != r.waitsFor {
+			r.waitsFor = reason
+			r.announce("delaying the termination of this instance", "reason", reason)
+		}
+		return nil
+	}
+	if err == nil {
+		r.gone = how
+	}
+	return err
+}

@@ -1,0 +1,116 @@
+package ec2
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"helenus/internal/meta"
+)
+
+// tracker keeps the instances in the metadata current.
+type tracker struct {
+	*Fleet
+	recorded bool      // this process has seen the metadata name its instance
+	checked  time.Time // when this node last asked EC2 about the others
+}
+
+// recordSelf records this node's instance unless the metadata has it. That is the case for the founder, for a node that
+// joined with an ordinary token, and after its volume was moved to another instance. In the last case the termination
+// of the old instance would otherwise count against the node.
+func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
+	key := s.Security.Node(t.opts.Self)
+	if t.recorded || key == nil {
+		return nil
+	}
+	self, err := t.opts.Cloud.Identity(ctx)
+	if t.recorded = err == nil && self.ID == key.Instance.ID; err != nil || t.recorded {
+		return err
+	}
+	groups, err := t.opts.Cloud.Groups(ctx, self.Region, t.opts.Cluster)
+	if err != nil {
+		return err
+	}
+	return t.opts.Keeper.EditKeys(ctx, func(_ *meta.State, s *meta.Security) error {
+		if key := s.Node(t.opts.Self); key != nil {
+			key.Instance = meta.Instance{
+				Region: self.Region,
+				Zone:   self.Zone,
+				ID:     self.ID,
+				Group:  groupOf(groups, self.ID).Name,
+			}
+		}
+		return nil
+	})
+}
+
+// checkOthers records which instances are terminated, and cleans up after those that had not finished joining. It asks
+// EC2 only about nodes that are down, so it makes no requests in a healthy cluster.
+func (t *tracker) checkOthers(ctx context.Context, s *meta.State) error {
+	if s.Security == nil || time.Since(t.checked) < pollInterval {
+		return nil
+	}
+	t.checked = time.Now()
+	down := map[string][]string{} // by region
+	for _, k := range s.Security.Nodes {
+		if i := k.Instance; i.ID != "" && !i.Terminated && !t.opts.Alive(k.Host) {
+			down[i.Region] = append(down[i.Region], i.ID)
+		}
+	}
+	var errs []error
+	for _, region := range slices.Sorted(maps.Keys(down)) {
+		listed, err := t.opts.Cloud.Describe(ctx, region, down[region]...)
+		errs = append(errs, err)
+		for _, id := range down[region] {
+			if isTerminated(listed, id) {
+				errs = append(errs, t.markTerminated(ctx, id))
+			}
+		}
+	}
+	return errors.Join(append(errs, t.cleanUp(ctx, t.opts.States.State()))...)
+}
+
+func (t *tracker) markTerminated(ctx context.Context, id string) error {
+	err := t.opts.Keeper.EditKeys(ctx, func(_ *meta.State, s *meta.Security) error {
+		for i := range s.Nodes {
+			if instance := &s.Nodes[i].Instance; instance.ID == id {
+				instance.Terminated = true
+			}
+		}
+		return nil
+	})
+	if err == nil {
+		t.announce("EC2 has terminated the instance of a node", "instance", id)
+	}
+	return err
+}
+
+// cleanUp removes nodes that were terminated before they had joined, which frees their places for other instances. It
+// also keeps a movement from waiting for the data of a terminated node.
+func (t *tracker) cleanUp(ctx context.Context, s *meta.State) (err error) {
+	switch c := abandoned(s, t.opts.Alive).(type) {
+	case meta.AbortMovement:
+		t.opts.Log.Warn("aborting a movement that waits for a terminated instance")
+		err = t.opts.Abort(ctx) // which refuses if that could lose writes
+	case meta.Withdraw, meta.ReleaseDonors:
+		_, err = t.opts.Commit(ctx, c)
+	}
+	if err != nil {
+		return fmt.Errorf("give up on a terminated node: %w", err)
+	}
+	neverStarted := func(s *meta.State, k meta.NodeKey) bool { return k.Instance.Terminated && s.Node(k.Host) == nil }
+	if !slices.ContainsFunc(s.Security.Nodes, func(k meta.NodeKey) bool { return neverStarted(s, k) }) {
+		return nil
+	}
+	return t.opts.Keeper.EditKeys(ctx, func(state *meta.State, s *meta.Security) error {
+		for _, k := range slices.Clone(s.Nodes) {
+			if neverStarted(state, k) {
+				s.Revoke(k.Host, false)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,221 @@
+package gossip
+
+import (
+	"encoding/hex"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/internal/meta"
+)
+
+// Key identifies one value of a node's state. Unknown keys, from later releases, are stored and passed on.
+type Key uint8
+
+// The keys. Their numbers are on the wire and are never reused.
+const (
+	KeyStatus Key = iota + 1
+	KeyLoad
+	KeySchema
+	KeyDatacenter
+	KeyRack
+	KeyRelease
+	KeyRPCReady
+	KeyNative
+	KeyHostID
+	KeyEpoch
+	KeySeverity
+	KeyAddress
+	KeyTrouble
+	KeyDiskUsage
+)
+
+// String returns the name that nodetool gossipinfo prints.
+func (k Key) String() string {
+	names := [...]string{
+		KeyStatus:     "STATUS_WITH_PORT",
+		KeyLoad:       "LOAD",
+		KeySchema:     "SCHEMA",
+		KeyDatacenter: "DC",
+		KeyRack:       "RACK",
+		KeyRelease:    "RELEASE_VERSION",
+		KeyRPCReady:   "RPC_READY",
+		KeyNative:     "NATIVE_ADDRESS_AND_PORT",
+		KeyHostID:     "HOST_ID",
+		KeyEpoch:      "EPOCH",
+		KeySeverity:   "SEVERITY",
+		KeyAddress:    "INTERNAL_ADDRESS_AND_PORT",
+		KeyTrouble:    "TROUBLE",
+		KeyDiskUsage:  "DISK_USAGE",
+	}
+	if k == 0 || int(k) >= len(names) {
+		return fmt.Sprintf("KEY_%d", uint8(k))
+	}
+	return names[k]
+}
+
+// StatusShutdown is the status of a node that is shutting down gracefully.
+const StatusShutdown = "shutdown,true"
+
+// DiskUsage says how full a node's disk is, relative to the thresholds of the disk usage guardrail.
+type DiskUsage string
+
+// The texts are Cassandra's.
+const (
+	DiskUnmeasured DiskUsage = "NOT_AVAILABLE" // the guardrail has been disabled
+	DiskSpacious   DiskUsage = "SPACIOUS"
+	DiskStuffed    DiskUsage = "STUFFED" // writes get a warning
+	DiskFull       DiskUsage = "FULL"    // writes are refused
+)
+
+// LocalState is the state that a node announces about itself. Except for RPCReady, LoadBytes and Severity, a zero field
+// leaves the previous value unchanged.
+type LocalState struct {
+	Status     string // as in Cassandra: "NORMAL,<first token>"
+	LoadBytes  int64
+	Schema     [16]byte // the schema version
+	Datacenter helenus.Datacenter
+	Rack       helenus.Rack
+	Release    string
+	RPCReady   bool             // it serves CQL clients
+	Native     helenus.Endpoint // its CQL address
+	Severity   float64          // how busy its disks are
+	Trouble    string           // a problem with its disks, or NoTrouble
+	DiskUsage  DiskUsage
+}
+
+// texts returns the non-empty fields as gossip values, sorted by key.
+func (o *LocalState) texts() []value {
+	list := []value{{key: KeyStatus, text: o.Status},
+		{key: KeyLoad, text: strconv.FormatFloat(float64(o.LoadBytes), 'f', 1, 64)}}
+	if o.Schema != ([16]byte{}) {
+		list = append(list, value{key: KeySchema, text: helenus.HostID(o.Schema).String()})
+	}
+	list = append(list, value{key: KeyDatacenter, text: string(o.Datacenter)},
+		value{key: KeyRack, text: string(o.Rack)},
+		value{key: KeyRelease, text: o.Release}, value{key: KeyRPCReady, text: strconv.FormatBool(o.RPCReady)})
+	if o.Native.IsValid() {
+		list = append(list, value{key: KeyNative, text: o.Native.String()})
+	}
+	list = append(list, value{key: KeySeverity, text: strconv.FormatFloat(o.Severity, 'f', -1, 64)},
+		value{key: KeyTrouble, text: o.Trouble},
+		value{key: KeyDiskUsage, text: string(o.DiskUsage)})
+	return slices.DeleteFunc(list, func(v value) bool { return v.text == "" })
+}
+
+// Liveness is the failure detector's verdict on a node.
+type Liveness uint8
+
+// The verdicts.
+const (
+	Unknown Liveness = iota // no heartbeat has arrived since this node started
+	Up
+	Down
+)
+
+func (l Liveness) String() string { return [...]string{"unknown", "up", "down"}[l] }
+
+// Endpoint is an immutable snapshot of one node's gossip state.
+type Endpoint struct {
+	Target     wire.Target
+	Liveness   Liveness
+	Reason     string // why it is down
+	Generation int64  // its start time in seconds since 1970; zero if unknown
+	values     []value
+}
+
+// Alive reports whether the node is up.
+func (e *Endpoint) Alive() bool { return e.Liveness == Up }
+
+// Text returns the value of a key, or "" if the node has not announced it.
+func (e *Endpoint) Text(k Key) string { return textOf(e.values, k) }
+
+// RPCReady reports whether the node serves CQL clients.
+func (e *Endpoint) RPCReady() bool { return e.Text(KeyRPCReady) == "true" }
+
+// NoTrouble is the Trouble value that a node announces once it has recovered. An empty string would not do, because
+// empty fields of LocalState leave the previous value unchanged.
+const NoTrouble = "none"
+
+// Trouble returns what is wrong with its disks, or "".
+func (e *Endpoint) Trouble() string {
+	if text := e.Text(KeyTrouble); text != NoTrouble {
+		return text
+	}
+	return ""
+}
+
+// Native returns the node's CQL address, or the zero address if it has not announced one.
+func (e *Endpoint) Native() helenus.Endpoint {
+	a, _ := netip.ParseAddrPort(e.Text(KeyNative))
+	return a
+}
+
+// addressOf returns the announced internode address, or the zero address.
+func addressOf(values []value) helenus.Endpoint {
+	a, _ := netip.ParseAddrPort(textOf(values, KeyAddress))
+	return a
+}
+
+// LoadBytes returns the size of the node's data, and false if it has not announced it.
+func (e *Endpoint) LoadBytes() (int64, bool) {
+	f, err := strconv.ParseFloat(e.Text(KeyLoad), 64)
+	if err != nil || !(f >= 0 && f < 1<<62) {
+		return 0, false
+	}
+	return int64(f), true
+}
+
+// Schema returns the node's schema version, or zero.
+func (e *Endpoint) Schema() (version [16]byte) {
+	b, err := hex.DecodeString(strings.ReplaceAll(e.Text(KeySchema), "-", ""))
+	if err != nil || len(b) != len(version) {
+		return version
+	}
+	return [16]byte(b)
+}
+
+// Epoch returns the epoch of the node's metadata, or zero.
+func (e *Endpoint) Epoch() meta.Epoch { return epochOf(e.values) }
+
+func epochOf(values []value) meta.Epoch {
+	n, _ := strconv.ParseUint(textOf(values, KeyEpoch), 10, 64)
+	return meta.Epoch(n)
+}
+
+func textOf(values []value, k Key) string {
+	if i, ok := find(values, k); ok {
+		return values[i].text
+	}
+	return ""
+}
+
+func find(values []value, k Key) (int, bool) {
+	return slices.BinarySearchFunc(values, k, func(v value, k Key) int { return int(v.key) - int(k) })
+}
+
+// View is an immutable snapshot of the gossip state of all members.
+type View struct {
+	byID      map[helenus.HostID]*Endpoint
+	fullDisks map[helenus.HostID]bool
+}
+
+// FullDisks returns the nodes whose disk usage exceeds a threshold. The value is true for DiskFull and false for
+// DiskStuffed. The caller must not modify the map.
+func (v *View) FullDisks() map[helenus.HostID]bool { return v.fullDisks }
+
+// Alive reports whether a node is up. This node always is.
+func (v *View) Alive(id helenus.HostID) bool {
+	e := v.byID[id]
+	return e != nil && e.Liveness == Up
+}
+
+// Endpoint returns a node's state, or nil if it is not a member.
+func (v *View) Endpoint(id helenus.HostID) *Endpoint { return v.byID[id] }
+
+// Len returns the number of members, including this node.
+func (v *View) Len() int { return len(v.byID) }

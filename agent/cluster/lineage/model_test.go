@@ -1,0 +1,62 @@
+package lineage
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"helenus/internal/vfs"
+)
+
+// modelProcess is a process of host 1, with the truth beside it: every start and checkpoint that
+// its disk has gone through.
+type modelProcess struct {
+	*Lineage
+	disk   *vfs.Mem
+	events []int
+}
+
+// TestRandomHistories starts, copies and advances the directories of one host at random, and lets
+// its processes meet two peers. A handshake must succeed if and only if the process has gone through
+// everything that the peer has seen. So no healthy node is ever fenced, and no stale one accepted.
+func TestRandomHistories(t *testing.T) {
+	for seed := range uint64(2000) {
+		r, event := rand.New(rand.NewPCG(seed, 0)), 0
+		start := func(from *modelProcess) *modelProcess {
+			event++
+			disk := from.disk.Kill()
+			return &modelProcess{open(t, 1, disk), disk, append(slices.Clone(from.events), event)}
+		}
+		running := []*modelProcess{start(&modelProcess{disk: vfs.NewMem()})}
+		peers := []*Lineage{open(t, 2, vfs.NewMem()), open(t, 3, vfs.NewMem())}
+		seen := make([]int, len(peers)) // the last event that each peer has seen; 0: none
+		for step := 0; step < 25 && len(running) > 0; step++ {
+			i := r.IntN(len(running))
+			switch p := running[i]; r.IntN(6) {
+			case 0: // a restart
+				running[i] = start(p)
+			case 1: // a clone, or a snapshot that is restored later
+				running = append(running, start(p))
+			case 2:
+				event++
+				p.events = append(p.events, event)
+				if err := p.save(nextCheckpoint); err != nil {
+					t.Fatal(err)
+				}
+			default:
+				k := r.IntN(len(peers))
+				current := seen[k] == 0 || slices.Contains(p.events, seen[k])
+				if ok := handshake(p.Lineage, peers[k]); ok != current || (p.Err() == nil) != current ||
+					peers[k].Err() != nil {
+					t.Fatalf("seed %d: peer saw %d, process has %v: accepted %v, error %v", seed, seen[k], p.events, ok,
+						p.Err())
+				}
+				if current {
+					seen[k] = p.events[len(p.events)-1]
+				} else {
+					running = slices.Delete(running, i, i+1)
+				}
+			}
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package metalog
+
+import (
+	"context"
+
+	"helenus"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+)
+
+// Admin serves the admin operations on the metadata log.
+type Admin struct{ Log *Log }
+
+// Handlers returns the operations of this package.
+func (a *Admin) Handlers() operation.Handlers {
+	return operation.Handlers{operation.Metadata.By(a.metadataStatus), operation.RecoverMetadata.By(a.recoverMetadata)}
+}
+
+func (a *Admin) metadataStatus(context.Context, report.Empty) (report.Metadata, error) {
+	return a.reportMetadata(), nil
+}
+
+func (a *Admin) reportMetadata() report.Metadata {
+	st, state := a.Log.Status(), a.Log.State()
+	out := report.Metadata{Epoch: uint64(st.Epoch), Level: uint64(st.Level), Member: st.Member, Waiting: st.Waiting,
+		Problem: st.Problem, Term: st.Term, Applied: st.Applied, Voters: []report.Voter{}}
+	if state.Founded() {
+		out.ClusterID = helenus.HostID(state.ClusterID).String()
+	}
+	if st.Leader != (helenus.HostID{}) {
+		out.Leader = st.Leader.String()
+	}
+	live := 0
+	for _, v := range st.Voters {
+		one := report.Voter{
+			HostID:   v.HostID.String(),
+			Address:  v.Address.Addr().String(),
+			Port:     int(v.Address.Port()),
+			Liveness: report.Down,
+			Leader:   v.HostID == st.Leader,
+		}
+		if v.Alive || v.HostID == a.Log.Self() {
+			one.Liveness = report.Up
+			live++
+		}
+		if n := state.Node(v.HostID); n != nil {
+			one.Datacenter, one.Rack = string(n.Datacenter), string(n.Rack)
+		}
+		out.Voters = append(out.Voters, one)
+	}
+	out.Available = 2*live > len(st.Voters)
+	return out
+}
+
+func (a *Admin) recoverMetadata(ctx context.Context, _ report.Empty) (report.Metadata, error) {
+	if _, err := a.Log.Recover(ctx); err != nil {
+		return report.Metadata{}, report.Errorf(report.Conflict, "%s", err.Error())
+	}
+	return a.reportMetadata(), nil
+}

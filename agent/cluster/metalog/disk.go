@@ -1,0 +1,460 @@
+package metalog
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"io/fs"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus"
+	"helenus/internal/meta"
+	"helenus/internal/vfs"
+)
+
+// The files are described in docs/format/metadata.md.
+const (
+	identityName = "identity"
+	snapshotName = "snapshot"
+	logPrefix    = "log-"
+	logHeader    = "HELM\x00\x00\x00\x01" // magic and format version
+
+	hashSize        = sha256.Size
+	logHeaderSize   = len(logHeader)
+	frameHeaderSize = 17 // mark u8, length u32, number u64, crc u32
+	frameTailSize   = 5  // crc u32, mark u8
+	// A frame starts and ends with a non-zero byte. A sector that holds only the first or last bytes of a frame is
+	// therefore never all zeros, which is how isTorn recognizes a sector that was not written.
+	frameMark    = 0xE1
+	frameEndMark = 0x1E
+	sectorSize   = 512
+
+	// Limits on what is read: a frame holds one change, and a snapshot one State. Anything larger is corrupt.
+	frameSizeMax    = 64 << 20
+	snapshotSizeMax = 1 << 30
+	logSizeMax      = 1 << 30
+)
+
+var (
+	identityEnvelope = vfs.Envelope{Kind: "identity", Version: 1, MaxBytes: 1 << 10}
+	snapshotEnvelope = vfs.Envelope{Kind: "snapshot", Version: 1, MaxBytes: snapshotSizeMax}
+	promiseEnvelope  = vfs.Envelope{Kind: "promise", Version: 1, MaxBytes: 1 << 10}
+	reachedEnvelope  = vfs.Envelope{Kind: "epoch", Version: 1, MaxBytes: sectorSize}
+)
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+func crc(b []byte) uint32 { return crc32.Checksum(b, castagnoli) }
+
+// recoveryAdvice is appended to the error if corruption cannot be repaired from the second copy or from another member.
+const recoveryAdvice = ", and so is its second copy; restore the directories metadata and metadata_copy " +
+	"from a backup (all their files, not this one alone). Without a backup, " + importAdvice
+
+const importAdvice = "run `ctl drain` with the build that wrote it, because only flushed data can be imported. Then " +
+	"move the data and commit log directories away, start this node with empty ones, create the tables again, and " +
+	"load the old SSTables with `ctl import KEYSPACE TABLE DIRECTORY`"
+
+// refusePrerelease fails if the directory was written by a development build from before the first format version. Such
+// files would look corrupt, and the node would overwrite them, so this check runs before anything is written.
+func refusePrerelease(fsys vfs.FS, dir string) error {
+	for _, one := range []string{dir, dir + copySuffix} {
+		b, _ := vfs.ReadFile(fsys, vfs.Join(one, identityName), identityEnvelope.MaxBytes) // Open reports errors
+		if bytes.HasPrefix(b, []byte("HELI")) {
+			return fmt.Errorf("cluster: %s was written by a pre-release build, whose format is not supported: %s", dir,
+				importAdvice)
+		}
+	}
+	return nil
+}
+
+// errCorrupt marks errors about files that are corrupt in both copies.
+var errCorrupt = errors.New("corrupt")
+
+// errUndecodable means that a bug has produced a State that cannot be read back. compact then changes no file, because
+// the node can restart only from the log.
+var errUndecodable = errors.New("would be unreadable")
+
+// DiskBytes returns the approximate size of one copy of the snapshot and the log.
+func (l *Log) DiskBytes() int64 { return l.snapshotBytes.Load() + l.logBytes.Load() }
+
+func (l *Log) path(name string) string { return vfs.Join(l.cfg.Dir, name) }
+
+// HostID returns the host id of the node whose metadata is in dir, and generates it if the node is new. It lets the
+// node get a certificate before its first start. The node may be running.
+func HostID(fsys vfs.FS, dir string, random io.Reader) (helenus.HostID, error) {
+	if id := StoredHostID(fsys, dir); id != (helenus.HostID{}) {
+		return id, nil
+	}
+	l := &Log{fs: mirror{fsys, dir}, cfg: Config{Dir: dir, Rand: random}}
+	if err := l.fs.MkdirAll(dir); err != nil {
+		return l.self, fmt.Errorf("cluster: %w", err)
+	}
+	return l.identity()
+}
+
+// StoredHostID returns the host id in the metadata directory dir, or zero if there is no readable one. It writes
+// nothing.
+func StoredHostID(fsys vfs.FS, dir string) (id helenus.HostID) {
+	for _, one := range []string{dir, dir + copySuffix} {
+		if b, err := identityEnvelope.Read(fsys, vfs.Join(one, identityName)); err == nil && len(b) == len(id) {
+			return helenus.HostID(b)
+		}
+	}
+	return id
+}
+
+// IsUsed reports whether a node has ever started with its metadata in dir.
+func IsUsed(fsys vfs.FS, dir string) bool {
+	return slices.ContainsFunc([]string{dir, dir + copySuffix}, func(one string) bool {
+		names, _ := fsys.List(one) // a missing directory is unused
+		return slices.ContainsFunc(names, func(n string) bool {
+			return n == snapshotName || strings.HasPrefix(n, logPrefix)
+		})
+	})
+}
+
+// identity reads this node's host id, or generates it at the first start.
+func (l *Log) identity() (id helenus.HostID, err error) {
+	name := l.path(identityName)
+	b, err := identityEnvelope.Read(l.fs, name)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err == nil && len(b) == len(id):
+		return helenus.HostID(b), nil
+	case err != nil && !errors.Is(err, vfs.ErrCorrupt):
+		return id, fmt.Errorf("cluster: %w", err)
+	default:
+		if l.cfg.Owner == (helenus.HostID{}) {
+			return id, fmt.Errorf("cluster: %s is %w%s", name, errCorrupt, recoveryAdvice)
+		}
+		l.cfg.Log.Warn("both copies of the host id file are corrupt; restored it from the commit log directory",
+			"file", name, "host_id", l.cfg.Owner)
+		id = l.cfg.Owner
+		return id, l.saveIdentity(id)
+	}
+	if _, err := io.ReadFull(l.cfg.Rand, id[:]); err != nil {
+		return id, fmt.Errorf("cluster: generate host id: %w", err)
+	}
+	id[6], id[8] = id[6]&0x0f|0x40, id[8]&0x3f|0x80 // a random UUID
+	return id, l.saveIdentity(id)
+}
+
+func (l *Log) saveIdentity(id helenus.HostID) error {
+	if err := identityEnvelope.Write(l.fs, l.path(identityName), id[:]); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return nil
+}
+
+// recover replays the snapshot and the log, publishes the resulting State and opens the log for appending.
+func (l *Log) recover() error {
+	s, h, err := l.readSnapshot()
+	if err != nil {
+		return l.handleReplayError(s, h, err)
+	}
+	names, err := l.logNames()
+	if err != nil {
+		return err
+	}
+	if len(names) == 0 {
+		if err := l.checkReached(s); err != nil {
+			return l.handleReplayError(s, h, err)
+		}
+		l.publish(s, h)
+		return l.create(s.Epoch + 1)
+	}
+	name := names[0]
+	if err := l.checkNames(names, s); err != nil {
+		return l.handleReplayError(s, h, err)
+	}
+	s, h, rewrite, err := l.replay(name, s, h)
+	if err == nil {
+		err = l.checkReached(s)
+	}
+	if err != nil {
+		return l.handleReplayError(s, h, err)
+	}
+	l.publish(s, h)
+	if rewrite {
+		// The file ends with a torn write. vfs cannot truncate files, so write a snapshot and start a new log.
+		return l.compact(s, h.end().Hash)
+	}
+	if l.file, err = l.fs.OpenReadWrite(l.path(name)); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	// A crashed process may have left entries only in the page cache. Make them durable before relying on them.
+	if err := l.file.Sync(); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return nil
+}
+
+// readSnapshot reads the snapshot. It returns the empty State if there is no snapshot or if reading fails.
+func (l *Log) readSnapshot() (*meta.State, history, error) {
+	name, none := l.path(snapshotName), meta.New(l.cfg.Local)
+	b, err := snapshotEnvelope.Read(l.fs, name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return none, history{}, nil
+	}
+	if errors.Is(err, vfs.ErrCorrupt) || err == nil && len(b) < hashSize {
+		return none, history{}, fmt.Errorf("cluster: %s is %w: checksum or header mismatch", name, errCorrupt)
+	}
+	if err != nil {
+		return none, history{}, fmt.Errorf("cluster: %w", err)
+	}
+	s, err := l.cfg.decode(b[hashSize:], l.cfg.Local)
+	if errors.Is(err, meta.ErrLevel) {
+		return none, history{}, fmt.Errorf("cluster: %s: %w", name, err)
+	}
+	if err != nil {
+		return none, history{}, fmt.Errorf("cluster: %s is %w: %w", name, errCorrupt, err)
+	}
+	h := history{base: point{Epoch: s.Epoch}}
+	copy(h.base.Hash[:], b)
+	l.snapshotBytes.Store(int64(len(b)))
+	return s, h, nil
+}
+
+// logNames lists the log files. Normally there is at most one: the old one is removed before the next is created.
+func (l *Log) logNames() ([]string, error) {
+	names, err := l.fs.List(l.cfg.Dir)
+	if err != nil {
+		return nil, fmt.Errorf("cluster: %w", err)
+	}
+	return slices.DeleteFunc(names, func(n string) bool {
+		_, err := strconv.ParseUint(strings.TrimPrefix(n, logPrefix), 10, 64)
+		return !strings.HasPrefix(n, logPrefix) || err != nil || vfs.IsDir(l.fs, l.path(n))
+	}), nil
+}
+
+// checkNames detects a missing snapshot or an extra log file. s is the snapshot's State.
+func (l *Log) checkNames(names []string, s *meta.State) error {
+	if len(names) > 1 {
+		return fmt.Errorf("cluster: %s is %w: found %d log files (%s), expected one", l.cfg.Dir, errCorrupt, len(names),
+			strings.Join(names, ", "))
+	}
+	if first, _ := strconv.ParseUint(strings.TrimPrefix(names[0], logPrefix), 10, 64); first > uint64(s.Epoch)+1 {
+		return fmt.Errorf("cluster: %s is %w: no snapshot covers the changes before epoch %d", l.cfg.Dir, errCorrupt,
+			first)
+	}
+	return nil
+}
+
+func (l *Log) corrupt(name string, at int, format string, args ...any) error {
+	return fmt.Errorf("cluster: %s is %w at byte %d: %s", l.path(name), errCorrupt, at, fmt.Sprintf(format, args...))
+}
+
+// replay applies the entries of a log file to s, the snapshot's State. It skips entries that the snapshot already
+// covers, which remain if the node crashed between writing the snapshot and removing the old log. The result rewrite is
+// true if the file ends with a torn write, in which case the caller must start a new file.
+func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ history, rewrite bool, err error) {
+	b, err := vfs.ReadFile(l.fs, l.path(name), logSizeMax)
+	if err != nil {
+		return s, h, false, fmt.Errorf("cluster: %w", err)
+	}
+	l.logBytes.Store(int64(len(b)))
+	if !bytes.HasPrefix(b, []byte(logHeader)) { // the header is written atomically, so it cannot be torn
+		return s, h, false, l.corrupt(name, 0, "invalid header")
+	}
+	for at := logHeaderSize; at < len(b); {
+		f, size, problem := parseFrame(b[at:])
+		if problem != "" {
+			if isTorn(b, at, size) {
+				return s, h, true, nil
+			}
+			return s, h, false, l.corrupt(name, at, "%s", problem)
+		}
+		e, err := f.entry()
+		if err != nil {
+			return s, h, false, l.corrupt(name, at, "%v", err)
+		}
+		l.entries++
+		if e.Epoch > s.Epoch {
+			next, err := l.follow(s, h.end(), e)
+			if errors.Is(err, meta.ErrLevel) {
+				return s, h, false, fmt.Errorf("cluster: %s: %w", l.path(name), err)
+			}
+			if err != nil {
+				return s, h, false, l.corrupt(name, at, "%v", err)
+			}
+			s, h = next, h.with(e)
+		}
+		at += size
+	}
+	return s, h, false, nil
+}
+
+// follow checks that the entry e is the successor of the given position in the log's hash chain. It returns the State
+// that results from applying e to s.
+func (l *Log) follow(s *meta.State, at point, e entry) (*meta.State, error) {
+	// Stop if the cluster's feature level is higher than this build supports, because the entry may use features of
+	// that level.
+	if err := s.CheckLevel(l.cfg.Node.Level); err != nil {
+		return nil, err
+	}
+	if e.Hash != link(at.Hash, e.Epoch, e.Payload) {
+		return nil, fmt.Errorf("entry of epoch %d does not follow epoch %d", e.Epoch, at.Epoch)
+	}
+	next, err := l.cfg.apply(s, e.change())
+	if err != nil {
+		return nil, fmt.Errorf("cannot apply the change of epoch %d: %w", e.Epoch, err)
+	}
+	if next.Epoch != e.Epoch {
+		return nil, fmt.Errorf("the change of epoch %d leads from epoch %d to %d", e.Epoch, s.Epoch, next.Epoch)
+	}
+	return next, nil
+}
+
+func applyEncoded(s *meta.State, change []byte) (*meta.State, error) {
+	c, err := meta.DecodeChange(change)
+	if err != nil {
+		return nil, err
+	}
+	return meta.Apply(s, c)
+}
+
+// frame is one record of a log file: a number and a body, each with a checksum.
+type frame struct {
+	number uint64
+	body   []byte
+}
+
+func (f frame) entry() (entry, error) {
+	if len(f.body) < hashSize+proposalBytes {
+		return entry{}, errors.New("invalid entry length")
+	}
+	e := entry{Epoch: meta.Epoch(f.number), Payload: f.body[hashSize:]}
+	copy(e.Hash[:], f.body)
+	return e, nil
+}
+
+func appendFrame(dst []byte, number uint64, body ...[]byte) []byte {
+	size := 0
+	for _, b := range body {
+		size += len(b)
+	}
+	at := len(dst)
+	dst = binary.BigEndian.AppendUint32(append(dst, frameMark), uint32(size))
+	dst = binary.BigEndian.AppendUint64(dst, number)
+	dst = binary.BigEndian.AppendUint32(dst, crc(dst[at:]))
+	at = len(dst)
+	for _, b := range body {
+		dst = append(dst, b...)
+	}
+	return append(binary.BigEndian.AppendUint32(dst, crc(dst[at:])), frameEndMark)
+}
+
+// parseFrame reads the frame at the start of b. If there is a problem, size is the frame's declared size, or the size
+// of the header if that is unreadable.
+func parseFrame(b []byte) (f frame, size int, problem string) {
+	if len(b) < frameHeaderSize {
+		return f, frameHeaderSize, "truncated entry header"
+	}
+	if b[0] != frameMark || crc(b[:13]) != binary.BigEndian.Uint32(b[13:]) {
+		return f, frameHeaderSize, "entry header checksum mismatch"
+	}
+	length := binary.BigEndian.Uint32(b[1:])
+	if length > frameSizeMax {
+		return f, frameHeaderSize, "invalid entry length"
+	}
+	size = frameHeaderSize + int(length) + frameTailSize
+	if len(b) < size {
+		return f, size, "truncated entry"
+	}
+	f.body = b[frameHeaderSize : size-frameTailSize]
+	if crc(f.body) != binary.BigEndian.Uint32(b[size-frameTailSize:]) || b[size-1] != frameEndMark {
+		return f, size, "entry checksum mismatch"
+	}
+	f.number = binary.BigEndian.Uint64(b[5:])
+	return f, size, ""
+}
+
+// isTorn reports whether the invalid bytes b[at:at+size] can be an unacknowledged write that a power failure
+// interrupted. Such a write either ends the file early, or has a sector that was never written and reads as zeros. Any
+// other invalid bytes were once valid, so skipping them would lose acknowledged changes.
+func isTorn(b []byte, at, size int) bool {
+	if at+size > len(b) {
+		return true
+	}
+	for start := at; start < at+size; {
+		end := min((start/sectorSize+1)*sectorSize, at+size)
+		if len(bytes.Trim(b[start:end], "\x00")) == 0 {
+			return true
+		}
+		start = end
+	}
+	return false
+}
+
+// create starts a new log file for entries from epoch first on.
+func (l *Log) create(first meta.Epoch) error {
+	name := l.path(fmt.Sprintf("%s%020d", logPrefix, first))
+	err := vfs.WriteFile(l.fs, name, []byte(logHeader))
+	if err == nil {
+		l.file, err = l.fs.OpenReadWrite(name)
+	}
+	if err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	l.entries = 0
+	l.logBytes.Store(int64(logHeaderSize))
+	return nil
+}
+
+// append makes entries durable, with one write and one sync.
+func (l *Log) append(entries []entry) error {
+	var b []byte
+	for _, e := range entries {
+		b = appendFrame(b, uint64(e.Epoch), e.Hash[:], e.Payload)
+	}
+	_, err := l.file.Write(b)
+	if err == nil {
+		err = l.file.Sync()
+	}
+	if err != nil {
+		return fmt.Errorf("cluster: append epoch %d: %w", entries[0].Epoch, err)
+	}
+	l.entries += len(entries)
+	l.logBytes.Add(int64(len(b)))
+	return nil
+}
+
+// compact writes a snapshot of s, which covers all entries, and starts a new log file. The old file is removed durably
+// first, so two never exist at once.
+func (l *Log) compact(s *meta.State, chain [hashSize]byte) error {
+	if s.Founded() {
+		file := meta.EncodeState(chain[:], s)
+		if _, err := l.cfg.decode(file[hashSize:], l.cfg.Local); err != nil {
+			return fmt.Errorf("cluster: the snapshot of epoch %d %w: %w", s.Epoch, errUndecodable, err)
+		}
+		if err := snapshotEnvelope.Write(l.fs, l.path(snapshotName), file); err != nil {
+			return fmt.Errorf("cluster: %w", err)
+		}
+		l.snapshotBytes.Store(int64(len(file)))
+	}
+	if l.file != nil {
+		if err := l.file.Close(); err != nil {
+			return fmt.Errorf("cluster: %w", err)
+		}
+		l.file = nil
+	}
+	old, err := l.logNames()
+	if err != nil {
+		return err
+	}
+	for _, name := range old {
+		if err := l.fs.Remove(l.path(name)); err != nil {
+			return fmt.Errorf("cluster: %w", err)
+		}
+	}
+	if err := l.fs.SyncDir(l.cfg.Dir); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return l.create(s.Epoch + 1)
+}

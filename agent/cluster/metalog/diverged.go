@@ -1,0 +1,57 @@
+package metalog
+
+import (
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	"helenus/internal/meta"
+)
+
+// ErrDiverged means that the node has stopped because the metadata was recovered from a copy that lacks some of this
+// node's changes.
+var ErrDiverged = errors.New("this node's metadata has diverged from the cluster's")
+
+// checkHistory is called before this node adopts a State that may come from `ctl metadata recover` on another node. It
+// returns an error if that would undo changes that this node has applied, unless the operator has accepted the loss.
+// The error leaves no trace on disk, so if the operator stops the recovered nodes instead, this node can start as
+// before.
+func (l *Log) checkHistory(have, recovered *meta.State) error {
+	d := have.DivergenceFrom(recovered)
+	if d == nil {
+		return nil
+	}
+	code := hex.EncodeToString(d.Recovery.Group[:4])
+	if len(d.Conflicts) == 0 && l.cfg.AcceptDiverged == code {
+		l.cfg.Log.Warn("following the recovered metadata as accept_stale_data allows; run a full repair",
+			"epoch", have.Epoch, "recovered", recovered.Epoch, "dropped", strings.Join(d.Dropped, ", "))
+		return nil
+	}
+	var voters []string
+	for _, id := range recovered.Voters {
+		voters = append(voters, recovered.Node(id).Broadcast.Addr().String())
+	}
+	effect, follow := "", "empty this node's data, commit log and hints directories and replace it"
+	if len(d.Dropped) > 0 {
+		effect = " Following it would drop " + abridge(d.Dropped) + "."
+	}
+	if len(d.Conflicts) > 0 {
+		effect += " The two histories disagree about " + abridge(d.Conflicts) + "."
+	} else {
+		follow += ", or start it with accept_stale_data=" + code + " and run ctl repair --full"
+	}
+	return fmt.Errorf("cluster: %w: ctl metadata recover was run on a copy of epoch %d (its voters are now %s), "+
+		"and this node has changes of schema, ring, roles or table contents up to epoch %d.%s Nothing was "+
+		"changed here. To keep this node's history, stop all nodes that run with the recovered one, start this "+
+		"node again, and replace them. To keep the recovered history, %s",
+		ErrDiverged, d.Recovery.From, strings.Join(voters, ", "), have.ContentEpoch, effect, follow)
+}
+
+func abridge(names []string) string {
+	const namedMax = 10
+	if len(names) > namedMax {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:namedMax], ", "), len(names)-namedMax)
+	}
+	return strings.Join(names, ", ")
+}

@@ -1,0 +1,115 @@
+package metalog
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"sort"
+
+	"helenus/internal/meta"
+)
+
+// point is a position in the metadata log: an epoch and the hash chain up to it.
+type point struct {
+	Epoch meta.Epoch
+	Hash  [hashSize]byte
+}
+
+const pointSize = 8 + hashSize
+
+func (p point) appendTo(dst []byte) []byte {
+	return append(binary.BigEndian.AppendUint64(dst, uint64(p.Epoch)), p.Hash[:]...)
+}
+
+// readPoint is the inverse of appendTo. b has at least pointSize bytes.
+func readPoint(b []byte) point {
+	return point{meta.Epoch(binary.BigEndian.Uint64(b)), [hashSize]byte(b[8:])}
+}
+
+// entry is a committed change. Its payload is the proposal id followed by the encoded change.
+type entry struct {
+	Epoch   meta.Epoch
+	Hash    [hashSize]byte `cbor:"-"` // not sent; the receiver computes it
+	Payload []byte
+}
+
+const proposalBytes = 16
+
+func (e entry) proposal() (id proposalID) {
+	copy(id[:], e.Payload)
+	return id
+}
+
+func (e entry) change() []byte { return e.Payload[proposalBytes:] }
+
+func payload(id proposalID, change []byte) []byte { return append(id[:], change...) }
+
+// link returns the hash of an entry, given the hash of the previous one. The hashes form a chain, so two logs with the
+// same hash at an epoch have the same entries up to that epoch.
+func link(previous [hashSize]byte, epoch meta.Epoch, payload []byte) [hashSize]byte {
+	b := binary.BigEndian.AppendUint64(previous[:], uint64(epoch))
+	return sha256.Sum256(append(b, payload...))
+}
+
+// history is the tail of the log that is kept in memory. It is used to serve pulls from other nodes, and to recognize a
+// retried proposal that has already been committed. It has value semantics: extending a history does not affect earlier
+// copies of it.
+type history struct {
+	base    point
+	entries []entry // the entries after base, without gaps
+	size    int     // total bytes of their payloads
+}
+
+const (
+	historyEntriesMax = 1024
+	historyBytesMax   = 4 << 20
+)
+
+// end returns the position of the last entry.
+func (h history) end() point {
+	if len(h.entries) == 0 {
+		return h.base
+	}
+	e := h.entries[len(h.entries)-1]
+	return point{e.Epoch, e.Hash}
+}
+
+// with returns the history with one more entry. If it grows too large, the older half is dropped.
+func (h history) with(e entry) history {
+	h.entries = append(h.entries, e)
+	h.size += len(e.Payload)
+	if len(h.entries) <= historyEntriesMax && h.size <= historyBytesMax || len(h.entries) == 1 {
+		return h
+	}
+	cut := len(h.entries) / 2
+	last := h.entries[cut-1]
+	h.base, h.entries, h.size = point{last.Epoch, last.Hash}, slices.Clone(h.entries[cut:]), 0
+	for _, e := range h.entries {
+		h.size += len(e.Payload)
+	}
+	return h
+}
+
+// after returns the entries after an epoch, and the hash at that epoch. known is false if the history does not contain
+// the epoch.
+func (h history) after(epoch meta.Epoch) (entries []entry, hash [hashSize]byte, known bool) {
+	if epoch == h.base.Epoch {
+		return h.entries, h.base.Hash, true
+	}
+	i := sort.Search(len(h.entries), func(i int) bool { return h.entries[i].Epoch >= epoch })
+	if i == len(h.entries) || h.entries[i].Epoch != epoch {
+		return nil, hash, false
+	}
+	return h.entries[i+1:], h.entries[i].Hash, true
+}
+
+// find searches for a proposal in the entries after the epoch base. complete is false if the history does not reach
+// back that far. In that case, a proposal that is not found may still have been committed.
+func (h history) find(id proposalID, base meta.Epoch) (at meta.Epoch, found, complete bool) {
+	for i := len(h.entries) - 1; i >= 0 && h.entries[i].Epoch > base; i-- {
+		if h.entries[i].proposal() == id {
+			return h.entries[i].Epoch, true, true
+		}
+	}
+	return 0, false, base >= h.base.Epoch
+}

@@ -1,0 +1,104 @@
+package metalog
+
+import (
+	"encoding/binary"
+
+	"go.etcd.io/raft/v3"
+
+	"helenus"
+)
+
+// This file has the leader's handling of proposals. Only one proposal is in flight at a time, so each one is evaluated
+// against a State that is already committed.
+
+var errTooManyProposals = helenus.Errorf(helenus.CodeOverloaded,
+	"%d metadata changes are already pending: try again later",
+	submissionsMax)
+
+func (g *group) submit(prop *proposal, answer func(*outcome)) {
+	switch {
+	case g.node.BasicStatus().RaftState != raft.StateLeader:
+		answer(g.p.redirect())
+	case len(g.queue) >= submissionsMax:
+		answer(g.p.outcomeOf(errTooManyProposals))
+	default:
+		g.queue = append(g.queue, submission{prop: prop, answer: answer})
+	}
+}
+
+// pump processes the queued proposals in order, until one of them has to wait for raft.
+func (g *group) pump() {
+	if len(g.queue) == 0 {
+		return
+	}
+	if g.node.BasicStatus().RaftState != raft.StateLeader {
+		g.dropQueue()
+		return
+	}
+	for len(g.queue) > 0 && g.proposed == 0 && g.leads() {
+		head := &g.queue[0]
+		_, e, err := g.p.l.evaluate(head.prop)
+		if err == nil && e.Epoch != 0 {
+			if err := g.node.Propose(encodeRaftEntry(e)); err != nil {
+				g.dropQueue()
+				return
+			}
+			g.proposed = e.Epoch
+			return
+		}
+		// The proposal is invalid or has no effect, so it adds no entry. That verdict is correct only if this node's
+		// State is the latest, and there is no commit to prove it. Confirm with raft's ReadIndex that this node is
+		// still the leader before responding.
+		if !g.confirm(head) {
+			return
+		}
+		g.answerFirst(g.p.outcomeOf(err))
+	}
+}
+
+// confirm reports whether raft has confirmed that this node was still the leader after the proposal arrived, and this
+// node has applied everything that was committed by then. The first call for a proposal sends the ReadIndex request and
+// returns false.
+func (g *group) confirm(head *submission) bool {
+	if head.confirmed && g.read.asked == g.asked && g.read.index > 0 {
+		return g.applied >= g.read.index
+	}
+	if !head.confirmed {
+		head.confirmed = true
+		g.asked++
+		g.node.ReadIndex(readContext(g.asked))
+	}
+	return false
+}
+
+func readContext(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+
+func (g *group) answerFirst(out *outcome) {
+	head := g.queue[0]
+	g.queue = g.queue[1:]
+	out.Leader = g.p.l.self
+	head.answer(out)
+}
+
+// settleProposed responds to the proposal in flight once its entry has been applied.
+func (g *group) settleProposed() {
+	if g.proposed == 0 || len(g.queue) == 0 || g.p.l.State().Epoch < g.proposed {
+		return
+	}
+	g.proposed = 0
+	_, found, _ := g.p.l.published.Load().history.find(g.queue[0].prop.ID, g.queue[0].prop.Base)
+	if found {
+		g.answerFirst(g.p.outcomeOf(nil))
+	}
+	// Otherwise another leader has taken that epoch, and this node will soon step down.
+}
+
+// dropQueue redirects all queued proposals to the current leader. The one in flight may still be committed; its sender
+// retries with the same id, so it is not applied twice.
+func (g *group) dropQueue() {
+	queue := g.queue
+	g.queue, g.proposed = nil, 0
+	for _, s := range queue {
+		s.answer(g.p.redirect())
+	}
+}

@@ -1,0 +1,150 @@
+package metalog
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"helenus"
+	"helenus/internal/codec"
+	"helenus/internal/meta"
+)
+
+// The messages of this package are CBOR; see docs/format/metadata.md.
+
+const (
+	seedsMax       = 256
+	pieceBytes     = 256 << 10 // limit on the entries or snapshot data in one response
+	pieceBytesMax  = changeBytesMax + pieceBytes
+	changeBytesMax = 8 << 20
+)
+
+type proposalID [16]byte
+
+// nodeInfo is the request and response of discovery: what a node reports about itself and its cluster.
+type nodeInfo struct {
+	Host        helenus.HostID
+	Addr        helenus.Endpoint
+	ClusterName string
+	Partitioner string
+	Seeds       []helenus.Endpoint // sorted, without duplicates
+	Level       meta.Level
+	Cluster     meta.ClusterID // zero if the node is new
+	Epoch       meta.Epoch
+	Round       uint64         // grows with each round of discovery
+	Founding    bool           // asks for the receiver's promise
+	Promised    helenus.HostID // the founder that this node has promised to support
+}
+
+// proposal is a change sent to the leader. Retries have the same ID, and the leader searches the entries after Base for
+// it, so the change is applied at most once.
+type proposal struct {
+	ID     proposalID
+	Base   meta.Epoch
+	Change []byte
+}
+
+type verdict uint8
+
+const (
+	decided   verdict = iota + 1 // the State at Epoch includes the change
+	elsewhere                    // this node is not the leader; try Leader
+	refused                      // the change is invalid
+)
+
+// outcome is the response to a proposal.
+type outcome struct {
+	Verdict verdict
+	Epoch   meta.Epoch     // the responder's latest epoch
+	Leader  helenus.HostID // zero if unknown
+
+	// These fields describe the error if the proposal was refused. Coded is set if the error is a *helenus.Error.
+	Coded    bool
+	Code     helenus.ErrorCode
+	Message  string
+	Keyspace string
+	Table    string
+}
+
+// pullRequest asks for the entries after a position or, during a snapshot download, for the next piece.
+type pullRequest struct {
+	Have     point
+	Snapshot meta.Epoch // the snapshot being downloaded, or 0
+	Offset   uint64
+}
+
+type pullResponse struct {
+	Epoch   meta.Epoch // the responder's latest epoch
+	Entries []entry    // sent without their hashes; Last is the hash of the last entry
+	Last    [hashSize]byte
+
+	// If Total is not zero, the response carries a piece of a snapshot instead of entries.
+	Snapshot point
+	Total    uint64
+	Offset   uint64
+	Piece    []byte
+}
+
+// AppendTo implements wire.Message.
+func (m *nodeInfo) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *nodeInfo) Decode(b []byte) error {
+	if err := codec.Decode(b, m); err != nil {
+		return err
+	}
+	if len(m.Seeds) > seedsMax {
+		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(m.Seeds), seedsMax)
+	}
+	return nil
+}
+
+// AppendTo implements wire.Message.
+func (m *proposal) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *proposal) Decode(b []byte) error {
+	if err := codec.Decode(b, m); err != nil {
+		return err
+	}
+	if len(m.Change) > changeBytesMax {
+		return fmt.Errorf("cluster: proposal of %d bytes; the limit is %d", len(m.Change), changeBytesMax)
+	}
+	return nil
+}
+
+// AppendTo implements wire.Message.
+func (m *outcome) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *outcome) Decode(b []byte) error {
+	if err := codec.Decode(b, m); err != nil {
+		return err
+	}
+	if m.Verdict < decided || m.Verdict > refused {
+		return fmt.Errorf("cluster: unknown verdict %d", m.Verdict)
+	}
+	return nil
+}
+
+// AppendTo implements wire.Message.
+func (m *pullRequest) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *pullRequest) Decode(b []byte) error { return codec.Decode(b, m) }
+
+// AppendTo implements wire.Message.
+func (m *pullResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *pullResponse) Decode(b []byte) error {
+	if err := codec.Decode(b, m); err != nil {
+		return err
+	}
+	if slices.ContainsFunc(m.Entries, func(e entry) bool { return len(e.Payload) < proposalBytes }) {
+		return errTruncatedEntry
+	}
+	return nil
+}
+
+var errTruncatedEntry = errors.New("cluster: truncated log entry")

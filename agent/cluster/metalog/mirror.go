@@ -1,0 +1,197 @@
+package metalog
+
+import (
+	"bytes"
+	"errors"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"helenus/internal/meta"
+	"helenus/internal/vfs"
+)
+
+// A node's metadata directory holds its identity, the committed changes and its raft votes. It is small, and cannot be
+// rebuilt from the node's other files, so it is stored twice. Every write goes to the first copy and then to the
+// second. At startup, each file is repaired from its better copy. One bad sector therefore cannot make a voter forget a
+// vote.
+
+// copySuffix is appended to the directory's name for the second copy.
+const copySuffix = "_copy"
+
+// mirror is a file system that repeats every write below dir in the second copy.
+type mirror struct {
+	vfs.FS
+	dir string
+}
+
+func (m mirror) second(name string) string {
+	return m.dir + copySuffix + strings.TrimPrefix(filepath.Clean(name), filepath.Clean(m.dir))
+}
+
+// MkdirAll implements vfs.FS.
+func (m mirror) MkdirAll(dir string) error {
+	if err := m.FS.MkdirAll(dir); err != nil {
+		return err
+	}
+	return m.FS.MkdirAll(m.second(dir))
+}
+
+// Create implements vfs.FS.
+func (m mirror) Create(name string) (vfs.File, error) { return m.open(name, m.FS.Create) }
+
+// OpenReadWrite implements vfs.FS.
+func (m mirror) OpenReadWrite(name string) (vfs.File, error) { return m.open(name, m.FS.OpenReadWrite) }
+
+func (m mirror) open(name string, open func(string) (vfs.File, error)) (vfs.File, error) {
+	first, err := open(name)
+	if err != nil {
+		return nil, err
+	}
+	second, err := open(m.second(name))
+	if err != nil {
+		return nil, errors.Join(err, first.Close())
+	}
+	return &mirroredFile{first, second}, nil
+}
+
+// Rename implements vfs.FS.
+func (m mirror) Rename(from, to string) error {
+	if err := m.FS.Rename(from, to); err != nil {
+		return err
+	}
+	return m.FS.Rename(m.second(from), m.second(to))
+}
+
+// Remove implements vfs.FS.
+func (m mirror) Remove(name string) error {
+	if err := m.FS.Remove(name); err != nil {
+		return err
+	}
+	if err := m.FS.Remove(m.second(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// SyncDir implements vfs.FS.
+func (m mirror) SyncDir(dir string) error {
+	if err := m.FS.SyncDir(dir); err != nil {
+		return err
+	}
+	return m.FS.SyncDir(m.second(dir))
+}
+
+// mirroredFile is a file and its second copy. Reads use the first.
+type mirroredFile struct {
+	vfs.File
+	second vfs.File
+}
+
+// Write implements vfs.File.
+func (t *mirroredFile) Write(b []byte) (int, error) {
+	if n, err := t.File.Write(b); err != nil {
+		return n, err
+	}
+	return t.second.Write(b)
+}
+
+// Sync implements vfs.File.
+func (t *mirroredFile) Sync() error {
+	if err := t.File.Sync(); err != nil {
+		return err
+	}
+	return t.second.Sync()
+}
+
+// Close implements vfs.File.
+func (t *mirroredFile) Close() error { return errors.Join(t.File.Close(), t.second.Close()) }
+
+// reconcile makes the two copies of each file equal, keeping the one with the longer valid prefix. A file that is
+// corrupt in both is left for its reader to report.
+func (l *Log) reconcile(m mirror) error {
+	first, err := m.List(m.dir)
+	if err != nil {
+		return err
+	}
+	second, err := m.List(m.dir + copySuffix)
+	if err != nil {
+		return err
+	}
+	names := slices.DeleteFunc(append(first, second...), func(n string) bool {
+		return validBytes(n, nil) < 0 || vfs.IsDir(m.FS, l.path(n)) || vfs.IsDir(m.FS, m.second(l.path(n)))
+	})
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		path := vfs.Join(m.dir, name)
+		a, errA := readIfThere(m.FS, path)
+		b, errB := readIfThere(m.FS, m.second(path))
+		if errA != nil && errB != nil {
+			return errors.Join(errA, errB)
+		}
+		switch {
+		case errA == nil && errB == nil && a != nil && b != nil && bytes.Equal(a, b):
+		case a != nil && validBytes(name, a) >= validBytes(name, b):
+			if b != nil && !bytes.HasPrefix(a, b) || len(b) == 0 && b != nil {
+				l.cfg.Log.Warn("rewrote the missing or corrupt second copy of a metadata file", "file", m.second(path))
+			}
+			err = vfs.WriteFile(m.FS, m.second(path), a)
+		default:
+			l.cfg.Log.Warn("restored a corrupt metadata file from its second copy", "file", path)
+			err = vfs.WriteFile(m.FS, path, b)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// readIfThere returns a file's contents, or nil if it does not exist. An unreadable file yields an empty, non-nil slice
+// with the error.
+func readIfThere(fsys vfs.FS, name string) ([]byte, error) {
+	b, err := vfs.ReadFile(fsys, name, logSizeMax)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	return append([]byte{}, b...), err
+}
+
+// validBytes returns the length of the valid prefix of a file, or -1 if files of that name are not reconciled.
+func validBytes(name string, b []byte) int {
+	header := 0
+	envelope, sealed := map[string]vfs.Envelope{
+		identityName: identityEnvelope, snapshotName: snapshotEnvelope, promiseName: promiseEnvelope}[name]
+	switch {
+	case sealed:
+		if _, err := envelope.Unseal(b); errors.Is(err, vfs.ErrCorrupt) {
+			return 0
+		}
+		return len(b)
+	case strings.HasSuffix(name, ".tmp"):
+		return -1
+	case strings.HasPrefix(name, logPrefix):
+		if header = logHeaderSize; !bytes.HasPrefix(b, []byte(logHeader)) {
+			return 0
+		}
+	case strings.HasPrefix(name, raftPrefix):
+		if header = raftHeaderSize; len(b) < header {
+			return 0
+		}
+		if group := meta.GroupID(b[8:24]); raftName(group) != name || !bytes.HasPrefix(b, raftHeader(group)) {
+			return 0
+		}
+	default:
+		return -1
+	}
+	at := header
+	for at < len(b) {
+		_, size, problem := parseFrame(b[at:])
+		if problem != "" {
+			break
+		}
+		at += size
+	}
+	return at
+}

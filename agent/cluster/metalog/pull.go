@@ -1,0 +1,305 @@
+package metalog
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+)
+
+// puller keeps this node up to date with the committed log. It has one request in flight at most: to a node that
+// reported a newer epoch, or periodically to a random member.
+type puller struct {
+	busy     bool
+	polled   time.Time
+	best     meta.Epoch // the highest epoch that another node has reported
+	from     wire.Target
+	download *download
+	problem  string // why the last response could not be used
+}
+
+// download is a snapshot that is being received in pieces.
+type download struct {
+	at    point
+	total uint64
+	b     []byte
+}
+
+// NotifyEpoch tells the Log about another node's epoch, and starts a pull if that is newer. It does not block.
+func (l *Log) NotifyEpoch(from wire.Target, e meta.Epoch) {
+	if e > l.State().Epoch {
+		l.loop.post(func() { l.loop.pull.noteEpoch(&l.loop, from, e) })
+	}
+}
+
+// noteEpoch records that another node has epoch e, and pulls from that node if e is newer and no pull is in progress.
+func (u *puller) noteEpoch(p *loop, from wire.Target, e meta.Epoch) {
+	s := p.l.State()
+	if e <= s.Epoch || from.ID == p.l.self || s.Node(p.l.self) == nil {
+		return // a new node stores nothing until it is a member
+	}
+	if e >= u.best {
+		u.best, u.from = e, from
+	}
+	if !u.busy {
+		u.ask(p, from)
+	}
+}
+
+// tick pulls from a random member if the node with the newest epoch did not respond. It also pulls once every
+// PollInterval, so that metadata spreads even without gossip.
+func (u *puller) tick(p *loop) {
+	s := p.l.State()
+	if u.busy || s.Node(p.l.self) == nil || u.best <= s.Epoch && time.Since(u.polled) < p.l.cfg.PollInterval {
+		return
+	}
+	u.polled = time.Now()
+	if to, ok := p.randomMember(s); ok {
+		u.ask(p, to)
+	}
+}
+
+// randomMember returns another member, a live one if possible.
+func (p *loop) randomMember(s *meta.State) (wire.Target, bool) {
+	var b [8]byte
+	if len(s.Nodes) < 2 || p.l.random(b[:]) != nil {
+		return wire.Target{}, false
+	}
+	start := int(binary.BigEndian.Uint64(b[:]) % uint64(len(s.Nodes)))
+	var other *meta.Node
+	for i := range s.Nodes {
+		n := s.Nodes[(start+i)%len(s.Nodes)]
+		if n.HostID == p.l.self {
+			continue
+		}
+		if p.alive(n.HostID) {
+			return wire.Target{ID: n.HostID, Addr: n.Broadcast}, true
+		}
+		if other == nil {
+			other = n
+		}
+	}
+	return wire.Target{ID: other.HostID, Addr: other.Broadcast}, true
+}
+
+func (u *puller) ask(p *loop, to wire.Target) {
+	u.busy = true
+	req := pullRequest{Have: p.l.published.Load().history.end()}
+	u.download.next(&req)
+	ask(p.l, to, verbPull, &req, func(a response[pullResponse]) {
+		p.post(func() {
+			u.busy = false
+			u.answered(p, to, &req, a)
+		})
+	})
+}
+
+func (d *download) next(req *pullRequest) {
+	if d != nil {
+		req.Snapshot, req.Offset = d.at.Epoch, uint64(len(d.b))
+	}
+}
+
+func (u *puller) answered(p *loop, to wire.Target, req *pullRequest, a response[pullResponse]) {
+	err := a.err
+	before := p.l.State().Epoch
+	if err == nil && p.diverged == nil {
+		err = u.use(p, req, &a.value)
+	}
+	if err != nil {
+		u.download = nil
+		if kind := wire.KindOf(err); kind == wire.Unreachable || kind == wire.Timeout {
+			return // the next tick tries another node
+		}
+		u.best = 0
+		if u.problem != err.Error() {
+			u.problem = err.Error()
+			p.l.cfg.Log.Warn("cannot apply metadata from peer", "node", to.String(), "error", err)
+		}
+		return
+	}
+	u.problem = ""
+	if a.value.Epoch > p.l.State().Epoch && (u.download != nil || p.l.State().Epoch > before) {
+		u.ask(p, to)
+	}
+}
+
+// use applies a response. If it fails, nothing has changed.
+func (u *puller) use(p *loop, req *pullRequest, a *pullResponse) error {
+	l := p.l
+	entries, whole, err := l.read(req, a, &u.download)
+	if err != nil || len(entries) == 0 && whole == nil {
+		return err
+	}
+	l.writeMu.Lock()
+	defer l.unlockWrites()
+	pub := l.published.Load()
+	if whole == nil {
+		return l.extend(entries)
+	}
+	if whole.Epoch <= pub.state.Epoch {
+		return nil
+	}
+	if err := l.checkSnapshot(pub.state, whole); err != nil {
+		return err
+	}
+	if p.diverged = l.checkHistory(pub.state, whole); p.diverged != nil {
+		return p.diverged
+	}
+	if whole.Epoch.Incarnation() > pub.state.Epoch.Incarnation() {
+		l.cfg.Log.Warn("following metadata that was recovered on another node",
+			"epoch", pub.state.Epoch, "recovered", whole.Epoch)
+	}
+	return l.adopt(whole, history{base: a.Snapshot})
+}
+
+// checkSnapshot returns an error if a pulled State cannot be a successor of this node's.
+func (l *Log) checkSnapshot(have, whole *meta.State) error {
+	if have.ClusterID != whole.ClusterID {
+		return fmt.Errorf("cluster: the snapshot belongs to cluster %s", helenus.HostID(whole.ClusterID))
+	}
+	me, then := have.Node(l.self), whole.Node(l.self)
+	if me != nil && then != nil && (then.Datacenter != me.Datacenter || then.Rack != me.Rack) {
+		return errors.New("cluster: the snapshot does not match this node's registration")
+	}
+	return nil
+}
+
+// read validates a pull response, which carries either log entries or a piece of a snapshot. It returns the entries,
+// with their hashes computed from the requested position. For the last piece of a snapshot it returns the State
+// instead. It returns neither if more pieces follow or there is nothing new.
+func (l *Log) read(req *pullRequest, a *pullResponse, coming **download) ([]entry, *meta.State, error) {
+	if a.Total == 0 {
+		*coming = nil
+		hash := req.Have.Hash
+		for i := range a.Entries {
+			e := &a.Entries[i]
+			e.Hash = link(hash, e.Epoch, e.Payload)
+			hash = e.Hash
+		}
+		if len(a.Entries) > 0 && hash != a.Last {
+			return nil, nil, fmt.Errorf("cluster: hash mismatch in the entries after epoch %d", req.Have.Epoch)
+		}
+		return a.Entries, nil, nil
+	}
+	d := *coming
+	if d == nil || d.at != a.Snapshot {
+		d = &download{at: a.Snapshot, total: a.Total}
+		*coming = d
+	}
+	if a.Offset != uint64(len(d.b)) || a.Total != d.total || a.Total > snapshotSizeMax || len(a.Piece) == 0 ||
+		uint64(len(d.b)+len(a.Piece)) > d.total {
+		*coming = nil
+		return nil, nil, fmt.Errorf("cluster: snapshot of %d bytes has an unexpected chunk at offset %d", a.Total,
+			a.Offset)
+	}
+	if d.b = append(d.b, a.Piece...); uint64(len(d.b)) < d.total {
+		return nil, nil, nil
+	}
+	*coming = nil
+	whole, err := l.cfg.decode(d.b, l.cfg.Local)
+	if err != nil {
+		return nil, nil, fmt.Errorf("cluster: %w", err)
+	}
+	if whole.Epoch != d.at.Epoch {
+		return nil, nil, fmt.Errorf("cluster: snapshot has epoch %d, expected %d", whole.Epoch, d.at.Epoch)
+	}
+	return nil, whole, nil
+}
+
+// server caches the encoded snapshot that other nodes are downloading.
+type server struct {
+	at point // the snapshot's position
+	b  []byte
+}
+
+// answerPull responds with entries, or with a snapshot if the history does not reach back far enough. It runs on the
+// loop.
+func (p *loop) answerPull(req *pullRequest) (*pullResponse, error) {
+	pub := p.l.published.Load()
+	out := &pullResponse{Epoch: pub.state.Epoch}
+	if req.Snapshot != 0 && req.Snapshot == p.serve.at.Epoch && req.Offset < uint64(len(p.serve.b)) {
+		p.serve.piece(out, req.Offset)
+		return out, nil
+	}
+	if req.Have.Epoch > pub.state.Epoch {
+		return out, nil
+	}
+	entries, hash, known := pub.history.after(req.Have.Epoch)
+	recovered := pub.state.Epoch.Incarnation() > req.Have.Epoch.Incarnation()
+	switch {
+	case known && hash == req.Have.Hash:
+		size := 0
+		for _, e := range entries {
+			if size += len(e.Payload); size > pieceBytes && len(out.Entries) > 0 {
+				break
+			}
+			out.Entries, out.Last = append(out.Entries, e), e.Hash
+		}
+		return out, nil
+	case known || !recovered && req.Have.Epoch > pub.history.base.Epoch:
+		return nil, helenus.Invalid("the two nodes' metadata differs at epoch %d: one was recovered or belongs to "+
+			"another cluster; remove the metadata of the wrong one so that it joins again", req.Have.Epoch)
+	}
+	// The requester is too far behind for the history, and needs a snapshot. Reuse the cached one if it is newer than
+	// what the requester has, and if the history still has the entries that follow it.
+	if _, _, known := pub.history.after(p.serve.at.Epoch); !known || p.serve.at.Epoch <= req.Have.Epoch {
+		p.serve = server{pub.history.end(), meta.EncodeState(nil, pub.state)}
+	}
+	p.serve.piece(out, 0)
+	return out, nil
+}
+
+func (s *server) piece(out *pullResponse, offset uint64) {
+	out.Snapshot, out.Total, out.Offset = s.at, uint64(len(s.b)), offset
+	out.Piece = s.b[offset:min(offset+pieceBytes, uint64(len(s.b)))]
+}
+
+// fetch downloads another node's metadata into memory without storing it. The argument least is the lowest acceptable
+// epoch. Nodes use fetch when they join or restore their metadata.
+func (l *Log) fetch(
+	ctx context.Context, to wire.Target, s *meta.State, h history, least meta.Epoch,
+) (*meta.State, history, error) {
+	if s == nil {
+		s = meta.New(l.cfg.Local)
+	}
+	var coming *download
+	for ctx.Err() == nil {
+		req := pullRequest{Have: h.end()}
+		coming.next(&req)
+		a := await(ctx, begin[pullResponse](l, to, verbPull, &req))
+		if a.err != nil {
+			return s, h, a.err
+		}
+		entries, whole, err := l.read(&req, &a.value, &coming)
+		if err != nil {
+			return s, h, err
+		}
+		if whole != nil {
+			s, h = whole, history{base: a.value.Snapshot}
+		}
+		for _, e := range entries {
+			if s, err = l.follow(s, h.end(), e); err != nil {
+				return nil, history{}, err
+			}
+			h = h.with(e)
+		}
+		switch {
+		case coming != nil || s.Epoch < a.value.Epoch:
+		case s.Epoch >= least && s.Founded():
+			l.cfg.OnState(s)
+			return s, h, nil
+		case s.Epoch >= least:
+			return s, h, errors.New("this node has no metadata yet")
+		default:
+			pause.For(ctx, tickInterval/3)
+		}
+	}
+	return s, h, ctx.Err()
+}

@@ -1,0 +1,67 @@
+package metalog
+
+import (
+	"errors"
+	"fmt"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"helenus/internal/codec"
+	"helenus/internal/meta"
+)
+
+// raftMessage carries one of raft's messages between two voters of a group.
+type raftMessage struct {
+	Group meta.GroupID
+	Epoch meta.Epoch // the sender's epoch; a receiver that is behind starts a pull
+	Body  *raftpb.Message
+}
+
+// raftResponse is the response to a raftMessage.
+type raftResponse struct {
+	Taken bool // false if the receiver is not in that group, or is not ready for it
+	Epoch meta.Epoch
+}
+
+// raftTypes are the messages that voters may send each other.
+const raftTypes = 1<<raftpb.MsgApp | 1<<raftpb.MsgAppResp | 1<<raftpb.MsgVote | 1<<raftpb.MsgVoteResp | 1<<raftpb.MsgSnap |
+	1<<raftpb.MsgHeartbeat | 1<<raftpb.MsgHeartbeatResp | 1<<raftpb.MsgTimeoutNow | 1<<raftpb.MsgPreVote | 1<<raftpb.MsgPreVoteResp
+
+// AppendTo implements wire.Message.
+func (m *raftMessage) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *raftMessage) Decode(data []byte) error {
+	if err := codec.Decode(data, m); err != nil {
+		return err
+	}
+	switch b, kind := m.Body, m.Body.GetType(); {
+	case kind < 0 || kind >= 32 || 1<<kind&raftTypes == 0 || len(b.Responses) > 0:
+		return fmt.Errorf("cluster: unexpected raft message of type %d", kind)
+	case (kind == raftpb.MsgSnap) != (b.Snapshot != nil):
+		return fmt.Errorf("cluster: raft message %s has a missing or unexpected snapshot", kind)
+	case len(b.Entries) > 0 && (kind != raftpb.MsgApp || b.Entries[0].GetIndex() != b.GetIndex()+1):
+		return fmt.Errorf("cluster: raft message %s has unexpected entries", kind)
+	}
+	return validateRaft(m.Body.Snapshot, m.Body.Entries)
+}
+
+// validateRaft checks that a decoded snapshot and decoded entries meet raft's assumptions. snapshot may be nil.
+func validateRaft(snapshot *raftpb.Snapshot, entries []*raftpb.Entry) error {
+	if snapshot != nil && (snapshot.Metadata == nil || len(snapshot.Data) != pointSize) {
+		return errors.New("cluster: malformed raft snapshot")
+	}
+	for i, e := range entries {
+		if e == nil || e.GetType() != raftpb.EntryNormal ||
+			i > 0 && (e.GetIndex() != entries[i-1].GetIndex()+1 || e.GetTerm() < entries[i-1].GetTerm()) {
+			return errors.New("cluster: raft entries are malformed or out of order")
+		}
+	}
+	return nil
+}
+
+// AppendTo implements wire.Message.
+func (m *raftResponse) AppendTo(dst []byte) []byte { return codec.Append(dst, m) }
+
+// Decode implements wire.Message.
+func (m *raftResponse) Decode(b []byte) error { return codec.Decode(b, m) }

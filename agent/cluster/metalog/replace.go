@@ -1,0 +1,130 @@
+package metalog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/internal/meta"
+)
+
+// Replacement identifies the dead member that a new node replaces, by host id or by broadcast address.
+type Replacement struct {
+	Host    helenus.HostID
+	Address helenus.Endpoint // port 0 matches any port
+	Problem error            // set if the setting could not be parsed or resolved
+}
+
+func (r Replacement) given() bool { return r != Replacement{} }
+
+// String returns the member as the operator specified it.
+func (r Replacement) String() string {
+	switch {
+	case !r.Address.IsValid():
+		return r.Host.String()
+	case r.Address.Port() == 0:
+		return r.Address.Addr().String()
+	}
+	return r.Address.String()
+}
+
+func (r Replacement) is(n *meta.Node) bool {
+	if !r.Address.IsValid() {
+		return n.HostID == r.Host
+	}
+	return n.Broadcast.Addr() == r.Address.Addr() && (r.Address.Port() == 0 || n.Broadcast.Port() == r.Address.Port())
+}
+
+// find returns the member to replace. If there is none, the error lists all members.
+func (r Replacement) find(s *meta.State) (*meta.Node, error) {
+	if r.Problem != nil {
+		return nil, fmt.Errorf("cluster: replace_address_first_boot: %w", r.Problem)
+	}
+	var found []*meta.Node
+	var all []string
+	for _, n := range s.Nodes {
+		if n.Replaces != (helenus.HostID{}) {
+			continue // this node is itself a replacement, possibly at the same address
+		}
+		all = append(all, fmt.Sprintf("%s (%s)", n.Broadcast, n.HostID))
+		if r.is(n) {
+			found = append(found, n)
+		}
+	}
+	switch len(found) {
+	case 0:
+		return nil, fmt.Errorf("cluster: cannot replace %s, which is not a member of %s; members are %s", r,
+			s.ClusterName, strings.Join(all, ", "))
+	case 1:
+		return found[0], nil
+	}
+	return nil, fmt.Errorf("cluster: several members are at %s: specify the dead one with its port or by host id", r)
+}
+
+// replacing returns the change that makes this node the dead member's replacement, or a permanent error.
+func (l *Log) replacing(ctx context.Context, s *meta.State) (meta.Change, error) {
+	dead, err := l.cfg.Replaces.find(s)
+	if err != nil {
+		return nil, err
+	}
+	want := l.cfg.NumTokens
+	if len(l.cfg.InitialTokens) > 0 {
+		want = len(l.cfg.InitialTokens)
+	}
+	if len(dead.Tokens) != want {
+		return nil, fmt.Errorf("cluster: %s has %d tokens, but this node, its replacement, would have %d: set "+
+			"num_tokens to %[2]d", l.cfg.Replaces, len(dead.Tokens), want)
+	}
+	if l.answersAt(ctx, dead) {
+		return nil, fmt.Errorf("cluster: cannot replace a live node: %s responds at %s; stop it permanently, or "+
+			"decommission it (ctl decommission)", dead.HostID, dead.Broadcast)
+	}
+	node := l.cfg.Node
+	node.Tokens = dead.Tokens
+	change := meta.Join{Node: node, Replaces: dead.HostID}
+	if _, err := meta.Apply(s, change); err != nil {
+		return nil, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
+	}
+	l.cfg.Log.Info("replacing a dead node", "replaces", dead.HostID, "address", dead.Broadcast)
+	return change, nil
+}
+
+// answersAt reports whether a member responds at its registered address.
+func (l *Log) answersAt(ctx context.Context, n *meta.Node) bool {
+	return len(l.silent(ctx, []*meta.Node{n})) == 0
+}
+
+// Unresponsive contacts the given members concurrently, and returns those that do not respond at their registered
+// address within about two seconds. It fails if it cannot tell, because Run has not started or ctx is done.
+func (l *Log) Unresponsive(ctx context.Context, nodes []*meta.Node) ([]helenus.HostID, error) {
+	if l.loop.transport.Load() == nil {
+		return nil, errors.New("cluster: cannot contact other nodes while this node is starting; try again")
+	}
+	hosts := l.silent(ctx, nodes)
+	return hosts, ctx.Err()
+}
+
+// silent probes with META_MEET, which a node serves even if it does not know the sender. A refusal counts as a
+// response, because it also proves that the node is running.
+func (l *Log) silent(ctx context.Context, nodes []*meta.Node) (hosts []helenus.HostID) {
+	responses := make([]<-chan response[nodeInfo], len(nodes))
+	for i, n := range nodes {
+		if n.Broadcast != l.cfg.Node.Broadcast && n.Broadcast != l.cfg.Node.Listen { // else this node has the address
+			responses[i] = begin[nodeInfo](l, wire.Target{Addr: n.Broadcast}, verbMeet, l.info())
+		}
+	}
+	for i, n := range nodes {
+		if responses[i] != nil {
+			a := await(ctx, responses[i])
+			var refusal *wire.Error
+			if a.err == nil && a.value.Host == n.HostID || errors.As(a.err, &refusal) && refusal.By == n.HostID {
+				continue
+			}
+		}
+		hosts = append(hosts, n.HostID)
+	}
+	return hosts
+}

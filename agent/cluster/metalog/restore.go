@@ -1,0 +1,233 @@
+package metalog
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/agent/network/wire"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+	"helenus/internal/vfs"
+)
+
+// A node whose metadata is corrupt in both copies discards it, and fetches the metadata from other members. If the node
+// is a voter, it may have lost votes that it cast and entries that it acknowledged, so voting in the same raft group
+// would be unsafe. It therefore abstains until the voters have formed a new group. The file abstainName records this
+// across restarts.
+
+const (
+	// abstainName is a marker file that is created when this node loses its metadata. While the file exists, the node
+	// does not vote in raft groups that were formed before the loss. Its contents do not matter.
+	abstainName = "abstain"
+	abstainText = "This node lost its metadata and does not vote until the voters form a new raft group.\n"
+
+	// restoreWait is how long Restore waits for voters that do not respond. It is worth waiting, because they may have
+	// newer metadata than the nodes that have responded.
+	restoreWait = 15 * time.Second
+)
+
+// Corruption returns an error if this node's metadata is corrupt in both copies. The caller must then call Restore
+// before anything else.
+func (l *Log) Corruption() error { return l.corruption }
+
+// handleReplayError decides whether an error from replaying the log is fatal. If the log is corrupt and there is
+// another node to restore it from, it publishes s, the part that was readable, and returns nil. Open then succeeds, so
+// that Restore can run.
+func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
+	if !errors.Is(cause, errCorrupt) {
+		return cause
+	}
+	l.publish(s, h)
+	if l.isAlone() && len(s.Nodes) < 2 {
+		return fmt.Errorf("%w%s", cause, recoveryAdvice)
+	}
+	l.corruption, l.broken = cause, cause
+	return nil
+}
+
+// Restore replaces this node's corrupt metadata by that of the other members. ctx limits how long it waits for them. It
+// must be called before Run.
+func (l *Log) Restore(ctx context.Context, w Messenger) error {
+	log := l.cfg.Log
+	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruption)
+	l.loop.transport.Store(&transport{w, nil})
+	defer l.loop.transport.Store(nil)
+	s, h, err := l.newest(ctx)
+	if err != nil {
+		return fmt.Errorf("%w, and so is its second copy; %w", l.corruption, err)
+	}
+	if s.Node(l.self) == nil {
+		return fmt.Errorf("cluster: %s, host id %s: %w", s.ClusterName, l.self, ErrRemoved)
+	}
+	if have := l.State(); have.Founded() && have.ClusterID != s.ClusterID {
+		return fmt.Errorf("%w, and so is its second copy; the seeds belong to another cluster, %s", l.corruption,
+			s.ClusterName)
+	}
+	if err := l.checkHistory(l.State(), s); err != nil {
+		return err
+	}
+	if err := l.Abstain(); err != nil {
+		return err
+	}
+	if err := l.lockWrites(ctx); err != nil {
+		return err
+	}
+	l.broken, l.entries = nil, 0
+	err = l.adopt(s, h)
+	l.unlockWrites()
+	if err != nil {
+		return err
+	}
+	l.corruption = nil
+	log.Warn("restored the metadata from other members; not voting until the voters form a new raft group",
+		"epoch", s.Epoch)
+	return l.begin()
+}
+
+// newest fetches the latest metadata. It asks seeds and members until one responds. Then it asks all voters, because at
+// least one of them has every committed change.
+func (l *Log) newest(ctx context.Context) (*meta.State, history, error) {
+	var s *meta.State
+	var h history
+	began, results := time.Now(), map[helenus.Endpoint]string{}
+	for {
+		clear(results)
+		for at := l.nextSource(s, results); at.IsValid(); at = l.nextSource(s, results) {
+			limited, cancel := context.WithTimeout(ctx, l.cfg.CommitTimeout)
+			next, chain, err := l.fetch(limited, wire.Target{Addr: at}, s, h, 0)
+			cancel()
+			results[at] = ""
+			if err != nil {
+				results[at] = reason(err)
+			} else if s == nil || next.Epoch > s.Epoch {
+				s, h = next, chain
+			}
+		}
+		missing := slices.SortedFunc(maps.Keys(results), helenus.Endpoint.Compare)
+		missing = slices.DeleteFunc(missing, func(at helenus.Endpoint) bool { return results[at] == "" })
+		decides := s != nil && slices.Equal(s.Voters, []helenus.HostID{l.self})
+		if s != nil && (len(missing) == 0 || !decides && time.Since(began) >= restoreWait) {
+			return s, h, nil
+		}
+		if !pause.For(ctx, entryPause) {
+			return nil, h, errNoSource(missing, results, decides)
+		}
+	}
+}
+
+// errNoSource returns the error for a restore that could not reach the nodes in missing. results holds the reason for
+// each node.
+func errNoSource(missing []helenus.Endpoint, results map[helenus.Endpoint]string, wasSoleVoter bool) error {
+	var each []string
+	for _, at := range missing {
+		each = append(each, fmt.Sprintf("%s: %s", at, cmp.Or(results[at], "no response")))
+	}
+	text := "other members have a copy: restart this node when they are up"
+	if wasSoleVoter {
+		text = "this node was the only voter, so any member may have the newest copy: restart it when all are up, " +
+			"or first run `ctl metadata recover` on one if others are permanently lost"
+	}
+	return fmt.Errorf("%s (%s)", text, strings.Join(each, "; "))
+}
+
+// nextSource returns the next address to ask, or the zero address if none is left. s is the latest metadata fetched so
+// far, or nil.
+func (l *Log) nextSource(s *meta.State, results map[helenus.Endpoint]string) helenus.Endpoint {
+	var all []helenus.Endpoint
+	everybody := s == nil
+	if everybody {
+		s = l.State()
+		all = slices.Clone(l.seeds.Load().addresses)
+	}
+	decides := slices.Equal(s.Voters, []helenus.HostID{l.self})
+	for _, n := range s.Nodes {
+		if n.HostID != l.self && (everybody || decides || s.IsVoter(n.HostID)) {
+			all = append(all, n.Broadcast)
+		}
+	}
+	for _, at := range all {
+		if _, asked := results[at]; !asked && at != l.cfg.Node.Broadcast && at != l.cfg.Node.Listen {
+			return at
+		}
+	}
+	return helenus.Endpoint{}
+}
+
+// Abstain keeps this node from voting until the voters have formed a new raft group, because it may
+// have forgotten votes and entries. It is durable, and must be called before Run.
+func (l *Log) Abstain() error {
+	if err := vfs.WriteFile(l.fs, l.path(abstainName), []byte(abstainText)); err != nil {
+		return fmt.Errorf("cluster: %w", err)
+	}
+	return nil
+}
+
+// readAbstain reports whether the abstain file exists.
+func (l *Log) readAbstain() (bool, error) {
+	_, err := l.fs.Stat(l.path(abstainName))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return false, fmt.Errorf("cluster: %w", err)
+	}
+	return err == nil, nil
+}
+
+// revote makes the voters form a new group if this node has lost its votes, and retries until that succeeds.
+func (l *Log) revote(ctx context.Context) {
+	for ctx.Err() == nil {
+		forgot := false
+		look := func() {
+			forgot = l.loop.abstains || l.loop.lostVotesIn != (meta.GroupID{}) && l.loop.lostVotesIn == l.State().Group
+		}
+		// The loop opens the raft file after each event, and only then detects corruption in it. So post an empty event
+		// before looking at the result.
+		if l.loop.do(ctx, func() {}) != nil || l.loop.do(ctx, look) != nil || !forgot {
+			return
+		}
+		err := l.regroup(ctx)
+		if err != nil && ctx.Err() == nil {
+			l.cfg.Log.Warn("cannot form a new raft group yet; retrying", "error", err)
+			pause.For(ctx, l.cfg.PollInterval)
+		}
+	}
+}
+
+// regroup makes the voters form a new raft group if this node is a voter, and then allows this node to vote again.
+func (l *Log) regroup(ctx context.Context) error {
+	s := l.State()
+	node, err := l.node(s)
+	if err != nil {
+		return err
+	}
+	// This commit is a read barrier. The change has no effect, but the State that it returns includes every entry that
+	// this node may have voted on.
+	if s, err = l.Commit(ctx, meta.Renew{Node: node}); err != nil {
+		return err
+	}
+	if s.IsVoter(l.self) {
+		change := meta.SetVoters{Voters: s.Voters}
+		if err = l.random(change.Group[:]); err != nil {
+			return err
+		}
+		if _, err = l.Commit(ctx, change); err != nil {
+			return err
+		}
+	}
+	stop := func() {
+		if !l.loop.abstains {
+			return
+		}
+		if err = l.fs.Remove(l.path(abstainName)); err == nil {
+			l.loop.abstains, l.loop.lostVotesIn = false, meta.GroupID{}
+			err = l.dropRaft(l.State().Group) // the files of earlier groups
+		}
+	}
+	return errors.Join(l.loop.do(ctx, stop), err)
+}

@@ -1,0 +1,159 @@
+package metalog
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus/internal/meta"
+	"helenus/internal/vfs"
+)
+
+// spoil changes a file of a node's metadata in both copies.
+func (n *testNode) spoil(t *testing.T, name string, change func(b []byte) []byte) {
+	t.Helper()
+	for _, folder := range []string{n.cfg.Dir, n.cfg.Dir + copySuffix} {
+		b, err := vfs.ReadFile(n.fs, folder+"/"+name, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := vfs.WriteFile(n.fs, folder+"/"+name, change(b)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// logFile is the name of a node's log.
+func (n *testNode) logFile(t *testing.T) string {
+	t.Helper()
+	names, err := n.fs.List(n.cfg.Dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	i := slices.IndexFunc(names, func(name string) bool { return strings.HasPrefix(name, logPrefix) })
+	return names[i]
+}
+
+var spoilers = map[string]func(b []byte) []byte{
+	"emptied": func([]byte) []byte { return nil },
+	"zeroed":  func(b []byte) []byte { return make([]byte, len(b)) },
+	"flipped": func(b []byte) []byte { b[len(b)/3] ^= 4; return b },
+}
+
+// TestLostMetadata checks that a voter whose metadata is corrupt in both copies fetches it from the other members, and
+// then votes with them again.
+func TestLostMetadata(t *testing.T) {
+	for _, file := range []string{snapshotName, logPrefix} {
+		for how, spoil := range spoilers {
+			t.Run(file+" "+how, func(t *testing.T) {
+				inBubble(t, 3, 7, func(b *bubble) {
+					b.start(all(3)...)
+					pass(40 * time.Second)
+					for i := range 3 {
+						b.commit(0, createKeyspace(i)) // so that the log has entries
+					}
+					pass(time.Second)
+					before := b.equal()
+					k := (b.leader() + 1) % 3
+					n := b.nodes[k]
+					if err := n.stop(); err != nil {
+						t.Fatal(err)
+					}
+					name := file
+					if name == logPrefix {
+						name = n.logFile(t)
+					}
+					n.spoil(t, name, spoil)
+					b.commit((k+1)%3, createKeyspace(7))
+					if err := n.start(); err != nil {
+						t.Fatal(err)
+					}
+					pass(10 * time.Second)
+					after := b.equal()
+					if after.Group == before.Group || !slices.Equal(after.Voters, before.Voters) {
+						t.Errorf("voters %v in group %x, before %v in %x", after.Voters, after.Group, before.Voters,
+							before.Group)
+					}
+					// Its vote counts, also after a restart: one of the others may go.
+					if err := n.stop(); err != nil {
+						t.Fatal(err)
+					}
+					b.start(k)
+					if err := b.nodes[(k+1)%3].stop(); err != nil {
+						t.Fatal(err)
+					}
+					pass(10 * time.Second)
+					b.commit(k, createKeyspace(8))
+				})
+			})
+		}
+	}
+}
+
+// TestLostMetadataDoesNotVote: with one other voter there is no majority that remembers
+// all that was decided, so nothing is decided until the third is back.
+func TestLostMetadataDoesNotVote(t *testing.T) {
+	inBubble(t, 3, 7, func(b *bubble) {
+		b.start(all(3)...)
+		pass(40 * time.Second)
+		for i, n := range b.nodes {
+			if err := n.stop(); err != nil {
+				t.Fatal(err)
+			}
+			if i == 1 {
+				n.spoil(t, snapshotName, spoilers["flipped"])
+			}
+		}
+		b.start(0, 1)
+		for range 2 { // a restart does not make it forget that it must not vote
+			pass(30 * time.Second)
+			if _, err := b.nodes[0].log.Commit(context.Background(), createKeyspace(1)); err == nil {
+				t.Error("a voter that lost its metadata made a majority")
+			}
+			if err := b.nodes[1].stop(); err != nil {
+				t.Fatal(err)
+			}
+			b.start(1)
+		}
+		b.start(2)
+		pass(20 * time.Second)
+		b.commit(1, createKeyspace(2))
+		pass(time.Second)
+		b.equal()
+	})
+}
+
+// TestOnlyVoterLostMetadata: it goes on when every other member has told what it knows,
+// and otherwise says what helps.
+func TestOnlyVoterLostMetadata(t *testing.T) {
+	inBubble(t, 2, 7, func(b *bubble) {
+		b.start(all(2)...)
+		pass(40 * time.Second)
+		b.commit(0, createKeyspace(1))
+		pass(10 * time.Second)
+		s := b.equal()
+		k := slices.IndexFunc(b.nodes, func(n *testNode) bool { return s.IsVoter(n.log.self) })
+		n, other := b.nodes[k], b.nodes[1-k]
+		for _, n := range b.nodes {
+			if err := n.stop(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		n.spoil(t, n.logFile(t), spoilers["zeroed"])
+		err := n.start()
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprint(other.at)) ||
+			!strings.Contains(err.Error(), "restart this node") {
+			t.Errorf("alone it says: %v", err)
+		}
+		b.start(1 - k)
+		b.start(k)
+		b.commit(k, createKeyspace(2))
+		pass(10 * time.Second)
+		b.commit(1-k, meta.CreateRole{Name: "r"})
+		pass(10 * time.Second)
+		b.equal()
+	})
+}

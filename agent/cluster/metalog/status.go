@@ -1,0 +1,69 @@
+package metalog
+
+import (
+	"helenus"
+	"helenus/internal/meta"
+)
+
+// Status is the state of the metadata log on this node, for operators.
+type Status struct {
+	Epoch   meta.Epoch
+	Level   meta.Level
+	Member  bool
+	Waiting string         // what a new node is waiting for
+	Problem string         // why it cannot follow the log, or has stopped voting
+	Leader  helenus.HostID // zero if there is none or it is unknown
+	Term    uint64         // raft term; 0 unless this node is one of several voters
+	Applied uint64         // the last applied raft index
+	Voters  []VoterStatus
+}
+
+// VoterStatus is one of the voters.
+type VoterStatus struct {
+	HostID  helenus.HostID
+	Address helenus.Endpoint
+	Alive   bool
+}
+
+// Status returns the current status.
+func (l *Log) Status() Status {
+	p := &l.loop
+	p.statusMu.Lock()
+	out := p.status
+	p.statusMu.Unlock()
+	s := l.State()
+	out.Epoch, out.Level, out.Member = s.Epoch, s.Level, s.Node(l.self) != nil
+	if l.isSoleVoter() {
+		out.Leader = l.self
+	}
+	for _, id := range s.Voters {
+		out.Voters = append(out.Voters, VoterStatus{HostID: id, Address: l.target(id).Addr, Alive: p.alive(id)})
+	}
+	return out
+}
+
+// publishStatus is called by the loop when something may have changed.
+func (p *loop) publishStatus() {
+	p.statusMu.Lock()
+	defer p.statusMu.Unlock()
+	st := &p.status
+	st.Leader, st.Term, st.Applied, st.Problem = helenus.HostID{}, 0, 0, p.pull.problem
+	if p.halted != nil {
+		st.Problem = p.halted.Error()
+	}
+	if g := p.group; g != nil {
+		st.Leader, st.Term, st.Applied = g.leader(), g.node.BasicStatus().GetTerm(), g.applied
+	}
+}
+
+// waiting publishes the reason why a new node cannot join or found a cluster yet. It logs the reason whenever it
+// changes.
+func (p *loop) waiting(why string) {
+	p.statusMu.Lock()
+	changed := p.status.Waiting != why
+	p.status.Waiting = why
+	p.statusMu.Unlock()
+	if changed && why != "" {
+		p.l.cfg.Log.Info("waiting to join a cluster", "reason", why)
+	}
+}

@@ -1,0 +1,93 @@
+package metalog
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+
+	"helenus/internal/meta"
+	"helenus/internal/vfs"
+)
+
+// StorageError returns why this node cannot store or vote on metadata changes, or nil if it can.
+func (l *Log) StorageError() error {
+	if err := l.unwritable.Load(); err != nil {
+		return *err
+	}
+	if err := l.halted.Load(); err != nil {
+		return *err
+	}
+	return nil
+}
+
+// fail makes the log refuse changes after a failed write. The caller holds writeMu.
+func (l *Log) fail(what string, cause error) {
+	err := fmt.Errorf("cluster: no more changes until a restart, %s: %w", what, cause)
+	if vfs.ResourceExhausted(cause) {
+		err = fmt.Errorf("cluster: no free space for a metadata change; the next change will retry: %w", cause)
+	}
+	l.broken = err
+	l.unwritable.Store(&err)
+	l.cfg.OnStorageError()
+}
+
+// writable returns an error if nothing can be appended to the log. After a write has failed for lack of space, the
+// contents of the files are unknown, so writable first tries to replace them with a snapshot of the published State.
+// The caller holds writeMu.
+func (l *Log) writable() error {
+	if !vfs.ResourceExhausted(l.broken) {
+		return l.broken
+	}
+	pub := l.published.Load()
+	if err := l.compact(pub.state, pub.history.end().Hash); err != nil {
+		l.fail("a snapshot failed", err)
+		return l.broken
+	}
+	l.broken = nil
+	l.unwritable.Store(nil)
+	l.cfg.Log.Info("disk space is available again; accepting metadata changes")
+	l.cfg.OnStorageError()
+	return nil
+}
+
+func (l *Log) reportHalt(err error) {
+	l.halted.Store(&err)
+	l.cfg.OnStorageError()
+}
+
+// retryWrites recovers from writes that failed for lack of space, without waiting for the next change. A voter that was
+// halted resumes from its raft file, as it would after a restart. That is safe because it has sent no message that
+// depends on the failed write.
+func (p *loop) retryWrites() {
+	l := p.l
+	if l.unwritable.Load() != nil {
+		l.writeMu.Lock()
+		err := l.writable()
+		l.unlockWrites()
+		if err != nil {
+			return
+		}
+	}
+	if !vfs.ResourceExhausted(p.halted) {
+		return
+	}
+	if err := l.rewriteRaft(l.State().Group); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	p.halted = nil
+	l.halted.Store(nil)
+	l.cfg.Log.Info("resumed voting on metadata")
+	l.cfg.OnStorageError()
+}
+
+// rewriteRaft rewrites both copies of a raft file from the first copy, which holds every acknowledged record. This is
+// needed because the copies may differ after a failed write, and because data that is readable after a failed sync may
+// not be durable.
+func (l *Log) rewriteRaft(group meta.GroupID) error {
+	name := l.path(raftName(group))
+	b, err := vfs.ReadFile(l.fs, name, logSizeMax)
+	if err != nil {
+		return err
+	}
+	return vfs.WriteFile(l.fs, name, b)
+}

@@ -1,0 +1,118 @@
+// Package liveconfig holds the configuration that is in effect on a node, and lets operators change part of it at run
+// time. A change applies either to one node until it restarts, or to all nodes through the cluster metadata.
+//
+// Resolve fills in the values that depend on the machine. Settings publishes the current configuration, the hint
+// settings and the throttles. Loggers has the log level of each component. None of them depends on a running subsystem,
+// so the agent creates them first; subsystems read them on each use.
+package liveconfig
+
+import (
+	"context"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"helenus"
+	"helenus/agent/config"
+	"helenus/agent/hint"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/checked"
+	"helenus/internal/meta"
+)
+
+// Options configure Settings.
+type Options struct {
+	Config  config.Config   // as returned by Resolve
+	Origins []config.Origin // the configuration as it was loaded
+	Machine Machine         // the argument of Resolve
+	// Changed is called after each change, one call at a time, to update the subsystems that keep a copy of a setting.
+	Changed func(*config.Config)
+	Log     *slog.Logger
+}
+
+// Settings is the live configuration of a node. It is safe for concurrent use, and reads take no lock.
+type Settings struct {
+	Compaction Throttle
+	Streaming  Throttle // all outbound streams
+	InterDC    Throttle // streams to other datacenters, which also count toward Streaming
+
+	opts       Options
+	changing   checked.Mutex // serializes changes of live, handoff and the throttles
+	waiting    int           // see PaceCompaction; guarded by changing
+	adopted    meta.Epoch    // see Adopt; guarded by changing
+	live       atomic.Pointer[live]
+	handoff    atomic.Pointer[hint.Settings]
+	traceShare atomic.Uint64 // the bits of a float64
+}
+
+// New returns Settings with the values of opts.Config.
+func New(opts Options) *Settings {
+	s, c := &Settings{opts: opts}, &opts.Config
+	s.live.Store(&live{Config: *c, changed: map[string]string{}})
+	s.PaceCompaction(0)
+	s.Streaming.set(c.StreamBytesPerSec)
+	s.InterDC.set(c.InterDCStreamBytesPerSec)
+	hints := hint.Settings{
+		Enabled:         c.HintedHandoff,
+		Window:          c.MaxHintWindow,
+		BytesPerHostMax: c.HintsPerHostBytesMax,
+		BytesPerSec:     c.HintBytesPerSec,
+	}
+	for _, dc := range c.HintsDisabledDatacenters {
+		hints.DisabledDCs = append(hints.DisabledDCs, helenus.Datacenter(dc))
+	}
+	s.handoff.Store(&hints)
+	return s
+}
+
+// Config returns an immutable snapshot of the current configuration. Use Hints for the hint settings.
+func (s *Settings) Config() *config.Config { return &s.live.Load().Config }
+
+// PaceCompaction reports how many compactions are waiting to start. If compaction_throughput is auto, the limit follows
+// that backlog, so that compaction uses little of the disk while it keeps up, and more when it falls behind.
+func (s *Settings) PaceCompaction(waiting int) {
+	s.changing.Lock()
+	defer s.changing.Unlock()
+	s.waiting = waiting
+	s.Compaction.set(compactionRate(s.Config(), s.opts.Machine.Cores, waiting))
+}
+
+// Hints returns the current hinted handoff settings.
+func (s *Settings) Hints() hint.Settings { return *s.handoff.Load() }
+
+// LongestRequest returns the longest timeout of any request that reads or writes rows.
+func (s *Settings) LongestRequest() time.Duration {
+	c := s.Config()
+	return max(c.ReadTimeout, c.RangeTimeout, c.WriteTimeout, c.CounterWriteTimeout, c.CASTimeout)
+}
+
+// ThrottleStream blocks until bytes may be streamed to another node, or returns ctx.Err().
+func (s *Settings) ThrottleStream(ctx context.Context, interDC bool, bytes int64) error {
+	if interDC {
+		if err := s.InterDC.Wait(ctx, bytes); err != nil {
+			return err
+		}
+	}
+	return s.Streaming.Wait(ctx, bytes)
+}
+
+// Handlers returns the operations that show and change settings.
+func (s *Settings) Handlers(state func() *meta.State, commit Commit) operation.Handlers {
+	return operation.Handlers{
+		operation.Settings.By(s.list),
+		operation.ChangeSetting.By(s.change),
+		operation.PersistSetting.By(func(ctx context.Context, r report.SettingChange) (report.Settings, error) {
+			return s.persist(ctx, r, commit)
+		}),
+		operation.UnsetSetting.By(func(ctx context.Context, r report.SettingRemoval) (report.Settings, error) {
+			return s.unset(ctx, r, commit)
+		}),
+		operation.HintSettings.By(s.hintSettings),
+		operation.ChangeHints.By(func(_ context.Context, r report.HintChange) (report.HintSettings, error) {
+			return s.changeHints(r, state())
+		}),
+		operation.GetTraceProbability.By(s.traceProbability),
+		operation.SetTraceProbability.By(s.setTraceProbability),
+	}
+}

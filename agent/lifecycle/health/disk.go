@@ -1,0 +1,198 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/config"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/metrics"
+	"helenus/store"
+)
+
+// diskTrouble is the set of problems that this node logs, advertises in gossip and shows in ctl status.
+type diskTrouble struct {
+	writes    error // why writes are rejected; nil: they are accepted
+	transient bool  // the write failure is transient, and the store retries
+	log       bool  // the commit log failed, not an SSTable
+	corrupt   []store.CorruptFile
+	moving    error // why incoming streams are stalled; nil if they are not
+	changes   error // why this node cannot store metadata changes
+	clients   error // why the native transport is suspended
+}
+
+func (m *Monitor) diskTrouble() diskTrouble {
+	f := m.opts.Store.WriteFailure()
+	return diskTrouble{
+		writes:    f.Err,
+		transient: f.Temporary,
+		log:       f.Log,
+		corrupt:   m.opts.Store.CorruptFiles(),
+		moving:    m.opts.Waiting(),
+		changes:   m.opts.Cluster.StorageError(),
+		clients:   m.opts.Service.Suspended(),
+	}
+}
+
+// troubleBytesMax bounds the description, because every node keeps it in gossip.
+const troubleBytesMax = 400
+
+// String describes all problems. It is empty if there are none.
+func (d diskTrouble) String() string {
+	var all []string
+	if d.writes != nil {
+		all = append(all, "rejects writes: "+d.writes.Error())
+	}
+	if n := len(d.corrupt); n > 0 {
+		text := fmt.Sprintf("%d corrupt SSTable%s: %s", n, map[bool]string{true: "s"}[n > 1], d.corrupt[0].Name)
+		if n > 1 {
+			text += " and others"
+		}
+		all = append(all, text)
+	}
+	if d.clients != nil {
+		all = append(all, d.clients.Error())
+	}
+	if d.changes != nil {
+		all = append(all, d.changes.Error())
+	}
+	if d.moving != nil {
+		all = append(all, d.moving.Error())
+	}
+	text := strings.Join(all, "; ")
+	return text[:min(len(text), troubleBytesMax)]
+}
+
+// TroubleOf returns the problems that a node advertises, or "".
+func (m *Monitor) TroubleOf(id helenus.HostID) string {
+	if id == m.opts.Cluster.Self() {
+		return m.diskTrouble().String()
+	}
+	e := m.opts.Gossip.View().Endpoint(id)
+	if e == nil {
+		return ""
+	}
+	return e.Trouble()
+}
+
+// advertisedTrouble returns the description to put into gossip.
+func (m *Monitor) advertisedTrouble() string {
+	text := m.diskTrouble().String()
+	if text != "" {
+		m.reported.Store(true)
+	} else if m.reported.Load() {
+		return gossip.NoTrouble
+	}
+	return text
+}
+
+// policyPause is the polling interval while the stop policy waits for startup to finish.
+const policyPause = time.Second
+
+// WatchDisks advertises disk problems as soon as they start or end, and applies disk_failure_policy and
+// commit_failure_policy. It returns an error if the policy is die, and nil when ctx is done.
+func (m *Monitor) WatchDisks(ctx context.Context) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.opts.Signal:
+		}
+		m.Advertise()
+		trouble := m.diskTrouble()
+		switch policyFor(m.opts.Settings.Config(), trouble) {
+		case config.FailureDie:
+			return fmt.Errorf("shutting down as the failure policy requires: %s", trouble)
+		case config.FailureStop:
+			for m.opts.Service.Mode() == report.Starting && ctx.Err() == nil {
+				select {
+				case <-time.After(policyPause):
+				case <-ctx.Done():
+				}
+			}
+			if m.opts.Service.Halt() {
+				m.opts.Log.Error("stopped gossip and the native transport as the failure policy "+
+					"requires; the admin API stays available", "reason", trouble.String())
+			}
+		}
+	}
+}
+
+// policyFor returns the policy that applies to d. Only FailureDie and FailureStop require action. A transient problem
+// is not a failure.
+func policyFor(cfg *config.Config, d diskTrouble) string {
+	policy := cfg.DiskFailurePolicy
+	if d.writes != nil && !d.transient {
+		if d.log {
+			policy = cfg.CommitFailurePolicy
+		}
+		if policy == config.FailureStopParanoid {
+			return config.FailureStop
+		}
+		return policy
+	}
+	if len(d.corrupt) > 0 {
+		switch policy {
+		case config.FailureStopParanoid:
+			return config.FailureStop
+		case config.FailureDie:
+			return policy
+		}
+	}
+	return ""
+}
+
+// Metrics returns the metrics on corrupt SSTables and disk space.
+func (m *Monitor) Metrics() []metrics.Metric {
+	return []metrics.Metric{
+		{
+			Name:   "corrupt_sstable",
+			Help:   "1 for each SSTable that is at least partly unreadable.",
+			Kind:   metrics.GaugeKind,
+			Labels: []string{"keyspace", "table", "file"},
+			Read: func(emit func(metrics.Value)) {
+				for _, d := range m.opts.Store.CorruptFiles() {
+					emit(metrics.Value{Labels: []string{d.Table.Keyspace, d.Table.Name, d.Name}, Number: 1})
+				}
+			},
+		},
+		{
+			Name: "data_disk_free",
+			Help: "Free space on the volumes of the data directories.",
+			Unit: metrics.Bytes,
+			Kind: metrics.GaugeKind,
+			Read: func(emit func(metrics.Value)) {
+				if free, _, err := m.opts.Store.Space(); err == nil {
+					emit(metrics.Value{Number: float64(free)})
+				}
+			},
+		},
+		{
+			Name: "data_disk_reserve",
+			Help: "Free space that streaming must leave for flushes and compactions.",
+			Unit: metrics.Bytes,
+			Kind: metrics.GaugeKind,
+			Read: func(emit func(metrics.Value)) {
+				if _, reserve, err := m.opts.Store.Space(); err == nil {
+					emit(metrics.Value{Number: float64(reserve)})
+				}
+			},
+		},
+		{
+			Name: "writes_refused",
+			Help: "1 while this node rejects writes because of a disk problem.",
+			Kind: metrics.GaugeKind,
+			Read: func(emit func(metrics.Value)) {
+				n := 0.0
+				if m.opts.Store.WriteFailure().Err != nil {
+					n = 1
+				}
+				emit(metrics.Value{Number: n})
+			},
+		},
+	}
+}

@@ -1,0 +1,186 @@
+// Package health watches the condition of a node, acts on failures and advertises the result through gossip.
+//
+// The Monitor applies disk_failure_policy and commit_failure_policy, enforces the storage guardrails, stops serving
+// clients while the node cannot connect to its peers, and tells repair when the node is overloaded.
+package health
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"helenus"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/coord"
+	"helenus/agent/job"
+	"helenus/agent/lifecycle"
+	"helenus/agent/network/wire"
+	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/metrics"
+	"helenus/internal/ring"
+	"helenus/store"
+)
+
+// Signal wakes a Monitor. It is a separate value because the subsystems that raise it are created before the Monitor.
+type Signal chan struct{}
+
+// NewSignal returns a Signal that has not been raised.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Raise makes the Monitor check the node again. It never blocks.
+func (s Signal) Raise() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
+
+// Options configure a Monitor.
+type Options struct {
+	Node     meta.Node // this node's location and addresses
+	States   meta.Source
+	Signal   Signal
+	Settings *liveconfig.Settings
+	Service  *lifecycle.Service
+	Cluster  *metalog.Log
+	Gossip   *gossip.Gossip
+	Wire     *wire.Wire
+	Store    *store.Store
+	Coord    *coord.Coordinator
+	// Waiting returns why data that is moving to this node is stalled, or nil.
+	Waiting func() error
+	Log     *slog.Logger
+}
+
+// Monitor watches one node. It is safe for concurrent use.
+type Monitor struct {
+	opts      Options
+	reported  atomic.Bool  // a problem has been advertised since startup, so its end must be advertised too
+	diskUsage atomic.Value // the last gossip.DiskUsage measured
+	backlog   backlog
+}
+
+// New returns a Monitor.
+func New(opts Options) *Monitor { return &Monitor{opts: opts} }
+
+// advertisePeriod is how often the load and the disk usage are refreshed in gossip.
+const advertisePeriod = time.Minute
+
+// Advertiser returns the job that keeps this node's gossip state current.
+func (m *Monitor) Advertiser() job.Controller {
+	return job.Controller{
+		Kind:     "advertise",
+		Interval: advertisePeriod,
+		OnNode: func(context.Context, *meta.State) error {
+			m.Advertise()
+			return nil
+		},
+	}
+}
+
+// Advertise updates this node's gossip state: load, schema version, status and problems.
+func (m *Monitor) Advertise() {
+	state := m.opts.States.State()
+	own := gossip.LocalState{
+		LoadBytes:  m.LoadBytes(),
+		Schema:     state.SchemaVersion(),
+		Datacenter: m.opts.Node.Datacenter,
+		Rack:       m.opts.Node.Rack,
+		Release:    m.opts.Node.Release,
+		RPCReady:   m.opts.Service.Address() != "",
+		Native:     m.opts.Node.Native,
+		Trouble:    m.advertisedTrouble(),
+		DiskUsage:  m.measureDisk(),
+	}
+	if n := state.Node(m.opts.Cluster.Self()); n != nil {
+		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])
+	}
+	m.opts.Gossip.Set(own)
+}
+
+// gossipStatus returns Cassandra's STATUS value for a member's state.
+func gossipStatus(s ring.NodeState) string {
+	return map[ring.NodeState]string{
+		ring.Normal:  "NORMAL",
+		ring.Joining: "BOOT",
+		ring.Leaving: "LEAVING",
+		ring.Moving:  "MOVING",
+	}[s]
+}
+
+// LoadBytes returns the size of this node's data on disk. As in Cassandra it includes system data, so it is never zero,
+// which monitoring tools would treat as an error.
+func (m *Monitor) LoadBytes() int64 { return m.opts.Store.LoadBytes() + m.opts.Cluster.DiskBytes() }
+
+// UncompressedLoadBytes returns what LoadBytes would be without compression.
+func (m *Monitor) UncompressedLoadBytes() int64 {
+	return m.opts.Store.UncompressedBytes() + m.opts.Cluster.DiskBytes()
+}
+
+// LoadOf returns the load that a node last advertised, if it is known.
+func (m *Monitor) LoadOf(id helenus.HostID) (int64, bool) {
+	if id == m.opts.Cluster.Self() {
+		return m.LoadBytes(), true
+	}
+	if e := m.opts.Gossip.View().Endpoint(id); e != nil {
+		return e.LoadBytes()
+	}
+	return 0, false
+}
+
+// The node is too busy for repair if its compaction backlog exceeds compactionsMax, or if its recent p99 latency is
+// above slowMin and more than slowerMax times the p99 since startup.
+const (
+	compactionsMax = 32
+	slowerMax      = 4
+	slowMin        = 20 * time.Millisecond
+	requestsMin    = 1000 // minimum requests in the last five minutes for a reliable p99
+)
+
+// backlog remembers the node's number of pending compactions for backlogReuse. Counting them visits every table, and a
+// repair asks before it hashes each table, so its cost would otherwise be quadratic in the number of tables.
+type backlog struct {
+	mu lock.Mutex // guards the fields below; held while counting
+	n  int
+	at time.Time
+}
+
+const backlogReuse = time.Second
+
+func (b *backlog) get(count func() map[*schema.Table]int) int {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if time.Since(b.at) >= backlogReuse {
+		b.n = 0
+		for _, n := range count() {
+			b.n += n
+		}
+		b.at = time.Now()
+	}
+	return b.n
+}
+
+// Overload returns why a repair would hurt this node's clients now, or "" if it would not.
+func (m *Monitor) Overload() string {
+	if pending := m.backlog.get(m.opts.Store.PendingCompactions); pending > compactionsMax {
+		return fmt.Sprintf("%d compactions are pending", pending)
+	}
+	l := &m.opts.Coord.Stats().Latencies
+	for _, one := range []struct {
+		what string
+		of   *metrics.Recent
+	}{{"reads", &l.Reads}, {"writes", &l.Writes}} {
+		lately, ever := one.of.Window(), one.of.Snapshot()
+		now := time.Duration(lately.Percentile(0.99))
+		if lately.Count >= requestsMin && now > slowMin && now > slowerMax*time.Duration(ever.Percentile(0.99)) {
+			return fmt.Sprintf("%s take %s (p99)", one.what, now.Round(time.Millisecond))
+		}
+	}
+	return ""
+}

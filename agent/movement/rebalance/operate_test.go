@@ -1,0 +1,39 @@
+package rebalance
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+)
+
+// fixedState is a meta.Source that never changes.
+type fixedState struct{ s *meta.State }
+
+func (f fixedState) State() *meta.State       { return f.s }
+func (f fixedState) Changed() <-chan struct{} { return nil }
+
+func TestNewRunReplacesUndecodableRun(t *testing.T) {
+	for _, stored := range []meta.Job{
+		{Kind: Kind, Request: "{}", Cursor: "not JSON", Changed: 7},
+		{Kind: Kind, Request: "not JSON", Cursor: `{"state": "running"}`, Changed: 7},
+	} {
+		var committed meta.SetJob
+		b := New(Options{States: fixedState{&meta.State{Jobs: []meta.Job{stored}}}, Now: time.Now,
+			Commit: func(_ context.Context, c meta.Change) (*meta.State, error) {
+				committed = c.(meta.SetJob)
+				return nil, nil
+			}})
+		if _, err := b.status(t.Context(), report.Empty{}); err == nil {
+			t.Errorf("%+v: the status does not report the problem", stored)
+		}
+		if err := b.store(t.Context(), report.Balancing{State: report.BalanceRunning}); err != nil {
+			t.Fatalf("%+v: %v", stored, err)
+		}
+		if !Active(&meta.State{Jobs: []meta.Job{committed.Job}}) || committed.Was != stored.Changed {
+			t.Errorf("%+v was replaced by %+v", stored, committed)
+		}
+	}
+}

@@ -1,0 +1,271 @@
+// Package rebalance balances the ring of a running cluster. It plans, moves one token, waits until the old replicas
+// have cleaned up, and plans again.
+//
+// A run is a cluster job: its request and progress are in the metadata, and the leader advances it, so it survives the
+// loss of any node. Package balance computes the plans, and agent/movement moves the data.
+package rebalance
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"helenus"
+	"helenus/agent/job"
+	"helenus/agent/movement"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+)
+
+// Kind is the kind of the job in the metadata.
+const Kind = "balance"
+
+const (
+	pollInterval = time.Second
+	queryTimeout = 5 * time.Second // for collecting the load or free space of all nodes
+	triesMax     = 3               // attempts per move
+	doneMax      = 20              // finished moves that are listed individually
+)
+
+// Options configure a Rebalancer.
+type Options struct {
+	Self   helenus.HostID
+	States meta.Source
+	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
+	Alive  func(helenus.HostID) bool
+	// Move changes the tokens of members and returns when the data has moved.
+	Move func(ctx context.Context, to []meta.Relocation) error
+	// Node runs operations on this node. Member returns a client for another one.
+	Node   operation.Node
+	Member func(name string) (operation.Node, error)
+	Now    func() time.Time
+	Log    *slog.Logger
+}
+
+// Rebalancer serves the balance operations, and advances the run while this node is the leader.
+type Rebalancer struct {
+	opts   Options
+	record record
+}
+
+// record is the metadata job that holds the latest run. Its cursor is the run's status, without the request.
+type record = job.Record[report.BalanceRequest, report.Balancing]
+
+// New returns a Rebalancer.
+func New(opts Options) *Rebalancer {
+	return &Rebalancer{opts, record{Kind: Kind, States: opts.States, Commit: opts.Commit}}
+}
+
+// Active reports whether a run is in progress. Nodes then clean up after each move even if automatic cleanup is off,
+// because the next move may need that.
+func Active(s *meta.State) bool {
+	run, err := read(s)
+	return err == nil && !run.State.Over()
+}
+
+// read returns the latest run. Its state is BalanceNone if there has never been one.
+func read(s *meta.State) (report.Balancing, error) {
+	request, run, err := record{Kind: Kind}.Load(s)
+	run.Request, run.State = request, cmp.Or(run.State, report.BalanceNone)
+	return run, err
+}
+
+// Controller returns the cluster job that advances the run on the leader.
+func (b *Rebalancer) Controller() job.Controller {
+	return job.Controller{Kind: Kind, OnLeader: b.step, Interval: pollInterval,
+		Idle: func(s *meta.State) bool { return !Active(s) }}
+}
+
+// step records the outcome of the last move, or starts the next one once its cleanup has finished.
+func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
+	run, err := read(s)
+	switch {
+	case err != nil:
+		return err
+	case run.State.Over(), s.Movement != nil:
+		return nil
+	case run.Step != nil:
+		return b.settle(ctx, s, run.Step)
+	case len(s.Leftovers) > 0:
+		return nil
+	case run.State == report.BalanceAborting:
+		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceAborted, "") })
+	case run.State == report.BalancePaused:
+		return nil
+	}
+	if reason := b.obstacle(ctx, s, &run); reason != "" {
+		return b.change(ctx, func(run *report.Balancing) bool {
+			same := run.Reason == reason
+			run.Reason = reason
+			return !same
+		})
+	}
+	return b.next(ctx, s, &run)
+}
+
+// end marks a run as finished. It always returns true, so that the edit callback of Rebalancer.change can finish with
+// "return end(...)".
+func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
+	now := b.opts.Now().UTC().Truncate(time.Second)
+	run.State, run.Reason, run.Ended, run.Step = state, reason, &now, nil
+	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
+	return true
+}
+
+// change updates the run's cursor. edit may be called more than once; it returns false to write nothing.
+func (b *Rebalancer) change(ctx context.Context, edit func(*report.Balancing) bool) error {
+	return b.record.Update(ctx, func(_ *report.BalanceRequest, run *report.Balancing) error {
+		if !edit(run) {
+			return job.ErrUnchanged
+		}
+		return nil
+	})
+}
+
+// settle records the outcome of a move once no movement is in progress. It determines the outcome from the ring,
+// because the leader that recorded the move may have died before or while making it.
+func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.BalanceMove) error {
+	done := owns(s, step.Host, step.To)
+	return b.change(ctx, func(run *report.Balancing) bool {
+		if run.Step == nil || run.Step.N != step.N {
+			return false
+		}
+		if !done {
+			return b.failed(run, fmt.Sprintf("%s did not get token %s", step.Node, step.To))
+		}
+		now := b.opts.Now().UTC().Truncate(time.Second)
+		ended := *run.Step
+		ended.Ended = &now
+		run.Moves, run.Bytes, run.Tries, run.Reason, run.Step = run.Moves+1, run.Bytes+ended.Bytes, 0, "", nil
+		run.Done = append(run.Done, ended)
+		run.Done = run.Done[max(0, len(run.Done)-doneMax):]
+		return true
+	})
+}
+
+// failed counts a failed attempt, and ends the run after triesMax.
+func (b *Rebalancer) failed(run *report.Balancing, reason string) bool {
+	run.Step, run.Reason = nil, reason
+	if run.Tries++; run.Tries >= triesMax {
+		return b.end(run, report.BalanceFailed, reason)
+	}
+	return true
+}
+
+func owns(s *meta.State, host, token string) bool {
+	t, err := s.Partitioner.Parse(token)
+	n := nodeOf(s, host)
+	return err == nil && n != nil && slices.Contains(n.Tokens, t)
+}
+
+func nodeOf(s *meta.State, host string) *meta.Node {
+	for _, n := range s.Nodes {
+		if n.HostID.String() == host {
+			return n
+		}
+	}
+	return nil
+}
+
+// next plans again, records the plan's first move in the cursor, and makes it.
+func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
+	p, err := b.plan(ctx, run)
+	switch {
+	case err != nil:
+		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
+	case len(p.steps) == 0:
+		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceDone, "") })
+	case run.Moves >= 2*run.Planned+triesMax:
+		return b.change(ctx, func(run *report.Balancing) bool {
+			return b.end(run, report.BalanceFailed,
+				fmt.Sprintf("the ring is still unbalanced after %d moves, although %d were planned: the "+
+					"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
+		})
+	}
+	step := p.steps[0]
+	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
+	if me := s.Node(b.opts.Self); me != nil {
+		step.By = me.Broadcast.Addr().String()
+	}
+	begun := false
+	err = b.change(ctx, func(run *report.Balancing) bool {
+		begun = run.State == report.BalanceRunning && run.Step == nil && run.Moves+1 == step.N
+		run.Step, run.By, run.Reason = &step, step.By, ""
+		return begun
+	})
+	if err != nil || !begun {
+		return err
+	}
+	return b.move(ctx, &step)
+}
+
+// move makes a move that is recorded in the cursor.
+func (b *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
+	s := b.opts.States.State()
+	to, err := relocation(s, step)
+	if err == nil {
+		b.opts.Log.Info("moving token to balance the ring", "move", step.N, "node", step.Node, "from", step.From,
+			"to", step.To)
+		err = b.opts.Move(ctx, []meta.Relocation{to})
+	}
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err() // The move is recorded in the metadata, so the next leader will settle it.
+	case err == nil:
+		return b.settle(ctx, b.opts.States.State(), step)
+	}
+	written := b.change(ctx, func(run *report.Balancing) bool {
+		if run.Step == nil || run.Step.N != step.N {
+			return false
+		}
+		if errors.Is(err, movement.ErrAborted) {
+			run.Step, run.State, run.Reason = nil, report.BalancePaused,
+				"an operator aborted the move: continue with ctl balance resume, or stop with ctl balance abort"
+			return true
+		}
+		return b.failed(run, err.Error())
+	})
+	return errors.Join(err, written) // returning an error makes the job runner wait before the next attempt
+}
+
+// relocation returns the tokens of a node after the move.
+func relocation(s *meta.State, step *report.BalanceMove) (meta.Relocation, error) {
+	n := nodeOf(s, step.Host)
+	if n == nil {
+		return meta.Relocation{}, fmt.Errorf("%s is no longer a member", step.Node)
+	}
+	from, err := s.Partitioner.Parse(step.From)
+	at := slices.Index(n.Tokens, from)
+	if err == nil && at < 0 {
+		err = fmt.Errorf("%s no longer has token %s", step.Node, step.From)
+	}
+	if err != nil {
+		return meta.Relocation{}, err
+	}
+	tokens := slices.Clone(n.Tokens)
+	tokens[at], err = s.Partitioner.Parse(step.To)
+	return meta.Relocation{Host: n.HostID, Tokens: tokens}, err
+}
+
+// unready returns a reason if the cluster is not stable enough for a move, and "" otherwise.
+func (b *Rebalancer) unready(s *meta.State) string {
+	if len(s.Altered) > 0 {
+		return "waiting for a replication change to finish"
+	}
+	for _, n := range s.Nodes {
+		switch {
+		case !b.opts.Alive(n.HostID):
+			return n.Broadcast.Addr().String() + " is down"
+		case n.State != ring.Normal:
+			return n.Broadcast.Addr().String() + " is " + strings.ToLower(n.State.String())
+		}
+	}
+	return ""
+}

@@ -1,0 +1,308 @@
+package stream
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"helenus/agent/network/wire"
+	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/transfer"
+)
+
+// Copy describes the data to fetch from one node.
+type Copy struct {
+	From      wire.Target
+	Epoch     meta.Epoch // the source must have applied this epoch first
+	Table     *schema.Table
+	Ranges    []token.Range
+	Operation Operation
+	// Session, if not zero, is a session that the source has created with Offer. The copy then fetches its files
+	// instead of those of the source's table, as one unit, and cannot start again.
+	Session uint64
+	// Ingest, if set, replaces Store.Ingest, so that it can check the SSTables first.
+	Ingest func(in *store.Incoming) error
+	// FailIfFull makes the copy fail if the disk is too full, instead of waiting for free space.
+	FailIfFull bool
+	// Checkpoint, if not nil, is called with the ranges of each unit but the last, once they are durable. An error ends
+	// the copy.
+	Checkpoint func([]token.Range) error
+}
+
+const (
+	// unitBytes is the most that a failure loses. A smaller unit would cut the source's SSTables into more pieces.
+	unitBytes = 1 << 30
+	// readBytes is the size of one read request. It is large because the source may read without read-ahead.
+	readBytes  = 512 << 10
+	depth      = 8 // requests in flight per file
+	triesMax   = 8 // attempts per request
+	retryAfter = 250 * time.Millisecond
+	retryMax   = 10 * time.Second
+)
+
+// fetch is a Copy in progress.
+type fetch struct {
+	s                   *Stream
+	number              uint64
+	began               time.Time
+	from                wire.Target
+	name                string // the table's qualified name
+	operation           Operation
+	total, bytes, files atomic.Int64
+	begin, progress     func(bytes int64)
+	left                []token.Range         // the ranges that have not been ingested
+	kept                int64                 // the bytes of the units that have been ingested
+	flushed             bool                  // the source has flushed the table for this copy
+	expected            int64                 // the bytes that this copy has reserved in Stream.expected
+	waits               atomic.Pointer[error] // set while it waits for disk space
+}
+
+// Fetch streams a table's ranges from a node. It ingests them in token order, in units that are each atomic, so after
+// an error the first units remain. begin is called with each change of the total bytes, and progress with the bytes
+// received; both may be nil. After a broken connection it resumes where it stopped. If the source has lost the session,
+// it starts the unit again and reports negative progress.
+func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes int64)) (err error) {
+	assert.That(len(c.Ranges) > 0, "stream: copy of %s has no ranges", c.Table.QualifiedName())
+	f := &fetch{
+		s:         s,
+		began:     time.Now(),
+		from:      c.From,
+		name:      c.Table.QualifiedName(),
+		operation: c.Operation,
+		begin:     begin,
+		progress:  progress,
+		left:      token.Normalize(c.Ranges),
+	}
+	// The source flushes only for the first unit, so a later unit may have a row whose tombstone is still in the
+	// source's memtable. This Incoming stays empty; it keeps this node from purging such tombstones between units.
+	hold, err := s.opts.Store.NewIncoming(c.Table.ID, c.Ranges)
+	if err != nil {
+		return fmt.Errorf("stream: copy %s from %s: %w", f.name, c.From, err)
+	}
+	defer func() { err = errors.Join(err, hold.Discard()) }()
+	s.mu.Lock()
+	s.last++
+	f.number = s.last
+	s.fetches[f] = true
+	s.mu.Unlock()
+	defer func() {
+		s.mu.Lock()
+		delete(s.fetches, f)
+		s.mu.Unlock()
+	}()
+	for len(f.left) > 0 {
+		err := f.unit(ctx, c)
+		if err == nil {
+			continue
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		var e *wire.Error
+		switch {
+		case IsCorrupt(err) && errors.As(err, &e):
+			return &corruptError{c, e}
+		case isFull(err) && !c.FailIfFull:
+			s.opts.Log.Warn("stream aborted because the disk is nearly full; it restarts when there is free space",
+				"table", f.name, "from", c.From, "error", err)
+			pause.For(ctx, spaceCheckInterval)
+		case isGone(err) && c.Session == 0:
+			s.opts.Log.Info("stream restarts because its session has ended or the table was truncated", "table", f.name,
+				"from", c.From)
+		default:
+			return fmt.Errorf("stream: copy %s from %s: %w", f.name, c.From, err)
+		}
+		if progress != nil {
+			progress(f.kept - f.bytes.Load())
+		}
+		f.bytes.Store(f.kept)
+	}
+	return nil
+}
+
+// corruptError reports a corrupt SSTable on the source. Its text is published through gossip, and is kept short so that
+// it is not truncated there.
+type corruptError struct {
+	copy  Copy
+	cause *wire.Error
+}
+
+func (e *corruptError) Error() string {
+	return fmt.Sprintf("file %s of %s is corrupt on %s: run ctl scrub there, and ctl repair when the data has moved",
+		e.cause.Reason, e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr())
+}
+
+func (e *corruptError) Unwrap() error { return e.cause }
+
+// IsCorrupt reports whether a Fetch failed because an SSTable on its source is corrupt.
+func IsCorrupt(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == codeCorrupt
+}
+
+func isGone(err error) bool {
+	var e *wire.Error
+	return errors.As(err, &e) && e.Code == codeGone || errors.Is(err, store.ErrTruncated)
+}
+
+// unit fetches and ingests the first unit of f.left.
+func (f *fetch) unit(ctx context.Context, c Copy) error {
+	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
+	// the tombstones that may be needed to shadow the data that is still to come.
+	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.left)
+	if err != nil {
+		return err
+	}
+	rest, err := f.fill(ctx, in, c)
+	got := token.Subtract(f.left, rest)
+	if in.Narrow(got); err == nil && c.Ingest != nil {
+		err = c.Ingest(in)
+	} else if err == nil {
+		err = f.s.opts.Store.Ingest(ctx, in)
+	}
+	if err != nil {
+		return errors.Join(err, in.Discard())
+	}
+	f.left, f.kept = rest, f.bytes.Load()
+	if len(rest) == 0 || c.Checkpoint == nil {
+		return nil
+	}
+	return c.Checkpoint(got)
+}
+
+// fill fetches the files of one unit into in, and returns the ranges that the source has left for later units.
+func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
+	// A truncation from now on makes Ingest reject the files. For earlier truncations, require an epoch at which the
+	// source has applied them too, so that it does not send truncated data.
+	epoch := max(c.Epoch, f.s.opts.Truncated())
+	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: f.left,
+		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,
+		DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})
+	if err != nil {
+		return nil, err
+	}
+	f.flushed = true
+	opened := response.(*openResponse)
+	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+		defer cancel()
+		_, _ = wire.Do(ctx, f.s.opts.Wire, f.from, wire.Call{Verb: verbClose, Request: &closeRequest{opened.Session}})
+	}()
+	if rest = token.Subtract(f.left, []token.Range{{Right: opened.Through}}); slices.Equal(rest, f.left) {
+		return nil, errors.New("the source offered a unit outside the requested ranges")
+	}
+	return rest, f.receive(ctx, in, opened, c.FailIfFull)
+}
+
+// receive fetches all files of a session into in.
+func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openResponse, failIfFull bool) error {
+	total := int64(0)
+	for _, one := range opened.Files {
+		total += one.Size
+	}
+	all := f.kept + total + opened.RestBytes
+	before := f.total.Swap(all)
+	f.files.Store(int64(len(opened.Files)))
+	if f.begin != nil {
+		f.begin(all - before)
+	}
+	if len(opened.Files) == 0 {
+		return nil
+	}
+	if err := f.awaitSpace(ctx, total+opened.RestBytes, failIfFull); err != nil {
+		return err
+	}
+	defer f.expect(0)
+	for i, one := range opened.Files {
+		if err := f.file(ctx, in, opened.Session, uint64(i), one); err != nil {
+			return f.cause(ctx, opened.Session, uint64(i), err)
+		}
+	}
+	if received := f.bytes.Load() - f.kept; received != total {
+		assert.That(false, "stream: received %d bytes of %s, expected %d", received, f.name, total)
+	}
+	return nil
+}
+
+// cause finds out whether a failed transfer is due to a corrupt SSTable on the source. If the source could not read the
+// file, or the file arrived corrupt, cause asks the source to verify it. It returns the corruption error if the source
+// finds one, and err otherwise.
+func (f *fetch) cause(ctx context.Context, session, number uint64, err error) error {
+	var e *wire.Error
+	if transfer.IsCorrupt(err) || errors.As(err, &e) && e.Code == codeUnread {
+		check := wire.Call{Verb: verbCheck, Request: &readRequest{Session: session, File: number}}
+		if _, found := wire.Do(ctx, f.s.opts.Wire, f.from, check); IsCorrupt(found) {
+			return found
+		}
+	}
+	return err
+}
+
+// file fetches one file, with up to depth requests in flight.
+func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number uint64, one file) error {
+	to, err := in.File(nil)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type part struct {
+		block *wire.Block
+		err   error
+	}
+	var parts []chan part
+	for next := int64(0); next < one.Size || len(parts) > 0; {
+		for next < one.Size && len(parts) < depth {
+			r := readRequest{session, number, uint64(next), uint64(min(readBytes, one.Size-next))}
+			next += int64(r.Length)
+			got := make(chan part, 1)
+			parts = append(parts, got)
+			go func() {
+				response, err := f.ask(ctx, verbRead, &r)
+				a, _ := response.(*wire.Block)
+				if err == nil && uint64(len(a.Bytes)) != r.Length {
+					err = fmt.Errorf("received %d bytes, requested %d", len(a.Bytes), r.Length)
+				}
+				got <- part{a, err}
+			}()
+		}
+		p := <-parts[0]
+		parts = slices.Delete(parts, 0, 1)
+		if p.err == nil {
+			_, p.err = to.Write(p.block.Bytes)
+		}
+		if p.err == nil {
+			p.err = f.received(int64(len(p.block.Bytes)))
+		}
+		p.block.Release()
+		if p.err != nil {
+			cancel()
+			for _, rest := range parts {
+				<-rest
+			}
+			to.Abort()
+			return p.err
+		}
+	}
+	return to.Finish()
+}
+
+// ask sends a request and retries with backoff, unless the source itself returns an error.
+func (f *fetch) ask(ctx context.Context, v wire.VerbID, request wire.Message) (wire.Message, error) {
+	backoff := pause.Backoff{Min: retryAfter, Max: retryMax}
+	for try := 1; ; try++ {
+		response, err := wire.Do(ctx, f.s.opts.Wire, f.from, wire.Call{Verb: v, Request: request})
+		if err == nil || wire.KindOf(err) == wire.Failed || try == triesMax || !pause.For(ctx, backoff.Delay(try-1)) {
+			return response, err
+		}
+	}
+}

@@ -1,0 +1,158 @@
+// Package internode decides how this node reaches other nodes. Seeds resolves the seed list. Dialer chooses between a
+// peer's broadcast and local address, and encrypts connections as server_encryption_options requires. Gate
+// authenticates peers. Package wire runs the protocol on the resulting connections.
+package internode
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/agent/config"
+	"helenus/agent/network/wire"
+	"helenus/internal/checked"
+	"helenus/internal/meta"
+)
+
+const (
+	// localTimeout bounds the attempt on a local address, before the fallback to the broadcast address.
+	localTimeout = time.Second
+	// failureTTL is how long a failure is remembered.
+	failureTTL = time.Minute
+)
+
+// recentFailures is a set of peers whose entries expire after failureTTL.
+type recentFailures struct {
+	mu    checked.Mutex
+	until map[netip.AddrPort]time.Time // by broadcast address, so at most one entry per member
+}
+
+func (l *recentFailures) has(broadcast netip.AddrPort) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	until, ok := l.until[broadcast]
+	if ok && !time.Now().Before(until) {
+		delete(l.until, broadcast)
+		return false
+	}
+	return ok
+}
+
+func (l *recentFailures) add(broadcast netip.AddrPort) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.until == nil {
+		l.until = make(map[netip.AddrPort]time.Time)
+	}
+	l.until[broadcast] = time.Now().Add(failureTTL)
+}
+
+func (l *recentFailures) remove(broadcast netip.AddrPort) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.until, broadcast)
+}
+
+// Dialer opens connections to other nodes. Callers always pass the broadcast address. If the snitch has prefer_local,
+// members of the same datacenter are dialed at their listen address first. The fallback is essential: the metadata may
+// have a listen address from before a restart, and cannot be updated until the members reach each other.
+type Dialer struct {
+	opts   Options
+	far    recentFailures // peers whose local address is unreachable
+	plain  recentFailures // peers without TLS, while TLS is optional
+	strict sync.Map       // the addresses that were passed to RequireTLS
+}
+
+// Options configure a Dialer and its Gate.
+type Options struct {
+	Self        meta.Node // this node's host ID and location
+	State       func() *meta.State
+	Dial        func(ctx context.Context, address string) (net.Conn, error)
+	PreferLocal func() bool                        // the snitch's prefer_local
+	Locate      func(wire.Target) helenus.Endpoint // the address that a node advertises in gossip
+	Encryption  config.NodeTLS
+	TLS         func() *tls.Config // for outbound connections; called only if Encryption requires it
+	Keys        Keys               // nil unless certificates are managed
+}
+
+// NewDialer returns a Dialer.
+func NewDialer(opts Options) *Dialer { return &Dialer{opts: opts} }
+
+// RequireTLS makes all further connections to an address use TLS, if this node has a certificate. With
+// internode_encryption dc or rack, a peer accepts plaintext only from the address that the metadata has for this node.
+// It refuses after this node's address has changed, and behind NAT.
+func (d *Dialer) RequireTLS(at helenus.Endpoint) {
+	d.strict.Store(at, true)
+	d.plain.remove(at)
+}
+
+// Packets wraps conn so that its packets take the same routes as connections.
+func (d *Dialer) Packets(conn net.PacketConn) net.PacketConn { return &localPackets{conn, d} }
+
+// Dial implements wire.Net and gossip.Net.
+func (d *Dialer) Dial(ctx context.Context, address string) (net.Conn, error) {
+	at, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return nil, err
+	}
+	return d.dialSecured(ctx, at)
+}
+
+// reach opens a plain connection to the node with the given broadcast address.
+func (d *Dialer) reach(ctx context.Context, at netip.AddrPort) (net.Conn, error) {
+	if local := d.local(at); local != at {
+		c, err := d.dialLocal(ctx, local)
+		if err == nil || ctx.Err() != nil {
+			return c, err
+		}
+		d.far.add(at)
+	}
+	return d.opts.Dial(ctx, at.String())
+}
+
+func (d *Dialer) dialLocal(ctx context.Context, local netip.AddrPort) (net.Conn, error) {
+	patience := localTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		patience = min(patience, time.Until(deadline)/2)
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return d.opts.Dial(ctx, local.String())
+}
+
+// local returns the preferred address of the node with the given broadcast address.
+func (d *Dialer) local(address netip.AddrPort) netip.AddrPort {
+	if !d.opts.PreferLocal() || d.far.has(address) {
+		return address
+	}
+	for _, m := range d.opts.State().Nodes {
+		// Skip this node's own entry: another machine may have taken over its old address.
+		if m.Broadcast == address && m.Datacenter == d.opts.Self.Datacenter && m.HostID != d.opts.Self.HostID &&
+			d.opts.Locate(wire.Target{ID: m.HostID, Addr: m.Broadcast}) == m.Broadcast { // else the metadata is stale
+			return m.Listen
+		}
+	}
+	return address
+}
+
+// localPackets sends packets to the addresses that its Dialer prefers.
+type localPackets struct {
+	net.PacketConn
+	dialer *Dialer
+}
+
+// WriteTo implements net.PacketConn.
+func (p *localPackets) WriteTo(b []byte, to net.Addr) (int, error) {
+	if udp, ok := to.(*net.UDPAddr); ok {
+		at := udp.AddrPort()
+		at = netip.AddrPortFrom(at.Addr().Unmap(), at.Port())
+		if local := p.dialer.local(at); local != at {
+			to = net.UDPAddrFromAddrPort(local)
+		}
+	}
+	return p.PacketConn.WriteTo(b, to)
+}

@@ -1,0 +1,225 @@
+package ca
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/agent/job"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+)
+
+// KeeperOptions configure a Keeper.
+type KeeperOptions struct {
+	Self   helenus.HostID
+	States meta.Source // the latest metadata
+	Commit func(context.Context, meta.Change) (*meta.State, error)
+	Alive  func(helenus.HostID) bool
+	// Settings are given to joining nodes; see Joined.
+	Settings map[string]string
+	// Binding has the settings that Applicant.Chosen must not contradict.
+	Binding map[string]string
+	// Enrolled is called after a node has redeemed a token.
+	Enrolled func(from netip.AddrPort, host helenus.HostID, token string)
+	// Vouch checks that a caller with the standing token is the instance that it claims to be.
+	Vouch func(ctx context.Context, from netip.Addr, claimed meta.Instance) (Admission, error)
+	Now   func() time.Time
+	Log   *slog.Logger
+}
+
+// Keeper changes the cluster's credentials: for operators, for joining nodes, and after a node has been removed.
+type Keeper struct {
+	opts KeeperOptions
+	id   *Identity  // nil unless certificates are managed
+	mu   lock.Mutex // serializes this node's updates, which would otherwise invalidate each other
+
+	ctx  context.Context // ends join requests when the node stops
+	stop context.CancelFunc
+
+	// Only the controller uses these.
+	written   *view                        // the last view in the Store
+	departing map[helenus.HostID]time.Time // when this node, as leader, first saw each departing node
+}
+
+// NewKeeper returns a Keeper. id is nil if the node does not use managed certificates; the operations then fail.
+func NewKeeper(id *Identity, opts KeeperOptions) *Keeper {
+	m := &Keeper{opts: opts, id: id, departing: map[helenus.HostID]time.Time{}}
+	m.ctx, m.stop = context.WithCancel(context.Background())
+	return m
+}
+
+var errNotManaged = report.Errorf(report.Unsupported, "this cluster does not manage its own certificates; "+
+	"docs/operations/encryption.md explains how to secure it")
+
+const (
+	// conflictWait is how long a node waits after its change has lost to a concurrent one. It must see the other change
+	// before it can retry.
+	conflictWait = 3 * time.Second
+	// tokenRetention is how long an expired token is remembered, in order to tell its holder why it is refused.
+	tokenRetention = 24 * time.Hour
+)
+
+// edit modifies s, which is a copy of the current credentials.
+type edit func(state *meta.State, s *meta.Security, current *secrets) error
+
+// update commits a change of the credentials. edit is called again if another node has changed them meanwhile.
+// The returned State includes the change.
+func (m *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
+	if m.id == nil {
+		return nil, errNotManaged
+	}
+	if err := m.mu.LockContext(ctx); err != nil {
+		return nil, err
+	}
+	defer m.mu.Unlock()
+	for {
+		v := m.id.view.Load()
+		if v.secrets == nil {
+			return nil, report.Errorf(report.Overloaded, "this node does not have the cluster's CA yet; retry")
+		}
+		next, now := v.security.Clone(), m.opts.Now()
+		if err := edit(m.opts.States.State(), next, v.secrets); err != nil {
+			return nil, err
+		}
+		next.Tokens = slices.DeleteFunc(next.Tokens, func(t meta.JoinToken) bool {
+			return now.Sub(time.Unix(t.Expires, 0)) > tokenRetention
+		})
+		state, err := m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+		if err == nil {
+			return state, nil
+		}
+		if err := m.unlessConflict(ctx, v, err); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// unlessConflict returns the error of a commit, or nil if the commit was refused because another node has changed the
+// credentials since view v. The caller may then retry. After any other error the change may have been committed.
+func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
+	var refusal *helenus.Error
+	if !errors.As(err, &refusal) || refusal.Code != helenus.CodeInvalid {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, conflictWait)
+	defer cancel()
+	if _, late := meta.Await(ctx, m.opts.States, func(*meta.State) bool { return m.id.view.Load() != v }); late != nil {
+		return err
+	}
+	return nil
+}
+
+// departureMax is how long a decommissioned node keeps its access if it never reports that it has handed over its
+// hints, for example because it was stopped.
+const departureMax = 15 * time.Minute
+
+// Controller returns the job that keeps the credentials in order.
+func (m *Keeper) Controller() job.Controller {
+	return job.Controller{Kind: "credentials", OnNode: m.maintain, OnLeader: m.endDepartures,
+		OnFollower: func() { clear(m.departing) }, Stop: m.stop, Interval: 5 * time.Second,
+		Idle: func(s *meta.State) bool { return len(s.Departing) == 0 && (m.id == nil || !needsSecrets(s.Security)) }}
+}
+
+// maintain saves the credentials on this node, registers the node's key while an open cluster is being secured, and
+// distributes new secrets.
+func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
+	if m.id == nil || state.Node(m.opts.Self) == nil {
+		return nil
+	}
+	v, own := m.id.view.Load(), m.id.key.public(m.opts.Self)
+	if v.security != nil && v != m.written {
+		if err := m.id.save(); err != nil {
+			return err
+		}
+		m.written = v
+	}
+	switch registered := v.security.Node(m.opts.Self); {
+	case v.security == nil:
+		first, err := newSecurity(own, nil, m.opts.Now())
+		if err == nil {
+			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *first})
+		}
+		return m.unlessConflict(ctx, v, err)
+	case m.id.securing && (registered == nil || registered.TLS != own.TLS):
+		next := v.security.Clone()
+		err := register(next, own, nil)
+		if err == nil {
+			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+		}
+		return m.unlessConflict(ctx, v, err)
+	case !needsSecrets(v.security) || m.distributor(state, v.security) != m.opts.Self:
+	case registered != nil && len(registered.DataKey) == 0:
+		return m.replaceLostSecrets(ctx, v.security)
+	default:
+		_, err := m.update(ctx, func(_ *meta.State, s *meta.Security, secrets *secrets) error {
+			return rekey(s, secrets.authority)
+		})
+		if err == nil {
+			m.opts.Log.Info("replaced the gossip key, because the set of nodes has changed")
+		}
+		return err
+	}
+	return nil
+}
+
+// replaceLostSecrets creates a new CA because no member can decrypt the old one's key any more. That happens if all
+// nodes have lost their keys, or if the only node with the secrets is removed while an open cluster is being secured.
+func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error {
+	next := s.Clone()
+	next.Previous, next.Cross, next.Tokens, next.InstanceToken, next.Exposed = nil, nil, nil, nil, false
+	authority, err := newAuthority(nil, m.opts.Now())
+	if err == nil {
+		err = rekey(next, authority)
+	}
+	if err == nil {
+		_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+	}
+	if err == nil {
+		m.opts.Log.Warn("no member has the CA's key; created a new CA. Give all clients the output of ctl cert ca")
+	}
+	return err
+}
+
+// needsSecrets reports whether a revoked node knows the current secrets, or a registered node does not.
+func needsSecrets(s *meta.Security) bool {
+	return s != nil && (s.Rekey ||
+		slices.ContainsFunc(s.Nodes, func(k meta.NodeKey) bool { return len(k.DataKey) == 0 }))
+}
+
+// distributor chooses the node that distributes the cluster's secrets: the first live member that has them. If no
+// member has them, it is the first live member with a registered key. The metadata leader is not used for this, because
+// it may lack the secrets while an open cluster is being secured. If two nodes both consider themselves first, the
+// compare-and-set stops one of them.
+func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID {
+	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
+	lost := !slices.ContainsFunc(s.Nodes, holds)
+	for _, k := range s.Nodes {
+		if (holds(k) || lost && state.Node(k.Host) != nil) && m.opts.Alive(k.Host) {
+			return k.Host
+		}
+	}
+	return helenus.HostID{}
+}
+
+// endDepartures ends the access of decommissioned nodes that have exceeded departureMax.
+func (m *Keeper) endDepartures(ctx context.Context, s *meta.State) error {
+	maps.DeleteFunc(m.departing,
+		func(host helenus.HostID, _ time.Time) bool { return !slices.Contains(s.Departing, host) })
+	for _, host := range s.Departing {
+		if since, seen := m.departing[host]; !seen {
+			m.departing[host] = time.Now()
+		} else if time.Since(since) > departureMax {
+			if _, err := m.opts.Commit(ctx, meta.Depart{Host: host}); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

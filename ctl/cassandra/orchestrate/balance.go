@@ -1,0 +1,277 @@
+package orchestrate
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus/balance"
+	"helenus/balance/live"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pause"
+	"helenus/internal/window"
+)
+
+const (
+	balanceFile = "balance.json"
+	triesMax    = 3 // attempts per move and per cleanup
+	// slowMoveThreshold is how long a move may take before the operator is told how to check it.
+	slowMoveThreshold = 10 * time.Minute
+)
+
+// ErrStale means that the ring or the replication has changed since a plan was made.
+var ErrStale = errors.New("the ring or the replication has changed since the plan was made")
+
+// cleanup is the journal of balancing. It is saved before a move starts, and removed after the move's cleanup.
+//
+// Nothing else needs to be recorded, because the ring shows which moves have happened, and a new plan has the rest. But
+// the ring does not show a missing cleanup. A later move could give the range back to a node with stale data, and
+// deleted rows would return.
+type cleanup struct {
+	Nodes []string `json:"nodes"` // the host IDs of the nodes whose ranges the move changes
+	// Done lists those that have been cleaned up. It is valid only while the ring has this Layout.
+	Done   []string `json:"done,omitempty"`
+	Layout string   `json:"layout,omitempty"`
+}
+
+// Pacing says when moves may start.
+type Pacing struct {
+	Windows []window.Window // any time if there are none
+	Delay   time.Duration   // between moves
+}
+
+// FinishMove waits for the move of an interrupted run, if there is one, and cleans up after it. It must be called
+// before the next plan is made.
+func (c *Cluster) FinishMove(ctx context.Context) error {
+	var owed cleanup
+	found, err := c.load(balanceFile, &owed)
+	if err != nil {
+		return fmt.Errorf("%w; run ctl cleanup on all nodes, and remove the file", err)
+	}
+	if !found {
+		return nil
+	}
+	c.say("resuming: an earlier run was interrupted during a move or its cleanup")
+	return resumable(ctx, c.cleanUp(ctx, &owed))
+}
+
+// Balance makes the moves of a plan for ring, one at a time, and after each cleans up the nodes that the plan names. It
+// waits while a node is down. It returns ErrStale if anything else changes the ring. The result describes the moves
+// that were made, also after an error.
+func (c *Cluster) Balance(
+	ctx context.Context, ring *balance.Ring, plan *balance.Plan, pacing Pacing,
+) (run report.Balancing, err error) {
+	run = report.Balancing{State: report.BalanceFailed, Planned: len(plan.Steps), Started: now()}
+	defer func() { run.Ended = new(now()) }()
+	if slices.ContainsFunc(plan.Steps, func(s balance.Step) bool { return s.Op != balance.OpMove }) {
+		return run, report.Errorf(report.Unsupported, "Cassandra can move only nodes with a single token; "+
+			"to balance vnodes, replace nodes with the tokens of ctl balance plan --join")
+	}
+	b := &balancer{Cluster: c, ring: ring, pacing: pacing}
+	for i := range plan.Steps {
+		s := &plan.Steps[i]
+		if i > 0 {
+			pause.For(ctx, pacing.Delay)
+		}
+		move := report.BalanceMove{N: i + 1, Node: s.Node, Host: b.expected(s.Node).HostID, From: s.From, To: s.To,
+			Began: now()}
+		if ring.Measured() {
+			move.Bytes = int64(s.Bytes.Float())
+		}
+		if err := b.step(ctx, &move, s.Cleanup); err != nil {
+			return run, resumable(ctx, err)
+		}
+		move.Ended = new(now())
+		run.Moves, run.Bytes, run.Done = run.Moves+1, run.Bytes+move.Bytes, append(run.Done, move)
+	}
+	run.State = report.BalanceDone
+	return run, nil
+}
+
+func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
+
+// balancer executes a plan.
+type balancer struct {
+	*Cluster
+	ring   *balance.Ring // what the ring should be now; each move updates it
+	pacing Pacing
+}
+
+func (b *balancer) expected(id string) *balance.Node {
+	return &b.ring.Nodes[slices.IndexFunc(b.ring.Nodes, func(n balance.Node) bool { return n.ID == id })]
+}
+
+// step makes one move, and then cleans up the named nodes.
+func (b *balancer) step(ctx context.Context, m *report.BalanceMove, changed []string) error {
+	to, err := b.ring.ParseToken(m.To)
+	if err != nil {
+		return err
+	}
+	var owed cleanup
+	for _, id := range changed {
+		owed.Nodes = append(owed.Nodes, b.expected(id).HostID)
+	}
+	for try := 1; ; try++ {
+		if err := b.ready(ctx); err != nil {
+			return err
+		}
+		if err := b.save(balanceFile, &owed); err != nil {
+			return err
+		}
+		failure, err := b.move(ctx, m)
+		if err != nil {
+			return err
+		}
+		if failure == "" {
+			break
+		}
+		if b.say("move %d: failed: %s", m.N, failure); try == triesMax {
+			return fmt.Errorf("%s did not get token %s in %d attempts", m.Node, m.To, triesMax)
+		}
+	}
+	b.expected(m.Node).Tokens = []balance.Position{to}
+	b.say("move %d: %s has token %s", m.N, m.Node, m.To)
+	return b.cleanUp(ctx, &owed)
+}
+
+// ready waits until a move may start, and checks that the plan still applies.
+func (b *balancer) ready(ctx context.Context) error {
+	var actual *balance.Ring
+	err := b.await(ctx, func() string {
+		if windows := b.pacing.Windows; len(windows) > 0 &&
+			!slices.ContainsFunc(windows, func(w window.Window) bool { return w.Open(time.Now()) }) {
+			return "outside its time windows"
+		}
+		if reason := b.unsettled(ctx); reason != "" {
+			return reason
+		}
+		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+		defer cancel()
+		var err error
+		if actual, err = live.Ring(ctx, b.opts.Node); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	if err == nil && (actual.Hash() != b.ring.Hash() || actual.Replication() != b.ring.Replication()) {
+		return ErrStale
+	}
+	return err
+}
+
+// move asks a node to move, and waits until the ring has settled. It returns a failure if the node then lacks the new
+// token. The result of the call alone says nothing, because the move continues if the connection is lost.
+func (b *balancer) move(ctx context.Context, m *report.BalanceMove) (failure string, err error) {
+	b.say("move %d: %s is moving from token %s to %s", m.N, m.Node, m.From, m.To)
+	n := b.node(m.Host)
+	job, callErr := ask(ctx, n, operation.Move, report.MoveRequest{From: m.From, To: []string{m.To}})
+	if callErr = follow(ctx, n, job, callErr); callErr != nil && ctx.Err() == nil {
+		b.say("move %d: %v", m.N, callErr)
+	}
+	if err := b.settle(ctx); err != nil {
+		return "", err
+	}
+	if after := b.member(m.Host); after == nil || !slices.Equal(after.Tokens, []string{m.To}) {
+		return m.Node + " does not have the new token", nil
+	}
+	return "", nil
+}
+
+// settle waits until unsettled has no objection.
+func (c *Cluster) settle(ctx context.Context) error {
+	began := time.Now()
+	return c.await(ctx, func() string {
+		reason := c.unsettled(ctx)
+		if reason != "" && changing(c.members) != "" && time.Since(began) > slowMoveThreshold {
+			reason += "; if ctl netstats shows no streams there, the move has failed, and the node must be restarted"
+		}
+		return reason
+	})
+}
+
+// unsettled returns "" if all nodes are up, none is changing its tokens, and all of them see the same ring. A node that
+// has not heard of a move yet would report a successful cleanup without removing anything.
+func (c *Cluster) unsettled(ctx context.Context) string {
+	if _, err := c.readRing(ctx); err != nil {
+		return err.Error()
+	}
+	objection := func(members []report.Member) string {
+		if i := slices.IndexFunc(members, func(m report.Member) bool { return m.Liveness != report.Up }); i >= 0 {
+			return members[i].Address + " is down"
+		}
+		return changing(members)
+	}
+	if reason := objection(c.members); reason != "" {
+		return reason
+	}
+	want := layout(c.members)
+	for _, m := range c.members {
+		switch seen, err := view(ctx, c.node(m.HostID)); {
+		case err != nil:
+			return m.Address + ": " + err.Error()
+		case objection(seen) != "":
+			return objection(seen)
+		case layout(seen) != want:
+			return m.Address + " sees another ring than the other nodes"
+		}
+	}
+	return ""
+}
+
+// cleanUp cleans up the nodes of the journal one at a time, and then removes it. It checks the ring before each node
+// and at the end, and starts again if the tokens have changed.
+func (c *Cluster) cleanUp(ctx context.Context, owed *cleanup) error {
+	for tries := 0; ; {
+		if err := c.settle(ctx); err != nil {
+			return err
+		}
+		if current := layout(c.members); current != owed.Layout {
+			owed.Done, owed.Layout = nil, current
+		}
+		i := slices.IndexFunc(owed.Nodes, func(id string) bool {
+			return c.member(id) != nil && !slices.Contains(owed.Done, id)
+		})
+		if i < 0 {
+			return c.remove(balanceFile)
+		}
+		m := c.member(owed.Nodes[i])
+		if err := c.cleanUpNode(ctx, m); err != nil {
+			if tries++; tries == triesMax || ctx.Err() != nil {
+				return fmt.Errorf("clean up %s: %w", m.Address, err)
+			}
+			c.say("the cleanup of %s failed, and will be retried: %v", m.Address, err)
+			pause.For(ctx, pollInterval)
+			continue
+		}
+		owed.Done, tries = append(owed.Done, m.HostID), 0
+		if err := c.save(balanceFile, owed); err != nil {
+			return err
+		}
+	}
+}
+
+// cleanUpNode removes the data that a node no longer owns.
+func (c *Cluster) cleanUpNode(ctx context.Context, m *report.Member) error {
+	n := c.node(m.HostID)
+	// The cleanup of an interrupted run may still be running. Cassandra would then abort either that one or the new
+	// one.
+	if err := c.await(ctx, func() string {
+		stats, _ := ask(ctx, n, operation.CompactionStats, report.Empty{}) // if it fails, so does the flush
+		if slices.ContainsFunc(stats.Active, func(a report.Compaction) bool { return a.Kind == "Cleanup" }) {
+			return "another cleanup is running on " + m.Address
+		}
+		return ""
+	}); err != nil {
+		return err
+	}
+	c.say("cleaning up %s", m.Address)
+	// A cleanup rewrites only SSTables, and the writes that arrived during the move may still be in memtables.
+	if _, err := operation.Flush.Ask(ctx, n, report.TablesRequest{}); err != nil {
+		return err
+	}
+	job, err := ask(ctx, n, operation.Cleanup, report.CleanupRequest{})
+	return follow(ctx, n, job, err)
+}

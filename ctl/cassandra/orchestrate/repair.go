@@ -1,0 +1,299 @@
+package orchestrate
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"helenus"
+	"helenus/agent/repair/plan"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pause"
+	"helenus/internal/token"
+)
+
+const (
+	// intensity is the fraction of its time that a node spends on repairs. It leaves room for the compactions that
+	// repairs cause.
+	intensity = 0.9
+	// ringInterval is how often the ring is read while nothing fails.
+	ringInterval = 30 * time.Second
+	// stallTimeout ends a run in which nothing has been repaired for this long, and nothing is running.
+	stallTimeout = 20 * time.Minute
+	// streakMax is how many sessions in a row may fail before their duration counts towards stallTimeout.
+	streakMax = 8
+	// resumeWithin is how long after its last progress a run is resumed. Whoever runs the command later than that
+	// expects all data to be repaired as of now. Runs without progress do not count, or else a node that stays down
+	// would keep a daily job from ever repairing the other ranges again.
+	resumeWithin = 24 * time.Hour
+)
+
+// Repairable reports whether Cluster.Repair supports the options of r. It does not support those that leave out
+// replicas, or that repair nothing.
+func Repairable(r report.RepairRequest) bool {
+	return len(r.Hosts)+len(r.Datacenters) == 0 &&
+		!r.Local && !r.Force && !r.Pull && !r.Preview && !r.Validate && !r.PaxosOnly
+}
+
+// Repair runs a full repair of the tables of r on the whole cluster, in subranges. A node takes part in one of them at
+// a time. Ranges with a replica that is down are put off, and failed ones are retried. If an earlier run for the same
+// tables was interrupted, it continues that run.
+func (c *Cluster) Repair(ctx context.Context, r report.RepairRequest) (report.Job, error) {
+	r.Full, r.Primary = true, false
+	x := &repairer{Cluster: c, request: r, planner: plan.NewPlanner(), busy: map[helenus.HostID]bool{},
+		events: make(chan event), started: time.Now(), progressed: time.Now(),
+		file: fmt.Sprintf("repair-%.8x.json", sha256.Sum256(
+			fmt.Append(nil, r.Keyspace, r.Tables, r.StartToken, r.SkipPaxos, r.EndToken)))}
+	job := report.Job{Kind: operation.Repair.Name, Target: r.Target(), Started: x.started}
+	// Unknown tables and a bad journal are reported at once instead of waited for.
+	if err := x.readTables(ctx); err != nil {
+		return job, err
+	}
+	if err := x.resume(); err != nil {
+		return job, fmt.Errorf("%w; remove it to repair everything again", err)
+	}
+	if err := x.run(ctx); err != nil {
+		return job, resumable(ctx, err)
+	}
+	job.State, job.Ended = report.Done, new(time.Now())
+	job.Summary = fmt.Sprintf("%d subranges of %d tables repaired in %s, after %d failed attempts", x.repaired,
+		len(x.tables), time.Since(x.started).Round(time.Second), x.failures)
+	if x.began.Before(x.started) {
+		job.Summary += "; the rest was repaired by an earlier run, since " + x.began.UTC().Format(time.RFC3339)
+	}
+	return job, c.remove(x.file)
+}
+
+// repairer is the state of one call of Repair.
+type repairer struct {
+	*Cluster
+	catalog
+	request report.RepairRequest
+	file    string
+	planner *plan.Planner
+	busy    map[helenus.HostID]bool // the replicas of running sessions
+	events  chan event
+
+	began      time.Time // of the first run, if this one has resumed it
+	started    time.Time
+	progressed time.Time // when stallTimeout began to run
+	ringRead   time.Time // zero: read it now
+	unsaved    bool      // the journal is out of date
+	hold       string    // why no session may start
+	idle       bool      // no earlier repair is running any more
+	problem    string    // the last failure
+
+	repaired, failures int
+	streak             int // failures since the last repaired subrange
+	doneAtStart        float64
+	percent            int // as last printed
+}
+
+// event is what the goroutine of a session reports: first each subrange that it has repaired, then its end.
+type event struct {
+	session  *plan.Session
+	repaired *token.Range
+
+	outcome plan.Outcome
+	took    time.Duration
+	err     error
+}
+
+func (x *repairer) run(ctx context.Context) error {
+	var sessions sync.WaitGroup
+	defer sessions.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	x.doneAtStart = x.done()
+	for x.unfinished() || len(x.busy) > 0 {
+		x.refresh(ctx)
+		cluster := x.planInput()
+		planned, _ := x.planner.Next(cluster)
+		for i := range planned {
+			x.start(ctx, &sessions, &planned[i])
+		}
+		if len(x.busy) == 0 {
+			if err := x.stalled(cluster); err != nil {
+				return err
+			}
+		}
+		if err := errors.Join(x.collect(ctx), x.checkpoint()); err != nil {
+			return err
+		}
+		x.showProgress()
+	}
+	return nil
+}
+
+// collect records events for one poll interval. Planning and saving the journal take time in proportion to the number
+// of tokens, so a large cluster has too many events to do that after each one.
+func (x *repairer) collect(ctx context.Context) error {
+	for end := time.After(pollInterval); ; {
+		select {
+		case e := <-x.events:
+			if err := x.record(e); err != nil {
+				return err
+			}
+		case <-end:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// refresh reads the ring from time to time, and decides whether sessions may start.
+func (x *repairer) refresh(ctx context.Context) {
+	if time.Since(x.ringRead) < ringInterval && x.hold == "" {
+		return
+	}
+	if err := x.readTables(ctx); err != nil {
+		x.hold = err.Error()
+		return
+	}
+	x.ringRead, x.hold = time.Now(), changing(x.members)
+	// A failed repair, or that of a ctl that was killed, may still be running. The busy nodes run this one's sessions.
+	for i := 0; !x.idle && x.hold == "" && i < len(x.members); i++ {
+		if m := &x.members[i]; m.Liveness == report.Up && !x.busy[hostOf(m.HostID)] {
+			x.hold = repairing(ctx, x.node(m.HostID), m.Address)
+		}
+	}
+	x.idle = x.idle || x.hold == ""
+}
+
+// repairing returns "" if a node neither coordinates a repair nor validates data for one, and otherwise says so.
+func repairing(ctx context.Context, n operation.Node, address string) string {
+	stats, err := ask(ctx, n, operation.TPStats, report.Empty{})
+	if err != nil {
+		return err.Error()
+	}
+	positive := func(tasks *int64) bool { return tasks != nil && *tasks > 0 }
+	if slices.ContainsFunc(stats.Pools, func(p report.Pool) bool {
+		// A coordinator has a pool for each running repair, named after its number.
+		return strings.HasPrefix(p.Name, "Repair#") ||
+			(p.Name == "Repair-Task" || p.Name == "ValidationExecutor") && (positive(p.Active) || positive(p.Pending))
+	}) {
+		return "another repair is running on " + address + "; if it hangs, run ctl repair_admin cancel -s " +
+			report.AllRepairs + " there"
+	}
+	return ""
+}
+
+// stalled is called while nothing runs. It prints why, and returns an error if that has lasted too long.
+func (x *repairer) stalled(cluster *plan.Cluster) error {
+	reason := x.hold
+	for table := 0; reason == "" && table < len(cluster.Tables); table++ {
+		for p := range cluster.Pieces(table) {
+			if reason = cluster.Waits(&p); reason != "" {
+				break
+			}
+		}
+	}
+	if reason != "" {
+		x.waiting(reason)
+		x.problem = reason
+	}
+	if time.Since(x.progressed) > stallTimeout {
+		return fmt.Errorf("nothing could be repaired for %s: %s", stallTimeout, x.problem)
+	}
+	return nil
+}
+
+// start runs a session in the background. Cassandra repairs a range only if it lies between two neighboring tokens, so
+// the session's ranges are cut at the tokens, and repaired one after another.
+func (x *repairer) start(ctx context.Context, sessions *sync.WaitGroup, s *plan.Session) {
+	for _, h := range s.Replicas.Hosts {
+		x.busy[h] = true
+	}
+	request, ranges := x.request, x.cut(s.Ranges)
+	request.Keyspace, request.Tables = x.names(s.Tables)
+	n, partitioner := x.node(s.Runner.String()), x.partitioner
+	address := x.member(s.Runner.String()).Address
+	send := func(e event) {
+		select {
+		case x.events <- e:
+		case <-ctx.Done():
+		}
+	}
+	sessions.Go(func() {
+		began, end := time.Now(), event{session: s, outcome: plan.Done}
+		for _, r := range ranges {
+			request.StartToken, request.EndToken = partitioner.Format(r.Left), partitioner.Format(r.Right)
+			if end.outcome, end.err = repairRange(ctx, n, request, s.Limit); end.err != nil {
+				end.err = fmt.Errorf("the repair of %s in (%s,%s] on %s failed: %w", request.Keyspace,
+					request.StartToken, request.EndToken, address, end.err)
+				stopRepairs(ctx, n)
+				break
+			}
+			send(event{session: s, repaired: &r})
+		}
+		end.took = time.Since(began)
+		send(end)
+	})
+}
+
+func repairRange(
+	ctx context.Context, n operation.Node, r report.RepairRequest, limit time.Duration,
+) (plan.Outcome, error) {
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	job, err := operation.Repair.Ask(ctx, n, r)
+	switch err = follow(ctx, n, job, err); {
+	case err == nil:
+		return plan.Done, nil
+	case ctx.Err() != nil:
+		return plan.TimedOut, fmt.Errorf("it did not finish within %s", limit)
+	case report.KindOf(err) == report.Unreachable, errors.As(err, new(*operation.Unreachable)):
+		return plan.Broken, err
+	}
+	return plan.Failed, err
+}
+
+// stopRepairs makes sure that a failed repair is not still running on its coordinator, so that its replicas can get the
+// next one. If the coordinator is unreachable, refresh looks for the repair before another one starts.
+func stopRepairs(ctx context.Context, n operation.Node) {
+	if pause.For(ctx, pollInterval) && repairing(ctx, n, "") != "" {
+		_, _ = ask(ctx, n, operation.CancelRepair, report.RepairCancel{ID: report.AllRepairs})
+	}
+}
+
+// record applies an event. It fails if the session's error would only repeat.
+func (x *repairer) record(e event) error {
+	if e.repaired != nil {
+		x.markRepaired(e.session.Tables, *e.repaired)
+		x.repaired, x.progressed, x.streak, x.unsaved = x.repaired+1, time.Now(), 0, true
+		return nil
+	}
+	for _, h := range e.session.Replicas.Hosts {
+		delete(x.busy, h)
+	}
+	x.planner.Ended(time.Now(), intensity, e.session, e.outcome, e.took)
+	if e.err == nil {
+		return nil
+	}
+	if kind := report.KindOf(e.err); kind == report.Unsupported || kind == report.Forbidden {
+		return e.err
+	}
+	x.say("%v; it will be retried", e.err)
+	if x.streak++; x.streak <= streakMax {
+		x.progressed = time.Now()
+	}
+	x.failures, x.problem, x.ringRead, x.idle = x.failures+1, e.err.Error(), time.Time{}, false
+	return nil
+}
+
+// showProgress prints a line for each further percent.
+func (x *repairer) showProgress() {
+	done := x.done()
+	if percent := int(100 * done); percent > x.percent && done > x.doneAtStart && x.unfinished() {
+		x.percent = percent
+		left := time.Duration(float64(time.Since(x.started)) * (1 - done) / (done - x.doneAtStart))
+		x.say("repair of %s: %d%%, %s left", x.request.Target(), percent, left.Round(time.Second))
+	}
+}

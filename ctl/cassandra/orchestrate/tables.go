@@ -1,0 +1,366 @@
+package orchestrate
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"helenus"
+	"helenus/agent/repair/plan"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/token"
+)
+
+// once is the repair interval that the planner is given. A range that has been repaired is then never due again.
+const once = 100 * 365 * 24 * time.Hour
+
+// catalog is what there is to repair, and how much of it has been repaired.
+type catalog struct {
+	partitioner token.Partitioner
+	tokens      []token.Token // of all nodes, sorted
+	wanted      token.Range   // the whole ring, unless the request names tokens
+	tables      []plan.Table  // Proven is not zero where a table has been repaired
+	byID        map[[16]byte]tableName
+	basis       string // the ring and the schema version that the above were read for
+}
+
+// tableName identifies a table. One whose replication changes counts as a new table, because its earlier repairs did
+// not include the new replicas.
+type tableName struct{ keyspace, table, replication string }
+
+func (n tableName) String() string { return n.keyspace + "." + n.table }
+
+// id stands in for the table's ID, which JMX does not report.
+func (n tableName) id() [16]byte {
+	sum := sha256.Sum256([]byte(n.String() + " " + n.replication))
+	return [16]byte(sum[:])
+}
+
+// readTables reads the ring, and the tables too if the ring or the schema has changed. Repaired ranges stay repaired.
+func (x *repairer) readTables(ctx context.Context) error {
+	n, err := x.readRing(ctx)
+	if err != nil {
+		return err
+	}
+	about, err := ask(ctx, n, operation.DescribeCluster, report.Empty{})
+	if err != nil {
+		return err
+	}
+	next := catalog{byID: map[[16]byte]tableName{}, basis: layout(x.members)}
+	for _, s := range about.Schemas {
+		if _, err := uuid.Parse(s.Version); err == nil { // nodes that are down are listed as UNREACHABLE
+			next.basis += s.Version
+		}
+	}
+	if next.basis == x.basis {
+		return nil
+	}
+	if next.partitioner, err = token.ByName(about.Partitioner); err != nil {
+		return err
+	}
+	if next.wanted, err = token.ParseRange(next.partitioner, x.request.StartToken, x.request.EndToken); err != nil {
+		return report.Errorf(report.Invalid, "%v", err)
+	}
+	if err := next.readTokens(x.members); err != nil {
+		return err
+	}
+	keyspaces, err := selectKeyspaces(about.Keyspaces, x.request.Keyspace)
+	if err != nil {
+		return err
+	}
+	for _, k := range keyspaces {
+		if err := x.readKeyspace(ctx, n, k, &next); err != nil {
+			return fmt.Errorf("keyspace %s: %w", k.Name, err)
+		}
+	}
+	proven := map[[16]byte]token.Times{}
+	for _, t := range x.tables {
+		proven[t.ID] = t.Proven
+	}
+	for i := range next.tables {
+		next.tables[i].Proven = proven[next.tables[i].ID]
+	}
+	x.catalog = next
+	return nil
+}
+
+// selectKeyspaces returns the named keyspace. Without a name it returns all but those that are local to each node, and
+// those with traces and the repair history, which repairs themselves write to.
+func selectKeyspaces(all []report.Keyspace, name string) (out []report.Keyspace, err error) {
+	skipped := []string{"system", "system_schema", "system_traces", "system_distributed", "system_cluster_metadata",
+		"system_accord"}
+	for _, k := range all {
+		if k.Name == name || name == "" && !slices.Contains(skipped, k.Name) {
+			out = append(out, k)
+		}
+	}
+	if name != "" && out == nil {
+		err = report.Errorf(report.NotFound, "Keyspace [%s] does not exist.", name)
+	}
+	return out, err
+}
+
+func (c *catalog) readTokens(members []report.Member) error {
+	for _, m := range members {
+		for _, text := range m.Tokens {
+			t, err := c.partitioner.Parse(text)
+			if err != nil {
+				return fmt.Errorf("token of %s: %w", m.Address, err)
+			}
+			c.tokens = append(c.tokens, t)
+		}
+	}
+	slices.SortFunc(c.tokens, token.Token.Compare)
+	return nil
+}
+
+// readKeyspace adds the requested tables of a keyspace to into. It estimates their sizes from one replica's share.
+func (x *repairer) readKeyspace(ctx context.Context, n operation.Node, k report.Keyspace, into *catalog) error {
+	described, err := ask(ctx, n, operation.DescribeRing, report.KeyspaceRequest{Keyspace: k.Name})
+	if err != nil {
+		return err
+	}
+	ring, shares, err := into.replicaSets(described.Ranges)
+	if err != nil || len(ring.Sets) == 0 {
+		return err
+	}
+	i := slices.IndexFunc(x.members, func(m report.Member) bool {
+		return m.Liveness == report.Up && shares[m.HostID] > 0
+	})
+	if i < 0 {
+		return report.Errorf(report.Unreachable, "all its replicas are down")
+	}
+	sample := x.members[i].HostID
+	stats, err := ask(ctx, x.node(sample), operation.TableStats,
+		report.TablesRequest{Keyspace: k.Name, Tables: x.request.Tables})
+	if err != nil {
+		return err
+	}
+	for i := range stats.Tables {
+		t := &stats.Tables[i]
+		if isIndex(t.Table) {
+			continue
+		}
+		name := tableName{k.Name, t.Table, fmt.Sprint(k.Class, " ", k.Options)}
+		into.byID[name.id()] = name
+		into.tables = append(into.tables, plan.Table{ID: name.id(), Ring: ring, Interval: once,
+			Bytes: int64(float64(t.LiveBytes) / shares[sample])})
+	}
+	return nil
+}
+
+// isIndex reports whether a name is that of an index's own table, such as users.by_email. Those are not repaired.
+func isIndex(table string) bool { return strings.Contains(table, ".") }
+
+// replicaSets groups the wanted ranges that have several replicas by those replicas. It also returns the fraction of
+// the tokens that each node replicates, by host ID.
+func (c *catalog) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[string]float64, error) {
+	ring, shares, sets := &plan.Ring{}, map[string]float64{}, map[string]*plan.Set{}
+	unwanted := token.Complement([]token.Range{c.wanted})
+	for _, one := range ranges {
+		if len(one.Replicas) < 2 {
+			continue
+		}
+		r, err := token.ParseRange(c.partitioner, one.Start, one.End)
+		if err != nil {
+			return nil, nil, err
+		}
+		var hosts []helenus.HostID
+		for _, replica := range one.Replicas {
+			if err := uuid.Validate(replica.HostID); err != nil {
+				return nil, nil, fmt.Errorf("host ID of %s: %w", replica.Address, err)
+			}
+			hosts = append(hosts, hostOf(replica.HostID))
+			shares[replica.HostID] += c.partitioner.Share(r.Left, r.Right)
+		}
+		parts := token.Subtract([]token.Range{r}, unwanted)
+		if len(parts) == 0 {
+			continue
+		}
+		slices.SortFunc(hosts, func(a, b helenus.HostID) int { return slices.Compare(a[:], b[:]) })
+		key := fmt.Sprint(hosts)
+		if sets[key] == nil {
+			sets[key] = &plan.Set{Hosts: hosts}
+			ring.Sets = append(ring.Sets, sets[key])
+		}
+		sets[key].Ranges = append(sets[key].Ranges, parts...)
+	}
+	for _, s := range ring.Sets {
+		s.Ranges = token.Normalize(s.Ranges)
+	}
+	return ring, shares, nil
+}
+
+// planInput returns the cluster as the planner needs it.
+func (x *repairer) planInput() *plan.Cluster {
+	c := &plan.Cluster{Now: time.Now(), Partitioner: x.partitioner, Tables: x.tables, Busy: x.busy, Hold: x.hold,
+		Intensity: intensity, Nodes: map[helenus.HostID]plan.Node{}}
+	for _, m := range x.members {
+		c.Nodes[hostOf(m.HostID)] = plan.Node{Name: m.Address, Alive: m.Liveness == report.Up}
+	}
+	return c
+}
+
+// hostOf parses a host ID. It returns zero for a node that has none yet, which is not a replica.
+func hostOf(text string) helenus.HostID {
+	id, _ := uuid.Parse(text)
+	return helenus.HostID(id)
+}
+
+// names returns the keyspace and the names of tables that share a session.
+func (c *catalog) names(ids [][16]byte) (keyspace string, tables []string) {
+	for _, id := range ids {
+		keyspace, tables = c.byID[id].keyspace, append(tables, c.byID[id].table)
+	}
+	return keyspace, tables
+}
+
+// cut divides normalized ranges at the tokens of the nodes.
+func (c *catalog) cut(ranges []token.Range) (out []token.Range) {
+	for _, r := range ranges {
+		i, _ := slices.BinarySearchFunc(c.tokens, r.Left, token.Token.Compare)
+		for _, t := range c.tokens[i:] {
+			if !r.Right.IsMin() && !t.Less(r.Right) {
+				break
+			}
+			if t != r.Left {
+				out, r.Left = append(out, token.Range{Left: r.Left, Right: t}), t
+			}
+		}
+		out = append(out, r)
+	}
+	return out
+}
+
+// markRepaired records a repaired range. Tables that shared their times keep sharing them, which makes planning cheap.
+func (x *repairer) markRepaired(ids [][16]byte, r token.Range) {
+	updated := map[token.TimesID]token.Times{}
+	for i := range x.tables {
+		t := &x.tables[i]
+		if !slices.Contains(ids, t.ID) {
+			continue
+		}
+		before := t.Proven.ID()
+		if _, ok := updated[before]; !ok {
+			updated[before] = t.Proven.With([]token.Range{r}, x.began.Unix())
+		}
+		t.Proven = updated[before]
+	}
+}
+
+// unfinished reports whether any range is still to be repaired.
+func (x *repairer) unfinished() bool {
+	return slices.ContainsFunc(x.planInput().Review(), func(r plan.Review) bool { return r.Never > 0 })
+}
+
+// done returns the fraction of the work that is done, by the sizes of the tables.
+func (x *repairer) done() float64 {
+	// Even an empty table takes time.
+	const emptyBytes = 1 << 20
+	done, all, shares := 0.0, 1.0, map[token.TimesID]float64{}
+	for _, t := range x.tables {
+		if _, ok := shares[t.Proven.ID()]; !ok {
+			for _, r := range repairedRanges(t.Proven) {
+				shares[t.Proven.ID()] += x.partitioner.Share(r.Left, r.Right)
+			}
+		}
+		size := float64(t.Bytes + emptyBytes)
+		done, all = done+size*shares[t.Proven.ID()], all+size
+	}
+	return done / all / max(x.partitioner.Share(x.wanted.Left, x.wanted.Right), math.SmallestNonzeroFloat64)
+}
+
+func repairedRanges(proven token.Times) (out []token.Range) {
+	for r, seconds := range proven.Parts(token.Whole()) {
+		if seconds != 0 {
+			out = append(out, r)
+		}
+	}
+	return out
+}
+
+// repairJournal is the journal of a repair.
+type repairJournal struct {
+	Began    time.Time        `json:"began"`
+	Saved    time.Time        `json:"saved"`
+	Repaired []repairedTables `json:"repaired"`
+	// Replication has the replication of each keyspace, as an opaque text.
+	Replication map[string]string `json:"replication,omitempty"`
+}
+
+// repairedTables lists ranges that have been repaired in all of some tables.
+type repairedTables struct {
+	Tables []string    `json:"tables"` // as keyspace.table
+	Ranges [][2]string `json:"ranges"`
+}
+
+// checkpoint saves the journal if there has been progress.
+func (x *repairer) checkpoint() error {
+	if !x.unsaved {
+		return nil
+	}
+	x.unsaved = false
+	j := repairJournal{Began: x.began, Saved: time.Now(), Replication: map[string]string{}}
+	index := map[token.TimesID]int{}
+	for _, t := range x.tables {
+		i, ok := index[t.Proven.ID()]
+		if !ok {
+			var entry repairedTables
+			for _, r := range repairedRanges(t.Proven) {
+				entry.Ranges = append(entry.Ranges,
+					[2]string{x.partitioner.Format(r.Left), x.partitioner.Format(r.Right)})
+			}
+			i, index[t.Proven.ID()], j.Repaired = len(j.Repaired), len(j.Repaired), append(j.Repaired, entry)
+		}
+		name := x.byID[t.ID]
+		j.Repaired[i].Tables, j.Replication[name.keyspace] = append(j.Repaired[i].Tables, name.String()),
+			name.replication
+	}
+	return x.save(x.file, &j)
+}
+
+// resume reads the journal of an earlier run, unless that is too old.
+func (x *repairer) resume() error {
+	x.began, x.unsaved = x.started, true
+	var j repairJournal
+	if found, err := x.load(x.file, &j); !found {
+		return err
+	}
+	if idle := time.Since(j.Saved); idle.Abs() > resumeWithin {
+		x.say("starting again, because the earlier run last made progress %s ago", idle.Round(time.Hour))
+		return nil
+	}
+	x.began, x.unsaved = j.Began, false
+	proven := map[string]token.Times{}
+	for _, entry := range j.Repaired {
+		var ranges []token.Range
+		for _, ends := range entry.Ranges {
+			if ends[0] == ends[1] { // the whole ring, which ParseRange takes in this form
+				ends = [2]string{}
+			}
+			r, err := token.ParseRange(x.partitioner, ends[0], ends[1])
+			if err != nil {
+				return fmt.Errorf("read the journal %s in %s: %w", x.file, x.dir, err)
+			}
+			ranges = append(ranges, r)
+		}
+		times := token.Times{}.With(token.Normalize(ranges), x.began.Unix())
+		for _, name := range entry.Tables {
+			proven[name] = times
+		}
+	}
+	for i := range x.tables {
+		if name := x.byID[x.tables[i].ID]; j.Replication[name.keyspace] == name.replication {
+			x.tables[i].Proven = proven[name.String()]
+		}
+	}
+	x.say("resuming the repair that began at %s: %d%% done", x.began.UTC().Format(time.RFC3339), int(100*x.done()))
+	return nil
+}

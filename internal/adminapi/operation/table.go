@@ -1,0 +1,401 @@
+package operation
+
+import (
+	"time"
+
+	"helenus/internal/adminapi/report"
+)
+
+// To add an operation, define it here, bind it in the Handlers of its subsystem, and add a ctl command that calls it.
+// Operations are named after nodetool's commands where those exist. The first argument is the Level that a caller
+// needs. Tag a top-level request field with secret:"true" to keep its value out of the audit log.
+
+// Deadlines of the operations that need more than the default.
+const (
+	flushDeadline   = 10 * time.Minute
+	profileDeadline = 11 * time.Minute
+	repairDeadline  = 35 * time.Minute // scheduled sessions time out after 30
+	bucketDeadline  = 5 * time.Minute  // listing a large backup is slow
+	loadDeadline    = 12 * time.Hour   // the client may throttle its upload
+	abortDeadline   = 12 * time.Hour   // data may have to be streamed back first
+	balanceDeadline = 5 * time.Minute  // planning a large ring is slow
+)
+
+// A node and its cluster.
+var (
+	Ready  = query[report.Empty, report.Ready](Known, "ready", "/ready", "Check whether the node serves clients.")
+	WhoAmI = query[report.Empty, report.Caller](Known, "whoami", "/whoami",
+		"Show who the caller is, and the caller's access level.")
+	Status = query[report.KeyspaceRequest, report.Ring](View, "status", "/status",
+		"List all nodes with their state, load and ownership.")
+	Ring = query[report.KeyspaceRequest, report.Ring](View, "ring", "/ring", "List all nodes with their tokens.")
+	Info = query[report.Empty, report.Info](View, "info", "/info",
+		"Show this node's load, uptime, memory and caches.")
+	DescribeCluster = query[report.Empty, report.Cluster](View, "describecluster", "/cluster",
+		"Show the cluster's name, snitch, partitioner, schema versions and keyspaces.")
+	DescribeRing = query[report.KeyspaceRequest, report.TokenRanges](View, "describering", "/ranges",
+		"List the token ranges of a keyspace with their replicas.")
+	GetEndpoints = query[report.KeyRequest, report.Endpoints](View, "getendpoints", "/endpoints",
+		"List the replicas of a partition key.")
+	Version = query[report.Empty, report.Version](View, "version", "/version", "Show this node's version.")
+	Drain   = change[report.Empty, report.Empty](Operate, "drain", "/drain",
+		"Stop serving clients and peers, and flush all memtables.").within(flushDeadline)
+	StopDaemon   = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
+	CheckRestart = change[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
+		"Check that the installed binary and configuration could start this node.").within(time.Minute)
+)
+
+// Changes of the ring. They continue if the node that received the request goes down.
+var (
+	Decommission = job[report.LeaveRequest](Operate, "decommission", "/decommission",
+		"Stream this node's data to its new replicas and leave the cluster.")
+	RemoveNode = job[report.RemoveRequest](Operate, "removenode", "/removenode",
+		"Remove a dead node and restore the replication of its ranges.")
+	Move    = job[report.MoveRequest](Operate, "move", "/move", "Change a token of this node and move the data.")
+	Rebuild = job[report.RebuildRequest](Operate, "rebuild", "/rebuild",
+		"Stream this node's data again from other replicas.")
+	Assassinate = job[report.AssassinateRequest](Administer, "assassinate", "/assassinate",
+		"Remove dead nodes even if data is lost with them.")
+	Preview = query[report.PreviewRequest, report.Preview](View, "preview", "/movement/preview",
+		"Estimate the data that each node would receive in a change of the ring.")
+	RebuildPlan = query[report.RebuildRequest, report.Preview](View, "rebuild_plan", "/rebuild/preview",
+		"Estimate the data that this node would receive in a rebuild.")
+	Availability = query[report.AvailabilityRequest, report.AvailabilityResponse](View, "availability", "/availability",
+		"List ranges that would be unavailable at a consistency level without some nodes.")
+	Resume = job[report.ResumeRequest](Operate, "bootstrap_resume", "/bootstrap/resume",
+		"Wait for this node's bootstrap, or report why it is blocked.")
+	Movement = query[report.Empty, report.DataMovement](View, "movement", "/movement",
+		"Show the progress of the current data movement.")
+	AbortMovement = change[report.Empty, report.DataMovement](Operate, "abort_movement", "/movement/abort",
+		"Abort the current data movement.").within(abortDeadline)
+)
+
+// Changes of replication, and the dry run for new nodes. Each job starts one movement; a repeated request waits for
+// the same one.
+var (
+	Replicate = job[report.ReplicationRequest](Administer, "replication", "/replication",
+		"Change the replication factors of a keyspace and move its data.")
+	ReplicatePlan = query[report.ReplicationRequest, report.Preview](View, "replication_plan", "/replication/preview",
+		"Estimate the data that each node would receive in a change of replication.")
+	AddDatacenter = job[report.DatacenterRequest](Administer, "datacenter_add", "/datacenter/add",
+		"Replicate keyspaces to a datacenter and stream their data there.")
+	AddDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_add_plan",
+		"/datacenter/add/preview", "Estimate the data that the nodes of a new datacenter would receive.")
+	RemoveDatacenter = job[report.DatacenterRequest](Administer, "datacenter_remove", "/datacenter/remove",
+		"Remove a datacenter from all keyspaces and its nodes from the cluster.")
+	RemoveDatacenterPlan = query[report.DatacenterRequest, report.Preview](View, "datacenter_remove_plan",
+		"/datacenter/remove/preview", "Estimate the data that each node would receive when a datacenter is removed.")
+	JoinPlan = query[report.JoinRequest, report.Preview](View, "bootstrap_plan", "/bootstrap/preview",
+		"Estimate the data that new nodes would receive.")
+)
+
+// Ring balancing. It continues if the node that received the request goes down.
+var (
+	BalanceRun = change[report.BalanceRequest, report.Balancing](Operate, "balance_run", "/balance/run",
+		"Start moving tokens until the ring is balanced.").within(balanceDeadline)
+	BalanceStatus = query[report.Empty, report.Balancing](View, "balance_status", "/balance",
+		"Show the progress of ring balancing.")
+	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, "balance_order", "/balance/order",
+		"Pause, resume or abort ring balancing.")
+)
+
+// Backup. Any node serves the first group, and calls the second on the members.
+var (
+	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, "backup_enable", "/backup/enable",
+		"Start backing up the cluster, or change the backup's settings.").within(bucketDeadline)
+	BackupDisable = change[report.Empty, report.BackupSettings](Administer, "backup_disable", "/backup/disable",
+		"Stop backing up the cluster, and keep the existing backup.")
+	BackupStatus = query[report.Empty, report.BackupStatus](View, "backup_status", "/backup",
+		"Show the newest restorable time and the uploads of each node.").within(bucketDeadline)
+	BackupList = query[report.BackupListRequest, report.BackupList](View, "backup_list", "/backup/list",
+		"List the restore windows, dropped tables and sizes of a backup.").within(bucketDeadline)
+	BackupSync = change[report.Empty, report.Empty](Administer, "backup_sync", "/backup/sync",
+		"Archive the commit logs of all live nodes up to now.").within(bucketDeadline)
+	BackupNow = job[report.BackupJobRequest](Operate, "backup_now", "/backup/now",
+		"Make a base backup on all nodes, and wait until it can be restored.")
+	BackupVerify = job[report.BackupVerifyRequest](Operate, "backup_verify", "/backup/verify",
+		"Check that every object of a backup exists and is intact.")
+	BackupPrune = job[report.BackupPruneRequest](Operate, "backup_prune", "/backup/prune",
+		"Delete what is older than the backup's retention.")
+
+	BackupNode = query[report.Empty, report.BackupNode](View, "backup_node", "/backup/node",
+		"Show the uploads of this node.")
+	BackupProbe = change[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
+		"Check that this node can upload to a URL (used by backup_enable).").within(bucketDeadline)
+	BackupConfirm = change[report.BackupConfirm, report.BackupConfirmed](Administer, "backup_node_confirm",
+		"/backup/node/confirm", "Check or claim this node's part of the backup (used by starting nodes).").
+		within(bucketDeadline)
+	BackupArchive = change[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
+		"Archive this node's commit log up to now (used by backup_sync).").within(bucketDeadline)
+	BackupPruneNode = change[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
+		"/backup/node/prune", "Prune this node's objects (used by backup_prune).").within(repairDeadline)
+	BackupAnnounce = change[report.BackupHealth, report.Empty](Administer, "backup_node_health", "/backup/node/health",
+		"Tell this node the newest restorable time (used by the leader).")
+)
+
+// Restores and restore drills.
+var (
+	RestorePlan = change[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
+		"Check a restore and describe what it would do, without starting it.").within(flushDeadline)
+	Restore = change[report.RestoreRequest, report.Restore](Administer, "restore", "/restore/start",
+		"Start restoring tables from a backup.").within(flushDeadline)
+	RestoreStatus = query[report.RestoreJob, report.Restore](View, "restore_status", "/restore",
+		"Show the progress or result of the latest restore or drill.")
+	RestoreAbort = change[report.RestoreJob, report.Restore](Operate, "restore_abort", "/restore/abort",
+		"Abort the running restore or drill.")
+	RestoreKey = change[report.RestoreKey, report.Empty](Administer, "restore_key", "/restore/key",
+		"Give the running restore or drill its private key again.")
+	Drill = change[report.DrillRequest, report.Restore](Operate, "backup_drill", "/backup/drill",
+		"Start restoring a sample of the backup into scratch space, to check it.").within(flushDeadline)
+)
+
+// Automatic repair. The leader calls RepairRanges and RepairReadiness on other nodes.
+var (
+	RepairStatus = query[report.TablesRequest, report.RepairStatus](View, "repair_status", "/repair/status",
+		"Show the running repairs and the age of each table's last repair.")
+	RepairProve = query[report.RepairQuery, report.RepairProofs](View, "repair_prove", "/repair/proofs",
+		"List the time of the last successful repair of each range.")
+	RepairSchedule = query[report.Empty, report.RepairSchedule](View, "repair_schedule", "/repair/schedule",
+		"Show the automatic repair schedule.")
+	RepairOrder = change[report.RepairScheduleChange, report.RepairSchedule](Operate, "repair_order",
+		"/repair/schedule",
+		"Change, pause or resume the automatic repair schedule.")
+	RepairRanges = change[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
+		"Repair some ranges and wait for the result (used by the scheduler).").within(repairDeadline)
+	RepairReadiness = query[report.Empty, report.RepairReadiness](View, "repair_readiness", "/repair/readiness",
+		"Report whether this node is too busy for repair (used by the scheduler).")
+)
+
+// Gossip, the cluster's metadata, and the native transport.
+var (
+	GossipInfo = query[report.Empty, report.GossipInfo](View, "gossipinfo", "/gossip",
+		"Show the gossip state of each node.")
+	FailureDetector = query[report.Empty, report.FailureDetector](View, "failuredetector", "/gossip/failuredetector",
+		"Show the failure detector's phi for each peer.")
+	DisableGossip = change[report.Empty, report.Empty](Operate, "disablegossip", "/gossip/disable",
+		"Disable gossip, so that other nodes mark this one down.")
+	EnableGossip = change[report.Empty, report.Empty](Operate, "enablegossip", "/gossip/enable", "Enable gossip.")
+	StatusGossip = query[report.Empty, report.Service](View, "statusgossip", "/gossip/status",
+		"Check whether gossip is running.")
+	GetSeeds = query[report.Empty, report.Seeds](View, "getseeds", "/gossip/seeds",
+		"List the seeds, except this node.")
+	ReloadSeeds = change[report.Empty, report.Seeds](Operate, "reloadseeds", "/gossip/seeds/reload",
+		"Reload the seed list from the configuration file.")
+	ReloadSSL = change[report.Empty, report.Empty](Operate, "reloadssl", "/certificates/reload",
+		"Reload the TLS certificates for new connections.")
+	Metadata = query[report.Empty, report.Metadata](View, "metadata", "/metadata",
+		"Show the epoch, leader and voters of the cluster metadata.")
+	RecoverMetadata = change[report.Empty, report.Metadata](Administer, "recover_metadata", "/metadata/recover",
+		"Make this node the only voter after the quorum is permanently lost.")
+	StatusBinary = query[report.Empty, report.Service](View, "statusbinary", "/native/status",
+		"Check whether the native transport is running.")
+	SwitchBinary = change[report.Switch, report.Service](Operate, "switchbinary", "/native/switch",
+		"Enable or disable the native transport.")
+	ClientStats = query[report.Empty, report.Clients](View, "clientstats", "/clients", "List the client connections.")
+)
+
+// Batches.
+var ReplayBatches = change[report.Empty, report.Empty](Operate, "replaybatchlog", "/batches/replay",
+	"Replay this node's batch log now.").within(10 * time.Minute)
+
+// Hints.
+var (
+	HintSettings = query[report.Empty, report.HintSettings](View, "hintsettings", "/hints/settings",
+		"Show the hinted handoff settings.")
+	ChangeHints = change[report.HintChange, report.HintSettings](Operate, "changehints", "/hints/settings",
+		"Change hinted handoff settings (not persisted across restarts).")
+	ListPendingHints = query[report.Empty, report.HintList](View, "listpendinghints", "/hints",
+		"List the pending hints by target node.")
+	TruncateHints = change[report.HintsRequest, report.Empty](Operate, "truncatehints", "/hints/truncate",
+		"Delete pending hints.")
+)
+
+// Materialized views.
+var (
+	ViewBuildStatus = query[report.ViewRequest, report.ViewBuild](View, "viewbuildstatus", "/views",
+		"Show whether a materialized view has been built on each node.")
+	VerifyView = job[report.VerifyViewRequest](Administer, "verifyview", "/views/verify",
+		"Verify a materialized view against its base table, and optionally fix it.")
+)
+
+// Tables, SSTables, snapshots and compactions.
+var (
+	Flush = change[report.TablesRequest, report.Empty](Operate, "flush", "/flush",
+		"Flush the memtables of tables.").within(flushDeadline)
+	Compact   = job[report.CompactRequest](Operate, "compact", "/compact", "Merge all or some SSTables of tables.")
+	PurgeKeys = job[report.CompactRequest](Administer, "purge_keys", "/compact/purge",
+		"Compact partitions and purge even their recent tombstones, which can resurrect deleted rows.")
+	GarbageCollect = job[report.GarbageRequest](Operate, "garbagecollect", "/garbagecollect",
+		"Rewrite each SSTable without the data that other SSTables delete.")
+	CompactionThresholds = query[report.TablesRequest, report.CompactionThresholds](View, "getcompactionthreshold",
+		"/compactions/thresholds", "Show the compaction thresholds of a table.")
+	SetCompactionThresholds = change[report.CompactionThresholds, report.Empty](Operate, "setcompactionthreshold",
+		"/compactions/thresholds/set", "Change the compaction thresholds of a table until the node restarts.")
+	// A token reveals its key if the key is short, or if the partitioner preserves order.
+	KeySample = query[report.Empty, report.KeySample](Administer, "rangekeysample", "/keysample",
+		"List the tokens of a sample of this node's partitions.")
+	Verify  = job[report.VerifyRequest](Operate, "verify", "/verify", "Verify the SSTables of tables.")
+	Cleanup = job[report.CleanupRequest](Operate, "cleanup", "/cleanup",
+		"Remove the partitions that this node no longer replicates.")
+	Import = job[report.ImportRequest](Administer, "import", "/import",
+		"Import SSTables from directories on the node's machine.")
+	Refresh = change[report.RefreshRequest, report.Empty](Administer, "refresh", "/refresh",
+		"Load the SSTables that were placed in a table's directory.").within(flushDeadline)
+	LoadPlan = query[report.LoadPlanRequest, report.LoadPlan](Administer, "load_plan", "/load/plan",
+		"Check that SSTables can be loaded into a table.")
+	Load = upload[report.LoadRequest, report.Empty](Administer, "load", "/load",
+		"Send an excerpt of an SSTable to its replicas, and wait until all have it.").within(loadDeadline)
+	LoadFetch = change[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
+		"Fetch this replica's share of an excerpt (used by the node that received it).").within(time.Hour)
+	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, "load_stage", "/load/stage",
+		"Create, empty or publish hidden copies of tables (used by ctl migrate).").within(flushDeadline)
+	CheckSchema = change[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
+		"Check whether DDL statements would succeed, without running them.").within(flushDeadline)
+	RebuildIndex = job[report.IndexesRequest](Operate, "rebuild_index", "/indexes/rebuild",
+		"Rebuild secondary indexes of a table.")
+	Rewrite = job[report.RewriteRequest](Operate, "rewrite", "/rewrite",
+		"Rewrite SSTables with their table's current options.")
+	Scrub = job[report.ScrubRequest](Operate, "scrub", "/scrub",
+		"Rewrite corrupt SSTables, keeping the readable data.")
+	TableStats = query[report.TablesRequest, report.TableList](View, "tablestats", "/tables",
+		"Show the counters, sizes and latencies of tables.")
+	TableTroubles = query[report.Empty, report.TableTroubles](View, "table troubles", "/tables/troubles",
+		"List the tables that suffer from tombstones, expired SSTables or large partitions.")
+	LargePartitions = query[report.TablesRequest, report.LargePartitions](Administer, "large partitions",
+		"/tables/partitions", "List the largest partitions of tables, with their keys.").within(flushDeadline)
+	GetSSTables = query[report.KeyRequest, report.SSTables](Administer, "getsstables", "/sstables",
+		"List the SSTables that may contain a partition.")
+	Snapshot = change[report.SnapshotRequest, report.Empty](Operate, "snapshot", "/snapshots",
+		"Take a snapshot of tables.").within(flushDeadline)
+	ListSnapshots = query[report.Empty, report.SnapshotList](View, "listsnapshots", "/snapshots",
+		"List the snapshots with their sizes.")
+	ClearSnapshot = change[report.ClearSnapshotsRequest, report.Empty](Operate, "clearsnapshot", "/snapshots/clear",
+		"Delete snapshots.").within(flushDeadline)
+	AutoCompaction = change[report.AutoCompaction, report.Empty](Operate, "autocompaction", "/compactions/auto",
+		"Enable or disable automatic compaction of tables.")
+	StopCompactions = change[report.StopCompactionsRequest, report.Empty](Operate, "stop", "/compactions/stop",
+		"Cancel running compactions.")
+	CompactionStats = query[report.Empty, report.CompactionStats](View, "compactionstats", "/compactions",
+		"Show running, pending and completed compactions.")
+	Repair = job[report.RepairRequest](Operate, "repair", "/repair",
+		"Repair this node's ranges against their other replicas.")
+	ListRepairs = query[report.RepairQuery, report.RepairSessions](View, "listrepairs", "/repairs",
+		"List the repairs running anywhere in the cluster.")
+	PendingRepairs = query[report.RepairQuery, report.RepairsPending](View, "pendingrepairs", "/repairs/pending",
+		"List SSTables that Cassandra marked as pending in an incremental repair.")
+	EndPendingRepairs = change[report.RepairQuery, report.RepairsPending](Operate, "endpendingrepairs",
+		"/repairs/pending/end",
+		"Clear the pending-repair marks of SSTables.")
+	CancelRepair = change[report.RepairCancel, report.Empty](Operate, "cancelrepair", "/repairs/{id}/cancel",
+		"Cancel a repair on all participants.")
+	CompactionHistory = query[report.Empty, report.CompactionHistory](View, "compactionhistory", "/compactions/history",
+		"List finished compactions, newest first.")
+	ProfileLoad = change[report.ProfileRequest, report.Profile](Administer, "profileload", "/profile",
+		"Sample the busiest partitions for a period.").within(profileDeadline)
+)
+
+// Statistics and jobs.
+var (
+	ProxyHistograms = query[report.Empty, report.Latencies](View, "proxyhistograms", "/latencies",
+		"Show the coordinator latencies.")
+	TPStats = query[report.Empty, report.Pools](View, "tpstats", "/pools",
+		"Show thread pool statistics and dropped messages.")
+	NetStats = query[report.Empty, report.Network](View, "netstats", "/network",
+		"Show streams, read repairs and internode messages.")
+	GCStats = query[report.Empty, report.Collections](View, "gcstats", "/collections",
+		"Show garbage collection statistics since the last call.")
+	InvalidateCache = change[report.CacheRequest, report.Empty](Operate, "invalidatecache", "/caches/invalidate",
+		"Invalidate a cache.")
+	RefreshSizes = change[report.Empty, report.Empty](Operate, "refreshsizeestimates", "/estimates/refresh",
+		"Do nothing: size estimates are computed on each read.")
+	History = query[report.HistoryRequest, report.History](View, "history", "/history",
+		"Show recent request rates and latencies of the node or a table.")
+	SlowStatements = query[report.Empty, report.SlowStatements](View, "slowstatements", "/statements/slow",
+		"List the statements that recently exceeded slow_query_log_timeout.")
+	Logs   = query[report.LogsRequest, report.Logs](View, "logs", "/logs", "List the node's recent log records.")
+	Events = query[report.EventsRequest, report.Events](View, "events", "/events",
+		"List the recent cluster events that the node has seen.")
+	Metrics   = query[report.Empty, report.Metrics](View, "metrics", "/metrics", "Show all metrics of the node.")
+	Jobs      = query[report.Empty, report.Jobs](View, "jobs", "/jobs", "List running and recent jobs, newest first.")
+	Job       = query[report.JobRequest, report.Job](View, "job", "/jobs/{id}", "Show one job.")
+	CancelJob = change[report.JobRequest, report.Job](Operate, "cancel_job", "/jobs/{id}/cancel", "Cancel a job.")
+)
+
+// PprofSecondsMax is the longest time for which Pprof samples.
+const PprofSecondsMax = 300
+
+// PprofKinds lists the kinds of profiles.
+func PprofKinds() []string { return []string{"cpu", "heap", "mutex", "block", "goroutine"} }
+
+// Diagnosis.
+var (
+	Doctor = query[report.Empty, report.Diagnosis](View, "doctor", "/doctor",
+		"Check the cluster and all its hosts, and list the problems found.")
+	Host = query[report.Empty, report.Host](View, "host", "/host",
+		"Show the limits, volumes, ports and certificates of this node.")
+	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
+		"Profile the node's process for go tool pprof.").within(PprofSecondsMax*time.Second + deadlineDefault)
+)
+
+// Settings.
+var (
+	Settings = query[report.Empty, report.Settings](View, "settings", "/settings",
+		"Show the effective configuration.")
+	ChangeSetting = change[report.SettingChange, report.Settings](Administer, "changesetting", "/settings",
+		"Change a setting (not persisted across restarts).")
+	PersistSetting = change[report.SettingChange, report.Settings](Administer, "persistsetting", "/settings/persist",
+		"Change a setting on all nodes, and keep it across restarts.")
+	UnsetSetting = change[report.SettingRemoval, report.Settings](Administer, "unsetsetting", "/settings/unset",
+		"Remove a change of a setting.")
+	GetLoggingLevels = query[report.Empty, report.LogLevels](View, "getlogginglevels", "/logging",
+		"Show the log levels.")
+	SetLoggingLevel = change[report.LogLevel, report.LogLevels](Operate, "setlogginglevel", "/logging",
+		"Set a log level (not persisted across restarts).")
+	GetTraceProbability = query[report.Empty, report.TraceProbability](View, "gettraceprobability",
+		"/traces/probability",
+		"Show the probability of tracing a request.")
+	SetTraceProbability = change[report.TraceProbability, report.TraceProbability](Administer, "settraceprobability",
+		"/traces/probability", "Set the probability of tracing a request (not persisted across restarts).")
+)
+
+// Network restrictions of roles.
+var (
+	CIDRGroups = query[report.CIDRRequest, report.CIDRGroups](Administer, "listcidrgroups", "/access/groups",
+		"List the CIDR groups.")
+	SetCIDRGroup = change[report.CIDRGroup, report.Empty](Administer, "updatecidrgroup", "/access/groups",
+		"Create or update a CIDR group, or delete it if no CIDRs are given.")
+	AuditLog = query[report.Empty, report.AuditLog](Administer, "getauditlog", "/audit",
+		"Get the settings of the audit log.")
+	EnableAuditLog = change[report.AuditLogRequest, report.AuditLog](Administer, "enableauditlog", "/audit/enable",
+		"Enable the audit log of statements until the node restarts.")
+	DisableAuditLog = change[report.Empty, report.AuditLog](Administer, "disableauditlog", "/audit/disable",
+		"Disable the audit log of statements until the node restarts. Security events are still logged.")
+	QueryLog = query[report.Empty, report.QueryLog](Administer, "getfullquerylog", "/querylog",
+		"Get the settings of the full query log.")
+	EnableQueryLog = change[report.AuditLogRequest, report.QueryLog](Administer, "enablefullquerylog",
+		"/querylog/enable", "Enable the full query log until the node restarts.")
+	DisableQueryLog = change[report.Empty, report.QueryLog](Administer, "disablefullquerylog", "/querylog/disable",
+		"Disable the full query log and keep its files.")
+	ResetQueryLog = change[report.Empty, report.QueryLog](Administer, "resetfullquerylog", "/querylog/reset",
+		"Disable the full query log and delete its files.")
+)
+
+// Managed certificates and join tokens.
+var (
+	CreateJoinToken = change[report.JoinTokenRequest, report.JoinToken](Administer, "join_token_create",
+		"/join-tokens", "Create a token that lets new nodes join the cluster.")
+	JoinTokens = query[report.Empty, report.JoinTokens](Administer, "join_token_list", "/join-tokens",
+		"List the join tokens that can still be used.")
+	RevokeJoinToken = change[report.RevokeRequest, report.Empty](Administer, "join_token_revoke",
+		"/join-tokens/revoke", "Revoke a join token.")
+	Certificates = query[report.Empty, report.Certificates](View, "cert_list", "/certificates",
+		"List the CA, the nodes' keys and the client certificates.")
+	IssueCertificate = change[report.IssueRequest, report.IssuedCertificate](Administer, "cert_issue",
+		"/certificates", "Issue a client certificate for a role.")
+	RevokeCertificate = change[report.RevokeRequest, report.Empty](Administer, "cert_revoke",
+		"/certificates/revoke", "Revoke a client certificate, or the key of a node that has not started yet.")
+	RotateCA = change[report.RotateCARequest, report.Empty](Administer, "cert_rotate_ca", "/certificates/rotate-ca",
+		"Start or finish replacing the cluster's CA.")
+	RotateGossipKey = change[report.Empty, report.Empty](Administer, "cert_rotate_gossip_key",
+		"/certificates/rotate-gossip-key", "Replace the key that encrypts gossip.")
+)

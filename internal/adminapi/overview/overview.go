@@ -1,0 +1,401 @@
+// Package overview collects the reports of all nodes into one view of the cluster, for the console and ctl top.
+//
+// Collect gets the ring from one node and then queries every member. The resulting Cluster has the combined time series
+// and tables, and derives warnings and running jobs from them.
+package overview
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+)
+
+const (
+	// concurrency bounds the nodes that are queried at once.
+	concurrency = 16
+	// nodeTimeout bounds the queries to one node. A node that exceeds it is reported as not responding.
+	nodeTimeout = 3 * time.Second
+	// loginTimeout bounds the connection to a Cassandra node, which can take four ssh logins.
+	loginTimeout = 20 * time.Second
+	// recordsMax is shared among the nodes as their limit on events and log records, so that a large cluster does not
+	// send more than a small one. Each node may still send recordsMin.
+	recordsMax, recordsMin = 1000, 3
+)
+
+// Cluster is a cluster at one moment, as one node sees it.
+type Cluster struct {
+	At     time.Time      `json:"at"`
+	About  report.Cluster `json:"about"`
+	Nodes  []Node         `json:"nodes"` // sorted by datacenter, rack and address
+	Series report.Series  `json:"series"`
+	Step   time.Duration  `json:"step_nanos"` // the resolution of Series
+	End    time.Time      `json:"end"`        // the end of the last step
+	// Partial is parallel to the series. It marks the steps for which a node has no data, such as while it restarted.
+	Partial []bool `json:"partial"`
+	// Missing lists the nodes that are down or did not respond. No total includes them, not even for the past.
+	Missing  []string             `json:"missing"`
+	Events   []Event              `json:"events"` // newest first
+	Log      []LogGroup           `json:"log"`    // errors before warnings, then newest first
+	Tables   []Table              `json:"tables"` // sorted by name
+	Movement report.DataMovement  `json:"movement"`
+	Repairs  report.RepairStatus  `json:"repairs"`
+	Backup   *report.BackupHealth `json:"backup,omitempty"` // nil unless backup is enabled
+	// Slow lists the recent slow statements, by descending total time.
+	Slow     []report.SlowStatement `json:"slow"`
+	Problems []string               `json:"problems"` // the cluster-wide queries that failed
+}
+
+// Node is a cluster member together with the reports that it returned. Missing reports are left empty.
+type Node struct {
+	report.Member
+	Series      report.Series          `json:"series"`
+	MemoryBytes int64                  `json:"memory_bytes,omitempty"` // of the machine or container
+	Host        *report.Host           `json:"-"`                      // nil unless requested
+	Events      []report.Event         `json:"-"`
+	Log         []report.LogRecord     `json:"-"`
+	Activity    []report.TableActivity `json:"activity"`
+	Tables      []report.TableStats    `json:"-"`
+	Jobs        []report.Job           `json:"jobs"`
+	Hints       []report.PendingHints  `json:"hints"` // stored for other nodes
+	Compactions report.CompactionStats `json:"compactions"`
+	// the node's own streaming progress during a movement
+	Copied     report.DataMovement    `json:"copied"`
+	Slow       []report.SlowStatement `json:"-"`                     // the slow statements that this node coordinated
+	FetchError string                 `json:"fetch_error,omitempty"` // set if the node did not respond
+
+	last int64 // the number of the last step in Series; see report.History.Step
+	step int64 // the step length in seconds
+}
+
+// Responded reports whether the node has returned its reports.
+func (n *Node) Responded() bool { return n.Liveness != report.Down && n.FetchError == "" }
+
+// Table is the size and load of a table, summed over the nodes that responded. A negative value means unknown.
+type Table struct {
+	Keyspace    string  `json:"keyspace"`
+	Name        string  `json:"name"`
+	LoadBytes   int64   `json:"load_bytes"`   // on disk, including all replicas
+	MemoryBytes int64   `json:"memory_bytes"` // in memtables
+	SSTables    int     `json:"sstables"`
+	Reads       float32 `json:"reads"` // replica reads per second
+	Writes      float32 `json:"writes"`
+	ReadP99     float32 `json:"read_p99"` // microseconds, on the slowest node
+	WriteP99    float32 `json:"write_p99"`
+}
+
+// Bytes returns the size of the table on disk and in memory. It is negative if unknown.
+func (t Table) Bytes() int64 { return t.LoadBytes + t.MemoryBytes }
+
+// Request selects what Collect returns.
+type Request struct {
+	History report.HistoryRequest
+	// Tables also collects table sizes, which is more expensive.
+	Tables bool
+	// Hosts also collects the volumes and certificates of each node.
+	Hosts bool
+	// Events is the most events of each kind, and Log the most warnings and errors, that each node returns.
+	Events, Log int
+	// Only restricts the view to the node with this address or host ID.
+	Only string
+}
+
+// Collect gathers the view of a cluster. It reads the ring and other cluster-wide state from the first node argument.
+// It then queries each live member, using the function argument to get a client for that member. It fails only if the
+// ring cannot be read; other errors are recorded in the result.
+func Collect(
+	ctx context.Context, here operation.Node, to func(m *report.Member) operation.Node, q Request,
+) (*Cluster, error) {
+	ring, err := operation.Ring.Ask(ctx, here, report.KeyspaceRequest{})
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup}
+	note := func(what string, err error) {
+		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
+			c.Problems = append(c.Problems, what+": "+err.Error())
+		}
+	}
+	c.About, err = operation.DescribeCluster.Ask(ctx, here, report.Empty{})
+	note("cluster description", err)
+	c.Movement, err = operation.Movement.Ask(ctx, here, report.Empty{})
+	note("movement status", err)
+	c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
+	note("repair status", err)
+	for _, m := range ring.Members {
+		if q.Only == "" || q.Only == m.Address || q.Only == m.HostID {
+			c.Nodes = append(c.Nodes, Node{Member: m})
+		}
+	}
+	slices.SortFunc(c.Nodes, func(a, b Node) int {
+		return cmp.Or(cmp.Compare(a.Datacenter, b.Datacenter), cmp.Compare(a.Rack, b.Rack),
+			report.CompareAddresses(a.Address, b.Address), cmp.Compare(a.Port, b.Port))
+	})
+	share := max(recordsMax/max(len(c.Nodes), 1), recordsMin)
+	q.Events, q.Log = min(q.Events, share), min(q.Log, share)
+	var g errgroup.Group
+	g.SetLimit(concurrency)
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		if n.Liveness == report.Down {
+			continue
+		}
+		g.Go(func() error {
+			at := to(&n.Member)
+			err := logIn(ctx, at)
+			if err == nil {
+				ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
+				defer cancel()
+				err = n.ask(ctx, at, q, c.Moves())
+			}
+			if err != nil {
+				n.FetchError = err.Error()
+			}
+			return nil
+		})
+	}
+	_ = g.Wait() // errors are recorded per node
+	c.add()
+	return c, nil
+}
+
+// logIn connects to a node that has a connection of its own, as a Cassandra node does. Within nodeTimeout, a slow login
+// would be canceled at every refresh, and the node would never be shown.
+func logIn(ctx context.Context, at operation.Node) error {
+	node, ok := at.(interface{ Greet(context.Context) error })
+	if !ok {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, loginTimeout)
+	defer cancel()
+	return node.Greet(ctx)
+}
+
+// Moves reports whether a movement is in progress.
+func (c *Cluster) Moves() bool { return c.Movement.Phase != "" && c.Movement.Phase != "none" }
+
+func (n *Node) ask(ctx context.Context, at operation.Node, q Request, moving bool) error {
+	h, err := operation.History.Ask(ctx, at, q.History)
+	if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
+		return err
+	}
+	n.Series, n.Activity, n.last, n.step = h.Series, h.Tables, h.Step, h.StepSeconds
+	n.MemoryBytes = h.MemoryBytes
+	if q.Hosts {
+		if host, err := operation.Host.Ask(ctx, at, report.Empty{}); err == nil {
+			n.Host = &host
+		}
+	}
+	if q.Events > 0 {
+		if events, err := operation.Events.Ask(ctx, at, report.EventsRequest{Limit: q.Events}); err == nil {
+			n.Events = events.Events
+		}
+	}
+	if q.Log > 0 {
+		if log, err := operation.Logs.Ask(ctx, at, report.LogsRequest{Problems: true, Limit: q.Log}); err == nil {
+			n.Log = log.Records
+		}
+	}
+	if jobs, err := operation.Jobs.Ask(ctx, at, report.Empty{}); err == nil {
+		n.Jobs = jobs.Jobs
+	}
+	if hints, err := operation.ListPendingHints.Ask(ctx, at, report.Empty{}); err == nil {
+		n.Hints = hints.Hints
+	}
+	if slow, err := operation.SlowStatements.Ask(ctx, at, report.Empty{}); err == nil {
+		n.Slow = slow.Statements
+	}
+	if moving {
+		n.Copied, _ = operation.Movement.Ask(ctx, at, report.Empty{}) // best effort
+	}
+	if n.Compactions, err = operation.CompactionStats.Ask(ctx, at, report.Empty{}); err != nil {
+		return err
+	}
+	if q.Tables {
+		tables, err := tableSizes(ctx, at)
+		if err != nil {
+			return err
+		}
+		n.Tables = tables.Tables
+	}
+	return nil
+}
+
+// tableSizes returns at least the sizes and request counts of all tables. A Cassandra node offers a cheaper way to get
+// just those.
+func tableSizes(ctx context.Context, at operation.Node) (report.TableList, error) {
+	if cheap, ok := at.(interface {
+		TableSizes(context.Context) (report.TableList, error)
+	}); ok {
+		return cheap.TableSizes(ctx)
+	}
+	return operation.TableStats.Ask(ctx, at, report.TablesRequest{})
+}
+
+// add combines the reports of the nodes. It sums rates and takes the maximum of latencies.
+func (c *Cluster) add() {
+	c.addTables()
+	c.addSlow()
+	c.addEvents()
+	c.addLog()
+	var last int64
+	length := 0
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		if !n.Responded() {
+			c.Missing = append(c.Missing, n.Address)
+		}
+		if n.step > 0 {
+			c.Step = time.Duration(n.step) * time.Second
+		}
+		last, length = max(last, n.last), max(length, len(n.Series.Reads))
+	}
+	if length == 0 {
+		return
+	}
+	c.End = time.Unix(last*int64(c.Step/time.Second), 0).UTC()
+	c.Partial = make([]bool, length)
+	for i := range c.Nodes {
+		// The steps before a node's series begins are complete without it: the node or the table is new.
+		n := &c.Nodes[i]
+		begin := length - len(n.Series.Reads) - int(min(last-n.last, int64(length)))
+		for at := max(begin, 0); at < length && len(n.Series.Reads) > 0; at++ {
+			if at-begin >= len(n.Series.Reads) || n.Series.Reads[at-begin] < 0 {
+				c.Partial[at] = true
+			}
+		}
+	}
+	plus := func(a, b float32) float32 { return a + b }
+	larger := func(a, b float32) float32 { return max(a, b) }
+	for _, column := range []struct {
+		of   func(*report.Series) *[]float32
+		join func(a, b float32) float32
+	}{
+		{func(s *report.Series) *[]float32 { return &s.Reads }, plus},
+		{func(s *report.Series) *[]float32 { return &s.Writes }, plus},
+		{func(s *report.Series) *[]float32 { return &s.Errors }, plus},
+		{func(s *report.Series) *[]float32 { return &s.ReplicaReads }, plus},
+		{func(s *report.Series) *[]float32 { return &s.ReplicaWrites }, plus},
+		{func(s *report.Series) *[]float32 { return &s.ReadP50 }, larger},
+		{func(s *report.Series) *[]float32 { return &s.ReadP99 }, larger},
+		{func(s *report.Series) *[]float32 { return &s.WriteP50 }, larger},
+		{func(s *report.Series) *[]float32 { return &s.WriteP99 }, larger},
+	} {
+		total := make([]float32, length)
+		for i := range total {
+			total[i] = -1
+		}
+		for i := range c.Nodes {
+			n := &c.Nodes[i]
+			values := *column.of(&n.Series)
+			// This node's series may end earlier than the others, because its clock lags or because it responded
+			// earlier.
+			behind := int(last - n.last)
+			for j, v := range values {
+				at := length - len(values) - behind + j
+				if at < 0 || at >= length || v < 0 {
+					continue
+				}
+				if total[at] < 0 {
+					total[at] = v
+				} else {
+					total[at] = column.join(total[at], v)
+				}
+			}
+		}
+		*column.of(&c.Series) = total
+	}
+}
+
+// Latest returns the current value of one of the cluster's series, like Last. It prefers a step that all nodes have
+// reported, because the newest one is often still missing on some.
+func (c *Cluster) Latest(values []float32) float32 {
+	for i := len(values) - 1; i >= max(len(values)-lastSteps, 0); i-- {
+		if i < len(c.Partial) && !c.Partial[i] && values[i] >= 0 {
+			return values[i]
+		}
+	}
+	return Last(values)
+}
+
+// sum adds two values of which either may be unknown. The result is unknown only if both are.
+func sum[T int | int64 | float32](a, b T) T {
+	if a < 0 {
+		return b
+	}
+	return a + max(b, 0)
+}
+
+func (c *Cluster) addTables() {
+	byName := map[[2]string]*Table{}
+	table := func(keyspace, name string) *Table {
+		t := byName[[2]string{keyspace, name}]
+		if t == nil {
+			t = &Table{Keyspace: keyspace, Name: name, LoadBytes: -1, MemoryBytes: -1, SSTables: -1, Reads: -1,
+				Writes: -1}
+			byName[[2]string{keyspace, name}] = t
+		}
+		return t
+	}
+	for i := range c.Nodes {
+		n := &c.Nodes[i]
+		// Compute the load from the tables. Unlike the value in gossip, it is current and includes memtables.
+		load := int64(0)
+		for _, s := range n.Tables {
+			load += s.LiveBytes + s.MemtableBytes
+			t := table(s.Keyspace, s.Table)
+			t.LoadBytes, t.MemoryBytes = sum(t.LoadBytes, s.LiveBytes), sum(t.MemoryBytes, s.MemtableBytes)
+			t.SSTables = sum(t.SSTables, s.SSTables)
+			if s.Reads+s.Writes+s.RangeReads == 0 { // a table has no history until it is used
+				t.Reads, t.Writes = sum(t.Reads, 0), sum(t.Writes, 0)
+			}
+		}
+		if len(n.Tables) > 0 {
+			n.LoadBytes = &load
+		}
+		for _, a := range c.Nodes[i].Activity {
+			t := table(a.Keyspace, a.Table)
+			t.Reads, t.Writes = sum(t.Reads, a.Reads), sum(t.Writes, a.Writes)
+			t.ReadP99, t.WriteP99 = max(t.ReadP99, a.ReadP99), max(t.WriteP99, a.WriteP99)
+		}
+	}
+	for _, t := range byName {
+		c.Tables = append(c.Tables, *t)
+	}
+	slices.SortFunc(c.Tables, func(a, b Table) int {
+		return cmp.Or(cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Name, b.Name))
+	})
+}
+
+func (c *Cluster) addSlow() {
+	type key struct{ keyspace, table, text string }
+	all := map[key]*report.SlowStatement{}
+	for i := range c.Nodes {
+		for _, one := range c.Nodes[i].Slow {
+			at := key{one.Keyspace, one.Table, one.Statement}
+			total := all[at]
+			if total == nil {
+				all[at] = &one
+				continue
+			}
+			total.Count += one.Count
+			total.TotalMicros += one.TotalMicros
+			total.LongestMicros = max(total.LongestMicros, one.LongestMicros)
+			if one.Last.After(total.Last) {
+				total.Last, total.Client = one.Last, one.Client
+			}
+		}
+	}
+	for _, one := range all {
+		c.Slow = append(c.Slow, *one)
+	}
+	slices.SortFunc(c.Slow, func(a, b report.SlowStatement) int {
+		return cmp.Or(cmp.Compare(b.TotalMicros, a.TotalMicros), cmp.Compare(a.Statement, b.Statement),
+			cmp.Compare(a.Keyspace+"."+a.Table, b.Keyspace+"."+b.Table))
+	})
+}
