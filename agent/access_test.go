@@ -6,12 +6,12 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus/internal/cql/client"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // A change of a role's network restrictions applies at once, also to open connections.
 func TestNetworkRestrictionsApplyToOpenConnections(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := start(t, disk, "authenticator=PasswordAuthenticator", "network_authorizer=CassandraNetworkAuthorizer",
 		"cidr_authorizer={class_name: CassandraCIDRAuthorizer, parameters: {cidr_authorizer_mode: ENFORCE}}")
 	u := &users{addr: n.Address(), password: firstPassword(t, disk), conns: map[string]*client.Conn{}}

@@ -7,12 +7,12 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // Slow statements are listed without their values, until an operator disables that.
 func TestSlowStatements(t *testing.T) {
-	r := start(t, vfs.NewMem(), "slow_query_log_timeout=1ns")
+	r := start(t, vfstest.NewMem(), "slow_query_log_timeout=1ns")
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (a text PRIMARY KEY, v text)",
 		"INSERT INTO ks.t (a, v) VALUES ('one', 'secret')", "INSERT INTO ks.t (a, v) VALUES ('two', 'secret')",
 		"BEGIN BATCH DELETE FROM ks.t WHERE a = 'secret' APPLY BATCH")
@@ -31,7 +31,7 @@ func TestSlowStatements(t *testing.T) {
 
 // The events come from the metadata log and the audit log, and survive a restart.
 func TestEvents(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (a int PRIMARY KEY)", "ALTER TABLE ks.t ADD b int", "TRUNCATE ks.t")
 	post[report.Empty](r, "/flush", `{"keyspace": "ks"}`)

@@ -24,6 +24,7 @@ import (
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // running is an Agent that serves on ephemeral ports.
@@ -195,7 +196,7 @@ const keyspaceKS = "CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrat
 
 // A restart keeps flushed rows, rows that are only in the commit log, the schema and the node's identity.
 func TestRestart(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v text, PRIMARY KEY (k, c))",
 		"INSERT INTO ks.t (k, c, v) VALUES (1, 1, 'flushed')",
@@ -218,7 +219,7 @@ func TestRestart(t *testing.T) {
 
 // Two agents cannot share a data directory, and a failed start does not affect the next one.
 func TestOneAgentPerDisk(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	if _, err := New(r.cfg, r.env); err == nil || !strings.Contains(err.Error(), "locked") {
 		t.Fatalf("a second agent: %v", err)
@@ -266,7 +267,7 @@ func failsToStart(t *testing.T, network Net, settings, address string) {
 	}
 	logger, log := testlog.New()
 	a, err := New(loaded.Config,
-		Env{FS: vfs.NewMem(), Net: network, Now: time.Now, Rand: deterministicRand(),
+		Env{FS: vfstest.NewMem(), Net: network, Now: time.Now, Rand: deterministicRand(),
 			Log: logger, Metrics: metrics.New()})
 	if err != nil {
 		t.Fatal(err)

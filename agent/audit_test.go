@@ -17,6 +17,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testagent"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // auditFiles returns the complete lines of one of a node's audit logs.
@@ -91,7 +92,7 @@ func (r *auditReader) show(t *testing.T, log string) string {
 
 // TestAuditLog runs testdata/audit.txt. Every secret in that file contains "secret", and none may reach any log.
 func TestAuditLog(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := &auditReader{disk: disk, seen: map[string]int{}, running: start(t, disk,
 		"authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer", "user_defined_functions_enabled=true",
 		"materialized_views_enabled=true")}
@@ -132,12 +133,12 @@ func TestAuditLog(t *testing.T) {
 // TestAuditLogOnFullDisk checks that with block: true no statement runs without a record, and that the operator and
 // drivers can still work.
 func TestAuditLogOnFullDisk(t *testing.T) {
-	disk, full := vfs.NewMem(), atomic.Bool{}
-	r := start(t, vfs.NewFaulty(disk, func(op vfs.Op) vfs.Fault {
-		if full.Load() && op.Kind == vfs.OpWrite && strings.Contains(op.Name, "audit.logs") {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	disk, full := vfstest.NewMem(), atomic.Bool{}
+	r := start(t, vfstest.NewFaulty(disk, func(op vfstest.Op) vfstest.Fault {
+		if full.Load() && op.Kind == vfstest.OpWrite && strings.Contains(op.Name, "audit.logs") {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), "audit_logging_options={enabled: true, max_queue_weight: 64KiB, included_categories: DML}")
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)")
 	full.Store(true)

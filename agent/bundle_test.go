@@ -24,7 +24,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testlog"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestBundleHasNoSecrets plants secrets and row data in every way by which they reach a node's settings, log, events
@@ -32,7 +32,7 @@ import (
 func TestBundleHasNoSecrets(t *testing.T) {
 	_, _, pem := issue(t, &x509.Certificate{}, nil, nil)
 	var log testlog.Buffer
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := startLogging(t, disk, slog.New(slog.NewTextHandler(&log, nil)), "authenticator=PasswordAuthenticator",
 		"slow_query_log_timeout=1ns", "partition_size_warn_threshold=1KiB", "materialized_views_enabled=true",
 		fmt.Sprintf("client_encryption_options={enabled: true, optional: true, keystore_password: planted1, "+

@@ -8,14 +8,14 @@ import (
 
 	"helenus"
 	"helenus/internal/cql/types"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // An applied LWT is visible to later reads, even if existing data has timestamps in the future, from a client or from
 // this node before its clock was set back.
 func TestConditionalWritesAreNewest(t *testing.T) {
 	const future = "4000000000000000" // microseconds, the year 2096
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int, c int, s int static, v int, w int, l list<int>, m map<int, int>, "+
 			"PRIMARY KEY (k, c))")
@@ -71,7 +71,7 @@ func TestConditionalWritesAreNewest(t *testing.T) {
 
 // A batch needs the replicas of every partition, whatever the order of its statements.
 func TestBatchNeedsReplicasOfAll(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	for _, ks := range []string{"one", "three"} {
 		rf := map[string]string{"one": "1", "three": "3"}[ks]
 		r.cql("CREATE KEYSPACE "+ks+" WITH replication = {'class': 'SimpleStrategy', 'replication_factor': "+rf+"}",
@@ -96,7 +96,7 @@ func TestBatchNeedsReplicasOfAll(t *testing.T) {
 
 // A single node also serves range and multi-partition reads at the serial consistency levels.
 func TestSerialReads(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int PRIMARY KEY, v int)", "INSERT INTO ks.t (k, v) VALUES (1, 1)",
 		"INSERT INTO ks.t (k, v) VALUES (2, 1)")
@@ -122,7 +122,7 @@ func TestSerialReads(t *testing.T) {
 // A serial read that is too large for one round returns shorter pages. Without paging, a retry cannot help.
 func TestLargeSerialRead(t *testing.T) {
 	const rows = 130
-	r := start(t, vfs.NewMem(), "memory_limit=2GiB")
+	r := start(t, vfstest.NewMem(), "memory_limit=2GiB")
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int, c int, v text, PRIMARY KEY (k, c))")
 	for i := range rows {
@@ -149,7 +149,7 @@ func TestLargeSerialRead(t *testing.T) {
 
 // A single IN list may be longer than the limit for combinations.
 func TestLongClusteringIn(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int, c int, PRIMARY KEY (k, c))", "INSERT INTO ks.t (k, c) VALUES (1, 11999)")
 	var list strings.Builder

@@ -5,13 +5,13 @@ import (
 	"sync"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // No increment is lost or counted twice across concurrent updates, flushes and restarts.
 func TestCounters(t *testing.T) {
 	const writers, each = 8, 25
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, n counter, s counter static, PRIMARY KEY (k, c))")
 	total := 0

@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestAddColumnDroppedInFuture: the client learns that writes to the column will be ignored.
 func TestAddColumnDroppedInFuture(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int PRIMARY KEY, a int, b int)",
 		"ALTER TABLE ks.t DROP a", "ALTER TABLE ks.t DROP b USING TIMESTAMP 4102444800000000")

@@ -8,13 +8,13 @@ import (
 	"testing"
 
 	"helenus/internal/cql/proto"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // The estimates that Spark's connector reads add up to the table, and their ranges cover the ring.
 func TestSizeEstimates(t *testing.T) {
 	const rows = 5000
-	r := start(t, vfs.NewMem(), "num_tokens=16")
+	r := start(t, vfstest.NewMem(), "num_tokens=16")
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "CREATE TABLE ks.none (k int PRIMARY KEY)")
 	insert, err := r.Prepare(t.Context(),
 		fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (?, '%s')", strings.Repeat("x", 100)), "")

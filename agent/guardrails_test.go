@@ -13,7 +13,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/testlog"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // guarded are the settings of testdata/guardrails.txt.
@@ -49,7 +49,7 @@ func TestGuardrailsWhileRunning(t *testing.T) {
 			t.Errorf("enabled %s: %q", step.value, got)
 		}
 	}
-	start(t, vfs.NewMem(), "drop_keyspace_enabled=false").cql(keyspaceKS, "DROP KEYSPACE ks")
+	start(t, vfstest.NewMem(), "drop_keyspace_enabled=false").cql(keyspaceKS, "DROP KEYSPACE ks")
 }
 
 // Schema guardrails apply to ordinary roles, with Cassandra's messages.
@@ -121,7 +121,7 @@ func runDataDriven(t *testing.T, file string, settings ...string) *users {
 	t.Helper()
 	u := &users{addr: testenv.Peer(), password: "cassandra", conns: map[string]*client.Conn{}}
 	if u.addr == "" {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		n := start(t, disk, settings...)
 		u.addr, u.password = n.Address(), firstPassword(t, disk)
 	}
@@ -227,7 +227,7 @@ func TestDiskGuardrail(t *testing.T) {
 // TestPartitionGuardrails: flushes and compactions log the partitions that they find too large.
 func TestPartitionGuardrails(t *testing.T) {
 	log, said := testlog.New()
-	n := startLogging(t, vfs.NewMem(), log, "partition_size_fail_threshold=1KiB",
+	n := startLogging(t, vfstest.NewMem(), log, "partition_size_fail_threshold=1KiB",
 		"partition_tombstones_warn_threshold=2")
 	n.cql(keyspaceKS, "CREATE TABLE ks.p (k text, c int, v text, PRIMARY KEY (k, c))")
 	id := n.applied.State().Schema.Find("ks", "p").ID

@@ -4,13 +4,13 @@ import (
 	"errors"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestIndexes: declared indexes are shown as Cassandra 5.0.9 shows them, and are there
 // after a restart.
 func TestIndexes(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v int, m map<text, int>, \"Q q\" int, f "+
 		"frozen<list<int>>)",
@@ -36,7 +36,7 @@ func TestIndexes(t *testing.T) {
 // Indexes on key columns, normalized text and vectors find rows in memtables and SSTables, and appear in the system
 // views.
 func TestIndexQueries(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (a int, b int, c int, w text, e vector<float, 2>, PRIMARY KEY ((a, b), c))",
 		"CREATE INDEX ON ks.t (b)", "CREATE INDEX ON ks.t (c)",
@@ -79,7 +79,7 @@ func TestIndexQueries(t *testing.T) {
 // TestFrozenElements: indexes find rows by the elements of frozen collections in every kind of
 // column: in rows that are older than the index, in memory, and in files after a compaction and a restart.
 func TestFrozenElements(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (a frozen<set<int>>, b int, c frozen<list<int>>, s frozen<set<text>> "+
 		"STATIC, m frozen<map<text, int>>, PRIMARY KEY ((a, b), c))",

@@ -3,12 +3,12 @@ package agent
 import (
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestTupleLiteralOfUserType: as in Cassandra, a tuple literal may list the fields of a user type.
 func TestTupleLiteralOfUserType(t *testing.T) {
-	n := start(t, vfs.NewMem())
+	n := start(t, vfstest.NewMem())
 	n.cql(keyspaceKS, "CREATE TYPE ks.one (a int)", "CREATE TYPE ks.two (a int, b text)",
 		"CREATE TABLE ks.t (k frozen<two>, c frozen<one>, v two, l list<frozen<one>>, PRIMARY KEY (k, c))",
 		"INSERT INTO ks.t (k, c, v, l) VALUES ((1), ((7)), (2, 'x'), [(3), ((4))])")

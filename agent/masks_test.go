@@ -7,7 +7,7 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestMasks runs testdata/masks.txt, which covers column masks and permissions on functions. Its results are those of
@@ -17,7 +17,7 @@ import (
 func TestMasks(t *testing.T) {
 	u := &users{addr: testenv.Peer(), password: "cassandra", conns: map[string]*client.Conn{}}
 	if u.addr == "" {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		n := start(t, disk, "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
 			"dynamic_data_masking_enabled=true",
 			"user_defined_functions_enabled=true")
@@ -28,7 +28,7 @@ func TestMasks(t *testing.T) {
 
 // TestMaskProbes tries to find masked values by testing guesses. Cassandra allows most of these statements.
 func TestMaskProbes(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := start(t, disk, "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
 		"dynamic_data_masking_enabled=true")
 	u := &users{addr: n.Address(), password: firstPassword(t, disk), conns: map[string]*client.Conn{}}

@@ -18,7 +18,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"helenus/internal/cql/client"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // selfSigned returns a client certificate with the given identity, and the same as PEM for a truststore.
@@ -47,7 +47,7 @@ func TestMutualTLS(t *testing.T) {
 	encryption := fmt.Sprintf("client_encryption_options={enabled: true, optional: true, require_client_auth: true, "+
 		"ssl_context_factory: {class_name: PEMBasedSslContextFactory, parameters: {private_key: %q, "+
 		"trusted_certificates: %q}}}", keystore(t), trusted)
-	n := start(t, vfs.NewMem(), encryption, "authorizer=CassandraAuthorizer",
+	n := start(t, vfstest.NewMem(), encryption, "authorizer=CassandraAuthorizer",
 		"authenticator={class_name: org.apache.cassandra.auth.MutualTlsWithPasswordFallbackAuthenticator, "+
 			"parameters: {validator_class_name: org.apache.cassandra.auth.SpiffeCertificateValidator}}")
 	connect := func(cert tls.Certificate) (*client.Conn, error) {
@@ -79,7 +79,7 @@ func TestMutualTLS(t *testing.T) {
 
 // TestIdentities covers who may add and drop identities, and the limit on password changes.
 func TestIdentities(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := start(t, disk, "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
 		"role_password_update_min_interval=1h")
 	u := &users{addr: n.Address(), password: firstPassword(t, disk), conns: map[string]*client.Conn{}}
@@ -88,7 +88,7 @@ func TestIdentities(t *testing.T) {
 
 // A role that takes away its own LOGIN still gets the response.
 func TestRevokingOwnLogin(t *testing.T) {
-	n := start(t, vfs.NewMem(), "authenticator=PasswordAuthenticator")
+	n := start(t, vfstest.NewMem(), "authenticator=PasswordAuthenticator")
 	n.cql("ALTER ROLE cassandra WITH LOGIN = false")
 	<-n.Dead()
 }

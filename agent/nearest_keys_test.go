@@ -4,12 +4,12 @@ import (
 	"errors"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestNearestByKeyColumns: vectors in the primary key are found, in memory and in files.
 func TestNearestByKeyColumns(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	const euclidean = " USING 'sai' WITH OPTIONS = {'similarity_function': 'euclidean'}"
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, p vector<float, 1>, n int, c vector<float, 1>, a int, PRIMARY KEY "+
 		"((k, p), n, c))",

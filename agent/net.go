@@ -72,8 +72,8 @@ func (d *listeners) close() {
 }
 
 // open binds all ports before anything else starts, because a node that cannot serve must not become a member. It
-// releases the client port again: load balancers take a node that accepts connections for ready, so they must be refused
-// until the node serves.
+// releases the client port again: load balancers take a node that accepts connections for ready, so they must be
+// refused until the node serves.
 func (a *Agent) open(ctx context.Context) (d listeners, err error) {
 	var clients net.Listener
 	defer func() {

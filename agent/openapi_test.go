@@ -8,13 +8,13 @@ import (
 	"testing"
 
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestOpenAPI compares the OpenAPI document with the one in testdata, and checks that every operation has a handler.
 func TestOpenAPI(t *testing.T) {
 	w := httptest.NewRecorder()
-	start(t, vfs.NewMem()).admin.ServeHTTP(w, httptest.NewRequest("GET", "http://127.0.0.1:7199/openapi.json", nil))
+	start(t, vfstest.NewMem()).admin.ServeHTTP(w, httptest.NewRequest("GET", "http://127.0.0.1:7199/openapi.json", nil))
 	document := w.Body.String()
 	const golden = "testdata/openapi.json"
 	if testenv.Rewrite() {

@@ -6,12 +6,12 @@ import (
 	"testing"
 
 	"helenus/internal/adminapi/report"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestImportOfASnapshot restores truncated rows on a running node.
 func TestImportOfASnapshot(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)",
 		"CREATE TABLE ks.other (k text PRIMARY KEY, v text)")

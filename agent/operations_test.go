@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"helenus/internal/adminapi/report"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // get decodes the response of the admin API into a report.
@@ -26,7 +26,7 @@ func get[T any](r *running, path string) T {
 
 // Ownership is reported as nodetool reports it.
 func TestOwnership(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	check := func(keyspace string, effective bool, share float64, note string) {
 		t.Helper()
 		got := get[report.Ring](r, "/status?keyspace="+keyspace)
@@ -56,7 +56,7 @@ func TestOwnership(t *testing.T) {
 }
 
 func TestReportsOfOneNode(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "INSERT INTO ks.t (k, v) VALUES (1, 'one')")
 	before := get[report.Info](r, "/info")
 	if code, body := r.ask("/flush", `{}`); code != 200 {
@@ -97,7 +97,7 @@ func TestReportsOfOneNode(t *testing.T) {
 }
 
 func TestEndpoints(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, `CREATE TABLE ks."T" (a text, b int, PRIMARY KEY ((a, b)))`,
 		"CREATE TABLE ks.i (k int PRIMARY KEY)")
 	for _, tt := range []struct {
@@ -124,7 +124,7 @@ func TestEndpoints(t *testing.T) {
 
 // Flush and compact reach the tables they name, and no others.
 func TestFlushAndCompactSelectTables(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.a (k int PRIMARY KEY)", "CREATE TABLE ks.b (k int PRIMARY KEY)")
 	files := func() string {
@@ -181,7 +181,7 @@ func TestFlushAndCompactSelectTables(t *testing.T) {
 
 // A node without tables has a nonzero load, as in Cassandra: parsers of nodetool status expect KiB or more.
 func TestLoadOfNewNode(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	load := get[report.Ring](r, "/status").Members[0].LoadBytes
 	if load == nil || *load < 1<<10 {
 		t.Errorf("load %v", load)

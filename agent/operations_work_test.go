@@ -13,7 +13,7 @@ import (
 	"helenus/internal/cql/proto"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testagent"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // post sends a request with a body and decodes the response.
@@ -48,7 +48,7 @@ func refuses(r *running, path, body, message string) {
 
 // Requests to a table are counted in its statistics and the coordinator's, and in no other table's.
 func TestTableStats(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "CREATE TABLE ks.other (k int PRIMARY KEY)")
 	for i := range 4 {
 		r.cql(fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, 'v')", i))
@@ -90,7 +90,7 @@ func TestTableStats(t *testing.T) {
 
 // The compaction history survives a restart and appears in system.compaction_history.
 func TestCompactionHistory(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)")
 	post[report.Empty](r, "/compactions/auto", `{"keyspace": "ks", "enabled": false}`)
@@ -124,7 +124,7 @@ func TestCompactionHistory(t *testing.T) {
 }
 
 func TestSettingsWhileRunning(t *testing.T) {
-	r := start(t, vfs.NewMem(), "read_request_timeout=4s")
+	r := start(t, vfstest.NewMem(), "read_request_timeout=4s")
 	value := func(name string) string {
 		t.Helper()
 		for _, s := range get[report.Settings](r, "/settings").Settings {
@@ -172,7 +172,7 @@ func TestSettingsWhileRunning(t *testing.T) {
 }
 
 func TestLogLevels(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	levels := func(body string) string {
 		return fmt.Sprint(post[report.LogLevels](r, "/logging", body).Levels)
 	}
@@ -192,7 +192,7 @@ func TestLogLevels(t *testing.T) {
 
 // The native transport can be disabled and enabled. A drain flushes all memtables and is final.
 func TestDisableBinaryAndDrain(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)", "INSERT INTO ks.t (k) VALUES (1)")
 	if post[report.Service](r, "/native/switch", `{"on": false}`).Running || r.Address() != "" {
@@ -219,7 +219,7 @@ func TestDisableBinaryAndDrain(t *testing.T) {
 
 // A rolling restart disables gossip first. A drained node cannot enable it again.
 func TestDisableAndEnableGossip(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	for _, step := range []struct {
 		path    string
 		running bool
@@ -238,7 +238,7 @@ func TestDisableAndEnableGossip(t *testing.T) {
 
 // A node that is still starting rejects disablebinary and drain, because startup would undo them.
 func TestSwitchIsRejectedDuringStartup(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.stop()
 	env := r.env
 	env.Metrics = metrics.New()
@@ -259,7 +259,7 @@ func TestSwitchIsRejectedDuringStartup(t *testing.T) {
 
 // A profile finds the hottest partition.
 func TestProfile(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (a text, b int, c int, v text, PRIMARY KEY ((a, b), c))")
 	type result struct {
 		code int
@@ -300,7 +300,7 @@ func TestProfile(t *testing.T) {
 
 // Requests are traced with the probability that an operator sets.
 func TestTraceProbability(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	const read, sessions = "SELECT key FROM system.local", "SELECT command FROM system_traces.sessions"
 	r.cql(read)
 	r.wants(sessions, "")

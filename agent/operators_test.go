@@ -27,6 +27,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // secured is a node with passwords, permissions and TLS, and one role per access level, which has the level's name and
@@ -74,7 +75,7 @@ func startSecured(t *testing.T) *secured {
 			t.Fatal(err)
 		}
 	}
-	s.running = start(t, vfs.NewMem(), "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
+	s.running = start(t, vfstest.NewMem(), "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer",
 		fmt.Sprintf("client_encryption_options={enabled: true, optional: true, require_client_auth: optional, "+
 			"ssl_context_factory: {class_name: PEMBasedSslContextFactory, parameters: {private_key: %q, "+
 			"trusted_certificates: %q}}}", node+ca, ca))

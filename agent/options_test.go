@@ -7,13 +7,13 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // With any valid table options, rows can be read from the memtable, from SSTables, after a compaction and after a
 // restart.
 func TestTableOptions(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk, "row_cache_size=4MiB", "key_cache_size=1MiB", "column_index_size=1KiB")
 	r.cql(keyspaceKS)
 	const partitions, rows = 3, 20
@@ -88,7 +88,7 @@ func TestTableOptions(t *testing.T) {
 
 // Elements of sets and keys of maps may be larger than 64 KiB, in memory and in files.
 func TestLargeElements(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	large := strings.Repeat("x", 70_000)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, s set<text>, m map<text, int>)",
 		"INSERT INTO ks.t (k, s, m) VALUES (1, {'a', '"+large+"'}, {'"+large+"': 1})",
@@ -108,7 +108,7 @@ func TestLargeElements(t *testing.T) {
 
 // default_keyspace_rf applies when a statement gives only the replication class.
 func TestDefaultFactor(t *testing.T) {
-	r := start(t, vfs.NewMem(), "default_keyspace_rf=3")
+	r := start(t, vfstest.NewMem(), "default_keyspace_rf=3")
 	r.cql("CREATE KEYSPACE a WITH replication = {'class': 'SimpleStrategy'}",
 		"CREATE KEYSPACE b WITH replication = {'class': 'NetworkTopologyStrategy'}",
 		"CREATE KEYSPACE c WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}",
@@ -121,7 +121,7 @@ func TestDefaultFactor(t *testing.T) {
 }
 
 func TestOwnedRangesAreCached(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS)
 	table := &schema.Table{Keyspace: "ks"}
 	first := r.owned(table)

@@ -7,18 +7,18 @@ import (
 	"testing"
 
 	"helenus"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // A panic in a request, here in a disk read, fails that request only. It blocks neither other requests to the partition
 // nor shutdown.
 func TestPanicFailsOnlyItsRequest(t *testing.T) {
 	var armed atomic.Bool
-	r := start(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if armed.Load() && op.Kind == vfs.OpRead && strings.Contains(op.Name, "/ks/") {
+	r := start(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if armed.Load() && op.Kind == vfstest.OpRead && strings.Contains(op.Name, "/ks/") {
 			panic("a fault in " + op.Name)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), "file_cache_size=0MiB")
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, l list<int>, PRIMARY KEY (k, c))",
 		"CREATE TABLE ks.n (k int PRIMARY KEY, n counter)",

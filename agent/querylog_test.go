@@ -11,11 +11,11 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func TestFullQueryLog(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	n := start(t, disk, "authenticator=PasswordAuthenticator", "full_query_logging_options={roll_cycle: DAILY}")
 	n.cql(keyspaceKS, "USE ks", "CREATE TABLE t (k int PRIMARY KEY, v text, password text)")
 	if l := post[report.QueryLog](n, "/querylog/enable", `{}`); !l.Enabled || l.RollCycle != "DAILY" {

@@ -16,7 +16,7 @@ import (
 
 	"helenus/agent/config"
 	"helenus/internal/metrics"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // located is a network that reports the address of the storage port and emulates the EC2 metadata service.
@@ -82,7 +82,7 @@ func onNet(t *testing.T, around Net, n *located, rackDC string, settings map[str
 		random(make([]byte, 1)) // another node has other ids
 	}
 	a, err := New(loaded.Config,
-		Env{FS: vfs.NewMem(), Net: around, Now: time.Now, Rand: random, Log: slog.New(slog.DiscardHandler),
+		Env{FS: vfstest.NewMem(), Net: around, Now: time.Now, Rand: random, Log: slog.New(slog.DiscardHandler),
 			Metrics: metrics.New(),
 			ReadFile: func(name string) ([]byte, error) {
 				if name != "cassandra-rackdc.properties" || rackDC == "" {

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // users are connections to one node, one per role in a data-driven test.
@@ -133,7 +133,7 @@ func TestRoles(t *testing.T) {
 	u := &users{addr: testenv.Peer(), password: "cassandra", conns: map[string]*client.Conn{}}
 	peer := u.addr != ""
 	if !peer {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		n := start(t, disk, "authenticator=PasswordAuthenticator", "authorizer=CassandraAuthorizer")
 		u.addr, u.password = n.Address(), firstPassword(t, disk)
 	}
@@ -148,7 +148,7 @@ func TestRoles(t *testing.T) {
 // loggedIn starts a node with the role ann, and connects as that role.
 func loggedIn(t *testing.T, settings ...string) (*running, *client.Conn) {
 	t.Helper()
-	n := start(t, vfs.NewMem(), append(settings, "authenticator=PasswordAuthenticator")...)
+	n := start(t, vfstest.NewMem(), append(settings, "authenticator=PasswordAuthenticator")...)
 	n.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)",
 		"CREATE ROLE ann WITH PASSWORD = 'secret' AND LOGIN = true")
 	u := &users{addr: n.Address(), conns: map[string]*client.Conn{}}
@@ -221,7 +221,7 @@ func TestPasswordsAreSecret(t *testing.T) {
 		strings.Contains(got, "secret") {
 		t.Errorf("the trace tells %s", got)
 	}
-	_, err = start(t, vfs.NewMem()).Query(t.Context(), hashes)
+	_, err = start(t, vfstest.NewMem()).Query(t.Context(), hashes)
 	if err == nil || err.Error() != "You have to be logged in and not anonymous to perform this request" {
 		t.Errorf("anybody reads hashes: %v", err)
 	}

@@ -12,7 +12,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/test/testlog"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // wantsSetting checks the value of a setting and its source.
@@ -33,7 +33,7 @@ func TestPersistedSettings(t *testing.T) {
 		persisted  = "2MiB/s an operator, persisted for the cluster"
 		unset      = `{"name": "compaction_throughput"}`
 	)
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk, flag)
 	post[report.Settings](r, "/settings/persist", persist)
 	r.wantsSetting(name, persisted)
@@ -63,7 +63,7 @@ func TestPersistedSettings(t *testing.T) {
 
 // Values that another release has persisted, and that this one cannot use, do not keep it from starting.
 func TestInvalidPersistedSettings(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	names := []string{"max_hint_window", "memory_limit", "of_the_future"}
 	for _, name := range names {
@@ -89,7 +89,7 @@ func TestInvalidPersistedSettings(t *testing.T) {
 }
 
 func TestDefaultCompaction(t *testing.T) {
-	r := start(t, vfs.NewMem(),
+	r := start(t, vfstest.NewMem(),
 		"default_compaction={class_name: UnifiedCompactionStrategy, parameters: {scaling_parameters: T8}}")
 	r.cql(keyspaceKS, "CREATE TABLE ks.a (k int PRIMARY KEY)",
 		"CREATE TABLE ks.b (k int PRIMARY KEY) WITH compaction = {'class': 'LeveledCompactionStrategy'}")
@@ -109,14 +109,14 @@ func TestDefaultCompactionPassesGuardrails(t *testing.T) {
 
 // The store's TestTablesShareFlushThreads checks what the limit does.
 func TestFlushWriters(t *testing.T) {
-	r := start(t, vfs.NewMem(), "memtable_flush_writers=3")
+	r := start(t, vfstest.NewMem(), "memtable_flush_writers=3")
 	if n := storeOptions(r.Agent, r.State().Partitioner).FlushThreads; n != 3 {
 		t.Errorf("the store has %d flush threads", n)
 	}
 }
 
 func TestAutoCompactionOnStartup(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.old (k int PRIMARY KEY)")
 	r.stop()
@@ -129,7 +129,7 @@ func TestAutoCompactionOnStartup(t *testing.T) {
 }
 
 func TestReadSizeThresholds(t *testing.T) {
-	r := start(t, vfs.NewMem(), "read_thresholds_enabled=true", "coordinator_read_size_warn_threshold=1KiB",
+	r := start(t, vfstest.NewMem(), "read_thresholds_enabled=true", "coordinator_read_size_warn_threshold=1KiB",
 		"coordinator_read_size_fail_threshold=2KiB")
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v text, PRIMARY KEY (k, c))")
 	for _, key := range []string{"1, 1", "1, 2", "2, 1"} {
@@ -150,7 +150,7 @@ func TestReadSizeThresholds(t *testing.T) {
 
 func TestInternodeCompression(t *testing.T) {
 	for mode, want := range map[string][2]bool{"all": {false, false}, "dc": {true, false}, "none": {true, true}} {
-		r := start(t, vfs.NewMem(), "internode_compression="+mode)
+		r := start(t, vfstest.NewMem(), "internode_compression="+mode)
 		if got := [2]bool{r.uncompressed(r.HostID()), r.uncompressed(helenus.HostID{1})}; got != want {
 			t.Errorf("%s: uncompressed within the datacenter and beyond it: %v", mode, got)
 		}
@@ -159,7 +159,7 @@ func TestInternodeCompression(t *testing.T) {
 
 func TestAllocateTokensForKeyspace(t *testing.T) {
 	tokens := func(setting string) string {
-		r := start(t, vfs.NewMem(), "initial_token=0,1000000000000000000,5000000000000000000,7000000000000000000",
+		r := start(t, vfstest.NewMem(), "initial_token=0,1000000000000000000,5000000000000000000,7000000000000000000",
 			setting)
 		r.cql(keyspaceKS)
 		s, joins := r.State(), r.node

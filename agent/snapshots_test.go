@@ -9,11 +9,12 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestSnapshotOperations covers valid and invalid snapshot requests, and system_views.snapshots.
 func TestSnapshotOperations(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TYPE ks.u (a int)", "CREATE TABLE ks.a (k int PRIMARY KEY, v frozen<u>)",
 		"CREATE TABLE ks.b (k int PRIMARY KEY)",
 		"INSERT INTO ks.a (k) VALUES (1)")
@@ -76,7 +77,7 @@ func TestSnapshotRecreatesCluster(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	old := start(t, disk, settings...)
 	replay(old, script)
 	const describe = "DESCRIBE SCHEMA WITH INTERNALS"
@@ -100,7 +101,7 @@ func TestSnapshotRecreatesCluster(t *testing.T) {
 		return first
 	}
 
-	fresh := start(t, vfs.NewMem(), settings...)
+	fresh := start(t, vfstest.NewMem(), settings...)
 	replay(fresh, read("cluster_schema.cql"))
 	replay(fresh, read("roles.cql"))
 	fresh.wants(describe, described)

@@ -18,7 +18,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/pki"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // keystore returns a PEM file with a key, its certificate and the CA's certificate.
@@ -38,7 +38,7 @@ func keystore(t *testing.T) string {
 // A client with a certificate can connect, and is listed as using TLS.
 func TestClientTLS(t *testing.T) {
 	store := keystore(t)
-	r := start(t, vfs.NewMem(),
+	r := start(t, vfstest.NewMem(),
 		fmt.Sprintf("client_encryption_options={enabled: true, optional: true, require_client_auth: true, "+
 			"ssl_context_factory: {class_name: PEMBasedSslContextFactory, parameters: {private_key: %q, "+
 			"trusted_certificates: %q}}}", store, store))

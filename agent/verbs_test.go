@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"helenus/agent/network/wire"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // Every verb must be listed here with who may send it, so that adding one is a decision about access too.
@@ -23,7 +23,7 @@ func TestEveryVerbDeclaresItsAccess(t *testing.T) {
 			declared[name] = access
 		}
 	}
-	for _, v := range start(t, vfs.NewMem()).verbs() {
+	for _, v := range start(t, vfstest.NewMem()).verbs() {
 		if want, ok := declared[v.Name]; !ok || v.Access != want {
 			t.Errorf("%s is open to %s; listed: %t", v.Name, v.Access, ok)
 		}

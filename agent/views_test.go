@@ -9,12 +9,12 @@ import (
 	"helenus/agent/config"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // The system views show the real values, and null for what is not measured.
 func TestSystemViews(t *testing.T) {
-	r := start(t, vfs.NewMem(), "file_cache_size=3MiB", "concurrent_reads=5")
+	r := start(t, vfstest.NewMem(), "file_cache_size=3MiB", "concurrent_reads=5")
 	r.cql("USE system_views")
 	for text, want := range map[string]string{
 		"SELECT connection_stage, driver_name, protocol_version, keyspace_name, username, ssl_enabled, hostname, " +
@@ -57,7 +57,7 @@ func (r *running) metric(name, label string) (text string) {
 
 // Client activity appears identically in system_views and in the metrics.
 func TestMetricsMatchSystemViews(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v text)")
 	for i := range 10 {
 		r.cql(fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, 'v')", i))
@@ -104,13 +104,13 @@ func TestMetricsMatchSystemViews(t *testing.T) {
 func TestRunningCompactionIsListedAndStoppable(t *testing.T) {
 	held, release := make(chan struct{}), make(chan struct{})
 	var holding atomic.Bool
-	r := start(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpCreate && strings.Contains(op.Name, "_txn_compaction") &&
+	r := start(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpCreate && strings.Contains(op.Name, "_txn_compaction") &&
 			holding.CompareAndSwap(true, false) {
 			close(held)
 			<-release
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)")
 	post[report.Empty](r, "/compactions/auto", `{"keyspace": "ks", "enabled": false}`)

@@ -18,7 +18,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
@@ -38,7 +38,7 @@ func (r *running) viewsBuilt() {
 
 // Missing, extra and wrong rows are found and fixed, for both kinds of view key.
 func TestVerifyAndFixViews(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	t.Log(r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v int, w text)",
 		"CREATE MATERIALIZED VIEW ks.moved AS SELECT * FROM ks.t WHERE v IS NOT NULL AND k IS NOT NULL "+
 			"PRIMARY KEY (v, k)",
@@ -86,7 +86,7 @@ func TestVerifyAndFixViews(t *testing.T) {
 
 // movedView starts a node whose table has one row, and a view by v. The options do not pause.
 func movedView(t *testing.T) (*running, *schema.Table, views.Options) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY, v int, w int)",
 		"CREATE MATERIALIZED VIEW ks.moved AS SELECT * FROM ks.t WHERE v IS NOT NULL AND k IS NOT NULL "+
 			"PRIMARY KEY (v, k)",
@@ -193,7 +193,7 @@ func TestRepairTriggersViewVerification(t *testing.T) {
 // TestViewsFollowTheirTable: new columns, renamed ones, TTLs, batches, TRUNCATE and a
 // restart of the node.
 func TestViewsFollowTheirTable(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, m map<int, text>, PRIMARY KEY (k, c))",
 		"INSERT INTO ks.t (k, c, v, m) VALUES (1, 1, 10, {1: 'a', 2: 'b'})",
@@ -234,7 +234,7 @@ func TestViewsFollowTheirTable(t *testing.T) {
 // TestViewsAfterDeletedRanges: a write that comes after a newer deletion of its range or
 // partition shows in no view.
 func TestViewsAfterDeletedRanges(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, PRIMARY KEY (k, c))",
 		"CREATE MATERIALIZED VIEW ks.same AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL "+
 			"PRIMARY KEY (c, k)",
@@ -249,7 +249,7 @@ func TestViewsAfterDeletedRanges(t *testing.T) {
 
 // TestViewConditions: values may be computed, and several columns may be compared at once.
 func TestViewConditions(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, a int, b int, PRIMARY KEY (k, a, b))",
 		"CREATE MATERIALIZED VIEW ks.v AS SELECT * FROM ks.t WHERE k > abs((int)-1) AND (a, b) = (1, 2) PRIMARY "+
 			"KEY (a, b, k)",
@@ -263,7 +263,7 @@ func TestViewConditions(t *testing.T) {
 // TestViewsOfTuples: slices and IN of several columns compare values, whatever the order of the
 // table is. They select rows that were there before, and later ones.
 func TestViewsOfTuples(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	r := start(t, disk)
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, a int, b int, PRIMARY KEY (k, a, b)) WITH CLUSTERING ORDER BY (a "+
 		"ASC, b DESC)",
@@ -304,7 +304,7 @@ func TestViewsOfTuples(t *testing.T) {
 // A new view gets all rows of its base table, even if a partition spans several pages.
 func TestViewsOfManyRows(t *testing.T) {
 	const rows = 2500
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, PRIMARY KEY (k, c))")
 	for i := range rows {
 		r.cql(fmt.Sprintf("INSERT INTO ks.t (k, c, v) VALUES (%d, %d, %d)", i/2000, i, i%7))
@@ -334,7 +334,7 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 		{"large clustered rows", "c, k", 3, 1500000},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			r := start(t, vfs.NewMem(), "commitlog_segment_size=8MiB")
+			r := start(t, vfstest.NewMem(), "commitlog_segment_size=8MiB")
 			r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, b text, PRIMARY KEY ("+tt.key+"))",
 				"CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL "+
 					"PRIMARY KEY ((k, c))")
@@ -436,7 +436,7 @@ func (u *unbuilt) State() *meta.State {
 
 // A view can be built and verified while a key column of its base table is renamed.
 func TestViewOfRenamedColumn(t *testing.T) {
-	r := start(t, vfs.NewMem())
+	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int, c int, v int, PRIMARY KEY (k, c))",
 		"CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL PRIMARY KEY (c, k)",
 		"INSERT INTO ks.t (k, c, v) VALUES (1, 2, 3)")
@@ -468,7 +468,7 @@ func TestViewOfRenamedColumn(t *testing.T) {
 
 // runController runs c as the leader, on the metadata of o, until ctx is done.
 func runController(ctx context.Context, o views.Options, c job.Controller) error {
-	jobs, err := job.Open(job.Options{FS: vfs.NewMem(), States: o.States, Leads: func() bool { return true },
+	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: o.States, Leads: func() bool { return true },
 		Log: o.Log})
 	if err != nil {
 		return err

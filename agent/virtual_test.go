@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func TestCommentsAndLabelsInSystemViews(t *testing.T) {
@@ -14,7 +14,7 @@ func TestCommentsAndLabelsInSystemViews(t *testing.T) {
 
 // TestVirtualTables: tables of system_views have what the node knows.
 func TestVirtualTables(t *testing.T) {
-	n := start(t, vfs.NewMem(), "slow_query_log_timeout=1ns")
+	n := start(t, vfstest.NewMem(), "slow_query_log_timeout=1ns")
 	n.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)")
 	insert, err := n.Prepare(t.Context(), "INSERT INTO ks.t (k) VALUES (1) USING TIMESTAMP 1000000", "")
 	for i := 0; i < 3 && err == nil; i++ {
@@ -41,14 +41,14 @@ func TestVirtualTables(t *testing.T) {
 }
 
 func TestEveryVirtualTableCanBeRead(t *testing.T) {
-	n := start(t, vfs.NewMem())
+	n := start(t, vfstest.NewMem())
 	for _, table := range n.applied.State().Schema.Keyspaces["system_views"].Tables {
 		n.cql("SELECT * FROM " + table.QualifiedName())
 	}
 }
 
 func TestBatchMetricsAndLogs(t *testing.T) {
-	n := startLogging(t, vfs.NewMem(), slog.New(slog.NewTextHandler(io.Discard, nil)))
+	n := startLogging(t, vfstest.NewMem(), slog.New(slog.NewTextHandler(io.Discard, nil)))
 	n.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)",
 		"BEGIN UNLOGGED BATCH INSERT INTO ks.t (k) VALUES (1); INSERT INTO ks.t (k) VALUES (2) APPLY BATCH",
 		"INSERT INTO ks.t (k) VALUES (3)")

@@ -16,8 +16,8 @@
 //   - stress: the load generator
 //
 // Otherwise the families do not import each other. Package cli holds what they share: global flags, ctl.yaml, output
-// formats and exit codes. Commands reach a node only through internal/adminapi/operation or CQL, and never change its data
-// files.
+// formats and exit codes. Commands reach a node only through internal/adminapi/operation or CQL, and never change its
+// data files.
 package ctl
 
 import (

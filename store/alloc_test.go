@@ -13,9 +13,11 @@ import (
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // warmed is a store with one table of rows, each a partition.
@@ -40,7 +42,7 @@ func newWarmed(t testing.TB, fs vfs.FS, dir string, log commitlog.Options) *warm
 
 func newWarmedRows(t testing.TB, fs vfs.FS, dir string, log commitlog.Options, rows int) *warmed {
 	t.Helper()
-	def, err := row.ParseTable("k bigint | | v text")
+	def, err := rowtest.ParseTable("k bigint | | v text")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +142,7 @@ func (w *warmed) readBlocking(i int) {
 // TestReadsKept: handles that are used again mix nothing up, also when several
 // are open and closed in another order.
 func TestReadsKept(t *testing.T) {
-	w := newWarmed(t, vfs.NewMem(), "", commitlog.Options{})
+	w := newWarmed(t, vfstest.NewMem(), "", commitlog.Options{})
 	for round := range 50 {
 		a, b := round*7%rowCount, round*13%rowCount
 		pa, pb := w.open(a), w.open(b)
@@ -190,7 +192,13 @@ func BenchmarkApply(b *testing.B) {
 
 func BenchmarkRead(b *testing.B) {
 	for _, rows := range []int{rowCount, 300 * rowCount} {
-		w := newWarmedRows(b, vfs.NewMem(), "", commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}, rows)
+		w := newWarmedRows(
+			b,
+			vfstest.NewMem(),
+			"",
+			commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour},
+			rows,
+		)
 		run := func(b *testing.B) {
 			b.ReportAllocs()
 			before := cputime.Process(b)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -15,7 +16,7 @@ import (
 // under the race detector.
 func TestAllocations(t *testing.T) {
 	periodic := commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
-	w := newWarmed(t, vfs.NewMem(), "", periodic)
+	w := newWarmed(t, vfstest.NewMem(), "", periodic)
 	check := func(name string, limit float64, do func(i int)) {
 		t.Helper()
 		i := 0

@@ -14,7 +14,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -24,7 +24,7 @@ func archiving(o *Options) { o.ArchiveBytes = 1 << 30 }
 // of mutations that it replayed.
 func restoreBase(t *testing.T, s *Store, b *Base) (rows map[string]string, replayed int) {
 	t.Helper()
-	to, def := openTiny(t, vfs.NewMem(), nil)
+	to, def := openTiny(t, vfstest.NewMem(), nil)
 	defer to.Close()
 	in, err := to.NewIncoming(def.ID, nil)
 	must(t, err)
@@ -67,7 +67,7 @@ func contentID(t *testing.T, f interface{ ContentID() (string, error) }) string 
 func TestBase(t *testing.T) {
 	ctx := context.Background()
 	for _, mode := range []commitlog.Mode{commitlog.Group, commitlog.Batch, commitlog.Periodic} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		options := func(o *Options) { archiving(o); o.CommitLog.Mode = mode }
 		s, def := openTiny(t, mem, options)
 		key := 0
@@ -100,7 +100,7 @@ func TestBase(t *testing.T) {
 
 func TestBaseOutlivesItsTable(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), archiving)
+	s, def := openTiny(t, vfstest.NewMem(), archiving)
 	defer s.Close()
 	base := func() (*Base, string, []byte) {
 		b, err := s.Base(ctx, def.ID, true)
@@ -161,7 +161,7 @@ func (r *recorder) Ingested(def *schema.Table) {
 func TestListener(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, r := context.Background(), &recorder{t: t}
-		s, def := openTiny(t, vfs.NewMem(), func(o *Options) { archiving(o); o.Listener = r })
+		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { archiving(o); o.Listener = r })
 		defer s.Close()
 		r.s = s
 		in, err := s.NewIncoming(def.ID, []token.Range{token.Whole()})
@@ -185,7 +185,7 @@ func TestListener(t *testing.T) {
 // TestRetainedLogYieldsToFlushes writes more than the disk holds while nothing is archived.
 func TestRetainedLogYieldsToFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 2))
+		mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 2))
 		mem.SetCapacity(1 << 20)
 		s, def := openTiny(t, mem, func(o *Options) { archiving(o); o.MemtableBytes = 128 << 10 })
 		defer s.Close()
@@ -206,7 +206,7 @@ func TestRetainedLogYieldsToFlushes(t *testing.T) {
 
 // A base backup can outlive its table, and a new table can have the same id and directory.
 func TestBaseOfRecreatedTable(t *testing.T) {
-	ctx, mem := context.Background(), vfs.NewMem()
+	ctx, mem := context.Background(), vfstest.NewMem()
 	s, def := openTiny(t, mem, archiving)
 	must(t, put(t, s, def, 1, 1))
 	b, err := s.Base(ctx, def.ID, true)

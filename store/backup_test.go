@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/snapshot"
 )
 
@@ -21,12 +21,12 @@ func TestBackups(t *testing.T) {
 	errNoLink := errors.New("no more names")
 	var refuse atomic.Value // the end of names
 	refuse.Store("")
-	mem := vfs.NewMem()
-	disk := vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-		if end, _ := refuse.Load().(string); end != "" && op.Kind == vfs.OpLink && strings.HasSuffix(op.Name, end) {
-			return vfs.Fault{Err: errNoLink}
+	mem := vfstest.NewMem()
+	disk := vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+		if end, _ := refuse.Load().(string); end != "" && op.Kind == vfstest.OpLink && strings.HasSuffix(op.Name, end) {
+			return vfstest.Fault{Err: errNoLink}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	on := func(o *Options) { o.Backups = true }
 	s, def := openTiny(t, disk, on)
@@ -79,10 +79,10 @@ func TestBackups(t *testing.T) {
 // TestBackupsOfIncoming: what another node sends is kept, too.
 func TestBackupsOfIncoming(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.Backups = true })
 	defer s.Close()
-	other, _ := openTiny(t, vfs.NewMem(), nil)
+	other, _ := openTiny(t, vfstest.NewMem(), nil)
 	defer other.Close()
 	must(t, put(t, other, def, 7, 7))
 	sent, err := other.Export(ctx, def.ID, []token.Range{token.Whole()})
@@ -101,7 +101,7 @@ func TestBackupsOfIncoming(t *testing.T) {
 // name that Cassandra gives it.
 func TestSnapshotBeforeCompaction(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) {
 		o.SnapshotBeforeCompaction = true
 		o.Now = func() time.Time { return time.Unix(storeSecond, 0) }

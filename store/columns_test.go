@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -47,7 +47,7 @@ func TestColumnAddedAgain(t *testing.T) {
 		"compacted":           {flush, write, compact, nothing},
 		"compacted with more": {flush, write, flush, compact},
 	} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		s, def := openTiny(t, mem, func(o *Options) { o.RowCacheBytes = 1 << 20 })
 		const written = "partition 1\nrow a,1 v=1@200 w=new@200\npartition 2\nrow a,1 v=1@100 w=old@100"
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, written)).done)

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/test/testlog"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/compact"
 )
 
@@ -61,12 +61,12 @@ func TestConcurrentCompactions(t *testing.T) {
 	held, release := make(chan string, 4), make(chan struct{})
 	var holding atomic.Int32
 	holding.Store(2)
-	s, def := openTiny(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpCreate && strings.Contains(op.Name, "_txn_compaction") && holding.Add(-1) >= 0 {
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpCreate && strings.Contains(op.Name, "_txn_compaction") && holding.Add(-1) >= 0 {
 			held <- op.Name
 			<-release
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), func(o *Options) { o.ManualCompaction, o.Compactors, o.MemtableBytes = false, 2, 64<<20 })
 	flush := func(key int) {
 		must(t, put(t, s, def, key, key+1))
@@ -107,7 +107,7 @@ func TestConcurrentCompactions(t *testing.T) {
 // TestCompactionLeavesSpace: a compaction does not begin that may fill the disk.
 func TestCompactionLeavesSpace(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	logger, log := testlog.New()
 	s, def := openTiny(t, mem, func(o *Options) { o.Log = logger })
 	defer s.Close()

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // chargedOwner charges virtual time for each completed write, in place of the CPU time of applying it.
@@ -44,7 +44,7 @@ func TestThroughputGrowsWithWorkers(t *testing.T) {
 	}
 	for _, workers := range []int{1, 4, 16, 32} {
 		synctest.Test(t, func(t *testing.T) {
-			s, def := openTiny(t, vfs.NewMem(), func(o *Options) {
+			s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 				withWorkers(workers)(o)
 				o.CommitLog.GroupWindow = time.Microsecond // all writes share one sync
 			})
@@ -104,7 +104,7 @@ func (f *slowFlushes) background(work func()) {
 func TestFlushInParts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var flushes slowFlushes
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		change := func(o *Options) {
 			withWorkers(16)(o)
 			o.Background, o.flushPartBytes = flushes.background, 1
@@ -143,7 +143,7 @@ func TestFlushInParts(t *testing.T) {
 func TestTablesFlushSideBySide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var flushes slowFlushes
-		s, first := openTiny(t, vfs.NewMem(), func(o *Options) {
+		s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 			withWorkers(16)(o)
 			o.Background, o.MemtableBytes = flushes.background, 1<<20
 		})
@@ -163,7 +163,7 @@ func TestTablesFlushSideBySide(t *testing.T) {
 
 // TestReadTakesNoTableLock would hang if reads or writes needed the table's mutex.
 func TestReadTakesNoTableLock(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), withWorkers(1))
+	s, def := openTiny(t, vfstest.NewMem(), withWorkers(1))
 	defer s.Close()
 	s.table(def.ID).mu.Lock()
 	defer s.table(def.ID).mu.Unlock()
@@ -178,7 +178,7 @@ func TestTablesShareFlushThreads(t *testing.T) {
 	for given, want := range map[int]int{0: 4, 2: 2} {
 		synctest.Test(t, func(t *testing.T) {
 			var flushes slowFlushes
-			s, first := openTiny(t, vfs.NewMem(), func(o *Options) {
+			s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 				withWorkers(16)(o)
 				o.Background, o.flushPartBytes, o.FlushThreads = flushes.background, 1, given
 			})

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -44,7 +45,7 @@ type history struct {
 	seed   uint64
 	r      *rand.Rand
 	images *rand.Rand
-	mem    *vfs.Mem
+	mem    *vfstest.Mem
 	model  *model
 	store  *Store
 	words  words
@@ -59,7 +60,7 @@ type history struct {
 
 func newHistory(t *testing.T, mode commitlog.Mode, seed uint64) *history {
 	r := rand.New(rand.NewPCG(seed, uint64(mode)))
-	h := &history{t: t, mode: mode, seed: seed, r: r, images: rand.New(rand.NewPCG(seed, 100)), mem: vfs.NewMem(),
+	h := &history{t: t, mode: mode, seed: seed, r: r, images: rand.New(rand.NewPCG(seed, 100)), mem: vfstest.NewMem(),
 		next:  3,
 		every: 1, grace: 864000}
 	h.epoch.Store(1)
@@ -110,7 +111,7 @@ func (h *history) options(fs vfs.FS, seed uint64) Options {
 
 func (h *history) run(steps int) {
 	t := h.t
-	fs := vfs.NewTraced(h.mem, nil, h.operation)
+	fs := vfstest.NewTraced(h.mem, nil, h.operation)
 	s, err := Open(h.options(fs, h.seed), h.model.first, h.epoch.Load())
 	must(t, err)
 	h.store = s
@@ -241,7 +242,7 @@ func (h *history) alter() {
 }
 
 // operation is called after each change of the file system.
-func (h *history) operation(op vfs.Op) {
+func (h *history) operation(op vfstest.Op) {
 	if h.ops++; h.ops%h.every != 0 || h.t.Failed() {
 		return
 	}
@@ -260,11 +261,11 @@ func (h *history) operation(op vfs.Op) {
 
 // recover opens an image, cutting the power once more on the way, and compares
 // it with the states that it may be in.
-func (h *history) recover(image *vfs.Mem, seed uint64, acked, issued int) error {
+func (h *history) recover(image *vfstest.Mem, seed uint64, acked, issued int) error {
 	r := rand.New(rand.NewPCG(seed, 1))
 	again := 1 + r.IntN(40)
-	var second *vfs.Mem
-	fs := vfs.NewTraced(image, nil, func(vfs.Op) {
+	var second *vfstest.Mem
+	fs := vfstest.NewTraced(image, nil, func(vfstest.Op) {
 		if again--; again == 0 {
 			second = image.Crash(r)
 		}

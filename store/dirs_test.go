@@ -10,6 +10,7 @@ import (
 
 	"helenus"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
 )
@@ -17,7 +18,7 @@ import (
 // TestMultipleDataDirectories: files are spread, compacted across directories, kept by snapshots and found again.
 func TestMultipleDataDirectories(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	several := func(o *Options) { o.MoreDataDirs, o.AutoSnapshot = []string{"b", "c"}, true }
 	s, def := openTiny(t, mem, several)
 	used := func() string {
@@ -73,7 +74,7 @@ func TestMultipleDataDirectories(t *testing.T) {
 
 // TestMissingDirectory: a disk that is not mounted, or is another node's, is no empty directory.
 func TestMissingDirectory(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.MoreDataDirs = []string{"b", "c"} })
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Close())

@@ -2,8 +2,8 @@
 // all tables share. It knows nothing about clients, other nodes or consistency levels.
 //
 // The main types are Store, PendingWrite (a mutation to apply), row.Command and row.Partitions (a read and its result),
-// and ReadMode (whether a read may block on the disk). agent/replica reads and writes, agent/movement/stream and agent/repair
-// exchange data with other nodes, and operator commands flush, compact and take snapshots.
+// and ReadMode (whether a read may block on the disk). agent/replica reads and writes, agent/movement/stream and
+// agent/repair exchange data with other nodes, and operator commands flush, compact and take snapshots.
 //
 // # Writes
 //

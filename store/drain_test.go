@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 )
@@ -18,7 +19,7 @@ import (
 // SSTable with the row 1, under the same name as the first of them.
 type offline struct {
 	t   *testing.T
-	mem *vfs.Mem
+	mem *vfstest.Mem
 	def *schema.Table
 	dir string
 }
@@ -27,7 +28,7 @@ func newOffline(t *testing.T, drain bool) *offline {
 	ctx := context.Background()
 	def := *definition(t, 0, 864000)
 	def.Indexes = testIndexes[:1]
-	o := &offline{t: t, mem: vfs.NewMem(), def: def.Finish()}
+	o := &offline{t: t, mem: vfstest.NewMem(), def: def.Finish()}
 	snapshotOf(t, o.mem, "saved", 1)
 	s, err := o.open(o.mem)
 	must(t, err)
@@ -120,8 +121,8 @@ func TestOfflineRestore(t *testing.T) {
 	o := newOffline(t, true)
 	o.restore()
 	r := rand.New(rand.NewPCG(3, 4))
-	var images []*vfs.Mem
-	s, err := o.open(vfs.NewTraced(o.mem, nil, func(vfs.Op) { images = append(images, o.mem.Crash(r)) }))
+	var images []*vfstest.Mem
+	s, err := o.open(vfstest.NewTraced(o.mem, nil, func(vfstest.Op) { images = append(images, o.mem.Crash(r)) }))
 	must(t, err)
 	if n := s.Stats().TablesReplaced.Load(); n != 1 {
 		t.Errorf("%d tables were replaced, want 1", n)

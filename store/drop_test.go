@@ -10,7 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/repairhash"
 )
 
@@ -20,7 +20,7 @@ func TestDropInBackground(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// while the disk does nothing in the directories of these tables
 		var stuck atomic.Pointer[chan struct{}]
-		disk := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) (fault vfs.Fault) {
+		disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
 			if wait := stuck.Load(); wait != nil && strings.HasPrefix(op.Name, "data/ks/") {
 				<-*wait
 			}
@@ -68,7 +68,7 @@ func TestDropInBackground(t *testing.T) {
 // their names, however long each of them takes.
 func TestConcurrentDrops(t *testing.T) {
 	var looks atomic.Int64
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.AutoSnapshot, o.Now = true, func() time.Time { return time.UnixMilli(storeSecond*1000 + looks.Add(1)) }
 	})
 	defer s.Close()
@@ -89,8 +89,8 @@ func TestConcurrentDrops(t *testing.T) {
 func TestConcurrentFlushes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var slow atomic.Bool
-		disk := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) (fault vfs.Fault) {
-			if slow.Load() && op.Kind == vfs.OpSync && strings.HasPrefix(op.Name, "data/ks/") {
+		disk := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (fault vfstest.Fault) {
+			if slow.Load() && op.Kind == vfstest.OpSync && strings.HasPrefix(op.Name, "data/ks/") {
 				time.Sleep(10 * time.Millisecond)
 			}
 			return fault
@@ -129,7 +129,7 @@ func TestConcurrentFlushes(t *testing.T) {
 // TestChangeCountOfRecreatedTable: whoever has counted the changes of a table does not take the one
 // that was made by its id after a DROP for it.
 func TestChangeCountOfRecreatedTable(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	all := []repairhash.Grid{{Range: token.Whole()}}
 	must(t, put(t, s, def, 1, 1))

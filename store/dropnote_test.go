@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/snapshot"
 )
@@ -15,15 +15,15 @@ import (
 // TestCrashAfterDrop crashes the node at every point after a drop has been acknowledged. The next start must leave one
 // snapshot with all rows, and no other files.
 func TestCrashAfterDrop(t *testing.T) {
-	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 1))
 	var mu sync.Mutex
-	var images []*vfs.Mem
+	var images []*vfstest.Mem
 	var dropping, noted bool
-	s, def := openTiny(t, vfs.NewTraced(mem, nil, func(op vfs.Op) {
+	s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 		mu.Lock()
 		defer mu.Unlock()
 		// The first file that is made for the snapshot comes after all that SetSchema does.
-		if noted = noted || dropping && op.Kind == vfs.OpCreate && strings.HasPrefix(op.Name, "data/ks/"); noted {
+		if noted = noted || dropping && op.Kind == vfstest.OpCreate && strings.HasPrefix(op.Name, "data/ks/"); noted {
 			images = append(images, mem.Crash(r), mem.Kill())
 		}
 	}), func(o *Options) { o.AutoSnapshot, o.MemtableBytes = true, 64<<20 })

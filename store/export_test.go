@@ -14,7 +14,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/transfer"
@@ -83,8 +83,8 @@ func TestExportAndIngest(t *testing.T) {
 	ctx := context.Background()
 	for seed := range uint64(12) {
 		r := rand.New(rand.NewPCG(seed, 21))
-		from, def := openTiny(t, vfs.NewMem(), nil)
-		to, _ := openTiny(t, vfs.NewMem(), func(o *Options) {
+		from, def := openTiny(t, vfstest.NewMem(), nil)
+		to, _ := openTiny(t, vfstest.NewMem(), func(o *Options) {
 			o.RowCacheBytes = 1 << 20
 			if seed%2 == 0 {
 				o.MoreDataDirs = []string{"data2"}
@@ -123,7 +123,7 @@ func TestExportAndIngest(t *testing.T) {
 // were on their way.
 func TestIngestAfterTruncate(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	e, err := s.Export(ctx, def.ID, []token.Range{token.Whole()})
@@ -147,9 +147,9 @@ func TestIngestAfterTruncate(t *testing.T) {
 func TestIncomingKeepsTombstones(t *testing.T) {
 	ctx := context.Background()
 	proven := token.Times{}
-	from, def := openTiny(t, vfs.NewMem(), nil)
+	from, def := openTiny(t, vfstest.NewMem(), nil)
 	defer from.Close()
-	to, _ := openTiny(t, vfs.NewMem(), func(o *Options) {
+	to, _ := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.GCBefore = func(*schema.Table, int64) token.Times { return proven }
 	})
 	defer to.Close()
@@ -183,12 +183,12 @@ func TestCleanup(t *testing.T) {
 	var sum CleanupResult
 	for _, seed := range testenv.SeedList(8) {
 		r, images := rand.New(rand.NewPCG(seed, 31)), rand.New(rand.NewPCG(seed, 32))
-		mem, ranges := vfs.NewMem(), randomRanges(r)
+		mem, ranges := vfstest.NewMem(), randomRanges(r)
 		var want string
 		var def *schema.Table
 		var known atomic.Bool // what is wanted: background compactions run before that, too
 		ops := 0
-		fs := vfs.NewTraced(mem, nil, func(op vfs.Op) {
+		fs := vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 			if ops++; !known.Load() || ops%9 != 0 {
 				return
 			}
@@ -238,7 +238,7 @@ func TestCleanup(t *testing.T) {
 // TestIngestRemovesStagingDirectories: a start removes what was never taken in, and so does the end of it.
 func TestIngestRemovesStagingDirectories(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, nil)
 	must(t, put(t, s, def, 1, 1))
 	for i := range 2 {

@@ -17,6 +17,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 )
@@ -68,27 +69,27 @@ func valuesIn(shown string) map[string]string {
 func TestDiskErrors(t *testing.T) {
 	cases := []struct {
 		name string
-		kind vfs.OpKind
+		kind vfstest.OpKind
 		path string
 		err  error
 	}{
-		{"write to the log", vfs.OpWrite, "log/", syscall.EIO},
-		{"full disk at the log", vfs.OpWrite, "log/", syscall.ENOSPC},
-		{"sync of the log", vfs.OpSync, "log/", syscall.EIO},
-		{"next segment", vfs.OpPreallocate, "log/", syscall.ENOSPC},
-		{"flush", vfs.OpWrite, "-Data.db", syscall.ENOSPC},
-		{"sync of a flush", vfs.OpSync, "-Index.db", syscall.EIO},
-		{"commit of a flush", vfs.OpSync, "_txn_flush", syscall.EIO},
+		{"write to the log", vfstest.OpWrite, "log/", syscall.EIO},
+		{"full disk at the log", vfstest.OpWrite, "log/", syscall.ENOSPC},
+		{"sync of the log", vfstest.OpSync, "log/", syscall.EIO},
+		{"next segment", vfstest.OpPreallocate, "log/", syscall.ENOSPC},
+		{"flush", vfstest.OpWrite, "-Data.db", syscall.ENOSPC},
+		{"sync of a flush", vfstest.OpSync, "-Index.db", syscall.EIO},
+		{"commit of a flush", vfstest.OpSync, "_txn_flush", syscall.EIO},
 	}
 	for _, tt := range cases {
 		t.Run(tt.name, func(t *testing.T) {
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			var broken atomic.Bool
-			s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
+			s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
 				if broken.Load() && op.Kind == tt.kind && strings.Contains(op.Name, tt.path) {
-					return vfs.Fault{Err: tt.err}
+					return vfstest.Fault{Err: tt.err}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			}), func(o *Options) { o.MemtableBytes = 64 << 10 })
 			acked, last := map[string]string{}, 0
 			write := func(n int) (err error) {
@@ -131,13 +132,13 @@ func TestDiskErrors(t *testing.T) {
 // TestFailedFlushIsRetried: a flush that failed and one that went well after
 // it leave nothing behind for the log to forget.
 func TestFailedFlushIsRetried(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	var full atomic.Bool
-	s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-		if full.Load() && op.Kind == vfs.OpWrite && strings.HasSuffix(op.Name, ".db") {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+		if full.Load() && op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, ".db") {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), nil)
 	must(t, put(t, s, def, 1, 1))
 	full.Store(true)
@@ -166,14 +167,14 @@ func TestFailedFlushIsRetried(t *testing.T) {
 // taken again without a restart; what was refused stays away, what was flushed too.
 func TestCommitLogOutOfSpace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		var full atomic.Bool
-		s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-			if full.Load() && (op.Kind == vfs.OpCreate || op.Kind == vfs.OpOpenReadWrite) &&
+		s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+			if full.Load() && (op.Kind == vfstest.OpCreate || op.Kind == vfstest.OpOpenReadWrite) &&
 				strings.HasPrefix(op.Name, "log/") {
-				return vfs.Fault{Err: syscall.EMFILE}
+				return vfstest.Fault{Err: syscall.EMFILE}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}), nil)
 		want := map[string]string{}
 		write := func(from, to int) (err error) {
@@ -217,7 +218,7 @@ func TestCommitLogOutOfSpace(t *testing.T) {
 
 // TestFlippedBitInLog costs one record, which the log of the node names.
 func TestFlippedBitInLog(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30 }) // no flush
 	for v := range 60 {
 		must(t, put(t, s, def, v, v))
@@ -234,7 +235,7 @@ func TestFlippedBitInLog(t *testing.T) {
 	}
 }
 
-func overwriteAt(t testing.TB, m *vfs.Mem, name string, at int64, b []byte) {
+func overwriteAt(t testing.TB, m *vfstest.Mem, name string, at int64, b []byte) {
 	t.Helper()
 	f, err := m.OpenReadWrite(name)
 	must(t, err)
@@ -245,7 +246,7 @@ func overwriteAt(t testing.TB, m *vfs.Mem, name string, at int64, b []byte) {
 
 // TestDirectoryIsLocked: the second is refused, and goes once the first has ended.
 func TestDirectoryIsLocked(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, nil)
 	for _, dirs := range [][2]string{{"data", "log2"}, {"data2", "log"}} {
 		o := tiny(mem, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
@@ -263,12 +264,12 @@ func TestDirectoryIsLocked(t *testing.T) {
 
 // TestUnwritableDirectory names the directory and what is wrong.
 func TestUnwritableDirectory(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpMkdirAll, vfs.OpLock} {
-		readOnly := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+	for _, kind := range []vfstest.OpKind{vfstest.OpMkdirAll, vfstest.OpLock} {
+		readOnly := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 			if op.Kind == kind {
-				return vfs.Fault{Err: fs.ErrPermission}
+				return vfstest.Fault{Err: fs.ErrPermission}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		_, err := Open(tiny(readOnly, commitlog.Group, rand.New(rand.NewPCG(1, 1))), schemaOf(definition(t, 0, 0)), 1)
 		if !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "data") {
@@ -324,7 +325,7 @@ func (h *handles) Lock(name string) (io.Closer, error) {
 // readers held on to in between.
 func TestNothingIsLeft(t *testing.T) {
 	ctx := context.Background()
-	h := &handles{FS: vfs.NewMem()}
+	h := &handles{FS: vfstest.NewMem()}
 	// What readers hold counts; it must not hold the writers of this test back.
 	s, def := openTiny(t, h, func(o *Options) { o.MemtableBytes = 64 << 20 })
 	budget := s.opts.Budget
@@ -390,7 +391,7 @@ func drain(t testing.TB, ps row.Partitions) (n int) {
 // TestAllColumnsDropped: a memtable of which nothing is left makes no file.
 func TestAllColumnsDropped(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	must(t, <-apply(s, mutate(t, []*schema.Table{def}, "partition 1\nrow a,1 v=1@1")).done)
 	must(t, s.SetSchema(schemaOf(withoutColumn(def, "v")), 2))
@@ -403,7 +404,7 @@ func TestAllColumnsDropped(t *testing.T) {
 func TestReadAcrossAlter(t *testing.T) {
 	ctx := context.Background()
 	for _, flushed := range []bool{false, true} {
-		s, old := openTiny(t, vfs.NewMem(), nil)
+		s, old := openTiny(t, vfstest.NewMem(), nil)
 		must(t, <-apply(s, mutate(t, []*schema.Table{old}, "partition 1\nrow a,1 live=1 v=5@1 w=five@1")).done)
 		if flushed {
 			must(t, s.Flush(ctx, old.ID))
@@ -434,13 +435,13 @@ func TestReadAcrossAlter(t *testing.T) {
 // again once there is some, without a restart.
 func TestWritesResumeAfterFullDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		var full atomic.Bool
-		s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-			if full.Load() && op.Kind == vfs.OpWrite && strings.HasSuffix(op.Name, ".db") {
-				return vfs.Fault{Err: syscall.ENOSPC}
+		s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+			if full.Load() && op.Kind == vfstest.OpWrite && strings.HasSuffix(op.Name, ".db") {
+				return vfstest.Fault{Err: syscall.ENOSPC}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}), func(o *Options) { o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<10, 1<<30 })
 		defer s.Close()
 		write := func(from, most int) (n int, err error) {
@@ -476,17 +477,17 @@ func TestWritesResumeAfterFullDisk(t *testing.T) {
 // those were acknowledged, so they must reach the disk in another way.
 func TestPeriodicWritesSurviveStall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		var full atomic.Bool
 		periodic := func(o *Options) {
 			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<20, 1<<30
 			o.CommitLog.Mode, o.CommitLog.Period = commitlog.Periodic, time.Second
 		}
-		s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-			if full.Load() && op.Kind == vfs.OpCreate {
-				return vfs.Fault{Err: syscall.ENOSPC}
+		s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+			if full.Load() && op.Kind == vfstest.OpCreate {
+				return vfstest.Fault{Err: syscall.ENOSPC}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}), periodic)
 		defer s.Close()
 		full.Store(true)
@@ -508,15 +509,15 @@ func TestPeriodicWritesSurviveStall(t *testing.T) {
 // TestReplayOnFullDisk: a store starts even if the log holds more than fits in its memtables and nothing can be
 // flushed.
 func TestReplayOnFullDisk(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 0 })
 	const rows = 1000
 	for key := range rows {
 		must(t, put(t, s, def, key, 1))
 	}
 	must(t, s.Close())
-	s, def = openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) (fault vfs.Fault) {
-		if op.Kind == vfs.OpWrite && IsBulk(op.Name) {
+	s, def = openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+		if op.Kind == vfstest.OpWrite && IsBulk(op.Name) {
 			fault.Err = syscall.ENOSPC
 		}
 		return fault

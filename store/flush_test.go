@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // filesOf returns the files that have these descriptors.
@@ -16,7 +16,7 @@ func filesOf(s *Store) string { return fmt.Sprint(s.Tables()[0].Files, s.Tables(
 // TestFlushPeriod: memtable_flush_period_in_ms.
 func TestFlushPeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.Now = time.Now })
+		s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.Now = time.Now })
 		defer s.Close()
 		often, other := *def, definition(t, 1, 0)
 		often.Options.MemtableFlushPeriodMillis = 5000
@@ -47,7 +47,7 @@ func TestFlushBySize(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, old := openTiny(t, vfs.NewMem(), func(o *Options) {
+				s, old := openTiny(t, vfstest.NewMem(), func(o *Options) {
 					o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, tt.memory, tt.log
 				})
 				defer s.Close()
@@ -77,7 +77,7 @@ func TestFlushBySize(t *testing.T) {
 // A few rows in each of many tables fit in the memtable limit of a node with a memory_limit of 512 MiB.
 func TestManySmallTablesCauseNoFlush(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, first := openTiny(t, vfs.NewMem(), func(o *Options) {
+		s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 			o.Now, o.MemtableBytes, o.LogBytesMax = time.Now, 64<<20, 1<<30
 		})
 		defer s.Close()

@@ -9,7 +9,7 @@ import (
 
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/repairhash"
 	"helenus/store/row"
@@ -48,7 +48,7 @@ func (w *warmed) delete(i int, second int64) {
 func TestHashes(t *testing.T) {
 	log := commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
 	ctx := context.Background()
-	a, b := newWarmedRows(t, vfs.NewMem(), "", log, 1000), newWarmedRows(t, vfs.NewMem(), "", log, 1000)
+	a, b := newWarmedRows(t, vfstest.NewMem(), "", log, 1000), newWarmedRows(t, vfstest.NewMem(), "", log, 1000)
 	if err := a.store.Flush(ctx, a.def.ID); err != nil {
 		t.Fatal(err)
 	}
@@ -100,7 +100,7 @@ func TestHashes(t *testing.T) {
 // BenchmarkHash makes hashes of partitions of about 200 bytes; cpu-ns is for one.
 func BenchmarkHash(b *testing.B) {
 	const rows = 100 * rowCount
-	w := newWarmedRows(b, vfs.NewMem(), "", commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}, rows)
+	w := newWarmedRows(b, vfstest.NewMem(), "", commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}, rows)
 	if err := w.store.Flush(context.Background(), w.def.ID); err != nil {
 		b.Fatal(err)
 	}

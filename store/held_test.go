@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 )
@@ -22,12 +22,13 @@ func TestCompactionHoldsNoMemory(t *testing.T) {
 	ctx := context.Background()
 	var hold atomic.Bool
 	merged, goOn := make(chan struct{}), make(chan struct{})
-	s, def := openTiny(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if strings.Contains(op.Name, "-Statistics.db") && op.Kind == vfs.OpCreate && hold.CompareAndSwap(true, false) {
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if strings.Contains(op.Name, "-Statistics.db") && op.Kind == vfstest.OpCreate &&
+			hold.CompareAndSwap(true, false) {
 			close(merged)
 			<-goOn
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), func(o *Options) { o.MemtableBytes = 64 << 20 })
 	defer s.Close()
 	def.Options.GCGraceSeconds = 0 // so that it asks what tombstones cover elsewhere
@@ -83,7 +84,7 @@ func (a *alterer) WriteDone(w *PendingWrite) {
 // TestAlterWaitsForPeriodicWrites: of two writes applied at once in periodic
 // mode, that with the older definition would drop the newer column's cells.
 func TestAlterWaitsForPeriodicWrites(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.CommitLog.Mode = commitlog.Periodic })
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.CommitLog.Mode = commitlog.Periodic })
 	defer s.Close()
 	a := &alterer{s: s, next: schemaOf(withColumn(def, "a")), done: make(chan error, 1)}
 	s.Apply(&PendingWrite{Mutation: mutate(t, []*schema.Table{def}, "partition 1\nrow a,1 v=1@1"), Owner: a})
@@ -97,11 +98,11 @@ func TestAlterWaitsForPeriodicWrites(t *testing.T) {
 // service at the next start, with rows that had been deleted since. So it must not stay.
 func TestFlushInDoubt(t *testing.T) {
 	var full atomic.Bool
-	s, def := openTiny(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if full.Load() && op.Kind == vfs.OpOpenRead && strings.HasSuffix(op.Name, "-Data.db") {
-			return vfs.Fault{Err: syscall.EMFILE}
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if full.Load() && op.Kind == vfstest.OpOpenRead && strings.HasSuffix(op.Name, "-Data.db") {
+			return vfstest.Fault{Err: syscall.EMFILE}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), nil)
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
@@ -121,13 +122,14 @@ func TestFlushInDoubt(t *testing.T) {
 // have gone.
 func TestFailedReplacementIsForgotten(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	var writes, failing atomic.Int32
-	s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpWrite && strings.Contains(op.Name, "_txn_compaction") && writes.Add(1) == failing.Load() {
-			return vfs.Fault{Err: syscall.ENOSPC, Written: 100}
+	s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpWrite && strings.Contains(op.Name, "_txn_compaction") &&
+			writes.Add(1) == failing.Load() {
+			return vfstest.Fault{Err: syscall.ENOSPC, Written: 100}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), nil)
 	for v := range 2 {
 		must(t, put(t, s, def, v, v+1))
@@ -156,7 +158,7 @@ func TestFailedReplacementIsForgotten(t *testing.T) {
 // TestStopCompaction: whoever waits for a compaction's end does not wait for the
 // whole of one that slipped in between.
 func TestStopCompaction(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))

@@ -13,13 +13,14 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
-	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/transfer"
 )
 
 // snapshotOf makes a snapshot of a table with some rows and copies it to a directory.
-func snapshotOf(t *testing.T, mem *vfs.Mem, to string, keys ...int) {
+func snapshotOf(t *testing.T, mem *vfstest.Mem, to string, keys ...int) {
 	t.Helper()
 	s, def := openTiny(t, mem, func(o *Options) { o.DataDir, o.LogDir = "other", "otherlog" })
 	for _, k := range keys {
@@ -40,7 +41,7 @@ func snapshotOf(t *testing.T, mem *vfs.Mem, to string, keys ...int) {
 	must(t, vfs.RemoveAll(mem, "otherlog"))
 }
 
-func flip(t *testing.T, mem *vfs.Mem, dir, component string) {
+func flip(t *testing.T, mem *vfstest.Mem, dir, component string) {
 	t.Helper()
 	names, err := mem.List(dir)
 	must(t, err)
@@ -59,7 +60,7 @@ func flip(t *testing.T, mem *vfs.Mem, dir, component string) {
 // TestImport: of each directory all files or none; what is wrong is named.
 func TestImport(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	snapshotOf(t, mem, "good", 1, 2)
 	snapshotOf(t, mem, "copied", 3)
 	snapshotOf(t, mem, "damaged", 4, 5)
@@ -108,7 +109,7 @@ func TestImport(t *testing.T) {
 // that, and the refusal says how old they are.
 func TestImportOfOldData(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	snapshotOf(t, mem, "old", 1)
 	s, def := openTiny(t, mem, nil)
 	defer s.Close()
@@ -142,9 +143,9 @@ func TestImportOfAnotherTable(t *testing.T) {
 		"k int | c1 text, c2 int desc | s int static, sm map<int,text> static, v int, w text, m map<int,text>, x int": `column "x"`,
 		"k int | c1 text, c2 int desc | s int static, sm map<int,text> static, v int, w text, m map<text,text>":       "column m",
 	} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		snapshotOf(t, mem, "from", 1)
-		def, err := row.ParseTable(line)
+		def, err := rowtest.ParseTable(line)
 		must(t, err)
 		def.ID[15] = 9
 		s, err := Open(tiny(mem, commitlog.Group, rand.New(rand.NewPCG(1, 1))), schemaOf(def), 1)
@@ -163,12 +164,12 @@ func TestImportOfAnotherTable(t *testing.T) {
 // TestRefresh takes what somebody has put into the table's directory, once, and over power cuts all of it or nothing.
 func TestRefresh(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	snapshotOf(t, mem, "from", 7, 8)
 	images := rand.New(rand.NewPCG(1, 2))
 	var def *schema.Table
 	watching, ops := false, 0
-	s, def := openTiny(t, vfs.NewTraced(mem, nil, func(op vfs.Op) {
+	s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 		if ops++; !watching {
 			return
 		}
@@ -205,7 +206,7 @@ func TestRefresh(t *testing.T) {
 func TestRefreshWithConflictingSequenceNumbers(t *testing.T) {
 	ctx := context.Background()
 	for _, flushes := range []int{0, 1, 3} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		snapshotOf(t, mem, "from", 6, 7, 8)
 		s, def := openTiny(t, mem, nil)
 		names, err := mem.List("from")
@@ -231,7 +232,7 @@ func TestRefreshWithConflictingSequenceNumbers(t *testing.T) {
 // TestImportFromTableDirectory: the files that a table uses are not moved away under it.
 func TestImportFromTableDirectory(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(ctx, def.ID))
@@ -304,7 +305,7 @@ func TestImportRefusesLiveData(t *testing.T) {
 // incremental backups and for streaming.
 func TestImportOfDBFilesOnly(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	snapshotOf(t, mem, "copy", 1)
 	for _, c := range []string{"TOC.txt", "Digest.crc32"} {
 		must(t, mem.Rename("copy/nb-1-big-"+c, "copy/nb-7-big-"+c))
@@ -312,7 +313,7 @@ func TestImportOfDBFilesOnly(t *testing.T) {
 	s, def := openTiny(t, mem, func(o *Options) { o.Backups = true })
 	defer s.Close()
 	must(t, s.Import(ctx, def.ID, []string{"copy"}, transfer.ImportOptions{}))
-	to, _ := openTiny(t, vfs.NewMem(), nil)
+	to, _ := openTiny(t, vfstest.NewMem(), nil)
 	defer to.Close()
 	e, err := s.Export(ctx, def.ID, []token.Range{token.Whole()})
 	must(t, err)

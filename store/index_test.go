@@ -14,6 +14,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -27,7 +28,7 @@ var testIndexes = []schema.Index{{Name: "by_v", Column: "v"}, {Name: "by_w", Col
 type indexed struct {
 	t     *testing.T
 	r     *rand.Rand
-	mem   *vfs.Mem
+	mem   *vfstest.Mem
 	s     *Store
 	def   *schema.Table
 	epoch uint64
@@ -169,7 +170,7 @@ func (h *indexed) compareBy(predicates []row.Predicate, pageMax int) (found int)
 func TestReadsByIndex(t *testing.T) {
 	for _, seed := range testenv.SeedList(6) {
 		found := 0
-		h := &indexed{t: t, r: rand.New(rand.NewPCG(seed, 31)), mem: vfs.NewMem(), def: definition(t, 0, 864000),
+		h := &indexed{t: t, r: rand.New(rand.NewPCG(seed, 31)), mem: vfstest.NewMem(), def: definition(t, 0, 864000),
 			epoch: 1, manual: seed%2 == 1, fanout: int64(seed % 3)}
 		h.words = words{r: h.r, filler: 30}
 		var err error
@@ -192,7 +193,7 @@ func TestReadsByIndex(t *testing.T) {
 // TestSeveralIndexes: a read by two or three indexes finds what a look at all rows finds, also where the
 // columns of a row lie in different files, and entries fill many blocks or are long.
 func TestSeveralIndexes(t *testing.T) {
-	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 33)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1}
+	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 33)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	h.def.Indexes = []schema.Index{testIndexes[0], testIndexes[1], testIndexes[4]}
 	o := h.options()
 	o.MemtableBytes, o.LogBytesMax = 64<<20, 16<<20
@@ -236,7 +237,7 @@ func TestSeveralIndexes(t *testing.T) {
 // TestEntriesOfAnotherFile: a table that was emptied begins again with the names of its
 // first files. Entries of those that a power cut brings back are not taken for theirs.
 func TestEntriesOfAnotherFile(t *testing.T) {
-	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 33)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1,
+	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 33)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1,
 		manual: true}
 	cut := func(indexes []schema.Index) {
 		if h.s != nil {
@@ -273,16 +274,16 @@ func TestEntriesOfAnotherFile(t *testing.T) {
 
 // TestManyEntries checks that no entry is missing when a build sorts on disk and a range is read from buckets.
 func TestManyEntries(t *testing.T) {
-	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1}
+	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 32)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1}
 	o := h.options()
 	o.MemtableBytes, o.sortedEntriesMax, o.indexFanout, o.manualIndexing = 64<<20, 128<<10, 2, true
 	runs, runsMax := 0, 0
-	o.FS = vfs.NewFaulty(o.FS, func(op vfs.Op) vfs.Fault {
+	o.FS = vfstest.NewFaulty(o.FS, func(op vfstest.Op) vfstest.Fault {
 		if strings.Contains(op.Name, "/sorting-") && strings.HasSuffix(op.Name, "Data.db") {
-			runs += map[vfs.OpKind]int{vfs.OpCreate: 1, vfs.OpRemove: -1}[op.Kind]
+			runs += map[vfstest.OpKind]int{vfstest.OpCreate: 1, vfstest.OpRemove: -1}[op.Kind]
 			runsMax = max(runsMax, runs)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	var err error
 	h.s, err = Open(o, schemaOf(h.def), 1)
@@ -341,7 +342,7 @@ func TestManyEntries(t *testing.T) {
 // TestCorruptIndexEntries: once a read has found that the entries of an index are corrupt, reads look through the rows,
 // and the entries are made again.
 func TestCorruptIndexEntries(t *testing.T) {
-	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 34)), mem: vfs.NewMem(), def: definition(t, 0, 864000), epoch: 1,
+	h := &indexed{t: t, r: rand.New(rand.NewPCG(1, 34)), mem: vfstest.NewMem(), def: definition(t, 0, 864000), epoch: 1,
 		manual: true}
 	next := *h.def
 	next.Indexes = testIndexes[:1]

@@ -9,8 +9,10 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // workCounter counts the rows and entries that reads visit, in steps of row.InlineRows.
@@ -81,10 +83,10 @@ func TestIndexPageCost(t *testing.T) {
 		rows, fanout = 16_000, 4 // small enough for both levels of buckets
 	}
 	for _, partitions := range []int{rows, 1} {
-		def, err := row.ParseTable("k int | c int | v int")
+		def, err := rowtest.ParseTable("k int | c int | v int")
 		must(t, err)
 		def.Indexes = []schema.Index{{Name: "by_v", Column: "v"}}
-		o := roomy(vfs.NewMem())
+		o := roomy(vfstest.NewMem())
 		o.indexFanout, o.sortedEntriesMax = fanout, 16<<10 // several runs per bucket
 		s, err := Open(o, schemaOf(def.Finish()), 1)
 		must(t, err)

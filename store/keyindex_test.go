@@ -10,9 +10,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestKeyIndexes: an index of a column of the key finds what a look at all rows finds. Beside other replicas the
@@ -20,14 +21,14 @@ import (
 func TestKeyIndexes(t *testing.T) {
 	for _, seed := range testenv.SeedList(3) {
 		r := rand.New(rand.NewPCG(seed, 41))
-		def, err := row.ParseTable("a int, b int | c int, d text desc | v int, w text")
+		def, err := rowtest.ParseTable("a int, b int | c int, d text desc | v int, w text")
 		must(t, err)
 		def.Options.GCGraceSeconds = 864000
 		for _, column := range []string{"a", "b", "c", "d", "v"} {
 			def.Indexes = append(def.Indexes, schema.Index{Name: "by_" + column, Column: column})
 		}
 		def.Finish()
-		o := tiny(vfs.NewMem(), commitlog.Group, r)
+		o := tiny(vfstest.NewMem(), commitlog.Group, r)
 		o.ManualCompaction, o.indexFanout = true, int64(seed%2)
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
@@ -136,11 +137,11 @@ func keyPredicates(r *rand.Rand, def *schema.Table) (out []row.Predicate) {
 // read that fulfil both.
 func TestCrossedIndexes(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 42))
-	def, err := row.ParseTable("k int | | v int, w int")
+	def, err := rowtest.ParseTable("k int | | v int, w int")
 	must(t, err)
 	def.Indexes = []schema.Index{{Name: "by_v", Column: "v"}, {Name: "by_w", Column: "w"}}
 	def.Finish()
-	o := tiny(vfs.NewMem(), commitlog.Group, r)
+	o := tiny(vfstest.NewMem(), commitlog.Group, r)
 	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)

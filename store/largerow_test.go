@@ -9,8 +9,9 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // largeRows is a store with a table whose rows have a map.
@@ -21,9 +22,9 @@ type largeRows struct {
 }
 
 func openLargeRows(t *testing.T) largeRows {
-	def, err := row.ParseTable("k int | | m map<int,blob>")
+	def, err := rowtest.ParseTable("k int | | m map<int,blob>")
 	must(t, err)
-	s, err := Open(roomy(vfs.NewMem()), schemaOf(def), 1)
+	s, err := Open(roomy(vfstest.NewMem()), schemaOf(def), 1)
 	must(t, err)
 	t.Cleanup(func() { must(t, s.Close()) })
 	return largeRows{t, s, def}
@@ -113,18 +114,18 @@ func TestScanOfLargeRows(t *testing.T) {
 func TestNeighborsOfLargeRow(t *testing.T) {
 	const size = 1 << 20
 	for _, cached := range []string{"NONE", "ALL"} {
-		def, err := row.ParseTable("k int | c int | v text")
+		def, err := rowtest.ParseTable("k int | c int | v text")
 		must(t, err)
 		def.Options = def.Options.Clone()
 		def.Options.Caching["rows_per_partition"] = cached
-		o := roomy(vfs.NewMem())
+		o := roomy(vfstest.NewMem())
 		o.RowCacheBytes = 1 << 20
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
 		defer s.Close()
 		var b row.Builder
 		b.Reset()
-		must(t, row.ParseInto(&b, def,
+		must(t, rowtest.ParseInto(&b, def,
 			"partition 1\nrow 1 v=a@1\nrow 2 v="+strings.Repeat("x", size)+"@1\nrow 3 v=b@1"))
 		must(t, <-apply(s, b.Finish(nil)).done)
 		l := largeRows{t, s, def}

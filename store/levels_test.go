@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/compact"
 	"helenus/store/sstable"
 )
@@ -17,7 +17,7 @@ import (
 // overlap, and all of this is still so after a restart.
 func TestLevels(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	change := func(o *Options) { o.tableBytes = 8 << 10 }
 	s, def := openTiny(t, mem, change)
 	def.Options.Compaction["class"], def.Options.Compaction["fanout_size"] = "LeveledCompactionStrategy", "3"
@@ -107,7 +107,7 @@ func compactAll(t *testing.T, s *Store, def *schema.Table) (moved int) {
 // and the rows stay the same, also after a restart.
 func TestShards(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 64<<20 })
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 64<<20 })
 	def.Options.Compaction = map[string]string{"class": "UnifiedCompactionStrategy", "min_sstable_size": "0B",
 		"scaling_parameters": "T3"}
 	next := *def

@@ -12,9 +12,11 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/sstable"
 )
 
@@ -40,7 +42,7 @@ type limitCase struct {
 }
 
 func (c *limitCase) table(t *testing.T) *schema.Table {
-	def, err := row.ParseTable("k text | c int | v text")
+	def, err := rowtest.ParseTable("k text | c int | v text")
 	must(t, err)
 	def.Options.Compaction["min_threshold"] = "2"
 	c.options(def)
@@ -54,7 +56,7 @@ func (c *limitCase) load(t *testing.T, s *Store, def *schema.Table, flushes int)
 	for i := 0; i < c.partitions; {
 		b.Reset()
 		for range c.batch {
-			must(t, row.ParseInto(&b, def, fmt.Sprintf("partition %s%d\nrow 1 v=%s@1", key, i, value)))
+			must(t, rowtest.ParseInto(&b, def, fmt.Sprintf("partition %s%d\nrow 1 v=%s@1", key, i, value)))
 			i++
 		}
 		must(t, <-apply(s, b.Finish(nil)).done)
@@ -112,7 +114,7 @@ func TestCompactionRespectsLimits(t *testing.T) {
 			if testing.Short() && c.name != "summary" {
 				t.Skip("runs in make test-long")
 			}
-			mem, def, limits := vfs.NewMem(), c.table(t), sstable.Limits{ComponentBytes: testLimit}
+			mem, def, limits := vfstest.NewMem(), c.table(t), sstable.Limits{ComponentBytes: testLimit}
 			s := openLimited(t, mem, def, limits)
 			c.load(t, s, def, 10)
 			must(t, s.Compact(t.Context(), def.ID))
@@ -139,7 +141,7 @@ func TestCompactionRespectsLimits(t *testing.T) {
 // TestSingleOutputsRespectLimits covers the writers that cannot split their output: flush, streaming and cleanup.
 func TestSingleOutputsRespectLimits(t *testing.T) {
 	ctx, def, limits := t.Context(), longKeys.table(t), sstable.Limits{ComponentBytes: testLimit}
-	from, to := openLimited(t, vfs.NewMem(), def, limits), openLimited(t, vfs.NewMem(), def, limits)
+	from, to := openLimited(t, vfstest.NewMem(), def, limits), openLimited(t, vfstest.NewMem(), def, limits)
 	defer from.Close()
 	defer to.Close()
 	longKeys.load(t, from, def, 1)
@@ -167,7 +169,7 @@ func TestSingleOutputsRespectLimits(t *testing.T) {
 
 // TestOversizedSummaryIsRebuilt starts on an SSTable that another program wrote with a higher limit.
 func TestOversizedSummaryIsRebuilt(t *testing.T) {
-	mem, def := vfs.NewMem(), longKeys.table(t)
+	mem, def := vfstest.NewMem(), longKeys.table(t)
 	s := openLimited(t, mem, def, sstable.Limits{})
 	longKeys.load(t, s, def, 1)
 	must(t, s.Close())
@@ -182,7 +184,7 @@ func TestOversizedSummaryIsRebuilt(t *testing.T) {
 // TestOversizedRowKeepsInputs merges two versions of a row into one that no reader would accept.
 func TestOversizedRowKeepsInputs(t *testing.T) {
 	def := definition(t, 0, 864000)
-	s := openLimited(t, vfs.NewMem(), def, sstable.Limits{RowBytes: testLimit})
+	s := openLimited(t, vfstest.NewMem(), def, sstable.Limits{RowBytes: testLimit})
 	defer s.Close()
 	for i := range 2 {
 		text := fmt.Sprintf("partition 1\nrow a,1 v=1@1 m[%d]=%s@1", i, strings.Repeat("m", 600_000))
@@ -200,11 +202,11 @@ func TestOversizedRowKeepsInputs(t *testing.T) {
 // TestUnreadableOutputKeepsInputs: a compaction whose output cannot be opened fails alone.
 func TestUnreadableOutputKeepsInputs(t *testing.T) {
 	var failing atomic.Bool
-	fs := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if failing.Load() && op.Kind == vfs.OpOpenRead && strings.Contains(op.Name, "nb-3-big-Summary.db") {
-			return vfs.Fault{Err: syscall.EIO}
+	fs := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if failing.Load() && op.Kind == vfstest.OpOpenRead && strings.Contains(op.Name, "nb-3-big-Summary.db") {
+			return vfstest.Fault{Err: syscall.EIO}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	s, def := openTiny(t, fs, nil)
 	for v := range 2 {

@@ -9,7 +9,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 )
@@ -22,7 +22,11 @@ func TestPartialCompactionsKeepTheData(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHistory(t, commitlog.Group, seed)
 				h.every = 499
-				s, err := Open(h.options(vfs.NewTraced(h.mem, nil, h.operation), seed), h.model.first, h.epoch.Load())
+				s, err := Open(
+					h.options(vfstest.NewTraced(h.mem, nil, h.operation), seed),
+					h.model.first,
+					h.epoch.Load(),
+				)
 				must(t, err)
 				defer s.Close()
 				h.store = s

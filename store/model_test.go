@@ -17,6 +17,7 @@ import (
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // This file is the slow, obvious store: a list of all that was ever done, from
@@ -33,8 +34,10 @@ const (
 // definition makes table number n; extra columns come behind those of the line.
 func definition(t testing.TB, n int, gcGrace int32) *schema.Table {
 	t.Helper()
-	def, err := row.ParseTable("k int | c1 text, c2 int desc | s int static, sm map<int,text> static, v int, w text, " +
-		"m map<int,text>")
+	def, err := rowtest.ParseTable(
+		"k int | c1 text, c2 int desc | s int static, sm map<int,text> static, v int, w text, " +
+			"m map<int,text>",
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,7 +221,7 @@ func everything(def *schema.Table) *row.Command {
 
 func appendShown(t testing.TB, dst []byte, def *schema.Table, ps row.Partitions) []byte {
 	t.Helper()
-	text, err := row.PrintAll(fmt.Appendf(dst, "table %s\n", def.Name), def,
+	text, err := rowtest.PrintAll(fmt.Appendf(dst, "table %s\n", def.Name), def,
 		row.Visible(ps, everything(def), true, nil))
 	must(t, err)
 	return text
@@ -283,7 +286,7 @@ func mutate(t testing.TB, defs []*schema.Table, texts ...string) []byte {
 	b.Reset()
 	for i, text := range texts {
 		if text != "" {
-			must(t, row.ParseInto(&b, defs[i], text))
+			must(t, rowtest.ParseInto(&b, defs[i], text))
 		}
 	}
 	return b.Finish(nil)

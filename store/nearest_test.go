@@ -12,10 +12,11 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/vector"
 )
 
@@ -25,7 +26,7 @@ func vectorTable(t testing.TB, dimension int) *schema.Table {
 
 func vectorTableOf(t testing.TB, columns string, dimension int) *schema.Table {
 	t.Helper()
-	def, err := row.ParseTable(columns)
+	def, err := rowtest.ParseTable(columns)
 	must(t, err)
 	def.Column("e").Type = types.VectorOf(types.Native(types.Float), dimension)
 	def.Options.GCGraceSeconds = 864000
@@ -107,7 +108,7 @@ func TestNearest(t *testing.T) {
 	for _, seed := range testenv.SeedList(4) {
 		r := rand.New(rand.NewPCG(seed, 51))
 		def := vectorTable(t, dimension)
-		o := tiny(vfs.NewMem(), commitlog.Group, r)
+		o := tiny(vfstest.NewMem(), commitlog.Group, r)
 		o.ManualCompaction, o.sortedEntriesMax = true, int64(seed%2)<<11 // several segments per SSTable
 		s, err := Open(o, schemaOf(def), 1)
 		must(t, err)
@@ -145,7 +146,7 @@ func TestNearest(t *testing.T) {
 func TestSegmentsAfterFlush(t *testing.T) {
 	r := rand.New(rand.NewPCG(8, 51))
 	def := vectorTable(t, 4)
-	o := tiny(vfs.NewMem(), commitlog.Group, r)
+	o := tiny(vfstest.NewMem(), commitlog.Group, r)
 	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 	"helenus/store/vector"
 )
@@ -36,13 +36,13 @@ func newVectorLoad(t *testing.T, def *schema.Table, clusters, files, rowsPerFile
 	for i := range clusters * dimension {
 		l.centers[i/dimension] = append(l.centers[i/dimension], l.random.NormFloat64())
 	}
-	o := roomy(vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpRead {
+	o := roomy(vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpRead {
 			if l.bytesRead.Add(op.Size); strings.Contains(op.Name, "/near-") {
 				l.indexBytesRead.Add(op.Size)
 			}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}))
 	o.CacheBytes = cacheBytes
 	var err error

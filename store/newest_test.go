@@ -8,9 +8,10 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestNewestRowDecidesRead: reads by key, which may leave older files out, show what
@@ -20,12 +21,12 @@ func TestNewestRowDecidesRead(t *testing.T) {
 	for i, line := range []string{"k int | | v int, w text", "k int | c int | v int, w text",
 		"k int | c int | s int static, v int, w text, m map<int,int>"} {
 		for seed := range uint64(4) {
-			def, err := row.ParseTable(line)
+			def, err := rowtest.ParseTable(line)
 			must(t, err)
 			def.Keyspace, def.Name = "ks", fmt.Sprintf("t%d", i)
 			def.ID[15] = byte(i)
 			h := &settling{t: t, def: def, r: rand.New(rand.NewPCG(seed, uint64(i)))}
-			o := tiny(vfs.NewMem(), commitlog.Group, h.r)
+			o := tiny(vfstest.NewMem(), commitlog.Group, h.r)
 			o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 64<<20, 1<<30
 			h.s, err = Open(o, schemaOf(def), 1)
 			must(t, err)
@@ -158,7 +159,7 @@ func (h *settling) read(c *row.Command) (out []string) {
 		for _, u := range kept.Rows {
 			one := *kept
 			one.Rows = []row.Unfiltered{u}
-			b, err := row.PrintAll(nil, h.def, row.BufferedPartitions(false, &one))
+			b, err := rowtest.PrintAll(nil, h.def, row.BufferedPartitions(false, &one))
 			must(h.t, err)
 			out = append(out, strings.ReplaceAll(string(b), "\n", " "))
 		}
@@ -170,10 +171,10 @@ func (h *settling) read(c *row.Command) (out []string) {
 // TestOlderSSTablesAreSkipped: a row that was written again and again is read
 // from its newest file.
 func TestOlderSSTablesAreSkipped(t *testing.T) {
-	def, err := row.ParseTable("k int | | v int, w text")
+	def, err := rowtest.ParseTable("k int | | v int, w text")
 	must(t, err)
 	def.Keyspace, def.Name = "ks", "t"
-	o := tiny(vfs.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
 	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
@@ -198,10 +199,10 @@ func TestOlderSSTablesAreSkipped(t *testing.T) {
 // TestRowsLiveByAnyColumn: a row without a marker lives by a column that nobody
 // asks for, in memory and in a file.
 func TestRowsLiveByAnyColumn(t *testing.T) {
-	def, err := row.ParseTable("k int | c int | v int, w text")
+	def, err := rowtest.ParseTable("k int | c int | v int, w text")
 	must(t, err)
 	def.Keyspace, def.Name = "ks", "t"
-	o := tiny(vfs.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
+	o := tiny(vfstest.NewMem(), commitlog.Group, rand.New(rand.NewPCG(1, 1)))
 	o.ManualCompaction = true
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)

@@ -10,9 +10,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/compact"
-	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestPurge: what was deleted or has expired goes with a compaction after
@@ -20,7 +20,11 @@ import (
 func TestPurge(t *testing.T) {
 	ctx := context.Background()
 	now := int64(1000)
-	s, first := openTiny(t, vfs.NewMem(), func(o *Options) { o.Now = func() time.Time { return time.Unix(now, 0) } })
+	s, first := openTiny(
+		t,
+		vfstest.NewMem(),
+		func(o *Options) { o.Now = func() time.Time { return time.Unix(now, 0) } },
+	)
 	defer s.Close()
 	def := *first
 	def.Options.GCGraceSeconds = 100
@@ -53,7 +57,7 @@ func TestPurge(t *testing.T) {
 		must(t, err)
 		ps, err := s.Read(everything(&def), Blocking)
 		must(t, err)
-		text, err := row.PrintAll(nil, &def, ps)
+		text, err := rowtest.PrintAll(nil, &def, ps)
 		must(t, err)
 		must(t, ps.Close())
 		var there []string
@@ -73,7 +77,7 @@ func TestPurge(t *testing.T) {
 func TestPurgeByToken(t *testing.T) {
 	ctx := context.Background()
 	times := token.Times{}
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.Now = func() time.Time { return time.Unix(1_000_000, 0) }
 		o.GCBefore = func(*schema.Table, int64) token.Times { return times }
 	})
@@ -105,7 +109,7 @@ func TestPurgeByToken(t *testing.T) {
 		must(t, err)
 		ps, err := s.Read(everything(def), Blocking)
 		must(t, err)
-		text, err := row.PrintAll(nil, def, ps)
+		text, err := rowtest.PrintAll(nil, def, ps)
 		must(t, err)
 		must(t, ps.Close())
 		if got := strings.Count(string(text), "partition "); got != tt.want {

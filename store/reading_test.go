@@ -13,6 +13,7 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestReadsLikeModel: whatever is in memory, on its way to a file, or in files,
@@ -82,7 +83,7 @@ func rowLines(t testing.TB, def *schema.Table, p row.Partition, each func(*row.R
 		if each != nil {
 			each(u.Row)
 		}
-		out = append(out, fmt.Sprintf("%x %s", p.Key().Bytes, row.PrintRow(nil, def, u.Row)))
+		out = append(out, fmt.Sprintf("%x %s", p.Key().Bytes, rowtest.PrintRow(nil, def, u.Row)))
 	}
 }
 
@@ -90,7 +91,7 @@ func rowLines(t testing.TB, def *schema.Table, p row.Partition, each func(*row.R
 func (h *history) restartable(c *row.Command) (row.Partitions, error) {
 	ps, err := h.store.Read(c, NonBlocking)
 	must(h.t, err)
-	first, err := row.PrintAll(nil, c.Table, row.Visible(ps, c, true, nil))
+	first, err := rowtest.PrintAll(nil, c.Table, row.Visible(ps, c, true, nil))
 	must(h.t, ps.Close())
 	again, openErr := h.store.Read(c, Blocking)
 	must(h.t, openErr)
@@ -98,7 +99,7 @@ func (h *history) restartable(c *row.Command) (row.Partitions, error) {
 		return again, nil
 	}
 	must(h.t, err)
-	second, err := row.PrintAll(nil, c.Table, row.Visible(again, c, true, nil))
+	second, err := rowtest.PrintAll(nil, c.Table, row.Visible(again, c, true, nil))
 	must(h.t, err)
 	must(h.t, again.Close())
 	if string(first) != string(second) {
@@ -234,7 +235,7 @@ func readAll(s *Store, def *schema.Table, mode ReadMode) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	text, err := row.PrintAll(nil, def, row.Visible(ps, everything(def), true, nil))
+	text, err := rowtest.PrintAll(nil, def, row.Visible(ps, everything(def), true, nil))
 	return string(text), errors.Join(err, ps.Close())
 }
 

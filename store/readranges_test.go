@@ -11,9 +11,10 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestReadRanges: a read of some ranges returns just the partitions in them, from files and
@@ -22,7 +23,7 @@ func TestReadRanges(t *testing.T) {
 	for _, p := range []token.Partitioner{murmur, token.RandomPartitioner{}, token.ByteOrderedPartitioner{}} {
 		t.Run(fmt.Sprintf("%T", p), func(t *testing.T) {
 			r, def := rand.New(rand.NewPCG(1, 2)), definition(t, 0, 0)
-			o := tiny(vfs.NewMem(), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
+			o := tiny(vfstest.NewMem(), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
 			o.Partitioner, o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = p, true, 16<<20, 4<<20
 			s, err := Open(o, schemaOf(def), 1)
 			must(t, err)
@@ -100,13 +101,13 @@ func keysOfRanges(t *testing.T, s *Store, def *schema.Table, ranges []token.Rang
 // overwritten is a store whose table has one row in each partition. read counts the bytes that come
 // from files of Data.
 func overwritten(t *testing.T, read *atomic.Int64) (*Store, *schema.Table) {
-	def, err := row.ParseTable("k int | | v int, w text")
+	def, err := rowtest.ParseTable("k int | | v int, w text")
 	must(t, err)
-	o := tiny(vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpRead && strings.HasSuffix(op.Name, "Data.db") {
+	o := tiny(vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
 			read.Add(op.Size)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
 	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 16<<20, 4<<20
 	s, err := Open(o, schemaOf(def), 1)
@@ -118,7 +119,7 @@ func overwritten(t *testing.T, read *atomic.Int64) (*Store, *schema.Table) {
 func printed(t *testing.T, def *schema.Table, ps row.Partitions, err error) string {
 	t.Helper()
 	must(t, err)
-	text, err := row.PrintAll(nil, def, ps)
+	text, err := rowtest.PrintAll(nil, def, ps)
 	must(t, errors.Join(err, ps.Close()))
 	return string(text)
 }

@@ -7,7 +7,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/sstable"
 )
@@ -15,7 +15,7 @@ import (
 // TestPendingRepairs: files that a Cassandra wrote in the middle of an incremental repair wait
 // for it until a repair here has proven what they hold, or an operator says that it is over.
 func TestPendingRepairs(t *testing.T) {
-	ctx, mem := context.Background(), vfs.NewMem()
+	ctx, mem := context.Background(), vfstest.NewMem()
 	s, def := openTiny(t, mem, nil)
 	for _, text := range []string{"partition 1\nrow a,1 live=1 v=1@1", "partition 2\nrow a,1 live=1 v=1@1"} {
 		must(t, <-apply(s, mutate(t, []*schema.Table{def}, text)).done)

@@ -7,7 +7,7 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -16,7 +16,7 @@ import (
 // unflushed is left to the time after the start.
 func TestReplayInLittleMemory(t *testing.T) {
 	const rows = 6000
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	roomy := func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30 }
 	s, def := openTiny(t, mem, roomy)
 	var all []*writing
@@ -32,12 +32,12 @@ func TestReplayInLittleMemory(t *testing.T) {
 	for _, limit := range []int64{needed / 6, needed * 2 / 3} {
 		var peak, files atomic.Int64 // the open store flushes in the background, too
 		var memory *budget.Budget
-		fs := vfs.NewFaulty(mem.Kill(), func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpCreate && strings.HasSuffix(op.Name, "-Data.db") {
+		fs := vfstest.NewFaulty(mem.Kill(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpCreate && strings.HasSuffix(op.Name, "-Data.db") {
 				files.Add(1)
 				peak.Store(max(peak.Load(), memory.Used()))
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		s, def := openTiny(t, fs, func(o *Options) { roomy(o); o.MemtableBytes, memory = limit, o.Budget })
 		relieved := s.table(def.ID).flushedInReplay != commitlog.Position{}
@@ -60,7 +60,7 @@ func TestReplayInLittleMemory(t *testing.T) {
 // opens: writers would wait for it.
 func TestReplayLeavesMemtableSpace(t *testing.T) {
 	const keys, rounds = 1500, 4
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	roomy := func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30 }
 	s, def := openTiny(t, mem, roomy)
 	var all []*writing

@@ -9,14 +9,14 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestRewrite: after ALTER TABLE files get the new compression one by one, and keep their
 // rows; the next time there is nothing to do, unless all are asked for.
 func TestRewrite(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), nil)
+	s, def := openTiny(t, vfstest.NewMem(), nil)
 	defer s.Close()
 	for key := range 3 {
 		must(t, put(t, s, def, key, key))
@@ -67,7 +67,7 @@ func TestRewrite(t *testing.T) {
 // they cannot be read.
 func TestNoEntries(t *testing.T) {
 	log := new(testlog.Buffer)
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.Log = slog.New(slog.NewTextHandler(log, nil)) })
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.Log = slog.New(slog.NewTextHandler(log, nil)) })
 	next := *def
 	next.Indexes = []schema.Index{{Name: "by_v", Column: "v"}}
 	must(t, s.SetSchema(schemaOf(&next), 2))

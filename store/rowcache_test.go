@@ -11,8 +11,9 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // byKey reads a whole partition by its key.
@@ -29,7 +30,7 @@ func valueAt(s *Store, def *schema.Table, key int, mode ReadMode) (string, error
 	if err != nil {
 		return "", err
 	}
-	text, err := row.PrintAll(nil, def, row.Visible(ps, c, true, nil))
+	text, err := rowtest.PrintAll(nil, def, row.Visible(ps, c, true, nil))
 	if closeErr := ps.Close(); err == nil {
 		err = closeErr
 	}
@@ -41,7 +42,7 @@ func valueAt(s *Store, def *schema.Table, key int, mode ReadMode) (string, error
 // openCached opens a store with a row cache and a table that keeps partitions of up
 // to two rows there.
 func openCached(t *testing.T) (*Store, *schema.Table) {
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.RowCacheBytes = 1 << 20 })
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.RowCacheBytes = 1 << 20 })
 	cached := *def
 	cached.Options = def.Options.Clone()
 	cached.Options.Caching["rows_per_partition"] = "2"
@@ -152,7 +153,7 @@ func TestRowCacheWithConcurrentWrites(t *testing.T) {
 // blocks, but for tables that want none.
 func TestKeyCache(t *testing.T) {
 	ctx := context.Background()
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) { o.KeyCacheBytes = 1 << 20 })
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.KeyCacheBytes = 1 << 20 })
 	defer s.Close()
 	other := definition(t, 1, 0)
 	other.Options.Caching["keys"] = "NONE"

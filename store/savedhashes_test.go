@@ -12,6 +12,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
@@ -21,7 +22,7 @@ import (
 type hashed struct {
 	*testing.T
 	r     *rand.Rand
-	disk  *vfs.Mem
+	disk  *vfstest.Mem
 	s     *Store
 	def   *schema.Table
 	epoch uint64
@@ -29,7 +30,7 @@ type hashed struct {
 }
 
 func newHashed(t *testing.T, seed uint64) *hashed {
-	h := &hashed{T: t, r: rand.New(rand.NewPCG(seed, 5)), disk: vfs.NewMem(), def: definition(t, 0, 0), epoch: 1}
+	h := &hashed{T: t, r: rand.New(rand.NewPCG(seed, 5)), disk: vfstest.NewMem(), def: definition(t, 0, 0), epoch: 1}
 	h.q = repairhash.Request{Grids: []repairhash.Grid{{Leaves: 64}}, Now: 102, GCBefore: token.Times{Plus: 99},
 		BlockBytes: 40}
 	h.open()

@@ -7,7 +7,7 @@ import (
 
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
@@ -17,7 +17,7 @@ import (
 // is for a partition.
 func BenchmarkScan(b *testing.B) {
 	const rows = 100 * rowCount
-	w := newWarmedRows(b, vfs.NewMem(), "", commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}, rows)
+	w := newWarmedRows(b, vfstest.NewMem(), "", commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}, rows)
 	if err := w.store.Flush(context.Background(), w.def.ID); err != nil {
 		b.Fatal(err)
 	}

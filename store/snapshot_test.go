@@ -15,6 +15,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/cache"
 	"helenus/store/row"
 	"helenus/store/snapshot"
@@ -60,7 +61,7 @@ func snapshotsOf(t testing.TB, s *Store) string {
 
 func TestSnapshots(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	now := time.Unix(storeSecond, 0)
 	s, def := openTiny(t, mem, func(o *Options) { o.Now = func() time.Time { return now } })
 	defer s.Close()
@@ -111,7 +112,7 @@ func TestSnapshots(t *testing.T) {
 // and goes when it is cleared.
 func TestAutoSnapshot(t *testing.T) {
 	ctx := context.Background()
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.AutoSnapshot = true })
 	defer s.Close()
 	dir := s.table(def.ID).dirs[0]
@@ -163,18 +164,18 @@ func TestAutoSnapshot(t *testing.T) {
 // table or in a snapshot.
 func TestSnapshotsAndPowerCuts(t *testing.T) {
 	ctx := context.Background()
-	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(5, 6))
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(5, 6))
 	const all = "map[1:1 2:2]"
 	var cutting atomic.Bool
 	var one sync.Mutex
 	images := 0
-	s, def := openTiny(t, vfs.NewTraced(mem, nil, func(op vfs.Op) {
+	s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 		one.Lock()
 		defer one.Unlock()
 		if !cutting.Load() || t.Failed() {
 			return
 		}
-		for i, image := range []*vfs.Mem{mem.CrashNone(), mem.Crash(r), mem.Crash(r), mem.Kill()} {
+		for i, image := range []*vfstest.Mem{mem.CrashNone(), mem.Crash(r), mem.Crash(r), mem.Kill()} {
 			images++
 			if err := wholeSnapshots(t, image, all); err != nil {
 				t.Errorf("%s, image %d: %v", op, i, err)
@@ -197,7 +198,7 @@ func TestSnapshotsAndPowerCuts(t *testing.T) {
 
 // wholeSnapshots opens what a power cut left and looks for all rows. The machine's clock may be
 // behind after it.
-func wholeSnapshots(t *testing.T, image *vfs.Mem, all string) error {
+func wholeSnapshots(t *testing.T, image *vfstest.Mem, all string) error {
 	s, def := openTiny(t, image, func(o *Options) {
 		o.Now = func() time.Time { return time.Unix(storeSecond, 0).Add(-time.Minute) }
 	})

@@ -12,6 +12,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
 	"helenus/store/sstable"
@@ -55,17 +56,17 @@ func writeShards(t *testing.T, s *Store, def *schema.Table, from, to int) {
 // spans all others, and has purgeable tombstones for their rows.
 func TestCompactionOnFullDisk(t *testing.T) {
 	const keys = 2700
-	mem, chance := vfs.NewMem(), rand.New(rand.NewPCG(2, 2))
+	mem, chance := vfstest.NewMem(), rand.New(rand.NewPCG(2, 2))
 	var mu sync.Mutex
 	var crashing bool
-	var images []*vfs.Mem
-	s, def := openSharded(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
+	var images []*vfstest.Mem
+	s, def := openSharded(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
 		mu.Lock()
 		defer mu.Unlock()
 		if crashing && strings.Contains(op.Name, "_txn_") && chance.IntN(60) == 0 {
 			images = append(images, mem.Crash(chance))
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), 4)
 	defer s.Close()
 	for i := range 3 {
@@ -109,8 +110,8 @@ func TestCompactionOnFullDisk(t *testing.T) {
 func TestCompactionBorrowsIdleWorkers(t *testing.T) {
 	var outputs atomic.Int32
 	three := make(chan struct{})
-	s, def := openSharded(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpCreate && strings.HasSuffix(op.Name, "-Data.db") {
+	s, def := openSharded(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpCreate && strings.HasSuffix(op.Name, "-Data.db") {
 			switch outputs.Add(1) { // the first is the flush
 			case 2, 3:
 				<-three
@@ -118,7 +119,7 @@ func TestCompactionBorrowsIdleWorkers(t *testing.T) {
 				close(three)
 			}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), 3)
 	defer s.Close()
 	writeShards(t, s, def, 0, 200)
@@ -130,7 +131,7 @@ func TestCompactionBorrowsIdleWorkers(t *testing.T) {
 // TestShardsKeepTheirTier checks that size-tiered compaction merges the shards of two small outputs with each other,
 // but neither with themselves nor with the equally large shards of a larger output.
 func TestShardsKeepTheirTier(t *testing.T) {
-	s, def := openSharded(t, vfs.NewMem(), 1)
+	s, def := openSharded(t, vfstest.NewMem(), 1)
 	defer s.Close()
 	def.Options.Compaction["min_sstable_size"] = "1"
 	writeShards(t, s, def, 0, 1200)

@@ -12,15 +12,17 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // sweep is a store whose files are corrupted one at a time. It has rows in an SSTable, rows in the commit log, and rows
 // that were overwritten, deleted in another SSTable, deleted in the commit log, or truncated.
 type sweep struct {
 	t     *testing.T
-	whole *vfs.Mem
+	whole *vfstest.Mem
 	defs  []*schema.Table
 	want  map[string]string // by table and key; "": nothing may be there
 	// old is what a row was before its last write, which a corrupt log may lose.
@@ -32,7 +34,7 @@ type sweep struct {
 const sweepKeys = 40
 
 func newSweep(t *testing.T) *sweep {
-	w := &sweep{t: t, whole: vfs.NewMem(), defs: []*schema.Table{definition(t, 0, 0), definition(t, 1, 0)},
+	w := &sweep{t: t, whole: vfstest.NewMem(), defs: []*schema.Table{definition(t, 0, 0), definition(t, 1, 0)},
 		want: map[string]string{}, old: map[string]string{}}
 	for _, def := range w.defs { // so that corruption affects some rows of a file, not all
 		def.Options.Compression = map[string]string{"class": "LZ4Compressor", "chunk_length_in_kb": "1"}
@@ -86,7 +88,7 @@ func newSweep(t *testing.T) *sweep {
 	return w
 }
 
-func (w *sweep) open(m *vfs.Mem, log *slog.Logger) *Store {
+func (w *sweep) open(m *vfstest.Mem, log *slog.Logger) *Store {
 	w.t.Helper()
 	o := tiny(m, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
 	o.ManualCompaction, o.LogBytesMax, o.MemtableBytes = true, 1<<30, 8<<20
@@ -110,7 +112,7 @@ func (w *sweep) get(s *Store, def *schema.Table, key int) (string, error) {
 		return "", err
 	}
 	defer ps.Close()
-	text, err := row.PrintAll(nil, def, row.Visible(ps, c, true, nil))
+	text, err := rowtest.PrintAll(nil, def, row.Visible(ps, c, true, nil))
 	return valuesIn(string(text))[fmt.Sprint(key)], err
 }
 
@@ -137,7 +139,7 @@ func (w *sweep) check(s *Store, what string, lossy bool) (failed, lost int) {
 }
 
 // everyFile lists the files below a directory.
-func everyFile(t *testing.T, m *vfs.Mem, dir string) (out []string) {
+func everyFile(t *testing.T, m *vfstest.Mem, dir string) (out []string) {
 	names, err := m.List(dir)
 	must(t, err)
 	for _, n := range names {
@@ -200,7 +202,7 @@ func TestCorruptEveryFile(t *testing.T) {
 	}
 }
 
-func (w *sweep) damaged(m *vfs.Mem, name, what string) {
+func (w *sweep) damaged(m *vfstest.Mem, name, what string) {
 	t := w.t
 	logger, log := testlog.New()
 	s := w.open(m, logger)

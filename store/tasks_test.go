@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/transfer"
 )
 
@@ -19,13 +19,13 @@ func TestOperatorsCompactions(t *testing.T) {
 	held, release := make(chan struct{}), make(chan struct{})
 	var holding atomic.Bool
 	var reported []Compacted
-	s, def := openTiny(t, vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpCreate && strings.Contains(op.Name, "_txn_compaction") &&
+	s, def := openTiny(t, vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpCreate && strings.Contains(op.Name, "_txn_compaction") &&
 			holding.CompareAndSwap(true, false) {
 			close(held)
 			<-release
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), func(o *Options) {
 		o.ManualCompaction, o.MemtableBytes = false, 64<<20
 		o.Compacted = func(c Compacted) { reported = append(reported, c) }
@@ -72,13 +72,13 @@ func TestOperatorsCompactions(t *testing.T) {
 
 // TestVerifyDepth checks that each more thorough option of Verify, Scrub and Import reads Data.db once more.
 func TestVerifyDepth(t *testing.T) {
-	ctx, mem := t.Context(), vfs.NewMem()
+	ctx, mem := t.Context(), vfstest.NewMem()
 	var reads atomic.Int64
-	s, def := openTiny(t, vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpRead && strings.HasSuffix(op.Name, "Data.db") {
+	s, def := openTiny(t, vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
 			reads.Add(1)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	}), func(*Options) {})
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
@@ -116,7 +116,7 @@ func TestVerifyDepth(t *testing.T) {
 
 // An SSTable that a compaction has replaced counts as obsolete until its last user releases it.
 func TestObsoleteBytes(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), func(*Options) {})
+	s, def := openTiny(t, vfstest.NewMem(), func(*Options) {})
 	defer s.Close()
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))

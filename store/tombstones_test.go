@@ -8,13 +8,13 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/metrics"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
 func TestNoteScan(t *testing.T) {
 	now, logged := time.Unix(1000, 0), ""
-	s, def := openTiny(t, vfs.NewMem(), func(o *Options) {
+	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.Now, o.TombstonesWarn = func() time.Time { return now }, func() int { return 10 }
 		o.HeavyRead = func(_ *row.Command, r HeavyRead, suppressed int) {
 			logged += fmt.Sprintf("%d/%t/%d ", r.Tombstones, r.Failed, suppressed)
@@ -51,7 +51,7 @@ func TestNoteScan(t *testing.T) {
 // TestLargestPartitions checks that a partition's size is summed over the SSTables, including those in which it is
 // small.
 func TestLargestPartitions(t *testing.T) {
-	s, def := openTiny(t, vfs.NewMem(), func(*Options) {})
+	s, def := openTiny(t, vfstest.NewMem(), func(*Options) {})
 	defer s.Close()
 	s.SetAutoCompaction(def.ID, false)
 	for file, rows := range [][]int{{100, 150, 1, 90}, {100, 0, 1, 0}, {20, 0, 1, 0}} { // by key

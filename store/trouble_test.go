@@ -17,6 +17,7 @@ import (
 	"helenus/internal/test/testlog"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 	"helenus/store/sstable"
@@ -27,11 +28,11 @@ import (
 // whole, and leaves no table half there.
 func TestSchemaFollowedLater(t *testing.T) {
 	var refuse atomic.Bool
-	h := &handles{FS: vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if refuse.Load() && op.Kind == vfs.OpMkdirAll {
-			return vfs.Fault{Err: fs.ErrPermission}
+	h := &handles{FS: vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if refuse.Load() && op.Kind == vfstest.OpMkdirAll {
+			return vfstest.Fault{Err: fs.ErrPermission}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})}
 	s, first := openTiny(t, h, nil)
 	must(t, put(t, s, first, 1, 1))
@@ -59,7 +60,7 @@ func TestSchemaFollowedLater(t *testing.T) {
 // TestUndecodable: an update of which the log has each byte and nobody the
 // meaning stops a start, unless it may be set aside; then nothing else is lost.
 func TestUndecodable(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, func(o *Options) { o.MemtableBytes, o.LogBytesMax = 64<<20, 1<<30 })
 	must(t, put(t, s, def, 1, 1))
 	strange := garbled(t, def)
@@ -113,11 +114,11 @@ func TestUndecodable(t *testing.T) {
 func TestCloseWaitsForFlush(t *testing.T) {
 	reached, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	fs := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpCreate && strings.HasSuffix(op.Name, "Data.db") {
+	fs := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpCreate && strings.HasSuffix(op.Name, "Data.db") {
 			once.Do(func() { close(reached); <-release })
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	s, def := openTiny(t, fs, nil)
 	must(t, put(t, s, def, 1, 1))
@@ -154,7 +155,7 @@ func garbled(t *testing.T, def *schema.Table) []byte {
 
 // TestOrphanedDirectory is named, and stays.
 func TestOrphanedDirectory(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	s, def := openTiny(t, mem, nil)
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
@@ -181,12 +182,12 @@ func TestOrphanedDirectory(t *testing.T) {
 // TestMissingDataStopsStart checks that a deleted Data.db counts as corruption, but that the files left by a crash
 // while a refresh was removing an SSTable do not.
 func TestMissingDataStopsStart(t *testing.T) {
-	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 1))
 	s, def := openTiny(t, mem, nil)
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
 	must(t, s.Close())
-	start := func(m *vfs.Mem) error {
+	start := func(m *vfstest.Mem) error {
 		o := tiny(m, commitlog.Group, r)
 		o.StopOnCorruption = true
 		s, err := Open(o, schemaOf(def), 1)
@@ -204,5 +205,5 @@ func TestMissingDataStopsStart(t *testing.T) {
 	if err := start(without); !errors.Is(err, sstable.ErrCorrupt) {
 		t.Errorf("a start without Data.db: %v", err)
 	}
-	must(t, transfer.Remove(vfs.NewTraced(mem, nil, func(vfs.Op) { must(t, start(mem.Crash(r))) }), set))
+	must(t, transfer.Remove(vfstest.NewTraced(mem, nil, func(vfstest.Op) { must(t, start(mem.Crash(r))) }), set))
 }

@@ -11,10 +11,11 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/test/cputime"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // wide is a store with partitions of 100 rows of five columns of 36 bytes.
@@ -34,13 +35,13 @@ const (
 
 func newWide(t testing.TB) *wide {
 	t.Helper()
-	def, err := row.ParseTable("k bigint | c int | v1 text, v2 text, v3 text, v4 text, v5 text")
+	def, err := rowtest.ParseTable("k bigint | c int | v1 text, v2 text, v3 text, v4 text, v5 text")
 	if err != nil {
 		t.Fatal(err)
 	}
 	def.Keyspace = "ks"
 	w := &wide{t: t, def: def, written: make(chan error, 1)}
-	w.store, err = store.Open(store.Options{FS: vfs.NewMem(), DataDir: "data", LogDir: "log",
+	w.store, err = store.Open(store.Options{FS: vfstest.NewMem(), DataDir: "data", LogDir: "log",
 		Partitioner: token.Murmur3Partitioner{},
 		Log:         slog.New(slog.DiscardHandler), Now: time.Now, Rand: func([]byte) {},
 		Budget:        budget.New("test", 4<<30),

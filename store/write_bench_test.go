@@ -21,6 +21,7 @@ import (
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // BenchmarkWrite is what a written row costs with everything that follows: log
@@ -101,7 +102,7 @@ type bulk struct {
 }
 
 func newBulk(b *testing.B, rows int) *bulk {
-	def, err := row.ParseTable("k blob | | c0 text, c1 text, c2 text, c3 text, c4 text")
+	def, err := rowtest.ParseTable("k blob | | c0 text, c1 text, c2 text, c3 text, c4 text")
 	if err != nil {
 		b.Fatal(err)
 	}

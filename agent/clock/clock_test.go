@@ -12,6 +12,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // machine is a clock that tests set.
@@ -35,7 +36,7 @@ func open(t *testing.T, disk vfs.FS, m *machine, log *testlog.Buffer) *Clock {
 func TestTimestampsIncreaseAcrossCrash(t *testing.T) {
 	for _, back := range []time.Duration{0, time.Second, time.Hour} {
 		synctest.Test(t, func(t *testing.T) {
-			disk, m, log := vfs.NewMem(), &machine{}, new(testlog.Buffer)
+			disk, m, log := vfstest.NewMem(), &machine{}, new(testlog.Buffer)
 			c := open(t, disk, m, log)
 			var last int64
 			for range 100 { // with pauses longer and shorter than the reserve
@@ -69,7 +70,7 @@ func TestTimestampsIncreaseAcrossCrash(t *testing.T) {
 // near the time.
 func TestCorruptBoundFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk, m, log := vfs.NewMem(), &machine{}, new(testlog.Buffer)
+		disk, m, log := vfstest.NewMem(), &machine{}, new(testlog.Buffer)
 		open(t, disk, m, log).Micros()
 		whole, err := vfs.ReadFile(disk, "/clock", 1<<10)
 		if err != nil {
@@ -99,7 +100,7 @@ func TestMembersTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := new(testlog.Buffer)
 		m := &machine{}
-		c := open(t, vfs.NewMem(), m, log)
+		c := open(t, vfstest.NewMem(), m, log)
 		ids := []wire.Target{{ID: helenus.HostID{1}}, {ID: helenus.HostID{2}}}
 		others := map[helenus.HostID]*machine{ids[0].ID: {}, ids[1].ID: {}}
 		others[ids[1].ID].set(100 * time.Millisecond)
@@ -185,7 +186,7 @@ func jumping(t *testing.T, disk vfs.FS, m *machine) *Clock {
 // also over a crash, and Steady never shows the wrong time.
 func TestAllClocksJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk, m := vfs.NewMem(), &machine{}
+		disk, m := vfstest.NewMem(), &machine{}
 		c := jumping(t, disk, m)
 		m.set(720 * time.Hour)
 		time.Sleep(12 * time.Second)
@@ -213,7 +214,7 @@ func TestAllClocksJump(t *testing.T) {
 func TestSteadyFollowsLastingJump(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &machine{}
-		c := jumping(t, vfs.NewMem(), m)
+		c := jumping(t, vfstest.NewMem(), m)
 		m.set(720 * time.Hour)
 		time.Sleep(steadyAfter + time.Minute)
 		if behind := c.Now().Sub(c.Steady()); behind.Abs() > time.Second {

@@ -5,8 +5,8 @@ import "fmt"
 // Policy holds Cassandra 6's password_policy and role_name_policy. Each [2]int field holds two minimums: a password
 // below the first causes a warning, and one below the second is rejected.
 //
-// This package may not import agent/security/auth, so Policy repeats the fields of auth.Policy. The agent converts one type to
-// the other, which compiles only while they are identical.
+// This package may not import agent/security/auth, so Policy repeats the fields of auth.Policy. The agent converts one
+// type to the other, which compiles only while they are identical.
 type Policy struct {
 	ChecksPasswords, MakesPasswords, MakesNames bool
 

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/store"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // batch writes a row to each of some partitions, as a logged batch.
@@ -181,7 +182,7 @@ func (c *nodes) truncatedBatch(ahead time.Duration) {
 	var b row.Builder
 	b.Reset()
 	for _, ks := range []string{"ks", "other"} {
-		if err := row.ParseInto(&b, c.table(ks), "partition 1\nrow 1 live=5 v=x@5"); err != nil {
+		if err := rowtest.ParseInto(&b, c.table(ks), "partition 1\nrow 1 live=5 v=x@5"); err != nil {
 			c.Fatal(err)
 		}
 	}

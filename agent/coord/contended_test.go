@@ -14,6 +14,7 @@ import (
 	"helenus"
 	"helenus/internal/test/testenv"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // adding is a conditional write that adds one to the number in a row.
@@ -26,7 +27,7 @@ type adding struct {
 
 // Decide implements CASOwner.
 func (a *adding) Decide(ps row.Partitions) (bool, error) {
-	text, err := row.PrintAll(nil, a.c.table("ks"), ps)
+	text, err := rowtest.PrintAll(nil, a.c.table("ks"), ps)
 	a.found = numberIn(string(text))
 	return true, err
 }

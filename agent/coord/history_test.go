@@ -12,6 +12,7 @@ import (
 	"helenus"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestReadHistories: random writes, deletions and range tombstones that each
@@ -122,7 +123,7 @@ func (h *history) model(cmd *row.Command, keys ...int) string {
 			}
 			fmt.Fprintln(&text, line)
 		}
-		ks, err := row.Parse(cmd.Table, token.Murmur3Partitioner{}, text.String())
+		ks, err := rowtest.Parse(cmd.Table, token.Murmur3Partitioner{}, text.String())
 		if err != nil {
 			h.Fatal(err)
 		}
@@ -133,7 +134,7 @@ func (h *history) model(cmd *row.Command, keys ...int) string {
 			return row.CompareKeys(a.PartitionKey, b.PartitionKey, token.Murmur3Partitioner{}.CompareTie)
 		})
 	}
-	out, err := row.PrintAll(nil, cmd.Table,
+	out, err := rowtest.PrintAll(nil, cmd.Table,
 		row.Visible(row.BufferedPartitions(cmd.Filter.Reversed, all...), cmd, true, nil))
 	if err != nil {
 		h.Fatal(err)

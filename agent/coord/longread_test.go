@@ -12,6 +12,7 @@ import (
 	"helenus"
 	"helenus/store"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 const longRows = 5 * row.InlineRows
@@ -113,7 +114,7 @@ func TestHiddenRowsCountAsWork(t *testing.T) {
 				cmd := c.command("ks", keys...)
 				ps, err := s.Read(cmd, mode)
 				if err == nil {
-					_, err = row.PrintAll(nil, cmd.Table, row.Visible(ps, cmd, true, nil))
+					_, err = rowtest.PrintAll(nil, cmd.Table, row.Visible(ps, cmd, true, nil))
 					ps.Close()
 				}
 				return err

@@ -28,10 +28,11 @@ import (
 	"helenus/internal/ring"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // nodes is a cluster in one process: each node with a store in memory, a
@@ -62,7 +63,7 @@ type spec struct {
 	keyspaces map[string]string // name to "3" (SimpleStrategy) or "dc1:3 dc2:2"
 	latency   time.Duration
 	hinted    bool                    // hints are kept and delivered; else noted in listedHints
-	periodic  bool                    // the commit log is synced seldom: what is measured is not vfs.Mem
+	periodic  bool                    // the commit log is synced seldom: what is measured is not vfstest.Mem
 	change    func(i int, o *Options) // nil, or what is different about a coordinator
 	replica   func(i int, o *replica.Options)
 	columns   []ddl.ColumnDef // that table t has beside k, c and v
@@ -73,7 +74,7 @@ type spec struct {
 type testNode struct {
 	id      helenus.HostID
 	target  wire.Target
-	fs      *vfs.Mem
+	fs      *vfstest.Mem
 	disk    *faultyDisk
 	store   *store.Store
 	replica *replica.Replica
@@ -192,17 +193,17 @@ type faultyDisk struct {
 	paused chan struct{}
 }
 
-func (d *faultyDisk) decide(op vfs.Op) vfs.Fault {
+func (d *faultyDisk) decide(op vfstest.Op) vfstest.Fault {
 	d.mu.Lock()
 	err, paused := d.err, d.paused
 	d.mu.Unlock()
-	if op.Kind != vfs.OpSync || !strings.Contains(op.Name, "/log/") {
-		return vfs.Fault{}
+	if op.Kind != vfstest.OpSync || !strings.Contains(op.Name, "/log/") {
+		return vfstest.Fault{}
 	}
 	if paused != nil {
 		<-paused
 	}
-	return vfs.Fault{Err: err}
+	return vfstest.Fault{Err: err}
 }
 
 // pause holds up the commit log until the function that it returns is called.
@@ -353,7 +354,7 @@ func (c *nodes) apply(s *meta.State, change meta.Change) *meta.State {
 func (c *nodes) startNode(i int, s spec) *testNode {
 	c.Helper()
 	self := c.state.Node(hostID(i))
-	n := &testNode{id: self.HostID, target: wire.Target{ID: self.HostID, Addr: self.Broadcast}, fs: vfs.NewMem(),
+	n := &testNode{id: self.HostID, target: wire.Target{ID: self.HostID, Addr: self.Broadcast}, fs: vfstest.NewMem(),
 		disk:   new(faultyDisk),
 		dead:   map[helenus.HostID]bool{},
 		hints:  &listedHints{count: map[helenus.HostID]int{}, kept: map[helenus.HostID][][]byte{}},
@@ -371,12 +372,16 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		log = commitlog.Options{Mode: commitlog.Periodic, Period: time.Hour}
 	}
 	var err error
-	n.store, err = store.Open(store.Options{FS: vfs.NewFaulty(n.fs, n.disk.decide), DataDir: "/data", LogDir: "/log",
-		HostID:      n.id,
-		Partitioner: token.Murmur3Partitioner{}, Log: quiet, Now: time.Now, Rand: random,
-		Budget:        budget.New("store", 1<<30),
-		MemtableBytes: 64 << 20, CacheBytes: 1 << 20, ManualCompaction: true,
-		CommitLog: log}, c.state.Schema, uint64(c.state.Epoch))
+	n.store, err = store.Open(
+		store.Options{FS: vfstest.NewFaulty(n.fs, n.disk.decide), DataDir: "/data", LogDir: "/log",
+			HostID:      n.id,
+			Partitioner: token.Murmur3Partitioner{}, Log: quiet, Now: time.Now, Rand: random,
+			Budget:        budget.New("store", 1<<30),
+			MemtableBytes: 64 << 20, CacheBytes: 1 << 20, ManualCompaction: true,
+			CommitLog: log},
+		c.state.Schema,
+		uint64(c.state.Epoch),
+	)
 	if err != nil {
 		c.Fatal(err)
 	}
@@ -548,12 +553,12 @@ type waiter struct{ done chan struct{} }
 // WriteDone implements WriteOwner.
 func (w *waiter) WriteDone(*Write) { w.done <- struct{}{} }
 
-// newWrite makes a write of what the text says; see row.Parse.
+// newWrite makes a write of what the text says; see rowtest.Parse.
 func (c *nodes) newWrite(cl helenus.Consistency, keyspace, text string) (*Write, *waiter) {
 	c.Helper()
 	var b row.Builder
 	b.Reset()
-	if err := row.ParseInto(&b, c.table(keyspace), text); err != nil {
+	if err := rowtest.ParseInto(&b, c.table(keyspace), text); err != nil {
 		c.Fatal(err)
 	}
 	owner := &waiter{done: make(chan struct{}, 1)}
@@ -612,7 +617,7 @@ func (c *nodes) stored(i int, keyspace string, k int) string {
 		c.Fatal(err)
 	}
 	defer ps.Close()
-	text, err := row.PrintAll(nil, t, ps)
+	text, err := rowtest.PrintAll(nil, t, ps)
 	if err != nil {
 		c.Fatal(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta/ddl"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // runServing is run once all nodes take connections.
@@ -37,7 +38,7 @@ type shownRows struct {
 // Partitions implements ReadOwner.
 func (o *shownRows) Partitions(ps row.Partitions) error {
 	o.n++
-	out, err := row.PrintAll(nil, o.c.Table, row.Visible(ps, o.c, true, nil))
+	out, err := rowtest.PrintAll(nil, o.c.Table, row.Visible(ps, o.c, true, nil))
 	o.text = string(out)
 	return err
 }
@@ -812,7 +813,7 @@ func TestPages(t *testing.T) {
 func (c *nodes) behind(cmd *row.Command, text string) *row.Command {
 	c.Helper()
 	at := strings.LastIndex(text, "partition ")
-	ks, err := row.Parse(cmd.Table, c.all[0].coord.opts.Partitioner, text[at:])
+	ks, err := rowtest.Parse(cmd.Table, c.all[0].coord.opts.Partitioner, text[at:])
 	if err != nil {
 		c.Fatal(err)
 	}

@@ -27,7 +27,7 @@ import (
 //	stop 1                             its connections are refused
 //	disk 1 fail | pause | ok           the commit log
 //	hints off | on
-//	write node=0 cl=QUORUM             input: row.Parse; $2 is a key of node 2
+//	write node=0 cl=QUORUM             input: rowtest.Parse; $2 is a key of node 2
 //	wait 2s
 //	holders key=$0                     nodes that have the partition
 //	hints of 0                         what node 0 keeps for whom

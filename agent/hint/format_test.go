@@ -15,17 +15,18 @@ import (
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func smallMutation(t testing.TB) []byte {
 	t.Helper()
-	table, err := row.ParseTable("k int | | v text")
+	table, err := rowtest.ParseTable("k int | | v text")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var b row.Builder
 	b.Reset()
-	if err := row.ParseInto(&b, table, "partition 1\nrow live=5 v=a@5"); err != nil {
+	if err := rowtest.ParseInto(&b, table, "partition 1\nrow live=5 v=a@5"); err != nil {
 		t.Fatal(err)
 	}
 	return b.Finish(nil)

@@ -29,7 +29,7 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
@@ -95,7 +95,7 @@ func (s *story) inherit(mutation []byte, began int64, done func(error)) {
 type member struct {
 	s      *story
 	target wire.Target
-	fs     *vfs.Mem
+	fs     *vfstest.Mem
 	hints  *Hints
 	stop   context.CancelFunc
 	done   sync.WaitGroup
@@ -183,7 +183,7 @@ func (s *story) cluster(n int, grace string) {
 	}
 	for i := range n {
 		m := &member{s: s, target: wire.Target{ID: hostID(i), Addr: s.state.Node(hostID(i)).Broadcast},
-			fs: vfs.NewMem()}
+			fs: vfstest.NewMem()}
 		m.start()
 		s.all = append(s.all, m)
 	}

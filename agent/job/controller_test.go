@@ -17,7 +17,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // metadata is an in-memory metadata log.
@@ -72,7 +72,7 @@ func TestNewLeaderResumesFromCursor(t *testing.T) {
 		var failed atomic.Bool
 		var steps []int32 // the node that took each step
 		for node := range int32(2) {
-			r, err := Open(Options{FS: vfs.NewMem(), States: m, Leads: func() bool { return leader.Load() == node },
+			r, err := Open(Options{FS: vfstest.NewMem(), States: m, Leads: func() bool { return leader.Load() == node },
 				Log: slog.New(slog.DiscardHandler)})
 			if err != nil {
 				t.Fatal(err)
@@ -125,7 +125,7 @@ func TestUpdateRetriesAfterConflict(t *testing.T) {
 
 func TestLocalJobResumesFromCursor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		var seen []int
 		work := func(ctx context.Context, _ report.CleanupRequest, p *Progress) error {
 			var n int

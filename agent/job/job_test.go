@@ -13,6 +13,7 @@ import (
 
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func open(t *testing.T, fs vfs.FS) *Runner {
@@ -53,7 +54,7 @@ func untilCancelled(ctx context.Context, _ *Progress) error {
 
 func TestProgress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := open(t, vfs.NewMem())
+		j := open(t, vfstest.NewMem())
 		step := make(chan struct{})
 		one := start(t, j, "compact", func(_ context.Context, p *Progress) error {
 			p.Begin(100, "bytes")
@@ -94,7 +95,7 @@ func TestProgress(t *testing.T) {
 
 func TestFinalStates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := open(t, vfs.NewMem())
+		j := open(t, vfstest.NewMem())
 		failed := start(t, j, "a", func(context.Context, *Progress) error {
 			return report.Errorf(report.Overloaded, "disk full")
 		})
@@ -129,7 +130,7 @@ func TestFinalStates(t *testing.T) {
 
 func TestRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		j := open(t, fs)
 		done := start(t, j, "done", func(context.Context, *Progress) error { return nil })
 		synctest.Wait()
@@ -154,7 +155,7 @@ func TestRestart(t *testing.T) {
 
 func TestBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		j := open(t, vfs.NewMem())
+		j := open(t, vfstest.NewMem())
 		for i := range endedMax + 5 {
 			start(t, j, fmt.Sprint("short", i), func(context.Context, *Progress) error { return nil })
 			time.Sleep(time.Second)
@@ -178,7 +179,7 @@ func TestCorruptJournalIsRenamed(t *testing.T) {
 	newer.Version = 99
 	for _, text := range []string{"", "{}", string(envelope.Seal([]byte("{"))), string(newer.Seal([]byte("{}"))),
 		strings.Repeat(" ", int(envelope.MaxBytes)+1)} {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		if err := fs.MkdirAll("/d"); err != nil {
 			t.Fatal(err)
 		}
@@ -202,11 +203,11 @@ func TestCorruptJournalIsRenamed(t *testing.T) {
 // Jobs keep running when the journal cannot be written.
 func TestFailingDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+		fs := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 			if strings.Contains(op.Name, fileName+".tmp") {
-				return vfs.Fault{Err: errors.New("no space")}
+				return vfstest.Fault{Err: errors.New("no space")}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		j := open(t, fs)
 		one := start(t, j, "a", func(context.Context, *Progress) error { return nil })
@@ -223,7 +224,7 @@ func FuzzJournal(f *testing.F) {
 	f.Add(good)
 	f.Add([]byte(`{"jobs":[{"id":"a","eta_seconds":1e99}]}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		if err := fs.MkdirAll("/d"); err != nil {
 			t.Fatal(err)
 		}

@@ -9,13 +9,13 @@ import (
 
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestHandlers starts, shows and cancels a job through the admin operations.
 func TestHandlers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		if err := fs.MkdirAll("/d"); err != nil {
 			t.Fatal(err)
 		}
@@ -55,7 +55,7 @@ func TestHandlers(t *testing.T) {
 // A job interrupted by shutdown resumes from its request; a cancelled job does not.
 func TestResumesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		fs := vfs.NewMem()
+		fs := vfstest.NewMem()
 		life := func(work func(context.Context, report.CleanupRequest, *Progress) error) (*Runner, operation.Handler) {
 			j := open(t, fs)
 			return j, HandleResumable(j, operation.Cleanup, work)

@@ -11,6 +11,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func arc(left, right int64) token.Range {
@@ -20,7 +21,7 @@ func arc(left, right int64) token.Range {
 // TestCursor checks that progress survives a restart, applies only to the same movement, and is not read from a corrupt
 // file.
 func TestCursor(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	if err := disk.MkdirAll("/d"); err != nil {
 		t.Fatal(err)
 	}
@@ -75,7 +76,7 @@ func TestCursor(t *testing.T) {
 
 // A range that needs two sources resumes for each of them, and is complete only when it has arrived from both.
 func TestCursorKeepsSourcesApart(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	reopen := func() *cursor {
 		c := &cursor{fs: disk, name: "/copied"}
 		if err := c.open(7); err != nil {

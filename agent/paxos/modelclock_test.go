@@ -13,6 +13,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // correctClocks responds to requests for the time with the true one.
@@ -30,7 +31,7 @@ func (c correctClocks) Call(_ wire.Target, q *wire.Call) {
 func keepsPromiseOverJump(t *testing.T) (kept bool) {
 	var ahead atomic.Int64
 	ahead.Store(int64(30 * 24 * time.Hour))
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	open := func(disk vfs.FS) *clock.Clock {
 		now := func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 		c, err := clock.Open(disk, "/clock", now, slog.New(slog.DiscardHandler))

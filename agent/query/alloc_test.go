@@ -13,7 +13,7 @@ import (
 	"helenus/agent/security/auth"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
@@ -186,7 +186,7 @@ func TestAllocations(t *testing.T) {
 
 // TestAllocationsWithAuditLog checks that recording a prepared statement allocates nothing either.
 func TestAllocationsWithAuditLog(t *testing.T) {
-	settings, disk := audit.DefaultSettings(), vfs.NewMem()
+	settings, disk := audit.DefaultSettings(), vfstest.NewMem()
 	settings.Enabled = true
 	log, err := audit.Open(audit.Options{FS: disk, Settings: settings, DefaultDir: "/audit", Now: time.Now,
 		Log: slog.New(slog.DiscardHandler)})

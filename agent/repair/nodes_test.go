@@ -24,10 +24,11 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // nodes is a cluster in one process, each node with a store in memory, a replica and
@@ -44,7 +45,7 @@ type nodes struct {
 }
 
 type testNode struct {
-	fs      *vfs.Mem
+	fs      *vfstest.Mem
 	ctx     context.Context // ends with the node
 	target  wire.Target
 	store   *store.Store
@@ -89,7 +90,7 @@ func run(t *testing.T, count int, f func(c *nodes)) {
 		c := &nodes{TB: t, net: fakenet.New(0), changed: make(chan struct{}), state: meta.New(nil)}
 		c.found(count)
 		for i := range count {
-			n := c.start(i, vfs.NewMem())
+			n := c.start(i, vfstest.NewMem())
 			c.mu.Lock()
 			c.all = append(c.all, n)
 			c.mu.Unlock()
@@ -137,7 +138,7 @@ func (c *nodes) found(count int) {
 	c.def = c.state.Schema.Keyspaces["ks"].Tables["t"]
 }
 
-func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
+func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 	c.Helper()
 	self := c.State().Node(hostID(i))
 	n := &testNode{fs: fs, target: wire.Target{ID: self.HostID, Addr: self.Broadcast}}
@@ -193,7 +194,7 @@ func (c *nodes) start(i int, fs *vfs.Mem) *testNode {
 		}
 	})
 	n.done.Go(func() { _ = n.replica.Run(ctx) })
-	jobs, err := job.Open(job.Options{FS: vfs.NewMem(), States: c, Leads: func() bool { return c.leader() == i },
+	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: c, Leads: func() bool { return c.leader() == i },
 		Log: quiet})
 	if err != nil {
 		c.Fatal(err)
@@ -217,7 +218,7 @@ func (c *nodes) leader() int {
 }
 
 // restart starts a node again from the given disk.
-func (c *nodes) restart(i int, disk *vfs.Mem) {
+func (c *nodes) restart(i int, disk *vfstest.Mem) {
 	n := c.start(i, disk)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -274,7 +275,7 @@ func (c *nodes) put(i int, text string) {
 	c.Helper()
 	var b row.Builder
 	b.Reset()
-	if err := row.ParseInto(&b, c.def, text); err != nil {
+	if err := rowtest.ParseInto(&b, c.def, text); err != nil {
 		c.Fatal(err)
 	}
 	c.write(i, b.Finish(nil))
@@ -297,7 +298,7 @@ func (c *nodes) content(i int) string {
 	if err != nil {
 		c.Fatal(err)
 	}
-	text, err := row.PrintAll(nil, c.def, ps)
+	text, err := rowtest.PrintAll(nil, c.def, ps)
 	if err != nil {
 		c.Fatal(err)
 	}

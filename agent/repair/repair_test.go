@@ -17,6 +17,7 @@ import (
 	"helenus/internal/pause"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // A replica receives exactly what it lacks, and no other replica receives anything.
@@ -408,7 +409,7 @@ func TestValidate(t *testing.T) {
 		view.View = &schema.View{}
 		var b row.Builder
 		b.Reset()
-		if err := row.ParseInto(&b, &view, "partition 8\nrow 2 live=1 v=x@1"); err != nil {
+		if err := rowtest.ParseInto(&b, &view, "partition 8\nrow 2 live=1 v=x@1"); err != nil {
 			t.Fatal(err)
 		}
 		if n, err := (&session{r: c.all[0].repairs}).unproven(&view, b.Finish(nil)); n != 0 || err != nil {

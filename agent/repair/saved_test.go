@@ -7,14 +7,15 @@ import (
 
 	"helenus/internal/pause"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // restartCase is what happens between two repairs, around the restart of one node.
 type restartCase struct {
 	name  string
-	while func(c *nodes, disk *vfs.Mem) // the node is down
-	log   string                        // written before, and in no file
-	merge bool                          // the files are merged before
+	while func(c *nodes, disk *vfstest.Mem) // the node is down
+	log   string                            // written before, and in no file
+	merge bool                              // the files are merged before
 	reads bool
 }
 
@@ -24,7 +25,7 @@ func TestHashCacheSurvivesRestart(t *testing.T) {
 		{name: "nothing has changed"},
 		{name: "files were merged since the hashes were written", merge: true},
 		{name: "a row in the commit log", log: "partition 2\nrow 2 live=9 v=new@9", reads: true},
-		{name: "files are gone", reads: true, while: func(c *nodes, disk *vfs.Mem) {
+		{name: "files are gone", reads: true, while: func(c *nodes, disk *vfstest.Mem) {
 			removed := 0
 			for _, name := range filesOf(c, disk) {
 				if err := disk.Remove(name); err != nil {
@@ -36,7 +37,7 @@ func TestHashCacheSurvivesRestart(t *testing.T) {
 				c.Error("there are no files")
 			}
 		}},
-		{name: "the file of hashes is damaged", reads: true, while: func(c *nodes, disk *vfs.Mem) {
+		{name: "the file of hashes is damaged", reads: true, while: func(c *nodes, disk *vfstest.Mem) {
 			text, err := vfs.ReadFile(disk, "/data/hashes", 1<<20)
 			if err != nil {
 				c.Fatal(err)
@@ -100,7 +101,7 @@ func (test restartCase) play(c *nodes) {
 }
 
 // filesOf lists the table's files.
-func filesOf(c *nodes, disk *vfs.Mem) (out []string) {
+func filesOf(c *nodes, disk *vfstest.Mem) (out []string) {
 	for _, dir := range c.all[1].store.DataDirs(c.def.ID) {
 		names, err := disk.List(dir)
 		if err != nil {

@@ -14,18 +14,19 @@ import (
 	"helenus/agent/config"
 	"helenus/agent/network/wire"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // mutationOf encodes a small mutation.
 func mutationOf(t testing.TB, text string) []byte {
 	t.Helper()
-	table, err := row.ParseTable("k int | c int | v text")
+	table, err := rowtest.ParseTable("k int | c int | v text")
 	if err != nil {
 		t.Fatal(err)
 	}
 	var b row.Builder
 	b.Reset()
-	if err := row.ParseInto(&b, table, text); err != nil {
+	if err := rowtest.ParseInto(&b, table, text); err != nil {
 		t.Fatal(err)
 	}
 	return b.Finish(nil)

@@ -11,16 +11,17 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // readMessages returns a read request and its responses.
 func readMessages(t testing.TB) map[string]wire.Message {
 	t.Helper()
-	table, err := row.ParseTable("k int | c int | s int static, v text, w text")
+	table, err := rowtest.ParseTable("k int | c int | s int static, v text, w text")
 	if err != nil {
 		t.Fatal(err)
 	}
-	ks, err := row.Parse(table, token.Murmur3Partitioner{},
+	ks, err := rowtest.Parse(table, token.Murmur3Partitioner{},
 		"partition 1 del=1/100\nstatic s=7@3\nrow 1 live=5 v=a@5 w=b@6\nrange >=2 <=9 del=4/101\nrow 8 v=~@7/102")
 	if err != nil {
 		t.Fatal(err)

@@ -16,7 +16,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/metrics"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // node is a node with one keyspace, ks.
@@ -133,7 +133,7 @@ type line struct {
 func runLines(t *testing.T, of func(*job.Runner) operation.Handlers, lines []line) {
 	t.Helper()
 	quiet := slog.New(slog.DiscardHandler)
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	if err := fs.MkdirAll("/d"); err != nil {
 		t.Fatal(err)
 	}

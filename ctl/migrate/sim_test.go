@@ -25,6 +25,7 @@ import (
 	"helenus/internal/test/sim"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // simRig has two simulated Helenus clusters.
@@ -105,7 +106,7 @@ func inSim(t *testing.T, sources, targets int, source, target map[string]string,
 		from, to := startCluster(t, s, 1, sources, source), startCluster(t, s, 2, targets, target)
 		r := &simRig{&rig{t: t, release: 5, flags: "--source 10.1.0.1", stateDir: "/state", writers: "10.0.0.0/8"},
 			to.admin(to.nodes[0])}
-		files, disk := disks{}, vfs.NewMem()
+		files, disk := disks{}, vfstest.NewMem()
 		for _, n := range from.nodes {
 			host, _, _ := net.SplitHostPort(n.Address())
 			files[host], r.sourceNodes = Directory{FS: n.Disk()}, append(r.sourceNodes, from.admin(n))

@@ -11,12 +11,12 @@ import (
 	"helenus/agent/security/audit"
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestAuditCommands runs the commands against a real audit log, so that a flag that the node would refuse is noticed.
 func TestAuditCommands(t *testing.T) {
-	log, err := audit.Open(audit.Options{FS: vfs.NewMem(), Settings: audit.DefaultSettings(), DefaultDir: "/audit",
+	log, err := audit.Open(audit.Options{FS: vfstest.NewMem(), Settings: audit.DefaultSettings(), DefaultDir: "/audit",
 		Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		t.Fatal(err)

@@ -20,7 +20,9 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/sstable"
 )
 
@@ -33,7 +35,7 @@ type disk struct {
 	t testing.TB
 }
 
-func newDisk(t testing.TB) disk { return disk{vfs.NewMem(), t} }
+func newDisk(t testing.TB) disk { return disk{vfstest.NewMem(), t} }
 
 func (d disk) must(err error) {
 	d.t.Helper()
@@ -92,11 +94,11 @@ const columns = "k int | c int | s int static, v text, m map<int,text>"
 
 // write writes an SSTable from the text form of package row.
 func (d disk) write(dir string, id uint64, compressed bool, text string) {
-	def, err := row.ParseTable(columns)
+	def, err := rowtest.ParseTable(columns)
 	d.must(err)
 	def.Options.Compression = map[string]string{"class": "LZ4Compressor", "chunk_length_in_kb": "1",
 		"enabled": fmt.Sprint(compressed)}
-	ps, err := row.Parse(def, token.Murmur3Partitioner{}, text)
+	ps, err := rowtest.Parse(def, token.Murmur3Partitioner{}, text)
 	d.must(err)
 	d.must(d.MkdirAll(dir))
 	_, err = sstable.Write(sstable.WriterOptions{FS: d.FS, Dir: dir, Table: def,
@@ -487,9 +489,9 @@ func TestLargePartition(t *testing.T) {
 		rows = 1 << 20
 	}
 	d := newDisk(t)
-	def, err := row.ParseTable(columns)
+	def, err := rowtest.ParseTable(columns)
 	d.must(err)
-	ps, err := row.Parse(def, token.Murmur3Partitioner{}, "partition 1\nrow 1 v="+strings.Repeat("x", 1024)+"@1\n")
+	ps, err := rowtest.Parse(def, token.Murmur3Partitioner{}, "partition 1\nrow 1 v="+strings.Repeat("x", 1024)+"@1\n")
 	d.must(err)
 	p, err := row.BufferedPartitions(false, ps...).Next()
 	d.must(err)

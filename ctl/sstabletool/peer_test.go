@@ -20,6 +20,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/sstable"
 )
 
@@ -120,7 +121,7 @@ func TestPeerDumpCPU(t *testing.T) {
 // writeUsers writes an SSTable whose partitions have 200 rows of about 120 bytes. It returns the path of its Data.db,
 // and the uncompressed size.
 func (d disk) writeUsers(partitions int) (path string, dataBytes int64) {
-	def, err := row.ParseTable("k text | c int | a bigint, v text, w text, m map<int,text>")
+	def, err := rowtest.ParseTable("k text | c int | a bigint, v text, w text, m map<int,text>")
 	d.must(err)
 	by, random, text := token.Murmur3Partitioner{}, rand.New(rand.NewPCG(1, 1)), []byte("partition x\n")
 	for c := range 200 {
@@ -129,7 +130,7 @@ func (d disk) writeUsers(partitions int) (path string, dataBytes int64) {
 			c, 1.7e15+random.Int64N(1e12), random.Int64(), random.Int64(), random.Int64(), random.Int64(),
 			random.Int64(), random.Int64())
 	}
-	rows, err := row.Parse(def, by, string(text))
+	rows, err := rowtest.Parse(def, by, string(text))
 	d.must(err)
 	all := make([]*row.Buffered, partitions)
 	for i := range all {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func must(t *testing.T, err error) {
@@ -69,7 +70,7 @@ func FuzzParseURL(f *testing.F) {
 }
 
 func TestCheckedDetectsAnyChange(t *testing.T) {
-	raw, ctx := NewDir(vfs.NewMem(), "/"), t.Context()
+	raw, ctx := NewDir(vfstest.NewMem(), "/"), t.Context()
 	var counters Counters
 	b := Checked(Counted(raw, &counters))
 	must(t, b.Put(ctx, "a", strings.NewReader("content")))
@@ -161,7 +162,7 @@ func TestEncryption(t *testing.T) {
 
 // TestDirSurvivesPowerFailure cuts the power before each file operation of a Put and a Delete, and after them.
 func TestDirSurvivesPowerFailure(t *testing.T) {
-	disk, random, content := vfs.NewMem(), rand.New(rand.NewPCG(1, 2)), strings.Repeat("x", 5000)
+	disk, random, content := vfstest.NewMem(), rand.New(rand.NewPCG(1, 2)), strings.Repeat("x", 5000)
 	check := func(allowed ...error) {
 		for range 10 {
 			got, err := read(t, NewDir(disk.Crash(random), "/"), "a/b/c")
@@ -171,7 +172,7 @@ func TestDirSurvivesPowerFailure(t *testing.T) {
 			}
 		}
 	}
-	b := NewDir(vfs.NewTraced(disk, io.Discard, func(vfs.Op) { check(nil, ErrNotFound) }), "/")
+	b := NewDir(vfstest.NewTraced(disk, io.Discard, func(vfstest.Op) { check(nil, ErrNotFound) }), "/")
 	must(t, b.Put(t.Context(), "a/b/c", strings.NewReader(content)))
 	check(nil)
 	must(t, b.Delete(t.Context(), "a/b/c"))
@@ -179,7 +180,7 @@ func TestDirSurvivesPowerFailure(t *testing.T) {
 }
 
 func TestDirErrors(t *testing.T) {
-	disk, ctx := vfs.NewMem(), t.Context()
+	disk, ctx := vfstest.NewMem(), t.Context()
 	unmounted := NewDir(disk, "/mnt/backups")
 	_, getErr := unmounted.Get(ctx, "a")
 	_, dirsErr := unmounted.Dirs(ctx, "")
@@ -190,8 +191,8 @@ func TestDirErrors(t *testing.T) {
 		}
 	}
 	for cause, want := range map[error]error{syscall.EDQUOT: ErrFull, syscall.EROFS: ErrDenied} {
-		faulty := vfs.NewFaulty(disk, func(op vfs.Op) (f vfs.Fault) {
-			if op.Kind == vfs.OpWrite {
+		faulty := vfstest.NewFaulty(disk, func(op vfstest.Op) (f vfstest.Fault) {
+			if op.Kind == vfstest.OpWrite {
 				f.Err = cause
 			}
 			return f

@@ -1,8 +1,8 @@
 // Package compress implements the block compression formats of Cassandra's SSTables and native protocol.
 //
 // A Codec is one algorithm with one framing. store/sstable uses codecs for data files, internal/cql/proto for client
-// messages, and agent/network/wire for internode messages. The caller provides the output buffer, which bounds the decompressed
-// size.
+// messages, and agent/network/wire for internode messages. The caller provides the output buffer, which bounds the
+// decompressed size.
 package compress
 
 import (

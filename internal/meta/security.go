@@ -7,8 +7,8 @@ import (
 	"helenus"
 )
 
-// Security holds the credentials of a cluster that manages its own certificates. Package agent/security/ca interprets it; see
-// docs/design/security.md. It contains no secret in plaintext.
+// Security holds the credentials of a cluster that manages its own certificates. Package agent/security/ca interprets
+// it; see docs/design/security.md. It contains no secret in plaintext.
 type Security struct {
 	// Version counts the changes of this struct.
 	Version uint64

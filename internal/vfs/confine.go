@@ -54,17 +54,17 @@ func escapes(name string) bool {
 }
 
 // confine calls op unless the name escapes.
-func confine[T any](kind OpKind, name string, op func(string) (T, error)) (result T, err error) {
+func confine[T any](kind, name string, op func(string) (T, error)) (result T, err error) {
 	if err := checkNames(kind, name); err != nil {
 		return result, err
 	}
 	return op(name)
 }
 
-func checkNames(kind OpKind, names ...string) error {
+func checkNames(kind string, names ...string) error {
 	for _, name := range names {
 		if escapes(name) {
-			return &fs.PathError{Op: string(kind), Path: name, Err: ErrEscapes}
+			return &fs.PathError{Op: kind, Path: name, Err: ErrEscapes}
 		}
 	}
 	return nil
@@ -73,38 +73,38 @@ func checkNames(kind OpKind, names ...string) error {
 type confined struct{ fs FS }
 
 // Create implements FS.
-func (c confined) Create(name string) (File, error) { return confine(OpCreate, name, c.fs.Create) }
+func (c confined) Create(name string) (File, error) { return confine("create", name, c.fs.Create) }
 
 // OpenRead implements FS.
 func (c confined) OpenRead(name string) (File, error) {
-	return confine(OpOpenRead, name, c.fs.OpenRead)
+	return confine("open", name, c.fs.OpenRead)
 }
 
 // OpenReadWrite implements FS.
 func (c confined) OpenReadWrite(name string) (File, error) {
-	return confine(OpOpenReadWrite, name, c.fs.OpenReadWrite)
+	return confine("openrw", name, c.fs.OpenReadWrite)
 }
 
 // List implements FS.
-func (c confined) List(dir string) ([]string, error) { return confine(OpList, dir, c.fs.List) }
+func (c confined) List(dir string) ([]string, error) { return confine("list", dir, c.fs.List) }
 
 // Stat implements FS.
-func (c confined) Stat(name string) (Info, error) { return confine(OpStat, name, c.fs.Stat) }
+func (c confined) Stat(name string) (Info, error) { return confine("stat", name, c.fs.Stat) }
 
 // Resolve implements FS.
-func (c confined) Resolve(name string) (Place, error) { return confine(OpStat, name, c.fs.Resolve) }
+func (c confined) Resolve(name string) (Place, error) { return confine("stat", name, c.fs.Resolve) }
 
 // Lock implements FS.
-func (c confined) Lock(name string) (io.Closer, error) { return confine(OpLock, name, c.fs.Lock) }
+func (c confined) Lock(name string) (io.Closer, error) { return confine("lock", name, c.fs.Lock) }
 
 // DiskUsage implements FS.
 func (c confined) DiskUsage(dir string) (Usage, error) {
-	return confine(OpDiskUsage, dir, c.fs.DiskUsage)
+	return confine("df", dir, c.fs.DiskUsage)
 }
 
 // Rename implements FS.
 func (c confined) Rename(oldName, newName string) error {
-	if err := checkNames(OpRename, oldName, newName); err != nil {
+	if err := checkNames("rename", oldName, newName); err != nil {
 		return err
 	}
 	return c.fs.Rename(oldName, newName)
@@ -112,7 +112,7 @@ func (c confined) Rename(oldName, newName string) error {
 
 // Link implements FS.
 func (c confined) Link(oldName, newName string) error {
-	if err := checkNames(OpLink, oldName, newName); err != nil {
+	if err := checkNames("link", oldName, newName); err != nil {
 		return err
 	}
 	return c.fs.Link(oldName, newName)
@@ -120,7 +120,7 @@ func (c confined) Link(oldName, newName string) error {
 
 // Remove implements FS.
 func (c confined) Remove(name string) error {
-	if err := checkNames(OpRemove, name); err != nil {
+	if err := checkNames("remove", name); err != nil {
 		return err
 	}
 	return c.fs.Remove(name)
@@ -128,7 +128,7 @@ func (c confined) Remove(name string) error {
 
 // MkdirAll implements FS.
 func (c confined) MkdirAll(dir string) error {
-	if err := checkNames(OpMkdirAll, dir); err != nil {
+	if err := checkNames("mkdir", dir); err != nil {
 		return err
 	}
 	return c.fs.MkdirAll(dir)
@@ -136,7 +136,7 @@ func (c confined) MkdirAll(dir string) error {
 
 // SyncDir implements FS.
 func (c confined) SyncDir(dir string) error {
-	if err := checkNames(OpSyncDir, dir); err != nil {
+	if err := checkNames("syncdir", dir); err != nil {
 		return err
 	}
 	return c.fs.SyncDir(dir)
@@ -149,5 +149,5 @@ type confinedWithTimes struct {
 
 // ModTime implements modTimer.
 func (c confinedWithTimes) ModTime(name string) (time.Time, error) {
-	return confine(OpStat, name, c.times.ModTime)
+	return confine("stat", name, c.times.ModTime)
 }

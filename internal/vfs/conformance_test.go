@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // conformance checks the behavior that every FS must have. d is an existing empty directory.
@@ -33,12 +34,12 @@ var conformance = []struct {
 }
 
 func TestConformance(t *testing.T) {
-	none := func(vfs.Op) vfs.Fault { return vfs.Fault{} }
+	none := func(vfstest.Op) vfstest.Fault { return vfstest.Fault{} }
 	kinds := map[string]func() vfs.FS{
 		"real":   func() vfs.FS { return vfs.NewReal() },
-		"mem":    func() vfs.FS { return vfs.NewMem() },
-		"faulty": func() vfs.FS { return vfs.NewFaulty(vfs.NewMem(), none) },
-		"traced": func() vfs.FS { return vfs.NewTraced(vfs.NewReal(), io.Discard, nil) },
+		"mem":    func() vfs.FS { return vfstest.NewMem() },
+		"faulty": func() vfs.FS { return vfstest.NewFaulty(vfstest.NewMem(), none) },
+		"traced": func() vfs.FS { return vfstest.NewTraced(vfs.NewReal(), io.Discard, nil) },
 	}
 	for kind, make := range kinds {
 		for _, c := range conformance {

@@ -13,12 +13,13 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func rng(seed uint64) *rand.Rand { return rand.New(rand.NewPCG(seed, 0)) }
 
 // outcomes returns the contents of name, or "-" if it is missing, across many crash images.
-func outcomes(t *testing.T, m *vfs.Mem, describe func(*vfs.Mem) string) []string {
+func outcomes(t *testing.T, m *vfstest.Mem, describe func(*vfstest.Mem) string) []string {
 	t.Helper()
 	seen := map[string]bool{}
 	for seed := range uint64(400) {
@@ -27,7 +28,7 @@ func outcomes(t *testing.T, m *vfs.Mem, describe func(*vfs.Mem) string) []string
 	return slices.Sorted(maps.Keys(seen))
 }
 
-func content(m *vfs.Mem, name string) string {
+func content(m *vfstest.Mem, name string) string {
 	data, err := vfs.ReadFile(m, name, 1<<20)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "-"
@@ -53,51 +54,51 @@ func sectors(s string) []byte {
 }
 
 func TestCrashTearsBySector(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	put(t, m, "f", string(sectors("aaaa")))
 	must(t, m.SyncDir("."))
 	f, err := m.OpenReadWrite("f")
 	must(t, err)
 	_, err = f.WriteAt(sectors("bb"), 512)
 	must(t, err)
-	got := outcomes(t, m, func(m *vfs.Mem) string { return firsts(content(m, "f")) })
+	got := outcomes(t, m, func(m *vfstest.Mem) string { return firsts(content(m, "f")) })
 	if want := "aaaa aaba abaa abba"; strings.Join(got, " ") != want {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	_, err = f.WriteAt(sectors("c"), 512)
 	must(t, err)
-	got = outcomes(t, m, func(m *vfs.Mem) string { return firsts(content(m, "f")) })
+	got = outcomes(t, m, func(m *vfstest.Mem) string { return firsts(content(m, "f")) })
 	if want := "aaaa aaba abaa abba acaa acba"; strings.Join(got, " ") != want {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 	must(t, f.Sync())
-	got = outcomes(t, m, func(m *vfs.Mem) string { return firsts(content(m, "f")) })
+	got = outcomes(t, m, func(m *vfstest.Mem) string { return firsts(content(m, "f")) })
 	if want := "acba"; strings.Join(got, " ") != want {
 		t.Fatalf("got %v, want %v", got, want)
 	}
 }
 
 func TestCrashKeepsAWriteWithinASectorWhole(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	put(t, m, "f", "0123456789")
 	must(t, m.SyncDir("."))
 	f, _ := m.OpenReadWrite("f")
 	_, err := f.WriteAt([]byte("xxx"), 2)
 	must(t, err)
-	got := outcomes(t, m, func(m *vfs.Mem) string { return content(m, "f") })
+	got := outcomes(t, m, func(m *vfstest.Mem) string { return content(m, "f") })
 	if want := "0123456789 01xxx56789"; strings.Join(got, " ") != want {
 		t.Fatal(got)
 	}
 }
 
 func TestCrashAfterResize(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	put(t, m, "f", "ab")
 	must(t, m.SyncDir("."))
 	f, _ := m.OpenReadWrite("f")
 	_, err := f.Write([]byte("cd"))
 	must(t, err)
-	show := func(m *vfs.Mem) string { return strings.ReplaceAll(content(m, "f"), "\x00", "0") }
+	show := func(m *vfstest.Mem) string { return strings.ReplaceAll(content(m, "f"), "\x00", "0") }
 	if got := strings.Join(outcomes(t, m, show), " "); got != "ab ab00 abcd" {
 		t.Fatal(got)
 	}
@@ -110,7 +111,7 @@ func TestCrashAfterResize(t *testing.T) {
 }
 
 func TestCrashDirectoryOperations(t *testing.T) {
-	show := func(m *vfs.Mem) string {
+	show := func(m *vfstest.Mem) string {
 		names, err := m.List("d")
 		if err != nil {
 			return "no d"
@@ -120,7 +121,7 @@ func TestCrashDirectoryOperations(t *testing.T) {
 		}
 		return strings.Join(names, ",")
 	}
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	must(t, m.MkdirAll("d"))
 	put(t, m, "d/a", "1")
 	if got := strings.Join(outcomes(t, m, show), " "); got != " a=1" {
@@ -149,7 +150,7 @@ func TestCrashDirectoryOperations(t *testing.T) {
 }
 
 func TestCrashNoneAndKill(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	put(t, m, "f", "old")
 	must(t, m.SyncDir("."))
 	f, _ := m.OpenReadWrite("f")
@@ -180,8 +181,8 @@ func TestCrashNoneAndKill(t *testing.T) {
 }
 
 func TestCrashIsDeterministic(t *testing.T) {
-	history := func() *vfs.Mem {
-		m, r := vfs.NewMem(), rng(1)
+	history := func() *vfstest.Mem {
+		m, r := vfstest.NewMem(), rng(1)
 		must(t, m.MkdirAll("d"))
 		for i := range 300 {
 			name := fmt.Sprintf("d/%d", r.IntN(6))
@@ -209,7 +210,7 @@ func TestCrashIsDeterministic(t *testing.T) {
 		}
 		return m
 	}
-	dump := func(m *vfs.Mem) string {
+	dump := func(m *vfstest.Mem) string {
 		names, _ := m.List("d")
 		var b strings.Builder
 		for _, n := range names {
@@ -232,7 +233,7 @@ func TestCrashIsDeterministic(t *testing.T) {
 }
 
 func TestCrashFreesLocksAndSpace(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	m.SetCapacity(1000)
 	_, err := m.Lock("LOCK")
 	must(t, err)

@@ -7,10 +7,11 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func TestEnvelope(t *testing.T) {
-	e, disk := vfs.Envelope{Kind: "sample", Version: 1, MaxBytes: 64}, vfs.NewMem()
+	e, disk := vfs.Envelope{Kind: "sample", Version: 1, MaxBytes: 64}, vfstest.NewMem()
 	if _, err := e.Read(disk, "/f"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("missing file: %v", err)
 	}

@@ -7,13 +7,14 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func TestTraceAndHook(t *testing.T) {
-	m := vfs.NewMem()
+	m := vfstest.NewMem()
 	var trace strings.Builder
 	var images []string
-	fsys := vfs.NewTraced(m, &trace, func(op vfs.Op) {
+	fsys := vfstest.NewTraced(m, &trace, func(op vfstest.Op) {
 		images = append(images, string(op.Kind)+":"+content(m.CrashNone(), "d/f"))
 	})
 	must(t, fsys.MkdirAll("d"))
@@ -45,31 +46,31 @@ close d/f
 }
 
 func TestFaults(t *testing.T) {
-	m := vfs.NewMem()
-	var next vfs.Fault
-	var on vfs.OpKind
-	fsys := vfs.NewFaulty(m, func(op vfs.Op) vfs.Fault {
+	m := vfstest.NewMem()
+	var next vfstest.Fault
+	var on vfstest.OpKind
+	fsys := vfstest.NewFaulty(m, func(op vfstest.Op) vfstest.Fault {
 		if op.Kind == on {
 			return next
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
-	on, next = vfs.OpSync, vfs.Fault{Err: syscall.EIO}
+	on, next = vfstest.OpSync, vfstest.Fault{Err: syscall.EIO}
 	err := vfs.WriteFile(fsys, "f", []byte("0123"))
 	if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "f.tmp") {
 		t.Fatal(err)
 	}
-	on, next = vfs.OpWrite, vfs.Fault{Err: syscall.ENOSPC, Written: 3}
+	on, next = vfstest.OpWrite, vfstest.Fault{Err: syscall.ENOSPC, Written: 3}
 	f, err := fsys.Create("g")
 	must(t, err)
 	if n, err := f.Write([]byte("0123")); n != 3 || !errors.Is(err, syscall.ENOSPC) {
 		t.Fatal(n, err)
 	}
-	on, next = vfs.OpRead, vfs.Fault{Flip: []int64{0, 9, 999}}
+	on, next = vfstest.OpRead, vfstest.Fault{Flip: []int64{0, 9, 999}}
 	if got := get(t, fsys, "g"); got != "132" {
 		t.Fatalf("%q", got)
 	}
-	on, next = vfs.OpCreate, vfs.Fault{Err: syscall.EIO}
+	on, next = vfstest.OpCreate, vfstest.Fault{Err: syscall.EIO}
 	if _, err := fsys.Create("h"); !errors.Is(err, syscall.EIO) {
 		t.Fatal(err)
 	}

@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func TestReserve(t *testing.T) {
 	const size = 1 << 20
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	mem.SetCapacity(2 * size)
 	r := vfs.NewReserve(mem, []string{"/"}, size, func(name string) bool { return strings.HasSuffix(name, "bulk") })
 	draws := 0

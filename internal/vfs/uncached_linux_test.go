@@ -57,8 +57,8 @@ func checkUncachedReads(t *testing.T, r *rand.Rand, name string, want []byte) {
 			continue
 		}
 		err := file.ReadUncachedAt(got, int64(from))
-		// The last partial buffer was written through the page cache. While the kernel reclaims those pages, they may be
-		// counted as cached in one call and not in the next.
+		// The last partial buffer was written through the page cache. While the kernel reclaims those pages, they may
+		// be counted as cached in one call and not in the next.
 		if errors.Is(err, ErrNotUncached) && from+len(got) > len(want)/directBytes*directBytes {
 			continue
 		}

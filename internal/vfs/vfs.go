@@ -1,10 +1,10 @@
 // Package vfs abstracts the file system, so that tests can inject faults and simulate crashes.
 //
-// FS and File are the interfaces. Real uses the operating system. Mem is in memory and can simulate a power failure.
-// NewFaulty and NewTraced wrap an FS to inject errors and to record operations.
+// FS and File are the interfaces. Real uses the operating system. Package vfstest has one in memory, which can
+// simulate a power failure, and wrappers that inject errors.
 //
 // A power failure preserves the content of a file as of its last Sync, and the entries of a directory as of its last
-// SyncDir. Any subset of later changes may survive; see Mem.Crash.
+// SyncDir. Any subset of later changes may survive; see vfstest.Mem.Crash.
 package vfs
 
 import (

@@ -1,6 +1,7 @@
 // Package window parses weekly time windows such as `22:00-06:00` or `Mon-Fri 08:00-18:00`, always in UTC.
 //
-// agent/movement/rebalance uses windows to restrict when data moves, and agent/repair/plan to exclude times from repair.
+// agent/movement/rebalance uses windows to restrict when data moves, and agent/repair/plan to exclude times from
+// repair.
 package window
 
 import (

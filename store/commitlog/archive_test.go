@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -21,7 +22,7 @@ import (
 type tap struct {
 	*commitlog.Log
 	t      *testing.T
-	mem    *vfs.Mem
+	mem    *vfstest.Mem
 	opts   commitlog.Options
 	second atomic.Int64
 	jumps  atomic.Uint32
@@ -29,7 +30,7 @@ type tap struct {
 }
 
 func newTap(t *testing.T, mode commitlog.Mode) *tap {
-	p := &tap{t: t, mem: vfs.NewMem(), opts: tiny(mode)}
+	p := &tap{t: t, mem: vfstest.NewMem(), opts: tiny(mode)}
 	p.second.Store(100)
 	p.opts.Witness, p.opts.ArchiveBytes = "witness", 1<<20
 	p.opts.Second = func() (int64, uint32) { return p.second.Load(), p.jumps.Load() }
@@ -281,11 +282,11 @@ func TestArchiveAfterStall(t *testing.T) {
 		eachMode(t, func(t *testing.T, p *tap) {
 			var full atomic.Bool
 			must(t, p.Close())
-			p.Log = open(t, vfs.NewFaulty(p.mem, func(op vfs.Op) vfs.Fault {
-				if full.Load() && op.Kind == vfs.OpCreate {
-					return vfs.Fault{Err: syscall.ENOSPC}
+			p.Log = open(t, vfstest.NewFaulty(p.mem, func(op vfstest.Op) vfstest.Fault {
+				if full.Load() && op.Kind == vfstest.OpCreate {
+					return vfstest.Fault{Err: syscall.ENOSPC}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			}), p.opts)
 			full.Store(true)
 			p.second.Add(1)
@@ -317,7 +318,7 @@ func TestArchiveAfterStall(t *testing.T) {
 // records in order and with their seconds, with no gap, and at least all that were durable.
 func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 	type crash struct {
-		image             *vfs.Mem
+		image             *vfstest.Mem
 		after             commitlog.Position
 		archived, durable int // numbers of records
 	}
@@ -331,7 +332,7 @@ func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 		update := func(f func()) { mu.Lock(); f(); mu.Unlock() }
 		images, r := rand.New(rand.NewPCG(1, 2)), rand.New(rand.NewPCG(3, 4))
 		must(t, p.Close())
-		p.Log = open(t, vfs.NewTraced(p.mem, nil, func(vfs.Op) {
+		p.Log = open(t, vfstest.NewTraced(p.mem, nil, func(vfstest.Op) {
 			update(func() { now.image = p.mem.Crash(images); crashes = append(crashes, now) })
 		}), p.opts)
 		for range 70 {

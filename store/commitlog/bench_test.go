@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -75,7 +76,7 @@ func BenchmarkAppend(b *testing.B) { benchmarkAppend(b, commitlog.Options{}) }
 func BenchmarkAppendArchiving(b *testing.B) { benchmarkAppend(b, commitlog.Options{ArchiveBytes: 1}) }
 
 func benchmarkAppend(b *testing.B, opts commitlog.Options) {
-	l := open(b, nullFS{vfs.NewMem()}, opts)
+	l := open(b, nullFS{vfstest.NewMem()}, opts)
 	payload := make([]byte, 300)
 	tables := []commitlog.TableID{table(1)}
 	b.SetBytes(300)

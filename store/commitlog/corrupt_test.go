@@ -14,13 +14,14 @@ import (
 
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
 // written creates a log of several segments, some recycled, with one record per group. If closed is set, it ends with a
 // closing record.
-func written(t *testing.T, closed bool) *vfs.Mem {
-	mem := vfs.NewMem()
+func written(t *testing.T, closed bool) *vfstest.Mem {
+	mem := vfstest.NewMem()
 	l := open(t, mem, tiny(commitlog.Batch))
 	var last commitlog.Position
 	for i := range 60 {
@@ -47,7 +48,7 @@ func written(t *testing.T, closed bool) *vfs.Mem {
 }
 
 // flip flips one bit.
-func flip(t *testing.T, m *vfs.Mem, name string, bit int64) {
+func flip(t *testing.T, m *vfstest.Mem, name string, bit int64) {
 	t.Helper()
 	f, err := m.OpenReadWrite(name)
 	must(t, err)
@@ -153,32 +154,53 @@ func TestCorruptionIsReported(t *testing.T) {
 	fileOf := files(t, whole)
 	cases := []struct {
 		name    string
-		damage  func(m *vfs.Mem)
+		damage  func(m *vfstest.Mem)
 		segment uint64
 		from    uint32
 		lost    int
 		reason  string
 	}{
-		{"middle of an old segment", func(m *vfs.Mem) {
+		{"middle of an old segment", func(m *vfstest.Mem) {
 			overwrite(t, m, fileOf[oldest+1], 1024, 512)
 		}, oldest + 1, 1024, 1, "checksum"},
-		{"end of an old segment", func(m *vfs.Mem) {
+		{"end of an old segment", func(m *vfstest.Mem) {
 			overwrite(t, m, fileOf[newest-1], 512, 3584)
 		}, newest - 1, 512, 6, "checksum"},
-		{"middle of the newest", func(m *vfs.Mem) { overwrite(t, m, fileOf[newest], 512, 512) }, newest, 512, 1,
+		{"middle of the newest", func(m *vfstest.Mem) { overwrite(t, m, fileOf[newest], 512, 512) }, newest, 512, 1,
 			"checksum"},
-		{"header of an old one", func(m *vfs.Mem) { overwrite(t, m, fileOf[oldest], 0, 64) }, oldest, 0, 0, "header"},
-		{"header of the newest", func(m *vfs.Mem) { overwrite(t, m, fileOf[newest], 0, 64) }, newest, 0, 0, "header"},
-		{"bytes changed before they were summed up", func(m *vfs.Mem) { resum(t, m, fileOf[oldest+1], 512, 100) },
+		{
+			"header of an old one",
+			func(m *vfstest.Mem) { overwrite(t, m, fileOf[oldest], 0, 64) },
+			oldest,
+			0,
+			0,
+			"header",
+		},
+		{
+			"header of the newest",
+			func(m *vfstest.Mem) { overwrite(t, m, fileOf[newest], 0, 64) },
+			newest,
+			0,
+			0,
+			"header",
+		},
+		{"bytes changed before they were summed up", func(m *vfstest.Mem) { resum(t, m, fileOf[oldest+1], 512, 100) },
 			oldest + 1, 536, 1, "record checksum"},
-		{"record size changed", func(m *vfs.Mem) { resum(t, m, fileOf[oldest+1], 512, 26) }, oldest + 1, 536, 1,
+		{"record size changed", func(m *vfstest.Mem) { resum(t, m, fileOf[oldest+1], 512, 26) }, oldest + 1, 536, 1,
 			"size"},
-		{"blocks swapped", func(m *vfs.Mem) { swap(t, m, fileOf[newest-1], 1024, 1536) }, newest - 1, 1024, 2,
+		{"blocks swapped", func(m *vfstest.Mem) { swap(t, m, fileOf[newest-1], 1024, 1536) }, newest - 1, 1024, 2,
 			"checksum"},
-		{"file gone", func(m *vfs.Mem) { must(t, m.Remove(fileOf[oldest+1])) }, oldest + 1, 0, 3, "file is missing"},
-		{"file empty", func(m *vfs.Mem) { cut(t, m, fileOf[oldest+1], 0) }, oldest + 1, 0, 3, "no valid block"},
-		{"newest empty", func(m *vfs.Mem) { cut(t, m, fileOf[newest], 0) }, newest, 0, 3, "no valid block"},
-		{"file cut", func(m *vfs.Mem) { cut(t, m, fileOf[newest], 1024) }, newest, 1024, 2, "truncated"},
+		{
+			"file gone",
+			func(m *vfstest.Mem) { must(t, m.Remove(fileOf[oldest+1])) },
+			oldest + 1,
+			0,
+			3,
+			"file is missing",
+		},
+		{"file empty", func(m *vfstest.Mem) { cut(t, m, fileOf[oldest+1], 0) }, oldest + 1, 0, 3, "no valid block"},
+		{"newest empty", func(m *vfstest.Mem) { cut(t, m, fileOf[newest], 0) }, newest, 0, 3, "no valid block"},
+		{"file cut", func(m *vfstest.Mem) { cut(t, m, fileOf[newest], 1024) }, newest, 1024, 2, "truncated"},
 	}
 	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
@@ -211,12 +233,12 @@ func TestReplayNeedsOperator(t *testing.T) {
 	must(t, err)
 	fileOf := files(t, whole)
 	first, last := fileOf[all[0].pos.Segment], fileOf[all[len(all)-1].pos.Segment]
-	for name, damage := range map[string]func(m *vfs.Mem){
-		"another file": func(m *vfs.Mem) {
+	for name, damage := range map[string]func(m *vfstest.Mem){
+		"another file": func(m *vfstest.Mem) {
 			copyFile(t, m, first, dir+"/commitlog-00000077.log")
 			must(t, m.Remove(dir+"/commitlog-catalog"))
 		},
-		"no catalog entry": func(m *vfs.Mem) {
+		"no catalog entry": func(m *vfstest.Mem) {
 			overwrite(t, m, last, 0, 64)
 			must(t, m.Remove(dir+"/commitlog-catalog"))
 		},
@@ -263,7 +285,7 @@ func TestManyRecordsInABlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		opts := tiny(commitlog.Group)
 		opts.GroupWindow = time.Millisecond
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		l := open(t, mem, opts)
 		for i := range 50 {
 			_, err := l.Append([]commitlog.TableID{table(1)}, nil, fmt.Appendf(nil, "record %d", i))
@@ -296,7 +318,7 @@ func TestManyRecordsInABlock(t *testing.T) {
 }
 
 // files returns the file of each live segment.
-func files(t *testing.T, m *vfs.Mem) map[uint64]string {
+func files(t *testing.T, m *vfstest.Mem) map[uint64]string {
 	t.Helper()
 	names, err := m.List(dir)
 	must(t, err)
@@ -312,7 +334,7 @@ func files(t *testing.T, m *vfs.Mem) map[uint64]string {
 	return out
 }
 
-func overwrite(t *testing.T, m *vfs.Mem, name string, off int64, size int) {
+func overwrite(t *testing.T, m *vfstest.Mem, name string, off int64, size int) {
 	t.Helper()
 	f, err := m.OpenReadWrite(name)
 	must(t, err)
@@ -322,7 +344,7 @@ func overwrite(t *testing.T, m *vfs.Mem, name string, off int64, size int) {
 }
 
 // resum modifies a block or header and fixes up its checksum.
-func resum(t *testing.T, m *vfs.Mem, name string, off int, at ...int) {
+func resum(t *testing.T, m *vfstest.Mem, name string, off int, at ...int) {
 	t.Helper()
 	data, err := vfs.ReadFile(m, name, 1<<20)
 	must(t, err)
@@ -340,7 +362,7 @@ func resum(t *testing.T, m *vfs.Mem, name string, off int, at ...int) {
 	must(t, vfs.WriteFile(m, name, data))
 }
 
-func swap(t *testing.T, m *vfs.Mem, name string, a, b int) {
+func swap(t *testing.T, m *vfstest.Mem, name string, a, b int) {
 	t.Helper()
 	data, err := vfs.ReadFile(m, name, 1<<20)
 	must(t, err)
@@ -350,14 +372,14 @@ func swap(t *testing.T, m *vfs.Mem, name string, a, b int) {
 	must(t, vfs.WriteFile(m, name, data))
 }
 
-func copyFile(t *testing.T, m *vfs.Mem, from, to string) {
+func copyFile(t *testing.T, m *vfstest.Mem, from, to string) {
 	t.Helper()
 	data, err := vfs.ReadFile(m, from, 1<<20)
 	must(t, err)
 	must(t, vfs.WriteFile(m, to, data))
 }
 
-func cut(t *testing.T, m *vfs.Mem, name string, size int) {
+func cut(t *testing.T, m *vfstest.Mem, name string, size int) {
 	t.Helper()
 	data, err := vfs.ReadFile(m, name, 1<<20)
 	must(t, err)
@@ -368,25 +390,25 @@ func cut(t *testing.T, m *vfs.Mem, name string, size int) {
 func TestReadErrorIsNotTornTail(t *testing.T) {
 	mem := written(t, false)
 	reads := 0
-	count := vfs.NewFaulty(mem.Kill(), func(op vfs.Op) vfs.Fault {
-		if op.Kind == vfs.OpRead {
+	count := vfstest.NewFaulty(mem.Kill(), func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == vfstest.OpRead {
 			reads++
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	_, _, _, err := replay(count, tiny(commitlog.Batch))
 	must(t, err)
 	for bad := range reads {
 		n := 0
-		faulty := vfs.NewFaulty(mem.Kill(), func(op vfs.Op) vfs.Fault {
-			if op.Kind != vfs.OpRead {
-				return vfs.Fault{}
+		faulty := vfstest.NewFaulty(mem.Kill(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind != vfstest.OpRead {
+				return vfstest.Fault{}
 			}
 			n++
 			if n == bad+1 {
-				return vfs.Fault{Err: errDisk}
+				return vfstest.Fault{Err: errDisk}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		if _, _, _, err := replay(faulty, tiny(commitlog.Batch)); !errors.Is(err, errDisk) {
 			t.Fatalf("read %d of %d failed, replay says %v", bad, reads, err)

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -37,10 +37,10 @@ func crashHistory(t *testing.T, mode commitlog.Mode, seed uint64) {
 	}
 	rnd := rand.New(rand.NewPCG(seed, uint64(mode)))
 	images := rand.New(rand.NewPCG(seed, 100))
-	mem, m := vfs.NewMem(), newModel()
+	mem, m := vfstest.NewMem(), newModel()
 	ops := 0
 	var one sync.Mutex // the preparer and the syncer run concurrently
-	fsys := vfs.NewTraced(mem, nil, func(op vfs.Op) {
+	fsys := vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 		one.Lock()
 		defer one.Unlock()
 		ops++
@@ -119,7 +119,7 @@ func crashStep(t *testing.T, l *commitlog.Log, m *model, rnd *rand.Rand) {
 }
 
 // recover2 replays an image, appends, crashes and replays again. Both the old and the new records must survive.
-func recover2(image *vfs.Mem, opts commitlog.Options, m *model, seed uint64) error {
+func recover2(image *vfstest.Mem, opts commitlog.Options, m *model, seed uint64) error {
 	l, first, _, err := replay(image, opts)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -32,7 +33,7 @@ func FuzzReplay(f *testing.F) {
 		if len(a)+len(b) > 1<<16 {
 			return
 		}
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		must(t, mem.MkdirAll(dir))
 		for i, data := range [][]byte{a, b} {
 			data = append([]byte{}, data...)

@@ -12,6 +12,7 @@ import (
 
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -73,8 +74,8 @@ func golden(t *testing.T, name string, got []byte) {
 func TestIOOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var trace bytes.Buffer
-		mem := vfs.NewMem()
-		fsys := vfs.NewTraced(mem, &trace, nil)
+		mem := vfstest.NewMem()
+		fsys := vfstest.NewTraced(mem, &trace, nil)
 		history(t, fsys)
 		trace.WriteString("-- reopened, one append, closed\n")
 		l := open(t, fsys, tiny(commitlog.Batch))
@@ -90,7 +91,7 @@ func TestIOOrder(t *testing.T) {
 // TestGoldenWrite pins the bytes of format version 1.
 func TestGoldenWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		history(t, mem)
 		names, err := mem.List(dir)
 		must(t, err)
@@ -105,7 +106,7 @@ func TestGoldenWrite(t *testing.T) {
 // TestGoldenReplay checks that the golden files of every version still replay to the same records.
 func TestGoldenReplay(t *testing.T) {
 	for _, version := range []string{"v1"} {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		must(t, mem.MkdirAll(dir))
 		entries, err := os.ReadDir("testdata/" + version)
 		must(t, err)

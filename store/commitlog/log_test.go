@@ -12,12 +12,12 @@ import (
 	"testing/synctest"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
 func TestManyWriters(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	opts := tiny(commitlog.Group)
 	opts.SegmentSize, opts.BufferSize = 64<<10, 8<<10
 	l := open(t, mem, opts)
@@ -63,7 +63,7 @@ func TestWaitersAreBatched(t *testing.T) {
 		var calls []int
 		opts := commitlog.Options{GroupWindow: time.Millisecond, SegmentSize: 64 << 10,
 			OnSynced: func(ws []commitlog.Waiter, err error) { calls = append(calls, len(ws)) }}
-		l := open(t, vfs.NewMem(), opts)
+		l := open(t, vfstest.NewMem(), opts)
 		for _, n := range []int{3, 1, 50} {
 			for range n {
 				_, err := l.Append([]commitlog.TableID{table(1)}, newWaiter(), []byte("x"))
@@ -95,7 +95,7 @@ func TestCallbackMayAppend(t *testing.T) {
 			}
 		}
 	}
-	l = open(t, vfs.NewMem(), opts)
+	l = open(t, vfstest.NewMem(), opts)
 	for range 10 {
 		_, err := l.Append([]commitlog.TableID{table(1)}, newWaiter(), make([]byte, 1000))
 		must(t, err)
@@ -106,15 +106,15 @@ func TestCallbackMayAppend(t *testing.T) {
 
 func TestPeriodic(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		opts := commitlog.Options{Mode: commitlog.Periodic, Period: time.Second, SegmentSize: 64 << 10}
 		hang := make(chan struct{})
 		var hung atomic.Bool
-		fsys := vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpSync && hung.Load() {
+		fsys := vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpSync && hung.Load() {
 				<-hang
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		l := open(t, fsys, opts)
 		appendOne := func() *waiter {
@@ -157,11 +157,11 @@ func TestAppendBackpressure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := make(chan struct{})
 		var armed atomic.Bool
-		fsys := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-			if op.Kind == vfs.OpSync && armed.Load() {
+		fsys := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+			if op.Kind == vfstest.OpSync && armed.Load() {
 				<-hang
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		opts := commitlog.Options{SegmentSize: 1 << 20, BufferSize: 16 << 10}
 		l := open(t, fsys, opts)
@@ -190,12 +190,12 @@ func TestAppendBackpressure(t *testing.T) {
 
 // TestFailureIsFinal checks that every waiter gets a sync error exactly once and that the sync is not retried.
 func TestFailureIsFinal(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpSync, vfs.OpWrite, vfs.OpCreate, vfs.OpSyncDir, vfs.OpPreallocate} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpSync, vfstest.OpWrite, vfstest.OpCreate, vfstest.OpSyncDir, vfstest.OpPreallocate} {
 		t.Run(string(kind), func(t *testing.T) {
 			var mu sync.Mutex
 			failed, after := 0, 0
 			armed := false
-			fsys := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
+			fsys := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 				mu.Lock()
 				defer mu.Unlock()
 				if failed > 0 && op.Mutates() {
@@ -203,9 +203,9 @@ func TestFailureIsFinal(t *testing.T) {
 				}
 				if armed && op.Kind == kind {
 					failed++
-					return vfs.Fault{Err: syscall.EIO}
+					return vfstest.Fault{Err: syscall.EIO}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			l := open(t, fsys, tiny(commitlog.Batch))
 			mu.Lock()
@@ -251,15 +251,15 @@ func TestFailureIsFinal(t *testing.T) {
 // TestStalled checks that appends fail while the next segment cannot be allocated, and that those records are never
 // replayed. The log must then recover by itself and honor markers.
 func TestStalled(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpCreate, vfs.OpPreallocate} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpCreate, vfstest.OpPreallocate} {
 		synctest.Test(t, func(t *testing.T) {
-			mem := vfs.NewMem()
+			mem := vfstest.NewMem()
 			var full atomic.Bool
-			fsys := vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
+			fsys := vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
 				if full.Load() && op.Kind == kind {
-					return vfs.Fault{Err: syscall.ENOSPC}
+					return vfstest.Fault{Err: syscall.ENOSPC}
 				}
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			})
 			opts := tiny(commitlog.Group)
 			opts.GroupWindow = time.Millisecond
@@ -313,7 +313,7 @@ func TestStalled(t *testing.T) {
 }
 
 func TestLimits(t *testing.T) {
-	l, err := commitlog.Open(vfs.NewMem(), dir, tiny(commitlog.Batch))
+	l, err := commitlog.Open(vfstest.NewMem(), dir, tiny(commitlog.Batch))
 	must(t, err)
 	tables := []commitlog.TableID{table(1)}
 	if _, err := l.Append(tables, nil, []byte("x")); !errors.Is(err, commitlog.ErrNotReplayed) {
@@ -348,7 +348,7 @@ func TestLimits(t *testing.T) {
 	}
 	for _, o := range []commitlog.Options{{Mode: 9}, {BlockSize: 100}, {BlockSize: 1 << 16}, {SegmentSize: 4096},
 		{SegmentSize: 1<<20 + 1}, {SegmentSize: 1 << 31}, {Period: -1}} {
-		if _, err := commitlog.Open(vfs.NewMem(), dir, o); err == nil {
+		if _, err := commitlog.Open(vfstest.NewMem(), dir, o); err == nil {
 			t.Errorf("accepted %+v", o)
 		}
 	}
@@ -356,7 +356,7 @@ func TestLimits(t *testing.T) {
 
 // TestRecordOfSeveralTables checks that a record is replayed whole as long as one of its tables needs it.
 func TestRecordOfSeveralTables(t *testing.T) {
-	mem, opts := vfs.NewMem(), tiny(commitlog.Batch)
+	mem, opts := vfstest.NewMem(), tiny(commitlog.Batch)
 	l := open(t, mem, opts)
 	both := []commitlog.TableID{table(1), table(2)}
 	first, err := l.Append(both, nil, []byte("first"))
@@ -383,7 +383,7 @@ func TestRecordOfSeveralTables(t *testing.T) {
 // TestSpaceIsReused checks that discards bound the size of the directory, and that the tables with the oldest data are
 // proposed for flushing.
 func TestSpaceIsReused(t *testing.T) {
-	mem, opts := vfs.NewMem(), tiny(commitlog.Batch)
+	mem, opts := vfstest.NewMem(), tiny(commitlog.Batch)
 	l := open(t, mem, opts)
 	old, err := l.Append([]commitlog.TableID{table(1)}, nil, []byte("old"))
 	must(t, err)
@@ -444,7 +444,7 @@ func TestReplayStopsAtAnError(t *testing.T) {
 }
 
 func TestAppendDoesNotAllocate(t *testing.T) {
-	l := open(t, nullFS{vfs.NewMem()}, commitlog.Options{})
+	l := open(t, nullFS{vfstest.NewMem()}, commitlog.Options{})
 	tables := []commitlog.TableID{table(1), table(2)}
 	payload := make([]byte, 300)
 	w := &parked{make(chan error, 1)}
@@ -466,7 +466,7 @@ func TestAppendDoesNotAllocate(t *testing.T) {
 // TestPreparedSegment checks that the next segment's file is prepared in advance, and that Close does not wait for it.
 func TestPreparedSegment(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		mem := vfs.NewMem()
+		mem := vfstest.NewMem()
 		opts := tiny(commitlog.Group)
 		opts.FreeSegmentsMax, opts.PreparePause = -1, time.Second
 		l := open(t, mem, opts)

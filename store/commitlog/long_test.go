@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -14,7 +14,7 @@ import (
 // corruption must not depend on scheduling.
 func TestParallelReplay(t *testing.T) {
 	opts := commitlog.Options{Mode: commitlog.Batch, SegmentSize: 1 << 20, PreparePause: -1}
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := open(t, mem, opts)
 	const records, covered = 260, 100
 	var last *waiter

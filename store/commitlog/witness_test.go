@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -15,7 +16,7 @@ func witnessed() commitlog.Options {
 }
 
 // certainLosses opens a log and counts the corruptions that a crash cannot explain.
-func certainLosses(t *testing.T, m *vfs.Mem) (n int) {
+func certainLosses(t *testing.T, m *vfstest.Mem) (n int) {
 	t.Helper()
 	l, _, stats, err := replay(m, witnessed())
 	must(t, err)
@@ -30,9 +31,13 @@ func certainLosses(t *testing.T, m *vfs.Mem) (n int) {
 
 // TestWipedLog checks that a deleted log is reported once, and that a power failure never causes that report.
 func TestWipedLog(t *testing.T) {
-	mem, r := vfs.NewMem(), rand.New(rand.NewPCG(1, 1))
-	var cuts []*vfs.Mem
-	l := open(t, vfs.NewTraced(mem, nil, func(vfs.Op) { cuts = append(cuts, mem.Crash(r), mem.Kill()) }), witnessed())
+	mem, r := vfstest.NewMem(), rand.New(rand.NewPCG(1, 1))
+	var cuts []*vfstest.Mem
+	l := open(
+		t,
+		vfstest.NewTraced(mem, nil, func(vfstest.Op) { cuts = append(cuts, mem.Crash(r), mem.Kill()) }),
+		witnessed(),
+	)
 	pos, err := l.Append([]commitlog.TableID{table(1), table(2)}, nil, []byte("row"))
 	must(t, err)
 	must(t, l.DiscardSync(table(1), pos))

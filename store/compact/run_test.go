@@ -13,8 +13,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/cache"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/sstable"
 )
 
@@ -36,10 +38,10 @@ type node struct {
 }
 
 func newNode(t *testing.T) *node {
-	n := &node{t: t, fs: vfs.NewMem(), cache: cache.New(budget.New("cache", 4<<20))}
+	n := &node{t: t, fs: vfstest.NewMem(), cache: cache.New(budget.New("cache", 4<<20))}
 	n.must(n.fs.MkdirAll(dir))
 	var err error
-	n.table, err = row.ParseTable("k int | c int | s int static, v int, m map<int,text>")
+	n.table, err = rowtest.ParseTable("k int | c int | s int static, v int, m map<int,text>")
 	n.must(err)
 	return n
 }
@@ -86,7 +88,7 @@ func (n *node) read(purged bool) string {
 	if purged {
 		ps = row.PurgePartitions(ps, &row.Purger{Table: n.table, Now: now, GCBefore: token.Times{Plus: n.gcBefore}})
 	}
-	b, err := row.PrintAll(nil, n.table, ps)
+	b, err := rowtest.PrintAll(nil, n.table, ps)
 	n.must(err)
 	n.must(ps.Close())
 	return string(b)
@@ -209,7 +211,7 @@ func randomWrites(r *rand.Rand) string {
 }
 
 func (n *node) parse(text string) []*row.Buffered {
-	ks, err := row.Parse(n.table, partitioner, text)
+	ks, err := rowtest.Parse(n.table, partitioner, text)
 	n.must(err)
 	return ks
 }
@@ -241,7 +243,7 @@ func TestCompactionPreservesReads(t *testing.T) {
 			some := append([]*sstable.Table(nil), n.live[:1+r.IntN(len(n.live))]...)
 			var all string
 			for _, s := range n.sources() {
-				b, err := row.PrintAll(nil, n.table, s)
+				b, err := rowtest.PrintAll(nil, n.table, s)
 				n.must(err)
 				all += string(b) + "--\n"
 			}
@@ -288,7 +290,7 @@ func TestInputsDeletedOnLastRelease(t *testing.T) {
 	if len(sets) != 3 {
 		t.Fatalf("%v while one is read", sets)
 	}
-	b, err := row.PrintAll(nil, n.table, reader.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{}))
+	b, err := rowtest.PrintAll(nil, n.table, reader.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{}))
 	if err != nil || !strings.Contains(string(b), "row 1") {
 		t.Fatalf("%s %v", b, err)
 	}
@@ -385,7 +387,7 @@ func TestTrim(t *testing.T) {
 		left := r.Uint64()
 		ranges := []token.Range{{Left: token.Token{Prefix: left}, Right: token.Token{Prefix: left + r.Uint64()}}}
 		wanted := &inRange{ranges[0], row.MergePartitions(partitioner.CompareTie, false, n.sources()...)}
-		want, err := row.PrintAll(nil, n.table, wanted)
+		want, err := rowtest.PrintAll(nil, n.table, wanted)
 		n.must(err)
 		old := n.live
 		result, err := Trim(context.Background(), n.job(old[1:], old[:0]), ranges)

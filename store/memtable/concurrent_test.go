@@ -9,6 +9,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // generation encodes an update that sets v of n rows, and the static row, to
@@ -167,7 +168,7 @@ func TestReadersPinMemory(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.Unref()
-		got, _ := row.Print(nil, table, p)
+		got, _ := rowtest.Print(nil, table, p)
 		if want := "partition 1\nrow 1 v=1@1\nrow 2 v=2@1\n"; string(got) != want {
 			t.Fatalf("got\n%s", got)
 		}

@@ -10,6 +10,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func keyOf(n int) row.Key {
@@ -38,18 +39,18 @@ func TestSnapshot(t *testing.T) {
 			m := New(Options{Partitioner: murmur, SmallBytesMax: small})
 			text := strings.ReplaceAll(before, "mark <1 - 1/100\n", "range >=1 <=5 del=1/100\n")
 			apply(t, m, table, updates(t, table, strings.ReplaceAll(text, "mark >5 1/100 -\n", ""))...)
-			want, _ := row.Print(nil, table, get(t, m, table, 1, row.Filter{Slices: row.AllRows()}))
+			want, _ := rowtest.Print(nil, table, get(t, m, table, 1, row.Filter{Slices: row.AllRows()}))
 			p := get(t, m, table, 1, row.Filter{Slices: row.AllRows()})
 			if !strings.HasPrefix(later, "partition") {
 				later = "partition 1\n" + later
 			}
 			apply(t, m, table, updates(t, table, later)...)
-			if got, _ := row.Print(nil, table, p); string(got) != string(want) {
+			if got, _ := rowtest.Print(nil, table, p); string(got) != string(want) {
 				t.Errorf("small %d, after %q:\n%s\nwant\n%s", small, later, got, want)
 			}
 			p.Close()
 			p = get(t, m, table, 1, row.Filter{Slices: row.AllRows()})
-			if got, _ := row.Print(nil, table, p); string(got) == string(want) {
+			if got, _ := rowtest.Print(nil, table, p); string(got) == string(want) {
 				t.Errorf("small %d: %q changed nothing", small, later)
 			}
 			p.Close()
@@ -181,7 +182,7 @@ func TestQueue(t *testing.T) {
 		t.Errorf("%d markers' nodes", n)
 	}
 	p := get(t, m, table, 1, row.Filter{Slices: row.AllRows()})
-	got, _ := row.Print(nil, table, p)
+	got, _ := rowtest.Print(nil, table, p)
 	p.Close()
 	if want := "partition 1\nmark < - 5999/100\nmark <2999 5999/100 -\nrow 2999 v=1@5998\n"; string(got) != want {
 		t.Errorf("got\n%s", got)

@@ -9,13 +9,14 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 var murmur = token.Murmur3Partitioner{}
 
 func makeTable(t testing.TB, line string) *schema.Table {
 	t.Helper()
-	table, err := row.ParseTable(line)
+	table, err := rowtest.ParseTable(line)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -27,7 +28,7 @@ func updates(t testing.TB, table *schema.Table, text string) [][]byte {
 	t.Helper()
 	var b row.Builder
 	b.Reset()
-	if err := row.ParseInto(&b, table, text); err != nil {
+	if err := rowtest.ParseInto(&b, table, text); err != nil {
 		t.Fatal(err)
 	}
 	var out [][]byte
@@ -53,7 +54,7 @@ func apply(t testing.TB, m *Memtable, table *schema.Table, us ...[]byte) {
 
 func printAll(t testing.TB, table *schema.Table, ps row.Partitions) string {
 	t.Helper()
-	b, err := row.PrintAll(nil, table, ps)
+	b, err := rowtest.PrintAll(nil, table, ps)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -179,9 +180,9 @@ func comparePartition(
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, _ := row.Print(nil, table, p)
+		got, _ := rowtest.Print(nil, table, p)
 		p.Close()
-		want, _ := row.Print(nil, table, merged(reversed))
+		want, _ := rowtest.Print(nil, table, merged(reversed))
 		if string(got) != string(want) {
 			t.Fatalf("seed %d, reversed %v:\n%s\nwant\n%s", seed, reversed, got, want)
 		}
@@ -240,7 +241,7 @@ func (o *one) Close() error { return nil }
 
 func visible(t *testing.T, table *schema.Table, c *row.Command, p row.Partition) string {
 	t.Helper()
-	b, err := row.PrintAll(nil, table, row.Visible(&one{p}, c, true, nil))
+	b, err := rowtest.PrintAll(nil, table, row.Visible(&one{p}, c, true, nil))
 	if err != nil {
 		t.Fatal(err)
 	}

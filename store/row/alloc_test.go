@@ -1,10 +1,11 @@
-package row
+package row_test
 
 import (
 	"encoding/binary"
 	"testing"
 
 	"helenus/internal/token"
+	. "helenus/store/row"
 )
 
 // TestAllocations checks that processing rows does not allocate in steady state.

@@ -1,9 +1,10 @@
-package row
+package row_test
 
 import (
 	"testing"
 
 	"helenus/internal/token"
+	. "helenus/store/row"
 )
 
 // TestBounds compares keys with range bounds under all three partitioners.

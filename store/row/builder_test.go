@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"encoding/binary"
@@ -6,10 +6,12 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func TestTextRoundTrip(t *testing.T) {
-	table, err := ParseTable("k int, k2 text | c1 text, c2 int desc | s text static, v int, b boolean, m " +
+	table, err := rowtest.ParseTable("k int, k2 text | c1 text, c2 int desc | s text static, v int, b boolean, m " +
 		"map<int,text>, l list<text>, c counter, f frozen<map<int,int>>, u uuid")
 	if err != nil {
 		t.Fatal(err)
@@ -26,11 +28,11 @@ mark >b 8/100 -
 partition 2,""
 row x,-1 c=#0x0011@5 f=0x00@3 u=01234567-89ab-cdef-0123-456789abcdef@3 l[5cb04fa0-0000-11ee-8080-808080808080]="0x"@4
 `
-	ks, err := Parse(table, token.Murmur3Partitioner{}, want)
+	ks, err := rowtest.Parse(table, token.Murmur3Partitioner{}, want)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, err := PrintAll(nil, table, BufferedPartitions(false, ks...))
+	got, err := rowtest.PrintAll(nil, table, BufferedPartitions(false, ks...))
 	if err != nil || string(got) != want {
 		t.Fatalf("%v; got\n%s", err, got)
 	}
@@ -39,7 +41,7 @@ row x,-1 c=#0x0011@5 f=0x00@3 u=01234567-89ab-cdef-0123-456789abcdef@3 l[5cb04fa
 // TestManyPartitions checks that a builder finds existing partitions both by scanning and through its map.
 func TestManyPartitions(t *testing.T) {
 	table := modelTable(t)
-	for _, n := range []int{1, scanMax, scanMax + 1, 500} {
+	for _, n := range []int{1, ScanMax, ScanMax + 1, 500} {
 		var b Builder
 		for range 2 { // the second round reuses the builder
 			b.Reset()
@@ -105,7 +107,7 @@ func encodeText(t testing.TB, table *schema.Table, s string) []byte {
 	t.Helper()
 	var b Builder
 	b.Reset()
-	if err := ParseInto(&b, table, s); err != nil {
+	if err := rowtest.ParseInto(&b, table, s); err != nil {
 		t.Fatal(err)
 	}
 	m := ReadMutation(b.Finish(nil))

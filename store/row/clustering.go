@@ -171,8 +171,8 @@ func readClustering(c *field.Reader, t *schema.Table, size int, isBound, after b
 	return out
 }
 
-// pathType returns the type by which the cells of a complex column are sorted.
-func pathType(c *schema.Column) *types.Type {
+// PathType returns the type by which the cells of a complex column are sorted.
+func PathType(c *schema.Column) *types.Type {
 	switch c.Type.Kind {
 	case types.List:
 		return types.Native(types.TimeUUID)
@@ -187,7 +187,7 @@ func AppendPathOrder(dst []byte, c *schema.Column, path []byte) []byte {
 	if c.Type.Kind == types.UDT {
 		return append(dst, path...) // field indexes are not negative, so they compare as bytes
 	}
-	return pathType(c).AppendComparable(dst, path)
+	return PathType(c).AppendComparable(dst, path)
 }
 
 // compareCells orders cells by column and then by path, as they are stored in a row.
@@ -198,7 +198,8 @@ func compareCells(a, b *Cell) int {
 	return bytes.Compare(a.PathOrder, b.PathOrder)
 }
 
-func columnsOf(t *schema.Table, static bool) []*schema.Column {
+// ColumnsOf returns the static or the regular columns of t. Cell.Column is an index into them.
+func ColumnsOf(t *schema.Table, static bool) []*schema.Column {
 	if static {
 		return t.Statics
 	}

@@ -138,7 +138,7 @@ func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
 	if flags&flagDeletion != 0 {
 		dst = e.appendDeletion(dst, r.Deletion)
 	}
-	columns := columnsOf(e.Table, r.Static)
+	columns := ColumnsOf(e.Table, r.Static)
 	if flags&flagComplex != 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(len(r.Complex)))
 		for _, d := range r.Complex {

@@ -1,6 +1,10 @@
-package row
+package row_test
 
-import "testing"
+import (
+	"testing"
+
+	. "helenus/store/row"
+)
 
 // TestDroppedValueStaysDead: a reader whose clock is behind that of a compaction does not see an
 // expired cell as live and empty.

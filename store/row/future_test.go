@@ -1,10 +1,12 @@
-package row
+package row_test
 
 import (
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"testing"
+
+	. "helenus/store/row"
 )
 
 // stamped returns random writes whose timestamps are chosen by at.

@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"bytes"
@@ -7,6 +7,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // FuzzDecodeUpdate checks that decoding returns an update or an error, uses memory proportional to the input, and that
@@ -21,7 +23,7 @@ func FuzzDecodeUpdate(f *testing.F) {
 		}
 		f.Add(build(f, table, writes), false)
 	}
-	wide, err := ParseTable("k blob | a varint, b decimal desc, c date, d inet, e timeuuid, f " +
+	wide, err := rowtest.ParseTable("k blob | a varint, b decimal desc, c date, d inet, e timeuuid, f " +
 		"frozen<map<text,varint>>, g double, h smallint desc | v duration, m map<decimal,int>, s " +
 		"set<varint>, l list<int>")
 	if err != nil {
@@ -42,7 +44,7 @@ range >=0x01 <0x02,"" del=5/100`), true)
 		if err := u.Check(); err != nil {
 			return
 		}
-		if n := cap(u.scratch.row.Cells); n > len(b)+16 {
+		if n := u.CellCapacity(); n > len(b)+16 {
 			t.Fatalf("capacity for %d cells of %d bytes", n, len(b))
 		}
 		checkAppendRow(t, table, &u)

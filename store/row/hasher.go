@@ -56,7 +56,7 @@ func (h *Hasher) row(r *Row, now int64) {
 		h.noteLocalTime(d.Deletion.LocalTime, 0, now)
 	}
 	for i := range r.Cells {
-		h.noteLocalTime(r.Cells[i].LocalTime, r.Cells[i].writtenTTL(), now)
+		h.noteLocalTime(r.Cells[i].LocalTime, r.Cells[i].WrittenTTL(), now)
 	}
 }
 

@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"math/rand/v2"
@@ -7,14 +7,9 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
-
-// normalize merges one source, which may contain rows that its own deletions cover.
-func normalize(reversed bool, source Partition) Partition {
-	m := &Merger{normalize: true}
-	m.begin(reversed, []Partition{source})
-	return m
-}
 
 // build encodes writes to the model's partition as an update.
 func build(t testing.TB, table *schema.Table, writes []write) []byte {
@@ -48,7 +43,7 @@ func decode(t testing.TB, table *schema.Table, update []byte) *Update {
 
 func text(t testing.TB, table *schema.Table, p Partition) string {
 	t.Helper()
-	b, err := Print(nil, table, p)
+	b, err := rowtest.Print(nil, table, p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +90,7 @@ func TestMergeMatchesModel(t *testing.T) {
 			if got := text(t, table, flat.Partition(false)); got != want {
 				t.Fatalf("seed %d, reversed %v, %d sources:\n%s\nwant\n%s", seed, reversed, len(sources), got, want)
 			}
-			again := keepOne(t, normalize(reversed, flat.Partition(reversed)), reversed)
+			again := keepOne(t, Normalize(reversed, flat.Partition(reversed)), reversed)
 			if got := text(t, table, again.Partition(false)); got != want {
 				t.Fatalf("seed %d, reversed %v, normalized:\n%s\nwant\n%s", seed, reversed, got, want)
 			}
@@ -135,7 +130,7 @@ func TestNormalize(t *testing.T) {
 		d := Deletion{Timestamp: r.Int64N(6), LocalTime: 103}
 		want := text(t, table, model(table, slices.Concat(writes, []write{{deletion: &d}})).Partition(false))
 		k.Deleted = later(k.Deleted, d)
-		if got := text(t, table, normalize(false, k.Partition(false))); got != want {
+		if got := text(t, table, Normalize(false, k.Partition(false))); got != want {
 			t.Fatalf("seed %d:\n%s\nwant\n%s", seed, got, want)
 		}
 	}
@@ -150,7 +145,7 @@ func TestNormalizeRow(t *testing.T) {
 	k.Rows[1].Row.Deletion = Deletion{5, 100}
 	k.Rows[1].Row.Complex = []ComplexDeletion{{2, Deletion{6, 100}}}
 	want := "partition 1\nrow a,2 del=5/100\nrow a,1 del=5/100 w=x@6 m[]=~@6/100 m[2]=y@7\n"
-	if got := text(t, table, normalize(false, k.Partition(false))); got != want {
+	if got := text(t, table, Normalize(false, k.Partition(false))); got != want {
 		t.Fatalf("got\n%s", got)
 	}
 }

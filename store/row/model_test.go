@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"bytes"
@@ -10,6 +10,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // This file is a reference model of Merge. It keeps every write and computes the partition directly from the
@@ -20,7 +22,7 @@ const modelColumns = "k int | c1 text, c2 int desc | s int static, sm map<int,te
 
 func modelTable(t testing.TB) *schema.Table {
 	t.Helper()
-	table, err := ParseTable(modelColumns)
+	table, err := rowtest.ParseTable(modelColumns)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -279,7 +281,7 @@ func modelRow(r *Row, writes []write, active Deletion) bool {
 			r.Cells = append(r.Cells, c)
 		}
 	}
-	return !r.isEmpty()
+	return !r.IsEmpty()
 }
 
 func modelLiveness(a, b Liveness) int {

@@ -1,6 +1,8 @@
 package row
 
 import (
+	"encoding/binary"
+
 	"bytes"
 	"math"
 
@@ -126,11 +128,11 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 	for i := range r.Cells {
 		c := r.Cells[i]
 		if !c.IsLive(x.Now) {
-			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.writtenTTL())) {
+			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.WrittenTTL())) {
 				continue
 			}
 			if len(c.Value) > 0 {
-				least := leastValue(valueType(columnsOf(x.Table, r.Static)[c.Column], c.Path), c.Value)
+				least := leastValue(ValueType(ColumnsOf(x.Table, r.Static)[c.Column], c.Path), c.Value)
 				if len(least) < len(c.Value) {
 					c.Value, c.TTL = least, c.TTL|ttlValueDropped
 				}
@@ -251,4 +253,23 @@ func (p *peekedPartition) Next() (*Unfiltered, error) {
 		return p.first, nil
 	}
 	return p.Partition.Next()
+}
+
+// ValueType returns the type of a cell's value. For a user-defined type, path selects the field.
+func ValueType(c *schema.Column, path []byte) *types.Type {
+	if !c.IsComplex() {
+		return c.Type
+	}
+	switch c.Type.Kind {
+	case types.Map:
+		return c.Type.Elems[1]
+	case types.Set:
+		return types.Native(types.Blob)
+	case types.UDT:
+		if len(path) == 2 && int(binary.BigEndian.Uint16(path)) < len(c.Type.Elems) {
+			return c.Type.Elems[binary.BigEndian.Uint16(path)]
+		}
+		return types.Native(types.Blob)
+	}
+	return c.Type.Elems[0]
 }

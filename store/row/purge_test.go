@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"math/rand/v2"
@@ -6,6 +6,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestPurgePreservesReads checks that purging some sources, limited by the minimum timestamp of the others, does not
@@ -63,7 +65,7 @@ func stamp(w *write, ts int64) int64 {
 func seen(t *testing.T, table *schema.Table, c *Command, p Partition) string {
 	t.Helper()
 	k := keepOne(t, p, false)
-	out, err := PrintAll(nil, table, Visible(BufferedPartitions(false, k), c, true, nil))
+	out, err := rowtest.PrintAll(nil, table, Visible(BufferedPartitions(false, k), c, true, nil))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"bytes"
@@ -9,6 +9,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 var murmur = token.Murmur3Partitioner{}
@@ -95,7 +97,7 @@ func answersOf(a *Response, c *Command) *ResponseReader {
 // visibleText returns what a client would see, including timestamps.
 func visibleText(t testing.TB, ps Partitions, c *Command) string {
 	t.Helper()
-	out, err := PrintAll(nil, c.Table, Visible(ps, c, true, nil))
+	out, err := rowtest.PrintAll(nil, c.Table, Visible(ps, c, true, nil))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +106,7 @@ func visibleText(t testing.TB, ps Partitions, c *Command) string {
 
 func allText(t testing.TB, ps Partitions, table *schema.Table) string {
 	t.Helper()
-	out, err := PrintAll(nil, table, ps)
+	out, err := rowtest.PrintAll(nil, table, ps)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -261,7 +263,7 @@ func TestDigestIgnoresIrrelevantData(t *testing.T) {
 	} {
 		var sums [2][16]byte
 		for i, text := range []string{c.a, c.b} {
-			ks, err := Parse(table, murmur, text)
+			ks, err := rowtest.Parse(table, murmur, text)
 			if err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
@@ -430,7 +432,7 @@ func FuzzReadAnswer(f *testing.F) {
 		lacks := new(RepairDiff)
 		lacks.Reset(table, &c.Filter, 2)
 		ps := Resolve(murmur.CompareTie, reversed, lacks, &a, NoPartitions())
-		if _, err := PrintAll(nil, table, ps); err != nil {
+		if _, err := rowtest.PrintAll(nil, table, ps); err != nil {
 			return
 		}
 		if err := ps.Close(); err != nil {

@@ -1,15 +1,17 @@
-package row
+package row_test
 
 import (
 	"testing"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // TestRestamp checks that only the old timestamp and the one just before it are changed.
 func TestRestamp(t *testing.T) {
-	table, err := ParseTable("k int | c int | s int static, v text, m set<int>")
+	table, err := rowtest.ParseTable("k int | c int | s int static, v text, m set<int>")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +32,7 @@ range >=4 <=6 del=90/9
 	encode := func(text string) []byte {
 		var b Builder
 		b.Reset()
-		if err := ParseInto(&b, table, text); err != nil {
+		if err := rowtest.ParseInto(&b, table, text); err != nil {
 			t.Fatal(err)
 		}
 		return b.Finish(nil)
@@ -51,7 +53,7 @@ range >=4 <=6 del=90/9
 		if err != nil {
 			t.Fatal(err)
 		}
-		text, err := PrintAll(nil, table, BufferedPartitions(false, k))
+		text, err := rowtest.PrintAll(nil, table, BufferedPartitions(false, k))
 		if err != nil {
 			t.Fatal(err)
 		}

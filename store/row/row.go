@@ -105,8 +105,8 @@ func (c *Cell) IsLive(now int64) bool {
 	return c.Flags&Tombstone == 0 && now < c.LocalTime && c.TTL < ttlValueDropped
 }
 
-// writtenTTL returns the TTL with which the cell was written.
-func (c *Cell) writtenTTL() int32 { return c.TTL &^ ttlValueDropped }
+// WrittenTTL returns the TTL with which the cell was written.
+func (c *Cell) WrittenTTL() int32 { return c.TTL &^ ttlValueDropped }
 
 // ComplexDeletion deletes all elements of a complex column that were written at or before its timestamp. Overwriting a
 // collection writes one.

@@ -1,8 +1,10 @@
-package row
+package row_test
 
 import (
 	"math/rand/v2"
 	"testing"
+
+	. "helenus/store/row"
 )
 
 // TestShadowKeepsTheMerge filters each of two versions by the other in turn, as garbagecollect does. Their merge must

@@ -1,4 +1,4 @@
-package row
+package row_test
 
 import (
 	"encoding/hex"
@@ -11,6 +11,8 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	. "helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // story is the state of one data-driven test file. The commands are:
@@ -47,7 +49,7 @@ func TestDataDriven(t *testing.T) {
 func (s *story) run(d *datadriven.TestData) (out string, err error) {
 	switch d.Cmd {
 	case "table":
-		s.table, err = ParseTable(strings.TrimSpace(d.Input))
+		s.table, err = rowtest.ParseTable(strings.TrimSpace(d.Input))
 		return "", err
 	case "encode":
 		return s.encode(d.Input)
@@ -58,13 +60,13 @@ func (s *story) run(d *datadriven.TestData) (out string, err error) {
 		}
 		return s.decode(b)
 	case "source":
-		ks, err := Parse(s.table, token.Murmur3Partitioner{}, d.Input)
+		ks, err := rowtest.Parse(s.table, token.Murmur3Partitioner{}, d.Input)
 		s.sources = append(s.sources, ks)
 		return "", err
 	case "merge":
 		return s.merge(d.HasArg("reversed"))
 	case "keep":
-		s.kept, err = Parse(s.table, token.Murmur3Partitioner{}, d.Input)
+		s.kept, err = rowtest.Parse(s.table, token.Murmur3Partitioner{}, d.Input)
 		return "", err
 	case "purge":
 		return s.purge(d)
@@ -79,7 +81,7 @@ func (s *story) run(d *datadriven.TestData) (out string, err error) {
 func (s *story) encode(text string) (string, error) {
 	var b Builder
 	b.Reset()
-	if err := ParseInto(&b, s.table, text); err != nil {
+	if err := rowtest.ParseInto(&b, s.table, text); err != nil {
 		return "", err
 	}
 	m := b.Finish(nil)
@@ -104,14 +106,14 @@ func (s *story) decode(b []byte) (string, error) {
 			return string(out), err
 		}
 		var err error
-		if out, err = Print(out, s.table, &u); err != nil {
+		if out, err = rowtest.Print(out, s.table, &u); err != nil {
 			return string(out), err
 		}
 	}
 }
 
 func (s *story) print(ps Partitions) (string, error) {
-	out, err := PrintAll(nil, s.table, ps)
+	out, err := rowtest.PrintAll(nil, s.table, ps)
 	return string(out), err
 }
 
@@ -150,22 +152,21 @@ func (s *story) visible(d *datadriven.TestData) (string, error) {
 		d.MaybeScanArgs(s.t, name, at)
 	}
 	c.Filter = Filter{Slices: AllRows(), Reversed: d.HasArg("reversed")}
-	p := textParser{t: s.table}
 	if arg, ok := d.Arg("slices"); ok {
 		c.Filter.Slices = nil
 		for i := 0; i+1 < len(arg.Vals); i += 2 {
 			c.Filter.Slices = append(c.Filter.Slices,
-				Slice{Start: s.bound(&p, arg.Vals[i], false), End: s.bound(&p, arg.Vals[i+1], true)})
+				Slice{Start: s.bound(arg.Vals[i], false), End: s.bound(arg.Vals[i+1], true)})
 		}
 	}
 	if arg, ok := d.Arg("after"); ok { // the key of the partition, then the row
-		values, err := p.values(s.table.ClusteringTypes(), strings.ReplaceAll(arg.Vals[1], "/", ","))
+		values, err := rowtest.ParseValues(s.table.ClusteringTypes(), strings.ReplaceAll(arg.Vals[1], "/", ","))
 		if err != nil {
 			return "", err
 		}
 		_, clustering := AppendClustering(nil, s.table, values)
 		c.After = clustering.Order
-		key, err := parseValue(s.table.PartitionKey[0].Type, arg.Vals[0])
+		key, err := rowtest.ParseValue(s.table.PartitionKey[0].Type, arg.Vals[0])
 		if err != nil {
 			return "", err
 		}
@@ -191,11 +192,11 @@ func (s *story) visible(d *datadriven.TestData) (string, error) {
 }
 
 // bound parses a slice bound: components separated by slashes, or * for unbounded. Rows with the prefix are included.
-func (s *story) bound(p *textParser, text string, end bool) []byte {
+func (s *story) bound(text string, end bool) []byte {
 	if text == "*" {
 		return nil
 	}
-	values, err := p.values(s.table.ClusteringTypes(), strings.ReplaceAll(text, "/", ","))
+	values, err := rowtest.ParseValues(s.table.ClusteringTypes(), strings.ReplaceAll(text, "/", ","))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -205,7 +206,7 @@ func (s *story) bound(p *textParser, text string, end bool) []byte {
 
 // hash prints the repair hash of each partition, and those of its blocks.
 func (s *story) hash(text string) (out string, err error) {
-	partitions, err := Parse(s.table, token.Murmur3Partitioner{}, text)
+	partitions, err := rowtest.Parse(s.table, token.Murmur3Partitioner{}, text)
 	for _, k := range partitions {
 		source := BufferedPartitions(false, k)
 		p, nextErr := source.Next()

@@ -249,7 +249,7 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 	for i := range r.Cells {
 		c := &r.Cells[i]
 		if !c.IsLive(now) {
-			held += v.held(c.LocalTime - int64(c.writtenTTL()))
+			held += v.held(c.LocalTime - int64(c.WrittenTTL()))
 			continue
 		}
 		live++

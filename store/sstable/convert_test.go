@@ -16,7 +16,9 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func (w *world) must(err error) {
@@ -127,7 +129,7 @@ func TestConvertGoldenTables(t *testing.T) {
 				for i, from := range []*Table{native, tab} {
 					p, err := from.Get(key, allRows(), ReadOptions{})
 					if w.must(err); p != nil {
-						texts[i], err = row.Print(nil, w.table, p)
+						texts[i], err = rowtest.Print(nil, w.table, p)
 						w.must(errors.Join(err, p.Close()))
 					}
 				}
@@ -432,7 +434,7 @@ func FuzzConvert(f *testing.F) {
 	}
 	blocks := newWorld(f, wideTable).cache
 	f.Fuzz(func(t *testing.T, trie bool, statistics, index, data []byte) {
-		w, d := &world{t: t, fs: vfs.NewMem(), cache: blocks, by: token.Murmur3Partitioner{}}, Descriptor{"me", "1"}
+		w, d := &world{t: t, fs: vfstest.NewMem(), cache: blocks, by: token.Murmur3Partitioner{}}, Descriptor{"me", "1"}
 		if trie {
 			d.Version = da
 		}

@@ -12,6 +12,7 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 // everything opens an SSTable and reads it through every access path. It fails the test if any rows differ from want.
@@ -22,7 +23,7 @@ func everything(w *world, d Descriptor, ks []*row.Buffered, want string) error {
 	}
 	defer tab.Unref()
 	ps := tab.Scan(allRows(), ReadOptions{Sequential: true})
-	b, err := row.PrintAll(nil, w.table, ps)
+	b, err := rowtest.PrintAll(nil, w.table, ps)
 	ps.Close()
 	if err == nil && string(b) != want {
 		w.t.Fatalf("a scan gives other rows: %s", difference(string(b), want))
@@ -39,9 +40,9 @@ func everything(w *world, d Descriptor, ks []*row.Buffered, want string) error {
 			if p == nil {
 				w.t.Fatalf("partition %x is gone", k.PartitionKey.Bytes)
 			}
-			got, readErr := row.Print(nil, w.table, p)
+			got, readErr := rowtest.Print(nil, w.table, p)
 			p.Close()
-			wanted, _ := row.Print(nil, w.table, k.Partition(reversed))
+			wanted, _ := rowtest.Print(nil, w.table, k.Partition(reversed))
 			if readErr == nil && string(got) != string(wanted) {
 				w.t.Fatalf("partition: %s", difference(string(got), string(wanted)))
 			}

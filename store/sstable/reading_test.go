@@ -11,9 +11,10 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/cache"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func TestNonBlockingReadsOnlyWhatIsCached(t *testing.T) {
@@ -150,7 +151,7 @@ func TestSchemaChanges(t *testing.T) {
 			"partition 1\nrow 1 live=5\nrow 2 a=2@20 b[]=~@19/100 b[1]=z@20\n"},
 	} {
 		var err error
-		if w.table, err = row.ParseTable(c.now); err != nil {
+		if w.table, err = rowtest.ParseTable(c.now); err != nil {
 			t.Fatal(err)
 		}
 		for _, name := range c.dropped {
@@ -166,7 +167,7 @@ func TestSchemaChanges(t *testing.T) {
 		"k int | c int desc | s int static, a int, b map<int,text>, d text",
 		"k int | c int, e int | s int static, a int, b map<int,text>, d text",
 		"k int | c int | s int static, a int, b text, d text"} {
-		s, err := row.ParseTable(now)
+		s, err := rowtest.ParseTable(now)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -282,7 +283,7 @@ func TestConcurrentReads(t *testing.T) {
 	tab := w.open(w.write(NB, ks))
 	want := make([]string, len(ks))
 	for i, k := range ks {
-		b, err := row.Print(nil, w.table, k.Partition(false))
+		b, err := rowtest.Print(nil, w.table, k.Partition(false))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -299,7 +300,7 @@ func TestConcurrentReads(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				b, err := row.Print(nil, w.table, p)
+				b, err := rowtest.Print(nil, w.table, p)
 				p.Close()
 				if err != nil || string(b) != want[i] {
 					t.Errorf("partition %d: %v, %s", i, err, difference(string(b), want[i]))
@@ -315,11 +316,11 @@ func TestConcurrentReads(t *testing.T) {
 func TestRangeReadIO(t *testing.T) {
 	w := newWorld(t, "k int | c int | v text")
 	reads, bytes := map[bool]int{}, map[bool]int64{} // keyed by whether the file is Data
-	w.fs = vfs.NewFaulty(w.fs, func(op vfs.Op) vfs.Fault {
-		if data := strings.HasSuffix(op.Name, "Data.db"); op.Kind == vfs.OpRead {
+	w.fs = vfstest.NewFaulty(w.fs, func(op vfstest.Op) vfstest.Fault {
+		if data := strings.HasSuffix(op.Name, "Data.db"); op.Kind == vfstest.OpRead {
 			reads[data], bytes[data] = reads[data]+1, bytes[data]+op.Size
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	var text strings.Builder
 	r := rand.New(rand.NewPCG(1, 1))

@@ -12,8 +12,10 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/cache"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 var partitioner = token.Murmur3Partitioner{}
@@ -34,9 +36,9 @@ type world struct {
 const dir = "/data"
 
 func newWorld(t testing.TB, table string) *world {
-	w := &world{t: t, fs: vfs.NewMem(), cache: cache.New(budget.New("cache", 8<<20)), by: partitioner}
+	w := &world{t: t, fs: vfstest.NewMem(), cache: cache.New(budget.New("cache", 8<<20)), by: partitioner}
 	var err error
-	if w.table, err = row.ParseTable(table); err != nil {
+	if w.table, err = rowtest.ParseTable(table); err != nil {
 		t.Fatal(err)
 	}
 	if err := w.fs.MkdirAll(dir); err != nil {
@@ -53,7 +55,7 @@ func (w *world) options(v Version) WriterOptions {
 
 func (w *world) parse(text string) []*row.Buffered {
 	w.t.Helper()
-	ks, err := row.Parse(w.table, w.by, text)
+	ks, err := rowtest.Parse(w.table, w.by, text)
 	if err != nil {
 		w.t.Fatal(err)
 	}
@@ -114,7 +116,7 @@ func (w *world) move(to string) {
 
 func printAll(t testing.TB, s *schema.Table, ps row.Partitions) string {
 	t.Helper()
-	b, err := row.PrintAll(nil, s, ps)
+	b, err := rowtest.PrintAll(nil, s, ps)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -10,6 +10,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/token"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 func TestRoundTrip(t *testing.T) {
@@ -63,17 +64,17 @@ func checkPoints(w *world, tab *Table, ks []*row.Buffered, r *rand.Rand) {
 			if err != nil || p == nil {
 				w.t.Fatalf("partition %d: %v, %v", i, p, err)
 			}
-			got, err := row.Print(nil, w.table, p)
+			got, err := rowtest.Print(nil, w.table, p)
 			if err != nil {
 				w.t.Fatal(err)
 			}
 			p.Close()
-			want, err := row.Print(nil, w.table, &sliced{Partition: k.Partition(false), f: f})
+			want, err := rowtest.Print(nil, w.table, &sliced{Partition: k.Partition(false), f: f})
 			if err != nil {
 				w.t.Fatal(err)
 			}
 			if string(got) != string(want) {
-				all, _ := row.Print(nil, w.table, k.Partition(false))
+				all, _ := rowtest.Print(nil, w.table, k.Partition(false))
 				w.t.Fatalf("filter %+v:\n%s\nwant\n%s\nof\n%s", f, got, want, all)
 			}
 		}

@@ -5,15 +5,15 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestTxnClosesLogOnWriteError checks that a transaction closes its log even if writing the final record fails.
 func TestTxnClosesLogOnWriteError(t *testing.T) {
 	var trace strings.Builder
 	bad := false
-	disk := vfs.NewTraced(vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) (f vfs.Fault) {
-		if bad && op.Kind == vfs.OpWrite {
+	disk := vfstest.NewTraced(vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) (f vfstest.Fault) {
+		if bad && op.Kind == vfstest.OpWrite {
 			f.Err = io.ErrUnexpectedEOF
 		}
 		return f

@@ -10,7 +10,7 @@ import (
 	"syscall"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
 
@@ -88,7 +88,7 @@ func crashAnywhere(t *testing.T, others []string) {
 	for stop := 0; ; stop++ {
 		w := newWorld(t, wideTable)
 		w.others = others
-		mem := w.fs.(*vfs.Mem)
+		mem := w.fs.(*vfstest.Mem)
 		old := []Descriptor{w.write(NB, w.parse(oldText))}
 		for _, other := range others {
 			w.move(other)
@@ -99,20 +99,20 @@ func crashAnywhere(t *testing.T, others []string) {
 		}
 		n := 0
 		stopped := errors.New("stopped")
-		w.fs = vfs.NewFaulty(mem, func(op vfs.Op) vfs.Fault {
+		w.fs = vfstest.NewFaulty(mem, func(op vfstest.Op) vfstest.Fault {
 			if !op.Mutates() {
-				return vfs.Fault{}
+				return vfstest.Fault{}
 			}
 			if n++; n > stop {
-				return vfs.Fault{Err: stopped, Written: int(op.Size) / 2}
+				return vfstest.Fault{Err: stopped, Written: int(op.Size) / 2}
 			}
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		})
 		err := replace(w, old)
 		if err != nil && !errors.Is(err, stopped) {
 			t.Fatal(err)
 		}
-		images := []*vfs.Mem{mem.CrashNone(), mem.Kill()}
+		images := []*vfstest.Mem{mem.CrashNone(), mem.Kill()}
 		for i := range uint64(6) {
 			images = append(images, mem.Crash(rand.New(rand.NewPCG(uint64(stop), i))))
 		}
@@ -140,11 +140,11 @@ func crashAnywhere(t *testing.T, others []string) {
 func TestAbort(t *testing.T) {
 	w := newWorld(t, wideTable)
 	full := false
-	w.fs = vfs.NewFaulty(w.fs, func(op vfs.Op) vfs.Fault {
-		if full && op.Kind == vfs.OpWrite {
-			return vfs.Fault{Err: syscall.ENOSPC}
+	w.fs = vfstest.NewFaulty(w.fs, func(op vfstest.Op) vfstest.Fault {
+		if full && op.Kind == vfstest.OpWrite {
+			return vfstest.Fault{Err: syscall.ENOSPC}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	txn, err := Begin(w.fs, dir, OpFlush, [16]byte{2})
 	if err != nil {

@@ -1,8 +1,8 @@
 // Package console is the read-only web console served on a node's admin port.
 //
-// The main type is Console; agent/admin/httpapi mounts its pages. Pages are rendered on the server from the same operations
-// that ctl uses, on behalf of the caller in the request's context. They never change the cluster and load nothing from
-// other origins.
+// The main type is Console; agent/admin/httpapi mounts its pages. Pages are rendered on the server from the same
+// operations that ctl uses, on behalf of the caller in the request's context. They never change the cluster and load
+// nothing from other origins.
 package console
 
 import (

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // archived is a room that has started at some step, with its files in the root of a disk.
@@ -36,7 +37,7 @@ func startAt(disk vfs.FS, step int) *archived {
 
 // stoppedNode returns the disk of a node that ran from step 0 to step 2.
 func stoppedNode() vfs.FS {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	a := startAt(disk, 0)
 	a.work(0, 2)
 	a.events.Record(report.Event{Kind: report.CloudEvent, ID: "i-1", Text: "a notice", User: "alice"})
@@ -75,7 +76,7 @@ func TestRestart(t *testing.T) {
 
 // After a crash, the steps since a table was last saved are unknown.
 func TestCrash(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	a := startAt(disk, 0)
 	a.work(0, 1)
 	a.archive.Save()
@@ -121,8 +122,8 @@ func TestCorruptFile(t *testing.T) {
 // A full disk keeps the old files, is logged once per file, and delays nothing beyond the next save.
 func TestFullDisk(t *testing.T) {
 	disk, full := stoppedNode(), true
-	a := startAt(vfs.NewFaulty(disk, func(op vfs.Op) (f vfs.Fault) {
-		if full && op.Kind == vfs.OpWrite {
+	a := startAt(vfstest.NewFaulty(disk, func(op vfstest.Op) (f vfstest.Fault) {
+		if full && op.Kind == vfstest.OpWrite {
 			f.Err = syscall.ENOSPC
 		}
 		return f
@@ -170,7 +171,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add(seed.encode(true))
 	f.Add([]byte(`{"events":[{"kind":"node"}]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
-		a := startAt(vfs.NewMem(), 2)
+		a := startAt(vfstest.NewMem(), 2)
 		_, _ = a.restore(body), a.events.restore(body)
 		a.work(2, 3)
 		h := a.ask(t, report.HistoryRequest{})

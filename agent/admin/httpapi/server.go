@@ -1,7 +1,7 @@
 // Package httpapi serves a node's admin API over HTTP, on a TCP port and a Unix socket.
 //
-// The Server exposes the handlers that it is given, one route per operation of internal/adminapi/operation, and describes them
-// in an OpenAPI document. It also serves the console's pages and the monitoring endpoints.
+// The Server exposes the handlers that it is given, one route per operation of internal/adminapi/operation, and
+// describes them in an OpenAPI document. It also serves the console's pages and the monitoring endpoints.
 //
 // A request passes three steps. guard rejects it by how it arrived: in plaintext from another host, or from a foreign
 // web page. identify finds its caller: the user at the Unix socket, a role with a password or client certificate, or

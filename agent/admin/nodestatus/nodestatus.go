@@ -1,5 +1,5 @@
-// Package nodestatus reports on a node as a whole: the read-only operations that combine several subsystems (ctl status,
-// info, netstats, tpstats and others), the matching tables in system_views, and the node-wide metrics.
+// Package nodestatus reports on a node as a whole: the read-only operations that combine several subsystems (ctl
+// status, info, netstats, tpstats and others), the matching tables in system_views, and the node-wide metrics.
 //
 // It changes nothing, and no other subsystem depends on it. An operation on a single subsystem belongs in that
 // subsystem's Handlers.

@@ -1,8 +1,8 @@
 // Package relay forwards admin operations between nodes over the wire.
 //
 // To returns another node as an operation.Node, and Serve sets the handlers that this node runs for others. Any
-// operation of internal/adminapi/operation can be forwarded. agent/admin/httpapi uses it for requests that name a member, and cluster
-// jobs use it to query other nodes.
+// operation of internal/adminapi/operation can be forwarded. agent/admin/httpapi uses it for requests that name a
+// member, and cluster jobs use it to query other nodes.
 //
 // The operation.Caller in the context travels with the request. The receiver trusts it, because only members may send
 // the verb, and a member can already read and write all data.

@@ -11,7 +11,7 @@ import (
 
 	"helenus"
 	"helenus/internal/bucket"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store/commitlog"
 )
 
@@ -22,7 +22,7 @@ func position(n int) commitlog.Position {
 // TestChunks archives a log that is larger than one chunk, with a gap in it, and reads it back up to a second.
 func TestChunks(t *testing.T) {
 	ctx := context.Background()
-	c := &Catalog{bucket: bucket.Checked(bucket.NewDir(vfs.NewMem(), "/"))}
+	c := &Catalog{bucket: bucket.Checked(bucket.NewDir(vfstest.NewMem(), "/"))}
 	private, public, _ := bucket.GenerateKey()
 	keys, _ := bucket.ParseKeys(private)
 	to, _ := bucket.ParseRecipients([]string{public})

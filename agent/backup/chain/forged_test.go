@@ -11,7 +11,7 @@ import (
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // forgery is the content of a chain, which can restore second 15 until it is changed. Anybody can compute checksums.
@@ -55,7 +55,7 @@ func TestForgedChain(t *testing.T) {
 		"a path as an SSTable": func(a, _ *forgery) { a.manifest.Bases[2].Files = []File{{ID: "x/y", Size: 1}} },
 	} {
 		ctx := t.Context()
-		c := (&Catalog{root: bucket.Checked(bucket.NewDir(vfs.NewMem(), "/"))}).In(FirstHistory)
+		c := (&Catalog{root: bucket.Checked(bucket.NewDir(vfstest.NewMem(), "/"))}).In(FirstHistory)
 		first, second := valid(), valid()
 		forge(&first, &second)
 		first.upload(t, c, a)

@@ -1,8 +1,8 @@
 // Package catalog applies the cluster metadata to this node's store, and publishes what it has applied.
 //
-// The newest metadata from agent/cluster/metalog can name tables that the store does not have yet. Statements, client events
-// and system tables therefore read the metadata from Published, which lags slightly behind. A version of the metadata
-// is published only after the store has adopted its schema and has carried out its truncations.
+// The newest metadata from agent/cluster/metalog can name tables that the store does not have yet. Statements, client
+// events and system tables therefore read the metadata from Published, which lags slightly behind. A version of the
+// metadata is published only after the store has adopted its schema and has carried out its truncations.
 package catalog
 
 import (

@@ -7,13 +7,13 @@ import (
 	"testing"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // A generation follows the clock, rises over a clock that was set back, and is
 // refused where no other node would believe it; the file is then as it was.
 func TestGeneration(t *testing.T) {
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	if err := disk.MkdirAll("/d"); err != nil {
 		t.Fatal(err)
 	}

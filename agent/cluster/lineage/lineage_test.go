@@ -9,6 +9,7 @@ import (
 
 	"helenus"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func open(t testing.TB, host byte, disk vfs.FS) *Lineage {
@@ -33,7 +34,7 @@ func handshake(a, b *Lineage) bool {
 
 // TestManyRestarts: a peer accepts a node however many of its generations the peer has missed.
 func TestManyRestarts(t *testing.T) {
-	disk, peer := vfs.NewMem(), open(t, 2, vfs.NewMem())
+	disk, peer := vfstest.NewMem(), open(t, 2, vfstest.NewMem())
 	for missed := range historyMax + 3 {
 		for range missed {
 			open(t, 1, disk)
@@ -46,7 +47,7 @@ func TestManyRestarts(t *testing.T) {
 
 // TestRestartLoopAfterRollback: restarts that reach no peer do not hide a rollback.
 func TestRestartLoopAfterRollback(t *testing.T) {
-	disk, peer := vfs.NewMem(), open(t, 2, vfs.NewMem())
+	disk, peer := vfstest.NewMem(), open(t, 2, vfstest.NewMem())
 	node := open(t, 1, disk)
 	snapshot := node.own
 	if err := node.save(nextCheckpoint); err != nil || !handshake(node, peer) {
@@ -67,7 +68,7 @@ func TestRestartLoopAfterRollback(t *testing.T) {
 // an old checkpoint. It finds out whichever side connects.
 func TestMemoryRollback(t *testing.T) {
 	for _, connects := range []bool{true, false} {
-		node, peer := open(t, 1, vfs.NewMem()), open(t, 2, vfs.NewMem())
+		node, peer := open(t, 1, vfstest.NewMem()), open(t, 2, vfstest.NewMem())
 		snapshot, slowHello := node.own, node.Claim(peer.opts.Self)
 		if err := node.save(nextCheckpoint); err != nil || !handshake(node, peer) {
 			t.Fatal(err)
@@ -88,8 +89,8 @@ func TestMemoryRollback(t *testing.T) {
 
 // TestCheckpointIsDurableFirst: a checkpoint that could not be written is not announced.
 func TestCheckpointIsDurableFirst(t *testing.T) {
-	disk := vfs.NewMem()
-	node, peer := open(t, 1, disk), open(t, 2, vfs.NewMem())
+	disk := vfstest.NewMem()
+	node, peer := open(t, 1, disk), open(t, 2, vfstest.NewMem())
 	disk.SetCapacity(1)
 	if node.save(nextCheckpoint) == nil || !handshake(node, peer) {
 		t.Fatal("the checkpoint was written, or the handshake failed")
@@ -102,7 +103,7 @@ func TestCheckpointIsDurableFirst(t *testing.T) {
 
 // TestNonMemberCannotFence: a host outside the cluster cannot stop a node by what it claims to remember.
 func TestNonMemberCannotFence(t *testing.T) {
-	node := open(t, 1, vfs.NewMem())
+	node := open(t, 1, vfstest.NewMem())
 	claim := appendHistory(appendMark(nil, mark{generation: 1 << 50}), history{{generation: 1}})
 	if _, err := node.Check(helenus.HostID{10}, claim); err != nil || node.Err() != nil {
 		t.Errorf("%v, %v", err, node.Err())
@@ -118,12 +119,12 @@ func TestLongestClaim(t *testing.T) {
 }
 
 func FuzzDecode(f *testing.F) {
-	node, peer := open(f, 1, vfs.NewMem()), open(f, 2, vfs.NewMem())
+	node, peer := open(f, 1, vfstest.NewMem()), open(f, 2, vfstest.NewMem())
 	handshake(node, peer)
 	f.Add(peer.Claim(node.opts.Self))
 	f.Add(node.encodeLocked(node.own))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		l := open(t, 1, vfs.NewMem())
+		l := open(t, 1, vfstest.NewMem())
 		l.Check(helenus.HostID{2}, b)
 		l.decode(b)
 		if err := l.decode(l.encodeLocked(l.own)); err != nil {

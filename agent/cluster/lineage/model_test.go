@@ -5,14 +5,14 @@ import (
 	"slices"
 	"testing"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // modelProcess is a process of host 1, with the truth beside it: every start and checkpoint that
 // its disk has gone through.
 type modelProcess struct {
 	*Lineage
-	disk   *vfs.Mem
+	disk   *vfstest.Mem
 	events []int
 }
 
@@ -27,8 +27,8 @@ func TestRandomHistories(t *testing.T) {
 			disk := from.disk.Kill()
 			return &modelProcess{open(t, 1, disk), disk, append(slices.Clone(from.events), event)}
 		}
-		running := []*modelProcess{start(&modelProcess{disk: vfs.NewMem()})}
-		peers := []*Lineage{open(t, 2, vfs.NewMem()), open(t, 3, vfs.NewMem())}
+		running := []*modelProcess{start(&modelProcess{disk: vfstest.NewMem()})}
+		peers := []*Lineage{open(t, 2, vfstest.NewMem()), open(t, 3, vfstest.NewMem())}
 		seen := make([]int, len(peers)) // the last event that each peer has seen; 0: none
 		for step := 0; step < 25 && len(running) > 0; step++ {
 			i := r.IntN(len(running))

@@ -20,6 +20,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // inBubble runs a scenario with count nodes in virtual time.
@@ -551,7 +552,7 @@ func TestRaftStateIsDurableBeforeSending(t *testing.T) {
 			if !ok || said.Body.GetReject() {
 				return
 			}
-			var fs *vfs.Mem
+			var fs *vfstest.Mem
 			for _, n := range b.nodes {
 				if n.at == from.at {
 					fs = n.fs.CrashNone()

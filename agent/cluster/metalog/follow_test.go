@@ -13,13 +13,14 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestCrashFollowing takes crash images after every operation of a node that
 // follows others, by entries and by whole States.
 func TestCrashFollowing(t *testing.T) {
 	testenv.NeedLong(t)
-	source := mustOpen(t, vfs.NewMem(), testConfig(1))
+	source := mustOpen(t, vfstest.NewMem(), testConfig(1))
 	defer source.Close()
 	var entries []entry
 	var states []*meta.State
@@ -29,17 +30,17 @@ func TestCrashFollowing(t *testing.T) {
 		states = append(states, mustCommit(t, source, change))
 	}
 	entries = source.published.Load().history.entries
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	rnd := rand.New(rand.NewPCG(8, 8))
 	type image struct {
-		fs    *vfs.Mem
+		fs    *vfstest.Mem
 		acked meta.Epoch
 		op    string
 	}
 	var images []image
 	var acked meta.Epoch
-	fs := vfs.NewTraced(mem, nil, func(op vfs.Op) {
-		for _, m := range []*vfs.Mem{mem.CrashNone(), mem.Crash(rnd), mem.Crash(rnd)} {
+	fs := vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
+		for _, m := range []*vfstest.Mem{mem.CrashNone(), mem.Crash(rnd), mem.Crash(rnd)} {
 			images = append(images, image{m, acked, op.String()})
 		}
 	})

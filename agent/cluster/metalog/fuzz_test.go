@@ -5,11 +5,12 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // FuzzFiles opens a log over arbitrary files: an error or a State, no panic.
 func FuzzFiles(f *testing.F) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	cfg := testConfig(1)
 	l, err := Open(mem, cfg)
 	if err != nil {

@@ -12,16 +12,17 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // goldenFiles lays the files of a golden directory onto a disk.
-func goldenFiles(t *testing.T, path string, cfg Config) *vfs.Mem {
+func goldenFiles(t *testing.T, path string, cfg Config) *vfstest.Mem {
 	t.Helper()
 	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	if err := mem.MkdirAll(cfg.Dir); err != nil {
 		t.Fatal(err)
 	}
@@ -81,7 +82,7 @@ func readGolden(t *testing.T, path string, epoch, schemaEpoch meta.Epoch) {
 }
 
 func writeGolden(t *testing.T, path string) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	cfg := testConfig(1)
 	cfg.Node.Level = meta.Level1
 	l := mustOpen(t, mem, cfg)

@@ -18,6 +18,7 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 func testConfig(seed byte) Config {
@@ -62,7 +63,7 @@ func mustCommit(t *testing.T, l *Log, c meta.Change) *meta.State {
 }
 
 func TestFoundingAndRestart(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	l := mustOpen(t, fs, testConfig(1))
 	s := l.State()
 	if s.Epoch != 3 || s.ClusterName != "test" || len(s.Nodes) != 1 || len(s.Nodes[0].Tokens) != 4 ||
@@ -116,7 +117,7 @@ func TestFoundingAndRestart(t *testing.T) {
 }
 
 func TestChangedIdentityIsRefused(t *testing.T) {
-	fs := vfs.NewMem()
+	fs := vfstest.NewMem()
 	mustOpen(t, fs, testConfig(1)).Close()
 	for what, change := range map[string]func(*Config){
 		"cluster name": func(c *Config) { c.ClusterName = "other" },
@@ -141,7 +142,7 @@ func TestChangedIdentityIsRefused(t *testing.T) {
 	l.Close()
 	cfg = testConfig(4)
 	cfg.InitialTokens = []token.Token{token.FromInt64(7), token.FromInt64(-7)}
-	l = mustOpen(t, vfs.NewMem(), cfg)
+	l = mustOpen(t, vfstest.NewMem(), cfg)
 	if got := l.State().Nodes[0].Tokens; len(got) != 2 || got[0] != token.FromInt64(-7) {
 		t.Errorf("initial tokens: %v", got)
 	}
@@ -151,10 +152,10 @@ func TestChangedIdentityIsRefused(t *testing.T) {
 // TestCrash takes crash images after every operation on the file system and
 // opens each: what was acknowledged is there, and the state is one that was.
 func TestCrash(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	rnd := rand.New(rand.NewPCG(7, 7))
 	type image struct {
-		fs    *vfs.Mem
+		fs    *vfstest.Mem
 		acked meta.Epoch
 		op    string
 	}
@@ -162,7 +163,7 @@ func TestCrash(t *testing.T) {
 	var acked meta.Epoch
 	var self helenus.HostID
 	history := map[meta.Epoch]string{}
-	fs := vfs.NewTraced(mem, nil, func(op vfs.Op) {
+	fs := vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
 		images = append(images, image{mem.CrashNone(), acked, op.String()}, image{mem.Kill(), acked, op.String()})
 		for range 4 {
 			images = append(images, image{mem.Crash(rnd), acked, op.String()})
@@ -208,7 +209,7 @@ func TestCrash(t *testing.T) {
 }
 
 func TestEveryBitFlipIsDetected(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	cfg := testConfig(1)
 	cfg.SnapshotEntries = 4
 	l := mustOpen(t, mem, cfg)
@@ -264,11 +265,11 @@ func TestEveryBitFlipIsDetected(t *testing.T) {
 
 func TestFailedSyncStopsChanges(t *testing.T) {
 	broken := false
-	fs := vfs.NewFaulty(vfs.NewMem(), func(op vfs.Op) vfs.Fault {
-		if broken && op.Kind == vfs.OpSync {
-			return vfs.Fault{Err: errors.New("no more disk")}
+	fs := vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
+		if broken && op.Kind == vfstest.OpSync {
+			return vfstest.Fault{Err: errors.New("no more disk")}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	l := mustOpen(t, fs, testConfig(1))
 	broken = true
@@ -290,7 +291,7 @@ func TestFailedSyncStopsChanges(t *testing.T) {
 
 // TestChainIsChecked checks that an entry that breaks the hash chain is rejected, both in a file and from another node.
 func TestChainIsChecked(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testConfig(1))
 	s, end := l.State(), l.published.Load().history.end()
 	e := entry{Epoch: s.Epoch + 1, Payload: payload(proposalID{}, meta.EncodeChange(nil, createKeyspace(1)))}

@@ -57,7 +57,8 @@ func emptyLike(m wire.Message) wire.Message {
 	return reflect.New(reflect.TypeOf(m).Elem()).Interface().(wire.Message)
 }
 
-// TestMessagesGolden checks the encoding of the messages. To regenerate the golden file, run: go test ./agent/cluster/metalog
+// TestMessagesGolden checks the encoding of the messages. To regenerate the golden file, run: go test
+// ./agent/cluster/metalog
 // -run MessagesGolden -rewrite
 func TestMessagesGolden(t *testing.T) {
 	const path = "testdata/messages.txt"

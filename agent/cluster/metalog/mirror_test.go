@@ -11,12 +11,13 @@ import (
 
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestSecondCopy corrupts each file of one copy in turn. Nothing may be lost, not even a vote, and both copies must be
 // equal again after the start.
 func TestSecondCopy(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := mustOpen(t, mem, testConfig(1))
 	for i := range 7 {
 		mustCommit(t, l, meta.CreateRole{Name: fmt.Sprintf("r%d", i)})

@@ -19,7 +19,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // bubbleNet carries messages between the nodes of a test, inside a bubble. No two
@@ -55,7 +55,7 @@ type testNode struct {
 	net    *bubbleNet
 	at     helenus.Endpoint
 	cfg    Config
-	fs     *vfs.Mem
+	fs     *vfstest.Mem
 	log    *Log // nil while it does not run
 	cancel context.CancelFunc
 	ended  chan error
@@ -228,7 +228,7 @@ type bubble struct {
 func newBubble(t *testing.T, count int, seed uint64) *bubble {
 	b := &bubble{t: t, net: newBubbleNet(seed)}
 	for i := range count {
-		n := &testNode{net: b.net, at: address(byte(i + 1)), fs: vfs.NewMem(), cfg: testConfig(byte(i + 1))}
+		n := &testNode{net: b.net, at: address(byte(i + 1)), fs: vfstest.NewMem(), cfg: testConfig(byte(i + 1))}
 		n.cfg.Node.Broadcast, n.cfg.Node.Listen = n.at, n.at
 		n.cfg.Node.Rack = helenus.Rack(fmt.Sprintf("r%d", i%3+1))
 		n.cfg.SnapshotEntries = 20

@@ -14,6 +14,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // raftLog makes a Log that has nothing but a disk.
@@ -90,17 +91,17 @@ func readRaft(l *Log) (string, error) {
 // TestRaftCrash opens what a power cut leaves after each operation: what was
 // promised to other voters is there.
 func TestRaftCrash(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	r := rand.New(rand.NewPCG(3, 3))
 	type image struct {
-		fs      *vfs.Mem
+		fs      *vfstest.Mem
 		promise int
 		op      string
 	}
 	var images []image
 	var promises []string
-	fs := vfs.NewTraced(mem, nil, func(op vfs.Op) {
-		for _, m := range []*vfs.Mem{mem.CrashNone(), mem.Kill(), mem.Crash(r), mem.Crash(r), mem.Crash(r),
+	fs := vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
+		for _, m := range []*vfstest.Mem{mem.CrashNone(), mem.Kill(), mem.Crash(r), mem.Crash(r), mem.Crash(r),
 			mem.Crash(r)} {
 			images = append(images, image{m, len(promises) - 1, op.String()})
 		}
@@ -143,7 +144,7 @@ func TestRaftCrash(t *testing.T) {
 }
 
 func TestEveryRaftBitFlipIsDetected(t *testing.T) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := raftLog(mem)
 	mem.MkdirAll(l.cfg.Dir)
 	raftRun(t, l, func(string) {})
@@ -175,7 +176,7 @@ func TestEveryRaftBitFlipIsDetected(t *testing.T) {
 }
 
 func FuzzRaftFile(f *testing.F) {
-	mem := vfs.NewMem()
+	mem := vfstest.NewMem()
 	l := raftLog(mem)
 	mem.MkdirAll(l.cfg.Dir)
 	g, _, err := l.openRaft(meta.GroupID{7})
@@ -234,7 +235,7 @@ func FuzzRaftStep(f *testing.F) {
 	}
 	s := votedState(f)
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		l := raftLog(vfs.NewMem())
+		l := raftLog(vfstest.NewMem())
 		l.fs.MkdirAll(l.cfg.Dir)
 		l.cfg.fill()
 		l.self = s.Voters[0]

@@ -5,12 +5,13 @@ import (
 	"testing"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestBothCopiesTruncated checks that a single node does not fall back to an older schema unless the operator allows
 // it.
 func TestBothCopiesTruncated(t *testing.T) {
-	mem, cfg := vfs.NewMem(), testConfig(1)
+	mem, cfg := vfstest.NewMem(), testConfig(1)
 	l := mustOpen(t, mem, cfg)
 	defer l.Close()
 	for i := range 4 {

@@ -22,6 +22,7 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // sharedStates lets many nodes of one process hold the same immutable State.
@@ -57,7 +58,7 @@ func (m *sharedStates) apply(s *meta.State, change []byte) (*meta.State, error) 
 
 // largeState is a cluster of so many members with 16 tokens each and 5 voters.
 func largeState(t *testing.T, members int) *meta.State {
-	l := mustOpen(t, vfs.NewMem(), testConfig(1))
+	l := mustOpen(t, vfstest.NewMem(), testConfig(1))
 	s := *l.State()
 	l.Close()
 	r := rand.New(rand.NewPCG(1, 1))
@@ -240,7 +241,7 @@ func (b *bubble) behind() (n int) {
 
 // addLight starts a member that shares its State with the others.
 func (b *bubble) addLight(i int, m *meta.Node, shared *sharedStates) {
-	n := &testNode{net: b.net, at: m.Broadcast, fs: vfs.NewMem(), cfg: testConfig(0)}
+	n := &testNode{net: b.net, at: m.Broadcast, fs: vfstest.NewMem(), cfg: testConfig(0)}
 	n.cfg.Rand = rand.NewChaCha8([32]byte{byte(i >> 8), byte(i)})
 	n.cfg.Node, n.cfg.NumTokens = *m, len(m.Tokens)
 	n.cfg.Seeds = []helenus.Endpoint{address(1), address(2)}

@@ -9,16 +9,16 @@ import (
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestChangesResumeAfterFullDisk fills the disk at each step of some changes and a snapshot.
 func TestChangesResumeAfterFullDisk(t *testing.T) {
 	for steps := range 40 {
-		mem, left := vfs.NewMem(), -1
-		l := mustOpen(t, vfs.NewFaulty(mem, func(op vfs.Op) (fault vfs.Fault) {
+		mem, left := vfstest.NewMem(), -1
+		l := mustOpen(t, vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
 			switch {
-			case op.Kind != vfs.OpCreate && op.Kind != vfs.OpWrite && op.Kind != vfs.OpSync:
+			case op.Kind != vfstest.OpCreate && op.Kind != vfstest.OpWrite && op.Kind != vfstest.OpSync:
 			case left == 0:
 				fault.Err = syscall.ENOSPC
 			default:
@@ -82,12 +82,12 @@ func TestVoterResumes(t *testing.T) {
 
 // TestUndecodableSnapshotNeverReplacesLog covers the periodic snapshot and the one that follows a full disk.
 func TestUndecodableSnapshotNeverReplacesLog(t *testing.T) {
-	mem, full := vfs.NewMem(), false
+	mem, full := vfstest.NewMem(), false
 	cfg := testConfig(1)
 	cfg.apply = applyEncoded
 	cfg.decode = func([]byte, []*schema.Keyspace) (*meta.State, error) { return nil, errors.New("a bug") }
-	l := mustOpen(t, vfs.NewFaulty(mem, func(op vfs.Op) (fault vfs.Fault) {
-		if full && op.Kind == vfs.OpWrite {
+	l := mustOpen(t, vfstest.NewFaulty(mem, func(op vfstest.Op) (fault vfstest.Fault) {
+		if full && op.Kind == vfstest.OpWrite {
 			fault.Err = syscall.ENOSPC
 		}
 		return fault

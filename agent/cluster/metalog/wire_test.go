@@ -13,7 +13,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/budget"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestOverWire: three nodes over real connections.
@@ -36,7 +36,7 @@ func TestOverWire(t *testing.T) {
 		cfg := testConfig(byte(i + 1))
 		cfg.Node.Broadcast, cfg.Node.Listen, cfg.Seeds = seeds[i], seeds[i], seeds
 		cfg.CommitTimeout = time.Minute // the process may stand still
-		l := mustOpen(t, vfs.NewMem(), cfg)
+		l := mustOpen(t, vfstest.NewMem(), cfg)
 		chance := rand.NewChaCha8([32]byte{byte(i + 10)})
 		w, err := wire.New(wire.Options{Self: wire.Target{ID: l.Self(), Addr: seeds[i]}, Identity: l.Identity,
 			Verbs: l.Verbs(),

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 	"helenus/store"
 )
 
@@ -30,7 +30,7 @@ func TestSessionEndsWithItsSource(t *testing.T) {
 	chance := rand.NewChaCha8([32]byte{1})
 	random := func(b []byte) { _, _ = chance.Read(b) }
 	quiet := slog.New(slog.DiscardHandler)
-	data, err := store.Open(store.Options{FS: vfs.NewMem(), DataDir: "/data", LogDir: "/log",
+	data, err := store.Open(store.Options{FS: vfstest.NewMem(), DataDir: "/data", LogDir: "/log",
 		Partitioner: token.Murmur3Partitioner{}, Log: quiet, Now: time.Now,
 		Rand: random, Budget: budget.New("store", 1<<30), MemtableBytes: 1 << 20, CacheBytes: 1 << 20,
 		ManualCompaction: true}, (&schema.Schema{}).With(ks), 1)

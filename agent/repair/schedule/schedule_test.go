@@ -23,7 +23,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // cluster has real metadata and Schedulers, but its repairs only take time.
@@ -429,7 +429,7 @@ func TestUndecodableSchedule(t *testing.T) {
 
 // run runs a member's controller until ctx is done.
 func (c *cluster) run(ctx context.Context, m *member) {
-	jobs, err := job.Open(job.Options{FS: vfs.NewMem(), States: c, Leads: func() bool { return c.leader() == m.id },
+	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: c, Leads: func() bool { return c.leader() == m.id },
 		Log: m.s.opts.Log})
 	if err == nil {
 		err = jobs.Run(ctx, m.s.Controller())

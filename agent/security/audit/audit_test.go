@@ -19,6 +19,7 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/testlog"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 const testDir = "/audit"
@@ -29,14 +30,14 @@ var caller = netip.MustParseAddrPort("10.0.0.9:50000")
 type fixture struct {
 	*Log
 	t      *testing.T
-	disk   *vfs.Mem
-	fault  atomic.Pointer[func(vfs.Op) vfs.Fault]
+	disk   *vfstest.Mem
+	fault  atomic.Pointer[func(vfstest.Op) vfstest.Fault]
 	logged testlog.Buffer
 	closed bool
 }
 
 // open starts a Log with settings of the form key=value. Only the names ann and bob are roles.
-func open(t *testing.T, disk *vfs.Mem, settings ...string) *fixture {
+func open(t *testing.T, disk *vfstest.Mem, settings ...string) *fixture {
 	t.Helper()
 	f, s := &fixture{t: t, disk: disk}, DefaultSettings()
 	for _, pair := range settings {
@@ -45,11 +46,11 @@ func open(t *testing.T, disk *vfs.Mem, settings ...string) *fixture {
 			t.Fatal(err)
 		}
 	}
-	faulty := vfs.NewFaulty(disk, func(op vfs.Op) vfs.Fault {
+	faulty := vfstest.NewFaulty(disk, func(op vfstest.Op) vfstest.Fault {
 		if decide := f.fault.Load(); decide != nil {
 			return (*decide)(op)
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	var err error
 	f.Log, err = Open(Options{FS: faulty, Settings: s, DefaultDir: testDir, Now: time.Now,
@@ -72,12 +73,12 @@ func (f *fixture) close() {
 }
 
 // fail makes all operations of one kind fail, after writing a part of their data.
-func (f *fixture) fail(kind vfs.OpKind) {
-	f.fault.Store(new(func(op vfs.Op) vfs.Fault {
+func (f *fixture) fail(kind vfstest.OpKind) {
+	f.fault.Store(new(func(op vfstest.Op) vfstest.Fault {
 		if op.Kind != kind {
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}
-		return vfs.Fault{Err: syscall.ENOSPC, Written: int(op.Size / 2)}
+		return vfstest.Fault{Err: syscall.ENOSPC, Written: int(op.Size / 2)}
 	}))
 }
 
@@ -131,7 +132,7 @@ func events(lines []line) (n int) {
 
 func TestFormat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem(), "enabled=true", "included_categories=DML")
+		f := open(t, vfstest.NewMem(), "enabled=true", "included_categories=DML")
 		time.Sleep(1234 * time.Microsecond)
 		for _, r := range []Record{
 			{Type: Update, User: "ann", Source: caller, Keyspace: "ks", Scope: "t", Batch: [8]byte{1, 2}, Count: 3,
@@ -216,7 +217,7 @@ func TestFilters(t *testing.T) {
 		"excluded_users=bob":                                   "ac",
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := open(t, vfs.NewMem(), strings.Fields("enabled=true "+settings)...)
+			f := open(t, vfstest.NewMem(), strings.Fields("enabled=true "+settings)...)
 			for _, r := range records {
 				f.Record(r)
 			}
@@ -235,7 +236,7 @@ func TestFilters(t *testing.T) {
 
 func TestEnableAndDisable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem(), "excluded_users=bob")
+		f := open(t, vfstest.NewMem(), "excluded_users=bob")
 		enable := func(key, value string) (report.AuditLog, error) {
 			return f.enable(t.Context(), report.AuditLogRequest{Options: map[string]string{key: value}})
 		}
@@ -260,7 +261,7 @@ func TestEnableAndDisable(t *testing.T) {
 // records must survive, every event must be counted, and disk use must stay within the limits.
 func TestAttackerFloodsAuditLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem(), "enabled=true", "max_log_size=1MiB", "max_security_log_size=5MiB",
+		f := open(t, vfstest.NewMem(), "enabled=true", "max_log_size=1MiB", "max_security_log_size=5MiB",
 			"max_queue_weight=64KiB")
 		for _, kind := range []Type{Grant, AdminOperation, LoginSuccess, LoginError} {
 			f.Record(Record{Type: kind, User: "bob", Source: caller, Operation: "evidence"})
@@ -309,7 +310,7 @@ func TestAttackerFloodsAuditLog(t *testing.T) {
 
 func TestOneIPv6NetworkIsOneParty(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem())
+		f := open(t, vfstest.NewMem())
 		for i := range 500 {
 			f.Record(Record{Type: LoginError, Source: netip.MustParseAddrPort(fmt.Sprintf("[2001:db8::%x]:1", i+1))})
 		}
@@ -324,7 +325,7 @@ func TestOneIPv6NetworkIsOneParty(t *testing.T) {
 
 func TestRollCycleAndRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		disk := vfs.NewMem()
+		disk := vfstest.NewMem()
 		large := Record{Type: Select, Operation: strings.Repeat("x", 10<<10)}
 		f := open(t, disk, "enabled=true", "roll_cycle=MINUTELY")
 		for range 6 {
@@ -350,7 +351,7 @@ func TestRollCycleAndRestart(t *testing.T) {
 
 func TestChangesSurvivePowerFailure(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem())
+		f := open(t, vfstest.NewMem())
 		for log, kind := range map[string]Type{"roles": DropRole, "admin": AdminOperation} {
 			f.Record(Record{Type: kind})
 			if _, lines := read(t, f.disk.CrashNone(), log); len(lines) != 1 {
@@ -363,10 +364,10 @@ func TestChangesSurvivePowerFailure(t *testing.T) {
 // TestFailingDisk fails each kind of operation. A change must not wait long, and must reach the node's log at once and
 // the audit log, exactly once, when the disk works again.
 func TestFailingDisk(t *testing.T) {
-	for _, kind := range []vfs.OpKind{vfs.OpMkdirAll, vfs.OpList, vfs.OpCreate, vfs.OpSyncDir, vfs.OpWrite,
-		vfs.OpSync} {
+	for _, kind := range []vfstest.OpKind{vfstest.OpMkdirAll, vfstest.OpList, vfstest.OpCreate, vfstest.OpSyncDir, vfstest.OpWrite,
+		vfstest.OpSync} {
 		synctest.Test(t, func(t *testing.T) {
-			f := open(t, vfs.NewMem())
+			f := open(t, vfstest.NewMem())
 			f.fail(kind)
 			f.Record(Record{Type: Revoke, Operation: "first"})
 			time.Sleep(time.Minute)
@@ -391,10 +392,10 @@ func TestFullQueue(t *testing.T) {
 	for _, hangs := range []bool{false, true} {
 		for _, block := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
-				f := open(t, vfs.NewMem(), "enabled=true", "max_queue_weight=64KiB", fmt.Sprint("block=", block))
+				f := open(t, vfstest.NewMem(), "enabled=true", "max_queue_weight=64KiB", fmt.Sprint("block=", block))
 				resume := make(chan struct{})
-				if f.fail(vfs.OpWrite); hangs {
-					f.fault.Store(new(func(vfs.Op) vfs.Fault { <-resume; return vfs.Fault{} }))
+				if f.fail(vfstest.OpWrite); hangs {
+					f.fault.Store(new(func(vfstest.Op) vfstest.Fault { <-resume; return vfstest.Fault{} }))
 				}
 				const statements = 200
 				admitted := 0
@@ -421,10 +422,10 @@ func TestFullQueue(t *testing.T) {
 // TestSlowDisk checks that a disk that is slow but works only delays statements, even behind a backlog of many seconds.
 func TestSlowDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := open(t, vfs.NewMem(), "enabled=true", "max_queue_weight=8MiB")
-		f.fault.Store(new(func(op vfs.Op) vfs.Fault {
+		f := open(t, vfstest.NewMem(), "enabled=true", "max_queue_weight=8MiB")
+		f.fault.Store(new(func(op vfstest.Op) vfstest.Fault {
 			time.Sleep(time.Duration(op.Size) * time.Second / (2 << 20))
-			return vfs.Fault{}
+			return vfstest.Fault{}
 		}))
 		r := Record{Type: Update, Operation: strings.Repeat("x", 16<<10)}
 		for i := range 700 {
@@ -441,7 +442,7 @@ func TestSlowDisk(t *testing.T) {
 }
 
 func TestSharedDirectory(t *testing.T) {
-	f := open(t, vfs.NewMem(), "audit_logs_dir=/shared")
+	f := open(t, vfstest.NewMem(), "audit_logs_dir=/shared")
 	if _, err := Open(f.opts); err == nil || !strings.Contains(err.Error(), "audit_logs_dir") {
 		t.Errorf("a second node in the same directory: %v", err)
 	}

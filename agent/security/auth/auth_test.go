@@ -21,6 +21,7 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // node is a Guard with its roles.
@@ -249,7 +250,7 @@ func (n *node) loginFirst(disk vfs.FS, dir string) error {
 // whose response was lost keeps its password, and that a stale password file is removed.
 func TestInitialSuperuserRetry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, disk := newNode(t, 1), vfs.NewMem()
+		n, disk := newNode(t, 1), vfstest.NewMem()
 		if err := disk.MkdirAll("/d"); err != nil {
 			t.Fatal(err)
 		}
@@ -284,7 +285,7 @@ func TestInitialSuperuserRetry(t *testing.T) {
 // node creates nothing unless its operator asks for it.
 func TestInitialSuperuser(t *testing.T) {
 	n := newNode(t, 1)
-	disk := vfs.NewMem()
+	disk := vfstest.NewMem()
 	start := func(dir string, commit func(context.Context, meta.Change) (*meta.State, error)) {
 		t.Helper()
 		if err := disk.MkdirAll(dir); err != nil {

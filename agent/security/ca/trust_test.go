@@ -19,12 +19,12 @@ import (
 	"helenus/internal/codec"
 	"helenus/internal/meta"
 	"helenus/internal/pki"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // founder returns the identity of a node on which init has run. Its clock reads *now.
 func founder(t testing.TB, authority []byte, now *time.Time) *Identity {
-	store, host := Store{vfs.NewMem(), "/data"}, helenus.HostID{1}
+	store, host := Store{vfstest.NewMem(), "/data"}, helenus.HostID{1}
 	if err := Found(store, host, authority, *now); err != nil {
 		t.Fatal(err)
 	}
@@ -161,9 +161,13 @@ func TestAttackerPosesAsMember(t *testing.T) {
 			meta.NodeKey{Host: r.Host, TLS: pki.KeyFingerprint(state.PeerCertificates[0].PublicKey)})
 		_ = writeMessage(conn, nil, joinResponse{Security: stolen, Epoch: 1, Proof: memberProof(r.Token[:], signed)})
 	}()
-	_, err = Join(t.Context(), Applicant{Store: Store{vfs.NewMem(), "/data"}, Host: helenus.HostID{2}, Now: time.Now,
-		Dial: func(context.Context, string) (net.Conn, error) { return near, nil }}, "member",
-		Token{ca: pki.Fingerprint(stolen.Chain[0])})
+	_, err = Join(
+		t.Context(),
+		Applicant{Store: Store{vfstest.NewMem(), "/data"}, Host: helenus.HostID{2}, Now: time.Now,
+			Dial: func(context.Context, string) (net.Conn, error) { return near, nil }},
+		"member",
+		Token{ca: pki.Fingerprint(stolen.Chain[0])},
+	)
 	if err == nil || !strings.Contains(err.Error(), "impostor") {
 		t.Errorf("join: %v", err)
 	}

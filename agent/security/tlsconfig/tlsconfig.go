@@ -1,6 +1,6 @@
-// Package tlsconfig builds the TLS configurations of a node from client_encryption_options and server_encryption_options,
-// and keeps them current while the node runs. A certificate comes from the operator's files, or from agent/security/ca if it
-// is managed. Existing connections are not affected by a change.
+// Package tlsconfig builds the TLS configurations of a node from client_encryption_options and
+// server_encryption_options, and keeps them current while the node runs. A certificate comes from the operator's files,
+// or from agent/security/ca if it is managed. Existing connections are not affected by a change.
 package tlsconfig
 
 import (

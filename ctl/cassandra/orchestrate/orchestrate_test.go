@@ -21,7 +21,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // model is a Cassandra cluster with one token per node and SimpleStrategy. Like the real one, it continues its work
@@ -29,7 +29,7 @@ import (
 // while it has stale data, or takes part in two repairs.
 type model struct {
 	t    *testing.T
-	fs   *vfs.Mem
+	fs   *vfstest.Mem
 	out  strings.Builder
 	work sync.WaitGroup
 
@@ -63,7 +63,7 @@ const gossipDelay = 20 * time.Second // until the odd nodes know of a move
 
 func simulate(t *testing.T, factor int, tokens []int64, test func(m *model)) {
 	synctest.Test(t, func(t *testing.T) {
-		m := &model{t: t, fs: vfs.NewMem(), factor: factor, tokens: slices.Clone(tokens), moving: -1,
+		m := &model{t: t, fs: vfstest.NewMem(), factor: factor, tokens: slices.Clone(tokens), moving: -1,
 			down: map[int]bool{}, stale: map[int]bool{}, repairs: map[int]int{},
 			dirty: map[int]bool{}, cleaning: map[int]bool{}, starting: map[int]bool{}, cleanupTakes: 10 * time.Second,
 			stop: map[int]func(){}, repaired: map[string][]token.Range{}}
@@ -332,11 +332,11 @@ func (n modelNode) repair(r report.RepairRequest) report.Job {
 func (m *model) ctl(killAfter time.Duration, job func(context.Context, *Cluster) error) error {
 	ctx, cancel := context.WithTimeout(m.t.Context(), killAfter)
 	defer cancel()
-	killed := vfs.NewFaulty(m.fs, func(vfs.Op) vfs.Fault {
+	killed := vfstest.NewFaulty(m.fs, func(vfstest.Op) vfstest.Fault {
 		if ctx.Err() != nil {
-			return vfs.Fault{Err: ctx.Err()}
+			return vfstest.Fault{Err: ctx.Err()}
 		}
-		return vfs.Fault{}
+		return vfstest.Fault{}
 	})
 	c, err := Open(ctx, Options{Node: modelNode{m, 0}, FS: killed, Dir: "/state", Out: &m.out})
 	if err != nil {

@@ -1,8 +1,8 @@
 // Package operation defines the admin API: every operation that an operator can run on a node.
 //
 // An Operation has a name, an HTTP path, the Level that its Caller needs, and request and response types. Subsystems
-// bind operations to functions as Handlers, agent/admin/httpapi serves those over HTTP, agent/admin/relay forwards them between
-// nodes, and ctl calls them through the Node interface. The OpenAPI document is generated from the same table.
+// bind operations to functions as Handlers, agent/admin/httpapi serves those over HTTP, agent/admin/relay forwards them
+// between nodes, and ctl calls them through the Node interface. The OpenAPI document is generated from the same table.
 package operation
 
 import (

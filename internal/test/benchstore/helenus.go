@@ -20,6 +20,7 @@ import (
 	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 )
 
 const helenusName = "Helenus"
@@ -31,7 +32,7 @@ type helenus struct {
 }
 
 func openHelenus(o settings) (engine, error) {
-	table, err := row.ParseTable("k blob | | c0 text, c1 text, c2 text, c3 text, c4 text")
+	table, err := rowtest.ParseTable("k blob | | c0 text, c1 text, c2 text, c3 text, c4 text")
 	if err != nil {
 		return nil, err
 	}

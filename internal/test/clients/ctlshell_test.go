@@ -24,7 +24,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testagent"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // anyPort is an agent.Net that listens on free ports and sends the CQL address to itself.
@@ -62,7 +62,7 @@ func inProcess(t *testing.T) *node {
 	}
 	served := make(anyPort, 1)
 	a, err := assembly.New(loaded.Config,
-		assembly.Env{FS: vfs.NewMem(), Net: served, Now: time.Now, Rand: func(b []byte) { _, _ = rand.Read(b) },
+		assembly.Env{FS: vfstest.NewMem(), Net: served, Now: time.Now, Rand: func(b []byte) { _, _ = rand.Read(b) },
 			Log: slog.New(slog.DiscardHandler), Metrics: metrics.New(), Settings: loaded.Origins})
 	if err != nil {
 		t.Fatal(err)

@@ -29,6 +29,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/row"
+	"helenus/store/row/rowtest"
 	"helenus/store/sstable"
 )
 
@@ -154,12 +155,12 @@ func writeSmallPartitions(dir string, first, step, end int64) error {
 		}
 		return cmp.Compare(binary.BigEndian.Uint64(a.bytes[:]), binary.BigEndian.Uint64(b.bytes[:]))
 	})
-	table, err := row.ParseTable("k bigint || v bigint")
+	table, err := rowtest.ParseTable("k bigint || v bigint")
 	if err != nil {
 		return err
 	}
 	now := time.Now().UnixMicro()
-	parsed, err := row.Parse(table, by, fmt.Sprintf("partition 0\nrow v=0@%d", now))
+	parsed, err := rowtest.Parse(table, by, fmt.Sprintf("partition 0\nrow v=0@%d", now))
 	if err != nil {
 		return err
 	}

@@ -12,7 +12,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // These tests start copies of a cluster's disks that reach the bucket of the original.
@@ -20,7 +20,7 @@ import (
 const allRows = "SELECT * FROM ks.t"
 
 // diskImages returns copies of the nodes' disks. A node that is running goes on.
-func diskImages(nodes []*Node) (images []*vfs.Mem) {
+func diskImages(nodes []*Node) (images []*vfstest.Mem) {
 	for _, n := range nodes {
 		images = append(images, n.Disk().Kill())
 	}
@@ -28,7 +28,7 @@ func diskImages(nodes []*Node) (images []*vfs.Mem) {
 }
 
 // rollBackAll kills all nodes, and starts them on images of their disks.
-func (r *testCluster) rollBackAll(images []*vfs.Mem) {
+func (r *testCluster) rollBackAll(images []*vfstest.Mem) {
 	r.die(r.nodes...)
 	r.epochs = Epochs{}
 	for i, n := range r.nodes {
@@ -39,7 +39,7 @@ func (r *testCluster) rollBackAll(images []*vfs.Mem) {
 
 // staging returns a cluster on images of the disks of the first nodes, which reaches the bucket but not the original.
 // Its nodes have not started.
-func (r *testCluster) staging(images []*vfs.Mem) *testCluster {
+func (r *testCluster) staging(images []*vfstest.Mem) *testCluster {
 	c := &testCluster{Sim: r.Sim, t: r.t, conns: map[*Node]*client.Conn{}}
 	var addresses []string
 	for i := range images {

@@ -15,7 +15,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestEpochsFindBugs checks that Epochs detects different metadata at one epoch, and a decreasing epoch.
@@ -118,7 +118,7 @@ var leaks = []leak{
 		return func() { close(l.gone) }
 	}},
 	{"event", "n write /x 0+0 waits", func(t *testing.T, s *Sim, n *Node) func() {
-		go s.wait(&event{name: "n " + vfs.Op{Kind: vfs.OpWrite, Name: "/x"}.String(), owner: n.life,
+		go s.wait(&event{name: "n " + vfstest.Op{Kind: vfstest.OpWrite, Name: "/x"}.String(), owner: n.life,
 			delay: upTo(time.Second)})
 		return func() {}
 	}},

@@ -15,10 +15,11 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // everyFile lists the files below a directory, except lock files.
-func everyFile(t *testing.T, m *vfs.Mem, dir string) (out []string) {
+func everyFile(t *testing.T, m *vfstest.Mem, dir string) (out []string) {
 	names, err := m.List(dir)
 	if err != nil {
 		t.Fatal(err)
@@ -37,7 +38,7 @@ func everyFile(t *testing.T, m *vfs.Mem, dir string) (out []string) {
 // corruptions lists the ways in which corrupt can change a file.
 var corruptions = [...]string{"emptied", "zeroed", "cut", "flipped"}
 
-func corrupt(t *testing.T, m *vfs.Mem, name, how string, r *rand.Rand) {
+func corrupt(t *testing.T, m *vfstest.Mem, name, how string, r *rand.Rand) {
 	b, err := vfs.ReadFile(m, name, 1<<30)
 	if err != nil {
 		t.Fatal(err)
@@ -75,7 +76,7 @@ func TestCorruptionOnSingleNode(t *testing.T) {
 	testenv.NeedLong(t)
 	synctest.Test(t, func(t *testing.T) {
 		s := New(t, 1)
-		start := func(name string, disk *vfs.Mem) (*Node, *client.Conn) {
+		start := func(name string, disk *vfstest.Mem) (*Node, *client.Conn) {
 			n, err := s.NewNode(Options{Name: name, Unscheduled: true, Disk: disk})
 			if err == nil {
 				err = n.Start()
@@ -90,7 +91,7 @@ func TestCorruptionOnSingleNode(t *testing.T) {
 			}
 			return n, c
 		}
-		n, c := start("whole", vfs.NewMem())
+		n, c := start("whole", vfstest.NewMem())
 		ask := func(format string, args ...any) {
 			if _, err := c.Query(t.Context(), fmt.Sprintf(format, args...)); err != nil {
 				t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // openFiles tracks the files that one incarnation of a node has open.
@@ -21,10 +22,10 @@ type openFiles struct {
 }
 
 // watch wraps a file system to record opens and closes.
-func (o *openFiles) watch(fs vfs.FS) vfs.FS { return vfs.NewTraced(fs, o, nil) }
+func (o *openFiles) watch(fs vfs.FS) vfs.FS { return vfstest.NewTraced(fs, o, nil) }
 
-// Write implements io.Writer. vfs.NewTraced calls it with one line for each file system operation, and it counts the
-// opens and closes among them.
+// Write implements io.Writer. vfstest.NewTraced calls it with one line for each file system operation, and it counts
+// the opens and closes among them.
 func (o *openFiles) Write(line []byte) (int, error) {
 	kind, name, _ := strings.Cut(strings.TrimSuffix(string(line), "\n"), " ")
 	if strings.Contains(name, " ! ") {
@@ -32,13 +33,13 @@ func (o *openFiles) Write(line []byte) (int, error) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	switch vfs.OpKind(kind) {
-	case vfs.OpCreate, vfs.OpOpenRead, vfs.OpOpenReadWrite:
+	switch vfstest.OpKind(kind) {
+	case vfstest.OpCreate, vfstest.OpOpenRead, vfstest.OpOpenReadWrite:
 		if o.open == nil {
 			o.open = map[string]int{}
 		}
 		o.open[name]++
-	case vfs.OpClose:
+	case vfstest.OpClose:
 		if o.open[name]--; o.open[name] == 0 {
 			delete(o.open, name)
 		}

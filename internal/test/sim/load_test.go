@@ -19,13 +19,14 @@ import (
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // loading is a cluster whose table ks.r has been snapshotted on all nodes, to be loaded into ks.copy.
 type loading struct {
 	*testCluster
 	keys    []string
-	files   *vfs.Mem // the operator's machine
+	files   *vfstest.Mem // the operator's machine
 	dirs    []string
 	uploads int
 	// beforeUpload, if set, is called by the scheduler before each upload, with the number of earlier ones.
@@ -35,7 +36,7 @@ type loading struct {
 
 func inLoading(t *testing.T, layout Layout, test func(l *loading)) {
 	inCluster(t, 1, layout, func(r *testCluster) {
-		l := &loading{testCluster: r, files: vfs.NewMem()}
+		l := &loading{testCluster: r, files: vfstest.NewMem()}
 		r.define(WorkloadTable("ks.copy"))
 		for i := range 40 {
 			l.keys = append(l.keys, fmt.Sprint("k", i))

@@ -23,6 +23,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/pki"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // These tests cover clusters with managed certificates, and the attackers of docs/SECURITY.md on the storage port.
@@ -503,7 +504,7 @@ func TestRejoin(t *testing.T) {
 
 		oldID := first.HostID()
 		r.die(first)
-		first.disk = vfs.NewMem()
+		first.disk = vfstest.NewMem()
 		r.epochs.RolledBack(first.name)
 		startFails(first, "does not belong to a cluster")
 		token := r.joinToken(r.nodes[1], 1)

@@ -28,6 +28,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // Node is a simulated machine with a disk and a network host, on which an agent can be started, crashed and restarted.
@@ -37,7 +38,7 @@ type Node struct {
 	options Options
 	cfg     configuration
 	host    *Host
-	disk    *vfs.Mem
+	disk    *vfstest.Mem
 	skew    atomic.Int64 // offset of the clock for write timestamps, as a time.Duration
 	// unscheduled is Options.Unscheduled.
 	unscheduled bool
@@ -86,7 +87,7 @@ type Options struct {
 	Datacenter   helenus.Datacenter
 	Rack         helenus.Rack
 	Files        map[string]string // files in the configuration directory, by name
-	Disk         *vfs.Mem          // default: an empty disk
+	Disk         *vfstest.Mem      // default: an empty disk
 	Skew         time.Duration     // offset of the node's clock
 	FeatureLevel meta.Level        // see agent.Env
 	Cloud        ec2.Cloud         // see agent.Env
@@ -143,7 +144,7 @@ func (s *Sim) NewNode(o Options) (*Node, error) {
 		return nil, err
 	}
 	if o.Disk == nil {
-		o.Disk = vfs.NewMem()
+		o.Disk = vfstest.NewMem()
 	}
 	n := &Node{
 		sim:         s,
@@ -303,12 +304,12 @@ func (n *Node) State() *meta.State {
 
 // fs wraps the disk so that each operation blocks until the scheduler runs it as an event. That is also where disk
 // faults are injected.
-func (l *incarnation) fs(disk *vfs.Mem) vfs.FS {
+func (l *incarnation) fs(disk *vfstest.Mem) vfs.FS {
 	n := l.node
 	if n.unscheduled {
 		return disk
 	}
-	return vfs.NewFaulty(disk, func(op vfs.Op) (fault vfs.Fault) {
+	return vfstest.NewFaulty(disk, func(op vfstest.Op) (fault vfstest.Fault) {
 		if l.dead.Load() || !op.Mutates() && n.sim.instantReads.Load() {
 			return fault
 		}
@@ -346,13 +347,13 @@ func (n *Node) Stop() error {
 }
 
 // Crash kills the node's process and resets its connections. image is what the disk contains afterwards; callers get it
-// from vfs.Mem.Kill or vfs.Mem.Crash.
-func (n *Node) Crash(image *vfs.Mem) { n.end(image, false) }
+// from vfstest.Mem.Kill or vfstest.Mem.Crash.
+func (n *Node) Crash(image *vfstest.Mem) { n.end(image, false) }
 
 // CutPower is like Crash, but peers get no reset. Traffic to the node is held back until the next Start.
-func (n *Node) CutPower(image *vfs.Mem) { n.end(image, true) }
+func (n *Node) CutPower(image *vfstest.Mem) { n.end(image, true) }
 
-func (n *Node) end(image *vfs.Mem, silent bool) {
+func (n *Node) end(image *vfstest.Mem, silent bool) {
 	if n.alive() && n.sim.Crashed != nil {
 		n.sim.Crashed(n)
 	}
@@ -444,7 +445,7 @@ func (n *Node) Hold(files ...string) {
 	n.sim.unhold()
 }
 
-func (n *Node) holds(op vfs.Op) bool {
+func (n *Node) holds(op vfstest.Op) bool {
 	return op.Mutates() && slices.ContainsFunc(n.diskHolds,
 		func(part string) bool { return strings.Contains(op.Name, part) })
 }
@@ -465,13 +466,13 @@ func (n *Node) SetDiskFull(full bool) {
 func (n *Node) Lose() {
 	n.sim.Note("%s is lost", n.name)
 	n.lost = true
-	n.CutPower(vfs.NewMem())
+	n.CutPower(vfstest.NewMem())
 }
 
 // FailDisk makes the next count operations that change the disk fail.
 func (n *Node) FailDisk(count int, err error) { n.diskFails, n.diskError = count, err }
 
-func (n *Node) diskFault(op vfs.Op) error {
+func (n *Node) diskFault(op vfstest.Op) error {
 	if n.diskFails == 0 || !op.Mutates() {
 		return nil
 	}
@@ -481,7 +482,7 @@ func (n *Node) diskFault(op vfs.Op) error {
 }
 
 // Disk returns the node's disk, for taking crash images.
-func (n *Node) Disk() *vfs.Mem { return n.disk }
+func (n *Node) Disk() *vfstest.Mem { return n.disk }
 
 // Host returns the node's host on the network.
 func (n *Node) Host() *Host { return n.host }

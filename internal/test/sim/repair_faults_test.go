@@ -10,7 +10,7 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // TestRepairsUnderFaults runs scheduled and manual repairs during crashes, partitions, disk faults and topology
@@ -78,7 +78,7 @@ func oldestRepair(s *meta.State) time.Time {
 }
 
 // findIncoming returns the path of a file in an "incoming" directory, or "".
-func findIncoming(disk *vfs.Mem, dir string) string {
+func findIncoming(disk *vfstest.Mem, dir string) string {
 	names, _ := disk.List(dir)
 	for _, name := range names {
 		path := dir + "/" + name

@@ -14,7 +14,7 @@ import (
 
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // world is a single node with writers, for crash tests.
@@ -107,7 +107,8 @@ func (w *world) read(n *Node, settle bool) error {
 // data.
 func (w *world) checkCrashImage(event string) {
 	verb := strings.SplitN(event, " ", 3)
-	if verb[0] != "n" || !(vfs.Op{Kind: vfs.OpKind(verb[1])}).Mutates() || w.images.IntN(w.oneIn) != 0 || w.t.Failed() {
+	if verb[0] != "n" || !(vfstest.Op{Kind: vfstest.OpKind(verb[1])}).Mutates() || w.images.IntN(w.oneIn) != 0 ||
+		w.t.Failed() {
 		return
 	}
 	w.checked++
@@ -121,7 +122,7 @@ func (w *world) checkCrashImage(event string) {
 	}
 }
 
-func (w *world) recovered(image *vfs.Mem) error {
+func (w *world) recovered(image *vfstest.Mem) error {
 	n, err := w.NewNode(Options{Name: "copy", Address: w.node.cfg.ListenAddress, Unscheduled: true, Disk: image,
 		Settings: map[string]string{"commitlog_sync_group_window": "0ms"}})
 	if err != nil {

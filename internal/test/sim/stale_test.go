@@ -12,7 +12,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/internal/test/testenv"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // inFiveNodes runs a test on five nodes with a counter table. The first three nodes passed to the test replicate key.
@@ -58,7 +58,7 @@ func (r *testCluster) clone(n *Node) *Node {
 }
 
 // restore powers a node off and replaces its disk with an earlier snapshot.
-func (r *testCluster) restore(n *Node, snapshot *vfs.Mem) {
+func (r *testCluster) restore(n *Node, snapshot *vfstest.Mem) {
 	n.CutPower(snapshot)
 	r.epochs.RolledBack(n.name)
 	delete(r.conns, n)
@@ -269,7 +269,7 @@ func TestAcceptStaleData(t *testing.T) {
 // remembers generations that the originals never had. It must not stop them.
 func TestClonedClusterCannotFence(t *testing.T) {
 	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
-		run := func(disks []*vfs.Mem) (after []*vfs.Mem) {
+		run := func(disks []*vfstest.Mem) (after []*vfstest.Mem) {
 			for i, n := range r.nodes {
 				r.restore(n, disks[i])
 			}
@@ -282,7 +282,7 @@ func TestClonedClusterCannotFence(t *testing.T) {
 			return after
 		}
 		r.stop(r.nodes...)
-		var a, b []*vfs.Mem
+		var a, b []*vfstest.Mem
 		for _, n := range r.nodes {
 			a, b = append(a, n.Disk().Kill()), append(b, n.Disk().Kill())
 		}

@@ -4,20 +4,20 @@ import (
 	"slices"
 	"time"
 
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // staleDisks is the part of a disaster in which a node is cloned or rolled back instead of lost.
 type staleDisks struct {
-	snapshots map[*Node]*vfs.Mem // from before the operation
-	processes []*Node            // the nodes started from the affected member's directories
-	survivors int                // how many of them may still run at the end
+	snapshots map[*Node]*vfstest.Mem // from before the operation
+	processes []*Node                // the nodes started from the affected member's directories
+	survivors int                    // how many of them may still run at the end
 	// staleProcessRan is set if a process has started on a copy, instead of being refused at once.
 	staleProcessRan bool
 }
 
 func (d *disaster) takeSnapshots() {
-	d.snapshots = map[*Node]*vfs.Mem{}
+	d.snapshots = map[*Node]*vfstest.Mem{}
 	for _, n := range d.veterans {
 		d.snapshots[n] = n.Disk().Kill()
 	}

@@ -10,7 +10,7 @@ import (
 	"helenus"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/history"
-	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
 )
 
 // faultClass is something that may happen to a trial's cluster. Transient faults recur in the background. Incidents
@@ -390,7 +390,7 @@ func (x *trial) jumpAhead() {
 
 // takeImages copies the disks of all nodes at the same moment. It also returns how long ago the oldest write that they
 // may lack was acknowledged.
-func (x *trial) takeImages() (images []*vfs.Mem, unsynced time.Duration) {
+func (x *trial) takeImages() (images []*vfstest.Mem, unsynced time.Duration) {
 	x.calmDown()
 	for _, n := range x.nodes {
 		unsynced = max(unsynced, x.unsynced(n))

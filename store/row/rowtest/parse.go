@@ -1,4 +1,4 @@
-package row
+package rowtest
 
 import (
 	"encoding/binary"
@@ -12,18 +12,19 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/token"
+	"helenus/store/row"
 )
 
 // Parse parses the text form of partitions of t. It returns them in key order and merges repeated keys.
-func Parse(t *schema.Table, p token.Partitioner, text string) ([]*Buffered, error) {
-	var b Builder
+func Parse(t *schema.Table, p token.Partitioner, text string) ([]*row.Buffered, error) {
+	var b row.Builder
 	b.Reset()
 	if err := ParseInto(&b, t, text); err != nil || b.Len() == 0 {
 		return nil, err
 	}
-	var all []*Buffered
-	m := ReadMutation(b.Finish(nil))
-	for u := new(Update); ; {
+	var all []*row.Buffered
+	m := row.ReadMutation(b.Finish(nil))
+	for u := new(row.Update); ; {
 		update, ok := m.Next()
 		if !ok {
 			break
@@ -31,19 +32,22 @@ func Parse(t *schema.Table, p token.Partitioner, text string) ([]*Buffered, erro
 		if err := u.Reset(update, t, p); err != nil {
 			return nil, err
 		}
-		k, err := Buffer(u)
+		k, err := row.Buffer(u)
 		if err != nil {
 			return nil, err
 		}
 		all = append(all, k)
 	}
-	slices.SortFunc(all, func(a, b *Buffered) int { return CompareKeys(a.PartitionKey, b.PartitionKey, p.CompareTie) })
+	slices.SortFunc(
+		all,
+		func(a, b *row.Buffered) int { return row.CompareKeys(a.PartitionKey, b.PartitionKey, p.CompareTie) },
+	)
 	return all, m.Err()
 }
 
 // ParseInto parses the text form and adds its writes to b.
-func ParseInto(b *Builder, t *schema.Table, text string) error {
-	p := textParser{b: b, t: t, open: Live()}
+func ParseInto(b *row.Builder, t *schema.Table, text string) error {
+	p := textParser{b: b, t: t, open: row.Live()}
 	for n, line := range strings.Split(text, "\n") {
 		p.words = splitOutside(line, ' ')
 		if len(p.words) == 0 || strings.HasPrefix(p.words[0], "#") {
@@ -57,13 +61,14 @@ func ParseInto(b *Builder, t *schema.Table, text string) error {
 }
 
 type textParser struct {
-	b     *Builder
+	b     *row.Builder
 	t     *schema.Table
 	words []string
 
-	begun bool
+	begun  bool
+	static bool // the current row is the static row
 	// The range tombstone opened by the last mark line.
-	open      Deletion
+	open      row.Deletion
 	start     [][]byte
 	inclusive bool
 }
@@ -103,6 +108,7 @@ func (p *textParser) line() error {
 		return p.partition()
 	case "static":
 		p.b.BeginStatic()
+		p.static = true
 		return p.cells()
 	case "row":
 		return p.row()
@@ -122,7 +128,7 @@ func (p *textParser) partition() error {
 	for _, c := range p.t.PartitionKey {
 		columns = append(columns, c.Type)
 	}
-	values, err := p.values(columns, p.words[0])
+	values, err := ParseValues(columns, p.words[0])
 	if err != nil {
 		return err
 	}
@@ -149,13 +155,14 @@ func (p *textParser) partition() error {
 	return nil
 }
 
-func (p *textParser) values(ts []*types.Type, s string) ([][]byte, error) {
+// ParseValues parses the components of a key, which are separated by commas and have the types ts.
+func ParseValues(ts []*types.Type, s string) ([][]byte, error) {
 	var values [][]byte
 	for i, w := range splitOutside(s, ',') {
 		if i == len(ts) {
 			return nil, errors.New("too many components")
 		}
-		v, err := parseValue(ts[i], w)
+		v, err := ParseValue(ts[i], w)
 		if err != nil {
 			return nil, err
 		}
@@ -171,7 +178,7 @@ func (p *textParser) row() error {
 			return errors.New("missing clustering key")
 		}
 		var err error
-		if clustering, err = p.values(p.t.ClusteringTypes(), p.words[0]); err != nil {
+		if clustering, err = ParseValues(p.t.ClusteringTypes(), p.words[0]); err != nil {
 			return err
 		}
 		if len(clustering) != len(p.t.Clustering) {
@@ -180,6 +187,7 @@ func (p *textParser) row() error {
 		p.words = p.words[1:]
 	}
 	p.b.BeginRow(clustering...)
+	p.static = false
 	return p.cells()
 }
 
@@ -192,7 +200,7 @@ func (p *textParser) cells() (err error) {
 			err = errors.Join(err, fmt.Errorf("invalid cell %q", w))
 		case name == "live":
 			at, ttl, expiring := strings.Cut(value, "!")
-			l := Liveness{LocalTime: NoDeletionTime}
+			l := row.Liveness{LocalTime: row.NoDeletionTime}
 			var bad error
 			if l.Timestamp, bad = strconv.ParseInt(at, 10, 64); bad == nil && expiring {
 				l.TTL, l.LocalTime, bad = parseTTL(ttl)
@@ -214,7 +222,7 @@ func (p *textParser) cells() (err error) {
 func (p *textParser) cell(name, text string) error {
 	name, path, complex := strings.Cut(strings.TrimSuffix(name, "]"), "[")
 	col := p.t.Column(name)
-	if col == nil || col.IsComplex() != complex || (col.Kind == schema.Static) != p.b.row().static {
+	if col == nil || col.IsComplex() != complex || (col.Kind == schema.Static) != p.static {
 		return fmt.Errorf("unknown column %s, or wrong kind of cell for it", name)
 	}
 	at := strings.LastIndexByte(text, '@')
@@ -222,10 +230,10 @@ func (p *textParser) cell(name, text string) error {
 		return fmt.Errorf("column %s: missing timestamp", name)
 	}
 	value, when := text[:at], text[at+1:]
-	c := Cell{LocalTime: NoDeletionTime}
+	c := row.Cell{LocalTime: row.NoDeletionTime}
 	var err error
 	if value, found := strings.CutPrefix(value, "#"); found {
-		c.Flags |= CounterCell
+		c.Flags |= row.CounterCell
 		text = value
 	} else {
 		text = value
@@ -239,7 +247,7 @@ func (p *textParser) cell(name, text string) error {
 			p.b.DeleteComplex(col, d)
 			return nil
 		}
-		c.Flags |= Tombstone
+		c.Flags |= row.Tombstone
 		c.Timestamp, c.LocalTime = d.Timestamp, d.LocalTime
 	} else {
 		ts, ttl, expiring := strings.Cut(when, "!")
@@ -247,19 +255,19 @@ func (p *textParser) cell(name, text string) error {
 			return err
 		}
 		if expiring {
-			c.Flags |= Expiring
+			c.Flags |= row.Expiring
 			if c.TTL, c.LocalTime, err = parseTTL(ttl); err != nil {
 				return err
 			}
 		}
 	}
 	if complex {
-		if c.Path, err = parseValue(pathType(col), path); err != nil {
+		if c.Path, err = ParseValue(row.PathType(col), path); err != nil {
 			return err
 		}
 	}
-	if c.Flags&Tombstone == 0 {
-		if c.Value, err = parseValue(valueType(col, c.Path), text); err != nil {
+	if c.Flags&row.Tombstone == 0 {
+		if c.Value, err = ParseValue(row.ValueType(col, c.Path), text); err != nil {
 			return err
 		}
 	}
@@ -271,7 +279,7 @@ func (p *textParser) mark() error {
 	if len(p.words) != 3 || (p.words[0][0] != '<' && p.words[0][0] != '>') {
 		return errors.New("mark needs a bound and two deletions")
 	}
-	prefix, err := p.values(p.t.ClusteringTypes(), p.words[0][1:])
+	prefix, err := ParseValues(p.t.ClusteringTypes(), p.words[0][1:])
 	if err != nil {
 		return err
 	}
@@ -279,7 +287,7 @@ func (p *textParser) mark() error {
 	if !p.open.IsLive() {
 		p.b.DeleteRange(p.start, p.inclusive, prefix, after, p.open)
 	}
-	p.open, p.start, p.inclusive = Live(), prefix, !after
+	p.open, p.start, p.inclusive = row.Live(), prefix, !after
 	if p.words[2] != "-" {
 		p.open, err = parseDeletion(p.words[2])
 	}
@@ -307,7 +315,7 @@ func (p *textParser) rangeDeletion() error {
 			return fmt.Errorf("invalid bound %q", w)
 		}
 		rest, inclusive[i] = strings.CutPrefix(rest, "=")
-		if ends[i], err = p.values(p.t.ClusteringTypes(), rest); err != nil {
+		if ends[i], err = ParseValues(p.t.ClusteringTypes(), rest); err != nil {
 			return err
 		}
 	}
@@ -325,7 +333,7 @@ func parsePair(s string) (a, b int64, err error) {
 	return a, b, errors.Join(errA, errB)
 }
 
-func parseDeletion(s string) (d Deletion, err error) {
+func parseDeletion(s string) (d row.Deletion, err error) {
 	d.Timestamp, d.LocalTime, err = parsePair(s)
 	return d, err
 }
@@ -335,7 +343,8 @@ func parseTTL(s string) (ttl int32, expiry int64, err error) {
 	return int32(v), expiry, err
 }
 
-func parseValue(t *types.Type, s string) ([]byte, error) {
+// ParseValue parses the text form of one value of type t.
+func ParseValue(t *types.Type, s string) ([]byte, error) {
 	switch {
 	case s == "null":
 		return nil, nil

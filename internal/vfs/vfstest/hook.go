@@ -1,4 +1,4 @@
-package vfs
+package vfstest
 
 import (
 	"errors"
@@ -8,6 +8,7 @@ import (
 	"os"
 
 	"helenus/internal/checked"
+	"helenus/internal/vfs"
 )
 
 // OpKind identifies a file system operation. Its value appears in traces.
@@ -75,13 +76,13 @@ type Fault struct {
 
 // NewFaulty returns an FS that injects faults into inner. decide is called before every operation, possibly
 // concurrently.
-func NewFaulty(inner FS, decide func(Op) Fault) FS {
+func NewFaulty(inner vfs.FS, decide func(Op) Fault) vfs.FS {
 	return &hooked{inner: inner, before: decide, after: func(Op, error) {}}
 }
 
 // NewTraced returns an FS that logs each operation on inner to w as one line, with any error after " ! ". After logging
 // a mutating operation it calls hook. Calls to hook are serialized. w and hook may be nil.
-func NewTraced(inner FS, w io.Writer, hook func(Op)) FS {
+func NewTraced(inner vfs.FS, w io.Writer, hook func(Op)) vfs.FS {
 	var mu checked.Mutex
 	after := func(op Op, err error) {
 		mu.Lock()
@@ -114,7 +115,7 @@ func cause(err error) error {
 }
 
 type hooked struct {
-	inner  FS
+	inner  vfs.FS
 	before func(Op) Fault
 	after  func(Op, error)
 }
@@ -135,8 +136,8 @@ func faultError(op Op, err error) error {
 	return &fs.PathError{Op: string(op.Kind), Path: op.Name, Err: err}
 }
 
-func (h *hooked) open(kind OpKind, name string, open func(string) (File, error)) (File, error) {
-	var f File
+func (h *hooked) open(kind OpKind, name string, open func(string) (vfs.File, error)) (vfs.File, error) {
+	var f vfs.File
 	err := h.do(Op{Kind: kind, Name: name}, func() (err error) {
 		f, err = open(name)
 		return err
@@ -154,15 +155,15 @@ func (h *hooked) open(kind OpKind, name string, open func(string) (File, error))
 	return &hookedFile{File: f, fs: h, name: name, at: at}, nil
 }
 
-func (h *hooked) Create(name string) (File, error) {
+func (h *hooked) Create(name string) (vfs.File, error) {
 	return h.open(OpCreate, name, h.inner.Create)
 }
 
-func (h *hooked) OpenRead(name string) (File, error) {
+func (h *hooked) OpenRead(name string) (vfs.File, error) {
 	return h.open(OpOpenRead, name, h.inner.OpenRead)
 }
 
-func (h *hooked) OpenReadWrite(name string) (File, error) {
+func (h *hooked) OpenReadWrite(name string) (vfs.File, error) {
 	return h.open(OpOpenReadWrite, name, h.inner.OpenReadWrite)
 }
 
@@ -196,7 +197,7 @@ func (h *hooked) List(dir string) (names []string, err error) {
 	return names, err
 }
 
-func (h *hooked) Stat(name string) (info Info, err error) {
+func (h *hooked) Stat(name string) (info vfs.Info, err error) {
 	err = h.do(Op{Kind: OpStat, Name: name}, func() (err error) {
 		info, err = h.inner.Stat(name)
 		return err
@@ -204,7 +205,7 @@ func (h *hooked) Stat(name string) (info Info, err error) {
 	return info, err
 }
 
-func (h *hooked) Resolve(name string) (place Place, err error) {
+func (h *hooked) Resolve(name string) (place vfs.Place, err error) {
 	err = h.do(Op{Kind: OpStat, Name: name}, func() (err error) {
 		place, err = h.inner.Resolve(name)
 		return err
@@ -220,7 +221,7 @@ func (h *hooked) Lock(name string) (lock io.Closer, err error) {
 	return lock, err
 }
 
-func (h *hooked) DiskUsage(dir string) (u Usage, err error) {
+func (h *hooked) DiskUsage(dir string) (u vfs.Usage, err error) {
 	err = h.do(Op{Kind: OpDiskUsage, Name: dir}, func() (err error) {
 		u, err = h.inner.DiskUsage(dir)
 		return err
@@ -230,7 +231,7 @@ func (h *hooked) DiskUsage(dir string) (u Usage, err error) {
 
 // hookedFile turns Write into WriteAt, so that every write has an offset.
 type hookedFile struct {
-	File
+	vfs.File
 	fs   *hooked
 	name string
 	at   int64

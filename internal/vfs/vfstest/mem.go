@@ -1,4 +1,6 @@
-package vfs
+// Package vfstest provides file systems for tests. Mem keeps its files in memory, and can show what a killed process or
+// a power failure would leave of them. NewFaulty and NewTraced wrap any file system to inject faults and record calls.
+package vfstest
 
 import (
 	"errors"
@@ -12,6 +14,7 @@ import (
 	"syscall"
 
 	"helenus/internal/checked"
+	"helenus/internal/vfs"
 )
 
 // Mem is an in-memory file system that tracks what has been synced. The root directories "/" and "." always exist. Use
@@ -26,7 +29,7 @@ type Mem struct {
 	used    int64 // bytes of all live files, for ENOSPC
 }
 
-var _ FS = (*Mem)(nil)
+var _ vfs.FS = (*Mem)(nil)
 
 // dirOp is a directory operation, which binds names to nodes or, with a nil node, removes them. It is atomic, as on a
 // journaling file system.
@@ -120,8 +123,8 @@ func (c nameChange) applyTo(names map[string]*node) {
 	}
 }
 
-// Create implements FS.
-func (m *Mem) Create(name string) (File, error) {
+// Create implements vfs.FS.
+func (m *Mem) Create(name string) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.parentLocked("open", name); err != nil {
@@ -140,13 +143,13 @@ func (m *Mem) Create(name string) (File, error) {
 	return &memFile{fs: m, node: n, name: name, write: true}, nil
 }
 
-// OpenRead implements FS.
-func (m *Mem) OpenRead(name string) (File, error) { return m.open(name, false) }
+// OpenRead implements vfs.FS.
+func (m *Mem) OpenRead(name string) (vfs.File, error) { return m.open(name, false) }
 
-// OpenReadWrite implements FS.
-func (m *Mem) OpenReadWrite(name string) (File, error) { return m.open(name, true) }
+// OpenReadWrite implements vfs.FS.
+func (m *Mem) OpenReadWrite(name string) (vfs.File, error) { return m.open(name, true) }
 
-func (m *Mem) open(name string, write bool) (File, error) {
+func (m *Mem) open(name string, write bool) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, err := m.lookupLocked("open", name, false)
@@ -156,7 +159,7 @@ func (m *Mem) open(name string, write bool) (File, error) {
 	return &memFile{fs: m, node: n, name: name, write: write, at: int64(len(n.data))}, nil
 }
 
-// Rename implements FS. It does not support directories.
+// Rename implements vfs.FS. It does not support directories.
 func (m *Mem) Rename(oldName, newName string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -184,7 +187,7 @@ func (m *Mem) Rename(oldName, newName string) error {
 	return nil
 }
 
-// Link implements FS.
+// Link implements vfs.FS.
 func (m *Mem) Link(oldName, newName string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -205,7 +208,7 @@ func (m *Mem) Link(oldName, newName string) error {
 	return nil
 }
 
-// Remove implements FS.
+// Remove implements vfs.FS.
 func (m *Mem) Remove(name string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -231,7 +234,7 @@ func (m *Mem) unusedLocked(n *node) {
 	m.used -= int64(len(n.data))
 }
 
-// MkdirAll implements FS.
+// MkdirAll implements vfs.FS.
 func (m *Mem) MkdirAll(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -254,7 +257,7 @@ func (m *Mem) mkdirAllLocked(dir string) error {
 	return nil
 }
 
-// List implements FS.
+// List implements vfs.FS.
 func (m *Mem) List(dir string) ([]string, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -276,24 +279,24 @@ func (m *Mem) listLocked(dir string) []string {
 	return names
 }
 
-// Stat implements FS.
-func (m *Mem) Stat(name string) (Info, error) {
+// Stat implements vfs.FS.
+func (m *Mem) Stat(name string) (vfs.Info, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	n, ok := m.names[filepath.Clean(name)]
 	if !ok {
-		return Info{}, memError("stat", name, syscall.ENOENT)
+		return vfs.Info{}, memError("stat", name, syscall.ENOENT)
 	}
-	return Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
+	return vfs.Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
 }
 
-// Resolve implements FS. A Mem has no symbolic links.
-func (m *Mem) Resolve(name string) (Place, error) {
+// Resolve implements vfs.FS. A Mem has no symbolic links.
+func (m *Mem) Resolve(name string) (vfs.Place, error) {
 	_, err := m.Stat(name)
-	return Place{Path: filepath.Join("/", name)}, err
+	return vfs.Place{Path: filepath.Join("/", name)}, err
 }
 
-// SyncDir implements FS.
+// SyncDir implements vfs.FS.
 func (m *Mem) SyncDir(dir string) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -319,7 +322,7 @@ func (m *Mem) syncDirLocked(dir string) {
 	m.pending = kept
 }
 
-// Lock implements FS. Crash and Kill release the lock.
+// Lock implements vfs.FS. Crash and Kill release the lock.
 func (m *Mem) Lock(name string) (io.Closer, error) {
 	f, err := m.openOrCreate(name)
 	if err != nil {
@@ -330,13 +333,13 @@ func (m *Mem) Lock(name string) (io.Closer, error) {
 	defer m.mu.Unlock()
 	key := filepath.Clean(name)
 	if m.locks[key] {
-		return nil, memError("lock", name, ErrLocked)
+		return nil, memError("lock", name, vfs.ErrLocked)
 	}
 	m.locks[key] = true
 	return &memLock{fs: m, key: key}, nil
 }
 
-func (m *Mem) openOrCreate(name string) (File, error) {
+func (m *Mem) openOrCreate(name string) (vfs.File, error) {
 	if f, err := m.OpenRead(name); err == nil {
 		return f, nil
 	}
@@ -358,14 +361,14 @@ func (l *memLock) Close() error {
 	return nil
 }
 
-// DiskUsage implements FS.
-func (m *Mem) DiskUsage(dir string) (Usage, error) {
+// DiskUsage implements vfs.FS.
+func (m *Mem) DiskUsage(dir string) (vfs.Usage, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if _, err := m.lookupLocked("statfs", dir, true); err != nil {
-		return Usage{}, err
+		return vfs.Usage{}, err
 	}
-	return Usage{Total: uint64(m.total), Free: uint64(max(0, m.total-m.used))}, nil
+	return vfs.Usage{Total: uint64(m.total), Free: uint64(max(0, m.total-m.used))}, nil
 }
 
 // causeOf strips the operation and path from an error, so that it can be rewrapped.

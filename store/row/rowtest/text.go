@@ -1,4 +1,6 @@
-package row
+// Package rowtest gives tables and partitions a text form, in which tests state their input and expected output.
+// ParseTable reads a table from one line, Parse reads partitions of it, and Print writes them in the same form.
+package rowtest
 
 import (
 	"encoding/binary"
@@ -8,6 +10,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/store/row"
 )
 
 // Partitions have a text form for use in tests. Print writes it and Parse reads it. Each item is on its own line, and
@@ -32,7 +35,7 @@ var bare = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
 const noValueText = `""`
 
 // Print consumes p and appends its text form.
-func Print(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
+func Print(dst []byte, t *schema.Table, p row.Partition) ([]byte, error) {
 	dst = append(dst, "partition "...)
 	dst = printKey(dst, t, p.Key().Bytes)
 	if d := p.Deletion(); !d.IsLive() {
@@ -56,7 +59,7 @@ func Print(dst []byte, t *schema.Table, p Partition) ([]byte, error) {
 }
 
 // PrintAll appends the text form of all partitions of ps.
-func PrintAll(dst []byte, t *schema.Table, ps Partitions) ([]byte, error) {
+func PrintAll(dst []byte, t *schema.Table, ps row.Partitions) ([]byte, error) {
 	for {
 		p, err := ps.Next()
 		if p == nil || err != nil {
@@ -86,20 +89,20 @@ func printKey(dst []byte, t *schema.Table, key []byte) []byte {
 	return dst
 }
 
-func printDeletion(dst []byte, d Deletion) []byte {
+func printDeletion(dst []byte, d row.Deletion) []byte {
 	dst = strconv.AppendInt(dst, d.Timestamp, 10)
 	dst = append(dst, '/')
 	return strconv.AppendInt(dst, d.LocalTime, 10)
 }
 
-func printOpen(dst []byte, d Deletion) []byte {
+func printOpen(dst []byte, d row.Deletion) []byte {
 	if d.IsLive() {
 		return append(dst, " -"...)
 	}
 	return printDeletion(append(dst, ' '), d)
 }
 
-func printMarker(dst []byte, t *schema.Table, m *Marker) []byte {
+func printMarker(dst []byte, t *schema.Table, m *row.Marker) []byte {
 	dst = append(dst, "mark "...)
 	if m.AfterPrefix {
 		dst = append(dst, '>')
@@ -112,7 +115,7 @@ func printMarker(dst []byte, t *schema.Table, m *Marker) []byte {
 }
 
 func printValues(dst []byte, t *schema.Table, size int, block []byte) []byte {
-	vs := ReadValues(t.ClusteringTypes(), size, block)
+	vs := row.ReadValues(t.ClusteringTypes(), size, block)
 	for i := 0; ; i++ {
 		v, ok := vs.Next()
 		if !ok {
@@ -136,7 +139,7 @@ func printTTL(dst []byte, ttl int32, expiry int64) []byte {
 }
 
 // PrintRow appends the text form of a row.
-func PrintRow(dst []byte, t *schema.Table, r *Row) []byte {
+func PrintRow(dst []byte, t *schema.Table, r *row.Row) []byte {
 	if r.Static {
 		dst = append(dst, "static"...)
 	} else {
@@ -156,7 +159,7 @@ func PrintRow(dst []byte, t *schema.Table, r *Row) []byte {
 	if !r.Deletion.IsLive() {
 		dst = printDeletion(append(dst, " del="...), r.Deletion)
 	}
-	columns := columnsOf(t, r.Static)
+	columns := row.ColumnsOf(t, r.Static)
 	cx := 0
 	for i := range r.Cells {
 		for ; cx < len(r.Complex) && r.Complex[cx].Column <= r.Cells[i].Column; cx++ {
@@ -170,56 +173,37 @@ func PrintRow(dst []byte, t *schema.Table, r *Row) []byte {
 	return append(dst, '\n')
 }
 
-func printComplex(dst []byte, columns []*schema.Column, d *ComplexDeletion) []byte {
+func printComplex(dst []byte, columns []*schema.Column, d *row.ComplexDeletion) []byte {
 	dst = append(dst, ' ')
 	dst = append(dst, columns[d.Column].Name...)
 	return printDeletion(append(dst, "[]=~@"...), d.Deletion)
 }
 
-// valueType returns the type of a cell's value. For a user-defined type, path selects the field.
-func valueType(c *schema.Column, path []byte) *types.Type {
-	if !c.IsComplex() {
-		return c.Type
-	}
-	switch c.Type.Kind {
-	case types.Map:
-		return c.Type.Elems[1]
-	case types.Set:
-		return types.Native(types.Blob)
-	case types.UDT:
-		if len(path) == 2 && int(binary.BigEndian.Uint16(path)) < len(c.Type.Elems) {
-			return c.Type.Elems[binary.BigEndian.Uint16(path)]
-		}
-		return types.Native(types.Blob)
-	}
-	return c.Type.Elems[0]
-}
-
-func printCell(dst []byte, col *schema.Column, c *Cell) []byte {
+func printCell(dst []byte, col *schema.Column, c *row.Cell) []byte {
 	dst = append(dst, ' ')
 	dst = append(dst, col.Name...)
 	if c.Path != nil {
 		dst = append(dst, '[')
-		dst = printValue(dst, pathType(col), c.Path)
+		dst = printValue(dst, row.PathType(col), c.Path)
 		dst = append(dst, ']')
 	}
 	dst = append(dst, '=')
-	if c.Flags&CounterCell != 0 {
+	if c.Flags&row.CounterCell != 0 {
 		dst = append(dst, '#')
 	}
-	if c.Flags&Tombstone != 0 {
+	if c.Flags&row.Tombstone != 0 {
 		dst = append(dst, "~@"...)
-		return printDeletion(dst, Deletion{c.Timestamp, c.LocalTime})
+		return printDeletion(dst, row.Deletion{Timestamp: c.Timestamp, LocalTime: c.LocalTime})
 	}
-	t := valueType(col, c.Path)
-	if c.Flags&CounterCell != 0 {
+	t := row.ValueType(col, c.Path)
+	if c.Flags&row.CounterCell != 0 {
 		t = types.Native(types.Blob)
 	}
 	dst = printValue(dst, t, c.Value)
 	dst = append(dst, '@')
 	dst = strconv.AppendInt(dst, c.Timestamp, 10)
-	if c.Flags&Expiring != 0 {
-		dst = printTTL(dst, c.writtenTTL(), c.LocalTime)
+	if c.Flags&row.Expiring != 0 {
+		dst = printTTL(dst, c.WrittenTTL(), c.LocalTime)
 	}
 	return dst
 }
