@@ -285,7 +285,7 @@ func (a *Agent) Run(ctx context.Context) error {
 		func(ctx context.Context) error { return a.clock.Run(ctx, a.wire, a.peers) },
 		func(ctx context.Context) error { return a.place.Watch(ctx, a.env.Log) },
 		func(ctx context.Context) error { return a.jobs.Run(ctx, a.controllers...) },
-		a.replica.Run, a.coord.Run, a.catalog.Run, a.seeds.Run, a.stream.Run, a.history.Run, a.repairs.KeepHashes,
+		a.replica.Run, a.coord.Run, a.catalog.Run, a.seeds.Run, a.stream.Run, a.history.Run,
 		a.health.WatchDisks, a.health.WatchReachability, a.discardFutureRepairs, a.tick, a.tracer.Run,
 	}
 	if a.dynamic != nil {

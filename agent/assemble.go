@@ -632,14 +632,11 @@ func (a *Agent) openMovement(p token.Partitioner) {
 		Copy: func(ctx context.Context, c repair.Copy) error {
 			return a.mover.Fetch(ctx, c.From, c.Table, c.Ranges, c.Keep, c.Total, c.Done)
 		},
-		FS:       a.plainFS,
-		HashFile: MetadataDir(a.dataDir()) + "/hashes",
-		Now:      a.clock.Now,
-		Rand:     a.env.Rand,
-		Panics:   a.panics,
-		Log:      log,
+		Now:    a.clock.Now,
+		Rand:   a.env.Rand,
+		Panics: a.panics,
+		Log:    log,
 	})
-	a.repairs.LoadHashes()
 	a.mover = movement.New(movement.Options{
 		Self:        self,
 		States:      &a.applied,
@@ -736,20 +733,20 @@ func (a *Agent) openAdmin() error {
 		Log:    log,
 	})
 	scheduler := schedule.New(schedule.Options{
-		Self:       self,
-		States:     &a.applied,
-		Commit:     a.catalog.Commit,
-		Alive:      a.members.Alive,
-		Node:       &handlers,
-		Member:     a.members.Node,
-		Bytes:      a.tableBytes,
-		Pressed:    tables.Pressed,
-		Overload:   a.health.Overload,
-		HintWindow: func() time.Duration { return a.settings.Hints().Window },
-		Missed:     a.missed,
-		Repaired:   a.hints.Repaired,
-		Now:        a.clock.Now,
-		Log:        log,
+		Self:              self,
+		States:            &a.applied,
+		Commit:            a.catalog.Commit,
+		Alive:             a.members.Alive,
+		Node:              &handlers,
+		Member:            a.members.Node,
+		Bytes:             a.tableBytes,
+		TombstonePressure: tables.UnderTombstonePressure,
+		Overload:          a.health.Overload,
+		HintWindow:        func() time.Duration { return a.settings.Hints().Window },
+		Missed:            a.missed,
+		Repaired:          a.hints.Repaired,
+		Now:               a.clock.Now,
+		Log:               log,
 		Repair: func(ctx context.Context, w schedule.Work) error {
 			_, err := a.repairs.Run(ctx,
 				repair.Session{

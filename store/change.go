@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"math"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -193,9 +192,6 @@ func (s *Store) openNew(defs []*schema.Table, old *tableSet) (fresh []*table, er
 		}
 		// A stream or a backup may still hold SSTables of the old table, and deletes them by name when it ends.
 		t.sequence.Store(max(t.sequence.Load(), sequence))
-		// Start the change counter at a value that no other table has had. Repair could otherwise mistake this table
-		// for an unchanged earlier table with the same id.
-		t.changeCounters.wholeTable.Store(s.tablesMade.Add(1) << 32)
 		t.view.Load().active.lower = s.log.Appended()
 		fresh = append(fresh, t)
 	}
@@ -252,10 +248,6 @@ func (t *table) redefine(def *schema.Table) {
 	}
 	t.def.Store(def)
 	t.indexes.SetDefinition(def)
-	// A definition that equals the old one only means that the metadata was reloaded, which changes no rows.
-	if !reflect.DeepEqual(old, def) {
-		t.changeCounters.wholeTable.Add(1)
-	}
 	isBack := func(c *schema.Column) bool { return c.DroppedMicros != math.MinInt64 && old.ColumnByID(c.ID) == nil }
 	if slices.ContainsFunc(def.Statics, isBack) || slices.ContainsFunc(def.Regulars, isBack) {
 		t.store.rows.clear(t) // cached rows lack the re-added columns
@@ -328,6 +320,5 @@ func (t *table) removeAllRows() error {
 		}
 	}
 	t.replaceView(func(v *view) *view { return &view{active: v.active} })
-	t.changeCounters.wholeTable.Add(1)
 	return nil
 }

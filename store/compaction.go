@@ -295,9 +295,6 @@ func (c *compaction) run(ctx context.Context) error {
 	}
 	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", c.task.Reason, "files", len(c.files),
 		"took", s.opts.Now().Sub(started), "tombstones_kept", c.tombstonesKept())
-	if c.onLost != nil || c.keepRanges != nil {
-		t.changeCounters.wholeTable.Add(1)
-	}
 	if c.onLost != nil {
 		s.health.notify() // a corrupt SSTable is gone
 	}

@@ -77,8 +77,7 @@ func (t *table) onCorruption(f *sstable.Table, err error) {
 	t.store.opts.Log.Error("corrupt SSTable: reads of the corrupt part will fail and compactions will skip it; "+
 		"run ctl scrub to recover the readable rows",
 		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
-	t.changeCounters.wholeTable.Add(1) // invalidate the hashes that repair has cached
-	t.store.compactors.wake()          // a compaction may be able to rewrite the SSTable
+	t.store.compactors.wake() // a compaction may be able to rewrite the SSTable
 	t.store.health.notify()
 }
 

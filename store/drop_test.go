@@ -9,9 +9,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
-	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
-	"helenus/store/repairhash"
 )
 
 // TestDropInBackground: a keyspace of many tables is gone at once, and the next
@@ -124,20 +122,4 @@ func TestConcurrentFlushes(t *testing.T) {
 		slow.Store(false)
 		must(t, s.Close())
 	})
-}
-
-// TestChangeCountOfRecreatedTable: whoever has counted the changes of a table does not take the one
-// that was made by its id after a DROP for it.
-func TestChangeCountOfRecreatedTable(t *testing.T) {
-	s, def := openTiny(t, vfstest.NewMem(), nil)
-	defer s.Close()
-	all := []repairhash.Grid{{Range: token.Whole()}}
-	must(t, put(t, s, def, 1, 1))
-	before := s.ChangeCount(def.ID, all)
-	must(t, s.SetSchema(schemaOf(), 2))
-	must(t, s.SetSchema(schemaOf(def), 3))
-	must(t, put(t, s, def, 2, 2))
-	if after := s.ChangeCount(def.ID, all); after == before {
-		t.Errorf("%d changes before and after", after)
-	}
 }

@@ -71,17 +71,6 @@ func TestHashes(t *testing.T) {
 	before := a.hashes(256)
 	a.delete(500, 60)
 	after := a.hashes(256)
-	q := &repairhash.Request{Table: a.def, Grids: []repairhash.Grid{{Leaves: 256}}, Now: 100,
-		GCBefore: token.Times{Plus: 50}}
-	h, err := a.store.Hash(ctx, q)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for gcBefore, holds := range map[int64]bool{50: true, 60: true, 61: false} {
-		if q.GCBefore.Plus = gcBefore; h.ValidAt(q) != holds {
-			t.Errorf("hashes with a tombstone of second 60 hold while those before %d may go: %v", gcBefore, !holds)
-		}
-	}
 	var changed []int
 	for i := range after {
 		if after[i] != before[i] {

@@ -20,15 +20,6 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 	return h, err
 }
 
-// HashTokens returns the hashes of individual tokens; see repairhash.Hasher.HashTokens.
-func (s *Store) HashTokens(ctx context.Context, q *repairhash.Request, prefixes []uint64) (*repairhash.Hashes, error) {
-	t := s.table(q.Table.ID)
-	if t == nil {
-		return nil, errDropped(q.Table.ID)
-	}
-	return s.hasher.HashTokens(ctx, t.forHashing(), q, prefixes)
-}
-
 func (t *table) forHashing() repairhash.Table {
 	return repairhash.Table{Dir: t.dirs[0], View: func() (repairhash.View, error) {
 		v := t.acquireView()

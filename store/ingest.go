@@ -232,7 +232,6 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
 	})
-	t.changeCounters.wholeTable.Add(1)
 	s.rows.clear(t)
 	s.compactors.wake()
 	return nil

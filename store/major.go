@@ -67,8 +67,7 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 		}
 	}
 	if sel.PurgeKeys {
-		// Unlike other purges, this one changes what reads and repairs see.
-		defer t.changeCounters.wholeTable.Add(1)
+		// Unlike other purges, this one changes what reads see.
 		defer s.rows.clear(t)
 	}
 	for len(wanted) > 0 {

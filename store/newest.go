@@ -1,13 +1,10 @@
 package store
 
 import (
-	"cmp"
 	"math"
-	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
-	"helenus/store/sstable"
 )
 
 // A read of a single row can skip old SSTables, as in Cassandra. SSTables are visited in descending order of their
@@ -52,32 +49,6 @@ func (r *readState) peekFirstRow(p row.Partition) (row.Partition, int64, error) 
 		return f, math.MinInt64, nil
 	}
 	return f, r.completeSince(u.Row), nil
-}
-
-// withoutOverwritten takes the versions of one partition from several sources, and drops those that newer versions have
-// overwritten completely, so that they need not be decoded. ReadRanges and repair use it on tables without clustering
-// columns. It drops only versions from SSTables without tombstones, because repair must see a tombstone even if it
-// shadows nothing.
-func (r *readState) withoutOverwritten(parts []row.Partition) ([]row.Partition, error) {
-	latest := func(p row.Partition) int64 {
-		if u, ok := p.(*sstable.LazyPartition); ok {
-			return u.MaxTimestamp()
-		}
-		return math.MaxInt64
-	}
-	slices.SortFunc(parts, func(a, b row.Partition) int { return cmp.Compare(latest(b), latest(a)) })
-	r.peeked = r.peeked[:0]
-	upTo := int64(math.MinInt64)
-	for i := 1; i < len(parts); i++ {
-		p, to, err := r.peekFirstRow(parts[i-1])
-		if err != nil {
-			return nil, err
-		}
-		if parts[i-1], upTo = p, max(upTo, to); upTo > latest(parts[i]) {
-			return parts[:i], nil
-		}
-	}
-	return parts, nil
 }
 
 // completeSince returns the oldest timestamp in a row, provided that the row alone can answer the read: it is the only

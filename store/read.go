@@ -298,11 +298,6 @@ func (r *readState) merge(lower row.Bound, files *sstable.Runs) row.Partitions {
 		}
 	}
 	from = append(from, files.Range(lower, r.c.End, filter, r.options())...)
-	if r.only != nil && len(r.c.Table.Clustering) == 0 && len(from) > 1 {
-		if r.planFileSkipping(r.c.Table); r.maySkipFiles {
-			return row.MergeChosen(r.t.store.opts.Partitioner.CompareTie, r.withoutOverwritten, from...)
-		}
-	}
 	return row.MergePartitions(r.t.store.opts.Partitioner.CompareTie, r.c.Filter.Reversed, from...)
 }
 

@@ -6,7 +6,6 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"helenus/internal/cql/schema"
@@ -98,17 +97,11 @@ func keysOfRanges(t *testing.T, s *Store, def *schema.Table, ranges []token.Rang
 	}
 }
 
-// overwritten is a store whose table has one row in each partition. read counts the bytes that come
-// from files of Data.
-func overwritten(t *testing.T, read *atomic.Int64) (*Store, *schema.Table) {
+// overwritten is a store whose table has one row in each partition.
+func overwritten(t *testing.T) (*Store, *schema.Table) {
 	def, err := rowtest.ParseTable("k int | | v int, w text")
 	must(t, err)
-	o := tiny(vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
-		if op.Kind == vfstest.OpRead && strings.HasSuffix(op.Name, "Data.db") {
-			read.Add(op.Size)
-		}
-		return vfstest.Fault{}
-	}), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
+	o := tiny(vfstest.NewMem(), commitlog.Periodic, rand.New(rand.NewPCG(3, 4)))
 	o.ManualCompaction, o.MemtableBytes, o.LogBytesMax = true, 16<<20, 4<<20
 	s, err := Open(o, schemaOf(def), 1)
 	must(t, err)
@@ -124,7 +117,7 @@ func printed(t *testing.T, def *schema.Table, ps row.Partitions, err error) stri
 	return string(text)
 }
 
-// TestRangesOfOverwrittenRows: a read of ranges skips old files, and still returns all that a scan
+// TestRangesOfOverwrittenRows: a read of ranges returns all that a scan
 // does, also deletions that hide nothing.
 func TestRangesOfOverwrittenRows(t *testing.T) {
 	forms := []string{"\nrow live=T v=N@T w=a@T", "\nrow live=T v=N@T w=b@T", "\nrow v=N@T w=c@T", "\nrow live=T v=N@T",
@@ -132,7 +125,7 @@ func TestRangesOfOverwrittenRows(t *testing.T) {
 		"\nrow live=T v=~@T/100 w=e@T", "\nrow live=T!9/109 v=N@T!9/109 w=f@T!9/109", "\nrow del=T/100", " del=T/100"}
 	for seed := range uint64(40) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		s, def := overwritten(t, new(atomic.Int64))
+		s, def := overwritten(t)
 		for file := range 4 {
 			some := forms[:[]int{2, 5, len(forms)}[r.IntN(3)]]
 			for range 30 {
@@ -151,26 +144,5 @@ func TestRangesOfOverwrittenRows(t *testing.T) {
 		if got := printed(t, def, ps, err); got != want {
 			t.Fatalf("seed %d: the ranges have\n%s\nand a scan has\n%s", seed, got, want)
 		}
-	}
-}
-
-// TestOverwrittenRowsAreNotRead: where a newer file has the whole row, the old one is left alone.
-func TestOverwrittenRowsAreNotRead(t *testing.T) {
-	var read atomic.Int64
-	s, def := overwritten(t, &read)
-	var took []int64
-	for at := 1; at <= 2; at++ {
-		for k := range 100 {
-			must(t, <-apply(s, mutate(t, []*schema.Table{def},
-				fmt.Sprintf("partition %d\nrow live=%d v=1@%[2]d w=a@%[2]d", k, at))).done)
-		}
-		must(t, s.Flush(t.Context(), def.ID))
-		read.Store(0)
-		ps, err := s.ReadRanges(def, []token.Range{token.Whole()}, nil, 105)
-		printed(t, def, ps, err)
-		took = append(took, read.Load())
-	}
-	if took[0] == 0 || took[1] > took[0]*3/2 {
-		t.Errorf("one file took %d bytes, and two took %d", took[0], took[1])
 	}
 }

@@ -259,7 +259,6 @@ func (r *replayer) applyBatch(b *replayBatch) {
 		err := b.reading.ResetAt(update, u.t.def.Load().WithDropped(), u.prefix)
 		if err == nil {
 			err = u.t.view.Load().active.memtable.Load(&b.reading)
-			u.t.changeCounters.countChange(b.reading.Key())
 		}
 		if err != nil {
 			err = r.undecodable(u.pos, u.number, update, err)

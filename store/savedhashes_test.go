@@ -1,11 +1,9 @@
 package store
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 
@@ -65,30 +63,11 @@ func (h *hashed) check(when string) int64 {
 	must(h, err)
 	h.s.hasher.Limits = limits
 	read := got.ReadPartitions
-	h.checkTokens(want.Sum)
 	got.ReadPartitions, got.ReadBytes = want.ReadPartitions, want.ReadBytes
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		h.Fatalf("%s: saved hashes give\n%v\nthe rows give\n%v", when, got, want)
 	}
 	return read
-}
-
-// checkTokens compares the saved hashes of single tokens with their sum, after a Hash.
-func (h *hashed) checkTokens(sum uint64) {
-	h.Helper()
-	var prefixes []uint64
-	for k := range uint32(2100) {
-		prefixes = append(prefixes, h.s.opts.Partitioner.Prefix(binary.BigEndian.AppendUint32(nil, k)))
-	}
-	slices.Sort(prefixes)
-	got, err := h.s.HashTokens(h.Context(), &h.q, prefixes)
-	must(h, err)
-	for hash := range slices.Chunk(got.Leaves, 8) {
-		sum -= binary.BigEndian.Uint64(hash)
-	}
-	if sum != 0 {
-		h.Fatal("the hashes of all tokens do not add up to the sum")
-	}
 }
 
 // crash cuts the power. With loseFile, somebody removes an SSTable before the next start.
@@ -243,35 +222,6 @@ func TestOnlyChangesAreRead(t *testing.T) {
 	if names := h.hashFiles(); len(names) != 0 {
 		t.Errorf("TRUNCATE has left %v", names)
 	}
-}
-
-// TestChangesAreListed: a list has the tokens whose hashes have changed, also after a compaction.
-func TestChangesAreListed(t *testing.T) {
-	h := newHashed(t, 1)
-	h.q.Table, h.q.ListChanges = h.def, true
-	write := func(from, to, v int) {
-		for k := from; k < to; k++ {
-			h.write(fmt.Sprintf("partition %d\nrow a,1 live=5 v=%d@%[2]d", k, v))
-		}
-	}
-	lists := func(when string, want int) {
-		t.Helper()
-		got, err := h.s.Hash(t.Context(), &h.q)
-		if must(t, err); len(got.Changes) != want || got.Leaves != nil {
-			t.Errorf("%s: %d changes, want %d; %d bytes of leaves", when, len(got.Changes), want, len(got.Leaves))
-		}
-	}
-	write(0, 100, 5)
-	h.flush()
-	lists("all are new", 0)
-	write(98, 101, 6)
-	lists("three in memory", 3)
-	write(0, 1, 6)
-	h.flush()
-	must(t, h.s.Compact(t.Context(), h.def.ID))
-	lists("one more, and all were compacted", 1)
-	write(0, 40, 7)
-	lists("too many", 0)
 }
 
 // TestHashesOfManyFiles: there are more files than bits for them, and they go one by one.

@@ -168,8 +168,7 @@ type Store struct {
 	profile       atomic.Pointer[profile] // nil: no profile is being taken
 
 	tables      atomic.Pointer[tableSet]
-	tablesMade  atomic.Uint64 // tables created since Open
-	schemaMutex lock.Mutex    // held while tables are added, changed or dropped
+	schemaMutex lock.Mutex // held while tables are added, changed or dropped
 
 	drops       pendingDrops
 	backups     atomic.Bool  // incremental backups are on; see snapshot.BackupsName

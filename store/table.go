@@ -55,10 +55,9 @@ type table struct {
 
 	rounds compact.Rounds // state of leveled compaction; guarded by mu
 
-	changeCounters changeCounters
-	counters       Counters
-	heavyReads     heavyReads
-	flushes        atomic.Uint64
+	counters   Counters
+	heavyReads heavyReads
+	flushes    atomic.Uint64
 	// flushBytes is the moving average of flushed SSTable sizes, as float64 bits. It is 0 before the first flush.
 	flushBytes    atomic.Uint64
 	flushParts    int           // see adjustFlushParts; filesMutex guards it
@@ -278,7 +277,6 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 	} else {
 		err = g.memtable.Apply(u)
 	}
-	t.changeCounters.countChange(u.Key())
 	if err == nil {
 		err = t.indexes.Add(&g.entries, u)
 	}

@@ -1,7 +1,7 @@
 package repair
 
 import (
-	"encoding/binary"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -11,125 +11,6 @@ import (
 	"helenus/store/repairhash"
 	"helenus/store/sstable"
 )
-
-// modelReplica has two tokens. A row is a set of two cells, as bits.
-type modelReplica struct {
-	saved, now [2]int
-	// lists: it reports its changes. lost: it responds to token requests with its old hashes.
-	lists, lost bool
-}
-
-func modelHash(at, cells int) uint64 {
-	if cells == 0 {
-		return 0
-	}
-	hash, _ := token.Murmur3([]byte{byte(at), byte(cells)})
-	return hash
-}
-
-func (m *modelReplica) answer() hashResponse {
-	var h repairhash.Hashes
-	for i, now := range m.now {
-		if h.Sum += modelHash(i, now); now == m.saved[i] || !m.lists {
-			continue
-		}
-		c := repairhash.Change{Prefix: uint64(i + 1), Sum: modelHash(i, now)}
-		if m.saved[i]&^now == 0 { // it has lost nothing
-			c.Earlier = modelHash(i, m.saved[i])
-		}
-		h.Changes = append(h.Changes, c)
-	}
-	a := responseOf(&h)
-	a.List = appendChanges(nil, h.Changes)
-	return *a
-}
-
-// modelReplicas returns each state of a replica. Its second token has one cell.
-func modelReplicas() (out []modelReplica) {
-	for n := range 1 << 6 {
-		m := modelReplica{saved: [2]int{n & 3, n >> 4 & 1}, now: [2]int{n >> 2 & 3, n >> 5}, lists: true}
-		if out = append(out, m); m.saved != m.now {
-			m.lists, m.lost = false, n%2 == 0
-			out = append(out, m)
-		}
-	}
-	return out
-}
-
-// mendModel applies the differences that the changes of three replicas imply. found is false if they are inconclusive.
-func mendModel(all [3]modelReplica, answers []hashResponse) (after [3][2]int, found bool, skipped int) {
-	c, hashes := changedOf(answers), make([][]byte, len(all))
-	for i, m := range all {
-		after[i] = m.now
-		if hashes[i] = c.listedBy(&answers[i]); hashes[i] != nil {
-			continue
-		}
-		if m.lost {
-			m.now = m.saved
-		}
-		for _, prefix := range c.prefixes {
-			hashes[i] = binary.BigEndian.AppendUint64(hashes[i], modelHash(int(prefix-1), m.now[prefix-1]))
-		}
-	}
-	differences := c.differences(answers, hashes, true)
-	for _, d := range differences {
-		for _, r := range d.ranges {
-			at, merged := r.Right.Prefix-1, 0
-			for k, group := range d.groups {
-				if d.behind[k] {
-					skipped++
-				} else {
-					merged |= all[group[0]].now[at]
-				}
-			}
-			for i := range after {
-				after[i][at] |= merged
-			}
-		}
-	}
-	return after, differences != nil, skipped
-}
-
-// TestChangesModel tries all states of three replicas, which may have gained and lost cells, omit their changes, and
-// respond with old hashes. If the changes explain the differences, every replica must end up with all cells. If the
-// replicas were equal and report correctly, the changes must always explain them.
-func TestChangesModel(t *testing.T) {
-	states, skips := modelReplicas(), 0
-	answers := make([]hashResponse, len(states))
-	for i := range states {
-		answers[i] = states[i].answer()
-	}
-	for i, a := range states {
-		for j, b := range states[:i+1] {
-			for k, c := range states[:j+1] {
-				all := [2]int{a.now[0] | b.now[0] | c.now[0], a.now[1] | b.now[1] | c.now[1]}
-				after, found, skipped := mendModel([3]modelReplica{a, b, c},
-					[]hashResponse{answers[i], answers[j], answers[k]})
-				if skips += skipped; found && after != [3][2]int{all, all, all} {
-					t.Fatalf("%+v, %+v and %+v end with %v", a, b, c, after)
-				}
-				differ := a.now != b.now || a.now != c.now
-				if !found && differ && a.saved == b.saved && a.saved == c.saved && a.lists && b.lists && c.lists {
-					t.Fatalf("the changes of %+v, %+v and %+v explain nothing", a, b, c)
-				}
-			}
-		}
-	}
-	if skips == 0 {
-		t.Error("no replica was ever behind")
-	}
-}
-
-// A purgeable tombstone can take a row back to an earlier hash. Two replicas then each claim to be ahead, and one must
-// still be read.
-func TestNeverAllBehind(t *testing.T) {
-	behind := make([]byte, 2)
-	markBehind(behind, []repairhash.Change{{Sum: 1, Earlier: 2}, {Sum: 2, Earlier: 1}},
-		func(sum uint64) int { return int(sum) - 1 })
-	if behind[0] == behind[1] {
-		t.Errorf("behind: %v", behind)
-	}
-}
 
 const singleRows, singleBytes = 400, 3000 // enough for saved hashes
 
@@ -189,8 +70,8 @@ func (c *nodes) mustBeEqual(when string) {
 	}
 }
 
-// Rows that one replica has missed are read only from another replica, even after a repair that sent data.
-func TestStaleReplicaIsNotRead(t *testing.T) {
+// Only the rows that a replica has missed are sent, even after a repair that sent data.
+func TestMissedOverwrites(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		c.fillSingle()
 		for round := range 3 {
@@ -201,7 +82,7 @@ func TestStaleReplicaIsNotRead(t *testing.T) {
 				}
 			}
 			got := c.repair(0, c.session())
-			if got.SentRows != missed || got.ReadBytes > missed*singleBytes*5/4 {
+			if got.SentRows != missed || got.ReadBytes > missed*singleBytes*4 {
 				t.Errorf("round %d: %+v", round, got)
 			}
 			c.mustBeEqual(fmt.Sprint("round ", round))
@@ -209,8 +90,7 @@ func TestStaleReplicaIsNotRead(t *testing.T) {
 	})
 }
 
-// A segment has one range with saved hashes and small ones without, as with vnodes. Changes in both are repaired
-// without leaf hashes.
+// A segment has one range with saved hashes and small ones without, as with vnodes. Changes in both are repaired.
 func TestChangesOfManyRanges(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		c.fillSingle()
@@ -226,17 +106,15 @@ func TestChangesOfManyRanges(t *testing.T) {
 		for k := range missed {
 			c.put(1, singleRow(k, 6))
 		}
-		if got := c.repair(0, s); got.SentRows != 2*missed || got.ReadBytes > missed*singleBytes*3/2 ||
-			got.ReadBytes < missed*singleBytes*51/50 {
-			t.Errorf("%+v", got) // of small ranges both versions are read, of the large one only the new one
+		if got := c.repair(0, s); got.SentRows != 2*missed || got.ReadBytes > missed*singleBytes*4 {
+			t.Errorf("%+v", got)
 		}
 		c.mustBeEqual("after the repair")
 	})
 }
 
-// TestLostFileIsNotAhead: a replica gets a new cell and loses a file with another cell of that row.
-// The other replicas have its earlier version, and are still read.
-func TestLostFileIsNotAhead(t *testing.T) {
+// A replica gets a new cell, and loses an SSTable with another cell of that row.
+func TestLostFileIsRepaired(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		c.fillSingle()
 		for i := range c.all {
@@ -304,5 +182,28 @@ func TestChangedLargePartition(t *testing.T) {
 			t.Errorf("%+v", got)
 		}
 		c.mustBeEqual("after the repair")
+	})
+}
+
+// A coordinator of release 0.3.0 asks for changed tokens, and then for the hashes of those that another replica has
+// listed. It needs the right sum and a list of the right length to go on to the leaves.
+func TestServesRelease030(t *testing.T) {
+	run(t, 3, func(c *nodes) {
+		c.fillSingle()
+		c.put(1, singleRow(1, 6))
+		q := hashRequest{about: about{Epoch: c.State().Epoch, Now: 1e9, Table: c.def.ID},
+			Grids: []repairhash.Grid{{Leaves: 4}}, Mode: withChanges}
+		from, to := c.all[0].repairs, c.all[1].target
+		var changes, tokens, leaves hashResponse
+		err := errors.Join(ask(c.Context(), from, to, verbHash, &q, &changes),
+			ask(c.Context(), from, to, verbTokens, &tokensRequest{q, []uint64{5, 9}}, &tokens))
+		q.Mode = withLeaves
+		if err := errors.Join(err, ask(c.Context(), from, to, verbHash, &q, &leaves)); err != nil {
+			t.Fatal(err)
+		}
+		if changes.Sum != leaves.Sum || changes.Partitions != singleRows || len(changes.List) != 0 ||
+			string(tokens.List) != string(make([]byte, 2*8)) || len(leaves.List) != 4*8 {
+			t.Errorf("changes %+v, tokens %+v, leaves %+v", changes, tokens, leaves)
+		}
 	})
 }

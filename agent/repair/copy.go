@@ -228,7 +228,6 @@ func (r *Repairs) copyOf(m *copyRequest) *copying {
 	go func() {
 		defer r.wg.Done()
 		defer close(one.ended)
-		defer r.recent.forget() // the cached hashes do not include the copied data
 		defer r.opts.Panics.Contain("repair")
 		one.err = r.opts.Copy(r.ctx, take)
 	}()

@@ -26,7 +26,7 @@ func (r *Repairs) Ended() []Ended {
 	return out
 }
 
-func (r *Repairs) noteEnd(x *session, proves bool, err error) {
+func (r *Repairs) noteEnd(x *session, complete bool, err error) {
 	if x.about.ID == (meta.RepairID{}) {
 		return // a preview
 	}
@@ -35,7 +35,7 @@ func (r *Repairs) noteEnd(x *session, proves bool, err error) {
 		Host:        r.opts.Self,
 		Tables:      x.s.Tables,
 		Ranges:      x.s.Ranges,
-		AllReplicas: proves,
+		AllReplicas: complete,
 	}, r.opts.Now(), err}
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -66,7 +66,7 @@ func (c *nodes) repairUnderFaults(r *rand.Rand, ends *[2]int) {
 	if left := c.State().Repairs; len(left) > 0 {
 		c.Errorf("repairs stay behind: %+v", left)
 	}
-	if got := c.repair(0, c.session()); !got.Proven {
+	if got := c.repair(0, c.session()); !got.Complete {
 		c.Errorf("%+v", got)
 	}
 	for i, n := range c.all {

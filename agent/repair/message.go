@@ -76,31 +76,30 @@ func (m *sizeResponse) Decode(b []byte) error {
 	return nil
 }
 
-// hashRequest asks for the hashes of a segment. Without any flag, the response has only their sum.
+// hashRequest asks for the hashes of a segment.
 type hashRequest struct {
 	about
 	Grids []repairhash.Grid
-	// Each also asks for the hash of each leaf.
-	Each bool
-	// Full is like Each, and makes the replica read all rows instead of using cached hashes.
-	Full bool
-	// Changes also asks for the tokens that have changed since the replica saved its hashes.
-	Changes bool
+	Mode  hashMode
 }
+
+// hashMode selects what a hashResponse has besides the sum.
+type hashMode uint8
+
+const (
+	sumOnly      hashMode = 0
+	rereadLeaves hashMode = 1 // the hash of each leaf, computed from all rows instead of saved hashes
+	withLeaves   hashMode = 2 // the hash of each leaf
+	// withChanges is sent only by release 0.3.0. It allows a replica to list any changed tokens or none, and this
+	// release lists none.
+	withChanges hashMode = 3
+)
+
+func (m hashMode) hasLeaves() bool { return m == rereadLeaves || m == withLeaves }
 
 // AppendTo implements wire.Message.
 func (m *hashRequest) AppendTo(dst []byte) []byte {
-	dst = m.appendTo(dst)
-	var each byte
-	switch {
-	case m.Full:
-		each = 1
-	case m.Each:
-		each = 2
-	case m.Changes:
-		each = 3
-	}
-	dst = types.AppendUnsignedVInt(append(dst, each), uint64(len(m.Grids)))
+	dst = types.AppendUnsignedVInt(append(m.appendTo(dst), byte(m.Mode)), uint64(len(m.Grids)))
 	for _, g := range m.Grids {
 		dst = types.AppendUnsignedVInt(field.AppendRange(dst, g.Range), uint64(g.Leaves))
 	}
@@ -117,8 +116,10 @@ func (m *hashRequest) Decode(b []byte) error {
 func (m *hashRequest) read(r *field.Reader) {
 	*m = hashRequest{}
 	m.about.read(r)
-	if each := r.Take(1); each != nil {
-		m.Each, m.Full, m.Changes = each[0] != 0 && each[0] != 3, each[0] == 1, each[0] == 3
+	if mode := r.Take(1); mode != nil {
+		if m.Mode = hashMode(mode[0]); m.Mode > withChanges {
+			r.Fail(fmt.Errorf("unknown hash mode %d", m.Mode))
+		}
 	}
 	leaves := uint64(0)
 	for n := r.Count(19); n > 0; n-- {
@@ -134,7 +135,7 @@ func (m *hashRequest) read(r *field.Reader) {
 	}
 }
 
-// name identifies the segment of a request, ignoring its flags.
+// name identifies the segment of a request, ignoring its mode.
 func (m *hashRequest) name() string {
 	return string((&hashRequest{about: m.about, Grids: m.Grids}).AppendTo(nil))
 }
@@ -143,33 +144,7 @@ func (m *hashRequest) name() string {
 type hashResponse struct {
 	Sum               uint64 // see repairhash.Hashes.Sum
 	Partitions, Bytes int64
-	List              []byte // leaf hashes, token hashes or changes, as requested
-}
-
-// responseOf returns a response without a List.
-func responseOf(h *repairhash.Hashes) *hashResponse {
-	return &hashResponse{Sum: h.Sum, Partitions: h.Partitions, Bytes: h.Bytes}
-}
-
-const changeBytes = 3 * 8
-
-func appendChanges(dst []byte, changes []repairhash.Change) []byte {
-	dst = slices.Grow(dst, changeBytes*len(changes))
-	for _, c := range changes {
-		for _, n := range [...]uint64{c.Prefix, c.Sum, c.Earlier} {
-			dst = binary.BigEndian.AppendUint64(dst, n)
-		}
-	}
-	return dst
-}
-
-// changes decodes the List of a response to hashRequest.Changes.
-func (m *hashResponse) changes() []repairhash.Change {
-	out, r := make([]repairhash.Change, len(m.List)/changeBytes), field.Read(m.List)
-	for i := range out {
-		out[i] = repairhash.Change{Prefix: r.Uint64(), Sum: r.Uint64(), Earlier: r.Uint64()}
-	}
-	return out
+	List              []byte // eight bytes per leaf or token, if requested
 }
 
 // AppendTo implements wire.Message.
@@ -191,7 +166,7 @@ func (m *hashResponse) Decode(b []byte) error {
 	return r.Done("repair: hashes")
 }
 
-// tokensRequest asks for the hashes of single tokens. It follows a hashRequest for the same grids.
+// tokensRequest asks for the hashes of single tokens. Only release 0.3.0 sends it; see serveTokens.
 type tokensRequest struct {
 	hashRequest
 	Prefixes []uint64 // ascending

@@ -180,8 +180,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 			return c.commit(ctx, change)
 		},
 		Overload: func() string { return "" }, LongestRequest: func() time.Duration { return 10 * time.Second },
-		FS: fs, HashFile: "/data/hashes", Cores: 32, Now: time.Now, Rand: random, Log: quiet})
-	n.repairs.LoadHashes()
+		Cores: 32, Now: time.Now, Rand: random, Log: quiet})
 	if err := n.wire.Register(append(n.replica.Verbs(), n.repairs.Verbs()...)); err != nil {
 		c.Fatal(err)
 	}
@@ -200,7 +199,6 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 		c.Fatal(err)
 	}
 	n.done.Go(func() { _ = jobs.Run(ctx, n.repairs.Reaper()) })
-	n.done.Go(func() { _ = n.repairs.KeepHashes(ctx) })
 	return n
 }
 
@@ -317,7 +315,7 @@ func (c *nodes) session() Session {
 // repairAndRecord runs a session, and also waits for the part that Run leaves to the background.
 func (n *testNode) repairAndRecord(ctx context.Context, s Session) (Result, error) {
 	result, err := n.repairs.Run(ctx, s)
-	if !result.Proven {
+	if !result.Complete {
 		return result, err
 	}
 	if err := n.repairs.settling.Acquire(ctx, settlingMax); err != nil {

@@ -96,8 +96,8 @@ func (s *segment) add(r token.Range, partitions, bytes int64) {
 	s.bytes += bytes
 }
 
-// rounded rounds n up to a power of two. A range that has grown only a little then yields the same hash request as
-// before, so its cached response can be found; see sumCache.
+// rounded rounds n up to a power of two. A range that has grown only a little is then split as before, so
+// that its files of saved hashes need not be rewritten.
 func rounded(n int64) int64 { return 1 << bits.Len64(uint64(n-1)) }
 
 // segments splits large ranges and combines small ones into segments of similar size.
@@ -139,7 +139,6 @@ type difference struct {
 	ranges          []token.Range   // in token order
 	leaves          []int           // the number of leaves in each range
 	groups          [][]int         // indexes into session.to
-	behind          []bool          // for each group, whether another group has all of its data; nil if unknown
 	repairedByBlock map[string]bool // keys of partitions that were repaired block by block
 }
 

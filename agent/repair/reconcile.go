@@ -101,12 +101,12 @@ type sending struct {
 
 // sendToGroup sends a mutation to replicas that have the same data.
 func (s *sending) sendToGroup(t *schema.Table, group []int, mutation []byte, rows int) error {
-	old, err := s.x.unproven(t, mutation)
+	old, err := s.x.countLostRows(t, mutation)
 	if err != nil {
 		return err
 	}
 	s.x.mu.Lock()
-	s.x.result.Unproven += old * int64(len(group))
+	s.x.result.LostRows += old * int64(len(group))
 	s.x.mu.Unlock()
 	for _, to := range group {
 		if err := s.send(to, mutation, rows); err != nil {

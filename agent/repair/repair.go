@@ -1,9 +1,9 @@
 // Package repair compares the replicas of token ranges and sends each replica the data that it lacks.
 //
 // One node coordinates a Session. It divides the ranges into segments and asks each replica for a hash of each segment.
-// Where the hashes differ it narrows the difference down to tokens or leaves, reads those rows, merges them, and writes
+// Where the hashes differ it narrows the difference down to leaves, reads those rows, merges them, and writes
 // the missing parts back. A session with all replicas is recorded in the metadata when it succeeds: the ranges are then
-// "proven", meaning repaired up to its start time, which allows older tombstones to be purged.
+// marked as repaired up to its start time, which allows older tombstones to be purged.
 //
 // Package manual runs sessions for operators, and package schedule runs them automatically. This package decides
 // neither when a repair is due nor which tombstones may be purged. See docs/design/repair.md.
@@ -27,7 +27,6 @@ import (
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/token"
-	"helenus/internal/vfs"
 	"helenus/store"
 	"helenus/store/repairhash"
 )
@@ -42,7 +41,7 @@ type Session struct {
 	// Replicas are the participants. The ranges are marked as repaired only if these are all their replicas, in all
 	// datacenters.
 	Replicas []helenus.HostID
-	// Full makes the replicas read all data instead of using cached hashes, which detects SSTables that were corrupted
+	// Full makes the replicas read all data instead of using saved hashes, which detects SSTables that were corrupted
 	// on disk.
 	Full bool
 	// Preview compares the replicas but writes nothing.
@@ -84,21 +83,21 @@ type Progress struct{ DoneBytes, TotalBytes int64 }
 // Result is the outcome of a session.
 type Result struct {
 	Partitions  int64 // partitions compared, counted on the fullest replica
-	HashedBytes int64 // summed over replicas, including cached hashes
+	HashedBytes int64 // summed over replicas, including saved hashes
 	// SentRows counts the rows sent, once per receiving replica. In a preview it counts those that would be sent.
 	SentRows, SentBytes int64
 	CopiedBytes         int64 // streamed as SSTables to nearly empty replicas
 	ReadBytes           int64 // rows fetched by the coordinator
-	// Unproven counts the rows in SentRows that an earlier repair should already have delivered. It is set only for a
+	// LostRows counts the rows in SentRows that an earlier repair should already have delivered. It is set only for a
 	// preview.
-	Unproven int64
+	LostRows int64
 	Finished int64 // partitions with a Paxos round that was completed
-	// Proven reports whether all replicas have all writes from before the session's start, so that the ranges can be
+	// Complete reports whether all replicas have all writes from before the session's start, so that the ranges can be
 	// marked as repaired.
-	Proven bool
+	Complete bool
 }
 
-// Add accumulates the result of another session. The sum is proven only if both are.
+// Add accumulates the result of another session. The sum is complete only if both are.
 func (r *Result) Add(o Result) {
 	r.Partitions += o.Partitions
 	r.HashedBytes += o.HashedBytes
@@ -106,9 +105,9 @@ func (r *Result) Add(o Result) {
 	r.SentBytes += o.SentBytes
 	r.CopiedBytes += o.CopiedBytes
 	r.ReadBytes += o.ReadBytes
-	r.Unproven += o.Unproven
+	r.LostRows += o.LostRows
 	r.Finished += o.Finished
-	r.Proven = r.Proven && o.Proven
+	r.Complete = r.Complete && o.Complete
 }
 
 // Options configure Repairs.
@@ -135,9 +134,6 @@ type Options struct {
 	Cores int
 	// Overload, if set, returns why this node should slow down hashing, or "".
 	Overload func() string
-	// HashFile is the file on FS that KeepHashes writes and LoadHashes reads.
-	HashFile string
-	FS       vfs.FS
 	Now      func() time.Time
 	Rand     func(b []byte)
 	Panics   *assert.Panics
@@ -148,7 +144,7 @@ type Options struct {
 // Stats are the repair counters of one node.
 type Stats struct {
 	HashedPartitions, HashedBytes metrics.Counter // data that was read in order to hash it
-	KnownBytes                    metrics.Counter // not read, because a cached hash was valid
+	KnownBytes                    metrics.Counter // not read, because a saved hash was valid
 	SentRows, SentBytes           metrics.Counter // sent by sessions that this node coordinated
 	ReceivedBytes                 metrics.Counter
 	Succeeded, Failed             metrics.Counter // sessions that this node coordinated
@@ -169,7 +165,7 @@ const settlingMax = 128
 
 // Repairs is a node's repair service. It coordinates sessions and serves the requests of other coordinators.
 //
-// Lock order: mu, then session.mu. No other lock is taken while sumCache.mu or recent.mu is held.
+// Lock order: mu, then session.mu. No other lock is taken while recent.mu is held.
 type Repairs struct {
 	opts  Options
 	stats Stats
@@ -183,7 +179,6 @@ type Repairs struct {
 	hashing    *semaphore.Weighted // limits concurrent hash computations
 	comparing  *semaphore.Weighted // limits sessions to comparedMax
 	settling   *semaphore.Weighted // limits sessions to settlingMax
-	hashed     chan struct{}       // signals KeepHashes that there are new hashes
 	confirmed  atomic.Uint64       // the epoch up to which older writes are known to have completed; see admit
 	// complete hash results; a request for a sum is often followed by one for details
 	recent    recent[*repairhash.Hashes]
@@ -191,7 +186,6 @@ type Repairs struct {
 	// blockBytes is the approximate size of the blocks in which large partitions are compared.
 	blockBytes int
 	copyBytes  int64 // see copyBytesMin
-	sums       sumCache
 
 	mu      checked.Mutex // guards the fields below
 	serving int
@@ -213,7 +207,6 @@ func New(opts Options) *Repairs {
 		running:    map[meta.RepairID]bool{},
 		runs:       map[*session]time.Time{},
 		copying:    map[string]*copying{},
-		hashed:     make(chan struct{}, 1),
 	}
 	r.recent.size, r.oversized.size = recentMin*opts.window(), recentMin
 	r.ctx, r.stop = context.WithCancel(context.Background())

@@ -33,17 +33,17 @@ func TestSendsOnlyMissingRows(t *testing.T) {
 		}
 		preview := c.session()
 		preview.Preview = true
-		if got := c.repair(0, preview); got.SentRows != 40 || got.Proven {
+		if got := c.repair(0, preview); got.SentRows != 40 || got.Complete {
 			t.Errorf("a preview finds %+v", got)
 		}
 		got := c.repair(0, c.session())
-		if got.SentRows != 40 || got.Partitions != 2000 || !got.Proven {
+		if got.SentRows != 40 || got.Partitions != 2000 || !got.Complete {
 			t.Errorf("repaired %+v", got)
 		}
 		if c.content(0) != c.content(1) || c.content(0) != c.content(2) {
 			t.Error("the replicas differ after a repair")
 		}
-		if again := c.repair(2, c.session()); again.SentRows != 0 || !again.Proven {
+		if again := c.repair(2, c.session()); again.SentRows != 0 || !again.Complete {
 			t.Errorf("a second repair: %+v", again)
 		}
 	})
@@ -57,7 +57,7 @@ func TestRepairTimeIsRecordedInBackground(t *testing.T) {
 		var parts []token.Range
 		for i := range int64(20) {
 			s.Ranges = []token.Range{{Left: token.FromInt64(i), Right: token.FromInt64(i + 1)}}
-			if got, err := c.all[0].repairs.Run(c.Context(), s); err != nil || !got.Proven {
+			if got, err := c.all[0].repairs.Run(c.Context(), s); err != nil || !got.Complete {
 				c.Fatalf("%+v, %v", got, err)
 			}
 			parts = append(parts, s.Ranges...)
@@ -130,7 +130,7 @@ func TestOverlappingRepairsAreSerialized(t *testing.T) {
 		for i := range 2 * (comparedMax + 1) {
 			wg.Go(func() {
 				if result, err := c.all[i%2].repairAndRecord(context.Background(), c.session()); err != nil ||
-					!result.Proven {
+					!result.Complete {
 					t.Errorf("session %d: %+v, %v", i, result, err)
 				}
 			})
@@ -195,11 +195,7 @@ func change(r *rand.Rand, at int) string {
 // Unchanged data is not read again, but a write or an expiring row invalidates the cache.
 func TestUnchangedDataIsNotReadAgain(t *testing.T) {
 	run(t, 3, func(c *nodes) {
-		for k := range 500 {
-			for i := range c.all {
-				c.put(i, fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", k))
-			}
-		}
+		c.fillSingle()
 		read := func() (sum int64) {
 			for _, n := range c.all {
 				sum += n.repairs.Stats().HashedPartitions.Load()
@@ -216,21 +212,18 @@ func TestUnchangedDataIsNotReadAgain(t *testing.T) {
 				t.Errorf("%s: %d partitions were read", when, now-before)
 			}
 		}
-		again("first", true, 0)
-		again("second", false, 0)
-		if err := c.all[1].store.Compact(context.Background(), c.def.ID); err != nil {
-			t.Fatal(err)
-		}
-		again("compacted", false, 0)
-		c.put(1, "partition 7\nrow 1 v=y@6")
+		again("unchanged", false, 0)
+		c.put(1, "partition 7\nrow v=y@6")
 		again("written", true, 2)
+		c.flush(0, 1, 2)
 		again("after that", true, 0)
 		again("and again", false, 0)
 		now := time.Now().Unix()
 		for i := range c.all {
-			c.put(i, fmt.Sprintf("partition 8\nrow 1 live=7!100/%d v=z@7!100/%[1]d", now+100))
+			c.put(i, fmt.Sprintf("partition 8\nrow live=7!100/%d v=z@7!100/%[1]d", now+100))
 			c.put(i, fmt.Sprintf("partition 9 del=9/%d", now))
 		}
+		c.flush(0, 1, 2)
 		again("with a row that expires", true, 0)
 		again("not yet", false, 0)
 		pause.For(context.Background(), 2*time.Minute)
@@ -256,7 +249,7 @@ func TestEmptyReplicaStreamsSSTables(t *testing.T) {
 		s := c.session()
 		s.Trace = func(activity string) { told = append(told, activity) }
 		got := c.repair(1, s)
-		if got.CopiedBytes < 10<<10 || got.SentRows != 1 || !got.Proven || got.Partitions != 300 {
+		if got.CopiedBytes < 10<<10 || got.SentRows != 1 || !got.Complete || got.Partitions != 300 {
 			t.Errorf("%+v", got)
 		}
 		if !slices.Contains(told, "127.0.0.3 is nearly empty and streams the SSTables of 127.0.0.1") ||
@@ -398,11 +391,11 @@ func TestValidate(t *testing.T) {
 		preview := c.session()
 		preview.Preview = true
 		c.put(1, fmt.Sprintf("partition 7\nrow 2 live=%d v=x@%[1]d", now+int64(time.Hour/time.Microsecond)))
-		if got := c.repair(0, preview); got.SentRows != 2 || got.Unproven != 0 {
+		if got := c.repair(0, preview); got.SentRows != 2 || got.LostRows != 0 {
 			t.Errorf("a new row: %+v", got)
 		}
 		c.put(2, fmt.Sprintf("partition 8\nrow 2 live=%d v=x@%[1]d", now-int64(time.Hour/time.Microsecond)))
-		if got := c.repair(0, preview); got.SentRows != 4 || got.Unproven != 2 {
+		if got := c.repair(0, preview); got.SentRows != 4 || got.LostRows != 2 {
 			t.Errorf("an old row that only one has: %+v", got)
 		}
 		view := *c.def
@@ -412,7 +405,7 @@ func TestValidate(t *testing.T) {
 		if err := rowtest.ParseInto(&b, &view, "partition 8\nrow 2 live=1 v=x@1"); err != nil {
 			t.Fatal(err)
 		}
-		if n, err := (&session{r: c.all[0].repairs}).unproven(&view, b.Finish(nil)); n != 0 || err != nil {
+		if n, err := (&session{r: c.all[0].repairs}).countLostRows(&view, b.Finish(nil)); n != 0 || err != nil {
 			t.Errorf("an old row of a view: %d, %v", n, err)
 		}
 	})
@@ -458,7 +451,7 @@ func TestImportedRepairedMarksAreNotTrusted(t *testing.T) {
 		pause.For(context.Background(), time.Hour)
 		hashed := &c.all[0].repairs.Stats().HashedPartitions
 		for _, sent := range []int64{1, 0} {
-			if got := c.repair(0, c.session()); got.SentRows != sent || hashed.Load() != partitions || !got.Proven {
+			if got := c.repair(0, c.session()); got.SentRows != sent || hashed.Load() != partitions || !got.Complete {
 				t.Errorf("read %d partitions in all, want %d; result %+v, want %d rows sent", hashed.Load(), partitions,
 					got, sent)
 			}
@@ -507,7 +500,7 @@ func TestParallelism(t *testing.T) {
 			t.Error("the session ran without a slot")
 		}
 		s.Slots.Release(1)
-		if got := <-ended; !got.Proven {
+		if got := <-ended; !got.Complete {
 			t.Errorf("%+v", got)
 		}
 	})

@@ -122,7 +122,7 @@ func (r *Repairs) Verbs() []wire.Verb {
 			Timeout:     hashTimeout,
 			NewRequest:  func() wire.Message { return new(tokensRequest) },
 			NewResponse: func() wire.Message { return new(hashResponse) },
-			Handle:      r.work(r.tokens),
+			Handle:      r.work(serveTokens),
 		},
 	}
 }
@@ -226,99 +226,56 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 	return out, nil
 }
 
-// storeRequest converts a hash request for the store.
-func (r *Repairs) storeRequest(m *hashRequest) (*repairhash.Request, error) {
+// hashes serves a hashRequest. It keeps the full result for a while, because the coordinator asks for details if
+// another replica's sum differs.
+func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, err error) {
+	m := q.Message.(*hashRequest)
+	h := r.recent.take(m.name())
+	if h == nil || m.Mode != withLeaves { // only a follow-up may get the earlier result
+		if h, err = r.hash(ctx, m); err != nil {
+			return nil, err
+		}
+	}
+	r.recent.put(m.name(), h)
+	response := &hashResponse{Sum: h.Sum, Partitions: h.Partitions, Bytes: h.Bytes}
+	if !m.Mode.hasLeaves() {
+		return response, nil
+	}
+	response.List = h.Leaves
+	return wire.BlockOf(response), nil
+}
+
+// hash hashes a segment in one of the hashing slots. It then makes the hashed rows durable: once the replicas agree,
+// the others may purge their tombstones, so this node must not forget its own in a crash.
+func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes, error) {
 	t := r.opts.States.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}
-	return &repairhash.Request{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now),
-		BlockBytes: r.blockBytes, Full: m.Full, ListChanges: m.Changes}, nil
-}
-
-// hashes serves a hashRequest. It keeps the full result for a while, because the coordinator asks for details if
-// another replica's sum differs.
-func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (wire.Message, error) {
-	m := q.Message.(*hashRequest)
-	request, err := r.storeRequest(m)
-	if err != nil {
-		return nil, err
-	}
-	// Read the change count before the data. A write during hashing then invalidates the cached result.
-	touched := r.opts.Store.ChangeCount(m.Table, m.Grids)
-	if known := r.sums.of(m, touched, request); known != nil && !m.Each {
-		r.stats.KnownBytes.Add(known.Bytes)
-		return known, nil
-	}
-	h := r.recent.take(m.name())
-	if h == nil || m.Each && h.Leaves == nil {
-		if h, err = r.withHashSlot(ctx, func() (*repairhash.Hashes, error) {
-			if err := r.yield(ctx); err != nil {
-				return nil, err
-			}
-			return r.opts.Store.Hash(ctx, request)
-		}); err != nil {
-			return nil, err
-		}
-		r.sums.note(m, touched, responseOf(h),
-			&repairhash.Hashes{Expires: h.Expires, Deleted: h.Deleted, Now: request.Now})
-		r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
-		select {
-		case r.hashed <- struct{}{}:
-		default:
-		}
-	}
-	r.recent.put(m.name(), h)
-	response := responseOf(h)
-	switch {
-	case m.Each:
-		response.List = h.Leaves
-		return wire.BlockOf(response), nil
-	case m.Changes:
-		response.List = appendChanges(nil, h.Changes)
-	}
-	return response, nil
-}
-
-// withHashSlot runs hash in one of the hashing slots, and counts what it read. It then makes those rows durable: once
-// the replicas agree, the others may purge their tombstones, so this node must not forget its own in a crash.
-func (r *Repairs) withHashSlot(
-	ctx context.Context, hash func() (*repairhash.Hashes, error),
-) (*repairhash.Hashes, error) {
+	request := &repairhash.Request{Table: t, Grids: m.Grids, Now: m.Now, GCBefore: r.gcBefore(t, m.Now),
+		BlockBytes: r.blockBytes, Full: m.Mode == rereadLeaves}
 	if err := r.hashing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
 	defer r.hashing.Release(1)
-	h, err := hash()
+	if err := r.yield(ctx); err != nil {
+		return nil, err
+	}
+	h, err := r.opts.Store.Hash(ctx, request)
 	if err != nil {
 		return nil, err
 	}
 	r.stats.HashedBytes.Add(h.ReadBytes)
 	r.stats.HashedPartitions.Add(h.ReadPartitions)
+	r.stats.KnownBytes.Add(h.Bytes - h.ReadBytes)
 	return h, r.opts.Store.SyncWrites(ctx)
 }
 
-// ofTokens is a suffix for keys in Repairs.recent. It distinguishes the hashes of single tokens from the leaf hashes of
-// the same request.
-const ofTokens = " tokens"
-
-// tokens serves a tokensRequest.
-func (r *Repairs) tokens(ctx context.Context, q *wire.Request) (wire.Message, error) {
-	m := q.Message.(*tokensRequest)
-	request, err := r.storeRequest(&m.hashRequest)
-	if err != nil {
-		return nil, err
-	}
-	h, err := r.withHashSlot(ctx, func() (*repairhash.Hashes, error) {
-		return r.opts.Store.HashTokens(ctx, request, m.Prefixes)
-	})
-	if err != nil {
-		return nil, err
-	}
-	if len(h.LargePartitions) > 0 {
-		r.recent.put(m.name()+ofTokens, h)
-	}
-	return &hashResponse{List: h.Leaves}, nil
+// serveTokens responds to a coordinator of release 0.3.0 as a replica of that release does when it has no saved hashes:
+// with a zero for each token. The coordinator trusts these hashes only if they explain the whole difference between the
+// replicas' sums, which means that this replica really lacks the tokens. Otherwise it compares the leaves.
+func serveTokens(_ context.Context, q *wire.Request) (wire.Message, error) {
+	return &hashResponse{List: make([]byte, 8*len(q.Message.(*tokensRequest).Prefixes))}, nil
 }
 
 // blocks serves a blocksRequest. The block hashes were computed by the preceding hash request, and are taken from
@@ -326,7 +283,7 @@ func (r *Repairs) tokens(ctx context.Context, q *wire.Request) (wire.Message, er
 func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, error) {
 	name := q.Message.(*blocksRequest).name()
 	out := &blocksResponse{}
-	if hashes := cmp.Or(r.recent.take(name), r.recent.take(name+ofTokens)); hashes != nil {
+	if hashes := r.recent.take(name); hashes != nil {
 		out.Large = hashes.LargePartitions
 	}
 	return out, nil

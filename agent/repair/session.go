@@ -43,7 +43,7 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	x := &session{r: r, s: s}
 	r.stats.Running.Add(1)
 	defer r.stats.Running.Add(-1)
-	leave, proves, err := x.start(ctx)
+	leave, complete, err := x.start(ctx)
 	if leave == nil {
 		return x.result, err
 	}
@@ -53,28 +53,28 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 	}
 	ctx, cancel := x.whileAlive(ctx)
 	defer cancel()
-	if err == nil && !s.SkipRounds && (proves || s.OnlyRounds) {
+	if err == nil && !s.SkipRounds && (complete || s.OnlyRounds) {
 		err = x.finishPaxosRounds(ctx)
 	}
 	if err == nil && !s.OnlyRounds {
 		err = x.tables(ctx)
 	}
 	leave()
-	background := proves && s.Announced.ID == (meta.RepairID{})
+	background := complete && s.Announced.ID == (meta.RepairID{})
 	switch {
 	case err == nil && background:
 		err = x.settleInBackground(ctx)
-	case err == nil && proves:
+	case err == nil && complete:
 		err = x.settle(ctx)
 	}
 	if gone := context.Cause(ctx); err != nil && errors.As(gone, new(*helenus.Error)) {
 		err = gone
 	}
 	if err != nil || !background {
-		err = x.conclude(proves, err)
+		err = x.conclude(complete, err)
 	}
 	x.trace("Repair %s finished: %s", x.about.ID, ending(err))
-	x.result.Proven = proves && err == nil
+	x.result.Complete = complete && err == nil
 	return x.result, err
 }
 
@@ -115,9 +115,9 @@ func (x *session) settleInBackground(ctx context.Context) error {
 }
 
 // conclude records the outcome of the session, and returns its final error.
-func (x *session) conclude(proves bool, err error) error {
+func (x *session) conclude(complete bool, err error) error {
 	err = x.end(err)
-	x.r.noteEnd(x, proves, err)
+	x.r.noteEnd(x, complete, err)
 	if err != nil {
 		x.r.stats.Failed.Inc()
 	} else {
@@ -134,15 +134,15 @@ var errOverlap = errors.New("another repair is running in these ranges")
 // and an operator cannot know when an automatic repair runs, so start waits for overlapping repairs instead of failing.
 // It holds no slot while it waits, because those repairs may need one.
 //
-// The returned function leave releases the slots, and is nil if they were not acquired. The result proves is true if
+// The returned function leave releases the slots, and is nil if they were not acquired. The result complete is true if
 // the session's success will mark the ranges as repaired.
-func (x *session) start(ctx context.Context) (leave func(), proves bool, err error) {
+func (x *session) start(ctx context.Context) (leave func(), complete bool, err error) {
 	for {
 		if leave, err = x.r.enterComparing(ctx, x.s.Slots); err != nil {
 			return nil, false, err
 		}
-		if proves, err = x.begin(ctx); !errors.Is(err, errOverlap) {
-			return leave, proves, err
+		if complete, err = x.begin(ctx); !errors.Is(err, errOverlap) {
+			return leave, complete, err
 		}
 		leave()
 		x.r.Note(x.about.ID, false)
@@ -222,7 +222,7 @@ func (r *Repairs) list(x *session) (end func()) {
 
 // begin validates the participants and records the repair in the metadata. It reports whether the repair's success will
 // mark the ranges as repaired.
-func (x *session) begin(ctx context.Context) (proves bool, err error) {
+func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	r := x.r
 	state, err := meta.Await(ctx, r.opts.States, meta.AtLeast(x.s.Announced.Epoch))
 	if err != nil {
@@ -247,17 +247,17 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 	if err != nil {
 		return false, err
 	}
-	proves = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
+	complete = all && !x.s.Preview && !x.s.SkipRounds && !x.s.OnlyRounds && x.s.To == nil
 	x.about.Epoch, x.about.Now = state.Epoch, r.opts.Now().Unix()
 	if x.s.Preview || x.s.OnlyRounds {
 		return false, nil
 	}
 	if x.s.Announced.ID != (meta.RepairID{}) {
 		x.about.ID = x.s.Announced.ID
-		if one := state.Repair(x.about.ID); one == nil || one.AllReplicas && !proves {
+		if one := state.Repair(x.about.ID); one == nil || one.AllReplicas && !complete {
 			return false, helenus.Invalid("repair %s was cancelled before it started", x.about.ID)
 		}
-		return proves, nil
+		return complete, nil
 	}
 	for i := range state.Repairs {
 		if one := &state.Repairs[i]; one.Host == r.opts.Self && !r.isRunning(one.ID) {
@@ -275,7 +275,7 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 		Tables:      x.s.Tables,
 		Ranges:      x.s.Ranges,
 		Before:      before,
-		AllReplicas: proves,
+		AllReplicas: complete,
 	}
 	// If the repair cannot begin, the commit still succeeds but leaves the repair out. In that case, apply the change
 	// to the returned State locally to find out why.
@@ -292,7 +292,7 @@ func (x *session) begin(ctx context.Context) (proves bool, err error) {
 		return false, err
 	}
 	x.about.Epoch = state.Epoch
-	return proves, nil
+	return complete, nil
 }
 
 // checkParticipants checks that every participant replicates every range. all reports whether every replica
@@ -413,13 +413,7 @@ func (x *session) segments(ctx context.Context, table schema.TableID, parts []se
 	return err
 }
 
-// firstRequest normally asks only for the sums and the changed tokens. A full repair asks for the leaves at once, so
-// that no replica responds with a cached sum.
-func (x *session) firstRequest(table schema.TableID, s *segment) *hashRequest {
-	return &hashRequest{about: x.of(table), Grids: s.grids, Each: x.s.Full, Full: x.s.Full, Changes: !x.s.Full}
-}
-
-// hashSegments returns every replica's response to the first request for each segment.
+// hashSegments returns every replica's sum for each segment. In a full repair the responses also have the leaves.
 func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts []segment) ([][]hashResponse, error) {
 	if x.r.opts.States.State().Schema.Table(table) == nil {
 		return nil, errNoTable
@@ -428,9 +422,13 @@ func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts 
 	for i := range responses {
 		responses[i] = make([]hashResponse, len(x.to))
 	}
+	mode := sumOnly
+	if x.s.Full {
+		mode = rereadLeaves
+	}
 	for _, wave := range x.waves {
 		if err := inParallel(len(parts), func(i int) error {
-			return x.askHashes(ctx, wave, x.firstRequest(table, &parts[i]), &parts[i], responses[i])
+			return x.askHashes(ctx, wave, table, &parts[i], mode, responses[i])
 		}); err != nil {
 			return nil, err
 		}
@@ -497,11 +495,10 @@ func (x *session) failed(i int, err error) error {
 	return fmt.Errorf("replica %s: %w", x.to[i].Addr.Addr(), err)
 }
 
-// segment compares one segment, given the responses of hashSegments, and repairs its differences. It tries the cheapest
-// comparison first: the sums, then the changed tokens, then the leaves. Leaves that hold too many partitions are
-// subdivided.
+// segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
+// leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
 func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
-	t, first := x.r.opts.States.State().Schema.Table(table), x.firstRequest(table, s)
+	t := x.r.opts.States.State().Schema.Table(table)
 	if t == nil {
 		return errNoTable
 	}
@@ -510,16 +507,8 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 	if len(ones) == 1 {
 		return nil
 	}
-	if first.Changes {
-		if found, err := x.compareChangedTokens(ctx, first, responses, ones, like); err != nil {
-			return err
-		} else if found != nil {
-			return x.repairDifferences(ctx, t, s, found, ones, like)
-		}
-	}
 	if !x.s.Full {
-		if err := x.askHashes(ctx, ones, &hashRequest{about: x.of(table), Grids: s.grids, Each: true}, s,
-			responses); err != nil {
+		if err := x.askHashes(ctx, ones, table, s, withLeaves, responses); err != nil {
 			return err
 		}
 	}
@@ -547,12 +536,13 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 
 // askHashes sends a hash request to some replicas concurrently.
 func (x *session) askHashes(
-	ctx context.Context, replicas []int, q *hashRequest, s *segment, responses []hashResponse,
+	ctx context.Context, replicas []int, table schema.TableID, s *segment, mode hashMode, responses []hashResponse,
 ) error {
+	q := &hashRequest{about: x.of(table), Grids: s.grids, Mode: mode}
 	return inParallel(len(replicas), func(k int) error {
 		i := replicas[k]
 		err := ask(ctx, x.r, x.to[i], verbHash, q, &responses[i])
-		if err == nil && q.Each && len(responses[i].List) != 8*s.leaves {
+		if err == nil && mode.hasLeaves() && len(responses[i].List) != 8*s.leaves {
 			err = errors.New("response has the wrong number of leaf hashes")
 		}
 		return x.failed(i, err)
@@ -582,13 +572,7 @@ func (x *session) repairDifferences(
 	for _, d := range found {
 		sources := make([]row.Partitions, len(d.groups))
 		for i, group := range d.groups {
-			read := d
-			if d.behind != nil && d.behind[i] {
-				// This group has only older data. Treat it as empty instead of reading it, so that it receives all rows
-				// of the other groups.
-				read = &difference{}
-			}
-			sources[i] = x.newSource(ctx, t, read, x.reader(group))
+			sources[i] = x.newSource(ctx, t, d, x.reader(group))
 		}
 		if err := x.reconcile(ctx, t, d.groups, sources); err != nil {
 			return err

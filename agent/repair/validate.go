@@ -7,10 +7,10 @@ import (
 	"helenus/store/row"
 )
 
-// unproven counts the rows, partition deletions and range deletions in a mutation that are older than the last repair
-// of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables were
-// imported. Views are skipped, because each change rewrites a view row with its old timestamps.
-func (x *session) unproven(t *schema.Table, mutation []byte) (n int64, err error) {
+// countLostRows counts the rows, partition deletions and range deletions in a mutation that are older than the last
+// repair of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables
+// were imported. Views are skipped, because each change rewrites a view row with its old timestamps.
+func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
 	state, p := x.r.opts.States.State(), x.r.opts.Partitioner
 	if !x.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
@@ -21,9 +21,9 @@ func (x *session) unproven(t *schema.Table, mutation []byte) (n int64, err error
 		if err := u.Reset(b, t, p); err != nil {
 			return n, err
 		}
-		proven := state.RepairedAt(t.ID, p.Token(u.Key().Bytes)) * 1e6
+		repairedMicros := state.RepairedAt(t.ID, p.Token(u.Key().Bytes)) * 1e6
 		count := func(oldest int64) {
-			if oldest < proven {
+			if oldest < repairedMicros {
 				n++
 			}
 		}

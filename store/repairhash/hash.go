@@ -14,9 +14,6 @@ import (
 	"context"
 	"encoding/binary"
 	"log/slog"
-	"math"
-	"math/bits"
-	"slices"
 
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
@@ -141,28 +138,17 @@ type Request struct {
 	BlockBytes int
 	// Full ignores saved hashes and reads all rows.
 	Full bool
-	// ListChanges asks for the list of changed tokens, Hashes.Changes. The leaf hashes may then be omitted:
-	// Hashes.Leaves is nil if saved hashes were used for any grid.
-	ListChanges bool
 }
 
 // Hashes are the hashes of a table's data, one for each leaf of a Grid.
 type Hashes struct {
-	Sum    uint64 // sum of the hashes of all partitions
-	Leaves []byte // one big-endian uint64 per leaf of each grid; 0 for an empty leaf
-	// Changes lists the tokens whose hashes differ from the saved ones, except tokens that have disappeared. It is nil
-	// if there are too many.
-	Changes         []Change
+	Sum             uint64 // sum of the hashes of all partitions
+	Leaves          []byte // one big-endian uint64 per leaf of each grid; 0 for an empty leaf
 	Partitions      int64
 	Bytes           int64 // total size of the hashed rows
 	LargePartitions []LargePartition
 	// ReadPartitions and ReadBytes count what was read. The rest came from saved hashes.
 	ReadPartitions, ReadBytes int64
-	// Expires and Deleted say when the hashes become invalid even without a write: once Request.Now reaches Expires, a
-	// cell has expired, and once Request.GCBefore passes Deleted, a tombstone has become purgeable. Zero means never.
-	Expires, Deleted int64
-	// Now is Request.Now. The hashes are not valid for an earlier time, when fewer cells had expired.
-	Now int64
 }
 
 // LargePartition is a partition that has several hashes, one for each block of rows.
@@ -192,35 +178,10 @@ func ReadLargePartition(r *field.Reader) LargePartition {
 	return p
 }
 
-// ValidAt reports whether a request with another Now or GCBefore would get the same hashes.
-func (h *Hashes) ValidAt(q *Request) bool {
-	return q.Now >= h.Now && isValidAt(h.Expires, h.Deleted, q.Now, q.GCBefore.Most())
-}
-
-// isValidAt reports whether a hash is still valid for a request with the given now and gcBefore: no cell in the hashed
-// data has expired, and no tombstone in it has become purgeable. expires and deleted are as in Hashes.
-func isValidAt(expires, deleted, now, gcBefore int64) bool {
-	return (expires == 0 || now < expires) && (deleted == 0 || gcBefore <= deleted)
-}
-
 // Hash returns one hash per leaf. For large ranges it saves the hash of each partition, and rereads only partitions
-// that may have changed since the last call.
+// that may have changed since the last call. Every grid gets a fresh View, so that a long request does not pin flushed
+// memtables.
 func (s *Hasher) Hash(ctx context.Context, t Table, q *Request) (*Hashes, error) {
-	h, err := s.eachGrid(ctx, t, q, func(h *hashing, g *Grid) error { return h.hashGrid(ctx, g) })
-	if err != nil {
-		return nil, err
-	}
-	if h.lacksLeaves {
-		h.out.Leaves = nil
-	}
-	return h.out, nil
-}
-
-// eachGrid calls the callback for every grid of a request. Every grid gets a fresh View, so that a long request does
-// not pin flushed memtables.
-func (s *Hasher) eachGrid(
-	ctx context.Context, t Table, q *Request, each func(*hashing, *Grid) error,
-) (*hashing, error) {
 	h := &hashing{
 		Hasher: s,
 		dir:    t.Dir + "/" + DirName,
@@ -232,7 +193,6 @@ func (s *Hasher) eachGrid(
 		h.buf = new(buffers)
 	}
 	defer s.buffers.Put(h.buf)
-	h.buf.changes = h.buf.changes[:0]
 	for i := range q.Grids {
 		throttled := h.out.ReadBytes
 		clear(h.buf.details)
@@ -243,7 +203,7 @@ func (s *Hasher) eachGrid(
 		}
 		err = func() error {
 			defer h.v.Release()
-			return each(h, &q.Grids[i])
+			return h.hashGrid(ctx, &q.Grids[i])
 		}()
 		if err == nil && s.Throttle != nil && h.out.ReadBytes > throttled {
 			// Throttle after Release, so that waiting does not pin memtables and block writers.
@@ -253,10 +213,7 @@ func (s *Hasher) eachGrid(
 			return nil, err
 		}
 	}
-	if h.changesAreUseful() {
-		h.out.Changes = slices.Clone(h.buf.changes)
-	}
-	return h, nil
+	return h.out, nil
 }
 
 // hashing is the state of one Request.
@@ -268,8 +225,6 @@ type hashing struct {
 	hasher row.Hasher
 	buf    *buffers
 	v      View // view for the current grid
-
-	lacksLeaves bool // the leaves of some grid were not computed, because of Request.ListChanges
 }
 
 // partitionHash is the hash of a partition, or the sum of several with the same token.
@@ -288,71 +243,35 @@ func (p *partitionHash) add(o *partitionHash) {
 
 // hashGrid appends the leaves of a grid to the result.
 func (h *hashing) hashGrid(ctx context.Context, g *Grid) error {
+	first := len(h.out.Leaves)
+	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
+	leaves, width := h.out.Leaves[first:], g.width()
 	if !h.isWorthSaving(g.Range) {
-		leaves, width := h.newLeaves(g), g.width()
 		return h.read(ctx, []token.Range{g.Range}, h.v.Files, func(k row.Key, p *partitionHash) {
 			addToLeaf(leaves, g.leaf(k, width, h.Partitioner), p.sum)
 			h.out.add(p)
-			h.noteUnsaved(k.Prefix, p.sum)
 		})
 	}
 	saved, err := h.updateSaved(ctx, spanOf(g.Range))
 	if err != nil {
 		return err
 	}
-	h.out.addSaved(saved)
-	if h.q.ListChanges {
-		h.lacksLeaves = true
-	} else {
-		saved.addToLeaves(h.newLeaves(g), g.width())
+	for i := range saved.entries {
+		e := &saved.entries[i]
+		p, leaf := saved.details.of(e), uint64(0)
+		if width > 0 {
+			leaf = (e.prefix - saved.first) / width
+		}
+		addToLeaf(leaves, int(leaf), p.sum)
+		h.out.add(&p)
 	}
 	return nil
-}
-
-// newLeaves appends the empty leaves of a grid to the result, and returns them.
-func (h *hashing) newLeaves(g *Grid) []byte {
-	first := len(h.out.Leaves)
-	h.out.Leaves = append(h.out.Leaves, make([]byte, 8*max(1, g.Leaves))...)
-	return h.out.Leaves[first:]
 }
 
 // add adds a partition's hash and size to the totals.
 func (h *Hashes) add(p *partitionHash) {
 	h.Sum, h.Partitions, h.Bytes = h.Sum+p.sum, h.Partitions+p.partitions, h.Bytes+p.bytes
-	h.Expires, h.Deleted = row.Earlier(h.Expires, p.expires), row.Earlier(h.Deleted, p.deleted)
 	h.LargePartitions = append(h.LargePartitions, p.large...)
-}
-
-// addSaved adds the hashes and sizes of all partitions in s to the totals.
-func (h *Hashes) addSaved(s *savedHashes) {
-	var sum uint64 // sum of the plain entries
-	var partitions, bytes int64
-	for i := range s.entries {
-		e := &s.entries[i]
-		if e.detail != plainHash {
-			h.add(&(*s.details)[e.detail-1])
-			continue
-		}
-		sum, partitions, bytes = sum+e.sum, partitions+1, bytes+int64(e.bytes)
-	}
-	h.add(&partitionHash{sum: sum, partitions: partitions, bytes: bytes})
-}
-
-// addToLeaves adds each entry's hash to its leaf. width is the result of Grid.width.
-func (s *savedHashes) addToLeaves(leaves []byte, width uint64) {
-	inverse := math.MaxUint64 / max(width, 1)
-	for i := range s.entries {
-		e, leaf := &s.entries[i], uint64(0)
-		if width > 0 {
-			// The leaf index is at/width. Multiplying by the reciprocal is faster than dividing, but the result may be
-			// one too small.
-			at := e.prefix - s.first
-			if leaf, _ = bits.Mul64(at, inverse); at-leaf*width >= width {
-				leaf++
-			}
-		}
-		addToLeaf(leaves, int(leaf), e.sum)
-	}
 }
 
 func addToLeaf(leaves []byte, leaf int, sum uint64) {

@@ -41,16 +41,12 @@ type savedHash struct {
 	sources uint64
 	sum     uint64
 	bytes   uint32 // partition size, for a plain entry
-	detail  uint32 // plainHash, grownHash, staleHash, or 1 + an index into hashDetails
+	detail  uint32 // plainHash, staleHash, or 1 + an index into hashDetails
 }
 
 const (
 	plainHash = 0              // one small partition in which nothing expires or is deleted
 	staleHash = math.MaxUint32 // the hash is out of date, and the rows must be read again
-	// grownHash marks a hash as out of date, like staleHash. It is used if all sources of the hash still exist, and the
-	// token has also appeared in a new memtable or SSTable. The saved sum is then still the hash of an earlier version
-	// of the partition; see Change.Earlier.
-	grownHash = math.MaxUint32 - 1
 
 	inMemtable = 1
 )
@@ -81,10 +77,7 @@ type buffers struct {
 	text    []byte      // the contents of one hash file
 	entries []savedHash // the entries of the first hash file
 	details hashDetails
-	changes []Change
 }
-
-func (e *savedHash) isStale() bool { return e.detail >= grownHash }
 
 // fileBit returns the bit of SSTable i in savedHash.sources. All SSTables from the 63rd on share one bit, so if any of
 // them disappears, the partitions of all of them are reread.
@@ -125,7 +118,7 @@ const savedEntriesMax = 256 << 10
 // table's SSTables is corrupt. Repair must then read the rows and fail, instead of reporting saved hashes for rows that
 // can no longer be read.
 func (h *hashing) isWorthSaving(r token.Range) bool {
-	if !h.prefixIsToken() || r.Left.Prefix >= spanOf(r).last {
+	if _, prefixIsToken := h.Partitioner.(token.Murmur3Partitioner); !prefixIsToken || r.Left.Prefix >= spanOf(r).last {
 		return false
 	}
 	var partitions, bytes int64
@@ -139,12 +132,6 @@ func (h *hashing) isWorthSaving(r token.Range) bool {
 		}
 	}
 	return partitions <= savedEntriesMax && bytes >= max(h.Limits.RangeBytesMin, partitions*h.Limits.PartitionBytesMin)
-}
-
-// prefixIsToken reports whether a 64-bit prefix is a whole token, which holds only for Murmur3.
-func (s *Hasher) prefixIsToken() bool {
-	_, ok := s.Partitioner.(token.Murmur3Partitioner)
-	return ok
 }
 
 // updateSaved brings the hashes of a span up to date, saves them and returns them.
@@ -283,8 +270,6 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			added = addSource(added, prefixes, fileBit(i))
 		}
 	}
-	// Delete the entries that have no sources only after the new sources have been added. An entry whose SSTables were
-	// compacted thus keeps its old hash, which noteChange compares with the new one.
 	if entries = withSources(entries, added, staleHash); emptied {
 		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
 	}
@@ -294,7 +279,9 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 // isStillValid reports whether an entry with details is still valid: nothing in it has expired or may be purged.
 func (h *hashing) isStillValid(e *savedHash) bool {
 	p := &h.buf.details[e.detail-1]
-	return isValidAt(p.expires, p.deleted, h.q.Now, h.q.GCBefore.AtPrefix(e.prefix))
+	expired := p.expires != 0 && p.expires <= h.q.Now
+	purgeable := p.deleted != 0 && p.deleted < h.q.GCBefore.AtPrefix(e.prefix)
+	return !expired && !purgeable
 }
 
 // tokenSources pairs a token prefix with the set of sources that contain it, encoded like savedHash.sources.
@@ -303,7 +290,7 @@ type tokenSources struct{ prefix, sources uint64 }
 // inMemtables returns the tokens in a span that occur in any memtable, in ascending order.
 func (h *hashing) inMemtables(s span) (out []tokenSources, err error) {
 	for _, m := range h.v.Memtables {
-		prefixes, err := PrefixesIn(m, h.q.Table, s.tokens(), math.MaxInt)
+		prefixes, err := prefixesIn(m, h.q.Table, s.tokens())
 		if err != nil {
 			return nil, err
 		}
@@ -330,8 +317,7 @@ func addSource(list []tokenSources, prefixes []uint64, source uint64) []tokenSou
 
 // withSources records new sources for some tokens. For each element of the list added, it sets the element's source
 // bits in the entry with the same token, or creates an entry with the given detail if there is none. If detail is
-// staleHash, it also marks the existing entries that it changes as grownHash, unless they are already stale. It
-// modifies both lists.
+// staleHash, it also marks the existing entries that it changes as stale. It modifies both lists.
 func withSources(entries []savedHash, added []tokenSources, detail uint32) []savedHash {
 	missing, at := added[:0], 0
 	for _, a := range added {
@@ -340,8 +326,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 		}
 		if at < len(entries) && entries[at].prefix == a.prefix {
 			e := &entries[at]
-			if e.sources |= a.sources; detail == staleHash && e.detail != staleHash {
-				e.detail = grownHash
+			if e.sources |= a.sources; detail == staleHash {
+				e.detail = staleHash
 			}
 		} else {
 			missing = append(missing, a)
@@ -369,13 +355,13 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	sources, last := uint64(0), -2
 	for i := range entries {
 		e := &entries[i]
-		if !e.isStale() {
+		if e.detail != staleHash {
 			continue
 		}
 		if last == i-1 {
 			ranges[len(ranges)-1].Right.Prefix = e.prefix
 		} else {
-			ranges = append(ranges, PrefixRange(e.prefix))
+			ranges = append(ranges, span{e.prefix, e.prefix}.tokens())
 		}
 		stale, sources, last = append(stale, e), sources|e.sources, i
 	}
@@ -390,7 +376,6 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	}
 	var sum partitionHash // accumulates the hash for stale[0]
 	next := func() {
-		h.noteChange(stale[0], &sum)
 		h.buf.details.set(stale[0], &sum)
 		stale, sum = stale[1:], partitionHash{}
 	}
@@ -408,18 +393,6 @@ func (h *hashing) readStale(ctx context.Context, entries []savedHash, files []*s
 	return true, err
 }
 
-// ContentID fingerprints a table's SSTables and columns. It is stable across restarts and never 0.
-func ContentID(def *schema.Table, files []*sstable.Table) uint64 {
-	var lines []string
-	for _, f := range files {
-		m := f.Meta()
-		lines = append(lines, fmt.Sprint(f.Path(), " ", f.StoredBytes(), m.Partitions(), m.Rows, m.Columns,
-			m.MinTimestamp, m.MaxTimestamp))
-	}
-	slices.Sort(lines) // SSTables with equal timestamps have no defined order
-	return max(1, fingerprint(append(lines, columnLines(def)...)))
-}
-
 // columnLines describes the parts of a table's definition that row hashes depend on.
 func columnLines(def *schema.Table) (lines []string) {
 	for _, columns := range [][]*schema.Column{def.PartitionKey, def.Clustering, def.Statics, def.Regulars} {
@@ -434,17 +407,16 @@ func fingerprint(lines []string) uint64 {
 	return crc64.Checksum([]byte(strings.Join(lines, "\n")), crc64.MakeTable(crc64.ECMA))
 }
 
-// PrefixesIn returns the token prefixes of up to countMax partitions of a memtable in a range, in ascending order.
-func PrefixesIn(m *memtable.Memtable, def *schema.Table, r token.Range, countMax int) (out []uint64, err error) {
+// prefixesIn returns the token prefixes of the partitions of a memtable in a range, in ascending order.
+func prefixesIn(m *memtable.Memtable, def *schema.Table, r token.Range) (out []uint64, err error) {
 	start, end := row.RangeBounds(r)
 	ps := m.Range(def, start, end, row.Filter{Slices: row.AllRows()})
 	defer func() { _ = ps.Close() }() // closing a memtable iterator cannot fail
-	for len(out) < countMax {
+	for {
 		p, err := ps.Next()
 		if p == nil || err != nil {
 			return out, err
 		}
 		out = append(out, p.Key().Prefix)
 	}
-	return out, nil
 }

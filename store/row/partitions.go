@@ -36,17 +36,6 @@ func MergePartitions(tie func(a, b []byte) int, reversed bool, sources ...Partit
 	return mergePartitions(tie, reversed, nil, sources)
 }
 
-// MergeChosen is like MergePartitions, for rows in ascending order. When several sources have the same partition, it
-// calls choose with their versions and merges only those that choose returns. choose may modify the slice that it is
-// given.
-func MergeChosen(
-	tie func(a, b []byte) int, choose func([]Partition) ([]Partition, error), sources ...Partitions,
-) Partitions {
-	m := mergePartitions(tie, false, nil, sources)
-	m.choose = choose
-	return m
-}
-
 // Resolve is like MergePartitions for the responses of two or more replicas. It records in diff what each replica is
 // missing. The diff of a partition is complete after the following call to Next or Close.
 func Resolve(tie func(a, b []byte) int, reversed bool, diff *RepairDiff, sources ...Partitions) Partitions {
@@ -68,7 +57,6 @@ func mergePartitions(
 
 type partitionsMerger struct {
 	tie      func(a, b []byte) int
-	choose   func([]Partition) ([]Partition, error) // nil to merge all versions
 	reversed bool
 	from     []Partitions
 	current  []Partition
@@ -108,12 +96,6 @@ func (m *partitionsMerger) Next() (Partition, error) {
 	}
 	for _, i := range m.consumed {
 		m.group = append(m.group, m.current[i])
-	}
-	if len(m.group) > 1 && m.choose != nil {
-		var err error
-		if m.group, err = m.choose(m.group); err != nil {
-			return nil, err
-		}
 	}
 	m.open = len(m.group) > 1
 	return m.merger.Reset(m.reversed, m.group), nil

@@ -50,8 +50,7 @@ type segmentBuilder struct {
 	index     spanReader
 	prefixes  []uint64
 	locations []uint64
-	starts    []int32  // offsets of all entries; used only by readWanted
-	keys      [][]byte // one for each prefix; only readWanted fills it
+	starts    []int32 // offsets of all entries; used only by readWanted
 }
 
 // segmentReadBytes is the largest segment that is read from Index in one piece. Most are smaller.
@@ -80,7 +79,7 @@ func (t *Table) segment(at int, nonBlocking bool) (cache.Handle, error) {
 }
 
 func (m *segmentBuilder) read(t *Table, at int) error {
-	m.prefixes, m.locations, m.keys = m.prefixes[:0], m.locations[:0], m.keys[:0]
+	m.prefixes, m.locations = m.prefixes[:0], m.locations[:0]
 	from, end, err := t.summary.segment(at, false)
 	if err != nil {
 		return err
@@ -94,24 +93,25 @@ func (m *segmentBuilder) read(t *Table, at int) error {
 	}
 	c := byteCursor{b: b}
 	for c.at < len(b) {
-		if _, err := m.addNext(t, from, &c); err != nil {
+		if err := m.addNext(t, from, &c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// addNext adds the Index entry at cursor c and returns its key. from is the Index offset of the start of c's buffer.
-func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) (key []byte, err error) {
+// addNext adds the Index entry at cursor c. from is the Index offset of the start of c's buffer.
+func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) error {
+	var key []byte
 	start := from + int64(c.at)
 	if n := c.take(2); !c.bad {
 		key = c.take(uint64(n[0])<<8 | uint64(n[1]))
 	}
 	pos, size := c.uvint(), c.uvint()
 	if c.take(size); c.bad || pos >= uint64(t.data.size) {
-		return nil, t.index.corrupt(from+int64(c.at), errEntry)
+		return t.index.corrupt(from+int64(c.at), errEntry)
 	}
-	return key, m.add(t, start, key, int64(pos), size > 0)
+	return m.add(t, start, key, int64(pos), size > 0)
 }
 
 // readWanted is like read, but may omit the entries whose tokens lie outside the given ranges (see ReadOptions.Only).
@@ -125,7 +125,7 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 	if end-from > segmentReadBytes {
 		return m.read(t, at)
 	}
-	m.prefixes, m.locations, m.keys = m.prefixes[:0], m.locations[:0], m.keys[:0]
+	m.prefixes, m.locations = m.prefixes[:0], m.locations[:0]
 	b, err := m.index.read(t.index, from, end)
 	if err != nil {
 		return err
@@ -146,11 +146,10 @@ func (m *segmentBuilder) readWanted(t *Table, at int, ranges []token.Range) erro
 			})
 		}
 		rest = rest[skipped:]
-		key, err := m.addNext(t, from, &byteCursor{b: b, at: int(rest[0])})
-		if err != nil {
+		if err := m.addNext(t, from, &byteCursor{b: b, at: int(rest[0])}); err != nil {
 			return err
 		}
-		m.keys, ranges = append(m.keys, key), rangesFrom(ranges, m.prefixes[len(m.keys)])
+		ranges = rangesFrom(ranges, m.prefixes[len(m.prefixes)-1])
 	}
 	return nil
 }

@@ -33,45 +33,7 @@ type tableRange struct {
 	handle  cache.Handle
 	builder *segmentBuilder // set for sequential reads, which bypass the cache
 	bytes   []byte
-	lazy    LazyPartition
 }
-
-// LazyPartition is a partition whose key comes from Index.db, and whose rows are not read from Data.db until Next is
-// called. A caller that finds a newer version of the partition elsewhere can thus skip it for free. A sequential Range
-// with ReadOptions.Only may return a LazyPartition if the SSTable has no deletions and no static columns, since the
-// partition header then holds nothing but the key.
-type LazyPartition struct {
-	r      *tableRange // nil if the current partition is not lazy
-	entry  indexEntry
-	prefix uint64
-	opened bool
-}
-
-// MaxTimestamp returns the maximum timestamp of the partition's SSTable.
-func (u *LazyPartition) MaxTimestamp() int64 { return u.r.t.meta.MaxTimestamp }
-
-// Key implements row.Partition.
-func (u *LazyPartition) Key() row.Key { return row.Key{Prefix: u.prefix, Bytes: u.entry.key} }
-
-// Deletion implements row.Partition.
-func (u *LazyPartition) Deletion() row.Deletion { return row.Live() }
-
-// StaticRow implements row.Partition.
-func (u *LazyPartition) StaticRow() *row.Row { return nil }
-
-// Next implements row.Partition.
-func (u *LazyPartition) Next() (*row.Unfiltered, error) {
-	if r := u.r; !u.opened {
-		if err := r.p.openAt(r.view, &u.entry, u.prefix, r.filter); err != nil {
-			return nil, err
-		}
-		u.opened = true
-	}
-	return u.r.p.Next()
-}
-
-// Close implements row.Partition.
-func (u *LazyPartition) Close() error { return nil }
 
 // Scan reads all partitions.
 func (t *Table) Scan(filter *row.Filter, o ReadOptions) row.Partitions {
@@ -153,9 +115,6 @@ func (r *tableRange) Next() (row.Partition, error) {
 	for r.err == nil && !r.done {
 		found, err := r.next()
 		if r.err = err; err == nil && found {
-			if r.lazy.r != nil {
-				return &r.lazy, nil
-			}
 			return r.p, nil
 		}
 	}
@@ -185,13 +144,6 @@ func (r *tableRange) next() (found bool, err error) {
 	}
 	pos, inIndex := r.segment.location(r.i)
 	e := indexEntry{dataPos: pos}
-	if r.lazy.r = nil; !inIndex && r.builder != nil && len(r.builder.keys) > 0 &&
-		r.t.meta.MinLocalTime == row.NoDeletionTime && len(r.t.meta.header.statics) == 0 {
-		e.key = r.builder.keys[r.i]
-		r.lazy = LazyPartition{r: r, entry: e, prefix: prefix}
-		r.i++
-		return r.checkBounds(prefix, e.key)
-	}
 	if inIndex {
 		r.p.index.w.seek(pos)
 		if err := readEntry(&r.p.index.w, &e, r.t.data.size); err != nil {

@@ -26,9 +26,9 @@ const (
 	keptLinesMax = 20
 )
 
-// Pressed returns the tables that an early repair would relieve, because it would release tombstones that slow down
-// reads, or expired SSTables that waste space.
-func (a *Admin) Pressed() (out []*schema.Table) {
+// UnderTombstonePressure returns the tables that an early repair would relieve, because it would release tombstones
+// that slow down reads, or expired SSTables that waste space.
+func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 	state := a.opts.Members.State()
 	for _, info := range a.opts.Store.Tables() {
 		if t := info.Table; state.GCMode(t) == schema.GCRepair {

@@ -79,7 +79,7 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	}
 	p.Begin(0, "bytes")
 	var mu checked.Mutex
-	sum := repair.Result{Proven: true}
+	sum := repair.Result{Complete: true}
 	trace := a.traceRepair(r, p)
 	defer trace.end()
 	turns := semaphore.NewWeighted(int64(cmp.Or(r.Jobs, jobThreadsDefault)))
@@ -121,17 +121,17 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 		return fmt.Sprintf("%d incomplete lightweight transactions completed", sum.Finished)
 	case r.SkipPaxos:
 		return did + "; Paxos repair was skipped, so the ranges are not marked as repaired"
-	case r.Validate && sum.Unproven == 0:
+	case r.Validate && sum.LostRows == 0:
 		return fmt.Sprintf("%d partitions compared: previously repaired data is in sync", sum.Partitions)
 	case r.Validate:
 		return fmt.Sprintf("%d partitions compared: replicas lack %d previously repaired rows. A disk may "+
-			"have lost SSTables, or old ones were imported; run ctl repair", sum.Partitions, sum.Unproven)
+			"have lost SSTables, or old ones were imported; run ctl repair", sum.Partitions, sum.LostRows)
 	case r.Preview && sum.SentRows == 0:
 		return fmt.Sprintf("%d partitions compared: all replicas are in sync", sum.Partitions)
 	case r.Preview:
 		return fmt.Sprintf("%d partitions compared; a repair would send %d rows (%d bytes)", sum.Partitions,
 			sum.SentRows, sum.SentBytes)
-	case !sum.Proven:
+	case !sum.Complete:
 		return did + "; not all replicas took part, so the ranges are not marked as repaired"
 	}
 	return did

@@ -18,15 +18,15 @@ type cohort []int
 
 func (c *Cluster) cohorts() (out []cohort) {
 	type key struct {
-		ring     *Ring
-		proven   token.TimesID
-		interval time.Duration
-		pressed  bool
+		ring          *Ring
+		repairedAt    token.TimesID
+		interval      time.Duration
+		underPressure bool
 	}
 	index := map[key]int{}
 	for i := range c.Tables {
 		t := &c.Tables[i]
-		k := key{t.Ring, t.Proven.ID(), t.Interval, t.Pressed}
+		k := key{t.Ring, t.RepairedAt.ID(), t.Interval, t.TombstonePressure}
 		at, known := index[k]
 		if !known {
 			at, index[k] = len(out), len(out)
@@ -86,14 +86,14 @@ func (c *Cluster) Pieces(table int) iter.Seq[Piece] {
 // appendPieces appends the pieces of a table on one replica set, in ring order.
 func (c *Cluster) appendPieces(dst []Piece, table int, set *Set) []Piece {
 	for _, r := range set.Ranges {
-		for part, seconds := range c.Tables[table].Proven.Parts(r) {
-			dst = append(dst, Piece{table, part, set, provenTime(seconds)})
+		for part, seconds := range c.Tables[table].RepairedAt.Parts(r) {
+			dst = append(dst, Piece{table, part, set, repairTime(seconds)})
 		}
 	}
 	return dst
 }
 
-func provenTime(seconds int64) time.Time {
+func repairTime(seconds int64) time.Time {
 	if seconds == 0 {
 		return time.Time{}
 	}

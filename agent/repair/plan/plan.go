@@ -31,27 +31,28 @@ import (
 
 // Table is a table that is repaired automatically.
 type Table struct {
-	ID       [16]byte
-	Ring     *Ring         // only tables with the same Ring share a session
-	Proven   token.Times   // the last successful repairs, in seconds since 1970; 0: never
-	Interval time.Duration // the longest allowed time between repairs
-	Bytes    int64         // the size of one full replica
-	Created  time.Time     // zero if unknown
+	ID         [16]byte
+	Ring       *Ring         // only tables with the same Ring share a session
+	RepairedAt token.Times   // the last successful repairs, in seconds since 1970; 0: never
+	Interval   time.Duration // the longest allowed time between repairs
+	Bytes      int64         // the size of one full replica
+	Created    time.Time     // zero if unknown
 	// FirstSeen is set if Created is not. It is when this process first saw the table.
 	FirstSeen time.Time
-	// Pressed is set if tombstones or expired SSTables that wait for a repair are causing trouble on some node.
-	Pressed bool
+	// TombstonePressure is set if tombstones or expired SSTables that wait for a repair are causing trouble on some
+	// node.
+	TombstonePressure bool
 }
 
-// pressedPeriod is how often a pressed table is repaired. A repair releases the tombstones that are an hour older than
-// itself, and the second repair of a table releases any only if it starts an hour after the first. More frequent
-// repairs would therefore achieve little.
-const pressedPeriod = 65 * time.Minute
+// pressurePeriod is how often a table under tombstone pressure is repaired. A repair releases the tombstones that are
+// an hour older than itself, and the second repair of a table releases any only if it starts an hour after the first.
+// More frequent repairs would therefore achieve little.
+const pressurePeriod = 65 * time.Minute
 
 // period returns how long after its last repair a piece of the table is due.
 func (t *Table) period() time.Duration {
-	if t.Pressed {
-		return min(t.Interval/2, pressedPeriod)
+	if t.TombstonePressure {
+		return min(t.Interval/2, pressurePeriod)
 	}
 	return t.Interval / 2
 }
@@ -64,29 +65,29 @@ type Ring struct {
 // Set is a replica set of one Ring. Sets are compared by pointer.
 type Set struct {
 	Hosts  []helenus.HostID
-	Held   string        // why its ranges cannot be repaired now; empty if they can
+	Moving bool          // its ranges are moving to other nodes, and cannot be repaired until they have
 	Ranges []token.Range // normalized by token.Normalize
 }
 
 // Piece is a range of a table with one replica set and one repair time.
 type Piece struct {
-	Table    int // index into Cluster.Tables
-	Range    token.Range
-	Replicas *Set
-	Proven   time.Time // the last successful repair; zero: never
+	Table      int // index into Cluster.Tables
+	Range      token.Range
+	Replicas   *Set
+	RepairedAt time.Time // the last successful repair; zero: never
 }
 
 // Node is the condition of a member.
 type Node struct {
 	Name  string
 	Alive bool
-	// Back is the last time at which the node is known to have missed writes for which no hints exist. That includes
-	// its return from an outage longer than the hint window. It is zero if this never happened.
-	Back time.Time
-	// Lost is when the node detected that it had lost acknowledged writes, or zero.
-	Lost time.Time
-	// Overload is the reason why the node is too busy for a repair right now, or empty if it is not.
-	Overload string
+	// MissedWritesAt is the last time at which the node is known to have missed writes for which no hints exist. That
+	// includes its return from an outage longer than the hint window. It is zero if this never happened.
+	MissedWritesAt time.Time
+	// LostWritesAt is when the node detected that it had lost acknowledged writes, or zero.
+	LostWritesAt time.Time
+	// Overloaded is set if the node is too busy for a repair right now.
+	Overloaded bool
 }
 
 // Cluster is everything a plan depends on.
@@ -98,8 +99,8 @@ type Cluster struct {
 	Busy        map[helenus.HostID]bool // nodes that are taking part in a repair
 	Blackouts   []window.Window         // times at which no repair starts
 	// Intensity is the fraction of time, in (0, 1], that a node may spend on repairs.
-	Intensity float64
-	Hold      string // why no repair may start; empty if they may
+	Intensity   float64
+	PauseReason string // why no repair may start; empty if they may
 }
 
 // Session is one repair: all of Ranges in all of Tables.
@@ -130,8 +131,8 @@ const (
 	restMax      = 10 * time.Minute
 	retryFirst   = time.Minute
 	retryMax     = time.Hour
-	// A session that failed for an external reason (Broken) is retried sooner.
-	brokenRetryMax = 5 * time.Minute
+	// A session that failed for an external reason (Interrupted) is retried sooner.
+	interruptedRetryMax = 5 * time.Minute
 	// hintsWait delays the repair of a replica that has come back, so that its hints are delivered first.
 	hintsWait = 5 * time.Minute
 	wakeMax   = time.Hour
@@ -141,20 +142,20 @@ const (
 // writes, and early if a replica has missed writes without hints.
 func (c *Cluster) due(p *Piece) time.Time {
 	t := &c.Tables[p.Table]
-	due := p.Proven.Add(t.period())
+	due := p.RepairedAt.Add(t.period())
 	for _, h := range p.Replicas.Hosts {
 		n := c.Nodes[h]
-		if n.Lost.After(p.Proven) {
-			return earlier(n.Lost, c.Now)
+		if n.LostWritesAt.After(p.RepairedAt) {
+			return earlier(n.LostWritesAt, c.Now)
 		}
 		// A replica has missed writes since the last repair, so repair early. But wait at least an eighth of the
 		// interval, or a node that keeps missing writes would be repaired continuously.
-		if n.Back.After(p.Proven) {
-			due = earlier(due, later(n.Back.Add(hintsWait), p.Proven.Add(t.Interval/8)))
+		if n.MissedWritesAt.After(p.RepairedAt) {
+			due = earlier(due, later(n.MissedWritesAt.Add(hintsWait), p.RepairedAt.Add(t.Interval/8)))
 		}
 	}
 	switch {
-	case !p.Proven.IsZero():
+	case !p.RepairedAt.IsZero():
 		return due
 	case t.Created.IsZero() || t.Created.After(c.Now.Add(newTableWait)):
 		// The creation time is unknown, or came from a clock that was ahead. The piece is due at once.
@@ -181,10 +182,10 @@ func later(a, b time.Time) time.Time {
 // creation, or from when it was first seen.
 func (c *Cluster) Deadline(p *Piece) time.Time {
 	t := &c.Tables[p.Table]
-	if p.Proven.IsZero() {
+	if p.RepairedAt.IsZero() {
 		return later(t.Created, t.FirstSeen).Add(t.Interval)
 	}
-	return p.Proven.Add(t.Interval)
+	return p.RepairedAt.Add(t.Interval)
 }
 
 // urgent reports whether less than a quarter of the interval is left before the deadline.
@@ -192,14 +193,14 @@ func (c *Cluster) urgent(p *Piece) bool {
 	return !c.Now.Before(c.Deadline(p).Add(-c.Tables[p.Table].Interval / 4))
 }
 
-// Absent returns the name of a replica of p that is down, or "".
-func (c *Cluster) Absent(p *Piece) string {
+// downReplica returns a replica of p that is down, if there is one.
+func (c *Cluster) downReplica(p *Piece) (_ helenus.HostID, found bool) {
 	for _, h := range p.Replicas.Hosts {
-		if n := c.Nodes[h]; !n.Alive {
-			return cmp.Or(n.Name, h.String())
+		if !c.Nodes[h].Alive {
+			return h, true
 		}
 	}
-	return ""
+	return helenus.HostID{}, false
 }
 
 // bytes estimates the size of a table's range on one replica.
@@ -237,14 +238,14 @@ func (c *Cluster) Review() []Review {
 				continue
 			}
 			all.Pieces++
-			if p.Proven.IsZero() {
+			if p.RepairedAt.IsZero() {
 				if all.Never++; all.Never == 1 {
 					never = p
 				}
 				continue
 			}
-			if all.Since.IsZero() || p.Proven.Before(all.Since) {
-				all.Since, oldest = p.Proven, p
+			if all.Since.IsZero() || p.RepairedAt.Before(all.Since) {
+				all.Since, oldest = p.RepairedAt, p
 			}
 			if !c.Now.Before(c.Deadline(&p)) {
 				all.Late++
@@ -276,46 +277,52 @@ func (c *Cluster) completeReview(r Review, oldest, never Piece) Review {
 	return r
 }
 
-// ProvenAt returns the oldest repair time of a node's ranges of each table, by index into c.Tables. The time is zero if
-// some range was never repaired. Tables of which the node has no range are left out.
-func (c *Cluster) ProvenAt(host helenus.HostID) map[int]time.Time {
+// OldestRepairs returns the oldest repair time of a node's ranges of each table, by index into c.Tables. The time is
+// zero if some range was never repaired. Tables of which the node has no range are left out.
+func (c *Cluster) OldestRepairs(host helenus.HostID) map[int]time.Time {
 	out := map[int]time.Time{}
 	for _, tables := range c.cohorts() {
 		t, least := &c.Tables[tables[0]], int64(math.MaxInt64)
 		for _, set := range t.Ring.Sets {
 			if slices.Contains(set.Hosts, host) {
 				for _, r := range set.Ranges {
-					least = min(least, t.Proven.Least(r))
+					least = min(least, t.RepairedAt.Least(r))
 				}
 			}
 		}
 		if least < math.MaxInt64 {
 			for _, table := range tables {
-				out[table] = provenTime(least)
+				out[table] = repairTime(least)
 			}
 		}
 	}
 	return out
 }
 
-// Waits returns why a due piece is not being repaired, or "".
-func (c *Cluster) Waits(p *Piece) string {
+// WhyWaiting returns a message for the operator if a due piece cannot be repaired, and "" otherwise.
+func (c *Cluster) WhyWaiting(p *Piece) string {
 	if at := c.due(p); at.After(c.Now) {
 		return ""
 	}
-	if name := c.Absent(p); name != "" {
-		return "node " + name + " is down"
+	if h, down := c.downReplica(p); down {
+		return "node " + cmp.Or(c.Nodes[h].Name, h.String()) + " is down"
 	}
-	return p.Replicas.Held
+	if p.Replicas.Moving {
+		return "its data is moving to other nodes"
+	}
+	return ""
 }
 
 // Due reports whether any piece is due and can be repaired now, ignoring busy nodes.
 func (c *Cluster) Due() bool {
-	if c.Hold != "" || !c.blackout().IsZero() {
+	if c.PauseReason != "" || !c.blackout().IsZero() {
 		return false
 	}
 	for p := range c.leadingPieces() {
-		if len(p.Replicas.Hosts) > 1 && p.Replicas.Held == "" && !c.due(&p).After(c.Now) && c.Absent(&p) == "" {
+		if len(p.Replicas.Hosts) < 2 || p.Replicas.Moving || c.due(&p).After(c.Now) {
+			continue
+		}
+		if _, down := c.downReplica(&p); !down {
 			return true
 		}
 	}
@@ -336,10 +343,10 @@ func (c *Cluster) Wake() time.Time {
 	return wake
 }
 
-// Holds returns why no repair at all may start, or "".
-func (c *Cluster) Holds() string {
-	if until := c.blackout(); c.Hold == "" && !until.IsZero() {
+// WhyPaused returns a message for the operator if no repair at all may start, and "" otherwise.
+func (c *Cluster) WhyPaused() string {
+	if until := c.blackout(); c.PauseReason == "" && !until.IsZero() {
 		return "in a blackout window until at least " + until.Format("15:04") + " UTC"
 	}
-	return c.Hold
+	return c.PauseReason
 }

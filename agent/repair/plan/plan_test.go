@@ -67,7 +67,7 @@ func newModel(t *testing.T, seed uint64) *model {
 		} else {
 			for _, set := range ring.Sets {
 				for _, r := range set.Ranges {
-					table.Proven = table.Proven.With([]token.Range{r},
+					table.RepairedAt = table.RepairedAt.With([]token.Range{r},
 						epoch.Add(-time.Duration(rnd.Int64N(int64(table.Interval/2)))).Unix())
 				}
 			}
@@ -185,7 +185,7 @@ func (m *model) happen() {
 	for _, d := range m.downs {
 		n := m.c.Nodes[d.host]
 		if n.Alive = m.c.Now.Before(d.from) || !m.c.Now.Before(d.to); d.to.Equal(m.c.Now) {
-			n.Back = m.c.Now
+			n.MissedWritesAt = m.c.Now
 		}
 		m.c.Nodes[d.host] = n
 	}
@@ -195,12 +195,12 @@ func (m *model) happen() {
 			return false
 		}
 		if broken {
-			r.how = Broken
+			r.how = Interrupted
 		}
 		if r.how == Done {
 			for _, id := range r.Tables {
 				t := &m.c.Tables[id[0]-1]
-				t.Proven = t.Proven.With(r.Ranges, r.began.Add(-10*time.Second).Unix())
+				t.RepairedAt = t.RepairedAt.With(r.Ranges, r.began.Add(-10*time.Second).Unix())
 			}
 		}
 		m.p.Ended(m.c.Now, m.c.Intensity, &r.Session, r.how, m.c.Now.Sub(r.began))
@@ -225,8 +225,15 @@ func TestTenDays(t *testing.T) {
 						m.c.Now.After(down.from) && m.c.Now.Before(down.to.Add(8*time.Hour)) {
 					continue
 				}
-				t.Fatalf("seed %d, %v: table %d, proven %v, of %v is late (down: %v)", seed, m.c.Now, p.Table, p.Proven,
-					p.Replicas.Hosts, down)
+				t.Fatalf(
+					"seed %d, %v: table %d, repairedAt %v, of %v is late (down: %v)",
+					seed,
+					m.c.Now,
+					p.Table,
+					p.RepairedAt,
+					p.Replicas.Hosts,
+					down,
+				)
 			}
 		})
 	}
@@ -264,10 +271,10 @@ func TestBlackouts(t *testing.T) {
 func TestReviewOfCohort(t *testing.T) {
 	ring := ringOf(rand.New(rand.NewPCG(1, 1)), 6, 1)
 	repaired := epoch.Add(-2 * day)
-	proven := token.Times{}.With(ring.Sets[1].Ranges, repaired.Unix())
+	repairedAt := token.Times{}.With(ring.Sets[1].Ranges, repaired.Unix())
 	c := Cluster{Now: epoch, Tables: []Table{
-		{Ring: ring, Proven: proven, Interval: 5 * day, Created: epoch.Add(-day)},
-		{Ring: ring, Proven: proven, Interval: 5 * day, Created: epoch.Add(-9 * day)},
+		{Ring: ring, RepairedAt: repairedAt, Interval: 5 * day, Created: epoch.Add(-day)},
+		{Ring: ring, RepairedAt: repairedAt, Interval: 5 * day, Created: epoch.Add(-9 * day)},
 	}}
 	if got := c.cohorts(); len(got) != 1 || got[0][0] != 1 {
 		t.Fatalf("cohorts: %v", got)

@@ -43,13 +43,13 @@ type failureHistory struct {
 // Outcome is how a session ended.
 type Outcome uint8
 
-// The outcomes. Broken means that the cause was not the data: a node went down, the ring changed, or an operator
+// The outcomes. Interrupted means that the cause was not the data: a node went down, the ring changed, or an operator
 // cancelled the session.
 const (
 	Done Outcome = iota
 	TimedOut
 	Failed
-	Broken
+	Interrupted
 )
 
 // NewPlanner returns a Planner without history.
@@ -66,7 +66,7 @@ func (p *Planner) Next(c *Cluster) (sessions []Session, wake time.Time) {
 			wake = t
 		}
 	}
-	if until := c.blackout(); c.Hold != "" || !until.IsZero() {
+	if until := c.blackout(); c.PauseReason != "" || !until.IsZero() {
 		soon(until)
 		return nil, wake
 	}
@@ -135,7 +135,7 @@ func (p *Planner) ready(c *Cluster, piece *Piece, tables cohort, soon func(time.
 // free reports whether the replicas of a piece can repair it now. If not, until is the earliest time that they could,
 // when that is known.
 func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
-	if piece.Replicas.Held != "" {
+	if piece.Replicas.Moving {
 		return time.Time{}, false
 	}
 	urgent := c.urgent(piece)
@@ -146,7 +146,7 @@ func (p *Planner) free(c *Cluster, piece *Piece) (until time.Time, free bool) {
 			return time.Time{}, false
 		case rest.After(c.Now):
 			return rest, false
-		case n.Overload != "" && !urgent:
+		case n.Overloaded && !urgent:
 			return time.Time{}, false
 		}
 	}
@@ -242,7 +242,7 @@ func (p *Planner) budget(table [16]byte) int64 {
 // the fewest sessions.
 func (p *Planner) runner(c *Cluster, s *Set) helenus.HostID {
 	return slices.MinFunc(s.Hosts, func(a, b helenus.HostID) int {
-		if x, y := c.Nodes[a].Overload != "", c.Nodes[b].Overload != ""; x != y {
+		if x, y := c.Nodes[a].Overloaded, c.Nodes[b].Overloaded; x != y {
 			if x {
 				return 1
 			}
@@ -257,7 +257,7 @@ func (p *Planner) runner(c *Cluster, s *Set) helenus.HostID {
 // followed by three minutes of rest.
 func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcome, took time.Duration) {
 	rest := restMin
-	if how != Broken {
+	if how != Interrupted {
 		rest = max(rest, min(restMax, time.Duration(float64(took)*(1/intensity-1))))
 	}
 	for _, h := range s.Replicas.Hosts {
@@ -276,8 +276,8 @@ func (p *Planner) Ended(now time.Time, intensity float64, s *Session, how Outcom
 		case Failed:
 			p.retry(at, now, retryMax)
 			p.failures[at].alone = true
-		case Broken:
-			p.retry(at, now, brokenRetryMax)
+		case Interrupted:
+			p.retry(at, now, interruptedRetryMax)
 		}
 	}
 }

@@ -23,7 +23,8 @@ type Missed struct {
 }
 
 // pollNodes asks each live member whether it is too busy for repair, which nodes have missed writes, and which of
-// its tables are pressed. It reports whether there are newly missed writes or newly pressed tables.
+// its tables are under tombstone pressure. It reports whether there are newly missed writes or new tables under
+// pressure.
 func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	s.asked = now
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
@@ -31,7 +32,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	answers := make(chan report.RepairReadiness, len(s.nodes))
 	var all sync.WaitGroup
 	for host, p := range s.nodes {
-		if p.overload = ""; !p.downSince.IsZero() {
+		if p.overloaded = false; !p.downSince.IsZero() {
 			continue
 		}
 		all.Go(func() {
@@ -40,10 +41,10 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 				return
 			}
 			if ready, err := operation.RepairReadiness.Ask(ctx, node, report.Empty{}); err == nil {
-				p.overload = ready.Overload
+				p.overloaded = ready.Overload != ""
 				if i := slices.IndexFunc(ready.Missed,
 					func(m report.RepairMissed) bool { return m.HostID == host.String() }); i >= 0 {
-					p.lost = ready.Missed[i].Last
+					p.lostWritesAt = ready.Missed[i].Last
 				}
 				answers <- ready
 			}
@@ -58,24 +59,26 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 		}
 		for _, m := range ready.Missed {
 			for host, p := range s.nodes {
-				if host.String() == m.HostID && m.Last.After(p.back) && m.Last.Before(now.Add(missedInterval)) {
-					p.back, news = m.Last, true
+				if host.String() == m.HostID && m.Last.After(p.missedWritesAt) &&
+					m.Last.Before(now.Add(missedInterval)) {
+					p.missedWritesAt, news = m.Last, true
 				}
 			}
 		}
 	}
-	return s.notePressed(pressed) || news
+	return s.notePressure(pressed) || news
 }
 
-// notePressed replaces the set of pressed tables with the named ones, and reports whether any of them is new.
-func (s *Scheduler) notePressed(names map[string]bool) (news bool) {
-	before := s.pressed
-	s.pressed = map[schema.TableID]bool{}
+// notePressure replaces the set of tables under tombstone pressure with the named ones, and reports whether any of them
+// is new.
+func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
+	before := s.underPressure
+	s.underPressure = map[schema.TableID]bool{}
 	for _, t := range s.view().tables {
 		if len(names) == 0 || !names[t.QualifiedName()] {
 			continue
 		}
-		if s.pressed[t.ID] = true; !before[t.ID] {
+		if s.underPressure[t.ID] = true; !before[t.ID] {
 			s.opts.Log.Info("repairing a table early to release its tombstones", "table", t.QualifiedName())
 			news = true
 		}
@@ -86,8 +89,8 @@ func (s *Scheduler) notePressed(names map[string]bool) (news bool) {
 // readiness is this node's response to pollNodes.
 func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
 	out := report.RepairReadiness{Overload: s.opts.Overload(), Runs: s.opts.Runs()}
-	if s.opts.Pressed != nil {
-		for _, t := range s.opts.Pressed() {
+	if s.opts.TombstonePressure != nil {
+		for _, t := range s.opts.TombstonePressure() {
 			out.Pressed = append(out.Pressed, t.QualifiedName())
 		}
 	}
@@ -111,22 +114,22 @@ func (s *Scheduler) clearMissed() {
 		return
 	}
 	s.cleared = v
-	proven := map[helenus.HostID]map[schema.TableID]time.Time{}
+	repairedAt := map[helenus.HostID]map[schema.TableID]time.Time{}
 	for _, m := range missed {
-		if proven[m.Host] == nil {
-			proven[m.Host] = v.provenAt(m.Host)
+		if repairedAt[m.Host] == nil {
+			repairedAt[m.Host] = v.oldestRepairs(m.Host)
 		}
-		if before := proven[m.Host][m.Table]; before.After(m.Last) {
+		if before := repairedAt[m.Host][m.Table]; before.After(m.Last) {
 			s.opts.Repaired(m.Host, m.Table, before)
 		}
 	}
 }
 
-// provenAt returns the oldest repair time of a node's ranges of each table, and under the zero ID that of all tables.
-// The time is zero if some range was never repaired.
-func (v *view) provenAt(host helenus.HostID) map[schema.TableID]time.Time {
+// oldestRepairs returns the oldest repair time of a node's ranges of each table, and under the zero ID that of all
+// tables. The time is zero if some range was never repaired.
+func (v *view) oldestRepairs(host helenus.HostID) map[schema.TableID]time.Time {
 	out := map[schema.TableID]time.Time{}
-	for table, at := range v.base.ProvenAt(host) {
+	for table, at := range v.base.OldestRepairs(host) {
 		out[v.tables[table].ID] = at
 	}
 	if len(out) > 0 {

@@ -37,7 +37,8 @@ const (
 	readyTimeout  = 5 * time.Second
 	// progressTimeout bounds how long ctl repair status waits for the progress of running repairs.
 	progressTimeout = 2 * time.Second
-	// missedInterval is how often nodes are asked about missed writes and pressed tables while no repair is due.
+	// missedInterval is how often nodes are asked about missed writes and tables under tombstone pressure while no
+	// repair is due.
 	missedInterval = 10 * time.Minute
 	// intensityDefault is the default fraction of time that a node may spend on repairs.
 	intensityDefault = 0.25
@@ -74,8 +75,9 @@ type Options struct {
 	Bytes          func() map[schema.TableID]int64 // the size of each table's SSTables on this node
 	// Overload returns the reason why this node is too busy for a repair right now, or "" if it is not.
 	Overload func() string
-	// Pressed, if set, returns the tables whose tombstones trouble this node; see plan.Table.Pressed.
-	Pressed func() []*schema.Table
+	// TombstonePressure, if set, returns the tables whose tombstones trouble this node; see
+	// plan.Table.TombstonePressure.
+	TombstonePressure func() []*schema.Table
 	// HintWindow returns how long hints are stored for a node that is down.
 	HintWindow func() time.Duration
 	// Missed returns the writes that other nodes have missed and for which no hint is stored. Repaired is called when a
@@ -97,26 +99,25 @@ type Scheduler struct {
 
 	// The remaining fields are used only by the controller's goroutine. planner is nil while another node is the
 	// leader.
-	planner      *plan.Planner
-	running      []*run
-	ends         []meta.EndRepair // results not yet committed to the metadata
-	endsQueuedAt time.Time        // when the oldest result in ends was queued
-	nodes        map[helenus.HostID]*presence
-	pressed      map[schema.TableID]bool // on any node, as of asked
-	asked        time.Time               // the last pollNodes
-	wake         time.Time               // when to plan again if nothing happens
-	seen         time.Time               // the time of the last step
-	planned      *view                   // the view that was last planned with
-	cleared      *view                   // the view that clearMissed last processed
-	work         sync.WaitGroup
+	planner       *plan.Planner
+	running       []*run
+	ends          []meta.EndRepair // results not yet committed to the metadata
+	endsQueuedAt  time.Time        // when the oldest result in ends was queued
+	nodes         map[helenus.HostID]*presence
+	underPressure map[schema.TableID]bool // on any node, as of asked
+	asked         time.Time               // the last pollNodes
+	wake          time.Time               // when to plan again if nothing happens
+	seen          time.Time               // the time of the last step
+	planned       *view                   // the view that was last planned with
+	cleared       *view                   // the view that clearMissed last processed
+	work          sync.WaitGroup
 }
 
 // presence is what the leader has observed about a node.
 type presence struct {
-	downSince time.Time // when it went down; zero while it is up
-	back      time.Time // when it last missed writes; see plan.Node.Back
-	lost      time.Time // when it detected that it had lost writes; see plan.Node.Lost
-	overload  string
+	downSince                    time.Time // when it went down; zero while it is up
+	missedWritesAt, lostWritesAt time.Time // see plan.Node
+	overloaded                   bool
 }
 
 // run is a session that the leader has started.
@@ -162,7 +163,7 @@ func (s *Scheduler) account(ctx context.Context, _ *meta.State) error {
 
 // resign drops the leader's state, which would be stale by the time this node leads again.
 func (s *Scheduler) resign() {
-	s.planner, s.planned, s.pressed = nil, nil, nil
+	s.planner, s.planned, s.underPressure = nil, nil, nil
 	clear(s.nodes)
 }
 
@@ -248,7 +249,7 @@ func (s *Scheduler) trackLiveness(state *meta.State, now time.Time) (changed boo
 		switch alive := s.opts.Alive(n.HostID); {
 		case alive && !p.downSince.IsZero():
 			if now.Sub(p.downSince) >= s.opts.HintWindow() {
-				p.back = now
+				p.missedWritesAt = now
 			}
 			p.downSince, changed = time.Time{}, true
 		case !alive && p.downSince.IsZero():
@@ -266,10 +267,10 @@ func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
 		c.Nodes[n.HostID] = plan.Node{Name: n.Broadcast.Addr().String(), Alive: s.opts.Alive(n.HostID)}
 	}
 	if v.schedule.Paused {
-		c.Hold = "repairs are paused: run ctl repair resume"
+		c.PauseReason = "repairs are paused: run ctl repair resume"
 	}
 	if v.problem != nil {
-		c.Hold = v.problem.Error()
+		c.PauseReason = v.problem.Error()
 	}
 	for i := range v.state.Repairs {
 		r := &v.state.Repairs[i]
@@ -320,16 +321,16 @@ func (s *Scheduler) measure(c *plan.Cluster) {
 	}
 }
 
-// addLeaderState adds to c what only the leader knows: missed writes, overloaded nodes, pressed tables and its own
-// sessions.
+// addLeaderState adds to c what only the leader knows: missed writes, overloaded nodes, tables under tombstone pressure
+// and its own sessions.
 func (s *Scheduler) addLeaderState(c *plan.Cluster) {
 	c.Tables = slices.Clone(c.Tables) // they belong to the view
 	for i := range c.Tables {
-		c.Tables[i].Pressed = s.pressed[c.Tables[i].ID]
+		c.Tables[i].TombstonePressure = s.underPressure[c.Tables[i].ID]
 	}
 	for host, p := range s.nodes {
 		if n, member := c.Nodes[host]; member {
-			n.Back, n.Lost, n.Overload = p.back, p.lost, p.overload
+			n.MissedWritesAt, n.LostWritesAt, n.Overloaded = p.missedWritesAt, p.lostWritesAt, p.overloaded
 			c.Nodes[host] = n
 		}
 	}
@@ -374,11 +375,11 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 func (s *Scheduler) ask(ctx context.Context, runner helenus.HostID, request report.RepairTask) (plan.Outcome, string) {
 	node, err := s.opts.Member(runner.String())
 	if err != nil {
-		return plan.Broken, err.Error()
+		return plan.Interrupted, err.Error()
 	}
 	out, err := operation.RepairRanges.Ask(ctx, node, request)
 	if err != nil {
-		return plan.Broken, err.Error()
+		return plan.Interrupted, err.Error()
 	}
 	if i := slices.Index(outcomes[:], out.Outcome); i >= 0 {
 		return plan.Outcome(i), out.Reason
@@ -387,7 +388,12 @@ func (s *Scheduler) ask(ctx context.Context, runner helenus.HostID, request repo
 }
 
 // outcomes are the names of plan.Outcome in the API.
-var outcomes = [...]string{plan.Done: "done", plan.TimedOut: "timed_out", plan.Failed: "failed", plan.Broken: "broken"}
+var outcomes = [...]string{
+	plan.Done:        "done",
+	plan.TimedOut:    "timed_out",
+	plan.Failed:      "failed",
+	plan.Interrupted: "broken",
+}
 
 // request encodes a session for its coordinator.
 func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
@@ -408,7 +414,7 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 }
 
 // coordinate runs a session that the leader has assigned to this node. If the session fails because of a topology
-// change or a dead replica, it reports the outcome Broken. The planner then retries soon, and does not treat the
+// change or a dead replica, it reports the outcome Interrupted. The planner then retries soon, and does not treat the
 // range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
 	state := s.opts.States.State()
@@ -425,7 +431,7 @@ func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
 	case ctx.Err() != nil, s.opts.States.State().WritersEpoch != state.WritersEpoch,
 		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Alive(h) }):
-		how = plan.Broken
+		how = plan.Interrupted
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		how = plan.TimedOut
 	}

@@ -55,7 +55,7 @@ func (s *Scheduler) status(ctx context.Context, r report.TablesRequest) (report.
 	reviews := c.Review()
 	out := report.RepairStatus{
 		Summary: summary(v, c, reviews),
-		Waits:   c.Holds(),
+		Waits:   c.WhyPaused(),
 		Running: []report.RepairSession{},
 		Tables:  []report.RepairTable{},
 	}
@@ -92,7 +92,7 @@ func tableOf(t *schema.Table, c *plan.Cluster, i int, r *plan.Review) report.Rep
 		Never:           r.Never,
 		Late:            r.Late,
 		Deadline:        &deadline,
-		Waits:           c.Waits(r.Next),
+		Waits:           c.WhyWaiting(r.Next),
 	}
 	if since := r.Since.UTC(); !r.Since.IsZero() && r.Never == 0 {
 		out.Since = &since
@@ -121,11 +121,11 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 	case worst >= 0:
 		r := &reviews[worst]
 		age := "not repaired yet"
-		if !r.Next.Proven.IsZero() {
-			age = "not repaired for " + span(c.Now.Sub(r.Next.Proven))
+		if !r.Next.RepairedAt.IsZero() {
+			age = "not repaired for " + span(c.Now.Sub(r.Next.RepairedAt))
 		}
 		text = fmt.Sprintf("%s of %s %s", count(r.Late, "range"), v.tables[worst].QualifiedName(), age)
-		if why := c.Waits(r.Next); why != "" {
+		if why := c.WhyWaiting(r.Next); why != "" {
 			text += ": " + why
 		}
 		if late > 1 {
@@ -141,8 +141,8 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 			text = count(never, "range") + " not repaired yet; all others within " + span(c.Now.Sub(repaired))
 		}
 	}
-	if c.Hold != "" {
-		text += "; " + c.Hold
+	if c.PauseReason != "" {
+		text += "; " + c.PauseReason
 	}
 	return text
 }
@@ -215,7 +215,7 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 			End:      v.state.Partitioner.Format(p.Range.Right),
 			Replicas: names[p.Replicas],
 		}
-		if since := p.Proven.UTC(); !p.Proven.IsZero() {
+		if since := p.RepairedAt.UTC(); !p.RepairedAt.IsZero() {
 			one.Since = &since
 		}
 		out.Ranges = append(out.Ranges, one)

@@ -3,6 +3,7 @@ package schedule
 import (
 	"bytes"
 	"slices"
+	"strconv"
 	"time"
 
 	"helenus"
@@ -75,7 +76,7 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 				continue
 			}
 			v.tables = append(v.tables, t)
-			table := plan.Table{ID: t.ID, Ring: v.rings[p], Proven: s.RepairedTimes(t.ID), Interval: interval,
+			table := plan.Table{ID: t.ID, Ring: v.rings[p], RepairedAt: s.RepairedTimes(t.ID), Interval: interval,
 				Created: createdAt(s, t)}
 			if table.Created.IsZero() {
 				if table.FirstSeen = now; previous != nil && !previous.undated[t.ID].IsZero() {
@@ -105,17 +106,14 @@ func ringOf(p *ring.Placement) *plan.Ring {
 	out, sets := &plan.Ring{Sets: make([]*plan.Set, 0, len(arcs))}, make(map[string]*plan.Set, len(arcs))
 	var key []byte
 	for _, arc := range arcs {
-		replicas, held := hosts(arc.Replicas), ""
-		if moving(arc) {
-			held = "its data is moving to other nodes"
-		}
-		key = append(key[:0], held...)
+		replicas, isMoving := hosts(arc.Replicas), moving(arc)
+		key = strconv.AppendBool(key[:0], isMoving)
 		for _, h := range replicas {
 			key = append(key, h[:]...)
 		}
 		set := sets[string(key)]
 		if set == nil {
-			set = &plan.Set{Hosts: replicas, Held: held}
+			set = &plan.Set{Hosts: replicas, Moving: isMoving}
 			sets[string(key)], out.Sets = set, append(out.Sets, set)
 		}
 		set.Ranges = append(set.Ranges, arc.Range)

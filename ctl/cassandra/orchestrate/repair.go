@@ -190,7 +190,7 @@ func (x *repairer) stalled(cluster *plan.Cluster) error {
 	reason := x.hold
 	for table := 0; reason == "" && table < len(cluster.Tables); table++ {
 		for p := range cluster.Pieces(table) {
-			if reason = cluster.Waits(&p); reason != "" {
+			if reason = cluster.WhyWaiting(&p); reason != "" {
 				break
 			}
 		}
@@ -250,7 +250,7 @@ func repairRange(
 	case ctx.Err() != nil:
 		return plan.TimedOut, fmt.Errorf("it did not finish within %s", limit)
 	case report.KindOf(err) == report.Unreachable, errors.As(err, new(*operation.Unreachable)):
-		return plan.Broken, err
+		return plan.Interrupted, err
 	}
 	return plan.Failed, err
 }

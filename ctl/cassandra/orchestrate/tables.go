@@ -26,7 +26,7 @@ type catalog struct {
 	partitioner token.Partitioner
 	tokens      []token.Token // of all nodes, sorted
 	wanted      token.Range   // the whole ring, unless the request names tokens
-	tables      []plan.Table  // Proven is not zero where a table has been repaired
+	tables      []plan.Table  // RepairedAt is not zero where a table has been repaired
 	byID        map[[16]byte]tableName
 	basis       string // the ring and the schema version that the above were read for
 }
@@ -80,12 +80,12 @@ func (x *repairer) readTables(ctx context.Context) error {
 			return fmt.Errorf("keyspace %s: %w", k.Name, err)
 		}
 	}
-	proven := map[[16]byte]token.Times{}
+	repairedAt := map[[16]byte]token.Times{}
 	for _, t := range x.tables {
-		proven[t.ID] = t.Proven
+		repairedAt[t.ID] = t.RepairedAt
 	}
 	for i := range next.tables {
-		next.tables[i].Proven = proven[next.tables[i].ID]
+		next.tables[i].RepairedAt = repairedAt[next.tables[i].ID]
 	}
 	x.catalog = next
 	return nil
@@ -200,7 +200,7 @@ func (c *catalog) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[strin
 
 // planInput returns the cluster as the planner needs it.
 func (x *repairer) planInput() *plan.Cluster {
-	c := &plan.Cluster{Now: time.Now(), Partitioner: x.partitioner, Tables: x.tables, Busy: x.busy, Hold: x.hold,
+	c := &plan.Cluster{Now: time.Now(), Partitioner: x.partitioner, Tables: x.tables, Busy: x.busy, PauseReason: x.hold,
 		Intensity: intensity, Nodes: map[helenus.HostID]plan.Node{}}
 	for _, m := range x.members {
 		c.Nodes[hostOf(m.HostID)] = plan.Node{Name: m.Address, Alive: m.Liveness == report.Up}
@@ -247,11 +247,11 @@ func (x *repairer) markRepaired(ids [][16]byte, r token.Range) {
 		if !slices.Contains(ids, t.ID) {
 			continue
 		}
-		before := t.Proven.ID()
+		before := t.RepairedAt.ID()
 		if _, ok := updated[before]; !ok {
-			updated[before] = t.Proven.With([]token.Range{r}, x.began.Unix())
+			updated[before] = t.RepairedAt.With([]token.Range{r}, x.began.Unix())
 		}
-		t.Proven = updated[before]
+		t.RepairedAt = updated[before]
 	}
 }
 
@@ -266,19 +266,19 @@ func (x *repairer) done() float64 {
 	const emptyBytes = 1 << 20
 	done, all, shares := 0.0, 1.0, map[token.TimesID]float64{}
 	for _, t := range x.tables {
-		if _, ok := shares[t.Proven.ID()]; !ok {
-			for _, r := range repairedRanges(t.Proven) {
-				shares[t.Proven.ID()] += x.partitioner.Share(r.Left, r.Right)
+		if _, ok := shares[t.RepairedAt.ID()]; !ok {
+			for _, r := range repairedRanges(t.RepairedAt) {
+				shares[t.RepairedAt.ID()] += x.partitioner.Share(r.Left, r.Right)
 			}
 		}
 		size := float64(t.Bytes + emptyBytes)
-		done, all = done+size*shares[t.Proven.ID()], all+size
+		done, all = done+size*shares[t.RepairedAt.ID()], all+size
 	}
 	return done / all / max(x.partitioner.Share(x.wanted.Left, x.wanted.Right), math.SmallestNonzeroFloat64)
 }
 
-func repairedRanges(proven token.Times) (out []token.Range) {
-	for r, seconds := range proven.Parts(token.Whole()) {
+func repairedRanges(repairedAt token.Times) (out []token.Range) {
+	for r, seconds := range repairedAt.Parts(token.Whole()) {
 		if seconds != 0 {
 			out = append(out, r)
 		}
@@ -310,14 +310,14 @@ func (x *repairer) checkpoint() error {
 	j := repairJournal{Began: x.began, Saved: time.Now(), Replication: map[string]string{}}
 	index := map[token.TimesID]int{}
 	for _, t := range x.tables {
-		i, ok := index[t.Proven.ID()]
+		i, ok := index[t.RepairedAt.ID()]
 		if !ok {
 			var entry repairedTables
-			for _, r := range repairedRanges(t.Proven) {
+			for _, r := range repairedRanges(t.RepairedAt) {
 				entry.Ranges = append(entry.Ranges,
 					[2]string{x.partitioner.Format(r.Left), x.partitioner.Format(r.Right)})
 			}
-			i, index[t.Proven.ID()], j.Repaired = len(j.Repaired), len(j.Repaired), append(j.Repaired, entry)
+			i, index[t.RepairedAt.ID()], j.Repaired = len(j.Repaired), len(j.Repaired), append(j.Repaired, entry)
 		}
 		name := x.byID[t.ID]
 		j.Repaired[i].Tables, j.Replication[name.keyspace] = append(j.Repaired[i].Tables, name.String()),
@@ -338,7 +338,7 @@ func (x *repairer) resume() error {
 		return nil
 	}
 	x.began, x.unsaved = j.Began, false
-	proven := map[string]token.Times{}
+	repairedAt := map[string]token.Times{}
 	for _, entry := range j.Repaired {
 		var ranges []token.Range
 		for _, ends := range entry.Ranges {
@@ -353,12 +353,12 @@ func (x *repairer) resume() error {
 		}
 		times := token.Times{}.With(token.Normalize(ranges), x.began.Unix())
 		for _, name := range entry.Tables {
-			proven[name] = times
+			repairedAt[name] = times
 		}
 	}
 	for i := range x.tables {
 		if name := x.byID[x.tables[i].ID]; j.Replication[name.keyspace] == name.replication {
-			x.tables[i].Proven = proven[name.String()]
+			x.tables[i].RepairedAt = repairedAt[name.String()]
 		}
 	}
 	x.say("resuming the repair that began at %s: %d%% done", x.began.UTC().Format(time.RFC3339), int(100*x.done()))
