@@ -241,47 +241,10 @@ func (m *Mover) Abort(ctx context.Context) error {
 	if s.Movement == nil {
 		return helenus.Invalid("no data is being moved")
 	}
-	// A node may die while others stream back, so repeat until no further node is found missing.
-	missing := map[helenus.HostID]bool{}
-	for covered := -1; ; covered = len(missing) {
-		if err := m.findMissing(ctx, s, missing); err != nil {
-			return err
-		}
-		if len(missing) == covered {
-			break
-		}
-		present := func(id helenus.HostID) bool { return !missing[id] }
-		if err := mayAbort(s, present); err != nil {
-			return err
-		}
-		// A node that gossip reports as up is still a source, so that the abort fails if it has the last copy.
-		list := append(salvages(s, true, m.opts.Alive), salvages(s, true, present)...)
-		if len(list) == 0 {
-			break
-		}
-		if err := m.salvage(ctx, s, list); err != nil {
-			return err
-		}
+	if err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) }); err != nil {
+		return err
 	}
 	_, err := m.opts.Commit(ctx, meta.AbortMovement{Movement: s.Movement.Began})
-	return err
-}
-
-// findMissing adds to missing the nodes that are down, or that do not respond although gossip reports them as up.
-// Gossip needs about ten seconds to notice a death, and an operator's reaction to it is often faster.
-func (m *Mover) findMissing(ctx context.Context, s *meta.State, missing map[helenus.HostID]bool) error {
-	var up []*meta.Node
-	for _, n := range s.Nodes {
-		if !m.opts.Alive(n.HostID) {
-			missing[n.HostID] = true
-		} else if n.HostID != m.opts.Self {
-			up = append(up, n)
-		}
-	}
-	silent, err := m.opts.Prober.Unresponsive(ctx, up)
-	for _, id := range silent {
-		missing[id] = true
-	}
 	return err
 }
 

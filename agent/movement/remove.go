@@ -261,8 +261,17 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 	if p.step == nil {
 		return s, nil
 	}
-	if err := m.salvage(ctx, s, p.salvages); err != nil {
-		return nil, err
+	if p.Aborts || p.Finishes {
+		// The plan counts on every node that was not found dead when the command started.
+		err := m.salvageAll(ctx, s, p.Aborts, func(present nodeSet) error {
+			if list := salvages(s, p.Aborts, present); withoutReplica(list) > 0 {
+				return errLastCopy(s, list, errors.New("another node has stopped responding"))
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, err
+		}
 	}
 	return m.opts.Commit(ctx, p.step)
 }

@@ -76,6 +76,45 @@ func withoutReplica(list []salvage) (n int) {
 	return n
 }
 
+// salvageAll copies what aborting or finishing the movement in s could otherwise lose, given the nodes that respond
+// right now. It stops with the error of check, which gets those nodes first.
+func (m *Mover) salvageAll(ctx context.Context, s *meta.State, abort bool, check func(present nodeSet) error) error {
+	// A node may die while others stream, so repeat until no further node is found missing.
+	missing := map[helenus.HostID]bool{}
+	present := func(id helenus.HostID) bool { return !missing[id] }
+	for covered := -1; ; covered = len(missing) {
+		if err := m.findMissing(ctx, s, missing); err != nil || len(missing) == covered {
+			return err
+		}
+		if err := check(present); err != nil {
+			return err
+		}
+		// A node that gossip reports as up is still a source, so that the command fails if it has the last copy.
+		list := append(salvages(s, abort, m.opts.Alive), salvages(s, abort, present)...)
+		if err := m.salvage(ctx, s, list); err != nil || len(list) == 0 {
+			return err
+		}
+	}
+}
+
+// findMissing adds to missing the nodes that are down, or that do not respond although gossip reports them as up.
+// Gossip needs about ten seconds to notice a death, and an operator's reaction to it is often faster.
+func (m *Mover) findMissing(ctx context.Context, s *meta.State, missing map[helenus.HostID]bool) error {
+	var up []*meta.Node
+	for _, n := range s.Nodes {
+		if !m.opts.Alive(n.HostID) {
+			missing[n.HostID] = true
+		} else if n.HostID != m.opts.Self {
+			up = append(up, n)
+		}
+	}
+	silent, err := m.opts.Prober.Unresponsive(ctx, up)
+	for _, id := range silent {
+		missing[id] = true
+	}
+	return err
+}
+
 // salvage copies the listed ranges. It makes one transfer for each combination of table, source and receiver.
 func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) error {
 	type route struct {

@@ -127,7 +127,8 @@ func (a *Admin) assassinate(ctx context.Context, r report.AssassinateRequest, p 
 		return err
 	}
 	a.opts.Log.Warn("assassinating dead nodes; data may be lost", "nodes", strings.Join(r.Addresses, ", "))
-	return a.remove(ctx, p, hosts[0], assassination(hosts), "")
+	return a.remove(ctx, p, hosts[0], assassination(hosts), "Writes at ONE or ANY that only the removed nodes had "+
+		"are lost, in any of their ranges.")
 }
 
 // deadMembers resolves addresses to members, which must all be down.

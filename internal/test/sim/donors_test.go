@@ -149,11 +149,12 @@ func TestDonorIsLost(t *testing.T) {
 
 // TestAbortStreamsBack aborts a join when the joining node has the only live copy of some writes.
 func TestAbortStreamsBack(t *testing.T) {
-	t.Run("reported as down", func(t *testing.T) { abortAfterLoss(t, convicted) })
-	t.Run("not yet reported as down", func(t *testing.T) { abortAfterLoss(t, 0) })
+	t.Run("reported as down", func(t *testing.T) { abortAfterLoss(t, convicted, false) })
+	t.Run("not yet reported as down", func(t *testing.T) { abortAfterLoss(t, 0, false) })
+	t.Run("by a forced removal", func(t *testing.T) { abortAfterLoss(t, 0, true) })
 }
 
-func abortAfterLoss(t *testing.T, delay time.Duration) {
+func abortAfterLoss(t *testing.T, delay time.Duration, byRemoval bool) {
 	inCluster(t, 1, withoutHints(Layout{Nodes: 4}), func(r *testCluster) {
 		f := &forced{testCluster: r}
 		f.choose()
@@ -164,12 +165,24 @@ func abortAfterLoss(t *testing.T, delay time.Duration) {
 		r.cutOff(f.given, false)
 		r.RunFor(convicted)
 		f.fresh = f.join(f.given, 1, copied)
+		var receiver *Node // its death makes a forced removal abort the movement
+		if byRemoval {
+			receiver = f.join(f.aside, 1, copied)
+		}
 		f.await(meta.Copying, f.other, f.fresh)
 		r.RunFor(10 * time.Second)
+		if byRemoval {
+			r.lose(receiver)
+			r.RunFor(convicted)
+		}
 		id := f.given.HostID()
 		r.lose(f.given)
-		r.RunFor(delay)
-		f.abort()
+		if r.RunFor(delay); byRemoval {
+			r.try(f.other, "/assassinate", fmt.Sprintf(`{"addresses": [%q]}`, receiver.options.Address))
+			r.RunUntil(time.Minute, func() bool { return f.other.State().Movement == nil })
+		} else {
+			f.abort()
+		}
 		f.fresh.Hold()
 		r.RunFor(convicted)
 		r.removed(f.fresh)
