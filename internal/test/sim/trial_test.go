@@ -130,6 +130,16 @@ func (x *trial) run(r *testCluster) {
 	x.suffer()
 	x.calmDown()
 	x.RunFor(archiveSeconds * time.Second)
+	// A rollback can leave few writes that are certain to exist, so the load goes on until the checks have enough.
+	for i := 0; i < 10 && !x.mayHaveLostAll(); i++ {
+		if n, _ := x.timeline.Check(
+			nil,
+			history.Expectation{At: x.now(), Copies: history.OneReplica},
+		); n >= requiredMin*3/2 {
+			break
+		}
+		x.RunFor(5 * time.Second)
+	}
 	x.over.Store(true)
 	// A TTL starts by the writer's clock and ends by the reader's.
 	x.RunFor(max(archiveSeconds*time.Second, history.ShortTTL+2*skewMax+time.Second))
