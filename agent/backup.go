@@ -19,7 +19,7 @@ func (a *Agent) openBackup(member func(id string) (operation.Node, error)) {
 		Committed: a.cluster.State,
 		Commit:    a.catalog.Commit,
 		Store:     a.store,
-		Claims:    chain.NewClaimLog(a.env.FS, a.dataDir()+"/metadata/claims", a.env.Rand),
+		Claims:    chain.NewClaimLog(a.env.FS, a.dataDir()+"/metadata/claims", a.lineage, a.env.Rand),
 		Clock:     a.clock,
 		Jobs:      a.jobs,
 		Open:      a.env.OpenBucket,

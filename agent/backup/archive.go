@@ -29,9 +29,10 @@ type uploader struct {
 	*Backup
 	destination
 	began     time.Time
-	atStart   bool               // it was started with the process, and not by a change of the settings
-	admitted  atomic.Bool        // see admit
-	notBefore commitlog.Position // the log up to here is from before backup was enabled with this URL
+	atStart   bool                      // it was started with the process, and not by a change of the settings
+	admitted  atomic.Bool               // see admit
+	claimed   atomic.Pointer[time.Time] // the start of the last admission or complete pass; set before admitted
+	notBefore commitlog.Position        // the log up to here is from before backup was enabled with this URL
 	cancel    context.CancelFunc
 	wg        sync.WaitGroup
 	scan      chan struct{} // wakes uploadBases
@@ -122,7 +123,7 @@ func (u *uploader) archive(ctx context.Context) error {
 		return err
 	}
 	defer u.archiving.Unlock()
-	s := u.state()
+	s, began := u.state(), time.Now()
 	w, err := u.connect(ctx)
 	if err == nil {
 		err = u.admit(ctx, w)
@@ -146,6 +147,7 @@ func (u *uploader) archive(ctx context.Context) error {
 			u.opts.Log.Info("commit log archiving has resumed", "url", u.url)
 		}
 		u.archived = s
+		u.claimed.Store(&began)
 		signal(u.scan)
 	case errors.Is(err, errUnconfirmed) && time.Since(u.began) < seconds(lagMax(SettingsOf(s))):
 		return err // that is normal while other nodes start or one is down

@@ -58,26 +58,57 @@ var errUnconfirmed = errors.New("waiting for other nodes to confirm that the bac
 // A claim on its own chain is not enough: a clone would get the chain of a node that is down in the original. So a
 // process also needs claims by all other members, or by a majority once a grace period is over. Two copies of a cluster
 // cannot both get a majority. An original that is still running needs none, but makes new claims in the grace period.
+//
+// An original that cannot reach the bucket makes none. So the claims that it does make say what it has seen of its
+// peers, and a process that has not uploaded for the grace period looks for a copy before it resumes. Each side claims
+// before it looks, so at least one of them finds the other.
 func (u *uploader) admit(ctx context.Context, w *chain.Writer) error {
-	if u.admitted.Load() || !hasHistories(u.state()) {
+	if !hasHistories(u.state()) {
 		return nil
 	}
-	settings := SettingsOf(u.state())
+	grace := seconds(SettingsOf(u.state()).ArchiveSeconds) + graceSlack
+	if u.admitted.Load() {
+		return u.resume(ctx, w, grace)
+	}
 	// Only the start of a process can be that of a copy.
-	needsAll := u.atStart && time.Since(u.began) < seconds(settings.ArchiveSeconds)+graceSlack
+	need := aMajority
+	if u.atStart && time.Since(u.began) < grace {
+		need = allMembers
+	}
+	began := time.Now()
 	// Check first, so that a clone takes no chain from an original that is running.
-	err := u.confirm(ctx, report.BackupConfirm{URL: u.url, History: u.history}, needsAll)
+	err := u.checkClaims(ctx, u.destination, need)
 	if err == nil {
 		err = u.checkMembers(ctx)
 	}
 	if err == nil {
-		err = w.Claim(ctx)
+		err = w.Claim(ctx, true)
 	}
 	if err == nil {
-		err = u.confirm(ctx, report.BackupConfirm{URL: u.url, History: u.history, Claim: true}, needsAll)
+		err = u.confirm(ctx, report.BackupConfirm{URL: u.url, History: u.history, Claim: true}, nil, need)
+	}
+	if err == nil && need != allMembers {
+		err = u.checkClaims(ctx, u.destination, anyMembers)
 	}
 	if err == nil {
+		u.claimed.Store(&began)
 		u.admitted.Store(true)
+	}
+	return err
+}
+
+// resume returns nil if an admitted process may go on uploading.
+func (u *uploader) resume(ctx context.Context, w *chain.Writer, grace time.Duration) error {
+	began := time.Now()
+	if began.Sub(*u.claimed.Load()) < grace {
+		return nil
+	}
+	err := w.Claim(ctx, true)
+	if err == nil {
+		err = u.checkClaims(ctx, u.destination, anyMembers)
+	}
+	if err == nil {
+		u.claimed.Store(&began)
 	}
 	return err
 }
@@ -91,19 +122,59 @@ func (u *uploader) checkMembers(ctx context.Context) error {
 	return catalog.CheckMembers(ctx, u.opts.Committed())
 }
 
+// confirmations says which members must respond to a request to confirm a history.
+type confirmations int
+
+const (
+	anyMembers confirmations = iota // none has to
+	aMajority                       // of some datacenter
+	allMembers                      // that are backed up
+)
+
+// checkClaims returns chain.ErrDiverged if the last claims in the bucket reveal another copy of the cluster.
+func (b *Backup) checkClaims(ctx context.Context, to destination, need confirmations) error {
+	last, err := b.lastClaims(ctx, to)
+	if err != nil {
+		return err
+	}
+	return b.confirm(ctx, report.BackupConfirm{URL: to.url, History: to.history}, last, need)
+}
+
+// lastClaims has the last claim of each chain that has one.
+type lastClaims map[helenus.HostID]chain.LastClaim
+
+func (b *Backup) lastClaims(ctx context.Context, to destination) (lastClaims, error) {
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	catalog, err := b.openOwn(ctx, to)
+	if err != nil {
+		return nil, err
+	}
+	return catalog.LastClaims(ctx, b.opts.Claims)
+}
+
+// addTo returns the request r for the member with a host ID.
+func (all lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.BackupConfirm {
+	if last, ok := all[host]; ok {
+		r.Last = &report.BackupClaim{Process: last.Process[:], Count: last.Count}
+	}
+	return r
+}
+
 // confirm asks the members that are backed up whether their chains are still theirs. It returns chain.ErrDiverged if
-// one is not. Otherwise it needs the confirmation of all of them, or of a majority in some datacenter.
-func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, needsAll bool) error {
+// one is not.
+func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastClaims, need confirmations) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
 	s := b.opts.States.State()
 	members := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return !includes(SettingsOf(s), n) })
-	if i := slices.IndexFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) }); needsAll && i >= 0 {
-		return fmt.Errorf("%w: %s is down", errUnconfirmed, members[i].Broadcast.Addr())
+	down := slices.IndexFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) })
+	if need == allMembers && down >= 0 {
+		return fmt.Errorf("%w: %s is down", errUnconfirmed, members[down].Broadcast.Addr())
 	}
 	results := make([]report.BackupConfirmed, len(members))
 	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) (err error) {
-		results[i], err = operation.BackupConfirm.Ask(ctx, n, r)
+		results[i], err = operation.BackupConfirm.Ask(ctx, n, last.addTo(r, members[i].HostID))
 		return err
 	}, failDown)
 	surplus := map[helenus.Datacenter]int{} // members that have confirmed, less those that have not
@@ -116,7 +187,8 @@ func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, needsAll b
 		}
 	}
 	majority := slices.ContainsFunc(members, func(n *meta.Node) bool { return surplus[n.Datacenter] > 0 })
-	if err := cmp.Or(errs...); err != nil && (needsAll || !majority) {
+	enough := need == anyMembers || need == aMajority && majority
+	if err := cmp.Or(errs...); err != nil && !enough {
 		return fmt.Errorf("%w: %w", errUnconfirmed, err)
 	}
 	return nil
@@ -138,17 +210,20 @@ func (b *Backup) confirmOwn(ctx context.Context, r report.BackupConfirm) (report
 	switch uploading := u != nil && u.destination == to; {
 	case uploading && u.divergence() != nil:
 		err = u.divergence()
-	case !r.Claim:
-		var catalog *chain.Catalog
-		if catalog, err = b.openOwn(ctx, to); err == nil {
-			err = catalog.CheckClaims(ctx, b.opts.Self, b.opts.Claims)
+	case !r.Claim && r.Last != nil:
+		var process [8]byte
+		var own bool
+		copy(process[:], r.Last.Process)
+		if own, err = b.opts.Claims.Has(process, r.Last.Count); err == nil && !own {
+			err = chain.ErrDiverged
 		}
+	case !r.Claim:
 	case !uploading || !hasHistories(b.state()):
 		err = errors.New("the node has not started to upload yet")
 	default:
 		var w *chain.Writer
 		if w, err = u.connect(ctx); err == nil {
-			err = w.Claim(ctx)
+			err = w.Claim(ctx, false)
 		}
 	}
 	if errors.Is(err, chain.ErrDiverged) {

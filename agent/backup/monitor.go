@@ -271,7 +271,7 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 	}
 	// A copy of the cluster would take the nodes that have joined its original for former members.
 	if u := b.current(); err == nil && hasHistories(s) {
-		err = b.confirm(ctx, report.BackupConfirm{URL: to.url, History: to.history}, false)
+		err = b.checkClaims(ctx, to, aMajority)
 	} else if err == nil && u != nil {
 		err = u.divergence()
 	}

@@ -174,14 +174,22 @@ func (b *Backup) prepare(
 		return 0, err
 	}
 	confirm := report.BackupConfirm{URL: next.URL, History: destinationOf(next).history}
-	errs := b.each(ctx, b.uploaders(next), func(ctx context.Context, _ int, n operation.Node) error {
+	const remedy = "choose another URL, or add --new-history"
+	last, err := b.lastClaims(ctx, destinationOf(next))
+	if errors.Is(err, chain.ErrDiverged) {
+		return 0, fmt.Errorf("%w; %s", err, remedy)
+	} else if err != nil {
+		return 0, err
+	}
+	members := b.uploaders(next)
+	errs := b.each(ctx, members, func(ctx context.Context, i int, n operation.Node) error {
 		_, err := operation.BackupProbe.Ask(ctx, n, report.BackupProbe{URL: next.URL})
 		if err != nil || !hasHistories(s) {
 			return err
 		}
-		result, err := operation.BackupConfirm.Ask(ctx, n, confirm)
+		result, err := operation.BackupConfirm.Ask(ctx, n, last.addTo(confirm, members[i].HostID))
 		if result.Diverged {
-			return fmt.Errorf("%w; choose another URL, or add --new-history", chain.ErrDiverged)
+			return fmt.Errorf("%w; %s", chain.ErrDiverged, remedy)
 		}
 		return err
 	}, skipDown)

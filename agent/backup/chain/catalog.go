@@ -99,13 +99,13 @@ const listingsMax = 16
 // Refresh reads what the nodes have uploaded since the last call. It does not notice objects that were deleted since;
 // open a new Catalog for that.
 func (c *Catalog) Refresh(ctx context.Context) error {
-	names, err := c.bucket.Dirs(ctx, nodesPrefix)
+	hosts, err := c.listHosts(ctx)
 	if err != nil {
 		return err
 	}
-	for _, name := range names {
-		if id, err := uuid.Parse(strings.TrimSuffix(name, "/")); err == nil && c.chain(helenus.HostID(id)) == nil {
-			c.chains = append(c.chains, newChain(helenus.HostID(id)))
+	for _, host := range hosts {
+		if c.chain(host) == nil {
+			c.chains = append(c.chains, newChain(host))
 		}
 	}
 	slices.SortFunc(c.chains, func(a, b *chain) int { return bytes.Compare(a.host[:], b.host[:]) })
@@ -115,6 +115,16 @@ func (c *Catalog) Refresh(ctx context.Context) error {
 		g.Go(func() error { return one.refresh(ctx, c.bucket, math.MaxUint64) })
 	}
 	return g.Wait()
+}
+
+func (c *Catalog) listHosts(ctx context.Context) (out []helenus.HostID, _ error) {
+	names, err := c.bucket.Dirs(ctx, nodesPrefix)
+	for _, name := range names {
+		if id, err := uuid.Parse(strings.TrimSuffix(name, "/")); err == nil {
+			out = append(out, helenus.HostID(id))
+		}
+	}
+	return out, err
 }
 
 // Hosts lists the nodes that have a chain, including former members.

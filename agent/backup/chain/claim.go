@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus"
 	"helenus/internal/bucket"
 	"helenus/internal/codec"
@@ -31,6 +33,16 @@ type claim struct {
 	Count   uint64  // of the claims of that process, in all chains
 	// Nonce is random. It tells apart processes that were resumed from one snapshot of a machine's memory.
 	Nonce [8]byte
+	// Seen is from Witness.Seen. Only the object in the bucket has it.
+	Seen []byte `cbor:",omitzero"`
+}
+
+// Witness knows how far the disks of this node and of its peers have got. *lineage.Lineage implements it.
+type Witness interface {
+	// Seen describes the newest states of its peers that this node has seen.
+	Seen() []byte
+	// Includes reports whether this node's disks have the state that a peer has seen.
+	Includes(seen []byte) bool
 }
 
 // ClaimLog is a node's durable record of the claims that its processes have made. A claim is recorded before it is
@@ -38,9 +50,10 @@ type claim struct {
 //
 // It is safe for concurrent use.
 type ClaimLog struct {
-	fs   vfs.FS
-	file string
-	rand func([]byte)
+	fs      vfs.FS
+	file    string
+	witness Witness
+	rand    func([]byte)
 
 	mu      lock.Mutex // guards the fields below, and the file
 	loaded  bool
@@ -58,8 +71,8 @@ const claimProcessesMax = 256
 var claimEnvelope = vfs.Envelope{Kind: "claims", Version: 1, MaxBytes: 64 << 10}
 
 // NewClaimLog returns the log in a file, which the first claim creates.
-func NewClaimLog(fsys vfs.FS, file string, rand func([]byte)) *ClaimLog {
-	return &ClaimLog{fs: fsys, file: file, rand: rand}
+func NewClaimLog(fsys vfs.FS, file string, witness Witness, rand func([]byte)) *ClaimLog {
+	return &ClaimLog{fs: fsys, file: file, witness: witness, rand: rand}
 }
 
 // loadLocked reads the file once. A corrupt file counts as empty, so that no chain is continued on a guess.
@@ -88,18 +101,18 @@ func (l *ClaimLog) takeLocked(process [8]byte) claim {
 	return c
 }
 
-// has reports whether this node's disks have made a claim.
-func (l *ClaimLog) has(c claim) (bool, error) {
+// Has reports whether this node's disks have made a claim.
+func (l *ClaimLog) Has(process [8]byte, count uint64) (bool, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if err := l.loadLocked(); err != nil {
 		return false, err
 	}
-	own := l.takeLocked(c.Process)
+	own := l.takeLocked(process)
 	if own.Count > 0 { // processes that fail to upload their first claim must not push it out
 		l.recent.Claims = append(l.recent.Claims, own)
 	}
-	return own.Count > 0 && own.Count >= c.Count, nil
+	return own.Count > 0 && own.Count >= count, nil
 }
 
 // next durably records a new claim, and returns it.
@@ -116,6 +129,7 @@ func (l *ClaimLog) next() (claim, error) {
 	c.Count++
 	l.recent.Claims = append(l.recent.Claims[max(0, len(l.recent.Claims)-claimProcessesMax+1):], c)
 	l.rand(c.Nonce[:])
+	c.Seen = l.witness.Seen()
 	return c, claimEnvelope.Write(l.fs, l.file, codec.Append(nil, &l.recent))
 }
 
@@ -153,18 +167,57 @@ func lastClaim(ctx context.Context, b bucket.Bucket, host helenus.HostID, log *C
 	} else if err != nil {
 		return 0, err
 	}
-	own, err := log.has(c)
+	own, err := log.Has(c.Process, c.Count)
 	if err == nil && !own {
 		err = ErrDiverged
 	}
 	return last, err
 }
 
-// CheckClaims returns ErrDiverged if another copy of a node's disks has claimed its chain last. It changes nothing in
-// the bucket.
-func (c *Catalog) CheckClaims(ctx context.Context, host helenus.HostID, log *ClaimLog) error {
-	_, err := lastClaim(ctx, c.bucket, host, log)
-	return err
+// LastClaim identifies the last claim of a chain, for ClaimLog.Has. Process is zero if the claim is corrupt.
+type LastClaim struct {
+	Process [8]byte
+	Count   uint64
+}
+
+// LastClaims returns the last claim of each chain that has one, including those of former members. It fails with
+// ErrDiverged if a claim has seen a state of this node that its disks lack. It does not need Refresh, and changes
+// nothing in the bucket.
+func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.HostID]LastClaim, error) {
+	hosts, err := c.listHosts(ctx)
+	if err != nil {
+		return nil, err
+	}
+	claims := make([]*claim, len(hosts))
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(listingsMax)
+	for i, host := range hosts {
+		g.Go(func() error {
+			numbers, err := listClaims(ctx, c.bucket, host)
+			if err != nil || len(numbers) == 0 {
+				return err
+			}
+			last, err := readClaim(ctx, c.bucket, host, slices.Max(numbers))
+			if claims[i] = &last; errors.Is(err, bucket.ErrCorrupt) {
+				last, err = claim{}, nil
+			}
+			return err
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return nil, err
+	}
+	out := map[helenus.HostID]LastClaim{}
+	for i, last := range claims {
+		if last == nil {
+			continue
+		}
+		if !log.witness.Includes(last.Seen) {
+			return nil, ErrDiverged
+		}
+		out[hosts[i]] = LastClaim{last.Process, last.Count}
+	}
+	return out, nil
 }
 
 // claims is a Writer's place in the claims of its chain.
@@ -177,15 +230,15 @@ type claims struct {
 	pending  *claim // the next claim, if its upload has failed; it may exist all the same
 }
 
-// Claim claims the chain, unless this Writer has done so already. From then on, the Writer claims it again before
-// every upload to the sequence and before pruning. All of these fail with ErrDiverged once another copy of the node's
-// disks has made a claim. Claim needs feature level 2.
-func (w *Writer) Claim(ctx context.Context) error {
+// Claim claims the chain, unless this Writer has done so already and again is false. From then on, the Writer claims it
+// again before every upload to the sequence and before pruning. All of these fail with ErrDiverged once another copy of
+// the node's disks has made a claim. Claim needs feature level 2.
+func (w *Writer) Claim(ctx context.Context, again bool) error {
 	if err := w.appending.LockContext(ctx); err != nil {
 		return err
 	}
 	defer w.appending.Unlock()
-	if w.claims.required = true; w.claims.made {
+	if w.claims.required = true; w.claims.made && !again {
 		return nil
 	}
 	return w.claimLocked(ctx)
@@ -218,10 +271,10 @@ func (w *Writer) putClaim(ctx context.Context) error {
 	err := w.bucket.Put(ctx, claimName(w.host, number), bytes.NewReader(pack(nil, codec.Append(nil, c.pending))))
 	if errors.Is(err, bucket.ErrExists) {
 		var found claim
-		if found, err = readClaim(ctx, w.bucket, w.host, number); err == nil && found != *c.pending {
+		if found, err = readClaim(ctx, w.bucket, w.host, number); err == nil && found.Nonce != c.pending.Nonce {
 			// The last request of the process before a crash may arrive after the restart.
 			var own bool
-			if own, err = c.log.has(found); err == nil && own && !c.made {
+			if own, err = c.log.Has(found.Process, found.Count); err == nil && own && !c.made {
 				c.last = number
 				return w.putClaim(ctx)
 			} else if err == nil {

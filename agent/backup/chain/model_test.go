@@ -96,7 +96,7 @@ func exploreStates[S comparable](start S, next func(S, successor[S]), wrong func
 // TestModel checks that no order of events leads to a wrong restore. The largest scenes run only with HELENUS_SOAK.
 func TestModel(t *testing.T) {
 	scenes := []modelScene{purgeScene, ingestScene, leaveScene, truncateScene, lossScene, pruneScene,
-		moveScene, returnScene, clusterTruncateScene, stoppedCopyScene, runningCopyScene}
+		moveScene, returnScene, clusterTruncateScene, stoppedCopyScene, runningCopyScene, outageCopyScene}
 	if !testing.Short() {
 		scenes = append(scenes, reimportScene, longNodeScene)
 	}
@@ -131,6 +131,7 @@ func TestModelRules(t *testing.T) {
 		{clusterTruncateScene, []violation{ignoreTruncation}},
 		{stoppedCopyScene, []violation{noClaimCheck, claimOverwrites, noMajority}},
 		{runningCopyScene, []violation{recordLate, noGrace}},
+		{outageCopyScene, []violation{noWitness, noRecheck}},
 	} {
 		for _, v := range group.violations {
 			steps, states := group.scene.explore(v)

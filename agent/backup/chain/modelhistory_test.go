@@ -13,17 +13,22 @@ const (
 	recordLate      violation = "a claim is recorded on disk after its upload"
 	noMajority      violation = "a starting node uploads without the claims of a majority"
 	noGrace         violation = "a starting node does not wait for a cluster that is still running"
+	noWitness       violation = "a starting node ignores what the claims of other nodes have seen of it"
+	noRecheck       violation = "a node resumes after an outage of the bucket without checking the other chains"
 )
 
 // historyScene says whether the original is running when its disks are copied.
 type historyScene struct {
 	name    string
 	running bool
+	outage  bool // any node of the original may be cut off from the bucket for longer than the grace period
 }
 
 var (
 	stoppedCopyScene = historyScene{name: "The disks of stopped nodes are copied"}
 	runningCopyScene = historyScene{name: "The disks of running nodes are copied", running: true}
+	outageCopyScene  = historyScene{name: "The disks are copied during an outage of the bucket", running: true,
+		outage: true}
 )
 
 func (c historyScene) String() string { return c.name }
@@ -37,6 +42,7 @@ const (
 // claimant is a node of the original or of the copy.
 type claimant struct {
 	up, admitted, claimed bool
+	resuming              bool  // it was admitted, and has then made no claim for the grace period
 	recorded              uint8 // the claims that its disk has recorded; see claimBit
 	next                  uint8 // the number of its next claim
 }
@@ -111,7 +117,15 @@ func (m *historyModel) onNode(s historyState, cluster, i int, step func(historyS
 		})
 	}
 	if !was.admitted && m.admits(&s, cluster, i) {
-		change("may upload", func(_ *historyState, n *claimant) { n.admitted = true })
+		change("may upload", func(next *historyState, n *claimant) {
+			n.admitted, n.resuming = true, false
+			for j := range historyNodes { // the grace period has passed
+				o := &next.nodes[original][j]
+				if cluster == theCopy && m.outage && o.admitted && !s.fresh.has(j) && m.violation != noRecheck {
+					o.admitted, o.claimed, o.resuming = false, false, true
+				}
+			}
+		})
 	}
 	if m.violation == recordLate {
 		change("records its claim", func(_ *historyState, n *claimant) { n.recorded |= s.last[i] })
@@ -152,15 +166,27 @@ func (m *historyModel) admits(s *historyState, cluster, i int) bool {
 			claimed |= 1 << j
 		}
 		// The grace period lets the running nodes of the original claim their chains before the copy does.
-		if cluster == theCopy && m.running && !s.fresh.has(j) && !(j == 0 && s.crashed) {
+		if cluster == theCopy && m.running && !m.outage && !s.fresh.has(j) && !(j == 0 && s.crashed) {
 			owing |= 1 << j
 		}
 	}
 	switch {
-	case !claimed.has(i):
+	case !claimed.has(i), m.outage && m.findsOtherCluster(s, cluster):
 		return false
-	case claimed == nodeA|nodeB|nodeC, m.violation == noMajority:
+	case claimed == nodeA|nodeB|nodeC, s.nodes[cluster][i].resuming, m.violation == noMajority:
 		return true
 	}
 	return claimed.isMajority() && (claimed&owing == 0 || m.violation == noGrace)
+}
+
+// findsOtherCluster reports whether the last claims of all chains reveal the other cluster; see Backup.checkClaims. The
+// other scenes do without this check, because it needs the nodes of the original to be running.
+func (m *historyModel) findsOtherCluster(s *historyState, cluster int) bool {
+	for j, n := range s.nodes[cluster] {
+		if n.up && s.last[j]&^n.recorded != 0 {
+			return true
+		}
+	}
+	// A claim that the original has made since the copy has seen newer states of its peers.
+	return cluster == theCopy && s.fresh != 0 && m.violation != noWitness
 }

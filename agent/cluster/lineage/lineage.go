@@ -220,6 +220,33 @@ func (l *Lineage) Generation(host helenus.HostID) uint64 {
 	return 0
 }
 
+// Seen returns the last mark that this node has seen of each member, encoded for Includes. A backup stores it, so that
+// it reaches a copy of a member that has no network path to this node.
+func (l *Lineage) Seen() []byte {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var out []byte
+	for host, p := range l.peers {
+		if l.opts.Member(host) {
+			out = appendMark(append(out, host[:]...), p.mark)
+		}
+	}
+	return out
+}
+
+// Includes reports whether this node's directories have the state that a peer's result of Seen names for this node.
+// It also returns true if seen names none, or cannot be decoded.
+func (l *Lineage) Includes(seen []byte) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for r := field.Read(seen); r.OK() && r.Len() > 0; {
+		if host, m := r.ID(), readMark(&r); r.OK() && host == l.opts.Self {
+			return l.own.includes(m)
+		}
+	}
+	return true
+}
+
 // Close saves what this node has learned since the last checkpoint. Run must have returned.
 func (l *Lineage) Close() error { return l.save(nil) }
 

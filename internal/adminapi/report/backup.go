@@ -141,7 +141,17 @@ type BackupProbe struct {
 type BackupConfirm struct {
 	URL     string `json:"url"`
 	History int    `json:"history"`
-	Claim   bool   `json:"claim,omitempty"` // also keep other copies of the node from continuing the chain
+	// Claim makes the node keep other copies of itself from continuing the chain. Without it, the node only reports
+	// whether its disks have made Last, and need not reach the bucket.
+	Claim bool `json:"claim,omitempty"`
+	// Last is the last claim of the node's chain, or nil if there is none.
+	Last *BackupClaim `json:"last,omitempty"`
+}
+
+// BackupClaim identifies a claim on a chain.
+type BackupClaim struct {
+	Process []byte `json:"process"`
+	Count   uint64 `json:"count"`
 }
 
 // BackupConfirmed is the response to BackupConfirm.

@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/agent/backup"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
@@ -213,6 +215,49 @@ func TestStagingCloneLeavesBackupAlone(t *testing.T) {
 		}
 		r.wantRestored(report.RestoreRequest{}, want)
 	})
+}
+
+// A staging cluster has two of three nodes, whose originals are running but cannot reach the bucket. The third node of
+// production either goes on uploading, or is cut off too until staging has taken over the history.
+func TestCloneDuringBucketOutage(t *testing.T) {
+	for _, thirdUploads := range []bool{true, false} {
+		var objects *ObjectStore
+		var at int64
+		inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+			cutOff := r.nodes
+			if thirdUploads {
+				cutOff = r.nodes[:2]
+			}
+			r.Objects.Before = func(q ObjectRequest) error {
+				if slices.Contains(cutOff, q.Node) {
+					return errors.New("access denied")
+				}
+				return nil
+			}
+			r.RunFor(15 * time.Second)
+			s := restoring{r.staging(diskImages(r.nodes[:2]))}
+			s.restart(s.nodes...)
+			r.insert(100, 110)
+			r.RunFor(time.Minute)
+			cutOff = r.nodes[:2]
+			s.insert(200, 210)
+			objects, at = r.Objects, r.point()
+			r.RunFor(time.Minute)
+			s.wantDiverged(thirdUploads)
+			r.wantDiverged(!thirdUploads)
+			cutOff = nil
+			r.RunFor(time.Minute)
+			r.die(s.nodes...)
+		})
+		inCluster(t, 2, Layout{Nodes: 1}, func(c *testCluster) {
+			c.Objects = objects
+			restoring{c}.restore(report.RestoreRequest{From: restoreURL, Time: at, Keyspace: "ks", Table: "t", As: "u"})
+			want := map[bool]string{true: "100", false: "200"}[thirdUploads]
+			if got, _ := c.query(c.nodes[0], helenus.One, "SELECT k FROM ks.u WHERE k IN (100, 200)"); got != want {
+				t.Errorf("the restore has the keys %q, want %s", got, want)
+			}
+		})
+	}
 }
 
 // Both copies start on the same disks, one of them a little earlier. At most one continues the history.

@@ -182,6 +182,8 @@ var plants = []plant{
 		[]edit{{"agent/backup/chain/plan.go", "v == nil || len(v.broken) > 0 {", "v == nil && x.sources[n] == nil {"}}},
 	{"a copy of the disks continues their backup", "backup 18", trials(356, "staging copy"), []edit{
 		{"agent/backup/chain/claim.go", "if err == nil && !own {", "if err == nil && !own && false {"},
+		{"agent/backup/chain/claim.go", "if !log.witness.Includes(last.Seen) {", "if false {"},
+		{"agent/backup/history.go", "err == nil && !own {", "err == nil && !own && false {"},
 		{"agent/backup/chain/writer.go", "r != nil && r.end.Compare(end) > 0", "r != nil && false"}}},
 	{
 		"a topology change deletes the only copy of a write",
