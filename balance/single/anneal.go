@@ -80,13 +80,13 @@ type annealCost struct {
 
 // Annealing parameters. On a ring of 1,000 nodes, 100 times as many trials saved only another 0.5%.
 const (
-	annealTries  = 300000 // trials for the whole ring, divided evenly among its nodes
-	annealMost   = 5000   // upper limit on one move's share of annealTries
-	annealLeast  = 100    // trials that every move gets in addition to its share
-	annealHot    = 0.1    // initial temperature, as a fraction of the average range
-	annealStages = 1024
-	annealCool   = 0.9962 // cooling factor per stage; 1/50 over all stages
-	annealNear   = 3      // how many spots apart two moves can be to swap targets
+	annealTries           = 300000 // trials for the whole ring, divided evenly among its nodes
+	annealTriesPerMoveMax = 5000   // upper limit on one move's share of annealTries
+	annealTriesPerMoveMin = 100    // trials that every move gets in addition to its share
+	annealHot             = 0.1    // initial temperature, as a fraction of the average range
+	annealStages          = 1024
+	annealCool            = 0.9962 // cooling factor per stage; 1/50 over all stages
+	annealNear            = 3      // how many spots apart two moves can be to swap targets
 )
 
 // anneal returns the actions in an order that is likely to stream less, possibly with their targets swapped. It returns
@@ -114,7 +114,7 @@ func (p *problem) anneal(acts []balance.Action, part int) (out []balance.Action)
 }
 
 func (p *problem) annealTries(moves int) int {
-	return moves * (annealLeast + min(annealMost, annealTries/len(p.m.Ring.Nodes)))
+	return moves * (annealTriesPerMoveMin + min(annealTriesPerMoveMax, annealTries/len(p.m.Ring.Nodes)))
 }
 
 // newAnnealer prepares to anneal acts. It returns nil if there is nothing to reorder, or if the annealer's simplified
@@ -443,9 +443,9 @@ func (a *annealer) accept(allowance float64) bool {
 	return true
 }
 
-// polishOutcome anneals the actions of o, and replaces them with the result if an exact replay confirms that it streams
+// annealOutcome anneals the actions of o, and replaces them with the result if an exact replay confirms that it streams
 // less. The usual number of trials is divided by part.
-func (p *problem) polishOutcome(o *outcome, part int) {
+func (p *problem) annealOutcome(o *outcome, part int) {
 	if len(p.held) == 0 || !o.found {
 		return
 	}

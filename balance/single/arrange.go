@@ -32,7 +32,7 @@ func (p *problem) solveArranged() solution {
 	var others [][]balance.Action
 	for i := range all {
 		o := p.planArrangement(&all[i])
-		p.polishOutcome(&o, 1)
+		p.annealOutcome(&o, 1)
 		others = append(others, o.acts)
 		if o.less(&best, p.goal.Objective) {
 			best = o
@@ -79,16 +79,9 @@ func (p *problem) insertRanked(all []arrangement, a arrangement) []arrangement {
 
 // planArrangement returns the actions that lead to an arrangement, in a cheap order.
 func (p *problem) planArrangement(a *arrangement) outcome {
-	acts := p.actsOf(a)
-	if len(acts) == 0 {
-		return outcome{Figures: balance.Figures{RackScore: a.score}, found: true}
-	}
-	ordered, bytes := p.order(acts)
-	return outcome{
-		Figures: balance.Figures{Bytes: bytes, Moves: countMoves(ordered), RackScore: a.score},
-		acts:    ordered,
-		found:   len(ordered) >= len(acts),
-	}
+	o := p.planOrder(p.actsOf(a))
+	o.RackScore = a.score
+	return o
 }
 
 func (p *problem) actsOf(a *arrangement) (out []balance.Action) {

@@ -102,6 +102,16 @@ func (m *matcher) next() { m.first = append(m.first, len(m.all)) }
 
 func (m *matcher) edges(mover int) []edge { return m.all[m.first[mover]:m.first[mover+1]] }
 
+// widest returns the index of the placement with the largest replication factor.
+func (p *problem) widest() (k int) {
+	for i, pl := range p.places {
+		if pl.Factor > p.places[k].Factor {
+			k = i
+		}
+	}
+	return k
+}
+
 // edges builds the graph in m. It adds an edge from each mover to each free slot in which the mover would keep some
 // data. was and will are the intervals of the current ring and of the target ring.
 func (p *problem) edges(m *matcher, movers []int, free []int, was, will *intervals) {

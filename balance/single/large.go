@@ -29,12 +29,12 @@ func (p *problem) solveLarge() solution {
 	tries := min(len(targets), p.tries())
 	found := make([]outcome, tries)
 	p.each(tries, func(i int) { found[i] = p.planTarget(&targets[i]) })
-	for _, round := range [...]struct{ rings, part int }{{tries, polishFirst}, {polished, 1}} {
-		if round.part > 1 && tries <= polished {
+	for _, round := range [...]struct{ rings, part int }{{tries, firstPassDivisor}, {secondPassRings, 1}} {
+		if round.part > 1 && tries <= secondPassRings {
 			continue
 		}
 		slices.SortStableFunc(found, func(a, b outcome) int { return cmp.Compare(a.Bytes, b.Bytes) })
-		p.each(min(tries, round.rings), func(i int) { p.polishOutcome(&found[i], round.part) })
+		p.each(min(tries, round.rings), func(i int) { p.annealOutcome(&found[i], round.part) })
 	}
 	var best outcome
 	for i := range found {
@@ -152,11 +152,11 @@ func (p *problem) rotations(limit int) []rotation {
 	return p.nearest(limit)
 }
 
-// Annealing runs in two passes. Every candidate first gets 1/polishFirst of the usual trials, and the best candidates
-// then get the full number. polished is how many candidates reach the second pass.
+// Annealing runs in two passes. Every candidate first gets 1/firstPassDivisor of the usual trials, and the best
+// candidates then get the full number. secondPassRings is how many candidates reach the second pass.
 const (
-	polishFirst = 8
-	polished    = 2
+	firstPassDivisor = 8
+	secondPassRings  = 2
 )
 
 // Numbers of nodes above which the search is cut back, first moderately and then severely. They are chosen so that a
@@ -256,17 +256,11 @@ func (p *problem) matchMoversIn(t *target, was, will *intervals) {
 }
 
 // planTarget returns the actions that lead to t, in a cheap order. The assignment in t.match can make nodes pass each
-// other, which streams extra data. On a small ring, annealing corrects that later. A large ring gets too few annealing
-// trials per move, so its movers are first reassigned with align.
-func (p *problem) planTarget(t *target) outcome {
-	match := t.match
-	if p.slots() > sizeMany {
-		was, will := p.intervalsOf(p.held), p.intervalsOf(t.at)
-		if aligned := p.align(t, &was, &will); aligned != nil {
-			match = aligned
-		}
-	}
-	acts := p.acts(t, p.complete(t, match))
+// other, which streams extra data. Annealing corrects that later.
+func (p *problem) planTarget(t *target) outcome { return p.planOrder(p.acts(t, p.complete(t))) }
+
+// planOrder returns the outcome of running acts in a cheap order.
+func (p *problem) planOrder(acts []balance.Action) outcome {
 	ordered, bytes := p.order(acts)
 	return outcome{
 		Figures: balance.Figures{Bytes: bytes, Moves: countMoves(ordered), RackScore: p.scoreAfter(ordered)},
@@ -275,10 +269,11 @@ func (p *problem) planTarget(t *target) outcome {
 	}
 }
 
-// complete returns a copy of match in which every mover has a slot. The movers that have -1 in match get the remaining
+// complete returns a copy of t.match in which every mover has a slot. The movers that have -1 there get the remaining
 // free slots: joining nodes are spread evenly over them, and the other nodes are assigned so that they move the
 // shortest total distance.
-func (p *problem) complete(t *target, match []int) []int {
+func (p *problem) complete(t *target) []int {
+	match := t.match
 	out := make([]int, len(t.movers))
 	taken := make([]bool, len(t.at))
 	var rest, joins []int

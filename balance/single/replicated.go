@@ -27,7 +27,7 @@ func (p *problem) solveReplicated() (solution, bool) {
 		t := p.newTarget(at, kept)
 		p.matchMovers(&t, &was)
 		o := p.planTarget(&t)
-		p.polishOutcome(&o, 1)
+		p.annealOutcome(&o, 1)
 		if o.less(&best.outcome, p.goal.Objective) {
 			best.outcome, best.steps = o, o.acts
 		}

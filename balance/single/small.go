@@ -22,7 +22,7 @@ type small struct {
 	joins       uint32 // bit set of the joining members
 	byMoves     bool   // moves take priority over bytes
 	states      int    // states visited so far
-	most        int    // limit on states
+	statesMax   int    // limit on states
 	rackIx      []uint8
 	diskBudgets []float64 // per member, the additional bytes that it may store; nil means no limit
 }
@@ -37,13 +37,13 @@ type smallClass struct {
 
 // Limits on the search. Larger problems fall back to the heuristics.
 const (
-	smallMembers    = 12
-	smallShapes     = 20000
-	smallVisits     = 100000 // shapes generated, including those that are discarded
-	smallStates     = 100000
-	smallPositions  = 63 // distinct tokens in one search; they must fit in a 64-bit set
-	exhaustiveTimes = 50 // factor by which Goal.Exhaustive raises smallStates
-	smallDetours    = 2  // extra moves that a plan may use to get nodes out of each other's way
+	smallMembersMax   = 12
+	smallShapesMax    = 20000
+	smallVisitsMax    = 100000 // shapes generated, including those that are discarded
+	smallStatesMax    = 100000
+	smallPositionsMax = 63 // distinct tokens in one search; they must fit in a 64-bit set
+	exhaustiveTimes   = 50 // factor by which Goal.Exhaustive raises smallStatesMax
+	smallDetours      = 2  // extra moves that a plan may use to get nodes out of each other's way
 )
 
 // shape is a candidate final ring for the exhaustive search. It fixes the slots (at) and the class of the node in each
@@ -60,14 +60,16 @@ type shape struct {
 // solveSmall searches the circle. ok is false if it is too large or no plan was found. The proof is exhaustive only if
 // the search was complete.
 func (p *problem) solveSmall() (_ solution, ok bool) {
-	if len(p.held) == 0 || len(p.stay)+len(p.leave) > smallMembers {
+	if len(p.held) == 0 || len(p.stay)+len(p.leave) > smallMembersMax {
 		return solution{}, false
 	}
 	s := p.newSmall()
 	shapes, complete := s.rings()
 	best := s.best(shapes)
 	out := solution{outcome: best, steps: best.acts, proof: balance.ProofHeuristic, noBound: true}
-	if complete && p.exact && s.states <= s.most && (!s.byMoves || best.Moves < len(p.held)) {
+	searchedAll := complete && s.states <= s.statesMax
+	everyNodeMoves := s.byMoves && best.Moves >= len(p.held) // the shapes cover only rings in which one stays
+	if searchedAll && p.exact && !everyNodeMoves {
 		out.proof, out.bound, out.noBound = balance.ProofExhaustive, best.Bytes, false
 	}
 	return out, best.found
@@ -76,9 +78,9 @@ func (p *problem) solveSmall() (_ solution, ok bool) {
 // newSmall numbers the members and groups them into classes. Nodes of different racks share a class if racks affect
 // neither the goal nor the placement of data, because fewer classes mean fewer shapes to search.
 func (p *problem) newSmall() *small {
-	s := &small{p: p, most: smallStates, byMoves: p.goal.MovesFirst()}
+	s := &small{p: p, statesMax: smallStatesMax, byMoves: p.goal.MovesFirst()}
 	if p.goal.Exhaustive {
-		s.most *= exhaustiveTimes
+		s.statesMax *= exhaustiveTimes
 	}
 	byRack := p.racks() > 1 && (p.goal.Racks != balance.RacksIgnore || !p.rackIndependent())
 	for k, v := range p.stay {
@@ -129,8 +131,8 @@ func (s *small) best(shapes []shape) (best outcome) {
 		shapes[i].bound = g.bound()
 	}
 	goal := s.p.goal
-	byScore := goal.RacksFirst() ||
-		s.byMoves && slices.Index(goal.Objective, balance.ByRack) < slices.Index(goal.Objective, balance.ByBytes)
+	racksBeforeBytes := slices.Index(goal.Objective, balance.ByRack) < slices.Index(goal.Objective, balance.ByBytes)
+	byScore := goal.RacksFirst() || s.byMoves && racksBeforeBytes
 	slices.SortStableFunc(shapes, func(a, b shape) int {
 		if a.score != b.score && byScore {
 			return a.score - b.score
@@ -144,7 +146,7 @@ func (s *small) best(shapes []shape) (best outcome) {
 				n = len(shapes)
 			}
 		}
-		if best = s.bestOf(shapes[:n]); best.found || s.states > s.most {
+		if best = s.bestOf(shapes[:n]); best.found || s.states > s.statesMax {
 			return best
 		}
 		shapes = shapes[n:]
@@ -179,13 +181,14 @@ func (s *small) bestOf(shapes []shape) (best outcome) {
 // better. It skips the search if the shape's rack score or lower bound shows that it cannot be better.
 func (s *small) try(x *shape, moves int, best *outcome) {
 	limit := math.Inf(1)
-	if best.found && slices.Index(s.p.goal.Objective, balance.ByRack) > slices.Index(s.p.goal.Objective,
-		balance.ByBytes) || best.found && s.p.goal.RacksFirst() {
-		limit = best.Bytes
-	} else if best.found && x.score > best.RackScore {
-		return
-	} else if best.found && x.score == best.RackScore {
-		limit = best.Bytes
+	if goal := s.p.goal; best.found {
+		bytesBeforeRacks := slices.Index(goal.Objective, balance.ByBytes) < slices.Index(goal.Objective, balance.ByRack)
+		switch {
+		case bytesBeforeRacks, goal.RacksFirst(), x.score == best.RackScore:
+			limit = best.Bytes
+		case x.score > best.RackScore:
+			return
+		}
 	}
 	likely := outcome{Figures: balance.Figures{Bytes: x.bound, Moves: x.moves, RackScore: x.score}, found: true}
 	if !s.byMoves && best.found && best.less(&likely, s.p.goal.Objective) {
@@ -193,7 +196,7 @@ func (s *small) try(x *shape, moves int, best *outcome) {
 	}
 	// x.bound assumes that no node makes an extra move, so it cannot rule out a search that allows them.
 	detour := s.byMoves && moves > x.moves
-	if s.states > s.most || !detour && x.bound > limit*(1+1e-12) {
+	if s.states > s.statesMax || !detour && x.bound > limit*(1+1e-12) {
 		return
 	}
 	g := s.searchSpace(x, !s.byMoves || detour)

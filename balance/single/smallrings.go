@@ -12,7 +12,7 @@ import (
 // rings returns the shapes to search. There is one for each combination of a current token that the ring passes through
 // and an order of the classes around the ring. complete reports whether the list is certain to include the final ring
 // of the optimal plan, provided that at least one node keeps its token in that plan. The list is empty if it would
-// exceed smallShapes.
+// exceed smallShapesMax.
 func (s *small) rings() (out []shape, complete bool) {
 	p := s.p
 	even, complete := s.evenRings()
@@ -38,9 +38,9 @@ func (s *small) rings() (out []shape, complete bool) {
 				add(p.stretched(s.members(class, k), p.held[k]), class)
 			}
 		}
-		return len(out) <= smallShapes && visits <= smallVisits
+		return len(out) <= smallShapesMax && visits <= smallVisitsMax
 	})
-	if len(out) > smallShapes || visits > smallVisits {
+	if len(out) > smallShapesMax || visits > smallVisitsMax {
 		return nil, false
 	}
 	if p.c.Mode == balance.ModeReplicated && !p.rackIndependent() {

@@ -13,8 +13,9 @@ import (
 // searchSpace is the graph that the A* search explores to reach one shape. A state says which token each node holds,
 // and an edge is one move, join or leave.
 //
-// The field at lists, in ring order, all tokens that a node may hold at any time. There are at most smallPositions of
-// them, so a set of the ranges between them fits in a uint64, in which bit i stands for the range that ends at at[i].
+// The field at lists, in ring order, all tokens that a node may hold at any time. There are at most smallPositionsMax
+// of them, so a set of the ranges between them fits in a uint64, in which bit i stands for the range that ends at
+// at[i].
 type searchSpace struct {
 	s        *small
 	shape    *shape
@@ -30,7 +31,7 @@ type searchSpace struct {
 
 // smallState holds the token of each member, as its index in searchSpace.at plus one. Zero means that the member has no
 // token, because it has not joined yet or has left.
-type smallState [smallMembers]uint8
+type smallState [smallMembersMax]uint8
 
 // smallNode is a state that the search has reached, with the path that led to it.
 type smallNode struct {
@@ -80,7 +81,7 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 	}
 	g.at = append(g.at, x.at...)
 	if anyToken {
-		g.at = s.spots(g.at)
+		g.at = s.waitingPositions(g.at)
 	}
 	slices.SortFunc(g.at, balance.Position.Compare)
 	g.at = slices.Compact(g.at)
@@ -119,12 +120,12 @@ func (s *small) searchSpace(x *shape, anyToken bool) *searchSpace {
 }
 
 // tooLarge reports whether there are more tokens than a state can encode.
-func (g *searchSpace) tooLarge() bool { return len(g.at) > smallPositions }
+func (g *searchSpace) tooLarge() bool { return len(g.at) > smallPositionsMax }
 
-// spots extends at with the positions just before and just after each of its tokens, as places where a node can wait
-// temporarily. No other positions are needed: the cost of waiting between two tokens is linear in the position, so it
-// is lowest at one end.
-func (s *small) spots(at []balance.Position) []balance.Position {
+// waitingPositions extends at with the positions just before and just after each of its tokens, as places where a node
+// can wait temporarily. No other positions are needed: the cost of waiting between two tokens is linear in the
+// position, so it is lowest at one end.
+func (s *small) waitingPositions(at []balance.Position) []balance.Position {
 	size := s.p.m.Size
 	full := !slices.ContainsFunc(at, func(p balance.Position) bool { return !slices.Contains(s.at, p) })
 	// Waiting positions enlarge the search, so they are added only if the caller is trying extra moves, or if all slots
@@ -145,7 +146,7 @@ func (g *searchSpace) find(p balance.Position) int {
 // bit set for placement k and member i in out[k*n+i], where n is the number of members.
 func (g *searchSpace) holdings(state *smallState, out []uint64) {
 	s, m := g.s, g.s.p.m
-	var at [smallPositions]uint8
+	var at [smallPositionsMax]uint8
 	for i := range s.node {
 		if state[i] > 0 {
 			at[state[i]-1] = uint8(i + 1)
@@ -155,7 +156,7 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 	for k, pl := range s.p.places {
 		holds := out[k*n : k*n+n]
 		clear(holds)
-		var seq, end [smallMembers]uint8
+		var seq, end [smallMembersMax]uint8
 		count, racks := 0, uint32(0)
 		for i := range g.at {
 			if at[i] > 0 && m.InDomain(s.node[at[i]-1], pl.Domain) {
@@ -243,7 +244,7 @@ func (g *searchSpace) remainingBound(state *smallState, holds []uint64) (sum flo
 // match assigns the members to the free slots so that the sum of their missingBytes is smallest, and returns that sum.
 // It uses the Hungarian algorithm with shortest augmenting paths (Kuhn, Munkres).
 func (g *searchSpace) match(members, free []int, holds []uint64) (sum float64) {
-	const most = smallMembers + 1
+	const most = smallMembersMax + 1
 	var lacks [most][most]float64
 	for i, member := range members {
 		for j, t := range free {
@@ -309,7 +310,7 @@ func (g *searchSpace) missingBytes(member, slot int, holds []uint64) (sum float6
 // search uses A* to find the plan that streams least, breaking ties by fewer moves. It prunes plans above limit.
 func (g *searchSpace) search(limit float64) (best outcome) {
 	if g.tooLarge() {
-		g.s.states = g.s.most + 1 // marks the search as incomplete
+		g.s.states = g.s.statesMax + 1 // marks the search as incomplete
 		return best
 	}
 	first := &smallNode{state: g.start, holds: make([]uint64, len(g.width)*len(g.s.node))}
@@ -318,7 +319,7 @@ func (g *searchSpace) search(limit float64) (best outcome) {
 	first.rest = g.remainingBound(&g.start, first.holds)
 	open := smallHeap{first}
 	reached := map[smallKey]*smallNode{g.key(first): first}
-	for len(open) > 0 && g.s.states <= g.s.most {
+	for len(open) > 0 && g.s.states <= g.s.statesMax {
 		node := heap.Pop(&open).(*smallNode)
 		if reached[g.key(node)] != node {
 			continue

@@ -34,15 +34,15 @@ func (o *outcome) less(b *outcome, objective []string) bool {
 	return o.Figures.Less(b.Figures, objective)
 }
 
-// solve balances the circle, by exhaustive search if it is small enough and otherwise with solveMany.
+// solve balances the circle, by exhaustive search if it is small enough and otherwise with solveByHeuristics.
 func (p *problem) solve() solution {
 	small, ok := p.solveSmall()
 	if ok && small.proof == balance.ProofExhaustive {
 		return small
 	}
-	s := p.solveMany()
+	s := p.solveByHeuristics()
 	// If the incomplete exhaustive search found a plan that is at least as good, use that plan. The lower bound from
-	// solveMany applies to it too.
+	// solveByHeuristics applies to it too.
 	if ok && !s.less(&small.outcome, p.goal.Objective) {
 		small.others = s.others
 		s.outcome, s.steps = small.outcome, small.steps
@@ -50,8 +50,8 @@ func (p *problem) solve() solution {
 	return s
 }
 
-// solveMany applies the heuristics for large circles.
-func (p *problem) solveMany() solution {
+// solveByHeuristics applies the heuristics for large circles.
+func (p *problem) solveByHeuristics() solution {
 	if !p.even || p.racksMustAlternate() {
 		return p.solveArranged()
 	}
