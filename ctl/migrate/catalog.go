@@ -54,12 +54,12 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 		return nil, cmp.Or(err, fmt.Errorf("%s: system.local has %d rows", s.name, len(local)))
 	}
 	c := &catalog{keyspaces: map[string]*keyspace{}, tables: map[string]*table{}}
-	major, _, _ := strings.Cut(local[0].text("release_version"), ".")
+	major, _, _ := strings.Cut(local[0].Text("release_version"), ".")
 	if c.release, _ = strconv.Atoi(major); c.release < 3 {
 		return nil, fmt.Errorf("the %s runs Cassandra %s: upgrade it to 3.0 or later, and run nodetool upgradesstables",
-			s.name, local[0].text("release_version"))
+			s.name, local[0].Text("release_version"))
 	}
-	if c.partitioner, err = token.ByName(local[0].text("partitioner")); err != nil {
+	if c.partitioner, err = token.ByName(local[0].Text("partitioner")); err != nil {
 		return nil, fmt.Errorf("%s: %w", s.name, err)
 	}
 	if c.addresses, err = s.addresses(ctx); err != nil {
@@ -76,7 +76,7 @@ func readCatalog(ctx context.Context, s *session) (*catalog, error) {
 			return nil, err
 		}
 		all[from] = slices.DeleteFunc(rows, func(r row) bool {
-			ks := r.text("keyspace_name")
+			ks := r.Text("keyspace_name")
 			return ddl.IsSystemKeyspace(ks) || ks == "system_cluster_metadata" || ks == "system_accord"
 		})
 	}
@@ -89,9 +89,9 @@ func (c *catalog) fill(all map[string][]row) {
 	group := func(from string, by ...string) map[string][]row {
 		out := map[string][]row{}
 		for _, r := range all[from] {
-			key := r.text("keyspace_name")
+			key := r.Text("keyspace_name")
 			for _, column := range by {
-				key += "." + r.text(column)
+				key += "." + r.Text(column)
 			}
 			out[key] = append(out[key], r)
 		}
@@ -99,14 +99,14 @@ func (c *catalog) fill(all map[string][]row) {
 	}
 	userTypes, functions, aggregates := group("types"), group("functions"), group("aggregates")
 	for _, r := range all["keyspaces"] {
-		ks := r.text("keyspace_name")
+		ks := r.Text("keyspace_name")
 		c.keyspaces[ks] = &keyspace{r, userTypes[ks], functions[ks], aggregates[ks]}
 	}
 	columns, masks := group("columns", "table_name"), group("column_masks", "table_name", "column_name")
 	dropped, indexes := group("dropped_columns", "table_name"), group("indexes", "table_name")
 	triggers, views := group("triggers", "table_name"), group("views", "base_table_name")
 	newTable := func(r row, nameColumn string) *table {
-		t := &table{name: name{r.text("keyspace_name"), r.text(nameColumn)}, row: r}
+		t := &table{name: name{r.Text("keyspace_name"), r.Text(nameColumn)}, row: r}
 		t.dropped, t.indexes, t.triggers = dropped[t.String()], indexes[t.String()], triggers[t.String()]
 		t.setColumns(columns[t.String()], masks)
 		return t
@@ -136,7 +136,7 @@ func (c *catalog) sortedTables() (out []*table) {
 	return out
 }
 
-func (t *table) has(flag string) bool { return slices.Contains(t.row.texts("flags"), flag) }
+func (t *table) has(flag string) bool { return slices.Contains(t.row.Texts("flags"), flag) }
 
 // isSparse reports whether t is a COMPACT STORAGE table without clustering columns. It stores its columns as static
 // ones, and has a hidden clustering column and a hidden value.
@@ -147,9 +147,9 @@ func (t *table) isSparse() bool {
 func (t *table) setColumns(rows []row, masks map[string][]row) {
 	var superMap string
 	for _, r := range rows {
-		kind := r.text("kind")
-		c := column{name: r.text("column_name"), typ: r.text("type"), static: kind == "static" && !t.isSparse(),
-			descending: r.text("clustering_order") == "desc"}
+		kind := r.Text("kind")
+		c := column{name: r.Text("column_name"), typ: r.Text("type"), static: kind == "static" && !t.isSparse(),
+			descending: r.Text("clustering_order") == "desc"}
 		c.position, _ = r["position"].(int)
 		for _, mask := range masks[t.String()+"."+c.name] {
 			c.mask = maskCall(mask)

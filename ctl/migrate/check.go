@@ -210,9 +210,9 @@ func (s *survey) targetDatacenters() map[string]bool {
 // matches the source's.
 func (s *survey) replication(ks string) map[string]string {
 	if existing := s.to.keyspaces[ks]; existing != nil {
-		return existing.row.textMap("replication")
+		return existing.row.TextMap("replication")
 	}
-	out := s.from.keyspaces[ks].row.textMap("replication")
+	out := s.from.keyspaces[ks].row.TextMap("replication")
 	datacenters := s.targetDatacenters()
 	if !strings.HasSuffix(out["class"], "NetworkTopologyStrategy") ||
 		!slices.ContainsFunc(slices.Collect(maps.Keys(out)),
@@ -241,7 +241,7 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 			s.problemf("keyspace %s is replicated to datacenters that the target lacks; create it on the target", ks)
 			continue
 		}
-		if theirs := s.from.keyspaces[ks].row.textMap("replication"); !maps.Equal(replication, theirs) {
+		if theirs := s.from.keyspaces[ks].row.TextMap("replication"); !maps.Equal(replication, theirs) {
 			s.notef("keyspace %s has the replication %s on the target, but %s on the source", ks,
 				mapLiteral(replication), mapLiteral(theirs))
 		}
@@ -297,9 +297,17 @@ func (s *survey) keepAccepted(owner name, objects []object, errs []string) []str
 func (s *survey) checkTypes(ks string) {
 	for _, theirs := range cmp.Or(s.to.keyspaces[ks], &keyspace{}).types {
 		for _, ours := range s.from.keyspaces[ks].types {
-			if want := ours.fields("field_names", "field_types"); ours.text("type_name") == theirs.text("type_name") &&
-				theirs.fields("field_names", "field_types") != want {
-				s.problemf("type %s.%s differs on the target; it must have the fields %s", ks, ours.text("type_name"),
+			if want := fieldList(
+				ours,
+				"field_names",
+				"field_types",
+			); ours.Text(
+				"type_name",
+			) == theirs.Text(
+				"type_name",
+			) &&
+				fieldList(theirs, "field_names", "field_types") != want {
+				s.problemf("type %s.%s differs on the target; it must have the fields %s", ks, ours.Text("type_name"),
 					want)
 			}
 		}
@@ -310,7 +318,7 @@ func (s *survey) checkTypes(ks string) {
 func (s *survey) checkTable(t *table) {
 	for _, r := range t.triggers {
 		s.Missing = append(s.Missing,
-			fmt.Sprintf("trigger %s on %s: Helenus has no triggers", r.text("trigger_name"), t))
+			fmt.Sprintf("trigger %s on %s: Helenus has no triggers", r.Text("trigger_name"), t))
 	}
 	if t.row["cdc"] == true {
 		s.Missing = append(s.Missing, fmt.Sprintf("change data capture on %s: Helenus writes no CDC log", t))

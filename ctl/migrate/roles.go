@@ -47,12 +47,12 @@ func (m *Migration) checkRestrictions(ctx context.Context, s *survey) error {
 		{"network_permissions", "dcs", "network_authorizer", "CassandraNetworkAuthorizer"},
 		{"cidr_permissions", "cidr_groups", "cidr_authorizer", "CassandraCIDRAuthorizer"},
 	} {
-		i := slices.IndexFunc(s.access[kind.from], func(r row) bool { return len(r.texts(kind.column)) > 0 })
+		i := slices.IndexFunc(s.access[kind.from], func(r row) bool { return len(r.Texts(kind.column)) > 0 })
 		if i >= 0 && !slices.ContainsFunc(settings, func(r row) bool {
-			return strings.HasPrefix(r.text("name"), kind.setting) && strings.Contains(r.text("value"), kind.class)
+			return strings.HasPrefix(r.Text("name"), kind.setting) && strings.Contains(r.Text("value"), kind.class)
 		}) {
 			s.notef("roles such as %s may connect only from some locations, but the target does not enforce that; "+
-				"set its %s to %s", s.access[kind.from][i].text("role"), kind.setting, kind.class)
+				"set its %s to %s", s.access[kind.from][i].Text("role"), kind.setting, kind.class)
 		}
 	}
 	return nil
@@ -69,7 +69,7 @@ func (m *Migration) readAccess(ctx context.Context) (access, error) {
 		}
 		out[from] = rows
 	}
-	if !slices.ContainsFunc(out["roles"], func(r row) bool { return r.text("role") != defaultRole }) {
+	if !slices.ContainsFunc(out["roles"], func(r row) bool { return r.Text("role") != defaultRole }) {
 		return nil, nil
 	}
 	return out, nil
@@ -82,7 +82,7 @@ func (s *survey) renameDatacenter() {
 		return
 	}
 	for _, r := range s.access["network_permissions"] {
-		if slices.Contains(r.texts("dcs"), s.Datacenter) {
+		if slices.Contains(r.Texts("dcs"), s.Datacenter) {
 			r["dcs"] = []any{s.targetMembers[0].Datacenter}
 		}
 	}
@@ -109,7 +109,7 @@ func (a access) restriction(role, clause, from, column string) string {
 		key = "roles/" + role
 	}
 	for _, r := range a[from] {
-		if names := r.texts(column); r.text("role") == key && len(names) > 0 {
+		if names := r.Texts(column); r.Text("role") == key && len(names) > 0 {
 			for i := range names {
 				names[i] = schema.Literal(names[i])
 			}
@@ -123,8 +123,8 @@ func (a access) restriction(role, clause, from, column string) string {
 // exists on the target keeps its password and options. Errors never quote a statement, which may contain a hash.
 func (m *Migration) copyRoles(ctx context.Context, a access, existing []row) error {
 	for _, r := range a["cidr_groups"] {
-		group := report.CIDRGroup{Name: r.text("cidr_group")}
-		for _, cidr := range r.list("cidrs") {
+		group := report.CIDRGroup{Name: r.Text("cidr_group")}
+		for _, cidr := range r.List("cidrs") {
 			if parts, _ := cidr.([]any); len(parts) == 2 {
 				group.CIDRs = append(group.CIDRs, fmt.Sprintf("%v/%v", parts...))
 			}
@@ -135,18 +135,18 @@ func (m *Migration) copyRoles(ctx context.Context, a access, existing []row) err
 	}
 	var later []string
 	for _, r := range a["roles"] {
-		role := r.text("role")
-		if i := slices.IndexFunc(existing, func(e row) bool { return e.text("role") == role }); i >= 0 {
-			if existing[i].text("salted_hash") != r.text("salted_hash") {
+		role := r.Text("role")
+		if i := slices.IndexFunc(existing, func(e row) bool { return e.Text("role") == role }); i >= 0 {
+			if existing[i].Text("salted_hash") != r.Text("salted_hash") {
 				m.warnf("role %s already exists on the target, and keeps its password and options", role)
 			}
 		} else if err := m.target.define(ctx, a.createRole(r)); err != nil {
 			return fmt.Errorf("cannot copy role %s: %w; create it on the target yourself, or add --skip-roles", role,
 				err)
 		}
-		for _, parent := range r.texts("member_of") {
+		for _, parent := range r.Texts("member_of") {
 			if !slices.ContainsFunc(existing, func(e row) bool {
-				return e.text("role") == role && slices.Contains(e.texts("member_of"), parent)
+				return e.Text("role") == role && slices.Contains(e.Texts("member_of"), parent)
 			}) {
 				later = append(later, "GRANT "+schema.Literal(parent)+" TO "+schema.Literal(role))
 			}
@@ -154,16 +154,16 @@ func (m *Migration) copyRoles(ctx context.Context, a access, existing []row) err
 	}
 	for _, r := range a["identity_to_role"] {
 		later = append(later,
-			"ADD IDENTITY IF NOT EXISTS "+schema.Literal(r.text("identity"))+" TO ROLE "+schema.Literal(r.text("role")))
+			"ADD IDENTITY IF NOT EXISTS "+schema.Literal(r.Text("identity"))+" TO ROLE "+schema.Literal(r.Text("role")))
 	}
 	return m.grant(ctx, later)
 }
 
 func (a access) createRole(r row) string {
-	role := r.text("role")
+	role := r.Text("role")
 	text := fmt.Sprintf("CREATE ROLE IF NOT EXISTS %s WITH LOGIN = %t AND SUPERUSER = %t", schema.Literal(role),
 		r["can_login"] == true, r["is_superuser"] == true)
-	if hash := r.text("salted_hash"); hash != "" {
+	if hash := r.Text("salted_hash"); hash != "" {
 		text += " AND HASHED PASSWORD = " + schema.Literal(hash)
 	}
 	return text + a.restriction(role, "ACCESS TO DATACENTERS", "network_permissions", "dcs") +
@@ -173,10 +173,10 @@ func (a access) createRole(r row) string {
 // grants returns the GRANT statements for the resources that are selected, such as "data/shop/orders".
 func (a access) grants(selected func(resource string) bool) (out []string) {
 	for _, r := range a["role_permissions"] {
-		if resource := r.text("resource"); selected(resource) {
-			for _, permission := range r.texts("permissions") {
+		if resource := r.Text("resource"); selected(resource) {
+			for _, permission := range r.Texts("permissions") {
 				out = append(out,
-					"GRANT "+permission+" ON "+resourceText(resource)+" TO "+schema.Literal(r.text("role")))
+					"GRANT "+permission+" ON "+resourceText(resource)+" TO "+schema.Literal(r.Text("role")))
 			}
 		}
 	}

@@ -117,12 +117,8 @@ func (s *session) define(ctx context.Context, statements ...string) error {
 func (s *session) rows(ctx context.Context, level helenus.Consistency, text string) (out []row, err error) {
 	err = s.send(ctx, query{text: text, level: level},
 		func(ctx context.Context, conn *client.Conn, req *proto.Request) error {
-			rows, err := cqlring.Rows(ctx, conn, req)
-			if err != nil {
+			if out, err = conn.Records(ctx, req); err != nil {
 				return fmt.Errorf("%s: %w", text, err)
-			}
-			for _, r := range rows {
-				out = append(out, row(r))
 			}
 			return nil
 		})
@@ -197,32 +193,5 @@ func isInvalid(err error) bool {
 	return code == helenus.CodeInvalid
 }
 
-// row is a decoded row of a system table. Its methods return the zero value for a column that is null or missing.
-type row cqlring.Row
-
-func (r row) text(column string) string {
-	s, _ := r[column].(string)
-	return s
-}
-
-func (r row) list(column string) []any {
-	list, _ := r[column].([]any)
-	return list
-}
-
-func (r row) texts(column string) (out []string) {
-	for _, v := range r.list(column) {
-		s, _ := v.(string)
-		out = append(out, s)
-	}
-	return out
-}
-
-func (r row) textMap(column string) map[string]string {
-	in, _ := r[column].(map[any]any)
-	out := map[string]string{}
-	for k, v := range in {
-		out[fmt.Sprint(k)] = fmt.Sprint(v)
-	}
-	return out
-}
+// row is a decoded row of a system table.
+type row = client.Record

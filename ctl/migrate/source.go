@@ -182,8 +182,8 @@ func (m *Migration) checkClients(ctx context.Context, s *survey, dualWriters []n
 		for _, r := range rows {
 			address, _ := r["address"].(netip.Addr)
 			// A connection without a protocol version, such as a health check's, cannot send requests.
-			if address = address.Unmap(); r.text("driver_name") != DriverName &&
-				r.text("connection_stage") != "established" &&
+			if address = address.Unmap(); r.Text("driver_name") != DriverName &&
+				r.Text("connection_stage") != "established" &&
 				!slices.ContainsFunc(dualWriters, func(p netip.Prefix) bool { return p.Contains(address) }) {
 				found[i] = append(found[i], address.String())
 			}

@@ -1,9 +1,6 @@
 package migrate
 
 import (
-	"encoding/json"
-	"errors"
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -30,8 +27,7 @@ type state struct {
 	// Writes is a digest of the paused tables' write counts before the final snapshot, if one has been taken.
 	Writes string `json:"writes,omitempty"`
 
-	fs   vfs.FS
-	path string
+	file cli.ProgressFile
 }
 
 // tableState is the progress of one table.
@@ -63,28 +59,19 @@ type snapshot struct {
 	Schema string    `json:"schema"` // see table.digest
 }
 
-const (
-	stateFormat   = 1
-	stateBytesMax = 64 << 20
-)
+const stateFormat = 1
 
 // readState returns the state in a directory, or an empty one.
 func readState(fsys vfs.FS, dir string) (*state, error) {
-	st := &state{Format: stateFormat, fs: fsys, path: filepath.Join(dir, "state.json")}
-	text, err := vfs.ReadFile(fsys, st.path, stateBytesMax)
-	if err == nil {
-		err = json.Unmarshal(text, st)
+	file := cli.ProgressFile{FS: fsys, Path: filepath.Join(dir, "state.json"), Format: stateFormat}
+	st := &state{Format: stateFormat, file: file}
+	if _, err := file.Load(st); err != nil {
+		return nil, err
 	}
-	if err == nil && st.Format != stateFormat {
-		err = errors.New("another version of ctl wrote it")
-	}
-	for _, t := range st.Tables {
+	for name, t := range st.Tables {
 		if t == nil {
-			err = errors.New("a table is null")
+			return nil, cli.Errorf("cannot read the progress in %s: table %q is null", file.Path, name)
 		}
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, cli.Errorf("cannot read the migration's state in %s: %w", st.path, err)
 	}
 	if st.Tables == nil {
 		st.Tables = map[string]*tableState{}
@@ -92,22 +79,13 @@ func readState(fsys vfs.FS, dir string) (*state, error) {
 	return st, nil
 }
 
-func (st *state) save() error {
-	text, err := json.MarshalIndent(st, "", "  ")
-	if err == nil {
-		err = vfs.WriteFile(st.fs, st.path, append(text, '\n'))
-	}
-	if err != nil {
-		return cli.Errorf("cannot save the migration's state: %w", err)
-	}
-	return nil
-}
+func (st *state) save() error { return st.file.Save(st) }
 
 // checkClusters fails if the state is that of other clusters, and otherwise notes their current members.
 func (st *state) checkClusters(source, target []string) error {
 	if len(st.Source) > 0 && (!overlap(st.Source, source) || !overlap(st.Target, target)) {
 		return cli.Errorf("%s belongs to a migration between other clusters: use another --state-dir, or remove it "+
-			"after ctl migrate load --abort has cleaned up its source", filepath.Dir(st.path))
+			"after ctl migrate load --abort has cleaned up its source", filepath.Dir(st.file.Path))
 	}
 	st.Source, st.Target = source, target
 	return nil

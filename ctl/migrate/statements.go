@@ -39,9 +39,9 @@ func quotedNames(columns []column) string {
 	return strings.Join(names, ", ")
 }
 
-// fields formats two parallel lists of a row as "name type, name type".
-func (r row) fields(namesColumn, typesColumn string) string {
-	names, parts := r.texts(namesColumn), r.texts(typesColumn)
+// fieldList formats two parallel lists of a row as "name type, name type".
+func fieldList(r row, namesColumn, typesColumn string) string {
+	names, parts := r.Texts(namesColumn), r.Texts(typesColumn)
 	for i := range min(len(names), len(parts)) {
 		parts[i] = types.QuoteName(names[i]) + " " + parts[i]
 	}
@@ -50,17 +50,17 @@ func (r row) fields(namesColumn, typesColumn string) string {
 
 // objects returns the keyspace with its types, functions and aggregates, each after those that it uses.
 func (k *keyspace) objects(replication map[string]string) []object {
-	ks := k.row.text("keyspace_name")
+	ks := k.row.Text("keyspace_name")
 	out := []object{{what: "keyspace " + ks, required: true, statements: []string{
 		fmt.Sprintf("CREATE KEYSPACE IF NOT EXISTS %s WITH replication = %s AND durable_writes = %t",
 			types.QuoteName(ks), mapLiteral(replication), k.row["durable_writes"] != false)}}}
 	add := func(kind string, r row, rest string) {
-		n := name{ks, r.text(kind + "_name")}
+		n := name{ks, r.Text(kind + "_name")}
 		out = append(out, object{what: kind + " " + n.String(), statements: []string{
 			"CREATE " + strings.ToUpper(kind) + " IF NOT EXISTS " + n.quoted() + " " + rest}})
 	}
 	for _, r := range k.typesInOrder() {
-		add("type", r, "("+r.fields("field_names", "field_types")+")")
+		add("type", r, "("+fieldList(r, "field_names", "field_types")+")")
 	}
 	for _, r := range k.functions {
 		onNull := "RETURNS NULL"
@@ -68,16 +68,16 @@ func (k *keyspace) objects(replication map[string]string) []object {
 			onNull = "CALLED"
 		}
 		add("function", r, fmt.Sprintf("(%s) %s ON NULL INPUT RETURNS %s LANGUAGE %s AS %s",
-			r.fields("argument_names", "argument_types"), onNull, r.text("return_type"), r.text("language"),
-			schema.Literal(r.text("body"))))
+			fieldList(r, "argument_names", "argument_types"), onNull, r.Text("return_type"), r.Text("language"),
+			schema.Literal(r.Text("body"))))
 	}
 	for _, r := range k.aggregates {
-		rest := fmt.Sprintf("(%s) SFUNC %s STYPE %s", strings.Join(r.texts("argument_types"), ", "),
-			types.QuoteName(r.text("state_func")), r.text("state_type"))
-		if final := r.text("final_func"); final != "" {
+		rest := fmt.Sprintf("(%s) SFUNC %s STYPE %s", strings.Join(r.Texts("argument_types"), ", "),
+			types.QuoteName(r.Text("state_func")), r.Text("state_type"))
+		if final := r.Text("final_func"); final != "" {
 			rest += " FINALFUNC " + types.QuoteName(final)
 		}
-		if initial := r.text("initcond"); initial != "" {
+		if initial := r.Text("initcond"); initial != "" {
 			rest += " INITCOND " + initial
 		}
 		add("aggregate", r, rest)
@@ -90,16 +90,16 @@ func (k *keyspace) typesInOrder() (out []row) {
 	seen := map[string]bool{}
 	var visit func(r row)
 	visit = func(r row) {
-		if seen[r.text("type_name")] {
+		if seen[r.Text("type_name")] {
 			return
 		}
-		seen[r.text("type_name")] = true
-		fields := strings.Join(r.texts("field_types"), ",")
+		seen[r.Text("type_name")] = true
+		fields := strings.Join(r.Texts("field_types"), ",")
 		words := strings.FieldsFunc(fields, func(c rune) bool {
 			return unicode.IsSpace(c) || c == '<' || c == '>' || c == ','
 		})
 		for _, other := range k.types {
-			if n := other.text("type_name"); slices.Contains(words, n) ||
+			if n := other.Text("type_name"); slices.Contains(words, n) ||
 				strings.Contains(fields, `"`+strings.ReplaceAll(n, `"`, `""`)+`"`) {
 				visit(other)
 			}
@@ -114,8 +114,8 @@ func (k *keyspace) typesInOrder() (out []row) {
 
 // maskCall renders a row of system_schema.column_masks.
 func maskCall(r row) string {
-	args, argTypes, nulls := r.texts("function_argument_values"), r.texts("function_argument_types"),
-		r.list("function_argument_nulls")
+	args, argTypes, nulls := r.Texts("function_argument_values"), r.Texts("function_argument_types"),
+		r.List("function_argument_nulls")
 	for i := range min(len(args), len(argTypes)) {
 		if i < len(nulls) && nulls[i] == true {
 			args[i] = "null"
@@ -125,7 +125,7 @@ func maskCall(r row) string {
 			}
 		}
 	}
-	return name{r.text("function_keyspace"), r.text("function_name")}.quoted() + "(" + strings.Join(args, ", ") + ")"
+	return name{r.Text("function_keyspace"), r.Text("function_name")}.quoted() + "(" + strings.Join(args, ", ") + ")"
 }
 
 func (c column) definition() string {
@@ -167,7 +167,7 @@ func (t *table) options() (out []string) {
 		case string:
 			value = schema.Literal(v)
 		case map[any]any:
-			value = mapLiteral(t.row.textMap(option))
+			value = mapLiteral(t.row.TextMap(option))
 		}
 		out = append(out, option+" = "+value)
 	}
@@ -191,7 +191,7 @@ func gcOption(mode string) string {
 func (t *table) objects(existing *table) []object {
 	out := []object{{what: "table " + t.String(), required: true, statements: t.statements(existing)}}
 	for _, r := range t.indexes {
-		options, kind, using := r.textMap("options"), "", ""
+		options, kind, using := r.TextMap("options"), "", ""
 		target := options["target"]
 		if class := options["class_name"]; class != "" {
 			delete(options, "target")
@@ -202,7 +202,7 @@ func (t *table) objects(existing *table) []object {
 		} else {
 			using = " USING 'legacy_local_table'" // whatever default_secondary_index says
 		}
-		index := r.text("index_name")
+		index := r.Text("index_name")
 		out = append(out, object{what: "index " + t.keyspace + "." + index, statements: []string{
 			fmt.Sprintf("CREATE %sINDEX IF NOT EXISTS %s ON %s (%s)%s", kind, types.QuoteName(index), t.quoted(),
 				target, using)}})
@@ -214,7 +214,7 @@ func (t *table) objects(existing *table) []object {
 		}
 		out = append(out, object{what: "materialized view " + v.String(), view: true, statements: []string{
 			fmt.Sprintf("CREATE MATERIALIZED VIEW IF NOT EXISTS %s AS SELECT %s FROM %s WHERE %s %s WITH %s",
-				v.quoted(), columns, t.quoted(), v.row.text("where_clause"), v.primaryKey(),
+				v.quoted(), columns, t.quoted(), v.row.Text("where_clause"), v.primaryKey(),
 				strings.Join(append(v.order(), v.options()...), " AND "))}})
 	}
 	return out
@@ -241,10 +241,10 @@ func (t *table) statements(existing *table) (out []string) {
 	alter, removed := "ALTER TABLE "+t.quoted(), map[string]bool{}
 	for _, r := range t.dropped {
 		at, _ := r["dropped_time"].(time.Time)
-		c := column{name: r.text("column_name"), typ: r.text("type"), static: r.text("kind") == "static"}
+		c := column{name: r.Text("column_name"), typ: r.Text("type"), static: r.Text("kind") == "static"}
 		if slices.ContainsFunc(existing.dropped, func(d row) bool {
 			known, _ := d["dropped_time"].(time.Time)
-			return d.text("column_name") == c.name && !known.Before(at)
+			return d.Text("column_name") == c.name && !known.Before(at)
 		}) {
 			continue
 		}

@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"net"
 	"net/netip"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -166,8 +167,9 @@ func owns(ring report.Ring, m report.Member, decimals int) string {
 
 // owned is one token with its owner.
 type owned struct {
-	token string
-	owner report.Member
+	token  string
+	owner  report.Member
+	number *big.Int // the token, if it is an integer
 }
 
 func printRing(c *cli.Context, w io.Writer, ring report.Ring) {
@@ -220,32 +222,21 @@ func title(s string) string {
 // byte-ordered partitioner's tokens are hex strings, which sort as text.
 func inRingOrder(members []report.Member) []owned {
 	var all []owned
-	var numbers []*big.Int
 	numeric := true
 	for _, m := range members {
 		for _, token := range m.Tokens {
 			n, ok := new(big.Int).SetString(token, 10)
 			numeric = numeric && ok
-			all = append(all, owned{token, m})
-			numbers = append(numbers, n)
+			all = append(all, owned{token, m, n})
 		}
 	}
-	order := make([]int, len(all))
-	for i := range order {
-		order[i] = i
-	}
-	sort.Slice(order, func(i, j int) bool {
-		a, b := order[i], order[j]
+	slices.SortFunc(all, func(a, b owned) int {
 		if numeric {
-			return numbers[a].Cmp(numbers[b]) < 0
+			return a.number.Cmp(b.number)
 		}
-		return all[a].token < all[b].token
+		return strings.Compare(a.token, b.token)
 	})
-	sorted := make([]owned, len(all))
-	for i, k := range order {
-		sorted[i] = all[k]
-	}
-	return sorted
+	return all
 }
 
 func optionalSize(n *int64) string {

@@ -279,7 +279,7 @@ func (c *Campaign) define(ctx context.Context) error {
 			keyspace = schema.Keyspace
 		}
 	}
-	if !c.Own.Routing || len(c.addresses) < 2 {
+	if !c.Own.Routing || len(c.addresses) < 2 || len(c.tokens) == 0 {
 		return nil
 	}
 	ring, err := ops.RingOf(ctx, c.conn, keyspace, c.nodes, c.addresses)
@@ -384,9 +384,13 @@ func (c *Campaign) addTo(l *ops.Load, w classic.Weight, ranges *ops.Ranges) erro
 		}
 	}
 	for _, s := range t.profile.Scans {
-		if s.Name == short {
-			return l.Scan(w.Name, w.Share, t.table.Schema, s, ranges)
+		if s.Name != short {
+			continue
 		}
+		if c.conn != nil && len(c.tokens) == 0 {
+			return fmt.Errorf("%s: token range queries need Murmur3Partitioner", w.Name)
+		}
+		return l.Scan(w.Name, w.Share, t.table.Schema, s, ranges)
 	}
 	return fmt.Errorf("no operation %s", w.Name)
 }

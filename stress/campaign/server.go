@@ -15,7 +15,6 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/pause"
 	"helenus/stress"
-	"helenus/stress/ops"
 	"helenus/stress/report"
 )
 
@@ -134,19 +133,19 @@ func (o *observer) follow(ctx context.Context, address string) {
 // that it cannot read.
 func readVirtualTables(ctx context.Context, conn *client.Conn) map[string]float64 {
 	values := map[string]float64{}
-	if rows, err := ops.Records(ctx, conn, "SELECT progress, total FROM system_views.sstable_tasks"); err == nil {
+	if rows, err := conn.QueryRecords(ctx, "SELECT progress, total FROM system_views.sstable_tasks"); err == nil {
 		left := 0.0
 		for _, r := range rows {
 			left += number(r["total"]) - number(r["progress"])
 		}
 		values[compactions], values[compactLeft] = float64(len(rows)), left
 	}
-	if rows, err := ops.Records(ctx, conn, "SELECT pending_tasks FROM system_views.thread_pools"); err == nil {
+	if rows, err := conn.QueryRecords(ctx, "SELECT pending_tasks FROM system_views.thread_pools"); err == nil {
 		for _, r := range rows {
 			values[waiting] += number(r["pending_tasks"])
 		}
 	}
-	if rows, err := ops.Records(ctx, conn, "SELECT hit_count, request_count FROM system_views.caches"); err == nil {
+	if rows, err := conn.QueryRecords(ctx, "SELECT hit_count, request_count FROM system_views.caches"); err == nil {
 		hits, all := 0.0, 0.0
 		for _, r := range rows {
 			hits += number(r["hit_count"])

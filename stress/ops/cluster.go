@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
-	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,98 +25,28 @@ type Node struct {
 	Version          string // the Cassandra release that the node reports
 }
 
-// Record is a row, keyed by column name.
-type Record map[string]any
-
-// Records runs a query with a small result and decodes all its rows.
-func Records(ctx context.Context, conn *client.Conn, text string) ([]Record, error) {
-	res, err := conn.Query(ctx, text)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", text, err)
-	}
-	rows, err := res.All()
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", text, err)
-	}
-	var all []Record
-	for _, cells := range rows {
-		r := Record{}
-		for i, c := range res.Rows.Columns {
-			v, err := types.Decode(c.Type, cells[i])
-			if err != nil {
-				return nil, fmt.Errorf("%s: %s: %w", text, c.Name, err)
-			}
-			r[c.Name] = v
-		}
-		all = append(all, r)
-	}
-	return all, nil
-}
-
-func (r Record) text(name string) string {
-	s, _ := r[name].(string)
-	return s
-}
-
-// Members lists the cluster's nodes. The connected node comes first, with the address of the connection. Peers that
-// report no port are assumed to use the same one.
-func Members(ctx context.Context, conn *client.Conn) ([]Node, error) {
-	local, err := Records(ctx, conn, "SELECT * FROM system.local")
+// Members lists the cluster's nodes. The connected node comes first, with the address of the connection. The nodes have
+// tokens only under Murmur3Partitioner.
+func Members(ctx context.Context, conn *client.Conn) (nodes []Node, err error) {
+	members, err := client.Members(ctx, conn, conn.Addr())
 	if err != nil {
 		return nil, err
 	}
-	if len(local) != 1 {
-		return nil, fmt.Errorf("system.local has %d rows", len(local))
-	}
-	peers, err := Records(ctx, conn, "SELECT * FROM system.peers_v2")
-	if err != nil {
-		if peers, err = Records(ctx, conn, "SELECT * FROM system.peers"); err != nil {
-			return nil, err
+	murmur3 := strings.HasSuffix(members[0].Text("partitioner"), "Murmur3Partitioner")
+	for _, m := range members {
+		if m.Address == "" {
+			continue
 		}
-	}
-	_, port, err := net.SplitHostPort(conn.Addr())
-	if err != nil {
-		port = "9042"
-	}
-	var nodes []Node
-	for i, r := range append(local, peers...) {
-		n := Node{
-			Address:    conn.Addr(),
-			Datacenter: r.text("data_center"),
-			Rack:       r.text("rack"),
-			Version:    r.text("release_version"),
-		}
-		if i > 0 {
-			if n.Address = peerAddress(r, port); n.Address == "" {
-				continue
+		n := Node{Address: m.Address, Datacenter: m.Text("data_center"), Rack: m.Text("rack"),
+			Version: m.Text("release_version")}
+		for _, text := range m.Texts("tokens") {
+			if v, err := strconv.ParseInt(text, 10, 64); murmur3 && err == nil {
+				n.Tokens = append(n.Tokens, v)
 			}
-		}
-		list, _ := r["tokens"].([]any)
-		for _, t := range list {
-			text, _ := t.(string)
-			v, err := strconv.ParseInt(text, 10, 64)
-			if err != nil {
-				return nil, fmt.Errorf("token %q of %s: only Murmur3Partitioner is supported", text, n.Address)
-			}
-			n.Tokens = append(n.Tokens, v)
 		}
 		nodes = append(nodes, n)
 	}
 	return nodes, nil
-}
-
-func peerAddress(r Record, port string) string {
-	for _, name := range []string{"native_address", "rpc_address", "peer"} {
-		a, ok := r[name].(netip.Addr)
-		if !ok || a.IsUnspecified() {
-			continue
-		}
-		if p, ok := r["native_port"].(int); ok && p > 0 {
-			port = strconv.Itoa(p)
-		}
-		return net.JoinHostPort(a.String(), port)
-	}
-	return ""
 }
 
 // Tokens returns the sorted tokens of all nodes, which are the range boundaries for scans.
@@ -135,19 +63,15 @@ func Tokens(nodes []Node) []int64 {
 func RingOf(
 	ctx context.Context, conn *client.Conn, keyspace string, nodes []Node, addresses []string,
 ) (*stress.Ring, error) {
-	rows, err := Records(ctx, conn, "SELECT keyspace_name, replication FROM system_schema.keyspaces")
+	rows, err := conn.QueryRecords(ctx, "SELECT keyspace_name, replication FROM system_schema.keyspaces")
 	if err != nil {
 		return nil, err
 	}
-	at := slices.IndexFunc(rows, func(r Record) bool { return r.text("keyspace_name") == keyspace })
+	at := slices.IndexFunc(rows, func(r client.Record) bool { return r.Text("keyspace_name") == keyspace })
 	if at < 0 {
 		return nil, fmt.Errorf("there is no keyspace %s", keyspace)
 	}
-	options := map[string]string{}
-	given, _ := rows[at]["replication"].(map[any]any)
-	for k, v := range given {
-		options[fmt.Sprint(k)] = fmt.Sprint(v)
-	}
+	options := rows[at].TextMap("replication")
 	class := options["class"]
 	class = class[strings.LastIndexByte(class, '.')+1:]
 	delete(options, "class")
@@ -184,9 +108,11 @@ func RingOf(
 
 // ReadSchema reads a table's definition from a node.
 func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) (*profile.Schema, error) {
-	columns, err := Records(ctx, conn,
+	columns, err := conn.QueryRecords(
+		ctx,
 		"SELECT * FROM system_schema.columns WHERE keyspace_name = "+quoted(keyspace)+" AND table_name = "+
-			quoted(table))
+			quoted(table),
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -197,24 +123,24 @@ func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) 
 	if err != nil {
 		return nil, err
 	}
-	slices.SortFunc(columns, func(a, b Record) int { return position(a) - position(b) })
+	slices.SortFunc(columns, func(a, b client.Record) int { return position(a) - position(b) })
 	s := &profile.Schema{Keyspace: keyspace, Table: table}
 	for _, r := range columns {
-		t, err := types.ParseName(r.text("type"), found)
+		t, err := types.ParseName(r.Text("type"), found)
 		if err != nil {
-			return nil, fmt.Errorf("column %s: %w", r.text("column_name"), err)
+			return nil, fmt.Errorf("column %s: %w", r.Text("column_name"), err)
 		}
 		if t.Kind == types.Empty {
 			continue // the hidden column of a key-only COMPACT STORAGE table
 		}
-		c := profile.Column{Name: r.text("column_name"), Type: t, Reversed: r.text("clustering_order") == "desc"}
-		switch r.text("kind") {
+		c := profile.Column{Name: r.Text("column_name"), Type: t, Reversed: r.Text("clustering_order") == "desc"}
+		switch r.Text("kind") {
 		case "partition_key":
 			s.Keys = append(s.Keys, c)
 		case "clustering":
 			s.Clusterings = append(s.Clusterings, c)
 		default:
-			c.Static = r.text("kind") == "static"
+			c.Static = r.Text("kind") == "static"
 			s.Values = append(s.Values, c)
 		}
 	}
@@ -222,7 +148,7 @@ func ReadSchema(ctx context.Context, conn *client.Conn, keyspace, table string) 
 	return s, nil
 }
 
-func position(r Record) int {
+func position(r client.Record) int {
 	n, _ := r["position"].(int)
 	return n
 }
@@ -233,7 +159,7 @@ func quoted(name string) string { return types.Native(types.Text).FormatLiteral(
 func userTypes(
 	ctx context.Context, conn *client.Conn, keyspace string,
 ) (func(_, name string) (*types.Type, error), error) {
-	rows, err := Records(ctx, conn, "SELECT * FROM system_schema.types WHERE keyspace_name = "+quoted(keyspace))
+	rows, err := conn.QueryRecords(ctx, "SELECT * FROM system_schema.types WHERE keyspace_name = "+quoted(keyspace))
 	if err != nil {
 		return nil, err
 	}
@@ -243,22 +169,21 @@ func userTypes(
 		if t := made[name]; t != nil {
 			return t, nil
 		}
-		at := slices.IndexFunc(rows, func(r Record) bool { return r.text("type_name") == name })
+		at := slices.IndexFunc(rows, func(r client.Record) bool { return r.Text("type_name") == name })
 		if at < 0 {
 			return nil, fmt.Errorf("there is no type %s", name)
 		}
 		t := &types.Type{Kind: types.UDT, Keyspace: keyspace, Name: name}
-		names, _ := rows[at]["field_names"].([]any)
-		kinds, _ := rows[at]["field_types"].([]any)
+		names, kinds := rows[at].Texts("field_names"), rows[at].Texts("field_types")
 		if len(names) != len(kinds) {
 			return nil, fmt.Errorf("type %s has %d field names but %d field types", name, len(names), len(kinds))
 		}
 		for i, n := range names {
-			field, err := types.ParseName(fmt.Sprint(kinds[i]), found)
+			field, err := types.ParseName(kinds[i], found)
 			if err != nil {
 				return nil, err
 			}
-			t.FieldNames, t.Elems = append(t.FieldNames, fmt.Sprint(n)), append(t.Elems, field)
+			t.FieldNames, t.Elems = append(t.FieldNames, n), append(t.Elems, field)
 		}
 		made[name] = t
 		return t, nil
@@ -316,12 +241,12 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 
 // Describe runs a DESCRIBE statement and returns the first CREATE statement in its result.
 func Describe(ctx context.Context, conn *client.Conn, text string) (string, error) {
-	rows, err := Records(ctx, conn, text)
+	rows, err := conn.QueryRecords(ctx, text)
 	if err != nil {
 		return "", err
 	}
 	if len(rows) == 0 {
 		return "", fmt.Errorf("%s: empty result", text)
 	}
-	return rows[0].text("create_statement"), nil
+	return rows[0].Text("create_statement"), nil
 }

@@ -14,10 +14,11 @@ import (
 	"github.com/google/uuid"
 
 	"helenus"
+	"helenus/internal/cql/client"
 )
 
 // tables holds a node's rows by table. Querying any other table fails.
-type tables map[string][]Row
+type tables map[string][]client.Record
 
 // fake is a cluster whose nodes are looked up by address. It counts the open sessions.
 type fake struct {
@@ -44,7 +45,7 @@ type fakeSession struct {
 
 func (s fakeSession) Close() error { s.f.open.Add(-1); return nil }
 
-func (s fakeSession) Rows(_ context.Context, text string) ([]Row, error) {
+func (s fakeSession) QueryRecords(_ context.Context, text string) ([]client.Record, error) {
 	_, table, _ := strings.Cut(text, " FROM ")
 	rows, ok := s.t[table]
 	if !ok {
@@ -94,9 +95,9 @@ func (f *fake) node(t *testing.T, address, text string) {
 	}
 	f.nodes[address] = tables{}
 	for table, rows := range in {
-		f.nodes[address][table] = []Row{}
+		f.nodes[address][table] = []client.Record{}
 		for _, row := range rows {
-			out := Row{}
+			out := client.Record{}
 			for column, v := range row {
 				out[column] = value(t, column, v)
 			}

@@ -6,6 +6,7 @@
 package cqlring
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -22,16 +23,11 @@ import (
 	"helenus/balance"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
-	"helenus/internal/cql/proto"
-	"helenus/internal/cql/types"
 )
-
-// Row is one result row, by column name. Null columns are absent.
-type Row map[string]any
 
 // Session runs queries on one node.
 type Session interface {
-	Rows(ctx context.Context, text string) ([]Row, error)
+	client.Querier
 	Close() error
 }
 
@@ -43,8 +39,6 @@ const (
 	connectTimeout = 10 * time.Second
 	queryTimeout   = 30 * time.Second
 	concurrencyMax = 32 // nodes queried concurrently
-	pageSize       = 5000
-	rowsMax        = 1 << 22
 )
 
 // session implements Session over the native protocol.
@@ -79,47 +73,11 @@ func Dial(login Login) Connect {
 
 func (s session) Close() error { return s.conn.Close() }
 
-// Rows runs a query and decodes all its pages.
-func (s session) Rows(ctx context.Context, text string) ([]Row, error) {
+// QueryRecords implements client.Querier.
+func (s session) QueryRecords(ctx context.Context, text string) ([]client.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return Rows(ctx, s.conn, s.conn.QueryRequest(text))
-}
-
-// Rows sends a request and decodes all pages of its result.
-func Rows(ctx context.Context, conn *client.Conn, req *proto.Request) ([]Row, error) {
-	req.Params.PageSize = pageSize
-	var out []Row
-	for {
-		res, err := conn.Do(ctx, req)
-		if err != nil {
-			return nil, err
-		}
-		rows, err := res.All()
-		if err != nil {
-			return nil, err
-		}
-		for _, cells := range rows {
-			row := Row{}
-			for i, c := range res.Rows.Columns {
-				v, err := types.Decode(c.Type, cells[i])
-				if err != nil {
-					return nil, fmt.Errorf("column %s: %w", c.Name, err)
-				}
-				if v != nil {
-					row[c.Name] = v
-				}
-			}
-			out = append(out, row)
-		}
-		if len(out) > rowsMax {
-			return nil, fmt.Errorf("more than %d rows", rowsMax)
-		}
-		if res.Rows.PagingState == nil {
-			return out, nil
-		}
-		req.Params.PagingState = append([]byte{}, res.Rows.PagingState...)
-	}
+	return s.conn.QueryRecords(ctx, text)
 }
 
 // peer is a node and its CQL address.
@@ -183,30 +141,17 @@ func (r *reader) note(format string, args ...any) {
 	r.ring.Notes = append(r.ring.Notes, fmt.Sprintf(format, args...))
 }
 
-// members reads system.local and system.peers_v2, falling back to system.peers before Cassandra 4.0.
+// members reads the nodes from system.local and the table of peers.
 func (r *reader) members(ctx context.Context) error {
-	rows, err := r.session.Rows(ctx, "SELECT * FROM system.local")
+	all, err := client.Members(ctx, r.session, r.contact)
 	if err != nil {
-		return fmt.Errorf("read system.local: %w", err)
-	}
-	if len(rows) != 1 {
-		return fmt.Errorf("system.local has %d rows", len(rows))
-	}
-	partitioner := text(rows[0]["partitioner"])
-	if r.ring, err = balance.NewRing(partitioner); err != nil {
 		return err
 	}
-	local := rows[0]
-	local["native"] = r.contact
-	all := []Row{local}
-	peers, err := r.session.Rows(ctx, "SELECT * FROM system.peers_v2")
-	if err != nil {
-		if peers, err = r.session.Rows(ctx, "SELECT * FROM system.peers"); err != nil {
-			return fmt.Errorf("read system.peers: %w", err)
-		}
+	if r.ring, err = balance.NewRing(all[0].Text("partitioner")); err != nil {
+		return err
 	}
-	for _, row := range append(all, peers...) {
-		if err := r.member(row); err != nil {
+	for i, m := range all {
+		if err := r.member(m.Record, m.Address, i == 0); err != nil {
 			return err
 		}
 	}
@@ -215,15 +160,15 @@ func (r *reader) members(ctx context.Context) error {
 }
 
 // member adds the node that one row of system.local or system.peers describes.
-func (r *reader) member(row Row) error {
-	p := peer{port: text(first(row, "peer_port", "broadcast_port")), native: text(row["native"])}
-	id := address(first(row, "peer", "broadcast_address", "listen_address"))
+func (r *reader) member(row client.Record, native string, local bool) error {
+	p := peer{port: cmp.Or(row.Text("peer_port"), row.Text("broadcast_port")), native: native}
+	id := cmp.Or(address(row["peer"]), address(row["broadcast_address"]), address(row["listen_address"]))
 	if id == "" {
 		return fmt.Errorf("system.local or system.peers lists a node without an address")
 	}
-	p.tokens = texts(row["tokens"])
-	if _, local := row["native"]; !local &&
-		(len(p.tokens) == 0 || text(row["data_center"]) == "" || row["host_id"] == nil) {
+	p.tokens = slices.Sorted(slices.Values(row.Texts("tokens")))
+	incomplete := len(p.tokens) == 0 || row.Text("data_center") == "" || row["host_id"] == nil
+	if incomplete && !local {
 		r.note("ignoring %s, which has no datacenter, "+
 			"host ID or tokens in the system tables (it is joining or has left)", id)
 		return nil
@@ -231,8 +176,8 @@ func (r *reader) member(row Row) error {
 	p.node = balance.Node{
 		ID:     id,
 		HostID: hostID(row["host_id"]),
-		DC:     text(row["data_center"]),
-		Rack:   text(row["rack"]),
+		DC:     row.Text("data_center"),
+		Rack:   row.Text("rack"),
 		Weight: balance.WeightOne,
 	}
 	for _, t := range p.tokens {
@@ -241,18 +186,6 @@ func (r *reader) member(row Row) error {
 			return fmt.Errorf("node %s: %w", id, err)
 		}
 		p.node.Tokens = append(p.node.Tokens, at)
-	}
-	if p.native == "" {
-		host := address(first(row, "native_address", "rpc_address"))
-		if host == "" || host == "0.0.0.0" || host == "::" {
-			host = id
-		}
-		port := text(row["native_port"])
-		if port == "" {
-			// system.peers has no port column, so assume the same port as on the contact node.
-			_, port, _ = net.SplitHostPort(r.contact)
-		}
-		p.native = net.JoinHostPort(host, port)
 	}
 	r.peers = append(r.peers, p)
 	return nil
@@ -275,7 +208,7 @@ func (r *reader) disambiguate() {
 // gossip reads each node's state and load from system_views.gossip_info (Cassandra 4.1 and later). Without that table,
 // all nodes are assumed to be in the normal state.
 func (r *reader) gossip(ctx context.Context) {
-	rows, err := r.session.Rows(ctx, "SELECT * FROM system_views.gossip_info")
+	rows, err := r.session.QueryRecords(ctx, "SELECT * FROM system_views.gossip_info")
 	if err != nil {
 		r.note("the system tables do not show whether nodes are joining, leaving or moving; check nodetool status")
 		return
@@ -284,10 +217,10 @@ func (r *reader) gossip(ctx context.Context) {
 		at := address(row["address"])
 		for i := range r.peers {
 			p := &r.peers[i]
-			if p.node.ID != at && p.node.ID != net.JoinHostPort(at, text(row["port"])) {
+			if p.node.ID != at && p.node.ID != net.JoinHostPort(at, row.Text("port")) {
 				continue
 			}
-			status := text(first(row, "status_with_port", "status"))
+			status := cmp.Or(row.Text("status_with_port"), row.Text("status"))
 			word, _, _ := strings.Cut(status, ",")
 			p.node.State = map[string]string{
 				"LEAVING":   "UL",
@@ -296,7 +229,7 @@ func (r *reader) gossip(ctx context.Context) {
 				"shutdown":  "DN",
 				"hibernate": "DN",
 			}[word]
-			p.node.Load = number(text(row["load"]))
+			p.node.Load = number(row.Text("load"))
 		}
 	}
 }
@@ -361,35 +294,6 @@ func (r *reader) markDown(reports []nodeReport) {
 		r.note("treating %s as down because it does not accept CQL connections at %s: %v", p.node.ID, p.native,
 			reports[i].down)
 	}
-}
-
-func first(row Row, names ...string) any {
-	for _, n := range names {
-		if v, ok := row[n]; ok {
-			return v
-		}
-	}
-	return nil
-}
-
-func text(v any) string {
-	switch v := v.(type) {
-	case nil:
-		return ""
-	case string:
-		return v
-	}
-	return fmt.Sprint(v)
-}
-
-func texts(v any) []string {
-	list, _ := v.([]any)
-	var out []string
-	for _, e := range list {
-		out = append(out, text(e))
-	}
-	slices.Sort(out)
-	return out
 }
 
 func address(v any) string {

@@ -2,27 +2,27 @@ package cqlring
 
 import (
 	"context"
-	"fmt"
 	"math/big"
 	"slices"
 	"strconv"
 	"strings"
 
 	"helenus/balance"
+	"helenus/internal/cql/client"
 )
 
 // keyspaces reads the replication of the user keyspaces. System keyspaces hold very little data and are ignored.
 func (r *reader) keyspaces(ctx context.Context) error {
-	rows, err := r.session.Rows(ctx, "SELECT keyspace_name, replication FROM system_schema.keyspaces")
+	rows, err := r.session.QueryRecords(ctx, "SELECT keyspace_name, replication FROM system_schema.keyspaces")
 	if err != nil {
-		return fmt.Errorf("read system_schema.keyspaces: %w", err)
+		return err
 	}
 	for _, row := range rows {
-		name := text(row["keyspace_name"])
+		name := row.Text("keyspace_name")
 		if name == "system" || strings.HasPrefix(name, "system_") || strings.HasPrefix(name, "dse_") {
 			continue
 		}
-		k, err := balance.ParseKeyspace(name, optionsOf(row["replication"]))
+		k, err := balance.ParseKeyspace(name, row.TextMap("replication"))
 		if err != nil {
 			return err
 		}
@@ -32,15 +32,6 @@ func (r *reader) keyspaces(ctx context.Context) error {
 	}
 	slices.SortFunc(r.ring.Keyspaces, func(a, b balance.Keyspace) int { return strings.Compare(a.Name, b.Name) })
 	return nil
-}
-
-func optionsOf(v any) map[string]string {
-	out := map[string]string{}
-	m, _ := v.(map[any]any)
-	for k, v := range m {
-		out[text(k)] = text(v)
-	}
-	return out
 }
 
 // rangeSize is a node's estimate of how many bytes one replica of a table has in the token range (start, end].
@@ -99,9 +90,9 @@ type largestPartition struct {
 	bytes float64
 }
 
-func (a *nodeReport) notePartition(row Row, bytes float64) {
-	if name := text(row["keyspace_name"]); bytes > a.largest[name].bytes {
-		a.largest[name] = largestPartition{text(row["table_name"]), bytes}
+func (a *nodeReport) notePartition(row client.Record, bytes float64) {
+	if name := row.Text("keyspace_name"); bytes > a.largest[name].bytes {
+		a.largest[name] = largestPartition{row.Text("table_name"), bytes}
 	}
 }
 
@@ -163,9 +154,9 @@ func scale(k *balance.Keyspace, total float64, disk usage) bool {
 // estimates reads one node's size estimates, largest partitions and disk usage.
 func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 	a.sizes, a.disks, a.largest = map[string][]rangeSize{}, map[string]usage{}, map[string]largestPartition{}
-	rows, err := s.Rows(ctx, "SELECT * FROM system.table_estimates")
+	rows, err := s.QueryRecords(ctx, "SELECT * FROM system.table_estimates")
 	if err != nil {
-		if rows, err = s.Rows(ctx, "SELECT * FROM system.size_estimates"); err != nil {
+		if rows, err = s.QueryRecords(ctx, "SELECT * FROM system.size_estimates"); err != nil {
 			return err
 		}
 	}
@@ -175,25 +166,25 @@ func (a *nodeReport) estimates(ctx context.Context, s Session) error {
 		}
 		mean, _ := row["mean_partition_size"].(int64)
 		count, _ := row["partitions_count"].(int64)
-		name := text(row["keyspace_name"])
+		name := row.Text("keyspace_name")
 		if count > 0 {
 			a.notePartition(row, float64(mean))
 		}
 		a.sizes[name] = append(a.sizes[name],
-			rangeSize{text(row["range_start"]), text(row["range_end"]), float64(mean) * float64(count)})
+			rangeSize{row.Text("range_start"), row.Text("range_end"), float64(mean) * float64(count)})
 	}
 	// Cassandra 3 has neither of the next two tables, so errors are ignored.
-	if largest, err := s.Rows(ctx, "SELECT * FROM system_views.max_partition_size"); err == nil {
+	if largest, err := s.QueryRecords(ctx, "SELECT * FROM system_views.max_partition_size"); err == nil {
 		for _, row := range largest {
 			mib, _ := row["mebibytes"].(int64)
 			// The node rounds the size up to a whole MiB, so subtract one to avoid overstating it.
 			a.notePartition(row, float64(mib-1)*(1<<20))
 		}
 	}
-	if usages, err := s.Rows(ctx, "SELECT * FROM system_views.disk_usage"); err == nil {
+	if usages, err := s.QueryRecords(ctx, "SELECT * FROM system_views.disk_usage"); err == nil {
 		for _, row := range usages {
 			mib, _ := row["mebibytes"].(int64)
-			name := text(row["keyspace_name"])
+			name := row.Text("keyspace_name")
 			if mib > 0 {
 				a.disks[name] = usage{a.disks[name].mib + float64(mib), a.disks[name].tables + 1}
 			}

@@ -10,7 +10,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -32,8 +31,7 @@ const (
 	// queryTimeout bounds a request that does no work, so that a frozen node counts as unreachable.
 	queryTimeout = time.Minute
 	// journalFormat is the version of the journal's files.
-	journalFormat   = 1
-	journalBytesMax = 256 << 20
+	journalFormat = 1
 )
 
 // Options configure a Cluster.
@@ -123,35 +121,17 @@ type journalFile[T any] struct {
 	State  T   `json:"state"`
 }
 
-// load reads a file of the journal into state, and reports whether it exists.
-func (c *Cluster) load(name string, state any) (bool, error) {
-	path, file := filepath.Join(c.dir, name), journalFile[any]{State: state}
-	data, err := vfs.ReadFile(c.opts.FS, path, journalBytesMax)
-	if errors.Is(err, fs.ErrNotExist) {
-		return false, nil
-	}
-	if err == nil {
-		err = json.Unmarshal(data, &file)
-	}
-	if err == nil && file.Format != journalFormat {
-		err = fmt.Errorf("unknown format %d", file.Format)
-	}
-	if err != nil {
-		return false, fmt.Errorf("read the journal %s: %w", path, err)
-	}
-	return true, nil
+func (c *Cluster) file(name string) cli.ProgressFile {
+	return cli.ProgressFile{FS: c.opts.FS, Path: filepath.Join(c.dir, name), Format: journalFormat}
 }
 
-// save replaces a file of the journal atomically and durably.
+// load reads a file of the journal into state, and reports whether it exists.
+func (c *Cluster) load(name string, state any) (bool, error) {
+	return c.file(name).Load(&journalFile[any]{State: state})
+}
+
 func (c *Cluster) save(name string, state any) error {
-	data, err := json.Marshal(journalFile[any]{journalFormat, state})
-	if err == nil {
-		err = vfs.WriteFile(c.opts.FS, filepath.Join(c.dir, name), data)
-	}
-	if err != nil {
-		return fmt.Errorf("write the journal: %w", err)
-	}
-	return nil
+	return c.file(name).Save(journalFile[any]{journalFormat, state})
 }
 
 func (c *Cluster) remove(name string) error {
