@@ -1,6 +1,7 @@
 package stress
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -88,6 +89,7 @@ func (c *Config) Check() error {
 			return err
 		}
 	}
+	inFlight := cmp.Or(c.InFlight, c.Connections*c.Depth)
 	switch {
 	case len(c.Addresses) == 0:
 		return errors.New("no nodes to send load to")
@@ -95,8 +97,8 @@ func (c *Config) Check() error {
 		return fmt.Errorf("%d connections with %d in flight: both must be positive, with at most %d each "+
 			"and %d in total",
 			c.Connections, c.Depth, depthMax, inFlightMax)
-	case c.Load == nil && c.Connections*c.Depth > slotBytesMax/c.Workload.Table.rowBytes():
-		return fmt.Errorf("%d rows of %d bytes in flight exceed the limit of %d bytes", c.Connections*c.Depth,
+	case c.Load == nil && inFlight > slotBytesMax/c.Workload.Table.rowBytes():
+		return fmt.Errorf("%d rows of %d bytes in flight exceed the limit of %d bytes", inFlight,
 			c.Workload.Table.rowBytes(), slotBytesMax)
 	case c.InFlight < 0 || c.InFlight > c.Connections*c.Depth:
 		return fmt.Errorf("%d operations in flight do not fit on %d connections with %d each", c.InFlight,
@@ -116,9 +118,7 @@ func (c *Config) Check() error {
 	if c.Dial == nil {
 		c.Dial = dialTCP
 	}
-	if c.InFlight == 0 {
-		c.InFlight = c.Connections * c.Depth
-	}
+	c.InFlight = inFlight
 	if c.StallTimeout <= 0 {
 		c.StallTimeout = stallTimeoutDefault
 	}

@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
+	"helenus/internal/token"
 )
 
 // rowsLoad implements Load for a Workload.
@@ -122,6 +123,11 @@ func (o *rowOperation) Begin(number uint64) (int, *proto.Request) {
 		request.Text = o.text
 	}
 	return int(o.kind), request
+}
+
+// Token implements Router.
+func (o *rowOperation) Token() (int64, bool) {
+	return token.Murmur3Partitioner{}.Token(o.key[:]).Int64(), true
 }
 
 // literal builds the statement with inline values in o.text.

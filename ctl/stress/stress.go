@@ -1,8 +1,8 @@
 // Package stress implements ctl stress, the load generator's command line.
 //
-// It accepts two syntaxes. The write, read and mixed commands with ordinary flags (stress.go) drive helenus/stress
-// directly. A cassandra-stress command line (classic.go) bypasses flag parsing, and is parsed by stress/classic and run
-// by stress/campaign, as are the commands in plan.go.
+// It accepts two syntaxes, and stress/campaign runs both. The write, read and mixed commands with ordinary flags
+// (stress.go) are presets for the built-in workload. A cassandra-stress command line (classic.go, plan.go) bypasses
+// flag parsing, and is parsed by stress/classic.
 package stress
 
 import (
@@ -10,10 +10,8 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"net"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -23,10 +21,9 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/internal/escape"
 	"helenus/stress"
-	"helenus/stress/gocql"
-	"helenus/stress/report"
+	"helenus/stress/campaign"
+	"helenus/stress/classic"
 )
 
 // Module returns the stress command.
@@ -63,8 +60,8 @@ func stressCmd(c *cli.Context) *cobra.Command {
 	cmd := &cobra.Command{
 		Long: `With --rate, the load is an open loop: each operation has a scheduled start time, and its
 latency is measured from then, which avoids coordinated omission. Operations that start late
-are reported. Without --rate, it is a closed loop that keeps --depth requests in flight on
-each connection.
+are reported. Without --rate, it is a closed loop that keeps --connections times --depth
+requests in flight. The load goes to all nodes in the datacenter of the contact point.
 
 Run write before read: reads know which rows were written and verify their contents. If the
 write used --rows or --table, pass the same to the read.
@@ -126,9 +123,6 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 			if err := f.complete(kind); err != nil {
 				return err
 			}
-			if err := f.connect(c); err != nil {
-				return err
-			}
 			return runStress(cmd.Context(), c, kind, f)
 		},
 	}
@@ -140,12 +134,12 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 
 func (f *stressFlags) register(cmd *cobra.Command) {
 	flags, w := cmd.Flags(), &f.cfg.Workload
-	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Nodes to connect to, as host or host:port")
+	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Contact points, as host or host:port")
 	flags.StringVar(&f.rate, "rate", "0", "Target operations per second, such as 20k (0 for unthrottled)")
 	flags.StringVarP(&f.operations, "operations", "n", "0", "Stop after this many operations (suffixes: k, m, b)")
 	flags.DurationVarP(&f.cfg.Duration, "duration", "d", 0, "Stop after this long (default for read and mixed: 30s)")
-	flags.IntVar(&f.cfg.Connections, "connections", 4, "Number of connections")
-	flags.IntVar(&f.cfg.Depth, "depth", 32, "Maximum requests in flight per connection")
+	flags.IntVar(&f.cfg.Connections, "connections", 4, "Number of connections, rounded up to a multiple of the nodes")
+	flags.IntVar(&f.cfg.Depth, "depth", 32, "Requests in flight for each of --connections")
 	flags.StringVar(&f.level, "cl", "LOCAL_QUORUM", "Consistency level")
 	flags.BoolVar(&f.cfg.Unprepared, "unprepared", false, "Send statements as text instead of preparing them")
 	flags.StringVar(&f.compression, "compression", "none", "Protocol compression: none or lz4")
@@ -208,7 +202,6 @@ func (f *stressFlags) complete(kind string) error {
 		if f.cfg.Unprepared {
 			return cli.Usagef("--unprepared cannot be used with --driver gocql, which prepares all statements")
 		}
-		f.cfg.Driver = gocql.Open
 	default:
 		return cli.Usagef("invalid --driver %q; use helenus or gocql", f.driver)
 	}
@@ -240,17 +233,6 @@ func (f *stressFlags) complete(kind string) error {
 		f.cfg.Addresses = append(f.cfg.Addresses, node)
 	}
 	return f.mix(kind)
-}
-
-// connect copies the global flags for credentials and TLS into f.cfg.
-func (f *stressFlags) connect(c *cli.Context) (err error) {
-	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
-	f.cfg.Username = c.Access.Username
-	if f.cfg.Password, err = c.Password(); err != nil {
-		return err
-	}
-	f.cfg.Dial, err = c.CQLDialer(c.TLSOptions())
-	return err
 }
 
 // mix sets the operation mix, and the default length of a run that has no limit.
@@ -305,10 +287,18 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	if err := f.cfg.Check(); err != nil {
 		return cli.UsageError(err)
 	}
-	progress := c.Out
-	if c.Output != "text" {
-		progress = c.Err
+	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
+	s := classic.Preset(&f.cfg)
+	s.Own.Driver = f.driver
+	env, err := campaignEnv(ctx, c, s)
+	if err != nil {
+		return err
 	}
+	env.Metrics = nil // only report files show them
+	if c.Output != "text" {
+		env.Out, env.Terminal = c.Err, false
+	}
+	f.cfg.Dial, f.cfg.Username, f.cfg.Password = env.Dial, s.Mode.User, s.Mode.Password
 	if kind != "write" {
 		if err := f.loadWritten(ctx); err != nil {
 			return err
@@ -319,108 +309,18 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 			return cli.Error(err)
 		}
 	}
-	var bar *report.Bar
-	if c.Interactive() && c.Output == "text" {
-		bar = report.NewBar(escape.Styled(progress))
-		progress = bar
-	}
-	if f.cfg.Interval > 0 {
-		lines := 0
-		f.cfg.Progress = func(i stress.Interval) {
-			printInterval(progress, i, lines)
-			lines++
-			done := report.ByCount(i.Operations+i.Errors, int64(min(f.cfg.Operations, math.MaxInt64)), i.Elapsed)
-			if f.cfg.Duration > 0 {
-				done = report.ByTime(i.Elapsed, f.cfg.Duration)
-			}
-			bar.Show(done.Text(i))
-		}
-	}
-	res, err := stress.Run(ctx, f.cfg)
-	bar.Show("")
+	res, err := campaign.RunPreset(ctx, s, env, f.cfg)
 	if res == nil {
-		return cli.Error(err)
+		return withExitCode(err)
 	}
 	if kind == "write" {
 		f.saveWritten(ctx, c.Err, res)
 	}
-	if shown := c.Print(res, func(w io.Writer) { printResult(w, res) }); shown != nil {
+	if shown := c.Print(res, func(io.Writer) {}); shown != nil { // the text has been printed already
 		return shown
 	}
-	if err == nil && (res.ErrorCount() > 0 || res.Abandoned > 0) {
-		err = fmt.Errorf("%d operations failed", res.ErrorCount())
+	if err == nil && res.ErrorCount() > 0 {
+		err = campaign.ErrFailed
 	}
-	return err
-}
-
-// printInterval prints one line of progress, preceded by the header if line is 0.
-func printInterval(w io.Writer, i stress.Interval, line int) {
-	if line == 0 {
-		fmt.Fprintf(w, "%8s %12s %10s %9s %9s %9s %9s %8s %9s\n", "time", "operations", "op/s", "p50 ms", "p99 ms",
-			"p99.9 ms", "max ms", "errors", "behind")
-	}
-	l := i.Latency
-	fmt.Fprintf(w, "%8s %12d %10.0f %9.3f %9.3f %9.3f %9.3f %8d %9d\n", i.Elapsed.Round(100*time.Millisecond),
-		i.Operations, i.Rate,
-		l.P50/1e3, l.P99/1e3, l.P999/1e3, l.Max/1e3, i.Errors, i.Behind)
-}
-
-// printResult prints the summary of a run.
-func printResult(w io.Writer, r *stress.Result) {
-	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%-24s: %s\n", name, fmt.Sprintf(format, args...))
-	}
-	fmt.Fprintln(w, "\nResults")
-	if r.Interrupted {
-		line("Interrupted", "after %.1f s", r.Seconds)
-	}
-	line("Operations", "%d in %.1f s, %.0f per second", r.Operations, r.Seconds, r.Rate)
-	line("Rows", "%d, %.0f per second", r.Rows, float64(r.Rows)/r.Seconds)
-	loop := "closed loop: from send time"
-	if r.Schedule != nil {
-		loop = "open loop: from scheduled start time"
-	}
-	fmt.Fprintf(w, "\nLatency in ms (%s)\n", loop)
-	rows := [][]string{latencyRow("all", r.Operations, r.Latency)}
-	if len(r.Kinds) > 1 {
-		for _, k := range r.Kinds {
-			rows = append(rows, latencyRow(k.Kind, k.Operations, k.Latency))
-		}
-	}
-	if s := r.Schedule; s != nil {
-		rows = append(rows, latencyRow("service time", r.Operations, s.Service),
-			latencyRow("start delay", r.Operations, s.Lateness))
-	}
-	cli.WriteTable(w, []string{"", "operations", "mean", "p50", "p95", "p99", "p99.9", "max"}, rows)
-	fmt.Fprintln(w)
-	if s := r.Schedule; s != nil {
-		kept := "kept"
-		if s.Missed() {
-			kept = "MISSED"
-		}
-		line("Schedule", "%s: %d per second, %d due, %d started more than %s late, %d never started", kept, s.Rate,
-			s.Due, s.Late, stress.LateAfter, s.NotStarted)
-	}
-	line("Client CPU", "%.2f µs per operation", r.ClientCPU)
-	line("Errors", "%d", r.ErrorCount())
-	for _, kind := range slices.Sorted(maps.Keys(r.Errors)) {
-		line("  "+kind, "%d", r.Errors[kind])
-	}
-	if r.Abandoned > 0 {
-		line("Abandoned at the end", "%d", r.Abandoned)
-	}
-	if len(r.Samples) > 0 {
-		fmt.Fprintln(w, "First errors:")
-	}
-	for _, s := range r.Samples {
-		fmt.Fprintln(w, "  "+s)
-	}
-}
-
-func latencyRow(name string, operations int64, l stress.Latency) []string {
-	row := []string{name, strconv.FormatInt(operations, 10)}
-	for _, us := range []float64{l.Mean, l.P50, l.P95, l.P99, l.P999, l.Max} {
-		row = append(row, strconv.FormatFloat(us/1e3, 'f', 3, 64))
-	}
-	return row
+	return withExitCode(err)
 }

@@ -21,36 +21,6 @@ func run(line string) (code int, out, errs string) {
 	return code, stdout.String(), stderr.String()
 }
 
-// TestStressLayout compares the result block and the lines of progress with
-// the golden file.
-func TestStressLayout(t *testing.T) {
-	latency := stress.Latency{Mean: 812.4, P50: 700, P95: 1200, P99: 3200, P999: 9876.5, Max: 123456.789}
-	open := &stress.Result{Seconds: 10, Operations: 49_990, Rows: 49_990, Rate: 4999, Latency: latency,
-		Kinds: []stress.KindResult{{Kind: "insert", Operations: 25_000, Latency: latency},
-			{Kind: "select", Operations: 24_990, Latency: latency}},
-		Schedule: &stress.ScheduleResult{Rate: 5000, Due: 50_010, NotStarted: 10, Late: 321,
-			Lateness: stress.Latency{Max: 100_000}, Service: stress.Latency{P50: 650}},
-		Errors:    map[string]int64{"write timeout": 9, "stale": 1},
-		Samples:   []string{`stale, select: key = 7: column c0: expected "a", actual "b"`},
-		ClientCPU: 2.5, Abandoned: 2, Interrupted: true}
-	closed := &stress.Result{Seconds: 2, Operations: 100, Rows: 10_000, Rate: 50, Latency: latency,
-		Kinds: open.Kinds[:1], Errors: map[string]int64{}}
-	var out bytes.Buffer
-	for i, behind := range []uint64{0, 77} {
-		printInterval(&out, stress.Interval{Elapsed: time.Duration(i+1) * time.Second, Operations: 4999, Rate: 4999.4,
-			Latency: latency, Errors: 3, Behind: behind}, i)
-	}
-	printResult(&out, open)
-	printResult(&out, closed)
-	want, err := os.ReadFile("testdata/stress.txt")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if out.String() != string(want) {
-		t.Errorf("got\n%s", out.String())
-	}
-}
-
 func TestStressUsageErrors(t *testing.T) {
 	for line, want := range map[string]string{
 		"stress nothing":                                                           `Found unexpected parameters`,

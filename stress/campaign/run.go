@@ -10,6 +10,7 @@ import (
 
 	"helenus/internal/pause"
 	"helenus/stress"
+	"helenus/stress/classic"
 	"helenus/stress/report"
 )
 
@@ -145,14 +146,15 @@ func (c *Campaign) once(ctx context.Context, threads int) (*stress.Result, error
 		cfg.Operations = math.MaxInt64
 	}
 	c.setConcurrency(&cfg, threads)
+	fmt.Fprintf(c.out, "Running with %d threads %s\n", threads, c.length())
+	return c.measure(ctx, cfg)
+}
+
+// measure runs a load, and prints its intervals and results.
+func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Result, error) {
 	stop := make(chan struct{})
 	cfg.Stop = stop
 	watch := c.watch(stop)
-	if watch.stopWhenStable {
-		fmt.Fprintf(c.out, "Running with %d threads until stderr of mean < %g\n", threads, c.Uncertainty)
-	} else {
-		fmt.Fprintf(c.out, "Running with %d threads %s\n", threads, c.length())
-	}
 	fmt.Fprintln(c.out, report.Heading())
 	d := c.startDuring(ctx)
 	res, err := watch.follow(ctx, cfg)
@@ -186,6 +188,9 @@ func (c *Campaign) length() string {
 	}
 	if len(c.Own.Shape) > 0 {
 		return "following --shape"
+	}
+	if c.Partitions == 0 {
+		return fmt.Sprintf("until stderr of mean < %g", c.Uncertainty)
 	}
 	return fmt.Sprintf("for %d iteration", c.Partitions)
 }
@@ -224,7 +229,7 @@ func (c *Campaign) printErrors(res *stress.Result) {
 		fmt.Fprintf(c.env.Err, "The load stopped after %.1f s; use -errors ignore to continue after errors.\n",
 			res.Seconds)
 	}
-	if res.Errors["lost"] > 0 {
+	if res.Errors["lost"] > 0 && c.Command != classic.PresetCommand {
 		fmt.Fprintln(c.env.Err, "Were these rows written? Run write first, with the same -pop, -col and profile.")
 	}
 }

@@ -1,6 +1,7 @@
 package classic
 
 import (
+	"math"
 	"strings"
 	"time"
 
@@ -209,5 +210,20 @@ func defaults() *Settings {
 	s.Graph.Revision = "unknown"
 	s.Scan.Split = 1
 	s.Own.Routing, s.Own.Driver = true, "helenus"
+	return s
+}
+
+// PresetCommand is the Command of the settings that Preset returns.
+const PresetCommand = "preset"
+
+// Preset returns the settings with which the built-in Workload of cfg connects and reports.
+func Preset(cfg *stress.Config) *Settings {
+	s := defaults()
+	s.Command, s.Schema.Keyspace, s.Nodes.Addresses = PresetCommand, cfg.Workload.Table.Keyspace, cfg.Addresses
+	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration
+	s.Log.Interval, s.Errors.Ignore = cfg.Interval, true
+	if cfg.LZ4 {
+		s.Mode.Compression = "lz4"
+	}
 	return s
 }
