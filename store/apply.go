@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -168,19 +169,10 @@ func (w *PendingWrite) findTargets() (err error) {
 		}
 		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
 		w.durable = w.durable || t.alwaysDurable
-		if !contains(w.ids, id) {
+		if !slices.Contains(w.ids, commitlog.TableID(id)) {
 			w.ids = append(w.ids, commitlog.TableID(id))
 		}
 	}
-}
-
-func contains(ids []commitlog.TableID, id schema.TableID) bool {
-	for _, have := range ids {
-		if have == commitlog.TableID(id) {
-			return true
-		}
-	}
-	return false
 }
 
 // logError converts a commit log error into the error of a write, and refuses further writes if the log has failed.

@@ -233,7 +233,7 @@ func appendAuditEntries(dst []auditEntry, tree parse.Statement, keyspace, text s
 	if b, ok := tree.(*parse.Batch); ok {
 		dst = append(dst, batchEntry(len(b.Statements)))
 		for _, s := range b.Statements {
-			dst = appendAuditEntries(dst, s, keyspace, s.String())
+			dst = appendAuditEntries(dst, s, keyspace, parse.StatementString(s))
 		}
 		return dst
 	}
@@ -347,7 +347,7 @@ func classify(tree parse.Statement, keyspace string) auditEntry {
 
 func classifyRoles(tree parse.Statement, keyspace string) auditEntry {
 	about := func(role string, kind audit.Type) auditEntry {
-		return auditEntry{kind: kind, scope: role, operation: tree.String()}
+		return auditEntry{kind: kind, scope: role, operation: parse.StatementString(tree)}
 	}
 	either := func(second bool, a, b audit.Type) audit.Type {
 		if second {

@@ -11,9 +11,6 @@ type Statement interface {
 	// in this list. For a statement inside a batch, the list has only that statement's markers, but their indexes count
 	// from the start of the batch.
 	Markers() []Marker
-	// String renders canonical CQL that parses to an equal tree.
-	String() string
-	print(*printer)
 }
 
 // Marker is one bind marker: `?` has no name, `:x` is named "x".

@@ -1,4 +1,4 @@
-// Package parse parses CQL and prints parsed statements as CQL. It accepts the language of Cassandra 5.0 (CQL 3.4.7)
+// Package parse parses CQL and prints parts of the result as CQL. It accepts the language of Cassandra 5.0 (CQL 3.4.7)
 // and produces the same syntax errors.
 //
 // Parse returns a Statement, which is a tree of Exprs, Relations and TypeExprs that aliases the input text. The package

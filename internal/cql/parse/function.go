@@ -78,48 +78,6 @@ func (p *parser) createAggregate(replace bool) Statement {
 	return s
 }
 
-func (s *CreateFunction) String() string  { return printed(s) }
-func (s *CreateAggregate) String() string { return printed(s) }
-
-func (s *CreateFunction) print(w *printer) {
-	w.str("CREATE ")
-	w.when(s.OrReplace, "OR REPLACE ")
-	w.str("FUNCTION ")
-	w.when(s.IfNotExists, ifNotExistsText)
-	s.Name.print(w)
-	w.str(" (")
-	w.each(len(s.Args), ", ", func(i int) { s.Args[i].print(w) })
-	w.str(")")
-	if s.CalledOnNullInput {
-		w.str(" CALLED")
-	} else {
-		w.str(" RETURNS NULL")
-	}
-	w.str(" ON NULL INPUT RETURNS ")
-	s.Returns.print(w)
-	w.str(" LANGUAGE " + s.Language + " AS ")
-	w.string(s.Body)
-}
-
-func (s *CreateAggregate) print(w *printer) {
-	w.str("CREATE ")
-	w.when(s.OrReplace, "OR REPLACE ")
-	w.str("AGGREGATE ")
-	w.when(s.IfNotExists, ifNotExistsText)
-	s.Name.print(w)
-	w.str(" (")
-	w.each(len(s.Args), ", ", func(i int) { s.Args[i].print(w) })
-	w.str(") SFUNC ")
-	w.name(s.StateFunc)
-	w.str(" STYPE ")
-	s.StateType.print(w)
-	if s.FinalFunc != "" {
-		w.str(" FINALFUNC ")
-		w.name(s.FinalFunc)
-	}
-	w.optional(" INITCOND ", s.InitCond)
-}
-
 // annotation parses a COMMENT ON or SECURITY LABEL statement. It returns nil if the statement is neither.
 func (p *parser) annotation() Statement {
 	s := &Annotation{}
@@ -172,37 +130,6 @@ func (p *parser) partOf(s *Annotation) {
 		return
 	}
 	s.Name, s.Part = QualifiedName{Name: s.Name.Keyspace}, s.Name.Name
-}
-
-func (s *Annotation) String() string { return printed(s) }
-
-func (s *Annotation) print(w *printer) {
-	if s.Label {
-		w.str("SECURITY LABEL ")
-		if s.Provider != "" {
-			w.str("FOR ")
-			w.name(s.Provider)
-			w.str(" ")
-		}
-	} else {
-		w.str("COMMENT ")
-	}
-	w.str("ON " + s.On + " ")
-	if s.On == "KEYSPACE" {
-		w.name(s.Name.Keyspace)
-	} else {
-		s.Name.print(w)
-	}
-	if s.Part != "" {
-		w.str(".")
-		w.name(s.Part)
-	}
-	w.str(" IS ")
-	if s.Null {
-		w.str("NULL")
-		return
-	}
-	w.string(s.Text)
 }
 
 // createTableLike parses what follows CREATE TABLE name LIKE.
@@ -262,11 +189,6 @@ func (p *parser) check() Check {
 		p.noViable()
 	}
 	return c
-}
-
-func (w *printer) checks(list []Check) {
-	w.when(len(list) > 0, " CHECK ")
-	w.each(len(list), " AND ", func(i int) { list[i].print(w) })
 }
 
 // String formats the condition as it is written in a CHECK clause.

@@ -40,7 +40,7 @@ func FuzzParse(f *testing.F) {
 			}
 			return
 		}
-		text := tree.String()
+		text := StatementString(tree)
 		again, err := Parse(text)
 		if err != nil {
 			t.Fatalf("%q prints as %q: %v", cql, text, err)

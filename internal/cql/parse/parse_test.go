@@ -19,7 +19,7 @@ import (
 func render(t *testing.T, cql string) string {
 	s, err := Parse(cql)
 	if err == nil {
-		return s.String()
+		return StatementString(s)
 	}
 	var e *helenus.Error
 	if !errors.As(err, &e) || e.Code != helenus.CodeSyntax {
@@ -39,14 +39,14 @@ func testAccepted(t *testing.T, file string) {
 		if err != nil {
 			d.Fatalf(t, "%q: %v", d.Input, err)
 		}
-		again, err := Parse(tree.String())
+		again, err := Parse(StatementString(tree))
 		if err != nil {
-			d.Fatalf(t, "%q prints as %q: %v", d.Input, tree, err)
+			d.Fatalf(t, "%q prints as %q: %v", d.Input, StatementString(tree), err)
 		}
 		if !reflect.DeepEqual(tree, again) {
-			d.Fatalf(t, "%q prints as %q, which is another tree", d.Input, tree)
+			d.Fatalf(t, "%q prints as %q, which is another tree", d.Input, StatementString(tree))
 		}
-		return tree.String()
+		return StatementString(tree)
 	})
 }
 

@@ -29,11 +29,17 @@ func (w *printer) each(n int, separator string, one func(i int)) {
 	}
 }
 
-func printed(x interface{ print(*printer) }) string {
+type printable interface{ print(*printer) }
+
+func printed(x printable) string {
 	var w printer
 	x.print(&w)
 	return string(w.buf)
 }
+
+// StatementString renders an INSERT, UPDATE, DELETE or a statement about roles as canonical CQL, for the audit log. It
+// panics for other statements.
+func StatementString(s Statement) string { return printed(s.(printable)) }
 
 // ExprString renders an expression as canonical CQL.
 func ExprString(e Expr) string { return printed(e) }

@@ -193,3 +193,27 @@ func (s *ListPermissions) print(w *printer) {
 	}
 	w.listTail(s.Of, s.NoRecursive)
 }
+
+const (
+	ifExistsText    = "IF EXISTS "
+	ifNotExistsText = "IF NOT EXISTS "
+)
+
+// term begins the n-th term of a WITH clause.
+func (w *printer) term(n int) {
+	if n == 0 {
+		w.str(" WITH ")
+	} else {
+		w.str(" AND ")
+	}
+}
+
+func (w *printer) entries(list []PropertyEntry) {
+	w.str("{")
+	w.each(len(list), ", ", func(i int) {
+		list[i].Key.print(w)
+		w.str(": ")
+		list[i].Value.print(w)
+	})
+	w.str("}")
+}

@@ -54,27 +54,6 @@ func (p *parser) alterView() Statement {
 	return s
 }
 
-func (s *CreateView) String() string { return printed(s) }
-func (s *AlterView) String() string  { return printed(s) }
-
-func (s *CreateView) print(w *printer) {
-	w.str("CREATE MATERIALIZED VIEW ")
-	w.when(s.View.IfNotExists, ifNotExistsText)
-	s.View.Table.print(w)
-	w.str(" AS ")
-	s.Select.print(w)
-	w.str(" ")
-	s.View.printKey(w)
-	s.View.printWith(w)
-}
-
-func (s *AlterView) print(w *printer) {
-	w.str("ALTER MATERIALIZED VIEW ")
-	w.when(s.IfExists, ifExistsText)
-	s.Name.print(w)
-	w.with(0, s.Properties)
-}
-
 // RelationsString renders a WHERE clause without its first word.
 func RelationsString(list []Relation) string {
 	var w printer

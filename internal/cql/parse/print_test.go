@@ -1,30 +1,7 @@
 package parse
 
-func (s *CreateKeyspace) String() string  { return printed(s) }
-func (s *AlterKeyspace) String() string   { return printed(s) }
-func (s *DropKeyspace) String() string    { return printed(s) }
-func (s *CreateTable) String() string     { return printed(s) }
-func (s *AlterTable) String() string      { return printed(s) }
-func (s *DropTable) String() string       { return printed(s) }
-func (s *CreateType) String() string      { return printed(s) }
-func (s *AlterType) String() string       { return printed(s) }
-func (s *DropType) String() string        { return printed(s) }
-func (s *CreateIndex) String() string     { return printed(s) }
-func (s *DropIndex) String() string       { return printed(s) }
-func (s *DropObject) String() string      { return printed(s) }
-func (s *Role) String() string            { return printed(s) }
-func (s *AddIdentity) String() string     { return printed(s) }
-func (s *DropIdentity) String() string    { return printed(s) }
-func (s *DropRole) String() string        { return printed(s) }
-func (s *GrantRole) String() string       { return printed(s) }
-func (s *GrantPermission) String() string { return printed(s) }
-func (s *ListRoles) String() string       { return printed(s) }
-func (s *ListPermissions) String() string { return printed(s) }
-
-const (
-	ifExistsText    = "IF EXISTS "
-	ifNotExistsText = "IF NOT EXISTS "
-)
+// This file extends StatementString to all statements, so that tests can show any tree and check that it
+// parses back to itself.
 
 func (s *CreateKeyspace) print(w *printer) {
 	w.str("CREATE KEYSPACE ")
@@ -58,25 +35,6 @@ func (w *printer) with(n int, list []Property) {
 			list[i].Value.print(w)
 		}
 	}
-}
-
-// term begins the n-th term of a WITH clause.
-func (w *printer) term(n int) {
-	if n == 0 {
-		w.str(" WITH ")
-	} else {
-		w.str(" AND ")
-	}
-}
-
-func (w *printer) entries(list []PropertyEntry) {
-	w.str("{")
-	w.each(len(list), ", ", func(i int) {
-		list[i].Key.print(w)
-		w.str(": ")
-		list[i].Value.print(w)
-	})
-	w.str("}")
 }
 
 func (s *CreateTable) print(w *printer) {
@@ -330,3 +288,212 @@ func (s *DropObject) print(w *printer) {
 		s.On.print(w)
 	}
 }
+
+func (s *Unsupported) print(w *printer) { w.str(s.Text) }
+
+func (s *Use) print(w *printer) {
+	w.str("USE ")
+	w.name(s.Keyspace)
+}
+
+func (s *Select) print(w *printer) {
+	w.str("SELECT ")
+	w.when(s.JSON, "JSON ")
+	w.when(s.Distinct, "DISTINCT ")
+	w.when(s.Columns == nil, "*")
+	w.each(len(s.Columns), ", ", func(i int) {
+		s.Columns[i].Expr.print(w)
+		if s.Columns[i].Alias != "" {
+			w.str(" AS ")
+			w.name(s.Columns[i].Alias)
+		}
+	})
+	w.str(" FROM ")
+	s.From.print(w)
+	if len(s.Where) > 0 {
+		w.str(" WHERE ")
+		w.relations(s.Where)
+	}
+	if len(s.GroupBy) > 0 {
+		w.str(" GROUP BY ")
+		w.exprs(s.GroupBy)
+	}
+	if len(s.OrderBy) > 0 {
+		w.str(" ORDER BY ")
+		w.each(len(s.OrderBy), ", ", func(i int) { s.OrderBy[i].print(w) })
+	}
+	w.optional(" PER PARTITION LIMIT ", s.PerPartitionLimit)
+	w.optional(" LIMIT ", s.Limit)
+	w.when(s.AllowFiltering, " ALLOW FILTERING")
+	w.indexHints(" WITH ", "included_indexes", s.IncludedIndexes)
+	if len(s.IncludedIndexes) > 0 {
+		w.indexHints(" AND ", "excluded_indexes", s.ExcludedIndexes)
+	} else {
+		w.indexHints(" WITH ", "excluded_indexes", s.ExcludedIndexes)
+	}
+}
+
+func (w *printer) indexHints(prefix, name string, list []QualifiedName) {
+	if len(list) > 0 {
+		w.str(prefix + name + " = {")
+		w.each(len(list), ", ", func(i int) { list[i].print(w) })
+		w.str("}")
+	}
+}
+
+func (o Ordering) print(w *printer) {
+	w.name(o.Column)
+	w.optional(" ANN OF ", o.ANN)
+	w.when(o.Descending, " DESC")
+}
+
+func (s *Batch) print(w *printer) {
+	w.str("BEGIN ")
+	w.when(s.Kind == Unlogged, "UNLOGGED ")
+	w.when(s.Kind == CounterBatch, "COUNTER ")
+	w.str("BATCH")
+	s.Using.print(w)
+	for _, child := range s.Statements {
+		w.str(" ")
+		child.(printable).print(w)
+		w.str(";")
+	}
+	w.str(" APPLY BATCH")
+}
+
+func (s *Truncate) print(w *printer) {
+	w.str("TRUNCATE TABLE ")
+	s.Table.print(w)
+}
+
+func (s *Describe) print(w *printer) {
+	w.str("DESCRIBE ")
+	w.when(s.Full, "FULL ")
+	w.when(s.Only, "ONLY ")
+	w.str(describeNames[s.What])
+	switch s.What {
+	case DescribeKeyspace:
+		if s.Name.Name != "" {
+			w.str(" ")
+			w.name(s.Name.Name)
+		}
+	case DescribeGeneric:
+		if s.Name.Keyspace != "" {
+			w.anyKeywordName(s.Name.Keyspace)
+			w.str(".")
+		}
+		w.anyKeywordName(s.Name.Name)
+	case DescribeType:
+		w.str(" ")
+		w.userType(s.Name)
+	case DescribeFunction, DescribeAggregate:
+		w.str(" ")
+		w.function(s.Name)
+	case DescribeTable, DescribeIndex, DescribeView:
+		w.str(" ")
+		s.Name.print(w)
+	}
+	w.when(s.Internals, " WITH INTERNALS")
+}
+
+func (w *printer) userType(n QualifiedName) {
+	t := TypeExpr{Kind: NamedType, Name: n}
+	t.print(w)
+}
+
+func (s *CreateFunction) print(w *printer) {
+	w.str("CREATE ")
+	w.when(s.OrReplace, "OR REPLACE ")
+	w.str("FUNCTION ")
+	w.when(s.IfNotExists, ifNotExistsText)
+	s.Name.print(w)
+	w.str(" (")
+	w.each(len(s.Args), ", ", func(i int) { s.Args[i].print(w) })
+	w.str(")")
+	if s.CalledOnNullInput {
+		w.str(" CALLED")
+	} else {
+		w.str(" RETURNS NULL")
+	}
+	w.str(" ON NULL INPUT RETURNS ")
+	s.Returns.print(w)
+	w.str(" LANGUAGE " + s.Language + " AS ")
+	w.string(s.Body)
+}
+
+func (s *CreateAggregate) print(w *printer) {
+	w.str("CREATE ")
+	w.when(s.OrReplace, "OR REPLACE ")
+	w.str("AGGREGATE ")
+	w.when(s.IfNotExists, ifNotExistsText)
+	s.Name.print(w)
+	w.str(" (")
+	w.each(len(s.Args), ", ", func(i int) { s.Args[i].print(w) })
+	w.str(") SFUNC ")
+	w.name(s.StateFunc)
+	w.str(" STYPE ")
+	s.StateType.print(w)
+	if s.FinalFunc != "" {
+		w.str(" FINALFUNC ")
+		w.name(s.FinalFunc)
+	}
+	w.optional(" INITCOND ", s.InitCond)
+}
+
+func (s *Annotation) print(w *printer) {
+	if s.Label {
+		w.str("SECURITY LABEL ")
+		if s.Provider != "" {
+			w.str("FOR ")
+			w.name(s.Provider)
+			w.str(" ")
+		}
+	} else {
+		w.str("COMMENT ")
+	}
+	w.str("ON " + s.On + " ")
+	if s.On == "KEYSPACE" {
+		w.name(s.Name.Keyspace)
+	} else {
+		s.Name.print(w)
+	}
+	if s.Part != "" {
+		w.str(".")
+		w.name(s.Part)
+	}
+	w.str(" IS ")
+	if s.Null {
+		w.str("NULL")
+		return
+	}
+	w.string(s.Text)
+}
+
+func (w *printer) checks(list []Check) {
+	w.when(len(list) > 0, " CHECK ")
+	w.each(len(list), " AND ", func(i int) { list[i].print(w) })
+}
+
+func (s *CreateView) print(w *printer) {
+	w.str("CREATE MATERIALIZED VIEW ")
+	w.when(s.View.IfNotExists, ifNotExistsText)
+	s.View.Table.print(w)
+	w.str(" AS ")
+	s.Select.print(w)
+	w.str(" ")
+	s.View.printKey(w)
+	s.View.printWith(w)
+}
+
+func (s *AlterView) print(w *printer) {
+	w.str("ALTER MATERIALIZED VIEW ")
+	w.when(s.IfExists, ifExistsText)
+	s.Name.print(w)
+	w.with(0, s.Properties)
+}
+
+var describeNames = [...]string{DescribeCluster: "CLUSTER", DescribeSchema: "SCHEMA",
+	DescribeKeyspaces: "KEYSPACES", DescribeKeyspace: "KEYSPACE", DescribeTables: "TABLES",
+	DescribeTable: "TABLE", DescribeIndex: "INDEX", DescribeView: "MATERIALIZED VIEW", DescribeTypes: "TYPES",
+	DescribeType: "TYPE", DescribeFunctions: "FUNCTIONS", DescribeFunction: "FUNCTION",
+	DescribeAggregates: "AGGREGATES", DescribeAggregate: "AGGREGATE", DescribeGeneric: ""}
