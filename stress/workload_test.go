@@ -234,7 +234,10 @@ func TestCheck(t *testing.T) {
 		func(c *Config) { c.Workload.Table.Columns = 0 },
 		func(c *Config) { c.Workload.Table.ColumnBytes = 1 << 30 },
 		func(c *Config) { c.Workload.Table.Columns, c.Workload.Table.ColumnBytes = 1000, 1<<20 },
-		func(c *Config) { c.Depth = 1 << 14; c.Workload.Table.Columns, c.Workload.Table.ColumnBytes = 8, 1<<20 },
+		func(c *Config) {
+			c.Depth, c.InFlight = 1<<14, 0
+			c.Workload.Table.Columns, c.Workload.Table.ColumnBytes = 8, 1<<20
+		},
 	} {
 		c := good
 		change(&c)

@@ -77,7 +77,7 @@ func (s session) Close() error { return s.conn.Close() }
 func (s session) QueryRecords(ctx context.Context, text string) ([]client.Record, error) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
-	return s.conn.QueryRecords(ctx, text)
+	return s.conn.Records(ctx, s.conn.QueryRequest(text))
 }
 
 // peer is a node and its CQL address.

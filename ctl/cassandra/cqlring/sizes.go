@@ -2,6 +2,7 @@ package cqlring
 
 import (
 	"context"
+	"fmt"
 	"math/big"
 	"slices"
 	"strconv"
@@ -15,7 +16,7 @@ import (
 func (r *reader) keyspaces(ctx context.Context) error {
 	rows, err := r.session.QueryRecords(ctx, "SELECT keyspace_name, replication FROM system_schema.keyspaces")
 	if err != nil {
-		return err
+		return fmt.Errorf("read system_schema.keyspaces: %w", err)
 	}
 	for _, row := range rows {
 		name := row.Text("keyspace_name")

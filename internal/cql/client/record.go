@@ -110,7 +110,7 @@ type Member struct {
 func Members(ctx context.Context, q Querier, contact string) ([]Member, error) {
 	local, err := q.QueryRecords(ctx, "SELECT * FROM system.local")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("read system.local: %w", err)
 	}
 	if len(local) != 1 {
 		return nil, fmt.Errorf("system.local has %d rows", len(local))
@@ -118,7 +118,7 @@ func Members(ctx context.Context, q Querier, contact string) ([]Member, error) {
 	peers, err := q.QueryRecords(ctx, "SELECT * FROM system.peers_v2")
 	if err != nil {
 		if peers, err = q.QueryRecords(ctx, "SELECT * FROM system.peers"); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("read system.peers: %w", err)
 		}
 	}
 	_, port, _ := net.SplitHostPort(contact)
