@@ -138,7 +138,12 @@ func (f *stressFlags) register(cmd *cobra.Command) {
 	flags.StringVar(&f.rate, "rate", "0", "Target operations per second, such as 20k (0 for unthrottled)")
 	flags.StringVarP(&f.operations, "operations", "n", "0", "Stop after this many operations (suffixes: k, m, b)")
 	flags.DurationVarP(&f.cfg.Duration, "duration", "d", 0, "Stop after this long (default for read and mixed: 30s)")
-	flags.IntVar(&f.cfg.Connections, "connections", 4, "Number of connections, rounded up to a multiple of the nodes")
+	flags.IntVar(
+		&f.cfg.Connections,
+		"connections",
+		4,
+		"Number of connections, divided among the nodes (at least one each)",
+	)
 	flags.IntVar(&f.cfg.Depth, "depth", 32, "Requests in flight for each of --connections")
 	flags.StringVar(&f.level, "cl", "LOCAL_QUORUM", "Consistency level")
 	flags.BoolVar(&f.cfg.Unprepared, "unprepared", false, "Send statements as text instead of preparing them")

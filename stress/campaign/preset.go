@@ -24,8 +24,9 @@ func RunPreset(ctx context.Context, s *classic.Settings, env Env, cfg stress.Con
 	run.Workload, run.Consistency, run.Unprepared, run.NoVerify = cfg.Workload, cfg.Consistency, cfg.Unprepared,
 		cfg.NoVerify
 	run.Operations, run.Duration, run.Rate = cfg.Operations, cfg.Duration, cfg.Rate
-	// Every node gets the same number of connections, so that routing can reach all of them.
-	run.Connections, run.Depth, run.InFlight = (cfg.Connections+nodes-1)/nodes*nodes, cfg.Depth, cfg.InFlight
+	// Every node gets the same number of connections. Round down, because fewer connections batch more requests.
+	run.Connections, run.InFlight = max(cfg.Connections/nodes, 1)*nodes, cfg.InFlight
+	run.Depth = (run.InFlight + run.Connections - 1) / run.Connections
 	fmt.Fprintf(c.out, "Running with %d requests in flight\n", run.InFlight)
 	return c.measure(ctx, run)
 }
