@@ -257,6 +257,7 @@ func TestSuperusersAreProtectedWithoutAuthorizer(t *testing.T) {
 // A view uses the permissions of its base table, and no permissions apply to an object that does not exist.
 func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 	n, ann := loggedIn(t, "authorizer=CassandraAuthorizer", "user_defined_functions_enabled=true")
+	const function = " (a u) CALLED ON NULL INPUT RETURNS int LANGUAGE java AS 'return 1;'"
 	view := func(name, base string) string {
 		return "CREATE MATERIALIZED VIEW ks." + name + " AS SELECT * FROM ks." + base +
 			" WHERE k IS NOT NULL AND v IS NOT NULL PRIMARY KEY (v, k)"
@@ -264,7 +265,7 @@ func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 	n.cql("GRANT CREATE ON KEYSPACE ks TO ann", "CREATE TABLE ks.other (k int PRIMARY KEY, v int)",
 		view("theirs", "other"),
 		"CREATE INDEX i ON ks.other (v)", "CREATE TYPE ks.u (a int)",
-		"CREATE FUNCTION ks.f (a u) CALLED ON NULL INPUT RETURNS int LANGUAGE java AS 'return 1;'")
+		"CREATE FUNCTION ks.f"+function, "GRANT ALTER ON ALL FUNCTIONS TO ann")
 	const denied = "User ann has no ALTER permission on <table ks.other>"
 	for _, step := range []struct{ statement, want string }{
 		{"CREATE TABLE ks.own (k int PRIMARY KEY, v int)", ""},
@@ -276,6 +277,8 @@ func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 		{"ALTER MATERIALIZED VIEW ks.theirs WITH comment = 'x'", denied},
 		{"DROP MATERIALIZED VIEW IF EXISTS ks.theirs", denied},
 		{"DROP INDEX IF EXISTS ks.i", denied},
+		{"CREATE FUNCTION IF NOT EXISTS ks.f" + function, "no CREATE permission"},
+		{"CREATE OR REPLACE FUNCTION ks.f" + function, ""},
 		{"DROP FUNCTION IF EXISTS ks.f", "no DROP permission"},
 		{"DROP FUNCTION IF EXISTS ks.f (u)", "no DROP permission"},
 		{"DROP FUNCTION IF EXISTS ks.f (int)", ""},

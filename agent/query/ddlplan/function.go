@@ -76,7 +76,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 	d := define("CREATED", "FUNCTION", ks, f.Name,
 		ddl.CreateFunction{Function: f, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(f.Args)
-	d.Function = meta.FunctionResource(ks, f.Name, f.Args)
+	d.Function, d.orReplace = meta.FunctionResource(ks, f.Name, f.Args), s.OrReplace
 	return d, nil
 }
 
@@ -106,7 +106,7 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 	d := define("CREATED", "AGGREGATE", ks, a.Name,
 		ddl.CreateAggregate{Aggregate: a, OrReplace: s.OrReplace, IfNotExists: s.IfNotExists})
 	d.Event.Args = ddl.TypeTexts(a.Args)
-	d.Function = meta.FunctionResource(ks, a.Name, a.Args)
+	d.Function, d.orReplace = meta.FunctionResource(ks, a.Name, a.Args), s.OrReplace
 	d.Executes = []meta.Resource{meta.FunctionResource(ks, a.State, append([]*types.Type{a.StateType}, a.Args...))}
 	if a.Final != "" {
 		d.Executes = append(d.Executes, meta.FunctionResource(ks, a.Final, state))

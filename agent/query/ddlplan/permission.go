@@ -11,7 +11,7 @@ func (d *Definition) Permission(s *meta.State) (meta.Permissions, meta.Resource)
 		return d.Event.permission()
 	case d.Event.Change == "DROPPED":
 		return meta.MayDrop, d.Function
-	case d.Function.Exists(s):
+	case d.orReplace && d.Function.Exists(s):
 		return meta.MayAlter, d.Function
 	}
 	return meta.MayCreate, meta.FunctionsResource(d.Event.Keyspace)

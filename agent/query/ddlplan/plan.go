@@ -72,6 +72,8 @@ type Definition struct {
 	// Function is the function or aggregate that is created or dropped. Executes lists the functions that it calls.
 	Function meta.Resource
 	Executes []meta.Resource
+	// orReplace is set for CREATE OR REPLACE.
+	orReplace bool
 
 	warnings []string
 	// A statement about a view needs permissions on the view's base table. CREATE sets base to the name of that table.
