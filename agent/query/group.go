@@ -250,10 +250,15 @@ func (r *selectRun) openGroup(x *execution) error {
 	g := &r.group
 	g.open = true
 	r.inPartition++
+	x.ReleaseGroup()
 	g.Aggregates = expr.NewAggregates(r.plan.Aggregates)
 	g.Firsts = make([][]byte, len(r.plan.Firsts))
 	for i, e := range r.plan.Firsts {
+		held := x.HeldBytes()
 		v, err := e.Eval(&x.Env, &r.view)
+		if x.Release(held); err == nil {
+			err = x.Retain(len(v.Bytes))
+		}
 		if err != nil {
 			return err
 		}

@@ -209,3 +209,32 @@ func FuzzShortStatements(f *testing.F) {
 		t.Logf("%d statements reached the limit", limited)
 	})
 }
+
+// TestGroupsAndFunctionsAreBounded covers the memory that outlives a row, and what user-defined functions allocate.
+func TestGroupsAndFunctionsAreBounded(t *testing.T) {
+	to := smallNode(t)
+	const java = " CALLED ON NULL INPUT RETURNS text LANGUAGE java AS "
+	mustRun(t, to, "INSERT INTO t (k, v) VALUES (0, '"+strings.Repeat("x", 100<<10)+"')")
+	mustRun(t, to, "CREATE FUNCTION fill(s text, n int)"+java+`'return "x".repeat(n);'`)
+	mustRun(t, to, "CREATE FUNCTION inflate(s text)"+java+`'return "x".repeat(100000);'`)
+	mustRun(t, to, "CREATE AGGREGATE filled(int) SFUNC fill STYPE text")
+	mustRun(t, to, "CREATE AGGREGATE inflated(int) SFUNC fill STYPE text FINALFUNC inflate")
+	for _, selector := range []string{"mask_null(max(v))", "count(k), v", "mask_null(filled(k + 100000))",
+		"mask_null(inflated(k))", "mask_null(fill('', 10000000))"} {
+		var got answer
+		used := allocatedBy(func() {
+			got = to.do(ask{text: "SELECT " + strings.Repeat(selector+", ", 200) + "k FROM t", cl: helenus.One})
+		})
+		if got.err == nil || !strings.HasPrefix(got.err.Message, "A single row or value") || used > 16*smallBytesMax {
+			t.Errorf("%s allocated %d bytes: %.200v", selector, used, got.err)
+		}
+	}
+	for k := range 10 { // each group has the whole limit
+		mustRun(t, to, fmt.Sprintf("INSERT INTO t (k, v) VALUES (%d, '%s')", k, strings.Repeat("x", 100<<10)))
+	}
+	mustRun(t, to, "SELECT mask_null(max(v)) FROM t GROUP BY k")
+	to.engine.opts.RequestTimeout = func() time.Duration { return 0 }
+	if got := to.do(ask{text: "SELECT filled(k) FROM t WHERE k = 0", cl: helenus.One}); got.err == nil {
+		t.Error("an aggregate ran after the deadline")
+	}
+}

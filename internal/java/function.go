@@ -71,10 +71,11 @@ func Compile(body string, s Signature) (*Function, error) {
 }
 
 // Call runs the function with valid serialized arguments. If state is not nil, it is the first argument, and the call
-// may modify it. The error is an *Exception, ErrSteps or ErrBytes, or wraps ErrUnsupported.
+// may modify it. The error is an *Exception, ErrSteps, ErrBytes or that of env.Memory, or wraps
+// ErrUnsupported.
 func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 	out := Value{typ: p.signature.Returns}
-	f := &frame{Env: Env{Steps: math.MaxInt, Bytes: math.MaxInt}, vars: make([]any, p.vars)}
+	f := &frame{Env: Env{Steps: math.MaxInt, Bytes: math.MaxInt, Memory: env.Memory}, vars: make([]any, p.vars)}
 	err := attempt(func() {
 		first := len(p.signature.Args) - len(args)
 		for i, b := range args {
@@ -104,6 +105,9 @@ func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 
 // NewValue returns the initial state of an aggregate. b is a valid value of type t.
 func NewValue(t *types.Type, b []byte) *Value { return &Value{typ: t, serialized: b} }
+
+// SizeBytes estimates the memory of an aggregate's state. That is about twice its serialized size.
+func (v *Value) SizeBytes() int { return 2*v.size + v.allocated }
 
 // IsNull reports whether a function would receive v as null.
 func (v *Value) IsNull() bool {

@@ -147,7 +147,7 @@ func (r *regex) compile(f *frame, source string, s str) (*regexp.Regexp, string)
 		unsupported("matching $ against a string that ends with a line terminator")
 	}
 	program, _ := syntax.Compile(r.tree.Simplify())
-	f.step(len(program.Inst) * (16 + len(s)/16))
+	f.step(len(program.Inst) * (16 + len(s)/8))
 	re, err := regexp.Compile(source)
 	if err != nil {
 		unsupported("the pattern %q (%v)", r.source, err)

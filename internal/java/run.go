@@ -12,7 +12,18 @@ type Env struct {
 	Zone  *time.Location // the default time zone; nil is UTC
 	Steps int            // the limit on steps; an operator takes one, calls and large values take more
 	Bytes int            // limit on the total bytes allocated, including garbage
+	// Memory, if not nil, pays for those bytes.
+	Memory Memory
 }
+
+// Memory is the account of the request that makes a call.
+type Memory interface {
+	// Reserve is called from time to time with the bytes that the call has allocated. Its error ends the call.
+	Reserve(sizeBytes int) error
+}
+
+// reserveBytes is how much a call allocates between two calls of Memory.Reserve.
+const reserveBytes = 64 << 10
 
 // NewEnv returns an environment with the default limits. They allow a call to run for a few tenths of a second and to
 // build any value that fits in a cell.
@@ -81,6 +92,8 @@ type frame struct {
 	Env
 	vars   []any
 	result any
+
+	allocated, reserved int // the bytes that have been allocated, and those of them that Memory knows of
 }
 
 // step subtracts n steps from the call's budget, and ends the call if the budget is used up.
@@ -95,6 +108,12 @@ func (f *frame) step(n int) {
 func (f *frame) allocate(n int) {
 	if f.Bytes -= n; f.Bytes < 0 {
 		raise(ErrBytes)
+	}
+	if f.allocated += n; f.allocated-f.reserved >= reserveBytes && f.Memory != nil {
+		f.reserved = f.allocated
+		if err := f.Memory.Reserve(f.allocated); err != nil {
+			raise(err)
+		}
 	}
 	f.step(1 + n/64)
 }

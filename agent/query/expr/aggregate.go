@@ -2,6 +2,7 @@ package expr
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/binary"
 	"math/big"
 
@@ -32,6 +33,8 @@ type aggregateState struct {
 	float floatSum    // sum of floating-point numbers
 	state *java.Value // state of a user-defined aggregate
 	final bool        // the final function has run, and state holds its result
+
+	retainedBytes int // what the Meter counts for value or state
 }
 
 // countRows is the function name of count(*).
@@ -92,6 +95,7 @@ func NewAggregates(specs []aggregateSpec) []aggregateState {
 
 // Row adds the current row to the aggregate.
 func (a *aggregateState) Row(x *Env, view *Row) error {
+	defer x.Release(x.HeldBytes())
 	if a.spec.user != nil {
 		return a.addUser(x, view)
 	}
@@ -100,10 +104,22 @@ func (a *aggregateState) Row(x *Env, view *Row) error {
 		return nil
 	}
 	v, err := a.spec.arg.Eval(x, view)
-	if err == nil && v.Bytes != nil {
-		err = a.add(v.Bytes)
+	if err != nil || v.Bytes == nil {
+		return err
 	}
-	return err
+	if err := cmp.Or(x.step(len(v.Bytes)), a.add(v.Bytes)); err != nil {
+		return err
+	}
+	return a.retain(x, len(a.value))
+}
+
+// retain tells the Meter the size of what the aggregate keeps from row to row.
+func (a *aggregateState) retain(x *Env, sizeBytes int) error {
+	grown := sizeBytes - a.retainedBytes
+	if a.retainedBytes = sizeBytes; grown == 0 {
+		return nil
+	}
+	return x.Retain(grown)
 }
 
 func (a *aggregateState) add(v []byte) error {

@@ -236,7 +236,7 @@ func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 		}
 		args, work = append(args, v.Bytes), work+len(v.Bytes)
 	}
-	if e.Fn.bigNumbers || e.Fn.body != nil { // these can be slow for small arguments
+	if e.Fn.bigNumbers { // these can be slow for small arguments
 		work = checkWork
 	}
 	if err := x.step(work); err != nil {

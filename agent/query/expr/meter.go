@@ -22,8 +22,9 @@ type Meter struct {
 	// Cancel stops the evaluation. It may be nil.
 	Cancel row.Canceler
 
-	heldBytes int // computed values that are still in use
-	work      int // bytes processed since Cancel was last consulted
+	retainedBytes int // the state of the current group of rows
+	heldBytes     int // computed values that are still in use
+	work          int // bytes processed since Cancel was last consulted
 }
 
 const (
@@ -43,7 +44,7 @@ func (m *Meter) Reserve(sizeBytes int) error {
 	if m.BytesMax > 0 && sizeBytes > m.BytesMax {
 		return m.errTooLarge()
 	}
-	if n := m.heldBytes + sizeBytes; n > unmeteredBytes && !m.Memory.Cover(m.ResultBytes+n) {
+	if n := m.retainedBytes + m.heldBytes + sizeBytes; n > unmeteredBytes && !m.Memory.Cover(m.ResultBytes+n) {
 		return budget.ErrNoMemory
 	}
 	return m.step(sizeBytes)
@@ -58,6 +59,17 @@ func (m *Meter) Hold(sizeBytes int) error {
 	m.heldBytes += sizeBytes
 	return err
 }
+
+// Retain counts memory that a group keeps from row to row, until ReleaseGroup. sizeBytes is negative if it has shrunk.
+func (m *Meter) Retain(sizeBytes int) error {
+	if m.retainedBytes += sizeBytes; m.BytesMax > 0 && m.retainedBytes > m.BytesMax {
+		return m.errTooLarge()
+	}
+	return m.Reserve(0)
+}
+
+// ReleaseGroup releases all that has been retained.
+func (m *Meter) ReleaseGroup() { m.retainedBytes = 0 }
 
 // HoldElements holds the memory for splitting a serialized list, set or map, which need not be valid.
 func (m *Meter) HoldElements(collection []byte) error {

@@ -129,8 +129,31 @@ func (f *Function) run(x *Env, result, state *java.Value, args [][]byte) error {
 	if err != nil {
 		return helenus.Invalid("%s", err.Error())
 	}
-	if *result, err = body.Call(java.NewEnv(x.Now, x.Zone), state, args); err != nil {
+	if err := x.step(checkWork); err != nil { // a call can be slow for any arguments
+		return err
+	}
+	env := java.NewEnv(x.Now, x.Zone)
+	env.Memory = callMemory{&x.Meter}
+	*result, err = body.Call(env, state, args)
+	if limit, ok := errors.AsType[meterError](err); ok {
+		return limit.error
+	}
+	if err != nil {
 		return f.failed(err)
+	}
+	return nil
+}
+
+// callMemory makes a request pay for what a function allocates.
+type callMemory struct{ meter *Meter }
+
+// meterError is an error of the Meter, as opposed to a failure of the function.
+type meterError struct{ error }
+
+// Reserve implements java.Memory.
+func (c callMemory) Reserve(sizeBytes int) error {
+	if err := c.meter.Reserve(sizeBytes); err != nil {
+		return meterError{err}
 	}
 	return nil
 }
@@ -216,7 +239,10 @@ func (a *aggregateState) addUser(x *Env, view *Row) error {
 	if !f.used.Function.CalledOnNullInput && slices.ContainsFunc(args, func(b []byte) bool { return b == nil }) {
 		return nil
 	}
-	return f.run(x, a.userState(), a.userState(), args)
+	if err := f.run(x, a.userState(), a.userState(), args); err != nil {
+		return err
+	}
+	return a.retain(x, a.state.SizeBytes())
 }
 
 // userResult returns the result of a user-defined aggregate. The final function may modify the state, so it runs only
@@ -231,6 +257,9 @@ func (a *aggregateState) userResult(x *Env) ([]byte, error) {
 			return nil, err
 		}
 		a.final = true
+		if err := a.retain(x, state.SizeBytes()); err != nil {
+			return nil, err
+		}
 	}
 	return u.final.serialize(state)
 }
