@@ -362,7 +362,7 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		OnPlaintextDenied: a.dialer.RequireTLS,
 		Fence:             a.lineage,
 		SmallConnections:  liveconfig.PeerConnections(a.env.Cores),
-		IdleMax:           liveconfig.IdleMax(a.env.OpenFilesMax),
+		IdleMax:           liveconfig.IdleMax(a.env.OpenFilesMax, a.cfg.MemoryLimitBytes),
 	}
 }
 
@@ -881,7 +881,7 @@ func (a *Agent) openAdminServer(handlers operation.Handlers) error {
 		Pages:     pages.Pages(),
 		Assets:    pages.Assets(),
 		LoginForm: pages.LoginForm,
-		IdleMax:   min(liveconfig.IdleMax(a.env.OpenFilesMax), adminIdleMax),
+		IdleMax:   min(liveconfig.IdleMax(a.env.OpenFilesMax, a.cfg.MemoryLimitBytes), adminIdleMax),
 	}, handlers)
 	if err == nil {
 		checked = a.admin.Table()

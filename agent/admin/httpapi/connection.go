@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"crypto/tls"
 	"errors"
 	"io"
@@ -26,6 +27,7 @@ type connection struct {
 	server *Server
 	idle   *acceptor.Idle
 	user   func() (adminsocket.Peer, error) // nil unless this is the Unix socket
+	cancel context.CancelFunc               // ends the connection's requests
 
 	stream io.ReadWriter        // nil until the first Read
 	tls    *tls.ConnectionState // nil without TLS
@@ -78,6 +80,12 @@ func (c *connection) Write(b []byte) (int, error) {
 		return c.Conn.Write(b)
 	}
 	return c.stream.Write(b)
+}
+
+// Close implements net.Conn.
+func (c *connection) Close() error {
+	c.cancel()
+	return c.Conn.Close()
 }
 
 // CloseWrite lets net/http deliver a response before it closes a connection with an unread request body.

@@ -37,7 +37,7 @@ import (
 const (
 	bodyBytesMax        = 1 << 20
 	refusedBodyBytesMax = 4 << 10
-	headerBytesMax      = 64 << 10
+	headerBytesMax      = 16 << 10 // parsed, many short headers take twenty times their size
 	headerTimeout       = 10 * time.Second
 	bodyTimeout         = 30 * time.Second
 	idleTimeout         = 2 * time.Minute
@@ -175,6 +175,9 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		}
 	}
 	srv.ConnContext = func(ctx context.Context, nc net.Conn) context.Context {
+		// net/http does not notice that a connection is closed while a request's body is unread. A login that waits for
+		// its turn would then keep its memory, although Idle has dropped the connection.
+		ctx, nc.(*connection).cancel = context.WithCancel(ctx)
 		// Until a request is identified, its caller is nobody rather than the system.
 		return operation.WithCaller(context.WithValue(ctx, connectionKey{}, nc), operation.Caller{})
 	}

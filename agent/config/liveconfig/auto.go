@@ -107,8 +107,11 @@ func limitConnections(cfg config.Config, openFilesMax int) config.Config {
 }
 
 // IdleMax returns how many open connections may be waiting to send their first message. The limit applies separately to
-// each port except the CQL port.
-func IdleMax(openFilesMax int) int { return min(openFilesMax/16, 4096) }
+// each port except the CQL port. An unfinished TLS handshake or HTTP request can hold about 512 KiB, so together they
+// take at most an eighth of the memory limit.
+func IdleMax(openFilesMax int, memoryLimitBytes int64) int {
+	return min(openFilesMax/16, int(max(memoryLimitBytes/(4<<20), 32)), 4096)
+}
 
 // Workers returns the number of goroutines that apply synced writes, and of those that help busy client connections.
 // With up to two cores there are none, because the connections and the commit log already keep both cores busy.
