@@ -35,8 +35,21 @@ func (Real) Create(name string) (File, error) {
 	return openReal(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
 }
 
-// OpenRead implements FS.
-func (Real) OpenRead(name string) (File, error) { return openReal(name, os.O_RDONLY) }
+// OpenRead implements FS. It refuses pipes and devices, which may be among the files of an import.
+func (Real) OpenRead(name string) (File, error) {
+	f, err := openReal(name, os.O_RDONLY|unix.O_NONBLOCK) // opening a pipe would wait for a writer
+	if err != nil {
+		return nil, err
+	}
+	info, err := f.(*realFile).Stat()
+	if err == nil && !info.Mode().IsRegular() && !info.IsDir() {
+		err = &fs.PathError{Op: "open", Path: name, Err: errors.New("not a regular file")}
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
 
 // OpenReadWrite implements FS.
 func (Real) OpenReadWrite(name string) (File, error) {

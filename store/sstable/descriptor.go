@@ -2,6 +2,7 @@ package sstable
 
 import (
 	"fmt"
+	"slices"
 	"sort"
 	"strconv"
 	"strings"
@@ -81,6 +82,11 @@ const (
 	partitionTrie Component = "Partitions.db"
 	rowTrie       Component = "Rows.db"
 )
+
+// Known reports whether Helenus reads or writes a component of this name.
+func (c Component) Known() bool {
+	return c == partitionTrie || c == rowTrie || slices.Contains(streamableComponents[:], c)
+}
 
 // ParseFile parses an SSTable file name. It returns false for any other file.
 func ParseFile(name string) (Descriptor, Component, bool) {

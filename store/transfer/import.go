@@ -48,12 +48,11 @@ type DirError struct {
 }
 
 func (e *ImportError) Error() string {
-	var b strings.Builder
-	b.WriteString("Some directories failed to import:")
+	var all []string
 	for _, f := range e.Dirs {
-		fmt.Fprintf(&b, "\n%s: %v", f.Dir, f.Err)
+		all = append(all, fmt.Sprintf("%s: %v", f.Dir, f.Err))
 	}
-	return b.String()
+	return "Some directories failed to import: " + strings.Join(all, "; ")
 }
 
 // List returns the SSTables in a directory that is to be imported. An incomplete SSTable or an unsupported format is an
@@ -89,7 +88,37 @@ func List(fsys vfs.FS, dir string) (out []Location, err error) {
 			out = append(out, Location{dir, d})
 		}
 	}
-	return out, nil
+	return out, checkFiles(fsys, dir)
+}
+
+// smallComponentBytesMax limits the components that are read into memory, and whose size does not depend on the data.
+const smallComponentBytesMax = 16 << 20
+
+// checkFiles returns an error if whoever has supplied a directory could get more through its files than rows into a
+// table.
+func checkFiles(fsys vfs.FS, dir string) error {
+	names, err := fsys.List(dir)
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		_, c, ok := sstable.ParseFile(name)
+		// A file that cannot be resolved has been removed by a compaction, or is reported when it is opened.
+		place, err := fsys.Resolve(dir + "/" + name)
+		if !ok || !c.Known() || err != nil {
+			continue
+		}
+		// Nothing validates the content of some components, so a private file would be copied into the cluster.
+		if !strings.HasSuffix(place.Path, "-"+string(c)) {
+			return fmt.Errorf("%s is a link to %s, which is not the %s of an SSTable; replace the link by a copy "+
+				"if that is intended", name, place.Path, c)
+		}
+		small := c == sstable.Statistics || c == sstable.Digest || c == sstable.TOC
+		if info, err := fsys.Stat(dir + "/" + name); err == nil && small && info.Size > smallComponentBytesMax {
+			return fmt.Errorf("%s has %d bytes, which is too large for such a file", name, info.Size)
+		}
+	}
+	return nil
 }
 
 // Remove deletes the files of an SSTable outside a transaction. It durably deletes lastComponents first, then Data.db,
@@ -136,14 +165,15 @@ func (in *Staging) Import(ctx context.Context, b Batch, o ImportOptions) (hidden
 	return hiddenRows, nil
 }
 
-// link links or copies one SSTable into the staging directory under a new id, and validates it there.
+// link links or copies one SSTable into the staging directory under a new id, and validates it there. It leaves out
+// the components that nothing would validate, such as those of Cassandra's storage-attached indexes.
 func (in *Staging) link(x Location, o ImportOptions) error {
 	tableDir, dir, err := in.makeDir()
 	if err != nil {
 		return err
 	}
 	d := sstable.Descriptor{Version: x.Descriptor.Version, ID: in.t.NewWriter().Descriptor.ID}
-	if err := Link(in.t.FS, x, Location{dir, d}, o.Copy); err != nil {
+	if err := link(in.t.FS, x, Location{dir, d}, o.Copy, sstable.Component.Known); err != nil {
 		return err
 	}
 	if err := in.t.checkImported(dir, d, o); err != nil {
@@ -166,13 +196,17 @@ func (in *Staging) Check(o ImportOptions) error {
 // Link durably gives all files of an SSTable a second location. It copies them if copied is set or links are
 // impossible.
 func Link(fsys vfs.FS, from, to Location, copied bool) error {
+	return link(fsys, from, to, copied, func(sstable.Component) bool { return true })
+}
+
+func link(fsys vfs.FS, from, to Location, copied bool, wanted func(sstable.Component) bool) error {
 	names, err := fsys.List(from.Dir)
 	if err != nil {
 		return err
 	}
 	for _, name := range names {
 		of, c, ok := sstable.ParseFile(name)
-		if !ok || of != from.Descriptor {
+		if !ok || of != from.Descriptor || !wanted(c) {
 			continue
 		}
 		if err := linkOrCopy(fsys, from.Dir+"/"+name, to.Dir+"/"+to.Descriptor.File(c), copied); err != nil {
