@@ -265,7 +265,7 @@ func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 	n.cql("GRANT CREATE ON KEYSPACE ks TO ann", "CREATE TABLE ks.other (k int PRIMARY KEY, v int)",
 		view("theirs", "other"),
 		"CREATE INDEX i ON ks.other (v)", "CREATE TYPE ks.u (a int)",
-		"CREATE FUNCTION ks.f"+function, "GRANT ALTER ON ALL FUNCTIONS TO ann")
+		"CREATE FUNCTION ks.f"+function, "GRANT ALTER ON FUNCTION ks.f (u) TO ann")
 	const denied = "User ann has no ALTER permission on <table ks.other>"
 	for _, step := range []struct{ statement, want string }{
 		{"CREATE TABLE ks.own (k int PRIMARY KEY, v int)", ""},
@@ -292,6 +292,32 @@ func TestPermissionsOfViewsAndMissingObjects(t *testing.T) {
 		_, err := ann.Query(t.Context(), step.statement)
 		if (err == nil) != (step.want == "") || err != nil && !strings.Contains(err.Error(), step.want) {
 			t.Errorf("%s: %v, want %q", step.statement, err, step.want)
+		}
+	}
+}
+
+// A user type is part of a function's name in permissions, however the statement spells it.
+func TestPermissionsOfFunctionsWithUserTypes(t *testing.T) {
+	n, ann := loggedIn(t, "authorizer=CassandraAuthorizer", "user_defined_functions_enabled=true")
+	n.cql("CREATE TYPE ks.u (a int)", "GRANT CREATE ON ALL FUNCTIONS TO ann")
+	for i, spellings := range [][]string{{"u", "ks.u"}, {"list<frozen<u>>"},
+		{"tuple<u>", "tuple<frozen<u>>", "frozen<tuple<u>>"}} {
+		define := func(name, typ string) string {
+			return fmt.Sprintf("CREATE OR REPLACE FUNCTION ks.%s%d (a %s) CALLED ON NULL INPUT RETURNS int "+
+				"LANGUAGE java AS 'return 1;'", name, i, typ)
+		}
+		n.cql(define("theirs", spellings[0]))
+		for _, typ := range spellings {
+			if _, err := ann.Query(t.Context(), define("theirs", typ)); err == nil ||
+				!strings.Contains(err.Error(), "no ALTER permission") {
+				t.Errorf("replacing another role's function of %s: %v", typ, err)
+			}
+			for _, text := range []string{define("own", typ), define("own", typ),
+				fmt.Sprintf("DROP FUNCTION ks.own%d (%s)", i, typ)} {
+				if _, err := ann.Query(t.Context(), text); err != nil {
+					t.Errorf("%s: %v", text, err)
+				}
+			}
 		}
 	}
 }

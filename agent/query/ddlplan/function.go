@@ -17,8 +17,11 @@ import (
 var functionNames = regexp.MustCompile(`^\w+$`)
 
 // argumentTypes returns the types of a function's arguments. They must not be written as
-// frozen.
-func argumentTypes(what string, in ...parse.TypeExpr) (out []*types.Type, err error) {
+// frozen. User types are resolved, because they are part of the function's name in permissions.
+func (c *Planner) argumentTypes(keyspace, what string, in ...parse.TypeExpr) (out []*types.Type, err error) {
+	before := c.Keyspace
+	defer func() { c.Keyspace = before }()
+	c.Keyspace = keyspace
 	for i := range in {
 		if t := &in[i]; t.Frozen && t.Kind != parse.TupleType && t.Kind != parse.VectorType {
 			return nil, helenus.Invalid("%s '%s' cannot be frozen; remove frozen<> modifier from '%s'", what, t, t)
@@ -26,6 +29,9 @@ func argumentTypes(what string, in ...parse.TypeExpr) (out []*types.Type, err er
 		t, err := namedType(in[i])
 		if err != nil {
 			return nil, err
+		}
+		if resolved, err := c.ResolveType(in[i]); err == nil { // otherwise the commit reports the error
+			t = resolved
 		}
 		out = append(out, t)
 	}
@@ -53,7 +59,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 		return nil, helenus.Invalid("Function name '%s' is invalid", f.Name)
 	}
 	for i := range s.Args {
-		t, err := argumentTypes("Argument", s.Args[i].Type)
+		t, err := c.argumentTypes(ks, "Argument", s.Args[i].Type)
 		if err != nil {
 			return nil, err
 		}
@@ -65,7 +71,7 @@ func (c *Planner) planCreateFunction(s *parse.CreateFunction) (*Definition, erro
 				f.Name, strings.Join(f.ArgNames, ", "))
 		}
 	}
-	returns, err := argumentTypes("Return type", s.Returns)
+	returns, err := c.argumentTypes(ks, "Return type", s.Returns)
 	if err != nil {
 		return nil, err
 	}
@@ -92,10 +98,10 @@ func (c *Planner) planCreateAggregate(s *parse.CreateAggregate) (*Definition, er
 	if !functionNames.MatchString(a.Name) {
 		return nil, helenus.Invalid("Aggregate name '%s' is invalid", a.Name)
 	}
-	if a.Args, err = argumentTypes("Argument", s.Args...); err != nil {
+	if a.Args, err = c.argumentTypes(ks, "Argument", s.Args...); err != nil {
 		return nil, err
 	}
-	state, err := argumentTypes("State type", s.StateType)
+	state, err := c.argumentTypes(ks, "State type", s.StateType)
 	if err != nil {
 		return nil, err
 	}
@@ -175,7 +181,7 @@ func (c *Planner) planDropFunction(s *parse.DropObject) (*Definition, error) {
 		Aggregate: s.Kind == "AGGREGATE",
 		IfExists:  s.IfExists,
 	}
-	if m.Args, err = argumentTypes("Argument", s.Args...); err != nil {
+	if m.Args, err = c.argumentTypes(ks, "Argument", s.Args...); err != nil {
 		return nil, err
 	}
 	d := define("DROPPED", s.Kind, ks, m.Name, m)
