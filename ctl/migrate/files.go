@@ -32,15 +32,20 @@ type Directory struct {
 	Root string
 }
 
+// path returns where a node's directory is. That is below Root even if the node reports names with "..".
+func (d Directory) path(host, dir string) string {
+	return path.Join(d.Root, path.Join("/", host), path.Join("/", dir))
+}
+
 // List implements Files.
 func (d Directory) List(_ context.Context, host, dir string) (map[string]int64, error) {
-	names, err := d.FS.List(path.Join(d.Root, host, dir))
+	names, err := d.FS.List(d.path(host, dir))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
 	out := map[string]int64{}
 	for _, name := range names {
-		info, err := d.FS.Stat(path.Join(d.Root, host, dir, name))
+		info, err := d.FS.Stat(path.Join(d.path(host, dir), name))
 		if err != nil {
 			return nil, err
 		}
@@ -56,7 +61,7 @@ func (d Directory) Read(
 	ctx context.Context, host, dir string, names []string, visit func(string, io.Reader) error,
 ) error {
 	for _, name := range names {
-		f, err := d.FS.OpenRead(path.Join(d.Root, host, dir, name))
+		f, err := d.FS.OpenRead(path.Join(d.path(host, dir), name))
 		if err != nil {
 			return err
 		}

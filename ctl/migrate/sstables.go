@@ -136,7 +136,7 @@ func (l *loader) joinLegacyCounters(ctx context.Context, member report.Member, i
 		}
 		statistics[s.dir][s.prefix+statsSuffix] = s.files[s.prefix+statsSuffix]
 	}
-	local := path.Join(l.downloads(), member.HostID)
+	local := path.Join(l.downloads(), load.Digest(member.HostID)) // the source chooses its host IDs
 	defer func() { err = cmp.Or(err, vfs.RemoveAll(l.FS, local)) }()
 	for dir, files := range statistics {
 		if err := l.download(ctx, member.Address, dir, files, local); err != nil {
@@ -283,7 +283,7 @@ func (l *loader) download(ctx context.Context, host, dir string, files map[strin
 		if err != nil {
 			return err
 		}
-		n, err := io.CopyBuffer(f, r, make([]byte, max(min(files[name], 1<<20), 1)))
+		n, err := io.CopyBuffer(f, io.LimitReader(r, files[name]+1), make([]byte, max(min(files[name], 1<<20), 1)))
 		if err == nil && n != files[name] {
 			err = fmt.Errorf("%s has changed its size from %d to %d bytes", name, files[name], n)
 		}
