@@ -139,6 +139,13 @@ func (c *Context) Address() string { return net.JoinHostPort(c.Host, strconv.Ito
 // NodeAt returns a client for the admin API of Helenus, or the JMX server of Cassandra, at host:port. It has the
 // credentials of the global flags, and is valid until the command ends.
 func (c *Context) NodeAt(address string) operation.Node {
+	if c.Output == "json" || c.Output == "yaml" {
+		return c.exactNodeAt(address)
+	}
+	return textNode{c.exactNodeAt(address)}
+}
+
+func (c *Context) exactNodeAt(address string) operation.Node {
 	if c.Dial != nil {
 		return c.Dial(address)
 	}

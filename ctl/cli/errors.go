@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"sync"
 
 	"helenus/internal/adminapi/operation"
@@ -76,21 +77,27 @@ func reportError(w io.Writer, err error) int {
 		return ExitOK
 	case errors.As(err, &exit):
 		if exit.err != nil {
-			fmt.Fprintf(w, "ctl: %v\n", withRemedy(exit.err))
+			fmt.Fprintf(w, "ctl: %s\n", indented(withRemedy(exit.err)))
 		}
 		return exit.code
 	case errors.Is(err, ErrReported):
 		return ExitUsage
 	case errors.As(err, &unreachable), errors.As(err, new(localError)), kind == report.Unsupported,
 		kind == report.Unreachable, kind == report.Unauthenticated, kind == report.Forbidden:
-		fmt.Fprintf(w, "ctl: %v\n", withRemedy(err))
+		fmt.Fprintf(w, "ctl: %s\n", indented(withRemedy(err)))
 		return ExitUsage
 	case errors.As(err, new(usageError)), errors.As(err, &remote) && isBadRequest(remote.Kind):
-		fmt.Fprintf(w, "ctl: %v\nSee 'ctl help' or 'ctl help <command>'.\n", err)
+		fmt.Fprintf(w, "ctl: %s\nSee 'ctl help' or 'ctl help <command>'.\n", indented(err))
 		return ExitUsage
 	}
-	fmt.Fprintf(w, "error: %v\n", err)
+	fmt.Fprintf(w, "error: %s\n", indented(err))
 	return ExitFailure
+}
+
+// indented returns the text of err with all lines but the first indented. A name from CQL or from a file can then not
+// pass for another message.
+func indented(err error) string {
+	return strings.NewReplacer("\n  ", "\n  ", "\n", "\n  ").Replace(err.Error())
 }
 
 // isBadRequest reports whether the node rejected the request itself, so that a different one could succeed.

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -10,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/escape"
 	"helenus/internal/yaml"
 )
@@ -54,6 +57,45 @@ func TestHostileTextIsEscaped(t *testing.T) {
 		if got != name {
 			t.Errorf("%s: %q has the name %q", format, &out, got)
 		}
+	}
+}
+
+func TestNodeCannotForgeLines(t *testing.T) {
+	const name, pem = "a\nforged", "-----BEGIN\n-----END\n"
+	keyspaces := []report.Keyspace{{Name: name, Options: map[string]string{name: name}}}
+	node := operation.Handlers{
+		operation.DescribeCluster.By(func(context.Context, report.Empty) (report.Cluster, error) {
+			return report.Cluster{Keyspaces: keyspaces}, nil
+		}),
+		operation.Certificates.By(func(context.Context, report.Empty) (report.Certificates, error) {
+			return report.Certificates{Trusted: pem}, report.Errorf(report.NotFound, "%s", name)
+		}),
+	}
+	show := Module{Commands: func(c *Context) []*cobra.Command {
+		return []*cobra.Command{{Use: "show", RunE: func(cmd *cobra.Command, _ []string) error {
+			n := Member(c.Node(), "other")
+			cluster, _ := operation.DescribeCluster.Ask(cmd.Context(), n, report.Empty{})
+			certificates, err := operation.Certificates.Ask(cmd.Context(), n, report.Empty{})
+			if certificates.Trusted != pem || report.KindOf(err) != report.NotFound {
+				t.Errorf("got %q and %v", certificates.Trusted, err)
+			}
+			if exact := cluster.Keyspaces[0].Name == name; exact != (c.Output == "json") {
+				t.Errorf("for %s the name is %q", c.Output, cluster.Keyspaces[0].Name)
+			}
+			_ = c.Print(cluster, func(w io.Writer) { fmt.Fprintln(w, cluster.Keyspaces, err) })
+			return errors.New(name)
+		}}}
+	}}
+	for _, format := range []string{"text", "json"} {
+		var out strings.Builder
+		Run(t.Context(), Env{Args: []string{"show", "-o", format}, Out: &out, Err: &out,
+			Dial: func(string) operation.Node { return node }}, show)
+		if strings.Contains(out.String(), "\nforged") || !strings.Contains(out.String(), "forged") {
+			t.Errorf("%s: %s", format, &out)
+		}
+	}
+	if keyspaces[0].Name != name {
+		t.Error("the node's own value was changed")
 	}
 }
 

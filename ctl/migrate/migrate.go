@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -21,6 +20,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/types"
+	"helenus/internal/escape"
 	"helenus/internal/pause"
 	"helenus/internal/vfs"
 )
@@ -60,7 +60,9 @@ func (m *Migration) open() func() {
 	}
 }
 
-func (m *Migration) logf(format string, args ...any) { fmt.Fprintf(m.Progress, format+"\n", args...) }
+func (m *Migration) logf(format string, args ...any) {
+	fmt.Fprintln(m.Progress, escape.Line(fmt.Sprintf(format, args...)))
+}
 
 func (m *Migration) warnf(format string, args ...any) { m.logf("ctl: warning: "+format, args...) }
 
@@ -137,4 +139,9 @@ func forEach(side string, members []report.Member, do func(i int, m report.Membe
 }
 
 // bullets formats lines as an indented list.
-func bullets(lines []string) string { return "\n  - " + strings.Join(lines, "\n  - ") }
+func bullets(lines []string) (list string) {
+	for _, line := range lines {
+		list += "\n  - " + escape.Line(line)
+	}
+	return list
+}

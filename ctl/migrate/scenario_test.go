@@ -125,6 +125,9 @@ func (r *rig) ctl(line string, code int, wants ...string) string {
 	}))
 	r.beforeRead, r.tamper = nil, nil
 	r.t.Logf("ctl migrate %s (exit code %d)\n%s", line, got, &out)
+	if strings.Contains(out.String(), "\nforged") {
+		r.t.Errorf("a name has forged a line of ctl migrate %s", line)
+	}
 	text := strings.Join(strings.Fields(out.String()), " ")
 	for _, want := range wants {
 		if !strings.Contains(text, want) {

@@ -304,7 +304,7 @@ type Job struct {
 	Started    time.Time  `json:"started"`
 	Ended      *time.Time `json:"ended,omitempty"`
 	ETASeconds *int64     `json:"eta_seconds,omitempty"`
-	Summary    string     `json:"summary,omitempty"` // its status or result, in words
+	Summary    string     `json:"summary,omitempty" multiline:"true"` // its status or result, in words
 	Error      string     `json:"error,omitempty"`
 	ErrorKind  ErrorKind  `json:"error_kind,omitempty"`
 }

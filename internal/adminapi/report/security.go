@@ -32,7 +32,7 @@ type RevokeRequest struct {
 // Certificates describes the credentials of a cluster with managed certificates.
 type Certificates struct {
 	// Trusted has the CA certificates that clients should trust, as PEM.
-	Trusted string `json:"trusted"`
+	Trusted string `json:"trusted" multiline:"true"`
 	// Rotating reports that a CA rotation has been started and not finished.
 	Rotating bool `json:"rotating"`
 	// Exposed reports that a node with the CA's key was removed without erasing it.
@@ -61,7 +61,7 @@ type IssuedCertificate struct {
 	ID       string    `json:"id"`
 	Identity string    `json:"identity"`
 	Expires  time.Time `json:"expires"`
-	Chain    string    `json:"chain"` // PEM
+	Chain    string    `json:"chain" multiline:"true"` // PEM
 }
 
 // RotateCARequest starts or finishes a CA rotation.

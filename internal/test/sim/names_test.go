@@ -2,7 +2,6 @@ package sim
 
 import (
 	"context"
-	"encoding/json"
 	"fmt"
 	"regexp"
 	"slices"
@@ -10,8 +9,14 @@ import (
 	"testing"
 	"time"
 
-	"helenus"
+	"helenus/ctl/adminclient"
+	ctlbackup "helenus/ctl/backup"
+	"helenus/ctl/cli"
+	"helenus/ctl/nodetool"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/cql/client"
 	"helenus/internal/meta/ddl"
+	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 )
 
@@ -33,63 +38,157 @@ func allPaths(disk vfs.FS, dir string) (paths []string) {
 	return paths
 }
 
-// TestHostileNames gives each hostile name to every kind of object. Whether or not the name is accepted, it must not
-// appear in a path, other than as a snapshot's own directory, and every node must start again.
+// forgesOutput reports whether a hostile name has put a control character or a line of its own into text.
+func forgesOutput(text string) bool {
+	return strings.ContainsAny(text, "\x00\x1b\a") || regexp.MustCompile(`\n *level=ERROR forged`).MatchString(text)
+}
+
+// ctl runs a command as the superuser, and returns its output and whether it has succeeded.
+func (r *secured) ctl(n *Node, args ...string) (output string, ok bool) {
+	var out strings.Builder
+	node := adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial, Username: "cassandra",
+		Password: r.SuperuserPassword})
+	r.do("ctl", func(*Actor) error {
+		ok = cli.Run(context.Background(), cli.Env{Args: args, Out: &out, Err: &out,
+			Dial: func(string) operation.Node { return node }}, nodetool.Module(), ctlbackup.Module()) == 0
+		return nil
+	})
+	shown := out.String()
+	if forgesOutput(strings.Join(args, " ")) { // a command may repeat the operator's own line breaks
+		shown = strings.ReplaceAll(shown, "\n", " ")
+	}
+	if forgesOutput(shown) {
+		r.Errorf("a name has forged the output of ctl %q:\n%q", args, &out)
+	}
+	return out.String(), ok
+}
+
+// TestHostileNames gives each hostile name to every kind of object, through CQL, the admin API, a node's configuration
+// and a restore. Whether or not the name is accepted, it must not appear in a path, other than as a snapshot's own
+// directory, nor forge a log or the output of ctl, and every node must start again. TestHostileSource in ctl/migrate
+// does the same for a migration.
 func TestHostileNames(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 2, Racks: 2}, func(r *testCluster) {
-		const replication = " WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}"
-		n := r.nodes[0]
-		r.define("CREATE KEYSPACE h"+replication, "CREATE TABLE h.t (k int PRIMARY KEY, v int)")
-		for i, name := range hostileNames() {
-			for _, text := range []string{
-				"CREATE KEYSPACE NAME" + replication, "CREATE TABLE NAME.t (k int PRIMARY KEY)",
-				"INSERT INTO NAME.t (k) VALUES (1)", "CREATE TABLE h.NAME (k int PRIMARY KEY)",
-				"CREATE TABLE h.NAME LIKE h.t", "CREATE TYPE h.NAME (NAME int)",
-				"CREATE TABLE h.UNIQUE (k int PRIMARY KEY, NAME int, v int, w int)", "CREATE INDEX ON h.UNIQUE (NAME)",
-				"CREATE INDEX NAME ON h.UNIQUE (v)", "CREATE INDEX NAME ON h.UNIQUE (w) USING 'sai'",
-				"INSERT INTO h.UNIQUE (k, NAME, v, w) VALUES (1, 1, 1, 1)",
-				"CREATE MATERIALIZED VIEW h.NAME AS SELECT * FROM h.t WHERE v IS NOT NULL AND k IS NOT NULL " +
-					"PRIMARY KEY (v, k)",
-			} {
-				text = strings.NewReplacer("NAME", `"`+name+`"`, "UNIQUE", fmt.Sprint("u", i)).Replace(text)
-				_, _ = r.query(n, helenus.All, text) // it may be refused
-			}
-			tag, _ := json.Marshal(name)
+	testenv.NeedLong(t)
+	inSecuredCluster(t, func(r *secured) {
+		const replication = " WITH replication = {'class': 'NetworkTopologyStrategy', 'dc1': 2}"
+		n, far := r.nodes[0], r.blankNode()
+		place := func(dc, rack string) {
+			far.options.Files = map[string]string{"cassandra-rackdc.properties": "dc=" + dc + "\nrack=" + rack}
+		}
+		for _, names := range [][2]string{{`a\nforged`, "r"}, {"dc", `\u001b[2J`}} {
+			place(names[0], names[1])
 			r.do("operator", func(*Actor) error {
-				_, _ = n.Operate(
-					context.Background(),
-					"/snapshots",
-					`{"keyspaces": ["ks"], "name": `+string(tag)+`}`,
-				)
+				r.wantError("start", far.Start(), "non-printable")
 				return nil
 			})
 		}
+		place("../../escaped/$(forged)'", "../escaped/$(forged)'")
+		r.Restart(far)
+		r.RunFor(30 * time.Second)
+		r.administer("CREATE KEYSPACE h"+replication, "CREATE TABLE h.t (k int PRIMARY KEY, v int)")
+		must := func(args ...string) {
+			if out, ok := r.ctl(n, args...); !ok {
+				t.Fatalf("ctl %q: %s", args, out)
+			}
+		}
+		must("backup", "enable", restoreURL)
+		for i, name := range hostileNames() {
+			for _, line := range []string{"updatecidrgroup NAME 10.0.0.0/8", "snapshot -t NAME ks", "flush NAME",
+				"clearsnapshot -t NAME h", "import h t NAME", "rebuild_index h t NAME", "status NAME"} {
+				args := strings.Fields(line)
+				args[slices.Index(args, "NAME")] = name
+				r.ctl(n, args...)
+			}
+			r.as("cassandra", n, func(c *client.Conn) error {
+				for _, text := range hostileStatements(replication) {
+					text = strings.NewReplacer("NAME", `"`+name+`"`, "TEXT", "'"+name+"'", "UNIQUE",
+						fmt.Sprint("u", i)).Replace(text)
+					_, _ = c.Query(context.Background(), text) // it may be refused
+				}
+				if strings.Contains(name, "forged") {
+					_, _ = client.Connect(context.Background(), n.Address(),
+						client.Config{Dial: n.Dial, Username: name, Password: "wrong", DriverName: name})
+				}
+				return nil
+			})
+		}
+		var driver *client.Conn
+		r.do("driver", func(*Actor) (err error) {
+			const name = "\x1b]0;x\a\nlevel=ERROR forged"
+			driver, err = client.Connect(context.Background(), n.Address(),
+				client.Config{Dial: n.Dial, Username: name, Password: "secret", DriverName: name})
+			return err
+		})
+		must("backup", "now")
+		for _, name := range hostileNames() {
+			r.ctl(n, "restore", "h.t", "--yes", "--to", "latest", "--as", name)
+			r.ctl(n, "restore", "ks", "--yes", "--to", "latest", "--as", name)
+		}
+		must("restore", "h", "--yes", "--to", "latest", "--roles")
+		// Each of these must show a name, or it would prove nothing.
+		for _, line := range []string{"status", "ring", "describecluster", "gossipinfo", "info --all", "listcidrgroups",
+			"clientstats --all"} {
+			if out, _ := r.ctl(n, strings.Fields(line)...); !strings.Contains(out, "forged") {
+				t.Errorf("ctl %s shows no hostile name:\n%s", line, out)
+			}
+		}
+		for _, line := range []string{"listsnapshots", "jobs", "tablestats h", "backup status", "backup list",
+			"movement", "metadata"} {
+			r.ctl(n, strings.Fields(line)...)
+		}
+		r.do("driver", func(*Actor) error { return driver.Close() })
+
 		snapshot := regexp.MustCompile(`^/data/ks/\w+-\w{32}/snapshots/[^/]+(/[^/]+)?$`)
 		if !slices.ContainsFunc(allPaths(n.Disk(), ""), snapshot.MatchString) {
 			t.Error("no snapshot was taken, not even with a harmless name")
 		}
-		for _, n := range r.nodes {
+		for _, n := range append(r.nodes[:len(r.nodes):len(r.nodes)], far) {
 			r.flushAndRestart(n)
+			logs := n.Log()
 			for _, path := range allPaths(n.Disk(), "") {
 				if strings.Contains(path, "escaped") && !strings.Contains(path, "_idx-") &&
 					!snapshot.MatchString(path) {
 					t.Errorf("%s has %q", n.name, path)
 				}
+				if strings.Contains(path, "/audit.logs/") {
+					text, _ := vfs.ReadFile(n.Disk(), path, 1<<24)
+					logs += string(text)
+				}
 			}
-			if log := n.Log(); strings.ContainsAny(log, "\x1b\a") || strings.Contains(log, "\nlevel=ERROR forged") {
-				t.Errorf("a name has forged the log of %s", n.name)
+			if forgesOutput(logs) {
+				t.Errorf("a name has forged a log of %s", n.name)
 			}
+		}
+		if names := (restoring{r.testCluster}).objectsWith("escaped"); len(names) > 0 {
+			t.Errorf("the bucket has %q", names)
 		}
 	})
 }
 
+// hostileStatements returns statements in which NAME and TEXT stand for a hostile name, and UNIQUE for an unused one.
+func hostileStatements(replication string) []string {
+	return []string{
+		"CREATE KEYSPACE NAME" + replication, "CREATE TABLE NAME.t (k int PRIMARY KEY)",
+		"INSERT INTO NAME.t (k) VALUES (1)", "CREATE TABLE h.NAME (k int PRIMARY KEY)",
+		"CREATE TABLE h.NAME LIKE h.t", "CREATE TYPE h.NAME (NAME int)",
+		"CREATE TABLE h.UNIQUE (k int PRIMARY KEY, NAME int, v int, w int)", "CREATE INDEX ON h.UNIQUE (NAME)",
+		"CREATE INDEX NAME ON h.UNIQUE (v)", "CREATE INDEX NAME ON h.UNIQUE (w) USING 'sai'",
+		"INSERT INTO h.UNIQUE (k, NAME, v, w) VALUES (1, 1, 1, 1)",
+		"CREATE MATERIALIZED VIEW h.NAME AS SELECT * FROM h.t WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (v, k)",
+		"CREATE KEYSPACE UNIQUE WITH replication = {'class': 'NetworkTopologyStrategy', TEXT: 1}",
+		// The hash is that of "secret", at the lowest cost.
+		"CREATE ROLE TEXT WITH LOGIN = true AND " +
+			"HASHED PASSWORD = '$2a$04$UKc.iWI7ucozCssU/XSMg..JWWDo5GUAs84FyISpjo/S33DfmYK9y'",
+		"GRANT SELECT ON h.t TO TEXT", "ADD IDENTITY TEXT TO ROLE TEXT",
+		"CREATE ROLE UNIQUE WITH ACCESS FROM CIDRS {TEXT}", "ALTER ROLE UNIQUE WITH ACCESS TO DATACENTERS {TEXT}",
+	}
+}
+
 // flushAndRestart drains a node, which flushes all its tables, and starts it again.
-func (r *testCluster) flushAndRestart(n *Node) {
-	r.do("operator", func(*Actor) error {
-		_, err := n.Operate(context.Background(), "/drain", "{}")
-		return err
-	})
-	r.RunFor(30 * time.Second)
+func (r *secured) flushAndRestart(n *Node) {
+	if out, ok := r.ctl(n, "drain"); !ok {
+		r.Errorf("drain %s: %s", n.name, out)
+	}
 	names, _ := n.Disk().List("/data")
 	for _, name := range names {
 		if isFile := !vfs.IsDir(n.Disk(), "/data/"+name); isFile && !strings.ContainsAny(name, ".-") &&
@@ -98,7 +197,9 @@ func (r *testCluster) flushAndRestart(n *Node) {
 		}
 	}
 	r.stop(n)
-	r.restart(n)
+	r.Restart(n)
+	r.RunFor(10 * time.Second)
+	r.as("cassandra", n, func(*client.Conn) error { return nil })
 }
 
 // TestDirectoriesOfHostileIndexAreIgnored starts a node in which an index of release 0.3.0 has created directories with

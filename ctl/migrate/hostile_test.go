@@ -1,0 +1,69 @@
+package migrate
+
+import (
+	"context"
+	"io"
+	"strings"
+	"testing"
+
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/vfs"
+	"helenus/internal/vfs/vfstest"
+)
+
+// TestHostileSource migrates roles, CIDR groups and columns whose names try to be paths, to forge output, or to end a
+// CQL literal, from a datacenter with such a name.
+func TestHostileSource(t *testing.T) {
+	const name = "../../x' TO ann; --\x1b[2J\nforged"
+	auth := func(dc string) map[string]string {
+		return map[string]string{
+			"authenticator": "PasswordAuthenticator",
+			"authorizer":    "CassandraAuthorizer",
+			"dc":            dc,
+		}
+	}
+	inSim(t, 1, 1, auth("../../x'"), auth("dc1"), func(r *simRig) {
+		r.createSmall("")
+		ask(r.rig, operation.SetCIDRGroup, r.sourceNodes[0],
+			report.CIDRGroup{Name: name, CIDRs: []string{"10.0.0.0/8"}})
+		role := schema.Literal(name)
+		r.on(r.source, "CREATE ROLE "+role+" WITH PASSWORD = 'a' AND ACCESS FROM CIDRS {"+role+"}",
+			"GRANT SELECT ON shop.plain TO "+role, `ALTER TABLE shop.plain ADD "`+name+`" int`)
+		r.on(r.target, "CREATE ROLE "+role)
+		out := r.ctl("check", 0, "roles such as ../../x") + r.ctl("load --schema", 0, "role ../../x") +
+			r.ctl("load --final", 0) + r.ctl("verify", 0)
+		if strings.Contains(out, "\x1b") {
+			t.Errorf("the output has a control character: %q", out)
+		}
+		r.want(r.target, "SELECT resource FROM system_auth.role_permissions WHERE role = "+role, "'data/shop/plain'")
+	})
+}
+
+// TestSourceCannotNameLocalPaths checks the host IDs, addresses and directories that a source reports.
+func TestSourceCannotNameLocalPaths(t *testing.T) {
+	disk := vfstest.NewMem()
+	for _, dir := range []string{"/state/downloads", "/home"} {
+		if err := disk.MkdirAll(dir); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := vfs.WriteFile(disk, "/home/private", nil); err != nil {
+		t.Fatal(err)
+	}
+	files := Directory{FS: disk, Root: "/snapshots"}
+	for _, place := range [][2]string{{"..", "/home"}, {"10.0.0.1", "/../../home"}} {
+		listed, _ := files.List(t.Context(), place[0], place[1])
+		err := files.Read(t.Context(), place[0], place[1], []string{"private"},
+			func(string, io.Reader) error { return nil })
+		if len(listed) > 0 || err == nil {
+			t.Errorf("%q leads out of the snapshot directory", place)
+		}
+	}
+	l := &loader{Migration: &Migration{FS: disk, StateDir: "/state"}}
+	_, _ = l.joinLegacyCounters(context.Background(), report.Member{HostID: "../../home"}, nil)
+	if _, err := disk.Stat("/home/private"); err != nil {
+		t.Errorf("a host ID has deleted a local file: %v", err)
+	}
+}
