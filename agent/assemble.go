@@ -353,6 +353,7 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 		Log:               a.loggers.For(liveconfig.LogRing),
 		Panics:            a.panics,
 		Budget:            a.budget.Child("messages", messageBytes),
+		ResponseBytesMax:  replica.ReplyBytesMax(a.rowBytesMax()),
 		ConnectTimeout:    a.cfg.InternodeConnectTimeout,
 		Uncompressed:      a.uncompressed,
 		TLS:               a.certs.Inbound.ForServer(),
@@ -369,9 +370,14 @@ func (a *Agent) wireOptions(verbs []wire.Verb) wire.Options {
 // responsePool returns a pool for large responses.
 func (a *Agent) responsePool(name string) *budget.Pool {
 	p := budget.NewPool(a.budget.Child(name, a.cfg.InFlightBytesMax))
-	// Even a small node must be able to merge a few versions of the largest cell that it accepts.
-	p.RowBytesMax = int(max(2*a.cfg.InFlightBytesMax, 4*a.cfg.MutationBytesMax))
+	p.RowBytesMax = a.rowBytesMax()
 	return p
+}
+
+// rowBytesMax returns the limit on the selected columns of a row. Even a small node must be able to merge a few
+// versions of the largest cell that it accepts.
+func (a *Agent) rowBytesMax() int {
+	return int(min(max(2*a.cfg.InFlightBytesMax, 4*a.cfg.MutationBytesMax), 1<<30))
 }
 
 // openDataPath creates the subsystems below the query engine that serve reads and writes.
@@ -481,6 +487,7 @@ func (a *Agent) openDataPath(p token.Partitioner) error {
 		Log:         log,
 
 		MutationBytesMax: a.store.MutationBytesMax(),
+		RowBytesMax:      a.rowBytesMax(),
 	})
 	viewWriter.Coordinator = a.coord
 	a.tracer = tracing.New(tracing.Options{

@@ -121,8 +121,8 @@ func TestSerialReads(t *testing.T) {
 
 // A serial read that is too large for one round returns shorter pages. Without paging, a retry cannot help.
 func TestLargeSerialRead(t *testing.T) {
-	const rows = 130
-	r := start(t, vfstest.NewMem(), "memory_limit=2GiB")
+	const rows = 170
+	r := start(t, vfstest.NewMem(), "memory_limit=2GiB", "native_transport_max_request_data_in_flight=32MiB")
 	r.cql("CREATE KEYSPACE ks WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}",
 		"CREATE TABLE ks.t (k int, c int, v text, PRIMARY KEY (k, c))")
 	for i := range rows {

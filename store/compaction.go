@@ -388,6 +388,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 	t, s := c.t, c.t.store
 	done, written := c.progress.done.Load(), c.written
 	job := &compact.Job{
+		PieceBytes:       t.store.PieceBytes(),
 		FS:               s.opts.FS,
 		Dir:              c.dir,
 		Table:            def,

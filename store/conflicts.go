@@ -57,9 +57,9 @@ func (in *Incoming) EachConflict(ctx context.Context, bytesMax int, visit func(m
 // mergeFiles reads all rows of some SSTables between two bounds.
 func (t *table) mergeFiles(def *schema.Table, files []*sstable.Table, start, end row.Bound) row.Partitions {
 	sources := []row.Partitions{row.NoPartitions()}
+	filter := &row.Filter{Slices: row.AllRows(), PieceBytes: t.store.PieceBytes()}
 	for _, f := range files {
-		sources = append(sources,
-			f.Range(start, end, &row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{Sequential: true, Table: def}))
+		sources = append(sources, f.Range(start, end, filter, sstable.ReadOptions{Sequential: true, Table: def}))
 	}
 	return row.MergePartitions(t.store.opts.Partitioner.CompareTie, false, sources...)
 }
@@ -89,28 +89,37 @@ func nextShared(ctx context.Context, as, bs row.Partitions, tie func(a, b []byte
 
 // eachPiece encodes one partition as mutations of about bytesMax, and closes ps.
 func (t *table) eachPiece(def *schema.Table, ps row.Partitions, bytesMax int, visit func([]byte) error) error {
-	diff := row.RepairDiff{SplitBytes: bytesMax}
+	diff := &mutationVisitor{visit: visit}
+	diff.SplitBytes, diff.Sink = bytesMax, diff
 	diff.Reset(def, &row.Filter{Slices: row.AllRows()}, 2)
-	ps = row.Resolve(t.store.opts.Partitioner.CompareTie, false, &diff, row.NoPartitions(), ps)
-	take := func() error {
-		defer diff.ReleaseMemory()
-		for _, mutation := range diff.TakeAll(0) { // the empty source lacks everything
-			if err := visit(mutation); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
+	ps = row.Resolve(t.store.opts.Partitioner.CompareTie, false, &diff.RepairDiff, row.NoPartitions(), ps)
 	p, err := ps.Next()
 	for more := p != nil; more && err == nil; {
 		var u *row.Unfiltered
 		if u, err = p.Next(); err == nil && diff.SizeBytes() > bytesMax {
-			err = take()
+			err = diff.TakeDiff()
 		}
 		more = u != nil
 	}
 	if err = errors.Join(err, ps.Close()); err != nil {
 		return err
 	}
-	return take()
+	return diff.TakeDiff()
+}
+
+// mutationVisitor passes on the diff between an empty source and another.
+type mutationVisitor struct {
+	row.RepairDiff
+	visit func([]byte) error
+}
+
+// TakeDiff implements row.DiffSink.
+func (v *mutationVisitor) TakeDiff() error {
+	defer v.ReleaseMemory()
+	for _, mutation := range v.TakeAll(0) { // the empty source lacks everything
+		if err := v.visit(mutation); err != nil {
+			return err
+		}
+	}
+	return nil
 }

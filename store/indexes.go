@@ -142,7 +142,9 @@ func (r *indexRead) Next() (row.Partition, error) {
 			break
 		}
 		if r.open, r.err = r.gatherFiltered(k); r.open != nil {
-			return r.open, nil
+			var p row.Partition
+			p, r.err = r.collect(r.open, nil)
+			return p, r.err
 		}
 	}
 	return nil, r.err

@@ -45,6 +45,7 @@ func roomy(fs vfs.FS) Options {
 	o := tiny(fs, commitlog.Group, rand.New(rand.NewPCG(1, 1)))
 	o.ManualCompaction, o.manualIndexing, o.MemtableBytes, o.LogBytesMax = true, true, 256<<20, 1<<30
 	o.CommitLog.SegmentSize, o.CommitLog.BufferSize, o.CacheBytes = 4<<20, 1<<20, 32<<20
+	o.pieceBytes = 0
 	return o
 }
 

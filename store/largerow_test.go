@@ -74,10 +74,10 @@ func (l largeRows) allocates(what string, bytesMax int, do func()) {
 	}
 }
 
-// refuses checks that a read fails as too large, before it has allocated the row.
+// refuses checks that a read fails as too large, before it has allocated much more than the limit.
 func (l largeRows) refuses(what string, rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) {
 	l.t.Helper()
-	l.allocates(what, 1<<20, func() {
+	l.allocates(what, 2<<20+rowBytesMax*3/2, func() {
 		err := l.read(rowBytesMax, change)
 		if _, ok := errors.AsType[*row.TooLargeError](err); !ok {
 			l.t.Errorf("%s: %v", what, err)
@@ -101,7 +101,7 @@ func TestScanOfLargeRows(t *testing.T) {
 	const size = 3 << 20
 	l := openLargeRows(t)
 	for file := range int32(3) {
-		l.put(file, 0, 3, size/3)
+		l.put(file, 0, 48, size/48)
 		for key := range int32(50) { // so that no SSTable ends with its large row
 			l.put(100+key, 0, 1, 1)
 		}

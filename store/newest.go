@@ -64,7 +64,7 @@ func (r *readState) completeSince(u *row.Row) int64 {
 	least, have := u.Liveness.Timestamp, 0
 	for i := range u.Cells {
 		c := &u.Cells[i]
-		if !isSelected(r.filter.Regulars, int(c.Column)) {
+		if !r.needs(r.filter.Regulars, int(c.Column)) {
 			continue
 		}
 		if c.Flags&row.CounterCell != 0 {
@@ -79,7 +79,10 @@ func (r *readState) completeSince(u *row.Row) int64 {
 	return least
 }
 
-func isSelected(mask []bool, column int) bool { return mask == nil || mask[column] }
+// needs reports whether the read must find the newest version of a column.
+func (r *readState) needs(selected []bool, column int) bool {
+	return selected == nil || selected[column] || r.c.AllTimestamps
+}
 
 // isOnlyRow reports whether the slices select exactly one row, the one whose Clustering.Order is order. The bounds just
 // before and just after a row differ from the row's Order only in the last byte.
@@ -99,12 +102,12 @@ func isOnlyRow(slices []row.Slice, order []byte) bool {
 func (r *readState) planFileSkipping(t *schema.Table) {
 	r.maySkipFiles, r.regularsWanted = true, 0
 	for i := range t.Statics {
-		if isSelected(r.c.Filter.Statics, i) {
+		if r.needs(r.c.Filter.Statics, i) {
 			r.maySkipFiles = false
 		}
 	}
 	for i, col := range t.Regulars {
-		if isSelected(r.c.Filter.Regulars, i) {
+		if r.needs(r.c.Filter.Regulars, i) {
 			r.regularsWanted++
 			r.maySkipFiles = r.maySkipFiles && !col.IsComplex()
 		}

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"math"
 	"sync/atomic"
 	"time"
@@ -31,9 +32,16 @@ var ErrWouldBlock = sstable.ErrWouldBlock
 // other requests that the calling goroutine serves.
 const pagesMax = 8
 
+// PieceBytes returns the size of the pieces in which the store reads large rows; see row.Filter. A small commit log
+// segment makes it smaller, as it does mutations.
+func (s *Store) PieceBytes() int {
+	segment := int(cmp.Or(s.opts.CommitLog.SegmentSize, math.MaxInt32))
+	return cmp.Or(s.opts.pieceBytes, min(row.PieceBytes, segment/32))
+}
+
 // Read starts a command. It returns merged partitions, including tombstones, in the order of Keys or in token order;
 // row.Visible filters out deleted data. The caller must pass the result to Finish or close it. c must not be modified
-// until then.
+// until then. The rows are whole, unless c sets Filter.PieceBytes.
 func (s *Store) Read(c *row.Command, mode ReadMode) (row.Partitions, error) {
 	t := s.table(c.Table.ID)
 	if t == nil {
@@ -85,8 +93,21 @@ func (r *readState) startMeter() { r.meter.Start(r.c, r.mode == NonBlocking) }
 
 // metered returns a copy of f that reports the rows it visits to the read's meter.
 func (r *readState) metered(f row.Filter) *row.Filter {
-	f.Meter = &r.meter
+	f.Meter, f.PieceBytes = &r.meter, r.pieceBytes()
 	return &f
+}
+
+func (r *readState) pieceBytes() int { return cmp.Or(r.c.Filter.PieceBytes, r.t.store.PieceBytes()) }
+
+// collect returns a merged partition with whole rows, unless the command accepts pieces. p may be nil.
+func (r *readState) collect(p row.Partition, err error) (row.Partition, error) {
+	if p == nil || err != nil || r.c.Filter.PieceBytes > 0 {
+		return p, err
+	}
+	if p, err = r.collector.Reset(p, r.c, &r.meter); err != nil {
+		return nil, err
+	}
+	return p, nil
 }
 
 // readView begins to read from a view, which is released when the partitions are closed.
@@ -120,17 +141,18 @@ func (t *table) readView(c *row.Command, v *view, mode ReadMode) row.Partitions 
 // readState is the state that all kinds of read share: the command, the view of the table's memtables and SSTables that
 // it reads, and buffers for merging one partition at a time. keyRead, rangeRead and indexRead embed it.
 type readState struct {
-	t      *table
-	c      *row.Command
-	v      *view
-	mode   ReadMode
-	only   []token.Range // see sstable.ReadOptions.Only
-	filter row.Filter    // for the current key
-	meter  row.Meter
-	merger row.Merger
-	parts  []row.Partition
-	files  []*sstable.Table // the SSTables that may have the current key
-	slices []row.Slice
+	t         *table
+	c         *row.Command
+	v         *view
+	mode      ReadMode
+	only      []token.Range // see sstable.ReadOptions.Only
+	filter    row.Filter    // for the current key
+	meter     row.Meter
+	merger    row.Merger
+	collector row.Collector
+	parts     []row.Partition
+	files     []*sstable.Table // the SSTables that may have the current key
+	slices    []row.Slice
 
 	began     time.Duration // start time, from Store.now
 	filesRead int           // how many SSTables had data
@@ -188,7 +210,7 @@ func (r *readState) gatherFiltered(k row.Key) (row.Partition, error) {
 	if err := r.meter.Spend(1); err != nil { // Count the key as work even if no memtable or SSTable has it.
 		return nil, err
 	}
-	r.filter.Meter = &r.meter
+	r.filter.Meter, r.filter.PieceBytes = &r.meter, r.pieceBytes()
 	r.parts = r.parts[:0]
 	r.gathering = true
 	p, err := r.gatherParts(k)
@@ -329,7 +351,7 @@ func (r *keyRead) Next() (row.Partition, error) {
 		}
 		if p != nil {
 			r.open = p
-			return p, nil
+			return r.collect(p, nil)
 		}
 	}
 	return nil, nil
@@ -349,6 +371,7 @@ func closePartition(open *row.Partition) error {
 func (r *keyRead) Close() error {
 	err := closePartition(&r.open)
 	s := r.t.store
+	r.collector.Release()
 	r.noteLength()
 	r.v.release()
 	if r.gathering {
@@ -383,10 +406,11 @@ func (r *rangeRead) Next() (row.Partition, error) {
 		p, err := r.getPartition(r.c.Start.Key)
 		if err != nil || p != nil {
 			r.first = p
-			return p, err
+			return r.collect(p, err)
 		}
 	}
-	return r.ps.Next()
+	r.collector.Release() // before the next partition is charged
+	return r.collect(r.ps.Next())
 }
 
 // Close implements row.Partitions.

@@ -12,6 +12,7 @@ import (
 // between the ranges, and bypasses the cache.
 type RangesReader struct {
 	ps     row.Partitions
+	c      *row.Command
 	p      token.Partitioner
 	ranges []token.Range
 	done   int
@@ -21,7 +22,7 @@ type RangesReader struct {
 // ReadRanges returns a reader of the table's data in ranges. The caller must close it. There must be at least one
 // range, and the ranges must be ascending and must not wrap around the ring. To resume an earlier read, set the
 // argument behind to the last partition key that the earlier read returned. That key must lie in the first range. now
-// is in Unix seconds.
+// is in Unix seconds. Large rows come in pieces; see RangesReader.Whole.
 func (s *Store) ReadRanges(def *schema.Table, ranges []token.Range, behind []byte, now int64) (*RangesReader, error) {
 	assert.That(len(ranges) > 0, "store: ReadRanges needs at least one range")
 	t := s.table(def.ID)
@@ -52,7 +53,7 @@ func RangesCommand(t *schema.Table, ranges []token.Range, now int64) *row.Comman
 // readRanges reads from the memtables of a view and from some of its SSTables.
 func (t *table) readRanges(c *row.Command, ranges []token.Range, v *view, files *sstable.Runs) *RangesReader {
 	all := &readState{t: t, c: c, v: v, mode: Sequential, only: ranges}
-	return &RangesReader{ps: all.merge(c.Start, files), p: t.store.opts.Partitioner, ranges: ranges}
+	return &RangesReader{ps: all.merge(c.Start, files), c: c, p: t.store.opts.Partitioner, ranges: ranges}
 }
 
 // Next implements row.Partitions.
@@ -83,6 +84,9 @@ func (r *RangesReader) isAfter(k row.Key, t token.Token) bool {
 	}
 	return t.Less(r.p.Token(k.Bytes))
 }
+
+// Whole returns the partitions with whole rows, for a table whose rows are known to fit into memory.
+func (r *RangesReader) Whole() row.Partitions { return row.Collect(r, r.c, nil) }
 
 // Done returns how many ranges have been read completely, which are those before the partition that Next returned last.
 func (r *RangesReader) Done() int { return r.done }

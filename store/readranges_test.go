@@ -141,7 +141,7 @@ func TestRangesOfOverwrittenRows(t *testing.T) {
 		scan, err := s.Read(RangesCommand(def, whole, 105), Blocking)
 		want := printed(t, def, scan, err)
 		ps, err := s.ReadRanges(def, whole, nil, 105)
-		if got := printed(t, def, ps, err); got != want {
+		if got := printed(t, def, ps.Whole(), err); got != want {
 			t.Fatalf("seed %d: the ranges have\n%s\nand a scan has\n%s", seed, got, want)
 		}
 	}

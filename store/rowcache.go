@@ -139,7 +139,7 @@ func (r *readState) openCached(k row.Key, record []byte, h cache.Handle) (row.Pa
 
 var errTooManyRows = errors.New("partition has too many rows for the row cache")
 
-// rowLimiter ends with errTooManyRows if there are more than max rows.
+// rowLimiter ends with errTooManyRows if there are more than max rows, or if a row is in pieces.
 type rowLimiter struct {
 	row.Partition
 	max int64
@@ -149,7 +149,7 @@ type rowLimiter struct {
 func (f *rowLimiter) Next() (*row.Unfiltered, error) {
 	u, err := f.Partition.Next()
 	if u != nil && u.Row != nil {
-		if f.max--; f.max < 0 {
+		if f.max--; f.max < 0 || u.Row.Pieces != nil {
 			return nil, errTooManyRows
 		}
 	}
@@ -170,8 +170,8 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 		return nil, false, nil
 	}
 	whole := readState{t: r.t, v: r.v, mode: r.mode, pages: r.pages,
-		c: &row.Command{Table: def, Now: r.c.Now, Keys: []row.Key{k}, Filter: row.Filter{Slices: row.AllRows()},
-			Sources: r.c.Sources}}
+		c: &row.Command{Table: def, Now: r.c.Now, Keys: []row.Key{k}, Sources: r.c.Sources,
+			Filter: row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes}}}
 	whole.meter.Start(r.c, r.mode == NonBlocking)
 	full, err := whole.gather(k)
 	r.pages = whole.pages
@@ -179,8 +179,11 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if full == nil || err != nil {
 		return nil, true, err
 	}
-	record, fits, err := memtable.AppendRecord(r.encoded[:0], def, &rowLimiter{full, cachedRowsMax(def)},
-		cachedBytesMax)
+	record, fits := append(r.encoded[:0], 0), false
+	if static := full.StaticRow(); static == nil || static.Pieces == nil {
+		record, fits, err = memtable.AppendRecord(record[:0], def, &rowLimiter{full, cachedRowsMax(def)},
+			cachedBytesMax)
+	}
 	r.encoded = record[:0]
 	// A row that is too large to read may be one that the command does not select.
 	if _, large := errors.AsType[*row.TooLargeError](err); large || errors.Is(err, errTooManyRows) {

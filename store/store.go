@@ -134,6 +134,7 @@ type Options struct {
 	indexFanout      int64 // for tests: index.Options.Fanout
 	manualIndexing   bool  // for tests: disables background index builds
 	flushPartBytes   int64 // for tests: if not 0, overrides the constant of the same name
+	pieceBytes       int   // for tests: if not 0, overrides Store.PieceBytes
 	replayBatchBytes int   // for tests: if not 0, overrides the constant of the same name
 }
 

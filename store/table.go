@@ -160,6 +160,7 @@ func (t *table) newMemtable() *tableMemtable {
 		owned = o.Owned(t.def.Load())
 	}
 	return &tableMemtable{memtable: memtable.New(memtable.Options{
+		PieceBytes:  t.store.PieceBytes(),
 		Partitioner: t.store.opts.Partitioner,
 		Shards:      t.store.opts.memtableShards(),
 		Owned:       owned,

@@ -85,8 +85,10 @@ type Options struct {
 	Memory *budget.Budget
 	// MutationBytesMax is the size of the largest mutation that replicas accept. Zero means no limit.
 	MutationBytesMax int
-	Panics           *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Log              *slog.Logger   // nil: nothing is logged
+	// RowBytesMax is the row.Command.RowBytesMax of all reads from feature level 2 on.
+	RowBytesMax int
+	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
+	Log         *slog.Logger   // nil: nothing is logged
 }
 
 // Coordinator sends requests to replicas and counts their responses. It is safe for concurrent use.
@@ -206,7 +208,15 @@ func (c *Coordinator) Read(r *Read) {
 	}
 	r.c, r.began, r.keepSpares, r.Command.Cancel = c, c.deadlines.now(), false, r
 	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
+	c.limitLargeRows(r.Command, r.State)
 	c.startRead(r)
+}
+
+// limitLargeRows tells the replicas how much of a large row to send, if they all understand that. command may be nil.
+func (c *Coordinator) limitLargeRows(command *row.Command, s *meta.State) {
+	if command != nil && s != nil && s.Level >= meta.Level2 {
+		command.SampleSize, command.RowBytesMax = row.SampleSize, c.opts.RowBytesMax
+	}
 }
 
 // startRead plans a read with r.State and contacts the replicas. It is called again if the replicas have changed.

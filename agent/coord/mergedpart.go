@@ -170,20 +170,24 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 	for i, s := range o.sources {
 		ps[i] = s
 	}
+	o.ps = row.CheckSamples(o.merge(ps), &g.command)
+	return o
+}
+
+// merge merges the responses of several replicas.
+func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
+	x, g := o.x, o.g
 	if lead := g.command.LeadColumn(); lead != nil {
-		o.ps = o.confirmMatches(lead, ps)
-		return o
+		return o.confirmMatches(lead, ps)
 	}
 	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
 	if t.Options.ReadRepair == "NONE" {
-		o.ps = row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
-		return o
+		return row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
 	}
 	// A mutation can exceed SplitBytes by one cell, which may take 4/5 of the limit.
 	o.diff = &row.RepairDiff{SplitBytes: x.c.opts.MutationBytesMax / 16}
 	o.diff.Reset(t, &g.command.Filter, len(ps))
-	o.ps = &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
-	return o
+	return &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
 }
 
 // repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. If the repairs

@@ -123,6 +123,12 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.background.Go(func() { c.awaitMemory(r) })
 		return true
 	}
+	if errors.Is(err, row.ErrUndecided) && r.Command.SampleSize > 0 {
+		r.Command.SampleSize, r.Tombstones = 0, 0
+		r.Trace.Event("Repeating the read with all elements: the replicas disagree about whether a large row exists")
+		c.startRead(r)
+		return true
+	}
 	if errors.Is(err, errBatchTooLarge) {
 		r.oneByOne, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")

@@ -140,6 +140,7 @@ func (s *prepareOp) decode() (err error) {
 			return err
 		}
 	}
+	s.q.ReplyBytesMax = replica.ReplyBytesMax(s.command.RowBytesMax)
 	s.ledger = s.a.opts.Ledger.command(s.command.Table.ID, s.command.Keys[0].Bytes, by)
 	return nil
 }
@@ -256,10 +257,11 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 	c := s.command
 	err := s.readTrackingNewest(c, mode, func(seen *row.Newest) error {
 		return s.answer.Write(seen, c, row.ResponseOptions{
-			Data:          true,
-			BytesMax:      s.m.BytesMax,
-			GCBefore:      s.a.opts.States.State().GCBefore(c.Table, c.Now),
-			TombstonesMax: s.a.opts.Replica.TombstonesMax(),
+			Data:            true,
+			MessageBytesMax: s.a.opts.Replica.MessageBytesMax(s.q),
+			BytesMax:        s.m.BytesMax,
+			GCBefore:        s.a.opts.States.State().GCBefore(c.Table, c.Now),
+			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
 		})
 	})
 	s.a.opts.Store.NoteScan(c, s.answer.Rows, s.answer.Tombstones, err)
@@ -272,6 +274,7 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 // readTrackingNewest runs a command and passes its rows to consume. It raises s.reply.Newest to the latest timestamp in
 // those rows, and sets s.future if any timestamp is beyond the horizon.
 func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
+	c.AllTimestamps = s.m.Horizon != 0 // the statement may write columns that it does not select
 	ps, err := s.a.opts.Store.Read(c, mode)
 	if err != nil {
 		return err

@@ -43,7 +43,10 @@ func (s *prepareOp) readFuture(mode store.ReadMode) ([]byte, error) {
 		if c == nil {
 			continue
 		}
-		err := s.readTrackingNewest(c, mode, func(ps *row.Newest) error {
+		all := *c
+		all.SampleSize = 0 // a sample could lack some of the future cells
+		all.Filter.Statics, all.Filter.Regulars = row.NoColumns(c.Table)
+		err := s.readTrackingNewest(&all, mode, func(ps *row.Newest) error {
 			p, err := ps.Next()
 			if p == nil || err != nil {
 				return err

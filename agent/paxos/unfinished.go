@@ -24,7 +24,7 @@ func (a *Acceptor) Unfinished(
 		if err != nil {
 			return err
 		}
-		goOn, err := a.opts.Ledger.each(ps, w.row)
+		goOn, err := a.opts.Ledger.each(ps.Whole(), w.row)
 		if closeErr := ps.Close(); err == nil {
 			err = closeErr
 		}

@@ -7,6 +7,7 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/store/row"
 )
 
 // casPlan describes what a conditional statement, or a batch that contains one, reads and returns.
@@ -20,8 +21,10 @@ type casPlan struct {
 	hidden []bool
 	// statics are the static columns that are read.
 	statics []*schema.Column
-	applied *ResultMetadata // result columns if all conditions hold
-	refused *ResultMetadata // result columns if a condition fails
+	// selected has the Statics and Regulars whose values the statements need.
+	selected row.Filter
+	applied  *ResultMetadata // result columns if all conditions hold
+	refused  *ResultMetadata // result columns if a condition fails
 }
 
 // conditionsOnRows reports whether any condition tests a non-static column.
@@ -112,7 +115,34 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 		p.hidden = append(p.hidden, unread && !slices.Contains(looked, col))
 	}
 	p.refused = appliedMetadata(t, columns)
+	p.selectColumns(plans, looked)
 	return p
+}
+
+// selectColumns sets p.selected. looked are the columns that conditions test.
+func (p *casPlan) selectColumns(plans []*modifyPlan, looked []*schema.Column) {
+	f := &p.selected
+	f.Statics, f.Regulars = row.NoColumns(plans[0].table)
+	// A single IF EXISTS on a row fails only if there is no such row, so it never shows the values of regular columns.
+	showsRows := len(plans) > 1 || !plans[0].ifExists || !plans[0].namesRow()
+	for i, slot := range p.shown {
+		if col := p.view.Columns[slot]; !p.hidden[i] && (showsRows || col.Kind != schema.Regular) {
+			f.Select(col)
+		}
+	}
+	for _, col := range slices.Concat(looked, p.statics) {
+		f.Select(col)
+	}
+	for _, m := range plans {
+		for _, col := range m.readsColumns {
+			f.Select(col)
+		}
+		for _, op := range slices.Concat(m.rowOperations, m.staticOperations) {
+			if add, ok := op.(*addToColumn); ok {
+				f.Select(add.col)
+			}
+		}
+	}
 }
 
 // appliedMetadata returns the metadata of a result that has the column [applied] followed by the given columns.

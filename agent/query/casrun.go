@@ -7,6 +7,7 @@ import (
 	"helenus"
 	"helenus/agent/query/expr"
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
 )
@@ -146,7 +147,16 @@ func (r *casRun) planCommand() error {
 		r.command.Limits.Rows = 1
 	}
 	r.command.Filter.Slices = sortedSlices(r.slices)
+	r.selectColumns(&r.command, &r.plan.selected)
 	return nil
+}
+
+// selectColumns limits a command to some columns. A replica of feature level 1 would then miss the timestamps of the
+// other columns in older SSTables; see row.Command.AllTimestamps.
+func (r *casRun) selectColumns(c *row.Command, selected *row.Filter) {
+	if r.x.state.Level >= meta.Level2 {
+		c.Filter.Statics, c.Filter.Regulars = selected.Statics, selected.Regulars
+	}
 }
 
 // mixedConditions detects rows for which a batch mixes IF EXISTS or IF NOT EXISTS with other conditions, which
@@ -196,6 +206,9 @@ func (r *casRun) writtenCommand() *row.Command {
 	}
 	c := &row.Command{Table: r.command.Table, Now: r.x.nowSeconds, Keys: r.keys}
 	c.Filter.Slices = unitedSlices(r.unreadSlices)
+	var none row.Filter
+	none.Statics, none.Regulars = row.NoColumns(c.Table)
+	r.selectColumns(c, &none)
 	return c
 }
 

@@ -183,6 +183,11 @@ func (m *modifyRun) listCommand(x *execution, p *modifyPlan) error {
 	m.keys = append(m.keys[:0], keys...)
 	m.slices, err = p.where.rowSlices(x, m.slices[:0])
 	m.command = row.Command{Table: p.table, Now: x.nowSeconds, Keys: m.keys, Filter: row.Filter{Slices: m.slices}}
+	f := &m.command.Filter
+	f.Statics, f.Regulars = row.NoColumns(p.table)
+	for _, col := range p.readsColumns {
+		f.Select(col)
+	}
 	return err
 }
 

@@ -65,6 +65,11 @@ func (o *addElements) apply(x *execution, m *modifyRun) error {
 
 // addElements writes the elements of a serialized collection as cells.
 func (m *modifyRun) addElements(x *execution, col *schema.Column, b []byte, prepend bool) error {
+	if col.Type.Kind != types.UDT {
+		if err := m.reserveCells(x, b); err != nil {
+			return err
+		}
+	}
 	switch col.Type.Kind {
 	case types.Set:
 		for _, e := range expr.ElementsOf(col.Type, b) {
@@ -85,6 +90,12 @@ func (m *modifyRun) addElements(x *execution, col *schema.Column, b []byte, prep
 		m.listElements(x, col, b, prepend)
 	}
 	return nil
+}
+
+// reserveCells is called before the elements of a serialized collection become cells, each of which may take many times
+// the size of its element. It reserves the memory for them and for the cells that the request has so far.
+func (m *modifyRun) reserveCells(x *execution, collection []byte) error {
+	return x.Reserve((m.builder.CellCount() + max(types.CollectionLen(collection), 0)) * row.CellBytes)
 }
 
 // prependReference is 2010-01-01 in Unix microseconds. List elements are sorted by a time-based UUID. A prepended
@@ -137,6 +148,9 @@ type removeElements struct {
 func (o *removeElements) apply(x *execution, m *modifyRun) error {
 	v, err := o.value.Eval(&x.Env, nil)
 	if err != nil || v.Unset || v.Bytes == nil {
+		return err
+	}
+	if err := m.reserveCells(x, v.Bytes); err != nil {
 		return err
 	}
 	for _, e := range expr.ElementsOf(types.SetOf(o.col.Type.Elems[0], false), v.Bytes) {

@@ -71,7 +71,7 @@ func (x *session) repairSpan(ctx context.Context, t *schema.Table, d *difference
 		s := x.newSource(ctx, t, &difference{}, x.reader(group))
 		s.request.Key, s.request.After, s.request.AfterValues = key, span.After.Order, span.After.Values
 		s.request.Until, s.request.UntilValues = span.Until.Order, span.Until.Values
-		a, err := s.ask(&s.request)
+		a, partial, err := s.ask(&s.request)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (x *session) repairSpan(ctx context.Context, t *schema.Table, d *difference
 		s.command.Keys = []row.Key{{Prefix: x.r.opts.Partitioner.Prefix(key), Bytes: key}}
 		s.command.After, s.command.AfterValues = s.request.After, s.request.AfterValues
 		s.responses.Reset(a.Data, &s.command, x.r.opts.Partitioner)
-		sources[i] = s
+		sources[i], s.partial = s, partial
 	}
 	return x.reconcile(ctx, t, d.groups, sources)
 }

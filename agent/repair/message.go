@@ -240,6 +240,11 @@ type rowsRequest struct {
 	// Held, if set, asks for the piece at Offset of a response that the replica holds; see rowsResponse.
 	Held   []byte
 	Offset uint64
+	// Paged lets the replica send only a page of a large row's cells, and asks for the list of partialRows. It needs
+	// feature level 2.
+	Paged bool
+	// AfterCell, if not nil, asks only for the next page of the row Until, or of the static row. It needs Paged.
+	AfterCell *cellPosition
 }
 
 // AppendTo implements wire.Message.
@@ -248,7 +253,14 @@ func (m *rowsRequest) AppendTo(dst []byte) []byte {
 	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues, m.Held} {
 		dst = field.AppendBlock(dst, b)
 	}
-	return types.AppendUnsignedVInt(dst, m.Offset)
+	dst = types.AppendUnsignedVInt(dst, m.Offset)
+	switch {
+	case m.AfterCell != nil:
+		return m.AfterCell.appendTo(append(dst, 1))
+	case m.Paged:
+		return append(dst, 0)
+	}
+	return dst
 }
 
 // Decode implements wire.Message.
@@ -261,6 +273,12 @@ func (m *rowsRequest) Decode(b []byte) error {
 		*to = r.Block()
 	}
 	m.Offset = r.Uvint()
+	if m.Paged = r.Len() > 0; m.Paged && r.Flags(1) != 0 {
+		after := readCellPosition(&r)
+		if m.AfterCell = &after; len(m.Key) == 0 {
+			r.Failf("a page of a row needs a key")
+		}
+	}
 	if r.OK() && (len(m.Ranges) == 0) != (len(m.Key) > 0) {
 		return errors.New("repair: row request needs either ranges or a key")
 	}

@@ -11,6 +11,7 @@ import (
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/field"
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -24,7 +25,7 @@ const (
 func (x *session) reconcile(
 	ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions,
 ) (err error) {
-	out := &sending{x: x, ctx: ctx, table: t.ID, slots: semaphore.NewWeighted(sendingMax)}
+	out := &sending{x: x, ctx: ctx, table: t, groups: groups, slots: semaphore.NewWeighted(sendingMax)}
 	defer func() {
 		if sent := out.writes.Wait(); err == nil {
 			err = sent
@@ -34,22 +35,10 @@ func (x *session) reconcile(
 	// Keep mutations well below the store's size limit. A mutation can exceed our limit by one cell, and
 	// max_mutation_size allows a single cell to take up 4/5 of the store's limit.
 	limit := min(sendBytes, x.r.opts.Store.MutationBytesMax()/16)
-	lacks := row.RepairDiff{SplitBytes: limit}
+	lacks := &out.lacks
+	lacks.SplitBytes, lacks.Sink = limit, out
 	lacks.Reset(t, &filter, len(groups))
-	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, &lacks, sources...)
-	send := func() error {
-		for i, group := range groups {
-			rows := lacks.Rows(i)
-			for _, mutation := range lacks.TakeAll(i) {
-				if err := out.sendToGroup(t, group, mutation, rows); err != nil {
-					return err
-				}
-				rows = 0 // counted with the first mutation
-			}
-		}
-		lacks.ReleaseMemory()
-		return nil
-	}
+	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
 		p, err := ps.Next()
 		if err != nil {
@@ -64,7 +53,7 @@ func (x *session) reconcile(
 				return err
 			}
 			if lacks.SizeBytes() > limit {
-				if err := send(); err != nil {
+				if err := out.TakeDiff(); err != nil {
 					return err
 				}
 			}
@@ -76,7 +65,7 @@ func (x *session) reconcile(
 	if err := ps.Close(); err != nil {
 		return err
 	}
-	return send()
+	return out.TakeDiff()
 }
 
 // reader returns the replica of a group to read from, preferring this node.
@@ -93,15 +82,32 @@ func (x *session) reader(group []int) int {
 type sending struct {
 	x      *session
 	ctx    context.Context
-	table  schema.TableID
+	table  *schema.Table
+	groups [][]int
+	lacks  row.RepairDiff // has one source for each group
 	writes errgroup.Group
 	slots  *semaphore.Weighted
 	failed atomic.Bool // a write has failed, so send must stop
 }
 
+// TakeDiff implements row.DiffSink. It sends each group the data that it has been found to lack so far.
+func (s *sending) TakeDiff() error {
+	for i, group := range s.groups {
+		rows := s.lacks.Rows(i)
+		for _, mutation := range s.lacks.TakeAll(i) {
+			if err := s.sendToGroup(group, mutation, rows); err != nil {
+				return err
+			}
+			rows = 0 // counted with the first mutation
+		}
+	}
+	s.lacks.ReleaseMemory()
+	return nil
+}
+
 // sendToGroup sends a mutation to replicas that have the same data.
-func (s *sending) sendToGroup(t *schema.Table, group []int, mutation []byte, rows int) error {
-	old, err := s.x.countLostRows(t, mutation)
+func (s *sending) sendToGroup(group []int, mutation []byte, rows int) error {
+	old, err := s.x.countLostRows(s.table, mutation)
 	if err != nil {
 		return err
 	}
@@ -142,7 +148,7 @@ func (s *sending) send(to int, mutation []byte, rows int) error {
 	}
 	s.writes.Go(func() error {
 		defer s.slots.Release(slots)
-		request := &writeRequest{about: x.of(s.table), Mutation: mutation}
+		request := &writeRequest{about: x.of(s.table.ID), Mutation: mutation}
 		if _, err := r.call(s.ctx, x.to[to], verbWrite, request); err != nil {
 			s.failed.Store(true)
 			return x.failed(to, err)
@@ -169,7 +175,8 @@ type source struct {
 	skip      map[string]bool // keys of partitions to skip
 	command   row.Command
 	responses row.ResponseReader
-	last      row.Key // the last partition returned
+	partial   partialRows // of responses
+	last      row.Key     // the last partition returned
 	part      part
 }
 
@@ -184,7 +191,7 @@ func (x *session) newSource(ctx context.Context, t *schema.Table, d *difference,
 		at:      at,
 		left:    d.ranges,
 		skip:    d.repairedByBlock,
-		request: rowsRequest{about: x.of(t.ID)},
+		request: rowsRequest{about: x.of(t.ID), Paged: x.r.opts.States.State().Level >= meta.Level2},
 		command: row.Command{
 			Table:  t,
 			Now:    x.about.Now,
@@ -210,7 +217,8 @@ func (s *source) Next() (row.Partition, error) {
 			if s.skip[string(k.Bytes)] {
 				continue
 			}
-			s.part = part{Partition: p, s: s, from: &s.responses, at: p}
+			s.part = part{Partition: p, s: s, from: &s.responses, at: p, partial: s.partial,
+				static: s.withAllPages(k, p.StaticRow(), s.partial)}
 			return &s.part, nil
 		}
 		if len(s.left) == 0 {
@@ -229,25 +237,26 @@ func (s *source) more() error {
 	if len(s.last.Bytes) > 0 && s.left[0].Contains(p.Token(s.last.Bytes)) {
 		q.Behind = slices.Clone(s.last.Bytes)
 	}
-	a, err := s.ask(&q)
+	a, partial, err := s.ask(&q)
 	if err != nil {
 		return err
 	}
 	if a.Done > uint64(len(q.Ranges)) || a.Done == 0 && len(a.Data) == 0 {
 		return s.x.failed(s.at, field.ErrShort)
 	}
-	s.left = s.left[a.Done:]
+	s.left, s.partial = s.left[a.Done:], partial
 	s.responses.Reset(a.Data, &s.command, p)
 	return nil
 }
 
-// responseBytesMax bounds the pieces of one response together, and therefore the size of a row that can be repaired.
+// responseBytesMax bounds the pieces of one response together. At feature level 1, it therefore limits the size of a
+// row that can be repaired.
 const responseBytesMax = 1 << 30
 
 // ask requests rows, and joins the pieces of the response.
-func (s *source) ask(q *rowsRequest) (a rowsResponse, err error) {
+func (s *source) ask(q *rowsRequest) (a rowsResponse, partial partialRows, err error) {
 	if err := ask(s.ctx, s.x.r, s.x.to[s.at], verbRows, q, &a); err != nil {
-		return a, s.x.failed(s.at, err)
+		return a, nil, s.x.failed(s.at, err)
 	}
 	for next := *q; len(a.Held) > 0; {
 		var piece rowsResponse
@@ -260,14 +269,19 @@ func (s *source) ask(q *rowsRequest) (a rowsResponse, err error) {
 			err = errors.New("a row is larger than 1 GiB: delete it, or some of its collection elements")
 		}
 		if err != nil {
-			return a, s.x.failed(s.at, err)
+			return a, nil, s.x.failed(s.at, err)
 		}
 		a.Held, a.Data = piece.Held, append(a.Data, piece.Data...)
+	}
+	if q.Paged {
+		if a.Data, partial, err = cutPartialRows(a.Data); err != nil {
+			return a, nil, s.x.failed(s.at, err)
+		}
 	}
 	s.x.mu.Lock()
 	defer s.x.mu.Unlock()
 	s.x.result.ReadBytes += int64(len(a.Data))
-	return a, nil
+	return a, partial, nil
 }
 
 // Close implements row.Partitions.
@@ -281,7 +295,13 @@ type part struct {
 	at            row.Partition // the current source of rows
 	command       row.Command   // the command for rest
 	rest          row.ResponseReader
+	partial       partialRows // of the current response
+	static        *row.Row
+	u             row.Unfiltered
 }
+
+// StaticRow implements row.Partition.
+func (p *part) StaticRow() *row.Row { return p.static }
 
 // Close implements row.Partition.
 func (p *part) Close() error { return nil }
@@ -290,6 +310,10 @@ func (p *part) Close() error { return nil }
 func (p *part) Next() (*row.Unfiltered, error) {
 	for p.at != nil {
 		u, err := p.at.Next()
+		if u != nil && u.Row != nil {
+			p.u.Row = p.s.withAllPages(p.Key(), u.Row, p.partial)
+			return &p.u, nil
+		}
 		if u != nil || err != nil {
 			return u, err
 		}
@@ -309,11 +333,11 @@ func (p *part) fetchAfter(after, values []byte) error {
 	s, k := p.s, p.Key()
 	q := s.request
 	q.Key, q.After, q.AfterValues = slices.Clone(k.Bytes), slices.Clone(after), slices.Clone(values)
-	a, err := s.ask(&q)
+	a, partial, err := s.ask(&q)
 	if err != nil {
 		return err
 	}
-	p.command = s.command
+	p.command, p.partial = s.command, partial
 	p.command.Start, p.command.End = row.Bound{}, row.Bound{}
 	p.command.Keys, p.command.After, p.command.AfterValues = []row.Key{{Prefix: k.Prefix, Bytes: q.Key}}, q.After,
 		q.AfterValues

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -326,7 +327,17 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	defer block.Release()
 	a := row.Response{Data: block.Bytes[:0]}
 	write := func(ps row.Partitions, c *row.Command) error {
-		err := a.Write(ps, c, row.ResponseOptions{Data: true, GCBefore: r.gcBefore(t, m.Now), BytesMax: rowsBytesMax})
+		// Purge first, so that a page is not left without cells.
+		gcBefore := r.gcBefore(t, m.Now)
+		pages := &pager{table: t, pageBytes: math.MaxInt, after: m.AfterCell,
+			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
+		if m.Paged {
+			pages.pageBytes = piecesPerPage * r.opts.Store.PieceBytes()
+		}
+		err := a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: rowsBytesMax})
+		if m.Paged {
+			a.Data = pages.partial.appendTo(a.Data)
+		}
 		return cmp.Or(err, ps.Close())
 	}
 	if len(m.Ranges) > 0 {
@@ -338,15 +349,21 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		err = write(ps, store.RangesCommand(t, ranges, m.Now))
 		return r.firstPiece(uint64(ps.Done()), a.Data, err)
 	}
-	c := &row.Command{Table: t, Now: m.Now, Filter: row.Filter{Slices: row.AllRows()}}
+	c := &row.Command{Table: t, Now: m.Now,
+		Filter: row.Filter{Slices: row.AllRows(), PieceBytes: r.opts.Store.PieceBytes()}}
 	c.Keys = []row.Key{{Prefix: r.opts.Partitioner.Prefix(m.Key), Bytes: m.Key}}
 	if len(m.After) > 0 {
 		c.After, c.AfterValues = m.After, m.AfterValues
 	}
 	if len(m.Until) > 0 {
 		until := row.RowSlice(t, row.Clustering{Order: m.Until, Values: m.UntilValues})
-		until.Start, until.StartValues, until.StartSize = nil, nil, 0
+		if m.AfterCell == nil {
+			until.Start, until.StartValues, until.StartSize = nil, nil, 0
+		}
 		c.Filter.Slices = []row.Slice{until}
+	}
+	if m.AfterCell != nil && m.AfterCell.Static {
+		c.Filter.Slices = nil
 	}
 	ps, err := r.opts.Store.Read(c, store.Blocking)
 	if err != nil {

@@ -161,6 +161,15 @@ const (
 	responseKeepBytes = 256 << 10
 )
 
+// ReplyBytesMax returns the size limit of the response to a command with the given row.Command.RowBytesMax. It leaves
+// space for the fields besides the rows, such as the update of a Paxos round.
+func ReplyBytesMax(rowBytesMax int) int {
+	if rowBytesMax == 0 {
+		return wire.FrameBytesDefault
+	}
+	return wire.FrameBytesDefault + rowBytesMax
+}
+
 // servedRead is a read for a coordinator, while the store runs it.
 type servedRead struct {
 	r       *Replica
@@ -201,7 +210,7 @@ func (r *Replica) serveRead(q *wire.Request) {
 	if q.Message.(*ReadRequest).Traced {
 		s.command.Sources = new(row.Sources)
 	}
-	s.command.Cancel, s.command.Memory = s, &s.memory
+	s.command.Cancel, s.command.Memory, q.ReplyBytesMax = s, &s.memory, ReplyBytesMax(s.command.RowBytesMax)
 	s.start()
 }
 
@@ -234,19 +243,23 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	if bytesMax <= 0 {
 		bytesMax = responseBytesMax
 	}
-	messageMax := wire.FrameBytesDefault
-	if s.request.From == s.r.opts.Self {
-		messageMax = 0 // the response is not sent
-	}
 	return s.answer.Write(ps, c, row.ResponseOptions{
 		Data:            m.Data,
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
-		MessageBytesMax: messageMax,
+		MessageBytesMax: s.r.MessageBytesMax(s.request),
 		GCBefore:        s.state.GCBefore(c.Table, c.Now),
 		TombstonesMax:   s.r.TombstonesMax(),
 		LookedMax:       s.r.opts.LookedMax,
 	})
+}
+
+// MessageBytesMax returns the row.ResponseOptions.MessageBytesMax for a request.
+func (r *Replica) MessageBytesMax(q *wire.Request) int {
+	if q.From == r.opts.Self {
+		return 0 // the response is not sent
+	}
+	return wire.FrameBytesDefault
 }
 
 // TombstonesMax returns the current value of Options.TombstonesMax.

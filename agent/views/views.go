@@ -186,6 +186,13 @@ func (p *page) begin(t *schema.Table, now int64) {
 		Filter: row.Filter{Slices: row.AllRows()},
 		Limits: row.Limits{Rows: pageRows},
 	}
+	if f := &p.command.Filter; t.View == nil {
+		p.command.SampleSize = 1
+		f.Statics, f.Regulars = row.NoColumns(t)
+		for _, v := range p.schema.ViewsOf(t) {
+			matview.SelectColumns(f, t, v)
+		}
+	}
 }
 
 // Partitions implements replica.ReadOwner.

@@ -19,16 +19,13 @@ const (
 // Cassandra deviates from the standard hash: it sign-extends the trailing bytes that do not fill a 16-byte block. The
 // results differ if one of those bytes is 0x80 or greater. We must keep this deviation, because the tokens and Bloom
 // filters of every existing cluster depend on it.
-func Murmur3(key []byte) (h1, h2 uint64) {
-	n := uint64(len(key))
+func Murmur3(key []byte) (h1, h2 uint64) { return murmur3(0, 0, uint64(len(key)), key) }
+
+// murmur3 finishes the hash of n bytes that end with key. h1 and h2 are the state after the blocks before key.
+func murmur3(h1, h2, n uint64, key []byte) (uint64, uint64) {
 	for len(key) >= 16 {
-		k1 := binary.LittleEndian.Uint64(key)
-		k2 := binary.LittleEndian.Uint64(key[8:])
+		h1, h2 = mixBlock(h1, h2, binary.LittleEndian.Uint64(key), binary.LittleEndian.Uint64(key[8:]))
 		key = key[16:]
-		h1 ^= mixK1(k1)
-		h1 = (bits.RotateLeft64(h1, 27)+h2)*5 + 0x52dce729
-		h2 ^= mixK2(k2)
-		h2 = (bits.RotateLeft64(h2, 31)+h1)*5 + 0x38495ab5
 	}
 	if len(key) > 8 {
 		h2 ^= mixK2(signedTail(key[8:]))
@@ -44,6 +41,43 @@ func Murmur3(key []byte) (h1, h2 uint64) {
 	h1 += h2
 	h2 += h1
 	return h1, h2
+}
+
+func mixBlock(h1, h2, k1, k2 uint64) (uint64, uint64) {
+	h1 = (bits.RotateLeft64(h1^mixK1(k1), 27)+h2)*5 + 0x52dce729
+	return h1, (bits.RotateLeft64(h2^mixK2(k2), 31)+h1)*5 + 0x38495ab5
+}
+
+// Murmur3Stream computes Murmur3 of bytes that arrive in pieces. The zero value has hashed nothing.
+type Murmur3Stream struct {
+	h1, h2, n uint64
+	block     [16]byte // starts with the last n%16 bytes
+}
+
+// Add hashes b.
+func (s *Murmur3Stream) Add(b []byte) {
+	for len(b) > 0 {
+		block, n := b, len(s.block)
+		if at := s.n % 16; at > 0 || len(b) < n {
+			block, n = s.block[:], copy(s.block[at:], b)
+		}
+		if b, s.n = b[n:], s.n+uint64(n); s.n%16 == 0 {
+			s.h1, s.h2 = mixBlock(s.h1, s.h2, binary.LittleEndian.Uint64(block), binary.LittleEndian.Uint64(block[8:]))
+		}
+	}
+}
+
+// Len returns the number of bytes that were added.
+func (s *Murmur3Stream) Len() int64 { return int64(s.n) }
+
+// Sum returns the hash of the bytes that were added, followed by rest. It does not change s.
+func (s *Murmur3Stream) Sum(rest []byte) (h1, h2 uint64) {
+	if s.n == 0 {
+		return Murmur3(rest)
+	}
+	all := *s
+	all.Add(rest)
+	return murmur3(all.h1, all.h2, all.n, all.block[:all.n%16])
 }
 
 // signedTail combines up to 8 trailing bytes into a little-endian word. Each byte is sign-extended before it is XORed

@@ -32,7 +32,7 @@ type unshadowed struct {
 }
 
 func (j *Job) withoutGarbage(ps row.Partitions) row.Partitions {
-	return &unshadowed{Partitions: ps, job: j, filter: row.Filter{Slices: row.AllRows()},
+	return &unshadowed{Partitions: ps, job: j, filter: *j.allRows(),
 		shadow: row.Shadow{Cells: j.Garbage == GarbageCells}}
 }
 

@@ -1,6 +1,7 @@
 package compact
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -65,6 +66,8 @@ type Job struct {
 	// Open, if set, is called with the outputs before the replacement is committed. An error aborts the
 	// compaction, so the inputs are never released in favour of an output that cannot be read.
 	Open func(outputs []sstable.Descriptor) error
+	// PieceBytes is the row.Filter.PieceBytes with which the inputs are read. Zero means row.PieceBytes.
+	PieceBytes int
 	// Limits, ColumnIndexBytes and Appended are passed to sstable.WriterOptions.
 	Limits           sstable.Limits
 	ColumnIndexBytes int
@@ -302,8 +305,8 @@ func mergeIntervals(in []sstable.Interval) (out []sstable.Interval) {
 
 // merged returns the merged and purged contents of the inputs between two bounds. Its progress counts up to dataBytes.
 func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64) row.Partitions {
-	sources := sstable.NewRuns(j.Inputs).Range(start, end, &row.Filter{Slices: row.AllRows()},
-		sstable.ReadOptions{Sequential: true, Table: j.Table})
+	sources := sstable.NewRuns(j.Inputs).
+		Range(start, end, j.allRows(), sstable.ReadOptions{Sequential: true, Table: j.Table})
 	p := &progress{job: j, left: dataBytes, seeks: !start.Open}
 	for _, t := range j.Inputs {
 		p.total += t.DataBytes()
@@ -325,6 +328,10 @@ func (j *Job) merged(ctx context.Context, start, end row.Bound, dataBytes int64)
 		ps = row.PurgePartitions(ps, &row.Purger{Table: j.Table}) // only skips the empty partitions
 	}
 	return &cancellable{Partitions: ps, ctx: ctx, progress: p}
+}
+
+func (j *Job) allRows() *row.Filter {
+	return &row.Filter{Slices: row.AllRows(), PieceBytes: cmp.Or(j.PieceBytes, row.PieceBytes)}
 }
 
 func (j *Job) mayPurge() bool {

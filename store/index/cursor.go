@@ -247,13 +247,14 @@ func (f *entryFinder) appendTerm(parts []entryIterator, from source, term []byte
 // a scan of its own, which skips the rows of earlier pages.
 func (f *entryFinder) appendScan(parts []entryIterator, rows source, meter *row.Meter) []entryIterator {
 	c := f.r.from.Command
-	start := c.Start
+	start, col := c.Start, c.Table.ColumnByID(f.x.column)
 	if len(c.After) > 0 && start.HasKey && start.Inclusive && !f.needsDeletions() {
-		rest := &row.Filter{Slices: row.SlicesAfter(nil, row.AllRows(), c.After, false), Meter: meter}
-		parts = append(parts, &rowScan{f: f, ps: rows.scan(start, start, rest)})
+		rest := columnFilter(c.Table, col, row.SlicesAfter(nil, row.AllRows(), c.After, false), meter)
+		parts = append(parts, &rowScan{f: f, ps: scanWhole(rows, start, start, c.Table, rest)})
 		start.Inclusive = false
 	}
-	return append(parts, &rowScan{f: f, ps: rows.scan(start, c.End, &row.Filter{Slices: row.AllRows(), Meter: meter})})
+	all := columnFilter(c.Table, col, row.AllRows(), meter)
+	return append(parts, &rowScan{f: f, ps: scanWhole(rows, start, c.End, c.Table, all)})
 }
 
 // readEntry reads the next distinct entry into nextEntry.

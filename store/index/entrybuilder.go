@@ -76,7 +76,8 @@ func (b *entryBuilder) resetMemtable() {
 // feed reads the rows of the SSTable and adds their entries.
 func (b *entryBuilder) feed(ctx context.Context) error {
 	t := b.t.def.Load()
-	ps := b.f.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{Sequential: true, Table: t})
+	ps := b.f.Scan(columnFilter(t, t.ColumnByID(b.x.column), row.AllRows(), nil),
+		sstable.ReadOptions{Sequential: true, Table: t})
 	feed := new(Feed)
 	feed.Begin(b.x, func(u *row.Update) error {
 		if b.m.Bytes() > b.t.storage.opts.SortBytes {

@@ -88,7 +88,16 @@ func (f *Feed) Partition(t *schema.Table, p row.Partition) error {
 	return f.End()
 }
 
+// row adds the entries of r, which may be nil or have Pieces.
 func (f *Feed) row(t *schema.Table, r *row.Row, order []byte) (err error) {
+	if r != nil && r.Pieces != nil && !f.x.OfClustering() {
+		return r.EachPiece(func(cells []row.Cell) error {
+			if err := f.row(t, &row.Row{Static: r.Static, Cells: cells}, order); err != nil {
+				return err
+			}
+			return f.End()
+		})
+	}
 	f.term, err = f.x.Each(t, r, f.term, func(term []byte) error {
 		f.add(term, f.token[:], f.key, f.arena.Bytes(order))
 		return nil

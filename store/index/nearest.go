@@ -163,7 +163,8 @@ func (n *nearestSearch) searchSegments() (unindexed []source, err error) {
 
 // compareAll ranks the vectors of a memtable, or of an SSTable without segments.
 func (n *nearestSearch) compareAll(from source) (err error) {
-	ps := from.scan(n.c.Start, n.c.End, &row.Filter{Slices: row.AllRows(), Meter: n.from.Meter})
+	filter := columnFilter(n.c.Table, n.c.Nearest.Column, row.AllRows(), n.from.Meter)
+	ps := scanWhole(from, n.c.Start, n.c.End, n.c.Table, filter)
 	defer func() { err = errors.Join(err, ps.Close()) }()
 	rows := vectorRows{ps: ps, table: n.c.Table, column: n.c.Nearest.Column}
 	var batch []ranked

@@ -3,6 +3,7 @@ package index
 import (
 	"slices"
 
+	"helenus/internal/cql/schema"
 	"helenus/store/row"
 )
 
@@ -102,4 +103,19 @@ func (l *rowScan) isWanted(term []byte) bool {
 func (l *rowScan) entry(k row.Key, order []byte) *Entry {
 	l.out = Entry{Key: k, Order: order}
 	return &l.out
+}
+
+// columnFilter returns a filter for the values of one column, which may be nil. Large rows come in pieces.
+func columnFilter(t *schema.Table, col *schema.Column, within []row.Slice, meter *row.Meter) *row.Filter {
+	f := &row.Filter{Slices: within, Meter: meter, PieceBytes: row.PieceBytes}
+	f.Statics, f.Regulars = row.NoColumns(t)
+	if col != nil {
+		f.Select(t.ColumnByID(col.ID))
+	}
+	return f
+}
+
+// scanWhole reads with a columnFilter, and returns whole rows that have little more than that column.
+func scanWhole(from source, start, end row.Bound, t *schema.Table, f *row.Filter) row.Partitions {
+	return row.Collect(from.scan(start, end, f), &row.Command{Table: t, Filter: *f, SampleSize: 1}, f.Meter)
 }

@@ -48,11 +48,13 @@ type segmentWriter struct {
 // writeSegments writes the vector index of an SSTable.
 func (t *Set) writeSegments(ctx context.Context, x *Index, f *sstable.Table) error {
 	def := t.def.Load()
-	ps := f.Scan(&row.Filter{Slices: row.AllRows()}, sstable.ReadOptions{Sequential: true, Table: def})
+	col, open := def.ColumnByID(x.Vectors.Column), row.Bound{Open: true}
+	ps := scanWhole(fileSource{f, sstable.ReadOptions{Sequential: true, Table: def}}, open, open, def,
+		columnFilter(def, col, row.AllRows(), nil))
 	w := &segmentWriter{
 		ctx:  ctx,
 		x:    x,
-		rows: vectorRows{ps: ps, table: def, column: def.ColumnByID(x.Vectors.Column)},
+		rows: vectorRows{ps: ps, table: def, column: col},
 		// Larger segments have fewer centroids per vector, and every search reads all centroids.
 		bytesMax: 2 * t.storage.opts.SortBytes,
 	}

@@ -49,8 +49,25 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 		return err
 	}
 	f.keys[0] = f.update.Key()
-	f.command = row.Command{Table: base, Now: now, Keys: f.keys[:]}
+	// All timestamps matter, because an old deletion may cover a part of the update.
+	f.command = row.Command{Table: base, Now: now, Keys: f.keys[:], SampleSize: 1, AllTimestamps: true}
+	filter := &f.command.Filter
+	filter.Statics, filter.Regulars = row.NoColumns(base)
+	for _, v := range views {
+		if v.View.Added != "" { // the other views get only the cells of the update
+			SelectColumns(filter, base, v)
+		}
+	}
 	return f.setAffectedSlices()
+}
+
+// SelectColumns adds the columns of base that its view v has to a selection that began with row.NoColumns.
+func SelectColumns(f *row.Filter, base, v *schema.Table) {
+	for _, col := range base.Regulars {
+		if col.Name == v.View.Added || v.ColumnByID(col.ID) != nil {
+			f.Select(col)
+		}
+	}
 }
 
 // setAffectedSlices sets the command's slices to the rows that the update affects.

@@ -25,6 +25,8 @@ type largeWriter struct {
 	marker  row.Marker
 	start   row.Marker
 	preds   preds
+
+	pieceBytes int // see Options.PieceBytes
 }
 
 // newLarge returns an empty large record.
@@ -141,6 +143,9 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 	merger := 0
 	for base != 0 && len(w.rows.data(base)) <= 2*len(w.data) {
 		below := w.rows.data(base)
+		if len(below) > w.pieceBytes {
+			return w.mergeInPieces(n, base)
+		}
 		u, _, err := w.e.Read(below, &w.scratch)
 		if err != nil {
 			return err
@@ -155,6 +160,31 @@ func (w *largeWriter) row(n ref, r *row.Row) error {
 	}
 	w.rows.push(n, w.sequence, base, w.data)
 	return nil
+}
+
+// mergeInPieces continues largeWriter.row, whose result so far is in w.data, once the versions from base on are too
+// large to be decoded as a whole. It merges them in one pass, and so has to assume that none overwrites another.
+func (w *largeWriter) mergeInPieces(n, base ref) error {
+	versions, size := [][]byte{w.data}, len(w.data)
+	for ; base != 0 && len(w.rows.data(base)) <= 2*size; base = w.rows.base(base) {
+		below := w.rows.data(base)
+		versions, size = append(versions, below), size+len(below)
+		w.s.stats.Wasted += int64(len(below) + versionData)
+	}
+	rows := make([]*row.Row, len(versions))
+	for i, b := range versions {
+		u, _, err := w.e.Read(b, &row.Scratch{PieceBytes: w.pieceBytes})
+		if err != nil {
+			return err
+		}
+		rows[i] = u.Row
+	}
+	merged := new(row.RowMerger).Merge(rows, row.Live())
+	data, err := w.e.AppendPieces(make([]byte, 0, size+size/8), merged)
+	if err == nil {
+		w.rows.push(n, w.sequence, base, data)
+	}
+	return err
 }
 
 // markAt returns the range deletions that are open before and after the marker node n, including the changes of the

@@ -2,6 +2,7 @@ package memtable
 
 import (
 	"bytes"
+	"slices"
 
 	"helenus/internal/cql/schema"
 	"helenus/store/row"
@@ -20,6 +21,7 @@ type largeReader struct {
 	static   *row.Row
 
 	meter    *row.Meter
+	piece    int // see row.Filter.PieceBytes
 	slices   []row.Slice
 	reversed bool
 	slice    int // index of the current or next slice
@@ -29,7 +31,8 @@ type largeReader struct {
 	lastMark ref          // the last marker returned or skipped
 	open     row.Deletion // the range deletion open after lastMark, in read order
 
-	versions  []row.Scratch
+	versions  []row.Scratch // of the current row
+	ofStatic  []row.Scratch // of the static row, whose Pieces outlive the other rows
 	group     []*row.Row
 	merge     row.RowMerger // merges a row's versions
 	under     row.RowMerger // applies the open deletion
@@ -52,7 +55,7 @@ func (r *largeReader) snapshot(a *arena, record []byte, t *schema.Table, prefix 
 	r.deletion = getDeletion(record[largeDeletion:])
 	r.rows = list{a, ref(i64(record, largeRows))}
 	r.marks = list{a, ref(i64(record, largeMarkers))}
-	r.meter, r.slices, r.reversed = f.Meter, f.Slices, f.Reversed
+	r.meter, r.piece, r.slices, r.reversed = f.Meter, f.PieceBytes, f.Slices, f.Reversed
 	r.slice = 0
 	if r.reversed {
 		r.slice = len(r.slices) - 1
@@ -63,7 +66,7 @@ func (r *largeReader) snapshot(a *arena, record []byte, t *schema.Table, prefix 
 
 // readStatic reads the static row. It is called after the shard's lock is released.
 func (r *largeReader) readStatic(n ref) error {
-	s, err := r.read(n, &r.statics)
+	s, err := r.read(n, &r.statics, &r.ofStatic)
 	if s != nil {
 		s = r.staticCut.Under(s, r.deletion)
 	}
@@ -72,19 +75,19 @@ func (r *largeReader) readStatic(n ref) error {
 }
 
 // read merges the visible versions of a row node. It returns nil if there are none.
-func (r *largeReader) read(n ref, m *row.RowMerger) (*row.Row, error) {
+func (r *largeReader) read(n ref, m *row.RowMerger, versions *[]row.Scratch) (*row.Row, error) {
 	r.group = r.group[:0]
 	for v := r.rows.newest(n, r.sequence); v != 0; v = r.rows.base(v) {
-		if len(r.group) == len(r.versions) {
+		if len(r.group) == len(*versions) {
 			// Grow the slice into a new array, and leave the old one as it is. The rows that were already decoded point
 			// into it.
-			r.versions = append(r.versions[:len(r.versions):len(r.versions)], row.Scratch{})
+			*versions = append(slices.Clip(*versions), row.Scratch{})
 		}
 		data := r.rows.data(v)
-		scratch := &r.versions[len(r.group)]
-		scratch.Meter = r.meter
+		scratch := &(*versions)[len(r.group)]
+		scratch.Meter, scratch.PieceBytes = r.meter, r.piece
 		u, rest, err := r.e.Read(data, scratch)
-		if err == nil {
+		if err == nil && u.Row.Pieces == nil {
 			err = r.meter.Spend(row.Work(len(data) - len(rest)))
 		}
 		if err != nil {
@@ -96,7 +99,7 @@ func (r *largeReader) read(n ref, m *row.RowMerger) (*row.Row, error) {
 	switch {
 	case len(r.group) == 0:
 		return nil, nil
-	case len(r.group) == 1 && m != &r.statics:
+	case len(r.group) == 1:
 		if !hasContent(r.group[0]) {
 			return nil, nil
 		}
@@ -163,7 +166,7 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		}
 		r.row = r.step(r.rows, n)
 		r.rows.a.prefetch(r.row)
-		out, err := r.read(n, &r.merge)
+		out, err := r.read(n, &r.merge, &r.versions)
 		if err != nil {
 			return nil, err
 		}

@@ -12,6 +12,7 @@
 package memtable
 
 import (
+	"cmp"
 	"slices"
 	"sync/atomic"
 
@@ -33,6 +34,9 @@ type Options struct {
 	// SmallBytesMax is the size above which a partition is stored as a skiplist of rows; 0 means 1 KiB. Smaller
 	// partitions are copied on every update.
 	SmallBytesMax int
+	// PieceBytes is the row.Filter.PieceBytes with which All and Part read, and with which writes merge the versions of
+	// a large row. Zero means row.PieceBytes.
+	PieceBytes int
 	// Budget, if set, is charged for all memory. It may exceed its limit, because an update that is already in the
 	// commit log must be applied.
 	Budget *budget.Budget
@@ -55,6 +59,7 @@ type Memtable struct {
 	shards      []shard
 	splits      splits
 	smallMax    int
+	pieceBytes  int
 	all         []row.Slice
 	refs        atomic.Int64
 	memory      memory
@@ -93,6 +98,7 @@ func New(o Options) *Memtable {
 		shards:      make([]shard, o.Shards),
 		splits:      newSplits(o.Shards, o.Owned),
 		smallMax:    o.SmallBytesMax,
+		pieceBytes:  cmp.Or(o.PieceBytes, row.PieceBytes),
 		all:         row.AllRows(),
 		memory:      memory{heap: o.OnHeap, budget: o.Budget},
 		pools:       o.Pools,

@@ -223,7 +223,7 @@ func (s *smallReader) Next() (*row.Unfiltered, error) {
 
 // hasContent reports whether r holds any data or deletion. A row can become empty when its columns are dropped.
 func hasContent(r *row.Row) bool {
-	return len(r.Cells) > 0 || !r.Liveness.IsEmpty() || !r.Deletion.IsLive() || len(r.Complex) > 0
+	return len(r.Cells) > 0 || r.Pieces != nil || !r.Liveness.IsEmpty() || !r.Deletion.IsLive() || len(r.Complex) > 0
 }
 
 func wanted(slices []row.Slice, order []byte) bool {

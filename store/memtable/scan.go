@@ -37,9 +37,10 @@ func (m *Memtable) Range(t *schema.Table, start, end row.Bound, f row.Filter) ro
 	return s
 }
 
-// All returns all partitions, for a flush.
+// All returns all partitions, for a flush. Large rows come in pieces.
 func (m *Memtable) All(t *schema.Table) row.Partitions {
-	return m.Range(t, row.Bound{Open: true}, row.Bound{Open: true}, row.Filter{Slices: m.all})
+	open := row.Bound{Open: true}
+	return m.Range(t, open, open, row.Filter{Slices: m.all, PieceBytes: m.pieceBytes})
 }
 
 // Part returns the partitions of one of several equal groups of shards, and their number. It lets a flush write the

@@ -38,7 +38,7 @@ type writer struct {
 func (s *shard) lock(m *Memtable) {
 	s.mu.Lock()
 	s.w = m.pools.writers.Get().(*writer)
-	s.w.large.s = s
+	s.w.large.s, s.w.large.pieceBytes = s, m.pieceBytes
 }
 
 func (s *shard) unlock(m *Memtable) {

@@ -410,7 +410,7 @@ func fingerprint(lines []string) uint64 {
 // prefixesIn returns the token prefixes of the partitions of a memtable in a range, in ascending order.
 func prefixesIn(m *memtable.Memtable, def *schema.Table, r token.Range) (out []uint64, err error) {
 	start, end := row.RangeBounds(r)
-	ps := m.Range(def, start, end, row.Filter{Slices: row.AllRows()})
+	ps := m.Range(def, start, end, row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes})
 	defer func() { _ = ps.Close() }() // closing a memtable iterator cannot fail
 	for {
 		p, err := ps.Next()

@@ -24,6 +24,9 @@ func (a *Arena) Bytes(b []byte) []byte {
 	if b == nil {
 		return nil
 	}
+	if len(b) == 0 {
+		return []byte{}
+	}
 	if len(b) > cap(a.bytes)-len(a.bytes) {
 		a.bytes = make([]byte, 0, max(arenaBytes, len(b)))
 	}
@@ -38,6 +41,7 @@ func (a *Arena) clustering(c Clustering) Clustering {
 
 // Row overwrites dst with a deep copy of r.
 func (a *Arena) Row(dst, r *Row) {
+	r.mustBeWhole()
 	*dst = *r
 	dst.Clustering = a.clustering(r.Clustering)
 	if n := len(r.Complex); n > cap(a.complex)-len(a.complex) {
@@ -53,14 +57,18 @@ func (a *Arena) Row(dst, r *Row) {
 	a.cells = append(a.cells, r.Cells...)
 	dst.Cells = a.cells[from:len(a.cells):len(a.cells)]
 	for i := range dst.Cells {
-		c := &dst.Cells[i]
-		path := c.Path
-		c.Path, c.Value = a.Bytes(path), a.Bytes(c.Value)
-		if len(path) > 0 && len(c.PathOrder) > 0 && &path[0] == &c.PathOrder[0] {
-			c.PathOrder = c.Path
-		} else {
-			c.PathOrder = a.Bytes(c.PathOrder)
-		}
+		a.Cell(&dst.Cells[i])
+	}
+}
+
+// Cell replaces the path and value of c with copies.
+func (a *Arena) Cell(c *Cell) {
+	path := c.Path
+	c.Path, c.Value = a.Bytes(path), a.Bytes(c.Value)
+	if len(path) > 0 && len(c.PathOrder) > 0 && &path[0] == &c.PathOrder[0] {
+		c.PathOrder = c.Path
+	} else {
+		c.PathOrder = a.Bytes(c.PathOrder)
 	}
 }
 

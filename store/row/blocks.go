@@ -30,24 +30,25 @@ type blockState struct {
 	open Deletion
 }
 
-// addToBlock adds a row or marker, whose encoding is b, to the current block.
-func (h *Hasher) addToBlock(u *Unfiltered, b []byte) {
+// addToBlock adds a row or marker to the current block. Its encoding is what start has hashed, followed by rest.
+func (h *Hasher) addToBlock(u *Unfiltered, start *token.Murmur3Stream, rest []byte) {
 	w := &h.blockState
 	if len(h.Blocks) > blocksMax {
 		return
 	}
 	if w.in {
-		w.sum = mixed(w.sum, b)
+		w.sum = mixed(w.sum, start, rest)
 	}
 	if u.Marker != nil {
 		w.open = u.Marker.After
 		return
 	}
-	if !w.in && h.Bytes+int64(len(h.buf)) < largeBlocks*int64(h.BlockBytes) || w.in && !h.isBlockEnd(u.Row, len(b)) {
+	size := int(start.Len()) + len(rest)
+	if !w.in && h.Bytes+h.buffered() < largeBlocks*int64(h.BlockBytes) || w.in && !h.isBlockEnd(u.Row, size) {
 		return
 	}
 	if !w.in {
-		w.sum = mixed(h.sum, h.buf)
+		w.sum = mixed(h.sum, &h.spilled, h.buf)
 	}
 	h.Blocks = append(h.Blocks,
 		Block{Clustering{bytes.Clone(u.Row.Clustering.Order), bytes.Clone(u.Row.Clustering.Values)}, w.sum})

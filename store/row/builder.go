@@ -199,6 +199,9 @@ func (b *Builder) Cell(c *schema.Column, cell Cell) {
 	b.values += len(cell.Value)
 }
 
+// CellCount returns the number of cells that the Builder holds.
+func (b *Builder) CellCount() int { return len(b.cells) }
+
 func (b *Builder) row() *builtRow {
 	assert.That(b.inRow, "row: called outside BeginRow and EndRow")
 	return &b.rows[len(b.rows)-1]

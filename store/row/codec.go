@@ -3,6 +3,7 @@ package row
 import (
 	"bytes"
 	"math"
+	"slices"
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
@@ -60,8 +61,10 @@ type Encoding struct {
 
 // Scratch holds the results of Read. Reusing it makes reading allocation-free.
 type Scratch struct {
-	// Meter, if not nil, must allow the memory for a row of more than ManyCells cells, or Read returns its error.
-	Meter *Meter
+	// PieceBytes, if not zero, makes Read return a large row with Pieces, which charge Meter. The input must then be a
+	// single row that this process has encoded, and Read consumes all of it.
+	PieceBytes int
+	Meter      *Meter
 
 	u          Unfiltered
 	row        Row
@@ -103,8 +106,30 @@ func (e *Encoding) appendClustering(dst []byte, c Clustering) []byte {
 	return dst
 }
 
-// AppendRow appends a row or static row.
+// AppendRow appends a row or static row, which must not have Pieces.
 func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
+	r.mustBeWhole()
+	var last previousTimes
+	return e.appendCells(e.appendRowHead(dst, r, len(r.Cells), &last), r.Static, r.Cells, &last)
+}
+
+// AppendPieces is like AppendRow, but also accepts a row with Pieces, which it reads twice.
+func (e *Encoding) AppendPieces(dst []byte, r *Row) ([]byte, error) {
+	count := 0
+	if err := r.EachPiece(func(cells []Cell) error { count += len(cells); return nil }); err != nil {
+		return dst, err
+	}
+	var last previousTimes
+	dst = e.appendRowHead(dst, r, count, &last)
+	err := r.EachPiece(func(cells []Cell) error {
+		dst = e.appendCells(dst, r.Static, cells, &last)
+		return nil
+	})
+	return dst, err
+}
+
+// appendRowHead appends all that precedes the cells of a row, and initializes last.
+func (e *Encoding) appendRowHead(dst []byte, r *Row, cellCount int, last *previousTimes) []byte {
 	var flags byte
 	if !r.Liveness.IsEmpty() {
 		flags |= flagLiveness
@@ -125,7 +150,7 @@ func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
 	if !r.Static {
 		dst = e.appendClustering(dst, r.Clustering)
 	}
-	last := previousTimes{e.Timestamp, e.LocalTime, 0}
+	*last = previousTimes{e.Timestamp, e.LocalTime, 0}
 	if flags&flagLiveness != 0 {
 		dst = types.AppendVInt(dst, r.Liveness.Timestamp-e.Timestamp)
 		last.timestamp = r.Liveness.Timestamp
@@ -138,17 +163,21 @@ func (e *Encoding) AppendRow(dst []byte, r *Row) []byte {
 	if flags&flagDeletion != 0 {
 		dst = e.appendDeletion(dst, r.Deletion)
 	}
-	columns := ColumnsOf(e.Table, r.Static)
 	if flags&flagComplex != 0 {
+		columns := ColumnsOf(e.Table, r.Static)
 		dst = types.AppendUnsignedVInt(dst, uint64(len(r.Complex)))
 		for _, d := range r.Complex {
 			dst = types.AppendUnsignedVInt(dst, uint64(columns[d.Column].ID))
 			dst = e.appendDeletion(dst, d.Deletion)
 		}
 	}
-	dst = types.AppendUnsignedVInt(dst, uint64(len(r.Cells)))
-	for i := range r.Cells {
-		dst = e.appendCell(GrowFor(dst, r.Cells[i:]), columns, &r.Cells[i], &last)
+	return types.AppendUnsignedVInt(dst, uint64(cellCount))
+}
+
+func (e *Encoding) appendCells(dst []byte, static bool, cells []Cell, last *previousTimes) []byte {
+	columns := ColumnsOf(e.Table, static)
+	for i := range cells {
+		dst = e.appendCell(GrowFor(dst, cells[i:]), columns, &cells[i], last)
 	}
 	return dst
 }
@@ -340,7 +369,56 @@ func (e *Encoding) readRow(c *field.Reader, flags byte, s *Scratch) {
 	if flags&flagComplex != 0 {
 		e.readComplex(c, r)
 	}
-	e.readCells(c, r, last, s)
+	n := c.Uvint()
+	if size := s.PieceBytes; size > 0 && n > 1 && c.OK() && (n > uint64(PieceCells(size)) || c.Len() > 2*size) {
+		first := cellPosition{in: *c, left: n, last: last}
+		r.setPieces(&encodedPieces{e: *e, first: first, row: Row{Static: r.Static}, meter: s.Meter, pieceBytes: size})
+		c.Skip(c.Len())
+		return
+	}
+	e.readCells(c, r, n, &last, s)
+}
+
+// encodedPieces decodes the cells of a large row a few at a time.
+type encodedPieces struct {
+	e          Encoding
+	first, at  cellPosition
+	row        Row // has the current piece
+	scratch    Scratch
+	meter      *Meter
+	pieceBytes int
+	err        error
+}
+
+type cellPosition struct {
+	in   field.Reader
+	left uint64
+	last previousTimes
+}
+
+// Rewind implements Pieces.
+func (p *encodedPieces) Rewind() { p.at = p.first }
+
+// Next implements Pieces.
+func (p *encodedPieces) Next() ([]Cell, error) {
+	at, cellsMax := &p.at, PieceCells(p.pieceBytes)
+	p.row.Cells = slices.Grow(p.row.Cells[:0], int(min(at.left, uint64(cellsMax))))
+	p.scratch.bytes = p.scratch.bytes[:0]
+	from := at.in.Len()
+	for ; p.err == nil && at.left > 0; at.left-- {
+		if n := len(p.row.Cells); n == cellsMax || n > 0 && from-at.in.Len() >= p.pieceBytes {
+			break
+		}
+		p.e.readCells(&at.in, &p.row, 1, &at.last, &p.scratch)
+		p.err = at.in.Err()
+	}
+	if p.err == nil {
+		p.err = p.meter.Spend(PieceWork(len(p.row.Cells), from-at.in.Len()))
+	}
+	if p.err != nil {
+		return nil, p.err
+	}
+	return p.row.Cells, nil
 }
 
 func readTTL(c *field.Reader) int32 {
@@ -393,16 +471,8 @@ func (e *Encoding) readComplex(c *field.Reader, r *Row) {
 	}
 }
 
-func (e *Encoding) readCells(c *field.Reader, r *Row, last previousTimes, s *Scratch) {
-	n := c.Uvint()
-	if n > ManyCells && s.Meter != nil {
-		size := int(min(n, uint64(c.Len())/2)) * CellBytes
-		if err := s.Meter.Buffer(size); err != nil {
-			c.Fail(err)
-			return
-		}
-		s.Meter.Unbuffer(size) // nothing reports when the row is dropped; the read's Claim stays as large
-	}
+// readCells reads n cells and appends them to r, except those of dropped columns.
+func (e *Encoding) readCells(c *field.Reader, r *Row, n uint64, last *previousTimes, s *Scratch) {
 	for i := uint64(0); i < n && c.OK(); i++ {
 		if len(r.Cells) == cap(r.Cells) {
 			// A cell takes at least two bytes, so the input size bounds the allocation.
@@ -411,10 +481,10 @@ func (e *Encoding) readCells(c *field.Reader, r *Row, last previousTimes, s *Scr
 		at := len(r.Cells)
 		r.Cells = r.Cells[:at+1]
 		cell := &r.Cells[at]
-		if e.readPlain(c, r, cell, &last) {
+		if e.readPlain(c, r, cell, last) {
 			continue
 		}
-		if !e.readCell(c, r.Static, cell, &last, s) {
+		if !e.readCell(c, r.Static, cell, last, s) {
 			r.Cells = r.Cells[:at]
 			continue
 		}

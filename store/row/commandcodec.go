@@ -100,6 +100,10 @@ func AppendCommand(dst []byte, c *Command) []byte {
 		dst = types.AppendUnsignedVInt(types.AppendUnsignedVInt(dst, uint64(n.Column.ID)), uint64(n.Rows))
 		dst = field.AppendBlock(dst, n.To)
 	}
+	if c.SampleSize > 0 || c.RowBytesMax > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(c.SampleSize))
+		dst = types.AppendUnsignedVInt(dst, uint64(min(c.RowBytesMax, math.MaxInt32)))
+	}
 	return dst
 }
 
@@ -237,6 +241,12 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 	}
 	if flags&commandNearest != 0 {
 		r.readNearest(&c, t)
+	}
+	if c.OK() && c.Len() > 0 {
+		out.SampleSize, out.RowBytesMax = int(c.UvintUpTo(math.MaxInt32)), int(c.UvintUpTo(math.MaxInt32))
+		if c.OK() && out.SampleSize == 0 && out.RowBytesMax == 0 {
+			c.Failf("empty limits for large rows")
+		}
 	}
 	if c.Len() > 0 {
 		c.Failf("%d trailing bytes", c.Len())

@@ -15,7 +15,9 @@ const hashBytes = 32 << 10
 // memtables and SSTables.
 type Hasher struct {
 	buf []byte
-	sum uint64
+	// spilled has hashed the start of the buffer, if a row with Pieces made it too long to keep. buf has the rest.
+	spilled token.Murmur3Stream
+	sum     uint64
 	// Bytes is the encoded size of the last partition.
 	Bytes int64
 	// Expires and Deleted say when the hash of the last partition becomes outdated without a write. Expires is the
@@ -49,28 +51,53 @@ func Earlier(a, b int64) int64 {
 	return min(a, b)
 }
 
-func (h *Hasher) row(r *Row, now int64) {
+// row appends the encoding of r to the buffer. If r has Pieces, it also returns the hash of that encoding.
+func (h *Hasher) row(e *Encoding, r *Row, now int64) (own token.Murmur3Stream, err error) {
 	h.noteLocalTime(r.Deletion.LocalTime, 0, now)
 	h.noteLocalTime(r.Liveness.LocalTime, r.Liveness.TTL, now)
 	for _, d := range r.Complex {
 		h.noteLocalTime(d.Deletion.LocalTime, 0, now)
 	}
-	for i := range r.Cells {
-		h.noteLocalTime(r.Cells[i].LocalTime, r.Cells[i].WrittenTTL(), now)
+	count := 0
+	err = r.EachPiece(func(cells []Cell) error {
+		count += len(cells)
+		for i := range cells {
+			h.noteLocalTime(cells[i].LocalTime, cells[i].WrittenTTL(), now)
+		}
+		return nil
+	})
+	if err != nil {
+		return own, err
 	}
+	if r.Pieces == nil {
+		h.buf = e.AppendRow(h.buf, r)
+		return own, nil
+	}
+	var last previousTimes
+	from := len(h.buf)
+	h.buf = e.appendRowHead(h.buf, r, count, &last)
+	own.Add(h.buf[from:])
+	err = r.EachPiece(func(cells []Cell) error {
+		h.spilled.Add(h.buf)
+		h.buf = e.appendCells(h.buf[:0], r.Static, cells, &last)
+		own.Add(h.buf)
+		return nil
+	})
+	return own, err
 }
 
 // Partition consumes p and returns its hash. p must already be merged, and purged as of now (in seconds).
 func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, error) {
 	e := Encoding{Table: t}
 	h.sum, h.Blocks, h.blockState = 0, nil, blockState{open: Live()}
-	h.Bytes, h.Expires, h.Deleted = 0, 0, 0
+	h.Bytes, h.Expires, h.Deleted, h.spilled = 0, 0, 0, token.Murmur3Stream{}
 	h.buf = field.AppendBlock(h.buf[:0], p.Key().Bytes)
 	h.buf = e.appendDeletion(h.buf, p.Deletion())
 	h.noteLocalTime(p.Deletion().LocalTime, 0, now)
 	if static := p.StaticRow(); static != nil {
-		h.buf = e.AppendRow(h.buf, static)
-		h.row(static, now)
+		if _, err := h.row(&e, static, now); err != nil {
+			return 0, err
+		}
 	}
 	for {
 		u, err := p.Next()
@@ -83,18 +110,24 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 			return h.sum, nil
 		}
 		from := len(h.buf)
+		var own token.Murmur3Stream
 		if u.Row != nil {
-			h.buf = e.AppendRow(h.buf, u.Row)
-			h.row(u.Row, now)
+			if own, err = h.row(&e, u.Row, now); err != nil {
+				return 0, err
+			}
 		} else {
 			h.buf = e.AppendMarker(h.buf, u.Marker)
 			h.noteLocalTime(u.Marker.Before.LocalTime, 0, now)
 			h.noteLocalTime(u.Marker.After.LocalTime, 0, now)
 		}
 		if h.BlockBytes > 0 {
-			h.addToBlock(u, h.buf[from:])
+			var unhashed []byte
+			if own.Len() == 0 {
+				unhashed = h.buf[from:]
+			}
+			h.addToBlock(u, &own, unhashed)
 		}
-		if len(h.buf) >= hashBytes {
+		if h.buffered() >= hashBytes {
 			h.mix()
 		}
 	}
@@ -102,12 +135,15 @@ func (h *Hasher) Partition(t *schema.Table, p Partition, now int64) (uint64, err
 
 // mix folds the buffered bytes into the partition's hash and empties the buffer.
 func (h *Hasher) mix() {
-	h.sum = mixed(h.sum, h.buf)
-	h.Bytes += int64(len(h.buf))
-	h.buf = h.buf[:0]
+	h.sum = mixed(h.sum, &h.spilled, h.buf)
+	h.Bytes += h.buffered()
+	h.buf, h.spilled = h.buf[:0], token.Murmur3Stream{}
 }
 
-func mixed(sum uint64, b []byte) uint64 {
-	h1, h2 := token.Murmur3(b)
+func (h *Hasher) buffered() int64 { return h.spilled.Len() + int64(len(h.buf)) }
+
+// mixed folds the bytes that start has hashed, followed by rest, into sum.
+func mixed(sum uint64, start *token.Murmur3Stream, rest []byte) uint64 {
+	h1, h2 := start.Sum(rest)
 	return bits.RotateLeft64(sum, 23)*0x9e3779b97f4a7c15 + (h1 ^ bits.RotateLeft64(h2, 32))
 }

@@ -1,7 +1,9 @@
 package row
 
 import (
+	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"unsafe"
 
@@ -9,12 +11,11 @@ import (
 	"helenus/internal/bytesize"
 )
 
-// A collection can grow without limit, but a row is decoded and encoded as a whole. This file has the means by which
-// a read pays for such a row before it allocates, and by which each encoding of the row is allocated only once.
+// A collection can grow without limit. Background work handles such a row in Pieces, but a read needs its selected
+// columns as a whole. This file has the means by which a read pays for them before it allocates, and by which each
+// encoding of the row is allocated only once.
 
 const (
-	// ManyCells is the number of cells above which a decoder charges the Meter for them, at CellBytes each.
-	ManyCells = 1024
 	// CellBytes is the memory for a decoded cell and its copy in the merged row, without path and value. It is several
 	// times the stored size of a small element.
 	CellBytes = 2 * int(unsafe.Sizeof(Cell{}))
@@ -24,28 +25,28 @@ const (
 	largeBytes = 64 << 10
 )
 
-// TooLargeError means that a read has met a row for which it may not allocate the memory. Only the reads of clients
-// have such a limit; flushes, compactions and repairs do not.
+// TooLargeError means that a read has met a row for which it may not allocate the memory. Flushes, compactions and
+// repairs need no such limit.
 type TooLargeError struct {
 	Table             string
 	Bytes, LimitBytes int  // Bytes is a lower bound, because the read stops early
-	Message           bool // the limit is that of an internode message
+	Message           bool // the limit is that of an internode message at feature level 1
 }
 
 func (e *TooLargeError) Error() string {
-	limit, remedy := "the limit", "Raise native_transport_max_request_data_in_flight or memory_limit, or delete"
+	remedy := "Raise native_transport_max_request_data_in_flight or memory_limit"
 	if e.Message {
-		limit, remedy = "the limit of a replica's response", "Select fewer columns, or delete"
+		remedy = "Finish the upgrade of all nodes"
 	}
-	return fmt.Sprintf("row too large: reading a row of %s needs at least %s, and %s is %s. %s the row or some of "+
-		"its elements and compact the table", e.Table, bytesize.Format(int64(e.Bytes)), limit,
+	return fmt.Sprintf("row too large: reading a row of %s needs at least %s, and the limit is %s. %s, select fewer "+
+		"columns, or delete the row or some of its elements", e.Table, bytesize.Format(int64(e.Bytes)),
 		bytesize.Format(int64(e.LimitBytes)), remedy)
 }
 
 // CoverRow is called before a read allocates rowBytes for one row, in addition to the heldBytes that its response has
 // so far. It returns a *TooLargeError or budget.ErrNoMemory if the read may not.
 func (c *Command) CoverRow(heldBytes, rowBytes int) error {
-	if limit := c.Memory.RowBytesMax(); rowBytes > limit {
+	if limit := min(c.Memory.RowBytesMax(), cmp.Or(c.RowBytesMax, math.MaxInt)); rowBytes > limit {
 		return &TooLargeError{Table: c.Table.QualifiedName(), Bytes: rowBytes, LimitBytes: limit}
 	}
 	if !c.Memory.Cover(heldBytes + rowBytes) {

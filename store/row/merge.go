@@ -127,7 +127,8 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		if m.open.Supersedes(active) {
 			active = m.open
 		}
-		if len(m.consumed) == 1 && active.IsLive() && !m.normalize {
+		unchanged := len(m.consumed) == 1 && active.IsLive() && !m.normalize
+		if unchanged && (m.diff == nil || first.Row.Pieces == nil) { // see RepairDiff.diffPieces
 			if m.diff != nil {
 				m.diff.row(m, first.Row, first.Row)
 			}
@@ -139,7 +140,9 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		}
 		r := m.rows.Merge(m.group, active)
 		if m.diff != nil {
-			m.diff.row(m, first.Row, r)
+			if m.diff.row(m, first.Row, r); m.diff.err != nil {
+				return nil, m.diff.err
+			}
 		}
 		if r != nil {
 			m.u = Unfiltered{Row: r}

@@ -18,6 +18,9 @@ const InlineRows = 1024
 // Work returns the cost, in rows, of decoding a row, marker or partition header of the given encoded size.
 func Work(sizeBytes int) int { return 1 + sizeBytes>>10 }
 
+// PieceWork is like Work for a piece of a large row.
+func PieceWork(cells, sizeBytes int) int { return Work(sizeBytes) + cells>>4 }
+
 // Canceler lets the owner of a read stop it.
 type Canceler interface {
 	// Canceled returns nil to continue, or the error with which the read must fail.
@@ -54,7 +57,8 @@ func (m *Meter) Spend(rows int) error {
 }
 
 // Buffer is called before the read enlarges a buffer for a large row. Like Spend, it returns the error with which the
-// read must fail. A merge holds the current row of each SSTable, so it is their sum that must not be too large.
+// read must fail. A merge holds a piece of each SSTable besides the result, so it is their sum that must not be too
+// large.
 func (m *Meter) Buffer(moreBytes int) error {
 	if m == nil {
 		return nil

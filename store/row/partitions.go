@@ -92,7 +92,11 @@ func (m *partitionsMerger) Next() (Partition, error) {
 		m.pop()
 	}
 	if m.merger.diff != nil {
-		return m.mergeWithPlaceholders(key), nil
+		p := m.mergeWithPlaceholders(key)
+		if err := m.merger.diff.err; err != nil {
+			return nil, err
+		}
+		return p, nil
 	}
 	for _, i := range m.consumed {
 		m.group = append(m.group, m.current[i])

@@ -85,7 +85,8 @@ func (x *Purger) purged(d Deletion) Deletion {
 
 // mayChange reports whether r has anything that purging could change.
 func (x *Purger) mayChange(r *Row) bool {
-	if !r.Deletion.IsLive() || len(r.Complex) > 0 || (!r.Liveness.IsEmpty() && !r.Liveness.IsLive(x.Now)) {
+	if r.Pieces != nil || !r.Deletion.IsLive() || len(r.Complex) > 0 ||
+		(!r.Liveness.IsEmpty() && !r.Liveness.IsLive(x.Now)) {
 		return true
 	}
 	for i := range r.Cells {
@@ -119,32 +120,62 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		}
 		buf.out.Liveness = NoLiveness()
 	}
-	buf.complex, buf.cells = buf.complex[:0], buf.cells[:0]
+	buf.complex = buf.complex[:0]
 	for _, d := range r.Complex {
 		if d.Deletion = x.purged(d.Deletion); !d.Deletion.IsLive() {
 			buf.complex = append(buf.complex, d)
 		}
 	}
-	for i := range r.Cells {
-		c := r.Cells[i]
+	buf.cells = x.appendCells(buf.cells[:0], r.Static, r.Cells)
+	if buf.out.Complex, buf.out.Cells = buf.complex, buf.cells; r.Pieces != nil {
+		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: x, static: r.Static})
+	}
+	if buf.out.isEmpty() {
+		return nil
+	}
+	return &buf.out
+}
+
+// appendCells appends the cells that are not purgeable.
+func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
+	for i := range cells {
+		c := cells[i]
 		if !c.IsLive(x.Now) {
 			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.WrittenTTL())) {
 				continue
 			}
 			if len(c.Value) > 0 {
-				least := leastValue(ValueType(ColumnsOf(x.Table, r.Static)[c.Column], c.Path), c.Value)
+				least := leastValue(ValueType(ColumnsOf(x.Table, static)[c.Column], c.Path), c.Value)
 				if len(least) < len(c.Value) {
 					c.Value, c.TTL = least, c.TTL|ttlValueDropped
 				}
 			}
 		}
-		buf.cells = append(buf.cells, c)
+		dst = append(dst, c)
 	}
-	buf.out.Complex, buf.out.Cells = buf.complex, buf.cells
-	if buf.out.isEmpty() {
-		return nil
+	return dst
+}
+
+// purgedPieces are the cells of a large row that are not purgeable. Every pass has the same result, because the Purger
+// asks for its limits only once per partition.
+type purgedPieces struct {
+	Pieces
+	x      *Purger
+	static bool
+	cells  []Cell
+}
+
+// Next implements Pieces.
+func (p *purgedPieces) Next() ([]Cell, error) {
+	for {
+		cells, err := p.Pieces.Next()
+		if len(cells) == 0 || err != nil {
+			return nil, err
+		}
+		if p.cells = p.x.appendCells(p.cells[:0], p.static, cells); len(p.cells) > 0 {
+			return p.cells, nil
+		}
 	}
-	return &buf.out
 }
 
 // leastValue returns the shortest value that can replace v, the value of an expired cell. The replacement must be valid

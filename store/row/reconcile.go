@@ -83,7 +83,7 @@ type RowMerger struct {
 
 // Merge merges versions of one row, which must all have the same clustering. active is the newest partition or range
 // deletion that covers the row; Merge removes the data that it deletes. It returns nil if nothing is left. The result
-// is valid until the next call.
+// is valid until the next call, and if it has Pieces, only as long as the versions are.
 func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 	first := rows[0]
 	if first.Whole {
@@ -99,7 +99,9 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		Complex:    m.out.Complex[:0],
 		Cells:      m.out.Cells[:0],
 	}
+	inPieces := false
 	for _, r := range rows {
+		inPieces = inPieces || r.Pieces != nil
 		if bytes.Compare(r.Clustering.Values, m.out.Clustering.Values) < 0 {
 			// Clusterings that sort as equal may differ in their bytes. Choose the same one on every replica.
 			m.out.Clustering = r.Clustering
@@ -120,7 +122,11 @@ func (m *RowMerger) Merge(rows []*Row, active Deletion) *Row {
 		m.out.Liveness = NoLiveness()
 	}
 	m.mergeComplex(rows, active)
-	m.mergeCells(rows, active)
+	if inPieces {
+		m.mergePieces(rows, active)
+	} else {
+		m.mergeCells(rows, active)
+	}
 	if m.out.isEmpty() {
 		return nil
 	}
@@ -261,5 +267,5 @@ func (m *RowMerger) keepCell(c *Cell, cx int, active Deletion) int {
 
 // isEmpty reports whether r has no marker, deletions or cells.
 func (r *Row) isEmpty() bool {
-	return r.Liveness.IsEmpty() && r.Deletion.IsLive() && len(r.Complex) == 0 && len(r.Cells) == 0
+	return r.Liveness.IsEmpty() && r.Deletion.IsLive() && len(r.Complex) == 0 && len(r.Cells) == 0 && r.Pieces == nil
 }

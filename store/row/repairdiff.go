@@ -1,6 +1,7 @@
 package row
 
 import (
+	"cmp"
 	"slices"
 
 	"helenus/internal/assert"
@@ -14,6 +15,8 @@ type RepairDiff struct {
 	// SplitBytes is the mutation size at which a row is split and continued in another mutation; see TakeAll. A row
 	// that many writes have built up can exceed the maximum mutation size. Zero means that rows are not split.
 	SplitBytes int
+	// Sink, if not nil, receives the diff of a row with Pieces while the merge reads that row.
+	Sink DiffSink
 
 	table    *schema.Table
 	filter   *Filter
@@ -22,12 +25,19 @@ type RepairDiff struct {
 	versions []*Row
 	values   [][]byte
 
+	err         error // from the Pieces of a row or from Sink; ends the merge
 	key         Key
 	missingOpen int // number of sources that are missing the open range deletion
 	// last is the most recent row or marker position whose clustering values are known. Its Size is NoSize if there is
 	// none yet. A range tombstone in a mutation needs such values for its bounds.
 	last    Marker
 	lastBuf []byte // backs last
+}
+
+// DiffSink empties a RepairDiff.
+type DiffSink interface {
+	// TakeDiff must call TakeAll for every source, and then ReleaseMemory.
+	TakeDiff() error
 }
 
 // sourceDiff is the data that one source is missing.
@@ -48,7 +58,7 @@ type sourceDiff struct {
 
 // Reset starts a diff for a read of t from n sources.
 func (l *RepairDiff) Reset(t *schema.Table, f *Filter, n int) {
-	l.table, l.filter, l.missingOpen = t, f, 0
+	l.table, l.filter, l.missingOpen, l.err = t, f, 0, nil
 	l.arena.Reset()
 	for len(l.sources) < n {
 		l.sources = append(l.sources, sourceDiff{})
@@ -122,9 +132,10 @@ func (l *RepairDiff) partition(m *Merger) {
 			s.b.DeletePartition(m.deletion)
 			s.rows++
 		}
-		if m.hasStatic {
-			l.diff(s, &m.static.out, m.from[i].StaticRow())
-		}
+		l.versions[i] = m.from[i].StaticRow()
+	}
+	if m.hasStatic {
+		l.diffVersions(&m.static.out)
 	}
 }
 
@@ -151,9 +162,57 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 	for _, i := range m.consumed {
 		l.versions[i] = m.inputs[i].u.Row
 	}
+	l.diffVersions(merged)
+}
+
+// diffVersions adds to each source's diff the parts of merged that its row in l.versions lacks.
+func (l *RepairDiff) diffVersions(merged *Row) {
+	if merged.Pieces != nil {
+		l.err = cmp.Or(l.err, l.diffPieces(merged))
+		return
+	}
 	for i := range l.sources {
 		l.diff(&l.sources[i], merged, l.versions[i])
 	}
+}
+
+// diffPieces is diffVersions for a row with Pieces. It cannot read the merged cells and those of the versions at the
+// same time, so it takes the latter from the windows of the merge.
+func (l *RepairDiff) diffPieces(merged *Row) error {
+	p := merged.Pieces.(*mergedPieces)
+	counted := make([]bool, len(l.sources))
+	diff := func(piece *Row, head bool) error {
+		for i, version := range l.versions {
+			s, own := &l.sources[i], Row{Liveness: piece.Liveness, Deletion: Live()}
+			at := slices.IndexFunc(p.cursors, func(c cellCursor) bool { return c.row == version })
+			switch {
+			case head && version != nil:
+				own = Row{Liveness: version.Liveness, Deletion: version.Deletion, Complex: version.Complex}
+			case head:
+				own.Liveness = NoLiveness()
+			case at >= 0:
+				own.Cells = p.windows[at].Cells
+			}
+			before := s.rows
+			if l.diff(s, piece, &own); counted[i] {
+				s.rows = before
+			}
+			counted[i] = counted[i] || s.rows > before
+		}
+		if l.Sink == nil || l.SizeBytes() <= l.SplitBytes {
+			return nil
+		}
+		return l.Sink.TakeDiff()
+	}
+	piece := *merged
+	if err := diff(&piece, true); err != nil {
+		return err
+	}
+	piece.Deletion, piece.Complex = Live(), nil
+	return merged.EachPiece(func(cells []Cell) error {
+		piece.Cells = cells
+		return diff(&piece, false)
+	})
 }
 
 // remember stores the position of a row or marker in l.last. If the read stops in the middle of a range deletion that

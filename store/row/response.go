@@ -31,7 +31,8 @@ type ResponseOptions struct {
 	GCBefore token.Times
 	// BytesMax ends a response early, though never before its first row. Zero means no limit.
 	BytesMax int
-	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size. Zero means no limit.
+	// MessageBytesMax fails a read with a *TooLargeError if a row takes Data beyond this size, and beyond
+	// Command.RowBytesMax. Zero means no limit.
 	MessageBytesMax int
 	// TombstonesMax fails a read that scans more tombstones than this. Zero means no limit.
 	TombstonesMax int
@@ -268,8 +269,9 @@ func (a *Response) coverRow(r *Row, mask []bool) error {
 
 // checkMessage returns an error if Data of the given size could not be sent.
 func (a *Response) checkMessage(size int) error {
-	if limit := a.o.MessageBytesMax; limit > 0 && size > limit {
-		return &TooLargeError{Table: a.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit, Message: true}
+	if limit := max(a.o.MessageBytesMax, a.c.RowBytesMax); a.o.MessageBytesMax > 0 && size > limit {
+		return &TooLargeError{Table: a.c.Table.QualifiedName(), Bytes: size, LimitBytes: limit,
+			Message: a.c.RowBytesMax == 0}
 	}
 	return nil
 }

@@ -140,6 +140,8 @@ type Row struct {
 	Complex []ComplexDeletion
 	// Cells are sorted by Column, then PathOrder.
 	Cells []Cell
+	// Pieces, if not nil, has the cells of a large row, and Cells is empty. See Filter.PieceBytes.
+	Pieces Pieces
 }
 
 // Marker is a range tombstone boundary: a position between rows at which the open range deletion changes from Before to
@@ -214,10 +216,30 @@ type Filter struct {
 	Regulars []bool
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter
+	// PieceBytes, if not zero, lets memtables and SSTables return the cells of a row as Row.Pieces of about this size.
+	// Merge, Purger, Shadow, Hasher, RepairDiff and the SSTable writer accept such rows; most else needs a Collector.
+	PieceBytes int
 }
 
 // AllRows returns the slices that select every row.
 func AllRows() []Slice { return []Slice{{}} }
+
+// NoColumns returns the values of Filter.Statics and Filter.Regulars that select no column of t.
+func NoColumns(t *schema.Table) (statics, regulars []bool) {
+	none := make([]bool, len(t.Statics)+len(t.Regulars))
+	return none[:len(t.Statics):len(t.Statics)], none[len(t.Statics):]
+}
+
+// Select adds a static or regular column to a selection that began with NoColumns. It ignores other columns, and nil.
+func (f *Filter) Select(c *schema.Column) {
+	switch {
+	case c == nil:
+	case c.Kind == schema.Static:
+		f.Statics[c.Position] = true
+	case c.Kind == schema.Regular:
+		f.Regulars[c.Position] = true
+	}
+}
 
 // Bound is one end of a range of partitions. It is at a key or at a token; a bound at a token includes or excludes all
 // keys with that token.
@@ -262,6 +284,14 @@ type Command struct {
 	// order.
 	Nearest *Nearest
 
+	// SampleSize, if not zero, limits the live elements of each unselected collection to this many of the newest. They
+	// matter only because they keep the row alive. Whoever merges several responses must use CheckSamples.
+	SampleSize int
+	// RowBytesMax, if not zero, is the coordinator's limit on the memory for one row, and on the size of a response.
+	//
+	// Nodes of feature level 1 cannot decode a command with SampleSize or RowBytesMax.
+	RowBytesMax int
+
 	// The remaining fields are local to the caller and are not sent to other nodes.
 
 	// Cancel is polled during a long read. It may be nil.
@@ -272,6 +302,9 @@ type Command struct {
 	// Costly means that the caller runs user-defined functions on the rows. That may take long, so the read must not
 	// run on the goroutine of a network connection; see InlineRows.
 	Costly bool
+	// AllTimestamps means that the timestamps of unselected columns matter too, so the store may not skip an old
+	// SSTable just because newer ones have all selected columns.
+	AllTimestamps bool
 	// Sources, if not nil, is filled in by the store.
 	Sources *Sources
 }

@@ -89,10 +89,38 @@ func (s *Shadow) under(m *RowMerger, r, same *Row) *Row {
 	if same.Liveness.Timestamp > out.Liveness.Timestamp {
 		out.Liveness = NoLiveness()
 	}
-	if out.Cells = withoutOverwritten(out.Cells, same); out.isEmpty() {
+	if out.Pieces == nil && same.Pieces == nil {
+		out.Cells = withoutOverwritten(out.Cells, same)
+	} else {
+		p := &shadowedPieces{own: *out}
+		p.reset(&p.own, same)
+		p.windows[1].Complex, out.Cells = same.Complex, nil
+		out.setPieces(p)
+	}
+	if out.isEmpty() {
 		return nil
 	}
 	return out
+}
+
+// shadowedPieces applies withoutOverwritten to two versions of a large row.
+type shadowedPieces struct {
+	alignedPieces // own and the other version
+	own           Row
+	cells         []Cell
+}
+
+// Next implements Pieces.
+func (p *shadowedPieces) Next() ([]Cell, error) {
+	for {
+		if some, err := p.advance(); !some || err != nil {
+			return nil, err
+		}
+		p.cells = withoutOverwritten(append(p.cells[:0], p.windows[0].Cells...), &p.windows[1])
+		if len(p.cells) > 0 {
+			return p.cells, nil
+		}
+	}
 }
 
 // withoutOverwritten removes, in place, the cells that other deletes or has a later version of. Counter cells stay,

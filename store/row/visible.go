@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"fmt"
 	"math"
+	"slices"
 
+	"helenus/internal/assert"
 	"helenus/internal/token"
 )
 
@@ -244,6 +246,9 @@ func (v *View) inSlice(order []byte) bool {
 // visiblePart returns r with only its live cells of the selected columns, or nil if the row is not live. A live cell in
 // any column keeps the row alive, even if that column is not selected. The result is built in buf.
 func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
+	if r.Pieces != nil {
+		return v.visiblePieces(r, buf, selected)
+	}
 	now := v.c.Now
 	live, held, keep := 0, 0, 0
 	for i := range r.Cells {
@@ -285,6 +290,40 @@ func (v *View) visiblePart(r *Row, buf *visibleRow, selected []bool) *Row {
 		buf.out.Cells = buf.cells
 	}
 	return &buf.out
+}
+
+// visiblePieces is visiblePart for a row with Pieces, in a read of everything. It counts no tombstones.
+func (v *View) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
+	assert.That(selected == nil && len(v.c.Predicates) == 0, "row: a read that filters needs a Collector")
+	buf.out = Row{Static: r.Static, Whole: r.Whole, Clustering: r.Clustering, Liveness: NoLiveness(), Deletion: Live()}
+	if r.Liveness.IsLive(v.c.Now) {
+		buf.out.Liveness = r.Liveness
+	} else if v.c.Table.NeedsMarkers() {
+		return nil
+	}
+	if buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.c.Now}); buf.out.isEmpty() {
+		return nil
+	}
+	return &buf.out
+}
+
+// livePieces are the live cells of a large row.
+type livePieces struct {
+	Pieces
+	now   int64
+	cells []Cell
+}
+
+// Next implements Pieces.
+func (p *livePieces) Next() ([]Cell, error) {
+	for p.cells = p.cells[:0]; len(p.cells) == 0; {
+		cells, err := p.Pieces.Next()
+		if len(cells) == 0 || err != nil {
+			return nil, err
+		}
+		p.cells = slices.DeleteFunc(append(p.cells, cells...), func(c Cell) bool { return !c.IsLive(p.now) })
+	}
+	return p.cells, nil
 }
 
 // visiblePartition is the current partition of a View.

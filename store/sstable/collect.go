@@ -16,6 +16,7 @@ type collector struct {
 	keys       sketch
 	cells      int64 // cells in the current partition
 	tombstones int64 // tombstones in the current partition
+	column     int32 // of the current row's last cell
 	// lastSizeBucket and lastCellBucket are the histogram buckets of the previous partition; see Histogram.add.
 	lastSizeBucket int
 	lastCellBucket int
@@ -76,6 +77,7 @@ func (c *collector) endPartition(size int64) {
 	c.lastCellBucket = c.meta.PartitionCells.add(c.cells, c.lastCellBucket)
 }
 
+// row records a row. If it has Pieces, the caller must also pass each of them to rowCells.
 func (c *collector) row(r *row.Row) {
 	if !r.Liveness.IsEmpty() {
 		c.observe(r.Liveness.Timestamp, r.Liveness.TTL, r.Liveness.LocalTime)
@@ -84,23 +86,27 @@ func (c *collector) row(r *row.Row) {
 	for i := range r.Complex {
 		c.deletion(r.Complex[i].Deletion)
 	}
-	plain := !r.Liveness.IsEmpty() && r.Liveness.LocalTime == row.NoDeletionTime
-	last := int32(-1)
-	for i := range r.Cells {
-		cell := &r.Cells[i]
-		if !plain || cell.LocalTime != row.NoDeletionTime || cell.Timestamp != r.Liveness.Timestamp {
-			c.observe(cell.Timestamp, cell.TTL, cell.LocalTime)
-		} // otherwise the row's liveness already recorded the same values
-		if cell.Column != last {
-			last = cell.Column
-			c.meta.Columns++
-		}
-	}
-	c.cells += int64(len(r.Cells))
+	c.column = -1
+	c.rowCells(r, r.Cells)
 	c.meta.Rows++
 	if !r.Static {
 		c.cover(&r.Clustering, -1)
 	}
+}
+
+func (c *collector) rowCells(r *row.Row, cells []row.Cell) {
+	plain := !r.Liveness.IsEmpty() && r.Liveness.LocalTime == row.NoDeletionTime
+	for i := range cells {
+		cell := &cells[i]
+		if !plain || cell.LocalTime != row.NoDeletionTime || cell.Timestamp != r.Liveness.Timestamp {
+			c.observe(cell.Timestamp, cell.TTL, cell.LocalTime)
+		} // otherwise the row's liveness already recorded the same values
+		if cell.Column != c.column {
+			c.column = cell.Column
+			c.meta.Columns++
+		}
+	}
+	c.cells += int64(len(cells))
 }
 
 // cover extends the SSTable's range of clusterings to include the given position. For a range tombstone bound, size is

@@ -98,7 +98,7 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	if s.t, err = Open(o); err != nil {
 		return err
 	}
-	s.Partitions = s.t.Scan(allRows(), ReadOptions{Sequential: true})
+	s.Partitions = s.t.Scan(&row.Filter{Slices: row.AllRows()}, ReadOptions{Sequential: true})
 	c.sources, c.scans = append(c.sources, s.t), append(c.scans, s)
 	if s.super {
 		return s.t.checkSuperTarget(c.table)

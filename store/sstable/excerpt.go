@@ -176,7 +176,7 @@ func (t *Table) offsetOf(start row.Bound) (int64, error) {
 	if !start.AfterStart(t.LastKey(), t.o.Partitioner) {
 		return t.data.size, nil
 	}
-	r, _ := t.Range(start, row.Bound{Open: true}, &row.Filter{}, ReadOptions{}).(*tableRange)
+	r, _ := t.Range(start, row.Bound{Open: true}, noRows(), ReadOptions{}).(*tableRange)
 	defer func() { _ = r.Close() }() // read-only, so the error does not matter
 	p, err := r.Next()
 	if p == nil || err != nil {

@@ -481,4 +481,8 @@ func (t *Table) eachEntry(fn func(at int64, e *indexEntry, prefix uint64) error)
 }
 
 // allRows returns a filter that selects everything.
-func allRows() *row.Filter { return &row.Filter{Slices: row.AllRows()} }
+// allRows selects everything, with large rows in pieces.
+func allRows() *row.Filter { return &row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes} }
+
+// noRows selects only the header of a partition, with a large static row in pieces.
+func noRows() *row.Filter { return &row.Filter{PieceBytes: row.PieceBytes} }

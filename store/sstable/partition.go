@@ -51,6 +51,8 @@ type partition struct {
 	deletion  row.Deletion
 	hasStatic bool
 	statics   rowDecoder
+	// These read the current row and the static row if those are large. They are created when they are needed.
+	largeRow, largeStatic *largeRow
 
 	slice  int          // index into filter.Slices
 	inside bool         // the read position has passed the first bound of the current slice
@@ -63,8 +65,9 @@ type partition struct {
 
 	// The following fields are used only in reverse iteration, which holds one block of the promoted index in bytes.
 	block  int     // current index block, or -1
-	items  []int32 // where the rows not yet returned start in p.bytes
-	bytes  []byte
+	from   int64   // where the block starts in Data
+	items  []int64 // where the rows not yet returned start in the block
+	bytes  []byte  // nil if the block has a large row
 	pooled bool
 }
 
@@ -85,7 +88,7 @@ func (p *partition) openAt(v *schemaView, e *indexEntry, prefix uint64, filter *
 	p.block, p.items = -1, p.items[:0]
 	p.index.set(e)
 	p.dropLarge(scanKeepBytes)
-	p.w.meter, p.d.meter, p.statics.meter = filter.Meter, filter.Meter, filter.Meter
+	p.w.meter = filter.Meter
 	if err := filter.Meter.Spend(1); err != nil {
 		return err
 	}
@@ -140,11 +143,16 @@ func (p *partition) readHeader() error {
 		return nil
 	}
 	var h head
-	if err := p.peekHead(&p.statics, &h, math.MaxInt); err != nil {
+	if err := p.peekHead(&p.statics, &h, p.wholeBytesMax()); err != nil {
 		return err
 	}
 	if !h.static {
 		return p.corrupt(errFlags)
+	}
+	if p.isLarge(&h) {
+		u, err := p.takeLarge(&p.largeStatic, &p.statics, &h)
+		p.hasStatic = u != nil
+		return err
 	}
 	u, err := p.statics.body(w.buf, &h)
 	if err != nil {
@@ -180,9 +188,6 @@ func (r *rowDecoder) copyCells() {
 }
 
 func (p *partition) corrupt(err error) error {
-	if r, ok := errors.AsType[refusal](err); ok {
-		return r.error
-	}
 	var c *corruptError
 	if errors.As(err, &c) || errors.Is(err, ErrWouldBlock) || errors.Is(err, budget.ErrNoMemory) {
 		return err
@@ -191,7 +196,7 @@ func (p *partition) corrupt(err error) error {
 }
 
 // peekHead decodes the header of the next row or marker, and extends the window to cover its body, unless the
-// item is larger than bytesMax.
+// item is a row of more than bytesMax.
 func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 	w := &p.w
 	b, ok, err := w.buf, true, error(nil)
@@ -205,7 +210,7 @@ func (p *partition) peekHead(d *rowDecoder, h *head, bytesMax int) error {
 		if err != nil {
 			return p.corrupt(err)
 		}
-		if complete && (h.total <= len(b) || h.total > bytesMax) {
+		if complete && (h.total <= len(b) || h.total > bytesMax && h.flags&flagMarker == 0) {
 			return nil
 		}
 		if !ok {
@@ -257,7 +262,7 @@ func (p *partition) Next() (*row.Unfiltered, error) {
 	} else {
 		u, p.err = p.next()
 	}
-	if u != nil {
+	if u != nil && !p.isLarge(&p.head) { // the pieces of a large row charge the meter themselves
 		if p.err = p.filter.Meter.Spend(row.Work(p.head.total)); p.err != nil {
 			return nil, p.err
 		}
@@ -277,7 +282,7 @@ func (p *partition) Close() error {
 
 // release unpins the blocks that the windows hold.
 func (p *partition) release() {
-	p.dropLarge(0)
+	p.dropLarge(-1)
 	p.w.close()
 	p.index.w.close()
 	p.bytes = nil
@@ -285,12 +290,17 @@ func (p *partition) release() {
 
 // dropLarge drops the buffers for large rows if they exceed keepBytes. It invalidates the current row.
 func (p *partition) dropLarge(keepBytes int) {
-	if p.w.metered+p.d.metered+p.statics.metered <= keepBytes {
+	if p.w.metered == 0 && p.largeRow == nil && p.largeStatic == nil ||
+		p.w.metered+p.largeRow.sizeBytes()+p.largeStatic.sizeBytes() <= keepBytes {
 		return
 	}
 	p.w.dropJoined()
-	p.d.dropBuffers()
-	p.statics.dropBuffers()
+	p.largeRow.close()
+	p.largeStatic.close()
+	p.largeRow, p.largeStatic = nil, nil
+	// Cells beyond the current row's may still point into the buffers.
+	p.d.row, p.d.bytes, p.d.components = row.Row{}, nil, nil
+	p.statics.row, p.statics.bytes = row.Row{}, nil
 	p.head, p.marker, p.bytes = head{}, row.Marker{}, nil
 }
 
@@ -333,6 +343,10 @@ func (p *partition) peek() error {
 
 // take decodes the peeked row or marker and advances past it.
 func (p *partition) take() (*row.Unfiltered, error) {
+	if p.isLarge(&p.head) {
+		p.peeked = false
+		return p.takeLarge(&p.largeRow, &p.d, &p.head)
+	}
 	if p.head.total > len(p.w.buf) {
 		if err := p.peekHead(&p.d, &p.head, math.MaxInt); err != nil {
 			return nil, err

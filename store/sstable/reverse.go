@@ -101,12 +101,15 @@ func (p *partition) loadBlock(n int) error {
 		from, size, p.open = p.start+info.offset, info.width, info.open
 	}
 	p.w.seek(from)
+	p.block, p.from, p.items = n, from, p.items[:0]
+	if size-int64(indexBlockWidthBase) > int64(p.wholeBytesMax()) {
+		return p.locateItems(size)
+	}
 	if size > 0 {
 		if _, err := p.w.peek(int(size)); err != nil {
 			return err
 		}
 	}
-	p.block, p.items = n, p.items[:0]
 	var h head
 	for at := 0; size < 0 || int64(at) < size; {
 		b := p.w.buf
@@ -116,6 +119,9 @@ func (p *partition) loadBlock(n int) error {
 		}
 		if err != nil {
 			return p.corrupt(err)
+		}
+		if ok && p.isLarge(&h) {
+			return p.locateItems(size)
 		}
 		if !ok || at+h.total > len(b) {
 			if err := p.extendWindow(at, &h, ok); err != nil {
@@ -129,10 +135,28 @@ func (p *partition) loadBlock(n int) error {
 		if h.static {
 			return p.corrupt(errFlags)
 		}
-		p.items = append(p.items, int32(at))
+		p.items = append(p.items, int64(at))
 		at += h.total
 	}
 	p.bytes = p.w.buf
+	return nil
+}
+
+// locateItems is loadBlock for a block that may be too large for memory. It keeps only the offsets, and each row or
+// marker is read when its turn comes.
+func (p *partition) locateItems(size int64) error {
+	p.items, p.bytes = p.items[:0], nil
+	var h head
+	for at := int64(0); size < 0 || at < size; at += int64(h.total) {
+		p.w.seek(p.from + at)
+		if err := p.peekHead(&p.d, &h, 0); err != nil || h.end {
+			return err
+		}
+		if h.static {
+			return p.corrupt(errFlags)
+		}
+		p.items = append(p.items, at)
+	}
 	return nil
 }
 
@@ -166,6 +190,10 @@ func (p *partition) peekReverse() (atStart bool, err error) {
 		}
 	}
 	at := p.items[len(p.items)-1]
+	if p.bytes == nil {
+		p.w.seek(p.from + at)
+		return false, p.peekHead(&p.d, &p.head, p.wholeBytesMax())
+	}
 	ok, err := p.d.head(p.bytes[at:], &p.head)
 	if err != nil || !ok {
 		return false, p.corrupt(errShort)
@@ -176,7 +204,14 @@ func (p *partition) peekReverse() (atStart bool, err error) {
 func (p *partition) takeReverse() (*row.Unfiltered, error) {
 	at := p.items[len(p.items)-1]
 	p.items = p.items[:len(p.items)-1]
-	u, err := p.d.body(p.bytes[at:], &p.head)
+	if p.isLarge(&p.head) {
+		return p.takeLarge(&p.largeRow, &p.d, &p.head)
+	}
+	b := p.w.buf
+	if p.bytes != nil {
+		b = p.bytes[at:]
+	}
+	u, err := p.d.body(b, &p.head)
 	if err != nil {
 		return nil, p.corrupt(err)
 	}

@@ -30,9 +30,6 @@ type rowDecoder struct {
 	bytes      []byte
 	components [][]byte
 	present    []bool
-
-	meter   *row.Meter // is asked before row.Cells grows beyond row.ManyCells; may be nil
-	metered int        // what meter has been charged for row.Cells
 }
 
 // head is the decoded header of a row or marker: everything up to its body. It is enough to skip the item, or to
@@ -51,6 +48,8 @@ type head struct {
 var (
 	errFlags    = errors.New("invalid flags")
 	errLeftover = errors.New("trailing bytes in row body")
+
+	errElementOrder = errors.New("elements out of order")
 )
 
 // byteCursor decodes fields from b without copying them. When the input is too short, it sets bad instead of allocating
@@ -245,11 +244,14 @@ func (r *rowDecoder) body(b []byte, h *head) (*row.Unfiltered, error) {
 	case c.at != h.total:
 		return nil, errLeftover
 	}
-	if w := r.u.Row; w != nil && w.Liveness.IsEmpty() && w.Deletion.IsLive() && len(w.Complex) == 0 &&
-		len(w.Cells) == 0 {
+	if r.u.Row != nil && isEmpty(r.u.Row) {
 		return nil, nil
 	}
 	return &r.u, nil
+}
+
+func isEmpty(r *row.Row) bool {
+	return r.Liveness.IsEmpty() && r.Deletion.IsLive() && len(r.Complex) == 0 && len(r.Cells) == 0 && r.Pieces == nil
 }
 
 func (r *rowDecoder) markerBody(c *byteCursor, h *head) (err error) {
@@ -274,7 +276,16 @@ func (r *rowDecoder) markerBody(c *byteCursor, h *head) (err error) {
 	return nil
 }
 
-func (r *rowDecoder) rowBody(c *byteCursor, h *head) (err error) {
+// columnsOf returns the file's static or regular columns, and the selection among the table's.
+func (r *rowDecoder) columnsOf(static bool) (columns []fileColumn, selected []bool) {
+	if static {
+		return r.mapping.statics, r.statics
+	}
+	return r.mapping.regulars, r.regulars
+}
+
+// rowStart decodes the part of a row's body that precedes its columns.
+func (r *rowDecoder) rowStart(c *byteCursor, h *head) (err error) {
 	w := &r.row
 	*w = row.Row{
 		Static:     h.static,
@@ -304,13 +315,15 @@ func (r *rowDecoder) rowBody(c *byteCursor, h *head) (err error) {
 			return err
 		}
 	}
-	columns, wanted := r.mapping.regulars, r.regulars
-	if h.static {
-		columns, wanted = r.mapping.statics, r.statics
-	}
-	if err := r.readSubset(c, len(columns), h.flags&flagAllColumns != 0); err != nil {
+	columns, _ := r.columnsOf(h.static)
+	return r.readSubset(c, len(columns), h.flags&flagAllColumns != 0)
+}
+
+func (r *rowDecoder) rowBody(c *byteCursor, h *head) error {
+	if err := r.rowStart(c, h); err != nil {
 		return err
 	}
+	columns, wanted := r.columnsOf(h.static)
 	for i := range columns {
 		if !r.present[i] {
 			continue
@@ -381,22 +394,12 @@ func (r *rowDecoder) readColumn(c *byteCursor, f *fileColumn, keep, complexDelet
 		return r.readCell(c, f, keep)
 	}
 	if complexDeletions {
-		d, err := r.readDeletion(c)
-		if err != nil {
+		if err := r.readComplexDeletion(c, f); err != nil {
 			return err
-		}
-		if keep && !d.IsLive() && d.Timestamp > f.droppedAt {
-			r.row.Complex = append(r.row.Complex, row.ComplexDeletion{Column: f.position, Deletion: d})
 		}
 	}
 	n := c.uvint()
 	first := len(r.row.Cells)
-	if keep && n > row.ManyCells {
-		// A cell takes at least two bytes, so the input size bounds the allocation.
-		if err := r.growCells(first + int(min(n, uint64(len(c.b)-c.at)/2))); err != nil {
-			return err
-		}
-	}
 	for i := uint64(0); i < n && !c.bad; i++ {
 		before := len(r.row.Cells)
 		if err := r.readCell(c, f, keep); err != nil {
@@ -404,33 +407,19 @@ func (r *rowDecoder) readColumn(c *byteCursor, f *fileColumn, keep, complexDelet
 		}
 		if k := len(r.row.Cells); k > before && before > first &&
 			bytes.Compare(r.row.Cells[k-2].PathOrder, r.row.Cells[k-1].PathOrder) >= 0 {
-			return errors.New("elements out of order")
+			return errElementOrder
 		}
 	}
 	return nil
 }
 
-// refusal is an error of the read's meter, which must not be mistaken for corruption.
-type refusal struct{ error }
-
-// growCells makes space for n cells, and for one more cell in each column, if the meter allows it.
-func (r *rowDecoder) growCells(n int) error {
-	if n <= cap(r.row.Cells) {
-		return nil
+// readComplexDeletion decodes the deletion of a column and appends it to the row, unless the column was dropped.
+func (r *rowDecoder) readComplexDeletion(c *byteCursor, f *fileColumn) error {
+	d, err := r.readDeletion(c)
+	if err == nil && f.column != nil && !d.IsLive() && d.Timestamp > f.droppedAt {
+		r.row.Complex = append(r.row.Complex, row.ComplexDeletion{Column: f.position, Deletion: d})
 	}
-	n = max(n+len(r.present), cap(r.row.Cells)+cap(r.row.Cells)/4)
-	if err := r.meter.Buffer(n*row.CellBytes - r.metered); err != nil {
-		return refusal{err}
-	}
-	r.metered = n * row.CellBytes
-	r.row.Cells = append(make([]row.Cell, 0, n), r.row.Cells...)
-	return nil
-}
-
-// dropBuffers drops the decoder's buffers. Cells beyond the current row's may still point into an earlier input.
-func (r *rowDecoder) dropBuffers() {
-	r.meter.Unbuffer(r.metered)
-	r.row, r.bytes, r.components, r.metered = row.Row{}, nil, nil, 0
+	return err
 }
 
 // readCell decodes a cell and appends it to the row, unless its column was dropped.

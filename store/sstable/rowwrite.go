@@ -101,13 +101,38 @@ func (e *rowEncoder) appendRow(dst []byte, r *row.Row, previous int64) ([]byte, 
 	columns := e.columns(r.Static)
 	missing := e.markPresent(r, len(columns))
 	flags := e.rowFlags(r, missing)
-	dst = append(dst, flags)
-	if r.Static {
-		dst = append(dst, extStatic)
-	} else {
-		dst = append(dst, r.Clustering.Values...)
+	dst, at := e.beginBody(appendRowHead(dst, r, flags))
+	dst, err := e.appendRowStart(dst, r, flags, missing, previous)
+	if err == nil {
+		dst, err = e.appendColumns(dst, r, columns)
 	}
-	dst, at := e.beginBody(dst)
+	if err == nil {
+		err = e.checkRowSize(int64(len(dst) - at))
+	}
+	if err != nil {
+		return nil, err
+	}
+	return e.endBody(dst, at), nil
+}
+
+func (e *rowEncoder) checkRowSize(size int64) error {
+	if size > e.limits.row() {
+		return fmt.Errorf("%w: a row of %d bytes, the limit is %d; delete the row or some of its elements",
+			ErrTooLarge, size, e.limits.row())
+	}
+	return nil
+}
+
+// appendRowHead appends what precedes the length of a row's body.
+func appendRowHead(dst []byte, r *row.Row, flags byte) []byte {
+	if r.Static {
+		return append(dst, flags, extStatic)
+	}
+	return append(append(dst, flags), r.Clustering.Values...)
+}
+
+// appendRowStart appends the part of a row's body that precedes its columns.
+func (e *rowEncoder) appendRowStart(dst []byte, r *row.Row, flags byte, missing int, previous int64) ([]byte, error) {
 	dst = appendUvint(dst, uint64(previous))
 	if flags&flagTimestamp != 0 {
 		dst = e.timestamp(dst, r.Liveness.Timestamp)
@@ -127,15 +152,7 @@ func (e *rowEncoder) appendRow(dst []byte, r *row.Row, previous int64) ([]byte, 
 	if flags&flagAllColumns == 0 {
 		dst = appendSubset(dst, e.present, missing)
 	}
-	dst, err := e.appendColumns(dst, r, columns, flags&flagComplexDeletion != 0)
-	if err != nil {
-		return nil, err
-	}
-	if size := int64(len(dst) - at); size > e.limits.row() {
-		return nil, fmt.Errorf("%w: a row of %d bytes, the limit is %d; delete the row or some of its elements",
-			ErrTooLarge, size, e.limits.row())
-	}
-	return e.endBody(dst, at), nil
+	return dst, nil
 }
 
 // markPresent records which columns the row has data for, and returns the number of missing columns.
@@ -200,10 +217,31 @@ func appendSubset(dst []byte, present []bool, missing int) []byte {
 	return dst
 }
 
-func (e *rowEncoder) appendColumns(
-	dst []byte, r *row.Row, columns []columnInfo, complexDeletions bool,
-) ([]byte, error) {
-	cells, complexes := r.Cells, r.Complex
+// appendColumnStart appends what precedes the n cells of a column.
+func (e *rowEncoder) appendColumnStart(dst []byte, r *row.Row, c *columnInfo, n int) ([]byte, error) {
+	if !c.complex {
+		if n != 1 {
+			return dst, fmt.Errorf("%d cells for simple column %s", n, c.Name)
+		}
+		return dst, nil
+	}
+	if len(r.Complex) > 0 {
+		d := row.Live()
+		if i, ok := slices.BinarySearchFunc(r.Complex, c.Position, func(d row.ComplexDeletion, column int) int {
+			return int(d.Column) - column
+		}); ok {
+			d = r.Complex[i].Deletion
+			if err := e.checkLocal(d.LocalTime); err != nil {
+				return dst, err
+			}
+		}
+		dst = e.deletion(dst, d)
+	}
+	return appendUvint(dst, uint64(n)), nil
+}
+
+func (e *rowEncoder) appendColumns(dst []byte, r *row.Row, columns []columnInfo) ([]byte, error) {
+	cells := r.Cells
 	for i := range columns {
 		if !e.present[i] {
 			continue
@@ -212,23 +250,13 @@ func (e *rowEncoder) appendColumns(
 		for n < len(cells) && int(cells[n].Column) == i {
 			n++
 		}
-		if c.complex {
-			if complexDeletions {
-				d := row.Live()
-				if len(complexes) > 0 && int(complexes[0].Column) == i {
-					d, complexes = complexes[0].Deletion, complexes[1:]
-					if err := e.checkLocal(d.LocalTime); err != nil {
-						return dst, err
-					}
-				}
-				dst = e.deletion(dst, d)
+		var err error
+		if c.complex || n != 1 {
+			if dst, err = e.appendColumnStart(dst, r, c, n); err != nil {
+				return dst, err
 			}
-			dst = appendUvint(dst, uint64(n))
-		} else if n != 1 {
-			return dst, fmt.Errorf("%d cells for simple column %s", n, c.Name)
 		}
 		for j := range n {
-			var err error
 			if dst, err = e.appendCell(row.GrowFor(dst, cells[j:]), c, &cells[j], &r.Liveness); err != nil {
 				return dst, err
 			}

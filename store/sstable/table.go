@@ -282,7 +282,7 @@ func (t *Table) MayContain(k row.Key) bool {
 	if absent, missing := t.filter.probe(HashKey(k.Bytes)); missing == noBlock {
 		return !absent
 	}
-	p, err := t.Get(k, &row.Filter{}, ReadOptions{})
+	p, err := t.Get(k, noRows(), ReadOptions{})
 	if p != nil {
 		_ = p.Close() // read-only, so the error does not matter
 	}

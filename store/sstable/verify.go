@@ -295,10 +295,16 @@ func (t *Table) checkRows() error {
 // drain reads to the end of the partition and verifies that the rows ascend. Cassandra 3 may repeat a position; see
 // tidyPartition.
 func (p *partition) drain() error {
+	if err := drainPieces(p.StaticRow()); err != nil {
+		return err
+	}
 	var last []byte
 	for first := true; ; first = false {
 		u, err := p.Next()
 		if err != nil || u == nil {
+			return err
+		}
+		if err := drainPieces(u.Row); err != nil {
 			return err
 		}
 		order := orderOf(u)
@@ -307,6 +313,14 @@ func (p *partition) drain() error {
 		}
 		last = append(last[:0], order...)
 	}
+}
+
+// drainPieces decodes the cells of a large row. r may be nil.
+func drainPieces(r *row.Row) error {
+	if r == nil {
+		return nil
+	}
+	return r.EachPiece(func([]row.Cell) error { return nil })
 }
 
 func orderOf(u *row.Unfiltered) []byte {

@@ -189,7 +189,7 @@ func (w *Writer) append(p row.Partition) error {
 	at := w.data.size() - start
 	w.block.start(at)
 	for previous := int64(0); u != nil; u, err = p.Next() {
-		if w.data.pending, err = w.encode(w.data.pending, u, at-previous); err != nil {
+		if err := w.encode(u, at-previous); err != nil {
 			return err
 		}
 		w.data.flushChunks()
@@ -217,21 +217,17 @@ func (w *Writer) append(p row.Partition) error {
 }
 
 // appendHead begins a partition in Data: key, deletion, static row.
-func (w *Writer) appendHead(key row.Key, deletion row.Deletion, static *row.Row) (err error) {
-	buf := appendBlock16(w.data.pending, key.Bytes)
-	buf = w.layout.appendDeletion(buf, deletion)
-	if len(w.o.Table.Statics) > 0 {
-		if static == nil {
-			static = &row.Row{Static: true, Liveness: row.NoLiveness(), Deletion: row.Live()}
-		} else {
-			w.stats.row(static)
-		}
-		if buf, err = w.rows.appendRow(buf, static, 0); err != nil {
-			return err
-		}
+func (w *Writer) appendHead(key row.Key, deletion row.Deletion, static *row.Row) error {
+	w.data.pending = w.layout.appendDeletion(appendBlock16(w.data.pending, key.Bytes), deletion)
+	if len(w.o.Table.Statics) == 0 {
+		return nil
 	}
-	w.data.pending = buf
-	return nil
+	if static == nil {
+		static = &row.Row{Static: true, Liveness: row.NoLiveness(), Deletion: row.Live()}
+	} else {
+		w.stats.row(static)
+	}
+	return w.encodeRow(static, 0)
 }
 
 func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
@@ -255,13 +251,22 @@ func (w *Writer) startPartition(key row.Key, deletion row.Deletion) error {
 	return nil
 }
 
-func (w *Writer) encode(dst []byte, u *row.Unfiltered, previous int64) ([]byte, error) {
+func (w *Writer) encode(u *row.Unfiltered, previous int64) (err error) {
 	if u.Marker != nil {
 		w.stats.marker(u.Marker)
-		return w.rows.appendMarker(dst, u.Marker, previous)
+		w.data.pending, err = w.rows.appendMarker(w.data.pending, u.Marker, previous)
+		return err
 	}
 	w.stats.row(u.Row)
-	return w.rows.appendRow(dst, u.Row, previous)
+	return w.encodeRow(u.Row, previous)
+}
+
+func (w *Writer) encodeRow(r *row.Row, previous int64) (err error) {
+	if r.Pieces != nil {
+		return w.encodeLarge(r, previous)
+	}
+	w.data.pending, err = w.rows.appendRow(w.data.pending, r, previous)
+	return err
 }
 
 // writeEntry adds the partition to Index, and to the summary and filter.

@@ -337,11 +337,11 @@ func (w *worker) applyRounds(ctx context.Context) error {
 	return w.flush(ctx)
 }
 
-// scan passes the partitions of a staged table in some ranges to read.
+// scan passes the partitions of a staged system table in some ranges to read.
 func (w *worker) scan(t *schema.Table, ranges []token.Range, read func(row.Partitions) error) error {
 	ps, err := w.opts.Store.ReadRanges(t, ranges, nil, w.job.Point.Time)
 	if err != nil {
 		return err
 	}
-	return errors.Join(read(ps), ps.Close())
+	return errors.Join(read(ps.Whole()), ps.Close())
 }

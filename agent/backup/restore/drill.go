@@ -293,20 +293,22 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 
 // digest hashes the rows of a staged table that a client would see.
 func (w *worker) digest(ctx context.Context, t *schema.Table, now int64) (sum uint64, partitions int64, err error) {
-	err = w.scan(t, w.merges(t), func(ps row.Partitions) error {
-		var h row.Hasher
-		for live := row.Visible(ps, store.RangesCommand(t, w.merges(t), now), true, nil); ctx.Err() == nil; {
-			p, err := live.Next()
-			if p == nil || err != nil {
-				return err
-			}
-			hash, err := h.Partition(t, p, now)
-			if err != nil {
-				return err
-			}
-			sum, partitions = sum+hash, partitions+1
+	ps, err := w.opts.Store.ReadRanges(t, w.merges(t), nil, w.job.Point.Time)
+	if err != nil {
+		return 0, 0, err
+	}
+	defer func() { err = errors.Join(err, ps.Close()) }()
+	var h row.Hasher
+	for live := row.Visible(ps, store.RangesCommand(t, w.merges(t), now), true, nil); ctx.Err() == nil; {
+		p, err := live.Next()
+		if p == nil || err != nil {
+			return sum, partitions, err
 		}
-		return ctx.Err()
-	})
-	return sum, partitions, err
+		hash, err := h.Partition(t, p, now)
+		if err != nil {
+			return 0, 0, err
+		}
+		sum, partitions = sum+hash, partitions+1
+	}
+	return 0, 0, ctx.Err()
 }

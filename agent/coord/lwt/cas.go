@@ -66,6 +66,9 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 			return false, ErrReadTooLarge
 		}
 		return true, nil
+	case errors.Is(err, row.ErrUndecided):
+		r.command.SampleSize = 0
+		return true, nil
 	case err != nil:
 		return false, err
 	case !r.conditionHolds:

@@ -39,7 +39,7 @@ func (r *paxosRun) errNoMajority() error {
 	}
 	received, required := r.shortfall()
 	text := replica.FailureText(r.failures)
-	if r.participants.onlyOne {
+	if r.participants.onlyOne || replica.ReasonOf(r.failure) == replica.ReasonReadSize {
 		text = r.failure.Error()
 	}
 	e := &helenus.Error{

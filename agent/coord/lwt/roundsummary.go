@@ -95,7 +95,7 @@ func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Par
 		}
 		from = append(from, row.BufferedPartitions(c.Filter.Reversed, kept))
 	}
-	return row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...), nil
+	return row.CheckSamples(row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...), c), nil
 }
 
 // supersede makes sure that an update wins over the data that it replaces (rule 10). The update's timestamp, micros, is

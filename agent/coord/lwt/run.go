@@ -83,7 +83,9 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 	c := *r.command
 	c.Limits.Rows <<= 3 * r.enlarged
 	c.Limits.PerPartition <<= 3 * r.enlarged
-	bytesMax := min(roundBytes<<(3*r.enlarged), roundBytesMax)
+	bytesMax := roundBytes << (3 * r.enlarged)
+	// Half of the limit is left for the row that ends a response.
+	bytesMax = min(bytesMax, max(c.RowBytesMax/2, level1RoundBytesMax))
 	encoded, written := row.AppendCommand(nil, &c), []byte(nil)
 	if r.written != nil {
 		written = row.AppendCommand(nil, r.written)
@@ -101,15 +103,16 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 // enlargedMax is how many times the response limits may be raised, by a factor of eight each time.
 const enlargedMax = 3
 
-// roundBytes is the initial limit on the rows in one response, and roundBytesMax the highest.
+// roundBytes is the initial limit on the rows in one response, and level1RoundBytesMax the highest without
+// row.Command.RowBytesMax.
 const (
-	roundBytes    = 1 << 20
-	roundBytesMax = 24 << 20
+	roundBytes          = 1 << 20
+	level1RoundBytesMax = 24 << 20
 )
 
 // ErrReadTooLarge ends a serial read or a condition that needs more of a partition than one round can carry.
-var ErrReadTooLarge error = helenus.Invalid("A serial read or a condition scans more than %d MiB of a partition; "+
-	"select fewer rows, set a page size, or split the batch", roundBytesMax>>20)
+var ErrReadTooLarge error = helenus.Invalid("A serial read or a condition scans too much of a partition; select " +
+	"less, set a page size, split the batch, or raise native_transport_max_request_data_in_flight or memory_limit")
 
 // prepare obtains promises for a new ballot from a majority. It retries while it loses to other rounds (rules 2, 7 and
 // 12).

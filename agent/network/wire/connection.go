@@ -191,8 +191,12 @@ func (l *link) writeLoop(nc net.Conn) {
 
 // readLoop reads responses and ends their calls. It never writes, because the peer may be blocked until it reads.
 func (l *link) readLoop(nc net.Conn) error {
-	r := frameReader{bodyMax: l.w.opts.FrameBytesMax + rawBytes, budget: l.w.opts.Budget}
+	r := frameReader{bodyMax: l.w.opts.ResponseBytesMax + rawBytes, budget: l.w.opts.Budget}
+	if l.w.opts.ResponseBytesMax > l.w.opts.FrameBytesMax {
+		r.oversized = l.w.oversized
+	}
 	defer r.release()
+	defer r.endTurn()
 	var scratch []byte
 	gate, peer, verifiedAt := l.w.opts.Gate, peerOf(nc), uint64(0)
 	peer.Host = l.connectedTo().host
@@ -260,7 +264,7 @@ func (l *link) drain(r *frameReader, scratch *[]byte) error {
 			o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
 			continue
 		}
-		if err := l.finishCall(o, &h, body, scratch); err != nil {
+		if err := l.finishCall(o, &h, body, r, scratch); err != nil {
 			return err
 		}
 	}
@@ -290,22 +294,23 @@ func (l *link) removeCall(h *header) (endedCall, error) {
 
 // finishCall ends a call with its response. The call has left its slot, so its owner must be notified even if the
 // response is corrupt.
-func (l *link) finishCall(o endedCall, h *header, body []byte, scratch *[]byte) error {
+func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, scratch *[]byte) error {
 	broken := func(err error) error {
 		o.fail(l.errorOf(err))
 		return err
 	}
-	n, err := h.rawLen(body, l.w.opts.FrameBytesMax)
+	n, err := h.rawLen(body, l.w.opts.ResponseBytesMax)
 	if err != nil {
 		return broken(err)
 	}
 	extra := int64(n - len(body))
-	if extra > 0 {
-		if !l.w.opts.Budget.Charge(extra) {
-			o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
-			return nil
-		}
+	switch {
+	case extra <= 0:
+	case l.w.opts.Budget.Charge(extra):
 		defer l.w.opts.Budget.Release(extra)
+	case !r.takeTurn(n):
+		o.fail(failed(l.p.to, helenus.CodeOverloaded, "this node has no memory for the response"))
+		return nil
 	}
 	raw, err := h.unpack(*scratch, body, n)
 	if err != nil {

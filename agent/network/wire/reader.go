@@ -17,6 +17,9 @@ type frameReader struct {
 	bodyMax    int
 	budget     *budget.Budget
 	charged    int64
+	oversized  chan struct{} // see takeTurn; may be nil
+	hasTurn    bool
+	incomplete bool // next has seen the start of a frame, and has not returned it yet
 }
 
 // restBytes is the size of the small buffer.
@@ -61,6 +64,10 @@ func (r *frameReader) release() {
 // next returns the next frame. ok is false if the frame has not arrived completely. The body is valid until the next
 // call of r.buffer. If there was no memory for the body, the body is skipped and denied is true.
 func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error) {
+	if !r.incomplete {
+		r.endTurn()
+	}
+	r.incomplete = false
 	have := r.buf[r.start:r.end]
 	if len(have) < headerBytes {
 		return h, nil, false, false, nil
@@ -76,6 +83,7 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 			r.fill(0)
 			return h, nil, true, true, nil
 		}
+		r.incomplete = true
 		return h, nil, false, false, nil
 	}
 	body = have[headerBytes:size]
@@ -88,12 +96,34 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 
 // grow makes the buffer as large as the frame at its start.
 func (r *frameReader) grow(size int) bool {
-	if !r.budget.Charge(int64(size)) {
-		return false
+	charged := int64(size)
+	if !r.budget.Charge(charged) {
+		if charged = 0; !r.takeTurn(size) {
+			return false
+		}
 	}
 	b := NewBlock(size - headerBytes)
 	n := copy(b.frame, r.buf[r.start:r.end])
 	r.release()
-	r.buf, r.large, r.start, r.end, r.charged = b.frame, b, 0, n, int64(size)
+	r.buf, r.large, r.start, r.end, r.charged = b.frame, b, 0, n, charged
 	return true
+}
+
+// takeTurn is called for a frame that the budget has no memory for, and reports whether it may be received anyway. A
+// response with a large row may exceed the whole budget, and several replicas send theirs at the same time, so a retry
+// would not help. Such responses are received one at a time instead. The reader whose turn it is waits only for its
+// peer.
+func (r *frameReader) takeTurn(size int) bool {
+	if !r.hasTurn && r.oversized != nil && int64(size) > r.budget.Limit()/4 {
+		r.oversized <- struct{}{}
+		r.hasTurn = true
+	}
+	return r.hasTurn
+}
+
+func (r *frameReader) endTurn() {
+	if r.hasTurn {
+		<-r.oversized
+		r.hasTurn = false
+	}
 }

@@ -18,6 +18,9 @@ type Request struct {
 	From    helenus.HostID
 	// Held may be set by the handler. It is released when the response has been written or dropped.
 	Held budget.Held
+	// ReplyBytesMax may be set by the handler, if the request shows that the caller accepts a response above
+	// Options.FrameBytesMax. It must not exceed the caller's Options.ResponseBytesMax.
+	ReplyBytesMax int
 
 	w        *Wire
 	verb     *verb
@@ -49,7 +52,7 @@ func (w *Wire) newRequest(v *verb) (r *Request) {
 	if r == nil {
 		r = &Request{w: w}
 	}
-	r.open, r.verb = true, v
+	r.open, r.verb, r.ReplyBytesMax = true, v, 0
 	return r
 }
 
@@ -76,9 +79,9 @@ func (r *Request) Reply(m Message) {
 	if r.wanted() {
 		o := &r.w.opts
 		r.enc.encode(m, r.conn.lz4, o.CompressBytes)
-		if n := len(r.enc.body); n > o.FrameBytesMax {
+		if n, limit := len(r.enc.body), max(o.FrameBytesMax, r.ReplyBytesMax); n > limit {
 			r.encodeFailure(helenus.CodeServer,
-				fmt.Sprintf("the response has %d bytes; the limit is %d", n, o.FrameBytesMax))
+				fmt.Sprintf("the response has %d bytes; the limit is %d", n, limit))
 		} else {
 			r.send(kindResponse, uint32((r.ended - r.came).Microseconds())) // less than the timeout, so it fits
 		}

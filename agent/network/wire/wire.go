@@ -98,6 +98,7 @@ type Options struct {
 
 	CompressBytes     int           // 4 KiB: shorter messages are not compressed
 	FrameBytesMax     int           // 32 MiB
+	ResponseBytesMax  int           // the largest response that this node accepts; at least FrameBytesMax
 	PeerBytes         int           // 32 MiB: in flight to or from one peer
 	InFlightMax       int           // 32768: calls per lane, and requests per inbound connection
 	SmallConnections  int           // 1: the most connections to one peer in the Small lane
@@ -114,6 +115,7 @@ type Options struct {
 func (o *Options) setDefaults() {
 	o.CompressBytes = cmp.Or(o.CompressBytes, 4<<10)
 	o.FrameBytesMax = cmp.Or(o.FrameBytesMax, FrameBytesDefault)
+	o.ResponseBytesMax = max(o.ResponseBytesMax, o.FrameBytesMax)
 	o.PeerBytes = cmp.Or(o.PeerBytes, 32<<20)
 	o.InFlightMax = cmp.Or(o.InFlightMax, 32768)
 	o.SmallConnections = max(o.SmallConnections, 1)
@@ -146,6 +148,9 @@ func (o *Options) setDefaults() {
 
 // Wire is a node's connections to all others.
 type Wire struct {
+	// oversized is held by the one connection that may receive a response beyond the Budget; see frameReader.takeTurn.
+	oversized chan struct{}
+
 	started chan struct{} // closed by the first Run
 	start   sync.Once
 
@@ -185,7 +190,7 @@ func New(opts Options) (*Wire, error) {
 	if opts.Self.ID == (helenus.HostID{}) {
 		return nil, errors.New("wire: this node has no host id")
 	}
-	w := &Wire{
+	w := &Wire{oversized: make(chan struct{}, 1),
 		started:    make(chan struct{}),
 		opts:       opts,
 		began:      time.Now(),

@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/proto"
 	"helenus/internal/test/testenv"
+	"helenus/store/row"
 )
 
 // TestTombstoneLimits checks that a read above tombstone_failure_threshold fails immediately with the reason, and that
@@ -92,13 +93,13 @@ func TestOversizedMutations(t *testing.T) {
 }
 
 // TestRowTooLarge checks that reads of a row beyond the limit fail with its cause and remedy, on a replica and through
-// another node, and that the row is still repaired, compacted and streamed.
+// another node, and that the row is still repaired, compacted and streamed. Its other columns stay usable.
 func TestRowTooLarge(t *testing.T) {
 	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
 		"hinted_handoff_enabled": "false"}
 	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
 		first, absent, value := r.nodes[0], r.nodes[2], strings.Repeat("x", 15<<10)
-		r.define("CREATE TABLE ks.large (k int PRIMARY KEY, m map<int, text>)")
+		r.define("CREATE TABLE ks.large (k int PRIMARY KEY, v int, m map<int, text>)")
 		r.kill(absent)
 		r.RunFor(convicted)
 		for i := range 40 {
@@ -119,11 +120,175 @@ func TestRowTooLarge(t *testing.T) {
 				}
 			}
 		}
-		r.must(first, helenus.All, "DELETE m FROM ks.large WHERE k = 1")
-		for _, n := range r.nodes {
-			r.operate(n, "/flush", `{"keyspace": "ks"}`)
-			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+		for i, n := range r.nodes {
+			r.wants(n, helenus.Quorum, fmt.Sprintf("UPDATE ks.large SET v = %d WHERE k = 1 IF EXISTS", i), "true")
+			r.wants(n, helenus.Quorum, fmt.Sprintf("UPDATE ks.large SET v = -1 WHERE k = 1 IF v = %d", i), "true")
+			for _, cl := range []helenus.Consistency{helenus.One, helenus.All} {
+				r.wants(n, cl, "SELECT k FROM ks.large", "1")
+			}
+			r.wants(n, helenus.Serial, "SELECT v FROM ks.large WHERE k = 1", "-1")
+			_, err := r.query(n, helenus.Quorum, "INSERT INTO ks.large (k) VALUES (1) IF NOT EXISTS")
+			r.wantError("a condition that returns the row", err, "row too large")
 		}
-		r.wants(first, helenus.All, "SELECT m FROM ks.large WHERE k = 1", "")
+		r.must(first, helenus.All, "DELETE m FROM ks.large WHERE k = 1")
+		r.wants(first, helenus.All, "SELECT m FROM ks.large WHERE k = 1", "null")
+	})
+}
+
+// TestRowOfUnselectedElements: a row exists only through the elements of a collection that is not selected, and one
+// replica has missed their deletion. Each case keeps none of the elements, or one that is not in that replica's sample.
+func TestRowOfUnselectedElements(t *testing.T) {
+	elements := func(from, to int) string {
+		var all []string
+		for i := from; i < to; i++ {
+			all = append(all, fmt.Sprint(i))
+		}
+		return "{" + strings.Join(all, ",") + "}"
+	}
+	const count = 3 * row.SampleSize
+	cases := []struct{ change, rows string }{
+		{"UPDATE ks.u SET f = f - " + elements(0, count-1), "0"},
+		{"UPDATE ks.u SET f = f - " + elements(0, count), ""},
+		{"UPDATE ks.u USING TTL 1 SET f = f + " + elements(0, count-1), "2"},
+		{"UPDATE ks.u USING TTL 1 SET f = f + " + elements(0, count), ""},
+		{"DELETE f FROM ks.u", ""},
+		{"DELETE FROM ks.u", ""},
+	}
+	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
+		func(r *testCluster) {
+			first, second, third := r.nodes[0], r.nodes[1], r.nodes[2]
+			r.define("CREATE TABLE ks.u (k int PRIMARY KEY, v int, f set<int>) WITH read_repair = 'NONE'")
+			// Only the first node has the elements, only the second has the changes, and the third has nothing.
+			r.kill(third)
+			alone := func(up, down *Node, statement func(k int) string) {
+				r.kill(down)
+				r.RunFor(convicted)
+				for k := range cases {
+					r.must(up, helenus.One, fmt.Sprintf("%s WHERE k = %d", statement(k), k))
+				}
+				r.operate(up, "/flush", `{"keyspace": "ks"}`)
+				r.restart(down)
+				r.RunFor(convicted)
+			}
+			alone(first, second, func(int) string { return "UPDATE ks.u SET f = f + " + elements(0, count) })
+			alone(second, first, func(k int) string { return cases[k].change })
+			for _, n := range []*Node{first, second} {
+				r.wants(n, helenus.Quorum, "SELECT count(k) FROM ks.u", "2")
+				for k, c := range cases {
+					for _, cl := range []helenus.Consistency{helenus.Quorum, helenus.Serial} {
+						r.wants(n, cl, fmt.Sprintf("SELECT k FROM ks.u WHERE k = %d", k), c.rows)
+					}
+				}
+			}
+			for k, c := range cases {
+				r.wants(first, helenus.Quorum, fmt.Sprintf("UPDATE ks.u SET v = 1 WHERE k = %d IF EXISTS", k),
+					map[bool]string{true: "true", false: "false"}[c.rows != ""])
+			}
+		})
+}
+
+// TestConditionOnOtherColumn: a conditional write replaces a cell with a future timestamp, in a column that it does not
+// read and an SSTable that a plain read of its condition would skip.
+func TestConditionOnOtherColumn(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.f (k int PRIMARY KEY, a int, b int)")
+		for i, column := range []string{"b", "a"} {
+			r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.f (k, %s) VALUES (1, 1) USING TIMESTAMP %d",
+				column, int64(1)<<60+int64(i)))
+			for _, n := range r.nodes {
+				r.operate(n, "/flush", `{"keyspace": "ks"}`)
+			}
+		}
+		r.wants(r.nodes[0], helenus.All, "UPDATE ks.f SET b = 2 WHERE k = 1 IF a = 1", "true")
+		r.wants(r.nodes[0], helenus.All, "SELECT b FROM ks.f WHERE k = 1", "2")
+	})
+}
+
+// TestRepairInPages: three replicas have different parts of rows that take several pages.
+func TestRepairInPages(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
+		func(r *testCluster) {
+			r.define("CREATE TABLE ks.p (k int, c int, s map<int, text> static, m map<int, text>, n map<int, text>, " +
+				"PRIMARY KEY (k, c))")
+			value, want := strings.Repeat("x", 4<<10), 0
+			for _, absent := range r.nodes {
+				r.kill(absent)
+				r.RunFor(convicted)
+				up := r.nodes[(want/12+1)%3]
+				for range 12 {
+					at := want * 7 % 36
+					r.must(up, helenus.Quorum, fmt.Sprintf("UPDATE ks.p SET s[%d] = '%s', m[%[1]d] = '%[2]s', "+
+						"n[%[1]d] = '%[2]s' WHERE k = 1 AND c = 1", at, value))
+					want++
+				}
+				r.must(up, helenus.Quorum, fmt.Sprintf("INSERT INTO ks.p (k, c) VALUES (1, %d)", want))
+				r.operate(up, "/flush", `{"keyspace": "ks"}`)
+				r.restart(absent)
+				r.RunFor(convicted)
+			}
+			r.runJob(r.nodes[0], "/repair", `{"keyspace": "ks"}`, "")
+			if summary := r.forcedJob(
+				r.nodes[0],
+				"/repair",
+				`{"keyspace": "ks"}`,
+			); !strings.Contains(
+				summary,
+				" 0 rows",
+			) {
+				r.Errorf("a second repair: %s", summary)
+			}
+			for _, n := range r.nodes {
+				r.wants(n, helenus.One, "SELECT count(c) FROM ks.p", "4")
+				got, err := r.query(n, helenus.One, "SELECT s, m, n FROM ks.p WHERE k = 1 AND c = 1")
+				if elements := strings.Count(got, value); elements != 3*want {
+					r.Errorf("%s has %d elements: %v", n.name, elements, err)
+				}
+			}
+		})
+}
+
+// TestResponsesAboveFrameLimit: what fits the limit for a row is served through a node that is not a replica, and a
+// condition does not read the large columns of its rows.
+func TestResponsesAboveFrameLimit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes 75 MB to three replicas")
+	}
+	settings := map[string]string{"commitlog_segment_size": "4MiB", "commitlog_total_space": "256MiB",
+		"max_mutation_size": "2MiB", "memtable_heap_space": "256MiB", "memory_limit": "1GiB",
+		"read_request_timeout": "30s", "write_request_timeout": "30s"}
+	inCluster(t, 1, Layout{Nodes: 4, Racks: 3, Settings: settings}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.doc (k text, c int, v int, parts map<int, text>, PRIMARY KEY (k, c))")
+		keys, other, value := r.keysOf(2, r.nodes[:3]...), r.nodes[3], strings.Repeat("x", 1<<20)
+		for i := range 34 {
+			r.must(r.nodes[0], helenus.All,
+				fmt.Sprintf("UPDATE ks.doc SET parts[%d] = '%s' WHERE k = '%s' AND c = 0", i, value, keys[0]))
+		}
+		for _, cl := range []helenus.Consistency{helenus.One, helenus.Quorum, helenus.Serial} {
+			got, err := r.query(other, cl, "SELECT parts[3] FROM ks.doc WHERE k = '"+keys[0]+"'")
+			if !strings.Contains(got, value) {
+				r.Errorf("at %s: %d bytes, %v", cl, len(got), err)
+			}
+		}
+		batch := "BEGIN BATCH "
+		for c := range 400 {
+			where := fmt.Sprintf(" WHERE k = '%s' AND c = %d", keys[1], c)
+			r.must(r.nodes[0], helenus.All, "UPDATE ks.doc SET v = 1, parts[0] = '"+value[:100_000]+"'"+where)
+			batch += "UPDATE ks.doc SET v = 2" + where + " IF v = 1; "
+		}
+		r.wants(other, helenus.Quorum, batch+"APPLY BATCH", "true")
+	})
+}
+
+// TestElementsOfWriteAreCharged: the cells of a collection take far more memory than the request that has them.
+func TestElementsOfWriteAreCharged(t *testing.T) {
+	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB"}
+	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.e (k int PRIMARY KEY, l list<int>)")
+		keys, elements := "0,", strings.Repeat("1,", 99)
+		for k := range 40 {
+			keys += fmt.Sprint(k+1, ",")
+		}
+		_, err := r.query(r.nodes[0], helenus.One, "UPDATE ks.e SET l = l + ["+elements+"1] WHERE k IN ("+keys+"99)")
+		r.wantError("4,200 elements", err, "with its intermediate values")
 	})
 }

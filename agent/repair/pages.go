@@ -1,0 +1,241 @@
+package repair
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math"
+	"slices"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/field"
+	"helenus/store/row"
+)
+
+// A row may be too large for memory. From feature level 2 on, a replica sends only the first page of such a row's
+// cells, and the coordinator asks for each further page when its merge gets there. The replica keeps nothing open in
+// between, because an open read would keep memtables from being freed while repair writes to the same node.
+
+// piecesPerPage gives the memory for one page of a row, as a multiple of Store.PieceBytes.
+const piecesPerPage = 64
+
+// cellPosition identifies a cell within a row.
+type cellPosition struct {
+	Static    bool
+	Column    schema.ColumnID
+	PathOrder []byte
+}
+
+func (p *cellPosition) appendTo(dst []byte) []byte {
+	var static byte
+	if p.Static {
+		static = 1
+	}
+	return field.AppendBlock(types.AppendUnsignedVInt(append(dst, static), uint64(p.Column)), p.PathOrder)
+}
+
+func readCellPosition(r *field.Reader) cellPosition {
+	return cellPosition{r.Flags(1) != 0, schema.ColumnID(r.UvintUpTo(math.MaxUint16)), r.Block()}
+}
+
+// partialRow is a row of which a response has only the cells up to last.
+type partialRow struct {
+	key, order []byte
+	last       cellPosition
+}
+
+type partialRows []partialRow
+
+// appendTo appends the list to the rows of a response.
+func (l partialRows) appendTo(dst []byte) []byte {
+	from := len(dst)
+	for i := range l {
+		dst = l[i].last.appendTo(field.AppendBlock(field.AppendBlock(dst, l[i].key), l[i].order))
+	}
+	return binary.BigEndian.AppendUint32(dst, uint32(len(dst)-from))
+}
+
+// cutPartialRows splits the data of a response into the rows and the list that appendTo has added.
+func cutPartialRows(data []byte) (rows []byte, l partialRows, err error) {
+	end := len(data) - 4
+	if end < 0 || int64(binary.BigEndian.Uint32(data[end:])) > int64(end) {
+		return nil, nil, field.ErrShort
+	}
+	from := end - int(binary.BigEndian.Uint32(data[end:]))
+	r := field.Read(data[from:end])
+	for r.OK() && r.Len() > 0 {
+		l = append(l, partialRow{r.Block(), r.Block(), readCellPosition(&r)})
+	}
+	return data[:from], l, r.Done("repair: partial rows")
+}
+
+// lastCell returns the last cell that the response has of r, or nil if it has all.
+func (l partialRows) lastCell(key []byte, r *row.Row) *cellPosition {
+	for i := range l {
+		if p := &l[i]; p.last.Static == r.Static && bytes.Equal(p.key, key) &&
+			bytes.Equal(p.order, r.Clustering.Order) {
+			return &p.last
+		}
+	}
+	return nil
+}
+
+// pager is the replica's side. It reduces each large row of some partitions to one page of its cells.
+type pager struct {
+	row.Partitions
+	table     *schema.Table
+	pageBytes int
+	after     *cellPosition // if not nil, the request is for the next page of a single row
+	partial   partialRows
+	current   pagedPartition
+}
+
+type pagedPartition struct {
+	row.Partition
+	pager  *pager
+	static *row.Row
+	u      row.Unfiltered
+}
+
+// Next implements row.Partitions.
+func (g *pager) Next() (row.Partition, error) {
+	p, err := g.Partitions.Next()
+	if p == nil || err != nil {
+		return nil, err
+	}
+	g.current = pagedPartition{Partition: p, pager: g}
+	if s := p.StaticRow(); s != nil && (g.after == nil || g.after.Static) {
+		g.current.static, err = g.page(p.Key(), s)
+	}
+	return &g.current, err
+}
+
+// StaticRow implements row.Partition.
+func (p *pagedPartition) StaticRow() *row.Row { return p.static }
+
+// Next implements row.Partition.
+func (p *pagedPartition) Next() (*row.Unfiltered, error) {
+	u, err := p.Partition.Next()
+	if u == nil || err != nil || u.Row == nil {
+		return u, err
+	}
+	p.u.Row, err = p.pager.page(p.Key(), u.Row)
+	return &p.u, err
+}
+
+var errPageFull = errors.New("the page is full")
+
+// page returns r with only the cells of the requested page.
+func (g *pager) page(key row.Key, r *row.Row) (*row.Row, error) {
+	if r.Pieces == nil && g.after == nil {
+		return r, nil
+	}
+	columns, after := row.ColumnsOf(g.table, r.Static), row.Cell{Column: -1}
+	if g.after != nil {
+		at := slices.IndexFunc(columns, func(c *schema.Column) bool { return c.ID == g.after.Column })
+		if at < 0 {
+			return nil, errors.New("a column was dropped during the transfer of a large row: repair again")
+		}
+		after = row.Cell{Column: int32(at), PathOrder: g.after.PathOrder}
+	}
+	var arena row.Arena
+	out, size := *r, 0
+	out.Cells, out.Pieces = nil, nil
+	err := r.EachPiece(func(cells []row.Cell) error {
+		for _, c := range row.CellsAfter(cells, &after) {
+			if size >= g.pageBytes {
+				return errPageFull
+			}
+			size += row.CellBytes + len(c.Path) + len(c.Value)
+			arena.Cell(&c)
+			out.Cells = append(out.Cells, c)
+		}
+		return nil
+	})
+	if errors.Is(err, errPageFull) {
+		last := &out.Cells[len(out.Cells)-1]
+		g.partial = append(g.partial, partialRow{arena.Bytes(key.Bytes), arena.Bytes(r.Clustering.Order),
+			cellPosition{r.Static, columns[last.Column].ID, last.PathOrder}})
+		err = nil
+	}
+	return &out, err
+}
+
+// remoteCells is the coordinator's side. It implements row.Pieces for a row that a replica sends in pages.
+type remoteCells struct {
+	s     *source
+	key   row.Key
+	first *row.Row      // the first page
+	rest  *cellPosition // where the second page starts
+
+	started bool
+	after   *cellPosition // where the next page starts; nil after the last one
+	err     error
+}
+
+// withAllPages returns r, which may be nil, with Pieces that fetch its further pages if it is partial.
+func (s *source) withAllPages(key row.Key, r *row.Row, partial partialRows) *row.Row {
+	if r == nil {
+		return nil
+	}
+	last := partial.lastCell(key.Bytes, r)
+	if last == nil {
+		return r
+	}
+	out := *r
+	out.Cells, out.Pieces = nil, &remoteCells{s: s, key: key, first: r, rest: last}
+	return &out
+}
+
+// Rewind implements row.Pieces.
+func (c *remoteCells) Rewind() { c.started, c.after = false, c.rest }
+
+// Next implements row.Pieces.
+func (c *remoteCells) Next() (cells []row.Cell, _ error) {
+	if !c.started {
+		c.started, cells = true, c.first.Cells
+	}
+	for len(cells) == 0 && c.after != nil && c.err == nil {
+		cells, c.err = c.fetch()
+	}
+	if c.err != nil {
+		return nil, c.err
+	}
+	return cells, nil
+}
+
+// fetch returns the next page. A write since the first page may have deleted cells, which then need no repair.
+func (c *remoteCells) fetch() ([]row.Cell, error) {
+	s, at := c.s, c.first.Clustering
+	q := rowsRequest{about: s.request.about, Key: c.key.Bytes, Until: at.Order, UntilValues: at.Values, Paged: true,
+		AfterCell: c.after}
+	data, partial, err := s.ask(&q)
+	if err != nil {
+		return nil, err
+	}
+	c.after = nil
+	var reader row.ResponseReader
+	reader.Reset(data.Data, &row.Command{Table: s.command.Table, Keys: []row.Key{c.key}}, s.x.r.opts.Partitioner)
+	p, err := reader.Next()
+	if p == nil || err != nil {
+		return nil, err
+	}
+	r := p.StaticRow()
+	for r == nil && !c.first.Static {
+		u, err := p.Next()
+		if u == nil || err != nil {
+			return nil, err
+		}
+		r = u.Row
+	}
+	// If the marker of such a row has changed, a newer version has replaced it, whose cells must not get the old
+	// marker.
+	if r == nil || r.Whole && r.Liveness != c.first.Liveness {
+		return nil, nil
+	}
+	if len(partial) > 0 {
+		c.after = &partial[0].last
+	}
+	return r.Cells, nil
+}

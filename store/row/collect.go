@@ -1,0 +1,279 @@
+package row
+
+import (
+	"errors"
+	"slices"
+)
+
+// SampleSize is the usual value of Command.SampleSize.
+const SampleSize = 128
+
+// ErrUndecided means that the merged responses do not show whether a row exists, because the replicas have sent only a
+// sample of its elements. The read must be repeated with a Command.SampleSize of zero.
+var ErrUndecided = errors.New("row: the sampled elements of a row do not show whether it exists")
+
+// Collector turns the rows of a merged partition into whole rows for a Command. Of the cells that come in Pieces it
+// copies only the values of the selected columns, and charges the Meter for what it keeps. It also applies
+// Command.SampleSize. Other rows pass unchanged. A reused Collector does not allocate for rows without Pieces.
+type Collector struct {
+	Partition
+	c      *Command
+	meter  *Meter
+	static *Row
+
+	statics, rows collectedRow
+	u             Unfiltered
+
+	sample []sampledCell // the newest live elements of the current column so far
+	oldest []int32       // a heap of indexes into sample
+}
+
+// collectedRow is a row with the memory behind it.
+type collectedRow struct {
+	row            Row
+	arena          Arena
+	bytes, charged int
+}
+
+type sampledCell struct {
+	Cell
+	arrival int    // breaks ties, so that all replicas choose the same elements
+	path    []byte // backs Path and PathOrder
+}
+
+// Reset returns a view of p with whole rows, which is valid until the next Reset. meter may be nil.
+func (x *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
+	x.Release()
+	x.Partition, x.c, x.meter = p, c, meter
+	if x.static = p.StaticRow(); x.static != nil && x.changes(x.static, c.Filter.Statics) {
+		x.static, err = x.collect(&x.statics, x.static, c.Filter.Statics)
+	}
+	return x, err
+}
+
+// Release invalidates the current partition, without closing it, and drops large buffers.
+func (x *Collector) Release() {
+	x.release(&x.statics)
+	x.release(&x.rows)
+	x.Partition, x.c, x.meter = nil, nil, nil
+}
+
+func (x *Collector) release(r *collectedRow) {
+	if r.charged > 0 {
+		x.meter.Unbuffer(r.charged)
+		*r, x.sample = collectedRow{}, nil
+	}
+}
+
+// StaticRow implements Partition.
+func (x *Collector) StaticRow() *Row { return x.static }
+
+// Next implements Partition.
+func (x *Collector) Next() (*Unfiltered, error) {
+	x.release(&x.rows)
+	u, err := x.Partition.Next()
+	if u == nil || err != nil || u.Row == nil || !x.changes(u.Row, x.c.Filter.Regulars) {
+		return u, err
+	}
+	if x.u.Row, err = x.collect(&x.rows, u.Row, x.c.Filter.Regulars); err != nil {
+		return nil, err
+	}
+	return &x.u, nil
+}
+
+// changes reports whether r must be collected.
+func (x *Collector) changes(r *Row, selected []bool) bool {
+	n := x.c.SampleSize
+	return r.Pieces != nil ||
+		n > 0 && len(r.Cells) > n && selected != nil && hasUnselected(r.Cells, selected, n+1)
+}
+
+// hasUnselected reports whether an unselected column has at least n cells.
+func hasUnselected(cells []Cell, selected []bool, n int) bool {
+	for i := n - 1; i < len(cells); i++ {
+		if column := cells[i].Column; column == cells[i-n+1].Column && !selected[column] {
+			return true
+		}
+	}
+	return false
+}
+
+func (x *Collector) collect(to *collectedRow, r *Row, selected []bool) (*Row, error) {
+	to.arena.Reset()
+	cells := to.row.Cells[:0]
+	to.row, to.bytes = *r, 0
+	to.row.Cells, to.row.Pieces = cells, nil
+	x.sample, x.oldest = x.sample[:0], x.oldest[:0]
+	column, from, arrival := int32(noColumn), 0, 0
+	err := r.EachPiece(func(cells []Cell) error {
+		for i := range cells {
+			c := cells[i]
+			if c.Column != column {
+				x.endSample(to, from)
+				column, from = c.Column, len(to.row.Cells)
+			}
+			isSelected := wanted(selected, int(c.Column))
+			if !isSelected && c.Value != nil {
+				c.Value = []byte{}
+			}
+			if arrival++; !isSelected && x.c.SampleSize > 0 && c.Path != nil && c.IsLive(x.c.Now) {
+				to.bytes += x.addToSample(&c, arrival)
+				if err := x.charge(to); err != nil {
+					return err
+				}
+				continue
+			}
+			to.bytes += CellBytes + len(c.Path) + len(c.Value)
+			if err := x.charge(to); err != nil {
+				return err
+			}
+			if r.Pieces != nil {
+				to.arena.Cell(&c)
+			}
+			to.add(&c)
+		}
+		return nil
+	})
+	x.endSample(to, from)
+	return &to.row, err
+}
+
+// add appends a cell. Doubling the capacity allocates less in total than append does for a large slice.
+func (r *collectedRow) add(c *Cell) {
+	if n := len(r.row.Cells); n == cap(r.row.Cells) {
+		r.row.Cells = slices.Grow(r.row.Cells, n)
+	}
+	r.row.Cells = append(r.row.Cells, *c)
+}
+
+// charge charges the Meter whenever a row has grown by largeBytes.
+func (x *Collector) charge(r *collectedRow) error {
+	if r.bytes-r.charged < largeBytes {
+		return nil
+	}
+	err := x.meter.Buffer(r.bytes - r.charged)
+	if err == nil {
+		r.charged = r.bytes
+	}
+	return err
+}
+
+// addToSample keeps c if it is among the newest elements. It returns the number of bytes by which the sample has grown.
+func (x *Collector) addToSample(c *Cell, arrival int) (grown int) {
+	at := int32(len(x.sample))
+	switch {
+	case len(x.sample) < x.c.SampleSize:
+		x.sample, grown = slices.Grow(x.sample, 1)[:at+1], CellBytes
+		x.sample[at].path = x.sample[at].path[:0]
+	case c.Timestamp <= x.sample[x.oldest[0]].Timestamp:
+		return 0
+	default:
+		at = x.oldest[0]
+		x.oldest = popHeap(x.oldest, x.isOlder)
+	}
+	s := &x.sample[at]
+	grown -= len(s.path)
+	s.Cell, s.arrival, s.path = *c, arrival, append(append(s.path[:0], c.Path...), c.PathOrder...)
+	s.Path, s.PathOrder = orEmpty(s.path[:len(c.Path)]), orEmpty(s.path[len(c.Path):])
+	x.oldest = pushHeap(x.oldest, at, x.isOlder)
+	return grown + len(s.path)
+}
+
+func (x *Collector) isOlder(i, j int32) bool {
+	a, b := &x.sample[i], &x.sample[j]
+	return a.Timestamp < b.Timestamp || a.Timestamp == b.Timestamp && a.arrival > b.arrival
+}
+
+// endSample adds the sample to the cells of its column, which start at the index from.
+func (x *Collector) endSample(to *collectedRow, from int) {
+	if len(x.sample) == 0 {
+		return
+	}
+	for i := range x.sample {
+		c := x.sample[i].Cell
+		to.arena.Cell(&c)
+		to.add(&c)
+	}
+	slices.SortFunc(to.row.Cells[from:], func(a, b Cell) int { return compareCells(&a, &b) })
+	x.sample, x.oldest = x.sample[:0], x.oldest[:0]
+}
+
+// Collect applies a Collector to every partition of ps.
+func Collect(ps Partitions, c *Command, meter *Meter) Partitions {
+	return &collectedPartitions{Partitions: ps, c: c, meter: meter}
+}
+
+type collectedPartitions struct {
+	Partitions
+	c     *Command
+	meter *Meter
+	x     Collector
+}
+
+// Next implements Partitions.
+func (s *collectedPartitions) Next() (Partition, error) {
+	s.x.Release()
+	p, err := s.Partitions.Next()
+	if p == nil || err != nil {
+		return nil, err
+	}
+	return s.x.Reset(p, s.c, s.meter)
+}
+
+// Close implements Partitions.
+func (s *collectedPartitions) Close() error {
+	s.x.Release()
+	return s.Partitions.Close()
+}
+
+// CheckSamples wraps the merge of several responses to c. It fails with ErrUndecided at a row that is not live, but
+// might be if the replicas had sent all of its elements.
+//
+// A replica omits only live elements that are no newer than those in its sample. If a deletion of the collection, row,
+// range or partition covers one sampled element, it therefore covers all omitted ones. Otherwise the merged row has a
+// cell for each sampled element, and it is dead only if other sources have replaced them all with dead cells.
+func CheckSamples(ps Partitions, c *Command) Partitions {
+	if c.SampleSize == 0 {
+		return ps
+	}
+	return &checkedSamples{Partitions: ps, part: checkedPartition{c: c}}
+}
+
+type checkedSamples struct {
+	Partitions
+	part checkedPartition
+}
+
+// Next implements Partitions.
+func (s *checkedSamples) Next() (Partition, error) {
+	p, err := s.Partitions.Next()
+	if p == nil || err != nil {
+		return nil, err
+	}
+	if s.part.Partition = p; s.part.isUndecided(p.StaticRow(), s.part.c.Filter.Statics) {
+		return nil, ErrUndecided
+	}
+	return &s.part, nil
+}
+
+type checkedPartition struct {
+	Partition
+	c *Command
+}
+
+// Next implements Partition.
+func (p *checkedPartition) Next() (*Unfiltered, error) {
+	u, err := p.Partition.Next()
+	if u != nil && p.isUndecided(u.Row, p.c.Filter.Regulars) {
+		return nil, ErrUndecided
+	}
+	return u, err
+}
+
+func (p *checkedPartition) isUndecided(r *Row, selected []bool) bool {
+	if r == nil || selected == nil || !hasUnselected(r.Cells, selected, p.c.SampleSize) {
+		return false
+	}
+	live, _ := r.count(p.c.Now)
+	return !live
+}

@@ -1,0 +1,426 @@
+package sstable
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"math"
+
+	"helenus/internal/cql/types"
+	"helenus/store/row"
+)
+
+// largeRow reads the cells of a row that is too large to buffer. It implements row.Pieces. It has a window of its own,
+// because the row is read repeatedly, and a static row even after the rows that follow it.
+//
+// It copies the cells of a piece from the window, and leaves it to rowDecoder to decode the copies. Values that are not
+// wanted are left out of the copy, and the blocks that lie inside them are never read.
+type largeRow struct {
+	p          *partition
+	w          window
+	d          rowDecoder // d.row has the current piece
+	flags      byte
+	columns    []fileColumn
+	selected   []bool
+	start, end int64 // of the columns in Data
+
+	column    int    // index into columns
+	left      uint64 // unread cells of that column
+	lastOrder []byte // PathOrder of the column's last cell that was returned
+	hasLast   bool
+	pieces    int  // read since the start of the row
+	again     bool // Next must return the current piece once more
+
+	copied  []byte // the encoded cells of the current piece
+	metered int    // what the meter has been charged for copied
+	err     error
+}
+
+// wholeBytesMax returns the size above which a row is read by a largeRow.
+func (p *partition) wholeBytesMax() int { return cmp.Or(p.filter.PieceBytes, math.MaxInt) }
+
+func (p *partition) isLarge(h *head) bool {
+	return h.total > p.wholeBytesMax() && h.flags&(flagMarker|flagEnd) == 0
+}
+
+// takeLarge is like take for a large row, whose header d has decoded into h. The result has no Pieces if the first
+// piece turns out to be the only one.
+func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.Unfiltered, error) {
+	if int64(h.total) > p.w.left() {
+		return nil, p.corrupt(errShort)
+	}
+	if *reader == nil {
+		*reader = &largeRow{p: p}
+		(*reader).w.open(p.w.f, p.w.o)
+		(*reader).w.ahead.limit(p.w.ahead.end, p.w.ahead.piece)
+	}
+	l := *reader
+	if err := l.open(d, h); err != nil {
+		return nil, err
+	}
+	p.w.seek(l.end)
+	cells, err := l.Next()
+	if err != nil {
+		return nil, err
+	}
+	d.row.Complex = append(d.row.Complex, l.d.row.Complex...)
+	if l.column == len(l.columns) {
+		d.row.Cells = append(d.row.Cells, cells...)
+	} else if d.row.Pieces = l; l.hasUnreadDeletions() {
+		if err := l.skipToLastDeletion(); err != nil {
+			return nil, err
+		}
+		d.row.Complex = append(d.row.Complex[:0], l.d.row.Complex...)
+	}
+	if d.u = (row.Unfiltered{Row: &d.row}); isEmpty(&d.row) {
+		return nil, nil
+	}
+	return &d.u, nil
+}
+
+// open decodes the start of the row at the position of the partition's window into d.row.
+func (l *largeRow) open(d *rowDecoder, h *head) error {
+	l.w.meter, l.err = l.p.filter.Meter, nil
+	l.columns, l.selected = d.columnsOf(h.static)
+	l.flags, l.end = h.flags, l.p.w.pos+int64(h.total)
+	l.w.seek(l.p.w.pos + int64(h.bodyAt))
+	// There are at most seven numbers before the list of columns, and one for each column.
+	c, err := l.peek((7 + len(l.columns)) * types.UnsignedVIntMax)
+	if err != nil {
+		return err
+	}
+	c.uvint() // size of the previous row
+	if err := l.consume(&c, d.rowStart(&c, h)); err != nil {
+		return err
+	}
+	l.d.layout, l.d.bases, l.d.row.Liveness = d.layout, d.bases, d.row.Liveness
+	l.d.present = append(l.d.present[:0], d.present...)
+	l.start, l.pieces = l.w.pos, 0
+	l.Rewind()
+	return nil
+}
+
+// peek returns a cursor over the next n bytes, or over the rest of the row if that is less.
+func (l *largeRow) peek(n int) (byteCursor, error) {
+	n = int(min(int64(n), l.end-l.w.pos))
+	if size := l.w.f.blockSize; len(l.w.buf) < n && l.w.pos%size+int64(n) <= size {
+		l.w.buf = nil // It is a short copy of the bytes around a block boundary, which would be extended for each cell.
+	}
+	b, err := l.w.peek(n)
+	if err != nil {
+		return byteCursor{}, err
+	}
+	return byteCursor{b: b[:n]}, nil
+}
+
+// consume advances past what was decoded from the result of peek. err is the error of that decoding.
+func (l *largeRow) consume(c *byteCursor, err error) error {
+	if err == nil && c.bad {
+		err = errShort
+	}
+	if err != nil {
+		return l.p.corrupt(err)
+	}
+	l.w.skip(c.at)
+	return nil
+}
+
+// Rewind implements row.Pieces.
+func (l *largeRow) Rewind() {
+	if l.again = l.pieces == 1; !l.again {
+		l.w.seek(l.start)
+		l.column, l.left, l.pieces, l.d.row.Complex = -1, 0, 0, l.d.row.Complex[:0]
+	}
+}
+
+// Next implements row.Pieces.
+func (l *largeRow) Next() ([]row.Cell, error) {
+	if l.err == nil && !l.again {
+		l.err = l.readPiece()
+	}
+	if l.again = false; l.err != nil {
+		return nil, l.err
+	}
+	return l.d.row.Cells, nil
+}
+
+func (l *largeRow) readPiece() error {
+	l.pieces++
+	l.d.row.Cells, l.d.bytes, l.copied = l.d.row.Cells[:0], l.d.bytes[:0], l.copied[:0]
+	pieceBytes, copiedBytes := l.p.filter.PieceBytes, 0
+	for read := 0; ; read++ {
+		if err := l.nextColumn(); err != nil {
+			return err
+		}
+		// A short rest joins this piece, so that a row with one large value needs no Pieces.
+		n := len(l.d.row.Cells)
+		full := n >= row.PieceCells(pieceBytes) ||
+			n > 0 && copiedBytes >= pieceBytes && l.end-l.w.pos > int64(pieceBytes)
+		if full || l.column == len(l.columns) {
+			return l.w.meter.Spend(row.PieceWork(read, copiedBytes))
+		}
+		f := &l.columns[l.column]
+		l.d.wantValues = f.column != nil && (l.selected == nil || l.selected[f.position])
+		cell, err := l.copyCell(f, l.d.wantValues)
+		if err == nil {
+			err = l.decodeCell(f, cell)
+		}
+		if err != nil {
+			return err
+		}
+		if len(l.d.row.Cells) > n {
+			copiedBytes += len(cell)
+		} else {
+			l.copied = l.copied[:len(l.copied)-len(cell)] // its column was dropped
+		}
+	}
+}
+
+// nextColumn advances to a column with unread cells, or to the end of the row. It collects the complex deletions that
+// it passes in l.d.row.
+func (l *largeRow) nextColumn() error {
+	for l.left == 0 && l.column < len(l.columns) {
+		l.column, l.hasLast = l.column+1, false
+		switch {
+		case l.column == len(l.columns):
+			if l.w.pos != l.end {
+				return l.p.corrupt(errLeftover)
+			}
+		case !l.d.present[l.column]:
+		case !l.columns[l.column].complex:
+			l.left = 1
+		default:
+			c, err := l.peek(3 * types.UnsignedVIntMax)
+			if err != nil {
+				return err
+			}
+			if l.flags&flagComplexDeletion != 0 {
+				err = l.d.readComplexDeletion(&c, &l.columns[l.column])
+			}
+			l.left = c.uvint()
+			if err := l.consume(&c, err); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// hasUnreadDeletions reports whether a column after the current one may have a complex deletion.
+func (l *largeRow) hasUnreadDeletions() bool {
+	for i := l.column + 1; i < len(l.columns) && l.flags&flagComplexDeletion != 0; i++ {
+		if l.d.present[i] && l.columns[i].complex {
+			return true
+		}
+	}
+	return false
+}
+
+// skipToLastDeletion finds the remaining complex deletions, each of which is stored just before its column's cells. A
+// merge needs all of them before the first cell.
+func (l *largeRow) skipToLastDeletion() error {
+	l.pieces++ // the first piece is overwritten
+	for l.hasUnreadDeletions() {
+		for l.left > 0 {
+			l.copied = l.copied[:0]
+			if _, err := l.copyCell(&l.columns[l.column], false); err != nil {
+				return err
+			}
+			if l.left%16 == 0 {
+				if err := l.w.meter.Spend(1); err != nil {
+					return err
+				}
+			}
+		}
+		if err := l.nextColumn(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// copyCell appends the encoding of the next cell to l.copied, and returns it.
+func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
+	l.left--
+	c, err := l.peek(1 + 4*types.UnsignedVIntMax)
+	if err != nil {
+		return nil, err
+	}
+	flags := c.byte()
+	if flags&cellRowTimestamp == 0 {
+		c.uvint()
+	}
+	if flags&(cellDeleted|cellExpiring) != 0 && flags&cellRowTTL == 0 {
+		if c.uvint(); flags&cellExpiring != 0 {
+			c.uvint()
+		}
+	}
+	var pathBytes uint64
+	if f.complex {
+		pathBytes = c.uvint()
+	}
+	if c.bad || pathBytes > uint64(l.end-l.w.pos) {
+		return nil, l.p.corrupt(errShort)
+	}
+	from := len(l.copied)
+	if from, err = l.copy(from, uint64(c.at)+pathBytes); err != nil || flags&cellEmpty != 0 {
+		return l.copied[from:], err
+	}
+	valueBytes := uint64(f.fixedLength)
+	if f.fixedLength < 0 {
+		if c, err = l.peek(types.UnsignedVIntMax); err != nil {
+			return nil, err
+		}
+		valueBytes = min(c.uvint(), math.MaxInt64) + uint64(c.at)
+	}
+	if c.bad || valueBytes > uint64(l.end-l.w.pos) {
+		return nil, l.p.corrupt(errShort)
+	}
+	if !withValue {
+		l.copied[from] |= cellEmpty
+		l.w.seek(l.w.pos + int64(valueBytes))
+		return l.copied[from:], nil
+	}
+	from, err = l.copy(from, valueBytes)
+	return l.copied[from:], err
+}
+
+// copy appends the next n bytes to the cell that starts at l.copied[from], and returns where the cell starts now. If
+// there is no space, it moves only that cell to a new buffer, since the earlier ones have been decoded in place.
+func (l *largeRow) copy(from int, n uint64) (int, error) {
+	if n > uint64(l.end-l.w.pos) {
+		return from, l.p.corrupt(errShort)
+	}
+	if need := len(l.copied) + int(n); need > cap(l.copied) {
+		size := need + min(need, l.p.filter.PieceBytes)
+		if more := size - 2*joinedKeepBytes - l.metered; more > 0 {
+			if err := l.w.meter.Buffer(more); err != nil {
+				return from, err
+			}
+			l.metered += more
+		}
+		l.copied, from = append(make([]byte, 0, size), l.copied[from:]...), 0
+	}
+	for left := int(n); left > 0; {
+		b, err := l.w.peek(1)
+		if err != nil {
+			return from, err
+		}
+		b = b[:min(len(b), left)]
+		l.copied, left = append(l.copied, b...), left-len(b)
+		l.w.skip(len(b))
+	}
+	return from, nil
+}
+
+// decodeCell appends a cell to the piece, unless its column was dropped.
+func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
+	n := len(l.d.row.Cells)
+	err := l.d.readCell(&byteCursor{b: cell}, f, f.column != nil)
+	if err == nil && f.complex && len(l.d.row.Cells) > n {
+		order := l.d.row.Cells[n].PathOrder
+		if l.hasLast && bytes.Compare(l.lastOrder, order) >= 0 {
+			err = errElementOrder
+		}
+		l.lastOrder, l.hasLast = append(l.lastOrder[:0], order...), true
+	}
+	if err != nil {
+		return l.p.corrupt(fmt.Errorf("column %s: %w", f.name, err))
+	}
+	return nil
+}
+
+// sizeBytes returns the size of the buffer for pieces. l may be nil.
+func (l *largeRow) sizeBytes() int {
+	if l == nil {
+		return 0
+	}
+	return cap(l.copied)
+}
+
+// close unpins the window's block. l may be nil.
+func (l *largeRow) close() {
+	if l != nil {
+		l.w.meter.Unbuffer(l.metered)
+		l.w.close()
+	}
+}
+
+var errPiecesChanged = errors.New("the cells of a large row changed while it was written")
+
+// encodeLarge writes a row with Pieces. The format puts the size of the row and the number of cells of each column
+// first, so it reads the cells twice: once to measure them, and once to write them.
+func (w *Writer) encodeLarge(r *row.Row, previous int64) error {
+	e := &w.rows
+	columns := e.columns(r.Static)
+	counts := make([]int, len(columns))
+	var size int64
+	var buf []byte
+	err := r.EachPiece(func(cells []row.Cell) (err error) {
+		w.stats.rowCells(r, cells)
+		for i := 0; i < len(cells) && err == nil; i++ {
+			c := &cells[i]
+			buf, err = e.appendCell(buf[:0], &columns[c.Column], c, &r.Liveness)
+			size += int64(len(buf))
+			counts[c.Column]++
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	missing := e.markPresent(r, len(columns))
+	starts := make([][]byte, len(columns))
+	for i, n := range counts {
+		if n > 0 && !e.present[i] {
+			e.present[i], missing = true, missing-1
+		}
+		if e.present[i] {
+			if starts[i], err = e.appendColumnStart(nil, r, &columns[i], n); err != nil {
+				return err
+			}
+			size += int64(len(starts[i]))
+		}
+	}
+	flags := e.rowFlags(r, missing)
+	if buf, err = e.appendRowStart(nil, r, flags, missing, previous); err != nil {
+		return err
+	}
+	size += int64(len(buf))
+	if err := e.checkRowSize(size); err != nil {
+		return err
+	}
+	w.data.pending = appendUvint(appendRowHead(w.data.pending, r, flags), uint64(size))
+	end := w.data.size() + size
+	w.data.pending = append(w.data.pending, buf...)
+	if err := w.encodePieces(r, starts); err != nil || w.data.size() == end {
+		return err
+	}
+	return errPiecesChanged
+}
+
+// encodePieces writes the columns of a large row. starts has the bytes that precede the cells of each column.
+func (w *Writer) encodePieces(r *row.Row, starts [][]byte) error {
+	columns, started := w.rows.columns(r.Static), 0
+	startColumns := func(n int) {
+		for ; started < n; started++ {
+			w.data.pending = append(w.data.pending, starts[started]...)
+		}
+	}
+	err := r.EachPiece(func(cells []row.Cell) (err error) {
+		for i := range cells {
+			c := &cells[i]
+			if startColumns(int(c.Column) + 1); int(c.Column) < started-1 {
+				return fmt.Errorf("cells out of order at column %d", c.Column)
+			}
+			if w.data.pending, err = w.rows.appendCell(w.data.pending, &columns[c.Column], c, &r.Liveness); err != nil {
+				return err
+			}
+			w.data.flushChunks()
+		}
+		return w.check()
+	})
+	startColumns(len(columns))
+	return err
+}
