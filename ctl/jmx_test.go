@@ -204,7 +204,7 @@ func startTour(t *testing.T, release string) (first *peer.Cassandra, login strin
 		for _, text := range statements {
 			// A statement fails until the nodes agree on the schema and see each other as up.
 			testagent.Eventually(t, text, func() string {
-				if _, err := session.Rows(t.Context(), text); err != nil {
+				if _, err := session.QueryRecords(t.Context(), text); err != nil {
 					return err.Error()
 				}
 				return ""

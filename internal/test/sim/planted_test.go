@@ -111,9 +111,9 @@ var plants = []plant{
 	{"a copy does not wait for a donor", "13", "internal/test/sim:^TestDonorIsDown$", []edit{{"agent/movement/copy.go",
 		"} else if lost == nil || !lost(n.HostID) {", "} else if false {"}}},
 	{"an abort streams nothing back", "13", "internal/test/sim:^TestAbortStreamsBack$", []edit{
-		{"agent/movement/operate.go", "m.salvage(ctx, s, list)", "m.salvage(ctx, s, nil)"}}},
+		{"agent/movement/salvage.go", "m.salvage(ctx, s, list)", "m.salvage(ctx, s, nil)"}}},
 	{"an abort trusts gossip", "13", "internal/test/sim:^TestAbortStreamsBack$", []edit{
-		{"agent/movement/operate.go", "range silent {", "range silent[:0] {"}}},
+		{"agent/movement/salvage.go", "range silent {", "range silent[:0] {"}}},
 	{"a node leaves with its batches", "14", "internal/test/sim:^TestHandedOverHintsSurvive$", []edit{
 		{"agent/movement/handoff.go", "m.opts.Batchlog.HandOverAll(ctx)", "ctx.Err()"}}},
 	{"a movement ends before the handoff", "14", "internal/test/sim:^TestHandoffIsPaused$", []edit{
