@@ -18,6 +18,7 @@ import (
 
 	"helenus"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/agent/security/auth"
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
@@ -91,8 +92,11 @@ func startLogging(t *testing.T, disk vfs.FS, log *slog.Logger, settings ...strin
 		t.Fatal(err)
 	}
 	addresses := make(portZero, 1)
-	a, err := New(loaded.Config, Env{FS: disk, Net: addresses, Now: time.Now, Rand: deterministicRand(), Log: log,
-		Metrics: metrics.New(), Build: "test", PID: 7, Settings: loaded.Origins})
+	a, err := New(
+		loaded.Config,
+		platform.Env{FS: disk, Net: addresses, Now: time.Now, Rand: deterministicRand(), Log: log,
+			Metrics: metrics.New(), Build: "test", PID: 7, Origins: loaded.Origins},
+	)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,12 +187,12 @@ func (r *running) ask(path, body string) (int, string) {
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	if r.auth != nil {
+	if r.clients.auth != nil {
 		req.RemoteAddr = "127.0.0.1:1"
-		req.SetBasicAuth(auth.InitialSuperuser, firstPassword(r.t, r.env.FS))
+		req.SetBasicAuth(auth.InitialSuperuser, firstPassword(r.t, r.r.Env.FS))
 	}
 	w := httptest.NewRecorder()
-	r.admin.ServeHTTP(w, req)
+	r.admin.API.ServeHTTP(w, req)
 	return w.Code, w.Body.String()
 }
 
@@ -221,14 +225,14 @@ func TestRestart(t *testing.T) {
 func TestOneAgentPerDisk(t *testing.T) {
 	disk := vfstest.NewMem()
 	r := start(t, disk)
-	if _, err := New(r.cfg, r.env); err == nil || !strings.Contains(err.Error(), "locked") {
+	if _, err := New(r.r.Config, r.r.Env); err == nil || !strings.Contains(err.Error(), "locked") {
 		t.Fatalf("a second agent: %v", err)
 	}
 	r.cql(keyspaceKS)
 	r.stop()
-	cfg := r.cfg
+	cfg := r.r.Config
 	cfg.Partitioner = "RandomPartitioner"
-	if _, err := New(cfg, r.env); err == nil || !strings.Contains(err.Error(), "artitioner") {
+	if _, err := New(cfg, r.r.Env); err == nil || !strings.Contains(err.Error(), "artitioner") {
 		t.Fatalf("another partitioner: %v", err)
 	}
 	start(t, disk).wants("SELECT durable_writes FROM system_schema.keyspaces WHERE keyspace_name = 'ks'", "true\n")
@@ -257,7 +261,7 @@ func TestNodeDoesNotJoinIfPortIsTaken(t *testing.T) {
 	failsToStart(t, clientPortTaken{make(portZero, 1)}, "(rpc_address, native_transport_port)", "9042")
 }
 
-func failsToStart(t *testing.T, network Net, settings, address string) {
+func failsToStart(t *testing.T, network platform.Net, settings, address string) {
 	loaded, err := config.Load(config.Sources{Flags: map[string]string{"cluster_name": "assembled",
 		"listen_address": "127.0.0.1", "rpc_address": "127.0.0.1",
 		"data_file_directories": "/data", "commitlog_directory": "/log", "memory_limit": "256MiB",
@@ -267,7 +271,7 @@ func failsToStart(t *testing.T, network Net, settings, address string) {
 	}
 	logger, log := testlog.New()
 	a, err := New(loaded.Config,
-		Env{FS: vfstest.NewMem(), Net: network, Now: time.Now, Rand: deterministicRand(),
+		platform.Env{FS: vfstest.NewMem(), Net: network, Now: time.Now, Rand: deterministicRand(),
 			Log: logger, Metrics: metrics.New()})
 	if err != nil {
 		t.Fatal(err)

@@ -51,7 +51,7 @@ func (r *auditReader) show(t *testing.T, log string) string {
 	mark := fmt.Sprintf("marker %d.", r.mark)
 	kind := map[string]audit.Type{"audit": audit.Select, "roles": audit.Grant, "admin": audit.AdminOperation,
 		"logins": audit.LoginSuccess, "refusals": audit.UnauthorizedAttempt, "unauthenticated": audit.PeerRefused}[log]
-	r.audit.Record(audit.Record{Type: kind, Operation: mark})
+	r.cluster.Audit.Record(audit.Record{Type: kind, Operation: mark})
 	var text []byte
 	testagent.Eventually(t, "the audit log", func() string {
 		if text = auditFiles(t, r.disk, log); !bytes.Contains(text, []byte(mark)) {

@@ -51,15 +51,15 @@ func TestBundleHasNoSecrets(t *testing.T) {
 	r.ask("/certificates/rotate-ca", `{"authority": "planted8"}`)
 	r.ask("/sstables?keyspace=ks&table=t&key=planted5", "")
 	failed := make(chan struct{})
-	if _, err := r.jobs.Start("verifyview", "ks.v", func(context.Context, *job.Progress) error {
+	if _, err := r.data.jobs.Start("verifyview", "ks.v", func(context.Context, *job.Progress) error {
 		defer close(failed)
 		return fmt.Errorf("a row differs, the first has key %#x", "planted9")
 	}); err != nil {
 		t.Fatal(err)
 	}
 	<-failed
-	r.panics.Report(assert.Caught("planted10"))
-	r.env.Log.Error("a careless line", "error", fmt.Errorf("%s %s: %w", token, hash, invalid), "pem", pem)
+	r.r.Panics.Report(assert.Caught("planted10"))
+	r.r.Env.Log.Error("a careless line", "error", fmt.Errorf("%s %s: %w", token, hash, invalid), "pem", pem)
 	testagent.Eventually(t, "the log of the planted data", func() string {
 		for _, want := range []string{"key=planted5", "planted7", hex.EncodeToString([]byte("planted9")), "planted10"} {
 			if !strings.Contains(log.String(), want) {
@@ -71,7 +71,7 @@ func TestBundleHasNoSecrets(t *testing.T) {
 
 	file := filepath.Join(t.TempDir(), "bundle")
 	var out bytes.Buffer
-	table := r.admin.Table()
+	table := r.admin.API.Table()
 	if code := ctl.Run(t.Context(), ctl.Env{Args: []string{"bundle", file, "--duration", "1s"}, Out: &out, Err: &out,
 		Dial: func(string) operation.Node { return table }}); code != 0 {
 		t.Fatalf("exit code %d: %s", code, &out)

@@ -4,65 +4,80 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"slices"
 	"time"
 
+	"helenus/agent/cluster"
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/hint"
+	"helenus/agent/movement"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
-// This file wires up the automation for EC2.
-
-func (a *Agent) checkFleet() error {
-	if a.cfg.EC2Bucket != "" && (a.cfg.EC2BucketRegion == "" || a.cfg.Certificates != config.CertificatesManaged) {
+func checkFleet(cfg *config.Config) error {
+	if cfg.EC2Bucket != "" && (cfg.EC2BucketRegion == "" || cfg.Certificates != config.CertificatesManaged) {
 		return errors.New("ec2_bucket needs ec2_bucket_region and `certificates: managed`; " +
 			"`helenus-agent init --ec2` sets all three")
 	}
 	return nil
 }
 
-// openFleet adds the controllers of package fleet if ec2_bucket is set. They call operations on this node.
-func (a *Agent) openFleet(node operation.Node) {
-	if a.cfg.EC2Bucket == "" {
-		return
+// newFleet returns the automation for EC2, or nil unless ec2_bucket is set.
+func newFleet(
+	r *platform.Resources,
+	c *cluster.Cluster,
+	d *dataPath,
+	mover *movement.Mover,
+	keeper *ca.Keeper,
+) *ec2.Fleet {
+	if r.Config.EC2Bucket == "" {
+		return nil
 	}
-	a.fleet = ec2.New(ec2.Options{
-		Cloud:   a.env.Cloud,
-		Cluster: a.cfg.ClusterName,
-		Self:    a.cluster.Self(),
-		States:  &a.applied,
-		Commit:  a.catalog.Commit,
-		Keeper:  a.keeper,
-		Alive:   a.members.Alive,
-		Abort:   a.mover.Abort,
-		Drain: func(ctx context.Context) error {
-			_, err := operation.Drain.Ask(ctx, node, report.Empty{})
-			return err
-		},
-		Decommission: func(ctx context.Context) error { return a.decommission(ctx, node) },
-		CanStop:      func(ctx context.Context) error { return a.canStop(ctx, node) },
-		Events:       a.events.Record,
-		Address:      a.node.Broadcast.Addr(),
-		Exit:         func() { a.requestExit(nil) },
-		Now:          a.env.Now,
-		Log:          a.loggers.For(liveconfig.LogRing),
+	fleet := ec2.New(ec2.Options{
+		Cloud:    r.Cloud,
+		Cluster:  r.Config.ClusterName,
+		Self:     c.ID(),
+		Metadata: d.catalog,
+		Keeper:   keeper,
+		Members:  c.Members,
+		Node:     ec2Node{r, c, d, mover},
+		Events:   r.Events,
+		Address:  c.Node.Broadcast.Addr(),
+		Now:      r.Now,
+		Log:      r.Loggers.For(liveconfig.LogRing),
 	})
-	a.controllers = append(a.controllers, a.fleet.Controllers()...)
+	keeper.AdmitInstances(fleet)
+	return fleet
 }
 
-// canStop applies the checks of ctl rolling to this node: every range keeps a local quorum without it, and it has no
+// ec2Node implements ec2.Node.
+type ec2Node struct {
+	*platform.Resources
+	c     *cluster.Cluster
+	d     *dataPath
+	mover *movement.Mover
+}
+
+// AbortMovement implements ec2.Node.
+func (n ec2Node) AbortMovement(ctx context.Context) error { return n.mover.Abort(ctx) }
+
+// Drain implements ec2.Node.
+func (n ec2Node) Drain(ctx context.Context) error {
+	_, err := operation.Drain.Ask(ctx, n.Operations, report.Empty{})
+	return err
+}
+
+// CanStop applies the checks of ctl rolling to this node: every range keeps a local quorum without it, and it has no
 // undelivered hints.
-func (a *Agent) canStop(ctx context.Context, node operation.Node) error {
-	availability, err := operation.Availability.Ask(ctx, node,
-		report.AvailabilityRequest{Members: []string{a.cluster.Self().String()}, Consistency: "LOCAL_QUORUM"})
+func (n ec2Node) CanStop(ctx context.Context) error {
+	availability, err := operation.Availability.Ask(ctx, n.Operations,
+		report.AvailabilityRequest{Members: []string{n.c.ID().String()}, Consistency: "LOCAL_QUORUM"})
 	if err != nil {
 		return err
 	}
@@ -71,37 +86,23 @@ func (a *Agent) canStop(ctx context.Context, node operation.Node) error {
 			"or run ctl decommission",
 			availability.Unavailable[0].Keyspace)
 	}
-	if slices.ContainsFunc(a.hints.Hosts(), func(h hint.HostStats) bool { return h.Bytes > 0 }) {
+	if slices.ContainsFunc(n.d.hints.Hosts(), func(h hint.HostStats) bool { return h.Bytes > 0 }) {
 		return errors.New("this node has undelivered hints")
 	}
 	return nil
 }
 
-// decommission does what ctl decommission does without --force, including the wait for the job.
-func (a *Agent) decommission(ctx context.Context, node operation.Node) error {
-	j, err := operation.Decommission.Ask(ctx, node, report.LeaveRequest{})
+// Decommission does what ctl decommission does without --force, including the wait for the job.
+func (n ec2Node) Decommission(ctx context.Context) error {
+	j, err := operation.Decommission.Ask(ctx, n.Operations, report.LeaveRequest{})
 	for err == nil && j.State == report.Running {
 		if !pause.For(ctx, time.Second) {
 			return ctx.Err()
 		}
-		j, err = a.jobs.Get(j.ID)
+		j, err = n.d.jobs.Get(j.ID)
 	}
-	if err == nil && a.cluster.State().Node(a.cluster.Self()) != nil {
+	if err == nil && n.c.Log.State().Node(n.c.ID()) != nil {
 		return errors.New("decommission " + string(j.State) + ": " + j.Error)
 	}
 	return err
-}
-
-func (a *Agent) vouch(ctx context.Context, from netip.Addr, claimed meta.Instance) (ca.Admission, error) {
-	if a.fleet == nil {
-		return nil, errors.New("this member cannot ask EC2 about instances, because it has no ec2_bucket setting")
-	}
-	return a.fleet.Vouch(ctx, from, claimed)
-}
-
-func (a *Agent) awsStatus() *report.AWS {
-	if a.fleet == nil {
-		return nil
-	}
-	return a.fleet.Status()
 }

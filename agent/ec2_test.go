@@ -10,7 +10,9 @@ import (
 	"path"
 	"testing"
 
+	"helenus/agent/cluster"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 )
 
 func TestMultiRegionSnitchGivesClientsThePublicAddress(t *testing.T) {
@@ -30,19 +32,23 @@ func TestMultiRegionSnitchGivesClientsThePublicAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		a := &Agent{cfg: loaded.Config, env: Env{Net: patientNet{RealNet()}, Log: slog.New(slog.DiscardHandler),
-			ReadFile: func(string) ([]byte, error) { return []byte("ec2_metadata_url=" + metadata.URL), nil }}}
-		if err := a.findPlace(); err != nil {
+		r := &platform.Resources{
+			Config: loaded.Config,
+			Env: platform.Env{Net: patientNet{platform.RealNet()}, Log: slog.New(slog.DiscardHandler),
+				ReadFile: func(string) ([]byte, error) { return []byte("ec2_metadata_url=" + metadata.URL), nil }},
+		}
+		place, err := cluster.NewSnitch(r)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if n, err := a.describeNode(); err != nil || n.Native.String() != want {
+		if n, err := cluster.DescribeNode(r, place); err != nil || n.Native.String() != want {
 			t.Errorf("with broadcast_rpc_address %q, clients get %v, %v; want %s", set, n.Native, err, want)
 		}
 	}
 }
 
 // patientNet ignores the dial timeout, which a busy machine could exceed.
-type patientNet struct{ Net }
+type patientNet struct{ platform.Net }
 
 func (p patientNet) Dial(ctx context.Context, address string) (net.Conn, error) {
 	return p.Net.Dial(context.WithoutCancel(ctx), address)

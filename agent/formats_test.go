@@ -32,7 +32,7 @@ func startOnDisk(t *testing.T) onDisk {
 		t.Fatal(err)
 	}
 	ended := make(chan error)
-	go func() { ended <- r.admin.Run(t.Context(), ln) }()
+	go func() { ended <- r.admin.API.Run(t.Context(), ln) }()
 	t.Cleanup(func() { <-ended })
 	return onDisk{r, dir, fmt.Sprint(ln.Addr().(*net.TCPAddr).Port)}
 }

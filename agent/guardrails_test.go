@@ -230,12 +230,12 @@ func TestPartitionGuardrails(t *testing.T) {
 	n := startLogging(t, vfstest.NewMem(), log, "partition_size_fail_threshold=1KiB",
 		"partition_tombstones_warn_threshold=2")
 	n.cql(keyspaceKS, "CREATE TABLE ks.p (k text, c int, v text, PRIMARY KEY (k, c))")
-	id := n.applied.State().Schema.Find("ks", "p").ID
+	id := n.cluster.Applied.State().Schema.Find("ks", "p").ID
 	for c := range 2 {
 		n.cql(fmt.Sprintf("INSERT INTO ks.p (k, c, v) VALUES ('wide', %d, '%s') USING TTL 1000", c,
 			strings.Repeat("x", 600)),
 			fmt.Sprintf("DELETE FROM ks.p WHERE k = 'dead' AND c IN (%d, 7, 8)", c))
-		if err := n.store.Flush(t.Context(), id); err != nil {
+		if err := n.data.store.Flush(t.Context(), id); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -243,7 +243,7 @@ func TestPartitionGuardrails(t *testing.T) {
 		strings.Count(got, "has 3 tombstones, this exceeds the warning threshold of 2.") != 2 {
 		t.Errorf("after two flushes: %s", got)
 	}
-	if err := n.store.Compact(t.Context(), id); err != nil {
+	if err := n.data.store.Compact(t.Context(), id); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []string{"partition_size violated: Partition of ks.p on sstable", "problems.\" key=wide",

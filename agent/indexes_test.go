@@ -55,9 +55,9 @@ func TestIndexQueries(t *testing.T) {
 		r.wants("SELECT a FROM ks.t WHERE w = 'ecole' ORDER BY e ANN OF [6, 4] LIMIT 1", "1\n")
 		if i == 0 {
 			// a new index may have had some rows flushed before the others
-			id := r.cluster.State().Schema.Find("ks", "t").ID
-			if err := errors.Join(r.store.FlushAll(t.Context()), r.store.Compact(t.Context(), id),
-				r.store.RebuildIndexes(t.Context(), id,
+			id := r.State().Schema.Find("ks", "t").ID
+			if err := errors.Join(r.data.store.FlushAll(t.Context()), r.data.store.Compact(t.Context(), id),
+				r.data.store.RebuildIndexes(t.Context(), id,
 					[]string{"near", "folded"}, func(int64) {})); err != nil {
 				t.Fatal(err)
 			}
@@ -99,8 +99,8 @@ func TestFrozenElements(t *testing.T) {
 		} {
 			r.wants("SELECT sum(b) FROM ks.t WHERE "+where, sum+"\n")
 		}
-		if err := errors.Join(r.store.FlushAll(t.Context()),
-			r.store.Compact(t.Context(), r.cluster.State().Schema.Find("ks", "t").ID)); err != nil {
+		if err := errors.Join(r.data.store.FlushAll(t.Context()),
+			r.data.store.Compact(t.Context(), r.State().Schema.Find("ks", "t").ID)); err != nil {
 			t.Fatal(err)
 		}
 		r.stop()

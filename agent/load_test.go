@@ -28,13 +28,13 @@ func TestLoad(t *testing.T) {
 		}
 		table := strings.Fields(string(definition))[2]
 		dir := fmt.Sprintf("%s/ks/%s-%032d/snapshots/s", s.dir, table, 1)
-		if err := cmp.Or(os.CopyFS(dir, os.DirFS(from)), s.env.FS.MkdirAll("/"+name)); err != nil {
+		if err := cmp.Or(os.CopyFS(dir, os.DirFS(from)), s.r.Env.FS.MkdirAll("/"+name)); err != nil {
 			t.Fatal(err)
 		}
 		files, _ := filepath.Glob(dir + "/*")
 		for _, file := range files {
 			data, err := os.ReadFile(file)
-			if err = cmp.Or(err, vfs.WriteFile(s.env.FS, "/"+name+"/"+filepath.Base(file), data)); err != nil {
+			if err = cmp.Or(err, vfs.WriteFile(s.r.Env.FS, "/"+name+"/"+filepath.Base(file), data)); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -44,7 +44,7 @@ func TestLoad(t *testing.T) {
 		}
 		s.ctl(ctl+"administer load --throttle-mib 100 "+dir, 0, "from 1 SSTable(s)")
 		id := s.State().Schema.Find("imported", table).ID
-		if err := s.store.Import(t.Context(), id, []string{"/" + name}, transfer.ImportOptions{}); err != nil {
+		if err := s.data.store.Import(t.Context(), id, []string{"/" + name}, transfer.ImportOptions{}); err != nil {
 			t.Fatal(err)
 		}
 		if got := s.cql("SELECT * FROM ks." + table); got == "" || got != s.cql("SELECT * FROM imported."+table) {

@@ -84,7 +84,7 @@ func TestPreferLocal(t *testing.T) {
 			}()
 			for i, dc := range []helenus.Datacenter{"dc1", "dc2"} {
 				host := []string{"9", "10"}[i]
-				if _, err := a.cluster.Commit(ctx,
+				if _, err := a.cluster.Log.Commit(ctx,
 					meta.Register{Node: meta.Node{HostID: helenus.HostID{byte(9 + i)},
 						Broadcast: at("203.0.113." + host), Listen: at("10.0.0." + host),
 						Native: at("203.0.113." + host), Datacenter: dc, Rack: "r1",
@@ -101,7 +101,7 @@ func TestPreferLocal(t *testing.T) {
 				missing = slices.DeleteFunc(missing, func(s string) bool { return s == address })
 			}
 			sent := make(chan string, 1)
-			packets := a.dialer.Packets(&askedPackets{nil, sent})
+			packets := a.cluster.Network.Dialer.Packets(&askedPackets{nil, sent})
 			for i, host := range []string{"203.0.113.9", "203.0.113.10"} {
 				if _, err := packets.WriteTo(nil, net.UDPAddrFromAddrPort(at(host))); err != nil {
 					t.Fatal(err)

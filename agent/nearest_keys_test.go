@@ -20,8 +20,8 @@ func TestNearestByKeyColumns(t *testing.T) {
 	for range 2 {
 		r.wants("SELECT n FROM ks.t ORDER BY c ANN OF [4.5] LIMIT 2", "2\n3\n")
 		r.wants("SELECT n FROM ks.t ORDER BY p ANN OF [19] LIMIT 1", "3\n")
-		id := r.Agent.applied.State().Schema.Find("ks", "t").ID
-		if err := errors.Join(r.store.FlushAll(t.Context()), r.store.Compact(t.Context(), id)); err != nil {
+		id := r.Agent.cluster.Applied.State().Schema.Find("ks", "t").ID
+		if err := errors.Join(r.data.store.FlushAll(t.Context()), r.data.store.Compact(t.Context(), id)); err != nil {
 			t.Fatal(err)
 		}
 	}

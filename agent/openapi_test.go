@@ -14,7 +14,13 @@ import (
 // TestOpenAPI compares the OpenAPI document with the one in testdata, and checks that every operation has a handler.
 func TestOpenAPI(t *testing.T) {
 	w := httptest.NewRecorder()
-	start(t, vfstest.NewMem()).admin.ServeHTTP(w, httptest.NewRequest("GET", "http://127.0.0.1:7199/openapi.json", nil))
+	start(
+		t,
+		vfstest.NewMem(),
+	).admin.API.ServeHTTP(
+		w,
+		httptest.NewRequest("GET", "http://127.0.0.1:7199/openapi.json", nil),
+	)
 	document := w.Body.String()
 	const golden = "testdata/openapi.json"
 	if testenv.Rewrite() {

@@ -129,7 +129,7 @@ func TestFlushAndCompactSelectTables(t *testing.T) {
 	r.cql(keyspaceKS, "CREATE TABLE ks.a (k int PRIMARY KEY)", "CREATE TABLE ks.b (k int PRIMARY KEY)")
 	files := func() string {
 		out := ""
-		for _, info := range r.store.Tables() {
+		for _, info := range r.data.store.Tables() {
 			if info.Table.Keyspace == "ks" {
 				out += fmt.Sprintf("%s %d ", info.Table.Name, info.Files)
 			}

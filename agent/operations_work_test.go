@@ -150,7 +150,7 @@ func TestSettingsWhileRunning(t *testing.T) {
 			t.Errorf("%s: %s", tt[0], got)
 		}
 	}
-	if got := r.timeouts().Read; got != 7*time.Second {
+	if got := r.data.timeouts().Read; got != 7*time.Second {
 		t.Errorf("reads take %v", got)
 	}
 	old := client.Config{Version: proto.V4, Dial: portZero(nil).Dial}
@@ -240,18 +240,18 @@ func TestDisableAndEnableGossip(t *testing.T) {
 func TestSwitchIsRejectedDuringStartup(t *testing.T) {
 	r := start(t, vfstest.NewMem())
 	r.stop()
-	env := r.env
+	env := r.r.Env
 	env.Metrics = metrics.New()
-	a, err := New(r.cfg, env)
+	a, err := New(r.r.Config, env)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer a.Close()
-	if _, err := operation.SwitchBinary.Ask(t.Context(), a.admin.Table(),
+	if _, err := operation.SwitchBinary.Ask(t.Context(), a.admin.API.Table(),
 		report.Switch{}); report.KindOf(err) != report.Overloaded {
 		t.Errorf("disablebinary: %v", err)
 	}
-	if _, err := operation.Drain.Ask(t.Context(), a.admin.Table(),
+	if _, err := operation.Drain.Ask(t.Context(), a.admin.API.Table(),
 		report.Empty{}); report.KindOf(err) != report.Overloaded {
 		t.Errorf("drain: %v", err)
 	}

@@ -98,7 +98,7 @@ func startSecured(t *testing.T) *secured {
 	s.port = fmt.Sprint(at.Port())
 	for _, ln := range []net.Listener{ln, socket} {
 		ended := make(chan error)
-		go func() { ended <- s.admin.Run(t.Context(), ln) }()
+		go func() { ended <- s.admin.API.Run(t.Context(), ln) }()
 		t.Cleanup(func() { <-ended })
 	}
 	return s
@@ -134,7 +134,7 @@ func (r *running) send(role, method, target, body string, headers ...string) *ht
 		}
 	}
 	w := httptest.NewRecorder()
-	r.admin.ServeHTTP(w, req)
+	r.admin.API.ServeHTTP(w, req)
 	return w
 }
 
@@ -143,13 +143,13 @@ func (r *running) send(role, method, target, body string, headers ...string) *ht
 func (r *running) audited(wanted ...[]string) string {
 	r.t.Helper()
 	r.stop()
-	names, err := r.env.FS.List("/data/audit.logs")
+	names, err := r.r.Env.FS.List("/data/audit.logs")
 	if err != nil {
 		r.t.Fatal(err)
 	}
 	var all string
 	for _, name := range names {
-		text, err := vfs.ReadFile(r.env.FS, "/data/audit.logs/"+name, 1<<24)
+		text, err := vfs.ReadFile(r.r.Env.FS, "/data/audit.logs/"+name, 1<<24)
 		if err != nil {
 			r.t.Fatal(err)
 		}
@@ -175,7 +175,7 @@ func (r *running) audited(wanted ...[]string) string {
 // it over HTTP, when it is forwarded, and in the table that the relay and the console use.
 func TestEveryOperationHasALevel(t *testing.T) {
 	s := startSecured(t)
-	for _, op := range s.admin.Table() {
+	for _, op := range s.admin.API.Table() {
 		if op.Level < operation.Known || op.Level > operation.Administer {
 			t.Fatalf("%s declares no level", op.Name)
 		}
@@ -315,7 +315,7 @@ func TestAttackerApplicationOnAdminPort(t *testing.T) {
 			t.Errorf("%s: %d %s", target, w.Code, w.Body)
 		}
 	}
-	s.slow.Note("ks", "t", "SELECT * FROM t WHERE k = 'private'", "10.0.0.9", time.Second)
+	s.clients.slow.Note("ks", "t", "SELECT * FROM t WHERE k = 'private'", "10.0.0.9", time.Second)
 	s.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY)")
 	s.ctl("-p PORT import ks t /private", 2, "/private")
 	for _, role := range []string{"administer", "operate"} { // in this order, so that the console has cached the text
@@ -325,7 +325,7 @@ func TestAttackerApplicationOnAdminPort(t *testing.T) {
 				t.Errorf("%s as %s: %d %s", target, role, w.Code, w.Body)
 			}
 		}
-		jobs, err := operation.Jobs.Ask(asRole(t.Context(), role), s.admin.Table(), report.Empty{})
+		jobs, err := operation.Jobs.Ask(asRole(t.Context(), role), s.admin.API.Table(), report.Empty{})
 		if err != nil || strings.Contains(jobs.Jobs[0].Error, "private") != (role == "administer") {
 			t.Errorf("jobs as %s: %+v, %v", role, jobs, err)
 		}

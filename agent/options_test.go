@@ -72,8 +72,8 @@ func TestTableOptions(t *testing.T) {
 		check("in files")
 	}
 	for i, o := range options {
-		table := r.applied.State().Schema.Find("ks", fmt.Sprintf("t%d", i))
-		if err := r.store.Compact(t.Context(), table.ID); err != nil {
+		table := r.cluster.Applied.State().Schema.Find("ks", fmt.Sprintf("t%d", i))
+		if err := r.data.store.Compact(t.Context(), table.ID); err != nil {
 			t.Errorf("%s: %v", o, err)
 		}
 	}
@@ -124,12 +124,13 @@ func TestOwnedRangesAreCached(t *testing.T) {
 	r := start(t, vfstest.NewMem())
 	r.cql(keyspaceKS)
 	table := &schema.Table{Keyspace: "ks"}
-	first := r.owned(table)
-	if len(first) == 0 || &r.owned(table)[0] != &first[0] {
+	cached := &storeCluster{member: r.cluster.Member}
+	first := cached.Owned(table)
+	if len(first) == 0 || &cached.Owned(table)[0] != &first[0] {
 		t.Errorf("the ranges %v were computed again", first)
 	}
 	r.cql("DROP KEYSPACE ks")
-	if got := r.owned(table); len(got) > 0 {
+	if got := cached.Owned(table); len(got) > 0 {
 		t.Errorf("the ranges of a dropped keyspace are %v", got)
 	}
 }

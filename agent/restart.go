@@ -8,8 +8,10 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/agent/cluster"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -17,10 +19,10 @@ import (
 
 // checkRestart returns an error if this node would not start again. ctl rolling calls it before it stops the node.
 func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.RestartCheck, error) {
-	if a.env.CheckRestart == nil {
-		return report.RestartCheck{Build: a.env.Build}, nil
+	if a.r.CheckRestart == nil {
+		return report.RestartCheck{Build: a.r.Build}, nil
 	}
-	out, err := a.env.CheckRestart(ctx)
+	out, err := a.r.CheckRestart(ctx)
 	if err == nil {
 		err = a.checkUnchanged(ctx)
 	}
@@ -33,34 +35,34 @@ func (a *Agent) checkRestart(ctx context.Context, _ report.Empty) (report.Restar
 // checkUnchanged returns an error if the configuration file is valid by itself, but contradicts this node's data or
 // names a port that another process holds.
 func (a *Agent) checkUnchanged(ctx context.Context) error {
-	cfg, err := a.env.Reload()
+	cfg, err := a.r.Reload()
 	if err != nil {
 		return nil //nolint:nilerr // the installed build has accepted the file, so it has settings that are new
 	}
-	next := &Agent{cfg: cfg, env: a.env}
-	if err := next.findPlace(); err != nil {
+	next, err := cluster.NewSnitch(&platform.Resources{Env: a.r.Env, Config: cfg})
+	if err != nil {
 		return err
 	}
-	datacenter, rack := next.place.Location()
+	datacenter, rack := next.Location()
 	var errs []error
 	for _, s := range []struct {
 		name      string
 		old, next any
 	}{
-		{"cluster_name", a.cfg.ClusterName, cfg.ClusterName},
-		{"partitioner", a.cfg.Partitioner, cfg.Partitioner},
-		{"num_tokens", a.cfg.NumTokens, cfg.NumTokens},
-		{"the datacenter", a.node.Datacenter, datacenter},
-		{"the rack", a.node.Rack, rack},
+		{"cluster_name", a.r.Config.ClusterName, cfg.ClusterName},
+		{"partitioner", a.r.Config.Partitioner, cfg.Partitioner},
+		{"num_tokens", a.r.Config.NumTokens, cfg.NumTokens},
+		{"the datacenter", a.cluster.Node.Datacenter, datacenter},
+		{"the rack", a.cluster.Node.Rack, rack},
 	} {
 		if s.old != s.next {
 			errs = append(errs, fmt.Errorf("%s cannot change from %v to %v", s.name, s.old, s.next))
 		}
 	}
-	if dir := cfg.DataDirectories[0]; dir != a.dataDir() &&
-		metalog.StoredHostID(a.env.FS, MetadataDir(dir)) != a.cluster.Self() {
+	if dir := cfg.DataDirectories[0]; dir != a.r.DataDir() &&
+		metalog.StoredHostID(a.r.FS, platform.MetadataDir(dir)) != a.cluster.ID() {
 		errs = append(errs, fmt.Errorf("the first of data_file_directories cannot change from %s to %s, which does "+
-			"not have this node's metadata", a.dataDir(), dir))
+			"not have this node's metadata", a.r.DataDir(), dir))
 	}
 	return errors.Join(append(errs, a.checkNewPorts(ctx, &cfg))...)
 }
@@ -69,10 +71,10 @@ func (a *Agent) checkUnchanged(ctx context.Context) error {
 // it has stopped.
 func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
 	for _, l := range next.Listeners() {
-		if slices.ContainsFunc(a.cfg.Listeners(), l.Collides) {
+		if slices.ContainsFunc(a.r.Config.Listeners(), l.Collides) {
 			continue
 		}
-		ln, err := a.env.Net.Listen(ctx, l.String())
+		ln, err := a.r.Net.Listen(ctx, l.String())
 		if err != nil {
 			return fmt.Errorf("cannot use %s %d: %w", l.PortSetting, l.Port, err)
 		}
@@ -84,7 +86,7 @@ func (a *Agent) checkNewPorts(ctx context.Context, next *config.Config) error {
 // CheckDirectories returns an error if a node would refuse to start because a directory that it has used is missing,
 // or because one belongs to another node. It writes nothing, and the node may be running.
 func CheckDirectories(cfg *config.Config, fsys vfs.FS, log *slog.Logger) error {
-	metadata := MetadataDir(cfg.DataDirectories[0])
+	metadata := platform.MetadataDir(cfg.DataDirectories[0])
 	host := metalog.StoredHostID(fsys, metadata)
 	if host == (helenus.HostID{}) && metalog.IsUsed(fsys, metadata) {
 		host = store.OwnerOf(fsys, cfg.CommitLogDirectory) // from which a start restores a corrupt host id

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"helenus/agent/config"
+	"helenus/agent/platform"
 )
 
 // A port that is in use prevents a restart, unless the node itself holds it.
@@ -16,11 +17,11 @@ func TestCheckNewPorts(t *testing.T) {
 	defer func() { _ = held.Close() }()
 	port := held.Addr().(*net.TCPAddr).Port
 	next := config.Config{RPCAddress: "127.0.0.1", NativePort: port}
-	a := &Agent{env: Env{Net: RealNet()}}
+	a := &Agent{r: &platform.Resources{Env: platform.Env{Net: platform.RealNet()}}}
 	if a.checkNewPorts(t.Context(), &next) == nil {
 		t.Error("the port of another process was accepted")
 	}
-	a.cfg = config.Config{AdminAddress: "localhost", AdminPort: port}
+	a.r.Config = config.Config{AdminAddress: "localhost", AdminPort: port}
 	if err := a.checkNewPorts(t.Context(), &next); err != nil {
 		t.Errorf("the node's own port: %v", err)
 	}

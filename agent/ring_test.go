@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs/vfstest"
 )
@@ -67,7 +68,7 @@ func onLocated(t *testing.T, n *located, rackDC string, settings map[string]stri
 }
 
 // onNet is like onLocated, with a network that wraps n.
-func onNet(t *testing.T, around Net, n *located, rackDC string, settings map[string]string) *Agent {
+func onNet(t *testing.T, around platform.Net, n *located, rackDC string, settings map[string]string) *Agent {
 	t.Helper()
 	flags := map[string]string{"cluster_name": "zones", "listen_address": "127.0.0.1", "rpc_address": "127.0.0.1",
 		"data_file_directories": "/data", "commitlog_directory": "/log", "memory_limit": "256MiB"}
@@ -82,7 +83,7 @@ func onNet(t *testing.T, around Net, n *located, rackDC string, settings map[str
 		random(make([]byte, 1)) // another node has other ids
 	}
 	a, err := New(loaded.Config,
-		Env{FS: vfstest.NewMem(), Net: around, Now: time.Now, Rand: random, Log: slog.New(slog.DiscardHandler),
+		platform.Env{FS: vfstest.NewMem(), Net: around, Now: time.Now, Rand: random, Log: slog.New(slog.DiscardHandler),
 			Metrics: metrics.New(),
 			ReadFile: func(name string) ([]byte, error) {
 				if name != "cassandra-rackdc.properties" || rackDC == "" {
@@ -122,7 +123,7 @@ func TestMixedEC2NamingSchemesAreRejected(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "set ec2_naming_scheme in cassandra-rackdc.properties to legacy") {
 		t.Errorf("Run: %v", err)
 	}
-	if n := len(first.cluster.State().Nodes); n != 1 || joins.cluster.State().Founded() {
+	if n := len(first.State().Nodes); n != 1 || joins.State().Founded() {
 		t.Errorf("%d members", n)
 	}
 }

@@ -67,7 +67,7 @@ func TestInvalidPersistedSettings(t *testing.T) {
 	r := start(t, disk)
 	names := []string{"max_hint_window", "memory_limit", "of_the_future"}
 	for _, name := range names {
-		if _, err := r.catalog.Commit(t.Context(), meta.SetSetting{Name: name, Value: new("1B")}); err != nil {
+		if _, err := r.data.catalog.Commit(t.Context(), meta.SetSetting{Name: name, Value: new("1B")}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -110,7 +110,7 @@ func TestDefaultCompactionPassesGuardrails(t *testing.T) {
 // The store's TestTablesShareFlushThreads checks what the limit does.
 func TestFlushWriters(t *testing.T) {
 	r := start(t, vfstest.NewMem(), "memtable_flush_writers=3")
-	if n := storeOptions(r.Agent, r.State().Partitioner).FlushThreads; n != 3 {
+	if n := storeOptions(r.Agent.r, r.cluster.Member).FlushThreads; n != 3 {
 		t.Errorf("the store has %d flush threads", n)
 	}
 }
@@ -122,7 +122,7 @@ func TestAutoCompactionOnStartup(t *testing.T) {
 	r.stop()
 	r = start(t, disk, "autocompaction_on_startup_enabled=false")
 	r.cql("CREATE TABLE ks.new (k int PRIMARY KEY)")
-	on := func(table string) bool { return r.store.AutoCompaction(r.State().Schema.Find("ks", table).ID) }
+	on := func(table string) bool { return r.data.store.AutoCompaction(r.State().Schema.Find("ks", table).ID) }
 	if on("old") || !on("new") {
 		t.Errorf("automatic compaction: old table %t, new table %t", on("old"), on("new"))
 	}
@@ -151,7 +151,10 @@ func TestReadSizeThresholds(t *testing.T) {
 func TestInternodeCompression(t *testing.T) {
 	for mode, want := range map[string][2]bool{"all": {false, false}, "dc": {true, false}, "none": {true, true}} {
 		r := start(t, vfstest.NewMem(), "internode_compression="+mode)
-		if got := [2]bool{r.uncompressed(r.HostID()), r.uncompressed(helenus.HostID{1})}; got != want {
+		if got := [2]bool{
+			r.cluster.Network.WireOptions(nil).Uncompressed(r.HostID()),
+			r.cluster.Network.WireOptions(nil).Uncompressed(helenus.HostID{1}),
+		}; got != want {
 			t.Errorf("%s: uncompressed within the datacenter and beyond it: %v", mode, got)
 		}
 	}
@@ -162,13 +165,13 @@ func TestAllocateTokensForKeyspace(t *testing.T) {
 		r := start(t, vfstest.NewMem(), "initial_token=0,1000000000000000000,5000000000000000000,7000000000000000000",
 			setting)
 		r.cql(keyspaceKS)
-		s, joins := r.State(), r.node
+		s, joins := r.State(), r.cluster.Node
 		var out []string
 		for i := range byte(3) {
 			joins.HostID, joins.Broadcast = helenus.HostID{1, i},
 				netip.AddrPortFrom(joins.Broadcast.Addr(), uint16(i+1))
 			joins.Listen, joins.Native = joins.Broadcast, joins.Broadcast
-			joins.Tokens = r.tokenAllocator()(s, joins, 4)
+			joins.Tokens = r.cluster.TokenAllocator()(s, joins, 4)
 			slices.SortFunc(joins.Tokens, token.Token.Compare)
 			var err error
 			if s, err = meta.Apply(s, meta.Register{Node: joins}); err != nil {

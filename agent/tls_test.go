@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
 	"helenus/internal/pki"
@@ -95,12 +96,16 @@ func TestTLSFiles(t *testing.T) {
 		files[name] = javaStore(t, name)
 	}
 	files["words.txt"], files["secret"] = "hello", "cassandra\n"
-	env := Env{Log: slog.New(slog.DiscardHandler), Net: RealNet(), ReadFile: func(name string) ([]byte, error) {
-		if text, ok := files[name]; ok {
-			return []byte(text), nil
-		}
-		return nil, fs.ErrNotExist
-	}}
+	env := platform.Env{
+		Log: slog.New(slog.DiscardHandler),
+		Net: platform.RealNet(),
+		ReadFile: func(name string) ([]byte, error) {
+			if text, ok := files[name]; ok {
+				return []byte(text), nil
+			}
+			return nil, fs.ErrNotExist
+		},
+	}
 	load := func(options string) config.Config {
 		l, err := config.Load(config.Sources{Flags: map[string]string{"client_encryption_options": "{enabled: true, " +
 			options + "}"}})

@@ -25,8 +25,8 @@ import (
 // viewsBuilt waits until all views are built and have all later writes, which are applied asynchronously.
 func (r *running) viewsBuilt() {
 	r.t.Helper()
-	for changed := r.Agent.applied.Changed(); len(
-		r.Agent.applied.State().ViewBuilds) > 0; changed = r.Agent.applied.Changed() {
+	for changed := r.Agent.cluster.Applied.Changed(); len(
+		r.Agent.cluster.Applied.State().ViewBuilds) > 0; changed = r.Agent.cluster.Applied.Changed() {
 		<-changed
 	}
 	tick := time.NewTicker(time.Millisecond)
@@ -46,9 +46,9 @@ func TestVerifyAndFixViews(t *testing.T) {
 		"INSERT INTO ks.t (k, v, w) VALUES (1, 10, 'a')", "INSERT INTO ks.t (k, v, w) VALUES (2, 20, 'b')",
 		"INSERT INTO ks.t (k, v, w) VALUES (3, 30, 'c')"))
 	r.viewsBuilt()
-	o := r.Agent.viewOptions()
+	o := r.Agent.data.viewOptions()
 	o.Pause = time.Millisecond
-	builder, s := views.New(o), r.Agent.applied.State()
+	builder, s := views.New(o), r.Agent.cluster.Applied.State()
 	number := func(n int32) []byte { return types.AppendInt(nil, n) }
 	future := time.Now().Add(time.Second).UnixMicro()
 	spoil := func(view string, key []byte, clustering [][]byte, change func(b *row.Builder)) {
@@ -58,7 +58,7 @@ func TestVerifyAndFixViews(t *testing.T) {
 		b.BeginRow(clustering...)
 		change(&b)
 		b.EndRow()
-		if err := r.Agent.coord.Fill(context.Background(), b.Finish(nil)); err != nil {
+		if err := r.Agent.data.coord.Fill(context.Background(), b.Finish(nil)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -92,9 +92,9 @@ func movedView(t *testing.T) (*running, *schema.Table, views.Options) {
 			"PRIMARY KEY (v, k)",
 		"INSERT INTO ks.t (k, v, w) VALUES (1, 10, 0) USING TIMESTAMP 1")
 	r.viewsBuilt()
-	o := r.Agent.viewOptions()
+	o := r.Agent.data.viewOptions()
 	o.Pause = time.Millisecond
-	return r, r.Agent.applied.State().Schema.Find("ks", "moved"), o
+	return r, r.Agent.cluster.Applied.State().Schema.Find("ks", "moved"), o
 }
 
 // loseRow removes the row of movedView from the view, with an expired row marker.
@@ -105,7 +105,7 @@ func (r *running) loseRow(view *schema.Table) {
 	b.BeginRow(types.AppendInt(nil, 1))
 	b.Liveness(row.Liveness{Timestamp: 1, TTL: row.DeadTTL, LocalTime: time.Now().Unix()})
 	b.EndRow()
-	if err := r.Agent.coord.Fill(r.t.Context(), b.Finish(nil)); err != nil {
+	if err := r.Agent.data.coord.Fill(r.t.Context(), b.Finish(nil)); err != nil {
 		r.t.Fatal(err)
 	}
 }
@@ -140,7 +140,7 @@ func TestViewFixReportsUnfixableRows(t *testing.T) {
 
 // repairing wraps the metadata so that each call of Changed advances some repairs by one step.
 type repairing struct {
-	meta.Source
+	meta.Committer
 	proven []meta.RepairWatermark
 	steps  [][]meta.RepairWatermark
 	stop   func() // is called when none is left
@@ -158,7 +158,7 @@ func (r *repairing) Changed() <-chan struct{} {
 }
 
 func (r *repairing) State() *meta.State {
-	s := *r.Source.State()
+	s := *r.Committer.State()
 	s.Watermarks = r.proven
 	return &s
 }
@@ -174,7 +174,7 @@ func TestRepairTriggersViewVerification(t *testing.T) {
 		return all
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	o.States = &repairing{Source: o.States, stop: stop,
+	o.Metadata = &repairing{Committer: o.Metadata, stop: stop,
 		steps: [][]meta.RepairWatermark{proven(1, 1), proven(2, 1), proven(2, 2), proven(3, 3)}}
 	if err := runController(ctx, o, views.New(o).Verifier()); err != nil {
 		t.Fatal(err)
@@ -311,11 +311,11 @@ func TestViewsOfManyRows(t *testing.T) {
 	}
 	r.cql("CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE v IS NOT NULL AND k IS NOT NULL AND c IS NOT " +
 		"NULL PRIMARY KEY (v, k, c)")
-	o := r.Agent.viewOptions()
+	o := r.Agent.data.viewOptions()
 	o.Pause = time.Millisecond
 	builder := views.New(o)
 	r.viewsBuilt()
-	summary, err := builder.Verify(context.Background(), r.Agent.applied.State().Schema.Find("ks", "m"), false,
+	summary, err := builder.Verify(context.Background(), r.Agent.cluster.Applied.State().Schema.Find("ks", "m"), false,
 		func(int64) {})
 	if err != nil || summary != fmt.Sprintf("%d rows, consistent with the base table", rows) {
 		t.Errorf("%q, %v", summary, err)
@@ -343,7 +343,7 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 				r.cql(fmt.Sprintf("INSERT INTO ks.t (k, c, b) VALUES (%d, 0, '%s')", k, strings.Repeat("a", tt.bytes)))
 			}
 			r.viewsBuilt()
-			view, o := r.Agent.applied.State().Schema.Find("ks", "m"), r.Agent.viewOptions()
+			view, o := r.Agent.cluster.Applied.State().Schema.Find("ks", "m"), r.Agent.data.viewOptions()
 			o.Pause = time.Millisecond
 
 			// Both scans are cancelled if they read too much, so that a loop fails the test.
@@ -362,7 +362,7 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 			ctx, stop = context.WithCancel(t.Context())
 			defer stop()
 			written := 0
-			o.States = &unbuilt{o.States, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}}
+			o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, stop}
 			o.Fill = func(_ context.Context, mutation []byte) error {
 				m := row.ReadMutation(mutation)
 				for _, ok := m.Next(); ok; _, ok = m.Next() {
@@ -372,10 +372,6 @@ func TestViewScansReadEachRowOnce(t *testing.T) {
 					stop()
 				}
 				return m.Err()
-			}
-			o.Commit = func(context.Context, meta.Change) (*meta.State, error) {
-				stop()
-				return nil, nil
 			}
 			if err := runController(ctx, o, views.New(o).Controller()); err != nil || written != tt.rows {
 				t.Errorf("the build wrote %d rows, want %d: %v", written, tt.rows, err)
@@ -424,12 +420,18 @@ func (r *renamingRead) ReadDone(err error) {
 
 // unbuilt wraps the metadata so that a view still has to be built on this node.
 type unbuilt struct {
-	meta.Source
+	meta.Committer
 	build meta.ViewBuild
+	built func() // called instead of committing a change
+}
+
+func (u *unbuilt) Commit(context.Context, meta.Change) (*meta.State, error) {
+	u.built()
+	return nil, nil
 }
 
 func (u *unbuilt) State() *meta.State {
-	s := *u.Source.State()
+	s := *u.Committer.State()
 	s.ViewBuilds = []meta.ViewBuild{u.build}
 	return &s
 }
@@ -441,16 +443,12 @@ func TestViewOfRenamedColumn(t *testing.T) {
 		"CREATE MATERIALIZED VIEW ks.m AS SELECT * FROM ks.t WHERE k IS NOT NULL AND c IS NOT NULL PRIMARY KEY (c, k)",
 		"INSERT INTO ks.t (k, c, v) VALUES (1, 2, 3)")
 	r.viewsBuilt()
-	view := r.Agent.applied.State().Schema.Find("ks", "m")
-	o := r.Agent.viewOptions()
+	view := r.Agent.cluster.Applied.State().Schema.Find("ks", "m")
+	o := r.Agent.data.viewOptions()
 	o.Pause = time.Millisecond
-	o.States = &unbuilt{o.States, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}}
-	o.Replica = &renaming{o.Replica, func() { r.cql("ALTER TABLE ks.t RENAME c TO d") }}
 	ctx, stop := context.WithCancel(t.Context())
-	o.Commit = func(context.Context, meta.Change) (*meta.State, error) {
-		stop() // it is built
-		return nil, nil
-	}
+	o.Metadata = &unbuilt{o.Metadata, meta.ViewBuild{View: view.ID, Hosts: []helenus.HostID{o.Self}}, stop}
+	o.Replica = &renaming{o.Replica, func() { r.cql("ALTER TABLE ks.t RENAME c TO d") }}
 	told := 0
 	o.Fill = func(context.Context, []byte) error {
 		told++
@@ -468,7 +466,7 @@ func TestViewOfRenamedColumn(t *testing.T) {
 
 // runController runs c as the leader, on the metadata of o, until ctx is done.
 func runController(ctx context.Context, o views.Options, c job.Controller) error {
-	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: o.States, Leads: func() bool { return true },
+	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: o.Metadata, Leads: func() bool { return true },
 		Log: o.Log})
 	if err != nil {
 		return err

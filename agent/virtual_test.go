@@ -24,10 +24,10 @@ func TestVirtualTables(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.cql("INSERT INTO ks.t (k) VALUES (2) USING TIMESTAMP 8000000")
-	if err := n.store.Flush(t.Context(), n.applied.State().Schema.Find("ks", "t").ID); err != nil {
+	if err := n.data.store.Flush(t.Context(), n.cluster.Applied.State().Schema.Find("ks", "t").ID); err != nil {
 		t.Fatal(err)
 	}
-	n.health.Advertise()
+	n.maintenance.health.Advertise()
 	for text, want := range map[string]string{
 		"dc, rack FROM system_views.gossip_info":                                                 `{"dc": "datacenter1", "rack": "rack1"}`,
 		"value FROM system_views.cql_metrics WHERE name = 'prepared_statements_executed'":        `{"value": 3.0}`,
@@ -42,7 +42,7 @@ func TestVirtualTables(t *testing.T) {
 
 func TestEveryVirtualTableCanBeRead(t *testing.T) {
 	n := start(t, vfstest.NewMem())
-	for _, table := range n.applied.State().Schema.Keyspaces["system_views"].Tables {
+	for _, table := range n.cluster.Applied.State().Schema.Keyspaces["system_views"].Tables {
 		n.cql("SELECT * FROM " + table.QualifiedName())
 	}
 }
@@ -56,7 +56,7 @@ func TestBatchMetricsAndLogs(t *testing.T) {
 	n.wants(sizes+"'partitions_per_unlogged_batch'", "2 2.0\n")
 	n.wants(sizes+"'partitions_per_logged_batch'", "null null\n")
 
-	n.env.Log.Error("planted", "table", "ks.t", "error", "a secret")
+	n.r.Env.Log.Error("planted", "table", "ks.t", "error", "a secret")
 	n.wants("SELECT message FROM system_views.system_logs WHERE level = 'ERROR' ALLOW FILTERING",
 		"'planted table=ks.t'\n")
 }

@@ -16,16 +16,6 @@ import (
 // This file has what a continuous backup needs from the store: base backups, the commit log as a stream of dated
 // records, and notice of the changes that bypass the commit log.
 
-// Listener is notified of SSTables that enter a table without passing through the commit log.
-type Listener interface {
-	// Ingesting is called before Ingest commits its SSTables, even if there are none. ranges are those given to
-	// NewIncoming. It runs under a lock that excludes Base, and may call AppendNote.
-	Ingesting(t *schema.Table, ranges []token.Range)
-	// Ingested follows each Ingesting, whether or not the SSTables were added. It runs with no lock held, and may call
-	// Base.
-	Ingested(t *schema.Table)
-}
-
 // Base is a base backup of a table. Its SSTables and the table's commit log records after From give the table's
 // contents at At, or at any later position up to the next ingestion or truncation.
 type Base struct {

@@ -135,6 +135,7 @@ func TestBaseOutlivesItsTable(t *testing.T) {
 
 // recorder is a Listener that lists its calls, each with the number of SSTables that the table has then.
 type recorder struct {
+	NopListener
 	t     *testing.T
 	s     *Store
 	calls []string

@@ -301,7 +301,7 @@ func (t *table) removeAllRows() error {
 	defer v.release()
 	if len(v.files) > 0 && t.keepsSnapshots() {
 		o := &t.store.opts
-		if err := t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.DescribeCluster()), "truncated-%d-%s",
+		if err := t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "truncated-%d-%s",
 			o.removedAt(t.id, o.Now()), o.AutoSnapshotTTL); err != nil {
 			return err
 		}

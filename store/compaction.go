@@ -27,7 +27,7 @@ type compaction struct {
 	def        *schema.Table
 	task       *compact.Task
 	state      compact.State
-	gcBefore   token.Times // the tombstone purge horizon; see Options.GCBefore
+	gcBefore   token.Times // the tombstone purge horizon; see Cluster.GCBefore
 	options    compact.Options
 	files      []*sstable.Table // the inputs that were chosen; they may have been released
 	bytes      int64            // total size of the inputs
@@ -296,7 +296,7 @@ func (c *compaction) run(ctx context.Context) error {
 	s.opts.Log.Info("compacted", "table", c.def.QualifiedName(), "reason", c.task.Reason, "files", len(c.files),
 		"took", s.opts.Now().Sub(started), "tombstones_kept", c.tombstonesKept())
 	if c.onLost != nil {
-		s.health.notify() // a corrupt SSTable is gone
+		s.health.opts.Listener.HealthChanged() // a corrupt SSTable is gone
 	}
 	if c.keepRanges == nil {
 		c.reportResult(c.written)
@@ -407,7 +407,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		HostID:           s.opts.HostID,
 		ColumnIndexBytes: s.columnIndexBytes(),
 		Throttle:         s.opts.CompactionThrottle,
-		Appended:         s.opts.PartitionWritten,
+		Appended:         s.opts.Listener.PartitionWritten,
 		Limits:           s.opts.limits,
 		Background:       s.opts.Background,
 		Progress:         func(n, _ int64) { c.progress.done.Store(done + n) },
@@ -491,7 +491,7 @@ func (t *table) gcBefore(def *schema.Table) token.Times {
 }
 
 func (o *Options) gcBefore(def *schema.Table) token.Times {
-	return o.GCBefore(def, o.Now().Unix())
+	return o.Cluster.GCBefore(def, o.Now().Unix())
 }
 
 // compactionState collects what the compaction strategy needs to know besides the SSTables.
@@ -506,9 +506,7 @@ func (t *table) compactionState(v *view) compact.State {
 	t.mu.Unlock()
 	out := compact.State{Rounds: rounds, Now: now, MemtableMinTimestamp: least,
 		Compare: t.store.opts.Partitioner.CompareTie, FlushBytes: math.Float64frombits(t.flushBytes.Load())}
-	if t.store.opts.Owned != nil {
-		out.Owned = func() []token.Range { return t.store.opts.Owned(t.def.Load()) }
-	}
+	out.Owned = func() []token.Range { return t.store.opts.Cluster.Owned(t.def.Load()) }
 	return out
 }
 

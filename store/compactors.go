@@ -333,9 +333,7 @@ func (s *Store) compactLoop(ctx context.Context) {
 				}
 			})
 		}
-		if s.opts.CompactionBacklog != nil {
-			s.opts.CompactionBacklog(s.backlog())
-		}
+		s.opts.Listener.CompactionBacklog(s.backlog())
 	}
 }
 

@@ -78,7 +78,7 @@ func (t *table) onCorruption(f *sstable.Table, err error) {
 		"run ctl scrub to recover the readable rows",
 		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
 	t.store.compactors.wake() // a compaction may be able to rewrite the SSTable
-	t.store.health.notify()
+	t.store.health.opts.Listener.HealthChanged()
 }
 
 // pickFile returns a picker that chooses one SSTable, even if it is corrupt.
@@ -195,7 +195,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		return err
 	}
 	if !sum.noSnapshot {
-		err = s.snapshots.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.DescribeCluster()), "scrub-%d-%s",
+		err = s.snapshots.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()), "scrub-%d-%s",
 			s.opts.Now(), s.opts.AutoSnapshotTTL)
 	}
 	if err == nil && slices.Contains(c.def.Flags(), "counter") {
@@ -219,7 +219,7 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	if err := c.run(ctx); err != nil {
 		return err
 	}
-	s.health.notify()
+	s.health.opts.Listener.HealthChanged()
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),
 		"lost_partitions", lost, "lost_more", unknown > 0, "snapshot", !sum.noSnapshot)
 	sum.Corrupt++

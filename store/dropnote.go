@@ -58,7 +58,7 @@ func (d *pendingDrops) writeRecord(from *schema.Schema, epoch uint64, tables []*
 
 func (n *dropRecord) describeCluster(o *Options) {
 	if slices.ContainsFunc(n.tables, (*table).keepsSnapshots) {
-		n.cluster = o.DescribeCluster()
+		n.cluster = o.Cluster.Describe()
 	}
 }
 

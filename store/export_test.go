@@ -150,7 +150,7 @@ func TestIncomingKeepsTombstones(t *testing.T) {
 	from, def := openTiny(t, vfstest.NewMem(), nil)
 	defer from.Close()
 	to, _ := openTiny(t, vfstest.NewMem(), func(o *Options) {
-		o.GCBefore = func(*schema.Table, int64) token.Times { return proven }
+		o.Cluster = purgesBefore{times: &proven}
 	})
 	defer to.Close()
 	must(t, put(t, from, def, 1, 1))

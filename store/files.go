@@ -196,7 +196,7 @@ func (t *table) writeMemtable(g *tableMemtable, upTo commitlog.Position) ([]*sst
 			MinLocalTime: stats.MinLocalDeletionTime,
 			MinTTL:       int64(stats.MinTTL),
 		},
-		Appended: s.opts.PartitionWritten,
+		Appended: s.opts.Listener.PartitionWritten,
 		Limits:   s.opts.limits,
 	}
 	if upTo != (commitlog.Position{}) {

@@ -52,13 +52,6 @@ func (s *Store) WriteFailure() WriteFailure {
 	return WriteFailure{f.err, f.full, f.log}
 }
 
-// notify calls Options.OnHealthChange.
-func (h *health) notify() {
-	if h.opts.OnHealthChange != nil {
-		h.opts.OnHealthChange()
-	}
-}
-
 // failLog refuses writes after a commit log error: temporarily if the log merely cannot create a segment, and otherwise
 // until a restart.
 func (h *health) failLog(err error) {
@@ -153,7 +146,7 @@ func (h *health) refuseWrites(f *failure, what string) {
 			h.opts.Log.Error(what, "error", f.err)
 			// Release the writers that wait for memtable memory, because no flush will free any.
 			h.memory.setStallDisabled(true)
-			h.notify()
+			h.opts.Listener.HealthChanged()
 			return
 		}
 	}
@@ -219,7 +212,7 @@ func (s *Store) resume(ctx context.Context) {
 		return
 	}
 	s.opts.Log.Info("disk space is available, accepting writes again")
-	s.health.notify()
+	s.health.opts.Listener.HealthChanged()
 }
 
 // retryDiscardLog retries discarding the log records of a flushed memtable. Compactions must not run until it succeeds;

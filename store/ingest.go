@@ -157,7 +157,7 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	var err error
 	if sets := in.staging.Staged(); len(sets) > 0 {
 		err = in.t.ingest(ctx, in, sets)
-	} else if s.opts.Listener != nil {
+	} else {
 		// An empty copy matters too: it says that the ranges have no rows, whatever an earlier base backup has.
 		if err = in.t.filesMutex.LockContext(ctx); err == nil {
 			in.announceLocked()
@@ -181,9 +181,9 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 
 // announceLocked tells the Listener that the SSTables are about to be added. The caller holds filesMutex.
 func (in *Incoming) announceLocked() {
-	if l := in.t.store.opts.Listener; l != nil && !in.t.isClosed() {
+	if !in.t.isClosed() {
 		in.announced = true
-		l.Ingesting(in.t.def.Load(), in.ranges)
+		in.t.store.opts.Listener.Ingesting(in.t.def.Load(), in.ranges)
 	}
 }
 

@@ -79,7 +79,7 @@ func TestPurgeByToken(t *testing.T) {
 	times := token.Times{}
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.Now = func() time.Time { return time.Unix(1_000_000, 0) }
-		o.GCBefore = func(*schema.Table, int64) token.Times { return times }
+		o.Cluster = purgesBefore{times: &times}
 	})
 	defer s.Close()
 	keys := []string{"1", "2"}
@@ -117,3 +117,11 @@ func TestPurgeByToken(t *testing.T) {
 		}
 	}
 }
+
+// purgesBefore is a Cluster with given times of repair.
+type purgesBefore struct {
+	Standalone
+	times *token.Times
+}
+
+func (c purgesBefore) GCBefore(*schema.Table, int64) token.Times { return *c.times }

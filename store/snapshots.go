@@ -32,7 +32,7 @@ func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.Table
 		s.compactors.wake()
 	}
 	var tables []snapshot.Table
-	cluster := s.opts.DescribeCluster()
+	cluster := s.opts.Cluster.Describe()
 	for _, id := range ids {
 		if t := s.table(id); t != nil {
 			if files, err := t.acquireFiles(); err == nil {
@@ -74,10 +74,8 @@ func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) s
 
 // removedAt returns the time for the name of a table's automatic snapshot.
 func (o *Options) removedAt(id schema.TableID, now time.Time) time.Time {
-	if o.RemovedAt != nil {
-		if millis := o.RemovedAt(id); millis != 0 {
-			return time.UnixMilli(millis)
-		}
+	if millis := o.Cluster.RemovedAt(id); millis != 0 {
+		return time.UnixMilli(millis)
 	}
 	return now
 }
@@ -93,7 +91,7 @@ func (t *table) snapshotBeforeCompaction() error {
 	}
 	defer v.release()
 	o := &t.store.opts
-	return t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.DescribeCluster()), "%d-compact-%s", o.Now(), 0)
+	return t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "%d-compact-%s", o.Now(), 0)
 }
 
 // SetBackups switches incremental backups on or off.

@@ -25,7 +25,6 @@ import (
 	"helenus/store/index"
 	"helenus/store/memtable"
 	"helenus/store/repairhash"
-	"helenus/store/row"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
@@ -49,14 +48,8 @@ type Options struct {
 	// ExpiryNow returns the time that decides whether a snapshot's TTL has expired. It may lag behind Now after the
 	// clock has jumped. If it is nil, Now is used.
 	ExpiryNow func() time.Time
-	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data
-	// may be purged. If it is nil, that time is now minus gc_grace_seconds.
-	GCBefore func(t *schema.Table, now int64) token.Times
-	// Owned returns the ranges of a table that this node owns, for unified compaction and for the shards of
-	// memtables. Nil means the whole ring.
-	Owned  func(t *schema.Table) []token.Range
-	Rand   func(b []byte)
-	Budget *budget.Budget
+	Rand      func(b []byte)
+	Budget    *budget.Budget
 	// MemtableBytes limits the memory of all memtables. Above it the largest one is flushed, and above twice the limit
 	// writers block.
 	MemtableBytes int64
@@ -71,25 +64,17 @@ type Options struct {
 	// ArchiveBytes and Second are the commitlog.Options of the same names. If Second is nil, Now is used.
 	ArchiveBytes int64
 	Second       func() (second int64, jumps uint32)
-	Listener     Listener // may be nil
+	Listener     Listener // nil means NopListener
+	Cluster      Cluster  // nil means Standalone
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool
-	// OnHealthChange is called when the store starts or stops refusing writes, and when a corrupt SSTable is found or
-	// replaced. It must not block. It may be nil.
-	OnHealthChange func()
 	// StopOnCorruption makes Open fail if an SSTable is corrupt.
 	StopOnCorruption bool
 	// AutoSnapshot makes a snapshot before TRUNCATE and DROP. It is deleted after
 	// AutoSnapshotTTL, or never if that is 0.
 	AutoSnapshot    bool
 	AutoSnapshotTTL time.Duration
-	// RemovedAt returns the time after which the automatic snapshot of a truncated or dropped table is named, in Unix
-	// milliseconds. All nodes should get the same result. If it is nil or returns 0, Now is used.
-	RemovedAt func(schema.TableID) int64
-	// DescribeCluster returns the files that describe the cluster in a snapshot. It may be nil, or return nil. For a
-	// dropped table it is called during SetSchema.
-	DescribeCluster func() *snapshot.Cluster
 	// Backups enables incremental backups. SetBackups changes it at run time.
 	Backups bool
 	// SnapshotBeforeCompaction makes a snapshot of a table before each compaction of it.
@@ -97,21 +82,10 @@ type Options struct {
 	// CompactionThrottle is called with a number of bytes before a compaction writes them. It may block to limit the
 	// compaction's throughput. It may be nil.
 	CompactionThrottle func(ctx context.Context, bytes int64) error
-	// CompactionBacklog is called from time to time with the number of background compactions that are needed but
-	// cannot start yet, up to backlogMax. It may be nil.
-	CompactionBacklog func(waiting int)
-	// Compacted is called after each successful compaction. It may be nil.
-	Compacted func(Compacted)
-	// PartitionWritten is called for each partition that a flush or a compaction writes. It may be nil.
-	PartitionWritten func(sstable.WrittenPartition)
-	// TombstonesWarn returns the number of tombstones above which a read is a HeavyRead. HeavyRead is called for some
-	// of those, with the number of reads since its last call for the table. Both may be nil.
+	// TombstonesWarn returns the number of tombstones above which a read is a HeavyRead. It may be nil.
 	TombstonesWarn func() int
-	HeavyRead      func(c *row.Command, r HeavyRead, suppressed int)
-	// Indexing, if not nil, is called when a large index build starts; see index.Options.Building.
-	Indexing     func(t *schema.Table, total int64) (done func(bytes int64), end func(error))
-	Compactors   int // maximum number of concurrent background compactions; 0 means 1
-	FlushThreads int // how many tables, or parts of one, are flushed at once; 0 means FlushThreads(Workers)
+	Compactors     int // maximum number of concurrent background compactions; 0 means 1
+	FlushThreads   int // how many tables, or parts of one, are flushed at once; 0 means FlushThreads(Workers)
 	// AutoCompactionOff starts the tables that exist in Open as if SetAutoCompaction had disabled them.
 	AutoCompactionOff bool
 	ManualCompaction  bool // disables background compactions, for tests
@@ -126,16 +100,21 @@ type Options struct {
 	Openers int
 
 	limits sstable.Limits // Open sets WriterBytes; the rest is for tests
-	// tableBytes lets tests set the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
+	testHooks
+}
+
+// testHooks are the options that only the tests of this package set.
+type testHooks struct {
+	// tableBytes sets the SSTable size of leveled compaction in bytes rather than whole MiB. Zero means the
 	// table's own setting.
 	tableBytes       int64
-	shardBytes       int64 // for tests: if not 0, overrides the constant of the same name
-	sortedEntriesMax int64 // for tests: index.Options.SortBytes
-	indexFanout      int64 // for tests: index.Options.Fanout
-	manualIndexing   bool  // for tests: disables background index builds
-	flushPartBytes   int64 // for tests: if not 0, overrides the constant of the same name
-	pieceBytes       int   // for tests: if not 0, overrides Store.PieceBytes
-	replayBatchBytes int   // for tests: if not 0, overrides the constant of the same name
+	shardBytes       int64 // if not 0, overrides the constant of the same name
+	sortedEntriesMax int64 // index.Options.SortBytes
+	indexFanout      int64 // index.Options.Fanout
+	manualIndexing   bool  // disables background index builds
+	flushPartBytes   int64 // if not 0, overrides the constant of the same name
+	replayBatchBytes int   // if not 0, overrides the constant of the same name
+	pieceBytes       int   // if not 0, overrides Store.PieceBytes
 }
 
 // memtableShards returns the number of shards in a memtable.
@@ -217,13 +196,11 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	if opts.Background == nil {
 		opts.Background = func(work func()) { work() }
 	}
-	if opts.GCBefore == nil {
-		opts.GCBefore = func(t *schema.Table, now int64) token.Times {
-			return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
-		}
+	if opts.Listener == nil {
+		opts.Listener = NopListener{}
 	}
-	if opts.DescribeCluster == nil {
-		opts.DescribeCluster = func() *snapshot.Cluster { return nil }
+	if opts.Cluster == nil {
+		opts.Cluster = Standalone{}
 	}
 	if opts.Second == nil {
 		opts.Second = func() (int64, uint32) { return opts.Now().Unix(), 0 }
@@ -272,7 +249,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Background:     opts.Background,
 		Builders:       func() int { return s.compactors.workers() - 1 },
-		Building:       opts.Indexing,
+		Building:       opts.Listener.Indexing,
 	})
 	s.hasher = &repairhash.Hasher{
 		FS:          opts.FS,

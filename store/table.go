@@ -156,8 +156,8 @@ func tableDir(keyspaceDir string, def *schema.Table) string {
 
 func (t *table) newMemtable() *tableMemtable {
 	var owned []token.Range
-	if o := &t.store.opts; o.Owned != nil && o.Workers > 1 {
-		owned = o.Owned(t.def.Load())
+	if o := &t.store.opts; o.Workers > 1 {
+		owned = o.Cluster.Owned(t.def.Load())
 	}
 	return &tableMemtable{memtable: memtable.New(memtable.Options{
 		PieceBytes:  t.store.PieceBytes(),

@@ -28,16 +28,14 @@ func (c *compaction) reportResult(written int64) {
 	s.stats.Compactions.Add(1)
 	s.stats.CompactedBytes.Add(uint64(written))
 	s.stats.CompactedData.Add(uint64(dataBytesOf(c.files)))
-	if s.opts.Compacted != nil {
-		s.opts.Compacted(Compacted{
-			ID:       c.id,
-			Keyspace: c.def.Keyspace,
-			Table:    c.def.Name,
-			At:       s.opts.Now(),
-			BytesIn:  c.bytes,
-			BytesOut: written,
-		})
-	}
+	s.opts.Listener.Compacted(Compacted{
+		ID:       c.id,
+		Keyspace: c.def.Keyspace,
+		Table:    c.def.Name,
+		At:       s.opts.Now(),
+		BytesIn:  c.bytes,
+		BytesOut: written,
+	})
 }
 
 // PendingCompactions returns, for each table, how many compactions run or are needed.

@@ -28,7 +28,7 @@ func TestOperatorsCompactions(t *testing.T) {
 		return vfstest.Fault{}
 	}), func(o *Options) {
 		o.ManualCompaction, o.MemtableBytes = false, 64<<20
-		o.Compacted = func(c Compacted) { reported = append(reported, c) }
+		o.Listener = compactionLog{list: &reported}
 	})
 	s.SetAutoCompaction(def.ID, false)
 	for key := range 2 { // two files make a task
@@ -143,3 +143,10 @@ func TestPendingCountIsReusedIfCostly(t *testing.T) {
 		}
 	}
 }
+
+type compactionLog struct {
+	NopListener
+	list *[]Compacted
+}
+
+func (l compactionLog) Compacted(c Compacted) { *l.list = append(*l.list, c) }

@@ -86,8 +86,8 @@ func (s *Store) noteScan(c *row.Command, r HeavyRead, err error) {
 		return
 	}
 	r.At = s.opts.Now()
-	if report, suppressed := t.heavyReads.note(r); report && s.opts.HeavyRead != nil {
-		s.opts.HeavyRead(c, r, suppressed)
+	if report, suppressed := t.heavyReads.note(r); report {
+		s.opts.Listener.HeavyRead(c, r, suppressed)
 	}
 }
 

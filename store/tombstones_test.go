@@ -16,9 +16,7 @@ func TestNoteScan(t *testing.T) {
 	now, logged := time.Unix(1000, 0), ""
 	s, def := openTiny(t, vfstest.NewMem(), func(o *Options) {
 		o.Now, o.TombstonesWarn = func() time.Time { return now }, func() int { return 10 }
-		o.HeavyRead = func(_ *row.Command, r HeavyRead, suppressed int) {
-			logged += fmt.Sprintf("%d/%t/%d ", r.Tombstones, r.Failed, suppressed)
-		}
+		o.Listener = heavyReadLog{text: &logged}
 	})
 	defer s.Close()
 	read := func(rows, tombstones int, failure error) {
@@ -101,4 +99,13 @@ func TestLargestPartitions(t *testing.T) {
 			t.Errorf("%d of at least %d bytes: keys %s, want %s", tt.count, tt.minBytes, got, tt.want)
 		}
 	}
+}
+
+type heavyReadLog struct {
+	NopListener
+	text *string
+}
+
+func (l heavyReadLog) HeavyRead(_ *row.Command, r HeavyRead, suppressed int) {
+	*l.text += fmt.Sprintf("%d/%t/%d ", r.Tombstones, r.Failed, suppressed)
 }

@@ -15,8 +15,8 @@ import (
 	"helenus"
 	"helenus/agent/backup/chain"
 	"helenus/agent/clock"
+	"helenus/agent/cluster/members"
 	"helenus/agent/job"
-	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
@@ -31,22 +31,18 @@ import (
 // Options configure a Backup.
 type Options struct {
 	Self helenus.HostID
-	// States has the metadata that the store has applied. Committed returns the newest metadata, which the store may
-	// be applying right now.
-	States    meta.Source
-	Committed func() *meta.State
-	Commit    func(context.Context, meta.Change) (*meta.State, error)
+	// Metadata is what the store has applied. Committed is the newest metadata, which the store may be applying now.
+	Metadata  meta.Committer
+	Committed meta.Source
+	Members   *members.Directory
 	Store     *store.Store
 	Claims    *chain.ClaimLog
 	Clock     *clock.Clock
 	Jobs      *job.Runner
 	Open      func(context.Context, bucket.URL) (bucket.Bucket, error)
-	Alive     func(helenus.HostID) bool
 	// LastDrill returns the last drill that has passed or failed, or nil.
 	LastDrill func(*meta.State) *report.Restore
-	// Member returns a client for the member with a host ID, which may be this node.
-	Member func(id string) (operation.Node, error)
-	Log    *slog.Logger
+	Log       *slog.Logger
 }
 
 // Backup is one node's part of the cluster's backup. It is safe for concurrent use.
@@ -76,7 +72,7 @@ func New(opts Options) *Backup {
 	return &Backup{
 		opts:    opts,
 		started: opts.Clock.Now().UTC().Truncate(time.Second),
-		record:  record{Kind: Kind, States: opts.States, Commit: opts.Commit},
+		record:  record{Kind: Kind, Metadata: opts.Metadata},
 		changed: map[schema.TableID]bool{},
 		wake:    make(chan struct{}, 1),
 	}
@@ -174,7 +170,8 @@ func (b *Backup) Ingesting(t *schema.Table, ranges []token.Range) {
 	}
 	b.noting.Lock()
 	defer b.noting.Unlock()
-	if s := b.state(); s.Schema.Table(t.ID) == nil || s.TruncatedAt(t.ID) != b.opts.Committed().TruncatedAt(t.ID) {
+	if s := b.state(); s.Schema.Table(t.ID) == nil ||
+		s.TruncatedAt(t.ID) != b.opts.Committed.State().TruncatedAt(t.ID) {
 		b.filled = append(b.filled, t.ID)
 	}
 	b.note(chain.NoteBreak(t.ID, ranges))
@@ -281,7 +278,7 @@ func (b *Backup) openOwn(ctx context.Context, to destination) (*chain.Catalog, e
 	if err != nil {
 		return nil, err
 	}
-	catalog, err := chain.OpenOwn(ctx, raw, b.opts.States.State().ClusterID)
+	catalog, err := chain.OpenOwn(ctx, raw, b.opts.Metadata.State().ClusterID)
 	if err != nil {
 		return nil, err
 	}

@@ -67,7 +67,7 @@ const (
 func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMode) (*pendingBase, error) {
 	s := u.state()
 	base, err := u.opts.Store.Base(ctx, id, how != asIs)
-	if now := u.opts.Committed(); now.Schema.Table(id) == nil {
+	if now := u.opts.Committed.State(); now.Schema.Table(id) == nil {
 		if err == nil {
 			base.Export.Close()
 		}

@@ -119,7 +119,7 @@ func (u *uploader) checkMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return catalog.CheckMembers(ctx, u.opts.Committed())
+	return catalog.CheckMembers(ctx, u.opts.Committed.State())
 }
 
 // confirmations says which members must respond to a request to confirm a history.
@@ -166,9 +166,9 @@ func (all lastClaims) addTo(r report.BackupConfirm, host helenus.HostID) report.
 func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastClaims, need confirmations) error {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	members := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return !includes(SettingsOf(s), n) })
-	down := slices.IndexFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) })
+	down := slices.IndexFunc(members, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
 	if need == allMembers && down >= 0 {
 		return fmt.Errorf("%w: %s is down", errUnconfirmed, members[down].Broadcast.Addr())
 	}

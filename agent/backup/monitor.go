@@ -98,7 +98,7 @@ func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, ho
 		m.of, m.catalog = destinationOf(settings), nil
 		m.health.Store(nil)
 	}
-	changed, interval := b.opts.States.State().Job(Kind).Changed, relistInterval
+	changed, interval := b.opts.Metadata.State().Job(Kind).Changed, relistInterval
 	if m.found.missing != "" {
 		interval = relistMissingInterval
 	}
@@ -135,7 +135,7 @@ func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, ho
 // uploaded asks the live nodes what they have uploaded.
 func (b *Backup) uploaded(ctx context.Context, settings report.BackupSettings) (out []chain.Uploaded) {
 	// A new destination restarts the drills. Just after that, a node may still describe the old one.
-	_, at, _ := b.record.Load(b.opts.States.State())
+	_, at, _ := b.record.Load(b.opts.Metadata.State())
 	if b.opts.Clock.Now().Sub(time.Unix(at.DrillsSince, 0)).Abs() < memberTimeout {
 		return nil
 	}
@@ -204,7 +204,7 @@ func (b *Backup) publishHealth(ctx context.Context, h *report.BackupHealth) {
 	ctx, cancel := context.WithTimeout(ctx, memberTimeout)
 	defer cancel()
 	// A node that misses the result keeps an older one, which makes the backup look worse and never better.
-	b.each(ctx, b.opts.States.State().Nodes, func(ctx context.Context, _ int, n operation.Node) error {
+	b.each(ctx, b.opts.Metadata.State().Nodes, func(ctx context.Context, _ int, n operation.Node) error {
 		_, err := operation.BackupAnnounce.Ask(ctx, n, *h)
 		return err
 	}, skipDown)
@@ -212,7 +212,7 @@ func (b *Backup) publishHealth(ctx context.Context, h *report.BackupHealth) {
 
 // Health returns the newest check of the backup that this node knows of. It returns nil if backup is not enabled.
 func (b *Backup) Health() *report.BackupHealth {
-	settings := SettingsOf(b.opts.States.State())
+	settings := SettingsOf(b.opts.Metadata.State())
 	if !settings.Enabled {
 		return nil
 	}
@@ -228,7 +228,7 @@ func (b *Backup) Health() *report.BackupHealth {
 
 // withDrill adds the state of the drills to the result of a check.
 func (b *Backup) withDrill(h report.BackupHealth) *report.BackupHealth {
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	settings, at, _ := b.record.Load(s)
 	since := at.DrillsSince
 	if d := b.opts.LastDrill(s); d != nil && cmp.Or(d.From, settings.URL) == settings.URL {
@@ -260,7 +260,7 @@ func (b *Backup) pruneIfDue(ctx context.Context, s *meta.State) error {
 // keeps the newest restorable time, so a backup that has stopped working does not expire. Each member prunes its own
 // chain, because only it knows which objects its unfinished base backups will name.
 func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (horizon int64, sum chain.Pruned, _ error) {
-	s, now := b.opts.States.State(), b.opts.Clock.Steady()
+	s, now := b.opts.Metadata.State(), b.opts.Clock.Steady()
 	if settings.Diverged != nil {
 		return 0, sum, errDiverged(settings)
 	}
@@ -297,10 +297,10 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 	}, skipDown)
 	for _, host := range catalog.Hosts() {
 		// A node that has joined since s was read has a chain that is newer than s.
-		if uploads(settings, s.Node(host)) || uploads(settings, b.opts.Committed().Node(host)) {
+		if uploads(settings, s.Node(host)) || uploads(settings, b.opts.Committed.State().Node(host)) {
 			continue
 		}
-		pruned, err := catalog.PruneStopped(ctx, host, horizon, b.opts.Committed().Node(host) != nil)
+		pruned, err := catalog.PruneStopped(ctx, host, horizon, b.opts.Committed.State().Node(host) != nil)
 		sum.Objects, sum.Bytes, errs = sum.Objects+pruned.Objects, sum.Bytes+pruned.Bytes, append(errs, err)
 	}
 	for _, r := range results {
@@ -311,7 +311,7 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 
 // uploaders returns the members that take part in the backup.
 func (b *Backup) uploaders(settings report.BackupSettings) (out []*meta.Node) {
-	for _, n := range b.opts.States.State().Nodes {
+	for _, n := range b.opts.Metadata.State().Nodes {
 		if uploads(settings, n) {
 			out = append(out, n)
 		}
@@ -334,8 +334,8 @@ func (b *Backup) each(ctx context.Context, nodes []*meta.Node,
 	var wg sync.WaitGroup
 	for i, member := range nodes {
 		wg.Go(func() {
-			n, err := b.opts.Member(member.HostID.String())
-			if alive := b.opts.Alive(member.HostID); !alive && down == skipDown {
+			n, err := b.opts.Members.Direct().Node(member.HostID.String())
+			if alive := b.opts.Members.Alive(member.HostID); !alive && down == skipDown {
 				return
 			} else if !alive {
 				err = errors.New("the node is down")

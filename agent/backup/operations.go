@@ -86,7 +86,7 @@ const syncTimeout = 30 * time.Second
 func (b *Backup) sync(ctx context.Context, timeout time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	members := b.uploaders(SettingsOf(b.opts.States.State()))
+	members := b.uploaders(SettingsOf(b.opts.Metadata.State()))
 	return errors.Join(b.each(ctx, members, func(ctx context.Context, _ int, n operation.Node) error {
 		_, err := operation.BackupArchive.Ask(ctx, n, report.Empty{})
 		return err
@@ -107,7 +107,7 @@ func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down
 	defer cancel()
 	members := b.uploaders(settings)
 	if down == skipDown {
-		members = slices.DeleteFunc(members, func(n *meta.Node) bool { return !b.opts.Alive(n.HostID) })
+		members = slices.DeleteFunc(members, func(n *meta.Node) bool { return !b.opts.Members.Alive(n.HostID) })
 	}
 	slices.SortFunc(members, func(a, b *meta.Node) int { return a.Broadcast.Compare(b.Broadcast) })
 	out := make([]report.BackupNode, len(members))
@@ -127,7 +127,7 @@ func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down
 const statusTimeout = 20 * time.Second
 
 func (b *Backup) status(ctx context.Context, _ report.Empty) (report.BackupStatus, error) {
-	out := report.BackupStatus{Settings: SettingsOf(b.opts.States.State())}
+	out := report.BackupStatus{Settings: SettingsOf(b.opts.Metadata.State())}
 	out.Nodes = b.nodes(ctx, out.Settings, failDown)
 	if out.Settings.URL != "" {
 		ctx, cancel := context.WithTimeout(ctx, statusTimeout)
@@ -167,7 +167,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 	p.Begin(0, "bytes")
 	var total int64
 	for worked := time.Now(); err == nil; {
-		settings := SettingsOf(b.opts.States.State())
+		settings := SettingsOf(b.opts.Metadata.State())
 		if !settings.Enabled {
 			return errDisabled
 		} else if settings.Diverged != nil {
@@ -214,7 +214,7 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 }
 
 func (b *Backup) pruneJob(ctx context.Context, r report.BackupPruneRequest, p *job.Progress) error {
-	settings := SettingsOf(b.opts.States.State())
+	settings := SettingsOf(b.opts.Metadata.State())
 	if settings.URL == "" {
 		return errDisabled
 	}
@@ -237,7 +237,7 @@ func (b *Backup) pruneJob(ctx context.Context, r report.BackupPruneRequest, p *j
 func (b *Backup) read(
 	ctx context.Context, from string, q chain.Query,
 ) (url string, all []chain.HistoryWindows, _ error) {
-	settings := SettingsOf(b.opts.States.State())
+	settings := SettingsOf(b.opts.Metadata.State())
 	if url = cmp.Or(from, settings.URL); url == "" {
 		return "", nil, report.Errorf(report.Conflict, "this cluster has no backup; name one with --from URL")
 	}
@@ -266,7 +266,7 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	if err != nil {
 		return out, err
 	}
-	viewer := ViewerOf(SettingsOf(b.opts.States.State()), url)
+	viewer := ViewerOf(SettingsOf(b.opts.Metadata.State()), url)
 	out = report.BackupList{URL: url, History: cmp.Or(r.History, viewer.History, all[len(all)-1].Number),
 		Dropped: []report.BackupDrop{}, Nodes: []report.BackupChain{}}
 	var catalog *chain.Catalog
@@ -290,7 +290,7 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 	for _, d := range drops {
 		if t := d.Table; cmp.Or(r.Keyspace, t.Keyspace) == t.Keyspace && cmp.Or(r.Table, t.Name) == t.Name {
 			out.Dropped = append(out.Dropped, report.BackupDrop{Keyspace: t.Keyspace, Table: t.Name,
-				Time: *timeOf(d.Time), InUse: b.opts.States.State().Schema.Find(t.Keyspace, t.Name) != nil})
+				Time: *timeOf(d.Time), InUse: b.opts.Metadata.State().Schema.Find(t.Keyspace, t.Name) != nil})
 		}
 	}
 	for _, host := range catalog.Hosts() {

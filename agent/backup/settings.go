@@ -126,7 +126,7 @@ func validate(s *meta.State, next *report.BackupSettings) error {
 // enable checks that every live node can upload to the bucket before it changes the settings, so that a mistake cannot
 // stop a backup that works.
 func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report.BackupSettings, err error) {
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	if next, err = changed(s, SettingsOf(s), c); err != nil {
 		return next, err
 	}
@@ -198,7 +198,7 @@ func (b *Backup) prepare(
 
 // replaceMarkers uploads the objects again that belong to no node's chain, if the bucket has lost them.
 func (b *Backup) replaceMarkers(ctx context.Context) error {
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	settings, at, _ := b.record.Load(s)
 	raw, err := b.open(ctx, settings.URL)
 	if err != nil {
@@ -218,7 +218,7 @@ const probeName = "probe-"
 func (b *Backup) probe(ctx context.Context, r report.BackupProbe) (none report.Empty, err error) {
 	raw, err := b.open(ctx, r.URL)
 	if err == nil {
-		_, err = chain.OpenOwn(ctx, raw, b.opts.States.State().ClusterID)
+		_, err = chain.OpenOwn(ctx, raw, b.opts.Metadata.State().ClusterID)
 	}
 	if errors.Is(err, chain.ErrEmpty) {
 		err = errors.New("this node does not see what another node has written there; a directory must be on a " +

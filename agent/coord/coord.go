@@ -70,7 +70,7 @@ type Options struct {
 	Ledger      *paxos.Ledger // nil: conditional statements are not supported
 
 	// Wire sends requests to other nodes.
-	Wire      Caller
+	Wire      wire.Caller
 	Liveness  Liveness        // nil: all other nodes count as dead
 	Hints     Hints           // nil: no hints are stored
 	Proximity Proximity       // nil: own datacenter first, then by host id

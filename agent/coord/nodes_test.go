@@ -118,8 +118,12 @@ func (n *testNode) toldOf() []meta.Epoch {
 	return slices.Clone(n.behind)
 }
 
-// NewID and Tell implement replica.Views.
-func (n *testNode) NewID() [16]byte                   { return n.coord.NewID() }
+// These methods implement replica.Views and hint.Forwarder.
+func (n *testNode) NewID() [16]byte { return n.coord.NewID() }
+func (n *testNode) Forward(mutation []byte, began int64, done func(error)) {
+	n.coord.WriteLate(mutation, began, done)
+}
+
 func (n *testNode) UpdateViews(u *replica.ViewUpdate) { n.coord.UpdateViews(u) }
 
 // testStates publishes metadata.
@@ -393,18 +397,12 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		c.Fatal(err)
 	}
 	share := replica.Options{Wire: n.wire, Self: n.id, Store: n.store, Readers: 2, QueueMax: 64, States: n.states,
-		Views:  n,
-		Behind: n.heard,
-		Truncated: func(ctx context.Context, id schema.TableID) error {
-			if n.kept == nil {
-				return nil
-			}
-			return n.kept.Truncated(ctx, id)
-		}}
+		Behind: n.heard}
 	if s.replica != nil {
 		s.replica(i, &share)
 	}
 	n.replica = replica.New(share)
+	n.replica.Connect(n)
 	o := Options{Wire: n.wire, Self: n.id, Datacenter: self.Datacenter, Partitioner: token.Murmur3Partitioner{},
 		Replica: n.replica, Tables: noTables{}, MutationBytesMax: n.store.MutationBytesMax(),
 		Clock: clock.New(time.Now), Liveness: n, Hints: n.hints, States: n.states, Behind: share.Behind}
@@ -417,11 +415,12 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 	if s.hinted {
 		n.kept, err = hint.Open(hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, State: n.states.State, Liveness: n,
 			Replica: n.replica, Now: time.Now, Log: quiet,
-			Forward:  func(mutation []byte, began int64, done func(error)) { n.coord.WriteLate(mutation, began, done) },
 			Settings: func() hint.Settings { return hint.Settings{Enabled: true, Window: 3 * time.Hour} }})
 		if err != nil {
 			c.Fatal(err)
 		}
+		n.replica.Connect(n, n.kept)
+		n.kept.Connect(n, nil)
 		o.Hints = n.kept
 		verbs = append(verbs, n.kept.Verbs()...)
 	}

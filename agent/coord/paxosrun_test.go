@@ -159,7 +159,7 @@ func TestRoundsDoNotGrow(t *testing.T) {
 
 // proposalSizes records the largest update that one coordinator proposes.
 type proposalSizes struct {
-	Caller
+	wire.Caller
 	largest atomic.Int64
 }
 

@@ -9,11 +9,6 @@ import (
 	"helenus/internal/ring"
 )
 
-// Caller sends requests to other nodes. *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Liveness knows which nodes are alive.
 type Liveness interface {
 	Alive(id helenus.HostID) bool

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -78,7 +79,7 @@ func TestRangeParts(t *testing.T) {
 }
 
 // noCalls is a way to others that no test uses.
-type noCalls struct{ Caller }
+type noCalls struct{ wire.Caller }
 
 func randomBound(r *rand.Rand) row.Bound {
 	k := keyOf(r.IntN(60))

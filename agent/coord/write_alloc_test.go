@@ -14,7 +14,7 @@ import (
 // answering is a network of replicas that say yes at once.
 type answering struct{}
 
-// Call implements Caller.
+// Call implements wire.Caller.
 func (answering) Call(_ wire.Target, call *wire.Call) {
 	call.Err = nil
 	call.Owner.CallDone(call)
@@ -67,5 +67,5 @@ func TestLocalWriteAllocations(t *testing.T) {
 // unreachable is a network that nobody should need.
 type unreachable struct{ t *testing.T }
 
-// Call implements Caller.
+// Call implements wire.Caller.
 func (u unreachable) Call(to wire.Target, _ *wire.Call) { u.t.Errorf("a call to %s", to) }

@@ -33,6 +33,7 @@ import (
 	"helenus/agent/admin/httpapi"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/adminsocket"
 	"helenus/internal/escape"
@@ -136,9 +137,9 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 		return err
 	}
 	a, err := agent.New(loaded.Config,
-		agent.Env{
+		platform.Env{
 			FS:           vfs.NewReal(),
-			Net:          agent.RealNet(),
+			Net:          platform.RealNet(),
 			Now:          now,
 			Zone:         time.Local,
 			Rand:         random,
@@ -158,7 +159,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			CheckRestart: restartCheck(args),
 			Cloud:        aws,
 			OpenBucket:   bucketOpener(*file),
-			Settings:     loaded.Origins,
+			Origins:      loaded.Origins,
 		})
 	if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EROFS) {
 		return helenus.Misconfigured(err)
@@ -200,7 +201,7 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 		return err
 	}
 	show(os.Stdout, loaded)
-	err = agent.Check(loaded.Config, agent.Env{FS: vfs.NewReal(), Now: now, Net: agent.RealNet(), Log: log,
+	err = agent.Check(loaded.Config, platform.Env{FS: vfs.NewReal(), Now: now, Net: platform.RealNet(), Log: log,
 		MemoryBytes: httpapi.MemoryBytes(), ReadFile: beside(file)})
 	if onHost || isServiceConfig(file) {
 		err = errors.Join(err, helenus.Misconfigured(cmp.Or(checkSandbox(file, directories(&loaded.Config)),
@@ -211,7 +212,7 @@ func validate(file string, set overrides, onHost bool, now func() time.Time) err
 
 // machine measures the host. It must be called before addProcs.
 func machine(cfg *config.Config) liveconfig.Machine {
-	env := agent.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: httpapi.MemoryBytes()}
+	env := platform.Env{FS: vfs.NewReal(), Cores: runtime.GOMAXPROCS(0), MemoryBytes: httpapi.MemoryBytes()}
 	return env.Machine(cfg)
 }
 

@@ -18,6 +18,7 @@ import (
 	"helenus"
 	"helenus/agent"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
@@ -269,7 +270,7 @@ func TestUsedDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node, err := agent.New(loaded.Config, agent.Env{FS: vfs.NewReal(), Net: agent.RealNet(), Now: time.Now,
+	node, err := agent.New(loaded.Config, platform.Env{FS: vfs.NewReal(), Net: platform.RealNet(), Now: time.Now,
 		Rand: random, Log: slog.New(slog.DiscardHandler), Metrics: metrics.New(), MemoryBytes: 1 << 30})
 	if err != nil {
 		t.Fatal(err)

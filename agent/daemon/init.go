@@ -13,8 +13,8 @@ import (
 	"strings"
 	"syscall"
 
-	"helenus/agent"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/agent/security/auth"
 	"helenus/agent/security/ca"
 )
@@ -125,7 +125,7 @@ func (s *setup) checkSeeds(ctx context.Context, c *config.Config) error {
 		if seed = strings.TrimSpace(seed); seed == "" || seed == c.ListenAddress {
 			continue
 		}
-		switch member, err := ca.InCluster(ctx, agent.RealNet().Dial, withPort(seed, c.StoragePort)); {
+		switch member, err := ca.InCluster(ctx, platform.RealNet().Dial, withPort(seed, c.StoragePort)); {
 		case member:
 			return fmt.Errorf("%s already belongs to a cluster, so no second one was created. To add this "+
 				"host to it, run `ctl join-token create` there, and the command that it prints here", seed)

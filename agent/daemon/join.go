@@ -12,9 +12,9 @@ import (
 	"os"
 	"strings"
 
-	"helenus/agent"
 	"helenus/agent/config"
 	"helenus/agent/network/internode"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 )
 
@@ -76,7 +76,7 @@ func (s *setup) join(ctx context.Context, args []string) error {
 		belonged = n.store.Belongs(n.host)
 		joined, err := ca.Join(ctx, ca.Applicant{Store: n.store, Host: n.host, Used: n.used,
 			Address: netip.AddrPortFrom(address, uint16(c.StoragePort)), Replace: *replace, Now: s.now,
-			Dial: agent.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
+			Dial: platform.RealNet().Dial, Chosen: s.chosen(c)}, member, token)
 		if belonged && s.existing != nil && errors.Is(err, ca.ErrUnreachable) {
 			return nil // a repeated run must not fail because one member is down
 		}

@@ -23,9 +23,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/vfs"
 )
@@ -288,7 +288,7 @@ type node struct {
 func (s *setup) prepare(c *config.Config, work func(node) error) error {
 	disk, data := vfs.NewReal(), c.DataDirectories[0]
 	n := node{store: ca.Store{FS: disk, DataDir: data}}
-	metadata := agent.MetadataDir(data)
+	metadata := platform.MetadataDir(data)
 	var missing []string // the directories that this run may create, each before its parent
 	for _, dir := range directories(c) {
 		for existing := nearestExisting(dir); dir != existing; dir = filepath.Dir(dir) {

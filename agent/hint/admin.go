@@ -14,9 +14,9 @@ import (
 
 // Admin serves the admin operations on stored hints. The operations on hint settings are in package settings.
 type Admin struct {
-	Hints *Hints
-	State func() *meta.State
-	Alive func(helenus.HostID) bool
+	Hints   *Hints
+	States  meta.Source
+	Members meta.Liveness
 }
 
 // Handlers returns the operations of this package.
@@ -26,7 +26,7 @@ func (a *Admin) Handlers() operation.Handlers {
 }
 
 func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, error) {
-	state := a.State()
+	state := a.States.State()
 	out := report.HintList{Hints: []report.PendingHints{}}
 	for _, f := range a.Hints.Hosts() {
 		if f.Bytes == 0 && len(f.Missed) == 0 {
@@ -34,7 +34,7 @@ func (a *Admin) pendingHints(context.Context, report.Empty) (report.HintList, er
 		}
 		one := report.PendingHints{
 			HostID:     f.Host.String(),
-			Liveness:   report.LivenessOf(a.Alive(f.Host)),
+			Liveness:   report.LivenessOf(a.Members.Alive(f.Host)),
 			Files:      f.Segments,
 			SizeBytes:  f.Bytes,
 			Oldest:     f.Oldest,
@@ -67,7 +67,7 @@ func (a *Admin) truncateHints(_ context.Context, r report.HintsRequest) (report.
 	}
 	var hosts []helenus.HostID
 	for _, address := range r.Addresses {
-		n := meta.FindNode(a.State(), address)
+		n := meta.FindNode(a.States.State(), address)
 		if n == nil {
 			return report.Empty{}, report.Errorf(report.NotFound, "Can't delete hints for unknown address /%s", address)
 		}

@@ -22,7 +22,7 @@ func (h *Hints) handsOff() bool { return h.opts.State().HandsOff(h.opts.Self) }
 // isGone reports whether all hints for a host must be forwarded.
 func (h *Hints) isGone(host helenus.HostID) bool {
 	s := h.opts.State()
-	return h.opts.Forward != nil && s.Founded() && (s.Node(host) == nil || h.handsOff())
+	return h.forwarder != nil && s.Founded() && (s.Node(host) == nil || h.handsOff())
 }
 
 // forwardBatch is used instead of send if the host's hints must be forwarded.
@@ -48,7 +48,7 @@ func (d *delivery) forwardBatch(ctx context.Context, b *batch) error {
 func (d *delivery) forward(ctx context.Context, hints []record) error {
 	ends := make(chan error, len(hints))
 	for _, r := range hints {
-		d.h.opts.Forward(r.mutation, r.created, func(err error) { ends <- err })
+		d.h.forwarder.Forward(r.mutation, r.created, func(err error) { ends <- err })
 	}
 	for range hints {
 		select {
@@ -67,7 +67,7 @@ func (d *delivery) forward(ctx context.Context, hints []record) error {
 // hasMoved reports whether a member is no longer a replica of some partition of a mutation, or will not be after the
 // current movement.
 func (h *Hints) hasMoved(s *meta.State, host helenus.HostID, mutation []byte) bool {
-	if h.opts.Forward == nil {
+	if h.forwarder == nil {
 		return false
 	}
 	isHost := func(n *ring.Node) bool { return n.HostID == host }

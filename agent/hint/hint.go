@@ -22,16 +22,6 @@ import (
 	"helenus/store/row"
 )
 
-// Caller sends requests to other nodes; *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
-// Liveness reports whether this node considers another to be alive.
-type Liveness interface {
-	Alive(id helenus.HostID) bool
-}
-
 // Replica applies the hints that other nodes deliver; *replica.Replica implements it.
 type Replica interface {
 	ApplyHint(w *replica.LocalWrite)
@@ -57,23 +47,15 @@ type Options struct {
 	Self     helenus.HostID
 	Settings func() Settings
 	State    func() *meta.State
-	Liveness Liveness
+	Liveness meta.Liveness
 	Replica  Replica
 	// Behind is called when a sender has a newer epoch than this node. It may be nil.
 	Behind func(from helenus.HostID, e meta.Epoch)
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	// Batches returns the metadata changes that keep running repairs from invalidating the batches in this node's
-	// batchlog. Each change moves a repair's time back to before the oldest stored batch; see lowerRepairs. Batches may
-	// be nil.
-	Batches func(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
-	// Forward writes a mutation to its current replicas; began is in milliseconds since 1970. It calls done once, when
-	// each replica has its part or a durable hint. If Forward is nil, hints for nodes that have left are dropped, and
-	// all others go to their node even if its ranges have moved.
-	Forward func(mutation []byte, began int64, done func(error))
-	Now     func() time.Time
-	Log     *slog.Logger
+	Now    func() time.Time
+	Log    *slog.Logger
 
 	Interval      time.Duration // 1 s: between syncs and liveness checks
 	SegmentBytes  int64         // 32 MiB
@@ -96,10 +78,12 @@ func (o *Options) fill() {
 
 // Hints stores and delivers a node's hints. Its methods are safe for concurrent use.
 type Hints struct {
-	opts  Options
-	stats Stats
-	wire  Caller
-	wake  chan struct{} // makes Run flush the buffers now
+	forwarder Forwarder // if nil, hints for nodes that have left are dropped, and all others go to their node
+	batches   Batches   // may be nil
+	opts      Options
+	stats     Stats
+	wire      wire.Caller
+	wake      chan struct{} // makes Run flush the buffers now
 
 	lowering atomic.Bool // set while the goroutine that lowerRepairs starts is running
 	// batchesChecked is the epoch at which lowerRepairs last scanned the batchlog. It may be used only by the goroutine
@@ -430,4 +414,22 @@ func milli(ms int64) time.Time {
 		return time.Time{}
 	}
 	return time.UnixMilli(ms)
+}
+
+// Forwarder writes a hinted mutation to its current replicas, which may differ from the hint's target.
+type Forwarder interface {
+	// Forward calls done once, when each replica has its part or a durable hint. began is in milliseconds since 1970.
+	Forward(mutation []byte, began int64, done func(error))
+}
+
+// Batches is this node's batchlog.
+type Batches interface {
+	// LowerRepairs returns the metadata changes that keep running repairs from invalidating the stored batches. Each
+	// moves a repair's time back to before the oldest batch; see Hints.lowerRepairs.
+	LowerRepairs(ctx context.Context, repairs []meta.Repair) ([]meta.LowerRepair, error)
+}
+
+// Connect adds the parts of the coordinator, which stores hints and is therefore created later. Call it before Run.
+func (h *Hints) Connect(forwarder Forwarder, batches Batches) {
+	h.forwarder, h.batches = forwarder, batches
 }

@@ -24,7 +24,7 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	changes := h.lowered(s)
 	// Scan the batchlog only if a repair has begun since the last scan. Batches that are stored later are newer than
 	// the watermarks of the repairs that were running then.
-	begun := h.opts.Batches != nil &&
+	begun := h.batches != nil &&
 		slices.ContainsFunc(s.Repairs, func(r meta.Repair) bool { return r.Began > h.batchesChecked })
 	if len(changes) == 0 && !begun {
 		h.lowering.Store(false)
@@ -34,7 +34,7 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 		defer h.lowering.Store(false)
 		err := h.commitAll(ctx, changes)
 		if err == nil && begun {
-			changes, err = h.opts.Batches(ctx, s.Repairs)
+			changes, err = h.batches.LowerRepairs(ctx, s.Repairs)
 			err = errors.Join(err, h.commitAll(ctx, changes))
 		}
 		if err != nil {

@@ -7,10 +7,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 )
 
 // Run writes and delivers hints until ctx ends, and flushes everything before it returns. It may be called only once.
-func (h *Hints) Run(ctx context.Context, w Caller) error {
+func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	h.wire = w
 	var deliveries sync.WaitGroup
 	tick := time.NewTicker(h.opts.Interval)
@@ -111,7 +112,7 @@ func (h *Hints) updateQueues() {
 	var gone []*queue
 	kept := h.queues[:0:0]
 	for _, q := range h.queues {
-		if state.Node(q.host) == nil && (h.opts.Forward == nil || q.bytes == 0 && !q.delivering) {
+		if state.Node(q.host) == nil && (h.forwarder == nil || q.bytes == 0 && !q.delivering) {
 			h.buffered -= int64(len(q.buffer))
 			q.buffer = nil
 			q.skipLocked()

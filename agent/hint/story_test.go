@@ -78,8 +78,8 @@ type story struct {
 	inherited []string
 }
 
-// inherit is Options.Forward; it fails while node 2 is dead.
-func (s *story) inherit(mutation []byte, began int64, done func(error)) {
+// Forward is Options.Forward; it fails while node 2 is dead.
+func (s *story) Forward(mutation []byte, began int64, done func(error)) {
 	if !s.Alive(hostID(2)) {
 		done(fmt.Errorf("nobody is there"))
 		return
@@ -118,7 +118,7 @@ func (m *member) ApplyHint(w *replica.LocalWrite) {
 	w.Owner.WriteDone(w)
 }
 
-// Alive implements Liveness.
+// Alive implements meta.Liveness.
 func (s *story) Alive(id helenus.HostID) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -204,7 +204,7 @@ func (m *member) start() {
 		s.t.Fatal(err)
 	}
 	if s.heirs {
-		m.hints.opts.Forward = s.inherit
+		m.hints.Connect(s, nil)
 	}
 	w, err := wire.New(wire.Options{Self: m.target, Identity: func() wire.Identity {
 		return wire.Identity{Cluster: wire.ClusterID{1}, Feature: 1}

@@ -34,7 +34,7 @@ func newMetadata(t *testing.T) *metadata {
 	node := meta.Node{HostID: helenus.HostID{1}, Broadcast: at, Listen: at, Native: at, Datacenter: "dc1", Rack: "r1",
 		Level: meta.CurrentLevel, Tokens: []token.Token{{Prefix: 1}}}
 	for _, c := range []meta.Change{found, meta.Register{Node: node}} {
-		if _, err := m.commit(t.Context(), c); err != nil {
+		if _, err := m.Commit(t.Context(), c); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -53,7 +53,7 @@ func (m *metadata) Changed() <-chan struct{} {
 	return m.changed
 }
 
-func (m *metadata) commit(_ context.Context, c meta.Change) (*meta.State, error) {
+func (m *metadata) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	next, err := meta.Apply(m.state, c)
@@ -67,7 +67,7 @@ func (m *metadata) commit(_ context.Context, c meta.Change) (*meta.State, error)
 func TestNewLeaderResumesFromCursor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMetadata(t)
-		record := Record[int, int]{Kind: "count", States: m, Commit: m.commit}
+		record := Record[int, int]{Kind: "count", Metadata: m}
 		var leader atomic.Int32
 		var failed atomic.Bool
 		var steps []int32 // the node that took each step
@@ -109,7 +109,7 @@ func TestNewLeaderResumesFromCursor(t *testing.T) {
 func TestUpdateRetriesAfterConflict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMetadata(t)
-		record, calls := Record[string, int]{Kind: "count", States: m, Commit: m.commit}, 0
+		record, calls := Record[string, int]{Kind: "count", Metadata: m}, 0
 		err := record.Update(t.Context(), func(_ *string, n *int) error {
 			*n++
 			if calls++; calls > 1 {

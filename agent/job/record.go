@@ -14,9 +14,8 @@ import (
 // Record is the request and the cursor of one kind of cluster job. Both are stored as JSON in the metadata (meta.Job),
 // so any node can read or change them, and a new leader resumes where the old one stopped.
 type Record[Request, Cursor any] struct {
-	Kind   string
-	States meta.Source
-	Commit func(context.Context, meta.Change) (*meta.State, error)
+	Kind     string
+	Metadata meta.Committer
 	// Overwrite makes Update start from zero values if the stored job cannot be decoded, instead of failing.
 	Overwrite bool
 }
@@ -44,7 +43,7 @@ func (r Record[Request, Cursor]) Load(s *meta.State) (request Request, cursor Cu
 // got there first, edit is called again with the new values. An error from edit aborts the update.
 func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request, *Cursor) error) error {
 	for {
-		s := r.States.State()
+		s := r.Metadata.State()
 		request, cursor, err := r.Load(s)
 		if err != nil && r.Overwrite {
 			request, cursor, err = *new(Request), *new(Cursor), nil
@@ -63,10 +62,10 @@ func (r Record[Request, Cursor]) Update(ctx context.Context, edit func(*Request,
 			return fmt.Errorf("cannot encode the %s job: %w", r.Kind, err)
 		}
 		next := meta.Job{Kind: r.Kind, Request: string(requestJSON), Cursor: string(cursorJSON)}
-		if _, err = r.Commit(ctx, meta.SetJob{Job: next, Was: r.version(s)}); err == nil {
+		if _, err = r.Metadata.Commit(ctx, meta.SetJob{Job: next, Was: r.version(s)}); err == nil {
 			return nil
 		}
-		if !pause.For(ctx, conflictDelay) || r.version(r.States.State()) == r.version(s) {
+		if !pause.For(ctx, conflictDelay) || r.version(r.Metadata.State()) == r.version(s) {
 			return err
 		}
 	}

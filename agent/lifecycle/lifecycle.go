@@ -21,23 +21,40 @@ import (
 	"helenus/internal/pause"
 )
 
+// Net opens the CQL port.
+type Net interface {
+	Listen(ctx context.Context, address string) (net.Listener, error)
+}
+
+// Server serves clients until ctx is done.
+type Server interface {
+	Run(ctx context.Context, ln net.Listener) error
+}
+
+// Advertiser tells peers whether this node serves clients. *health.Monitor implements it.
+type Advertiser interface {
+	// Advertise updates this node's gossip state.
+	Advertise()
+	// Announce also sends it to all peers at once, without waiting.
+	Announce()
+}
+
 // Options configure a Service.
 type Options struct {
-	Self   helenus.HostID
-	States meta.Source
-	Listen func(context.Context) (net.Listener, error) // opens the CQL port
-	Serve  func(context.Context, net.Listener) error   // serves clients until the context is done
-	Drain  func(context.Context) error                 // refuses further writes and flushes all memtables
-	// Advertise updates this node's gossip state. Announce also sends it to all peers at once, without waiting.
-	Advertise, Announce func()
-	Leave               func() // tells peers that this node is going down, and finishes their requests
-	Troubled            func() // signals that Suspended has changed
-	Exit                func() // makes the node shut down
-	StartsOff           bool   // clients are not served until ctl enablebinary
-	AdminAddress        string // for the log
-	Started             time.Time
-	Now                 func() time.Time
-	Log                 *slog.Logger
+	Self         helenus.HostID
+	States       meta.Source
+	Net          Net
+	Address      string // of the CQL port
+	Server       Server
+	Store        interface{ Drain(context.Context) error } // Drain refuses further writes and flushes all memtables
+	Peers        interface{ Leave() }                      // Leave tells them that this node is going down, and finishes their requests
+	Troubled     func()                                    // signals that Suspended has changed
+	Exit         func()                                    // makes the node shut down
+	StartsOff    bool                                      // clients are not served until ctl enablebinary
+	AdminAddress string                                    // for the log
+	Started      time.Time
+	Now          func() time.Time
+	Log          *slog.Logger
 }
 
 // Service switches a node's CQL listener on and off. Lock order: switching, then mu.
@@ -106,10 +123,10 @@ type opened struct {
 
 // Serve opens the CQL port and serves clients until ctx is done. When the listener is switched off, it waits for the
 // next one.
-func (s *Service) Serve(ctx context.Context) (err error) {
+func (s *Service) Serve(ctx context.Context, peers Advertiser) (err error) {
 	var ln net.Listener
 	if !s.opts.StartsOff {
-		if ln, err = s.opts.Listen(ctx); ctx.Err() != nil && err != nil {
+		if ln, err = s.opts.Net.Listen(ctx, s.opts.Address); ctx.Err() != nil && err != nil {
 			return nil //nolint:nilerr // the node is shutting down
 		} else if err != nil {
 			return fmt.Errorf("listen for clients (rpc_address, native_transport_port): %w", err)
@@ -119,10 +136,10 @@ func (s *Service) Serve(ctx context.Context) (err error) {
 	for off := s.opts.StartsOff; ; off = false {
 		if off {
 			s.begun.Store(true)
-			s.opts.Advertise()
+			peers.Advertise()
 			s.opts.Log.Info("not serving clients, because start_native_transport is false; use ctl enablebinary")
 			s.logStartup()
-		} else if err := s.serveUntilStopped(ctx, ln, served); err != nil || ctx.Err() != nil {
+		} else if err := s.serveUntilStopped(ctx, peers, ln, served); err != nil || ctx.Err() != nil {
 			return err
 		} else {
 			s.opts.Log.Info("stopped serving clients")
@@ -136,7 +153,12 @@ func (s *Service) Serve(ctx context.Context) (err error) {
 	}
 }
 
-func (s *Service) serveUntilStopped(ctx context.Context, ln net.Listener, served chan struct{}) error {
+func (s *Service) serveUntilStopped(
+	ctx context.Context,
+	peers Advertiser,
+	ln net.Listener,
+	served chan struct{},
+) error {
 	inner, stop := context.WithCancel(ctx)
 	defer stop()
 	over := make(chan struct{})
@@ -147,7 +169,7 @@ func (s *Service) serveUntilStopped(ctx context.Context, ln net.Listener, served
 	first := !s.begun.Swap(true)
 	address := ln.Addr()
 	s.address.Store(&address)
-	s.opts.Advertise()
+	peers.Advertise()
 	// These two messages are Cassandra's, because tools such as Testcontainers wait for them.
 	s.opts.Log.Info("Starting listening for CQL clients", "address", address.String())
 	if first {
@@ -158,9 +180,9 @@ func (s *Service) serveUntilStopped(ctx context.Context, ln net.Listener, served
 	context.AfterFunc(inner, func() { // drivers learn of it while their connections drain
 		defer close(announced)
 		s.address.Store(nil)
-		s.opts.Announce()
+		peers.Announce()
 	})
-	err := s.opts.Serve(inner, ln)
+	err := s.opts.Server.Run(inner, ln)
 	stop()
 	<-announced
 	s.mu.Lock()
@@ -181,6 +203,9 @@ func (s *Service) Address() string {
 	}
 	return ""
 }
+
+// ServesClients reports whether the CQL port is open.
+func (s *Service) ServesClients() bool { return s.Address() != "" }
 
 // nativeService reports whether clients are served.
 func (s *Service) nativeService(context.Context, report.Empty) (report.Service, error) {
@@ -231,7 +256,7 @@ func (s *Service) switchNativeLocked(ctx context.Context, r report.Switch) (repo
 	if err := s.CheckServing(); err != nil || s.Address() != "" {
 		return report.Service{Running: err == nil}, err
 	}
-	ln, err := s.opts.Listen(ctx)
+	ln, err := s.opts.Net.Listen(ctx, s.opts.Address)
 	if err != nil {
 		return report.Service{}, report.Errorf(report.Conflict, "listen for clients: %s", err.Error())
 	}
@@ -296,8 +321,8 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 	s.draining.Store(&draining)
 	s.opts.Log.Info("draining")
 	s.stopNative()
-	s.opts.Leave()
-	if err := s.opts.Drain(ctx); err != nil {
+	s.opts.Peers.Leave()
+	if err := s.opts.Store.Drain(ctx); err != nil {
 		return report.Empty{}, err
 	}
 	s.draining.Store(&drained)
@@ -319,7 +344,7 @@ func (s *Service) Halt() bool {
 	stopped := report.Stopped
 	s.draining.Store(&stopped)
 	s.stopNative()
-	s.opts.Leave()
+	s.opts.Peers.Leave()
 	return true
 }
 

@@ -17,7 +17,7 @@ import (
 
 // cleanupStep deletes the ranges that this node gave up in earlier movements, if automatic cleanup is enabled.
 func (m *Mover) cleanupStep(ctx context.Context, s *meta.State) error {
-	if !hasLeftovers(s, m.opts.Self) || m.opts.Cleanup != nil && !m.opts.Cleanup() {
+	if !hasLeftovers(s, m.opts.Self) || !m.opts.Cleanup() {
 		return nil
 	}
 	if err := m.Clean(ctx, nil, 1, nil); err != nil && ctx.Err() == nil {
@@ -45,16 +45,16 @@ func (m *Mover) Clean(
 		return err
 	}
 	defer m.copying.Unlock()
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	known := hasLeftovers(s, m.opts.Self)
 	if !known {
 		var err error
-		if s, err = m.opts.Commit(ctx, meta.Cleaning{Host: m.opts.Self}); err != nil {
+		if s, err = m.opts.Metadata.Commit(ctx, meta.Cleaning{Host: m.opts.Self}); err != nil {
 			return err
 		}
 	}
 	// Wait for requests that were routed while this node still owned the ranges (rule 12).
-	if err := m.opts.Confirm(ctx, s.Epoch); err != nil {
+	if err := m.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
 		return err
 	}
 	g, cleaning := errgroup.WithContext(ctx)
@@ -71,7 +71,7 @@ func (m *Mover) Clean(
 			}
 			g.Go(func() error {
 				kept, err := m.opts.Store.Cleanup(cleaning, t.ID, ranges, nil)
-				if err != nil && m.opts.States.State().Schema.Table(t.ID) != nil {
+				if err != nil && m.opts.Metadata.State().Schema.Table(t.ID) != nil {
 					return err
 				}
 				if done != nil {
@@ -87,7 +87,7 @@ func (m *Mover) Clean(
 	if which != nil && known { // the other tables may still have leftovers
 		return nil
 	}
-	_, err := m.opts.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
+	_, err := m.opts.Metadata.Commit(ctx, meta.Cleaned{Host: m.opts.Self, Epoch: s.Epoch})
 	return err
 }
 

@@ -55,7 +55,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		var err error
 		known := len(o.corrupt)
 		// an operator may declare more nodes lost at any time
-		o.lost = lostIn(m.opts.States.State(), m.opts.Alive)
+		o.lost = lostIn(m.opts.Metadata.State(), m.opts.Members.Alive)
 		if left, err = m.round(ctx, o, left); err != nil && ctx.Err() == nil {
 			m.opts.Log.Warn("streaming for movement failed, retrying", "movement", began, "copies", len(left),
 				"error", err)
@@ -82,7 +82,7 @@ func (m *Mover) operation(s *meta.State) stream.Operation {
 			return stream.Bootstrap // including a replacement
 		case state == ring.Moving:
 			operation = stream.Move
-		case m.opts.Alive(r.Host):
+		case m.opts.Members.Alive(r.Host):
 			operation = stream.Decommission
 		default:
 			operation = stream.RemoveNode
@@ -152,9 +152,7 @@ func (b *batch) origin() origin { return origin{b.table.ID, b.from.HostID} }
 
 // round makes one attempt to copy all pieces from the sources that are up, and returns the pieces that failed.
 func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left []piece, err error) {
-	if m.opts.AwaitPeers != nil {
-		m.opts.AwaitPeers(ctx)
-	}
+	m.opts.Members.AwaitPeers(ctx)
 	batches, failed, err := m.plan(o, pieces)
 	status := &roundStatus{report: o.report}
 	status.failed(err)
@@ -267,12 +265,12 @@ func (m *Mover) fetch(ctx context.Context, o copyParams, b *batch, onProgress fu
 
 // transfer copies the Paxos state and the SSTables for c. It succeeds if the table has been dropped.
 func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(int64)) error {
-	gone := func() bool { return m.opts.States.State().Schema.Table(c.Table.ID) == nil }
+	gone := func() bool { return m.opts.Metadata.State().Schema.Table(c.Table.ID) == nil }
 	if gone() {
 		return nil
 	}
 	c.Ingest = func(in *store.Incoming) error {
-		if len(m.opts.States.State().Schema.ViewsOf(c.Table)) > 0 {
+		if len(m.opts.Metadata.State().Schema.ViewsOf(c.Table)) > 0 {
 			return m.ingestWithViews(ctx, in)
 		}
 		return m.opts.Store.Ingest(ctx, in)
@@ -295,7 +293,7 @@ func (m *Mover) Fetch(
 	ctx context.Context, from helenus.HostID, table schema.TableID, ranges []token.Range, keep func(*meta.State) bool,
 	total, done func(int64),
 ) error {
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	t, n := s.Schema.Table(table), s.Node(from)
 	if t == nil || n == nil {
 		return helenus.Invalid("cannot stream: the table or the source node no longer exists")
@@ -352,14 +350,14 @@ func (m *Mover) soundSources(p piece, corrupt map[origin]bool) ([]*ring.Node, er
 	c.Donors = nil
 	var additional []*ring.Node
 	for _, n := range p.copy.Donors {
-		if m.opts.Alive(n.HostID) && corrupt[origin{p.table.ID, n.HostID}] {
+		if m.opts.Members.Alive(n.HostID) && corrupt[origin{p.table.ID, n.HostID}] {
 			additional = append(additional, n)
 		} else {
 			c.Donors = append(c.Donors, n)
 		}
 	}
 	sources, err := sourcesAmong(&c, nil,
-		func(id helenus.HostID) bool { return m.opts.Alive(id) && !corrupt[origin{p.table.ID, id}] })
+		func(id helenus.HostID) bool { return m.opts.Members.Alive(id) && !corrupt[origin{p.table.ID, id}] })
 	return append(sources, additional...), err
 }
 
@@ -371,7 +369,7 @@ func (m *Mover) soundSources(p piece, corrupt map[origin]bool) ([]*ring.Node, er
 //
 // The donors of the range are sources in any case, unless they were declared lost (rule 13).
 func (m *Mover) sources(c *ring.RangeFetch, lost nodeSet) (out []*ring.Node, err error) {
-	return sourcesAmong(c, lost, m.opts.Alive)
+	return sourcesAmong(c, lost, m.opts.Members.Alive)
 }
 
 func sourcesAmong(c *ring.RangeFetch, lost, gives nodeSet) (out []*ring.Node, err error) {

@@ -27,7 +27,7 @@ type Batchlog interface {
 // HandOff passes the batches and hints of this node, which is leaving or has left, on to nodes that stay (rule 14).
 func (m *Mover) HandOff(ctx context.Context) error {
 	// Wait for batches that another leaving node is storing here. Later ones are refused.
-	if err := m.opts.Confirm(ctx, m.opts.States.State().Epoch); err != nil {
+	if err := m.opts.Replica.Confirm(ctx, m.opts.Metadata.State().Epoch); err != nil {
 		return err
 	}
 	// Batches come first, because a replay turns them into hints.
@@ -75,5 +75,5 @@ func mustHandOff(s *meta.State, id helenus.HostID) bool {
 // handingOff returns the live nodes whose handoff the movement in s is waiting for. Those that are down cause a Gap.
 func (m *Mover) handingOff(s *meta.State) []helenus.HostID {
 	return slices.DeleteFunc(slices.Clone(s.Movement.Donors),
-		func(id helenus.HostID) bool { return !mustHandOff(s, id) || !m.opts.Alive(id) })
+		func(id helenus.HostID) bool { return !mustHandOff(s, id) || !m.opts.Members.Alive(id) })
 }

@@ -54,13 +54,13 @@ func (m *Mover) leaderStep(ctx context.Context, s *meta.State) error {
 // skipDeadSystemReceivers reports the copy as finished on behalf of dead nodes that would receive only system
 // keyspaces. That data can be recreated, so such nodes should not hold up the movement.
 func (m *Mover) skipDeadSystemReceivers(ctx context.Context, s *meta.State) {
-	dead := slices.DeleteFunc(slices.Clone(s.Movement.Waits), m.opts.Alive)
+	dead := slices.DeleteFunc(slices.Clone(s.Movement.Waits), m.opts.Members.Alive)
 	essential := s.EssentialReceivers(dead)
 	for _, id := range dead {
 		if slices.Contains(essential, id) {
 			continue
 		}
-		if _, err := m.opts.Commit(ctx, meta.Copied{Movement: s.Movement.CopyEpoch(), Host: id}); err != nil &&
+		if _, err := m.opts.Metadata.Commit(ctx, meta.Copied{Movement: s.Movement.CopyEpoch(), Host: id}); err != nil &&
 			ctx.Err() == nil {
 			m.opts.Log.Info("cannot skip dead node that receives no user data, retrying", "node", id, "error", err)
 		}
@@ -72,7 +72,7 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	c := &m.leader
 	var joining []helenus.HostID
 	for _, n := range s.Nodes {
-		if n.State == ring.Joining && m.opts.Alive(n.HostID) {
+		if n.State == ring.Joining && m.opts.Members.Alive(n.HostID) {
 			joining = append(joining, n.HostID)
 		}
 	}
@@ -84,7 +84,7 @@ func (m *Mover) admit(ctx context.Context, s *meta.State) {
 	}
 	begin, err := m.admissible(ctx, s, joining)
 	if len(begin) > 0 {
-		_, err = m.opts.Commit(ctx, meta.BeginMovement{Joining: begin})
+		_, err = m.opts.Metadata.Commit(ctx, meta.BeginMovement{Joining: begin})
 	}
 	if err != nil && ctx.Err() == nil {
 		if c.held != err.Error() {
@@ -119,7 +119,7 @@ func (m *Mover) mayJoin(ctx context.Context, s *meta.State, joining ...helenus.H
 			replaced = append(replaced, s.Node(n.Replaces))
 		}
 	}
-	dead, err := m.opts.Dead(ctx, replaced...)
+	dead, err := m.opts.Members.Dead(ctx, replaced...)
 	if err != nil {
 		return err
 	}
@@ -133,12 +133,12 @@ func (m *Mover) mayJoin(ctx context.Context, s *meta.State, joining ...helenus.H
 	if err != nil {
 		return err
 	}
-	return m.opts.CheckSpace(ctx, next)
+	return m.space.CheckSpace(ctx, next)
 }
 
 // SelfJoinBlocked returns why this node's join cannot begin, or nil if it can.
 func (m *Mover) SelfJoinBlocked(ctx context.Context) error {
-	return m.mayJoin(ctx, m.opts.States.State(), m.opts.Self)
+	return m.mayJoin(ctx, m.opts.Metadata.State(), m.opts.Self)
 }
 
 // JoinsBlocked returns why the nodes that are waiting to join cannot begin, or nil if they can or there are none.
@@ -157,12 +157,12 @@ func (m *Mover) JoinsBlocked(ctx context.Context, s *meta.State) error {
 
 // beginReplication begins the movement for keyspaces whose replication was altered.
 func (m *Mover) beginReplication(ctx context.Context, s *meta.State) {
-	if len(s.Altered) == 0 || s != m.opts.States.State() {
+	if len(s.Altered) == 0 || s != m.opts.Metadata.State() {
 		return // nothing to do, or admit has just begun a movement
 	}
 	err := m.Blocked(ctx, s)
 	if err == nil {
-		_, err = m.opts.Commit(ctx, meta.BeginReplication{})
+		_, err = m.opts.Metadata.Commit(ctx, meta.BeginReplication{})
 	} else {
 		// Pause before the next attempt, because the check queries other nodes.
 		defer pause.For(ctx, retryAfter)
@@ -185,7 +185,7 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 		*c = leaderState{epoch: s.ReadersEpoch, nodes: map[helenus.HostID]bool{}}
 	}
 	missing := m.confirm(ctx, s, c.nodes)
-	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, m.opts.Alive)) > 0 {
+	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, m.opts.Members.Alive)) > 0 {
 		return
 	}
 	if len(m.handingOff(s)) > 0 {
@@ -197,7 +197,11 @@ func (m *Mover) finish(ctx context.Context, s *meta.State) {
 	if missing > 0 && time.Since(c.enough) < stragglerTime {
 		return
 	}
-	if _, err := m.opts.Commit(ctx, meta.EndMovement{Movement: s.ReadersEpoch}); err != nil && ctx.Err() == nil {
+	if _, err := m.opts.Metadata.Commit(
+		ctx,
+		meta.EndMovement{Movement: s.ReadersEpoch},
+	); err != nil &&
+		ctx.Err() == nil {
 		m.opts.Log.Info("cannot end movement, retrying", "movement", s.Movement.Began, "reason", err)
 	}
 }
@@ -212,7 +216,7 @@ func (m *Mover) confirm(ctx context.Context, s *meta.State, confirmed map[helenu
 	responses := make(chan response, len(s.Nodes))
 	asked := 0
 	for _, n := range s.Nodes {
-		if confirmed[n.HostID] || !m.opts.Alive(n.HostID) {
+		if confirmed[n.HostID] || !m.opts.Members.Alive(n.HostID) {
 			continue
 		}
 		asked++

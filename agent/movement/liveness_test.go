@@ -71,7 +71,7 @@ type edge struct {
 	effect effect
 }
 
-func (w world) mover() *Mover { return &Mover{opts: Options{Alive: (^w.lost).hasHost}} }
+func (w world) mover() *Mover { return &Mover{opts: Options{Members: survivors{nodes: ^w.lost}}} }
 
 func (w world) then(format string, args ...any) world {
 	w.trace = append(slices.Clone(w.trace), fmt.Sprintf(format, args...))
@@ -137,7 +137,7 @@ func (l liveness) copyData(w world, to helenus.HostID) (_ world, ok bool) {
 			if c.To.HostID != to {
 				continue
 			}
-			sources, err := m.sources(c, lostIn(w.state, m.opts.Alive))
+			sources, err := m.sources(c, lostIn(w.state, m.opts.Members.Alive))
 			if err != nil {
 				return w, false
 			}
@@ -185,7 +185,7 @@ func (l liveness) disturbances(w world) (out []world) {
 	if !w.started {
 		out = append(out, l.start(w)...)
 	}
-	if s.Movement != nil && mayAbort(s, w.mover().opts.Alive) == nil {
+	if s.Movement != nil && mayAbort(s, w.mover().opts.Members.Alive) == nil {
 		salvaged := w.salvaged(salvages(s, true, (^w.lost).hasHost))
 		out = append(out, l.commit(salvaged, meta.AbortMovement{Movement: s.Movement.Began}))
 	}
@@ -372,3 +372,11 @@ func TestLiveness(t *testing.T) {
 		})
 	}
 }
+
+// survivors implements only the part of Members that plans use.
+type survivors struct {
+	Members
+	nodes set
+}
+
+func (s survivors) Alive(id helenus.HostID) bool { return s.nodes.hasHost(id) }

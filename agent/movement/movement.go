@@ -36,9 +36,28 @@ type Store interface {
 		freed func(store.CleanupResult)) (store.CleanupResult, error)
 }
 
-// Prober asks nodes directly whether they are running.
-type Prober interface {
+// Members knows which nodes are up. *members.Directory implements it.
+type Members interface {
+	meta.Liveness
+	// AwaitPeers waits until Alive is meaningful. To a node that has just started, all others look down.
+	AwaitPeers(ctx context.Context)
+	// Unresponsive contacts nodes directly, and returns those that do not respond.
 	Unresponsive(ctx context.Context, nodes []*meta.Node) ([]helenus.HostID, error)
+	// Dead returns the given nodes that are neither alive nor responsive. Only such nodes may be replaced or declared
+	// lost.
+	Dead(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
+}
+
+// Copier makes one member copy ranges of a table from another, and waits for it. It fails if the replicas have changed
+// since s.
+type Copier interface {
+	CopyBetween(ctx context.Context, s *meta.State, from, to helenus.HostID, table schema.TableID,
+		ranges []token.Range) error
+}
+
+// SpaceChecker returns an error if the movement that has begun in the given state would fill a disk.
+type SpaceChecker interface {
+	CheckSpace(ctx context.Context, begun *meta.State) error
 }
 
 // Streams copies SSTables from other nodes.
@@ -51,40 +70,18 @@ type PaxosState interface {
 	Fetch(ctx context.Context, from wire.Target, epoch meta.Epoch, table schema.TableID, ranges []token.Range) error
 }
 
-// Caller sends requests to other nodes. *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Options holds a Mover's dependencies.
 type Options struct {
-	Self   helenus.HostID
-	States meta.Source
-	// Commit appends a change to the metadata log and returns the resulting state.
-	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Alive  func(helenus.HostID) bool
-	// AwaitPeers, if set, waits until Alive is meaningful. To a node that has just started, all others look down.
-	AwaitPeers func(ctx context.Context)
-	// Dead returns the given nodes that gossip reports as down and that do not respond to a direct request either. Only
-	// such nodes may be replaced or declared lost.
-	Dead     func(ctx context.Context, nodes ...*meta.Node) ([]helenus.HostID, error)
-	Prober   Prober
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Members  Members
 	Store    Store
 	Replica  *replica.Replica
 	Streams  Streams
 	Paxos    PaxosState
 	Hints    Hints
 	Batchlog Batchlog
-	// Confirm blocks until this node has applied the metadata of epoch e, and has finished all requests that it
-	// admitted under older metadata; see replica.Confirm.
-	Confirm func(ctx context.Context, e meta.Epoch) error
-	// CopyBetween makes one member copy ranges of a table from another, and waits for it. It fails if the replicas have
-	// changed since s.
-	CopyBetween func(ctx context.Context, s *meta.State, from, to helenus.HostID, table schema.TableID,
-		ranges []token.Range) error
-	// CheckSpace returns an error if the movement that has begun in the given state would fill a disk.
-	CheckSpace func(ctx context.Context, begun *meta.State) error
-	FS         vfs.FS
+	FS       vfs.FS
 	// Cursor is the path of the file that records streaming progress across restarts.
 	Cursor string
 	// Cleanup reports whether unowned data is deleted automatically.
@@ -92,12 +89,14 @@ type Options struct {
 	// OnWaiting is called when the result of Waiting changes.
 	OnWaiting func()
 	Log       *slog.Logger
-	Wire      Caller // sends requests to other nodes
+	Wire      wire.Caller // sends requests to other nodes
 }
 
 // Mover performs this node's part in all movements.
 type Mover struct {
-	opts Options
+	opts   Options
+	copier Copier
+	space  SpaceChecker
 
 	copying       lock.Mutex // held while streaming or cleaning up, which must not overlap
 	viewIngestion lock.Mutex // held by ingestWithViews
@@ -107,10 +106,13 @@ type Mover struct {
 	cursor        cursor
 }
 
-// New returns a Mover. The caller must run its Controllers.
+// New returns a Mover. The caller must call Connect, and then run its Controllers.
 func New(opts Options) *Mover {
 	return &Mover{opts: opts, cursor: cursor{fs: opts.FS, name: opts.Cursor}}
 }
+
+// Connect adds the subsystems that use the Mover themselves, and are therefore created after it.
+func (m *Mover) Connect(copier Copier, space SpaceChecker) { m.copier, m.space = copier, space }
 
 // progress tracks this node's streaming.
 type progress struct {
@@ -200,7 +202,7 @@ func (m *Mover) contextWhile(ctx context.Context, keep func(*meta.State) bool) (
 	ctx, cancel := context.WithCancel(ctx)
 	go func() {
 		defer cancel()
-		_, _ = meta.Await(ctx, m.opts.States, func(s *meta.State) bool { return !keep(s) }) // cancel either way
+		_, _ = meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool { return !keep(s) }) // cancel either way
 	}()
 	return ctx, cancel
 }
@@ -210,7 +212,7 @@ func (m *Mover) contextWhile(ctx context.Context, keep func(*meta.State) bool) (
 // contextWhile and end with the movement.
 func (m *Mover) commit(ctx context.Context, c meta.Change) bool {
 	for ctx.Err() == nil {
-		_, err := m.opts.Commit(ctx, c)
+		_, err := m.opts.Metadata.Commit(ctx, c)
 		if err == nil {
 			return true
 		}

@@ -19,9 +19,9 @@ var ErrAborted = errors.New("movement: aborted; the ring is unchanged")
 // Leave removes a member and waits until the other nodes have its data. force allows fewer nodes than a keyspace has
 // replicas. Leave never loses writes; for dead nodes see Remove.
 func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) error {
-	if s := m.opts.States.State(); s.Movement == nil && s.Node(host) != nil && s.Node(host).State == ring.Joining {
+	if s := m.opts.Metadata.State(); s.Movement == nil && s.Node(host) != nil && s.Node(host).State == ring.Joining {
 		// A node that is still waiting to join has no data, so no movement is needed.
-		_, err := m.opts.Commit(ctx, meta.Withdraw{Host: host})
+		_, err := m.opts.Metadata.Commit(ctx, meta.Withdraw{Host: host})
 		return err
 	}
 	leave := meta.BeginMovement{Leaving: []helenus.HostID{host}, Force: force}
@@ -35,7 +35,7 @@ func (m *Mover) Leave(ctx context.Context, host helenus.HostID, force bool) erro
 // join is blocked before its movement has begun.
 func (m *Mover) Joined(ctx context.Context, failFast bool) error {
 	var reason error
-	_, err := meta.Await(ctx, m.opts.States, func(s *meta.State) bool {
+	_, err := meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool {
 		switch n := s.Node(m.opts.Self); {
 		case n == nil:
 			reason = helenus.Invalid("this node is not a member: it has not found a cluster yet, or was removed")
@@ -72,7 +72,7 @@ func (m *Mover) Ready(ctx context.Context, c meta.BeginMovement) (*meta.State, e
 
 func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, error)) (*meta.State, error) {
 	for logged := false; ; logged = true {
-		changed, s := m.opts.States.Changed(), m.opts.States.State()
+		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
 		next, err := try(s)
 		if err == nil || !m.isTransient(s, err) {
 			return next, err
@@ -95,10 +95,10 @@ func (m *Mover) ready(ctx context.Context, try func(*meta.State) (*meta.State, e
 func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 	var unclean *meta.CleanupPendingError
 	if errors.As(refusal, &unclean) {
-		return m.opts.Alive(unclean.Host) && m.opts.Cleanup()
+		return m.opts.Members.Alive(unclean.Host) && m.opts.Cleanup()
 	}
 	return s.Movement != nil && s.Movement.Phase != meta.Copying &&
-		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Alive(n.HostID) })
+		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Members.Alive(n.HostID) })
 }
 
 // runMovement begins a movement and waits for it to end. It then calls done with the resulting State, and returns
@@ -107,7 +107,7 @@ func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func
 	if _, err := m.Ready(ctx, c); err != nil {
 		return err
 	}
-	s, err := m.opts.Commit(ctx, c)
+	s, err := m.opts.Metadata.Commit(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -128,7 +128,7 @@ func (m *Mover) runMovement(ctx context.Context, c meta.BeginMovement, done func
 func (m *Mover) awaitEnd(
 	ctx context.Context, decided meta.Epoch, runs func(*meta.State) bool, outcome func(*meta.State) error,
 ) error {
-	s, err := meta.Await(ctx, m.opts.States, func(s *meta.State) bool { return s.Epoch >= decided && !runs(s) })
+	s, err := meta.Await(ctx, m.opts.Metadata, func(s *meta.State) bool { return s.Epoch >= decided && !runs(s) })
 	if err != nil {
 		return err
 	}
@@ -141,7 +141,7 @@ func (m *Mover) Replicate(ctx context.Context, c meta.ChangeReplicas) error {
 	if _, err := m.ReadyToReplicate(ctx, c); err != nil {
 		return err
 	}
-	begun, err := m.opts.Commit(ctx, c)
+	begun, err := m.opts.Metadata.Commit(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -186,7 +186,7 @@ func (m *Mover) Blocked(ctx context.Context, s *meta.State) error {
 	if err != nil {
 		return err
 	}
-	return m.opts.CheckSpace(ctx, next)
+	return m.space.CheckSpace(ctx, next)
 }
 
 // possible applies a change to s without committing it, and returns the resulting State. It rejects a change whose
@@ -196,7 +196,7 @@ func (m *Mover) possible(s *meta.State, c meta.Change) (*meta.State, error) {
 	if err != nil || next.Movement == s.Movement {
 		return next, err
 	}
-	alive := func(id helenus.HostID) bool { return m.opts.Alive(id) || isPreviewHost(id) }
+	alive := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || isPreviewHost(id) }
 	if open := openGaps(next, alive, alive); len(open) > 0 {
 		return nil, errGaps(next, open, removal(c))
 	}
@@ -210,10 +210,10 @@ func (m *Mover) begin(s *meta.State, c meta.Change) (*meta.State, error) {
 	if unclean := (*meta.CleanupPendingError)(nil); errors.As(err, &unclean) {
 		receivers = append(receivers, unclean.Host)
 	} else if err == nil && next.Movement != s.Movement {
-		receivers = deadReceivers(next, m.opts.Alive)
+		receivers = deadReceivers(next, m.opts.Members.Alive)
 	}
 	for _, id := range receivers {
-		if !m.opts.Alive(id) && !isPreviewHost(id) {
+		if !m.opts.Members.Alive(id) && !isPreviewHost(id) {
 			return nil, helenus.Invalid("node %s must receive data but is down: start it, or remove it (ctl "+
 				"removenode %s). Remove several lost nodes together (ctl assassinate)", s.Node(id).Broadcast.Addr(), id)
 		}
@@ -237,14 +237,14 @@ func removal(c meta.Change) string {
 // Abort aborts the current movement and returns once that is committed. The movement may end later, and no other can
 // begin until then. If an old replica is down, the new replicas of its ranges first stream them back (rule 13).
 func (m *Mover) Abort(ctx context.Context) error {
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	if s.Movement == nil {
 		return helenus.Invalid("no data is being moved")
 	}
 	if err := m.salvageAll(ctx, s, true, func(present nodeSet) error { return mayAbort(s, present) }); err != nil {
 		return err
 	}
-	_, err := m.opts.Commit(ctx, meta.AbortMovement{Movement: s.Movement.Began})
+	_, err := m.opts.Metadata.Commit(ctx, meta.AbortMovement{Movement: s.Movement.Began})
 	return err
 }
 

@@ -32,7 +32,7 @@ func isPreviewHost(id helenus.HostID) bool {
 
 // PreviewRebuild returns what a rebuild would copy, or why it would fail.
 func (m *Mover) PreviewRebuild(r Rebuild) (out []meta.KeyspaceCopies, err error) {
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	pieces, err := m.rebuildPieces(s, r, nil)
 	if err == nil {
 		_, _, err = m.plan(copyParams{}, pieces)

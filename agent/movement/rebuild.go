@@ -54,7 +54,7 @@ func (m *Mover) Rebuild(ctx context.Context, r Rebuild) error {
 
 // rebuild makes one attempt. changed reports that the replicas changed before it finished.
 func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool) (changed bool, err error) {
-	for m.opts.States.State().Movement != nil {
+	for m.opts.Metadata.State().Movement != nil {
 		if !pause.For(ctx, retryAfter) {
 			return false, ctx.Err()
 		}
@@ -63,7 +63,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 		return false, err
 	}
 	defer m.copying.Unlock()
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	pieces, err := m.rebuildPieces(s, r, streamed)
 	if err != nil {
 		return false, err
@@ -102,7 +102,7 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 // the keyspaces in streamed, because a replication change was going to bring them to this node. If that change was
 // aborted, their data never arrived.
 func (m *Mover) missed(r Rebuild, streamed map[string]bool) error {
-	s := m.opts.States.State()
+	s := m.opts.Metadata.State()
 	for _, ks := range s.Schema.Sorted() {
 		if streamed[ks.Name] && (r.Keyspace == "" || r.Keyspace == ks.Name) && !m.holds(s, ks.Replication) {
 			return helenus.Invalid("keyspace %s was not copied to this node because its replication change "+
@@ -124,7 +124,7 @@ func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error
 	streamed = map[string]bool{}
 	began := time.Now()
 	for seen := (*meta.State)(nil); ; {
-		changed, s := m.opts.States.Changed(), m.opts.States.State()
+		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
 		waiting := s.Altered
 		if s.Movement != nil {
 			waiting = slices.Concat(waiting, s.Movement.Before)

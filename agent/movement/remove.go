@@ -59,7 +59,7 @@ type RemovalPlan struct {
 
 // PlanRemoval returns what Remove would do now, or the error with which it would be refused.
 func (m *Mover) PlanRemoval(ctx context.Context, s *meta.State, r Removal) (*RemovalPlan, error) {
-	dead, err := m.opts.Dead(ctx, s.Nodes...)
+	dead, err := m.opts.Members.Dead(ctx, s.Nodes...)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (m *Mover) PlanRemoval(ctx context.Context, s *meta.State, r Removal) (*Rem
 func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) error {
 	var running []helenus.HostID
 	for _, n := range s.Nodes {
-		if !m.opts.Alive(n.HostID) && !slices.Contains(dead, n.HostID) {
+		if !m.opts.Members.Alive(n.HostID) && !slices.Contains(dead, n.HostID) {
 			running = append(running, n.HostID)
 		}
 	}
@@ -87,7 +87,7 @@ func (m *Mover) explainRefusal(s *meta.State, dead []helenus.HostID, err error) 
 // and only then find that the removal must be refused. Only nodes in wasDown may be declared lost.
 func (m *Mover) planRemoval(s *meta.State, r Removal, wasDown nodeSet) (*RemovalPlan, error) {
 	p, rest := &RemovalPlan{}, s
-	usable := func(id helenus.HostID) bool { return m.opts.Alive(id) || !wasDown(id) }
+	usable := func(id helenus.HostID) bool { return m.opts.Members.Alive(id) || !wasDown(id) }
 	if s.Movement != nil {
 		var err error
 		if rest, err = p.endMovement(s, usable, r); err != nil {
@@ -217,12 +217,12 @@ func errLastCopy(s *meta.State, list []salvage, cause error) error {
 // because the operator has not seen which ranges depend on it.
 func (m *Mover) Remove(ctx context.Context, r Removal) error {
 	assert.That(r.Change != nil, "movement: a Removal needs a Change")
-	dead, err := m.opts.Dead(ctx, m.opts.States.State().Nodes...)
+	dead, err := m.opts.Members.Dead(ctx, m.opts.Metadata.State().Nodes...)
 	if err != nil {
 		return err
 	}
 	for {
-		changed, s := m.opts.States.Changed(), m.opts.States.State()
+		changed, s := m.opts.Metadata.Changed(), m.opts.Metadata.State()
 		p, err := m.planRemoval(s, r, among(dead))
 		if err != nil && !m.isTransient(s, err) {
 			return m.explainRefusal(s, dead, err)
@@ -251,7 +251,7 @@ func (m *Mover) Remove(ctx context.Context, r Removal) error {
 
 func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *RemovalPlan) (*meta.State, error) {
 	if r.CheckSpace && p.step != nil && p.Begun != nil {
-		if err := m.opts.CheckSpace(ctx, p.Begun); err != nil {
+		if err := m.space.CheckSpace(ctx, p.Begun); err != nil {
 			return nil, err
 		}
 	}
@@ -273,7 +273,7 @@ func (m *Mover) takeStep(ctx context.Context, s *meta.State, r Removal, p *Remov
 			return nil, err
 		}
 	}
-	return m.opts.Commit(ctx, p.step)
+	return m.opts.Metadata.Commit(ctx, p.step)
 }
 
 // awaitRemoval waits for the end of the movement in s, which completes the removal unless it is aborted.
@@ -294,13 +294,13 @@ func (m *Mover) awaitRemoval(ctx context.Context, r Removal, s *meta.State) erro
 // whether they have confirmed the phase.
 func (m *Mover) WaitingFor(ctx context.Context, s *meta.State) (out []helenus.HostID) {
 	assert.That(s.Movement != nil, "movement: WaitingFor needs a movement in progress")
-	confirmed := m.opts.Alive
+	confirmed := m.opts.Members.Alive
 	if s.Movement.Phase != meta.Copying {
 		nodes := map[helenus.HostID]bool{}
 		m.confirm(ctx, s, nodes)
 		confirmed = func(id helenus.HostID) bool { return nodes[id] }
 	}
-	missing := append(missingIn(s, openGaps(s, confirmed, m.opts.Alive)), m.handingOff(s)...)
+	missing := append(missingIn(s, openGaps(s, confirmed, m.opts.Members.Alive)), m.handingOff(s)...)
 	for _, n := range s.Nodes {
 		leavingVoter := s.Movement.Phase == meta.Switched && n.State == ring.Leaving &&
 			s.VoteBlocksLeaving(n.HostID)

@@ -90,7 +90,7 @@ func (m *Mover) salvageAll(ctx context.Context, s *meta.State, abort bool, check
 			return err
 		}
 		// A node that gossip reports as up is still a source, so that the command fails if it has the last copy.
-		list := append(salvages(s, abort, m.opts.Alive), salvages(s, abort, present)...)
+		list := append(salvages(s, abort, m.opts.Members.Alive), salvages(s, abort, present)...)
 		if err := m.salvage(ctx, s, list); err != nil || len(list) == 0 {
 			return err
 		}
@@ -102,13 +102,13 @@ func (m *Mover) salvageAll(ctx context.Context, s *meta.State, abort bool, check
 func (m *Mover) findMissing(ctx context.Context, s *meta.State, missing map[helenus.HostID]bool) error {
 	var up []*meta.Node
 	for _, n := range s.Nodes {
-		if !m.opts.Alive(n.HostID) {
+		if !m.opts.Members.Alive(n.HostID) {
 			missing[n.HostID] = true
 		} else if n.HostID != m.opts.Self {
 			up = append(up, n)
 		}
 	}
-	silent, err := m.opts.Prober.Unresponsive(ctx, up)
+	silent, err := m.opts.Members.Unresponsive(ctx, up)
 	for _, id := range silent {
 		missing[id] = true
 	}
@@ -139,7 +139,7 @@ func (m *Mover) salvage(ctx context.Context, s *meta.State, list []salvage) erro
 		m.opts.Log.Info("copying data that may have no other live replica", "keyspace", r.keyspace, "from", from,
 			"to", to)
 		for _, t := range s.Schema.Keyspaces[r.keyspace].SortedTables() {
-			if err := m.opts.CopyBetween(ctx, s, r.from, r.to, t.ID, arcs); err != nil {
+			if err := m.copier.CopyBetween(ctx, s, r.from, r.to, t.ID, arcs); err != nil {
 				return fmt.Errorf("node %s may have the last copy of writes to %s, which could not be "+
 					"copied to %s: %w. Repeat the command. It discards those writes once %[1]s is stopped and "+
 					"ctl status shows it as down", from,

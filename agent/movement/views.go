@@ -26,7 +26,7 @@ func (m *Mover) ingestWithViews(ctx context.Context, in *store.Incoming) error {
 	}
 	defer m.viewIngestion.Unlock()
 	// Take the epoch first, so that either EachConflict or the replica notices a truncation.
-	epoch := m.opts.States.State().Epoch
+	epoch := m.opts.Metadata.State().Epoch
 	writes, writing := errgroup.WithContext(ctx)
 	writes.SetLimit(conflictWritesMax)
 	err := in.EachConflict(writing, m.opts.Replica.ViewPieceBytes(), func(mutation []byte) error {

@@ -41,7 +41,7 @@ type Options struct {
 	Ledger      *Ledger
 	States      meta.Source
 	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Wire        replica.Caller // sends requests to other nodes
+	Wire        wire.Caller    // sends requests to other nodes
 }
 
 // Acceptor serves prepare requests and proposals for this node's partitions.

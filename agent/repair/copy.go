@@ -208,7 +208,7 @@ func (r *Repairs) copy(ctx context.Context, q *wire.Request) (wire.Message, erro
 
 // copyOf returns the copy for m, starting it if necessary. It also drops the copies that are no longer wanted.
 func (r *Repairs) copyOf(m *copyRequest) *copying {
-	name, state := string(m.AppendTo(nil)), r.opts.States.State()
+	name, state := string(m.AppendTo(nil)), r.opts.Metadata.State()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for other, c := range r.copying {

@@ -20,7 +20,7 @@ func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) e
 	// be discarded.
 	var found, foundAt int64
 	for pause.For(ctx, discardPeriod) {
-		latest := r.opts.States.State().LatestRepairTime()
+		latest := r.opts.Metadata.State().LatestRepairTime()
 		if latest != found {
 			if found = 0; latest <= r.opts.Now().Unix() || !trusted() {
 				continue
@@ -41,7 +41,7 @@ func (r *Repairs) discard(ctx context.Context, latest, after int64) (ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
 	at := time.Unix(latest, 0).UTC()
-	if _, err := r.opts.Commit(ctx, meta.DiscardRepairTimes{After: after}); err != nil {
+	if _, err := r.opts.Metadata.Commit(ctx, meta.DiscardRepairTimes{After: after}); err != nil {
 		r.opts.Log.Warn("failed to discard future repair times, will retry; tombstones and hints are kept meanwhile",
 			"latest", at, "error", err)
 		return false

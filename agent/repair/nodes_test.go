@@ -170,17 +170,22 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 	}
 	n.replica = replica.New(replica.Options{Wire: n.wire, Self: self.HostID, Store: n.store, Readers: 2, QueueMax: 64,
 		States: c})
-	n.repairs = New(Options{Wire: n.wire,
-		Copy: func(ctx context.Context, from Copy) error { return c.copy(ctx, n, from) }, Self: self.HostID,
-		Store: n.store, Replica: n.replica, States: c, Partitioner: token.Murmur3Partitioner{}, Alive: c.alive,
-		Commit: func(ctx context.Context, change meta.Change) (*meta.State, error) {
-			if n.dead.Load() {
-				return nil, errors.New("nobody hears this node")
-			}
-			return c.commit(ctx, change)
-		},
-		Overload: func() string { return "" }, LongestRequest: func() time.Duration { return 10 * time.Second },
-		Cores: 32, Now: time.Now, Rand: random, Log: quiet})
+	n.repairs = New(Options{
+		Wire:           n.wire,
+		Copy:           func(ctx context.Context, from Copy) error { return c.copy(ctx, n, from) },
+		Self:           self.HostID,
+		Store:          n.store,
+		Replica:        n.replica,
+		Metadata:       metadataOf{c, n},
+		Partitioner:    token.Murmur3Partitioner{},
+		Members:        c,
+		Overload:       func() string { return "" },
+		LongestRequest: func() time.Duration { return 10 * time.Second },
+		Cores:          32,
+		Now:            time.Now,
+		Rand:           random,
+		Log:            quiet,
+	})
 	if err := n.wire.Register(append(n.replica.Verbs(), n.repairs.Verbs()...)); err != nil {
 		c.Fatal(err)
 	}
@@ -202,7 +207,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 	return n
 }
 
-func (c *nodes) alive(id helenus.HostID) bool {
+func (c *nodes) Alive(id helenus.HostID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.all[id[15]-1].dead.Load()
@@ -332,4 +337,17 @@ func (c *nodes) repair(at int, s Session) Result {
 		c.Fatal(err)
 	}
 	return result
+}
+
+// metadataOf is a node's connection to the metadata log.
+type metadataOf struct {
+	*nodes
+	n *testNode
+}
+
+func (m metadataOf) Commit(ctx context.Context, change meta.Change) (*meta.State, error) {
+	if m.n.dead.Load() {
+		return nil, errors.New("nobody hears this node")
+	}
+	return m.commit(ctx, change)
 }

@@ -191,7 +191,7 @@ func (x *session) newSource(ctx context.Context, t *schema.Table, d *difference,
 		at:      at,
 		left:    d.ranges,
 		skip:    d.repairedByBlock,
-		request: rowsRequest{about: x.of(t.ID), Paged: x.r.opts.States.State().Level >= meta.Level2},
+		request: rowsRequest{about: x.of(t.ID), Paged: x.r.opts.Metadata.State().Level >= meta.Level2},
 		command: row.Command{
 			Table:  t,
 			Now:    x.about.Now,

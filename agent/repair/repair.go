@@ -115,11 +115,9 @@ type Options struct {
 	Self        helenus.HostID
 	Store       *store.Store
 	Replica     *replica.Replica
-	States      meta.Source
+	Metadata    meta.Committer
 	Partitioner token.Partitioner
-	// Commit commits a change to the metadata.
-	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Alive  func(helenus.HostID) bool
+	Members     meta.Liveness
 	// Unfinished visits the Paxos proposals that this node has accepted but not committed (see paxos.Acceptor). Finish
 	// completes one on all replicas.
 	Unfinished func(ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool) error
@@ -138,7 +136,7 @@ type Options struct {
 	Rand     func(b []byte)
 	Panics   *assert.Panics
 	Log      *slog.Logger
-	Wire     replica.Caller // sends requests to other nodes
+	Wire     wire.Caller // sends requests to other nodes
 }
 
 // Stats are the repair counters of one node.

@@ -54,7 +54,7 @@ func (x *session) finishPaxosRounds(ctx context.Context) error {
 }
 
 func (x *session) finish(ctx context.Context, k tableKey) error {
-	t := x.r.opts.States.State().Schema.Table(k.Table)
+	t := x.r.opts.Metadata.State().Schema.Table(k.Table)
 	if t == nil {
 		return nil
 	}

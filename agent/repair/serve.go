@@ -190,7 +190,7 @@ func (r *Repairs) leave() {
 // metadata. From that epoch on, replicas reject old hints. Together, this ensures that no old write arrives after the
 // hashes have been computed.
 func (r *Repairs) admit(ctx context.Context, m *about) error {
-	s := r.opts.States.State()
+	s := r.opts.Metadata.State()
 	if m.Epoch < max(s.ReadersEpoch, s.WritersEpoch) {
 		return errStale
 	}
@@ -249,7 +249,7 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 // hash hashes a segment in one of the hashing slots. It then makes the hashed rows durable: once the replicas agree,
 // the others may purge their tombstones, so this node must not forget its own in a crash.
 func (r *Repairs) hash(ctx context.Context, m *hashRequest) (*repairhash.Hashes, error) {
-	t := r.opts.States.State().Schema.Table(m.Table)
+	t := r.opts.Metadata.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}
@@ -308,7 +308,7 @@ func (r *Repairs) yield(ctx context.Context) error {
 // of the comparison. All replicas get the same result, because a range's repair time does not change while it is being
 // repaired.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
-	return r.opts.States.State().GCBefore(t, now)
+	return r.opts.Metadata.State().GCBefore(t, now)
 }
 
 var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exists")
@@ -319,7 +319,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	if len(m.Held) > 0 {
 		return r.nextPiece(m)
 	}
-	t := r.opts.States.State().Schema.Table(m.Table)
+	t := r.opts.Metadata.State().Schema.Table(m.Table)
 	if t == nil {
 		return nil, errNoTable
 	}

@@ -91,7 +91,7 @@ func (x *session) settle(ctx context.Context) error {
 // metadata, so replicas keep deferring old hints, and a change of the replicas still aborts it.
 func (x *session) settleInBackground(ctx context.Context) error {
 	r := x.r
-	if s := r.opts.States.State(); s.Epoch >= x.about.Epoch && s.Repair(x.about.ID) == nil {
+	if s := r.opts.Metadata.State(); s.Epoch >= x.about.Epoch && s.Repair(x.about.ID) == nil {
 		return meta.ErrRepairAborted(x.about.ID)
 	}
 	if err := r.settling.Acquire(ctx, 1); err != nil {
@@ -155,7 +155,7 @@ func (x *session) start(ctx context.Context) (leave func(), complete bool, err e
 
 func (x *session) awaitOverlapping(ctx context.Context) error {
 	var logged meta.RepairID
-	_, err := meta.Await(ctx, x.r.opts.States, func(s *meta.State) bool {
+	_, err := meta.Await(ctx, x.r.opts.Metadata, func(s *meta.State) bool {
 		other := s.OverlappingRepair(x.s.Tables, x.s.Ranges)
 		if other != nil && other.ID != logged {
 			logged = other.ID
@@ -177,7 +177,7 @@ func (x *session) whileAlive(ctx context.Context) (context.Context, func()) {
 		for pause.For(ctx, watchPeriod) {
 			for i, to := range x.to {
 				switch now := time.Now(); { // Use the monotonic clock, because the cluster's time may jump.
-				case x.r.opts.Alive(to.ID):
+				case x.r.opts.Members.Alive(to.ID):
 					since[i] = time.Time{}
 				case since[i].IsZero():
 					since[i] = now
@@ -224,7 +224,7 @@ func (r *Repairs) list(x *session) (end func()) {
 // mark the ranges as repaired.
 func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	r := x.r
-	state, err := meta.Await(ctx, r.opts.States, meta.AtLeast(x.s.Announced.Epoch))
+	state, err := meta.Await(ctx, r.opts.Metadata, meta.AtLeast(x.s.Announced.Epoch))
 	if err != nil {
 		return false, err
 	}
@@ -233,7 +233,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 		if !ok {
 			return false, helenus.Invalid("node %s is not a member of the cluster", id)
 		}
-		if !r.opts.Alive(id) {
+		if !r.opts.Members.Alive(id) {
 			return false, helenus.Invalid("replica %s is down: start it, replace it, or repair without it "+
 				"(--force), which does not mark the ranges as repaired", to.Addr.Addr())
 		}
@@ -279,7 +279,7 @@ func (x *session) begin(ctx context.Context) (complete bool, err error) {
 	}
 	// If the repair cannot begin, the commit still succeeds but leaves the repair out. In that case, apply the change
 	// to the returned State locally to find out why.
-	if state, err = r.opts.Commit(ctx, meta.RepairSteps{Begun: []meta.Repair{one}}); err != nil {
+	if state, err = r.opts.Metadata.Commit(ctx, meta.RepairSteps{Begun: []meta.Repair{one}}); err != nil {
 		return false, err
 	}
 	if state.Repair(one.ID) == nil {
@@ -337,7 +337,7 @@ func (x *session) end(err error) error {
 	// Do not use the session's context: the result must be recorded even if the session was canceled.
 	deciding, cancel := context.WithTimeout(x.r.member, endTimeout)
 	defer cancel()
-	_, ended := x.r.opts.Commit(deciding, meta.EndRepair{ID: x.about.ID, Success: err == nil})
+	_, ended := x.r.opts.Metadata.Commit(deciding, meta.EndRepair{ID: x.about.ID, Success: err == nil})
 	x.r.Note(x.about.ID, false)
 	if err == nil {
 		return ended
@@ -415,7 +415,7 @@ func (x *session) segments(ctx context.Context, table schema.TableID, parts []se
 
 // hashSegments returns every replica's sum for each segment. In a full repair the responses also have the leaves.
 func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts []segment) ([][]hashResponse, error) {
-	if x.r.opts.States.State().Schema.Table(table) == nil {
+	if x.r.opts.Metadata.State().Schema.Table(table) == nil {
 		return nil, errNoTable
 	}
 	responses := make([][]hashResponse, len(parts))
@@ -437,7 +437,7 @@ func (x *session) hashSegments(ctx context.Context, table schema.TableID, parts 
 }
 
 func (x *session) named(id schema.TableID, err error) error {
-	if t := x.r.opts.States.State().Schema.Table(id); t != nil && !errors.Is(err, context.Canceled) {
+	if t := x.r.opts.Metadata.State().Schema.Table(id); t != nil && !errors.Is(err, context.Canceled) {
 		return fmt.Errorf("table %s: %w", t.Name, err)
 	}
 	return err
@@ -498,7 +498,7 @@ func (x *session) failed(i int, err error) error {
 // segment compares one segment, given the responses of hashSegments, and repairs its differences. It compares the
 // leaves only if the sums differ. Leaves that hold too many partitions are subdivided.
 func (x *session) segment(ctx context.Context, table schema.TableID, s *segment, responses []hashResponse) error {
-	t := x.r.opts.States.State().Schema.Table(table)
+	t := x.r.opts.Metadata.State().Schema.Table(table)
 	if t == nil {
 		return errNoTable
 	}

@@ -14,7 +14,7 @@ func (x *session) trace(format string, args ...any) {
 }
 
 func (x *session) traceTable(id schema.TableID, held []int64, segments int) {
-	if t := x.r.opts.States.State().Schema.Table(id); t != nil && x.s.Trace != nil {
+	if t := x.r.opts.Metadata.State().Schema.Table(id); t != nil && x.s.Trace != nil {
 		text := fmt.Sprintf("Comparing %s in %d ranges, split into %d segments; about", t.QualifiedName(),
 			len(x.s.Ranges), segments)
 		for i, bytes := range held {

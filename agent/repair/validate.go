@@ -11,7 +11,7 @@ import (
 // repair of their range. No replica should lack such data. If one does, either a disk has lost data or old SSTables
 // were imported. Views are skipped, because each change rewrites a view row with its old timestamps.
 func (x *session) countLostRows(t *schema.Table, mutation []byte) (n int64, err error) {
-	state, p := x.r.opts.States.State(), x.r.opts.Partitioner
+	state, p := x.r.opts.Metadata.State(), x.r.opts.Partitioner
 	if !x.s.Preview || t.View != nil || len(state.RepairedTimes(t.ID).Steps) == 0 {
 		return 0, nil
 	}

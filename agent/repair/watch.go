@@ -25,7 +25,7 @@ func (r *Repairs) Reaper() job.Controller {
 	own := func(ctx context.Context, s *meta.State) error {
 		for i := range s.Repairs {
 			if one := &s.Repairs[i]; one.Host == r.opts.Self && !r.isRunning(one.ID) &&
-				r.opts.States.State().Repair(one.ID) != nil {
+				r.opts.Metadata.State().Repair(one.ID) != nil {
 				r.endOrphan(ctx, one)
 			}
 		}
@@ -36,7 +36,7 @@ func (r *Repairs) Reaper() job.Controller {
 		for i := range s.Repairs {
 			one := &s.Repairs[i]
 			switch since, known := downSince[one.ID]; {
-			case one.Host == r.opts.Self || r.opts.Alive(one.Host):
+			case one.Host == r.opts.Self || r.opts.Members.Alive(one.Host):
 				delete(downSince, one.ID)
 			case !known:
 				downSince[one.ID] = time.Now()
@@ -86,7 +86,7 @@ func (r *Repairs) Marker() job.Controller {
 func (r *Repairs) endOrphan(ctx context.Context, one *meta.Repair) {
 	ctx, cancel := context.WithTimeout(ctx, endTimeout)
 	defer cancel()
-	if _, err := r.opts.Commit(ctx, meta.EndRepair{ID: one.ID}); err != nil {
+	if _, err := r.opts.Metadata.Commit(ctx, meta.EndRepair{ID: one.ID}); err != nil {
 		r.opts.Log.Info("cannot end orphaned repair; will retry", "repair", one.ID, "node", one.Host, "error", err)
 		return
 	}

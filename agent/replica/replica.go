@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"
@@ -100,17 +101,14 @@ type Options struct {
 	// epoch, and must not block. Both are nil if the Replica is not part of a cluster.
 	States meta.Source
 	Behind func(from helenus.HostID, e meta.Epoch)
-	// Truncated is called before a table's data is removed here, to remove hints and
-	// batches for the table as well. It returns when none of them is still being delivered.
-	Truncated func(ctx context.Context, id schema.TableID) error
-	// Views sends the updates that this node's writes cause in materialized views. If it is nil, views are not updated.
-	Views  Views
 	Panics *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Wire   Caller         // sends requests to other nodes
+	Wire   wire.Caller    // sends requests to other nodes
 }
 
 // Replica applies mutations to this node's store and reads from it.
 type Replica struct {
+	views          Views // nil: views are not updated
+	delayed        []DelayedWrites
 	opts           Options
 	stats          Stats
 	queue          chan queuedRead
@@ -327,3 +325,14 @@ func passPartitions(ps row.Partitions, c ReadOwner) (err error) {
 	defer assert.Recover(&err)
 	return c.Partitions(ps)
 }
+
+// DelayedWrites holds mutations that will be delivered later, as hints and logged batches do.
+type DelayedWrites interface {
+	// Truncated is called before a table's data is removed here. It removes the table's mutations, and returns when
+	// none of them is still being delivered.
+	Truncated(ctx context.Context, id schema.TableID) error
+}
+
+// Connect adds the subsystems that write through the Replica, and are therefore created after it. It must be called
+// before the first request.
+func (r *Replica) Connect(views Views, delayed ...DelayedWrites) { r.views, r.delayed = views, delayed }

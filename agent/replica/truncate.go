@@ -24,8 +24,8 @@ func (r *Replica) Truncate(ctx context.Context, s *meta.State, after meta.Epoch)
 		if t.Epoch <= after {
 			continue
 		}
-		if r.opts.Truncated != nil {
-			if err := r.opts.Truncated(ctx, t.Table); err != nil {
+		for _, writes := range r.delayed {
+			if err := writes.Truncated(ctx, t.Table); err != nil {
 				return err
 			}
 		}

@@ -19,11 +19,6 @@ const (
 	VerbConfirm   wire.VerbID = 37
 )
 
-// Caller sends requests to other nodes. *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Verbs returns the requests that this node serves for others.
 func (r *Replica) Verbs() []wire.Verb { return append(r.writeVerbs(), r.readVerbs()...) }
 

@@ -65,7 +65,7 @@ type viewedUpdate struct {
 // newViewedWrite prepares a write whose tables have views. It returns nil if none of them
 // has.
 func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
-	if r.opts.Views == nil || r.opts.States == nil {
+	if r.views == nil || r.opts.States == nil {
 		return nil, nil
 	}
 	s := r.opts.States.State()
@@ -84,7 +84,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 			continue
 		}
 		if v == nil {
-			v = &viewedWrite{r: r, w: w, state: s, id: r.opts.Views.NewID()}
+			v = &viewedWrite{r: r, w: w, state: s, id: r.views.NewID()}
 		}
 		now := types.TimeUUIDMicros(v.id) / 1e6
 		v.parts = append(v.parts, viewedUpdate{})
@@ -183,7 +183,7 @@ func (v *viewedWrite) makeBatches() error {
 		}
 		b := ViewBatch{ID: v.id, Mutation: row.AppendMutation(nil, updates...)}
 		if len(v.update.Batches) > 0 {
-			b.ID = v.r.opts.Views.NewID()
+			b.ID = v.r.views.NewID()
 		}
 		v.update.Batches, updates, size = append(v.update.Batches, b), updates[:0], 0
 	}
@@ -257,7 +257,7 @@ func (v *viewedWrite) WriteDone(stored *store.PendingWrite) {
 	v.update.Done = func() { v.w.Owner.WriteDone(v.w) }
 	go func() { // WriteDone must not start a write: see store.WriteOwner
 		defer v.r.opts.Panics.Contain("replica")
-		v.r.opts.Views.UpdateViews(&v.update)
+		v.r.views.UpdateViews(&v.update)
 	}()
 }
 

@@ -25,7 +25,7 @@ func (b *Builder) Handlers() operation.Handlers {
 }
 
 func (b *Builder) find(keyspace, name string) (*schema.Table, error) {
-	v := b.opts.States.State().Schema.Find(keyspace, name)
+	v := b.opts.Metadata.State().Schema.Find(keyspace, name)
 	if v == nil || v.View == nil {
 		return nil, report.Errorf(report.NotFound, "unknown materialized view %s.%s", keyspace, name)
 	}
@@ -38,7 +38,7 @@ func (b *Builder) status(_ context.Context, r report.ViewRequest) (report.ViewBu
 	if err != nil {
 		return report.ViewBuild{}, err
 	}
-	out, s := report.ViewBuild{Built: true}, b.opts.States.State()
+	out, s := report.ViewBuild{Built: true}, b.opts.Metadata.State()
 	for _, n := range s.Nodes {
 		built := !s.Builds(v.ID, n.HostID)
 		out.Built = out.Built && built
@@ -280,7 +280,7 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 // eachLiveRow calls f for each live row in an update of a view.
 func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(*viewRow) error) error {
 	var u row.Update
-	if err := u.Reset(update, v, b.opts.States.State().Partitioner); err != nil {
+	if err := u.Reset(update, v, b.opts.Metadata.State().Partitioner); err != nil {
 		return err
 	}
 	for {

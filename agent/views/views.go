@@ -26,15 +26,14 @@ type Options struct {
 	// PieceBytes is the approximate maximum size of a mutation that a build sends.
 	PieceBytes int
 
-	Self    helenus.HostID
-	States  meta.Source
-	Replica Reader
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Replica  Reader
 	// Fill writes a mutation to the replicas of a view, or stores durable hints for them.
 	Fill func(context.Context, []byte) error
 	// Quorum reads from the cluster at QUORUM.
 	Quorum func(command *row.Command, c replica.ReadOwner)
 	Jobs   *job.Runner
-	Commit func(context.Context, meta.Change) (*meta.State, error)
 	Pause  time.Duration // between passes over rows that differ
 	Now    func() time.Time
 	Log    *slog.Logger
@@ -68,7 +67,7 @@ func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
 	began := b.opts.Now()
 	rows, err := b.build(ctx, view)
 	if err == nil {
-		_, err = b.opts.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
+		_, err = b.opts.Metadata.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
 	}
 	if err != nil {
 		return fmt.Errorf("build materialized view %s: %w", view.QualifiedName(), err)
@@ -92,7 +91,7 @@ func (b *Builder) due(s *meta.State) *schema.Table {
 func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err error) {
 	var feed matview.Feed
 	here := func(command *row.Command, c replica.ReadOwner) {
-		b.opts.Replica.ReadStored(b.opts.States.State().Epoch, command, c)
+		b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, command, c)
 	}
 	rows, err = b.scan(ctx, view.View.Base, here, func(update []byte, p *page) error {
 		if _, err := b.derive(&feed, view.ID, update, p); err != nil {
@@ -119,7 +118,7 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 	if view == nil {
 		return nil, errDropped
 	}
-	return view, feed.Reset(update, p.command.Table, []*schema.Table{view}, b.opts.States.State().Partitioner,
+	return view, feed.Reset(update, p.command.Table, []*schema.Table{view}, b.opts.Metadata.State().Partitioner,
 		p.command.Now)
 }
 
@@ -131,7 +130,7 @@ func (b *Builder) scan(
 	p := &page{next: row.Bound{Open: true}, done: make(chan error, 1)}
 	size := 0
 	for more := true; more; more = p.more {
-		p.schema = b.opts.States.State().Schema
+		p.schema = b.opts.Metadata.State().Schema
 		t := p.schema.Table(id)
 		switch {
 		case ctx.Err() != nil:

@@ -1,6 +1,10 @@
 package meta
 
-import "context"
+import (
+	"context"
+
+	"helenus"
+)
 
 // Source publishes a node's latest State.
 type Source interface {
@@ -28,3 +32,15 @@ func Await(ctx context.Context, source Source, condition func(*State) bool) (*St
 
 // AtLeast returns a condition for Await that is true once the epoch is e or later.
 func AtLeast(e Epoch) func(*State) bool { return func(s *State) bool { return s.Epoch >= e } }
+
+// Committer is a Source that also accepts changes.
+type Committer interface {
+	Source
+	// Commit appends a change to the cluster's metadata log, and returns a State that includes it. It blocks.
+	Commit(ctx context.Context, c Change) (*State, error)
+}
+
+// Liveness reports whether this node considers a member to be up.
+type Liveness interface {
+	Alive(id helenus.HostID) bool
+}

@@ -27,23 +27,27 @@ type System interface {
 	FileSystem(dir string) string
 }
 
+// Subsystems reports the state of the rest of the node.
+type Subsystems interface {
+	ServesCQL() bool
+	Mode() report.Mode
+	FlushErrors() []error // see store.Store.FlushErrors
+	Certificates() []report.HostCertificate
+	AWS() *report.AWS                                  // nil unless the node runs the automation for EC2
+	Blocked(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
+}
+
 // Options configure an Admin.
 type Options struct {
-	Config       *config.Config // with its automatic values resolved
-	System       System         // may be nil
-	FS           vfs.FS
-	MemoryBytes  int64
-	Resolve      func(ctx context.Context, host string) (netip.Addr, error)
-	ServesCQL    func() bool
-	Mode         func() report.Mode
-	FlushErrors  func() []error // see store.Store.FlushErrors
-	Certificates func() []report.HostCertificate
-	// returns nil unless the node runs the automation for EC2
-	AWS     func() *report.AWS
-	Blocked func(context.Context) ([]helenus.HostID, error) // see members.Directory.Blocked
-	Node    operation.Node                                  // this node
-	Member  func(name string) (operation.Node, error)
-	Now     func() time.Time
+	Config      *config.Config // with its automatic values resolved
+	System      System         // may be nil
+	FS          vfs.FS
+	MemoryBytes int64
+	Resolve     func(ctx context.Context, host string) (netip.Addr, error)
+	Subsystems  Subsystems
+	Node        operation.Node // this node
+	Members     operation.Members
+	Now         func() time.Time
 }
 
 // Admin diagnoses one node and its cluster. It is safe for concurrent use.
@@ -92,7 +96,7 @@ func (a *Admin) Tick() {
 }
 
 func (a *Admin) doctor(ctx context.Context, _ report.Empty) (report.Diagnosis, error) {
-	c, err := doctor.Collect(ctx, a.opts.Node, a.opts.Member, a.opts.Now())
+	c, err := doctor.Collect(ctx, a.opts.Node, a.opts.Members.Node, a.opts.Now())
 	if err != nil {
 		return report.Diagnosis{}, err
 	}
@@ -105,15 +109,15 @@ func (a *Admin) host(ctx context.Context, _ report.Empty) (report.Host, error) {
 		MemoryLimit:   a.opts.Config.MemoryLimitBytes,
 		Volumes:       a.volumes(),
 		Listeners:     a.listeners(ctx),
-		Certificates:  a.opts.Certificates(),
-		Mode:          a.opts.Mode(),
-		AWS:           a.opts.AWS(),
+		Certificates:  a.opts.Subsystems.Certificates(),
+		Mode:          a.opts.Subsystems.Mode(),
+		AWS:           a.opts.Subsystems.AWS(),
 		UptimeSeconds: int64(a.opts.Now().Sub(a.started) / time.Second),
 	}
-	for _, err := range a.opts.FlushErrors() {
+	for _, err := range a.opts.Subsystems.FlushErrors() {
 		out.FlushErrors = append(out.FlushErrors, err.Error())
 	}
-	blocked, err := a.opts.Blocked(ctx)
+	blocked, err := a.opts.Subsystems.Blocked(ctx)
 	if err != nil {
 		return report.Host{}, report.Errorf(report.Overloaded, "cannot probe the other nodes: %v", err)
 	}
@@ -161,7 +165,7 @@ func (a *Admin) listeners(ctx context.Context) []report.Listener {
 	out := []report.Listener{
 		{Kind: report.StorageListener, Address: c.ListenAddress, Port: c.StoragePort, Serving: true,
 			Authenticated: c.Secured(), Encrypted: c.NodeTLS.Internode == config.EncryptAll && !c.NodeTLS.Optional},
-		{Kind: report.CQLListener, Address: c.RPCAddress, Port: c.NativePort, Serving: a.opts.ServesCQL(),
+		{Kind: report.CQLListener, Address: c.RPCAddress, Port: c.NativePort, Serving: a.opts.Subsystems.ServesCQL(),
 			Authenticated: logins, Encrypted: c.ClientTLS.Enabled && !c.ClientTLS.Optional},
 		// With an authenticator, the admin API refuses plaintext from other hosts.
 		{Kind: report.AdminListener, Address: c.AdminAddress, Port: c.AdminPort, Serving: true, Authenticated: logins,

@@ -35,14 +35,9 @@ func (f *filling) DiskUsage(string) (vfs.Usage, error) {
 func TestGrowth(t *testing.T) {
 	now, disk := time.Unix(1e9, 0), &filling{}
 	a := New(Options{Config: &config.Config{DataDirectories: []string{"/data"}, CommitLogDirectory: "/log"}, FS: disk,
-		Resolve:      func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
-		Mode:         func() report.Mode { return report.Serving },
-		FlushErrors:  func() []error { return []error{errors.New("denied")} },
-		AWS:          func() *report.AWS { return nil },
-		ServesCQL:    func() bool { return true },
-		Certificates: func() []report.HostCertificate { return nil },
-		Blocked:      func(context.Context) ([]helenus.HostID, error) { return nil, nil },
-		Now:          func() time.Time { return now }})
+		Resolve:    func(_ context.Context, host string) (netip.Addr, error) { return netip.ParseAddr(host) },
+		Subsystems: failingFlushes{},
+		Now:        func() time.Time { return now }})
 	growth := func() *int64 {
 		h, err := a.host(t.Context(), report.Empty{})
 		if err != nil || len(h.Volumes) != 1 || len(h.FlushErrors) != 1 {
@@ -147,3 +142,13 @@ func TestProfiles(t *testing.T) {
 		}
 	}
 }
+
+// failingFlushes is a node that serves clients, but cannot flush.
+type failingFlushes struct{}
+
+func (failingFlushes) ServesCQL() bool                                   { return true }
+func (failingFlushes) Mode() report.Mode                                 { return report.Serving }
+func (failingFlushes) FlushErrors() []error                              { return []error{errors.New("denied")} }
+func (failingFlushes) Certificates() []report.HostCertificate            { return nil }
+func (failingFlushes) AWS() *report.AWS                                  { return nil }
+func (failingFlushes) Blocked(context.Context) ([]helenus.HostID, error) { return nil, nil }

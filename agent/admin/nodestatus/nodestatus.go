@@ -9,8 +9,9 @@ import (
 	"context"
 	"time"
 
-	"helenus"
 	"helenus/agent/admin/history"
+	"helenus/agent/backup"
+	"helenus/agent/clock"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
@@ -23,6 +24,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/query"
 	"helenus/agent/repair"
+	"helenus/agent/repair/schedule"
 	"helenus/agent/replica"
 	"helenus/agent/server"
 	"helenus/internal/adminapi/operation"
@@ -55,10 +57,9 @@ type Options struct {
 
 	Panics       *assert.Panics // panics in requests
 	ClientBudget *budget.Budget // memory for client requests
-	// ClockSkews returns how far each member's clock is ahead of the majority.
-	ClockSkews func(self helenus.HostID) map[helenus.HostID]time.Duration
-	Repaired   func() string               // a one-line summary of the repair status
-	Backup     func() *report.BackupHealth // nil unless backup is enabled
+	Clock        *clock.Clock
+	Scheduler    *schedule.Scheduler
+	Backup       *backup.Backup
 
 	Snitch        string
 	DynamicSnitch bool

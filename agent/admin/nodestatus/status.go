@@ -59,7 +59,7 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 		out.Members[i].Tokens = nil
 	}
 	if err == nil {
-		out.Repair, out.Security = a.opts.Repaired(), securityWarning(a.opts.Members.State())
+		out.Repair, out.Security = a.opts.Scheduler.Line(), securityWarning(a.opts.Members.State())
 	}
 	return out, err
 }
@@ -89,7 +89,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		return report.Ring{}, err
 	}
 	out := report.Ring{Keyspace: r.Keyspace, Effective: owns.effective, Note: owns.note, Members: []report.Member{}}
-	skews := a.opts.ClockSkews(a.opts.Members.Self())
+	skews := a.opts.Clock.Skews(a.opts.Members.Self())
 	for _, n := range state.Nodes {
 		m := report.Member{
 			Address:    n.Broadcast.Addr().String(),
@@ -121,7 +121,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		}
 		out.Members = append(out.Members, m)
 	}
-	out.Backup = a.opts.Backup()
+	out.Backup = a.opts.Backup.Health()
 	return out, nil
 }
 

@@ -36,14 +36,9 @@ const (
 	travelTime = 5 * time.Second
 )
 
-// Caller sends requests to other nodes. *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Relay forwards operations to other nodes, and serves those that it receives.
 type Relay struct {
-	wire    Caller
+	wire    wire.Caller
 	table   atomic.Pointer[operation.Handlers] // nil until Serve is called
 	panics  *assert.Panics
 	running *semaphore.Weighted
@@ -56,7 +51,7 @@ type Relay struct {
 }
 
 // New returns a Relay. The caller must Close it.
-func New(w Caller, panics *assert.Panics) *Relay {
+func New(w wire.Caller, panics *assert.Panics) *Relay {
 	r := &Relay{wire: w, panics: panics, running: semaphore.NewWeighted(runningMax)}
 	r.ctx, r.end = context.WithCancel(context.Background())
 	return r

@@ -241,7 +241,7 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 		addresses = append(addresses, nodeName(s, id))
 		if id != a.opts.Members.Self() && !a.opts.Members.Alive(id) {
 			down = append(down, nodeName(s, id))
-		} else if trouble := a.opts.Trouble(id); trouble != "" && reason == "" {
+		} else if trouble := a.opts.Health.TroubleOf(id); trouble != "" && reason == "" {
 			reason = nodeName(s, id) + ": " + trouble
 		}
 	}
@@ -249,7 +249,7 @@ func (a *Admin) movementWaits(ctx context.Context, s *meta.State) (addresses []s
 	if s.Movement.Phase == meta.Copying {
 		remedy = "abort the movement (ctl movement abort) or " + remedy
 	}
-	voters := a.opts.Voters()
+	voters := a.opts.Cluster.Status().Voters
 	switch alive := len(slices.DeleteFunc(voters, func(v metalog.VoterStatus) bool { return !v.Alive })); {
 	case 2*alive <= len(s.Voters):
 		reason = "the metadata has no majority of voters (ctl metadata status): start " +

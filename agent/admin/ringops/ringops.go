@@ -12,12 +12,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"helenus"
 	"helenus/agent/cluster/members"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
+	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/meta"
@@ -35,8 +35,8 @@ type Options struct {
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	Allocate func(*meta.State, meta.Node, int) []token.Token // see TokenAllocator; nil: random tokens
-	Voters   func() []metalog.VoterStatus
-	Trouble  func(helenus.HostID) string // the problem that a node advertises, if any
+	Cluster  *metalog.Log
+	Health   *health.Monitor
 	Service  *lifecycle.Service
 	Depart   func(context.Context) error // gives up this node's access to the cluster after it has left
 	Log      *slog.Logger

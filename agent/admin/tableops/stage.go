@@ -51,7 +51,7 @@ func (a *Admin) stage(ctx context.Context, r report.LoadStageRequest) (report.Em
 	}
 	changes, err := a.stageChanges(a.opts.Members.State(), r)
 	for i := 0; i < len(changes) && err == nil; i++ {
-		if _, err = a.opts.Commit(ctx, changes[i]); err != nil {
+		if _, err = a.opts.Metadata.Commit(ctx, changes[i]); err != nil {
 			err = report.Errorf(report.Conflict, "cannot %s the staged tables: %v", r.Action, err)
 		}
 	}

@@ -6,7 +6,6 @@
 package tableops
 
 import (
-	"context"
 	"log/slog"
 	"maps"
 	"slices"
@@ -14,8 +13,10 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"helenus/agent/clock"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/coord"
 	"helenus/agent/job"
 	"helenus/agent/movement"
 	"helenus/agent/movement/stream"
@@ -38,14 +39,13 @@ type Options struct {
 	Jobs     *job.Runner
 	Settings *liveconfig.Settings
 	History  *CompactionHistory
-	// Speculated returns the number of speculative retries of a table's reads that this node has coordinated.
-	Speculated func(schema.TableID) int64
-	Commit     func(context.Context, meta.Change) (*meta.State, error)
-	Rand       func([]byte)
-	Started    time.Time
-	Now        func() time.Time
-	Log        *slog.Logger
-	Clock      func() time.Time // the cluster's time, which the store and repairs use
+	Coord    *coord.Coordinator
+	Metadata meta.Committer
+	Rand     func([]byte)
+	Started  time.Time
+	Now      func() time.Time
+	Log      *slog.Logger
+	Clock    *clock.Clock // the cluster's time, which the store and repairs use
 }
 
 // Admin serves the operations on this node's tables.

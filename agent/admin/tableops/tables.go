@@ -92,7 +92,7 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 		MemtableMapped:       f.MemtableMapped,
 		Flushes:              f.Flushes,
 		PendingFlushes:       f.Flushing,
-		SpeculativeRetries:   a.opts.Speculated(f.Table.ID),
+		SpeculativeRetries:   a.opts.Coord.Speculated(f.Table.ID),
 		Reads:                reads.Count,
 		Writes:               writes.Count,
 		RangeReads:           ranges.Count,

@@ -41,7 +41,7 @@ func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 }
 
 func (a *Admin) hasHeavyReads(r *store.Retention) bool {
-	return a.opts.Clock().Sub(r.HeavyRead.At).Abs() < heavyReadSpan
+	return a.opts.Clock.Now().Sub(r.HeavyRead.At).Abs() < heavyReadSpan
 }
 
 func wastes(bytes int64, r *store.Retention) bool {
@@ -103,7 +103,7 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 
 // repairHold explains which repair moves the purge horizon of a table to the given time.
 func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) report.Hold {
-	at, second := state.ReleasingRepairTime(t.ID, horizon, a.opts.Clock().Unix())
+	at, second := state.ReleasingRepairTime(t.ID, horizon, a.opts.Clock.Now().Unix())
 	h := report.Hold{
 		Why: "tombstone_gc is 'repair': gc_grace_seconds does not apply, and a repair must first confirm that all " +
 			"replicas have the deletes",
@@ -115,7 +115,7 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 	case second:
 		h.Until = "the table's second repair, which must start an hour after its first and after " + after
 		h.Release += ", now and again after that time"
-	case h.After.After(a.opts.Clock()):
+	case h.After.After(a.opts.Clock.Now()):
 		h.Until = "a repair that starts after " + after
 		h.Release += " after that time"
 	default:

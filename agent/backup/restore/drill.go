@@ -140,10 +140,10 @@ var errNoTables = errors.New("the backup has no tables")
 
 // startDrill plans and starts a drill of the cluster's own backup, at its newest restorable time.
 func (r *Restorer) startDrill(ctx context.Context, q report.DrillRequest) error {
-	if err := checkIdle(r.opts.States.State(), drillKind); err != nil {
+	if err := checkIdle(r.opts.Metadata.State(), drillKind); err != nil {
 		return err
 	}
-	own := backup.SettingsOf(r.opts.States.State())
+	own := backup.SettingsOf(r.opts.Metadata.State())
 	if own.Diverged != nil { // a drill compares the backup with the live tables
 		return report.Errorf(report.Conflict, "%s. %s", own.Diverged.Problem(), report.DivergedChoice)
 	}
@@ -181,7 +181,7 @@ func (r *Restorer) drillInterval(s *meta.State) time.Duration {
 func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 	interval := r.drillInterval(s)
 	if interval == 0 || running(s) != nil || s.Movement != nil || s.UserTable() == "" ||
-		slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !r.opts.Alive(n.HostID) }) {
+		slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !r.opts.Members.Alive(n.HostID) }) {
 		return nil
 	}
 	result := report.Restore{Started: r.now()}
@@ -191,7 +191,7 @@ func (r *Restorer) scheduleDrill(ctx context.Context, s *meta.State) error {
 		return nil
 	default:
 		err := r.startDrill(ctx, report.DrillRequest{})
-		if err == nil || ctx.Err() != nil || running(r.opts.States.State()) != nil {
+		if err == nil || ctx.Err() != nil || running(r.opts.Metadata.State()) != nil {
 			return nil //nolint:nilerr // a shutdown, or a run that an operator has just started, is no failed drill
 		}
 		r.opts.Log.Error("cannot start the scheduled restore drill", "error", err)
@@ -258,7 +258,7 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 	before, partitions, err := w.digest(ctx, t, now)
 	live := w.job.Mask.apply(t.ID)
 	if w.saved.Partitions += partitions; err != nil || len(covered) == 0 ||
-		w.opts.States.State().Schema.Table(live) == nil {
+		w.opts.Metadata.State().Schema.Table(live) == nil {
 		return err
 	}
 	export, err := w.opts.Store.Export(ctx, live, covered)

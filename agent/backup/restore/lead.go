@@ -121,7 +121,7 @@ func (r *Restorer) workers(s *meta.State, j *run) []helenus.HostID {
 	}
 	// The tables are live. A node that is down builds its indexes when it is back.
 	return slices.DeleteFunc(slices.Clone(j.Nodes),
-		func(id helenus.HostID) bool { return s.Node(id) == nil || !r.opts.Alive(id) })
+		func(id helenus.HostID) bool { return s.Node(id) == nil || !r.opts.Members.Alive(id) })
 }
 
 var errMovement = errors.New("data is moving between nodes; see ctl movement")
@@ -219,14 +219,14 @@ func (r *Restorer) release(ctx context.Context, j *run) {
 
 // discard extends an update of a job to the removal of its staged tables.
 func (r *Restorer) discard(set meta.SetJob) meta.Change {
-	if cmp.Or(r.opts.States.State().Staging, &meta.Staging{}).Job != set.Job.Kind {
+	if cmp.Or(r.opts.Metadata.State().Staging, &meta.Staging{}).Job != set.Job.Kind {
 		return set
 	}
 	return meta.Stage{Job: set}
 }
 
 func (r *Restorer) record(kind string) job.Record[request, cursor] {
-	return job.Record[request, cursor]{Kind: kind, States: r.opts.States, Commit: r.opts.Commit, Overwrite: true}
+	return job.Record[request, cursor]{Kind: kind, Metadata: r.opts.Metadata, Overwrite: true}
 }
 
 var errSuperseded = errors.New("the job has changed meanwhile")
@@ -237,15 +237,24 @@ func (r *Restorer) update(ctx context.Context, j *run, extend func(meta.SetJob) 
 	return r.edit(ctx, j, extend, func(_ *request, c *cursor) { edit(c) })
 }
 
+// extended commits each change of the job together with more.
+type extended struct {
+	meta.Committer
+	extend func(meta.SetJob) meta.Change
+}
+
+// Commit implements meta.Committer.
+func (e extended) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
+	return e.Committer.Commit(ctx, e.extend(c.(meta.SetJob)))
+}
+
 // edit is like update, but can change the request too.
 func (r *Restorer) edit(
 	ctx context.Context, j *run, extend func(meta.SetJob) meta.Change, edit func(*request, *cursor),
 ) error {
 	record := r.record(j.kind)
 	if extend != nil {
-		record.Commit = func(ctx context.Context, c meta.Change) (*meta.State, error) {
-			return r.opts.Commit(ctx, extend(c.(meta.SetJob)))
-		}
+		record.Metadata = extended{r.opts.Metadata, extend}
 	}
 	return record.Update(ctx, func(q *request, c *cursor) error {
 		if q.ID != j.ID || !c.isAt(j.Mask, j.Step) {

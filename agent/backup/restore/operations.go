@@ -23,7 +23,7 @@ func (r *Restorer) Handlers() operation.Handlers {
 			return d.shown, nil
 		}),
 		operation.Restore.By(func(ctx context.Context, q report.RestoreRequest) (report.Restore, error) {
-			if err := checkIdle(r.opts.States.State(), restoreKind); err != nil {
+			if err := checkIdle(r.opts.Metadata.State(), restoreKind); err != nil {
 				return report.Restore{}, err
 			}
 			d, err := r.planRestore(ctx, q)
@@ -78,7 +78,7 @@ func explain(err error) string {
 
 func (r *Restorer) abort(ctx context.Context, q report.RestoreJob) (report.Restore, error) {
 	for {
-		j := load(r.opts.States.State(), kindOf(q))
+		j := load(r.opts.Metadata.State(), kindOf(q))
 		if !j.isRunning() {
 			return j.Result, report.Errorf(report.Conflict, "nothing is running that could be aborted")
 		}
@@ -90,7 +90,7 @@ func (r *Restorer) abort(ctx context.Context, q report.RestoreJob) (report.Resto
 }
 
 func (r *Restorer) latest(kind string) report.Restore {
-	s := r.opts.States.State()
+	s := r.opts.Metadata.State()
 	return r.status(s, load(s, kind))
 }
 

@@ -100,7 +100,7 @@ func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q pollRequest) []
 			p.err = fmt.Errorf("node %s has left the cluster", host)
 			continue
 		}
-		if p.address = n.Broadcast.Addr().String(); !r.opts.Alive(host) {
+		if p.address = n.Broadcast.Addr().String(); !r.opts.Members.Alive(host) {
 			p.err = fmt.Errorf("node %s is down", p.address)
 			continue
 		}
@@ -130,7 +130,7 @@ type heldKey struct {
 func (r *Restorer) holdKey(run, text string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.key = heldKey{run, text, r.opts.States.State().Epoch}
+	r.key = heldKey{run, text, r.opts.Metadata.State().Epoch}
 }
 
 // offerKey holds the key of a run that is about to start, so that peers find it as soon as they learn of the run.
@@ -164,7 +164,7 @@ func (r *Restorer) keys(j *run) (bucket.Keys, error) {
 	if !j.Keyed {
 		return r.parseKeys("")
 	}
-	s := r.opts.States.State()
+	s := r.opts.Metadata.State()
 	for _, hosts := range [][]helenus.HostID{{r.opts.Self}, members(s)} {
 		for _, x := range r.poll(s, hosts, pollRequest{KeyOf: j.ID}) {
 			if x.Key != "" {
@@ -194,7 +194,7 @@ func (r *Restorer) parseKeys(text string) (bucket.Keys, error) {
 
 // giveKey hands the key of the running job to the cluster again.
 func (r *Restorer) giveKey(ctx context.Context, q report.RestoreKey) (report.Empty, error) {
-	j := running(r.opts.States.State())
+	j := running(r.opts.Metadata.State())
 	if j == nil || !j.Keyed {
 		return report.Empty{}, nil
 	}

@@ -35,7 +35,7 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 	if err := checkNames(q); err != nil {
 		return nil, err
 	}
-	s, d := r.opts.States.State(), &draft{src: new(source), key: q.Key}
+	s, d := r.opts.Metadata.State(), &draft{src: new(source), key: q.Key}
 	own := backup.SettingsOf(s)
 	if q.From == "" && own.URL == "" {
 		return nil, report.Errorf(report.Conflict, "this cluster has no backup; enable one with ctl backup enable, "+
@@ -43,7 +43,7 @@ func (r *Restorer) newDraft(ctx context.Context, kind string, q report.RestoreRe
 	}
 	if u, err := bucket.ParseURL(q.From); q.From == "" || err == nil && u.String() == own.URL {
 		q.From = own.URL
-		if err := r.opts.Sync(ctx); err != nil && own.Enabled {
+		if _, err := operation.BackupSync.Ask(ctx, r.opts.Node, report.Empty{}); err != nil && own.Enabled {
 			d.warn("the newest writes may not be in the backup yet: %v", err)
 		}
 	}
@@ -123,7 +123,7 @@ func (d *draft) warn(format string, args ...any) {
 
 // describe checks that a draft fits into the cluster, and completes d.shown.
 func (r *Restorer) describe(d *draft) error {
-	s, m := r.opts.States.State(), r.newMask()
+	s, m := r.opts.Metadata.State(), r.newMask()
 	keyspaces, warnings, err := d.keyspaces(d.src.state, s, m)
 	switch {
 	case err != nil:
@@ -244,7 +244,7 @@ func (r *Restorer) start(ctx context.Context, d *draft) error {
 // replace makes a run the latest of its kind, unless another one is in its way.
 func (r *Restorer) replace(ctx context.Context, kind string, next request, result report.Restore) error {
 	return r.record(kind).Update(ctx, func(q *request, c *cursor) error {
-		if err := checkIdle(r.opts.States.State(), kind); err != nil {
+		if err := checkIdle(r.opts.Metadata.State(), kind); err != nil {
 			return err
 		}
 		*q, *c = next, cursor{Result: result, Last: c.lastDrill()}

@@ -19,7 +19,9 @@ import (
 	"helenus/agent/backup/chain"
 	"helenus/agent/job"
 	"helenus/agent/movement/stream"
+	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
@@ -33,17 +35,15 @@ import (
 
 // Options configure a Restorer.
 type Options struct {
-	Self    helenus.HostID
-	States  meta.Source
-	Commit  func(context.Context, meta.Change) (*meta.State, error)
-	Alive   func(helenus.HostID) bool
-	Wire    stream.Caller
-	Store   *store.Store
-	Streams *stream.Stream
-	Ledger  *paxos.Ledger
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Members  meta.Liveness
+	Wire     wire.Caller
+	Store    *store.Store
+	Streams  *stream.Stream
+	Ledger   *paxos.Ledger
 
-	// Sync makes the live nodes archive their commit logs up to now.
-	Sync       func(context.Context) error
+	Node       operation.Node // runs operations on this node
 	OpenBucket func(context.Context, bucket.URL) (bucket.Bucket, error)
 	// KeyFile returns the content of backup_key_file, or nil if that is not set.
 	KeyFile func() ([]byte, error)

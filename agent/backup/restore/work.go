@@ -79,7 +79,11 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	defer cancel()
 	watcher.Go(func() {
 		defer cancel()
-		_, _ = meta.Await(ctx, r.opts.States, func(s *meta.State) bool { return !load(s, j.kind).isAt(j.Mask, j.Step) })
+		_, _ = meta.Await(
+			ctx,
+			r.opts.Metadata,
+			func(s *meta.State) bool { return !load(s, j.kind).isAt(j.Mask, j.Step) },
+		)
 	})
 	w := &worker{Restorer: r, job: j, state: s, step: j.Steps[j.Step], tables: stagedTables(s.Schema.Staged),
 		roles: j.rolesIn(s, s.Schema.Staged)}
@@ -248,7 +252,7 @@ func (w *worker) fetch(ctx context.Context, t *schema.Table, sources map[helenus
 // awaitBuilds waits until this node has built the indexes and views of the published tables.
 func (w *worker) awaitBuilds(ctx context.Context) error {
 	for {
-		s := w.opts.States.State()
+		s := w.opts.Metadata.State()
 		indexes := slices.ContainsFunc(w.opts.Store.Indexes(),
 			func(x index.Stats) bool { return x.Table.Published && x.Missing > 0 })
 		views := slices.ContainsFunc(s.ViewBuilds, func(b meta.ViewBuild) bool {

@@ -27,29 +27,37 @@ import (
 
 // Options configure a Catalog.
 type Options struct {
-	Published *Published
-	Cluster   *metalog.Log
-	Store     *store.Store
-	Replica   *replica.Replica
-	// CheckAlter rejects a change of replication whose data would not fit on the new replicas.
-	CheckAlter func(context.Context, *meta.State, ddl.AlterKeyspace) error
-	// Applied is called when the store has applied a State, just before the State is published.
-	Applied         func(*meta.State)
+	Published       *Published
+	Cluster         *metalog.Log
+	Store           *store.Store
+	Replica         *replica.Replica
 	TruncateTimeout func() time.Duration
 	FS              vfs.FS
 	File            string // stores the epoch of the last truncation carried out
 	Log             *slog.Logger
 }
 
-// Catalog keeps the store in step with the metadata. It implements query.Metadata.
-type Catalog struct {
-	opts      Options
-	applying  lock.Mutex                 // held while a State is applied
-	truncated meta.Epoch                 // guarded by applying: truncations up to this epoch are done
-	target    atomic.Pointer[meta.State] // see Applying
+// SpaceChecker rejects a change of replication whose data would not fit on the new replicas.
+type SpaceChecker interface {
+	CheckSpaceForReplicas(context.Context, *meta.State, ddl.AlterKeyspace) error
 }
 
-// New returns a Catalog. Call Recover before Commit, Apply or Run.
+// Observer acts on the metadata.
+type Observer interface {
+	// Applied is called when the store has applied a State, just before the State is published.
+	Applied(*meta.State)
+}
+
+// Catalog keeps the store in step with the metadata. It implements meta.Committer.
+type Catalog struct {
+	opts      Options
+	applying  lock.Mutex // held while a State is applied
+	truncated meta.Epoch // guarded by applying: truncations up to this epoch are done
+	space     SpaceChecker
+	observers []Observer
+}
+
+// New returns a Catalog. Call Connect and then Recover before Commit, Apply or Run.
 func New(opts Options) *Catalog {
 	assert.That(opts.Published.State() != nil, "catalog: the State that the store was opened with is not published")
 	return &Catalog{opts: opts}
@@ -58,14 +66,25 @@ func New(opts Options) *Catalog {
 // State returns the newest metadata that the store has applied.
 func (c *Catalog) State() *meta.State { return c.opts.Published.State() }
 
-// Applying returns the metadata that the store is being updated to, or was last updated to.
-func (c *Catalog) Applying() *meta.State { return cmp.Or(c.target.Load(), c.State()) }
+// Changed implements meta.Source.
+func (c *Catalog) Changed() <-chan struct{} { return c.opts.Published.Changed() }
+
+// Connect adds the subsystems that commit changes themselves, and are therefore created after the Catalog.
+func (c *Catalog) Connect(space SpaceChecker, observers ...Observer) {
+	c.space, c.observers = space, observers
+}
+
+func (c *Catalog) notify(s *meta.State) {
+	for _, o := range c.observers {
+		o.Applied(s)
+	}
+}
 
 // Commit commits a change to the cluster metadata and applies it locally, so that the caller can use the result at
 // once. If only the second step fails, the change is still committed.
 func (c *Catalog) Commit(ctx context.Context, change meta.Change) (*meta.State, error) {
 	if alter, ok := change.(ddl.AlterKeyspace); ok {
-		if err := c.opts.CheckAlter(ctx, c.State(), alter); err != nil {
+		if err := c.space.CheckSpaceForReplicas(ctx, c.State(), alter); err != nil {
 			return nil, helenus.Invalid("%s", err.Error())
 		}
 	}
@@ -85,7 +104,7 @@ func (c *Catalog) Apply(state *meta.State) error {
 	assert.That(state.Epoch <= c.opts.Cluster.State().Epoch, "catalog: epoch %d is not in the log yet", state.Epoch)
 	c.applying.Lock()
 	defer c.applying.Unlock()
-	c.target.Store(state)
+	c.opts.Published.target.Store(state)
 	if c.State().Schema != state.Schema {
 		// Truncate before changing the schema. A table that was dropped and recreated with the same ID may have
 		// different columns now, and its old data must be removed while the store can still read it.
@@ -99,7 +118,7 @@ func (c *Catalog) Apply(state *meta.State) error {
 	if err := c.applyTruncations(state); err != nil {
 		return err
 	}
-	c.opts.Applied(state)
+	c.notify(state)
 	c.opts.Published.Publish(state)
 	return nil
 }
@@ -128,7 +147,8 @@ func (c *Catalog) Run(ctx context.Context) error {
 // Published holds the newest metadata that the store has applied. It is separate from Catalog because the store needs
 // it, and so it must be created before the store. It holds nil until the first call of Publish.
 type Published struct {
-	state atomic.Pointer[meta.State]
+	state  atomic.Pointer[meta.State]
+	target atomic.Pointer[meta.State] // see Applying
 
 	mu      checked.Mutex
 	changed chan struct{} // guarded by mu; closed by the next Publish
@@ -146,6 +166,9 @@ func (p *Published) Changed() <-chan struct{} {
 	}
 	return p.changed
 }
+
+// Applying returns the metadata that the store is being updated to, or was last updated to.
+func (p *Published) Applying() *meta.State { return cmp.Or(p.target.Load(), p.State()) }
 
 // Publish replaces the published metadata with s, unless the published version is at least as new.
 func (p *Published) Publish(s *meta.State) {

@@ -14,7 +14,16 @@ var truncationsEnvelope = vfs.Envelope{Kind: "truncated", Version: 1, MaxBytes: 
 
 // Recover carries out the truncations that are in this node's metadata but were not finished before it stopped. Each
 // node carries out each truncation once, in metadata order, before it publishes the State of that epoch.
+// The observers then learn of the State with which the node starts.
 func (c *Catalog) Recover() error {
+	if err := c.recoverTruncations(); err != nil {
+		return err
+	}
+	c.notify(c.State())
+	return nil
+}
+
+func (c *Catalog) recoverTruncations() error {
 	state := c.opts.Cluster.State()
 	done, err := truncationsEnvelope.ReadInt(c.opts.FS, c.opts.File)
 	switch {

@@ -40,24 +40,32 @@ type Cloud interface {
 	Put(ctx context.Context, key string, o cloud.Object) error
 }
 
+// Node is the agent on this instance.
+type Node interface {
+	// AbortMovement aborts the cluster's current movement, unless that could lose writes.
+	AbortMovement(context.Context) error
+	// Drain and Decommission return when they have finished.
+	Drain(context.Context) error
+	Decommission(context.Context) error
+	// CanStop returns an error if requests would fail without this node, or if data would be lost with it.
+	CanStop(context.Context) error
+	// Exit stops the agent, which its supervisor then restarts.
+	Exit()
+}
+
 // Options configure a Fleet.
 type Options struct {
-	Cloud   Cloud
-	Cluster string // the cluster's name
-	Self    helenus.HostID
-	States  meta.Source
-	Commit  func(context.Context, meta.Change) (*meta.State, error)
-	Keeper  *ca.Keeper
-	Alive   func(helenus.HostID) bool
-	// Abort aborts the current movement. Drain and Decommission act on this node, and return when they have finished.
-	Abort, Drain, Decommission func(context.Context) error
-	// CanStop returns an error if requests would fail without this node, or if data would be lost with it.
-	CanStop func(context.Context) error
-	Exit    func()             // stops the agent, which its supervisor then restarts
-	Events  func(report.Event) // records a cluster event
-	Address netip.Addr         // of this node, for events
-	Now     func() time.Time
-	Log     *slog.Logger
+	Cloud    Cloud
+	Cluster  string // the cluster's name
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Keeper   *ca.Keeper
+	Members  meta.Liveness
+	Node     Node
+	Events   interface{ Record(report.Event) }
+	Address  netip.Addr // of this node, for events
+	Now      func() time.Time
+	Log      *slog.Logger
 }
 
 // Fleet is a node's part of the automation.
@@ -91,7 +99,7 @@ func New(opts Options) *Fleet {
 	m := &monitor{Cloud: opts.Cloud, cluster: opts.Cluster, failures: map[string]failure{}}
 	opts.Cloud = m
 	return &Fleet{opts: opts, monitor: m,
-		record: job.Record[struct{}, progress]{Kind: "ec2", States: opts.States, Commit: opts.Commit}}
+		record: job.Record[struct{}, progress]{Kind: "ec2", Metadata: opts.Metadata}}
 }
 
 // Controllers returns the automation. The controllers are separate so that a slow API or a decommission never delays
@@ -120,10 +128,10 @@ func (f *Fleet) AwaitOpen(ctx context.Context) bool {
 		_, p, _ := f.record.Load(s) // the publisher reports the error
 		return p.Open || s.UserTable() != ""
 	}
-	if !open(f.opts.States.State()) {
+	if !open(f.opts.Metadata.State()) {
 		f.opts.Log.Info("waiting until the cluster is recorded in ec2_bucket; clients are served after that")
 	}
-	_, err := meta.Await(ctx, f.opts.States, open)
+	_, err := meta.Await(ctx, f.opts.Metadata, open)
 	return err == nil
 }
 
@@ -134,7 +142,7 @@ func (f *Fleet) announce(message string, fields ...any) {
 	for field := range slices.Chunk(fields, 2) {
 		text += fmt.Sprintf(" (%v: %v)", field...)
 	}
-	f.opts.Events(report.Event{Kind: report.CloudEvent, Text: text, Warning: true})
+	f.opts.Events.Record(report.Event{Kind: report.CloudEvent, Text: text, Warning: true})
 }
 
 // The region becomes part of a host name, so a caller's claim must not be trusted with it.
@@ -148,7 +156,7 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	if !regionForm.MatchString(claimed.Region) || !instanceForm.MatchString(claimed.ID) {
 		return nil, errors.New("this token is only for EC2 instances; use `helenus-agent join --ec2`")
 	}
-	if f.opts.States.State().Node(f.opts.Self) == nil {
+	if f.opts.Metadata.State().Node(f.opts.Self) == nil {
 		return nil, errors.New("this node is not a member")
 	}
 	c, err := lookUp(ctx, f.opts.Cloud, f.opts.Cluster, claimed, from)
@@ -157,7 +165,7 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	}
 	return func(state *meta.State, s *meta.Security, key *meta.NodeKey) (err error) {
 		key.Instance = meta.Instance{Region: c.region, Zone: c.Zone, ID: c.ID, Group: c.group.Name}
-		key.Replaces, err = place(state, s, c, f.opts.Alive)
+		key.Replaces, err = place(state, s, c, f.opts.Members.Alive)
 		return err
 	}, nil
 }

@@ -50,14 +50,14 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 			return fmt.Errorf("not draining for the %s yet: %w", reason, err)
 		}
 		w.announce("draining because EC2 is about to stop this instance", "reason", reason)
-		if err := w.opts.Drain(ctx); err != nil {
+		if err := w.opts.Node.Drain(ctx); err != nil {
 			return err
 		}
 		w.drained = true
 	case reason == "" && w.drained && err == nil:
 		// Only a restart ends the drained mode.
 		w.announce("exiting in order to be restarted, because EC2 has not stopped this instance")
-		w.opts.Exit()
+		w.opts.Node.Exit()
 	}
 	return err
 }
@@ -66,19 +66,19 @@ func (w *watcher) step(ctx context.Context, _ *meta.State) error {
 // overlapping events go ahead. It also proves that another voter has the latest metadata, which matters if this node
 // has only just handed over to new voters.
 func (w *watcher) claimDrain(ctx context.Context, spot bool) error {
-	patient := time.Since(w.due) < voterPatience && len(w.opts.States.State().Nodes) > 1
+	patient := time.Since(w.due) < voterPatience && len(w.opts.Metadata.State().Nodes) > 1
 	if spot && !patient {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollInterval)
 	defer cancel()
 	return w.record.Update(ctx, func(_ *struct{}, p *progress) (err error) {
-		s := w.opts.States.State()
+		s := w.opts.Metadata.State()
 		if !spot {
-			err = mayDrainForEvent(s, w.opts.Self, p, w.opts.Alive, w.opts.Now())
+			err = mayDrainForEvent(s, w.opts.Self, p, w.opts.Members.Alive, w.opts.Now())
 		}
 		if err == nil && patient {
-			err = majorityWithout(s, w.opts.Self, w.opts.Alive)
+			err = majorityWithout(s, w.opts.Self, w.opts.Members.Alive)
 		}
 		p.Draining, p.DrainingSince = w.opts.Self, w.opts.Now()
 		return err
@@ -117,7 +117,7 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	switch retained := slices.Contains(group.Retained, self.ID); {
 	case retained && r.gone == byDrain:
 		r.announce("exiting in order to be restarted, because the Auto Scaling group has retained this instance")
-		r.opts.Exit()
+		r.opts.Node.Exit()
 		return nil
 	case retained && r.gone == 0:
 		return r.prepare(ctx, self.Region, group, true)
@@ -164,7 +164,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	var wait error
 	// The compare-and-set lets only one of several nodes that decide at the same time go ahead.
 	if err := r.record.Update(ctx, func(_ *struct{}, p *progress) error {
-		how, wait = retire(r.opts.States.State(), r.opts.Self, p.Retiring, region, group, r.opts.Alive)
+		how, wait = retire(r.opts.Metadata.State(), r.opts.Self, p.Retiring, region, group, r.opts.Members.Alive)
 		if how == byDrain && retained {
 			how, wait = 0, errors.New("its group has retained it, so the node keeps serving; see ctl doctor")
 			if p.Retiring == r.opts.Self {
@@ -173,7 +173,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 			}
 		}
 		if how == byDrain && p.Retiring != r.opts.Self { // otherwise this node may be drained already
-			if wait = r.opts.CanStop(ctx); wait != nil {
+			if wait = r.opts.Node.CanStop(ctx); wait != nil {
 				how = 0
 			}
 		}
@@ -189,11 +189,11 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	case atOnce:
 	case byDrain:
 		r.announce("draining because the Auto Scaling group replaces this instance", "group", group.Name)
-		err = r.opts.Drain(ctx)
+		err = r.opts.Node.Drain(ctx)
 	case byDecommission:
 		r.announce("decommissioning because the Auto Scaling group has shrunk", "group", group.Name,
 			"desired", group.Desired)
-		err = r.opts.Decommission(ctx)
+		err = r.opts.Node.Decommission(ctx)
 	default:
 		if reason := wait.Error(); reason != r.waitsFor {
 			r.waitsFor = reason

@@ -56,7 +56,7 @@ func (t *tracker) checkOthers(ctx context.Context, s *meta.State) error {
 	t.checked = time.Now()
 	down := map[string][]string{} // by region
 	for _, k := range s.Security.Nodes {
-		if i := k.Instance; i.ID != "" && !i.Terminated && !t.opts.Alive(k.Host) {
+		if i := k.Instance; i.ID != "" && !i.Terminated && !t.opts.Members.Alive(k.Host) {
 			down[i.Region] = append(down[i.Region], i.ID)
 		}
 	}
@@ -70,7 +70,7 @@ func (t *tracker) checkOthers(ctx context.Context, s *meta.State) error {
 			}
 		}
 	}
-	return errors.Join(append(errs, t.cleanUp(ctx, t.opts.States.State()))...)
+	return errors.Join(append(errs, t.cleanUp(ctx, t.opts.Metadata.State()))...)
 }
 
 func (t *tracker) markTerminated(ctx context.Context, id string) error {
@@ -91,12 +91,12 @@ func (t *tracker) markTerminated(ctx context.Context, id string) error {
 // cleanUp removes nodes that were terminated before they had joined, which frees their places for other instances. It
 // also keeps a movement from waiting for the data of a terminated node.
 func (t *tracker) cleanUp(ctx context.Context, s *meta.State) (err error) {
-	switch c := abandoned(s, t.opts.Alive).(type) {
+	switch c := abandoned(s, t.opts.Members.Alive).(type) {
 	case meta.AbortMovement:
 		t.opts.Log.Warn("aborting a movement that waits for a terminated instance")
-		err = t.opts.Abort(ctx) // which refuses if that could lose writes
+		err = t.opts.Node.AbortMovement(ctx) // which refuses if that could lose writes
 	case meta.Withdraw, meta.ReleaseDonors:
-		_, err = t.opts.Commit(ctx, c)
+		_, err = t.opts.Metadata.Commit(ctx, c)
 	}
 	if err != nil {
 		return fmt.Errorf("give up on a terminated node: %w", err)

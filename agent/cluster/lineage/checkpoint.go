@@ -28,12 +28,12 @@ const (
 )
 
 // Node gives checkpoints access to the running node.
-type Node struct {
-	Call func(to wire.Target, c *wire.Call)
+type Node interface {
+	wire.Caller
 	// Live returns the other members that are up.
-	Live func() []wire.Target
+	Live() []wire.Target
 	// Changes returns a number that changes whenever the node's data or metadata does.
-	Changes func() uint64
+	Changes() uint64
 }
 
 // Verbs returns the requests that this package serves for other nodes.

@@ -4,7 +4,6 @@ package members
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -16,7 +15,6 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 )
@@ -26,7 +24,7 @@ type Options struct {
 	Cluster *metalog.Log
 	Gossip  *gossip.Gossip
 	Relay   *relay.Relay
-	Left    func() bool // reports whether this node has been decommissioned
+	Own     operation.Node // runs operations on this node
 }
 
 // Directory looks up members. It reads the latest metadata, which the store may not have applied yet.
@@ -57,12 +55,21 @@ func (d *Directory) Address(id helenus.HostID) string {
 
 // ErrNotMember returns the error for an operation that requires this node to be a member.
 func (d *Directory) ErrNotMember() error {
-	if d.opts.Left() {
+	if d.hasLeft() {
 		return report.Errorf(report.Conflict,
 			"this node has left the cluster: stop it. To add it again as a new node, "+
 				"empty its data, commit log and hints directories")
 	}
 	return report.Errorf(report.Overloaded, "the node is not a member of a cluster yet")
+}
+
+func (d *Directory) hasLeft() bool {
+	select {
+	case <-d.opts.Cluster.Joined():
+		return d.State().Node(d.Self()) == nil
+	default:
+		return false
+	}
 }
 
 // QueryTimeout bounds a request for the status or metrics of another node.
@@ -120,6 +127,24 @@ func (d *Directory) Node(name string) (operation.Node, error) {
 			"no member of the cluster has the address or host id %s; ctl status lists them", name)
 	}
 	return d.opts.Relay.To(wire.Target{ID: n.HostID, Addr: n.Broadcast}), nil
+}
+
+// Direct is like d, but reaches this node's host ID without the wire, so that works when the network is down.
+func (d *Directory) Direct() operation.Members { return direct{d} }
+
+type direct struct{ d *Directory }
+
+// Node implements operation.Members.
+func (m direct) Node(name string) (operation.Node, error) {
+	if name == m.d.Self().String() {
+		return m.d.opts.Own, nil
+	}
+	return m.d.Node(name)
+}
+
+// Unresponsive contacts the given members directly, and returns those that do not respond within two seconds.
+func (d *Directory) Unresponsive(ctx context.Context, nodes []*meta.Node) ([]helenus.HostID, error) {
+	return d.opts.Cluster.Unresponsive(ctx, nodes)
 }
 
 // Behind reports that a peer has metadata of epoch e, which makes this node fetch it if it is newer.
@@ -203,23 +228,4 @@ func (d *Directory) Blocked(ctx context.Context) ([]helenus.HostID, error) {
 		return nil, nil
 	}
 	return d.opts.Cluster.Unresponsive(ctx, peers[:min(len(peers), probesMax)])
-}
-
-// CheckMistaken is called when a node of another cluster expects to find its member with the given ID at this node's
-// address. It returns an error if this node is alone and has no data. In that case this node is probably the expected
-// member, which lost its data and then founded a new cluster because it is its own seed. The node must exit, or the
-// other cluster's clients would find no tables.
-func (d *Directory) CheckMistaken(expected helenus.HostID) error {
-	s := d.State()
-	if len(s.Nodes) != 1 || s.Node(d.Self()) == nil ||
-		slices.ContainsFunc(s.Schema.Sorted(),
-			func(ks *schema.Keyspace) bool { return !meta.IsSystemKeyspace(ks.Name) }) {
-		return nil
-	}
-	return fmt.Errorf("address %[1]s belongs to node %[2]s of a running cluster, and this "+
-		"node has founded an empty one. If it is that node "+
-		"and has lost its data, empty its data, commit log and hints directories, "+
-		"name other members as seeds, and start it with "+
-		"replace_address_first_boot=%[2]s. Otherwise give it another address, "+
-		"or remove that node there (ctl removenode %[2]s)", s.Nodes[0].Broadcast, expected)
 }

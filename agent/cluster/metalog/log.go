@@ -137,11 +137,6 @@ type Messenger interface {
 	Call(to wire.Target, c *wire.Call)
 }
 
-// Liveness reports whether this node considers another to be alive.
-type Liveness interface {
-	Alive(helenus.HostID) bool
-}
-
 // Log is this node's copy of the metadata log. Its methods are safe for concurrent use. Readers never block: each State
 // is published through an atomic pointer.
 type Log struct {

@@ -203,7 +203,7 @@ func (n *bubbleNet) deliver(
 	})
 }
 
-// Alive implements Liveness: what runs and can be reached.
+// Alive implements meta.Liveness: what runs and can be reached.
 func (from *port) Alive(id helenus.HostID) bool {
 	n := from.net
 	n.mu.Lock()
@@ -277,7 +277,7 @@ func (n *testNode) start() (err error) {
 	n.net.nodes[n.at] = p
 	n.net.mu.Unlock()
 	probes := n.probes
-	var live Liveness = p
+	var live meta.Liveness = p
 	if n.noLiveness {
 		live = nil
 	}

@@ -44,11 +44,11 @@ func (l *live) origin(name, loaded string) string {
 	return loaded
 }
 
-// Adopt puts the settings that are persisted in the cluster metadata into effect. A newly persisted value replaces a
-// change that was made on this node. Adopt cannot fail: it logs and skips the values that this node cannot use, such as
-// those of another release. Since only settings that can change at run time are persisted, none of them is needed to
+// Applied puts the settings that are persisted in the cluster metadata into effect. A newly persisted value replaces a
+// change that was made on this node. Applied cannot fail: it logs and skips the values that this node cannot use, such
+// as those of another release. Since only settings that can change at run time are persisted, none of them is needed to
 // open the node's data or ports.
-func (s *Settings) Adopt(state *meta.State) {
+func (s *Settings) Applied(state *meta.State) {
 	s.changing.Lock()
 	defer s.changing.Unlock()
 	was := s.live.Load()
@@ -112,7 +112,9 @@ func (s *Settings) publishLocked(persisted map[string]meta.Setting, changed map[
 			apply(s, &next.Config)
 		}
 	}
-	s.opts.Changed(&next.Config)
+	for _, update := range s.subscribers {
+		update(&next.Config)
+	}
 	return next
 }
 
@@ -152,20 +154,25 @@ func (s *Settings) change(_ context.Context, r report.SettingChange) (report.Set
 	return report.Settings{Settings: s.List()}, nil
 }
 
-// Commit commits a change of the metadata, and returns once the resulting State has been passed to Adopt.
-type Commit func(context.Context, meta.Change) (*meta.State, error)
-
 // persist changes a setting on all present and future nodes.
-func (s *Settings) persist(ctx context.Context, r report.SettingChange, commit Commit) (report.Settings, error) {
+func (s *Settings) persist(
+	ctx context.Context,
+	r report.SettingChange,
+	metadata meta.Committer,
+) (report.Settings, error) {
 	r, err := s.validate(r)
 	if err == nil {
-		_, err = commit(ctx, meta.SetSetting{Name: r.Name, Value: &r.Value})
+		_, err = metadata.Commit(ctx, meta.SetSetting{Name: r.Name, Value: &r.Value})
 	}
 	return report.Settings{Settings: s.List()}, err
 }
 
 // unset removes a persisted value, or a change that was made on this node.
-func (s *Settings) unset(ctx context.Context, r report.SettingRemoval, commit Commit) (report.Settings, error) {
+func (s *Settings) unset(
+	ctx context.Context,
+	r report.SettingRemoval,
+	metadata meta.Committer,
+) (report.Settings, error) {
 	// A name that this release does not accept may still have been persisted by another one.
 	if name, _, err := config.Current(r.Name, ""); err == nil {
 		r.Name = name
@@ -176,7 +183,7 @@ func (s *Settings) unset(ctx context.Context, r report.SettingRemoval, commit Co
 	case !persisted && !slices.Contains(config.Names(), r.Name):
 		err = report.Errorf(report.NotFound, "unknown setting %s", r.Name)
 	case r.Persisted:
-		_, err = commit(ctx, meta.SetSetting{Name: r.Name})
+		_, err = metadata.Commit(ctx, meta.SetSetting{Name: r.Name})
 	case !s.undoChange(r.Name) && persisted:
 		err = report.Errorf(report.Conflict, "%s is persisted for the cluster; remove it with --persist", r.Name)
 	}

@@ -26,8 +26,6 @@ type Options struct {
 	Config  config.Config   // as returned by Resolve
 	Origins []config.Origin // the configuration as it was loaded
 	Machine Machine         // the argument of Resolve
-	// Changed is called after each change, one call at a time, to update the subsystems that keep a copy of a setting.
-	Changed func(*config.Config)
 	Log     *slog.Logger
 }
 
@@ -37,13 +35,14 @@ type Settings struct {
 	Streaming  Throttle // all outbound streams
 	InterDC    Throttle // streams to other datacenters, which also count toward Streaming
 
-	opts       Options
-	changing   checked.Mutex // serializes changes of live, handoff and the throttles
-	waiting    int           // see PaceCompaction; guarded by changing
-	adopted    meta.Epoch    // see Adopt; guarded by changing
-	live       atomic.Pointer[live]
-	handoff    atomic.Pointer[hint.Settings]
-	traceShare atomic.Uint64 // the bits of a float64
+	opts        Options
+	changing    checked.Mutex // serializes changes of live, handoff and the throttles
+	waiting     int           // see PaceCompaction; guarded by changing
+	adopted     meta.Epoch    // see Applied; guarded by changing
+	subscribers []func(*config.Config)
+	live        atomic.Pointer[live]
+	handoff     atomic.Pointer[hint.Settings]
+	traceShare  atomic.Uint64 // the bits of a float64
 }
 
 // New returns Settings with the values of opts.Config.
@@ -64,6 +63,12 @@ func New(opts Options) *Settings {
 	}
 	s.handoff.Store(&hints)
 	return s
+}
+
+// Subscribe makes each change call update, one call at a time. It is for subsystems that keep a copy of a setting, and
+// must be called before the node runs.
+func (s *Settings) Subscribe(update func(*config.Config)) {
+	s.subscribers = append(s.subscribers, update)
 }
 
 // Config returns an immutable snapshot of the current configuration. Use Hints for the hint settings.
@@ -97,20 +102,20 @@ func (s *Settings) ThrottleStream(ctx context.Context, interDC bool, bytes int64
 	return s.Streaming.Wait(ctx, bytes)
 }
 
-// Handlers returns the operations that show and change settings.
-func (s *Settings) Handlers(state func() *meta.State, commit Commit) operation.Handlers {
+// Handlers returns the operations that show and change settings. metadata must call Applied before Commit returns.
+func (s *Settings) Handlers(metadata meta.Committer) operation.Handlers {
 	return operation.Handlers{
 		operation.Settings.By(s.list),
 		operation.ChangeSetting.By(s.change),
 		operation.PersistSetting.By(func(ctx context.Context, r report.SettingChange) (report.Settings, error) {
-			return s.persist(ctx, r, commit)
+			return s.persist(ctx, r, metadata)
 		}),
 		operation.UnsetSetting.By(func(ctx context.Context, r report.SettingRemoval) (report.Settings, error) {
-			return s.unset(ctx, r, commit)
+			return s.unset(ctx, r, metadata)
 		}),
 		operation.HintSettings.By(s.hintSettings),
 		operation.ChangeHints.By(func(_ context.Context, r report.HintChange) (report.HintSettings, error) {
-			return s.changeHints(r, state())
+			return s.changeHints(r, metadata.State())
 		}),
 		operation.GetTraceProbability.By(s.traceProbability),
 		operation.SetTraceProbability.By(s.setTraceProbability),

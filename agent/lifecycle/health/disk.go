@@ -1,6 +1,7 @@
 package health
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -32,7 +33,7 @@ func (m *Monitor) diskTrouble() diskTrouble {
 		transient: f.Temporary,
 		log:       f.Log,
 		corrupt:   m.opts.Store.CorruptFiles(),
-		moving:    m.opts.Waiting(),
+		moving:    cmp.Or(m.opts.Stream.Waiting(), m.opts.Mover.Waiting()),
 		changes:   m.opts.Cluster.StorageError(),
 		clients:   m.opts.Service.Suspended(),
 	}

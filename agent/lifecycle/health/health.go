@@ -18,6 +18,8 @@ import (
 	"helenus/agent/coord"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
+	"helenus/agent/movement"
+	"helenus/agent/movement/stream"
 	"helenus/agent/network/wire"
 	"helenus/internal/cql/schema"
 	"helenus/internal/lock"
@@ -53,9 +55,9 @@ type Options struct {
 	Wire     *wire.Wire
 	Store    *store.Store
 	Coord    *coord.Coordinator
-	// Waiting returns why data that is moving to this node is stalled, or nil.
-	Waiting func() error
-	Log     *slog.Logger
+	Stream   *stream.Stream
+	Mover    *movement.Mover
+	Log      *slog.Logger
 }
 
 // Monitor watches one node. It is safe for concurrent use.
@@ -102,6 +104,12 @@ func (m *Monitor) Advertise() {
 		own.Status = gossipStatus(n.State) + "," + state.Partitioner.Format(n.Tokens[0])
 	}
 	m.opts.Gossip.Set(own)
+}
+
+// Announce implements lifecycle.Advertiser.
+func (m *Monitor) Announce() {
+	m.Advertise()
+	m.opts.Gossip.Announce()
 }
 
 // gossipStatus returns Cassandra's STATUS value for a member's state.

@@ -43,7 +43,7 @@ func (b *Rebalancer) busy(ctx context.Context, s *meta.State, loadMax float64) s
 	defer cancel()
 	for _, n := range s.Nodes {
 		address := n.Broadcast.Addr().String()
-		node, err := b.opts.Member(n.HostID.String())
+		node, err := b.opts.Members.Node(n.HostID.String())
 		if err != nil {
 			return err.Error()
 		}

@@ -71,7 +71,7 @@ func (b *Rebalancer) addFreeSpace(ctx context.Context, r *balance.Ring) {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for i := range r.Nodes {
-		n, err := b.opts.Member(r.Nodes[i].HostID)
+		n, err := b.opts.Members.Node(r.Nodes[i].HostID)
 		if err != nil {
 			continue
 		}
@@ -104,7 +104,7 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
 		return report.Balancing{}, report.Errorf(report.Invalid, "load and delay must not be negative")
 	}
-	if previous, err := read(b.opts.States.State()); err == nil { // store replaces a run that cannot be decoded
+	if previous, err := read(b.opts.Metadata.State()); err == nil { // store replaces a run that cannot be decoded
 		if err := checkOver(&previous); err != nil {
 			return report.Balancing{}, err
 		}
@@ -144,7 +144,7 @@ func checkOver(run *report.Balancing) error {
 
 // status returns the progress of the latest run.
 func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, error) {
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	run, err := read(s)
 	if err != nil {
 		return run, fmt.Errorf("%w; start a new run with ctl balance run", err)
@@ -160,7 +160,7 @@ func (b *Rebalancer) status(context.Context, report.Empty) (report.Balancing, er
 	if run.Step == nil {
 		return run, nil
 	}
-	if n := nodeOf(s, run.Step.Host); n != nil && !b.opts.Alive(n.HostID) {
+	if n := nodeOf(s, run.Step.Host); n != nil && !b.opts.Members.Alive(n.HostID) {
 		run.Reason = run.Step.Node + " is down while its data is moving: start it, or abort the move with ctl " +
 			"movement abort"
 	}

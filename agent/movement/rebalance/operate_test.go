@@ -9,11 +9,19 @@ import (
 	"helenus/internal/meta"
 )
 
-// fixedState is a meta.Source that never changes.
-type fixedState struct{ s *meta.State }
+// fixedState is a meta.Committer whose State never changes.
+type fixedState struct {
+	s         *meta.State
+	committed *meta.SetJob
+}
 
 func (f fixedState) State() *meta.State       { return f.s }
 func (f fixedState) Changed() <-chan struct{} { return nil }
+
+func (f fixedState) Commit(_ context.Context, c meta.Change) (*meta.State, error) {
+	*f.committed = c.(meta.SetJob)
+	return nil, nil
+}
 
 func TestNewRunReplacesUndecodableRun(t *testing.T) {
 	for _, stored := range []meta.Job{
@@ -21,11 +29,7 @@ func TestNewRunReplacesUndecodableRun(t *testing.T) {
 		{Kind: Kind, Request: "not JSON", Cursor: `{"state": "running"}`, Changed: 7},
 	} {
 		var committed meta.SetJob
-		b := New(Options{States: fixedState{&meta.State{Jobs: []meta.Job{stored}}}, Now: time.Now,
-			Commit: func(_ context.Context, c meta.Change) (*meta.State, error) {
-				committed = c.(meta.SetJob)
-				return nil, nil
-			}})
+		b := New(Options{Metadata: fixedState{&meta.State{Jobs: []meta.Job{stored}}, &committed}, Now: time.Now})
 		if _, err := b.status(t.Context(), report.Empty{}); err == nil {
 			t.Errorf("%+v: the status does not report the problem", stored)
 		}

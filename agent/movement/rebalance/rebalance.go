@@ -34,19 +34,23 @@ const (
 	doneMax      = 20              // finished moves that are listed individually
 )
 
+// Mover changes the tokens of members, and returns when the data has moved.
+type Mover interface {
+	MoveTokens(ctx context.Context, to []meta.Relocation) error
+}
+
 // Options configure a Rebalancer.
 type Options struct {
-	Self   helenus.HostID
-	States meta.Source
-	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Alive  func(helenus.HostID) bool
-	// Move changes the tokens of members and returns when the data has moved.
-	Move func(ctx context.Context, to []meta.Relocation) error
-	// Node runs operations on this node. Member returns a client for another one.
-	Node   operation.Node
-	Member func(name string) (operation.Node, error)
-	Now    func() time.Time
-	Log    *slog.Logger
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Members  interface {
+		meta.Liveness
+		operation.Members
+	}
+	Mover Mover
+	Node  operation.Node // runs operations on this node
+	Now   func() time.Time
+	Log   *slog.Logger
 }
 
 // Rebalancer serves the balance operations, and advances the run while this node is the leader.
@@ -60,7 +64,7 @@ type record = job.Record[report.BalanceRequest, report.Balancing]
 
 // New returns a Rebalancer.
 func New(opts Options) *Rebalancer {
-	return &Rebalancer{opts, record{Kind: Kind, States: opts.States, Commit: opts.Commit}}
+	return &Rebalancer{opts, record{Kind: Kind, Metadata: opts.Metadata}}
 }
 
 // Active reports whether a run is in progress. Nodes then clean up after each move even if automatic cleanup is off,
@@ -208,18 +212,18 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 
 // move makes a move that is recorded in the cursor.
 func (b *Rebalancer) move(ctx context.Context, step *report.BalanceMove) error {
-	s := b.opts.States.State()
+	s := b.opts.Metadata.State()
 	to, err := relocation(s, step)
 	if err == nil {
 		b.opts.Log.Info("moving token to balance the ring", "move", step.N, "node", step.Node, "from", step.From,
 			"to", step.To)
-		err = b.opts.Move(ctx, []meta.Relocation{to})
+		err = b.opts.Mover.MoveTokens(ctx, []meta.Relocation{to})
 	}
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err() // The move is recorded in the metadata, so the next leader will settle it.
 	case err == nil:
-		return b.settle(ctx, b.opts.States.State(), step)
+		return b.settle(ctx, b.opts.Metadata.State(), step)
 	}
 	written := b.change(ctx, func(run *report.Balancing) bool {
 		if run.Step == nil || run.Step.N != step.N {
@@ -261,7 +265,7 @@ func (b *Rebalancer) unready(s *meta.State) string {
 	}
 	for _, n := range s.Nodes {
 		switch {
-		case !b.opts.Alive(n.HostID):
+		case !b.opts.Members.Alive(n.HostID):
 			return n.Broadcast.Addr().String() + " is down"
 		case n.State != ring.Normal:
 			return n.Broadcast.Addr().String() + " is " + strings.ToLower(n.State.String())

@@ -183,7 +183,7 @@ func (f *fetch) unit(ctx context.Context, c Copy) error {
 func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []token.Range, err error) {
 	// A truncation from now on makes Ingest reject the files. For earlier truncations, require an epoch at which the
 	// source has applied them too, so that it does not send truncated data.
-	epoch := max(c.Epoch, f.s.opts.Truncated())
+	epoch := max(c.Epoch, f.s.opts.Replica.LastTruncation())
 	response, err := f.ask(ctx, verbOpen, &openRequest{Epoch: epoch, Table: c.Table.ID, Ranges: f.left,
 		Operation: c.Operation, UnitBytes: cmp.Or(f.s.opts.UnitBytes, unitBytes), Flushed: f.flushed,
 		DoneBytes: f.kept, Elapsed: time.Since(f.began), Session: c.Session})

@@ -39,7 +39,7 @@ func TestSessionEndsWithItsSource(t *testing.T) {
 	}
 	receiver := helenus.HostID{2}
 	start := func() (*Stream, uint64) {
-		s := New(Options{Store: data, Confirm: func(context.Context, meta.Epoch) error { return nil }, Log: quiet})
+		s := New(Options{Store: data, Replica: idleReplica{}, Log: quiet})
 		m, err := s.open(context.Background(),
 			&wire.Request{From: receiver, Message: &openRequest{Table: def.ID, Ranges: []token.Range{token.Whole()}}})
 		if err != nil {
@@ -60,3 +60,9 @@ func TestSessionEndsWithItsSource(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// idleReplica has applied every epoch, and has no request in flight.
+type idleReplica struct{}
+
+func (idleReplica) Confirm(context.Context, meta.Epoch) error { return nil }
+func (idleReplica) LastTruncation() meta.Epoch                { return 0 }

@@ -23,26 +23,25 @@ import (
 	"helenus/store/transfer"
 )
 
-// Caller sends requests to other nodes. *wire.Wire implements it.
-type Caller interface {
-	Call(to wire.Target, c *wire.Call)
+// Replica orders streaming with requests and truncations. *replica.Replica implements it.
+type Replica interface {
+	// Confirm blocks until this node has applied an epoch and has finished all requests planned before it.
+	Confirm(ctx context.Context, e meta.Epoch) error
+	// LastTruncation returns the epoch of the last truncation that this node has carried out. Sources must have reached
+	// it too.
+	LastTruncation() meta.Epoch
 }
 
 // Options configure a Stream.
 type Options struct {
-	Store *store.Store
-	// Confirm blocks until this node has applied an epoch and has finished all requests planned before it; see
-	// replica.Confirm.
-	Confirm func(ctx context.Context, e meta.Epoch) error
-	// Truncated returns the epoch of the last truncation that this node has carried out. Sources must have reached it
-	// too.
-	Truncated func() meta.Epoch
+	Store   *store.Store
+	Replica Replica
 	// Throttle, if set, blocks until bytes may be sent to a node.
 	Throttle func(ctx context.Context, to helenus.HostID, bytes int64) error
 	// Waits, if set, is called when the result of Waiting changes.
 	Waits func()
 	Log   *slog.Logger
-	Wire  Caller // sends requests to other nodes
+	Wire  wire.Caller // sends requests to other nodes
 	// UnitBytes is how much Fetch transfers before it ingests it. Zero means 1 GiB; only tests set it.
 	UnitBytes int64
 }
@@ -209,7 +208,7 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 		defer one.end()
 		return one.describe(), nil
 	}
-	if err := s.opts.Confirm(ctx, m.Epoch); err != nil {
+	if err := s.opts.Replica.Confirm(ctx, m.Epoch); err != nil {
 		return nil, err
 	}
 	if !m.Flushed {

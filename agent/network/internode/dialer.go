@@ -61,6 +61,7 @@ func (l *recentFailures) remove(broadcast netip.AddrPort) {
 // members of the same datacenter are dialed at their listen address first. The fallback is essential: the metadata may
 // have a listen address from before a restart, and cannot be updated until the members reach each other.
 type Dialer struct {
+	gossip Locator // nil during the steps of startup that precede gossip
 	opts   Options
 	far    recentFailures // peers whose local address is unreachable
 	plain  recentFailures // peers without TLS, while TLS is optional
@@ -72,8 +73,7 @@ type Options struct {
 	Self        meta.Node // this node's host ID and location
 	State       func() *meta.State
 	Dial        func(ctx context.Context, address string) (net.Conn, error)
-	PreferLocal func() bool                        // the snitch's prefer_local
-	Locate      func(wire.Target) helenus.Endpoint // the address that a node advertises in gossip
+	PreferLocal func() bool // the snitch's prefer_local
 	Encryption  config.NodeTLS
 	TLS         func() *tls.Config // for outbound connections; called only if Encryption requires it
 	Keys        Keys               // nil unless certificates are managed
@@ -132,7 +132,7 @@ func (d *Dialer) local(address netip.AddrPort) netip.AddrPort {
 	for _, m := range d.opts.State().Nodes {
 		// Skip this node's own entry: another machine may have taken over its old address.
 		if m.Broadcast == address && m.Datacenter == d.opts.Self.Datacenter && m.HostID != d.opts.Self.HostID &&
-			d.opts.Locate(wire.Target{ID: m.HostID, Addr: m.Broadcast}) == m.Broadcast { // else the metadata is stale
+			d.isAt(m) {
 			return m.Listen
 		}
 	}
@@ -155,4 +155,17 @@ func (p *localPackets) WriteTo(b []byte, to net.Addr) (int, error) {
 		}
 	}
 	return p.PacketConn.WriteTo(b, to)
+}
+
+// Locator returns the address that a node advertises in gossip.
+type Locator interface {
+	Locate(wire.Target) helenus.Endpoint
+}
+
+// UseGossip adds gossip, which dials through d and is therefore created after it. No dial may be in progress.
+func (d *Dialer) UseGossip(l Locator) { d.gossip = l }
+
+// isAt reports whether a member still has the address that the metadata gives it.
+func (d *Dialer) isAt(m *meta.Node) bool {
+	return d.gossip == nil || d.gossip.Locate(wire.Target{ID: m.HostID, Addr: m.Broadcast}) == m.Broadcast
 }

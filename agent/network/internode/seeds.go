@@ -33,7 +33,7 @@ const (
 type Seeds struct {
 	port     int // the default: storage_port
 	resolver Resolver
-	changed  func(addresses []helenus.Endpoint, unresolved []string)
+	follower SeedFollower
 	log      *slog.Logger
 
 	mu     checked.Mutex // guards names
@@ -42,13 +42,19 @@ type Seeds struct {
 }
 
 // NewSeeds resolves the seeds of cfg. It does not fail on names that do not resolve, since a member knows its peers
-// from the metadata. changed is called when a later lookup has a different result.
-func NewSeeds(
-	cfg *config.Config, r Resolver, changed func([]helenus.Endpoint, []string), log *slog.Logger,
-) (*Seeds, error) {
-	s := &Seeds{port: cfg.StoragePort, resolver: r, changed: changed, log: log}
+// from the metadata.
+func NewSeeds(cfg *config.Config, r Resolver, log *slog.Logger) (*Seeds, error) {
+	s := &Seeds{port: cfg.StoragePort, resolver: r, log: log}
 	return s, s.Set(cfg.Seeds)
 }
+
+// SeedFollower learns of each lookup that has a different result than the one before.
+type SeedFollower interface {
+	SeedsChanged(addresses []helenus.Endpoint, unresolved []string)
+}
+
+// Follow sets the follower. It must be called before Run and Set.
+func (s *Seeds) Follow(f SeedFollower) { s.follower = f }
 
 // Set replaces the seed list and resolves it.
 func (s *Seeds) Set(hosts []string) error {
@@ -155,7 +161,7 @@ func (s *Seeds) lookUpSeeds(ctx context.Context) {
 		s.log.Warn("cannot resolve seeds; retrying", "seeds", strings.Join(now.unresolved, ", "))
 	}
 	if before != nil {
-		s.changed(now.addresses, now.unresolved)
+		s.follower.SeedsChanged(now.addresses, now.unresolved)
 	}
 }
 

@@ -339,3 +339,6 @@ func (w *Wire) publishLocked() {
 	}
 	w.peers.Store(&m)
 }
+
+// ServeJoins sets Options.Join, for a server that needs the Wire in order to be created. It must be called before Run.
+func (w *Wire) ServeJoins(serve func(nc net.Conn, from Peer) error) { w.opts.Join = serve }

@@ -15,7 +15,10 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"helenus"
+	"helenus/agent/admin/tableops"
+	"helenus/agent/clock"
 	"helenus/agent/cluster/members"
+	"helenus/agent/config/liveconfig"
 	"helenus/agent/job"
 	"helenus/agent/repair"
 	"helenus/agent/tracing"
@@ -31,16 +34,16 @@ import (
 
 // Options configure an Admin.
 type Options struct {
-	Members        *members.Directory
-	Repairs        *repair.Repairs
-	Store          *store.Store
-	Jobs           *job.Runner
-	Tables         func(report.TablesRequest) ([]*schema.Table, error) // resolves table names
-	Commit         func(context.Context, meta.Change) (*meta.State, error)
-	Tracer         *tracing.Tracer
-	LongestRequest func() time.Duration
-	Now            func() time.Time // the machine's time
-	Clock          func() time.Time // the cluster's time, which package repair uses
+	Members  *members.Directory
+	Repairs  *repair.Repairs
+	Store    *store.Store
+	Jobs     *job.Runner
+	Tables   *tableops.Admin // resolves table names
+	Metadata meta.Committer
+	Tracer   *tracing.Tracer
+	Settings *liveconfig.Settings
+	Now      func() time.Time // the machine's time
+	Clock    *clock.Clock     // the cluster's time, which package repair uses
 }
 
 // Admin serves the manual repair operations on one node.
@@ -147,7 +150,7 @@ func (a *Admin) sessionsOf(r report.RepairRequest) ([]repair.Session, error) {
 	if err := checkRepair(state, me, r); err != nil {
 		return nil, err
 	}
-	tables, err := a.opts.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
+	tables, err := a.opts.Tables.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
 	if err != nil {
 		return nil, err
 	}

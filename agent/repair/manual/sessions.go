@@ -55,7 +55,7 @@ func (a *Admin) repairSessions(_ context.Context, q report.RepairQuery) (out rep
 	}
 	for i := range state.Repairs {
 		r := &state.Repairs[i]
-		add(r, "REPAIRING", now.Unix()-r.Before-r.LoweredBy-int64(a.opts.LongestRequest().Seconds()))
+		add(r, "REPAIRING", now.Unix()-r.Before-r.LoweredBy-int64(a.opts.Settings.LongestRequest().Seconds()))
 	}
 	for _, e := range a.opts.Repairs.Ended() {
 		if q.All && state.Repair(e.ID) == nil {
@@ -86,7 +86,7 @@ func participants(state *meta.State, tables []*schema.Table, ranges []token.Rang
 
 // asked returns the tables and the token range that a query selects.
 func (a *Admin) asked(q report.RepairQuery) (in []schema.TableID, within token.Range, err error) {
-	tables, err := a.opts.Tables(report.TablesRequest{Keyspace: q.Keyspace, Tables: q.Tables})
+	tables, err := a.opts.Tables.Tables(report.TablesRequest{Keyspace: q.Keyspace, Tables: q.Tables})
 	if err != nil {
 		return nil, within, err
 	}
@@ -191,14 +191,14 @@ func (a *Admin) cancelRepair(ctx context.Context, r report.RepairCancel) (report
 			"repair %s is coordinated by %s: cancel it there, or add --force", r.ID,
 			a.opts.Members.Address(running.Host))
 	}
-	_, err = a.opts.Commit(ctx, meta.EndRepair{ID: running.ID})
+	_, err = a.opts.Metadata.Commit(ctx, meta.EndRepair{ID: running.ID})
 	return report.Empty{}, report.AsConflict(err)
 }
 
 // Runs returns the progress of the repair sessions that this node coordinates.
 func (a *Admin) Runs() (out []report.RepairRun) {
 	for _, r := range a.opts.Repairs.Runs() {
-		took := a.opts.Clock().Sub(r.Began)
+		took := a.opts.Clock.Now().Sub(r.Began)
 		one := report.RepairRun{
 			ID:         r.ID.String(),
 			DoneBytes:  r.DoneBytes,

@@ -45,7 +45,7 @@ func (a *Admin) coordinated() (out []system.Record) {
 	}
 	for i := range state.Repairs {
 		if r := &state.Repairs[i]; r.Host == a.opts.Members.Self() && !ended[r.ID] {
-			out = append(out, sessionRecord(state, r, a.opts.Clock()))
+			out = append(out, sessionRecord(state, r, a.opts.Clock.Now()))
 		}
 	}
 	return out
@@ -56,7 +56,7 @@ func (a *Admin) participating() (out []system.Record) {
 	state := a.opts.Members.State()
 	self := state.Node(a.opts.Members.Self())
 	for i := range state.Repairs {
-		r := sessionRecord(state, &state.Repairs[i], a.opts.Clock())
+		r := sessionRecord(state, &state.Repairs[i], a.opts.Clock.Now())
 		if self != nil && slices.Contains(r["participants"].([]string), self.Broadcast.String()) {
 			out = append(out, r)
 		}

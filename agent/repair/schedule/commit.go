@@ -23,27 +23,27 @@ const (
 func (s *Scheduler) commitBegins(ctx context.Context, runs []*run) ([]*run, meta.Epoch) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
-	before := s.opts.Now().Add(-s.opts.LongestRequest()).Unix()
+	before := s.opts.Now().Add(-s.opts.Host.LongestRequest()).Unix()
 	var steps meta.RepairSteps
 	for _, r := range runs {
 		r.repair = meta.NewRepairID(s.opts.Now().UnixMicro(), s.opts.Rand)
-		s.opts.Note(r.repair, true)
+		s.opts.Host.Note(r.repair, true)
 		one := meta.Repair{ID: r.repair, Host: s.opts.Self, Ranges: r.Ranges, Before: before, AllReplicas: true}
 		for _, id := range r.Tables {
 			one.Tables = append(one.Tables, id)
 		}
 		steps.Begun = append(steps.Begun, one)
 	}
-	state, err := s.opts.Commit(ctx, steps)
+	state, err := s.opts.Metadata.Commit(ctx, steps)
 	if err != nil {
 		s.opts.Log.Warn("cannot start scheduled repairs; will retry", "repairs", len(runs), "error", err)
-		state = s.opts.States.State()
+		state = s.opts.Metadata.State()
 	}
 	return slices.DeleteFunc(runs, func(r *run) bool {
 		// A repair that overlaps another one is left out of the committed State.
 		refused := err != nil || state.Repair(r.repair) == nil
 		if refused {
-			s.opts.Note(r.repair, false)
+			s.opts.Host.Note(r.repair, false)
 			s.planner.Ended(s.opts.Now(), 1, &r.Session, plan.Interrupted, 0)
 		}
 		return refused
@@ -59,12 +59,12 @@ func (s *Scheduler) commitEnds(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, commitTimeout)
 	defer cancel()
 	s.endsQueuedAt = now
-	if _, err := s.opts.Commit(ctx, meta.RepairSteps{Ended: s.ends}); err != nil {
+	if _, err := s.opts.Metadata.Commit(ctx, meta.RepairSteps{Ended: s.ends}); err != nil {
 		s.opts.Log.Warn("cannot record repair results; will retry", "repairs", len(s.ends), "error", err)
 		return
 	}
 	for _, e := range s.ends {
-		s.opts.Note(e.ID, false)
+		s.opts.Host.Note(e.ID, false)
 	}
 	s.ends = nil
 }

@@ -36,7 +36,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			continue
 		}
 		all.Go(func() {
-			node, err := s.opts.Member(host.String())
+			node, err := s.opts.Members.Node(host.String())
 			if err != nil {
 				return
 			}
@@ -88,13 +88,11 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 
 // readiness is this node's response to pollNodes.
 func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
-	out := report.RepairReadiness{Overload: s.opts.Overload(), Runs: s.opts.Runs()}
-	if s.opts.TombstonePressure != nil {
-		for _, t := range s.opts.TombstonePressure() {
-			out.Pressed = append(out.Pressed, t.QualifiedName())
-		}
+	out := report.RepairReadiness{Overload: s.opts.Host.Overload(), Runs: s.opts.Host.Runs()}
+	for _, t := range s.opts.Host.TombstonePressure() {
+		out.Pressed = append(out.Pressed, t.QualifiedName())
 	}
-	for _, m := range s.opts.Missed() {
+	for _, m := range s.opts.Host.Missed() {
 		if name := m.Host.String(); !slices.ContainsFunc(out.Missed,
 			func(have report.RepairMissed) bool { return have.HostID == name }) {
 			out.Missed = append(out.Missed, report.RepairMissed{HostID: name, Last: m.Last})
@@ -105,7 +103,7 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 
 // clearMissed drops this node's records of missed writes once a later repair has covered them.
 func (s *Scheduler) clearMissed() {
-	missed := s.opts.Missed()
+	missed := s.opts.Host.Missed()
 	if len(missed) == 0 {
 		return // avoid building a view, which visits every range of every table
 	}
@@ -120,7 +118,7 @@ func (s *Scheduler) clearMissed() {
 			repairedAt[m.Host] = v.oldestRepairs(m.Host)
 		}
 		if before := repairedAt[m.Host][m.Table]; before.After(m.Last) {
-			s.opts.Repaired(m.Host, m.Table, before)
+			s.opts.Host.Repaired(m.Host, m.Table, before)
 		}
 	}
 }
@@ -152,12 +150,12 @@ func (s *Scheduler) progress(ctx context.Context, of []report.RepairSession) {
 	var mu checked.Mutex
 	runs := map[string]*report.RepairRun{}
 	var all sync.WaitGroup
-	for _, n := range s.opts.States.State().Nodes {
-		if !taking[n.Broadcast.Addr().String()] || !s.opts.Alive(n.HostID) {
+	for _, n := range s.opts.Metadata.State().Nodes {
+		if !taking[n.Broadcast.Addr().String()] || !s.opts.Members.Alive(n.HostID) {
 			continue
 		}
 		all.Go(func() {
-			node, err := s.opts.Member(n.HostID.String())
+			node, err := s.opts.Members.Node(n.HostID.String())
 			if err != nil {
 				return
 			}

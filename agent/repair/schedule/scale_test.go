@@ -22,7 +22,7 @@ import (
 func largeCluster(t *testing.T) *cluster {
 	c := foundRing(t, 0, 0, 0, 0)
 	commit := func(change meta.Change) {
-		if _, err := c.commit(t.Context(), change); err != nil {
+		if _, err := c.Commit(t.Context(), change); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -76,10 +76,8 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 		for _, m := range c.all {
 			c.join(m)
 		}
-		s, measured := c.all[0].s, 0
+		s := c.all[0].s
 		defer s.work.Wait()
-		sizes := s.opts.Bytes
-		s.opts.Bytes = func() map[schema.TableID]int64 { measured++; return sizes() }
 		step := func(name string, f func()) {
 			var before, after runtime.MemStats
 			runtime.ReadMemStats(&before)
@@ -97,6 +95,7 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 		}
 		step("the view of a new ring", func() { s.view() })
 		step("the first plan", lead)
+		measured := s.opts.Host.(*host).measured.Load()
 		if n := len(c.State().Repairs); n < 10 || len(c.State().Repairs[0].Tables) != 500 || measured != 1 {
 			t.Fatalf("%d repairs have begun, after measuring the tables %d times", n, measured)
 		}

@@ -53,39 +53,44 @@ type Work struct {
 	Epoch    meta.Epoch    // the epoch at which it was recorded
 }
 
-// Options configure a Scheduler.
-type Options struct {
-	Self   helenus.HostID
-	States meta.Source
-	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)
-	Alive  func(helenus.HostID) bool
-	// Node runs operations on this node. Member returns a client for another one.
-	Node   operation.Node
-	Member func(name string) (operation.Node, error)
+// Host is the node on which a Scheduler runs.
+type Host interface {
 	// Repair runs a session. If w.Repair is zero, it also records the start and the result in the metadata.
-	Repair func(ctx context.Context, w Work) error
+	Repair(ctx context.Context, w Work) error
 	// Runs returns the sessions that this node coordinates.
-	Runs func() []report.RepairRun
+	Runs() []report.RepairRun
 	// Note marks a repair in the metadata as run by this process, or removes the mark. The repair reaper ends this
 	// node's repairs that are not marked, because they were left over from before a restart.
-	Note func(id meta.RepairID, runs bool)
+	Note(id meta.RepairID, runs bool)
 	// LongestRequest returns the longest request timeout.
-	LongestRequest func() time.Duration
-	Rand           func(b []byte)
-	Bytes          func() map[schema.TableID]int64 // the size of each table's SSTables on this node
+	LongestRequest() time.Duration
+	// Bytes returns the size of each table's SSTables on this node.
+	Bytes() map[schema.TableID]int64
 	// Overload returns the reason why this node is too busy for a repair right now, or "" if it is not.
-	Overload func() string
-	// TombstonePressure, if set, returns the tables whose tombstones trouble this node; see
-	// plan.Table.TombstonePressure.
-	TombstonePressure func() []*schema.Table
+	Overload() string
+	// TombstonePressure returns the tables whose tombstones trouble this node; see plan.Table.TombstonePressure.
+	TombstonePressure() []*schema.Table
 	// HintWindow returns how long hints are stored for a node that is down.
-	HintWindow func() time.Duration
-	// Missed returns the writes that other nodes have missed and for which no hint is stored. Repaired is called when a
-	// repair has delivered to a node all of a table's writes up to the given time.
-	Missed   func() []Missed
-	Repaired func(host helenus.HostID, table schema.TableID, before time.Time)
-	Now      func() time.Time
-	Log      *slog.Logger
+	HintWindow() time.Duration
+	// Missed returns the writes that other nodes have missed and for which no hint is stored.
+	Missed() []Missed
+	// Repaired is called when a repair has delivered to a node all of a table's writes up to the given time.
+	Repaired(host helenus.HostID, table schema.TableID, before time.Time)
+}
+
+// Options configure a Scheduler.
+type Options struct {
+	Self     helenus.HostID
+	Metadata meta.Committer
+	Members  interface {
+		meta.Liveness
+		operation.Members
+	}
+	Node operation.Node // runs operations on this node
+	Host Host
+	Rand func(b []byte)
+	Now  func() time.Time
+	Log  *slog.Logger
 }
 
 // Scheduler starts repairs while this node is the leader, and coordinates those that the leader assigns to it.
@@ -195,7 +200,7 @@ func (s *Scheduler) settle(e ended) {
 		// A successful session ends with a pause, in which its replicas have already rested.
 		worked := e.took
 		if e.how == plan.Done {
-			worked = max(0, worked-s.opts.LongestRequest())
+			worked = max(0, worked-s.opts.Host.LongestRequest())
 		}
 		s.planner.Ended(s.opts.Now(), s.view().base.Intensity, &e.Session, e.how, worked)
 	}
@@ -246,9 +251,9 @@ func (s *Scheduler) trackLiveness(state *meta.State, now time.Time) (changed boo
 			p = &presence{}
 			s.nodes[n.HostID] = p
 		}
-		switch alive := s.opts.Alive(n.HostID); {
+		switch alive := s.opts.Members.Alive(n.HostID); {
 		case alive && !p.downSince.IsZero():
-			if now.Sub(p.downSince) >= s.opts.HintWindow() {
+			if now.Sub(p.downSince) >= s.opts.Host.HintWindow() {
 				p.missedWritesAt = now
 			}
 			p.downSince, changed = time.Time{}, true
@@ -264,7 +269,7 @@ func (s *Scheduler) cluster(v *view, now time.Time) *plan.Cluster {
 	c := v.base
 	c.Now, c.Nodes, c.Busy = now, map[helenus.HostID]plan.Node{}, map[helenus.HostID]bool{}
 	for _, n := range v.state.Nodes {
-		c.Nodes[n.HostID] = plan.Node{Name: n.Broadcast.Addr().String(), Alive: s.opts.Alive(n.HostID)}
+		c.Nodes[n.HostID] = plan.Node{Name: n.Broadcast.Addr().String(), Alive: s.opts.Members.Alive(n.HostID)}
 	}
 	if v.schedule.Paused {
 		c.PauseReason = "repairs are paused: run ctl repair resume"
@@ -301,7 +306,7 @@ func replicasOf(state *meta.State, r *meta.Repair) (out []helenus.HostID) {
 // measure estimates the total size of each table from this node's share of it.
 func (s *Scheduler) measure(c *plan.Cluster) {
 	c.Tables = slices.Clone(c.Tables)
-	bytes, shares := s.opts.Bytes(), map[*plan.Ring]float64{}
+	bytes, shares := s.opts.Host.Bytes(), map[*plan.Ring]float64{}
 	for i := range c.Tables {
 		t := &c.Tables[i]
 		share, known := shares[t.Ring]
@@ -373,7 +378,7 @@ func (s *Scheduler) begin(ctx context.Context, v *view, sessions []plan.Session)
 }
 
 func (s *Scheduler) ask(ctx context.Context, runner helenus.HostID, request report.RepairTask) (plan.Outcome, string) {
-	node, err := s.opts.Member(runner.String())
+	node, err := s.opts.Members.Node(runner.String())
 	if err != nil {
 		return plan.Interrupted, err.Error()
 	}
@@ -417,20 +422,20 @@ func request(v *view, session *run, epoch meta.Epoch) report.RepairTask {
 // change or a dead replica, it reports the outcome Interrupted. The planner then retries soon, and does not treat the
 // range's data as the cause.
 func (s *Scheduler) coordinate(ctx context.Context, r report.RepairTask) (report.RepairOutcome, error) {
-	state := s.opts.States.State()
+	state := s.opts.Metadata.State()
 	w, err := workOf(state, r)
 	if err != nil {
 		return report.RepairOutcome{}, err
 	}
 	limited, cancel := context.WithTimeout(ctx, time.Duration(r.LimitSeconds)*time.Second)
 	defer cancel()
-	err = s.opts.Repair(limited, w)
+	err = s.opts.Host.Repair(limited, w)
 	how := plan.Failed
 	switch {
 	case err == nil:
 		return report.RepairOutcome{Outcome: outcomes[plan.Done]}, nil
-	case ctx.Err() != nil, s.opts.States.State().WritersEpoch != state.WritersEpoch,
-		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Alive(h) }):
+	case ctx.Err() != nil, s.opts.Metadata.State().WritersEpoch != state.WritersEpoch,
+		slices.ContainsFunc(w.Replicas, func(h helenus.HostID) bool { return !s.opts.Members.Alive(h) }):
 		how = plan.Interrupted
 	case errors.Is(limited.Err(), context.DeadlineExceeded):
 		how = plan.TimedOut

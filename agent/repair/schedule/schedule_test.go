@@ -57,7 +57,7 @@ func (c *cluster) Changed() <-chan struct{} {
 	return c.changed
 }
 
-func (c *cluster) commit(_ context.Context, change meta.Change) (*meta.State, error) {
+func (c *cluster) Commit(_ context.Context, change meta.Change) (*meta.State, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	next, err := meta.Apply(c.state, change)
@@ -76,7 +76,7 @@ func (c *cluster) made() int {
 	return c.entries
 }
 
-func (c *cluster) alive(id helenus.HostID) bool {
+func (c *cluster) Alive(id helenus.HostID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return !c.dead[id]
@@ -85,7 +85,7 @@ func (c *cluster) alive(id helenus.HostID) bool {
 // leader returns the first live node.
 func (c *cluster) leader() helenus.HostID {
 	for _, n := range c.State().Nodes {
-		if c.alive(n.HostID) {
+		if c.Alive(n.HostID) {
 			return n.HostID
 		}
 	}
@@ -129,7 +129,7 @@ func foundRing(t *testing.T, nodes, tokens, keyspaces, tables int) *cluster {
 		}
 	}
 	for _, change := range changes {
-		if _, err := c.commit(t.Context(), change); err != nil {
+		if _, err := c.Commit(t.Context(), change); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -149,28 +149,8 @@ func (c *cluster) start(m *member) {
 func (c *cluster) join(m *member) context.Context {
 	ctx, stop := context.WithCancel(c.Context())
 	m.stop = stop
-	m.s = New(Options{Self: m.id, States: c, Commit: c.commit, Alive: c.alive,
-		Member: func(name string) (operation.Node, error) {
-			for _, other := range c.all {
-				if other.id.String() == name && c.alive(other.id) {
-					return other.s.Handlers(), nil
-				}
-			}
-			return nil, report.Errorf(report.Unreachable, "%s does not answer", name)
-		},
-		Repair: func(asked context.Context, w Work) error { return c.repair(ctx, asked, w) },
-		Bytes: func() map[schema.TableID]int64 {
-			out := map[schema.TableID]int64{}
-			for _, t := range m.s.view().tables {
-				out[t.ID] = 1 << 20
-			}
-			return out
-		},
-		Overload:   func() string { return "" },
-		HintWindow: func() time.Duration { return 3 * time.Hour },
-		Missed:     func() []Missed { return nil }, Repaired: func(helenus.HostID, schema.TableID, time.Time) {},
-		Runs: func() []report.RepairRun { return nil }, Note: func(meta.RepairID, bool) {},
-		LongestRequest: func() time.Duration { return 10 * time.Second }, Rand: func(b []byte) { _, _ = crand.Read(b) },
+	m.s = New(Options{Self: m.id, Metadata: c, Members: c, Host: &host{c: c, m: m, ctx: ctx},
+		Rand: func(b []byte) { _, _ = crand.Read(b) },
 		Node: operation.Handlers{}, Now: time.Now, Log: slog.New(slog.DiscardHandler)})
 	c.mu.Lock()
 	c.dead[m.id] = false
@@ -188,7 +168,7 @@ func (c *cluster) kill(m *member) {
 	time.AfterFunc(time.Minute, func() {
 		for _, r := range c.State().Repairs {
 			if r.Host == m.id {
-				_, _ = c.commit(context.Background(), meta.EndRepair{ID: r.ID})
+				_, _ = c.Commit(context.Background(), meta.EndRepair{ID: r.ID})
 			}
 		}
 	})
@@ -225,7 +205,7 @@ func (c *cluster) end() {
 
 func (c *cluster) status() report.RepairStatus {
 	for _, m := range c.all {
-		if c.alive(m.id) {
+		if c.Alive(m.id) {
 			s, err := m.s.status(c.Context(), report.TablesRequest{})
 			if err != nil {
 				c.Fatal(err)
@@ -409,7 +389,7 @@ func TestUndecodableSchedule(t *testing.T) {
 		}
 		s := c.all[0].s
 		corrupt := meta.Job{Kind: Kind, Request: `{"interval_seconds": 120, "paused": 7}`, Cursor: "{}"}
-		if _, err := c.commit(t.Context(), meta.SetJob{Job: corrupt}); err != nil {
+		if _, err := c.Commit(t.Context(), meta.SetJob{Job: corrupt}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := s.settings(t.Context(), report.Empty{}); err == nil ||
@@ -438,3 +418,39 @@ func (c *cluster) run(ctx context.Context, m *member) {
 		c.Error(err)
 	}
 }
+
+func (c *cluster) Node(name string) (operation.Node, error) {
+	for _, other := range c.all {
+		if other.id.String() == name && c.Alive(other.id) {
+			return other.s.Handlers(), nil
+		}
+	}
+	return nil, report.Errorf(report.Unreachable, "%s does not respond", name)
+}
+
+// host is an idle node with 1 MiB in each table.
+type host struct {
+	c        *cluster
+	m        *member
+	ctx      context.Context // of the process
+	measured atomic.Int64    // the calls of Bytes
+}
+
+func (h *host) Bytes() map[schema.TableID]int64 {
+	h.measured.Add(1)
+	out := map[schema.TableID]int64{}
+	for _, t := range h.m.s.view().tables {
+		out[t.ID] = 1 << 20
+	}
+	return out
+}
+
+func (h *host) Repair(ctx context.Context, w Work) error         { return h.c.repair(h.ctx, ctx, w) }
+func (*host) Runs() []report.RepairRun                           { return nil }
+func (*host) Note(meta.RepairID, bool)                           {}
+func (*host) LongestRequest() time.Duration                      { return 10 * time.Second }
+func (*host) Overload() string                                   { return "" }
+func (*host) TombstonePressure() []*schema.Table                 { return nil }
+func (*host) HintWindow() time.Duration                          { return 3 * time.Hour }
+func (*host) Missed() []Missed                                   { return nil }
+func (*host) Repaired(helenus.HostID, schema.TableID, time.Time) {}

@@ -64,7 +64,7 @@ func intervalOf(r *report.RepairSchedule, t *schema.Table) time.Duration {
 
 // settings returns the current schedule.
 func (s *Scheduler) settings(context.Context, report.Empty) (report.RepairSchedule, error) {
-	return read(s.opts.States.State())
+	return read(s.opts.Metadata.State())
 }
 
 // order applies an operator's change to the schedule, and returns the new schedule. If the stored schedule cannot be
@@ -73,9 +73,9 @@ func (s *Scheduler) settings(context.Context, report.Empty) (report.RepairSchedu
 func (s *Scheduler) order(
 	ctx context.Context, change report.RepairScheduleChange,
 ) (out report.RepairSchedule, err error) {
-	err = record{Kind: Kind, States: s.opts.States, Commit: s.opts.Commit, Overwrite: true}.Update(ctx,
+	err = record{Kind: Kind, Metadata: s.opts.Metadata, Overwrite: true}.Update(ctx,
 		func(r *report.RepairSchedule, _ *struct{}) error {
-			err := apply(s.opts.States.State(), r, change)
+			err := apply(s.opts.Metadata.State(), r, change)
 			out = *r
 			return err
 		})

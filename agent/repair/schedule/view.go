@@ -33,7 +33,7 @@ type view struct {
 
 // view returns the view of the latest State, building it if necessary.
 func (s *Scheduler) view() *view {
-	now := s.opts.States.State()
+	now := s.opts.Metadata.State()
 	v := s.latest.Load()
 	if v == nil || v.state != now {
 		v = newView(now, v, s.opts.Now())

@@ -11,8 +11,7 @@ import (
 
 // Admin serves the admin operations on CIDR groups, which ACCESS FROM CIDRS refers to.
 type Admin struct {
-	State  func() *meta.State
-	Commit func(context.Context, meta.Change) (*meta.State, error)
+	Metadata meta.Committer
 }
 
 // Handlers returns the operations of this package.
@@ -21,7 +20,7 @@ func (a *Admin) Handlers() operation.Handlers {
 }
 
 func (a *Admin) cidrGroups(_ context.Context, r report.CIDRRequest) (out report.CIDRGroups, err error) {
-	roles, names := a.State().Roles, []string(nil)
+	roles, names := a.Metadata.State().Roles, []string(nil)
 	if r.Address == "" {
 		names = roles.CIDRGroups()
 	} else {
@@ -50,6 +49,6 @@ func (a *Admin) setCIDRGroup(ctx context.Context, g report.CIDRGroup) (report.Em
 		}
 		change.Prefixes = append(change.Prefixes, p.Masked())
 	}
-	_, err := a.Commit(ctx, change)
+	_, err := a.Metadata.Commit(ctx, change)
 	return report.Empty{}, err
 }

@@ -257,7 +257,7 @@ func TestInitialSuperuserRetry(t *testing.T) {
 		var late meta.Change
 		tries := 0
 		first := SuperuserOptions{FS: disk, Dir: "/d", Log: slog.New(slog.DiscardHandler),
-			Commit: func(ctx context.Context, c meta.Change) (*meta.State, error) {
+			Metadata: commitFunc(func(ctx context.Context, c meta.Change) (*meta.State, error) {
 				switch tries++; tries {
 				case 1:
 					return nil, errors.New("no majority")
@@ -267,7 +267,7 @@ func TestInitialSuperuserRetry(t *testing.T) {
 				}
 				n.apply(t, late)
 				return n.commit(ctx, c)
-			}}
+			})}
 		n.EnsureSuperuser(t.Context(), first)
 		if err := n.loginFirst(disk, "/d"); err != nil || tries != 3 {
 			t.Errorf("after %d tries: %v", tries, err)
@@ -292,7 +292,7 @@ func TestInitialSuperuser(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.EnsureSuperuser(t.Context(),
-			SuperuserOptions{Commit: commit, FS: disk, Dir: dir, Log: slog.New(slog.DiscardHandler)})
+			SuperuserOptions{Metadata: commitFunc(commit), FS: disk, Dir: dir, Log: slog.New(slog.DiscardHandler)})
 	}
 	login := func(dir string) error { return n.loginFirst(disk, dir) }
 	start("/slow", func(ctx context.Context, c meta.Change) (*meta.State, error) {
@@ -367,3 +367,7 @@ func TestPermissionInheritance(t *testing.T) {
 		t.Errorf("%v allocations for each request", got)
 	}
 }
+
+type commitFunc func(context.Context, meta.Change) (*meta.State, error)
+
+func (f commitFunc) Commit(ctx context.Context, c meta.Change) (*meta.State, error) { return f(ctx, c) }

@@ -31,13 +31,17 @@ const (
 	firstPause         = 10 * time.Second // delay between attempts
 )
 
+// Committer commits changes of the cluster's metadata.
+type Committer interface {
+	Commit(context.Context, meta.Change) (*meta.State, error)
+}
+
 // SuperuserOptions holds the dependencies of EnsureSuperuser and EnsurePagingKey.
 type SuperuserOptions struct {
-	// Commit commits a change to the cluster metadata. It must time out on its own.
-	Commit func(context.Context, meta.Change) (*meta.State, error)
-	FS     vfs.FS
-	Dir    string
-	Log    *slog.Logger
+	Metadata Committer // its Commit must time out by itself
+	FS       vfs.FS
+	Dir      string
+	Log      *slog.Logger
 }
 
 // EnsureSuperuser creates a superuser with a random password if the cluster has no roles, or resets its password if
@@ -57,7 +61,7 @@ func (g *Guard) EnsurePagingKey(ctx context.Context, f SuperuserOptions) {
 		}
 		var change meta.InitPagingKey
 		g.opts.Rand(change.Key[:])
-		_, err := f.Commit(ctx, change)
+		_, err := f.Metadata.Commit(ctx, change)
 		return err
 	}, func(err error) {
 		f.Log.Warn("cannot create the key for paging states, retrying", "error", err)
@@ -140,5 +144,5 @@ func (g *Guard) commitSuperuser(
 	if state.Roles.Find(InitialSuperuser) != nil {
 		change = meta.AlterRole{Name: InitialSuperuser, Superuser: &yes, Login: &yes, Hash: &hash}
 	}
-	return f.Commit(ctx, change)
+	return f.Metadata.Commit(ctx, change)
 }

@@ -99,7 +99,7 @@ func TestSealedPagingState(t *testing.T) {
 	if _, err := n.SealPagingState(nil, []byte("x"), table); err == nil {
 		t.Error("sealed without a key")
 	}
-	n.EnsurePagingKey(t.Context(), SuperuserOptions{Commit: n.commit})
+	n.EnsurePagingKey(t.Context(), SuperuserOptions{Metadata: commitFunc(n.commit)})
 	lengths := map[int]bool{}
 	for size := range 2 * sealedBlockBytes {
 		state := bytes.Repeat([]byte{byte(size % 3)}, size) // also ends in bytes that look like padding

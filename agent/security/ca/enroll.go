@@ -39,7 +39,7 @@ func (m *Keeper) ServeJoin(nc net.Conn, from wire.Peer) error {
 	if err := nc.SetDeadline(time.Now().Add(joinTimeout + time.Second)); err != nil {
 		return err
 	}
-	response := joinResponse{InCluster: m.opts.States.State().Founded()}
+	response := joinResponse{InCluster: m.opts.Metadata.State().Founded()}
 	var refusal error
 	if request.Token != (tokenHash{}) {
 		if refusal = m.enroll(ctx, nc, from, &request, &response); refusal != nil {
@@ -71,7 +71,7 @@ func (m *Keeper) enroll(ctx context.Context, nc net.Conn, from wire.Peer, r *joi
 
 	wait, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
-	state, err := meta.Await(wait, m.opts.States, func(s *meta.State) bool {
+	state, err := meta.Await(wait, m.opts.Metadata, func(s *meta.State) bool {
 		return registered(s.Security) || tokenKey(s.Security, r.Token) != nil
 	})
 	if _, revoked := m.id.Identify(from.Certificate); revoked {
@@ -191,7 +191,7 @@ func (m *Keeper) checkApplicant(state *meta.State, s *meta.Security, r *joinRequ
 	case skew.Abs() > skewMax:
 		return fmt.Errorf("its clock is %s, and this member's is %s; synchronize the clocks with NTP, then run the "+
 			"same command again", formatTime(time.Unix(r.Now, 0)), formatTime(now))
-	case member && m.opts.Alive(r.Host):
+	case member && m.opts.Members.Alive(r.Host):
 		return fmt.Errorf("its data belongs to member %s, which is running; stop that node first if this is it, or "+
 			"empty this copy of its directories", r.Host)
 	case !member && occupant >= 0 && r.Replace == "":
@@ -238,7 +238,7 @@ func register(s *meta.Security, key meta.NodeKey, secrets *secrets) error {
 func (m *Keeper) seeds(s *meta.State, except helenus.HostID) (out []string) {
 	for _, self := range []bool{true, false} {
 		for _, n := range s.Nodes {
-			if (n.HostID == m.opts.Self) == self && n.HostID != except && m.opts.Alive(n.HostID) &&
+			if (n.HostID == m.opts.Self) == self && n.HostID != except && m.opts.Members.Alive(n.HostID) &&
 				len(out) < seedsMax {
 				out = append(out, n.Broadcast.String())
 			}

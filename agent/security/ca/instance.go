@@ -2,6 +2,7 @@ package ca
 
 import (
 	"context"
+	"errors"
 
 	"helenus/agent/network/wire"
 	"helenus/internal/meta"
@@ -44,5 +45,8 @@ func (m *Keeper) vouch(ctx context.Context, s *meta.Security, from wire.Peer, r 
 	if !isStanding(s, r.Token) {
 		return nil, nil
 	}
-	return m.opts.Vouch(ctx, from.Address.Addr().Unmap(), r.Instance)
+	if m.voucher == nil {
+		return nil, errors.New("this member cannot ask EC2 about instances, because it has no ec2_bucket setting")
+	}
+	return m.voucher.Vouch(ctx, from.Address.Addr().Unmap(), r.Instance)
 }

@@ -18,27 +18,25 @@ import (
 
 // KeeperOptions configure a Keeper.
 type KeeperOptions struct {
-	Self   helenus.HostID
-	States meta.Source // the latest metadata
-	Commit func(context.Context, meta.Change) (*meta.State, error)
-	Alive  func(helenus.HostID) bool
+	Self     helenus.HostID
+	Metadata meta.Committer // its State is the newest, which the store may not have applied yet
+	Members  meta.Liveness
 	// Settings are given to joining nodes; see Joined.
 	Settings map[string]string
 	// Binding has the settings that Applicant.Chosen must not contradict.
 	Binding map[string]string
 	// Enrolled is called after a node has redeemed a token.
 	Enrolled func(from netip.AddrPort, host helenus.HostID, token string)
-	// Vouch checks that a caller with the standing token is the instance that it claims to be.
-	Vouch func(ctx context.Context, from netip.Addr, claimed meta.Instance) (Admission, error)
-	Now   func() time.Time
-	Log   *slog.Logger
+	Now      func() time.Time
+	Log      *slog.Logger
 }
 
 // Keeper changes the cluster's credentials: for operators, for joining nodes, and after a node has been removed.
 type Keeper struct {
-	opts KeeperOptions
-	id   *Identity  // nil unless certificates are managed
-	mu   lock.Mutex // serializes this node's updates, which would otherwise invalidate each other
+	voucher Voucher // nil unless the node runs on EC2
+	opts    KeeperOptions
+	id      *Identity  // nil unless certificates are managed
+	mu      lock.Mutex // serializes this node's updates, which would otherwise invalidate each other
 
 	ctx  context.Context // ends join requests when the node stops
 	stop context.CancelFunc
@@ -85,13 +83,13 @@ func (m *Keeper) update(ctx context.Context, edit edit) (*meta.State, error) {
 			return nil, report.Errorf(report.Overloaded, "this node does not have the cluster's CA yet; retry")
 		}
 		next, now := v.security.Clone(), m.opts.Now()
-		if err := edit(m.opts.States.State(), next, v.secrets); err != nil {
+		if err := edit(m.opts.Metadata.State(), next, v.secrets); err != nil {
 			return nil, err
 		}
 		next.Tokens = slices.DeleteFunc(next.Tokens, func(t meta.JoinToken) bool {
 			return now.Sub(time.Unix(t.Expires, 0)) > tokenRetention
 		})
-		state, err := m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+		state, err := m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 		if err == nil {
 			return state, nil
 		}
@@ -110,7 +108,11 @@ func (m *Keeper) unlessConflict(ctx context.Context, v *view, err error) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, conflictWait)
 	defer cancel()
-	if _, late := meta.Await(ctx, m.opts.States, func(*meta.State) bool { return m.id.view.Load() != v }); late != nil {
+	if _, late := meta.Await(
+		ctx,
+		m.opts.Metadata,
+		func(*meta.State) bool { return m.id.view.Load() != v },
+	); late != nil {
 		return err
 	}
 	return nil
@@ -144,14 +146,14 @@ func (m *Keeper) maintain(ctx context.Context, state *meta.State) error {
 	case v.security == nil:
 		first, err := newSecurity(own, nil, m.opts.Now())
 		if err == nil {
-			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *first})
+			_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *first})
 		}
 		return m.unlessConflict(ctx, v, err)
 	case m.id.securing && (registered == nil || registered.TLS != own.TLS):
 		next := v.security.Clone()
 		err := register(next, own, nil)
 		if err == nil {
-			_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+			_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 		}
 		return m.unlessConflict(ctx, v, err)
 	case !needsSecrets(v.security) || m.distributor(state, v.security) != m.opts.Self:
@@ -179,7 +181,7 @@ func (m *Keeper) replaceLostSecrets(ctx context.Context, s *meta.Security) error
 		err = rekey(next, authority)
 	}
 	if err == nil {
-		_, err = m.opts.Commit(ctx, meta.SetSecurity{Security: *next})
+		_, err = m.opts.Metadata.Commit(ctx, meta.SetSecurity{Security: *next})
 	}
 	if err == nil {
 		m.opts.Log.Warn("no member has the CA's key; created a new CA. Give all clients the output of ctl cert ca")
@@ -201,7 +203,7 @@ func (m *Keeper) distributor(state *meta.State, s *meta.Security) helenus.HostID
 	holds := func(k meta.NodeKey) bool { return len(k.DataKey) > 0 && state.Node(k.Host) != nil }
 	lost := !slices.ContainsFunc(s.Nodes, holds)
 	for _, k := range s.Nodes {
-		if (holds(k) || lost && state.Node(k.Host) != nil) && m.opts.Alive(k.Host) {
+		if (holds(k) || lost && state.Node(k.Host) != nil) && m.opts.Members.Alive(k.Host) {
 			return k.Host
 		}
 	}
@@ -216,10 +218,18 @@ func (m *Keeper) endDepartures(ctx context.Context, s *meta.State) error {
 		if since, seen := m.departing[host]; !seen {
 			m.departing[host] = time.Now()
 		} else if time.Since(since) > departureMax {
-			if _, err := m.opts.Commit(ctx, meta.Depart{Host: host}); err != nil {
+			if _, err := m.opts.Metadata.Commit(ctx, meta.Depart{Host: host}); err != nil {
 				return err
 			}
 		}
 	}
 	return nil
 }
+
+// Voucher checks that a caller with the standing token is the instance that it claims to be.
+type Voucher interface {
+	Vouch(ctx context.Context, from netip.Addr, claimed meta.Instance) (Admission, error)
+}
+
+// AdmitInstances lets EC2 instances join if v vouches for them. It must be called before the node runs.
+func (m *Keeper) AdmitInstances(v Voucher) { m.voucher = v }

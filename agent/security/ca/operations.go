@@ -133,7 +133,7 @@ func (m *Keeper) listCertificates(context.Context, report.Empty) (report.Certifi
 	if s.Previous != nil {
 		add("previous ca", certificateID(pki.Fingerprint(s.Previous[0])), "", pki.Expiry(s.Previous[0]))
 	}
-	state := m.opts.States.State()
+	state := m.opts.Metadata.State()
 	for _, k := range s.Nodes {
 		switch n := state.Node(k.Host); {
 		case slices.Contains(state.Departing, k.Host):
@@ -169,7 +169,7 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 	// Each certificate has its own identity. With one per role, a new certificate would revive all those that were
 	// locked out by dropping the identity, or by dropping and recreating the role.
 	identity := &url.URL{Scheme: "spiffe", Host: "helenus", Path: fmt.Sprintf("/role/%s/%x", r.Role, randomBytes(8))}
-	if _, err := m.opts.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role}); err != nil {
+	if _, err := m.opts.Metadata.Commit(ctx, meta.AddIdentity{Identity: identity.String(), Role: r.Role}); err != nil {
 		return out, report.Errorf(report.Invalid, "%v", err)
 	}
 	var expired []string
@@ -207,7 +207,7 @@ func (m *Keeper) issue(ctx context.Context, r report.IssueRequest) (out report.I
 // dropIdentities removes the identities of client certificates, which also closes their connections.
 func (m *Keeper) dropIdentities(ctx context.Context, identities []string) error {
 	for _, identity := range identities {
-		if _, err := m.opts.Commit(ctx, meta.DropIdentity{Identity: identity, IfExists: true}); err != nil {
+		if _, err := m.opts.Metadata.Commit(ctx, meta.DropIdentity{Identity: identity, IfExists: true}); err != nil {
 			return err
 		}
 	}

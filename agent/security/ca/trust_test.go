@@ -194,8 +194,8 @@ func TestApplicantMustFitCluster(t *testing.T) {
 	}
 }
 
-// fixedState is a meta.Source that never changes.
-type fixedState struct{}
+// fixedState is metadata that never changes.
+type fixedState struct{ meta.Committer }
 
 func (fixedState) State() *meta.State       { return meta.New(nil) }
 func (fixedState) Changed() <-chan struct{} { return nil }
@@ -219,7 +219,7 @@ func FuzzJoinRequest(f *testing.F) {
 		f.Add(b.Bytes())
 	}
 	now := time.Now()
-	keeper := NewKeeper(founder(f, nil, &now), KeeperOptions{States: fixedState{}})
+	keeper := NewKeeper(founder(f, nil, &now), KeeperOptions{Metadata: fixedState{}})
 	f.Fuzz(func(t *testing.T, request []byte) {
 		conn := &scriptedConn{in: bytes.NewReader(request)}
 		_ = keeper.ServeJoin(conn, wire.Peer{})

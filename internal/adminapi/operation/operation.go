@@ -153,3 +153,9 @@ func (e *Unreachable) Error() string {
 }
 
 func (e *Unreachable) Unwrap() error { return e.Cause }
+
+// Members reaches the members of a cluster.
+type Members interface {
+	// Node returns a client for the member with the given address or host ID.
+	Node(name string) (Node, error)
+}

@@ -20,6 +20,7 @@ import (
 	"helenus"
 	assembly "helenus/agent"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/ctl/cql/cqlshell"
 	"helenus/internal/cql/client"
 	"helenus/internal/metrics"
@@ -62,8 +63,8 @@ func inProcess(t *testing.T) *node {
 	}
 	served := make(anyPort, 1)
 	a, err := assembly.New(loaded.Config,
-		assembly.Env{FS: vfstest.NewMem(), Net: served, Now: time.Now, Rand: func(b []byte) { _, _ = rand.Read(b) },
-			Log: slog.New(slog.DiscardHandler), Metrics: metrics.New(), Settings: loaded.Origins})
+		platform.Env{FS: vfstest.NewMem(), Net: served, Now: time.Now, Rand: func(b []byte) { _, _ = rand.Read(b) },
+			Log: slog.New(slog.DiscardHandler), Metrics: metrics.New(), Origins: loaded.Origins})
 	if err != nil {
 		t.Fatal(err)
 	}

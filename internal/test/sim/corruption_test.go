@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent"
+	"helenus/agent/platform"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
@@ -222,7 +222,7 @@ func TestLostMetadata(t *testing.T) {
 				r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%s', %d)", key, i))
 			}
 			rnd := rand.New(rand.NewPCG(seed, 11))
-			dir := agent.MetadataDir(victim.cfg.DataDirectories[0])
+			dir := platform.MetadataDir(victim.cfg.DataDirectories[0])
 			corrupted := 0
 			// The founding node has no snapshot until it has fetched the log from its peers.
 			for i, prefix := range []string{"log-", "snapshot", "identity", "raft."} {

@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/agent"
 	"helenus/agent/cluster/metalog"
 	"helenus/agent/network/wire"
+	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/budget"
@@ -31,7 +31,7 @@ import (
 func (n *Node) trustStore() ca.Store { return ca.Store{FS: n.disk, DataDir: "/data"} }
 
 func (n *Node) storedHostID() (helenus.HostID, error) {
-	return metalog.HostID(n.disk, agent.MetadataDir("/data"), crand.Reader)
+	return metalog.HostID(n.disk, platform.MetadataDir("/data"), crand.Reader)
 }
 
 // initAndJoin does what init does on the first node, starts that node, and does what join does on the others.
@@ -62,7 +62,7 @@ func (r *testCluster) joinToken(at *Node, uses int) report.JoinToken {
 // join does what helenus-agent join does on a stopped node.
 func (r *testCluster) join(n *Node, t report.JoinToken, replace string) (err error) {
 	r.do("join of "+n.name, func(*Actor) error {
-		applicant := ca.Applicant{Store: n.trustStore(), Used: metalog.IsUsed(n.disk, agent.MetadataDir("/data")),
+		applicant := ca.Applicant{Store: n.trustStore(), Used: metalog.IsUsed(n.disk, platform.MetadataDir("/data")),
 			Address: netip.AddrPortFrom(n.host.addr, 7000), Replace: replace, Now: n.Now, Dial: n.Dial}
 		token, parseErr := ca.ParseToken(t.Token)
 		if applicant.Host, err = n.storedHostID(); err == nil {

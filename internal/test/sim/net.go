@@ -269,8 +269,8 @@ func (h *Host) pause(on bool) {
 	h.net.sim.unhold()
 }
 
-// nic is a host's network interface as seen by one incarnation of its node. It implements agent.Net, and stops working
-// once that incarnation has ended.
+// nic is a host's network interface as seen by one incarnation of its node. It implements platform.Net, and stops
+// working once that incarnation has ended.
 type nic struct {
 	host *Host
 	life int
@@ -292,7 +292,7 @@ func (p *nic) ListenPacket(_ context.Context, address string) (net.PacketConn, e
 	return nil, &net.OpError{Op: "listen", Net: "udp", Err: fmt.Errorf("%s: %w", address, errNoPackets)}
 }
 
-// Listen implements agent.Net. Each host has its own loopback addresses.
+// Listen implements platform.Net. Each host has its own loopback addresses.
 func (p *nic) Listen(_ context.Context, address string) (net.Listener, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {
@@ -383,12 +383,12 @@ func (d *dialing) end(c net.Conn, err error) bool {
 	return true
 }
 
-// DialFrom implements agent.Net. A host has only one address.
+// DialFrom implements platform.Net. A host has only one address.
 func (p *nic) DialFrom(ctx context.Context, _ netip.Addr, address string) (net.Conn, error) {
 	return p.Dial(ctx, address)
 }
 
-// Dial implements agent.Net. It takes one round trip.
+// Dial implements platform.Net. It takes one round trip.
 func (p *nic) Dial(ctx context.Context, address string) (net.Conn, error) {
 	addr, err := netip.ParseAddrPort(address)
 	if err != nil {

@@ -23,6 +23,7 @@ import (
 	"helenus/agent/cluster/ec2"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/config"
+	"helenus/agent/platform"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/meta"
@@ -250,8 +251,8 @@ func (n *Node) Start() error {
 	port := n.host.begin()
 	ctx, cancel := context.WithCancel(context.Background())
 	l.cancel = cancel
-	a, err := agent.New(n.cfg.Config, agent.Env{
-		Settings:        n.cfg.origins,
+	a, err := agent.New(n.cfg.Config, platform.Env{
+		Origins:         n.cfg.origins,
 		Reload:          func() (config.Config, error) { return n.cfg.Config, nil },
 		FS:              l.files.watch(l.fs(n.disk)),
 		Net:             port,

@@ -82,7 +82,7 @@ var plants = []plant{
 		[]edit{noDonors, {"internal/ring/fetches.go", "			leaving = slices.Delete(leaving, i, i+1)\n", ""}}},
 	// Lightweight transactions have the same barrier, and it comes first, so remove both.
 	{"sources stream immediately", "9", "sources know of the movement", []edit{
-		{"agent/movement/stream/stream.go", "if err := s.opts.Confirm(ctx, m.Epoch); err != nil {",
+		{"agent/movement/stream/stream.go", "if err := s.opts.Replica.Confirm(ctx, m.Epoch); err != nil {",
 			"if err := ctx.Err(); err != nil {"},
 		{"agent/paxos/handover.go", "a.opts.Replica.AtEpoch(q.Message.(*Range).Epoch, q, a.records)", "a.records(q)"},
 		{"agent/paxos/handover.go", "err := a.opts.Replica.Confirm(ctx, m.Epoch)", "err := ctx.Err()"}}},
@@ -97,7 +97,8 @@ var plants = []plant{
 	{"a movement ends at once when readers have changed", "11", "old replicas confirm the end",
 		[]edit{{"agent/movement/lead.go",
 			"	missing := m.confirm(ctx, s, c.nodes)\n" +
-				"	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, m.opts.Alive)) > 0 " +
+				"	if len(openGaps(s, func(id helenus.HostID) bool { return c.nodes[id] }, " +
+				"m.opts.Members.Alive)) > 0 " +
 				"{\n		return\n	}\n", "	missing := 0\n"}}},
 	{"an abort goes back to the old replicas at once", "phases", "new replicas confirm an abort",
 		[]edit{{"internal/meta/movement.go",

@@ -1,0 +1,105 @@
+package admin
+
+import (
+	"context"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/tableops"
+	"helenus/agent/cluster"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/repair"
+	"helenus/agent/repair/manual"
+	"helenus/agent/repair/schedule"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+)
+
+// repairHost implements schedule.Host.
+type repairHost struct {
+	s        Subsystems
+	settings *liveconfig.Settings
+	tables   *tableops.Admin
+	manual   *manual.Admin
+}
+
+// Repair implements schedule.Host.
+func (h *repairHost) Repair(ctx context.Context, w schedule.Work) error {
+	_, err := h.s.Repairs.Run(ctx, repair.Session{Tables: w.Tables, Ranges: w.Ranges, Replicas: w.Replicas,
+		Announced: repair.Announced{ID: w.Repair, Epoch: w.Epoch}})
+	return err
+}
+
+// Runs implements schedule.Host.
+func (h *repairHost) Runs() []report.RepairRun { return h.manual.Runs() }
+
+// Note implements schedule.Host.
+func (h *repairHost) Note(id meta.RepairID, runs bool) { h.s.Repairs.Note(id, runs) }
+
+// LongestRequest implements schedule.Host.
+func (h *repairHost) LongestRequest() time.Duration { return h.settings.LongestRequest() }
+
+// Overload implements schedule.Host.
+func (h *repairHost) Overload() string { return h.s.Health.Overload() }
+
+// TombstonePressure implements schedule.Host.
+func (h *repairHost) TombstonePressure() []*schema.Table { return h.tables.UnderTombstonePressure() }
+
+// HintWindow implements schedule.Host.
+func (h *repairHost) HintWindow() time.Duration { return h.settings.Hints().Window }
+
+// Repaired implements schedule.Host.
+func (h *repairHost) Repaired(host helenus.HostID, table schema.TableID, before time.Time) {
+	h.s.Hints.Repaired(host, table, before)
+}
+
+// Missed implements schedule.Host.
+func (h *repairHost) Missed() (out []schedule.Missed) {
+	for _, f := range h.s.Hints.Hosts() {
+		for _, m := range f.Missed {
+			out = append(out, schedule.Missed{Host: f.Host, Table: m.Table, Last: f.LastMissed})
+		}
+	}
+	return out
+}
+
+// Bytes implements schedule.Host.
+func (h *repairHost) Bytes() map[schema.TableID]int64 {
+	out := map[schema.TableID]int64{}
+	for _, t := range h.s.Store.Tables() {
+		out[t.Table.ID] = t.FileBytes
+	}
+	return out
+}
+
+// diagnosed implements diagnose.Subsystems.
+type diagnosed struct {
+	s Subsystems
+	c *cluster.Cluster
+}
+
+// ServesCQL implements diagnose.Subsystems.
+func (d *diagnosed) ServesCQL() bool { return d.s.Service.ServesClients() }
+
+// Mode implements diagnose.Subsystems.
+func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
+
+// FlushErrors implements diagnose.Subsystems.
+func (d *diagnosed) FlushErrors() []error { return d.s.Store.FlushErrors() }
+
+// Certificates implements diagnose.Subsystems.
+func (d *diagnosed) Certificates() []report.HostCertificate { return d.c.Credentials.TLS.InUse() }
+
+// Blocked implements diagnose.Subsystems.
+func (d *diagnosed) Blocked(ctx context.Context) ([]helenus.HostID, error) {
+	return d.c.Members.Blocked(ctx)
+}
+
+// AWS implements diagnose.Subsystems.
+func (d *diagnosed) AWS() *report.AWS {
+	if d.s.Fleet == nil {
+		return nil
+	}
+	return d.s.Fleet.Status()
+}

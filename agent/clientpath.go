@@ -1,0 +1,196 @@
+package agent
+
+import (
+	"net"
+	"strconv"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/history"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/lifecycle"
+	"helenus/agent/platform"
+	"helenus/agent/query"
+	"helenus/agent/security"
+	"helenus/agent/security/auth"
+	"helenus/agent/server"
+	"helenus/internal/budget"
+)
+
+// clientPath has the subsystems between a client and the coordinator.
+type clientPath struct {
+	auth    *auth.Guard // nil if authentication is disabled
+	slow    *history.Slow
+	engine  *query.Engine
+	memory  *budget.Budget // for client requests
+	server  *server.Server
+	service *lifecycle.Service
+}
+
+// connectionBytesMax bounds the request bytes that one client connection may have in flight.
+const connectionBytesMax = 16 << 20
+
+func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clientPath {
+	log := r.Loggers.For(liveconfig.LogCQL)
+	p := &clientPath{auth: security.NewGuard(r, c.Node.Datacenter, c.Applied), slow: history.NewSlow(r.Now, log)}
+	var authenticator server.Authenticator
+	if p.auth != nil {
+		authenticator = p.auth
+	}
+	p.engine = query.New(query.Options{
+		Coordinator:      d.coord,
+		Metadata:         d.catalog,
+		Partitioner:      r.Partitioner,
+		Now:              c.Clock.Now,
+		Zone:             r.Zone,
+		Clock:            c.Clock,
+		Rand:             r.Rand,
+		Log:              log,
+		Panics:           r.Panics,
+		Truncate:         d.truncate,
+		Describe:         d.describe,
+		Auth:             p.auth,
+		Audit:            c.Audit,
+		PreparedBytesMax: int(r.Config.PreparedStatementsBytes),
+		Limits:           queryLimits(&r.Config),
+		Tombstones: func() (warn, fail int) {
+			cfg := r.Settings.Config()
+			return cfg.TombstoneWarn, cfg.TombstoneFail
+		},
+		RequestTimeout: func() time.Duration { return r.Settings.Config().RequestTimeout },
+		Features:       query.Features(r.Config.Features),
+		Slow:           slowLog{r.Settings, p.slow},
+		Policy:         auth.Policy(r.Config.Policy),
+		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.View().FullDisks() },
+	})
+	p.engine.Protect(protection(&r.Config))
+	p.memory = r.Budget.Child("native transport", r.Config.InFlightBytesMax)
+	p.server = server.New(server.Options{
+		Engine:          p.engine,
+		State:           c.Applied,
+		Peers:           c.Members,
+		Self:            c.ID(),
+		Auth:            authenticator,
+		Audit:           c.Audit,
+		Tracer:          d.tracer,
+		Log:             log,
+		Panics:          r.Panics,
+		Budget:          p.memory,
+		Responses:       r.NewResponsePool("responses to clients"),
+		Sampled:         d.tracer.Sampled,
+		Detach:          p.engine.Detach,
+		PreparedText:    p.engine.PreparedText,
+		Workers:         liveconfig.Workers(r.Cores),
+		FrameBytesMax:   int(r.Config.FrameBytesMax),
+		InFlightBytes:   int(min(r.Config.InFlightPerAddrBytesMax, connectionBytesMax)),
+		Limits:          clientLimits(&r.Config),
+		WaitMax:         r.Config.NativeTimeout,
+		ThrowOnOverload: r.Config.ThrowOnOverload,
+		TLS:             c.Credentials.TLS.Client.ForServer(),
+		TLSOptional:     r.Config.ClientTLS.Optional,
+		DrainTimeout:    r.Settings.LongestRequest,
+	})
+	p.service = lifecycle.New(lifecycle.Options{
+		Self:         c.ID(),
+		States:       c.Applied,
+		Net:          r.Net,
+		Address:      net.JoinHostPort(r.Config.RPCAddress, strconv.Itoa(r.Config.NativePort)),
+		Server:       p.server,
+		Store:        d.store,
+		Peers:        c,
+		Troubled:     r.Trouble.Raise,
+		Exit:         r.Exit,
+		StartsOff:    !r.Config.StartNative,
+		AdminAddress: net.JoinHostPort(r.Config.AdminAddress, strconv.Itoa(r.Config.AdminPort)),
+		Started:      r.Started,
+		Now:          r.Now,
+		Log:          r.Log,
+	})
+	r.Settings.Subscribe(func(cfg *config.Config) {
+		p.server.SetLimits(clientLimits(cfg))
+		p.engine.Protect(protection(cfg))
+		p.engine.SetKeyspaceFactor(cfg.DefaultKeyspaceRF)
+	})
+	return p
+}
+
+func queryLimits(cfg *config.Config) query.Limits {
+	l := query.DefaultLimits()
+	l.BatchWarnBytes, l.BatchFailBytes = int(cfg.BatchWarnBytes), int(cfg.BatchFailBytes)
+	l.UnloggedBatchWarn, l.KeyspaceFactor = cfg.UnloggedBatchWarn, cfg.DefaultKeyspaceRF
+	l.CapsExpiry, l.WarnsOfExpiry = cfg.ExpiryOverflow != "reject", cfg.ExpiryOverflow != "cap_nowarn"
+	if cfg.ReadThresholds {
+		l.PageWarnBytes, l.PageFailBytes = cfg.ReadSizeWarnBytes, cfg.ReadSizeFailBytes
+	}
+	l.MaxMutationBytes = int(cfg.MutationBytesMax)
+	// Scale the result limit down on small nodes, but keep it large enough to read back the largest mutation.
+	l.UnpagedBytesMax = max(min(l.UnpagedBytesMax, int(cfg.InFlightBytesMax)), 2*l.MaxMutationBytes)
+	l.PageBytesMax = min(l.PageBytesMax, l.UnpagedBytesMax/2)
+	return l
+}
+
+// clientLimits returns the limits on client connections and requests.
+func clientLimits(cfg *config.Config) server.Limits {
+	l := server.Limits{
+		NewestOnly:         !cfg.AllowOlderProtocols,
+		ConnectionsMax:     cfg.ConnectionsMax,
+		ConnectionsPerHost: cfg.ConnectionsPerIPMax,
+		IdleTimeout:        cfg.NativeIdleTimeout,
+		InFlightPerHost:    cfg.InFlightPerAddrBytesMax,
+	}
+	if cfg.RateLimiting {
+		l.RequestsPerSecond = cfg.RequestsPerSecondMax
+	}
+	return l
+}
+
+// protection returns the guardrails that apply to roles other than superusers.
+func protection(cfg *config.Config) query.Protection {
+	p := query.Protection{
+		Thresholds: query.Thresholds(cfg.Guardrails.Thresholds),
+		Levels:     query.Levels(cfg.Guardrails.Levels),
+		Properties: query.Properties(cfg.Guardrails.TableProperties),
+	}
+	allowed := &cfg.Guardrails
+	for _, r := range []struct {
+		allowed bool
+		without query.Guardrails
+	}{
+		{allowed.AllowFiltering, query.NoAllowFiltering}, {allowed.AlterTable, query.NoAlterTable},
+		{allowed.DropKeyspace, query.NoDropKeyspace},
+		{allowed.DropTruncateTable, query.NoDropTruncateTable}, {allowed.GroupBy, query.NoGroupBy},
+		{allowed.UserTimestamps, query.NoUserTimestamps},
+		{allowed.SecondaryIndexes, query.NoSecondaryIndexes}, {allowed.SimpleStrategy, query.NoSimpleStrategy},
+		{allowed.UncompressedTables, query.NoUncompressedTables}, {allowed.CompactTables, query.NoCompactTables},
+		{allowed.ListReads, query.NoListReads}, {allowed.ZeroTTLOnTWCS, query.NoZeroTTLOnTWCS},
+		{allowed.UnrestrictedIndex, query.NoUnrestrictedIndex}, {allowed.VectorType, query.NoVectorType},
+		{allowed.IntersectFiltering, query.NoIntersectFiltering},
+	} {
+		if !r.allowed {
+			p.Flags |= r.without
+		}
+	}
+	if allowed.WarnOfZeroTTLOnTWCS {
+		p.Discouraged |= query.NoZeroTTLOnTWCS
+	}
+	if allowed.WarnOfIntersectFiltering {
+		p.Discouraged |= query.NoIntersectFiltering
+	}
+	return p
+}
+
+// slowLog implements query.SlowStatements.
+type slowLog struct {
+	settings *liveconfig.Settings
+	slow     *history.Slow
+}
+
+// Limit implements query.SlowStatements.
+func (s slowLog) Limit() time.Duration { return s.settings.Config().SlowStatement }
+
+// Note implements query.SlowStatements.
+func (s slowLog) Note(q query.SlowStatement) {
+	s.slow.Note(q.Table.Keyspace, q.Table.Name, q.Text, q.Client.String(), q.Took)
+}

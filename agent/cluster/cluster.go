@@ -1,0 +1,192 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"net"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/relay"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/members"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/network"
+	"helenus/agent/network/wire"
+	"helenus/internal/meta"
+	"helenus/store"
+)
+
+// Cluster is a Member with the means to reach the other members.
+type Cluster struct {
+	*Member
+	Generation int64 // the gossip generation
+	Gossip     *gossip.Gossip
+	Wire       *wire.Wire
+	Relay      *relay.Relay
+	Members    *members.Directory
+
+	store      *store.Store
+	memberlist bool // gossip probes with memberlist, over UDP
+}
+
+// Connect makes this process the node's current generation, and creates gossip, the wire and the member directory. They
+// send nothing before their tasks run. The caller must close Relay.
+func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
+	c, r := &Cluster{Member: m, store: data}, m.r
+	if err := c.beginGeneration(); err != nil {
+		return nil, err
+	}
+	if c.Generation, err = gossip.NextGeneration(r.FS, r.MetadataDir(), r.Now(), r.Log); err != nil {
+		return nil, err
+	}
+	seeds, _ := m.Seeds.Current()
+	prober := c.prober()
+	c.memberlist = prober == nil
+	c.Gossip, err = gossip.New(gossip.Options{
+		Self:                wire.Target{ID: m.ID(), Addr: m.Node.Broadcast},
+		Generation:          c.Generation,
+		Peers:               m.Peers,
+		Seeds:               seeds,
+		Epoch:               func() meta.Epoch { return m.Log.State().Epoch },
+		OnNewerEpoch:        m.Log.NotifyEpoch,
+		OnLiveness:          r.Events.LivenessChanged,
+		Cluster:             func() wire.ClusterID { return m.Log.Identity().Cluster },
+		Rand:                r.Rand,
+		Log:                 r.Loggers.For(liveconfig.LogRing),
+		Now:                 r.Now,
+		PhiConvictThreshold: r.Config.PhiConvictThreshold,
+		Members:             prober,
+		Net:                 m.Network.Dialer,
+		Key:                 m.Credentials.GossipKey(),
+	})
+	if err != nil {
+		return nil, err
+	}
+	m.Network.Dialer.UseGossip(c.Gossip)
+	m.Seeds.Follow(c)
+	opts := m.Network.WireOptions(m.Lineage)
+	opts.Locate, opts.OtherProtocol, opts.Seconds = c.Gossip.Locate, c.Gossip.Accept, m.Clock
+	if c.Wire, err = wire.New(opts); err != nil {
+		return nil, err
+	}
+	c.Relay = relay.New(c.Wire, r.Panics)
+	c.Members = members.New(members.Options{Cluster: m.Log, Gossip: c.Gossip, Relay: c.Relay, Own: r.Operations})
+	return c, nil
+}
+
+// beginGeneration makes this process the node's current generation. If an operator has accepted stale data, the node
+// first abandons its counter shard and its votes, because it may have lost later changes to them.
+func (c *Cluster) beginGeneration() error {
+	if c.Lineage.Forced() {
+		c.r.Log.Warn("starting with stale data as accept_stale_data allows; run a full " +
+			"repair, and expect deleted rows to return")
+		if err := errors.Join(c.store.RenewCounterID(), c.Log.Abstain()); err != nil {
+			return err
+		}
+	}
+	return c.Lineage.Begin()
+}
+
+// prober returns the implementation with which gossip probes its peers, or nil to use memberlist. A node that has
+// internode TLS but no gossip key probes over its TLS connections, because memberlist's UDP packets would be the
+// cluster's only unencrypted traffic.
+func (c *Cluster) prober() gossip.Members {
+	if c.r.Members == nil && c.Credentials.GossipKey() == nil && c.r.Config.NodeTLS.Internode != config.EncryptNone {
+		return gossip.NewProbes(uint64(c.Generation))
+	}
+	return c.r.Members
+}
+
+// SeedsChanged implements internode.SeedFollower.
+func (c *Cluster) SeedsChanged(addresses []helenus.Endpoint, unresolved []string) {
+	c.Gossip.SetSeeds(addresses)
+	c.Log.SetSeeds(addresses, unresolved)
+}
+
+// ReloadSeeds reads the seed list from the configuration file again.
+func (c *Cluster) ReloadSeeds() error {
+	if c.r.Reload == nil {
+		return errors.New("this node was started without a configuration file")
+	}
+	cfg, err := c.r.Reload()
+	if err != nil {
+		return err
+	}
+	return c.Seeds.Set(cfg.Seeds)
+}
+
+// Verbs returns the requests that the cluster's subsystems serve for other nodes.
+func (c *Cluster) Verbs() []wire.Verb {
+	return slices.Concat(c.Log.Verbs(), c.Lineage.Verbs(), c.Clock.Verbs(), c.Gossip.Verbs(), c.Relay.Verbs())
+}
+
+// Listen binds the node's ports.
+func (c *Cluster) Listen(ctx context.Context) (network.Ports, error) {
+	return c.Network.Listen(ctx, c.memberlist)
+}
+
+// Tasks returns the loops that keep this node in the cluster until their context is done. The first runs the wire.
+func (c *Cluster) Tasks(ports network.Ports) []func(context.Context) error {
+	return []func(context.Context) error{
+		func(ctx context.Context) error { return c.runWire(ctx, ports.Peers) },
+		func(ctx context.Context) error { return c.Lineage.Run(ctx, checkpointed{c.Wire, c}) },
+		func(ctx context.Context) error { return c.Log.Run(ctx, c.Wire, c.Gossip) },
+		func(ctx context.Context) error { return c.Gossip.Run(ctx, c.Wire, ports.Packets) },
+		func(ctx context.Context) error { return c.Clock.Run(ctx, c.Wire, c.Peers) },
+		func(ctx context.Context) error { return c.Snitch.Watch(ctx, c.r.Log) },
+		c.Seeds.Run,
+	}
+}
+
+// runWire serves other nodes until ctx is done or this node turns out to be stale. A stale node drops all its
+// connections at once, including those to peers that have not noticed yet.
+func (c *Cluster) runWire(ctx context.Context, ln net.Listener) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go func() {
+		select {
+		case <-c.Lineage.Stale():
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return errors.Join(c.Wire.Run(ctx, ln), c.Lineage.Err())
+}
+
+// leaveTimeout bounds how long a stopping node waits for its peers to learn that it is going down.
+const leaveTimeout = 2 * time.Second
+
+// Leave tells peers that this node is going down, so that they need not wait for the failure detector, and finishes the
+// requests that they have already sent.
+func (c *Cluster) Leave() {
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	c.Gossip.Leave(ctx)
+	c.Wire.Drain(ctx)
+	_ = c.Lineage.Checkpoint(ctx, checkpointed{c.Wire, c}) // Close reports a file that cannot be written
+}
+
+// checkpointed implements lineage.Node.
+type checkpointed struct {
+	wire.Caller
+	c *Cluster
+}
+
+// Live implements lineage.Node.
+func (n checkpointed) Live() []wire.Target {
+	return slices.DeleteFunc(n.c.Peers(), func(t wire.Target) bool { return !n.c.Gossip.Alive(t.ID) })
+}
+
+// Changes implements lineage.Node.
+func (n checkpointed) Changes() uint64 {
+	return n.c.store.LogStats().Appends + uint64(n.c.Log.State().Epoch)
+}
+
+// ThrottleStream blocks until bytes may be streamed to a node.
+func (c *Cluster) ThrottleStream(ctx context.Context, to helenus.HostID, bytes int64) error {
+	n := c.Log.State().Node(to)
+	return c.r.Settings.ThrottleStream(ctx, n != nil && n.Datacenter != c.Node.Datacenter, bytes)
+}

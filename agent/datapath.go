@@ -1,0 +1,240 @@
+package agent
+
+import (
+	"context"
+	"time"
+
+	"helenus"
+	"helenus/agent/admin/tableops"
+	"helenus/agent/cluster"
+	"helenus/agent/cluster/catalog"
+	"helenus/agent/cluster/snitch"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/coord"
+	"helenus/agent/hint"
+	"helenus/agent/paxos"
+	"helenus/agent/platform"
+	"helenus/agent/query"
+	"helenus/agent/query/system"
+	"helenus/agent/replica"
+	"helenus/agent/tracing"
+	"helenus/agent/views"
+	"helenus/internal/cql/parse"
+	"helenus/internal/meta"
+	"helenus/store/row"
+)
+
+// dataPath has the subsystems below the query engine that serve reads and writes.
+type dataPath struct {
+	storage
+	r *platform.Resources
+	c *cluster.Cluster
+
+	tables  *system.Tables
+	replica *replica.Replica
+	catalog *catalog.Catalog
+	ledger  *paxos.Ledger
+	paxos   *paxos.Acceptor
+	hints   *hint.Hints
+	dynamic *snitch.Dynamic // nil if disabled
+	coord   *coord.Coordinator
+	tracer  *tracing.Tracer
+}
+
+// readQueueMax bounds the local reads that wait for the disk.
+const readQueueMax = 4096
+
+// hintSegmentBytesMax keeps hint files small, because delivered hints are deleted only a whole file at a time.
+const hintSegmentBytesMax = 32 << 20
+
+func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *closers) (*dataPath, error) {
+	d, p := &dataPath{storage: s, r: r, c: c}, r.Partitioner
+	self, log := c.ID(), r.Loggers.For(liveconfig.LogRing)
+	d.tables = system.NewTables(system.Env{State: c.Applied.State, Self: self, Generation: int32(c.Generation),
+		PeerSchema: c.Members.SchemaVersion, Snitch: c.Snitch.Name(),
+		KeyspaceViews: tableops.Estimates{Self: self, States: c.Applied, Store: d.store}.Views()})
+
+	d.replica = replica.New(replica.Options{
+		Self:          self,
+		Store:         d.store,
+		Wire:          c.Wire,
+		Log:           log,
+		Readers:       r.Config.ConcurrentReads,
+		QueueMax:      readQueueMax,
+		Responses:     r.NewResponsePool("responses to other nodes"),
+		States:        c.Applied,
+		Behind:        c.Members.Behind,
+		TombstonesMax: func() int { return r.Settings.Config().TombstoneFail },
+		StartedMicros: c.Clock.Now().UnixMicro(),
+		Now:           c.Clock.Now,
+		Panics:        r.Panics,
+	})
+	opened.replica = d.replica
+	d.catalog = catalog.New(catalog.Options{
+		Published:       c.Applied,
+		Cluster:         c.Log,
+		Store:           d.store,
+		Replica:         d.replica,
+		TruncateTimeout: func() time.Duration { return r.Settings.Config().TruncateTimeout },
+		FS:              r.FS,
+		File:            r.MetadataDir() + "/truncated",
+		Log:             r.Log,
+	})
+	var err error
+	d.ledger, err = paxos.NewLedger(c.Log.State())
+	if err != nil {
+		return nil, err
+	}
+	d.paxos = paxos.New(paxos.Options{Store: d.store, Replica: d.replica, Wire: c.Wire, Clock: c.Clock, Partitioner: p,
+		Ledger: d.ledger, States: c.Applied, Panics: r.Panics})
+
+	d.hints, err = hint.Open(hint.Options{
+		FS:           r.PlainFS,
+		Dir:          r.Config.HintsDir(),
+		Self:         self,
+		Settings:     r.Settings.Hints,
+		State:        c.Applied.State,
+		Liveness:     c.Gossip,
+		Replica:      d.replica,
+		Behind:       c.Members.Behind,
+		Commit:       d.catalog.Commit,
+		Now:          c.Clock.Now,
+		Log:          r.Loggers.For(liveconfig.LogHints),
+		SegmentBytes: min(r.Config.HintFileBytesMax, hintSegmentBytesMax),
+		BufferBytes:  r.Config.InFlightBytesMax,
+	})
+	if err != nil {
+		return nil, err
+	}
+	opened.hints = d.hints
+	if stats := d.store.Stats(); stats.LogCorruptions.Load() > 0 || stats.TablesReplaced.Load() > 0 {
+		d.hints.NoteLoss()
+	}
+
+	var proximity coord.Proximity
+	if r.Config.DynamicSnitch {
+		d.dynamic = snitch.NewDynamic(snitch.DynamicOptions{
+			Self:             self,
+			Datacenter:       c.Node.Datacenter,
+			Rack:             c.Node.Rack,
+			UpdateInterval:   r.Config.DynamicSnitchUpdateInterval,
+			ResetInterval:    r.Config.DynamicSnitchResetInterval,
+			BadnessThreshold: r.Config.DynamicSnitchBadness,
+		})
+		proximity = d.dynamic
+	}
+	d.coord = coord.New(coord.Options{
+		Self:        self,
+		Datacenter:  c.Node.Datacenter,
+		Partitioner: p,
+		Replica:     d.replica,
+		Wire:        c.Wire,
+		Tables:      d.tables,
+		Clock:       c.Clock,
+		Ledger:      d.ledger,
+		Liveness:    c.Gossip,
+		Hints:       d.hints,
+		Proximity:   proximity,
+		Timeouts:    d.timeouts,
+		States:      c.Applied,
+		Behind:      c.Members.Behind,
+		Memory:      r.Budget.Child("responses of other nodes", r.Config.InFlightBytesMax),
+		Panics:      r.Panics,
+		Log:         log,
+
+		MutationBytesMax: d.store.MutationBytesMax(),
+		RowBytesMax:      r.RowBytesMax(),
+	})
+	d.replica.Connect(d.coord, d.coord.Batchlog(), d.hints)
+	d.hints.Connect(d, d.coord.Batchlog())
+	d.tracer = tracing.New(tracing.Options{
+		Self:        c.Node.Broadcast,
+		State:       c.Applied.State,
+		Write:       d.coord.WriteTrace,
+		QueryTTL:    r.Config.TraceTTL,
+		RepairTTL:   r.Config.RepairTraceTTL,
+		Probability: r.Settings.TraceShare,
+		Now:         c.Clock.Now,
+		Rand:        r.Rand,
+		Panics:      r.Panics,
+	})
+	return d, r.Metrics.Register(d.tracer.Metrics()...)
+}
+
+func (d *dataPath) timeouts() coord.Timeouts {
+	c := d.r.Settings.Config()
+	return coord.Timeouts{
+		Read:             c.ReadTimeout,
+		Range:            c.RangeTimeout,
+		Write:            c.WriteTimeout,
+		Counter:          c.CounterWriteTimeout,
+		Contention:       c.CASTimeout,
+		Truncate:         c.TruncateTimeout,
+		BatchBytesPerSec: c.BatchReplayBytesPerSec,
+	}
+}
+
+// Forward writes a hinted mutation to its current replicas. It is used when the hint's target has left the cluster,
+// or this node is leaving it.
+func (d *dataPath) Forward(mutation []byte, began int64, done func(error)) {
+	if d.c.Applied.State().HandsOff(d.c.ID()) {
+		d.coord.Batchlog().HandOver(mutation, began, done)
+		return
+	}
+	d.coord.WriteLate(mutation, began, done)
+}
+
+// truncate executes a client's TRUNCATE.
+func (d *dataPath) truncate(t query.TruncateTable) error {
+	ctx, cancel := context.WithTimeout(context.Background(), d.r.Settings.Config().TruncateTimeout)
+	defer cancel()
+	return d.coord.Truncate(ctx, d.c.Applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
+		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.ID, Millis: d.c.Clock.Now().UnixMilli()})
+	})
+}
+
+// describe executes DESCRIBE.
+func (d *dataPath) describe(
+	state *meta.State, keyspace string, s *parse.Describe,
+) ([]query.ColumnSpec, [][][]byte, error) {
+	described, err := d.tables.Describe(state, keyspace, s)
+	if err != nil {
+		return nil, nil, err
+	}
+	var columns []query.ColumnSpec
+	for _, c := range described.Columns {
+		columns = append(columns, query.ColumnSpec(c))
+	}
+	return columns, described.Rows, nil
+}
+
+func (d *dataPath) readAtQuorum(command *row.Command, c replica.ReadOwner) {
+	d.coord.Read(&coord.Read{
+		Command:     command,
+		State:       d.c.Applied.State(),
+		Consistency: helenus.Quorum,
+		Done:        quorumRead{c},
+	})
+}
+
+// quorumRead adapts a replica.ReadOwner to coord.ReadOwner, so that it can also consume a read from several replicas.
+type quorumRead struct{ replica.ReadOwner }
+
+// ReadDone implements coord.ReadOwner.
+func (q quorumRead) ReadDone(r *coord.Read) { q.ReadOwner.ReadDone(r.Err) }
+
+func (d *dataPath) viewOptions() views.Options {
+	r, c := d.r, d.c
+	return views.Options{
+		Self:       c.ID(),
+		Replica:    d.replica,
+		Fill:       d.coord.Fill,
+		Quorum:     d.readAtQuorum,
+		Jobs:       d.jobs,
+		Metadata:   d.catalog,
+		Now:        r.Now,
+		Log:        r.Loggers.For(liveconfig.LogRing),
+		Pause:      2 * time.Second,
+		PieceBytes: d.replica.ViewPieceBytes(),
+	}
+}

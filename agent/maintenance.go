@@ -1,0 +1,153 @@
+package agent
+
+import (
+	"context"
+	"slices"
+
+	"helenus/agent/backup"
+	"helenus/agent/backup/chain"
+	"helenus/agent/backup/restore"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/job"
+	"helenus/agent/lifecycle"
+	"helenus/agent/lifecycle/health"
+	"helenus/agent/movement"
+	"helenus/agent/movement/rebalance"
+	"helenus/agent/movement/stream"
+	"helenus/agent/platform"
+	"helenus/agent/repair"
+	"helenus/agent/views"
+)
+
+// maintenance has the subsystems that do long-running work on a node's data, and the monitor that watches them.
+type maintenance struct {
+	stream   *stream.Stream
+	mover    *movement.Mover
+	health   *health.Monitor
+	repairs  *repair.Repairs
+	views    *views.Builder
+	backup   *backup.Backup
+	restorer *restore.Restorer
+}
+
+func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, service *lifecycle.Service) *maintenance {
+	m, log := &maintenance{}, r.Loggers.For(liveconfig.LogRing)
+	m.stream = stream.New(stream.Options{
+		Store:     d.store,
+		Wire:      c.Wire,
+		Replica:   d.replica,
+		Throttle:  c.ThrottleStream,
+		Waits:     r.Trouble.Raise,
+		UnitBytes: r.StreamUnitBytes,
+		Log:       log,
+	})
+	m.mover = movement.New(movement.Options{
+		Self:      c.ID(),
+		Metadata:  d.catalog,
+		Wire:      c.Wire,
+		Members:   c.Members,
+		Store:     d.store,
+		Replica:   d.replica,
+		Streams:   m.stream,
+		Paxos:     d.paxos,
+		Hints:     d.hints,
+		Batchlog:  d.coord.Batchlog(),
+		Cleanup:   func() bool { return r.Config.AutoCleanup || rebalance.Active(c.Applied.State()) },
+		OnWaiting: r.Trouble.Raise,
+		FS:        r.FS,
+		Cursor:    r.MetadataDir() + "/copied",
+		Log:       log,
+	})
+	m.health = health.New(health.Options{
+		Node:     c.Node,
+		States:   c.Applied,
+		Signal:   r.Trouble,
+		Settings: r.Settings,
+		Service:  service,
+		Cluster:  c.Log,
+		Gossip:   c.Gossip,
+		Wire:     c.Wire,
+		Store:    d.store,
+		Coord:    d.coord,
+		Stream:   m.stream,
+		Mover:    m.mover,
+		Log:      r.Log,
+	})
+	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
+	m.repairs = repair.New(repair.Options{
+		Self:           c.ID(),
+		Store:          d.store,
+		Replica:        d.replica,
+		Wire:           c.Wire,
+		Metadata:       d.catalog,
+		Partitioner:    r.Partitioner,
+		Members:        c.Members,
+		LongestRequest: r.Settings.LongestRequest,
+		Throttle:       c.ThrottleStream,
+		Overload:       m.health.Overload,
+		Cores:          r.Cores,
+		Unfinished:     d.paxos.Unfinished,
+		Finish:         d.coord.Finish,
+		Copy: func(ctx context.Context, x repair.Copy) error {
+			return m.mover.Fetch(ctx, x.From, x.Table, x.Ranges, x.Keep, x.Total, x.Done)
+		},
+		Now:    c.Clock.Now,
+		Rand:   r.Rand,
+		Panics: r.Panics,
+		Log:    log,
+	})
+	m.views = views.New(d.viewOptions())
+	m.backup, m.restorer = newBackup(r, c, d), newRestorer(r, c, d, m.stream)
+	d.events.Backup = m.backup
+	return m
+}
+
+func newBackup(r *platform.Resources, c *cluster.Cluster, d *dataPath) *backup.Backup {
+	return backup.New(backup.Options{
+		Self:      c.ID(),
+		Metadata:  d.catalog,
+		Committed: c.Log,
+		Members:   c.Members,
+		Store:     d.store,
+		Claims:    chain.NewClaimLog(r.FS, r.MetadataDir()+"/claims", c.Lineage, r.Rand),
+		Clock:     c.Clock,
+		Jobs:      d.jobs,
+		Open:      r.OpenBucket,
+		LastDrill: restore.LastDrill,
+		Log:       r.Log,
+	})
+}
+
+func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, streams *stream.Stream) *restore.Restorer {
+	return restore.New(restore.Options{
+		Self:       c.ID(),
+		Metadata:   d.catalog,
+		Members:    c.Members,
+		Wire:       c.Wire,
+		Store:      d.store,
+		Streams:    streams,
+		Ledger:     d.ledger,
+		Node:       r.Operations,
+		OpenBucket: r.OpenBucket,
+		KeyFile: func() ([]byte, error) {
+			if r.Config.BackupKeyFile == "" {
+				return nil, nil
+			}
+			return r.ReadFile(r.Config.BackupKeyFile)
+		},
+		FS:     r.FS,
+		Cursor: r.MetadataDir() + "/restored",
+		Now:    c.Clock.Now,
+		Rand:   r.Rand,
+		Log:    r.Log,
+	})
+}
+
+func (m *maintenance) controllers() []job.Controller {
+	return slices.Concat(m.mover.Controllers(),
+		[]job.Controller{m.repairs.Reaper(), m.repairs.Marker(), m.views.Controller(), m.views.Verifier(),
+			m.health.Advertiser()},
+		m.backup.Controllers(), m.restorer.Controllers())
+}

@@ -1,0 +1,191 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+
+	"helenus"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/cluster/metalog"
+	"helenus/agent/cluster/snitch"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/network/internode"
+	"helenus/agent/network/wire"
+	"helenus/agent/platform"
+	"helenus/agent/replica"
+	"helenus/agent/security"
+	"helenus/agent/security/audit"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+)
+
+// Options are the dependencies of a Network.
+type Options struct {
+	Self        meta.Node // with its host ID
+	Log         *metalog.Log
+	Snitch      *snitch.Snitch
+	Credentials *security.Credentials
+	Audit       *audit.Log
+}
+
+// Network connects a node to its peers, and binds its ports.
+type Network struct {
+	Dialer *internode.Dialer
+
+	r    *platform.Resources
+	opts Options
+}
+
+// New returns a Network. It opens no connection.
+func New(r *platform.Resources, opts Options) *Network {
+	n := &Network{r: r, opts: opts}
+	var keys internode.Keys
+	if opts.Credentials.Identity != nil {
+		keys = opts.Credentials.Identity
+	}
+	n.Dialer = internode.NewDialer(internode.Options{
+		Self:        opts.Self,
+		State:       opts.Log.State,
+		Dial:        n.dialPeer,
+		PreferLocal: opts.Snitch.PreferLocal,
+		Encryption:  r.Config.NodeTLS,
+		TLS:         opts.Credentials.TLS.Outbound.Config,
+		Keys:        keys,
+	})
+	return n
+}
+
+// dialPeer connects to another node. On a host with several addresses, the kernel might choose a source address that
+// the peer does not know as this node's, so the connection is bound to listen_address.
+func (n *Network) dialPeer(ctx context.Context, address string) (net.Conn, error) {
+	return n.r.Net.DialFrom(ctx, n.opts.Self.Listen.Addr(), address)
+}
+
+// WireOptions returns the options of a wire, except those that need gossip or the clock.
+func (n *Network) WireOptions(fence wire.Fence) wire.Options {
+	identity := func() wire.Identity {
+		id := n.opts.Log.Identity()
+		id.Key = gossip.KeyID(n.opts.Credentials.GossipKeyFile())
+		return id
+	}
+	// A request is charged twice while it is received. With less than this, a node could accept a cell that it can
+	// deliver to no other replica, not even by repair.
+	messageBytes := max(n.r.Config.InFlightBytesMax, 2*n.r.Config.MutationBytesMax)
+	return wire.Options{
+		Self:              wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
+		Identity:          identity,
+		Net:               n.Dialer,
+		Rand:              n.r.Rand,
+		Log:               n.r.Loggers.For(liveconfig.LogRing),
+		Panics:            n.r.Panics,
+		Budget:            n.r.Budget.Child("messages", messageBytes),
+		ResponseBytesMax:  replica.ReplyBytesMax(n.r.RowBytesMax()),
+		ConnectTimeout:    n.r.Config.InternodeConnectTimeout,
+		Uncompressed:      n.uncompressed,
+		TLS:               n.opts.Credentials.TLS.Inbound.ForServer(),
+		Gate:              n.Dialer.Gate(),
+		OnRefused:         n.refusedPeer,
+		OnRemoved:         n.revoked,
+		OnWrongCluster:    n.wrongCluster,
+		OnPlaintextDenied: n.Dialer.RequireTLS,
+		Fence:             fence,
+		SmallConnections:  liveconfig.PeerConnections(n.r.Cores),
+		IdleMax:           liveconfig.IdleMax(n.r.OpenFilesMax, n.r.Config.MemoryLimitBytes),
+	}
+}
+
+// uncompressed reports whether internode_compression excludes the messages to and from a peer.
+func (n *Network) uncompressed(peer helenus.HostID) bool {
+	if n.r.Config.InternodeCompression != config.CompressDCs {
+		return n.r.Config.InternodeCompression == config.CompressNone
+	}
+	member := n.opts.Log.State().Node(peer) // nil while one of the two nodes is joining
+	return member != nil && member.Datacenter == n.opts.Self.Datacenter
+}
+
+// refusedPeer records a refusal on the storage port.
+func (n *Network) refusedPeer(from netip.AddrPort, reason string) {
+	n.opts.Audit.Record(audit.Record{Type: audit.PeerRefused, Interface: audit.Internode, Source: from, Error: reason})
+}
+
+// revoked stops this node after a member has told it that its key is revoked. Such a node gets no more metadata, so it
+// would otherwise keep serving clients from an outdated ring. A decommissioned node need not be stopped here, because
+// it already knows that it has left.
+func (n *Network) revoked() {
+	if s := n.opts.Log.State(); len(s.Nodes) == 0 || s.Node(n.opts.Log.Self()) != nil {
+		n.r.RequestExit(metalog.ErrRemoved)
+	}
+}
+
+func (n *Network) wrongCluster(expected helenus.HostID) {
+	if err := n.checkMistaken(expected); err != nil {
+		n.r.RequestExit(helenus.Misconfigured(err))
+	}
+}
+
+// checkMistaken is called when a node of another cluster expects to find its member with the given ID at this node's
+// address. It returns an error if this node is alone and has no data. In that case this node is probably the expected
+// member, which lost its data and then founded a new cluster because it is its own seed. The node must exit, or the
+// other cluster's clients would find no tables.
+func (n *Network) checkMistaken(expected helenus.HostID) error {
+	s := n.opts.Log.State()
+	if len(s.Nodes) != 1 || s.Node(n.opts.Self.HostID) == nil ||
+		slices.ContainsFunc(s.Schema.Sorted(),
+			func(ks *schema.Keyspace) bool { return !meta.IsSystemKeyspace(ks.Name) }) {
+		return nil
+	}
+	return fmt.Errorf("address %[1]s belongs to node %[2]s of a running cluster, and this "+
+		"node has founded an empty one. If it is that node "+
+		"and has lost its data, empty its data, commit log and hints directories, "+
+		"name other members as seeds, and start it with "+
+		"replace_address_first_boot=%[2]s. Otherwise give it another address, "+
+		"or remove that node there (ctl removenode %[2]s)", s.Nodes[0].Broadcast, expected)
+}
+
+// WithOutboundWire runs use with a wire that accepts no connections, for the steps of startup that need other members.
+func (n *Network) WithOutboundWire(ctx context.Context, fence wire.Fence, use func(*wire.Wire) error) error {
+	opts := n.WireOptions(fence)
+	opts.Verbs = n.opts.Log.Verbs()
+	w, err := wire.New(opts)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { ended <- w.Run(ctx, newIdleListener()) }()
+	<-w.Started()
+	err = use(w)
+	cancel()
+	return errors.Join(err, <-ended)
+}
+
+// idleListener never accepts a connection. It lets a wire run for outbound calls only.
+type idleListener struct {
+	once   sync.Once
+	closed chan struct{}
+}
+
+func newIdleListener() *idleListener {
+	return &idleListener{closed: make(chan struct{})}
+}
+
+// Accept implements net.Listener.
+func (d *idleListener) Accept() (net.Conn, error) {
+	<-d.closed
+	return nil, net.ErrClosed
+}
+
+// Close implements net.Listener.
+func (d *idleListener) Close() error {
+	d.once.Do(func() { close(d.closed) })
+	return nil
+}
+
+// Addr implements net.Listener.
+func (d *idleListener) Addr() net.Addr { return net.TCPAddrFromAddrPort(netip.AddrPort{}) }

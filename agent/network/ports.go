@@ -1,0 +1,109 @@
+package network
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"strconv"
+
+	"helenus"
+	"helenus/agent/config"
+	"helenus/internal/adminapi/adminsocket"
+)
+
+// Ports are the sockets of a node, except for the client port.
+type Ports struct {
+	Peers, Operators net.Listener
+	Loopback         net.Listener   // for operators, too; nil if admin_address covers loopback
+	Socket           net.Listener   // for operators, too; may be nil
+	Metrics          net.Listener   // nil unless metrics_address is set
+	Packets          net.PacketConn // for memberlist; nil if it is not used
+}
+
+func (d *Ports) close() {
+	for _, ln := range []net.Listener{d.Peers, d.Operators, d.Loopback, d.Socket, d.Metrics} {
+		if ln != nil {
+			_ = ln.Close() // never served
+		}
+	}
+}
+
+// Listen binds all ports before anything else starts, because a node that cannot serve must not become a member. It
+// releases the client port again: load balancers take a node that accepts connections for ready, so they must be
+// refused until the node serves. memberlist adds a UDP port.
+func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err error) {
+	var clients net.Listener
+	defer func() {
+		if clients != nil {
+			_ = clients.Close() // never served
+		}
+		if err != nil {
+			d.close()
+		}
+		if errors.Is(err, fs.ErrPermission) { // unlike a port that is in use, this does not pass
+			err = helenus.Misconfigured(err)
+		}
+	}()
+	for _, l := range []struct {
+		to       *net.Listener
+		who      string
+		host     string
+		port     int
+		settings string
+	}{
+		{&d.Peers, "other nodes", n.r.Config.ListenAddress, n.r.Config.StoragePort, "listen_address, storage_port"},
+		{&d.Operators, "operators", n.r.Config.AdminAddress, n.r.Config.AdminPort, "admin_address, admin_port"},
+		{&clients, "clients", n.r.Config.RPCAddress, n.r.Config.NativePort, "rpc_address, native_transport_port"},
+		{&d.Metrics, "metrics", n.r.Config.MetricsAddress, n.r.Config.MetricsPort, "metrics_address, metrics_port"},
+	} {
+		if l.host == "" {
+			continue
+		}
+		if *l.to, err = n.r.Net.Listen(ctx, net.JoinHostPort(l.host, strconv.Itoa(l.port))); err != nil {
+			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
+		}
+	}
+	if err := n.openLocal(ctx, &d); err != nil {
+		return d, err
+	}
+	if !memberlist {
+		return d, nil
+	}
+	storage := net.JoinHostPort(n.r.Config.ListenAddress, strconv.Itoa(n.r.Config.StoragePort))
+	if d.Packets, err = n.r.Net.ListenPacket(ctx, storage); err != nil {
+		return d, fmt.Errorf("agent: listen for other nodes on UDP (listen_address, storage_port): %w", err)
+	}
+	d.Packets = n.Dialer.Packets(d.Packets)
+	return d, nil
+}
+
+// openLocal adds the listeners through which operators reach the node from its own machine. By default the Unix socket
+// is named after the admin port on loopback. This process has already bound that port, so no other node can be using
+// the same socket name.
+func (n *Network) openLocal(ctx context.Context, d *Ports) (err error) {
+	port, _ := netip.ParseAddrPort(d.Operators.Addr().String())
+	if bound := port.Addr(); bound.IsValid() && !bound.IsLoopback() {
+		port = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), port.Port())
+		if !bound.IsUnspecified() {
+			if d.Loopback, err = n.r.Net.Listen(ctx, port.String()); err != nil {
+				return fmt.Errorf("agent: listen for operators on loopback (admin_port must differ between the nodes "+
+					"of one machine): %w", err)
+			}
+		}
+	}
+	path := n.r.Config.AdminSocket
+	if n.r.ListenSocket == nil || path == config.AdminSocketNone {
+		return nil
+	}
+	if path == config.AdminSocketAuto {
+		path = adminsocket.Default(port)
+	}
+	if d.Socket, err = n.r.ListenSocket(path); err != nil {
+		return fmt.Errorf("agent: listen for operators (admin_socket): %w", err)
+	}
+	n.r.Log.Info("listening for local operators", "socket", path)
+	return nil
+}

@@ -1,0 +1,133 @@
+package platform
+
+import (
+	"context"
+	"log/slog"
+	"math"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"helenus/agent/admin/diagnose"
+	"helenus/agent/admin/history"
+	"helenus/agent/cluster/ec2"
+	"helenus/agent/cluster/gossip"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/network/internode"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
+	"helenus/internal/meta"
+	"helenus/internal/metrics"
+	"helenus/internal/vfs"
+)
+
+// Net is the network of a node.
+type Net interface {
+	Listen(ctx context.Context, address string) (net.Listener, error)
+	ListenPacket(ctx context.Context, address string) (net.PacketConn, error)
+	Dial(ctx context.Context, address string) (net.Conn, error)
+	// DialFrom is like Dial, but the connection comes from the local address source where that is possible.
+	DialFrom(ctx context.Context, source netip.Addr, address string) (net.Conn, error)
+}
+
+// Env is everything that a node takes from its environment.
+type Env struct {
+	FS      vfs.FS
+	Net     Net
+	Now     func() time.Time // the clock for write timestamps
+	Zone    *time.Location   // for timestamp literals without a zone; nil: UTC
+	Rand    func(b []byte)
+	Log     *slog.Logger
+	Metrics *metrics.Registry
+	Build   string // identifies the binary in ctl version
+	PID     int
+	// Cores is the number of CPUs that the node may use. With 0, as in simulations, no work is spread over cores.
+	Cores int
+	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
+	// requests. nil runs it directly. See store.Options.
+	Background func(work func())
+	// ListenSocket listens on the Unix socket of the admin API. nil means that the node has none.
+	ListenSocket func(path string) (net.Listener, error)
+	// Members probes peers, as gossip's second source of liveness. nil uses memberlist.
+	Members gossip.Members
+	// Resolve looks up host names. nil uses the system resolver.
+	Resolve internode.Resolver
+	// Cloud is the AWS API. A node needs it only if ec2_bucket is set.
+	Cloud ec2.Cloud
+	// OpenBucket returns the bucket at a URL, for backups. It need not contact the store, and the bucket outlives ctx.
+	OpenBucket func(ctx context.Context, u bucket.URL) (bucket.Bucket, error)
+	// ReadFile reads a file such as cassandra-rackdc.properties. A relative name is relative to the configuration file.
+	// It returns fs.ErrNotExist for a missing file; nil means that there are no files.
+	ReadFile func(name string) ([]byte, error)
+	// Reload reads the configuration file again. It is nil if there is none.
+	Reload func() (config.Config, error)
+	// CheckRestart tests the installed binary and configuration without starting a node. If it is set, so is Reload.
+	CheckRestart func(context.Context) (report.RestartCheck, error)
+	// MemoryBytes is the memory of the host or container, or 0 if unknown.
+	MemoryBytes int64
+	// Host measures the machine and the process, for the console. It gets the node's address. nil means that nothing
+	// is known about them.
+	Host func(address netip.Addr) history.Host
+	// OpenFilesMax is the process's limit on file descriptors, or 0 if unknown.
+	OpenFilesMax int
+	// System inspects the operating system for ctl doctor. nil skips the checks that need it.
+	System diagnose.System
+	// FeatureLevel is the level that this node claims to support; 0 means meta.CurrentLevel. Tests of
+	// rolling upgrades set it.
+	FeatureLevel meta.Level
+	// StreamUnitBytes is stream.Options.UnitBytes, for tests.
+	StreamUnitBytes int64
+	// Origins has each setting as it was loaded, with its origin, for system_views.settings.
+	Origins []config.Origin
+}
+
+// Machine returns what the automatic settings derive from. It uses only FS, Cores, MemoryBytes and OpenFilesMax.
+func (e *Env) Machine(cfg *config.Config) liveconfig.Machine {
+	m := liveconfig.Machine{Cores: e.Cores, MemoryBytes: e.MemoryBytes, OpenFilesMax: e.OpenFilesMax}
+	// Before the first start the directory does not exist, and will be created on its nearest ancestor's volume.
+	for dir := cfg.CommitLogDirectory; ; dir = filepath.Dir(dir) {
+		u, err := e.FS.DiskUsage(dir)
+		if err == nil {
+			m.LogDiskBytes = int64(min(u.Total, math.MaxInt64))
+		}
+		if err == nil || dir == filepath.Dir(dir) {
+			return m
+		}
+	}
+}
+
+// realNet is the host's network.
+type realNet struct{}
+
+// RealNet returns the host's network.
+func RealNet() Net { return realNet{} }
+
+// Listen implements Net.
+func (realNet) Listen(ctx context.Context, address string) (net.Listener, error) {
+	var lc net.ListenConfig
+	return lc.Listen(ctx, "tcp", address)
+}
+
+// ListenPacket implements Net.
+func (realNet) ListenPacket(ctx context.Context, address string) (net.PacketConn, error) {
+	var lc net.ListenConfig
+	return lc.ListenPacket(ctx, "udp", address)
+}
+
+// Dial implements Net.
+func (realNet) Dial(ctx context.Context, address string) (net.Conn, error) {
+	var d net.Dialer
+	return d.DialContext(ctx, "tcp", address)
+}
+
+// DialFrom implements Net. It does not bind to a loopback address, because the kernel treats those differently, and
+// internode.Gate allows for that.
+func (realNet) DialFrom(ctx context.Context, source netip.Addr, address string) (net.Conn, error) {
+	var d net.Dialer
+	if to, err := netip.ParseAddrPort(address); err == nil && !source.IsLoopback() && source.Is4() == to.Addr().Is4() {
+		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
+	}
+	return d.DialContext(ctx, "tcp", address)
+}

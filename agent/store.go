@@ -1,0 +1,226 @@
+package agent
+
+import (
+	"cmp"
+	"maps"
+
+	"helenus"
+	"helenus/agent/admin/tableops"
+	"helenus/agent/backup"
+	"helenus/agent/cluster"
+	"helenus/agent/config"
+	"helenus/agent/config/liveconfig"
+	"helenus/agent/job"
+	"helenus/agent/lifecycle/health"
+	"helenus/agent/movement"
+	"helenus/agent/platform"
+	"helenus/internal/checked"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store"
+	"helenus/store/commitlog"
+	"helenus/store/row"
+	"helenus/store/snapshot"
+	"helenus/store/sstable"
+)
+
+// storage is a node's store, and the subsystems that record what it does.
+type storage struct {
+	store       *store.Store
+	jobs        *job.Runner
+	compactions *tableops.CompactionHistory
+	events      *storeEvents
+}
+
+// openStorage opens the job journal and the store, and publishes the metadata that the store was opened with.
+func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s storage, err error) {
+	dir := r.DataDir() + "/jobs"
+	if err = r.FS.MkdirAll(dir); err == nil {
+		err = r.FS.SyncDir(r.DataDir())
+	}
+	if err == nil {
+		s.jobs, err = job.Open(job.Options{FS: r.PlainFS, Dir: dir, States: c.Applied, Leads: c.Leads,
+			Log: r.Loggers.For(liveconfig.LogAdmin)})
+	}
+	if err != nil {
+		return s, err
+	}
+	opened.jobs = s.jobs
+	s.compactions = tableops.OpenHistory(r.PlainFS, r.DataDir()+"/compactions.history",
+		r.Loggers.For(liveconfig.LogCompaction))
+	s.events = &storeEvents{r: r, jobs: s.jobs, compactions: s.compactions}
+	opts, state := storeOptions(r, c), c.Log.State()
+	opts.Listener = s.events
+	if s.store, err = store.Open(opts, state.Schema, uint64(state.Epoch)); err != nil {
+		return s, err
+	}
+	opened.store, opened.compactions = s.store, s.compactions
+	c.Clock.Hear(s.store.LastSecond())
+	c.Applied.Publish(state)
+	r.Settings.Subscribe(func(cfg *config.Config) {
+		s.store.SetBackups(cfg.IncrementalBackups)
+		s.store.SetColumnIndexBytes(columnIndexBytes(cfg))
+		s.store.SetCompactors(cfg.ConcurrentCompactors)
+	})
+	return s, nil
+}
+
+func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
+	cfg := &r.Config
+	log := commitlog.Options{
+		SegmentSize: int(cfg.CommitLogSegmentBytes),
+		GroupWindow: cfg.CommitLogSyncGroupWindow,
+		Period:      cfg.CommitLogSyncPeriod,
+	}
+	// Recycle as many segments as the log may hold, so that in steady state none has to be created.
+	log.FreeSegmentsMax = max(1, int(cfg.CommitLogTotalBytes/max(1, cfg.CommitLogSegmentBytes)))
+	switch cfg.CommitLogSync {
+	case config.SyncBatch:
+		log.Mode = commitlog.Batch
+	case config.SyncPeriodic:
+		log.Mode = commitlog.Periodic
+	}
+	return store.Options{
+		CompactionThrottle: r.Settings.Compaction.Wait,
+		FS:                 r.FS,
+		DataDir:            cfg.DataDirectories[0],
+		MoreDataDirs:       cfg.DataDirectories[1:],
+		LogDir:             cfg.CommitLogDirectory,
+		HostID:             c.ID(),
+		Partitioner:        r.Partitioner,
+		Log:                r.Loggers.For(liveconfig.LogCompaction),
+		Panics:             r.Panics,
+		Now:                c.Clock.Now,
+		Second:             c.Clock.Second,
+		ExpiryNow:          c.Clock.Steady,
+		Cluster:            &storeCluster{member: c},
+		Rand:               r.Rand,
+		Budget:             r.Budget,
+		MemtableBytes:      cfg.MemtableHeapBytes,
+		CacheBytes:         cfg.FileCacheBytes,
+		KeyCacheBytes:      cfg.KeyCacheBytes,
+		RowCacheBytes:      cfg.RowCacheBytes,
+		ColumnIndexBytes:   columnIndexBytes(cfg),
+		LogBytesMax:        cfg.CommitLogTotalBytes,
+		CommitLog:          log,
+		Workers:            liveconfig.Workers(r.Cores),
+		Background:         r.Background,
+		Openers:            r.Cores,
+		SetAside:           cfg.CommitLogReplayErrors == config.ReplaySetAside,
+		Compactors:         cfg.ConcurrentCompactors,
+		FlushThreads:       cfg.FlushWriters,
+		AutoCompactionOff:  !cfg.CompactOnStartup,
+		AutoSnapshot:       cfg.AutoSnapshot,
+		AutoSnapshotTTL:    cfg.AutoSnapshotTTL,
+		StopOnCorruption: cfg.DiskFailurePolicy == config.FailureDie ||
+			cfg.DiskFailurePolicy == config.FailureStopParanoid,
+		Reserve:                  r.Reserve,
+		ArchiveBytes:             backup.ArchiveBytes(c.Log.State(), c.ID()),
+		TombstonesWarn:           func() int { return r.Settings.Config().TombstoneWarn },
+		Backups:                  cfg.IncrementalBackups,
+		SnapshotBeforeCompaction: cfg.SnapshotBeforeCompaction,
+	}
+}
+
+// columnIndexBytes translates a column_index_size of 0, which indexes every row. To the store, 0 means the default.
+func columnIndexBytes(cfg *config.Config) int { return max(1, int(cfg.ColumnIndexBytes)) }
+
+// storeEvents implements store.Listener.
+type storeEvents struct {
+	r           *platform.Resources
+	jobs        *job.Runner
+	compactions *tableops.CompactionHistory
+	// Backup provides Ingesting and Ingested. It needs the store, and is set later; nothing is ingested before the node
+	// runs.
+	*backup.Backup
+}
+
+// HealthChanged implements store.Listener.
+func (e *storeEvents) HealthChanged() { e.r.Trouble.Raise() }
+
+// Compacted implements store.Listener.
+func (e *storeEvents) Compacted(c store.Compacted) { e.compactions.Add(c) }
+
+// CompactionBacklog implements store.Listener.
+func (e *storeEvents) CompactionBacklog(waiting int) { e.r.Settings.PaceCompaction(waiting) }
+
+// PartitionWritten implements store.Listener.
+func (e *storeEvents) PartitionWritten(p sstable.WrittenPartition) {
+	health.CheckPartition(p, e.r.Settings.Config(), e.r.Log)
+}
+
+// HeavyRead implements store.Listener.
+func (e *storeEvents) HeavyRead(c *row.Command, read store.HeavyRead, suppressed int) {
+	health.LogHeavyRead(c, read, suppressed, e.r.Log)
+}
+
+// Indexing implements store.Listener.
+func (e *storeEvents) Indexing(t *schema.Table, total int64) (func(int64), func(error)) {
+	return tableops.ListIndexBuild(e.jobs, t, total)
+}
+
+// storeCluster implements store.Cluster.
+type storeCluster struct {
+	member *cluster.Member
+	owned  ownedRanges
+}
+
+// GCBefore tells the store which tombstones it may purge. It uses the applied State, because this node also uses that
+// State to reject old hints. If it used a newer State, a hint could resurrect data whose tombstone is gone.
+func (c *storeCluster) GCBefore(t *schema.Table, now int64) token.Times {
+	s := c.member.Applied.State()
+	if s == nil { // the store is being opened
+		return token.Times{}
+	}
+	return s.GCBefore(t, now)
+}
+
+// RemovedAt implements store.Cluster.
+func (c *storeCluster) RemovedAt(id schema.TableID) int64 {
+	return cmp.Or(c.member.Applied.Applying(), c.member.Log.State()).RemovedAt(id)
+}
+
+// Describe describes the cluster for a snapshot. It uses the applied State, which still has a table while the
+// store drops it.
+func (c *storeCluster) Describe() *snapshot.Cluster {
+	// There is no applied State yet if the store resumes an interrupted drop while it is being opened.
+	return tableops.DescribeCluster(cmp.Or(c.member.Applied.State(), c.member.Log.State()), c.member.ID())
+}
+
+// Owned returns the token ranges of a table that this node replicates.
+func (c *storeCluster) Owned(t *schema.Table) []token.Range {
+	s := c.member.Applied.State()
+	if s == nil { // the store is being opened
+		return nil
+	}
+	return c.owned.of(s, t.Keyspace, c.member.ID())
+}
+
+// ownedRanges caches movement.Owned by keyspace. Every new memtable needs the result, and computing it walks the whole
+// ring.
+type ownedRanges struct {
+	mu         checked.Mutex
+	byKeyspace map[string]placedRanges
+}
+
+type placedRanges struct {
+	placement *ring.Placement
+	ranges    []token.Range
+}
+
+// of returns the ranges of a keyspace that self replicates. The caller must not modify them.
+func (o *ownedRanges) of(s *meta.State, keyspace string, self helenus.HostID) []token.Range {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if p := s.Placement(keyspace); o.byKeyspace[keyspace].placement != p {
+		if o.byKeyspace == nil {
+			o.byKeyspace = map[string]placedRanges{}
+		}
+		maps.DeleteFunc(o.byKeyspace,
+			func(name string, r placedRanges) bool { return r.placement != s.Placement(name) })
+		o.byKeyspace[keyspace] = placedRanges{p, movement.Owned(p, self)}
+	}
+	return o.byKeyspace[keyspace].ranges
+}

@@ -1,0 +1,96 @@
+package store
+
+import (
+	"helenus/internal/cql/schema"
+	"helenus/internal/token"
+	"helenus/store/row"
+	"helenus/store/snapshot"
+	"helenus/store/sstable"
+)
+
+// Listener is notified of the events in a Store, from Open on. Its methods are called concurrently.
+type Listener interface {
+	// Ingesting is called before Ingest commits its SSTables, even if there are none. ranges are those given to
+	// NewIncoming. It runs under a lock that excludes Base, and may call AppendNote.
+	Ingesting(t *schema.Table, ranges []token.Range)
+	// Ingested follows each Ingesting, whether or not the SSTables were added. It runs with no lock held, and may call
+	// Base.
+	Ingested(t *schema.Table)
+	// HealthChanged is called when the store starts or stops refusing writes, and when a corrupt SSTable is found or
+	// replaced. It must not block.
+	HealthChanged()
+	// Compacted is called after each successful compaction.
+	Compacted(Compacted)
+	// CompactionBacklog is called from time to time with the number of background compactions that are needed but
+	// cannot start yet, up to backlogMax.
+	CompactionBacklog(waiting int)
+	// PartitionWritten is called for each partition that a flush or a compaction writes.
+	PartitionWritten(sstable.WrittenPartition)
+	// HeavyRead is called for some of the reads that exceed Options.TombstonesWarn, with the number of such reads since
+	// its last call for the table.
+	HeavyRead(c *row.Command, r HeavyRead, suppressed int)
+	// Indexing is called when a large index build starts; see index.Options.Building.
+	Indexing(t *schema.Table, total int64) (done func(bytes int64), end func(error))
+}
+
+// NopListener ignores all events. Embed it to listen to only some.
+type NopListener struct{}
+
+// Ingesting implements Listener.
+func (NopListener) Ingesting(*schema.Table, []token.Range) {}
+
+// Ingested implements Listener.
+func (NopListener) Ingested(*schema.Table) {}
+
+// HealthChanged implements Listener.
+func (NopListener) HealthChanged() {}
+
+// Compacted implements Listener.
+func (NopListener) Compacted(Compacted) {}
+
+// CompactionBacklog implements Listener.
+func (NopListener) CompactionBacklog(int) {}
+
+// PartitionWritten implements Listener.
+func (NopListener) PartitionWritten(sstable.WrittenPartition) {}
+
+// HeavyRead implements Listener.
+func (NopListener) HeavyRead(*row.Command, HeavyRead, int) {}
+
+// Indexing implements Listener.
+func (NopListener) Indexing(*schema.Table, int64) (func(int64), func(error)) {
+	return func(int64) {}, func(error) {}
+}
+
+// Cluster has what a Store must know about the cluster that it is part of. It is used from Open on.
+type Cluster interface {
+	// GCBefore returns, for each token of a table, the time in Unix seconds before which tombstones and expired data
+	// may be purged.
+	GCBefore(t *schema.Table, now int64) token.Times
+	// Owned returns the ranges of a table that this node owns, for unified compaction and for the shards of memtables.
+	// Nil means the whole ring.
+	Owned(t *schema.Table) []token.Range
+	// RemovedAt returns the time after which the automatic snapshot of a truncated or dropped table is named, in Unix
+	// milliseconds. All nodes should get the same result. 0 means the current time.
+	RemovedAt(schema.TableID) int64
+	// Describe returns the files that describe the cluster in a snapshot, or nil. For a dropped table it is called
+	// during SetSchema.
+	Describe() *snapshot.Cluster
+}
+
+// Standalone is the Cluster of a Store that has no other replicas. It purges after gc_grace_seconds.
+type Standalone struct{}
+
+// GCBefore implements Cluster.
+func (Standalone) GCBefore(t *schema.Table, now int64) token.Times {
+	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
+}
+
+// Owned implements Cluster.
+func (Standalone) Owned(*schema.Table) []token.Range { return nil }
+
+// RemovedAt implements Cluster.
+func (Standalone) RemovedAt(schema.TableID) int64 { return 0 }
+
+// Describe implements Cluster.
+func (Standalone) Describe() *snapshot.Cluster { return nil }
