@@ -35,7 +35,7 @@ const pagesMax = 8
 // PieceBytes returns the size of the pieces in which the store reads large rows; see row.Filter. A small commit log
 // segment makes it smaller, as it does mutations.
 func (s *Store) PieceBytes() int {
-	segment := int(cmp.Or(s.opts.CommitLog.SegmentSize, math.MaxInt32))
+	segment := cmp.Or(s.opts.CommitLog.SegmentSize, math.MaxInt32)
 	return cmp.Or(s.opts.pieceBytes, min(row.PieceBytes, segment/32))
 }
 

@@ -102,7 +102,7 @@ func (p *partition) loadBlock(n int) error {
 	}
 	p.w.seek(from)
 	p.block, p.from, p.items = n, from, p.items[:0]
-	if size-int64(indexBlockWidthBase) > int64(p.wholeBytesMax()) {
+	if size-indexBlockWidthBase > int64(p.wholeBytesMax()) {
 		return p.locateItems(size)
 	}
 	if size > 0 {
