@@ -74,10 +74,15 @@ func (h *CompactionHistory) Save() error {
 		return nil
 	}
 	text, err := json.Marshal(f)
-	if err != nil {
-		return err
+	if err == nil {
+		err = historyEnvelope.Write(h.disk, h.name, text)
 	}
-	return historyEnvelope.Write(h.disk, h.name, text)
+	if err != nil {
+		h.mu.Lock()
+		h.dirty = true // so that the next call tries again
+		h.mu.Unlock()
+	}
+	return err
 }
 
 // Add records a finished compaction and drops entries beyond the limits.
