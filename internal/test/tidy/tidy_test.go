@@ -28,16 +28,12 @@ func TestSourceFollowsRules(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	top, err := TopLevel(root)
-	if err != nil {
-		t.Fatal(err)
-	}
 	rules := []struct {
 		name     string
 		findings []Finding
 	}{
 		{"parse", broken},
-		{"top", top},
+		{"top", TopLevel(root)},
 		{"layers", Layers(src, string(layers))},
 		{"modules", Modules(src)},
 		{"vars", Variables(src)},
