@@ -127,12 +127,12 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // chooseCompaction calls pick to choose a compaction and registers it as running. It returns nil if there is nothing to
 // do.
 //
-// The argument ordered is true if an operator requested the compaction. In that case the caller has paused the other
+// The argument requested is true if an operator requested the compaction. In that case the caller has paused the other
 // compactions, and a lack of disk space is an error. For a background compaction, the caller must be compactLoop. If a
 // task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
-func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error) {
+func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, error) {
 	t.mu.Lock()
-	claimed, free := t.pauseCount, ordered || t.pausers == 0
+	claimed, free := t.pauseCount, requested || t.pausers == 0
 	busy := t.busyLocked()
 	t.mu.Unlock()
 	v := t.acquireView()
@@ -147,7 +147,7 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 		def:       def,
 		state:     t.compactionState(v),
 		gcBefore:  t.gcBefore(def),
-		requested: ordered,
+		requested: requested,
 		ended:     make(chan struct{}),
 	}
 	var err error
@@ -163,13 +163,13 @@ func (t *table) chooseCompaction(pick picker, ordered bool) (*compaction, error)
 		c.files = filesNamed(v.files, slices.Concat(c.task.Inputs, c.task.Expired))
 		c.bytes = compact.Bytes(c.files)
 		err := c.reserveSpace()
-		if ordered && err != nil {
+		if requested && err != nil {
 			return nil, err
 		}
-		if !ordered && first {
+		if !requested && first {
 			t.warnOfSpace(err)
 		}
-		if ordered || err == nil && t.store.compactors.hasWorkerFor(c.bytes) {
+		if requested || err == nil && t.store.compactors.hasWorkerFor(c.bytes) {
 			break
 		}
 		// Exclude the SSTables of this task and pick again, because a smaller task may fit.

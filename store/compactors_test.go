@@ -16,7 +16,7 @@ import (
 func TestWorkersForCompactions(t *testing.T) {
 	for _, tt := range []struct {
 		places  int
-		running []int64 // bytes; 0: an ordered one
+		running []int64 // bytes; 0: a requested one
 		bytes   int64
 		want    bool
 	}{
@@ -129,7 +129,7 @@ func TestCompactionLeavesSpace(t *testing.T) {
 	}
 	if err := s.Compact(ctx, def.ID); err == nil || !strings.Contains(err.Error(), "are free in data/ks/") ||
 		!strings.Contains(err.Error(), " KiB") || !strings.Contains(err.Error(), "ctl clearsnapshot") {
-		t.Errorf("an ordered one: %v", err)
+		t.Errorf("a requested one: %v", err)
 	}
 	mem.SetCapacity(int64(u.Total-u.Free) + 2*s.LoadBytes()) // far less than two flushes may take
 	must(t, s.Compact(ctx, def.ID))

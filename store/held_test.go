@@ -163,7 +163,7 @@ func TestStopCompaction(t *testing.T) {
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(t.Context(), def.ID))
 	x := s.table(def.ID)
-	release, err := x.pauseCompactions(t.Context(), false) // one is ordered, and has not begun
+	release, err := x.pauseCompactions(t.Context(), false) // one is requested, and has not begun
 	must(t, err)
 	stopped := make(chan struct{})
 	go func() { x.pauseAllCompactions()(); close(stopped) }()

@@ -330,7 +330,7 @@ func (b *Backup) deleteHistory(ctx context.Context, settings report.BackupSettin
 		return "", err
 	}
 	now := b.opts.Clock.Steady()
-	held, err := catalog.Held(ctx, now)
+	held, err := catalog.OldestHold(ctx, now)
 	switch archived := catalog.Archived(); {
 	case err != nil:
 		return "", err

@@ -282,7 +282,7 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 	if err != nil || newest == 0 {
 		return 0, sum, err
 	}
-	held, err := catalog.Held(ctx, now)
+	held, err := catalog.OldestHold(ctx, now)
 	if err != nil {
 		return 0, sum, err
 	}

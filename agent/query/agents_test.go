@@ -10,7 +10,7 @@ import (
 	"helenus/internal/cql/proto"
 )
 
-// agents are the helenus-agents of TestChance: one, or a cluster. The nodes of a cluster
+// agents are the helenus-agents of TestRandomStatements: one, or a cluster. The nodes of a cluster
 // take the requests in turns, at levels that overlap, so that a client cannot tell them
 // from one. Who was killed stays away for some requests.
 type agents struct {
@@ -35,7 +35,7 @@ func newAgents(t *testing.T, binary, keyspace string, count int) *agents {
 	open(t, r, keyspace)
 	if count > 1 {
 		text := fmt.Sprintf("ALTER KEYSPACE %s WITH replication = {'class': 'SimpleStrategy', "+
-			"'replication_factor': %d}", keyspace, min(count, *chanceRF))
+			"'replication_factor': %d}", keyspace, min(count, *randomRF))
 		if got := r.do(ask{text: text, cl: helenus.One}); got.err != nil {
 			t.Fatal(got.err)
 		}
@@ -127,7 +127,7 @@ func (r *agents) maintain(what string) {
 	case agentKill:
 		r.nodes[n].kill()
 		r.down, r.since = n, 0
-		if min(len(r.nodes), *chanceRF) < 3 { // no quorum without it
+		if min(len(r.nodes), *randomRF) < 3 { // no quorum without it
 			r.back()
 		}
 	}

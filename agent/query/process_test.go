@@ -14,7 +14,7 @@ import (
 	"helenus/internal/test/testagent"
 )
 
-// process is a real helenus-agent, so that TestChance runs through the protocol,
+// process is a real helenus-agent, so that TestRandomStatements runs through the protocol,
 // the commit log and SSTables.
 type process struct {
 	t          *testing.T

@@ -548,7 +548,7 @@ func inOrder(message string) string {
 
 // TestPeer runs each test file on a real Cassandra: the one that HELENUS_PEER_CQL names, or one that it starts.
 func TestPeer(t *testing.T) {
-	addr := peer.CQL(t, peer.Options{YAML: chanceSettings +
+	addr := peer.CQL(t, peer.Options{YAML: randomSettings +
 		"drop_compact_storage_enabled: true\nsasi_indexes_enabled: true\n"})
 	folder := ""
 	if *six {

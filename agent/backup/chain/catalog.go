@@ -283,8 +283,8 @@ func (c *Catalog) Release(ctx context.Context, name string) error {
 	return c.bucket.Delete(ctx, holdsPrefix+name)
 }
 
-// Held returns the oldest time that a running restore needs, or math.MaxInt64. It deletes expired holds.
-func (c *Catalog) Held(ctx context.Context, now time.Time) (oldest int64, err error) {
+// OldestHold returns the oldest time that a running restore needs, or math.MaxInt64. It deletes expired holds.
+func (c *Catalog) OldestHold(ctx context.Context, now time.Time) (oldest int64, err error) {
 	oldest = math.MaxInt64
 	err = c.bucket.List(ctx, holdsPrefix, "", func(o bucket.Object) error {
 		if strings.Contains(strings.TrimPrefix(o.Name, holdsPrefix), "/") {

@@ -70,7 +70,7 @@ func TestForgedChain(t *testing.T) {
 		if _, err := c.Plan(ctx, Query{Time: 15}); (err == nil) != (name == "nothing") {
 			t.Errorf("with %s forged, planning returns %v", name, err)
 		}
-		_, _ = c.Held(ctx, time.Now())
+		_, _ = c.OldestHold(ctx, time.Now())
 		_, _ = c.DeleteHistory(ctx)
 		for _, object := range foreign {
 			if err := c.Verify(ctx, object); err != nil {

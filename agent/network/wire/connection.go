@@ -399,8 +399,8 @@ func (l *link) backoff(now time.Duration) time.Duration {
 	d := pause.Backoff{Min: l.w.opts.BackoffMin, Max: l.w.opts.BackoffMax}.Delay(l.failures)
 	h := fnv.New64a()
 	_, _ = fmt.Fprint(h, l.p.to, l.lane) // writing to a hash cannot fail
-	chance := rand.New(rand.NewPCG(l.w.chance^h.Sum64(), uint64(now)))
-	return d/2 + time.Duration(chance.Int64N(int64(d/2+1)))
+	jitter := rand.New(rand.NewPCG(l.w.jitterSeed^h.Sum64(), uint64(now)))
+	return d/2 + time.Duration(jitter.Int64N(int64(d/2+1)))
 }
 
 func (l *link) logEnd(err error) {

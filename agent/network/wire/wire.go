@@ -158,7 +158,7 @@ type Wire struct {
 	opts       Options
 	verbs      []*verb
 	began      time.Time
-	chance     uint64 // random seed for the jitter of backoffs
+	jitterSeed uint64 // for backoffs
 	clock      clock
 	stats      stats
 	requests   checked.Pool // *Request
@@ -198,9 +198,9 @@ func New(opts Options) (*Wire, error) {
 		accepted:   make(map[net.Conn]struct{}),
 		refusalLog: rate.NewLimiter(rate.Every(time.Minute), refusalLogBurst),
 	}
-	var chance [8]byte
-	opts.Rand(chance[:])
-	w.chance = binary.BigEndian.Uint64(chance[:])
+	var seed [8]byte
+	opts.Rand(seed[:])
+	w.jitterSeed = binary.BigEndian.Uint64(seed[:])
 	w.clock.init()
 	w.encoders.New = func() any { return new(encoder) }
 	w.peers.Store(&map[Target]*peer{})

@@ -52,10 +52,10 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	}
 	all.Wait()
 	close(answers)
-	pressed := map[string]bool{}
+	underPressure := map[string]bool{}
 	for ready := range answers {
-		for _, name := range ready.Pressed {
-			pressed[name] = true
+		for _, name := range ready.TombstonePressure {
+			underPressure[name] = true
 		}
 		for _, m := range ready.Missed {
 			for host, p := range s.nodes {
@@ -66,7 +66,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			}
 		}
 	}
-	return s.notePressure(pressed) || news
+	return s.notePressure(underPressure) || news
 }
 
 // notePressure replaces the set of tables under tombstone pressure with the named ones, and reports whether any of them
@@ -90,7 +90,7 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
 	out := report.RepairReadiness{Overload: s.opts.Host.Overload(), Runs: s.opts.Host.Runs()}
 	for _, t := range s.opts.Host.TombstonePressure() {
-		out.Pressed = append(out.Pressed, t.QualifiedName())
+		out.TombstonePressure = append(out.TombstonePressure, t.QualifiedName())
 	}
 	for _, m := range s.opts.Host.Missed() {
 		if name := m.Host.String(); !slices.ContainsFunc(out.Missed,

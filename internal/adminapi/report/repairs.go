@@ -93,8 +93,9 @@ type RepairReadiness struct {
 	// Missed lists the other nodes that have missed writes for which this node stored no hints.
 	Missed []RepairMissed `json:"missed,omitempty"`
 	Runs   []RepairRun    `json:"runs,omitempty"` // the sessions that the node coordinates
-	// Pressed lists the qualified names of the tables that the node wants repaired early, to release their tombstones.
-	Pressed []string `json:"pressed,omitempty"`
+	// TombstonePressure lists the qualified names of the tables that the node wants repaired early, to release their
+	// tombstones.
+	TombstonePressure []string `json:"pressed,omitempty"`
 }
 
 // RepairMissed is the time of the latest write that a node has missed.

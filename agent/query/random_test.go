@@ -18,24 +18,24 @@ import (
 	"helenus/internal/test/testagent"
 )
 
-// TestChance runs random statements on a real helenus-agent and on a real
+// TestRandomStatements runs random statements on a real helenus-agent and on a real
 // Cassandra, through every version of the protocol, and compares all that a client
 // sees. Both flush and compact meanwhile, and the agent is killed now and then. What
 // differs is shown with the fewest statements that show it, as a data-driven test:
 // put it into testdata/found.txt when it is fixed.
 //
-//	HELENUS_WITH=cassandra go test ./agent/query -run TestChance -chance 100000 -parallel 2 -seed 7 -timeout 5h -v
+//	HELENUS_WITH=cassandra go test ./agent/query -run TestRandomStatements -statements 100000 -timeout 5h -v
 //
 // -parallel is the number of workers, each with a keyspace and a cluster of its own: five
 // agents at replication factor 3, unless -nodes and -rf say otherwise. See agents.
 //
 // HELENUS_PEER_CQL=host:port uses a Cassandra that runs.
 var (
-	chanceCount = flag.Int("chance", 0, "how many statements TestChance runs")
-	chanceSeed  = flag.Uint64("seed", 1, "where the chance of TestChance begins")
-	chanceNodes = flag.Int("nodes", 5, "how many helenus-agents are a cluster in TestChance")
-	chanceRF    = flag.Int("rf", 3, "the replication factor of that cluster, if it has as many nodes")
-	chanceStop  = flag.Int("differences", 5, "after how many differences TestChance ends")
+	randomCount = flag.Int("statements", 0, "how many statements TestRandomStatements runs")
+	randomSeed  = flag.Uint64("seed", 1, "the first seed of TestRandomStatements")
+	randomNodes = flag.Int("nodes", 5, "the size of the cluster in TestRandomStatements")
+	randomRF    = flag.Int("rf", 3, "the replication factor of that cluster, if it has as many nodes")
+	randomStop  = flag.Int("differences", 5, "after how many differences TestRandomStatements ends")
 )
 
 // triesMax bounds how often the statements before a difference are run again to
@@ -53,8 +53,8 @@ const (
 	agentKill    = "-- kill"
 )
 
-// chance generates the requests of TestChance.
-type chance struct{ *randcql.Generator }
+// requestGenerator generates the requests of TestRandomStatements.
+type requestGenerator struct{ *randcql.Generator }
 
 // pair runs each request on both sides.
 type pair struct {
@@ -103,7 +103,7 @@ func (k *known) next() (seed uint64, more bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.seed++
-	return k.seed - 1, k.sum.ran < *chanceCount && k.sum.found < *chanceStop
+	return k.seed - 1, k.sum.ran < *randomCount && k.sum.found < *randomStop
 }
 
 // doubt keeps a statement until it is known which errors both give.
@@ -330,7 +330,7 @@ var (
 
 // differsByTable reports whether the responses differ on purpose for this kind of table;
 // docs/applications/cql-differences.md has the reasons.
-func (c *chance) differsByTable(text, ours, real string) bool {
+func (c *requestGenerator) differsByTable(text, ours, real string) bool {
 	switch {
 	case c.Compact && strings.Contains(ours, "Some clustering keys are missing"):
 		return true
@@ -364,28 +364,28 @@ func kindOf(a ask, ours, real string) string {
 	return valueless(kind)
 }
 
-// chanceSettings are Cassandra's: what its own file forbids, and functions also on a machine
+// randomSettings are Cassandra's: what its own file forbids, and functions also on a machine
 // that is busy.
-const chanceSettings = `user_defined_functions_enabled: true
+const randomSettings = `user_defined_functions_enabled: true
 user_defined_functions_warn_timeout: 50s
 user_defined_functions_fail_timeout: 60s
 dynamic_data_masking_enabled: true
 materialized_views_enabled: true
 `
 
-func TestChance(t *testing.T) {
-	if *chanceCount == 0 {
-		t.Skip("compares random statements with Cassandra; runs with -chance=N")
+func TestRandomStatements(t *testing.T) {
+	if *randomCount == 0 {
+		t.Skip("compares random statements with Cassandra; runs with -statements=N")
 	}
-	addr := peer.CQL(t, peer.Options{YAML: chanceSettings, Heap: "1500m", Measured: *chanceCount > 100*progress,
+	addr := peer.CQL(t, peer.Options{YAML: randomSettings, Heap: "1500m", Measured: *randomCount > 100*progress,
 		UnsyncedSchema: true})
 	binary := testagent.Build(t)
-	known := &known{seed: *chanceSeed, doubtful: make(map[[2]string]string)}
+	known := &known{seed: *randomSeed, doubtful: make(map[[2]string]string)}
 	t.Run("workers", func(t *testing.T) {
 		for i := range flag.Lookup("test.parallel").Value.(flag.Getter).Get().(int) {
 			t.Run(strconv.Itoa(i), func(t *testing.T) {
 				keyspace := fmt.Sprintf("q_chance_%d", i)
-				p := &pair{t: t, ours: newAgents(t, binary, keyspace, *chanceNodes),
+				p := &pair{t: t, ours: newAgents(t, binary, keyspace, *randomNodes),
 					real: newVersions(t, addr, keyspace), keyspace: keyspace, known: known}
 				t.Parallel() // from here on: nodes that start side by side could find the same ports
 				p.work()
@@ -393,7 +393,7 @@ func TestChance(t *testing.T) {
 		}
 	})
 	known.settle(t)
-	t.Logf("%v; seeds from %d, below %d", known.sum, *chanceSeed, known.seed)
+	t.Logf("%v; seeds from %d, below %d", known.sum, *randomSeed, known.seed)
 }
 
 // work makes one table after the other.
@@ -410,7 +410,7 @@ func (p *pair) work() {
 
 // world makes a table and statements on it.
 func (p *pair) world(seed uint64) {
-	c := &chance{randcql.New(seed)}
+	c := &requestGenerator{randcql.New(seed)}
 	table := append([]string{c.Table()}, c.Companions()...)
 	p.names = c.Spelling
 	p.create(table)
@@ -462,7 +462,7 @@ func (p *pair) world(seed uint64) {
 }
 
 // request is a statement, or what the agent is notified.
-func (c *chance) request() ask {
+func (c *requestGenerator) request() ask {
 	a := ask{cl: c.level(), serial: helenus.Serial, now: epoch, version: proto.V5}
 	if c.Some(20) {
 		a.serial = helenus.LocalSerial
@@ -500,7 +500,7 @@ func (c *chance) request() ask {
 }
 
 // level is a consistency level that one replica can meet, mostly.
-func (c *chance) level() helenus.Consistency {
+func (c *requestGenerator) level() helenus.Consistency {
 	if c.Some(3) {
 		level := []helenus.Consistency{helenus.Any, helenus.Two, helenus.Three, helenus.EachQuorum,
 			helenus.Serial}[c.IntN(5)]
@@ -517,7 +517,7 @@ func (c *chance) level() helenus.Consistency {
 // bind gives values to a statement with markers, of the types that we say, prepared or
 // not: Cassandra takes longer, and says so if it expects others. One that we refuse to
 // prepare stays without.
-func (p *pair) bind(c *chance, a *ask) {
+func (p *pair) bind(c *requestGenerator, a *ask) {
 	if !strings.Contains(a.text, "?") {
 		return
 	}
