@@ -4,16 +4,70 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"slices"
+
+	"golang.org/x/sync/semaphore"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/token"
 	"helenus/store/row"
 	"helenus/store/sstable"
 )
 
+// Received reads the SSTables of an Incoming before they are ingested. Ingest and Discard close it.
+type Received struct {
+	in *Incoming
+	// reads is held once by each call of Read, and wholly while files is cleared.
+	reads *semaphore.Weighted
+	files []*sstable.Table
+}
+
+const receivedReadsMax = 16
+
+// Open opens the SSTables, all of which must have been received.
+func (in *Incoming) Open() (*Received, error) {
+	if in.received == nil {
+		files, err := in.staging.Open()
+		if err != nil {
+			return nil, err
+		}
+		in.received = &Received{in: in, reads: semaphore.NewWeighted(receivedReadsMax), files: files}
+	}
+	return in.received, nil
+}
+
+func (r *Received) close() {
+	_ = r.reads.Acquire(context.Background(), receivedReadsMax) // fails only if the context ends
+	defer r.reads.Release(receivedReadsMax)
+	r.in.t.releaseFiles(r.files)
+	r.files = nil
+}
+
+// Read passes the result of a command for one partition to visit. It does nothing if the partition is outside the
+// received ranges, or if the SSTables have been ingested, discarded or truncated. It is safe for concurrent use.
+func (r *Received) Read(ctx context.Context, c *row.Command, visit func(row.Partitions) error) (err error) {
+	t := r.in.t
+	tok := t.store.opts.Partitioner.Token(c.Keys[0].Bytes)
+	if r.in.ranges != nil && !slices.ContainsFunc(r.in.ranges, func(x token.Range) bool { return x.Contains(tok) }) {
+		return nil
+	}
+	if err := r.reads.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.reads.Release(1)
+	if len(r.files) == 0 || t.truncations.Load() != r.in.truncations {
+		return nil
+	}
+	key := row.KeyBound(c.Keys[0], true)
+	ps := t.mergeFiltered(c.Table, r.files, key, key, &c.Filter)
+	defer func() { err = errors.Join(err, ps.Close()) }()
+	return visit(ps)
+}
+
 // EachConflict finds the partitions that both the table and the received SSTables have, with different contents. It
 // calls visit with mutations of about bytesMax that together hold the received versions. visit may write to the store.
-func (in *Incoming) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) (err error) {
-	t := in.t
+func (r *Received) EachConflict(ctx context.Context, bytesMax int, visit func(mutation []byte) error) (err error) {
+	in, t, received := r.in, r.in.t, r.files
 	// Read no memtable: its memory would stay in use while visit waits for some.
 	if err := t.flush(ctx); err != nil {
 		return err
@@ -23,11 +77,6 @@ func (in *Incoming) EachConflict(ctx context.Context, bytesMax int, visit func(m
 		return err
 	}
 	defer t.releaseFiles(own)
-	received, err := in.staging.Open()
-	if err != nil {
-		return err
-	}
-	defer t.releaseFiles(received)
 	if t.truncations.Load() != in.truncations {
 		return ErrTruncated
 	}
@@ -56,8 +105,13 @@ func (in *Incoming) EachConflict(ctx context.Context, bytesMax int, visit func(m
 
 // mergeFiles reads all rows of some SSTables between two bounds.
 func (t *table) mergeFiles(def *schema.Table, files []*sstable.Table, start, end row.Bound) row.Partitions {
+	return t.mergeFiltered(def, files, start, end, &row.Filter{Slices: row.AllRows(), PieceBytes: t.store.PieceBytes()})
+}
+
+func (t *table) mergeFiltered(
+	def *schema.Table, files []*sstable.Table, start, end row.Bound, filter *row.Filter,
+) row.Partitions {
 	sources := []row.Partitions{row.NoPartitions()}
-	filter := &row.Filter{Slices: row.AllRows(), PieceBytes: t.store.PieceBytes()}
 	for _, f := range files {
 		sources = append(sources, f.Range(start, end, filter, sstable.ReadOptions{Sequential: true, Table: def}))
 	}

@@ -85,6 +85,7 @@ func (t *table) forTransfer() *transfer.Table {
 type Incoming struct {
 	t           *table
 	staging     *transfer.Staging
+	received    *Received // nil until Open
 	ranges      []token.Range
 	announced   bool // Listener.Ingesting was called, and Listener.Ingested is due
 	discarded   bool
@@ -114,6 +115,9 @@ func (in *Incoming) Discard() error {
 	in.discarded = true
 	in.t.incoming = slices.DeleteFunc(in.t.incoming, func(o *Incoming) bool { return o == in })
 	in.t.mu.Unlock()
+	if in.received != nil {
+		in.received.close()
+	}
 	err := in.staging.Discard()
 	if in.t.dropped.Load() {
 		err = errors.Join(err, in.t.removeDir())

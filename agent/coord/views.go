@@ -45,6 +45,10 @@ func (c *Coordinator) UpdateViews(u *replica.ViewUpdate) {
 func (t *viewUpdate) sendNext() {
 	c, b, s := t.c, t.left[0], t.c.opts.States.State()
 	t.left = t.left[1:]
+	if b.RelayTo != nil {
+		c.batchlog.Relay(b, t.sent)
+		return
+	}
 	settled := func(reached bool) {
 		if reached {
 			c.batchlog.RemoveLocal(b.ID)
@@ -57,7 +61,7 @@ func (t *viewUpdate) sendNext() {
 	}
 	if len(updates) == 0 {
 		settled(err == nil)
-		t.WriteDone(nil)
+		t.sent(nil)
 		return
 	}
 	c.startWrite(&Write{Mutation: row.AppendMutation(nil, updates...), State: s, Targets: targets,
@@ -67,10 +71,13 @@ func (t *viewUpdate) sendNext() {
 
 func (t *viewUpdate) finish() { t.once.Do(t.done) }
 
-// WriteDone implements WriteOwner. After a failure it sends no further batches. They stay in system.batches, and the
-// batchlog replay sends them later.
-func (t *viewUpdate) WriteDone(w *Write) {
-	if len(t.left) == 0 || w != nil && w.Err != nil {
+// WriteDone implements WriteOwner.
+func (t *viewUpdate) WriteDone(w *Write) { t.sent(w.Err) }
+
+// sent continues with the next batch. After a failure the remaining ones stay in system.batches, and the batchlog
+// replay sends them later.
+func (t *viewUpdate) sent(err error) {
+	if len(t.left) == 0 || err != nil {
 		t.c.stats.Latencies.ViewWrites.Record(int64(t.c.deadlines.now() - t.began))
 		t.timer.Stop()
 		t.finish()

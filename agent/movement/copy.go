@@ -269,12 +269,7 @@ func (m *Mover) transfer(ctx context.Context, c stream.Copy, total, done func(in
 	if gone() {
 		return nil
 	}
-	c.Ingest = func(in *store.Incoming) error {
-		if len(m.opts.Metadata.State().Schema.ViewsOf(c.Table)) > 0 {
-			return m.ingestWithViews(ctx, in)
-		}
-		return m.opts.Store.Ingest(ctx, in)
-	}
+	c.Ingest = func(in *store.Incoming) error { return m.opts.Replica.Ingest(ctx, c.Table, in) }
 	// Fetch the Paxos state before the SSTables. Every round that the state shows as applied is then included in the
 	// SSTables.
 	err := m.opts.Paxos.Fetch(ctx, c.From, c.Epoch, c.Table.ID, c.Ranges)

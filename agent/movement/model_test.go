@@ -34,6 +34,7 @@ type rules struct {
 	localSources  bool // a copy never needs another datacenter
 	localConfirms bool // nor does the end of a phase
 	noDonors      bool // a replica gives up a range without streaming it, if quorums do not need that
+	noRelay       bool // a replica in only one ring updates views without relaying the base write
 	oldFiles      bool // a movement reuses the data streamed for an aborted one
 	firstCopied   bool // reads change when the first node has its data
 	noSwitched    bool // there is no phase in which the old replicas still get writes
@@ -51,6 +52,7 @@ type scene struct {
 	remote         int  // nodes in a second datacenter, each of them a replica
 	localQuorum    bool // requests use LOCAL_QUORUM in the first datacenter, not QUORUM
 	writeOne       bool // the write uses ONE, and the read ALL
+	view           bool // the table has a view, and the write is never acknowledged
 	moves          [][]meta.Change
 	aborts, losses int
 	long           bool // runs only with HELENUS_SOAK
@@ -73,6 +75,7 @@ type moment struct {
 	empty  set   // nodes that have responded with no data
 	sent   [nodesMax]set
 	files  set // nodes whose streamed SSTables contain the write
+	relays set // nodes whose batchlog has the write
 }
 
 type fate uint8
@@ -103,7 +106,7 @@ func (s *search) run() (steps []string, count int) {
 	seen := map[moment]struct{}{all[0].moment: {}}
 	for i := 0; i < len(all); i++ {
 		m := all[i].moment
-		if m.reads && m.empty.size() >= s.entries[m.asked].quorum {
+		if m.reads && m.empty.size() >= s.entries[m.asked].quorum || s.onlyInView(&m) {
 			return s.steps(all, i), len(all)
 		}
 		s.next(m, func(m moment, _ string, _, _ int) {
@@ -114,6 +117,28 @@ func (s *search) run() (steps []string, count int) {
 		})
 	}
 	return nil, len(all)
+}
+
+// onlyInView reports whether a node has derived a view row from the write, although no replica will ever have the write.
+func (s *search) onlyInView(m *moment) bool {
+	e := s.entries[m.head]
+	settled := e.state.Movement == nil && m.relays == 0
+	return s.scene.view && settled && m.stored != 0 && m.data&e.holds == 0
+}
+
+// relay emits the ways in which a write leaves a node's batchlog; see relayIfMoving in agent/replica.
+func (s *search) relay(m moment, n int, emit emit) {
+	m.relays &^= 1 << n
+	for _, ring := range s.entries[m.plan].writers {
+		for to := range nodesMax {
+			if t := m; !ring.has(n) && ring.has(to) && s.passes(&m, to, m.plan, true) {
+				t.data |= 1 << to
+				emit(t, "$a relays the write to $b", n, to)
+			}
+		}
+	}
+	m.data |= s.entries[m.head].holds
+	emit(m, "$a replays the write", n, 0)
 }
 
 // steps describes the steps that lead to a state.
@@ -261,6 +286,9 @@ func (s *search) nodeSteps(m moment, n int, emit emit) {
 	if m.write == inFlight {
 		s.takesWrite(m, n, emit)
 	}
+	if m.relays.has(n) {
+		s.relay(m, n, emit)
+	}
 	if m.write == acknowledged {
 		s.servesRead(m, n, emit)
 	}
@@ -291,6 +319,9 @@ func (s *search) takesWrite(m moment, n int, emit emit) {
 	if m.let.has(n) || enters && !source {
 		t := m
 		t.let, t.stored, t.data = m.let&^bit, m.stored|bit, m.data|bit
+		if s.scene.view && !s.rules.noRelay {
+			t.relays |= bit &^ (plan.writers[0] & plan.writers[1])
+		}
 		s.checkLevel(t, emit, "$a stores the write", n)
 	}
 }
@@ -306,7 +337,7 @@ func (s *search) checkLevel(m moment, emit emit, what string, a int) {
 	case !s.rules.oneLevel:
 		enough = enough && (m.stored&e.writers[1]).size() >= e.levels[1]
 	}
-	if enough {
+	if enough && !s.scene.view {
 		m.write, m.let, m.stored, m.plan = acknowledged, 0, 0, 0
 		what += ", and it is acknowledged"
 	}
@@ -372,6 +403,8 @@ var (
 	fewer = &scene{name: "two replicas become one, at ONE", nodes: 2, factor: 2, writeOne: true,
 		moves: [][]meta.Change{factor(1)}, aborts: 1}
 	single = &scene{name: "C takes the place of B, one of two, at ONE", nodes: 3, factor: 2, writeOne: true, moves: of2}
+	viewed = &scene{name: "B takes the place of A, maybe at the second attempt, with a view", nodes: 2, factor: 1,
+		writeOne: true, view: true, moves: of1, aborts: 1}
 )
 
 // factor changes the number of replicas.
@@ -402,7 +435,11 @@ func TestProtocol(t *testing.T) {
 		{name: "D takes the place of C, and one may be lost", nodes: 4, factor: 3, moves: one, losses: 1, long: true},
 		{name: "B leaves, and one may be lost", nodes: 4, factor: 3, moves: leave, losses: 1, long: true},
 		{name: "D takes the place of C and gives it back", nodes: 4, factor: 3, moves: again, long: true},
-		fewer, single,
+		fewer, single, viewed,
+		{name: "three replicas become one, with a view", nodes: 3, factor: 3, writeOne: true, view: true,
+			moves: [][]meta.Change{factor(1)}},
+		{name: "C takes the place of B, with a view", nodes: 3, factor: 2, writeOne: true, view: true,
+			moves: of2, aborts: 1},
 		{name: single.name + ", maybe at the second attempt", nodes: 3, factor: 2, writeOne: true, moves: of2,
 			aborts: 1, long: true},
 		{name: "three replicas become one, at ONE", nodes: 3, factor: 3, writeOne: true,
@@ -469,6 +506,7 @@ func TestRules(t *testing.T) {
 		{"12: data is deleted under running reads", rules{deleteUnder: true}, calm},
 		{"13: a replica gives up a range without streaming it", rules{noDonors: true}, fewer},
 		{"13: a copy does not wait for a donor that is down", rules{noDonors: true}, single},
+		{"15: a write that has updated a view is not relayed", rules{noRelay: true}, viewed},
 		{"phases: reads change when the first node has its data", rules{firstCopied: true}, pair},
 		{"phases: old replicas get no writes when they are not read", rules{oldGetNothing: true}, calm},
 		{"phases: a movement ends when all have their data", rules{noSwitched: true}, calm},

@@ -31,7 +31,6 @@ import (
 
 // Store deletes data outside the given ranges.
 type Store interface {
-	Ingest(ctx context.Context, in *store.Incoming) error
 	Cleanup(ctx context.Context, id schema.TableID, ranges []token.Range,
 		freed func(store.CleanupResult)) (store.CleanupResult, error)
 }
@@ -98,12 +97,11 @@ type Mover struct {
 	copier Copier
 	space  SpaceChecker
 
-	copying       lock.Mutex // held while streaming or cleaning up, which must not overlap
-	viewIngestion lock.Mutex // held by ingestWithViews
-	progress      progress
-	waiting       atomic.Pointer[error]
-	leader        leaderState
-	cursor        cursor
+	copying  lock.Mutex // held while streaming or cleaning up, which must not overlap
+	progress progress
+	waiting  atomic.Pointer[error]
+	leader   leaderState
+	cursor   cursor
 }
 
 // New returns a Mover. The caller must call Connect, and then run its Controllers.

@@ -23,6 +23,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
@@ -50,9 +51,10 @@ type LocalWrite struct {
 	Owner     WriteOwner
 	Err       error
 
-	replica *Replica
-	counter uint8 // the fence counter that this write entered
-	stored  store.PendingWrite
+	replica  *Replica
+	streamed bool  // the mutation comes from SSTables that are being ingested
+	counter  uint8 // the fence counter that this write entered
+	stored   store.PendingWrite
 }
 
 // mustBeDurable reports whether the write waits for a commit log sync even in periodic mode. A hint or a replayed batch
@@ -65,6 +67,12 @@ type WriteOwner interface {
 	// mutation. WriteDone must not start a write; see store.WriteOwner.
 	WriteDone(w *LocalWrite)
 }
+
+// WriteResult is a WriteOwner that receives the write's error. It needs a capacity of one.
+type WriteResult chan error
+
+// WriteDone implements WriteOwner.
+func (c WriteResult) WriteDone(w *LocalWrite) { c <- w.Err }
 
 // ReadOwner consumes the partitions of a read. If the read needs the disk, Partitions fails and is called again from
 // the first partition, on a goroutine that may block.
@@ -126,6 +134,9 @@ type Replica struct {
 	nextMisroutedLog atomic.Int64 // Unix nanoseconds
 
 	parked parkedRequests
+
+	ingestionMutex lock.Mutex // held by Ingest for a table with views
+	ingestion      atomic.Pointer[ingestion]
 
 	writePool     checked.Pool // *servedWrite
 	forwardedPool checked.Pool // *forwarded

@@ -8,6 +8,7 @@ import (
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
+	"helenus/internal/ring"
 	"helenus/store"
 	"helenus/store/matview"
 	"helenus/store/row"
@@ -34,6 +35,10 @@ type ViewUpdate struct {
 type ViewBatch struct {
 	ID       [16]byte
 	Mutation []byte
+	// RelayTo is set if Mutation is the update of the base table, which was planned in Epoch. One of these nodes must
+	// store it; see rule 15 in docs/design/movement.md.
+	RelayTo []*ring.Node
+	Epoch   meta.Epoch
 }
 
 // Views sends changes to materialized views.
@@ -60,6 +65,8 @@ type viewedWrite struct {
 type viewedUpdate struct {
 	feed    matview.Feed
 	changes [][]byte // mutations of the views
+	// sourceChanges are more of them, derived from streamed SSTables instead of this node's rows.
+	sourceChanges [][]byte
 }
 
 // newViewedWrite prepares a write whose tables have views. It returns nil if none of them
@@ -92,6 +99,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 			now); err != nil {
 			return nil, err
 		}
+		v.relayIfMoving(base, key, update)
 		v.queues = append(v.queues, r.partitionLocks.index(row.Key{Prefix: s.Partitioner.Prefix(key), Bytes: key}))
 	}
 	if v != nil {
@@ -105,7 +113,7 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 func (v *viewedWrite) enterQueues() {
 	if v.at == len(v.queues) {
 		v.at = 0
-		v.readNext()
+		v.readStreamed()
 		return
 	}
 	v.at++
@@ -188,7 +196,7 @@ func (v *viewedWrite) makeBatches() error {
 		v.update.Batches, updates, size = append(v.update.Batches, b), updates[:0], 0
 	}
 	for i := range v.parts {
-		for _, m := range v.parts[i].changes {
+		for _, m := range append(v.parts[i].changes, v.parts[i].sourceChanges...) {
 			if size+len(m) > v.r.ViewPieceBytes() {
 				end()
 			}

@@ -66,6 +66,9 @@ func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
 	}
 	began := b.opts.Now()
 	rows, err := b.build(ctx, view)
+	if err == nil && b.opts.Metadata.State().WritersEpoch != s.WritersEpoch {
+		return nil // the node may have received rows that the scan had passed, so the next step starts over
+	}
 	if err == nil {
 		_, err = b.opts.Metadata.Commit(ctx, meta.ViewBuilt{View: view.ID, Host: b.opts.Self})
 	}
@@ -77,23 +80,29 @@ func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
 	return nil
 }
 
-// due returns a view that this node still has to build, or nil.
+// due returns a view that this node still has to build, or nil. A build does not start while the keyspace's data
+// moves: the node may then have the only copy of a failed write, which it is going to delete.
 func (b *Builder) due(s *meta.State) *schema.Table {
 	for _, build := range s.ViewBuilds {
-		if v := s.Schema.Table(build.View); v != nil && s.Builds(build.View, b.opts.Self) {
+		v := s.Schema.Table(build.View)
+		if v != nil && s.Builds(build.View, b.opts.Self) && !s.Placement(v.Keyspace).DataMoves() {
 			return v
 		}
 	}
 	return nil
 }
 
-// build writes the view rows for all base rows on this node. A table that is dropped meanwhile is not an error.
+// build writes the view rows for the base rows that this node replicates. A table that is dropped meanwhile is not an
+// error.
 func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err error) {
 	var feed matview.Feed
 	here := func(command *row.Command, c replica.ReadOwner) {
 		b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, command, c)
 	}
 	rows, err = b.scan(ctx, view.View.Base, here, func(update []byte, p *page) error {
+		if b.awaitsCleanup(view.Keyspace, update) {
+			return nil
+		}
 		if _, err := b.derive(&feed, view.ID, update, p); err != nil {
 			return err
 		}
@@ -107,6 +116,14 @@ func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err 
 		err = nil
 	}
 	return rows, err
+}
+
+// awaitsCleanup reports whether this node has given up the partition of an update. Its rows may have been changed or
+// deleted since.
+func (b *Builder) awaitsCleanup(keyspace string, update []byte) bool {
+	s := b.opts.Metadata.State()
+	_, key, err := row.PeekUpdate(update)
+	return err == nil && !s.Placement(keyspace).Replicates(b.opts.Self, s.Partitioner.Token(key))
 }
 
 var errDropped = errors.New("views: the table was dropped")

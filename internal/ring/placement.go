@@ -98,6 +98,17 @@ func (p *Placement) Replicates(id helenus.HostID, tok token.Token) bool {
 	return false
 }
 
+// ReplicasWithout returns a token's replicas in a ring in which the given node is not among them. It returns nil if the
+// node keeps the token whether the movement in progress is finished or aborted.
+func (p *Placement) ReplicasWithout(id helenus.HostID, tok token.Token) []*Node {
+	for ; p != nil; p = p.otherRing {
+		if replicas := p.Replicas(tok); !slices.ContainsFunc(replicas, func(n *Node) bool { return n.HostID == id }) {
+			return replicas
+		}
+	}
+	return nil
+}
+
 func sameNodes(a, b []*Node) bool {
 	if len(a) != len(b) {
 		return false

@@ -203,7 +203,7 @@ func (k *batchlogNode) sendMutation(e meta.Epoch, mutation []byte, timeout time.
 		c.opts.Replica.Write(&k.local)
 		return
 	}
-	k.message = replica.Mutation{Epoch: e, Bytes: mutation}
+	k.message.Epoch, k.message.Bytes = e, mutation
 	k.call = wire.Call{Verb: replica.VerbMutation, Request: &k.message, Timeout: timeout, Owner: k}
 	c.cluster.Call(k.node, &k.call)
 }
@@ -325,7 +325,7 @@ func (x *finishedBatches) remove(c *Log) {
 				(&batchlogNode{c: c, node: r.node}).sendMutation(s.Epoch, mutation, c.cluster.WriteTimeout())
 				continue
 			}
-			done := make(localWriteResult, 1)
+			done := make(replica.WriteResult, 1)
 			c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Owner: done})
 			if err := <-done; err != nil {
 				c.opts.Log.Debug("cannot remove completed batches from the batchlog, they will be replayed",
@@ -337,3 +337,27 @@ func (x *finishedBatches) remove(c *Log) {
 
 // RemoveLocal schedules the removal of a batch of view updates from this node's batchlog.
 func (c *Log) RemoveLocal(id [16]byte) { c.finishedBatches.add(c, nil, id) }
+
+// Relay sends a batch to one live node of b.RelayTo, preferably in this datacenter, and then removes it from this
+// node's batchlog. After an error it is left to the replay. done must not block.
+func (c *Log) Relay(b replica.ViewBatch, done func(error)) {
+	var to *ring.Node
+	for _, n := range b.RelayTo {
+		better := to == nil || n.Datacenter == c.opts.Datacenter
+		if better && c.cluster.Alive(n) {
+			to = n
+		}
+	}
+	if to == nil {
+		done(errors.New("batchlog: no replica is alive to relay a write to"))
+		return
+	}
+	k := &batchlogNode{c: c, node: to, done: func(err error) {
+		if err == nil {
+			c.RemoveLocal(b.ID)
+		}
+		done(err)
+	}}
+	k.message.Began = types.TimeUUIDMicros(b.ID) / 1000 // as in a replay
+	k.sendMutation(b.Epoch, b.Mutation, c.cluster.WriteTimeout())
+}

@@ -312,15 +312,10 @@ func (c *Log) removeBatch(id [16]byte, parts []storedPart) error {
 		b.EndRow()
 		mutation = b.Finish(nil)
 	}
-	done := make(localWriteResult, 1)
+	done := make(replica.WriteResult, 1)
 	c.opts.Replica.Write(&replica.LocalWrite{Epoch: s.Epoch, Mutation: mutation, Essential: true, Owner: done})
 	return <-done
 }
-
-type localWriteResult chan error
-
-// WriteDone implements replica.WriteOwner.
-func (e localWriteResult) WriteDone(w *replica.LocalWrite) { e <- w.Err }
 
 // Truncated removes the updates for a table that is being truncated from this node's batchlog, so that a replay cannot
 // resurrect them.

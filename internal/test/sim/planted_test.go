@@ -193,7 +193,11 @@ var plants = []plant{
 		[]edit{noDonors},
 	},
 	{"streaming bypasses views", "views", "internal/test/sim:^TestViewsAfterReplicasMerge$", []edit{
-		{"agent/movement/copy.go", "ViewsOf(c.Table)) > 0", "ViewsOf(c.Table)) < 0"}}},
+		{"agent/replica/viewmovement.go", "ViewsOf(t)) == 0 {", "ViewsOf(t)) >= 0 {"}}},
+	{"writes ignore streamed SSTables", "views", "internal/test/sim:^TestViewsOfWritesDuringIngestion$", []edit{
+		{"agent/replica/viewmovement.go", "if in == nil ||", "if true ||"}}},
+	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
+		{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
 
 	{
 		"a counter leader does not sync",

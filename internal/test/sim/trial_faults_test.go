@@ -215,7 +215,7 @@ func (x *trial) strandWrites(n *Node) {
 	x.burst(n, 2, writers...)
 	for _, other := range x.nodes {
 		if other != n {
-			x.net.Break(n.host, other.host) // or the writes would merely be late
+			x.net.lose(n.host, other.host) // or the writes would merely be late
 		}
 	}
 	x.cut(x.nodes, isolation, false)

@@ -102,14 +102,18 @@ func (r *testCluster) sameRows(table, view string) {
 	}
 }
 
+const (
+	createBase = "CREATE TABLE ks.b (k int, c int, v int, PRIMARY KEY (k, c))"
+	createView = "CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND " +
+		"c IS NOT NULL PRIMARY KEY (v, k, c)"
+)
+
 // TestViewsAfterReplicasMerge: each row is inserted on one replica and deleted or changed on the other. Lowering the
 // replication factor merges them by streaming, after which no replica has the old version for a repair to find.
 func TestViewsAfterReplicasMerge(t *testing.T) {
 	layout := Layout{Nodes: 2, Replicas: 2, Settings: map[string]string{"hinted_handoff_enabled": "false"}}
 	inCluster(t, 1, layout, func(r *testCluster) {
-		r.define("CREATE TABLE ks.b (k int, c int, v int, PRIMARY KEY (k, c))",
-			"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL AND "+
-				"c IS NOT NULL PRIMARY KEY (v, k, c)")
+		r.define(createBase, createView)
 		for i, n := range r.nodes {
 			r.stop(r.nodes[1-i])
 			for k := range 24 {
@@ -126,5 +130,105 @@ func TestViewsAfterReplicasMerge(t *testing.T) {
 		r.runJob(r.nodes[0], "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
 		r.RunFor(30 * time.Second)
 		r.sameRows("SELECT v, k, c FROM ks.b", "SELECT v, k, c FROM ks.byv")
+	})
+}
+
+// setValues returns a batch that sets v in nine partitions of ks.b.
+func setValues(v int, timestamp int64) string {
+	text := fmt.Sprint("BEGIN UNLOGGED BATCH USING TIMESTAMP ", timestamp)
+	for k := range 9 {
+		text += fmt.Sprintf(" UPDATE ks.b SET v = %d WHERE k = %d AND c = 0;", v, k)
+	}
+	return text + " APPLY BATCH"
+}
+
+// writeOnlyTo sends a statement that reaches no other node than its coordinator. It may fail.
+func (r *testCluster) writeOnlyTo(n *Node, text string) {
+	r.cutOff(n, true)
+	_, _ = r.query(n, helenus.One, text)
+	r.RunFor(3 * time.Second)
+	for _, other := range r.nodes {
+		r.net.lose(n.host, other.host) // or the write would merely be late
+	}
+	r.cutOff(n, false)
+	r.RunFor(5 * time.Second)
+}
+
+func (r *testCluster) awaitSameView() {
+	r.RunFor(time.Minute)
+	r.sameRows("SELECT v, k, c FROM ks.b", "SELECT v, k, c FROM ks.byv")
+}
+
+// TestViewsOfFailedWrites: a failed write reaches only a node that loses its ranges when the movement is over.
+func TestViewsOfFailedWrites(t *testing.T) {
+	for _, test := range []struct {
+		name            string
+		from, to        int
+		abort, lateView bool
+	}{
+		{name: "donor", from: 2, to: 1},
+		{name: "aborted receiver", from: 1, to: 2, abort: true},
+		{name: "view created later", from: 2, to: 1, lateView: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: test.from}), func(r *testCluster) {
+				if r.define(createBase); !test.lateView {
+					r.define(createView)
+				}
+				for k := range 20 {
+					r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('%d', 7)", k))
+				}
+				r.operate(r.nodes[2], "/flush", "{}")
+				r.nodes[2].Hold("/ks/r-") // keeps the movement from ending, after ks.b has been streamed
+				r.define(alterTo(map[helenus.Datacenter]int{"dc1": test.to}))
+				r.RunFor(10 * time.Second)
+				if r.writeOnlyTo(r.nodes[0], setValues(1, 1)); test.lateView {
+					r.define(createView)
+					r.RunFor(10 * time.Second)
+				}
+				if r.nodes[0].State().Movement == nil {
+					r.Errorf("the movement has ended too early")
+				}
+				if test.abort {
+					(&forced{testCluster: r, aside: r.nodes[1]}).abort()
+				}
+				r.nodes[2].Hold()
+				r.awaitStable(2 * time.Minute)
+				r.awaitSameView()
+			})
+		})
+	}
+}
+
+// TestViewsOfWritesDuringIngestion: a write reaches a node between its comparison of streamed SSTables and their
+// ingestion. No other node has both versions of the rows.
+func TestViewsOfWritesDuringIngestion(t *testing.T) {
+	for name, timestamp := range map[string]int64{"older": 1, "newer": 3} {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+				r.define(createBase, createView)
+				r.writeOnlyTo(r.nodes[0], setValues(1, 2))
+				r.nodes[1].Hold("_txn_stream_")
+				r.define(alterTo(map[helenus.Datacenter]int{"dc1": 1}))
+				r.RunFor(10 * time.Second)
+				r.writeOnlyTo(r.nodes[1], setValues(2, timestamp))
+				r.nodes[1].Hold()
+				r.awaitStable(2 * time.Minute)
+				r.awaitSameView()
+			})
+		})
+	}
+}
+
+// TestViewBuildSkipsLeftovers: a former replica still stores rows that have changed since.
+func TestViewBuildSkipsLeftovers(t *testing.T) {
+	layout := Layout{Nodes: 2, Replicas: 2, Settings: map[string]string{"auto_cleanup": "false"}}
+	inCluster(t, 1, layout, func(r *testCluster) {
+		r.define(createBase)
+		r.must(r.nodes[0], helenus.All, setValues(1, 1))
+		r.runJob(r.nodes[0], "/replication", `{"keyspace": "ks", "factors": "dc1:1"}`, "")
+		r.must(r.nodes[0], helenus.All, setValues(2, 2))
+		r.define(createView)
+		r.awaitSameView()
 	})
 }
