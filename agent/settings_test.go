@@ -122,7 +122,7 @@ func TestAutoCompactionOnStartup(t *testing.T) {
 	r.stop()
 	r = start(t, disk, "autocompaction_on_startup_enabled=false")
 	r.cql("CREATE TABLE ks.new (k int PRIMARY KEY)")
-	on := func(table string) bool { return r.data.store.AutoCompaction(r.State().Schema.Find("ks", table).ID) }
+	on := func(table string) bool { return r.data.store.Compactor.Enabled(r.State().Schema.Find("ks", table).ID) }
 	if on("old") || !on("new") {
 		t.Errorf("automatic compaction: old table %t, new table %t", on("old"), on("new"))
 	}

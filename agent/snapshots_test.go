@@ -83,7 +83,7 @@ func TestSnapshotRecreatesCluster(t *testing.T) {
 	const describe = "DESCRIBE SCHEMA WITH INTERNALS"
 	state, described := old.State(), old.cql(describe)
 	old.cql(`DROP KEYSPACE "Shop"`)
-	snapshots, err := old.data.store.Snapshots()
+	snapshots, err := old.data.store.Snapshots.List()
 	if err != nil || len(snapshots) != 3 {
 		t.Fatal(snapshots, err)
 	}

@@ -57,12 +57,12 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 		return s, err
 	}
 	opened.store, opened.compactions = s.store, s.compactions
-	c.Clock.Hear(s.store.LastSecond())
+	c.Clock.Hear(s.store.Archive.LastSecond())
 	c.Applied.Publish(state)
 	r.Settings.Subscribe(func(cfg *config.Config) {
-		s.store.SetBackups(cfg.IncrementalBackups)
+		s.store.Snapshots.SetBackups(cfg.IncrementalBackups)
 		s.store.SetColumnIndexBytes(columnIndexBytes(cfg))
-		s.store.SetCompactors(cfg.ConcurrentCompactors)
+		s.store.Compactor.SetWorkers(cfg.ConcurrentCompactors)
 	})
 	return s, nil
 }

@@ -13,8 +13,9 @@ import (
 	"helenus/store/transfer"
 )
 
-// This file has what a continuous backup needs from the store: base backups, the commit log as a stream of dated
-// records, and notice of the changes that bypass the commit log.
+// Archive is what a continuous backup needs from the store: base backups, the commit log as a stream of dated records,
+// and notice of the changes that bypass the commit log.
+type Archive struct{ store *Store }
 
 // Base is a base backup of a table. Its SSTables and the table's commit log records after From give the table's
 // contents at At, or at any later position up to the next ingestion or truncation.
@@ -26,8 +27,8 @@ type Base struct {
 }
 
 // Base returns a base backup of a table. With flush it flushes first, which moves From close to At.
-func (s *Store) Base(ctx context.Context, id schema.TableID, flush bool) (*Base, error) {
-	t := s.table(id)
+func (a *Archive) Base(ctx context.Context, id schema.TableID, flush bool) (*Base, error) {
+	t := a.store.table(id)
 	if t == nil {
 		return nil, errDropped(id)
 	}
@@ -56,7 +57,7 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 		return nil, nil, errDropped(t.id)
 	}
 	if flush {
-		defer s.compactors.wake()
+		defer s.Compactor.wake()
 		// A gap that is pending must get its time mark now, or it would lie after From.
 		if _, _, err := s.log.Seal(); err != nil {
 			return nil, nil, err
@@ -80,41 +81,45 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 	return b, files, err
 }
 
-// SetArchiveBytes changes Options.ArchiveBytes. With 0, the retained segments are released and a gap begins.
-func (s *Store) SetArchiveBytes(limit int64) { s.warnOfArchive(s.log.SetArchiveBytes(limit)) }
+// SetLimit changes Options.ArchiveBytes. With 0, the retained segments are released and a gap begins.
+func (a *Archive) SetLimit(limit int64) { a.warnOfGap(a.store.log.SetArchiveBytes(limit)) }
 
-func (s *Store) warnOfArchive(err error) {
+func (a *Archive) warnOfGap(err error) {
 	if err != nil {
-		s.opts.Log.Warn("cannot record a gap in the commit log archive; take a new base backup after the next restart",
+		a.store.opts.Log.Warn(
+			"cannot record a gap in the commit log archive; take a new base backup after the next restart",
 			"error", err)
 	}
 }
 
-// Archived releases the commit log segments that a ReadLog after upTo does not need.
-func (s *Store) Archived(upTo commitlog.Position) { s.log.Archived(upTo) }
+// Release releases the commit log segments that a Read after upTo does not need.
+func (a *Archive) Release(upTo commitlog.Position) { a.store.log.Archived(upTo) }
 
-// RetainedLogBytes returns the size of the commit log segments that are kept only for the archive.
-func (s *Store) RetainedLogBytes() int64 { return s.log.RetainedBytes() }
+// RetainedBytes returns the size of the commit log segments that are kept only for the archive.
+func (a *Archive) RetainedBytes() int64 { return a.store.log.RetainedBytes() }
 
-// AppendNote durably appends up to MutationBytesMax bytes to the commit log, for ReadLog. It is attempted even while
-// writes are refused. If it fails, ReadLog reports a gap in its place. It must not be called from WriteDone.
-func (s *Store) AppendNote(note []byte) (commitlog.Position, error) { return s.log.AppendNote(note) }
+// AppendNote durably appends up to MutationBytesMax bytes to the commit log, for Read. It is attempted even while
+// writes are refused. If it fails, Read reports a gap in its place. It must not be called from WriteDone.
+func (a *Archive) AppendNote(note []byte) (commitlog.Position, error) {
+	return a.store.log.AppendNote(note)
+}
 
-// SealLog appends a durable time mark, and returns its position and second; see commitlog.Log.Seal.
-func (s *Store) SealLog() (commitlog.Position, int64, error) { return s.log.Seal() }
+// Seal appends a durable time mark, and returns its position and second; see commitlog.Log.Seal.
+func (a *Archive) Seal() (commitlog.Position, int64, error) { return a.store.log.Seal() }
 
-// ReadLog calls fn for the durable commit log records in a range; see commitlog.Log.Read.
-func (s *Store) ReadLog(after, upTo commitlog.Position, fn func(*commitlog.Archived) error) error {
-	return s.log.Read(after, upTo, fn)
+// Read calls fn for the durable commit log records in a range; see commitlog.Log.Read.
+func (a *Archive) Read(after, upTo commitlog.Position, fn func(*commitlog.Archived) error) error {
+	return a.store.log.Read(after, upTo, fn)
 }
 
 // LastSecond returns the second of the commit log's last time mark, or 0. After Open, Options.Second should continue
 // from there, because an earlier second causes a gap.
-func (s *Store) LastSecond() int64 { return s.log.LastSecond() }
+func (a *Archive) LastSecond() int64 { return a.store.log.LastSecond() }
 
-// trimArchive drops retained commit log segments if they take disk space that writes need. If SSTables share the log's
+// trim drops retained commit log segments if they take disk space that writes need. If SSTables share the log's
 // volume, that includes the space for flushing all memtables.
-func (s *Store) trimArchive() {
+func (a *Archive) trim() {
+	s := a.store
 	if s.log.RetainedBytes() == 0 {
 		return
 	}

@@ -39,9 +39,9 @@ func restoreBase(t *testing.T, s *Store, b *Base) (rows map[string]string, repla
 		}
 	}
 	must(t, to.Ingest(context.Background(), in))
-	end, _, err := s.SealLog()
+	end, _, err := s.Archive.Seal()
 	must(t, err)
-	must(t, s.ReadLog(commitlog.Position{}, end, func(a *commitlog.Archived) error {
+	must(t, s.Archive.Read(commitlog.Position{}, end, func(a *commitlog.Archived) error {
 		switch {
 		case a.Pos.Compare(b.From) <= 0:
 		case a.Kind == commitlog.Gap:
@@ -74,7 +74,7 @@ func TestBase(t *testing.T) {
 		write := func() { key++; must(t, put(t, s, def, key, key)) }
 		check := func(flush bool, unflushed int) {
 			t.Helper()
-			b, err := s.Base(ctx, def.ID, flush)
+			b, err := s.Archive.Base(ctx, def.ID, flush)
 			must(t, err)
 			defer b.Export.Close()
 			write()
@@ -90,9 +90,9 @@ func TestBase(t *testing.T) {
 		must(t, s.Close())
 		s, _ = openTiny(t, image, options)
 		check(false, 2)
-		s.SetArchiveBytes(0)
+		s.Archive.SetLimit(0)
 		write()
-		s.SetArchiveBytes(1 << 30)
+		s.Archive.SetLimit(1 << 30)
 		check(true, 0)
 		must(t, s.Close())
 	}
@@ -103,7 +103,7 @@ func TestBaseOutlivesItsTable(t *testing.T) {
 	s, def := openTiny(t, vfstest.NewMem(), archiving)
 	defer s.Close()
 	base := func() (*Base, string, []byte) {
-		b, err := s.Base(ctx, def.ID, true)
+		b, err := s.Archive.Base(ctx, def.ID, true)
 		must(t, err)
 		t.Cleanup(b.Export.Close)
 		f := b.Export.Files[0]
@@ -142,18 +142,18 @@ type recorder struct {
 }
 
 func (r *recorder) Ingesting(def *schema.Table, ranges []token.Range) {
-	_, err := r.s.AppendNote([]byte("break"))
+	_, err := r.s.Archive.AppendNote([]byte("break"))
 	must(r.t, err)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if _, err := r.s.Base(ctx, def.ID, false); err == nil {
+	if _, err := r.s.Archive.Base(ctx, def.ID, false); err == nil {
 		r.t.Error("Base is possible between a break and its SSTables")
 	}
 	r.calls = append(r.calls, fmt.Sprint("ingesting ", len(ranges), len(r.s.table(def.ID).view.Load().files)))
 }
 
 func (r *recorder) Ingested(def *schema.Table) {
-	b, err := r.s.Base(context.Background(), def.ID, false)
+	b, err := r.s.Archive.Base(context.Background(), def.ID, false)
 	must(r.t, err)
 	defer b.Export.Close()
 	r.calls = append(r.calls, fmt.Sprint("ingested ", len(b.Export.Files)))
@@ -194,7 +194,7 @@ func TestRetainedLogYieldsToFlushes(t *testing.T) {
 		for i := range 1500 {
 			must(t, put(t, s, def, r.IntN(1000), i))
 			time.Sleep(2 * flushPause)
-			retained = max(retained, s.RetainedLogBytes())
+			retained = max(retained, s.Archive.RetainedBytes())
 			u, err := mem.DiskUsage("data")
 			must(t, err)
 			free = min(free, u.Free)
@@ -210,7 +210,7 @@ func TestBaseOfRecreatedTable(t *testing.T) {
 	ctx, mem := context.Background(), vfstest.NewMem()
 	s, def := openTiny(t, mem, archiving)
 	must(t, put(t, s, def, 1, 1))
-	b, err := s.Base(ctx, def.ID, true)
+	b, err := s.Archive.Base(ctx, def.ID, true)
 	must(t, err)
 	must(t, s.SetSchema(schemaOf(), 2))
 	must(t, s.SetSchema(schemaOf(def), 3))

@@ -65,9 +65,9 @@ func TestBackups(t *testing.T) {
 	must(t, s.Flush(ctx, def.ID))
 	wants("map[1:1 2:2 3:3 4:4]")
 
-	s.SetBackups(false)
+	s.Snapshots.SetBackups(false)
 	flushed(5)
-	s.SetBackups(true)
+	s.Snapshots.SetBackups(true)
 	without := *def
 	without.Options.IncrementalBackups = false
 	must(t, s.SetSchema(schemaOf(&without), 2))

@@ -250,7 +250,7 @@ func (t *table) redefine(def *schema.Table) {
 	t.indexes.SetDefinition(def)
 	isBack := func(c *schema.Column) bool { return c.DroppedMicros != math.MinInt64 && old.ColumnByID(c.ID) == nil }
 	if slices.ContainsFunc(def.Statics, isBack) || slices.ContainsFunc(def.Regulars, isBack) {
-		t.store.rows.clear(t) // cached rows lack the re-added columns
+		t.store.Caches.rows.clear(t) // cached rows lack the re-added columns
 	}
 }
 
@@ -268,7 +268,7 @@ func (s *Store) Truncate(ctx context.Context, id schema.TableID) error {
 	if t.isClosed() {
 		return nil
 	}
-	defer t.store.rows.clear(t)
+	defer t.store.Caches.rows.clear(t)
 	defer s.hasher.RemoveSaved(t.dirs[0])
 	t.truncations.Add(1) // Count the truncation even if it fails, because some rows may be gone by then.
 	if err := t.removeAllRows(); err != nil {
@@ -301,7 +301,7 @@ func (t *table) removeAllRows() error {
 	defer v.release()
 	if len(v.files) > 0 && t.keepsSnapshots() {
 		o := &t.store.opts
-		if err := t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "truncated-%d-%s",
+		if err := t.store.Snapshots.catalog.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "truncated-%d-%s",
 			o.removedAt(t.id, o.Now()), o.AutoSnapshotTTL); err != nil {
 			return err
 		}

@@ -36,8 +36,8 @@ func (s *Store) Cleanup(
 	if err := t.flush(ctx); err != nil {
 		return sum, err
 	}
-	defer s.rows.clear(t)
-	defer s.compactors.wake()
+	defer s.Caches.rows.clear(t)
+	defer s.Compactor.wake()
 	ranges = token.Normalize(ranges)
 	if ranges == nil {
 		ranges = []token.Range{}

@@ -39,14 +39,14 @@ func BenchmarkCollection(b *testing.B) {
 	s, err := Open(o, schemaOf(def), 1)
 	must(b, err)
 	defer s.Close()
-	file := s.cache.NextFile()
+	file := s.Caches.blocks.NextFile()
 	for i := range uint64(cached / (16 << 10)) {
 		k := cache.Key{File: file, Block: i}
-		h := s.cache.Insert(k, s.cache.Reserve(k, 16<<10))
+		h := s.Caches.blocks.Insert(k, s.Caches.blocks.Reserve(k, 16<<10))
 		h.Release()
 	}
 	fillMemtable(b, s, def, buffered)
-	st := s.cache.Stats()
+	st := s.Caches.blocks.Stats()
 	b.Logf("%d blocks, %d MiB cached, %d MiB buffered", st.Entries, st.BytesUsed>>20, s.memory.budget.Used()>>20)
 	runtime.GC()
 	before := gcSeconds()

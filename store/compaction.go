@@ -33,7 +33,7 @@ type compaction struct {
 	bytes      int64            // total size of the inputs
 	spaceBytes int64            // the disk space that is set aside for each step; see reserveSpace
 	written    int64            // total size of the outputs of the steps so far
-	borrowed   int              // idle workers that the current step uses besides its own; guarded by compactors.mu
+	borrowed   int              // idle workers that the current step uses besides its own; guarded by Compactor.mu
 	requested  bool             // an operator requested it and waits for it; other compactions are paused
 	keepRanges []token.Range    // set for a cleanup: partitions outside these ranges are dropped
 	purgeKeys  [][]byte         // see Selection.PurgeKeys
@@ -105,7 +105,7 @@ func (t *table) pauseCompactions(ctx context.Context, all bool) (release func(),
 		t.mu.Lock()
 		t.pausers--
 		t.mu.Unlock()
-		t.store.compactors.wake()
+		t.store.Compactor.wake()
 	}
 	if err != nil {
 		leave()
@@ -128,8 +128,8 @@ func (t *table) pauseAllCompactions() (allow func()) {
 // do.
 //
 // The argument requested is true if an operator requested the compaction. In that case the caller has paused the other
-// compactions, and a lack of disk space is an error. For a background compaction, the caller must be compactLoop. If a
-// task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
+// compactions, and a lack of disk space is an error. For a background compaction, the caller must be Compactor.run. If
+// a task then lacks disk space or a free worker, it is skipped, and pick is asked for another.
 func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, error) {
 	t.mu.Lock()
 	claimed, free := t.pauseCount, requested || t.pausers == 0
@@ -169,7 +169,7 @@ func (t *table) chooseCompaction(pick picker, requested bool) (*compaction, erro
 		if !requested && first {
 			t.warnOfSpace(err)
 		}
-		if requested || err == nil && t.store.compactors.hasWorkerFor(c.bytes) {
+		if requested || err == nil && t.store.Compactor.hasWorkerFor(c.bytes) {
 			break
 		}
 		// Exclude the SSTables of this task and pick again, because a smaller task may fit.
@@ -237,14 +237,14 @@ func (t *table) registerCompaction(c *compaction, claimed uint64) bool {
 	c.id = t.compactionIDs.next(t.store)
 	t.running = append(t.running, c)
 	t.rounds.Count(c.task)
-	t.store.compactors.register(c)
+	t.store.Compactor.register(c)
 	return true
 }
 
 // unregister undoes registerCompaction and wakes the goroutines that wait for the compaction.
 func (c *compaction) unregister() {
 	t := c.t
-	t.store.compactors.unregister(c)
+	t.store.Compactor.unregister(c)
 	t.mu.Lock()
 	t.running = slices.DeleteFunc(t.running, func(o *compaction) bool { return o == c })
 	t.mu.Unlock()
@@ -344,8 +344,8 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 		outputs, err = t.openOutputs(c.dir, written, s.opts.Now())
 		return err
 	}
-	job.Workers = func() int { return 1 + s.compactors.borrow(c, len(job.Borders)) }
-	defer s.compactors.borrow(c, 0)
+	job.Workers = func() int { return 1 + s.Compactor.borrow(c, len(job.Borders)) }
+	defer s.Compactor.borrow(c, 0)
 	if job.Garbage != compact.KeepGarbage {
 		files, err := t.acquireFiles()
 		if err != nil {
@@ -466,7 +466,7 @@ func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) 
 	return parsed, err
 }
 
-// compactionOptions returns the table's options, with the thresholds of SetCompactionThresholds.
+// compactionOptions returns the table's options, with the thresholds of Compactor.SetThresholds.
 func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	o, err := t.store.opts.compactionOptions(def)
 	if set := t.thresholds.Load(); set != nil && maps.Equal(set.overrides, def.Options.Compaction) {

@@ -17,7 +17,7 @@ import (
 	"helenus/store/compact"
 )
 
-// compactionInterval is how often compactLoop looks for work even if nothing has been flushed. New work can appear
+// compactionInterval is how often Compactor.run looks for work even if nothing has been flushed. New work can appear
 // without a flush, because tombstones become purgeable as time passes.
 const compactionInterval = time.Minute
 
@@ -25,9 +25,10 @@ const compactionInterval = time.Minute
 // the last free worker, so that small compactions do not queue behind it.
 const largeCompaction = 1 << 30
 
-// compactors tracks the running compactions of all tables, and limits how many background compactions run at once.
-type compactors struct {
-	woken chan struct{} // wakes compactLoop: the SSTables of some table have changed
+// Compactor tracks the running compactions of all tables, and limits how many background compactions run at once.
+type Compactor struct {
+	store *Store
+	woken chan struct{} // wakes Compactor.run: the SSTables of some table have changed
 
 	mu         checked.Mutex // guards the fields below
 	workersMax int           // at least 1
@@ -36,7 +37,7 @@ type compactors struct {
 
 // hasWorkerFor reports whether another background compaction of this size may begin. Borrowed workers count as free,
 // because the borrower gives them up as it finishes its current shards.
-func (c *compactors) hasWorkerFor(bytes int64) bool {
+func (c *Compactor) hasWorkerFor(bytes int64) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	all, large, _ := c.usedLocked()
@@ -45,7 +46,7 @@ func (c *compactors) hasWorkerFor(bytes int64) bool {
 
 // usedLocked returns how many background compactions are running, how many of them are large, and how many more workers
 // are borrowed. A compaction that an operator has requested brings its own first worker.
-func (c *compactors) usedLocked() (all, large, borrowed int) {
+func (c *Compactor) usedLocked() (all, large, borrowed int) {
 	for _, r := range c.running {
 		if borrowed += r.borrowed; r.requested {
 			continue
@@ -59,7 +60,7 @@ func (c *compactors) usedLocked() (all, large, borrowed int) {
 
 // borrow lends a compaction up to wanted idle workers in place of those that it has, and returns their number. It
 // leaves one worker for small compactions. The compaction calls it again before each shard.
-func (c *compactors) borrow(one *compaction, wanted int) int {
+func (c *Compactor) borrow(one *compaction, wanted int) int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	one.borrowed = 0
@@ -69,23 +70,23 @@ func (c *compactors) borrow(one *compaction, wanted int) int {
 }
 
 // workers returns the current value of Options.Compactors.
-func (c *compactors) workers() int {
+func (c *Compactor) workers() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.workersMax
 }
 
-// SetCompactors sets how many background compactions may run at once. Running compactions are not interrupted.
-func (s *Store) SetCompactors(workers int) {
-	s.compactors.mu.Lock()
-	s.compactors.workersMax = max(1, workers)
-	s.compactors.mu.Unlock()
-	s.compactors.wake()
+// SetWorkers sets how many background compactions may run at once. Running compactions are not interrupted.
+func (c *Compactor) SetWorkers(workers int) {
+	c.mu.Lock()
+	c.workersMax = max(1, workers)
+	c.mu.Unlock()
+	c.wake()
 }
 
 // pendingBytesIn returns the space in a data directory that is set aside for running compactions, except one, which
 // may be nil.
-func (c *compactors) pendingBytesIn(data string, except *compaction) (n int64) {
+func (c *Compactor) pendingBytesIn(data string, except *compaction) (n int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, r := range c.running {
@@ -112,9 +113,9 @@ func (c *compaction) reserveSpace() error {
 		if err != nil {
 			return err
 		}
-		free := int64(min(u.Free, freeBytesMax)) - s.compactors.pendingBytesIn(dataDirOf(c.dir), c)
+		free := int64(min(u.Free, freeBytesMax)) - s.Compactor.pendingBytesIn(dataDirOf(c.dir), c)
 		least, unsplit := compact.StepBytes(inputs)
-		wanted := max(unsplit, shard*int64(s.compactors.workers()))
+		wanted := max(unsplit, shard*int64(s.Compactor.workers()))
 		c.spaceBytes = min(c.spaceBytes, max(min(wanted, free/2), least, 2*shard))
 	}
 	return c.checkSpace(c.spaceBytes)
@@ -136,7 +137,7 @@ func (c *compaction) checkSpace(bytes int64) error {
 	// Leave space for the flushes that may happen meanwhile, but no more than the size of the output itself. A small
 	// compaction finishes before flushes need much space, and may even free some.
 	flushes := min(2*s.opts.MemtableBytes, bytes)
-	needed := uint64(bytes + s.compactors.pendingBytesIn(dataDirOf(c.dir), c) + flushes)
+	needed := uint64(bytes + s.Compactor.pendingBytesIn(dataDirOf(c.dir), c) + flushes)
 	if u.Free >= needed {
 		return nil
 	}
@@ -165,7 +166,7 @@ func (s *Store) Space() (free, reserve int64, err error) {
 		if err != nil {
 			return 0, 0, err
 		}
-		reserve += s.compactors.pendingBytesIn(dir, nil)
+		reserve += s.Compactor.pendingBytesIn(dir, nil)
 		if !slices.Contains(volumes, u.Volume) {
 			volumes = append(volumes, u.Volume)
 			free += int64(min(u.Free, freeBytesMax))
@@ -183,7 +184,7 @@ func (e *NoSpaceError) Error() string {
 }
 
 // warnOfSpace logs a warning the first time that a table's compaction is postponed for lack of disk space. Only
-// compactLoop calls it.
+// run calls it.
 func (t *table) warnOfSpace(err error) {
 	if err != nil && !t.waitsForSpace {
 		t.store.opts.Log.Warn("compaction postponed: not enough disk space", "error", err)
@@ -191,13 +192,13 @@ func (t *table) warnOfSpace(err error) {
 	t.waitsForSpace = err != nil
 }
 
-func (c *compactors) register(one *compaction) {
+func (c *Compactor) register(one *compaction) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.running = append(c.running, one)
 }
 
-func (c *compactors) unregister(one *compaction) {
+func (c *Compactor) unregister(one *compaction) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.running = slices.DeleteFunc(c.running, func(o *compaction) bool { return o == one })
@@ -227,13 +228,13 @@ const (
 	GarbageCollection                       // rewrites an SSTable without the data that others shadow
 )
 
-// Compactions lists the compactions in progress, the oldest first.
-func (s *Store) Compactions() []CompactionInfo {
-	s.compactors.mu.Lock()
-	defer s.compactors.mu.Unlock()
-	out := make([]CompactionInfo, 0, len(s.compactors.running))
-	for _, c := range s.compactors.running {
-		out = append(out, c.info())
+// Running lists the compactions in progress, the oldest first.
+func (c *Compactor) Running() []CompactionInfo {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	out := make([]CompactionInfo, 0, len(c.running))
+	for _, one := range c.running {
+		out = append(out, one.info())
 	}
 	return out
 }
@@ -270,40 +271,41 @@ func (c *compaction) kind() CompactionKind {
 // ErrStopped is the error of a compaction that an operator has stopped.
 var ErrStopped = errors.New("store: the compaction was stopped")
 
-// StopCompactions cancels the running compactions for which chosen returns true, and returns their number. A compaction
+// Stop cancels the running compactions for which chosen returns true, and returns their number. A compaction
 // that is still needed restarts after the next flush, or within a minute.
-func (s *Store) StopCompactions(chosen func(*CompactionInfo) bool) (n int) {
-	s.compactors.mu.Lock()
-	running := slices.Clone(s.compactors.running)
-	s.compactors.mu.Unlock()
-	for _, c := range running {
-		if info := c.info(); chosen(&info) {
-			c.t.mu.Lock()
-			c.stopped = true
-			c.cancelLocked()
-			c.t.mu.Unlock()
+func (c *Compactor) Stop(chosen func(*CompactionInfo) bool) (n int) {
+	c.mu.Lock()
+	running := slices.Clone(c.running)
+	c.mu.Unlock()
+	for _, one := range running {
+		if info := one.info(); chosen(&info) {
+			one.t.mu.Lock()
+			one.stopped = true
+			one.cancelLocked()
+			one.t.mu.Unlock()
 			n++
 		}
 	}
 	return n
 }
 
-// wake makes compactLoop look for work. It does not block.
-func (c *compactors) wake() {
+// wake makes Compactor.run look for work. It does not block.
+func (c *Compactor) wake() {
 	select {
 	case c.woken <- struct{}{}:
 	default:
 	}
 }
 
-// compactionPause is how long compactLoop waits after it has been woken. The delay lets a concurrent call of
+// compactionPause is how long Compactor.run waits after it has been woken. The delay lets a concurrent call of
 // pauseCompactions go first, as when an operator flushes a table and then compacts it. Otherwise the loop would start a
 // background compaction only to have it cancelled at once. The delay also fixes the order of the two goroutines in
 // simulations.
 const compactionPause = 5 * time.Millisecond
 
-// compactLoop starts background compactions as long as there is work and a free worker.
-func (s *Store) compactLoop(ctx context.Context) {
+// run starts background compactions as long as there is work and a free worker.
+func (c *Compactor) run(ctx context.Context) {
+	s := c.store
 	tick := time.NewTicker(compactionInterval)
 	defer tick.Stop()
 	var running sync.WaitGroup
@@ -313,27 +315,27 @@ func (s *Store) compactLoop(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-s.compactors.woken:
+		case <-c.woken:
 		case <-tick.C:
 		}
 		pause.For(ctx, compactionPause)
-		for ctx.Err() == nil && s.Failure() == nil && s.compactors.hasWorkerFor(0) {
-			var c *compaction
-			if c, next = nextCompaction(s.sortedTables(), next); c == nil {
+		for ctx.Err() == nil && s.Failure() == nil && c.hasWorkerFor(0) {
+			var one *compaction
+			if one, next = nextCompaction(s.sortedTables(), next); one == nil {
 				break
 			}
 			running.Go(func() {
-				err := c.run(ctx)
+				err := one.run(ctx)
 				switch {
 				case errors.Is(err, ErrStopped): // stopped by an operator: do not restart it at once
 				case err == nil || errors.Is(err, context.Canceled):
-					s.compactors.wake() // a worker is free, and there may be more to do
+					c.wake() // a worker is free, and there may be more to do
 				default:
-					s.opts.Log.Error("compaction failed", "table", c.def.QualifiedName(), "error", err)
+					s.opts.Log.Error("compaction failed", "table", one.def.QualifiedName(), "error", err)
 				}
 			})
 		}
-		s.opts.Listener.CompactionBacklog(s.backlog())
+		s.opts.Listener.CompactionBacklog(c.backlog())
 	}
 }
 
@@ -341,11 +343,11 @@ func (s *Store) compactLoop(ctx context.Context) {
 const backlogMax = 7
 
 // backlog returns how many background compactions are waiting for the running ones.
-func (s *Store) backlog() (n int) {
-	if len(s.Compactions()) == 0 {
+func (c *Compactor) backlog() (n int) {
+	if len(c.Running()) == 0 {
 		return 0
 	}
-	for _, t := range s.sortedTables() {
+	for _, t := range c.store.sortedTables() {
 		if n < backlogMax && !t.backgroundOff.Load() {
 			_, waiting := t.pendingCompactions(backlogMax - n)
 			n += waiting
@@ -376,6 +378,3 @@ func nextCompaction(tables []*table, from int) (*compaction, int) {
 	}
 	return nil, 0
 }
-
-// sortedTables returns all tables, sorted by id. The slice is shared: do not change it.
-func (s *Store) sortedTables() []*table { return s.tables.Load().sorted }

@@ -30,7 +30,7 @@ func TestWorkersForCompactions(t *testing.T) {
 		{3, []int64{largeCompaction}, largeCompaction, true},
 		{3, []int64{largeCompaction, 1, 1}, 1, false},
 	} {
-		c := compactors{workersMax: tt.places}
+		c := Compactor{workersMax: tt.places}
 		for _, bytes := range tt.running {
 			c.register(&compaction{bytes: bytes, requested: bytes == 0})
 		}
@@ -43,7 +43,7 @@ func TestWorkersForCompactions(t *testing.T) {
 // TestBorrowedWorkersYield checks that a compaction with all idle workers does not keep other large ones from starting,
 // and that it then gets fewer.
 func TestBorrowedWorkersYield(t *testing.T) {
-	c, first := compactors{workersMax: 16}, &compaction{bytes: largeCompaction}
+	c, first := Compactor{workersMax: 16}, &compaction{bytes: largeCompaction}
 	c.register(first)
 	if n := c.borrow(first, 100); n != 14 || !c.hasWorkerFor(largeCompaction) {
 		t.Fatalf("borrowed %d workers; another may start: %v", n, c.hasWorkerFor(largeCompaction))
@@ -78,14 +78,14 @@ func TestConcurrentCompactions(t *testing.T) {
 			<-held
 		}
 	}
-	running := s.Compactions()
+	running := s.Compactor.Running()
 	if len(running) != 2 || running[0].Files != 2 || running[1].Files != 2 || running[0].ID == running[1].ID ||
 		running[0].Table.Name != def.Name {
 		t.Fatalf("%+v", running)
 	}
 	flush(4)
 	flush(5)
-	if n := s.backlog(); n != 1 {
+	if n := s.Compactor.backlog(); n != 1 {
 		t.Errorf("the backlog is %d, want 1", n)
 	}
 	truncated := make(chan error, 1)
@@ -98,8 +98,8 @@ func TestConcurrentCompactions(t *testing.T) {
 	}
 	close(release)
 	must(t, <-truncated)
-	if got := values(t, s, def); len(got) != 0 || len(s.Compactions()) != 0 {
-		t.Errorf("after TRUNCATE: %v, %+v", got, s.Compactions())
+	if got := values(t, s, def); len(got) != 0 || len(s.Compactor.Running()) != 0 {
+		t.Errorf("after TRUNCATE: %v, %+v", got, s.Compactor.Running())
 	}
 	must(t, s.Close())
 }

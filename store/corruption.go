@@ -77,7 +77,7 @@ func (t *table) onCorruption(f *sstable.Table, err error) {
 	t.store.opts.Log.Error("corrupt SSTable: reads of the corrupt part will fail and compactions will skip it; "+
 		"run ctl scrub to recover the readable rows",
 		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
-	t.store.compactors.wake() // a compaction may be able to rewrite the SSTable
+	t.store.Compactor.wake() // a compaction may be able to rewrite the SSTable
 	t.store.health.opts.Listener.HealthChanged()
 }
 
@@ -89,7 +89,7 @@ func pickFile(d sstable.Descriptor, reason string) picker {
 }
 
 // chooseRebuild registers a compaction that rewrites an SSTable whose only corruption is in its index. It returns nil
-// if there is none. Each SSTable is tried once. Only compactLoop calls it.
+// if there is none. Each SSTable is tried once. Only Compactor.run calls it.
 func (t *table) chooseRebuild() (*compaction, error) {
 	files, err := t.acquireFiles()
 	if err != nil {
@@ -164,7 +164,7 @@ func (s *Store) Scrub(
 		return sum, err
 	}
 	defer t.releaseFiles(files)
-	defer s.rows.clear(t)
+	defer s.Caches.rows.clear(t)
 	for _, f := range files {
 		if ctx.Err() != nil {
 			return sum, ctx.Err()
@@ -195,8 +195,8 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 		return err
 	}
 	if !sum.noSnapshot {
-		err = s.snapshots.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()), "scrub-%d-%s",
-			s.opts.Now(), s.opts.AutoSnapshotTTL)
+		err = s.Snapshots.catalog.TakeTimed(t.forSnapshot([]*sstable.Table{f}, s.opts.Cluster.Describe()),
+			"scrub-%d-%s", s.opts.Now(), s.opts.AutoSnapshotTTL)
 	}
 	if err == nil && slices.Contains(c.def.Flags(), "counter") {
 		err = s.RenewCounterID()

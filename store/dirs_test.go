@@ -55,15 +55,15 @@ func TestMultipleDataDirectories(t *testing.T) {
 		t.Errorf("%v", got)
 	}
 	must(t, s.Truncate(ctx, def.ID))
-	all, err := s.Snapshots()
+	all, err := s.Snapshots.List()
 	must(t, err)
 	if len(all) != 1 || all[0].DiskBytes != all[0].TrueBytes || all[0].DiskBytes < 1000 {
 		t.Errorf("%+v", all)
 	}
-	must(t, s.ClearSnapshots(func(*snapshot.Info) bool { return true }))
+	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	must(t, s.SetSchema(schemaOf(), 2))
 	s.drops.awaitAll()
-	must(t, s.ClearSnapshots(func(*snapshot.Info) bool { return true }))
+	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	for _, data := range []string{"data", "b", "c"} {
 		if names, err := mem.List(data + "/ks"); err != nil || len(names) != 0 {
 			t.Errorf("%s: left are %q, %v", data, names, err)

@@ -5,6 +5,9 @@
 // and ReadMode (whether a read may block on the disk). agent/replica reads and writes, agent/movement/stream and
 // agent/repair exchange data with other nodes, and operator commands flush, compact and take snapshots.
 //
+// Four parts of a Store have their own types: Compactor (background compactions), Snapshots, Caches, and Archive (what
+// a continuous backup reads).
+//
 // # Writes
 //
 // A write is appended to the commit log. Once the log is synced, the write is applied to the memtables and its owner is
@@ -31,7 +34,7 @@
 //  4. The lock of the snapshot.Catalog, or counterID.mutex; never both.
 //  5. Store.memtableSwitch: shared by writers, exclusive while a memtable or a table definition is replaced.
 //  6. table.mu: the current view and the running compactions.
-//  7. Leaf locks, which guard the fields of one struct: compactors.mu, pendingDrops.mu, memtableMemory.mu,
+//  7. Leaf locks, which guard the fields of one struct: Compactor.mu, pendingDrops.mu, memtableMemory.mu,
 //     writeStripe.mu, profile.mu, and the internal locks of index.Set and transfer.Staging.
 //
 // Locks 1 to 5 may be held across disk I/O. They are therefore not a sync.Mutex, which would stop the virtual clock of

@@ -134,7 +134,7 @@ func (t *table) removeDropped(n *dropRecord) error {
 	}
 	err = errors.Join(err, t.store.log.DiscardSync(commitlog.TableID(t.id), upTo))
 	t.dropped.Store(true)
-	t.store.rows.clear(t)
+	t.store.Caches.rows.clear(t)
 	t.releaseFiles(files[len(v.files):])
 	v.release()
 	err = errors.Join(err, t.removeDir())
@@ -153,7 +153,8 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 		return files, nil
 	}
 	if n.resumed {
-		if kept, err := t.store.snapshots.RecoverDropped(t.forSnapshot(nil, nil), n.at[t.id]); kept || err != nil {
+		catalog := t.store.Snapshots.catalog
+		if kept, err := catalog.RecoverDropped(t.forSnapshot(nil, nil), n.at[t.id]); kept || err != nil {
 			return files, err
 		}
 	}
@@ -174,7 +175,7 @@ func (t *table) snapshotDropped(n *dropRecord, v *view, upTo commitlog.Position)
 	}
 	dropped := t.forSnapshot(files, n.cluster)
 	dropped.Schema = n.from
-	return files, t.store.snapshots.TakeDropped(dropped, n.at[t.id], t.store.opts.AutoSnapshotTTL)
+	return files, t.store.Snapshots.catalog.TakeDropped(dropped, n.at[t.id], t.store.opts.AutoSnapshotTTL)
 }
 
 func (t *table) warnOfPartialSnapshot(err error) {

@@ -55,7 +55,7 @@ func TestDropInBackground(t *testing.T) {
 		if got := values(t, s, first); len(got) != 0 {
 			t.Errorf("the new table has the old one's rows: %v", got)
 		}
-		if all, err := s.Snapshots(); err != nil || len(all) != len(many) {
+		if all, err := s.Snapshots.List(); err != nil || len(all) != len(many) {
 			t.Errorf("%d snapshots, %v", len(all), err)
 		}
 		must(t, s.Close())
@@ -72,7 +72,7 @@ func TestConcurrentDrops(t *testing.T) {
 	defer s.Close()
 	must(t, s.SetSchema(schemaOf(def, definition(t, 1, 0), definition(t, 2, 0)), 2))
 	must(t, s.SetSchema(schemaOf(), 3))
-	all, err := s.Snapshots()
+	all, err := s.Snapshots.List()
 	must(t, err)
 	times := map[string]bool{}
 	for _, x := range all {

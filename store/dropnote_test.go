@@ -43,7 +43,7 @@ func TestCrashAfterDrop(t *testing.T) {
 		o.AutoSnapshot, o.ManualCompaction = true, true
 		s, err := Open(o, schemaOf(), 2)
 		must(t, err)
-		all, err := s.Snapshots()
+		all, err := s.Snapshots.List()
 		must(t, err)
 		left := slices.DeleteFunc(everyFile(t, m, "data"), func(name string) bool {
 			return strings.Contains(name, snapshot.DirName) ||

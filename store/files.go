@@ -117,9 +117,9 @@ func (t *table) openOutputs(dir string, outputs []sstable.Descriptor, created ti
 
 func (t *table) openOptions(dir string, d sstable.Descriptor, created time.Time) sstable.OpenOptions {
 	s := t.store
-	def, keys := t.def.Load(), s.keys
+	def, keys := t.def.Load(), s.Caches.keys
 	if def.Options.Caching["keys"] == "NONE" {
-		keys = s.cache
+		keys = s.Caches.blocks
 	}
 	return sstable.OpenOptions{
 		FS:               s.opts.FS,
@@ -127,7 +127,7 @@ func (t *table) openOptions(dir string, d sstable.Descriptor, created time.Time)
 		Descriptor:       d,
 		Table:            def,
 		Partitioner:      s.opts.Partitioner,
-		Cache:            s.cache,
+		Cache:            s.Caches.blocks,
 		Keys:             keys,
 		Created:          created.Unix(),
 		ColumnIndexBytes: s.opts.ColumnIndexBytes,
@@ -268,8 +268,8 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 		o.Descriptor, o.Keys = outputs[i], int64(keys)
 		writers.Go(func() (err error) {
 			if t.fullParts(g) > 0 {
-				t.store.flushSlots <- struct{}{}
-				defer func() { <-t.store.flushSlots }()
+				t.store.flusher.slots <- struct{}{}
+				defer func() { <-t.store.flusher.slots }()
 			}
 			var meta *sstable.Meta
 			if t.store.opts.Background(func() { meta, err = sstable.Write(o, ps) }); meta == nil {

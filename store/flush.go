@@ -23,7 +23,7 @@ func (s *Store) Flush(ctx context.Context, id schema.TableID) error {
 	if t == nil {
 		return nil
 	}
-	defer s.compactors.wake()
+	defer s.Compactor.wake()
 	return t.flush(ctx)
 }
 
@@ -45,7 +45,7 @@ func (s *Store) FlushTables(ctx context.Context, ids []schema.TableID) error {
 const flushesMax = 16
 
 func (s *Store) flushTables(ctx context.Context, tables []*table) error {
-	defer s.compactors.wake()
+	defer s.Compactor.wake()
 	errs := make([]error, len(tables))
 	var flushes sync.WaitGroup
 	for first := range min(flushesMax, len(tables)) {
@@ -59,17 +59,27 @@ func (s *Store) flushTables(ctx context.Context, tables []*table) error {
 	return errors.Join(errs...)
 }
 
-// flushPause is how long flushLoop waits before it chooses a table. This lets flushes that other goroutines have just
+// flusher decides when memtables are flushed in the background.
+type flusher struct {
+	store *Store
+	slots chan struct{} // see writeParts
+	// flushAtStart is set if replay found corruption. run then starts by flushing all tables, so that the corrupt log
+	// is no longer needed.
+	flushAtStart bool
+}
+
+// flushPause is how long flusher.run waits before it chooses a table. This lets flushes that other goroutines have just
 // started switch their memtables first, which may change which memtable is the largest. The delay also fixes the order
 // of these goroutines in simulations.
 const flushPause = time.Millisecond
 
-// flushLoop flushes the largest memtable when memtables exceed their memory limit, the tables that pin the oldest
+// run flushes the largest memtable when memtables exceed their memory limit, the tables that pin the oldest
 // segment when the commit log is too large, and tables whose memtable_flush_period_in_ms has elapsed.
-func (s *Store) flushLoop(ctx context.Context) {
+func (fl *flusher) run(ctx context.Context) {
+	s := fl.store
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
-	if s.flushSoon {
+	if fl.flushAtStart {
 		if err := s.FlushAll(ctx); err != nil && !errors.Is(err, context.Canceled) {
 			s.health.failFlush(err)
 		}
@@ -83,8 +93,8 @@ func (s *Store) flushLoop(ctx context.Context) {
 			// A reader may have dropped the last reference to a flushed memtable, which frees memory but wakes no
 			// writer.
 			s.memory.wakeWriter()
-			s.trimArchive()
-			s.resume(ctx)
+			s.Archive.trim()
+			fl.resumeWrites(ctx)
 			if s.Failure() == nil && s.log.Stalled() == nil {
 				if err := s.flushUnlogged(ctx); err != nil && !errors.Is(err, context.Canceled) {
 					s.health.failFlush(err)
@@ -92,10 +102,10 @@ func (s *Store) flushLoop(ctx context.Context) {
 			}
 		}
 		flushed := false
-		for ctx.Err() == nil && s.Failure() == nil && len(s.flushCandidates()) > 0 {
+		for ctx.Err() == nil && s.Failure() == nil && len(fl.candidates()) > 0 {
 			pause.For(ctx, flushPause)
 			var flushes sync.WaitGroup
-			for _, t := range s.flushCandidates() {
+			for _, t := range fl.candidates() {
 				flushes.Go(func() {
 					if err := t.flush(ctx); err != nil && !errors.Is(err, context.Canceled) {
 						s.health.failFlush(fmt.Errorf("store: flush: %w", err))
@@ -106,7 +116,7 @@ func (s *Store) flushLoop(ctx context.Context) {
 			flushes.Wait()
 		}
 		if flushed {
-			s.compactors.wake()
+			s.Compactor.wake()
 		}
 	}
 }
@@ -115,11 +125,12 @@ func (s *Store) flushLoop(ctx context.Context) {
 // in the background. Flushing a row takes less than a tenth of the CPU time of writing it, so this leaves a margin.
 func FlushThreads(workers int) int { return max(1, workers/4) }
 
-// flushCandidates returns the tables to flush next, side by side.
-func (s *Store) flushCandidates() (tables []*table) {
+// candidates returns the tables to flush next, side by side.
+func (fl *flusher) candidates() (tables []*table) {
+	s := fl.store
 	switch {
 	case s.memory.isOverLimit():
-		tables = s.largestTables()
+		tables = fl.largestTables()
 	case s.opts.LogBytesMax > 0 && s.log.TotalSize() > s.opts.LogBytesMax:
 		ids, _ := s.log.OldestDirty()
 		slices.SortFunc(ids, func(a, b commitlog.TableID) int { return slices.Compare(a[:], b[:]) })
@@ -141,8 +152,8 @@ func (s *Store) flushCandidates() (tables []*table) {
 
 // largestTables returns the table with the largest active memtable, followed by those with at least half as much.
 // Flushing smaller ones would write small SSTables and free little memory.
-func (s *Store) largestTables() (tables []*table) {
-	all, sizes, most := s.sortedTables(), map[*table]int64{}, int64(1)
+func (fl *flusher) largestTables() (tables []*table) {
+	all, sizes, most := fl.store.sortedTables(), map[*table]int64{}, int64(1)
 	for _, t := range all {
 		sizes[t] = t.memoryBytes()
 		most = max(most, sizes[t])
@@ -304,8 +315,8 @@ func (t *table) flushMemtable(g *tableMemtable) error {
 	var files []*sstable.Table
 	var err error
 	if !g.memtable.IsEmpty() {
-		s.warnOfArchive(s.log.SyncArchive())
-		s.trimArchive()
+		s.Archive.warnOfGap(s.log.SyncArchive())
+		s.Archive.trim()
 		if files, err = t.writeMemtable(g, g.upper); err != nil {
 			return err
 		}

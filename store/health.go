@@ -179,9 +179,10 @@ func (o *Options) freeBytes() (most uint64) {
 	return most
 }
 
-// resume accepts writes again after a full disk, if there is space now and the failed flushes succeed. flushLoop calls
-// it every second.
-func (s *Store) resume(ctx context.Context) {
+// resumeWrites accepts writes again after a full disk, if there is space now and the failed flushes succeed.
+// flusher.run calls it every second.
+func (fl *flusher) resumeWrites(ctx context.Context) {
+	s := fl.store
 	if !s.health.refillReserve() {
 		return
 	}

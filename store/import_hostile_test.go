@@ -29,7 +29,7 @@ func TestAttackerSuppliesSSTables(t *testing.T) {
 	defer s.Close()
 	must(t, put(t, s, def, 1, 2))
 	must(t, s.Flush(ctx, def.ID))
-	must(t, s.TakeSnapshot(ctx, "one", []schema.TableID{def.ID}, SnapshotOptions{}))
+	must(t, s.Snapshots.Take(ctx, "one", []schema.TableID{def.ID}, SnapshotOptions{}))
 	live, secret := s.DataDirs(def.ID)[0], root+"/node.key"
 	must(t, os.WriteFile(secret, []byte("secret"), 0o600))
 

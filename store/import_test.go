@@ -27,7 +27,7 @@ func snapshotOf(t *testing.T, mem *vfstest.Mem, to string, keys ...int) {
 		must(t, put(t, s, def, k, k+1))
 		must(t, s.Flush(context.Background(), def.ID))
 	}
-	must(t, s.TakeSnapshot(context.Background(), "one", []schema.TableID{def.ID}, SnapshotOptions{}))
+	must(t, s.Snapshots.Take(context.Background(), "one", []schema.TableID{def.ID}, SnapshotOptions{}))
 	must(t, mem.MkdirAll(to))
 	from := s.DataDirs(def.ID)[0] + "/snapshots/one"
 	names, err := mem.List(from)
@@ -264,7 +264,7 @@ func TestImportRefusesLiveData(t *testing.T) {
 	defer s.Close()
 	must(t, put(t, s, theirs, 1, 2))
 	must(t, s.Flush(ctx, theirs.ID))
-	must(t, s.TakeSnapshot(ctx, "one", []schema.TableID{theirs.ID}, SnapshotOptions{}))
+	must(t, s.Snapshots.Take(ctx, "one", []schema.TableID{theirs.ID}, SnapshotOptions{}))
 	live := s.DataDirs(theirs.ID)[0]
 	linkFiles := func(from, to string) string {
 		must(t, fsys.MkdirAll(to))

@@ -236,8 +236,8 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	t.replaceView(func(v *view) *view {
 		return &view{active: v.active, flushing: v.flushing, files: append(slices.Clone(v.files), fresh...)}
 	})
-	s.rows.clear(t)
-	s.compactors.wake()
+	s.Caches.rows.clear(t)
+	s.Compactor.wake()
 	return nil
 }
 

@@ -68,7 +68,7 @@ func (s *Store) CompactSelected(ctx context.Context, id schema.TableID, sel Sele
 	}
 	if sel.PurgeKeys {
 		// Unlike other purges, this one changes what reads see.
-		defer s.rows.clear(t)
+		defer s.Caches.rows.clear(t)
 	}
 	for len(wanted) > 0 {
 		c, err := t.chooseCompaction(sel.picker(wanted), true)

@@ -10,7 +10,7 @@ import (
 type memtableMemory struct {
 	budget *budget.Budget // charged by the memtables
 	limit  int64
-	full   chan struct{} // wakes flushLoop: more than the limit is in use
+	full   chan struct{} // wakes flusher.run: more than the limit is in use
 
 	mu            checked.Mutex   // guards the fields below
 	waiting       []chan struct{} // one per blocked writer, in arrival order
@@ -26,7 +26,7 @@ func (m *memtableMemory) init(b *budget.Budget, limit int64) {
 // isOverLimit reports whether more than the limit is in use.
 func (m *memtableMemory) isOverLimit() bool { return m.budget.Used() > m.limit }
 
-// wakeFlusher wakes flushLoop if more than the limit is in use.
+// wakeFlusher wakes flusher.run if more than the limit is in use.
 func (m *memtableMemory) wakeFlusher() {
 	if !m.isOverLimit() {
 		return

@@ -149,12 +149,12 @@ func testNearestFailFilter(t *testing.T, def *schema.Table) {
 	l := newVectorLoad(t, def, clusters, 2, rows/2, 32<<20)
 	recall := 0.0
 	for from := range clusters {
-		took, before := time.Duration(0), l.s.cache.Stats()
+		took, before := time.Duration(0), l.s.Caches.blocks.Stats()
 		for range queries {
 			r, d := l.search(0, from)
 			recall, took = recall+r/queries/clusters, took+d/queries
 		}
-		after := l.s.cache.Stats()
+		after := l.s.Caches.blocks.Stats()
 		blocks := (after.Hits + after.Misses - before.Hits - before.Misses) / queries
 		t.Logf("%d of %d clusters fail: %d blocks in %v", from, clusters, blocks, took)
 		if blocks > rows/clusters {

@@ -191,7 +191,7 @@ func TestOlderSSTablesAreSkipped(t *testing.T) {
 	if got := h.read(c); len(got) != 1 || !strings.Contains(got[0], "v=5@5") {
 		t.Errorf("%q", got)
 	}
-	if n := s.cache.Stats().Misses; n != 2 { // its part of the index, its chunk of data
+	if n := s.Caches.blocks.Stats().Misses; n != 2 { // its part of the index, its chunk of data
 		t.Errorf("%d blocks were loaded", n)
 	}
 	must(t, s.Close())

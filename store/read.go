@@ -186,7 +186,7 @@ func (r *readState) options() sstable.ReadOptions {
 
 // getPartition returns one partition, or nil if there is no data for it.
 func (r *readState) getPartition(k row.Key) (row.Partition, error) {
-	if r.t.store.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
+	if r.t.store.Caches.rows != nil && cachedRowsMax(r.t.def.Load()) > 0 {
 		r.filter = r.c.FilterFor(k, r.slices)
 		r.filter.Meter = &r.meter
 		if p, known, err := r.getCached(k); known {

@@ -11,19 +11,19 @@ import (
 	"helenus/store/sstable"
 )
 
-// MarkRepaired sets the repairedAt field of a table's SSTables, as Cassandra's incremental repair does. proven gives,
+// MarkRepaired sets the repairedAt field of a table's SSTables, as Cassandra's incremental repair does. times gives,
 // for each token, the time in Unix seconds up to which the token is known to be repaired. An SSTable is marked if it
 // was written before that time for all of its keys.
 //
 // Helenus's own repair does not rely on repairedAt. The field is set for operators, for only_purge_repaired_tombstones,
 // and in case the SSTables are moved to Cassandra.
-func (s *Store) MarkRepaired(ctx context.Context, id schema.TableID, proven token.Times) error {
+func (s *Store) MarkRepaired(ctx context.Context, id schema.TableID, times token.Times) error {
 	var errs []error
 	for f := range s.readableFiles(id) {
 		if f.RepairedAt() != 0 {
 			continue
 		}
-		if at := proven.LeastBetween(f.FirstKey().Prefix, f.LastKey().Prefix); f.Created() < at {
+		if at := times.LeastBetween(f.FirstKey().Prefix, f.LastKey().Prefix); f.Created() < at {
 			errs = append(errs, f.SetRepairedAt(at*1000))
 		}
 		if ctx.Err() != nil {
@@ -78,7 +78,7 @@ func (s *Store) PendingRepairs(id schema.TableID, ranges []token.Range) (out Pen
 // EndPendingRepairs marks the SSTables that PendingRepairs describes as unrepaired, so that they are compacted with the
 // table's other SSTables again.
 func (s *Store) EndPendingRepairs(id schema.TableID, ranges []token.Range) error {
-	defer s.compactors.wake()
+	defer s.Compactor.wake()
 	return s.eachPendingRepair(id, ranges, func(f *sstable.Table) error { return f.SetRepairedAt(0) })
 }
 

@@ -89,7 +89,7 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
 			r.s.stats.LogCorruptions.Add(1)
 		}
-		r.s.flushSoon = true
+		r.s.flusher.flushAtStart = true
 	}
 }
 
@@ -359,7 +359,7 @@ func (r *replayer) flush() error {
 
 // flushLargest flushes the largest memtable during replay.
 func (r *replayer) flushLargest() error {
-	candidates := r.s.flushCandidates()
+	candidates := r.s.flusher.candidates()
 	if len(candidates) == 0 {
 		return nil
 	}

@@ -51,7 +51,7 @@ func TestKeyspaceWithReservedName(t *testing.T) {
 			must(t, s.Close())
 			s, err = Open(o, schemaOf(), 2)
 			must(t, err)
-			if all, err := s.Snapshots(); err != nil || len(all) != 1 || all[0].Keyspace != name {
+			if all, err := s.Snapshots.List(); err != nil || len(all) != 1 || all[0].Keyspace != name {
 				t.Errorf("the snapshots are %+v, %v", all, err)
 			}
 			must(t, s.Close())

@@ -112,7 +112,7 @@ func (p *cachedPartition) Close() error {
 // getCached reads a partition through the row cache. known is false if the caller must read
 // it without the cache.
 func (r *readState) getCached(k row.Key) (p row.Partition, known bool, err error) {
-	c := r.t.store.rows
+	c := r.t.store.Caches.rows
 	at, gate := c.stripeOf(r.t, k.Bytes)
 	h, hit := c.cache.Get(at)
 	if !hit {
@@ -195,7 +195,7 @@ func (r *readState) readAndCache(k row.Key, at cache.Key, gate *writeStripe) (p 
 	if !fits {
 		record = record[:1]
 	}
-	r.t.store.rows.insertUnlessWritten(at, gate, begun, record)
+	r.t.store.Caches.rows.insertUnlessWritten(at, gate, begun, record)
 	if !fits {
 		return nil, false, nil
 	}

@@ -56,10 +56,10 @@ func TestRowCache(t *testing.T) {
 	defer s.Close()
 	wants := func(key int, want string, hits uint64) {
 		t.Helper()
-		before := s.CacheStats(RowCache)
+		before := s.Caches.Stats(RowCache)
 		got, err := valueAt(s, def, key, Blocking)
 		must(t, err)
-		after := s.CacheStats(RowCache)
+		after := s.Caches.Stats(RowCache)
 		if got != want || after.Hits-before.Hits != hits {
 			t.Errorf("key %d: v is %q, want %q; %d hits, want %d", key, got, want, after.Hits-before.Hits, hits)
 		}
@@ -72,7 +72,7 @@ func TestRowCache(t *testing.T) {
 	wants(1, "2", 0)
 	must(t, s.Compact(ctx, def.ID))
 	wants(1, "2", 1)
-	s.ClearCache(RowCache)
+	s.Caches.Clear(RowCache)
 	wants(1, "2", 0)
 
 	// A column that has come since.
@@ -143,7 +143,7 @@ func TestRowCacheWithConcurrentWrites(t *testing.T) {
 			t.Errorf("at the end key %d has %q (%v)", n%keys, v, err)
 		}
 	}
-	if st := s.CacheStats(RowCache); st.Hits < keys || st.Entries != keys {
+	if st := s.Caches.Stats(RowCache); st.Hits < keys || st.Entries != keys {
 		t.Errorf("the cache was not in use: %+v", st)
 	}
 	must(t, s.Close())
@@ -161,10 +161,10 @@ func TestKeyCache(t *testing.T) {
 	read := func(of *schema.Table) string {
 		must(t, put(t, s, of, 1, 1))
 		must(t, s.Flush(ctx, of.ID))
-		keys, blocks := s.CacheStats(KeyCache).Misses, s.CacheStats(BlockCache).Misses
+		keys, blocks := s.Caches.Stats(KeyCache).Misses, s.Caches.Stats(BlockCache).Misses
 		_, err := valueAt(s, of, 1, Blocking)
 		must(t, err)
-		return fmt.Sprint(s.CacheStats(KeyCache).Misses-keys, s.CacheStats(BlockCache).Misses-blocks)
+		return fmt.Sprint(s.Caches.Stats(KeyCache).Misses-keys, s.Caches.Stats(BlockCache).Misses-blocks)
 	}
 	if got := read(def); got != "1 1" {
 		t.Errorf("misses of keys and blocks: %s", got)

@@ -49,7 +49,7 @@ func keptIn(t testing.TB, fs vfs.FS, dir string, def *schema.Table) map[string]s
 // snapshotsOf lists "tag table" of what there is.
 func snapshotsOf(t testing.TB, s *Store) string {
 	t.Helper()
-	all, err := s.Snapshots()
+	all, err := s.Snapshots.List()
 	must(t, err)
 	var out []string
 	for _, x := range all {
@@ -69,8 +69,8 @@ func TestSnapshots(t *testing.T) {
 	must(t, put(t, s, def, 1, 1))
 	must(t, s.Flush(ctx, def.ID))
 	must(t, put(t, s, def, 2, 2))
-	must(t, s.TakeSnapshot(ctx, "disk", ids, SnapshotOptions{SkipFlush: true}))
-	must(t, s.TakeSnapshot(ctx, "all", ids, SnapshotOptions{TTL: time.Hour}))
+	must(t, s.Snapshots.Take(ctx, "disk", ids, SnapshotOptions{SkipFlush: true}))
+	must(t, s.Snapshots.Take(ctx, "all", ids, SnapshotOptions{TTL: time.Hour}))
 	dir := s.table(def.ID).dirs[0] + "/snapshots"
 	for tag, want := range map[string]string{"disk": "map[1:1]", "all": "map[1:1 2:2]"} {
 		if got := fmt.Sprint(keptIn(t, mem, dir+"/"+tag, def)); got != want {
@@ -78,14 +78,14 @@ func TestSnapshots(t *testing.T) {
 		}
 	}
 	for _, tag := range []string{"all", "", "..", "a/b"} {
-		if err := s.TakeSnapshot(ctx, tag, ids, SnapshotOptions{}); err == nil ||
+		if err := s.Snapshots.Take(ctx, tag, ids, SnapshotOptions{}); err == nil ||
 			!strings.Contains(err.Error(), "Snapshot") {
 			t.Errorf("a snapshot named %q: %v", tag, err)
 		}
 	}
 	// What the table has, too, costs nothing, until a compaction replaces it.
 	sizes := func() (disk, free int64) {
-		all, err := s.Snapshots()
+		all, err := s.Snapshots.List()
 		must(t, err)
 		for _, x := range all {
 			disk, free = disk+x.DiskBytes, free+x.TrueBytes
@@ -97,12 +97,12 @@ func TestSnapshots(t *testing.T) {
 	if after, costAfter := sizes(); after != disk || cost >= disk/2 || costAfter != disk {
 		t.Errorf("%d bytes cost %d, after a compaction %d cost %d", disk, cost, after, costAfter)
 	}
-	must(t, s.snapshots.Expire())
+	must(t, s.Snapshots.catalog.Expire())
 	now = now.Add(time.Hour)
 	if got := snapshotsOf(t, s); got != "disk t0" {
 		t.Errorf("an hour later there are %q", got)
 	}
-	must(t, s.snapshots.Expire())
+	must(t, s.Snapshots.catalog.Expire())
 	if names, err := mem.List(dir); err != nil || len(names) != 1 {
 		t.Errorf("an hour later the directories are %q, %v", names, err)
 	}
@@ -139,11 +139,11 @@ func TestAutoSnapshot(t *testing.T) {
 	if names, err := mem.List(dir); err != nil || len(names) != 1 {
 		t.Errorf("beside the snapshots there are %q, %v", names, err)
 	}
-	must(t, s.ClearSnapshots(func(x *snapshot.Info) bool { return strings.HasPrefix(x.Tag, "truncated") }))
+	must(t, s.Snapshots.Clear(func(x *snapshot.Info) bool { return strings.HasPrefix(x.Tag, "truncated") }))
 	if got := snapshotsOf(t, s); got != "dropped-104000-t0 t0" {
 		t.Errorf("left are %q", got)
 	}
-	must(t, s.ClearSnapshots(func(*snapshot.Info) bool { return true }))
+	must(t, s.Snapshots.Clear(func(*snapshot.Info) bool { return true }))
 	if names, err := mem.List("data/ks"); err != nil || len(names) != 0 {
 		t.Errorf("the dropped table left %q, %v", names, err)
 	}
@@ -186,9 +186,9 @@ func TestSnapshotsAndPowerCuts(t *testing.T) {
 	must(t, s.Flush(ctx, def.ID))
 	must(t, put(t, s, def, 2, 2))
 	cutting.Store(true)
-	must(t, s.TakeSnapshot(ctx, "mine", []schema.TableID{def.ID}, SnapshotOptions{}))
+	must(t, s.Snapshots.Take(ctx, "mine", []schema.TableID{def.ID}, SnapshotOptions{}))
 	must(t, s.Truncate(ctx, def.ID))
-	must(t, s.ClearSnapshots(func(x *snapshot.Info) bool { return x.Tag == "mine" }))
+	must(t, s.Snapshots.Clear(func(x *snapshot.Info) bool { return x.Tag == "mine" }))
 	cutting.Store(false)
 	must(t, s.Close())
 	if images < 100 {
@@ -204,7 +204,7 @@ func wholeSnapshots(t *testing.T, image *vfstest.Mem, all string) error {
 	})
 	defer s.Close()
 	found := fmt.Sprint(values(t, s, def)) == all
-	kept, err := s.Snapshots()
+	kept, err := s.Snapshots.List()
 	if err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func wholeSnapshots(t *testing.T, image *vfstest.Mem, all string) error {
 	if !found {
 		return errors.New("the rows are gone")
 	}
-	if err := s.snapshots.Expire(); err != nil {
+	if err := s.Snapshots.catalog.Expire(); err != nil {
 		return err
 	}
 	if left, _ := image.List(dir); len(left) != len(kept) {

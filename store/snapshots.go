@@ -2,6 +2,7 @@ package store
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -9,15 +10,37 @@ import (
 	"helenus/store/sstable"
 )
 
-// SnapshotOptions control TakeSnapshot.
+// Snapshots takes, lists and clears the snapshots of a store, and controls its incremental backups.
+type Snapshots struct {
+	store   *Store
+	catalog *snapshot.Catalog
+	backups atomic.Bool // incremental backups are on; see snapshot.BackupsName
+}
+
+func newSnapshots(s *Store) *Snapshots {
+	sn := &Snapshots{store: s}
+	sn.backups.Store(s.opts.Backups)
+	sn.catalog = snapshot.NewCatalog(snapshot.Options{
+		FS:         s.opts.FS,
+		Log:        s.opts.Log,
+		Now:        s.opts.Now,
+		ExpiryNow:  s.opts.ExpiryNow,
+		ListTables: s.opts.listTableDirs,
+		HoldSchema: sn.holdSchema,
+	})
+	return sn
+}
+
+// SnapshotOptions control Snapshots.Take.
 type SnapshotOptions struct {
 	TTL       time.Duration // 0 keeps the snapshot until it is cleared
 	SkipFlush bool          // omit the rows in memtables
 }
 
-// TakeSnapshot takes a snapshot of the given tables under the name tag. If it fails, no table has the snapshot. Tables
+// Take takes a snapshot of the given tables under the name tag. If it fails, no table has the snapshot. Tables
 // that were dropped are skipped.
-func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.TableID, o SnapshotOptions) error {
+func (sn *Snapshots) Take(ctx context.Context, tag string, ids []schema.TableID, o SnapshotOptions) error {
+	s := sn.store
 	if err := snapshot.CheckTag(tag); err != nil {
 		return err
 	}
@@ -29,7 +52,7 @@ func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.Table
 				}
 			}
 		}
-		s.compactors.wake()
+		s.Compactor.wake()
 	}
 	var tables []snapshot.Table
 	cluster := s.opts.Cluster.Describe()
@@ -41,25 +64,25 @@ func (s *Store) TakeSnapshot(ctx context.Context, tag string, ids []schema.Table
 			}
 		}
 	}
-	return s.snapshots.Take(ctx, tag, tables, o.TTL)
+	return sn.catalog.Take(ctx, tag, tables, o.TTL)
 }
 
-// Snapshots lists all snapshots, including those of dropped tables.
-func (s *Store) Snapshots() ([]snapshot.Info, error) {
-	s.drops.awaitAll() // dropped tables may still be taking their snapshots
-	return s.snapshots.List()
+// List lists all snapshots, including those of dropped tables.
+func (sn *Snapshots) List() ([]snapshot.Info, error) {
+	sn.store.drops.awaitAll() // dropped tables may still be taking their snapshots
+	return sn.catalog.List()
 }
 
-// ClearSnapshots removes the snapshots that match.
-func (s *Store) ClearSnapshots(match func(*snapshot.Info) bool) error {
-	s.drops.awaitAll()
-	return s.snapshots.Clear(match)
+// Clear removes the snapshots that match.
+func (sn *Snapshots) Clear(match func(*snapshot.Info) bool) error {
+	sn.store.drops.awaitAll()
+	return sn.catalog.Clear(match)
 }
 
 // holdSchema implements snapshot.Options.HoldSchema.
-func (s *Store) holdSchema(id schema.TableID) (exists bool, release func()) {
-	s.schemaMutex.Lock()
-	return s.table(id) != nil, s.schemaMutex.Unlock
+func (sn *Snapshots) holdSchema(id schema.TableID) (exists bool, release func()) {
+	sn.store.schemaMutex.Lock()
+	return sn.store.table(id) != nil, sn.store.schemaMutex.Unlock
 }
 
 func (t *table) forSnapshot(files []*sstable.Table, cluster *snapshot.Cluster) snapshot.Table {
@@ -91,14 +114,15 @@ func (t *table) snapshotBeforeCompaction() error {
 	}
 	defer v.release()
 	o := &t.store.opts
-	return t.store.snapshots.TakeTimed(t.forSnapshot(v.files, o.Cluster.Describe()), "%d-compact-%s", o.Now(), 0)
+	all := t.forSnapshot(v.files, o.Cluster.Describe())
+	return t.store.Snapshots.catalog.TakeTimed(all, "%d-compact-%s", o.Now(), 0)
 }
 
 // SetBackups switches incremental backups on or off.
-func (s *Store) SetBackups(on bool) { s.backups.Store(on) }
+func (sn *Snapshots) SetBackups(on bool) { sn.backups.Store(on) }
 
 func (t *table) keepsBackups() bool {
-	return t.store.backups.Load() && !t.isStaged() && t.def.Load().Options.IncrementalBackups
+	return t.store.Snapshots.backups.Load() && !t.isStaged() && t.def.Load().Options.IncrementalBackups
 }
 
 func (t *table) keepsSnapshots() bool {

@@ -20,12 +20,10 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
-	"helenus/store/cache"
 	"helenus/store/commitlog"
 	"helenus/store/index"
 	"helenus/store/memtable"
 	"helenus/store/repairhash"
-	"helenus/store/snapshot"
 	"helenus/store/sstable"
 )
 
@@ -86,7 +84,7 @@ type Options struct {
 	TombstonesWarn func() int
 	Compactors     int // maximum number of concurrent background compactions; 0 means 1
 	FlushThreads   int // how many tables, or parts of one, are flushed at once; 0 means FlushThreads(Workers)
-	// AutoCompactionOff starts the tables that exist in Open as if SetAutoCompaction had disabled them.
+	// AutoCompactionOff starts the tables that exist in Open as if Compactor.SetEnabled had disabled them.
 	AutoCompactionOff bool
 	ManualCompaction  bool // disables background compactions, for tests
 	// Workers is the number of goroutines that apply synced writes. It also determines the number of memtable shards
@@ -122,20 +120,20 @@ func (o *Options) memtableShards() int { return max(8, o.Workers) }
 
 // Store holds all data of one node. It is safe for concurrent use.
 type Store struct {
+	// Open sets these parts, and they never change.
+	Archive   *Archive
+	Caches    Caches
+	Compactor *Compactor
+	Snapshots *Snapshots
+
 	opts Options
 	dirs directories
 	log  *commitlog.Log
 
-	cache *cache.Cache
-	keys  *cache.Cache // positions of keys in SSTables; may be the same as cache
-	rows  *rowCache    // nil: there is no row cache
+	openers *semaphore.Weighted // see openEach
 
-	openers    *semaphore.Weighted // see openEach
-	flushSlots chan struct{}       // see writeParts
-
-	indexes   *index.Storage
-	hasher    *repairhash.Hasher
-	snapshots *snapshot.Catalog
+	indexes *index.Storage
+	hasher  *repairhash.Hasher
 
 	// memtableSwitch is held for reading while a write is assigned to its memtables and appended to the commit log, and
 	// for writing while a memtable is replaced. This guarantees that every record that is in the log at the time of a
@@ -151,7 +149,6 @@ type Store struct {
 	schemaMutex lock.Mutex // held while tables are added, changed or dropped
 
 	drops       pendingDrops
-	backups     atomic.Bool  // incremental backups are on; see snapshot.BackupsName
 	columnIndex atomic.Int64 // see SetColumnIndexBytes
 
 	counterID counterID
@@ -160,16 +157,13 @@ type Store struct {
 
 	memory          memtableMemory
 	appliers        appliers
-	compactors      compactors
+	flusher         flusher
 	transactionSeed [8]byte // random; see txnIDs
 
 	run            sync.WaitGroup
 	stop           context.CancelFunc
 	stats          Stats
 	totalFileBytes atomic.Int64 // total SSTable size of all tables
-	// flushSoon is set if replay found corruption. flushLoop then starts by flushing all tables, so that the corrupt
-	// log is no longer needed.
-	flushSoon bool
 	// flushedStalls is the number of commit log stalls that flushUnlogged has made up for.
 	flushedStalls atomic.Uint64
 	health        health
@@ -211,13 +205,13 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	opts.limits.WriterBytes = max(opts.Budget.Limit()/8/writers, writerBytesMin)
 	s := &Store{opts: opts, began: time.Now(), openers: semaphore.NewWeighted(int64(opts.Openers))}
 	s.SetColumnIndexBytes(opts.ColumnIndexBytes)
-	s.flushSlots = make(chan struct{}, opts.FlushThreads)
+	s.flusher = flusher{store: s, slots: make(chan struct{}, opts.FlushThreads)}
 	s.memtableSwitch = newSharedMutex()
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory
 	s.dirs.opts, s.drops.store = &s.opts, s
-	s.backups.Store(opts.Backups)
-	s.compactors.woken, s.compactors.workersMax = make(chan struct{}, 1), max(1, opts.Compactors)
+	s.Archive, s.Snapshots = &Archive{s}, newSnapshots(s)
+	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	for _, dir := range append(opts.dataDirs(), opts.LogDir) {
 		if err := opts.FS.MkdirAll(dir); err != nil {
 			return nil, fmt.Errorf("store: create directory %s: %w", dir, err)
@@ -229,26 +223,21 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	}
 	s.appliers.init(s)
 	s.keyReadPool.New = func() any { return new(keyRead) }
-	s.cache = cache.New(opts.Budget.Child("block cache", opts.CacheBytes))
-	s.keys = s.cache
-	if opts.KeyCacheBytes > 0 {
-		s.keys = cache.New(opts.Budget.Child("key cache", opts.KeyCacheBytes))
-	}
-	s.rows = newRowCache(opts.Budget, opts.RowCacheBytes)
+	s.Caches = newCaches(&opts)
 	s.memory.init(opts.Budget.Child("memtables", budget.Unlimited), opts.MemtableBytes)
 	s.indexes = index.NewStorage(index.Options{
 		FS:             opts.FS,
 		Log:            opts.Log,
 		HostID:         opts.HostID,
 		Partitioner:    opts.Partitioner,
-		Cache:          s.cache,
+		Cache:          s.Caches.blocks,
 		Limits:         opts.limits,
 		MemtableBudget: s.memory.budget,
 		MemtablePools:  s.memtablePools,
 		Fanout:         opts.indexFanout,
 		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
 		Background:     opts.Background,
-		Builders:       func() int { return s.compactors.workers() - 1 },
+		Builders:       func() int { return s.Compactor.workers() - 1 },
 		Building:       opts.Listener.Indexing,
 	})
 	s.hasher = &repairhash.Hasher{
@@ -258,14 +247,6 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		Throttle:    opts.CompactionThrottle,
 		Limits:      repairhash.DefaultLimits,
 	}
-	s.snapshots = snapshot.NewCatalog(snapshot.Options{
-		FS:         opts.FS,
-		Log:        opts.Log,
-		Now:        opts.Now,
-		ExpiryNow:  opts.ExpiryNow,
-		ListTables: s.opts.listTableDirs,
-		HoldSchema: s.holdSchema,
-	})
 	s.tables.Store(&tableSet{schema: sch, epoch: epoch, byID: map[schema.TableID]*table{}})
 	if err := s.openAll(); err != nil {
 		return nil, errors.Join(err, s.closeParts())
@@ -299,7 +280,7 @@ func (s *Store) openAll() error {
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}
-	s.trimArchive()
+	s.Archive.trim()
 	if err := s.replay(); err != nil {
 		return err
 	}
@@ -316,15 +297,15 @@ func (s *Store) startBackground(ctx context.Context) {
 	if !s.opts.manualIndexing {
 		s.run.Go(func() { s.indexLoop(ctx) })
 	}
-	s.run.Go(func() { s.flushLoop(ctx) })
-	s.run.Go(func() { s.snapshots.Run(ctx) })
+	s.run.Go(func() { s.flusher.run(ctx) })
+	s.run.Go(func() { s.Snapshots.catalog.Run(ctx) })
 	if s.opts.AutoCompactionOff {
 		for _, t := range s.liveTables() {
 			t.backgroundOff.Store(true)
 		}
 	}
 	if !s.opts.ManualCompaction {
-		s.run.Go(func() { s.compactLoop(ctx) })
+		s.run.Go(func() { s.Compactor.run(ctx) })
 	}
 }
 
@@ -359,13 +340,12 @@ func (s *Store) closeParts() error {
 	for _, t := range tables {
 		t.close()
 	}
-	s.cache.Close()
-	s.keys.Close()
-	if s.rows != nil {
-		s.rows.cache.Close()
-	}
+	s.Caches.close()
 	return errors.Join(append(errs, s.dirs.unlock())...)
 }
 
 // table finds a table by its id. It returns nil if there is none, or it was dropped.
 func (s *Store) table(id schema.TableID) *table { return s.tables.Load().byID[id] }
+
+// sortedTables returns all tables, sorted by id. The slice is shared: do not change it.
+func (s *Store) sortedTables() []*table { return s.tables.Load().sorted }

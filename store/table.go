@@ -72,7 +72,7 @@ type table struct {
 	updates    checked.Pool  // *timedUpdate
 
 	waitsForSpace bool                 // a background compaction is postponed for lack of disk space
-	rebuilt       []sstable.Descriptor // SSTables for which an index rebuild was attempted; only compactLoop uses it
+	rebuilt       []sstable.Descriptor // SSTables for which an index rebuild was attempted; only Compactor.run uses it
 
 	transactionIDs txnIDs      // for flushes and truncations; filesMutex guards it
 	compactionIDs  txnIDs      // for compactions; mu guards it
@@ -131,8 +131,8 @@ func newTable(s *Store, def *schema.Table) *table {
 	t.compactionIDs.init(s, 1)
 	t.def.Store(def)
 	t.indexes = s.indexes.NewSet(def, t.dirs, t.newTxnID)
-	if s.rows != nil {
-		t.rowCacheID = s.rows.cache.NextFile()
+	if s.Caches.rows != nil {
+		t.rowCacheID = s.Caches.rows.cache.NextFile()
 	}
 	v := &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
 	v.refs.Store(1)
@@ -273,7 +273,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 		return err
 	}
 	var err error
-	if rows := t.store.rows; rows != nil {
+	if rows := t.store.Caches.rows; rows != nil {
 		err = rows.applyWrite(t, u.Key().Bytes, func() error { return g.memtable.Apply(u) })
 	} else {
 		err = g.memtable.Apply(u)

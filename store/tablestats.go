@@ -76,7 +76,7 @@ func (t *table) stats(v *view) TableStats {
 		out.MemtableMapped += m.Mapped
 		out.Partitions += int64(m.Partitions)
 	}
-	options, _ := t.store.opts.compactionOptions(def) // compactLoop logs this error
+	options, _ := t.store.opts.compactionOptions(def) // Compactor.run logs this error
 	if out.Windowed = options.Strategy == compact.TimeWindow; options.Strategy == compact.Leveled {
 		out.Fanout = options.Fanout
 	}

@@ -21,7 +21,7 @@ type Compacted struct {
 	BytesIn, BytesOut int64 // total size of the input and output SSTables
 }
 
-// reportResult counts a compaction that has succeeded and calls Options.Compacted. written is the size of its new
+// reportResult counts a compaction that has succeeded and calls Listener.Compacted. written is the size of its new
 // SSTables.
 func (c *compaction) reportResult(written int64) {
 	s := c.t.store
@@ -38,16 +38,16 @@ func (c *compaction) reportResult(written int64) {
 	})
 }
 
-// PendingCompactions returns, for each table, how many compactions run or are needed.
+// Pending returns, for each table, how many compactions run or are needed.
 // Tables without any are left out. The figure for a large backlog may be some minutes old; see pendingCount.
-func (s *Store) PendingCompactions() map[*schema.Table]int {
+func (c *Compactor) Pending() map[*schema.Table]int {
 	out := map[*schema.Table]int{}
-	for _, t := range s.liveTables() {
+	for _, t := range c.store.liveTables() {
 		v := t.view.Load()
 		if v == nil {
 			continue
 		}
-		n := t.pending.get(s.opts.Now(), len(v.files), func() int {
+		n := t.pending.get(c.store.opts.Now(), len(v.files), func() int {
 			running, waiting := t.pendingCompactions(pendingMax)
 			return running + waiting
 		})
@@ -102,7 +102,7 @@ func (t *table) pendingCompactions(limit int) (running, waiting int) {
 	now := t.compactionState(v)
 	options, err := t.compactionOptions(def)
 	if err != nil {
-		return running, 0 // compactLoop logs this error
+		return running, 0 // Compactor.run logs this error
 	}
 	infos := v.compactionInfos(t.gcBefore(def), busy)
 	for ; waiting < limit; waiting++ {
@@ -115,25 +115,25 @@ func (t *table) pendingCompactions(limit int) (running, waiting int) {
 	return running, waiting
 }
 
-// SetAutoCompaction enables or disables background compactions of a table. The setting is not persisted.
-func (s *Store) SetAutoCompaction(id schema.TableID, on bool) {
-	if t := s.table(id); t != nil {
+// SetEnabled enables or disables background compactions of a table. The setting is not persisted.
+func (c *Compactor) SetEnabled(id schema.TableID, on bool) {
+	if t := c.store.table(id); t != nil {
 		t.backgroundOff.Store(!on)
 		if on {
-			s.compactors.wake()
+			c.wake()
 		}
 	}
 }
 
-// AutoCompaction reports whether background compactions of a table are on.
-func (s *Store) AutoCompaction(id schema.TableID) bool {
-	t := s.table(id)
+// Enabled reports whether background compactions of a table are on.
+func (c *Compactor) Enabled(id schema.TableID) bool {
+	t := c.store.table(id)
 	return t != nil && !t.backgroundOff.Load()
 }
 
-// AutoCompactionDisabled returns the tables whose background compactions SetAutoCompaction has disabled.
-func (s *Store) AutoCompactionDisabled() (out []*schema.Table) {
-	for _, t := range s.liveTables() {
+// DisabledTables returns the tables whose background compactions SetEnabled has disabled.
+func (c *Compactor) DisabledTables() (out []*schema.Table) {
+	for _, t := range c.store.liveTables() {
 		if t.backgroundOff.Load() {
 			out = append(out, t.def.Load())
 		}
@@ -147,18 +147,18 @@ type thresholds struct {
 	overrides   map[string]string
 }
 
-// SetCompactionThresholds replaces a table's min_threshold and max_threshold until the store is closed or the table's
+// SetThresholds replaces a table's min_threshold and max_threshold until the store is closed or the table's
 // compaction options are altered. The caller ensures that 2 <= least <= most.
-func (s *Store) SetCompactionThresholds(id schema.TableID, least, most int) {
-	if t := s.table(id); t != nil {
+func (c *Compactor) SetThresholds(id schema.TableID, least, most int) {
+	if t := c.store.table(id); t != nil {
 		t.thresholds.Store(&thresholds{least, most, t.def.Load().Options.Compaction})
-		s.compactors.wake()
+		c.wake()
 	}
 }
 
-// CompactionThresholds returns the min_threshold and max_threshold that are in effect for a table.
-func (s *Store) CompactionThresholds(id schema.TableID) (least, most int, err error) {
-	t := s.table(id)
+// Thresholds returns the min_threshold and max_threshold that are in effect for a table.
+func (c *Compactor) Thresholds(id schema.TableID) (least, most int, err error) {
+	t := c.store.table(id)
 	if t == nil {
 		return 0, 0, errDropped(id)
 	}

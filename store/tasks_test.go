@@ -30,22 +30,22 @@ func TestOperatorsCompactions(t *testing.T) {
 		o.ManualCompaction, o.MemtableBytes = false, 64<<20
 		o.Listener = compactionLog{list: &reported}
 	})
-	s.SetAutoCompaction(def.ID, false)
+	s.Compactor.SetEnabled(def.ID, false)
 	for key := range 2 { // two files make a task
 		must(t, put(t, s, def, key, key+1))
 		must(t, s.Flush(ctx, def.ID))
 	}
-	if n := s.PendingCompactions()[def]; n != 1 || s.AutoCompaction(def.ID) || len(s.Compactions()) != 0 {
-		t.Errorf("%d are due, automatic: %v, %d run", n, s.AutoCompaction(def.ID), len(s.Compactions()))
+	if n := s.Compactor.Pending()[def]; n != 1 || s.Compactor.Enabled(def.ID) || len(s.Compactor.Running()) != 0 {
+		t.Errorf("%d are due, automatic: %v, %d run", n, s.Compactor.Enabled(def.ID), len(s.Compactor.Running()))
 	}
 	holding.Store(true)
 	ended := make(chan error)
 	go func() { ended <- s.Compact(ctx, def.ID) }()
 	<-held
-	if n := s.StopCompactions(func(c *CompactionInfo) bool { return c.Kind != Major }); n != 0 {
+	if n := s.Compactor.Stop(func(c *CompactionInfo) bool { return c.Kind != Major }); n != 0 {
 		t.Errorf("%d others were stopped", n)
 	}
-	if n := s.StopCompactions(func(c *CompactionInfo) bool { return c.Table == def && c.Bytes > 0 }); n != 1 {
+	if n := s.Compactor.Stop(func(c *CompactionInfo) bool { return c.Table == def && c.Bytes > 0 }); n != 1 {
 		t.Errorf("%d were stopped", n)
 	}
 	close(release)
@@ -59,7 +59,7 @@ func TestOperatorsCompactions(t *testing.T) {
 		t.Errorf("reported %+v, the table has %+v", reported, f)
 	}
 	if f.Files != 1 || f.Partitions != 2 || f.Flushes != 2 || f.Counters.Writes.Snapshot().Count != 2 ||
-		len(s.PendingCompactions()) != 0 {
+		len(s.Compactor.Pending()) != 0 {
 		t.Errorf("%+v", f)
 	}
 	verified := int64(0)

@@ -123,7 +123,7 @@ func (s *Store) Retention(id schema.TableID) (r Retention) {
 	}
 	defer v.release()
 	def := t.def.Load()
-	options, _ := s.opts.compactionOptions(def) // compactLoop logs this error
+	options, _ := s.opts.compactionOptions(def) // Compactor.run logs this error
 	gcBefore, state := t.gcBefore(def), t.compactionState(v)
 	r.Retention = compact.RetentionOf(v.compactionInfos(gcBefore, nil), state, options)
 	r.FileBytes, r.Windowed = compact.Bytes(v.files), options.Strategy == compact.TimeWindow
@@ -134,7 +134,7 @@ func (s *Store) Retention(id schema.TableID) (r Retention) {
 		case latest < gcBefore.Least(token.Whole()):
 			r.Purgeable += m.Tombstones
 		default:
-			r.Held, r.Horizon = r.Held+m.Tombstones, max(r.Horizon, latest+1)
+			r.Retained, r.Horizon = r.Retained+m.Tombstones, max(r.Horizon, latest+1)
 		}
 	}
 	t.mu.Lock()

@@ -51,7 +51,7 @@ func TestNoteScan(t *testing.T) {
 func TestLargestPartitions(t *testing.T) {
 	s, def := openTiny(t, vfstest.NewMem(), func(*Options) {})
 	defer s.Close()
-	s.SetAutoCompaction(def.ID, false)
+	s.Compactor.SetEnabled(def.ID, false)
 	for file, rows := range [][]int{{100, 150, 1, 90}, {100, 0, 1, 0}, {20, 0, 1, 0}} { // by key
 		for key, n := range rows {
 			var text strings.Builder

@@ -175,7 +175,7 @@ func (u *uploader) connect(ctx context.Context) (_ *chain.Writer, err error) {
 		return w, err
 	}
 	if u.logEnd == (commitlog.Position{}) { // the log must not outgrow the chain while the bucket is unreachable
-		if u.logEnd, _, err = u.opts.Store.SealLog(); err != nil {
+		if u.logEnd, _, err = u.opts.Store.Archive.Seal(); err != nil {
 			return nil, fmt.Errorf("seal the commit log: %w", err)
 		}
 	}
@@ -204,7 +204,7 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 	if err != nil {
 		return err
 	}
-	end, _, err := u.opts.Store.SealLog()
+	end, _, err := u.opts.Store.Archive.Seal()
 	if err != nil {
 		return fmt.Errorf("seal the commit log: %w", err)
 	}
@@ -214,12 +214,12 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		if err != nil {
 			return err
 		}
-		u.opts.Store.Archived(after)
+		u.opts.Store.Archive.Release(after)
 		if !full {
 			break
 		}
 		logged := map[schema.TableID]int64{}
-		err = u.opts.Store.ReadLog(after, end, func(r *commitlog.Archived) error {
+		err = u.opts.Store.Archive.Read(after, end, func(r *commitlog.Archived) error {
 			if r.Kind == commitlog.Mutation && !countUpdates(s, r.Payload, logged) {
 				r.Payload = nil
 			}

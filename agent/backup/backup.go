@@ -106,7 +106,7 @@ func (b *Backup) Applied(s *meta.State) {
 		return
 	}
 	limit := ArchiveBytes(s, b.opts.Self)
-	b.opts.Store.SetArchiveBytes(limit)
+	b.opts.Store.Archive.SetLimit(limit)
 	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
 	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
 		ArchiveBytes(before, b.opts.Self) == 0 || before.Job(Kind).Changed != s.Job(Kind).Changed) {
@@ -145,7 +145,7 @@ func restoreSettings(s *meta.State) chain.Settings {
 // note appends to the commit log. A failure must not stop the node. It leaves a gap in the archive, so no restore
 // relies on the missing note.
 func (b *Backup) note(note []byte) {
-	if _, err := b.opts.Store.AppendNote(note); err != nil {
+	if _, err := b.opts.Store.Archive.AppendNote(note); err != nil {
 		b.opts.Log.Warn("cannot write to the commit log; the backup will have a gap", "error", err)
 	}
 }
@@ -218,7 +218,7 @@ func (b *Backup) reconcile(ctx context.Context, s *meta.State) (err error) {
 		// started continues from wherever its chain ends.
 		var notBefore commitlog.Position
 		if b.reconciled {
-			if notBefore, _, err = b.opts.Store.SealLog(); err != nil {
+			if notBefore, _, err = b.opts.Store.Archive.Seal(); err != nil {
 				return err
 			}
 			b.noteAgain()

@@ -66,7 +66,7 @@ const (
 // capture pins the current SSTables of a table, and adds them to pending. It returns nil if the table is gone.
 func (u *uploader) capture(ctx context.Context, id schema.TableID, how captureMode) (*pendingBase, error) {
 	s := u.state()
-	base, err := u.opts.Store.Base(ctx, id, how != asIs)
+	base, err := u.opts.Store.Archive.Base(ctx, id, how != asIs)
 	if now := u.opts.Committed.State(); now.Schema.Table(id) == nil {
 		if err == nil {
 			base.Export.Close()

@@ -152,7 +152,7 @@ func TestMembersTime(t *testing.T) {
 	})
 }
 
-// asks is a Messenger that completes each call at once.
+// asks is a wire.Caller that completes each call at once.
 type asks func(to wire.Target, c *wire.Call)
 
 func (f asks) Call(to wire.Target, c *wire.Call) { f(to, c) }

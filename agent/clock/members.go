@@ -53,11 +53,6 @@ func (c *Clock) Verbs() []wire.Verb {
 		Handle:      func(r *wire.Request) { r.Reply(&reading{c.machine().UnixMicro()}) }}}
 }
 
-// Messenger sends calls: *wire.Wire.
-type Messenger interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // sample is the last measurement of another member's clock.
 type sample struct {
 	id     helenus.HostID
@@ -68,7 +63,7 @@ type sample struct {
 // members' clocks, and normally refreshes only some of them at a time. After a clock jump, and while any clock is
 // wrong, it refreshes all samples at once, which is called a survey. Otherwise a majority of outdated samples would
 // outvote a clock that has just been corrected.
-func (c *Clock) Run(ctx context.Context, w Messenger, members func() []wire.Target) error {
+func (c *Clock) Run(ctx context.Context, w wire.Caller, members func() []wire.Target) error {
 	c.setRunning(true)
 	defer c.setRunning(false)
 	ticker := time.NewTicker(interval)

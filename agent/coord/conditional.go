@@ -7,6 +7,7 @@ import (
 	"helenus"
 	"helenus/agent/coord/lwt"
 	"helenus/agent/paxos"
+	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -106,8 +107,7 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 		Type:        helenus.WriteCAS,
 		Trace:       c.Trace,
 		Done:        m,
-		Stamp:       c.Stamp,
-		decided:     c.Stamp != 0,
+		Stamp:       replica.Stamp{Micros: c.Stamp, PaxosCommit: c.Stamp != 0},
 		began:       l.c.deadlines.now(),
 	}
 	l.c.startWrite(&m.write)

@@ -212,7 +212,7 @@ func (c *Coordinator) leadCounterWrite(q *wire.Request) {
 			var coded *helenus.Error
 			// Once the delta has been applied, the request must not fail, because the coordinator takes a failure to
 			// mean that nothing was done. A replication error is therefore returned inside a successful response.
-			if l.write.applied && err != nil && !c.isStale(err) {
+			if l.write.origin == fromCounterLeader && err != nil && !c.isStale(err) {
 				if !errors.As(err, &coded) {
 					coded = helenus.Errorf(helenus.CodeServer, "%s", err.Error())
 				}
@@ -260,7 +260,7 @@ func (l *ledCounterWrite) CountDone(count *replica.Count) {
 		Consistency: l.level,
 		Type:        helenus.WriteCounter,
 		Done:        l,
-		applied:     true,
+		origin:      fromCounterLeader,
 		began:       l.c.deadlines.now(),
 	}
 	l.c.startWrite(&l.write)

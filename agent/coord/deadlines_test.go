@@ -56,7 +56,7 @@ func TestDeadlines(t *testing.T) {
 		for range 3000 {
 			switch rng.IntN(4) {
 			case 0, 1:
-				op := &replicatedWrite{c: c, unsettled: 1, bestEffort: true}
+				op := &replicatedWrite{c: c, unsettled: 1, origin: fromTracing}
 				op.copies = []replicaCopy{{node: new(ring.Node)}}
 				timeout, again := time.Duration(1+rng.IntN(2000))*time.Millisecond, time.Duration(0)
 				if rng.IntN(3) == 0 {

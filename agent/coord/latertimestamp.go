@@ -21,17 +21,17 @@ func (c *Coordinator) writeWithLaterTimestamp(w *Write) {
 		w.finish(c)
 		return
 	}
-	later := w.Stamp + w.laterBy.Microseconds()
+	later := w.Stamp.Micros + w.laterBy.Microseconds()
 	// Advance the clock, so that the following writes get a late enough timestamp on their first attempt.
 	c.opts.Clock.Pass(later)
 	later = max(later, c.opts.Clock.Micros())
 	find := func(id schema.TableID) *schema.Table { return w.State.Schema.Table(id) }
-	if w.Mutation, w.Err = row.Restamp(w.Mutation, w.Stamp, later, find, c.opts.Partitioner); w.Err != nil {
+	if w.Mutation, w.Err = row.Restamp(w.Mutation, w.Stamp.Micros, later, find, c.opts.Partitioner); w.Err != nil {
 		w.finish(c)
 		return
 	}
 	w.Trace.Event("Retrying with a later timestamp: the partition has a newer conditional write")
-	w.Stamp, w.restamped, w.laterBy = later, true, 0
+	w.Stamp.Micros, w.Stamp.Raised, w.laterBy = later, true, 0
 	w.logged, w.settled = false, nil // the batchlog must have the new timestamp, too
 	c.startWrite(w)
 }

@@ -50,10 +50,10 @@ func (c *nodes) stamped(i int, cl helenus.Consistency, k int, value string) (aga
 	c.Helper()
 	micros := c.all[i].coord.opts.Clock.Micros()
 	w, owner := c.newWrite(cl, "ks", rowText(k, micros, value))
-	w.Stamp = micros
+	w.Stamp.Micros = micros
 	c.all[i].coord.Write(w)
 	<-owner.done
-	return w.Stamp != micros, w.Err
+	return w.Stamp.Micros != micros, w.Err
 }
 
 // TestPlainAfterConditional: of acknowledged writes that follow each other the last one

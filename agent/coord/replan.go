@@ -93,7 +93,7 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 // replayed batch or a Paxos commit. If the table has been truncated in the meantime, replanning such a write would
 // bring back data from before the truncation.
 func (w *Write) holdsEarlierRead() bool {
-	return w.applied || w.followsOther || w.late != 0 || w.Type == helenus.WriteCAS
+	return w.origin.isDerived() || w.late != 0 || w.Type == helenus.WriteCAS
 }
 
 // truncated reports whether one of a write's tables was truncated after the write was planned, and if so sets w.Err.
@@ -106,7 +106,7 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
 		if id, _, err := row.PeekUpdate(update); err == nil && w.State.Epoch < now.TruncatedAt(id) {
-			if w.Err = nil; w.late != 0 || w.applied {
+			if w.Err = nil; w.late != 0 || w.origin == fromCounterLeader {
 				w.Err = errStale
 			}
 			return true

@@ -31,7 +31,6 @@ type replicatedWrite struct {
 	w               *Write        // nil once the owner has been notified
 	state           *meta.State
 	level           helenus.Consistency
-	applied         bool // this node has the mutation already
 	reached         bool // the consistency level has been reached
 	waitsForOwnCopy bool // do not notify the owner before this node has applied its own copy
 	settled         func(reached bool)
@@ -45,11 +44,9 @@ type replicatedWrite struct {
 
 	began, end time.Duration // immutable; measured with deadlines.now
 	late       int64         // see Write.late
-	stamp      int64         // see Write.Stamp
-	restamped  bool
-	decided    bool // see Write.decided
+	stamp      replica.Stamp
 	durable    bool // see replica.Mutation
-	bestEffort bool
+	origin     writeOrigin
 	trace      *tracing.Trace // outlives w, so that the replicas that respond late are recorded too
 
 	// Guarded by deadlines.mu.
@@ -108,15 +105,12 @@ func (c *Coordinator) writeToAll(w *Write) {
 		w:               w,
 		state:           w.State,
 		level:           w.Consistency,
-		applied:         w.applied,
 		waitsForOwnCopy: w.Consistency == helenus.One || w.Consistency == helenus.LocalOne,
 		settled:         w.settled,
 		mutation:        slices.Clone(w.Mutation),
 		late:            w.late,
 		stamp:           w.Stamp,
-		restamped:       w.restamped,
-		decided:         w.decided,
-		bestEffort:      w.bestEffort,
+		origin:          w.origin,
 		trace:           w.Trace,
 		// The batchlog forgets a batch once the replicas have acknowledged it, so none of them may forget its part.
 		durable: w.logged && w.State.Level >= meta.Level2,
@@ -173,7 +167,7 @@ func (op *replicatedWrite) planCopies() error {
 		}
 	}
 	op.expectResponses()
-	if !op.isReplicaOfAll() && !w.bestEffort {
+	if !op.isReplicaOfAll() && w.origin != fromTracing {
 		c.stats.RemoteWrites.Add(1)
 	}
 	return op.splitUpdates()
@@ -316,7 +310,7 @@ func (op *replicatedWrite) hintDead() {
 }
 
 func (op *replicatedWrite) hintCopy(x *replicaCopy) {
-	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && !op.bestEffort {
+	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin != fromTracing {
 		if h.Store(x.node.HostID, op.state, x.payload, op.age()) && op.trace != nil {
 			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}
@@ -361,7 +355,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	if own < 0 {
 		return
 	}
-	if op.applied {
+	if op.origin == fromCounterLeader {
 		op.settleCopy(&op.copies[own], nil)
 		return
 	}
@@ -370,15 +364,14 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	op.mu.Unlock()
 	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
 		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Restamped: op.restamped, Decided: op.decided, Durable: op.durable}}
+		Durable: op.durable}}
 	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
 }
 
 // sendCopy sends one copy directly.
 func (op *replicatedWrite) sendCopy(x *replicaCopy, timeout time.Duration) {
 	x.message.Epoch, x.message.Bytes = op.state.Epoch, x.payload
-	x.message.Began, x.message.Durable = op.late, op.durable
-	x.message.Stamp, x.message.Restamped, x.message.Decided = op.stamp, op.restamped, op.decided
+	x.message.Began, x.message.Stamp, x.message.Durable = op.late, op.stamp, op.durable
 	x.call = wire.Call{Verb: replica.VerbMutation, Request: &x.message, Timeout: timeout + replica.CallSlack, Owner: x}
 	op.c.opts.Wire.Call(target(x.node), &x.call)
 }
@@ -579,7 +572,7 @@ func (w *Write) finishOrRetry(c *Coordinator) {
 }
 
 func (w *Write) finish(c *Coordinator) {
-	if w.applied || w.followsOther {
+	if w.origin.isDerived() {
 		w.Done.WriteDone(w) // This write is a step of another one, and only that one counts in the statistics.
 		return
 	}

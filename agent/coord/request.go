@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/replica"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
 	"helenus/internal/meta"
@@ -27,29 +28,34 @@ type Write struct {
 	Done        WriteOwner
 	Err         error
 	Took        time.Duration // set at the end; 0: it was not measured
-	// Stamp is the mutation's timestamp if this node chose it, and 0 if the client did. If a replica rejects the write
-	// because the partition has a conditional write with an equal or later timestamp, the coordinator raises Stamp,
-	// rewrites Mutation, and tries again.
-	Stamp int64
+	// If a replica rejects the write because the partition has a conditional write with an equal or later timestamp,
+	// the coordinator raises Stamp, rewrites Mutation, and tries again.
+	Stamp replica.Stamp
 
-	restamped bool          // Stamp was raised after replicas rejected an earlier attempt
-	decided   bool          // the commit of a Paxos round; see replica.LocalWrite
-	laterBy   time.Duration // how far replicas have asked for Stamp to be raised
-	began     time.Duration // start time, measured with deadlines.now
-	late      int64         // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
-	// applied is set if this node has already applied the mutation, as the leader of a counter update does. The write
-	// cannot be undone, so it is sent to the other replicas even if too few of them are alive.
-	applied bool
-	logged  bool // the batch is in the batchlog
-	sent    bool // some replicas may have the write, or will get it
-	// followsOther marks a write that is a consequence of another one, such as a view update. The other write has
-	// already been applied, so this one is sent even if too few replicas are alive.
-	followsOther bool
-	bestEffort   bool // no hints are stored; see WriteTrace
+	origin  writeOrigin
+	laterBy time.Duration // how far replicas have asked for Stamp to be raised
+	began   time.Duration // start time, measured with deadlines.now
+	late    int64         // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
+	logged  bool          // the batch is in the batchlog
+	sent    bool          // some replicas may have the write, or will get it
 	// settled, if not nil, is called when every replica has acknowledged, been hinted, or failed permanently. Its
 	// argument reports whether the consistency level was reached. It must not start a write.
 	settled func(reached bool)
 }
+
+// writeOrigin says what caused a write.
+type writeOrigin uint8
+
+const (
+	fromClient        writeOrigin = iota // a statement, a Paxos commit, or the replay of one
+	fromCounterLeader                    // a counter shard that this node has already applied
+	fromBaseTable                        // a view update
+	fromTracing                          // a trace, for which no hints are stored; see WriteTrace
+)
+
+// isDerived reports whether the write follows from something that has already happened and cannot be undone. It is
+// then sent even if too few replicas are alive.
+func (o writeOrigin) isDerived() bool { return o != fromClient }
 
 // Target is a partition that a write changes.
 type Target struct {

@@ -25,7 +25,7 @@ func (c *Coordinator) WriteTrace(mutation []byte, done func(error)) {
 	}
 	l := &lateWrite{done: done}
 	l.write = Write{Mutation: mutation, State: s, Targets: targets, Consistency: helenus.One,
-		Type: helenus.WriteUnloggedBatch, Done: l, settled: l.settled, followsOther: true, bestEffort: true,
+		Type: helenus.WriteUnloggedBatch, Done: l, settled: l.settled, origin: fromTracing,
 		began: c.deadlines.now()}
 	c.startWrite(&l.write)
 }

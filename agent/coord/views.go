@@ -66,7 +66,7 @@ func (t *viewUpdate) sendNext() {
 	}
 	c.startWrite(&Write{Mutation: row.AppendMutation(nil, updates...), State: s, Targets: targets,
 		Consistency: helenus.LocalQuorum, Type: helenus.WriteUnloggedBatch, Done: t, settled: settled,
-		followsOther: true, began: c.deadlines.now()})
+		origin: fromBaseTable, began: c.deadlines.now()})
 }
 
 func (t *viewUpdate) finish() { t.once.Do(t.done) }

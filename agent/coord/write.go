@@ -31,13 +31,13 @@ func (c *Coordinator) startWrite(w *Write) {
 	}
 	alone := c.isOnlyReplica(w)
 	switch {
-	case w.Type == helenus.WriteCounter && !w.applied:
+	case w.Type == helenus.WriteCounter && w.origin != fromCounterLeader:
 		c.writeCounters(w)
 	case !alone && w.needsLog():
 		c.writeLoggedBatch(w)
 	case !alone:
 		c.writeToAll(w)
-	case w.applied:
+	case w.origin == fromCounterLeader:
 		w.finish(c)
 	default:
 		c.writeLocally(w)
@@ -59,7 +59,7 @@ func (w *Write) afterAttempt(err error) error {
 func (c *Coordinator) writeLocally(w *Write) {
 	l := c.writes.Get().(*localWrite)
 	l.w, l.local.Epoch, l.local.Mutation, l.local.Began, l.local.Owner = w, w.State.Epoch, w.Mutation, w.late, l
-	l.local.Stamp, l.local.Restamped, l.local.Decided = w.Stamp, w.restamped, w.decided
+	l.local.Stamp = w.Stamp
 	c.opts.Replica.Write(&l.local)
 }
 
@@ -88,12 +88,12 @@ func (l *localWrite) WriteDone(*replica.LocalWrite) {
 	}
 	w.Err = nil
 	if err != nil {
-		if !w.bestEffort {
+		if w.origin != fromTracing {
 			c.stats.WriteErrors.Add(1)
 		}
 		w.Err = writeError(err, w)
 	}
-	if !w.followsOther {
+	if !w.origin.isDerived() {
 		w.Took = c.deadlines.now() - w.began
 		c.stats.Latencies.Writes.Record(int64(w.Took))
 	}
@@ -111,7 +111,7 @@ func (c *Coordinator) findReplicas(w *Write) error {
 	for i := range w.Targets {
 		t := &w.Targets[i]
 		if err := c.locate(w.State, w.Consistency, t); err != nil &&
-			(!w.applied && !w.followsOther || t.placement == nil) {
+			(!w.origin.isDerived() || t.placement == nil) {
 			return err
 		}
 	}

@@ -254,7 +254,7 @@ func (r *selectRun) openGroup(x *execution) error {
 	g.Aggregates = expr.NewAggregates(r.plan.Aggregates)
 	g.Firsts = make([][]byte, len(r.plan.Firsts))
 	for i, e := range r.plan.Firsts {
-		held := x.HeldBytes()
+		held := x.ChargedBytes()
 		v, err := e.Eval(&x.Env, &r.view)
 		if x.Release(held); err == nil {
 			err = x.Retain(len(v.Bytes))

@@ -283,7 +283,7 @@ func (m *modifyRun) writeOrReadOn() {
 	x.write = Write{Mutation: mutation, State: x.state, Targets: m.targets,
 		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: m}
 	if m.usesNodeTimestamp {
-		x.write.Stamp = x.timestamp
+		x.write.Stamp.Micros = x.timestamp
 	}
 	x.engine.opts.Coordinator.Write(&x.write)
 }

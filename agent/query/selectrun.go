@@ -71,7 +71,7 @@ func (p *selectPlan) start(x *execution) {
 		x.fail(err)
 		return
 	}
-	r.heldBytes = x.HeldBytes()
+	r.heldBytes = x.ChargedBytes()
 	if r.empty() {
 		x.read.Tombstones = 0
 		r.startResult(x)

@@ -296,7 +296,7 @@ func (w *where) spans(x *execution) ([]span, error) {
 	if err != nil {
 		return nil, err
 	}
-	out, held := x.spans[:0], x.HeldBytes()
+	out, held := x.spans[:0], x.ChargedBytes()
 	for _, p := range prefixes {
 		s := w.spanOfPrefix(x, p)
 		if w.prefix < len(w.slices) && w.slices[w.prefix] != nil {

@@ -237,9 +237,9 @@ type rowsRequest struct {
 	Key, After, AfterValues []byte
 	// Until, if set, is the last row wanted from that partition.
 	Until, UntilValues []byte
-	// Held, if set, asks for the piece at Offset of a response that the replica holds; see rowsResponse.
-	Held   []byte
-	Offset uint64
+	// ResponseID, if set, asks for the piece at Offset of a response that the replica holds; see rowsResponse.
+	ResponseID []byte
+	Offset     uint64
 	// Paged lets the replica send only a page of a large row's cells, and asks for the list of partialRows. It needs
 	// feature level 2.
 	Paged bool
@@ -250,7 +250,7 @@ type rowsRequest struct {
 // AppendTo implements wire.Message.
 func (m *rowsRequest) AppendTo(dst []byte) []byte {
 	dst = field.AppendRanges(m.appendTo(dst), m.Ranges)
-	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues, m.Held} {
+	for _, b := range [...][]byte{m.Behind, m.Key, m.After, m.AfterValues, m.Until, m.UntilValues, m.ResponseID} {
 		dst = field.AppendBlock(dst, b)
 	}
 	dst = types.AppendUnsignedVInt(dst, m.Offset)
@@ -269,7 +269,8 @@ func (m *rowsRequest) Decode(b []byte) error {
 	*m = rowsRequest{}
 	m.read(&r)
 	m.Ranges = r.Ranges()
-	for _, to := range [...]*[]byte{&m.Behind, &m.Key, &m.After, &m.AfterValues, &m.Until, &m.UntilValues, &m.Held} {
+	for _, to := range [...]*[]byte{&m.Behind, &m.Key, &m.After, &m.AfterValues, &m.Until, &m.UntilValues,
+		&m.ResponseID} {
 		*to = r.Block()
 	}
 	m.Offset = r.Uvint()
@@ -288,22 +289,22 @@ func (m *rowsRequest) Decode(b []byte) error {
 // rowsResponse has the rows of consecutive ranges, in the format of row.Response.
 type rowsResponse struct {
 	Done uint64 // number of complete ranges; Data may also hold the start of the next one
-	// Held is set if Data is only a piece of the rows and more follow. It names the response, which the replica holds
-	// until its last piece was requested. This way a row can be larger than a message.
-	Held []byte
-	Data []byte
+	// ResponseID is set if Data is only a piece of the rows and more follow. It names the response, which the replica
+	// holds until its last piece was requested. This way a row can be larger than a message.
+	ResponseID []byte
+	Data       []byte
 }
 
 // AppendTo implements wire.Message.
 func (m *rowsResponse) AppendTo(dst []byte) []byte {
-	return append(field.AppendBlock(types.AppendUnsignedVInt(dst, m.Done), m.Held), m.Data...)
+	return append(field.AppendBlock(types.AppendUnsignedVInt(dst, m.Done), m.ResponseID), m.Data...)
 }
 
 // Decode implements wire.Message.
 func (m *rowsResponse) Decode(b []byte) error {
 	r := field.Read(b)
 	m.Done = r.Uvint()
-	m.Held = r.Block()
+	m.ResponseID = r.Block()
 	m.Data = r.Rest()
 	return r.Done("repair: rows")
 }

@@ -258,9 +258,9 @@ func (s *source) ask(q *rowsRequest) (a rowsResponse, partial partialRows, err e
 	if err := ask(s.ctx, s.x.r, s.x.to[s.at], verbRows, q, &a); err != nil {
 		return a, nil, s.x.failed(s.at, err)
 	}
-	for next := *q; len(a.Held) > 0; {
+	for next := *q; len(a.ResponseID) > 0; {
 		var piece rowsResponse
-		next.Held, next.Offset = a.Held, uint64(len(a.Data))
+		next.ResponseID, next.Offset = a.ResponseID, uint64(len(a.Data))
 		switch err = ask(s.ctx, s.x.r, s.x.to[s.at], verbRows, &next, &piece); {
 		case err != nil:
 		case len(piece.Data) == 0:
@@ -271,7 +271,7 @@ func (s *source) ask(q *rowsRequest) (a rowsResponse, partial partialRows, err e
 		if err != nil {
 			return a, nil, s.x.failed(s.at, err)
 		}
-		a.Held, a.Data = piece.Held, append(a.Data, piece.Data...)
+		a.ResponseID, a.Data = piece.ResponseID, append(a.Data, piece.Data...)
 	}
 	if q.Paged {
 		if a.Data, partial, err = cutPartialRows(a.Data); err != nil {

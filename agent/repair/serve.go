@@ -316,7 +316,7 @@ var errNoTable = replica.Failed(replica.ReasonSchema, "the table no longer exist
 // rows serves a rowsRequest, up to rowsBytesMax.
 func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error) {
 	m := q.Message.(*rowsRequest)
-	if len(m.Held) > 0 {
+	if len(m.ResponseID) > 0 {
 		return r.nextPiece(m)
 	}
 	t := r.opts.Metadata.State().Schema.Table(m.Table)
@@ -381,23 +381,23 @@ func (r *Repairs) firstPiece(done uint64, rows []byte, err error) (wire.Message,
 	}
 	out := &rowsResponse{Done: done, Data: rows}
 	if len(rows) > pieceBytes {
-		out.Held, out.Data = make([]byte, 16), rows[:pieceBytes]
-		r.opts.Rand(out.Held)
-		r.oversized.put(string(out.Held), rows)
+		out.ResponseID, out.Data = make([]byte, 16), rows[:pieceBytes]
+		r.opts.Rand(out.ResponseID)
+		r.oversized.put(string(out.ResponseID), rows)
 	}
 	return wire.BlockOf(out), nil
 }
 
 // nextPiece serves a request for more of a held response.
 func (r *Repairs) nextPiece(m *rowsRequest) (wire.Message, error) {
-	name := string(m.Held)
+	name := string(m.ResponseID)
 	rows := r.oversized.take(name)
 	if m.Offset >= uint64(len(rows)) {
 		return nil, errors.New("the transfer of a large row was interrupted: repair again")
 	}
 	out := &rowsResponse{Data: rows[m.Offset:]}
 	if len(out.Data) > pieceBytes {
-		out.Held, out.Data = m.Held, out.Data[:pieceBytes]
+		out.ResponseID, out.Data = m.ResponseID, out.Data[:pieceBytes]
 		r.oversized.put(name, rows) // restarts the timer
 	} else {
 		r.oversized.drop(name)

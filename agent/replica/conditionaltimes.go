@@ -70,11 +70,11 @@ func (r *Replica) NoteConditional(id schema.TableID, key []byte, micros int64) {
 // checkNewer refuses a plain write whose timestamp is not later than that of a conditional
 // write to the same partition.
 func (r *Replica) checkNewer(w *LocalWrite) error {
-	if w.Decided {
+	if w.Stamp.PaxosCommit {
 		r.noteWrite(w)
 		return nil
 	}
-	if w.Stamp == 0 || w.Stamp > r.conditional.newest.Load() && !w.Restamped {
+	if w.Stamp.Micros == 0 || w.Stamp.Micros > r.conditional.newest.Load() && !w.Stamp.Raised {
 		return nil
 	}
 	var latest int64
@@ -84,7 +84,7 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 		// the fast path above again.
 		r.conditional.newest.CompareAndSwap(newest, horizon)
 	}
-	if started := r.opts.StartedMicros; started <= horizon && w.Stamp > started-clockSkewMax.Microseconds() {
+	if started := r.opts.StartedMicros; started <= horizon && w.Stamp.Micros > started-clockSkewMax.Microseconds() {
 		latest = started
 	}
 	eachPartition(w.Mutation, func(id schema.TableID, key []byte) {
@@ -92,20 +92,20 @@ func (r *Replica) checkNewer(w *LocalWrite) error {
 			latest = max(latest, t)
 		}
 	})
-	if w.Stamp <= latest {
-		behind := time.Duration(latest-w.Stamp) * time.Microsecond
+	if w.Stamp.Micros <= latest {
+		behind := time.Duration(latest-w.Stamp.Micros) * time.Microsecond
 		return Failed(mustBeLaterReason(behind), "the partition has a conditional write that is newer by %s", behind)
 	}
 	// This write's timestamp was raised and may be ahead of other clocks, so the plain writes that follow it must
 	// exceed it as well.
-	if w.Restamped {
+	if w.Stamp.Raised {
 		r.noteWrite(w)
 	}
 	return nil
 }
 
 func (r *Replica) noteWrite(w *LocalWrite) {
-	eachPartition(w.Mutation, func(id schema.TableID, key []byte) { r.NoteConditional(id, key, w.Stamp) })
+	eachPartition(w.Mutation, func(id schema.TableID, key []byte) { r.NoteConditional(id, key, w.Stamp.Micros) })
 }
 
 func eachPartition(mutation []byte, visit func(id schema.TableID, key []byte)) {
@@ -132,4 +132,15 @@ func MustBeLaterBy(reason uint16) time.Duration {
 		return 0
 	}
 	return time.Duration(reason&^reasonMustBeLater) * time.Millisecond
+}
+
+// Stamp is what a replica needs to order a mutation after the conditional writes to its partitions.
+type Stamp struct {
+	// Micros is the mutation's timestamp if the coordinator chose it, and 0 if the client did.
+	Micros int64
+	// Raised is set if replicas rejected an earlier attempt because of its timestamp.
+	Raised bool
+	// PaxosCommit marks the commit of a Paxos round, and Micros is then the latest timestamp in the mutation. A commit
+	// is never rejected for its timestamp. Plain writes to the partition that follow it must have a later one.
+	PaxosCommit bool
 }

@@ -16,13 +16,13 @@ import (
 
 // The flags of a Mutation on the wire.
 const (
-	mutationAcked     = 1 << iota // AckTo and ID follow
-	mutationForwarded             // Forward follows
-	mutationLate                  // Began follows
-	mutationStamped               // Stamp follows
-	mutationRestamped             // Restamped is true; valid only with mutationStamped
-	mutationDecided               // Decided is true; valid only with mutationStamped
-	mutationDurable               // Durable is true
+	mutationAcked       = 1 << iota // AckTo and ID follow
+	mutationForwarded               // Forward follows
+	mutationLate                    // Began follows
+	mutationStamped                 // Stamp.Micros follows
+	mutationStampRaised             // Stamp.Raised is true; valid only with mutationStamped
+	mutationPaxosCommit             // Stamp.PaxosCommit is true; valid only with mutationStamped
+	mutationDurable                 // Durable is true
 )
 
 // Mutation is the message by which a coordinator asks a replica to apply Bytes.
@@ -30,15 +30,13 @@ type Mutation struct {
 	Epoch meta.Epoch
 	// Forward lists replicas in the receiver's datacenter to which the receiver forwards the mutation. Each sends an
 	// Ack with this ID directly to the coordinator, AckTo.
-	Forward   []helenus.HostID
-	AckTo     helenus.HostID
-	ID        uint64
-	Began     int64 // see LocalWrite for this field and the next four
-	Stamp     int64
-	Restamped bool
-	Decided   bool
-	Durable   bool   // may be set from meta.Level2 on
-	Bytes     []byte // a row.Mutation
+	Forward []helenus.HostID
+	AckTo   helenus.HostID
+	ID      uint64
+	Began   int64 // see LocalWrite for this field and the next two
+	Stamp   Stamp
+	Durable bool   // may be set from meta.Level2 on
+	Bytes   []byte // a row.Mutation
 }
 
 // Borrowed implements wire.Borrowed.
@@ -60,13 +58,13 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	if m.Durable {
 		flags |= mutationDurable
 	}
-	if m.Stamp > 0 {
+	if m.Stamp.Micros > 0 {
 		flags |= mutationStamped
-		if m.Restamped {
-			flags |= mutationRestamped
+		if m.Stamp.Raised {
+			flags |= mutationStampRaised
 		}
-		if m.Decided {
-			flags |= mutationDecided
+		if m.Stamp.PaxosCommit {
+			flags |= mutationPaxosCommit
 		}
 	}
 	dst = append(dst, flags)
@@ -82,8 +80,8 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 	if flags&mutationLate != 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(m.Began))
 	}
-	if m.Stamp > 0 {
-		dst = types.AppendUnsignedVInt(dst, uint64(m.Stamp))
+	if m.Stamp.Micros > 0 {
+		dst = types.AppendUnsignedVInt(dst, uint64(m.Stamp.Micros))
 	}
 	return append(dst, m.Bytes...)
 }
@@ -93,17 +91,17 @@ func (m *Mutation) AppendTo(dst []byte) []byte {
 func (m *Mutation) Decode(b []byte) error {
 	r := field.Read(b)
 	epoch := meta.Epoch(r.Uvint())
-	flags := r.Flags(mutationAcked | mutationForwarded | mutationLate | mutationStamped | mutationRestamped |
-		mutationDecided | mutationDurable)
+	flags := r.Flags(mutationAcked | mutationForwarded | mutationLate | mutationStamped | mutationStampRaised |
+		mutationPaxosCommit | mutationDurable)
 	*m = Mutation{
-		Epoch:     epoch,
-		Forward:   m.Forward[:0],
-		Restamped: flags&mutationRestamped != 0,
-		Decided:   flags&mutationDecided != 0,
-		Durable:   flags&mutationDurable != 0,
+		Epoch:   epoch,
+		Forward: m.Forward[:0],
+		Stamp:   Stamp{Raised: flags&mutationStampRaised != 0, PaxosCommit: flags&mutationPaxosCommit != 0},
+		Durable: flags&mutationDurable != 0,
 	}
-	if flags&(mutationAcked|mutationForwarded) == mutationForwarded || flags&(mutationRestamped|mutationDecided) != 0 &&
-		flags&mutationStamped == 0 {
+	lacksAck := flags&(mutationAcked|mutationForwarded) == mutationForwarded
+	lacksStamp := flags&(mutationStampRaised|mutationPaxosCommit) != 0 && flags&mutationStamped == 0
+	if lacksAck || lacksStamp {
 		r.Failf("invalid combination of flags %#x", flags)
 	}
 	if flags&mutationAcked != 0 {
@@ -125,7 +123,7 @@ func (m *Mutation) Decode(b []byte) error {
 		}
 	}
 	if flags&mutationStamped != 0 {
-		if m.Stamp = r.Uvint63(); m.Stamp == 0 {
+		if m.Stamp.Micros = r.Uvint63(); m.Stamp.Micros == 0 {
 			r.Failf("missing timestamp")
 		}
 	}
@@ -203,7 +201,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	}
 	s.request, s.write.Epoch, s.write.Mutation, s.write.Began, s.write.Owner = q, r.plannedIn(m, q.From), m.Bytes,
 		m.Began, s
-	s.write.Stamp, s.write.Restamped, s.write.Decided, s.write.Durable = m.Stamp, m.Restamped, m.Decided, m.Durable
+	s.write.Stamp, s.write.Durable = m.Stamp, m.Durable
 	r.Write(&s.write)
 }
 
@@ -257,15 +255,13 @@ func (r *Replica) forward(q *wire.Request, m *Mutation, id helenus.HostID) {
 	}
 	p := r.newForwarded(VerbMutation, left)
 	p.mutation = Mutation{
-		Epoch:     m.Epoch,
-		AckTo:     m.AckTo,
-		ID:        m.ID,
-		Began:     m.Began,
-		Stamp:     m.Stamp,
-		Restamped: m.Restamped,
-		Decided:   m.Decided,
-		Durable:   m.Durable,
-		Bytes:     m.Bytes,
+		Epoch:   m.Epoch,
+		AckTo:   m.AckTo,
+		ID:      m.ID,
+		Began:   m.Began,
+		Stamp:   m.Stamp,
+		Durable: m.Durable,
+		Bytes:   m.Bytes,
 	}
 	p.call.Request = &p.mutation
 	r.opts.Wire.Call(to, &p.call)

@@ -301,7 +301,7 @@ func (s *servedRead) awaitMemory() {
 func (s *servedRead) finish(err error) {
 	q, r := s.request, s.r
 	large := s.memory.Covers(responseKeepBytes) // the answer's cells may point into a large row that it has left out
-	q.Held = s.memory.End()
+	q.Memory = s.memory.End()
 	var caught *assert.Panic
 	if errors.As(err, &caught) {
 		r.opts.Panics.Report(caught, "where", "replica", "from", q.From.String(), "table", s.table())

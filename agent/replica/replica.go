@@ -37,15 +37,8 @@ type LocalWrite struct {
 	Began    int64 // for a hint or replayed batch, when the write first started, in Unix ms; otherwise 0
 	// Repair is set if the write is sent by a repair. The write is rejected once that repair has ended, because its
 	// rows may be older than tombstones that have then become purgeable.
-	Repair meta.RepairID
-	// Stamp is the mutation's timestamp if the coordinator chose it, and 0 if the client did. Restamped is set if
-	// replicas rejected an earlier attempt because of its timestamp, and the coordinator has raised it.
-	// conditionaltimes.go explains both.
-	Stamp     int64
-	Restamped bool
-	// Decided marks the commit of a Paxos round, and Stamp is then the latest timestamp in the mutation. A commit is
-	// never rejected for its timestamp. Plain writes to the partition that follow it must have a later one.
-	Decided   bool
+	Repair    meta.RepairID
+	Stamp     Stamp
 	Essential bool // see store.PendingWrite
 	Durable   bool // see store.PendingWrite; Began implies it
 	Owner     WriteOwner

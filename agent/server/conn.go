@@ -72,17 +72,17 @@ type conn struct {
 	mu        checked.Mutex // guards what follows
 	cond      *sync.Cond    // only the reader waits on this
 	out       *proto.Writer
-	inFlight  int         // requests
-	bodies    int         // bytes charged for requests in flight
-	unwritten int         // bytes taken from out but not yet written to the socket
-	charged   int         // bytes charged to the budget, never less than owedLocked
-	reported  int         // the value of inFlight last added to the server's stats
-	queued    budget.Held // pays for the large responses in out
-	spare     []byte      // buffer for the next write
-	writing   bool        // a goroutine is in writeLocked
-	draining  bool        // the reader is starting requests, and will flush their responses afterwards
-	closed    bool        // nothing is appended or written any more
-	gone      bool        // nc is closed
+	inFlight  int                // requests
+	bodies    int                // bytes charged for requests in flight
+	unwritten int                // bytes taken from out but not yet written to the socket
+	charged   int                // bytes charged to the budget, never less than owedLocked
+	reported  int                // the value of inFlight last added to the server's stats
+	queued    budget.Reservation // pays for the large responses in out
+	spare     []byte             // buffer for the next write
+	writing   bool               // a goroutine is in writeLocked
+	draining  bool               // the reader is starting requests, and will flush their responses afterwards
+	closed    bool               // nothing is appended or written any more
+	gone      bool               // nc is closed
 
 	wake chan struct{} // wakes the writer goroutine
 
@@ -153,7 +153,7 @@ func (c *conn) describe() Client {
 func (c *conn) readLoop(ctx context.Context) {
 	for ctx.Err() == nil {
 		room := c.decoder.Buffer()
-		held := c.decoder.HeldBytes()
+		held := c.decoder.BufferBytes()
 		c.partial.Store(c.decoder.Partial())
 		c.oversized.Store(held > restBytes)
 		if !c.chargeBuffers(held) && !c.wait(func() bool { return c.chargeBuffers(held) }) {

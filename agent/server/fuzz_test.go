@@ -153,7 +153,7 @@ func FuzzConn(f *testing.F) {
 		if n := b.Used(); n != 0 {
 			t.Errorf("%d bytes stay charged", n)
 		}
-		if n := c.decoder.HeldBytes(); n > 1<<20 {
+		if n := c.decoder.BufferBytes(); n > 1<<20 {
 			t.Errorf("the decoder holds %d bytes", n)
 		}
 		wellFormed(t, c, nc.got)

@@ -106,7 +106,7 @@ func (c *conn) wait(enter func() bool) bool {
 	if !c.ready || c.unauthenticated {
 		return false
 	}
-	c.server.stats.Held.Add(1)
+	c.server.stats.Delayed.Add(1)
 	c.server.stats.Holding.Add(1)
 	defer c.server.stats.Holding.Add(-1)
 	began := time.Now()

@@ -53,7 +53,7 @@ func TestRequestLargerThanMemory(t *testing.T) {
 		wantError(h.T, err, helenus.CodeInvalid, "raise native_transport_max_request_data_in_flight")
 		_, err = c.Query(h.Context(), "void", client.Bytes(make([]byte, 1000<<10)))
 		wantError(h.T, err, helenus.CodeInvalid, "all requests together may use")
-		if held := h.server.stats.Held.Load(); held != 0 {
+		if held := h.server.stats.Delayed.Load(); held != 0 {
 			h.Errorf("%d requests were held", held)
 		}
 	})
@@ -144,7 +144,7 @@ func TestOverloaded(t *testing.T) {
 		}
 		h.complete(parked)
 		<-first
-		if held, refused := h.server.stats.Held.Load(), h.server.stats.Overloaded.Load(); held != 2 || refused != 2 {
+		if held, refused := h.server.stats.Delayed.Load(), h.server.stats.Overloaded.Load(); held != 2 || refused != 2 {
 			h.Errorf("%d were held and %d refused, want 2 and 2", held, refused)
 		}
 	})

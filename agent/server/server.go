@@ -142,7 +142,7 @@ type Stats struct {
 	Requests    atomic.Uint64
 	Errors      atomic.Uint64
 	InFlight    atomic.Int64  // current
-	Held        atomic.Uint64 // requests delayed by backpressure
+	Delayed     atomic.Uint64 // requests delayed by backpressure
 	Holding     atomic.Int64  // those of them that are still waiting
 	Overloaded  atomic.Uint64 // requests rejected by a limit or by load shedding
 }

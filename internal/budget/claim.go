@@ -139,15 +139,15 @@ func (c *Claim) Wait(ctx context.Context) error {
 
 // End makes the Claim ready for the next response. It returns what the Claim held, for the caller to release when the
 // response has been sent.
-func (c *Claim) End() Held {
+func (c *Claim) End() Reservation {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = 0
 	return c.detachLocked()
 }
 
-func (c *Claim) detachLocked() Held {
-	h := Held{c.pool, c.held}
+func (c *Claim) detachLocked() Reservation {
+	h := Reservation{c.pool, c.held}
 	if c.held > 0 {
 		c.held = 0
 		c.covered.Store(0)
@@ -155,28 +155,28 @@ func (c *Claim) detachLocked() Held {
 	return h
 }
 
-// Held is the memory of finished responses that have not been sent yet. The zero Held holds nothing.
-type Held struct {
+// Reservation is the memory of finished responses that have not been sent yet. The zero value is empty.
+type Reservation struct {
 	pool  *Pool
 	bytes int64
 }
 
 // Add takes over other, which must be of the same Pool.
-func (h *Held) Add(other Held) {
+func (h *Reservation) Add(other Reservation) {
 	if other.bytes > 0 {
 		h.pool, h.bytes = other.pool, h.bytes+other.bytes
 	}
 }
 
 // Take returns what h holds and empties it.
-func (h *Held) Take() Held {
+func (h *Reservation) Take() Reservation {
 	all := *h
-	*h = Held{}
+	*h = Reservation{}
 	return all
 }
 
 // Release returns the memory to its Pool and empties h.
-func (h *Held) Release() {
+func (h *Reservation) Release() {
 	if all := h.Take(); all.bytes > 0 {
 		all.pool.budget.Release(all.bytes)
 		all.pool.free.Release(all.bytes)

@@ -99,7 +99,8 @@ func retentionText(tables []Info, s State, o Options) (out string) {
 		out += "\n"
 	}
 	r := RetentionOf(tables, s, o)
-	return out + fmt.Sprintf("held %d, purgeable %d, unrepaired %d, expired %d, blocked %d by %s, horizon %d\n", r.Held,
+	return out + fmt.Sprintf("held %d, purgeable %d, unrepaired %d, expired %d, blocked %d by %s, horizon %d\n",
+		r.Retained,
 		r.Purgeable, r.Unrepaired, r.Expired.SSTables, r.Blocked.SSTables, names(r.Blockers), r.Horizon)
 }
 

@@ -50,7 +50,7 @@ func blockedAmong(tables []Info, s State, o Options) (blocked, stay []Info) {
 // Retention describes the deleted and expired data that a table's SSTables still contain. Tombstones are estimated from
 // the SSTables' histograms, and include expired cells.
 type Retention struct {
-	Held      int64 // tombstones that are newer than the purge horizon
+	Retained  int64 // tombstones that are newer than the purge horizon
 	Purgeable int64 // tombstones that only wait for a compaction
 	// Unrepaired counts the tombstones that are kept because of the repair state of their SSTables; see Info.mayPurge.
 	Unrepaired int64
@@ -59,7 +59,7 @@ type Retention struct {
 	// Blocked are the SSTables of ExpiryBlockers, and Blockers are the other SSTables that keep them.
 	Blocked  Amount
 	Blockers []sstable.Descriptor
-	// Horizon is the purge horizon, in Unix seconds, that would release all of Held and Expired.
+	// Horizon is the purge horizon, in Unix seconds, that would release all of Retained and Expired.
 	Horizon int64
 }
 
@@ -82,7 +82,7 @@ func RetentionOf(tables []Info, s State, o Options) (r Retention) {
 		}
 		// An expired cell is purged by the time of its write, which is at least MinTTL before its expiry.
 		purgeable, _ := t.DropTimes.Through(min(s.Now, t.GCBefore+t.MinTTL))
-		r.Purgeable, r.Held = r.Purgeable+purgeable, r.Held+dead-purgeable
+		r.Purgeable, r.Retained = r.Purgeable+purgeable, r.Retained+dead-purgeable
 		if dead > purgeable {
 			r.Horizon = max(r.Horizon, latest-t.MinTTL+1)
 		}

@@ -10,7 +10,7 @@ import (
 // ContentID identifies the rows of a whole SSTable by 32 hexadecimal digits, without reading Data.db. Unlike the
 // SSTable's name it is never reused for other rows, and it does not change with the Label or a rebuilt component.
 func (e *Excerpt) ContentID() (string, error) {
-	data, err := e.t.sums[Data].loaded()
+	data, err := e.t.files.sums[Data].loaded()
 	if err != nil {
 		return "", fmt.Errorf("sstable: content id of %v: %w", e.t.o.Descriptor, err)
 	}

@@ -44,7 +44,7 @@ func (t *Table) recordCorruption(err error) {
 // It claims to cover all keys and timestamps, so that compaction never purges a tombstone that may shadow its data. It
 // can be removed like any other Table.
 func OpenUnreadable(o OpenOptions, cause error) *Table {
-	t := newTable(o)
+	t := newLoader(o)
 	t.unreadable, t.summary = cause, &summary{}
 	t.meta = &Meta{
 		MinTimestamp:   math.MinInt64,
@@ -54,18 +54,18 @@ func OpenUnreadable(o OpenOptions, cause error) *Table {
 		PartitionSizes: newHistogram(sizeOffsets),
 		PartitionCells: newHistogram(cellOffsets),
 	}
-	if t.openChecksums() == nil && t.sums != nil {
+	if t.files.openChecksums() == nil && t.files.sums != nil {
 		_, _ = t.openLookup(Filter, nil) // without a filter, all reads fail
 	}
 	t.readSizes()
-	t.countBytes()
+	t.files.countBytes()
 	t.ReportCorruption(cause)
-	return t
+	return t.Table
 }
 
 // readSizes tries to read the partition sizes and the timestamp bases from the Statistics.db of an unreadable SSTable.
 // A scrub uses them to size the bloom filter of its output and to encode timestamps compactly.
-func (t *Table) readSizes() {
+func (t loader) readSizes() {
 	if m, err := readStatistics(t.o.FS, t.o.Dir, t.o.Descriptor, t.o.Limits); err == nil {
 		t.meta.PartitionSizes, t.meta.header.bases = m.PartitionSizes, m.header.bases
 	}

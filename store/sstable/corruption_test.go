@@ -304,9 +304,9 @@ func FuzzParts(f *testing.F) {
 		_, _, _ = decodeChecksums(b)
 		parseTxn(b)
 		_, _, _ = scanChecksums(bytes.NewReader(b), int64(len(b)), &checksumsFile{blockFile: new(blockFile)})
-		tab := newTable(OpenOptions{Partitioner: partitioner, Cache: blocks})
+		tab := newLoader(OpenOptions{Partitioner: partitioner, Cache: blocks})
 		tab.index = &blockFile{size: 1 << 40}
-		file := tab.residentFile(Summary, append([]byte{}, b...))
+		file := tab.files.residentFile(Summary, append([]byte{}, b...))
 		if s, err := tab.openSummary(file); err == nil {
 			_, _ = s.find(row.Key{Prefix: 1 << 63, Bytes: []byte("k")}, false)
 		}

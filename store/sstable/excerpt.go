@@ -190,12 +190,12 @@ func (e *Excerpt) initWhole() (err error) {
 	t := e.t
 	t.labelMutex.Lock() // so that the sizes belong to this version of Statistics.db
 	defer t.labelMutex.Unlock()
-	if e.statistics, err = t.statistics(); err != nil {
+	if e.statistics, err = t.files.statistics(); err != nil {
 		return err
 	}
 	body := append([]byte(t.o.Descriptor.Version), 0)
-	for _, c := range append(slices.Sorted(maps.Keys(t.sums)), Checksums, TOC) {
-		info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, c))
+	for _, c := range append(slices.Sorted(maps.Keys(t.files.sums)), Checksums, TOC) {
+		info, err := t.o.FS.Stat(t.files.path(c))
 		if errors.Is(err, fs.ErrNotExist) && c == TOC {
 			continue
 		}
@@ -225,7 +225,7 @@ func (e *Excerpt) begin(kind byte, body []byte) {
 // initPartial sets up a partial excerpt of the blocks that overlap the spans.
 func (e *Excerpt) initPartial(spans []span) error {
 	t, f := e.t, e.t.data
-	stats, err := t.statistics()
+	stats, err := t.files.statistics()
 	if err != nil {
 		return err
 	}
@@ -373,7 +373,7 @@ func (e *Excerpt) readComponent(x *section, b []byte, offset int64) (err error) 
 	if n == len(b) {
 		return nil
 	}
-	return errors.Join(err, e.t.corrupt(x.c, offset, errShort))
+	return errors.Join(err, e.t.files.corrupt(x.c, offset, errShort))
 }
 
 // checksums returns Checksums.db as it was at the start, when it had the given size. The file is too large to keep in
@@ -400,9 +400,4 @@ func (e *Excerpt) Close() {
 		_ = e.file.Close() // read-only, so the error does not matter
 	}
 	e.open, e.file, e.content = "", nil, nil
-}
-
-// statistics reads the current contents of Statistics.db.
-func (t *Table) statistics() ([]byte, error) {
-	return vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, Statistics), t.o.Limits.component())
 }

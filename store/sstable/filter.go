@@ -253,7 +253,7 @@ func (t *Table) checkFilter() error {
 			h := HashKey(e.key)
 			for range f.hashes {
 				if p := f.position(h.base) - first; p/8 < uint64(len(piece)) && piece[p/8]>>(p%8)&1 == 0 {
-					return t.corrupt(Filter, -1, fmt.Errorf("partition %#x is missing", e.key))
+					return t.files.corrupt(Filter, -1, fmt.Errorf("partition %#x is missing", e.key))
 				}
 				h.base += h.inc
 			}

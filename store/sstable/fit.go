@@ -40,7 +40,7 @@ func (t *Table) CheckSchema() error {
 func (t *Table) checkKey(def *schema.Table) error {
 	key, err := types.ParseKeyClass(t.meta.header.key)
 	if err != nil {
-		return t.corrupt(Statistics, -1, err)
+		return t.files.corrupt(Statistics, -1, err)
 	}
 	if len(key) != len(def.PartitionKey) {
 		return t.schemaMismatch(def, "the partition key has %d columns, expected %d", len(key), len(def.PartitionKey))

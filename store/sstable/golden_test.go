@@ -70,8 +70,8 @@ func TestGoldenTablesOfCassandra(t *testing.T) {
 				t.Fatal(difference(got, want))
 			}
 			checkGolden(t, filepath.Join("testdata", name, "rows.txt"), w.scan(tab, ReadOptions{}))
-			if tab.sums[Checksums].bytes != 0 || len(tab.sums) < 7 {
-				t.Fatalf("checksums of %v", tab.sums)
+			if tab.files.sums[Checksums].bytes != 0 || len(tab.files.sums) < 7 {
+				t.Fatalf("checksums of %v", tab.files.sums)
 			}
 			// The second open uses the Checksums.db that the first one created.
 			if err := w.open(d).Verify(true); err != nil {

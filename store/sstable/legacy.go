@@ -17,7 +17,7 @@ import (
 //
 // The schema settles it for the columns that it has. For dropped columns, or without a schema, the rows do: every row
 // states its length, so decoding fails at the first value that is read in the wrong way.
-func (t *Table) freezeUDTs() {
+func (t loader) freezeUDTs() {
 	def, h := t.o.Table, &t.meta.header
 	*h, _ = h.withFrozenUDTs(func(name string) bool {
 		return def != nil && def.Column(name) != nil && !def.Column(name).IsComplex()
@@ -46,7 +46,7 @@ func (h header) withFrozenUDTs(selected func(name string) bool) (_ header, diffe
 }
 
 // decodableBytes returns how much of Data can be decoded with a header, or -1 if the header contradicts itself.
-func (t *Table) decodableBytes(h *header) (n int64) {
+func (t loader) decodableBytes(h *header) (n int64) {
 	def, err := h.schema()
 	if err != nil {
 		return -1

@@ -80,4 +80,4 @@ func (w *Writer) Full() bool {
 // Full reports whether one of the SSTable's components has reached half of its size limit, which is when a compaction
 // starts a new SSTable (see Writer.Full). Compacting such SSTables together does not reduce their number unless their
 // keys overlap.
-func (t *Table) Full() bool { return t.largestComponent >= t.o.Limits.writer()/2 }
+func (t *Table) Full() bool { return t.files.largestComponent >= t.o.Limits.writer()/2 }

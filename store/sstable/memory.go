@@ -20,7 +20,7 @@ func (t *Table) Memory() Memory {
 	if t.info != nil {
 		m.Compression = int64(len(t.info.file.resident))
 	}
-	for _, s := range t.sums {
+	for _, s := range t.files.sums {
 		m.Checksums += int64(len(s.sums)) * 4
 	}
 	return m
@@ -30,4 +30,4 @@ func (t *Table) Memory() Memory {
 func (t *Table) FalsePositives() uint64 { return t.falsePositives.Load() }
 
 // FilterFileBytes returns the size of Filter.db, or 0 if there is none.
-func (t *Table) FilterFileBytes() int64 { return t.sums[Filter].bytes }
+func (t *Table) FilterFileBytes() int64 { return t.files.sums[Filter].bytes }

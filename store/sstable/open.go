@@ -1,19 +1,14 @@
 package sstable
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"maps"
 	"slices"
 	"strings"
-	"sync"
 
 	"helenus/internal/token"
-	"helenus/internal/vfs"
 	"helenus/store/cache"
 	"helenus/store/row"
 )
@@ -50,46 +45,34 @@ func Open(o OpenOptions) (*Table, error) {
 	return t, nil
 }
 
-func newTable(o OpenOptions) *Table {
-	t := &Table{o: o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
-	t.refs.Store(1)
-	return t
-}
+// loader is a Table that is being opened or rebuilt, and that no other goroutine can see yet. Its methods set the
+// Table's fields without synchronization and may rewrite components, which the methods of a shared Table must not do.
+type loader struct{ *Table }
 
-// newCacheKey returns the cache key of the first of up to 2^48 blocks. All keys of an SSTable have the same File, so
-// that one pass over the cache removes them.
-func (t *Table) newCacheKey() cache.Key {
-	t.lastCacheKey.Block += 1 << 48
-	return t.lastCacheKey
+func newLoader(o OpenOptions) loader {
+	t := &Table{o: o}
+	t.files = componentSet{o: &t.o, lastCacheKey: cache.Key{File: o.Cache.NextFile()}}
+	t.refs.Store(1)
+	return loader{t}
 }
 
 func open(o OpenOptions) (*Table, error) {
-	t := newTable(o)
+	t := newLoader(o)
 	t.segmentCacheID = o.Keys.NextFile()
 	if err := t.open(); err != nil {
-		return nil, errors.Join(err, t.closeFiles())
+		return nil, errors.Join(err, t.files.close())
 	}
-	for _, f := range t.files {
+	for _, f := range t.files.opened {
 		f.onError = t.recordCorruption
 	}
-	if t.sizeErr != nil {
-		t.ReportCorruption(t.sizeErr)
+	if t.files.sizeErr != nil {
+		t.ReportCorruption(t.files.sizeErr)
 	}
-	return t, nil
+	return t.Table, nil
 }
 
-func (t *Table) closeFiles() (err error) {
-	t.o.Cache.DropFile(t.lastCacheKey.File)
-	for _, f := range t.files {
-		if open, ok := f.file.(io.Closer); ok {
-			err = errors.Join(err, open.Close())
-		}
-	}
-	return err
-}
-
-func (t *Table) open() error {
-	if err := t.openChecksums(); err != nil {
+func (t loader) open() error {
+	if err := t.files.openChecksums(); err != nil {
 		return err
 	}
 	if err := t.openRows(); err != nil {
@@ -104,11 +87,11 @@ func (t *Table) open() error {
 	if t.foreign {
 		return t.adopt()
 	}
-	return t.forgetAbsent()
+	return t.files.forgetAbsent()
 }
 
 // openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
-func (t *Table) openRows() (err error) {
+func (t loader) openRows() (err error) {
 	if v := t.o.Descriptor.Version; t.o.ReadOnly {
 		t.layout, err = v.readOnlyLayout()
 	} else {
@@ -120,16 +103,16 @@ func (t *Table) openRows() (err error) {
 	if err := t.readMeta(); err != nil {
 		return err
 	}
-	if t.data, err = t.openFile(Data); err != nil {
+	if t.data, err = t.files.openFile(Data); err != nil {
 		return err
 	}
 	if t.layout.trie {
-		t.index = t.residentFile(Index, nil)
-	} else if t.index, err = t.openFile(Index); err != nil {
+		t.index = t.files.residentFile(Index, nil)
+	} else if t.index, err = t.files.openFile(Index); err != nil {
 		return err
 	}
-	if t.foreign = t.sums == nil; t.foreign {
-		if err := t.sumAll(); err != nil {
+	if t.foreign = t.files.sums == nil; t.foreign {
+		if err := t.files.sumAll(); err != nil {
 			return err
 		}
 	}
@@ -148,9 +131,9 @@ func (t *Table) openRows() (err error) {
 	return err
 }
 
-// useChecksums makes reads of Data and Index use t.sums.
-func (t *Table) useChecksums() error {
-	t.index.sums, t.data.sums = t.sums[Index], t.sums[Data]
+// useChecksums makes reads of Data and Index use t.files.sums.
+func (t loader) useChecksums() error {
+	t.index.sums, t.data.sums = t.files.sums[Index], t.files.sums[Data]
 	t.index.blockSize = t.index.sums.block
 	if t.info == nil {
 		t.data.blockSize = t.data.sums.block
@@ -163,114 +146,15 @@ func (t *Table) useChecksums() error {
 	return nil
 }
 
-func (t *Table) corrupt(c Component, offset int64, err error) error {
-	return &corruptError{t.o.Descriptor.File(c), offset, err}
-}
-
-// read returns a whole component, verified if checksums are loaded. It returns nil for an optional file that is absent.
-func (t *Table) read(c Component) ([]byte, error) {
-	b, err := vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, c), t.o.Limits.component())
-	// Helenus never writes such a large component. Report it as corrupt, because a corrupt filter or summary is
-	// rebuilt, and the rebuilt one stays within the limit.
-	if errors.Is(err, vfs.ErrTooLarge) {
-		return nil, t.corrupt(c, -1, err)
-	}
-	if errors.Is(err, fs.ErrNotExist) {
-		if _, listed := t.sums[c]; listed {
-			return nil, t.corrupt(c, -1, errors.New("missing"))
-		}
-		return nil, nil
-	}
-	if err != nil {
-		return nil, err
-	}
-	if b == nil {
-		b = []byte{}
-	}
-	if t.sums != nil {
-		sums, listed := t.sums[c]
-		if !listed {
-			return nil, t.corrupt(c, -1, errors.New("not listed in Checksums.db"))
-		}
-		return b, sums.checkAll(t.o.Descriptor.File(c), bytes.NewReader(b), int64(len(b)))
-	}
-	return b, nil
-}
-
-// readChecksums verifies and loads the whole of Checksums.db, if there is one.
-func (t *Table) readChecksums() (componentCopies, error) {
-	t.sums = nil
-	b, err := t.read(Checksums)
-	if err != nil || b == nil {
-		return nil, err
-	}
-	t.largestComponent = int64(len(b))
-	sums, copied, err := decodeChecksums(b)
-	if err != nil {
-		return nil, t.corrupt(Checksums, -1, err)
-	}
-	return copied, t.setChecksums(sums)
-}
-
-// openChecksums is like readChecksums, but pages a large file. The entries that it reads are then not verified. A wrong
-// one makes Open find a component corrupt, and everything that rebuilds components calls readChecksums first.
-func (t *Table) openChecksums() error {
-	info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, Checksums))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if info.Size <= residentBytesMax {
-		_, err := t.readChecksums()
-		return err
-	}
-	t.largestComponent = info.Size
-	file, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, Checksums))
-	if err != nil {
-		return err
-	}
-	defer file.Close()
-	paged := &checksumsFile{t.newFile(Checksums, info.Size), sync.OnceValue(t.verifyChecksums)}
-	sums, copies, err := scanChecksums(file, info.Size, paged)
-	if err != nil {
-		return paged.invalid(-1, err)
-	}
-	t.compressionCopy = copies[CompressionInfo]
-	return t.setChecksums(sums)
-}
-
-func (t *Table) setChecksums(sums checksums) error {
-	for _, c := range []Component{Data, Index, Statistics} {
-		if _, ok := sums[c]; !ok {
-			return t.corrupt(Checksums, -1, fmt.Errorf("%s is not listed", c))
-		}
-	}
-	t.sums = sums
-	return nil
-}
-
-// verifyChecksums verifies Checksums.db without loading it, if it is paged.
-func (t *Table) verifyChecksums() error {
-	if t.sums[Data].file == nil {
-		return nil
-	}
-	return t.withFile(Checksums, func(r io.ReaderAt, size int64) error {
-		err := verifyChecksums(r, size)
-		if errors.Is(err, errChecksum) {
-			return t.corrupt(Checksums, -1, err)
-		}
-		return err
-	})
-}
-
 // readMeta reads Statistics.db. It ignores a mismatch with Checksums.db and relies on the file's internal checksums,
 // because Cassandra's offline tools rewrite this file without updating Checksums.db.
-func (t *Table) readMeta() error {
-	b, err := t.read(Statistics)
+func (t loader) readMeta() error {
+	b, err := t.files.read(Statistics)
 	if b == nil {
-		return cmp.Or(err, t.corrupt(Statistics, -1, errors.New("missing")))
+		return cmp.Or(err, t.files.corrupt(Statistics, -1, errors.New("missing")))
 	}
 	if t.meta, err = decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
-		return t.corrupt(Statistics, -1, err)
+		return t.files.corrupt(Statistics, -1, err)
 	}
 	t.level.Store(t.meta.Level)
 	t.repaired.Store(t.meta.RepairedAt)
@@ -294,46 +178,17 @@ func (t *Table) readMeta() error {
 }
 
 // useSchema maps the file's columns to the schema of the options, or to the one that the header describes.
-func (t *Table) useSchema() (err error) {
+func (t loader) useSchema() (err error) {
 	if t.o.Table == nil {
 		if t.o.Table, err = t.meta.header.schema(); err != nil {
-			return t.corrupt(Statistics, -1, err)
+			return t.files.corrupt(Statistics, -1, err)
 		}
 	}
 	return t.SetSchema(t.o.Table)
 }
 
-// openFile opens Data or Index. closeFiles closes the file, also after an error.
-func (t *Table) openFile(c Component) (*blockFile, error) {
-	file, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
-	if err != nil {
-		if errors.Is(err, fs.ErrNotExist) {
-			err = t.corrupt(c, -1, errors.New("missing"))
-		}
-		return nil, err
-	}
-	f := t.newFile(c, 0)
-	f.file = file
-	f.cachedReader, _ = file.(vfs.CachedReaderAt)
-	if f.stored, err = file.Size(); err != nil {
-		return f, err
-	}
-	if want, known := t.sums[c]; known && c == Data && f.stored != want.bytes {
-		if err := t.verifyChecksums(); err != nil {
-			return f, err
-		}
-		t.sizeErr = f.corrupt(-1, fmt.Errorf("file is %d bytes, expected %d", f.stored, want.bytes))
-		f.stored = want.bytes // Go by the expected size, so that the blocks that do exist remain readable.
-	}
-	f.size = f.stored
-	if f.size == 0 {
-		return f, f.corrupt(0, errShort)
-	}
-	return f, nil
-}
-
-func (t *Table) readCompression() error {
-	file, err := t.openPaged(CompressionInfo)
+func (t loader) readCompression() error {
+	file, err := t.files.openPaged(CompressionInfo)
 	if err != nil || file == nil {
 		return err
 	}
@@ -342,22 +197,22 @@ func (t *Table) readCompression() error {
 		return file.invalid(int64(d.at), err)
 	}
 	t.info.file = file
-	if at := t.compressionCopy; at.to > 0 {
-		file.backup = io.NewSectionReader(t.reopened(Checksums), at.from, at.to-at.from)
+	if at := t.files.compressionCopy; at.to > 0 {
+		file.backup = io.NewSectionReader(t.files.reopened(Checksums), at.from, at.to-at.from)
 	}
 	if t.info.dataBytes == 0 {
-		return t.corrupt(CompressionInfo, -1, errShort)
+		return t.files.corrupt(CompressionInfo, -1, errShort)
 	}
 	f.info, f.size, f.blockSize = t.info, t.info.dataBytes, int64(t.info.ChunkBytes)
 	if f.codec, err = t.info.codec(); err != nil {
-		return t.corrupt(CompressionInfo, -1, err)
+		return t.files.corrupt(CompressionInfo, -1, err)
 	}
 	return nil
 }
 
 // readLookup opens the summary and filter, and rebuilds them if they are missing or corrupt.
-func (t *Table) readLookup() error {
-	t.countBytes()
+func (t loader) readLookup() error {
+	t.files.countBytes()
 	if t.layout.trie {
 		t.summary = &summary{first: t.meta.FirstKey, last: t.meta.LastKey}
 		return nil
@@ -379,7 +234,7 @@ func (t *Table) readLookup() error {
 		return nil
 	}
 	if !t.foreign {
-		if _, err := t.readChecksums(); err != nil {
+		if _, err := t.files.readChecksums(); err != nil {
 			return err
 		}
 	}
@@ -403,11 +258,11 @@ func (t *Table) readLookup() error {
 }
 
 // openLookup opens the filter or the summary, from content if that is not nil. It reports whether it succeeded.
-func (t *Table) openLookup(c Component, content []byte) (found bool, err error) {
+func (t loader) openLookup(c Component, content []byte) (found bool, err error) {
 	var file *blockFile
 	if content != nil {
-		file = t.residentFile(c, content)
-	} else if file, err = t.openPaged(c); file == nil {
+		file = t.files.residentFile(c, content)
+	} else if file, err = t.files.openPaged(c); file == nil {
 		return false, err
 	}
 	if c == Filter {
@@ -418,19 +273,8 @@ func (t *Table) openLookup(c Component, content []byte) (found bool, err error) 
 	return err == nil, err
 }
 
-func (t *Table) countBytes() {
-	for _, c := range slices.Sorted(maps.Keys(t.sums)) { // sorted to keep simulations deterministic
-		if info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, c)); err == nil {
-			t.bytes += info.Size
-			if c != Data && c != Index {
-				t.largestComponent = max(t.largestComponent, info.Size)
-			}
-		}
-	}
-}
-
 // rebuildLookup returns new contents for the filter, the summary or both, from one pass over Index.
-func (t *Table) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
+func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
 	var keys filterBuilder
 	if chance := t.meta.FilterChance; slices.Contains(wanted, Filter) {
 		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
@@ -480,7 +324,6 @@ func (t *Table) eachEntry(fn func(at int64, e *indexEntry, prefix uint64) error)
 	return nil
 }
 
-// allRows returns a filter that selects everything.
 // allRows selects everything, with large rows in pieces.
 func allRows() *row.Filter { return &row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes} }
 

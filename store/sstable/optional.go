@@ -1,8 +1,6 @@
 package sstable
 
 import (
-	"errors"
-	"io/fs"
 	"slices"
 	"strings"
 
@@ -16,31 +14,6 @@ import (
 
 // optionalComponents are those that Checksums.db may list although the SSTable does not have them.
 var optionalComponents = [...]Component{Filter, Summary, CRC, Digest}
-
-// forgetAbsent makes verification and streaming skip the optional components that are missing, and a Digest.crc32 that
-// does not match Checksums.db.
-func (t *Table) forgetAbsent() error {
-	for _, c := range optionalComponents {
-		if _, listed := t.sums[c]; !listed {
-			continue
-		}
-		_, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, c))
-		if errors.Is(err, fs.ErrNotExist) {
-			delete(t.sums, c)
-		} else if err != nil {
-			return err
-		}
-	}
-	if _, err := t.read(Digest); !errors.Is(err, ErrCorrupt) {
-		return err
-	}
-	delete(t.sums, Digest)
-	if t.o.ReadOnly {
-		return nil
-	}
-	// Cassandra's tools would take the file as proof that Data is corrupt.
-	return t.o.FS.Remove(path(t.o.Dir, t.o.Descriptor, Digest))
-}
 
 // Leftovers returns the names of the files in dir that remain of SSTables whose *.db files were all removed, such as
 // TOC.txt and Digest.crc32.

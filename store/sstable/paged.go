@@ -1,10 +1,7 @@
 package sstable
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"io/fs"
 
 	"helenus/internal/vfs"
 )
@@ -31,47 +28,6 @@ func (r reopenedFile) ReadAt(b []byte, offset int64) (int, error) {
 	}
 	defer f.Close()
 	return f.ReadAt(b, offset)
-}
-
-func (t *Table) reopened(c Component) reopenedFile {
-	return reopenedFile{t.o.FS, path(t.o.Dir, t.o.Descriptor, c)}
-}
-
-// newFile returns a blockFile of the given size that reads a component by its name.
-func (t *Table) newFile(c Component, size int64) *blockFile {
-	f := &blockFile{name: t.o.Descriptor.File(c), file: t.reopened(c), cache: t.o.Cache, key: t.newCacheKey(),
-		size: size, stored: size, blockSize: checksumBlock(c)}
-	t.files = append(t.files, f)
-	return f
-}
-
-// residentFile returns a blockFile that serves a component from content, which has been verified.
-func (t *Table) residentFile(c Component, content []byte) *blockFile {
-	f := t.newFile(c, int64(len(content)))
-	f.file, f.resident = bytes.NewReader(content), content
-	return f
-}
-
-// openPaged opens a component that grows with the data. It returns nil for an optional file that is absent.
-func (t *Table) openPaged(c Component) (*blockFile, error) {
-	info, err := t.o.FS.Stat(path(t.o.Dir, t.o.Descriptor, c))
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, err
-	}
-	sums, listed := t.sums[c]
-	if !listed || info.Size <= residentBytesMax || info.Size > t.o.Limits.component() {
-		b, err := t.read(c) // also reports a file that is missing, unlisted or too large
-		if err != nil || b == nil {
-			return nil, err
-		}
-		return t.residentFile(c, b), nil
-	}
-	if info.Size != sums.bytes {
-		return nil, t.corrupt(c, -1, fmt.Errorf("file is %d bytes, expected %d", info.Size, sums.bytes))
-	}
-	f := t.newFile(c, info.Size)
-	f.sums, f.blockSize = sums, sums.block
-	return f, nil
 }
 
 // copyAt fills dst with the bytes at an offset, through the cache.

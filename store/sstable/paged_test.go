@@ -212,7 +212,7 @@ func TestFingerprintOfLargeData(t *testing.T) {
 	fingerprint := func(changed int, bytes int64) uint64 {
 		sums := blockSums{bytes: bytes, block: 512, sums: make([]uint32, blocks)}
 		sums.sums[changed] = 1
-		return (&Table{meta: new(Meta), sums: checksums{Data: sums}}).Fingerprint()
+		return (&Table{meta: new(Meta), files: componentSet{sums: checksums{Data: sums}}}).Fingerprint()
 	}
 	base := fingerprint(blocks/2, blocks*512)
 	if fingerprint(blocks/2+1, blocks*512) != base {
@@ -230,7 +230,7 @@ func TestPagedContentID(t *testing.T) {
 	tab := w.open(d)
 	defer tab.Unref()
 	e, err := tab.Excerpt([]token.Range{token.Whole()})
-	if err != nil || tab.sums[Data].file == nil {
+	if err != nil || tab.files.sums[Data].file == nil {
 		t.Fatalf("the checksums are not paged, or there is no excerpt: %v", err)
 	}
 	defer e.Close()

@@ -47,7 +47,7 @@ func (t *Table) Fingerprint() uint64 {
 	// two SSTables with different times can have identical Data files.
 	_, _ = fmt.Fprintln(h, t.o.Descriptor, m.MinTimestamp, m.MaxTimestamp, m.MinLocalTime, m.MaxLocalTime, m.MinTTL,
 		m.MaxTTL)
-	sums, b := t.sums[Data], make([]byte, 0, 4)
+	sums, b := t.files.sums[Data], make([]byte, 0, 4)
 	for i, n := int64(0), sums.blocks(); i < n; i++ {
 		if i == fingerprintBlocks && n > 2*fingerprintBlocks {
 			_, _ = fmt.Fprintln(h, sums.bytes)

@@ -16,19 +16,19 @@ import (
 // Checksums.db is removed, which makes the SSTable foreign. It returns the components it changed; the caller must then
 // reopen the SSTable.
 func rebuild(o OpenOptions) (rebuilt []Component, err error) {
-	t := newTable(o)
-	defer func() { err = errors.Join(err, t.closeFiles()) }()
+	t := newLoader(o)
+	defer func() { err = errors.Join(err, t.files.close()) }()
 	if t.layout, err = o.Descriptor.Version.layout(); err != nil {
 		return nil, err
 	}
-	copied, err := t.readChecksums()
+	copied, err := t.files.readChecksums()
 	if errors.Is(err, ErrCorrupt) {
 		return []Component{Checksums}, o.FS.Remove(path(o.Dir, o.Descriptor, Checksums))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if t.foreign = t.sums == nil; t.foreign {
+	if t.foreign = t.files.sums == nil; t.foreign {
 		return []Component{Index}, t.rebuildForeign()
 	}
 	for _, c := range slices.Sorted(maps.Keys(copied)) {
@@ -54,15 +54,15 @@ func rebuild(o OpenOptions) (rebuilt []Component, err error) {
 
 // rebuildForeign rebuilds Index and removes Filter and Summary, which Open regenerates. Without checksums there is no
 // way to tell which of the three is corrupt.
-func (t *Table) rebuildForeign() error {
-	if err := t.sumAll(); err != nil {
+func (t loader) rebuildForeign() error {
+	if err := t.files.sumAll(); err != nil {
 		return err
 	}
 	if err := t.rebuildIndex(); err != nil {
 		return err
 	}
 	for _, c := range []Component{Filter, Summary} {
-		if err := t.o.FS.Remove(path(t.o.Dir, t.o.Descriptor, c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := t.o.FS.Remove(t.files.path(c)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
@@ -76,29 +76,29 @@ func (t *Table) checkDataVerifiable() error {
 	if !t.foreign || t.info != nil {
 		return nil
 	}
-	err := t.corrupt(Data, -1, errors.New("no checksum is available to verify it"))
-	if _, ok := t.sums[Digest]; ok {
+	err := t.files.corrupt(Data, -1, errors.New("no checksum is available to verify it"))
+	if _, ok := t.files.sums[Digest]; ok {
 		err = t.checkDigest()
 	}
-	if _, ok := t.sums[CRC]; ok && err != nil {
+	if _, ok := t.files.sums[CRC]; ok && err != nil {
 		err = t.checkCRC()
 	}
 	return err
 }
 
 // check verifies one component. Statistics is verified by its internal checksums, because Cassandra's tools rewrite it.
-func (t *Table) check(c Component) error {
+func (t loader) check(c Component) error {
 	if c == Index { // may be too large to load whole
-		err := t.verifyFile(Index)
+		err := t.files.verifyFile(Index)
 		if errors.Is(err, fs.ErrNotExist) {
-			return t.corrupt(Index, -1, errors.New("missing"))
+			return t.files.corrupt(Index, -1, errors.New("missing"))
 		}
 		return err
 	}
-	b, err := t.read(c)
+	b, err := t.files.read(c)
 	if c == Statistics && b != nil {
 		if _, err := decodeMeta(b, t.o.Descriptor.Version, t.layout); err != nil {
-			return t.corrupt(Statistics, -1, err)
+			return t.files.corrupt(Statistics, -1, err)
 		}
 		return nil
 	}
@@ -106,30 +106,30 @@ func (t *Table) check(c Component) error {
 }
 
 // rebuildIndex regenerates Index.db from Data, identical to what the original writer produced.
-func (t *Table) rebuildIndex() (err error) {
+func (t loader) rebuildIndex() (err error) {
 	if err := t.readMeta(); err != nil {
 		return err
 	}
-	if t.data, err = t.openFile(Data); err != nil {
+	if t.data, err = t.files.openFile(Data); err != nil {
 		return err
 	}
 	if err := t.readCompression(); err != nil {
 		return err
 	}
-	t.data.sums = t.sums[Data]
+	t.data.sums = t.files.sums[Data]
 	if t.info == nil {
 		t.data.blockSize = t.data.sums.block
 	}
 	if err := t.checkDataVerifiable(); err != nil {
 		return err
 	}
-	name := path(t.o.Dir, t.o.Descriptor, Index)
+	name := t.files.path(Index)
 	out, err := createFile(t.o.FS, name+".tmp", t.o.Descriptor, Index)
 	if err != nil {
 		return err
 	}
 	if err = t.writeIndex(out); err == nil {
-		t.sums[Index], err = out.finish()
+		t.files.sums[Index], err = out.finish()
 	}
 	if out.close(); err != nil {
 		return errors.Join(err, t.o.FS.Remove(name+".tmp"))
@@ -144,7 +144,7 @@ func (t *Table) rebuildIndex() (err error) {
 }
 
 // writeIndex writes the index entries of all partitions in Data.
-func (t *Table) writeIndex(out *componentWriter) error {
+func (t loader) writeIndex(out *componentWriter) error {
 	w := &Writer{
 		o:      WriterOptions{ColumnIndexBytes: cmp.Or(t.o.ColumnIndexBytes, int(indexBlockWidthBase))},
 		layout: t.layout,
@@ -173,7 +173,7 @@ func (t *Table) writeIndex(out *componentWriter) error {
 		return err
 	}
 	if want := t.meta.Partitions(); t.foreign && count != want {
-		return t.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
+		return t.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", count, want))
 	}
 	return nil
 }
@@ -196,14 +196,14 @@ func (t *Table) eachPartition(fn func(p *partition) error) error {
 }
 
 // replaceFiles atomically replaces each of the given components, and then updates Checksums.db.
-func (t *Table) replaceFiles(files map[Component][]byte) error {
+func (t loader) replaceFiles(files map[Component][]byte) error {
 	for _, c := range slices.Sorted(maps.Keys(files)) {
-		if err := vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, c), files[c]); err != nil {
+		if err := vfs.WriteFile(t.o.FS, t.files.path(c), files[c]); err != nil {
 			return err
 		}
 		w := newSumWriter(c)
 		w.add(files[c])
-		t.sums[c] = w.finish()
+		t.files.sums[c] = w.finish()
 	}
 	if t.foreign {
 		return nil // adopt writes the checksums after it has verified the rest
@@ -211,13 +211,13 @@ func (t *Table) replaceFiles(files map[Component][]byte) error {
 	return t.writeChecksums()
 }
 
-func (t *Table) writeChecksums() error {
+func (t loader) writeChecksums() error {
 	copied := componentCopies{}
-	for c := range t.sums {
+	for c := range t.files.sums {
 		if !isCopied(c) {
 			continue
 		}
-		b, err := vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, c), t.o.Limits.component())
+		b, err := vfs.ReadFile(t.o.FS, t.files.path(c), t.o.Limits.component())
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
@@ -226,16 +226,16 @@ func (t *Table) writeChecksums() error {
 		}
 		copied[c] = b
 	}
-	b := t.sums.encode(copied)
+	b := t.files.sums.encode(copied)
 	if err := t.o.Limits.checkComponent(t.o.Descriptor, Checksums, int64(len(b))); err != nil {
 		// Report this as corruption, so that only this SSTable is unusable and the node still starts.
-		return t.corrupt(Checksums, -1, err)
+		return t.files.corrupt(Checksums, -1, err)
 	}
-	if err := vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, Checksums), b); err != nil || t.index == nil {
+	if err := vfs.WriteFile(t.o.FS, t.files.path(Checksums), b); err != nil || t.index == nil {
 		return err
 	}
 	// The SSTable is open, and its checksums were all loaded in order to write them. Page them from the new file.
-	if err := t.openChecksums(); err != nil {
+	if err := t.files.openChecksums(); err != nil {
 		return err
 	}
 	return t.useChecksums()

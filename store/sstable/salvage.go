@@ -34,7 +34,7 @@ func (t *Table) Salvage(of *schema.Table, lost func(key []byte, err error) error
 	if t.unreadable != nil {
 		return t.salvageReopened(of, lost, t.unreadable)
 	}
-	if err := t.verifyChecksums(); errors.Is(err, ErrCorrupt) {
+	if err := t.files.verifyChecksums(); errors.Is(err, ErrCorrupt) {
 		return t.salvageReopened(of, lost, err)
 	}
 	s := &salvage{t: t, lost: lost}
@@ -62,10 +62,10 @@ func (s *salvage) begin(of *schema.Table) (err error) {
 // component. If the rows cannot be verified by checksums, all of them are reported as lost, for the given cause.
 func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err error) error,
 	cause error) (_ row.Partitions, err error) {
-	rows := newTable(t.o)
+	rows := newLoader(t.o)
 	rows.o.Table = of
 	if t.unreadable != nil {
-		err = rows.openChecksums()
+		err = rows.files.openChecksums()
 	}
 	if err == nil {
 		err = rows.openRows()
@@ -74,14 +74,14 @@ func (t *Table) salvageReopened(of *schema.Table, lost func(key []byte, err erro
 		err = rows.checkDataVerifiable()
 	}
 	if errors.Is(err, ErrCorrupt) || errors.Is(err, syscall.EIO) {
-		return &salvage{}, errors.Join(lost(nil, cause), rows.closeFiles())
+		return &salvage{}, errors.Join(lost(nil, cause), rows.files.close())
 	}
 	if err != nil { // possibly transient, so do not declare the rows lost
-		return nil, errors.Join(err, rows.closeFiles())
+		return nil, errors.Join(err, rows.files.close())
 	}
-	s := &salvage{t: rows, lost: lost, opened: true}
+	s := &salvage{t: rows.Table, lost: lost, opened: true}
 	if err := s.begin(of); err != nil {
-		return nil, errors.Join(err, rows.closeFiles())
+		return nil, errors.Join(err, rows.files.close())
 	}
 	return s, nil
 }
@@ -173,7 +173,7 @@ func (s *salvage) Close() error {
 		s.index.close()
 		s.p = nil
 		if s.opened {
-			return s.t.closeFiles()
+			return s.t.files.close()
 		}
 	}
 	return nil

@@ -43,8 +43,8 @@ const (
 )
 
 // openSummary reads the header of a summary, the keys at its end, and its first page.
-func (t *Table) openSummary(file *blockFile) (*summary, error) {
-	s := &summary{file: file, partitioner: t.o.Partitioner, key: t.newCacheKey(), indexBytes: t.index.size}
+func (t loader) openSummary(file *blockFile) (*summary, error) {
+	s := &summary{file: file, partitioner: t.o.Partitioner, key: t.files.newCacheKey(), indexBytes: t.index.size}
 	d := file.decoderAt(0, summaryHeadBytes)
 	// Skip the sampling interval. Lookups work with any interval, and with any sampling level.
 	d.u32()

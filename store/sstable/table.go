@@ -57,19 +57,12 @@ type Table struct {
 	data    *blockFile
 	index   *blockFile
 	info    *compressionInfo // nil: not compressed
-	sums    checksums
-	bytes   int64 // total size of all components
+	files   componentSet
 
-	files            []*blockFile // all that are open
-	lastCacheKey     cache.Key    // see newCacheKey
-	compressionCopy  span         // where a paged Checksums.db has its copy of CompressionInfo.db
-	largestComponent int64        // size of the largest component that Limits.ComponentBytes applies to
-
-	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. The checksums in the
-	// field sums were then computed when the SSTable was opened, so they prove nothing until the method adopt has
+	// foreign is set if the SSTable had no Checksums.db, as is the case if Cassandra wrote it. The checksums in
+	// files.sums were then computed when the SSTable was opened, so they prove nothing until the method adopt has
 	// verified the files.
 	foreign    bool
-	sizeErr    error // set if Data has the wrong length
 	rebuilt    []Component
 	corruption atomic.Pointer[error]
 	// unreadable is the cause of the failure if this is a placeholder from OpenUnreadable. data, index and view are
@@ -174,7 +167,7 @@ func (t *Table) Unref() error {
 	if n > 0 {
 		return nil
 	}
-	err := t.closeFiles()
+	err := t.files.close()
 	if t.unreadable == nil {
 		t.o.Keys.DropFile(t.segmentCacheID)
 	}
@@ -231,7 +224,7 @@ func (t *Table) Created() int64 { return t.o.Created }
 func (t *Table) Meta() *Meta { return t.meta }
 
 // Bytes returns the size of all files.
-func (t *Table) Bytes() int64 { return t.bytes }
+func (t *Table) Bytes() int64 { return t.files.bytes }
 
 // StoredBytes returns the size of the data file.
 func (t *Table) StoredBytes() int64 {

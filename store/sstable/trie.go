@@ -64,7 +64,7 @@ func (t *Table) checkData() error {
 		if p != nil {
 			err = p.(*partition).drain()
 		} else if want := t.meta.Partitions(); err == nil && n != want {
-			err = t.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", n, want))
+			err = t.files.corrupt(Data, -1, fmt.Errorf("found %d partitions, expected %d", n, want))
 		}
 		if p == nil || err != nil {
 			return err

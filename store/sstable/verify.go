@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"hash/crc32"
 	"io"
-	"io/fs"
 	"slices"
 	"strconv"
 	"strings"
@@ -19,81 +18,44 @@ import (
 var cassandraComponents = [...]Component{Data, Index, Filter, Summary, Statistics, CompressionInfo, CRC, Digest,
 	partitionTrie, rowTrie}
 
-// sumAll computes checksums from the files' current contents. For an Unverified SSTable it records only the
-// sizes of Data and Index, so that it need not read them.
-func (t *Table) sumAll() error {
-	t.sums = checksums{}
-	for _, c := range cassandraComponents {
-		f, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
-		if err != nil {
-			continue // required components are checked elsewhere
-		}
-		size, err := f.Size()
-		if t.o.Unverified && (c == Data || c == Index || c == partitionTrie || c == rowTrie) {
-			t.sums[c] = blockSums{bytes: size}
-		} else if err == nil {
-			t.sums[c], err = sumReader(c, f, size)
-		}
-		f.Close()
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// adopt verifies an SSTable that has no Checksums.db, by checking Cassandra's own checksums and reading every row. It
-// then writes Checksums.db, so that later calls of Open need not verify the SSTable again.
-func (t *Table) adopt() error {
+// checkForeign verifies an SSTable that has no Checksums.db, by checking Cassandra's own checksums and reading every
+// row.
+func (t *Table) checkForeign() error {
 	if err := t.checkCRC(); err != nil {
 		return err
 	}
 	if err := t.checkRows(); err != nil {
 		return err
 	}
-	if err := t.checkDigest(); err != nil { // last, because it cannot say where the corruption is
+	return t.checkDigest() // last, because it cannot say where the corruption is
+}
+
+// adopt verifies a foreign SSTable and writes Checksums.db, so that later calls of Open need not verify it again.
+func (t loader) adopt() error {
+	if err := t.checkForeign(); err != nil || t.o.ReadOnly {
 		return err
-	}
-	if t.o.ReadOnly {
-		return nil
 	}
 	if err := t.writeChecksums(); err != nil {
 		return err
 	}
-	toc, err := t.readTOC()
+	toc, err := t.files.readTOC()
 	if err != nil || len(toc) == 0 {
 		return err
 	}
-	return vfs.WriteFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, TOC), tocText(append(toc, Checksums)))
-}
-
-func (t *Table) readTOC() (out []Component, err error) {
-	b, err := vfs.ReadFile(t.o.FS, path(t.o.Dir, t.o.Descriptor, TOC), 1<<16)
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil, nil // TOC.txt may be missing
-	}
-	if err != nil {
-		return nil, err
-	}
-	for _, line := range strings.Fields(string(b)) {
-		if c := Component(line); c != Checksums {
-			out = append(out, c)
-		}
-	}
-	return out, nil
+	return vfs.WriteFile(t.o.FS, t.files.path(TOC), tocText(append(toc, Checksums)))
 }
 
 // Verify checks every component against its checksums. If full is set, it also decodes all rows and checks that Data
 // agrees with Index and Filter.
 func (t *Table) Verify(full bool) error {
 	if t.foreign && t.o.Unverified { // There are only Cassandra's checksums, so do what Open has skipped.
-		return t.adopt()
+		return t.checkForeign()
 	}
 	if err := t.VerifyMetadata(); err != nil {
 		return err
 	}
-	if _, ok := t.sums[Data]; ok {
-		if err := t.verifyFile(Data); err != nil {
+	if _, ok := t.files.sums[Data]; ok {
+		if err := t.files.verifyFile(Data); err != nil {
 			return err
 		}
 	}
@@ -111,99 +73,77 @@ func (t *Table) VerifyMetadata() error {
 	if t.unreadable != nil {
 		return t.unreadable
 	}
-	if err := t.verifyChecksums(); err != nil {
+	if err := t.files.verifyChecksums(); err != nil {
 		return err
 	}
-	for c := range t.sums {
+	for c := range t.files.sums {
 		if c == Data {
 			continue
 		}
 		// Relabel may have changed this file, so verify it by its internal checksums instead.
 		if c == Statistics {
-			b, err := t.statistics()
+			b, err := t.files.statistics()
 			if err == nil {
 				_, err = decodeMeta(b, t.o.Descriptor.Version, t.layout)
 			}
 			if err != nil {
-				return t.corrupt(c, -1, err)
+				return t.files.corrupt(c, -1, err)
 			}
 			continue
 		}
-		if err := t.verifyFile(c); err != nil {
+		if err := t.files.verifyFile(c); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// verifyFile compares a component with its checksums.
-func (t *Table) verifyFile(c Component) error {
-	want := t.sums[c]
-	return t.withFile(c, func(r io.ReaderAt, size int64) error {
-		return want.checkAll(t.o.Descriptor.File(c), r, size)
-	})
-}
-
-// withFile calls fn with the open file of a component.
-func (t *Table) withFile(c Component, fn func(r io.ReaderAt, size int64) error) error {
-	f, err := t.o.FS.OpenRead(path(t.o.Dir, t.o.Descriptor, c))
-	if err != nil {
-		return fmt.Errorf("sstable: verify %s: %w", t.o.Descriptor.File(c), err)
-	}
-	defer f.Close()
-	size, err := f.Size()
-	if err != nil {
-		return err
-	}
-	return fn(f, size)
-}
-
 // checkDigest compares Data with Digest.crc32, if there is one.
 func (t *Table) checkDigest() error {
-	if _, ok := t.sums[Digest]; !ok {
+	if _, ok := t.files.sums[Digest]; !ok {
 		return nil
 	}
-	b, err := t.read(Digest)
+	b, err := t.files.read(Digest)
 	if err != nil {
 		return err
 	}
 	want, err := strconv.ParseUint(strings.TrimSpace(string(b)), 10, 32)
 	if err != nil {
-		return t.corrupt(Digest, 0, errors.New("not a number"))
+		return t.files.corrupt(Digest, 0, errors.New("not a number"))
 	}
 	h := crc32.NewIEEE()
 	if _, err := io.Copy(h, io.NewSectionReader(t.data.file, 0, t.data.stored)); err != nil {
 		return err
 	}
 	if h.Sum32() != uint32(want) {
-		return t.corrupt(Data, -1, fmt.Errorf("digest mismatch: got %d, expected %d", h.Sum32(), want))
+		return t.files.corrupt(Data, -1, fmt.Errorf("digest mismatch: got %d, expected %d", h.Sum32(), want))
 	}
 	return nil
 }
 
 // readCRC returns the checksums of Data that CRC.db has.
 func (t *Table) readCRC() (blockSums, error) {
-	b, err := t.read(CRC)
+	b, err := t.files.read(CRC)
 	if err != nil {
 		return blockSums{}, err
 	}
 	d := decoder{all: b}
 	s := blockSums{bytes: t.data.stored, block: int64(d.i32()), ieee: true}
 	if d.err != nil || s.block < 1 || s.block > chunkMax {
-		return s, t.corrupt(CRC, 0, fmt.Errorf("invalid chunk size %d", s.block))
+		return s, t.files.corrupt(CRC, 0, fmt.Errorf("invalid chunk size %d", s.block))
 	}
 	for range (len(b) - d.at) / 4 {
 		s.sums = append(s.sums, d.u32())
 	}
 	if d.end(); d.err != nil || int64(len(s.sums)) < s.blocks() {
-		return s, t.corrupt(CRC, int64(len(b)), errShort)
+		return s, t.files.corrupt(CRC, int64(len(b)), errShort)
 	}
 	return s, nil
 }
 
 // checkCRC verifies Data against CRC.db, which only uncompressed SSTables have.
 func (t *Table) checkCRC() error {
-	if _, ok := t.sums[CRC]; !ok {
+	if _, ok := t.files.sums[CRC]; !ok {
 		return nil
 	}
 	s, err := t.readCRC()
@@ -215,19 +155,19 @@ func (t *Table) checkCRC() error {
 	}
 	// Cassandra's compaction ends the file with an empty chunk, whose checksum is zero.
 	if slices.ContainsFunc(s.sums[s.blocks():], func(sum uint32) bool { return sum != 0 }) {
-		return t.corrupt(Data, t.data.stored, errShort)
+		return t.files.corrupt(Data, t.data.stored, errShort)
 	}
 	return nil
 }
 
 // useCRC is useChecksums for a foreign SSTable that is not verified in full. Compressed chunks have their own
 // checksums, and uncompressed blocks are checked against CRC.db. Without that file, only the digest can vouch for them.
-func (t *Table) useCRC() (err error) {
+func (t loader) useCRC() (err error) {
 	t.index.blockSize = checksumBlock(Index)
 	if t.info != nil {
 		return nil
 	}
-	if _, ok := t.sums[CRC]; !ok {
+	if _, ok := t.files.sums[CRC]; !ok {
 		return t.checkDigest()
 	}
 	t.data.sums, err = t.readCRC()
@@ -281,10 +221,10 @@ func (t *Table) checkRows() error {
 		err = t.data.corrupt(next, errors.New("trailing data without an index entry"))
 	}
 	if want := t.summary.count; err == nil && sampled != want {
-		err = t.corrupt(Summary, -1, fmt.Errorf("only %d of %d entries match the index", sampled, want))
+		err = t.files.corrupt(Summary, -1, fmt.Errorf("only %d of %d entries match the index", sampled, want))
 	}
 	if want := t.meta.Partitions(); err == nil && n != want {
-		err = t.corrupt(Statistics, -1, fmt.Errorf("expected %d partitions, found %d", want, n))
+		err = t.files.corrupt(Statistics, -1, fmt.Errorf("expected %d partitions, found %d", want, n))
 	}
 	if err != nil {
 		return err

@@ -41,7 +41,7 @@ func cluster() operation.Handlers {
 		Drill: &report.Restore{State: report.Done, Ended: &now}}
 	table := report.TableStats{Keyspace: "shop", Table: "orders", LiveBytes: 3 << 20, SSTables: 4}
 	table.HasLargePartitions, table.PartitionBytes.Max = true, 7<<30
-	table.Retention = report.Retention{Held: 9,
+	table.Retention = report.Retention{Retained: 9,
 		Holds: []report.Hold{{What: "about 9 tombstones", Why: nasty, Release: "ctl repair --all shop orders"}}}
 	return operation.Handlers{
 		answers(operation.Ring, ring), answers(operation.Status, ring),

@@ -172,7 +172,7 @@ func (c *Console) table(ctx context.Context, r *http.Request, out *content) erro
 			}
 			at := tableAtNode{n.Address, t}
 			p.Nodes = append(p.Nodes, at)
-			if len(t.Retention.Holds) > 0 && (p.Deleted == nil || t.Retention.Held > p.Deleted.Retention.Held) {
+			if len(t.Retention.Holds) > 0 && (p.Deleted == nil || t.Retention.Retained > p.Deleted.Retention.Retained) {
 				p.Deleted = &at
 			}
 			if t.HasLargePartitions && t.PartitionBytes.Max > p.Largest.Bytes {

@@ -35,19 +35,19 @@ func (a *Admin) pools() []pool {
 	flushing, unflushed := a.opts.Store.Flushing()
 	stalled, stalls := a.opts.Store.StalledWrites()
 	config, held, backlog := a.opts.Settings.Config(), clients.Holding.Load(), 0
-	for _, n := range a.opts.Store.PendingCompactions() {
+	for _, n := range a.opts.Store.Compactor.Pending() {
 		backlog += n
 	}
 	return []pool{
 		{name: "ReadStage", active: reads.Active.Load(), limit: int64(config.ConcurrentReads),
 			pending: int64(a.opts.Replica.Waiting()), completed: int64(reads.Completed.Load())},
 		{name: "Native-Transport-Requests", active: clients.InFlight.Load(), limit: unknown, pending: held,
-			completed: int64(clients.Requests.Load()), blocked: held, blockedAllTime: int64(clients.Held.Load())},
+			completed: int64(clients.Requests.Load()), blocked: held, blockedAllTime: int64(clients.Delayed.Load())},
 		{name: "MemtableFlushWriter", active: flushing, limit: unknown, pending: unflushed,
 			completed: int64(stored.Flushes.Load())},
 		{name: "MutationStage", active: unknown, limit: unknown, pending: stalled,
 			completed: int64(stored.Writes.Load()), blocked: stalled, blockedAllTime: stalls},
-		{name: "CompactionExecutor", active: int64(len(a.opts.Store.Compactions())),
+		{name: "CompactionExecutor", active: int64(len(a.opts.Store.Compactor.Running())),
 			limit: int64(config.ConcurrentCompactors), pending: int64(backlog),
 			completed: int64(stored.Compactions.Load())},
 	}
@@ -59,9 +59,9 @@ func (a *Admin) caches() []report.Cache {
 		return report.Cache{Name: name, Entries: int64(c.Entries), SizeBytes: c.BytesUsed, CapacityBytes: c.LimitBytes,
 			Hits: int64(c.Hits), Requests: int64(c.Hits + c.Misses)}
 	}
-	return []report.Cache{of("key", a.opts.Store.CacheStats(store.KeyCache)),
-		of("row", a.opts.Store.CacheStats(store.RowCache)),
-		of("chunk", a.opts.Store.CacheStats(store.BlockCache))}
+	return []report.Cache{of("key", a.opts.Store.Caches.Stats(store.KeyCache)),
+		of("row", a.opts.Store.Caches.Stats(store.RowCache)),
+		of("chunk", a.opts.Store.Caches.Stats(store.BlockCache))}
 }
 
 // Metrics returns the node-wide metrics.
@@ -89,7 +89,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 		count("request_errors", "Client requests that returned an error.", ss.Errors.Load),
 		count("panics", "Panics recovered in requests. Each is a bug, and is logged with its statement.",
 			a.opts.Panics.Count),
-		count("requests_held", "Client requests delayed by the memory limit or the rate limit.", ss.Held.Load),
+		count("requests_held", "Client requests delayed by the memory limit or the rate limit.", ss.Delayed.Load),
 		count("requests_overloaded", "Client requests rejected by the memory limit or the rate limit.",
 			ss.Overloaded.Load),
 		gauge("connections", "Client connections.", "", ss.Connections.Load),

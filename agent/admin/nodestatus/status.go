@@ -194,7 +194,7 @@ func (a *Admin) info(context.Context, report.Empty) (report.Info, error) {
 	if self == nil {
 		return report.Info{}, a.opts.Members.ErrNotMember()
 	}
-	c := a.opts.Store.CacheStats(store.BlockCache)
+	c := a.opts.Store.Caches.Stats(store.BlockCache)
 	heap, limit := heapBytes()
 	info := report.Info{
 		HostID:                self.HostID.String(),

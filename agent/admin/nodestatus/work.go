@@ -169,7 +169,7 @@ func (a *Admin) collections(context.Context, report.Empty) (report.Collections, 
 		Collections:    gc.NumGC - c.count,
 		PauseMillis:    millis(gc.PauseTotal - c.pause),
 		ReclaimedBytes: int64(freed[0].Value.Uint64() - c.freed),
-		OffHeapBytes:   a.opts.Store.MemoryBytes() + a.opts.Store.CacheStats(store.BlockCache).BytesMapped,
+		OffHeapBytes:   a.opts.Store.MemoryBytes() + a.opts.Store.Caches.Stats(store.BlockCache).BytesMapped,
 	}
 	// The runtime keeps only the most recent individual pauses.
 	recent := gc.Pause[:min(int64(len(gc.Pause)), out.Collections)]

@@ -217,7 +217,7 @@ func (a *Admin) compactTable(
 			return err
 		case <-ticker.C:
 		}
-		for _, c := range a.opts.Store.Compactions() {
+		for _, c := range a.opts.Store.Compactor.Running() {
 			if done := min(c.Done, size); c.Kind == store.Major && c.Table.ID == id && done > reported {
 				p.Add(done - reported)
 				reported = done
@@ -258,7 +258,7 @@ func (a *Admin) thresholds(_ context.Context, r report.TablesRequest) (out repor
 		return out, err
 	}
 	out.Keyspace, out.Table = t.Keyspace, t.Name
-	out.Min, out.Max, err = a.opts.Store.CompactionThresholds(t.ID)
+	out.Min, out.Max, err = a.opts.Store.Compactor.Thresholds(t.ID)
 	return out, err
 }
 
@@ -272,7 +272,7 @@ func (a *Admin) setThresholds(_ context.Context, r report.CompactionThresholds) 
 		err = report.Errorf(report.Invalid, "Min threshold must be at least 2; "+
 			"to turn compaction off, use ctl disableautocompaction")
 	default:
-		a.opts.Store.SetCompactionThresholds(t.ID, r.Min, r.Max)
+		a.opts.Store.Compactor.SetThresholds(t.ID, r.Min, r.Max)
 	}
 	return report.Empty{}, err
 }
@@ -286,7 +286,7 @@ func (a *Admin) clearCache(_ context.Context, r report.CacheRequest) (report.Emp
 	}
 	for name, kind := range caches {
 		if r.Name == "" || r.Name == name {
-			a.opts.Store.ClearCache(kind)
+			a.opts.Store.Caches.Clear(kind)
 		}
 	}
 	return report.Empty{}, nil

@@ -77,7 +77,7 @@ func (a *Admin) Metrics() []metrics.Metric {
 			metrics.CounterKind, reads(func(c *store.Counters) uint64 { return c.TombstoneFailures.Load() })),
 		metric("table_tombstones_held", "Estimated tombstones in a table's SSTables that may not be purged yet.",
 			metrics.None, metrics.GaugeKind,
-			number(func(f *tableSample) int64 { return f.retention.Held + f.retention.Unrepaired })),
+			number(func(f *tableSample) int64 { return f.retention.Retained + f.retention.Unrepaired })),
 		metric("table_expired", "Size of a table's SSTables that have no live data, but are kept.", metrics.Bytes,
 			metrics.GaugeKind,
 			number(func(f *tableSample) int64 { return f.retention.Expired.Bytes + f.retention.Blocked.Bytes })),

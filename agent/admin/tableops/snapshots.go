@@ -33,7 +33,7 @@ func (a *Admin) takeSnapshot(ctx context.Context, r report.SnapshotRequest) (rep
 	for _, t := range tables {
 		ids = append(ids, t.ID)
 	}
-	err = a.opts.Store.TakeSnapshot(ctx, r.Name, ids, store.SnapshotOptions{TTL: ttl, SkipFlush: r.SkipFlush})
+	err = a.opts.Store.Snapshots.Take(ctx, r.Name, ids, store.SnapshotOptions{TTL: ttl, SkipFlush: r.SkipFlush})
 	var told *helenus.Error
 	if errors.As(err, &told) {
 		kind := report.Invalid
@@ -78,7 +78,7 @@ func (a *Admin) tablesOfSnapshot(r report.SnapshotRequest) (out []*schema.Table,
 }
 
 func (a *Admin) listSnapshots(context.Context, report.Empty) (report.SnapshotList, error) {
-	all, err := a.opts.Store.Snapshots()
+	all, err := a.opts.Store.Snapshots.List()
 	if err != nil {
 		return report.SnapshotList{}, err
 	}
@@ -123,7 +123,7 @@ func known(t time.Time) *time.Time {
 
 // clearSnapshots does not check keyspace names, because the snapshots of a dropped keyspace outlive it.
 func (a *Admin) clearSnapshots(_ context.Context, r report.ClearSnapshotsRequest) (report.Empty, error) {
-	return report.Empty{}, a.opts.Store.ClearSnapshots(func(x *snapshot.Info) bool {
+	return report.Empty{}, a.opts.Store.Snapshots.Clear(func(x *snapshot.Info) bool {
 		return !x.Ephemeral && (r.Name == "" || r.Name == x.Tag) &&
 			(len(r.Keyspaces) == 0 || slices.Contains(r.Keyspaces, x.Keyspace)) &&
 			(r.Before == nil || !x.Created.IsZero() && x.Created.Before(*r.Before))

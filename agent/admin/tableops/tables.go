@@ -51,7 +51,7 @@ func (a *Admin) tableStats(_ context.Context, r report.TablesRequest) (report.Ta
 	if err != nil {
 		return report.TableList{}, err
 	}
-	snapshots, err := a.opts.Store.Snapshots()
+	snapshots, err := a.opts.Store.Snapshots.List()
 	if err != nil {
 		return report.TableList{}, err
 	}
@@ -113,7 +113,7 @@ func (a *Admin) tableReport(f *store.TableStats) report.TableStats {
 		PartitionBytes:       spreadOf(f.Sizes),
 		PartitionCells:       spreadOf(f.Cells),
 		DroppableRatio:       f.Droppable,
-		AutoCompaction:       a.opts.Store.AutoCompaction(f.Table.ID),
+		AutoCompaction:       a.opts.Store.Compactor.Enabled(f.Table.ID),
 		DataDirectories:      a.opts.Store.DataDirs(f.Table.ID),
 	}
 	rows, tombstones := f.Counters.PerRead((*metrics.Recent).Window)
@@ -165,7 +165,7 @@ func (a *Admin) sstables(_ context.Context, r report.KeyRequest) (report.SSTable
 func (a *Admin) setAutoCompaction(_ context.Context, r report.AutoCompaction) (report.Empty, error) {
 	tables, err := a.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
 	for _, t := range tables {
-		a.opts.Store.SetAutoCompaction(t.ID, r.Enabled)
+		a.opts.Store.Compactor.SetEnabled(t.ID, r.Enabled)
 	}
 	return report.Empty{}, err
 }
@@ -187,7 +187,7 @@ func (a *Admin) stopCompactions(_ context.Context, r report.StopCompactionsReque
 		}
 		return report.Empty{}, nil
 	}
-	n := a.opts.Store.StopCompactions(func(c *store.CompactionInfo) bool {
+	n := a.opts.Store.Compactor.Stop(func(c *store.CompactionInfo) bool {
 		switch {
 		case r.ID != "":
 			return strings.EqualFold(r.ID, uuid.UUID(c.ID).String())
@@ -218,17 +218,17 @@ func (a *Admin) compactionStats(context.Context, report.Empty) (report.Compactio
 		Last15Minutes:   float64(a.opts.History.since(now.Add(-15 * time.Minute))),
 		ThroughputBytes: a.opts.Settings.Compaction.BytesPerSec(),
 	}
-	for t, n := range a.opts.Store.PendingCompactions() {
+	for t, n := range a.opts.Store.Compactor.Pending() {
 		out.Pending = append(out.Pending, report.PendingCompactions{Keyspace: t.Keyspace, Table: t.Name, Tasks: n})
 	}
 	slices.SortFunc(out.Pending, func(a, b report.PendingCompactions) int {
 		return cmp.Or(strings.Compare(a.Keyspace, b.Keyspace), strings.Compare(a.Table, b.Table))
 	})
-	for _, t := range a.opts.Store.AutoCompactionDisabled() {
+	for _, t := range a.opts.Store.Compactor.DisabledTables() {
 		out.Disabled = append(out.Disabled, t.Keyspace+"."+t.Name)
 	}
 	slices.Sort(out.Disabled)
-	for _, c := range a.opts.Store.Compactions() {
+	for _, c := range a.opts.Store.Compactor.Running() {
 		out.Active = append(out.Active,
 			report.Compaction{
 				ID:             uuid.UUID(c.ID).String(),
@@ -269,7 +269,7 @@ func (a *Admin) compactionHistory(context.Context, report.Empty) (report.Compact
 // tasksView renders system_views.sstable_tasks.
 func (a *Admin) tasksView() []system.Record {
 	var out []system.Record
-	for _, c := range a.opts.Store.Compactions() {
+	for _, c := range a.opts.Store.Compactor.Running() {
 		r := system.Record{
 			"keyspace_name":    c.Table.Keyspace,
 			"table_name":       c.Table.Name,

@@ -51,12 +51,12 @@ func wastes(bytes int64, r *store.Retention) bool {
 // retention reports the deleted and expired data of a table, and explains why it is kept.
 func (a *Admin) retention(t *schema.Table) report.Retention {
 	r, state := a.opts.Store.Retention(t.ID), a.opts.Members.State()
-	out := report.Retention{Mode: state.GCMode(t), Held: r.Held + r.Unrepaired, Purgeable: r.Purgeable,
+	out := report.Retention{Mode: state.GCMode(t), Retained: r.Retained + r.Unrepaired, Purgeable: r.Purgeable,
 		ExpiredBytes: r.Expired.Bytes + r.Blocked.Bytes}
 	out.WastesSpace = wastes(out.ExpiredBytes, &r)
 	var held []string
-	if r.Held > 0 {
-		held = append(held, tombstonesText(r.Held))
+	if r.Retained > 0 {
+		held = append(held, tombstonesText(r.Retained))
 	}
 	if a.hasHeavyReads(&r) {
 		out.HeavyRead = &report.HeavyRead{Tombstones: r.HeavyRead.Tombstones, Failed: r.HeavyRead.Failed}

@@ -109,7 +109,7 @@ func (w *worker) run(ctx context.Context) error {
 	}
 	// Compactions would only rewrite copies of rows that are about to be sent away or merged.
 	for _, t := range w.tables[min(w.step.From, len(w.tables)):] {
-		w.opts.Store.SetAutoCompaction(t.ID, false)
+		w.opts.Store.Compactor.SetEnabled(t.ID, false)
 	}
 	do := map[report.RestorePhase]func(context.Context) error{
 		report.RestoreDownload: w.download, report.RestoreCollect: w.collect, report.RestoreMerge: w.merge,
@@ -229,7 +229,7 @@ func (w *worker) merge(ctx context.Context) error {
 // copy fetches the merged data of the other ranges that this node replicates.
 func (w *worker) copy(ctx context.Context) error {
 	for _, t := range w.tables[w.step.From:w.step.To] {
-		defer w.opts.Store.SetAutoCompaction(t.ID, true)
+		defer w.opts.Store.Compactor.SetEnabled(t.ID, true)
 	}
 	return w.each(func(t *schema.Table) error { return w.fetch(ctx, t, w.roles[t.Keyspace].copies[w.opts.Self]) })
 }

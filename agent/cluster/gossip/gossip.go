@@ -30,11 +30,6 @@ const (
 	callTimeout = 1900 * time.Millisecond
 )
 
-// Messenger sends calls: *wire.Wire.
-type Messenger interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Options configures a Gossip.
 type Options struct {
 	Self       wire.Target
@@ -76,8 +71,8 @@ type Gossip struct {
 	core  *core
 	rng   *rand.Rand
 	seeds []helenus.Endpoint
-	wire  Messenger  // set by Run
-	own   LocalState // the last argument of Set
+	wire  wire.Caller // set by Run
+	own   LocalState  // the last argument of Set
 
 	stopped atomic.Bool // an operator has disabled gossip
 }
@@ -206,7 +201,7 @@ func (g *Gossip) SetSeeds(seeds []helenus.Endpoint) {
 
 // Run gossips once per second, starting after a random delay, until ctx ends or Members fails. packets is the UDP
 // socket of the storage port, or nil if Members needs none; Run closes it.
-func (g *Gossip) Run(ctx context.Context, w Messenger, packets net.PacketConn) error {
+func (g *Gossip) Run(ctx context.Context, w wire.Caller, packets net.PacketConn) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	if packets != nil {
@@ -268,7 +263,7 @@ func (g *Gossip) updateMembers(peers []wire.Target) {
 }
 
 // round runs the failure detector and starts exchanges with a few nodes.
-func (g *Gossip) round(w Messenger) {
+func (g *Gossip) round(w wire.Caller) {
 	if g.stopped.Load() {
 		return
 	}
@@ -327,7 +322,7 @@ func (g *Gossip) logEvents(events []event) {
 // exchange is one gossip exchange: SYN, ACK and, if the ACK requests anything, ACK2.
 type exchange struct {
 	g        *Gossip
-	w        Messenger
+	w        wire.Caller
 	to       wire.Target
 	call     wire.Call
 	syn, ack packet

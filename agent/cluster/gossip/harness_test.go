@@ -258,7 +258,7 @@ type under struct {
 	over bool
 }
 
-// Call implements Messenger: each way takes a millisecond, and what is lost ends
+// Call implements wire.Caller: each way takes a millisecond, and what is lost ends
 // by its time-out.
 func (m *member) Call(to wire.Target, c *wire.Call) {
 	u := &under{m: m, c: c, verb: c.Verb, body: c.Request.AppendTo(nil), to: to}

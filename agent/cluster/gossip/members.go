@@ -32,7 +32,7 @@ type Members interface {
 type MembersEnv struct {
 	Self    wire.Target
 	Cluster wire.ClusterID
-	Wire    Messenger
+	Wire    wire.Caller
 	Packets net.PacketConn // the UDP socket of the storage port; Run closes it
 	Reports Reports
 }

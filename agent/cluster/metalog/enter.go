@@ -488,7 +488,7 @@ var ErrCloned = errors.New("it runs on a copy of that node's directories")
 //
 // Probe fails if this node has changed its address and its host id still responds at the old one. It
 // then runs on a copy of a live node's directories, and must not take that node's place.
-func (l *Log) Probe(ctx context.Context, w Messenger) error {
+func (l *Log) Probe(ctx context.Context, w wire.Caller) error {
 	l.loop.transport.Store(&transport{w, nil})
 	defer l.loop.transport.Store(nil)
 	s := l.State()

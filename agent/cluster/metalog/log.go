@@ -132,11 +132,6 @@ func (s *sharedReader) Read(b []byte) (int, error) {
 	return io.ReadFull(s.r, b)
 }
 
-// Messenger carries calls to other nodes; wire.Wire is one.
-type Messenger interface {
-	Call(to wire.Target, c *wire.Call)
-}
-
 // Log is this node's copy of the metadata log. Its methods are safe for concurrent use. Readers never block: each State
 // is published through an atomic pointer.
 type Log struct {

@@ -56,7 +56,7 @@ type loop struct {
 
 // transport is how a running Log reaches other nodes.
 type transport struct {
-	wire Messenger
+	wire wire.Caller
 	live meta.Liveness
 }
 
@@ -103,7 +103,7 @@ func (p *loop) do(ctx context.Context, f func()) error {
 
 // Run takes part in the cluster until ctx ends, as a voter or by pulling. A new node first founds or joins a cluster.
 // An error means that this node cannot be a member, for example ErrRemoved or ErrDiverged.
-func (l *Log) Run(ctx context.Context, w Messenger, live meta.Liveness) error {
+func (l *Log) Run(ctx context.Context, w wire.Caller, live meta.Liveness) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	l.loop.transport.Store(&transport{w, live})

@@ -94,7 +94,7 @@ func (c *call) fail(k wire.Kind, code helenus.ErrorCode, why string) {
 	c.end(nil, &wire.Error{Kind: k, To: c.to, Code: code, Reason: why})
 }
 
-// Call implements Messenger, for the node that asks.
+// Call implements wire.Caller, for the node that asks.
 func (from *port) Call(to wire.Target, c *wire.Call) {
 	n := from.net
 	v, w := from.table[c.Verb], &call{c: c, to: to}

@@ -55,7 +55,7 @@ func (l *Log) handleReplayError(s *meta.State, h history, cause error) error {
 
 // Restore replaces this node's corrupt metadata by that of the other members. ctx limits how long it waits for them. It
 // must be called before Run.
-func (l *Log) Restore(ctx context.Context, w Messenger) error {
+func (l *Log) Restore(ctx context.Context, w wire.Caller) error {
 	log := l.cfg.Log
 	log.Error("both copies of the metadata are corrupt; fetching it from other members", "error", l.corruption)
 	l.loop.transport.Store(&transport{w, nil})

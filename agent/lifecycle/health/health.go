@@ -176,7 +176,7 @@ func (b *backlog) get(count func() map[*schema.Table]int) int {
 
 // Overload returns why a repair would hurt this node's clients now, or "" if it would not.
 func (m *Monitor) Overload() string {
-	if pending := m.backlog.get(m.opts.Store.PendingCompactions); pending > compactionsMax {
+	if pending := m.backlog.get(m.opts.Store.Compactor.Pending); pending > compactionsMax {
 		return fmt.Sprintf("%d compactions are pending", pending)
 	}
 	l := &m.opts.Coord.Stats().Latencies

@@ -37,7 +37,7 @@ type inbound struct {
 	room          *sync.Cond    // only the reader waits here
 	work          *sync.Cond    // only the writer waits here
 	out           []byte
-	queued        budget.Held // pays for the large responses in out
+	queued        budget.Reservation // pays for the large responses in out
 	spare         []byte
 	blocks        []*Block // responses to write after c.out, without copying them into it
 	unwritten     int      // bytes taken from c.out or queued in c.blocks, but not yet written
@@ -463,7 +463,7 @@ func (c *inbound) respond(r *Request, h header, b *Block) {
 	} else if !c.closed {
 		c.blocks, c.unwritten = append(c.blocks, b), c.unwritten+size
 	}
-	c.queued.Add(r.Held.Take())
+	c.queued.Add(r.Memory.Take())
 	if !c.draining && !c.writing {
 		c.work.Signal()
 	}

@@ -16,8 +16,8 @@ import (
 type Request struct {
 	Message Message // if it is Borrowed, valid only until the request is ended
 	From    helenus.HostID
-	// Held may be set by the handler. It is released when the response has been written or dropped.
-	Held budget.Held
+	// Memory may be set by the handler. It is released when the response has been written or dropped.
+	Memory budget.Reservation
 	// ReplyBytesMax may be set by the handler, if the request shows that the caller accepts a response above
 	// Options.FrameBytesMax. It must not exceed the caller's Options.ResponseBytesMax.
 	ReplyBytesMax int
@@ -175,7 +175,7 @@ func (r *Request) send(k kind, arg uint32) {
 // release frees what the request holds, and returns it to the pool if it came from there.
 func (r *Request) release() {
 	w, v := r.w, r.verb
-	r.Held.Release()
+	r.Memory.Release()
 	if !v.requests.borrowed {
 		return
 	}

@@ -95,7 +95,7 @@ func NewAggregates(specs []aggregateSpec) []aggregateState {
 
 // Row adds the current row to the aggregate.
 func (a *aggregateState) Row(x *Env, view *Row) error {
-	defer x.Release(x.HeldBytes())
+	defer x.Release(x.ChargedBytes())
 	if a.spec.user != nil {
 		return a.addUser(x, view)
 	}

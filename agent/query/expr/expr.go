@@ -137,7 +137,7 @@ type collectionExpr struct {
 }
 
 func (e *collectionExpr) Eval(x *Env, r *Row) (Value, error) {
-	values, size, held := make([][]byte, len(e.elems)), 0, x.HeldBytes()
+	values, size, held := make([][]byte, len(e.elems)), 0, x.ChargedBytes()
 	for i, el := range e.elems {
 		v, err := el.Eval(x, r)
 		if err != nil {
@@ -163,7 +163,7 @@ func (e *collectionExpr) Eval(x *Env, r *Row) (Value, error) {
 type tupleExpr struct{ fields []Expr }
 
 func (e *tupleExpr) Eval(x *Env, r *Row) (Value, error) {
-	dst, held := []byte{}, x.HeldBytes()
+	dst, held := []byte{}, x.ChargedBytes()
 	for _, f := range e.fields {
 		if f == nil {
 			dst = types.AppendElement(dst, nil)
@@ -220,7 +220,7 @@ type CallExpr struct {
 // Eval implements Expr.
 func (e *CallExpr) Eval(x *Env, r *Row) (Value, error) {
 	var few [4][]byte
-	args, held, work := few[:0], x.HeldBytes(), 0
+	args, held, work := few[:0], x.ChargedBytes(), 0
 	for _, a := range e.Args {
 		v, err := a.Eval(x, r)
 		if err != nil {

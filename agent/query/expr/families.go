@@ -228,7 +228,7 @@ type RowToJSON struct {
 
 // Eval implements Expr.
 func (e *RowToJSON) Eval(x *Env, r *Row) (Value, error) {
-	b, held := []byte{'{'}, x.HeldBytes()
+	b, held := []byte{'{'}, x.ChargedBytes()
 	for i, value := range e.Values {
 		v, err := value.Eval(x, r)
 		if err != nil {

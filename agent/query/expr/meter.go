@@ -23,7 +23,7 @@ type Meter struct {
 	Cancel row.Canceler
 
 	retainedBytes int // the state of the current group of rows
-	heldBytes     int // computed values that are still in use
+	chargedBytes  int // computed values that are still in use
 	work          int // bytes processed since Cancel was last consulted
 }
 
@@ -44,7 +44,7 @@ func (m *Meter) Reserve(sizeBytes int) error {
 	if m.BytesMax > 0 && sizeBytes > m.BytesMax {
 		return m.errTooLarge()
 	}
-	if n := m.retainedBytes + m.heldBytes + sizeBytes; n > unmeteredBytes && !m.Memory.Cover(m.ResultBytes+n) {
+	if n := m.retainedBytes + m.chargedBytes + sizeBytes; n > unmeteredBytes && !m.Memory.Cover(m.ResultBytes+n) {
 		return budget.ErrNoMemory
 	}
 	return m.step(sizeBytes)
@@ -52,11 +52,11 @@ func (m *Meter) Reserve(sizeBytes int) error {
 
 // Hold is like Reserve, for memory that stays in use until Release.
 func (m *Meter) Hold(sizeBytes int) error {
-	if m.BytesMax > 0 && m.heldBytes+sizeBytes > m.BytesMax {
+	if m.BytesMax > 0 && m.chargedBytes+sizeBytes > m.BytesMax {
 		return m.errTooLarge()
 	}
 	err := m.Reserve(sizeBytes)
-	m.heldBytes += sizeBytes
+	m.chargedBytes += sizeBytes
 	return err
 }
 
@@ -77,11 +77,11 @@ func (m *Meter) HoldElements(collection []byte) error {
 	return m.Hold(ElementBytes * min(max(types.CollectionLen(collection), 0), len(collection)/lengthBytes))
 }
 
-// HeldBytes returns the memory that is held.
-func (m *Meter) HeldBytes() int { return m.heldBytes }
+// ChargedBytes returns the memory that is held.
+func (m *Meter) ChargedBytes() int { return m.chargedBytes }
 
-// Release releases what has been held since HeldBytes returned heldBytes.
-func (m *Meter) Release(heldBytes int) { m.heldBytes = heldBytes }
+// Release releases what has been charged since ChargedBytes returned chargedBytes.
+func (m *Meter) Release(chargedBytes int) { m.chargedBytes = chargedBytes }
 
 // step counts work, in bytes processed, and consults Cancel from time to time. Once it has failed, so does every step.
 func (m *Meter) step(work int) error {

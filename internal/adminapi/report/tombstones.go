@@ -6,7 +6,7 @@ import "time"
 // are estimates, and include expired cells.
 type Retention struct {
 	Mode      string `json:"mode"`      // the tombstone_gc mode in effect
-	Held      int64  `json:"held"`      // tombstones that may not be purged yet
+	Retained  int64  `json:"held"`      // tombstones that may not be purged yet
 	Purgeable int64  `json:"purgeable"` // tombstones that only wait for a compaction
 	// ExpiredBytes is the size of the SSTables that have no live data, but are kept.
 	ExpiredBytes int64 `json:"expired_bytes"`

@@ -90,19 +90,19 @@ func TestDecoderShrinks(t *testing.T) {
 	w := NewWriter()
 	w.Append(message{1, ""}.header(V4), make([]byte, 100<<10))
 	whole := w.Take(nil)
-	if d.Buffer(); d.HeldBytes() != 4<<10 {
-		t.Errorf("%d bytes at first", d.HeldBytes())
+	if d.Buffer(); d.BufferBytes() != 4<<10 {
+		t.Errorf("%d bytes at first", d.BufferBytes())
 	}
 	all := func() int { return len(whole) }
 	if got, err := pour(&d, whole, all); len(got) != 1 || err != nil {
 		t.Fatal(len(got), err)
 	}
-	if d.HeldBytes() < 100<<10 {
-		t.Errorf("%d bytes for %d", d.HeldBytes(), len(whole))
+	if d.BufferBytes() < 100<<10 {
+		t.Errorf("%d bytes for %d", d.BufferBytes(), len(whole))
 	}
 	d.Rest()
-	if d.Buffer(); d.HeldBytes() != 4<<10 {
-		t.Errorf("%d bytes at rest", d.HeldBytes())
+	if d.Buffer(); d.BufferBytes() != 4<<10 {
+		t.Errorf("%d bytes at rest", d.BufferBytes())
 	}
 	if got, err := pour(&d, whole[:50<<10], all); len(got) != 0 || err != nil || !d.Partial() {
 		t.Fatal(len(got), err, d.Partial())
@@ -131,8 +131,8 @@ func TestReserve(t *testing.T) {
 		}
 		wire := w.Take(nil)
 		got, err := pour(d, wire, func() int { return len(wire) })
-		if err == nil || err.Err.Code != helenus.CodeOverloaded || asked <= limit || d.HeldBytes() > limit {
-			t.Errorf("%+v: %v, asked for %d bytes, holds %d", m, err, asked, d.HeldBytes())
+		if err == nil || err.Err.Code != helenus.CodeOverloaded || asked <= limit || d.BufferBytes() > limit {
+			t.Errorf("%+v: %v, asked for %d bytes, holds %d", m, err, asked, d.BufferBytes())
 		}
 		if want := map[bool]int{true: 1, false: 2}[m.v == V5]; len(got) != want {
 			t.Errorf("%+v: %d messages, want %d", m, len(got), want)
@@ -254,8 +254,8 @@ func TestConnection(t *testing.T) {
 					t.Fatalf("%+v: message %d (%d bytes) differs", m, i, len(want[i].body))
 				}
 			}
-			if d.Buffer(); d.HeldBytes() > 4<<20 {
-				t.Errorf("%+v: %d bytes held", m, d.HeldBytes())
+			if d.Buffer(); d.BufferBytes() > 4<<20 {
+				t.Errorf("%+v: %d bytes held", m, d.BufferBytes())
 			}
 		}
 	}
@@ -324,8 +324,8 @@ func TestTooLarge(t *testing.T) {
 	// A declared length alone allocates nothing.
 	var d Decoder
 	d.Fill(copy(d.Buffer(), unhex(t, "05000001 07 00f00000 00")))
-	if _, ok, err := d.Next(); ok || err != nil || d.HeldBytes() > 1<<16 {
-		t.Errorf("%v %v, %d bytes held", ok, err, d.HeldBytes())
+	if _, ok, err := d.Next(); ok || err != nil || d.BufferBytes() > 1<<16 {
+		t.Errorf("%v %v, %d bytes held", ok, err, d.BufferBytes())
 	}
 }
 
@@ -445,8 +445,8 @@ func TestV4CompressionRefused(t *testing.T) {
 			!strings.HasPrefix(err.Err.Message, c.want) {
 			t.Errorf("%d %s: %v", c.c, c.body, err)
 		}
-		if d.HeldBytes() > 1<<17 {
-			t.Errorf("%s made the decoder hold %d bytes", c.body, d.HeldBytes())
+		if d.BufferBytes() > 1<<17 {
+			t.Errorf("%s made the decoder hold %d bytes", c.body, d.BufferBytes())
 		}
 	}
 }

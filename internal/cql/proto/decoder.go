@@ -69,8 +69,8 @@ func (d *Decoder) SetCompression(c Compression) { d.compression = c }
 // SetVersion makes envelopes of any other version an error.
 func (d *Decoder) SetVersion(v Version) { d.version = v }
 
-// HeldBytes returns the memory held by the buffers.
-func (d *Decoder) HeldBytes() int { return cap(d.buf) + cap(d.scratch) + cap(d.large) }
+// BufferBytes returns the memory held by the buffers.
+func (d *Decoder) BufferBytes() int { return cap(d.buf) + cap(d.scratch) + cap(d.large) }
 
 // Rest releases the buffers of an idle connection. It invalidates all envelopes returned so far.
 func (d *Decoder) Rest() {
@@ -146,7 +146,7 @@ func (d *Decoder) Fill(n int) {
 
 // reserve reports whether buf may grow to size bytes.
 func (d *Decoder) reserve(buf []byte, size int) bool {
-	return d.Reserve == nil || size <= cap(buf) || d.Reserve(d.HeldBytes()-cap(buf)+size)
+	return d.Reserve == nil || size <= cap(buf) || d.Reserve(d.BufferBytes()-cap(buf)+size)
 }
 
 // Next returns the next envelope. ok is false if more bytes are needed first. The envelope's body is valid until the

@@ -236,7 +236,7 @@ func TestRunbookQueue(t *testing.T) {
 		b.run("ctl config set")
 		b.matches(b.run("SELECT"), "^300\n301$", true)
 		for _, n := range b.nodes {
-			if r := b.tableAt(n, "shop", "queue").Retention; r.Held+r.Purgeable > 0 {
+			if r := b.tableAt(n, "shop", "queue").Retention; r.Retained+r.Purgeable > 0 {
 				b.Errorf("%s still has tombstones: %+v", n.name, r)
 			}
 		}
