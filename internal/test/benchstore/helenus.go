@@ -78,7 +78,7 @@ func (h *helenus) state() string {
 }
 
 func (h *helenus) cacheUse() cacheUse {
-	c := h.s.CacheStats(store.BlockCache)
+	c := h.s.Caches.Stats(store.BlockCache)
 	return cacheUse{int64(c.Hits), int64(c.Misses), c.BytesUsed}
 }
 
