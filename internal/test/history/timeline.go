@@ -24,6 +24,7 @@ import (
 type Timeline struct {
 	keyspace string
 	now      func() time.Time
+	hasLarge bool // see AddLargeTable
 
 	mu          sync.Mutex         // guards the fields below, and every write
 	writes      map[Place][]*write // oldest first
@@ -42,10 +43,11 @@ const (
 
 var timelineTables = []string{plain, counted, truncated, purged}
 
-// Place is a partition of a Timeline.
+// Place is a partition of a Timeline, or an element in LargeTable.
 type Place struct {
-	Table string
-	Key   int
+	Table   string
+	Key     int
+	Element int
 }
 
 // Value is the content of a partition. It is zero if there is none.
@@ -68,6 +70,7 @@ const (
 	Batch       Kind = "batch"       // a logged batch of two inserts
 	Increment   Kind = "increment"   // a counter update
 	Conditional Kind = "conditional" // a lightweight transaction
+	Elements    Kind = "elements"    // a change to a row of LargeTable
 )
 
 // Copies says where an acknowledged write is sure to be.
@@ -162,7 +165,7 @@ func (l *Timeline) begin(kind Kind, leaves Value, places ...Place) *write {
 	for _, p := range places {
 		l.writes[p] = append(l.writes[p], w)
 	}
-	if len(places) > 1 {
+	if kind == Batch {
 		l.batches = append(l.batches, places)
 	}
 	return w
@@ -271,7 +274,7 @@ const purgedRows = 30
 // Fill writes the rows that Thin deletes. All nodes must be up.
 func (l *Timeline) Fill(ctx context.Context, c *client.Conn) error {
 	for k := range purgedRows {
-		if err := l.send(ctx, c, helenus.All, l.begin(Plain, Value{Number: 1}, Place{purged, k}),
+		if err := l.send(ctx, c, helenus.All, l.begin(Plain, Value{Number: 1}, Place{Table: purged, Key: k}),
 			fmt.Sprintf("INSERT INTO $%s (k, v) VALUES (%d, 1) USING TIMESTAMP 1", purged, k)); err != nil {
 			return err
 		}
@@ -283,7 +286,7 @@ func (l *Timeline) Fill(ctx context.Context, c *client.Conn) error {
 // an outdated copy in a backup. Call it only while no data moves.
 func (l *Timeline) Thin(ctx context.Context, c *client.Conn) error {
 	for k := range purgedRows * 2 / 3 {
-		if err := l.send(ctx, c, helenus.All, l.begin(Plain, Value{}, Place{purged, k}),
+		if err := l.send(ctx, c, helenus.All, l.begin(Plain, Value{}, Place{Table: purged, Key: k}),
 			fmt.Sprintf("DELETE FROM $%s USING TIMESTAMP 2 WHERE k = %d", purged, k)); err != nil {
 			return err
 		}
@@ -298,6 +301,7 @@ type Writer struct {
 	first      int   // its lowest key
 	number     int64 // of its last write
 	increments int
+	elements   int           // the offset of the last elements that it has written
 	seen       map[int]int64 // by key, the last value that its lightweight transactions have seen
 }
 
@@ -340,21 +344,23 @@ func (w *Writer) Write(ctx context.Context, c *client.Conn, r *rand.Rand, level 
 	}
 	switch kind {
 	case LongLived:
-		return send(insert(plain, recent, 365*24*time.Hour), Value{n, true}, Place{plain, recent})
+		return send(insert(plain, recent, 365*24*time.Hour), Value{n, true}, Place{Table: plain, Key: recent})
 	case ShortLived:
-		return send(insert(plain, recent, ShortTTL), Value{}, Place{plain, recent})
+		return send(insert(plain, recent, ShortTTL), Value{}, Place{Table: plain, Key: recent})
 	case Truncatable:
-		return send(insert(truncated, fresh, 0), Value{Number: n}, Place{truncated, fresh})
+		return send(insert(truncated, fresh, 0), Value{Number: n}, Place{Table: truncated, Key: fresh})
 	case Batch:
 		return send("BEGIN BATCH "+insert(plain, fresh, 0)+"; "+insert(plain, fresh+1, 0)+"; APPLY BATCH",
-			Value{Number: n}, Place{plain, fresh}, Place{plain, fresh + 1})
+			Value{Number: n}, Place{Table: plain, Key: fresh}, Place{Table: plain, Key: fresh + 1})
 	case Increment:
 		key, by := w.first+w.increments/incrementsMax, int64(1)<<(w.increments%incrementsMax)
 		w.increments++
 		return send(fmt.Sprintf("UPDATE $%s SET v = v + %d WHERE k = %d", counted, by, key), Value{Number: by},
-			Place{counted, key})
+			Place{Table: counted, Key: key})
 	case Conditional:
 		return w.compareAndSet(ctx, c, level, w.first+conditionalKeys+int(n/64)+r.IntN(2))
+	case Elements:
+		return w.writeElements(ctx, c, r, level)
 	case AtOne:
 		level = helenus.One
 	case AtAny:
@@ -362,9 +368,9 @@ func (w *Writer) Write(ctx context.Context, c *client.Conn, r *rand.Rand, level 
 	}
 	if r.IntN(3) == 0 {
 		return send(fmt.Sprintf("DELETE FROM $%s USING TIMESTAMP %d WHERE k = %d", plain, n, recent), Value{},
-			Place{plain, recent})
+			Place{Table: plain, Key: recent})
 	}
-	return send(insert(plain, recent, 0), Value{Number: n}, Place{plain, recent})
+	return send(insert(plain, recent, 0), Value{Number: n}, Place{Table: plain, Key: recent})
 }
 
 func (w *Writer) compareAndSet(ctx context.Context, c *client.Conn, level helenus.Consistency, key int) error {
@@ -372,7 +378,7 @@ func (w *Writer) compareAndSet(ctx context.Context, c *client.Conn, level helenu
 	if n := w.seen[key]; n != 0 {
 		expected = fmt.Sprint(n)
 	}
-	x := w.begin(Conditional, Value{Number: w.number}, Place{plain, key})
+	x := w.begin(Conditional, Value{Number: w.number}, Place{Table: plain, Key: key})
 	res, err := w.query(ctx, c, level,
 		fmt.Sprintf("UPDATE $%s SET v = %d WHERE k = %d IF v = %s", plain, w.number, key, expected))
 	if err != nil {
@@ -407,9 +413,12 @@ func (l *Timeline) Read(ctx context.Context, c *client.Conn, level helenus.Consi
 			if err != nil {
 				return nil, fmt.Errorf("read table %s: %w", table, err)
 			}
-			out[Place{table, int(binary.BigEndian.Uint32(row[0]))}] = Value{int64(binary.BigEndian.Uint64(row[1])),
-				len(row) > 2 && row[2] != nil}
+			out[Place{Table: table, Key: int(binary.BigEndian.Uint32(row[0]))}] = Value{
+				int64(binary.BigEndian.Uint64(row[1])), len(row) > 2 && row[2] != nil}
 		}
+	}
+	if l.hasLarge {
+		return out, l.readElements(ctx, c, level, out)
 	}
 	return out, nil
 }
@@ -425,7 +434,7 @@ func (l *Timeline) Check(found map[Place]Value, e Expectation) (required int, _ 
 		}
 	}
 	for p, writes := range l.writes {
-		if slices.ContainsFunc(writes, e.requires) {
+		if p.Table != LargeTable && slices.ContainsFunc(writes, e.requires) {
 			required++
 		}
 		if !l.allows(p, found[p], e) {

@@ -338,7 +338,11 @@ func (x *trial) compactAll() {
 }
 
 func (x *trial) repairAndCompact() {
-	x.try(x.anyNode(), "/repair", `{"keyspace": "ks", "tables": ["plain"]}`)
+	tables := `"plain"`
+	if x.has(largeRows) {
+		tables += `, "large"`
+	}
+	x.try(x.anyNode(), "/repair", `{"keyspace": "ks", "tables": [`+tables+`]}`)
 	x.RunFor(3 * time.Second)
 	x.compactAll()
 }

@@ -26,6 +26,7 @@ type trialFeature struct {
 // The features that other code asks for.
 const (
 	backedUp            = "backup"
+	largeRows           = "large rows"
 	weakWrites          = "writes at ONE and ANY"
 	periodicSync        = "periodic sync"
 	managedCertificates = "managed certificates"
@@ -49,6 +50,8 @@ func features() []trialFeature {
 			start: (*trial).generateKeys},
 		{option: option{name: "views", percent: 30}, start: (*trial).createView, check: (*trial).checkView},
 		{option: option{name: "indexes", percent: 30}, start: (*trial).createIndex, check: (*trial).checkIndex},
+		{option: option{name: largeRows, percent: 25}, writes: []history.Kind{history.Elements},
+			start: (*trial).createLargeRows, check: (*trial).checkLargeRows},
 		{option: option{name: backedUp, percent: 40}, start: (*trial).enableBackup}, // see checkBackup
 	}
 }
@@ -122,6 +125,32 @@ func (x *trial) checkView(found map[history.Place]history.Value) error {
 	return x.compareRows("SELECT k, v FROM ks.by_value", found, func(k int, _ int64) bool {
 		return !x.lostDisks || x.timeline.IsSafe(history.Place{Table: "plain", Key: k})
 	})
+}
+
+func (x *trial) createLargeRows() { x.define(x.timeline.AddLargeTable()) }
+
+// checkLargeRows reads the first and the last element of each large row without the others.
+func (x *trial) checkLargeRows(found map[history.Place]history.Value) error {
+	elements := map[int][]int{}
+	for p := range found {
+		if p.Table == history.LargeTable {
+			elements[p.Key] = append(elements[p.Key], p.Element)
+		}
+	}
+	for _, k := range slices.Sorted(maps.Keys(elements)) {
+		for _, e := range []int{slices.Min(elements[k]), slices.Max(elements[k])} {
+			text := fmt.Sprintf("SELECT m[%d] FROM ks.large WHERE k = %d", e, k)
+			got, err := x.query(x.nodes[0], helenus.All, text)
+			if err != nil {
+				return fmt.Errorf("%s: %w", text, err)
+			}
+			want := found[history.Place{Table: history.LargeTable, Key: k, Element: e}].Number
+			if strings.TrimLeft(strings.Trim(got, "'\n"), "0") != fmt.Sprint(want) {
+				return fmt.Errorf("%s returns %q, but the whole row has %d", text, got, want)
+			}
+		}
+	}
+	return nil
 }
 
 func (x *trial) hasStorageAttachedIndex() bool { return x.draw("kind of index", 2) == 0 }
