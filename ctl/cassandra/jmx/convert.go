@@ -92,17 +92,42 @@ func guava(o *object) (v any, ok bool) {
 }
 
 // pairs returns a map of alternating keys and values. It omits null keys, with which some maps mark their end, and
-// opaque ones.
+// opaque or huge ones.
 func pairs(list ...any) map[string]any {
 	out := make(map[string]any, len(list)/2)
 	for ; len(list) >= 2; list = list[2:] {
 		switch key := list[0].(type) {
 		case nil, *object, *class:
+		case string:
+			out[key] = list[1]
 		default:
-			out[fmt.Sprint(key)] = list[1]
+			if textBytes(key) <= keyBytesMax {
+				out[fmt.Sprint(key)] = list[1]
+			}
 		}
 	}
 	return out
+}
+
+// textBytes estimates the length of fmt.Sprint(v).
+func textBytes(v any) (n int) {
+	switch v := v.(type) {
+	case string:
+		n = len(v)
+	case []any:
+		for _, e := range v {
+			n += textBytes(e)
+		}
+	case map[string]any:
+		for key, e := range v {
+			n += len(key) + textBytes(e)
+		}
+	case *Exception:
+		for ; v != nil; v = v.Cause {
+			n += len(v.Class) + len(v.Message)
+		}
+	}
+	return n + 8
 }
 
 // String keeps fmt from walking the fields of an object.

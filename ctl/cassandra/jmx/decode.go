@@ -15,7 +15,11 @@ import (
 const (
 	// costMax limits the responses of one exchange, in units of about a byte of memory. For scale, describing a ring of
 	// 1,000 nodes with 256 tokens each costs 100 million.
-	costMax = 1 << 29
+	costMax = 160 << 20
+	// bytesMax limits one string, and the primitive data of one object. Decoding takes several times their size.
+	bytesMax = 4 << 20
+	// keyBytesMax limits the text of a map key that is a collection.
+	keyBytesMax = 64 << 10
 	// valueCost is charged for each value, and objectCost for each object, in addition to their bytes.
 	valueCost, objectCost = 48, 400
 	// depthMax limits the nesting of objects and of class descriptions.
@@ -95,6 +99,9 @@ func (d *decoder) number(size int) (n uint64) {
 }
 
 func (d *decoder) bytes(n int) (out []byte) {
+	if n > bytesMax {
+		d.failf("it is too large")
+	}
 	for d.charge(int64(n)); d.err == nil && len(out) < n; {
 		start := len(out)
 		out = append(out, make([]byte, min(n-start, chunkBytes))...)
@@ -103,7 +110,13 @@ func (d *decoder) bytes(n int) (out []byte) {
 	return out
 }
 
-func (d *decoder) utf() string { return fromModifiedUTF8(d.bytes(int(d.number(2)))) }
+func (d *decoder) utf() string { return d.text(int(d.number(2))) }
+
+func (d *decoder) text(n int) string {
+	s := fromModifiedUTF8(d.bytes(n))
+	d.charge(int64(max(0, len(s)-n))) // an invalid byte takes more than one
+	return s
+}
 
 // fromModifiedUTF8 is the inverse of modifiedUTF8.
 func fromModifiedUTF8(text []byte) string {
@@ -145,7 +158,7 @@ func (d *decoder) tagged(tag byte) any {
 	case tagString:
 		return d.remember(func() any { return d.utf() })
 	case tagLongString:
-		return d.remember(func() any { return fromModifiedUTF8(d.bytes(int(min(d.number(8), costMax+1)))) })
+		return d.remember(func() any { return d.text(int(min(d.number(8), bytesMax+1))) })
 	case tagClass, tagProxyClass:
 		return d.remember(func() any { return d.describe(tag == tagProxyClass) })
 	case tagObject, tagArray, tagEnum, tagClassValue:
@@ -237,6 +250,10 @@ func (d *decoder) instance(tag byte, c *class) any {
 	}
 	for _, c := range classes {
 		if v, ok := convert(c.name, o); ok {
+			m, _ := v.(map[string]any)
+			for key := range m { // it may be a copy, and an enclosing map may copy it again
+				d.charge(int64(len(key)))
+			}
 			return v
 		}
 	}
@@ -278,6 +295,9 @@ func (d *decoder) annotation(o *object) {
 			o.data = append(o.data, d.bytes(int(d.number(4)))...)
 		default:
 			o.extra = append(o.extra, d.tagged(tag))
+		}
+		if len(o.data) > bytesMax {
+			d.failf("it is too large")
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"os/exec"
+	"runtime"
 	"strconv"
 	"strings"
 	"testing"
@@ -273,6 +274,49 @@ func TestLimits(t *testing.T) {
 		if _, err := decode(e.data); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %s", err, want)
 		}
+	}
+}
+
+// repeated is an endless stream.
+type repeated struct {
+	unit []byte
+	at   int
+}
+
+func (r *repeated) Read(p []byte) (int, error) {
+	n := copy(p, r.unit[r.at:])
+	r.at = (r.at + n) % len(r.unit)
+	return n, nil
+}
+
+// TestEndlessResponses checks the memory that the decoder holds when it gives up.
+func TestEndlessResponses(t *testing.T) {
+	var array, long, text, empty encoder
+	array.array(jObject, 1<<30)
+	long.raw(byte(tagLongString), int64(costMax-1000))
+	text.value(strings.Repeat("x", 60_000))
+	empty.value("")
+	for name, c := range map[string]struct {
+		start, unit []byte
+		bytesMax    int64
+	}{
+		"one string":    {long.data, text.data, 1 << 20},
+		"many strings":  {array.data, text.data, 200 << 20},
+		"empty strings": {array.data, bytes.Repeat(empty.data, 1000), 200 << 20},
+	} {
+		var before, after runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&before)
+		d := newDecoder(bufio.NewReader(io.MultiReader(bytes.NewReader(c.start), &repeated{unit: c.unit})))
+		v := d.value()
+		runtime.GC()
+		runtime.ReadMemStats(&after)
+		held := int64(after.HeapAlloc - before.HeapAlloc)
+		if t.Logf("%s: %d MiB", name, held>>20); d.err == nil || held > c.bytesMax {
+			t.Errorf("%s: %d bytes are in use: %v", name, held, d.err)
+		}
+		runtime.KeepAlive(v)
+		runtime.KeepAlive(d)
 	}
 }
 
