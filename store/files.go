@@ -89,7 +89,11 @@ func (t *table) skipSequence(d sstable.Descriptor) {
 
 // openFile opens an SSTable and its index entries.
 func (t *table) openFile(dir string, d sstable.Descriptor, created time.Time) (*sstable.Table, error) {
-	f, err := sstable.Open(t.openOptions(dir, d, created))
+	return t.openFileWith(t.openOptions(dir, d, created))
+}
+
+func (t *table) openFileWith(o sstable.OpenOptions) (*sstable.Table, error) {
+	f, err := sstable.Open(o)
 	if err == nil {
 		t.indexes.Open(f)
 	}

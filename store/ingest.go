@@ -71,7 +71,13 @@ func (t *table) forTransfer() *transfer.Table {
 				Limits:           o.limits,
 			}
 		},
-		Open: func(dir string, d sstable.Descriptor) (*sstable.Table, error) { return t.openFile(dir, d, o.Now()) },
+		Open: func(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error) {
+			options := t.openOptions(dir, d, o.Now())
+			options.Limits.ValueBytes = valueBytesMax
+			return t.openFileWith(options)
+		},
+		// A compaction holds a value several times. Whatever a client can write is accepted.
+		ValueBytesMax: max(o.Budget.Limit()/32, int64(t.store.MutationBytesMax())),
 	}
 }
 

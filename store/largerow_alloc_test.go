@@ -4,11 +4,14 @@ package store
 
 import (
 	"errors"
+	"strings"
 	"testing"
 
 	"helenus/internal/token"
 	"helenus/store/repairhash"
 	"helenus/store/row"
+	"helenus/store/sstable"
+	"helenus/store/transfer"
 )
 
 type canceled struct{}
@@ -35,6 +38,12 @@ func TestLargeRow(t *testing.T) {
 			Grids: []repairhash.Grid{{Range: token.Whole(), Leaves: 1}}})
 		must(t, err)
 	})
+	l.allocates("a read of one element", size/8, func() {
+		must(t, l.read(size/8, func(c *row.Command, _ *row.ResponseOptions) {
+			at := row.AppendPathOrder(nil, l.def.Regulars[0], []byte{3: 3})
+			c.Filter.Elements = []row.ElementRange{{Column: l.def.Regulars[0], From: at, To: at}}
+		}))
+	})
 	l.refuses("a read of the SSTable", size/2, nil)
 	l.allocates("a canceled read", 1<<20, func() {
 		if err := l.read(0, func(c *row.Command, _ *row.ResponseOptions) { c.Cancel = canceled{} }); !errors.Is(err,
@@ -48,4 +57,63 @@ func TestLargeRow(t *testing.T) {
 	l.put(1, elements, elements+1, 1)
 	l.flush()
 	l.allocates("a compaction", size/8, func() { must(t, l.s.Compact(t.Context(), l.def.ID)) })
+}
+
+// foreignSSTable writes an SSTable with one row of compressible elements into the directory /foreign.
+func (l largeRows) foreignSSTable(elements, valueBytes int) sstable.WriterOptions {
+	var b row.Builder
+	b.Reset()
+	b.Begin(l.def, []byte{3: 1})
+	b.BeginRow()
+	cell := liveCell(make([]byte, valueBytes))
+	for i := range elements {
+		cell.Path = []byte{3: byte(i)}
+		b.Cell(l.def.Regulars[0], cell)
+	}
+	b.EndRow()
+	updates, err := row.Updates(b.Finish(nil))
+	must(l.t, err)
+	var u row.Update
+	must(l.t, u.Reset(updates[0], l.def, l.s.opts.Partitioner))
+	o := l.s.table(l.def.ID).forTransfer().NewWriter()
+	o.Dir, o.Descriptor.Version, o.Keys = "/foreign", "nb", 1
+	must(l.t, o.FS.MkdirAll(o.Dir))
+	w, err := sstable.NewWriter(o)
+	must(l.t, err)
+	must(l.t, w.Append(&u))
+	_, err = w.Finish()
+	must(l.t, err)
+	return o
+}
+
+// TestImportOfHugeValue: a value is refused before it is decompressed, whether or not its SSTable claims to be verified.
+func TestImportOfHugeValue(t *testing.T) {
+	l := openLargeRows(t)
+	limit := l.s.table(l.def.ID).forTransfer().ValueBytesMax
+	o := l.foreignSSTable(1, int(limit)+1)
+	refuses := func() {
+		err := l.s.Import(t.Context(), l.def.ID, []string{o.Dir}, transfer.ImportOptions{NoVerify: true})
+		if err == nil || !strings.Contains(err.Error(), "value too large") {
+			t.Errorf("got %v", err)
+		}
+	}
+	l.allocates("an import", 2<<20, refuses)
+	must(t, o.FS.Remove(o.Dir+"/"+o.Descriptor.File(sstable.Checksums)))
+	l.allocates("an import without checksums", 2<<20, refuses)
+}
+
+func TestConversionOfLargeRow(t *testing.T) {
+	const size = 16 << 20
+	l := openLargeRows(t)
+	o := l.foreignSSTable(256, size/256)
+	c := sstable.NewConverter(l.def, o.Partitioner)
+	l.allocates("a conversion", size/4, func() {
+		must(t, c.Add(o.FS, o.Dir, o.Descriptor))
+		o.Dir = "/converted"
+		must(t, o.FS.MkdirAll(o.Dir))
+		_, _, err := c.Write(o, size)
+		must(t, errors.Join(err, c.Close()))
+	})
+	must(t, l.s.Import(t.Context(), l.def.ID, []string{o.Dir}, transfer.ImportOptions{}))
+	l.refuses("a read of the result", size, nil)
 }

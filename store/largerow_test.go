@@ -151,3 +151,43 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 		}
 	}
 }
+
+// polls counts how often a read checks for cancellation, which it does about once per MiB that it decodes.
+type polls int
+
+func (p *polls) Canceled() error {
+	*p++
+	return nil
+}
+
+// TestPagesOfLargeRow: reading a row in pages returns each cell once, and takes work in proportion to its size.
+func TestPagesOfLargeRow(t *testing.T) {
+	const elements, valueBytes, sizeMiB = 4096, 16 << 10, 64
+	l := openLargeRows(t)
+	for from := 0; from < elements; from += elements / 4 {
+		l.put(1, max(0, from-10), from+elements/4, valueBytes)
+		l.flush()
+	}
+	c, work, next := everything(l.def), new(polls), int32(0)
+	c.Filter.PieceBytes, c.Cancel = row.PieceBytes/4, work
+	for more := true; more; more = c.Filter.AfterCell != nil {
+		ps, err := l.s.Read(c, Blocking)
+		must(t, err)
+		p, err := ps.Next()
+		must(t, err)
+		u, err := p.Next()
+		must(t, err)
+		page, last, err := u.Row.Page(c.Filter.AfterCell, 2<<20)
+		must(t, errors.Join(err, ps.Close()))
+		for _, cell := range page.Cells {
+			if n, _ := types.ReadInt(cell.Path); n != next {
+				t.Fatalf("got element %d, want %d", n, next)
+			}
+			next++
+		}
+		c.Filter.AfterCell = last
+	}
+	if t.Logf("decoded about %d MiB", *work); next != elements || *work > 3*sizeMiB {
+		t.Errorf("read %d elements", next)
+	}
+}

@@ -31,6 +31,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/ring"
@@ -113,6 +114,8 @@ type Coordinator struct {
 
 	deadlines       deadlines
 	forwardedWrites forwardedWrites
+
+	loadedViewBatch lock.Mutex // see viewUpdate.updatesOf
 }
 
 // Stats holds the request counters. They start at zero when the node starts.

@@ -185,7 +185,7 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 		return row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
 	}
 	// A mutation can exceed SplitBytes by one cell, which may take 4/5 of the limit.
-	o.diff = &row.RepairDiff{SplitBytes: x.c.opts.MutationBytesMax / 16}
+	o.diff = &row.RepairDiff{SplitBytes: x.c.opts.MutationBytesMax / 16, Sink: o}
 	o.diff.Reset(t, &g.command.Filter, len(ps))
 	return &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
 }
@@ -222,6 +222,12 @@ func (p *repairingPart) Next() (*row.Unfiltered, error) {
 		p.o.repair()
 	}
 	return p.Partition.Next()
+}
+
+// TakeDiff implements row.DiffSink.
+func (o *mergedPart) TakeDiff() error {
+	o.repair()
+	return o.x.repairError()
 }
 
 // repair sends the read repairs for the rows consumed so far. If mayWait is set, it blocks while too many repairs are

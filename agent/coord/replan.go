@@ -129,6 +129,12 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
+	if f := &r.Command.Filter; errors.Is(err, row.ErrPartialRow) && f.Regulars != nil {
+		f.Regulars, f.Elements, r.Tombstones = nil, nil, 0
+		r.Trace.Event("Repeating the read with all columns: a replica lacks a row of the view")
+		c.startRead(r)
+		return true
+	}
 	if errors.Is(err, errBatchTooLarge) {
 		r.oneByOne, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: its rows are too large to read several partitions at once")

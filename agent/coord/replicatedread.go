@@ -479,6 +479,13 @@ func (x *replicatedRead) awaitRepairs() {
 	}
 }
 
+// repairError returns the error of a read repair that has failed, after which awaitRepairs no longer waits.
+func (x *replicatedRead) repairError() error {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	return x.err
+}
+
 // notifyOwnerAndUnlock calls ReadDone, once, if everything has ended. It unlocks mu.
 func (x *replicatedRead) notifyOwnerAndUnlock() {
 	if !x.ended || x.ownerNotified || x.err == nil && x.repairs > 0 {

@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/agent/replica"
 	"helenus/internal/cql/types"
+	"helenus/internal/meta"
 	"helenus/store/row"
 )
 
@@ -22,12 +23,13 @@ func (c *Coordinator) NewID() [16]byte {
 
 // viewUpdate is a materialized view update in progress.
 type viewUpdate struct {
-	c     *Coordinator
-	left  []replica.ViewBatch // not sent yet
-	began time.Duration       // measured with deadlines.now
-	once  sync.Once
-	done  func()
-	timer *time.Timer
+	c      *Coordinator
+	left   []replica.ViewBatch // not sent yet
+	began  time.Duration       // measured with deadlines.now
+	once   sync.Once
+	done   func()
+	timer  *time.Timer
+	loaded bool // the current batch holds Coordinator.loadedViewBatch
 }
 
 // UpdateViews implements replica.Views. It sends the changes to the views' replicas, one
@@ -54,7 +56,7 @@ func (t *viewUpdate) sendNext() {
 			c.batchlog.RemoveLocal(b.ID)
 		}
 	}
-	updates, err := row.Updates(b.Mutation)
+	updates, err := t.updatesOf(s, b)
 	var targets []Target
 	if err == nil {
 		updates, targets, err = targetsOf(s, updates)
@@ -69,6 +71,16 @@ func (t *viewUpdate) sendNext() {
 		origin: fromBaseTable, began: c.deadlines.now()})
 }
 
+// updatesOf returns the updates of a batch. Only one of those that are not in memory is loaded at a time.
+func (t *viewUpdate) updatesOf(s *meta.State, b replica.ViewBatch) ([][]byte, error) {
+	if b.Mutation != nil {
+		return row.Updates(b.Mutation)
+	}
+	t.c.loadedViewBatch.Lock()
+	t.loaded = true
+	return t.c.batchlog.Load(s, b.ID)
+}
+
 func (t *viewUpdate) finish() { t.once.Do(t.done) }
 
 // WriteDone implements WriteOwner.
@@ -77,6 +89,10 @@ func (t *viewUpdate) WriteDone(w *Write) { t.sent(w.Err) }
 // sent continues with the next batch. After a failure the remaining ones stay in system.batches, and the batchlog
 // replay sends them later.
 func (t *viewUpdate) sent(err error) {
+	if t.loaded {
+		t.loaded = false
+		t.c.loadedViewBatch.Unlock()
+	}
 	if len(t.left) == 0 || err != nil {
 		t.c.stats.Latencies.ViewWrites.Record(int64(t.c.deadlines.now() - t.began))
 		t.timer.Stop()

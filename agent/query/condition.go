@@ -164,7 +164,7 @@ func boolIndex(b bool) int {
 
 // holds reports whether the condition is true for the current row.
 func (c *condition) holds(x *execution, view *expr.Row) (bool, error) {
-	got, err := c.subject(x, view.Values[view.Of.Slot(c.column)])
+	got, err := c.subject(x, view.Values[slices.Index(view.Of.Columns, c.column)])
 	if err != nil {
 		return false, err
 	}

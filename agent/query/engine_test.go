@@ -253,18 +253,6 @@ func TestExpiryCapped(t *testing.T) {
 	}
 }
 
-// TestViewsAreReadWhole: read repair writes only the columns that were read, and in a view
-// whose rows move these replace all others.
-func TestViewsAreReadWhole(t *testing.T) {
-	for added, want := range map[string]bool{"": false, "v": true} {
-		p := &selectPlan{where: &where{}}
-		p.Table = &schema.Table{View: &schema.View{Added: added}, Regulars: []*schema.Column{{Name: "w"}}}
-		if new(compiler).finishSelect(p); p.wantRegulars[0] != want {
-			t.Errorf("a view that adds %q reads a column that is not selected: %v", added, !want)
-		}
-	}
-}
-
 func TestUsedStatementStaysPrepared(t *testing.T) {
 	to := session(t)
 	used := mustPrepare(t, to, "SELECT * FROM t WHERE k = 0")

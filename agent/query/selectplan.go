@@ -450,9 +450,7 @@ func (c *compiler) finishSelect(p *selectPlan) {
 		p.Slot(f.column)
 	}
 	p.wantStatics = make([]bool, len(p.Table.Statics))
-	// In some materialized views, a row with a newer marker replaces the whole older row (see row.Row.Whole). Read all
-	// columns of such a table, because a read repair that wrote only some of them would erase the others.
-	p.wantRegulars = slices.Repeat([]bool{p.Table.NeedsMarkers()}, len(p.Table.Regulars))
+	p.wantRegulars = make([]bool, len(p.Table.Regulars))
 	for _, col := range p.Columns {
 		p.collections = p.collections || col.IsComplex()
 		switch col.Kind {

@@ -13,6 +13,7 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
+	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
 )
@@ -109,6 +110,9 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	}
 	f := &r.command.Filter
 	f.Reversed, f.Statics, f.Regulars = p.reversed, p.wantStatics, p.wantRegulars
+	if f.Elements = nil; p.collections && x.state.Level >= meta.Level2 {
+		f.Elements = p.ElementRanges(&x.Env)
+	}
 	var keys []row.Key
 	if p.where.wholeKey() {
 		if keys, err = p.where.anyKeys(x); err != nil {

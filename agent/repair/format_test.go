@@ -40,6 +40,8 @@ func messages() []wire.Message {
 			Blocks: []row.Block{{End: row.Clustering{Order: []byte("order"), Values: []byte("values")}, Sum: 5},
 				{Sum: 6}}}}},
 		&rowsRequest{about: a, Key: []byte("key"), ResponseID: []byte("name"), Offset: 1 << 21},
+		&rowsRequest{about: a, Key: []byte("key"), Paged: true},
+		&rowsRequest{about: a, Key: []byte("key"), Paged: true, AfterCell: &cellPosition{true, 300, []byte("path")}},
 		&rowsResponse{Done: 300, Data: []byte("rows")},
 		&rowsResponse{ResponseID: []byte("name"), Data: []byte("ro")},
 		&roundsRequest{about: a, Before: 1e15, Tables: []schema.TableID{{7}}, Ranges: []token.Range{some}},
@@ -53,9 +55,17 @@ func messages() []wire.Message {
 // TestGolden pins the encoding of version 1.
 func TestGolden(t *testing.T) {
 	datadriven.RunTest(t, "testdata/v1.txt", func(t *testing.T, d *datadriven.TestData) string {
+		if d.Cmd == "partial-rows" {
+			list := partialRows{{[]byte("key"), []byte("order"), cellPosition{false, 300, []byte("path")}}}
+			return hex.Dump(list.appendTo([]byte("rows")))
+		}
 		var out strings.Builder
 		for _, m := range messages() {
-			if strings.EqualFold("*repair."+d.Cmd, fmt.Sprintf("%T", m)) {
+			name := strings.TrimPrefix(fmt.Sprintf("%T", m), "*repair.")
+			if m, ok := m.(*rowsRequest); ok && m.Paged {
+				name = "paged-rowsrequest" // newer examples go at the end of the file
+			}
+			if strings.EqualFold(name, d.Cmd) {
 				out.WriteString(hex.Dump(m.AppendTo(nil)))
 			}
 		}

@@ -39,6 +39,18 @@ func readCellPosition(r *field.Reader) cellPosition {
 	return cellPosition{r.Flags(1) != 0, schema.ColumnID(r.UvintUpTo(math.MaxUint16)), r.Block()}
 }
 
+// resume makes f, which selects the row, read the cells that follow p.
+func (p *cellPosition) resume(f *row.Filter, t *schema.Table) error {
+	at := slices.IndexFunc(row.ColumnsOf(t, p.Static), func(c *schema.Column) bool { return c.ID == p.Column })
+	if at < 0 {
+		return errors.New("a column was dropped during the transfer of a large row: repair again")
+	}
+	if f.AfterCell = (&row.Cell{Column: int32(at), PathOrder: p.PathOrder}); p.Static {
+		f.Slices = nil
+	}
+	return nil
+}
+
 // partialRow is a row of which a response has only the cells up to last.
 type partialRow struct {
 	key, order []byte
@@ -86,7 +98,7 @@ type pager struct {
 	row.Partitions
 	table     *schema.Table
 	pageBytes int
-	after     *cellPosition // if not nil, the request is for the next page of a single row
+	filter    *row.Filter // if it has an AfterCell, the request is for the next page of a single row
 	partial   partialRows
 	current   pagedPartition
 }
@@ -105,7 +117,7 @@ func (g *pager) Next() (row.Partition, error) {
 		return nil, err
 	}
 	g.current = pagedPartition{Partition: p, pager: g}
-	if s := p.StaticRow(); s != nil && (g.after == nil || g.after.Static) {
+	if s := p.StaticRow(); s != nil && (g.filter.AfterCell == nil || len(g.filter.Slices) == 0) {
 		g.current.static, err = g.page(p.Key(), s)
 	}
 	return &g.current, err
@@ -124,42 +136,17 @@ func (p *pagedPartition) Next() (*row.Unfiltered, error) {
 	return &p.u, err
 }
 
-var errPageFull = errors.New("the page is full")
-
 // page returns r with only the cells of the requested page.
 func (g *pager) page(key row.Key, r *row.Row) (*row.Row, error) {
-	if r.Pieces == nil && g.after == nil {
+	if r.Pieces == nil && g.filter.AfterCell == nil {
 		return r, nil
 	}
-	columns, after := row.ColumnsOf(g.table, r.Static), row.Cell{Column: -1}
-	if g.after != nil {
-		at := slices.IndexFunc(columns, func(c *schema.Column) bool { return c.ID == g.after.Column })
-		if at < 0 {
-			return nil, errors.New("a column was dropped during the transfer of a large row: repair again")
-		}
-		after = row.Cell{Column: int32(at), PathOrder: g.after.PathOrder}
+	out, last, err := r.Page(g.filter.AfterCell, g.pageBytes)
+	if last != nil {
+		g.partial = append(g.partial, partialRow{bytes.Clone(key.Bytes), bytes.Clone(r.Clustering.Order),
+			cellPosition{r.Static, row.ColumnsOf(g.table, r.Static)[last.Column].ID, last.PathOrder}})
 	}
-	var arena row.Arena
-	out, size := *r, 0
-	out.Cells, out.Pieces = nil, nil
-	err := r.EachPiece(func(cells []row.Cell) error {
-		for _, c := range row.CellsAfter(cells, &after) {
-			if size >= g.pageBytes {
-				return errPageFull
-			}
-			size += row.CellBytes + len(c.Path) + len(c.Value)
-			arena.Cell(&c)
-			out.Cells = append(out.Cells, c)
-		}
-		return nil
-	})
-	if errors.Is(err, errPageFull) {
-		last := &out.Cells[len(out.Cells)-1]
-		g.partial = append(g.partial, partialRow{arena.Bytes(key.Bytes), arena.Bytes(r.Clustering.Order),
-			cellPosition{r.Static, columns[last.Column].ID, last.PathOrder}})
-		err = nil
-	}
-	return &out, err
+	return out, err
 }
 
 // remoteCells is the coordinator's side. It implements row.Pieces for a row that a replica sends in pages.

@@ -329,7 +329,7 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 	write := func(ps row.Partitions, c *row.Command) error {
 		// Purge first, so that a page is not left without cells.
 		gcBefore := r.gcBefore(t, m.Now)
-		pages := &pager{table: t, pageBytes: math.MaxInt, after: m.AfterCell,
+		pages := &pager{table: t, pageBytes: math.MaxInt, filter: &c.Filter,
 			Partitions: row.PurgePartitions(ps, &row.Purger{Table: t, Now: m.Now, GCBefore: gcBefore})}
 		if m.Paged {
 			pages.pageBytes = piecesPerPage * r.opts.Store.PieceBytes()
@@ -362,8 +362,10 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		}
 		c.Filter.Slices = []row.Slice{until}
 	}
-	if m.AfterCell != nil && m.AfterCell.Static {
-		c.Filter.Slices = nil
+	if m.AfterCell != nil {
+		if err := m.AfterCell.resume(&c.Filter, t); err != nil {
+			return nil, err
+		}
 	}
 	ps, err := r.opts.Store.Read(c, store.Blocking)
 	if err != nil {

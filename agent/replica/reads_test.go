@@ -45,16 +45,48 @@ func readMessages(t testing.TB) map[string]wire.Message {
 	scan.Keys, scan.Start = nil, row.Bound{Key: ks[0].PartitionKey, HasKey: true, Inclusive: true}
 	scan.End, scan.After, scan.AfterValues = row.Bound{Key: row.Key{Prefix: 1 << 63}}, from.Order, from.Values
 	scan.Filter.Reversed, scan.Nearest = true, &row.Nearest{Column: table.Column("v"), To: []byte("vector"), Rows: 5}
+	limited := *c
+	limited.SampleSize, limited.RowBytesMax = row.SampleSize, 64<<20
+	elements, sampled := elementMessages(t)
 	return map[string]wire.Message{
-		"tracedscan":   &ReadRequest{Epoch: 300, Data: true, Traced: true, Command: row.AppendCommand(nil, &scan)},
-		"tracedanswer": &ReadResponse{HasDigest: true, Sources: "1 memtable", Digest: a.Digest},
-		"filtered":     &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, &filtered)},
+		"limitedrequest":  &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, &limited)},
+		"elementsrequest": elements,
+		"sampledresponse": sampled,
+		"tracedscan":      &ReadRequest{Epoch: 300, Data: true, Traced: true, Command: row.AppendCommand(nil, &scan)},
+		"tracedanswer":    &ReadResponse{HasDigest: true, Sources: "1 memtable", Digest: a.Digest},
+		"filtered":        &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, &filtered)},
 		"request": &ReadRequest{Epoch: 300, Data: true, Digest: true, BytesMax: 1 << 16,
 			Command: row.AppendCommand(nil, c)},
 		"answer": &ReadResponse{HasData: true, HasDigest: true, More: true, Rows: a.Rows,
 			Tombstones: a.Tombstones, Digest: a.Digest, Data: bytes.Clone(a.Data)},
 		"digestanswer": &ReadResponse{HasDigest: true, Rows: a.Rows, Digest: a.Digest},
 	}
+}
+
+// elementMessages returns a read of one element, and its response. That has a sample of the other elements, which all
+// releases must choose alike.
+func elementMessages(t testing.TB) (request, response wire.Message) {
+	t.Helper()
+	table, err := rowtest.ParseTable("k int | c int | m map<text,text>")
+	if err != nil {
+		t.Fatal(err)
+	}
+	ks, err := rowtest.Parse(table, token.Murmur3Partitioner{},
+		"partition 1\nrow 1 m[a]=A@1 m[b]=B@1 m[c]=C@2 m[d]=D@2 m[e]=E@3")
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := table.Column("m")
+	at := row.AppendPathOrder(nil, m, []byte("b"))
+	c := &row.Command{Table: table, Now: 103, Keys: []row.Key{ks[0].PartitionKey}, SampleSize: 2,
+		Filter: row.Filter{Slices: row.AllRows(), Elements: []row.ElementRange{{Column: m, From: at, To: at}}}}
+	var a row.Response
+	if err := a.Write(row.Collect(row.BufferedPartitions(false, ks...), c, nil), c,
+		row.ResponseOptions{Data: true, Digest: true}); err != nil {
+		t.Fatal(err)
+	}
+	return &ReadRequest{Epoch: 300, Data: true, Command: row.AppendCommand(nil, c)},
+		&ReadResponse{HasData: true, HasDigest: true, Rows: a.Rows, Digest: a.Digest, Data: a.Data}
 }
 
 // TestGoldenReads keeps the bytes of version 1.

@@ -119,6 +119,7 @@ type Replica struct {
 	stop           context.CancelFunc
 	fence          fence
 	partitionLocks partitionLocks // serializes read-modify-write operations per partition
+	copyMutex      lock.Mutex     // held while a page of a matview.Copy is in memory
 
 	conditional conditionalTimes
 	truncating  atomic.Pointer[meta.State] // metadata that is about to be published; see truncations

@@ -119,6 +119,7 @@ func (v *viewedWrite) deriveFrom(in *ingestion) (err error) {
 		if p := &v.parts[i]; in.affects(*p) {
 			err = in.files.Read(v.r.ctx, p.feed.Command(), func(ps row.Partitions) (err error) {
 				p.sourceChanges, err = p.feed.Pieces(ps, v.r.ViewPieceBytes())
+				v.addCopies(&p.feed, in.files)
 				return err
 			})
 		}

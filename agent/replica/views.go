@@ -31,7 +31,7 @@ type ViewUpdate struct {
 }
 
 // ViewBatch is a part of a ViewUpdate that fits into one mutation. It stays in system.batches,
-// by its ID, until all views have it.
+// by its ID, until all views have it. If Mutation is nil, it must be read from there.
 type ViewBatch struct {
 	ID       [16]byte
 	Mutation []byte
@@ -58,6 +58,7 @@ type viewedWrite struct {
 	queues []int // indexes in partitionLocks.queues, sorted
 	at     int   // the index of the next lock in queues while locking, and then of the next update in parts
 	update ViewUpdate
+	copies []rowCopy
 	stored store.PendingWrite
 }
 
@@ -140,7 +141,9 @@ func (v *viewedWrite) readNext() {
 func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 	defer assert.Recover(&err)
 	p := &v.parts[v.at]
-	p.changes, err = p.feed.Pieces(ps, v.r.ViewPieceBytes())
+	if p.changes, err = p.feed.Pieces(ps, v.r.ViewPieceBytes()); err == nil {
+		v.addCopies(&p.feed, nil)
+	}
 	return err
 }
 
@@ -167,7 +170,7 @@ func (v *viewedWrite) applyAll() {
 	for _, b := range v.update.Batches {
 		size += 2*len(b.Mutation) + 128 // an upper bound: each update gets a cell of its own
 	}
-	if len(v.update.Batches) == 0 || size <= v.r.opts.Store.MutationBytesMax() {
+	if len(v.copies) == 0 && (len(v.update.Batches) == 0 || size <= v.r.opts.Store.MutationBytesMax()) {
 		v.commit(false)
 		return
 	}
@@ -215,17 +218,18 @@ func (v *viewedWrite) makeBatches() error {
 // stage writes the batches without their versions, one at a time.
 func (v *viewedWrite) stage() (err error) {
 	defer assert.Recover(&err)
-	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
 	for _, b := range v.update.Batches {
-		v.r.opts.Store.Apply(&store.PendingWrite{
-			Mutation: appendBatchRow(nil, t, b.ID, b.Mutation, false),
-			Owner:    done,
-		})
-		if err := <-done; err != nil {
+		if err := v.stageBatch(b.ID, b.Mutation); err != nil {
 			return err
 		}
 	}
-	return nil
+	return v.stageCopies()
+}
+
+func (v *viewedWrite) stageBatch(id [16]byte, mutation []byte) error {
+	t, done := v.state.Schema.Find("system", "batches"), make(stagedWrite, 1)
+	v.r.opts.Store.Apply(&store.PendingWrite{Mutation: appendBatchRow(nil, t, id, mutation, false), Owner: done})
+	return <-done
 }
 
 type stagedWrite chan error

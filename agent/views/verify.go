@@ -125,8 +125,8 @@ func (b *Builder) Verify(
 // viewRow is an actual or an expected row of a view.
 type viewRow struct {
 	key    string // partition key and clustering
-	values string
-	newest int64 // the timestamp of its newest cell
+	values string // a hash of its live cells
+	newest int64  // the timestamp of its newest cell
 
 	view *schema.Table // the schema at the time of the read
 	at   row.Key
@@ -252,7 +252,7 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 // the view, and passes each row that the view really contains to the second callback.
 func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func(*viewRow) error) error {
 	var feed matview.Feed
-	_, err := b.scan(ctx, v.View.Base, b.opts.Quorum, func(update []byte, p *page) error {
+	_, err := b.scan(ctx, v.View.Base, nil, b.opts.Quorum, func(update []byte, p *page) error {
 		view, err := b.derive(&feed, v.ID, update, p)
 		if err != nil {
 			return err
@@ -270,7 +270,7 @@ func (b *Builder) compare(ctx context.Context, v *schema.Table, should, has func
 		return m.Err()
 	})
 	if err == nil {
-		_, err = b.scan(ctx, v.ID, b.opts.Quorum, func(update []byte, p *page) error {
+		_, err = b.scan(ctx, v.ID, nil, b.opts.Quorum, func(update []byte, p *page) error {
 			return b.eachLiveRow(p.command.Table, update, p.command.Now, has)
 		})
 	}
@@ -298,13 +298,16 @@ func (b *Builder) eachLiveRow(v *schema.Table, update []byte, now int64, f func(
 		}
 		s := viewRow{key: fmt.Sprintf("%#x %#x", u.Key().Bytes, values), newest: r.Liveness.Timestamp, view: v, row: r,
 			at: row.Key{Prefix: u.Key().Prefix, Bytes: append([]byte(nil), u.Key().Bytes...)}}
+		h := fnv.New128a()
 		for i := range r.Cells {
 			c := &r.Cells[i]
 			s.newest = max(s.newest, c.Timestamp)
 			if c.IsLive(now) {
-				s.values += fmt.Sprintf("%d %x %x;", c.Column, c.Path, c.Value)
+				fmt.Fprintf(h, "%d %x %d;", c.Column, c.Path, len(c.Value))
+				_, _ = h.Write(c.Value) // never fails
 			}
 		}
+		s.values = string(h.Sum(nil))
 		if err := f(&s); err != nil {
 			return err
 		}

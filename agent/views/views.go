@@ -99,7 +99,7 @@ func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err 
 	here := func(command *row.Command, c replica.ReadOwner) {
 		b.opts.Replica.ReadStored(b.opts.Metadata.State().Epoch, command, c)
 	}
-	rows, err = b.scan(ctx, view.View.Base, here, func(update []byte, p *page) error {
+	rows, err = b.scan(ctx, view.View.Base, view, here, func(update []byte, p *page) error {
 		if b.awaitsCleanup(view.Keyspace, update) {
 			return nil
 		}
@@ -107,8 +107,11 @@ func (b *Builder) build(ctx context.Context, view *schema.Table) (rows int, err 
 			return err
 		}
 		pieces, err := feed.Pieces(nil, b.opts.PieceBytes)
-		for i := 0; i < len(pieces) && err == nil; i++ {
-			err = b.opts.Fill(ctx, pieces[i])
+		if err == nil {
+			err = b.fill(ctx, pieces)
+		}
+		if err == nil {
+			err = b.copyLargeRows(ctx, update, p)
 		}
 		return err
 	})
@@ -140,11 +143,12 @@ func (b *Builder) derive(feed *matview.Feed, id schema.TableID, update []byte, p
 }
 
 // scan reads a whole table page by page. For every partition in a page, it passes that partition's rows to the
-// callback, encoded as an update.
+// callback, encoded as an update. building is nil, or the view to which the callback copies the large rows.
 func (b *Builder) scan(
-	ctx context.Context, id schema.TableID, read func(*row.Command, replica.ReadOwner), each func([]byte, *page) error,
+	ctx context.Context, id schema.TableID, building *schema.Table,
+	read func(*row.Command, replica.ReadOwner), each func([]byte, *page) error,
 ) (rows int, err error) {
-	p := &page{next: row.Bound{Open: true}, done: make(chan error, 1)}
+	p := &page{next: row.Bound{Open: true}, done: make(chan error, 1), building: building}
 	size := 0
 	for more := true; more; more = p.more {
 		p.schema = b.opts.Metadata.State().Schema
@@ -190,6 +194,11 @@ type page struct {
 	updates [][]byte // one for each partition
 	rows    int
 	more    bool
+
+	// See largeRows.
+	building   *schema.Table
+	copies     map[string][]*matview.Copy // by partition key
+	atLargeRow bool
 }
 
 func (p *page) begin(t *schema.Table, now int64) {
@@ -203,7 +212,9 @@ func (p *page) begin(t *schema.Table, now int64) {
 		Limits: row.Limits{Rows: pageRows},
 	}
 	if f := &p.command.Filter; t.View == nil {
-		p.command.SampleSize = 1
+		if p.building != nil {
+			f.PieceBytes = row.PieceBytes
+		}
 		f.Statics, f.Regulars = row.NoColumns(t)
 		for _, v := range p.schema.ViewsOf(t) {
 			matview.SelectColumns(f, t, v)
@@ -214,13 +225,16 @@ func (p *page) begin(t *schema.Table, now int64) {
 // Partitions implements replica.ReadOwner.
 func (p *page) Partitions(ps row.Partitions) error {
 	p.updates, p.rows, p.more = nil, 0, false
+	if p.building != nil {
+		ps, p.copies = largeRows{ps, p}, map[string][]*matview.Copy{}
+	}
 	live, size := row.Visible(ps, &p.command, false, nil), 0
 	for {
 		part, err := live.Next()
 		if err != nil || part == nil {
 			return err
 		}
-		rows := &limitedRows{Partition: part, left: pageRows - p.rows}
+		rows := &limitedRows{Partition: part, page: p, left: pageRows - p.rows}
 		update, err := row.AppendUpdate(nil, p.command.Table, rows)
 		if err != nil {
 			return err
@@ -250,6 +264,7 @@ func (p *page) ReadDone(err error) { p.done <- err }
 // limitedRows limits a partition to its first rows, and hides its static row.
 type limitedRows struct {
 	row.Partition
+	page              *page
 	left, given, size int
 	last              []byte
 	cut               bool // the limit was reached, so there may be more rows
@@ -270,6 +285,9 @@ func (s *limitedRows) Next() (*row.Unfiltered, error) {
 		s.given++
 		s.size += u.Row.Size()
 		s.last = append(s.last[:0], u.Row.Clustering.Order...)
+		if s.page.atLargeRow {
+			return s.Next()
+		}
 	}
 	return u, err
 }

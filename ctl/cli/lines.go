@@ -30,14 +30,14 @@ func (n textNode) To(member string) operation.Node { return textNode{Member(n.no
 
 type singleLineError struct{ error }
 
-func (e singleLineError) Error() string { return singleLine(e.error.Error()) }
+func (e singleLineError) Error() string { return SingleLine(e.error.Error()) }
 func (e singleLineError) Unwrap() error { return e.error }
 
-// singleLine escapes line breaks as escape.Line does. It leaves the other characters to Context.Out, so that a name
+// SingleLine escapes line breaks as escape.Line does. It leaves the other characters to Context.Out, so that a name
 // which a command sends back to the node stays the same.
-func singleLine(s string) string { return strings.ReplaceAll(s, "\n", `\u000a`) }
+func SingleLine(s string) string { return strings.ReplaceAll(s, "\n", `\u000a`) }
 
-// withSingleLines returns a copy of v with singleLine applied. The node may still be using v.
+// withSingleLines returns a copy of v with SingleLine applied. The node may still be using v.
 func withSingleLines(v reflect.Value) reflect.Value {
 	if v.IsZero() {
 		return v
@@ -45,7 +45,7 @@ func withSingleLines(v reflect.Value) reflect.Value {
 	out := reflect.New(v.Type()).Elem()
 	switch out.Set(v); v.Kind() {
 	case reflect.String:
-		out.SetString(singleLine(v.String()))
+		out.SetString(SingleLine(v.String()))
 	case reflect.Interface:
 		out.Set(withSingleLines(v.Elem()))
 	case reflect.Pointer:

@@ -18,7 +18,7 @@ import (
 // convert is start for SSTables that must be converted. It writes one piece at a time to a temporary directory, so that
 // it needs disk space only for the pieces that are being uploaded and for the next one.
 func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source, blocks *cache.Cache) error {
-	c, err := s.Converter(l.FS, s.table, s.partitioner)
+	c, err := s.Converter(l.FS, s.table, s.partitioner, sstable.ToolValueBytesMax)
 	if err != nil {
 		return err
 	}

@@ -211,7 +211,8 @@ func (l *Loader) start(ctx context.Context, uploads *errgroup.Group, s *source, 
 		return l.convert(ctx, uploads, s, c)
 	}
 	t, err := sstable.Open(sstable.OpenOptions{FS: l.FS, Dir: s.Sources[0].Dir, Descriptor: s.Sources[0].Descriptor,
-		Partitioner: s.partitioner, Cache: c, ReadOnly: true})
+		Partitioner: s.partitioner, Cache: c, ReadOnly: true,
+		Limits: sstable.Limits{ValueBytes: sstable.ToolValueBytesMax}})
 	if err != nil {
 		return err
 	}

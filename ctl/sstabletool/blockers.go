@@ -117,14 +117,14 @@ func (r *blockersReport) fill(x *tool, found []transfer.Location) error {
 
 func (r *blockersReport) print(w io.Writer) {
 	if len(r.Blockers) == 0 {
-		fmt.Fprintf(w, "None of the %d SSTables blocks an expired one, with gc_grace_seconds = %d.\n", r.SSTables,
+		printf(w, "None of the %d SSTables blocks an expired one, with gc_grace_seconds = %d.\n", r.SSTables,
 			r.GCGraceSeconds)
 	}
 	for _, b := range r.Blockers {
-		fmt.Fprintf(w, "%v blocks %d expired sstables from getting dropped (%s):\n", b.timeSpan, len(b.Blocks),
+		printf(w, "%v blocks %d expired sstables from getting dropped (%s):\n", b.timeSpan, len(b.Blocks),
 			bytesize.Format(b.BlockedBytes))
 		for _, blocked := range b.Blocks {
-			fmt.Fprintf(w, "  %v\n", blocked)
+			printf(w, "  %v\n", blocked)
 		}
 	}
 }

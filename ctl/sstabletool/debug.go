@@ -19,8 +19,15 @@ func (d *debugFormat) printf(format string, args ...any) { d.b = fmt.Appendf(d.b
 func (d *debugFormat) beginPartition(p partition, position int64) {
 	d.key = d.def.FormatKey(p.Key().Bytes)
 	if !p.Deletion().IsLive() {
-		d.printf("[%s]@%d %s\n", d.key, position, deletionText(p.Deletion()))
+		d.printf("[%s]@%d %s", d.key, position, deletionText(p.Deletion()))
+		d.endLine()
 	}
+}
+
+func (d *debugFormat) endLine() {
+	d.escapeLine()
+	d.text("\n")
+	d.lineStart = len(d.b)
 }
 
 func (d *debugFormat) endPartition() {}
@@ -61,7 +68,7 @@ func (d *debugFormat) row(r *row.Row, position int64) {
 		}
 		d.cell(c, cell)
 	})
-	d.text("\n")
+	d.endLine()
 }
 
 func (d *debugFormat) prefix(c row.Clustering, size int, appendValue func(t *types.Type, b, v []byte) []byte) {
@@ -108,5 +115,6 @@ func (d *debugFormat) marker(m *row.Marker, position int64) {
 	}
 	d.printf("[%s]@%d Marker %s(", d.key, position, kind)
 	d.prefix(m.Bound, m.Size, (*types.Type).AppendPlain)
-	d.printf(")@%s\n", deletions)
+	d.printf(")@%s", deletions)
+	d.endLine()
 }

@@ -1,6 +1,7 @@
 package sstabletool
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"encoding/binary"
@@ -48,7 +49,7 @@ corruption begins, and the error gives the offset.`,
 				return o.dump(cmd.Context(), t, x.Out)
 			})
 			if err != nil {
-				return cli.Errorf("cannot dump %s: %w", dataPath(found[0]), err)
+				return cli.Errorf("cannot dump %s", cli.SingleLine(fmt.Sprint(dataPath(found[0]), ": ", err)))
 			}
 			return nil
 		},
@@ -72,7 +73,7 @@ type format interface {
 }
 
 func (o *dumpOptions) dump(ctx context.Context, t *sstable.Table, w io.Writer) error {
-	out := &output{ctx: ctx, w: w, def: t.Schema()}
+	out := &output{ctx: ctx, w: w, def: t.Schema(), rowPerLine: o.debug && !o.keysOnly}
 	j := newJSON(out, o, time.Now().Unix())
 	var err error
 	switch {
@@ -93,27 +94,41 @@ func (o *dumpOptions) dump(ctx context.Context, t *sstable.Table, w io.Writer) e
 	return cmp.Or(err, out.flush())
 }
 
-// output buffers the text of a dump. It never holds much more than one row.
+// output buffers the text of a dump. It never holds much more than one cell.
 type output struct {
 	ctx    context.Context
 	w      io.Writer
 	def    *schema.Table
 	b      []byte
 	values [][]byte // the result of clustering
+	err    error    // from the cells of a large row; nothing is written after it
+
+	rowPerLine bool // line breaks in values are escaped, since they could forge rows
+	lineStart  int  // in b
 }
 
 const outputBytes = 64 << 10
 
 func (o *output) flushIfFull() error {
 	if len(o.b) < outputBytes {
-		return nil
+		return o.err
 	}
 	return o.flush()
 }
 
+func (o *output) escapeLine() {
+	if line := o.b[o.lineStart:]; o.rowPerLine && bytes.IndexByte(line, '\n') >= 0 {
+		o.b = append(o.b[:o.lineStart], cli.SingleLine(string(line))...)
+	}
+}
+
 func (o *output) flush() error {
+	if o.err != nil {
+		return o.err
+	}
+	o.escapeLine()
 	_, err := o.w.Write(o.b)
-	o.b = o.b[:0]
+	o.b, o.lineStart = o.b[:0], 0
 	return cmp.Or(err, o.ctx.Err())
 }
 
@@ -158,15 +173,23 @@ func (o *output) eachCell(
 	if r.Static {
 		columns = o.def.Statics
 	}
-	for cells, deletions := r.Cells, r.Complex; len(cells)+len(deletions) > 0; {
-		if len(cells) == 0 || len(deletions) > 0 && deletions[0].Column <= cells[0].Column {
+	deletions := r.Complex
+	deleteUpTo := func(column int) {
+		for ; len(deletions) > 0 && int(deletions[0].Column) <= column; deletions = deletions[1:] {
 			deletion(columns[deletions[0].Column], deletions[0].Deletion)
-			deletions = deletions[1:]
-		} else {
-			cell(columns[cells[0].Column], &cells[0])
-			cells = cells[1:]
 		}
 	}
+	err := r.EachPiece(func(cells []row.Cell) error {
+		for i := range cells {
+			deleteUpTo(int(cells[i].Column))
+			cell(columns[cells[i].Column], &cells[i])
+		}
+		return o.flushIfFull()
+	})
+	if err != nil {
+		o.err = cmp.Or(err, o.flush())
+	}
+	deleteUpTo(len(columns))
 }
 
 // cellTypes returns the types of a cell's path and value. The path of a user type's field is replaced by the field's

@@ -157,7 +157,7 @@ func describeColumns(columns []*schema.Column) []string {
 
 // print uses the labels of sstablemetadata, for which scripts search.
 func (m *metadata) print(w io.Writer) {
-	field := func(name string, value any) { fmt.Fprintf(w, "%s: %v\n", name, value) }
+	field := func(name string, value any) { printf(w, "%s: %v\n", name, value) }
 	date := func(t time.Time) string { return t.UTC().Format("01/02/2006 15:04:05") }
 	timestamp := func(micros int64) string { return fmt.Sprintf("%s (%d)", date(time.UnixMicro(micros)), micros) }
 	deletion := func(seconds int64) string {
@@ -168,9 +168,9 @@ func (m *metadata) print(w io.Writer) {
 	}
 	list := func(items []string) string { return strings.Join(items, ", ") }
 	histogram := func(name string, buckets []bucket, limit func(int64) string) {
-		fmt.Fprintf(w, "%s:\n", name)
+		printf(w, "%s:\n", name)
 		for _, b := range buckets {
-			fmt.Fprintf(w, "  up to %-32s %d\n", limit(b.Limit), b.Count)
+			printf(w, "  up to %-32s %d\n", limit(b.Limit), b.Count)
 		}
 	}
 	field("SSTable", strings.TrimSuffix(m.Path, "-"+string(sstable.Data)))

@@ -149,7 +149,7 @@ func (o *partitionsOptions) finish(cmd *cobra.Command, minSize string) error {
 func (r *partitionsReport) fill(ctx context.Context, t *sstable.Table, w io.Writer) error {
 	o := r.options
 	if !o.csv {
-		fmt.Fprintf(w, "\nProcessing %s (%s uncompressed, %s on disk)\n", r.Path, bytesize.Format(t.DataBytes()),
+		printf(w, "\nProcessing %s (%s uncompressed, %s on disk)\n", r.Path, bytesize.Format(t.DataBytes()),
 			bytesize.Format(t.StoredBytes()))
 	}
 	var d distribution
@@ -186,7 +186,7 @@ func (r *partitionsReport) addMatch(w io.Writer, s *partitionStats) error {
 		r.Matches = append(r.Matches, *s)
 	}
 	if !r.options.csv {
-		_, err := fmt.Fprintf(w, "  Partition: %s\n", s.describe(r.options.sizesOnly))
+		_, err := fmt.Fprintf(w, "  Partition: %s\n", cli.SingleLine(s.describe(r.options.sizesOnly)))
 		return err
 	}
 	record := []string{s.Key, s.KeyHex, strconv.FormatBool(s.Live)}
@@ -202,21 +202,21 @@ func (r *partitionsReport) print(w io.Writer) {
 		return
 	}
 	sizesOnly := r.options.sizesOnly
-	fmt.Fprintf(w, "Summary of %s:\n", r.Path)
+	printf(w, "Summary of %s:\n", r.Path)
 	if r.Matching > 0 {
-		fmt.Fprintf(w, "  %d partitions match\n", r.Matching)
+		printf(w, "  %d partitions match\n", r.Matching)
 	}
 	if r.Largest != nil {
-		fmt.Fprintf(w, "  Largest: %s\n", r.Largest.describe(sizesOnly))
+		printf(w, "  Largest: %s\n", r.Largest.describe(sizesOnly))
 	}
 	if r.MostTombstones != nil && !sizesOnly {
-		fmt.Fprintf(w, "  Most tombstones: %s\n", r.MostTombstones.describe(false))
+		printf(w, "  Most tombstones: %s\n", r.MostTombstones.describe(false))
 	}
 	line := func(name string, cells ...any) {
 		if sizesOnly {
 			cells = cells[:1]
 		}
-		fmt.Fprintf(w, "  %-5s %s\n", name, fmt.Sprintf(strings.Repeat(" %20v", len(cells)), cells...))
+		printf(w, "  %-5s %s\n", name, fmt.Sprintf(strings.Repeat(" %20v", len(cells)), cells...))
 	}
 	line("", "Partition size", "Row count", "Cell count", "Tombstone count")
 	for _, p := range r.Distribution {
@@ -229,7 +229,9 @@ func (r *partitionsReport) print(w io.Writer) {
 func (s *partitionStats) read(ctx context.Context, p partition, now int64) error {
 	s.Live = p.Deletion().IsLive()
 	if static := p.StaticRow(); static != nil {
-		s.addCells(static, now)
+		if err := s.addCells(static, now); err != nil {
+			return err
+		}
 	}
 	for {
 		u, err := p.Next()
@@ -250,7 +252,9 @@ func (s *partitionStats) read(ctx context.Context, p partition, now int64) error
 		if l := u.Row.Liveness; !l.IsEmpty() && !l.IsLive(now) {
 			s.ExpiredRows++
 		}
-		s.addCells(u.Row, now)
+		if err := s.addCells(u.Row, now); err != nil {
+			return err
+		}
 	}
 	start, read := p.Offsets()
 	s.Offset, s.SizeBytes = start, read+1-start // the byte that ends the partition is never read
@@ -259,16 +263,19 @@ func (s *partitionStats) read(ctx context.Context, p partition, now int64) error
 	return nil
 }
 
-func (s *partitionStats) addCells(r *row.Row, now int64) {
-	s.Cells += int64(len(r.Cells))
+func (s *partitionStats) addCells(r *row.Row, now int64) error {
 	s.ComplexTombstones += int64(len(r.Complex))
-	for i := range r.Cells {
-		if c := &r.Cells[i]; c.Flags&row.Tombstone != 0 {
-			s.CellTombstones++
-		} else if !c.IsLive(now) && c.TTL != r.Liveness.TTL {
-			s.ExpiredCells++
+	return r.EachPiece(func(cells []row.Cell) error {
+		s.Cells += int64(len(cells))
+		for i := range cells {
+			if c := &cells[i]; c.Flags&row.Tombstone != 0 {
+				s.CellTombstones++
+			} else if !c.IsLive(now) && c.TTL != r.Liveness.TTL {
+				s.ExpiredCells++
+			}
 		}
-	}
+		return nil
+	})
 }
 
 func (s *partitionStats) describe(sizeOnly bool) string {

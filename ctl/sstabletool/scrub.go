@@ -30,18 +30,18 @@ type scrubbed struct {
 func (s *scrubbed) print(w io.Writer) {
 	switch {
 	case s.Corruption != "":
-		fmt.Fprintf(w, "%s: corrupt: %s\n  Recovered %d partitions and lost %d\n", s.Path, s.Corruption, s.Partitions,
+		printf(w, "%s: corrupt: %s\n  Recovered %d partitions and lost %d\n", s.Path, s.Corruption, s.Partitions,
 			s.Lost)
 	case len(s.Rebuilt) > 0:
-		fmt.Fprintf(w, "%s: rebuilt %v; no data was lost\n", s.Path, s.Rebuilt)
+		printf(w, "%s: rebuilt %v; no data was lost\n", s.Path, s.Rebuilt)
 	default:
-		fmt.Fprintf(w, "%s: OK\n", s.Path)
+		printf(w, "%s: OK\n", s.Path)
 	}
 	for _, key := range s.LostKeys {
-		fmt.Fprintf(w, "  Lost partition '%s'\n", key)
+		printf(w, "  Lost partition '%s'\n", key)
 	}
 	for _, path := range s.Outputs {
-		fmt.Fprintf(w, "  Wrote %s\n", path)
+		printf(w, "  Wrote %s\n", path)
 	}
 }
 

@@ -70,7 +70,7 @@ func (s *selection) sortedKeys(t *sstable.Table) (keys []row.Key, err error) {
 	return slices.CompactFunc(keys, func(a, b row.Key) bool { return compare(a, b) == 0 }), nil
 }
 
-func everything() *row.Filter { return &row.Filter{Slices: row.AllRows()} }
+func everything() *row.Filter { return &row.Filter{Slices: row.AllRows(), PieceBytes: row.PieceBytes} }
 
 // scan calls fn for all partitions. Cassandra's index has no checksums, so scan makes sure that it has left none out.
 func scan(t *sstable.Table, fn func(row.Partition) error) error {

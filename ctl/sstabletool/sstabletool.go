@@ -170,6 +170,7 @@ const cacheBytes = 4 << 20
 
 func (x *tool) withOptions(o sstable.OpenOptions, fn func(*sstable.Table) error) error {
 	o.FS, o.Cache = x.fs, cache.New(budget.New("sstable", cacheBytes))
+	o.Limits.ValueBytes = sstable.ToolValueBytesMax
 	defer o.Cache.Close()
 	t, err := sstable.Open(o)
 	if err == nil {
@@ -210,7 +211,7 @@ func (x *tool) forEach(ctx context.Context, paths []string, do func(transfer.Loc
 		case ctx.Err() != nil:
 			return ctx.Err()
 		case err != nil:
-			fmt.Fprintf(x.Err, "ctl: %s: %v\n", dataPath(at), err)
+			printf(x.Err, "ctl: %s: %v\n", dataPath(at), err)
 			all, failed = append(all, failure{dataPath(at), err.Error()}), failed+1
 		case x.Output == "text":
 			r.print(x.Out)
@@ -222,4 +223,14 @@ func (x *tool) forEach(ctx context.Context, paths []string, do func(transfer.Loc
 		return err
 	}
 	return cli.Errorf("%d of %d SSTables failed", failed, len(found))
+}
+
+// printf is fmt.Fprintf for values from an SSTable, whose line breaks could forge lines.
+func printf(w io.Writer, format string, args ...any) {
+	for i, arg := range args {
+		if text := fmt.Sprint(arg); strings.Contains(text, "\n") {
+			args[i] = cli.SingleLine(text)
+		}
+	}
+	fmt.Fprintf(w, format, args...)
 }

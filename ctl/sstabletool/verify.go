@@ -17,7 +17,7 @@ type verified struct {
 }
 
 func (v *verified) print(w io.Writer) {
-	fmt.Fprintf(w, "%s: OK, %d partitions\n", v.Path, v.Partitions)
+	printf(w, "%s: OK, %d partitions\n", v.Path, v.Partitions)
 }
 
 func (x *tool) verifyCmd() *cobra.Command {

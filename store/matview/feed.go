@@ -25,18 +25,19 @@ type Feed struct {
 	command row.Command
 	keys    [1]row.Key
 
-	arena    row.Arena
-	existing version // the partition before the update
-	written  version // the update
-	merger   row.RowMerger
-	builder  row.Builder
-	parts    [][]byte // components of the partition key
-	values   [][]byte // components of the clustering
-	key      [][]byte // key components of the view row
+	arena   row.Arena
+	needed  row.Row // see neededCells
+	written version // the update
+	merger  row.RowMerger
+	builder row.Builder
+	parts   [][]byte // components of the partition key
+	values  [][]byte // components of the clustering
+	key     [][]byte // key components of the view row
 
 	partitionKey  []byte   // of the view's row
 	pieces        [][]byte // finished mutations
-	builtBytes    int      // estimated size of the data in builder
+	copies        []*Copy
+	builtBytes    int // estimated size of the data in builder
 	pieceBytesMax int
 }
 
@@ -50,8 +51,9 @@ func (f *Feed) Reset(b []byte, base *schema.Table, views []*schema.Table, p toke
 	}
 	f.keys[0] = f.update.Key()
 	// All timestamps matter, because an old deletion may cover a part of the update.
-	f.command = row.Command{Table: base, Now: now, Keys: f.keys[:], SampleSize: 1, AllTimestamps: true}
+	f.command = row.Command{Table: base, Now: now, Keys: f.keys[:], AllTimestamps: true}
 	filter := &f.command.Filter
+	filter.PieceBytes = row.PieceBytes
 	filter.Statics, filter.Regulars = row.NoColumns(base)
 	for _, v := range views {
 		if v.View.Added != "" { // the other views get only the cells of the update
@@ -111,8 +113,7 @@ func (f *Feed) Command() *row.Command {
 	return &f.command
 }
 
-// version is a base partition that has been copied into memory: either the data that existed before the update, or the
-// update itself. build walks the two versions side by side in clustering order.
+// version is an update that has been copied into memory. build walks it beside the existing rows, in clustering order.
 type version struct {
 	deletion row.Deletion
 	rows     []row.Row
@@ -186,7 +187,7 @@ func (f *Feed) Append(dst []byte, ps row.Partitions) ([]byte, error) {
 
 // Pieces is like Append, but splits the view updates into several mutations of about bytesMax each, which may be
 // applied in any order. A row is split across mutations only if it is larger than eight times bytesMax. A cell is never
-// split.
+// split. The caller must also run the Copies.
 func (f *Feed) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	if err := f.build(ps, bytesMax); err != nil {
 		return nil, err
@@ -194,6 +195,10 @@ func (f *Feed) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	f.finishPiece()
 	return f.pieces, nil
 }
+
+// Copies returns the rows that were too large for the last call of Pieces, and that a view needs in full. Their reads
+// must precede the update, or at least any later one.
+func (f *Feed) Copies() []*Copy { return f.copies }
 
 const (
 	rowSplitFactor = 8
@@ -214,32 +219,51 @@ func (f *Feed) finishPiece() {
 // build computes the view updates from the update and the existing rows in ps. It appends a mutation to f.pieces
 // whenever pieceBytesMax is reached, and leaves the remaining updates in f.builder.
 func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
-	f.pieces, f.builtBytes, f.pieceBytesMax = nil, 0, pieceBytesMax
-	f.existing.reset()
-	if ps != nil {
-		p, err := ps.Next()
-		if err == nil && p != nil {
-			err = f.existing.read(p, &f.arena)
-		}
-		if err != nil {
-			return err
-		}
-	}
+	f.pieces, f.copies, f.builtBytes, f.pieceBytesMax = nil, nil, 0, pieceBytesMax
 	f.update.Rewind()
 	if err := f.written.read(&f.update, &f.arena); err != nil {
 		return err
 	}
 	f.builder.Reset()
 	f.parts = types.SplitKey(f.parts[:0], f.update.Key().Bytes, len(f.base.PartitionKey))
-	for {
-		order, ok := f.existing.order()
-		if next, some := f.written.order(); some && (!ok || bytes.Compare(next, order) < 0) {
-			order, ok = next, true
+	if ps == nil {
+		return f.newRows(nil, row.Live())
+	}
+	p, err := ps.Next()
+	if err != nil {
+		return err
+	} else if p == nil {
+		return f.newRows(nil, row.Live())
+	}
+	for around := p.Deletion(); ; {
+		u, err := p.Next()
+		switch {
+		case err != nil:
+		case u == nil:
+			return f.newRows(nil, around)
+		case u.Row == nil:
+			err = f.newRows(&u.Marker.Bound, around)
+			around = newerDeletion(p.Deletion(), u.Marker.After)
+		default:
+			if err = f.newRows(&u.Row.Clustering, around); err == nil {
+				err = f.row(u.Row.Clustering.Order, u.Row, around)
+			}
 		}
-		if !ok {
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// newRows handles the written rows before end, or all remaining ones if end is nil. They did not exist, and the
+// deletion around covers them.
+func (f *Feed) newRows(end *row.Clustering, around row.Deletion) error {
+	for {
+		order, ok := f.written.order()
+		if !ok || end != nil && bytes.Compare(order, end.Order) >= 0 {
 			return nil
 		}
-		if err := f.row(order); err != nil {
+		if err := f.row(order, nil, around); err != nil {
 			return err
 		}
 	}
@@ -248,16 +272,23 @@ func (f *Feed) build(ps row.Partitions, pieceBytesMax int) error {
 // change is the change to one row.
 type change struct {
 	existing, written, now *row.Row     // the row before the update, in the update, and after it; nil if absent
+	partial                bool         // existing and now lack some cells; see neededCells
 	deletion               row.Deletion // the newest deletion that covers the row after the update
 }
 
-// row computes the changes to all views for one base row.
-func (f *Feed) row(order []byte) error {
+// row computes the changes to all views for one base row. stored is the row before the update, or nil, and around is
+// the partition or range deletion that covered it then.
+func (f *Feed) row(order []byte, stored *row.Row, around row.Deletion) error {
 	var c change
-	var around, by row.Deletion
-	c.existing, around = f.existing.at(order)
-	c.written, by = f.written.at(order)
-	c.deletion = newerDeletion(around, by)
+	c.written, c.deletion = f.written.at(order)
+	c.deletion = newerDeletion(around, c.deletion)
+	if stored != nil {
+		needed, partial, err := f.neededCells(stored, c.written, min(f.pieceBytesMax, row.PieceBytes))
+		if err != nil {
+			return err
+		}
+		c.existing, c.partial = needed, partial
+	}
 	var both [2]*row.Row
 	some := both[:0]
 	for _, r := range []*row.Row{c.existing, c.written} {
@@ -266,23 +297,35 @@ func (f *Feed) row(order []byte) error {
 			c.deletion = newerDeletion(c.deletion, r.Deletion)
 		}
 	}
-	c.now = f.merger.Merge(some, c.deletion)
-	values, err := row.ReadValues(f.base.ClusteringTypes(), len(f.base.Clustering),
-		some[0].Clustering.Values).All(f.values[:0])
-	if err != nil {
+	// The builder points to the values beyond the next read. What the update deletes needs no copy.
+	if c.now = f.merger.Merge(some, c.deletion); c.now != nil && stored != nil {
+		for i := range c.now.Cells {
+			f.arena.Cell(&c.now.Cells[i])
+		}
+	}
+	if err := f.setClustering(some[0].Clustering); err != nil {
 		return err
 	}
-	f.values = values
+	var incomplete []*schema.Table
 	for _, v := range f.views {
 		switch {
 		case !f.selects(v):
 		case v.View.Added == "":
 			f.updateSameKey(v, &c)
-		default:
-			f.updateAddedKey(v, &c)
+		case !f.updateAddedKey(v, &c):
+			incomplete = append(incomplete, v)
 		}
 	}
+	if incomplete != nil {
+		f.copies = append(f.copies, f.newCopy(incomplete, c.now, c.deletion))
+	}
 	return nil
+}
+
+// setClustering sets the current base row.
+func (f *Feed) setClustering(c row.Clustering) (err error) {
+	f.values, err = row.ReadValues(f.base.ClusteringTypes(), len(f.base.Clustering), c.Values).All(f.values[:0])
+	return err
 }
 
 // selects reports whether the current base row satisfies the WHERE clause of view v. Apart from IS NOT NULL, the clause
@@ -387,29 +430,44 @@ func (f *Feed) updateSameKey(v *schema.Table, c *change) {
 // The view row takes its liveness (its row marker) from the timestamp and TTL of that column's cell. If the column's
 // value has changed, the view row for the old value is marked as dead.
 //
-// The view row is always written with all of its columns, because in such a view a row with a newer marker replaces
-// everything that was written with an older one (see row.Row.Whole).
-func (f *Feed) updateAddedKey(v *schema.Table, c *change) {
-	added := int32(f.base.Column(v.View.Added).Position)
+// A new marker must come with all columns, because it replaces everything that was written with an older one (see
+// row.Row.Whole). If the row is too large for that, the result is false, and the caller must make a Copy.
+func (f *Feed) updateAddedKey(v *schema.Table, c *change) (complete bool) {
 	var at []byte // the key value of the view row; nil if there is no such row
-	now := c.now.SimpleCell(added)
-	if now != nil && now.Flags&row.Tombstone == 0 {
+	was, now := f.keyCell(v, c.existing), f.keyCell(v, c.now)
+	if now != nil {
 		at = now.Value
 	}
-	if at != nil && f.begin(v, at) {
-		if !c.deletion.IsLive() {
-			f.builder.DeleteRow(c.deletion)
-		}
-		f.cells(v, c.now, row.Liveness{Timestamp: now.Timestamp, TTL: now.TTL, LocalTime: now.LocalTime})
-		f.builder.EndRow()
+	if complete = !c.partial || now == nil || was != nil && was.Equal(now); complete {
+		f.writeUnderKey(v, now, c.now, c.deletion)
 	}
-	for _, r := range []*row.Row{c.existing, c.written} {
-		if old := r.SimpleCell(added); old != nil && old.Flags&row.Tombstone == 0 && !f.isSameViewRow(v, old, at) &&
-			f.begin(v, old.Value) {
+	for _, old := range []*row.Cell{was, f.keyCell(v, c.written)} {
+		if old != nil && !f.isSameViewRow(v, old, at) && f.begin(v, old.Value) {
 			f.builder.Liveness(row.Liveness{Timestamp: old.Timestamp, TTL: row.DeadTTL, LocalTime: f.now})
 			f.builder.EndRow()
 		}
 	}
+	return complete
+}
+
+// keyCell returns the cell of r in the added column of v, or nil if it has no value. r may be nil.
+func (f *Feed) keyCell(v *schema.Table, r *row.Row) *row.Cell {
+	if c := r.SimpleCell(int32(f.base.Column(v.View.Added).Position)); c != nil && c.Flags&row.Tombstone == 0 {
+		return c
+	}
+	return nil
+}
+
+// writeUnderKey writes the cells of r to the view row for key, which is a result of keyCell.
+func (f *Feed) writeUnderKey(v *schema.Table, key *row.Cell, r *row.Row, deletion row.Deletion) {
+	if key == nil || !f.begin(v, key.Value) {
+		return
+	}
+	if !deletion.IsLive() {
+		f.builder.DeleteRow(deletion)
+	}
+	f.cells(v, r, row.Liveness{Timestamp: key.Timestamp, TTL: key.TTL, LocalTime: key.LocalTime})
+	f.builder.EndRow()
 }
 
 // isSameViewRow reports whether two values of the view's added key column identify the same view row. One is the value

@@ -45,8 +45,8 @@ type sampledCell struct {
 func (x *Collector) Reset(p Partition, c *Command, meter *Meter) (_ Partition, err error) {
 	x.Release()
 	x.Partition, x.c, x.meter = p, c, meter
-	if x.static = p.StaticRow(); x.static != nil && x.changes(x.static, c.Filter.Statics) {
-		x.static, err = x.collect(&x.statics, x.static, c.Filter.Statics)
+	if x.static = p.StaticRow(); x.static != nil && x.changes(x.static) {
+		x.static, err = x.collect(&x.statics, x.static)
 	}
 	return x, err
 }
@@ -72,33 +72,22 @@ func (x *Collector) StaticRow() *Row { return x.static }
 func (x *Collector) Next() (*Unfiltered, error) {
 	x.release(&x.rows)
 	u, err := x.Partition.Next()
-	if u == nil || err != nil || u.Row == nil || !x.changes(u.Row, x.c.Filter.Regulars) {
+	if u == nil || err != nil || u.Row == nil || !x.changes(u.Row) {
 		return u, err
 	}
-	if x.u.Row, err = x.collect(&x.rows, u.Row, x.c.Filter.Regulars); err != nil {
+	if x.u.Row, err = x.collect(&x.rows, u.Row); err != nil {
 		return nil, err
 	}
 	return &x.u, nil
 }
 
 // changes reports whether r must be collected.
-func (x *Collector) changes(r *Row, selected []bool) bool {
-	n := x.c.SampleSize
-	return r.Pieces != nil ||
-		n > 0 && len(r.Cells) > n && selected != nil && hasUnselected(r.Cells, selected, n+1)
+func (x *Collector) changes(r *Row) bool {
+	n, f := x.c.SampleSize, &x.c.Filter
+	return r.Pieces != nil || len(f.Elements) > 0 || n > 0 && len(r.Cells) > n && f.hasUnselected(r, n+1)
 }
 
-// hasUnselected reports whether an unselected column has at least n cells.
-func hasUnselected(cells []Cell, selected []bool, n int) bool {
-	for i := n - 1; i < len(cells); i++ {
-		if column := cells[i].Column; column == cells[i-n+1].Column && !selected[column] {
-			return true
-		}
-	}
-	return false
-}
-
-func (x *Collector) collect(to *collectedRow, r *Row, selected []bool) (*Row, error) {
+func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 	to.arena.Reset()
 	cells := to.row.Cells[:0]
 	to.row, to.bytes = *r, 0
@@ -112,7 +101,7 @@ func (x *Collector) collect(to *collectedRow, r *Row, selected []bool) (*Row, er
 				x.endSample(to, from)
 				column, from = c.Column, len(to.row.Cells)
 			}
-			isSelected := wanted(selected, int(c.Column))
+			isSelected := x.c.Filter.selectsCell(r.Static, &c)
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
@@ -250,7 +239,7 @@ func (s *checkedSamples) Next() (Partition, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
-	if s.part.Partition = p; s.part.isUndecided(p.StaticRow(), s.part.c.Filter.Statics) {
+	if s.part.Partition = p; s.part.isUndecided(p.StaticRow()) {
 		return nil, ErrUndecided
 	}
 	return &s.part, nil
@@ -264,14 +253,14 @@ type checkedPartition struct {
 // Next implements Partition.
 func (p *checkedPartition) Next() (*Unfiltered, error) {
 	u, err := p.Partition.Next()
-	if u != nil && p.isUndecided(u.Row, p.c.Filter.Regulars) {
+	if u != nil && p.isUndecided(u.Row) {
 		return nil, ErrUndecided
 	}
 	return u, err
 }
 
-func (p *checkedPartition) isUndecided(r *Row, selected []bool) bool {
-	if r == nil || selected == nil || !hasUnselected(r.Cells, selected, p.c.SampleSize) {
+func (p *checkedPartition) isUndecided(r *Row) bool {
+	if r == nil || !p.c.Filter.hasUnselected(r, p.c.SampleSize) {
 		return false
 	}
 	live, _ := r.count(p.c.Now)

@@ -103,6 +103,7 @@ func AppendCommand(dst []byte, c *Command) []byte {
 	if c.SampleSize > 0 || c.RowBytesMax > 0 {
 		dst = types.AppendUnsignedVInt(dst, uint64(c.SampleSize))
 		dst = types.AppendUnsignedVInt(dst, uint64(min(c.RowBytesMax, math.MaxInt32)))
+		dst = appendElementRanges(dst, c.Filter.Elements)
 	}
 	return dst
 }
@@ -247,6 +248,7 @@ func (r *CommandReader) Read(b []byte, find func(schema.TableID) *schema.Table, 
 		if c.OK() && out.SampleSize == 0 && out.RowBytesMax == 0 {
 			c.Failf("empty limits for large rows")
 		}
+		out.Filter.Elements = readElementRanges(&c, t)
 	}
 	if c.Len() > 0 {
 		c.Failf("%d trailing bytes", c.Len())

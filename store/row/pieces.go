@@ -1,6 +1,9 @@
 package row
 
 import (
+	"bytes"
+	"errors"
+	"slices"
 	"sort"
 
 	"helenus/internal/assert"
@@ -59,9 +62,48 @@ func (r *Row) mustBeWhole() {
 	}
 }
 
-// CellsAfter returns those of the sorted cells whose column and path come after those of c.
+// CellsAfter returns those of the sorted cells whose column and path come after those of c, or all if c is nil.
 func CellsAfter(cells []Cell, c *Cell) []Cell {
+	if c == nil {
+		return cells
+	}
 	return cells[sort.Search(len(cells), func(i int) bool { return compareCells(&cells[i], c) > 0 }):]
+}
+
+// HasCell reports whether r has a cell with the column and path of c. r may be nil.
+func (r *Row) HasCell(c *Cell) bool {
+	if r == nil {
+		return false
+	}
+	r.mustBeWhole()
+	_, found := slices.BinarySearchFunc(r.Cells, *c, func(a, b Cell) int { return compareCells(&a, &b) })
+	return found
+}
+
+var errPageFull = errors.New("the page is full")
+
+// Page returns r with copies of about bytesMax of the cells that follow after, which may be nil. If there are more, last
+// is the Filter.AfterCell of the read for the next page.
+func (r *Row) Page(after *Cell, bytesMax int) (page *Row, last *Cell, _ error) {
+	var arena Arena
+	out, size := *r, 0
+	out.Cells, out.Pieces = nil, nil
+	err := r.EachPiece(func(cells []Cell) error {
+		for _, c := range CellsAfter(cells, after) {
+			if size >= bytesMax {
+				return errPageFull
+			}
+			size += CellBytes + len(c.Path) + len(c.Value)
+			arena.Cell(&c)
+			out.Cells = append(out.Cells, c)
+		}
+		return nil
+	})
+	if errors.Is(err, errPageFull) {
+		c := &out.Cells[len(out.Cells)-1]
+		return &out, &Cell{Column: c.Column, PathOrder: bytes.Clone(c.PathOrder)}, nil
+	}
+	return &out, nil, err
 }
 
 // cellCursor reads the cells of a row, whether it has Pieces or not.

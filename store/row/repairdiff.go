@@ -2,6 +2,7 @@ package row
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 
 	"helenus/internal/assert"
@@ -15,7 +16,7 @@ type RepairDiff struct {
 	// SplitBytes is the mutation size at which a row is split and continued in another mutation; see TakeAll. A row
 	// that many writes have built up can exceed the maximum mutation size. Zero means that rows are not split.
 	SplitBytes int
-	// Sink, if not nil, receives the diff of a row with Pieces while the merge reads that row.
+	// Sink, if not nil, receives the diff of a large row in parts, while the merge reads that row.
 	Sink DiffSink
 
 	table    *schema.Table
@@ -33,6 +34,10 @@ type RepairDiff struct {
 	last    Marker
 	lastBuf []byte // backs last
 }
+
+// ErrPartialRow means that a source lacks the marker of a Whole row, of which the read has selected only some cells. A
+// repair with those alone would erase the others, so the read must be repeated with all columns.
+var ErrPartialRow = errors.New("row: the repair of a view row needs all of its columns")
 
 // DiffSink empties a RepairDiff.
 type DiffSink interface {
@@ -167,7 +172,13 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 
 // diffVersions adds to each source's diff the parts of merged that its row in l.versions lacks.
 func (l *RepairDiff) diffVersions(merged *Row) {
-	if merged.Pieces != nil {
+	lacksMarker := func(version *Row) bool { return version == nil || version.Liveness != merged.Liveness }
+	if merged.Whole && merged.Liveness.TTL != DeadTTL && slices.ContainsFunc(l.versions, lacksMarker) &&
+		(len(l.filter.Elements) > 0 || slices.Contains(l.filter.Regulars, false)) {
+		l.err = cmp.Or(l.err, ErrPartialRow)
+		return
+	}
+	if merged.Pieces != nil || l.Sink != nil && l.SplitBytes > 0 && merged.Size() > l.SplitBytes {
 		l.err = cmp.Or(l.err, l.diffPieces(merged))
 		return
 	}
@@ -176,22 +187,26 @@ func (l *RepairDiff) diffVersions(merged *Row) {
 	}
 }
 
-// diffPieces is diffVersions for a row with Pieces. It cannot read the merged cells and those of the versions at the
-// same time, so it takes the latter from the windows of the merge.
+// diffPieces is diffVersions for a large row. If that has Pieces, it cannot read the merged cells and those of the
+// versions at the same time, so it takes the latter from the windows of the merge.
 func (l *RepairDiff) diffPieces(merged *Row) error {
-	p := merged.Pieces.(*mergedPieces)
+	p, _ := merged.Pieces.(*mergedPieces)
+	var last *Cell // of the previous piece, if p is nil
 	counted := make([]bool, len(l.sources))
 	diff := func(piece *Row, head bool) error {
 		for i, version := range l.versions {
 			s, own := &l.sources[i], Row{Liveness: piece.Liveness, Deletion: Live()}
-			at := slices.IndexFunc(p.cursors, func(c cellCursor) bool { return c.row == version })
 			switch {
 			case head && version != nil:
 				own = Row{Liveness: version.Liveness, Deletion: version.Deletion, Complex: version.Complex}
 			case head:
 				own.Liveness = NoLiveness()
-			case at >= 0:
-				own.Cells = p.windows[at].Cells
+			case p != nil:
+				if at := slices.IndexFunc(p.cursors, func(c cellCursor) bool { return c.row == version }); at >= 0 {
+					own.Cells = p.windows[at].Cells
+				}
+			case version != nil && (!merged.Whole || version.Liveness == merged.Liveness):
+				own.Cells = CellsAfter(version.Cells, last)
 			}
 			before := s.rows
 			if l.diff(s, piece, &own); counted[i] {
@@ -205,14 +220,33 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 		return l.Sink.TakeDiff()
 	}
 	piece := *merged
+	piece.Cells = nil
 	if err := diff(&piece, true); err != nil {
 		return err
 	}
 	piece.Deletion, piece.Complex = Live(), nil
 	return merged.EachPiece(func(cells []Cell) error {
-		piece.Cells = cells
-		return diff(&piece, false)
+		for len(cells) > 0 {
+			n := len(cells)
+			if p == nil {
+				n = cellsWithin(cells, l.SplitBytes)
+			}
+			piece.Cells = cells[:n]
+			if err := diff(&piece, false); err != nil {
+				return err
+			}
+			last, cells = &cells[n-1], cells[n:]
+		}
+		return nil
 	})
+}
+
+// cellsWithin returns the number of cells with which their size first exceeds bytesMax, or that of all cells.
+func cellsWithin(cells []Cell, bytesMax int) (n int) {
+	for ; n < len(cells) && bytesMax >= 0; n++ {
+		bytesMax -= cellHeadBytes + len(cells[n].Path) + len(cells[n].Value)
+	}
+	return n
 }
 
 // remember stores the position of a row or marker in l.last. If the read stops in the middle of a range deletion that
@@ -323,10 +357,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 	if version == nil || merged.Whole && version.Liveness != merged.Liveness {
 		version = &Row{Liveness: NoLiveness(), Deletion: Live()}
 	}
-	mask, columns := l.filter.Regulars, l.table.Regulars
-	if merged.Static {
-		mask, columns = l.filter.Statics, l.table.Statics
-	}
+	mask, columns := l.filter.columns(merged.Static), ColumnsOf(l.table, merged.Static)
 	if !merged.Liveness.IsEmpty() && merged.Liveness != version.Liveness {
 		l.beginRow(s, merged)
 		s.b.Liveness(merged.Liveness)
@@ -352,7 +383,7 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Cells) && compareCells(&version.Cells[at], c) < 0 {
 			at++
 		}
-		if !wanted(mask, int(c.Column)) || at < len(version.Cells) && version.Cells[at].Equal(c) {
+		if !l.filter.selectsCell(merged.Static, c) || at < len(version.Cells) && version.Cells[at].Equal(c) {
 			continue
 		}
 		if s.inRow && l.SplitBytes > 0 && s.size > l.SplitBytes {

@@ -214,11 +214,17 @@ type Filter struct {
 	// markers and deletions. View needs these to decide whether a row is live, and then drops them.
 	Statics  []bool
 	Regulars []bool
+	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
+	// others like those of an unselected column, but View does not drop them. Nodes of feature level 1 cannot decode it.
+	Elements []ElementRange
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter
 	// PieceBytes, if not zero, lets memtables and SSTables return the cells of a row as Row.Pieces of about this size.
 	// Merge, Purger, Shadow, Hasher, RepairDiff and the SSTable writer accept such rows; most else needs a Collector.
 	PieceBytes int
+	// AfterCell, if not nil, lets SSTables leave out cells up to this column and path. It applies to the static row if
+	// there are no Slices, and otherwise to the other rows. See Row.Page.
+	AfterCell *Cell
 }
 
 // AllRows returns the slices that select every row.

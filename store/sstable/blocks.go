@@ -36,7 +36,10 @@ type blockFile struct {
 	info         *compressionInfo // the chunk offsets, if the file is compressed; otherwise nil
 	codec        compress.Codec
 	raw          checked.Pool // *[]byte, for stored chunks
-	onError      func(error)  // called with each read error; may be nil
+	bookmarks    bookmarks    // only for Data
+
+	valueBytesMax int64       // see Limits.ValueBytes
+	onError       func(error) // called with each read error; may be nil
 }
 
 func (f *blockFile) blockLen(i int64) int { return int(min(f.blockSize, f.size-i*f.blockSize)) }
@@ -342,6 +345,9 @@ func (w *window) peek(n int) ([]byte, error) {
 	// The bytes span blocks, so collect them in joined. buf may point into joined itself or into a block; append
 	// handles both cases.
 	if n > max(cap(w.joined), joinedKeepBytes) {
+		if err := w.f.checkValue(w.pos, int64(n)); err != nil {
+			return nil, err
+		}
 		size := max(n, cap(w.joined)+cap(w.joined)/4)
 		if err := w.meter.Buffer(size - cap(w.joined)); err != nil {
 			return nil, err

@@ -209,6 +209,9 @@ func (cs *componentSet) reopened(c Component) reopenedFile {
 func (cs *componentSet) newFile(c Component, size int64) *blockFile {
 	f := &blockFile{name: cs.o.Descriptor.File(c), file: cs.reopened(c), cache: cs.o.Cache, key: cs.newCacheKey(),
 		size: size, stored: size, blockSize: checksumBlock(c)}
+	if c == Data {
+		f.valueBytesMax = cs.o.Limits.ValueBytes
+	}
 	cs.opened = append(cs.opened, f)
 	return f
 }

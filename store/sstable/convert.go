@@ -9,6 +9,7 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/cache"
@@ -62,6 +63,8 @@ type Converter struct {
 	// HiddenRows counts the rows written so far that CQL does not show: those of a COMPACT STORAGE table without
 	// clustering columns, in which Thrift stores the columns that the table does not declare.
 	HiddenRows int64
+	// ValueBytesMax is the Limits.ValueBytes of the sources.
+	ValueBytesMax int64
 
 	table       *schema.Table
 	partitioner token.Partitioner
@@ -85,7 +88,7 @@ func NewConverter(table *schema.Table, partitioner token.Partitioner) *Converter
 func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	s := &convertedScan{c: c}
 	o := OpenOptions{FS: fsys, Dir: dir, Descriptor: d, Table: c.table, Partitioner: c.partitioner, Cache: c.cache,
-		ReadOnly: true}
+		ReadOnly: true, Limits: Limits{ValueBytes: c.ValueBytesMax}}
 	if m, err := readStatistics(fsys, dir, d, o.Limits); err == nil { // otherwise Open reports the cause
 		if s.super = m.header.isSuper(); s.super {
 			o.Table = nil
@@ -98,13 +101,19 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 	if s.t, err = Open(o); err != nil {
 		return err
 	}
-	s.Partitions = s.t.Scan(&row.Filter{Slices: row.AllRows()}, ReadOptions{Sequential: true})
+	filter := allRows()
+	if s.super || slices.ContainsFunc(slices.Concat(c.table.Statics, c.table.Regulars), isCounter) {
+		filter.PieceBytes = 0 // their cells are rewritten, and Limits.ValueBytes bounds such a row
+	}
+	s.Partitions = s.t.Scan(filter, ReadOptions{Sequential: true})
 	c.sources, c.scans = append(c.sources, s.t), append(c.scans, s)
 	if s.super {
 		return s.t.checkSuperTarget(c.table)
 	}
 	return s.t.CheckSchema()
 }
+
+func isCounter(c *schema.Column) bool { return c.Type.Kind == types.Counter }
 
 // withHiddenColumns returns a sparse table with the hidden columns of the file, or def itself if it already has their
 // types. CQL always creates them as text and blob, but Thrift could choose any types.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/types"
 	"helenus/store/row"
 )
@@ -23,7 +24,8 @@ type largeRow struct {
 	flags      byte
 	columns    []fileColumn
 	selected   []bool
-	start, end int64 // of the columns in Data
+	start, end int64      // of the columns in Data
+	first      cellOffset // where Rewind goes
 
 	column    int    // index into columns
 	left      uint64 // unread cells of that column
@@ -60,6 +62,13 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 		return nil, err
 	}
 	p.w.seek(l.end)
+	if after := p.filter.AfterCell; after != nil && h.static == (len(p.filter.Slices) == 0) {
+		if err := l.resume(d, after); err != nil {
+			return nil, err
+		}
+		d.u = row.Unfiltered{Row: &d.row}
+		return &d.u, nil
+	}
 	cells, err := l.Next()
 	if err != nil {
 		return nil, err
@@ -96,7 +105,7 @@ func (l *largeRow) open(d *rowDecoder, h *head) error {
 	}
 	l.d.layout, l.d.bases, l.d.row.Liveness = d.layout, d.bases, d.row.Liveness
 	l.d.present = append(l.d.present[:0], d.present...)
-	l.start, l.pieces = l.w.pos, 0
+	l.start, l.first, l.pieces = l.w.pos, cellOffset{pos: l.w.pos, column: -1}, 0
 	l.Rewind()
 	return nil
 }
@@ -129,8 +138,9 @@ func (l *largeRow) consume(c *byteCursor, err error) error {
 // Rewind implements row.Pieces.
 func (l *largeRow) Rewind() {
 	if l.again = l.pieces == 1; !l.again {
-		l.w.seek(l.start)
-		l.column, l.left, l.pieces, l.d.row.Complex = -1, 0, 0, l.d.row.Complex[:0]
+		l.w.seek(l.first.pos)
+		l.column, l.left, l.hasLast = l.first.column, l.first.left, false
+		l.pieces, l.d.row.Complex = 0, l.d.row.Complex[:0]
 	}
 }
 
@@ -293,6 +303,9 @@ func (l *largeRow) copy(from int, n uint64) (int, error) {
 		return from, l.p.corrupt(errShort)
 	}
 	if need := len(l.copied) + int(n); need > cap(l.copied) {
+		if err := l.w.f.checkValue(l.w.pos, int64(n)); err != nil {
+			return from, err
+		}
 		size := need + min(need, l.p.filter.PieceBytes)
 		if more := size - 2*joinedKeepBytes - l.metered; more > 0 {
 			if err := l.w.meter.Buffer(more); err != nil {
@@ -329,6 +342,14 @@ func (l *largeRow) decodeCell(f *fileColumn, cell []byte) error {
 		return l.p.corrupt(fmt.Errorf("column %s: %w", f.name, err))
 	}
 	return nil
+}
+
+// detach lets the row outlive the next one of its partition, and returns an estimate of its memory. The read must be
+// Sequential: such a window pins no block, so it need not be closed.
+func (l *largeRow) detach() int {
+	assert.That(l.w.o.Sequential && l.w.meter == nil, "sstable: cannot detach a row from this read")
+	l.p.largeRow = nil
+	return cap(l.copied) + cap(l.d.row.Cells)*row.CellBytes + readAheadBytes + int(l.w.f.blockSize)
 }
 
 // sizeBytes returns the size of the buffer for pieces. l may be nil.

@@ -2,6 +2,7 @@ package sstable
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -70,13 +71,15 @@ func (t loader) decodableBytes(h *header) (n int64) {
 type tidyPartition struct {
 	row.Partition
 
-	started bool
-	ahead   *row.Unfiltered // the first item that is not part of the last result
-	arena   row.Arena       // holds the last result, because reading ahead invalidates the original
-	merger  row.RowMerger
-	u       row.Unfiltered
-	row     row.Row
-	marker  row.Marker
+	started   bool
+	ahead     *row.Unfiltered // the first item that is not part of the last result
+	arena     row.Arena       // holds the last result, because reading ahead invalidates the original
+	merger    row.RowMerger
+	u         row.Unfiltered
+	first     row.Row
+	parts     []*row.Row // of the last result, starting with first
+	heldBytes int        // the memory for parts
+	marker    row.Marker
 }
 
 // Next implements row.Partition.
@@ -95,9 +98,12 @@ func (p *tidyPartition) Next() (_ *row.Unfiltered, err error) {
 
 // join sets p.u to the combination of p.ahead and the items that follow it at the same position.
 func (p *tidyPartition) join() (err error) {
-	if p.arena.Reset(); p.ahead.Row != nil {
-		p.arena.Row(&p.row, p.ahead.Row)
-		p.u = row.Unfiltered{Row: &p.row}
+	p.arena.Reset()
+	clear(p.parts)
+	p.parts, p.heldBytes = p.parts[:0], 0
+	if p.ahead.Row != nil {
+		p.u = row.Unfiltered{Row: p.hold(&p.first, p.ahead.Row)}
+		defer p.mergeParts()
 	} else {
 		p.arena.Marker(&p.marker, p.ahead.Marker)
 		p.u = row.Unfiltered{Marker: &p.marker}
@@ -114,11 +120,34 @@ func (p *tidyPartition) join() (err error) {
 			return fmt.Errorf("partition %#x: rows out of order", p.Key().Bytes)
 		case p.u.Marker != nil:
 			p.marker.After = p.ahead.Marker.After
+		case p.heldBytes > repeatedRowBytesMax:
+			return fmt.Errorf("partition %#x has a row that is repeated more than %d times: scrub the table in "+
+				"Cassandra", p.Key().Bytes, len(p.parts))
 		default:
-			if merged := p.merger.Merge([]*row.Row{&p.row, p.ahead.Row}, row.Live()); merged != nil {
-				p.arena.Row(&p.row, merged)
-			}
+			p.hold(new(row.Row), p.ahead.Row)
 		}
+	}
+}
+
+// repeatedRowBytesMax limits the memory for the parts of one row.
+const repeatedRowBytesMax = 64 << 20
+
+// hold makes dst a copy of r that outlives the next read, and adds it to p.parts.
+func (p *tidyPartition) hold(dst, r *row.Row) *row.Row {
+	head := *r
+	head.Pieces = nil
+	p.arena.Row(dst, &head)
+	p.heldBytes += dst.Size() + (1+len(dst.Cells))*row.CellBytes
+	if dst.Pieces = r.Pieces; r.Pieces != nil {
+		p.heldBytes += r.Pieces.(*largeRow).detach()
+	}
+	p.parts = append(p.parts, dst)
+	return dst
+}
+
+func (p *tidyPartition) mergeParts() {
+	if len(p.parts) > 1 {
+		p.u.Row = cmp.Or(p.merger.Merge(p.parts, row.Live()), p.u.Row)
 	}
 }
 

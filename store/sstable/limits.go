@@ -21,6 +21,9 @@ type Limits struct {
 	WriterBytes int64
 	// RowBytes bounds one encoded row. Default: 2 GiB, as in Cassandra.
 	RowBytes int64
+	// ValueBytes bounds what a reader holds at once: a value, a clustering, or a row that it does not read in pieces. It
+	// is for SSTables of unknown origin, in which a few KiB can decompress to 2 GiB. Default: no limit.
+	ValueBytes int64
 }
 
 const (
@@ -38,6 +41,18 @@ func (l Limits) component() int64 { return cmp.Or(l.ComponentBytes, componentByt
 func (l Limits) writer() int64 { return min(cmp.Or(l.WriterBytes, componentBytesMax), l.component()) }
 
 func (l Limits) row() int64 { return cmp.Or(l.RowBytes, rowBytesMax) }
+
+// ToolValueBytesMax is the Limits.ValueBytes outside of a node. It is the default of Cassandra's max_value_size.
+const ToolValueBytesMax = 256 << 20
+
+// checkValue is called before a reader allocates a buffer for the bytes at pos.
+func (f *blockFile) checkValue(pos, sizeBytes int64) error {
+	if f.valueBytesMax == 0 || sizeBytes <= f.valueBytesMax {
+		return nil
+	}
+	return fmt.Errorf("%s: value too large: %d bytes at offset %d, the limit is %d; if the SSTable is intact, use "+
+		"ctl import on a node with a memory_limit of 32 times that size", f.name, sizeBytes, pos, f.valueBytesMax)
+}
 
 // checkComponent returns an error if a reader would refuse a component of this size.
 func (l Limits) checkComponent(d Descriptor, c Component, sizeBytes int64) error {

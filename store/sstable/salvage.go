@@ -155,11 +155,7 @@ func (s *salvage) next() (key []byte, more bool) {
 }
 
 func (s *salvage) open(key []byte) error {
-	filter := allRows()
-	if s.t.layout.cassandra3 {
-		filter.PieceBytes = 0 // tidyPartition copies rows
-	}
-	if err := s.p.openAt(s.view, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, filter); err != nil {
+	if err := s.p.openAt(s.view, &indexEntry{key: key, dataPos: s.entry.dataPos}, 0, allRows()); err != nil {
 		return err
 	}
 	s.p.prefix = s.t.o.Partitioner.Prefix(s.p.key)

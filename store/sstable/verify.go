@@ -68,6 +68,15 @@ func (t *Table) Verify(full bool) error {
 	return t.checkRows()
 }
 
+// CheckValues returns an error if a row exceeds Limits.ValueBytes. Open reads the rows only of an SSTable without
+// Checksums.db, which anybody can write.
+func (t *Table) CheckValues() error {
+	if t.foreign && !t.o.Unverified || t.data.checkValue(0, t.data.size) == nil {
+		return nil
+	}
+	return t.checkRows()
+}
+
 // VerifyMetadata checks every component except Data against its checksums. The SSTable must not be Unverified.
 func (t *Table) VerifyMetadata() error {
 	if t.unreadable != nil {

@@ -34,8 +34,11 @@ func Batches(fsys vfs.FS, sets []Location) (out []Batch) {
 }
 
 // Converter opens and verifies the sources. The caller must close the result.
-func (b Batch) Converter(fsys vfs.FS, table *schema.Table, p token.Partitioner) (*sstable.Converter, error) {
+func (b Batch) Converter(
+	fsys vfs.FS, table *schema.Table, p token.Partitioner, valueBytesMax int64,
+) (*sstable.Converter, error) {
 	c := sstable.NewConverter(table, p)
+	c.ValueBytesMax = valueBytesMax
 	for _, x := range b.Sources {
 		if err := c.Add(fsys, x.Dir, x.Descriptor); err != nil {
 			return nil, errors.Join(err, c.Close())
@@ -47,7 +50,7 @@ func (b Batch) Converter(fsys vfs.FS, table *schema.Table, p token.Partitioner) 
 // convert writes the rows of a batch as new SSTables in the staging directory, and validates them there.
 func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hiddenRows int64, err error) {
 	w := in.t.NewWriter()
-	c, err := b.Converter(in.t.FS, w.Table, w.Partitioner)
+	c, err := b.Converter(in.t.FS, w.Table, w.Partitioner, in.t.ValueBytesMax)
 	if err != nil {
 		return 0, err
 	}

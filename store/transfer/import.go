@@ -244,7 +244,7 @@ func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
 
 // checkImported checks that an SSTable is intact and fits this table and node, and resets its level and repaired time.
 func (t *Table) checkImported(dir string, d sstable.Descriptor, o ImportOptions) error {
-	f, err := t.Open(dir, d)
+	f, err := t.Open(dir, d, t.ValueBytesMax)
 	if err != nil {
 		return err
 	}
@@ -254,6 +254,11 @@ func (t *Table) checkImported(dir string, d sstable.Descriptor, o ImportOptions)
 	}
 	if !o.NoVerify {
 		if err := f.Verify(o.Rows); err != nil {
+			return err
+		}
+	}
+	if o.NoVerify || !o.Rows {
+		if err := f.CheckValues(); err != nil {
 			return err
 		}
 	}

@@ -33,8 +33,11 @@ type Table struct {
 	// NewWriter returns the options for writing an SSTable with a new id, except for Dir.
 	NewWriter func() sstable.WriterOptions
 	// Open opens an SSTable with the table's current definition, and Release drops references to SSTables.
-	Open    func(dir string, d sstable.Descriptor) (*sstable.Table, error)
+	// valueBytesMax is its sstable.Limits.ValueBytes.
+	Open    func(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error)
 	Release func([]*sstable.Table)
+	// ValueBytesMax limits the values of imported and loaded SSTables.
+	ValueBytesMax int64
 }
 
 // Staging collects SSTables in a temporary directory until they are linked into the table. Several goroutines may add
@@ -142,7 +145,7 @@ func (f *IncomingFile) ContentID() (string, error) { return f.w.ContentID() }
 // the blocks that remain, unless they all do.
 func (f *IncomingFile) Trim(ctx context.Context, ranges []token.Range) error {
 	in := f.in
-	whole, err := in.t.Open(in.dirIn(f.dir), f.d)
+	whole, err := in.t.Open(in.dirIn(f.dir), f.d, 0)
 	if err != nil {
 		return err
 	}

@@ -30,7 +30,7 @@ const (
 	// StagedAgeMax is the age at which a staged batch is removed. A staged batch holds view updates that were stored
 	// ahead of their base write, and has no version until that write is applied. If it is still staged at this age, the
 	// base write must have failed.
-	StagedAgeMax = 10 * time.Minute
+	StagedAgeMax = 2 * replica.StagingTimeMax
 )
 
 // storedBatch is a batch in this node's batchlog.
@@ -182,6 +182,25 @@ func (c *Log) page(from row.Bound, f func(*meta.State, []storedBatch)) (next row
 		f(s, r.found)
 	}
 	return r.next, nil
+}
+
+// Load returns the updates of a batch in this node's batchlog, or none if it has been removed. It waits for the disk.
+func (c *Log) Load(s *meta.State, id [16]byte) ([][]byte, error) {
+	r := &batchReader{done: make(chan error, 1), command: row.Command{
+		Table:  s.Schema.Find("system", "batches"),
+		Now:    c.opts.Clock.Now().Unix(),
+		Keys:   []row.Key{{Prefix: s.Partitioner.Prefix(id[:]), Bytes: id[:]}},
+		Filter: row.Filter{Slices: row.AllRows()},
+	}}
+	c.opts.Replica.Read(s.Epoch, &r.command, r)
+	if err := <-r.done; err != nil || len(r.found) == 0 {
+		return nil, err
+	}
+	updates, ok := c.updatesOf(&r.found[0])
+	if !ok {
+		return nil, errors.New("batchlog: cannot decode a batch")
+	}
+	return updates, nil
 }
 
 // batchReader reads a page of system.batches.

@@ -202,6 +202,9 @@ func (c *Compiler) selectedPart(e parse.Expr, s *Scope) (Expr, *types.Type, erro
 		return nil, nil, err
 	}
 	p, t, err := c.subscriptOf(e, t, s)
+	if err == nil {
+		s.Of.narrow(inner, &p)
+	}
 	return &subscriptExpr{of: of, subscript: p}, t, err
 }
 
@@ -299,6 +302,7 @@ func (c *Compiler) cellInfo(e *parse.CellInfo, s *Scope) (Expr, *types.Type, err
 		}
 		if several {
 			out.cells = append(out.cells, &p)
+			s.Of.narrow(within(x), &p)
 		}
 	}
 	out.list = col.IsComplex() && t.IsMultiCell()

@@ -5,6 +5,7 @@ import (
 
 	"helenus/internal/cql/parse"
 	"helenus/internal/cql/schema"
+	"helenus/store/row"
 )
 
 // Selection describes what the selectors of a SELECT read from each row, and what they compute over a group of rows.
@@ -16,15 +17,72 @@ type Selection struct {
 	// the selectors outside of aggregates, which are evaluated on the group's first row.
 	Aggregates []aggregateSpec
 	Firsts     []Expr
+
+	uses  []int        // by slot, the number of expressions that read the whole column
+	parts []columnPart // the other expressions
 }
 
-// Slot returns the index of a column in Row.Values, adding the column if needed.
+// columnPart is a subscript of a non-frozen set or map, which is the same for all rows.
+type columnPart struct {
+	slot int
+	*subscript
+}
+
+// Slot returns the index of a column in Row.Values, adding the column if needed. It is called during planning, once for
+// each use of the column.
 func (p *Selection) Slot(col *schema.Column) int {
 	if i := slices.Index(p.Columns, col); i >= 0 {
+		p.uses[i]++
 		return i
 	}
-	p.Columns = append(p.Columns, col)
+	p.Columns, p.uses = append(p.Columns, col), append(p.uses, 1)
 	return len(p.Columns) - 1
+}
+
+// narrow records that the last use of the expression e, if that is a column, needs only the given part of it.
+func (p *Selection) narrow(e parse.Expr, part *subscript) {
+	name, ok := e.(*parse.Column)
+	if !ok || part.field >= 0 || len(p.parts) == row.ElementRangesMax {
+		return
+	}
+	for _, term := range []Expr{part.key, part.from, part.to} {
+		switch term.(type) {
+		case nil, ConstExpr, *MarkerExpr:
+		default:
+			return // a function may return another value for each row
+		}
+	}
+	// A mask is a function of the whole value.
+	if i := slices.Index(p.Columns, p.Table.Column(name.Name)); i >= 0 && p.Columns[i].IsComplex() &&
+		p.Columns[i].Mask == nil {
+		p.uses[i]--
+		p.parts = append(p.parts, columnPart{i, part})
+	}
+}
+
+// ElementRanges returns the row.Filter.Elements for the columns of which only some elements are needed.
+func (p *Selection) ElementRanges(x *Env) (ranges []row.ElementRange) {
+	for _, part := range p.parts {
+		if p.uses[part.slot] > 0 {
+			continue
+		}
+		b, err := part.bind(x)
+		if err != nil {
+			return nil // it is reported if there is a row to evaluate
+		}
+		if !b.slice {
+			b.fromBytes, b.toBytes = b.keyBytes, b.keyBytes
+		}
+		e := row.ElementRange{Column: p.Columns[part.slot]}
+		if b.fromBytes != nil {
+			e.From = row.AppendPathOrder(nil, e.Column, b.fromBytes)
+		}
+		if b.toBytes != nil {
+			e.To = row.AppendPathOrder(nil, e.Column, b.toBytes)
+		}
+		ranges = append(ranges, e)
+	}
+	return ranges
 }
 
 // Group is the state of a group of rows, from which its result row is computed.

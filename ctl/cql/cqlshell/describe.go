@@ -11,6 +11,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
+	"helenus/internal/escape"
 )
 
 // describe runs a server-side DESCRIBE and formats the result as cqlsh does.
@@ -21,7 +22,7 @@ func (s *Shell) describe(ctx context.Context, what string) error {
 	if err != nil {
 		var e *helenus.Error
 		if errors.As(err, &e) && e.Code != helenus.CodeSyntax {
-			return errors.New(e.Message) // cqlsh prints "not found" errors without a code
+			return errors.New(escape.Line(e.Message)) // cqlsh prints "not found" errors without a code
 		}
 		return err
 	}
@@ -52,8 +53,10 @@ func records(columns []proto.Column, rows [][][]byte) []map[string]string {
 		for i, c := range columns {
 			switch {
 			case row[i] == nil:
-			case c.Type.Kind == types.Text: // keep the newlines of CREATE statements unescaped
+			case c.Name == "create_statement": // it must stay valid CQL, which has no escape for a line break
 				one[c.Name] = string(row[i])
+			case c.Type.Kind == types.Text:
+				one[c.Name] = escape.Line(string(row[i]))
 			default:
 				one[c.Name] = formatValue(c.Type, row[i])
 			}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/escape"
 )
 
 // kinds holds the wording that cqlsh uses for each error code. class is the name of the Python driver's exception, and
@@ -55,10 +56,10 @@ func errorText(err error) string {
 		return fmt.Sprintf("Error from server: code=%04x message=%q", int(e.Code), e.Message)
 	}
 	if kind.bare {
-		return kind.class + ": " + e.Message
+		return kind.class + ": " + escape.Line(e.Message)
 	}
 	text := fmt.Sprintf(`%s: Error from server: code=%04x [%s] message="%s"`, kind.class, int(e.Code), kind.words,
-		e.Message)
+		escape.Line(e.Message))
 	if details := detailsOf(e); len(details) > 0 {
 		text += " info={" + strings.Join(details, ", ") + "}"
 	}

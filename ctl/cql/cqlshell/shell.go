@@ -16,6 +16,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
+	"helenus/internal/escape"
 )
 
 // pageRows is the default page size of an interactive session.
@@ -271,7 +272,11 @@ func (s *Shell) statement(ctx context.Context, text string) error {
 		}
 	}
 	if len(result.Warnings) > 0 {
-		fmt.Fprintf(s.opts.Out, "\nWarnings :\n%s\n\n", strings.Join(result.Warnings, "\n"))
+		fmt.Fprintln(s.opts.Out, "\nWarnings :")
+		for _, warning := range result.Warnings {
+			fmt.Fprintln(s.opts.Out, escape.Line(warning))
+		}
+		fmt.Fprintln(s.opts.Out)
 	}
 	if result.HasTracing {
 		return s.showTrace(ctx, result.Tracing)

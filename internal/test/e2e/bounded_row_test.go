@@ -115,6 +115,45 @@ func TestBoundedRow(t *testing.T) {
 	})
 }
 
+// TestBoundedRowInView builds a view that includes the large column, and moves the row to another key of the view.
+func TestBoundedRowInView(t *testing.T) {
+	testenv.NeedSoak(t)
+	l := &largeRow{lab: &lab{t: t, more: boundedConfig + "write_request_timeout: 2m\n"}}
+	l.own = func(p *process) string {
+		p.confine()
+		return ""
+	}
+	l.begin(racks("dc1", 1)...)
+	run := func(text string) [][][]byte { return l.run(l.nodes[0], helenus.One, text) }
+	step := func(what string, name int, do func()) {
+		boundedStep(t, what, l.nodes, func() {
+			do()
+			for range 120 {
+				rows := run(fmt.Sprintf("SELECT name, parts[1], parts[%d] FROM k.v", l.elements))
+				if len(rows) == 1 && int(rows[0][0][3]) == name && rows[0][1] != nil && rows[0][2] != nil {
+					return
+				}
+				wait(time.Second)
+			}
+			t.Fatal("the view lacks the row")
+		})
+	}
+	run("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
+	run("CREATE TABLE k.t (k int PRIMARY KEY, name int, parts map<int, blob>)")
+	run("UPDATE k.t SET name = 1 WHERE k = 0")
+	l.grow(rowBytes)
+	step("build the view", 1, func() {
+		run("CREATE MATERIALIZED VIEW k.v AS SELECT * FROM k.t WHERE name IS NOT NULL AND k IS NOT NULL " +
+			"PRIMARY KEY (name, k)")
+	})
+	step("add elements", 1, func() { l.grow(1_000_000) })
+	step("change the key", 2, func() { run("UPDATE k.t SET name = 2 WHERE k = 0") })
+	boundedStep(t, "delete", l.nodes, func() {
+		run("DELETE FROM k.t WHERE k = 0")
+		eventually(t, "the view is empty", func() bool { return len(run("SELECT * FROM k.v")) == 0 })
+	})
+}
+
 func (l *largeRow) run(p *process, cl helenus.Consistency, text string) [][][]byte {
 	l.t.Helper()
 	c := p.session()
@@ -168,8 +207,8 @@ func (l *largeRow) use(table string) {
 			l.t.Fatalf("%s: %x", update, rows)
 		}
 		l.name++
-		rows := l.run(p, helenus.Quorum, "SELECT name FROM k."+table+" WHERE k = 0")
-		if len(rows) != 1 || int(binary.BigEndian.Uint32(rows[0][0])) != l.name {
+		rows := l.run(p, helenus.Quorum, "SELECT name, parts[3] FROM k."+table+" WHERE k = 0")
+		if len(rows) != 1 || int(binary.BigEndian.Uint32(rows[0][0])) != l.name || len(rows[0][1]) != *elementBytes {
 			l.t.Errorf("read %x, want %d", rows, l.name)
 		}
 		if rows := l.run(p, helenus.One, "SELECT k, z FROM k."+table); len(rows) != smallRows+1 {

@@ -38,7 +38,7 @@ func (w *Writer) writeElements(ctx context.Context, c *client.Conn, r *rand.Rand
 	switch r.IntN(5) {
 	case 0:
 		change, value, leaves = "m = m -", "", Value{}
-	case 1, 2:
+	case 1:
 		change = fmt.Sprintf("v = %d, %s", w.number, change)
 	}
 	var places []Place

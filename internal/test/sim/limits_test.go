@@ -112,7 +112,7 @@ func TestRowTooLarge(t *testing.T) {
 		r.runJob(first, "/compact", `{"keyspace": "ks"}`, "")
 		for _, n := range r.nodes {
 			for _, cl := range []helenus.Consistency{helenus.One, helenus.Quorum} {
-				_, err := r.query(n, cl, "SELECT m[3] FROM ks.large WHERE k = 1")
+				_, err := r.query(n, cl, "SELECT m FROM ks.large WHERE k = 1")
 				e, _ := errors.AsType[*helenus.Error](err)
 				if e == nil || e.Code != helenus.CodeReadFailure || e.Failures[0].Reason != 4 ||
 					!strings.Contains(e.Message, "row too large") || !strings.Contains(e.Message, "512 KiB. Raise") {
@@ -264,7 +264,8 @@ func TestResponsesAboveFrameLimit(t *testing.T) {
 				fmt.Sprintf("UPDATE ks.doc SET parts[%d] = '%s' WHERE k = '%s' AND c = 0", i, value, keys[0]))
 		}
 		for _, cl := range []helenus.Consistency{helenus.One, helenus.Quorum, helenus.Serial} {
-			got, err := r.query(other, cl, "SELECT parts[3] FROM ks.doc WHERE k = '"+keys[0]+"'")
+			got, err := r.query(other, cl,
+				"SELECT parts[3], collection_count(parts) FROM ks.doc WHERE k = '"+keys[0]+"'")
 			if !strings.Contains(got, value) {
 				r.Errorf("at %s: %d bytes, %v", cl, len(got), err)
 			}

@@ -176,6 +176,8 @@ func hostileStatements(replication string) []string {
 		"INSERT INTO h.UNIQUE (k, NAME, v, w) VALUES (1, 1, 1, 1)",
 		"CREATE MATERIALIZED VIEW h.NAME AS SELECT * FROM h.t WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (v, k)",
 		"CREATE KEYSPACE UNIQUE WITH replication = {'class': 'NetworkTopologyStrategy', TEXT: 1}",
+		"CREATE FUNCTION h.NAME (a int, b int) CALLED ON NULL INPUT RETURNS int LANGUAGE java AS 'return a;'",
+		"CREATE AGGREGATE h.NAME (int) SFUNC NAME STYPE int", "ALTER TABLE h.UNIQUE WITH comment = TEXT",
 		// The hash is that of "secret", at the lowest cost.
 		"CREATE ROLE TEXT WITH LOGIN = true AND " +
 			"HASHED PASSWORD = '$2a$04$UKc.iWI7ucozCssU/XSMg..JWWDo5GUAs84FyISpjo/S33DfmYK9y'",

@@ -26,7 +26,8 @@ func inSecuredCluster(t *testing.T, test func(r *secured)) {
 		r := &secured{open, map[string]string{"ann": "abc", "bob": "abc"}}
 		for _, n := range r.nodes {
 			n.options.Settings = map[string]string{"authenticator": "PasswordAuthenticator",
-				"authorizer": "CassandraAuthorizer", "dynamic_data_masking_enabled": "true"}
+				"authorizer": "CassandraAuthorizer", "dynamic_data_masking_enabled": "true",
+				"user_defined_functions_enabled": "true"}
 			r.restart(n)
 		}
 		password, err := vfs.ReadFile(r.nodes[0].Disk(), "/data/first-superuser-password", 100)

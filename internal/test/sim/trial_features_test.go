@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -127,7 +128,26 @@ func (x *trial) checkView(found map[history.Place]history.Value) error {
 	})
 }
 
-func (x *trial) createLargeRows() { x.define(x.timeline.AddLargeTable()) }
+func (x *trial) createLargeRows() {
+	if x.define(x.timeline.AddLargeTable()); x.has("views") {
+		x.define("CREATE MATERIALIZED VIEW ks.large_by_value AS SELECT * FROM ks.large " +
+			"WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (k, v)")
+	}
+}
+
+// checkLargeView is checkView for the large rows. Each of them has had failed writes, so no disk may have been lost.
+func (x *trial) checkLargeView() error {
+	if !x.has("views") || x.lostDisks || x.has(wrongClocks) {
+		return nil
+	}
+	want, errTable := x.query(x.nodes[0], helenus.All, "SELECT k, v, m FROM ks.large WHERE v > 0 ALLOW FILTERING")
+	got, errView := x.query(x.nodes[0], helenus.All, "SELECT k, v, m FROM ks.large_by_value")
+	if err := errors.Join(errTable, errView); err != nil || got == want {
+		return err
+	}
+	return fmt.Errorf("the view of the large rows has %d bytes, %.40q, but the table %d, %.40q", len(got), got,
+		len(want), want)
+}
 
 // checkLargeRows reads the first and the last element of each large row without the others.
 func (x *trial) checkLargeRows(found map[history.Place]history.Value) error {
@@ -150,7 +170,7 @@ func (x *trial) checkLargeRows(found map[history.Place]history.Value) error {
 			}
 		}
 	}
-	return nil
+	return x.checkLargeView()
 }
 
 func (x *trial) hasStorageAttachedIndex() bool { return x.draw("kind of index", 2) == 0 }

@@ -1,0 +1,132 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+)
+
+// TestViewsOfLargeRows changes rows of several pages at random, with timestamps out of order. Views must equal the
+// table, whether they were there from the start or built in between.
+func TestViewsOfLargeRows(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		n, random := r.nodes[0], r.Rand()
+		r.define("CREATE TABLE ks.b (k int, c int, v int, w int, m map<int, text>, s set<int>, PRIMARY KEY (k, c))")
+		var views []string
+		addViews := func() {
+			for _, rest := range []string{"AND v IS NOT NULL PRIMARY KEY (k, c, v)", "PRIMARY KEY (k, c)"} {
+				views = append(views, fmt.Sprint("ks.v", len(views)))
+				r.define("CREATE MATERIALIZED VIEW " + views[len(views)-1] +
+					" AS SELECT * FROM ks.b WHERE k IS NOT NULL AND c IS NOT NULL " + rest)
+			}
+			r.RunUntil(time.Minute, func() bool { return len(n.State().ViewBuilds) == 0 })
+		}
+		update := func(at, c int, change string) {
+			r.must(n, helenus.All,
+				fmt.Sprintf("UPDATE ks.b USING TIMESTAMP %d SET %s WHERE k = 1 AND c = %d", at, change, c))
+		}
+		element := func(key, value int) string { return fmt.Sprintf("m[%d] = '%05000d'", key, value) }
+		addViews()
+		for i := range 40 {
+			update(1+i, 0, element(i, 0))
+		}
+		for c := range 2 {
+			update(50, c, "v = 0")
+		}
+		for i := range 60 {
+			key, at := random.IntN(40), 30+i+random.IntN(40)
+			changes := []string{element(key, i), fmt.Sprintf("m[%d] = null", key), fmt.Sprint("w = ", i),
+				fmt.Sprintf("s = {%d}", i)}
+			change := changes[random.IntN(len(changes))]
+			if random.IntN(4) == 0 {
+				change += fmt.Sprint(", v = ", random.IntN(3))
+			}
+			update(at, random.IntN(5)/4, change)
+			switch i {
+			case 20:
+				r.operate(n, "/flush", `{"keyspace": "ks"}`)
+				addViews()
+			case 30:
+				r.must(n, helenus.All, "DELETE FROM ks.b USING TIMESTAMP 5 WHERE k = 1 AND c < 1")
+			case 40:
+				r.must(n, helenus.All, "DELETE m FROM ks.b USING TIMESTAMP 10 WHERE k = 1 AND c = 0")
+			}
+			if i%5 != 4 {
+				continue
+			}
+			r.RunFor(time.Second)
+			const query = "SELECT c, v, w, s, m FROM %s WHERE k = 1"
+			want, _ := r.query(n, helenus.One, fmt.Sprintf(query, "ks.b"))
+			for _, view := range views {
+				if got, err := r.query(n, helenus.One, fmt.Sprintf(query, view)); got != want || err != nil {
+					short := strings.NewReplacer(strings.Repeat("0", 4998), "")
+					r.Errorf("step %d: %s has\n%q, want\n%q: %v", i, view, short.Replace(got), short.Replace(want), err)
+					return
+				}
+			}
+		}
+	})
+}
+
+// TestPartsOfRowTooLarge reads single elements of a row beyond the limit, and the small columns of its view. The read
+// repair of an element must not write the others, whose values it does not have.
+func TestPartsOfRowTooLarge(t *testing.T) {
+	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
+		"hinted_handoff_enabled": "false"}
+	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+		first, absent, value := r.nodes[0], r.nodes[2], strings.Repeat("x", 8<<10)
+		r.define("CREATE TABLE ks.large (k int PRIMARY KEY, v int, w int, m map<int, text>)")
+		r.kill(absent)
+		r.RunFor(convicted)
+		for i := range 80 {
+			r.must(first, helenus.Quorum, fmt.Sprintf("UPDATE ks.large SET m[%d] = '%s' WHERE k = 1", i-40, value))
+		}
+		r.restart(absent)
+		r.RunFor(convicted)
+		count := func(n *Node, cl helenus.Consistency, selector string, want int) {
+			got, err := r.query(n, cl, "SELECT k, "+selector+" FROM ks.large WHERE k = 1")
+			if strings.Count(got, value) != want || !strings.HasPrefix(got, "1") {
+				r.Errorf("%s at %s: %d bytes, %v", selector, cl, len(got), err)
+			}
+		}
+		count(first, helenus.All, "m[3]", 1)
+		r.wants(absent, helenus.One, "SELECT collection_count(m) FROM ks.large WHERE k = 1", "1")
+		for _, cl := range []helenus.Consistency{helenus.All, helenus.Serial, helenus.One} {
+			count(absent, cl, "m[-1..1], m[..-39], m[39..], writetime(m[7])", 6)
+			count(absent, cl, "m[99]", 0)
+			count(absent, cl, "max(m[5])", 1)
+		}
+		for _, rest := range []string{"m[3], m FROM ks.large", "m[3] FROM ks.large WHERE m[4] = '' ALLOW FILTERING"} {
+			_, err := r.query(first, helenus.All, "SELECT "+rest)
+			r.wantError(rest, err, "row too large")
+		}
+		r.define("CREATE MATERIALIZED VIEW ks.by_v AS SELECT * FROM ks.large WHERE v IS NOT NULL AND k IS NOT NULL " +
+			"PRIMARY KEY (v, k)")
+		r.must(first, helenus.All, "UPDATE ks.large SET v = 5, w = 6 WHERE k = 1")
+		r.RunFor(10 * time.Second)
+		r.wants(absent, helenus.All, "SELECT w FROM ks.by_v", "6")
+	})
+}
+
+// TestReadRepairOfViewRow: a replica that gets the marker of a view row must also get the unselected columns.
+func TestReadRepairOfViewRow(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},
+		func(r *testCluster) {
+			first, absent := r.nodes[0], r.nodes[2]
+			r.define("CREATE TABLE ks.b (k int PRIMARY KEY, v int, a int, b int)", "CREATE MATERIALIZED VIEW ks.v AS "+
+				"SELECT * FROM ks.b WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (v, k)")
+			r.RunFor(10 * time.Second)
+			r.kill(absent)
+			r.RunFor(convicted)
+			r.must(first, helenus.Quorum, "INSERT INTO ks.b (k, v, a, b) VALUES (1, 2, 3, 4)")
+			r.RunFor(time.Second)
+			r.restart(absent)
+			r.RunFor(convicted)
+			r.wants(absent, helenus.One, "SELECT b FROM ks.v WHERE v = 2", "")
+			r.wants(first, helenus.All, "SELECT a FROM ks.v WHERE v = 2", "3")
+			r.wants(absent, helenus.One, "SELECT b FROM ks.v WHERE v = 2", "4")
+		})
+}
