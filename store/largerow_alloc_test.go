@@ -86,7 +86,7 @@ func (l largeRows) foreignSSTable(elements, valueBytes int) sstable.WriterOption
 	return o
 }
 
-// TestImportOfHugeValue: a value is refused before it is decompressed, whether or not its SSTable claims to be verified.
+// TestImportOfHugeValue: a value is refused before it is decompressed, even if its SSTable has a Checksums.db.
 func TestImportOfHugeValue(t *testing.T) {
 	l := openLargeRows(t)
 	limit := l.s.table(l.def.ID).forTransfer().ValueBytesMax

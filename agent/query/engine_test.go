@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 
 	"helenus"
-	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 )
 

@@ -8,49 +8,17 @@ import (
 	"helenus/store/row"
 )
 
-// largeRows takes the rows that come in pieces out of a build's page, and adds a matview.Copy for each to the page. A
-// live row without cells takes the place of each, so that it counts towards the page's limit; limitedRows skips it.
-type largeRows struct {
-	row.Partitions
-	page *page
-}
-
-// Next implements row.Partitions.
-func (s largeRows) Next() (row.Partition, error) {
-	p, err := s.Partitions.Next()
-	if p == nil || err != nil {
-		return nil, err
-	}
-	return largeRowsOf{p, s.page}, nil
-}
-
-type largeRowsOf struct {
-	row.Partition
-	page *page
-}
-
-// StaticRow implements row.Partition. Views have no static columns.
-func (largeRowsOf) StaticRow() *row.Row { return nil }
-
-// Next implements row.Partition.
-func (s largeRowsOf) Next() (*row.Unfiltered, error) {
-	p := s.page
-	u, err := s.Partition.Next()
-	if p.atLargeRow = err == nil && u != nil && u.Row != nil && u.Row.Pieces != nil; !p.atLargeRow {
-		return u, err
-	}
+// addCopy adds a row that comes in pieces to a build's page.
+func (p *page) addCopy(key row.Key, r *row.Row) error {
 	view := p.schema.Table(p.building.ID)
 	if view == nil {
-		return nil, errDropped
+		return errDropped
 	}
-	c, err := matview.NewCopy(p.command.Table, view, s.Key(), u.Row, p.command.Now)
-	if err != nil {
-		return nil, err
+	c, err := matview.NewCopy(p.command.Table, view, key, r, p.command.Now)
+	if err == nil {
+		p.copies[string(key.Bytes)] = append(p.copies[string(key.Bytes)], c)
 	}
-	key := string(s.Key().Bytes)
-	p.copies[key] = append(p.copies[key], c)
-	return &row.Unfiltered{Row: &row.Row{Clustering: u.Row.Clustering, Deletion: row.Live(),
-		Liveness: row.Liveness{LocalTime: row.NoDeletionTime}}}, nil
+	return err
 }
 
 // copyLargeRows writes the large rows of the partition of an update in p to the view.

@@ -195,10 +195,8 @@ type page struct {
 	rows    int
 	more    bool
 
-	// See largeRows.
-	building   *schema.Table
-	copies     map[string][]*matview.Copy // by partition key
-	atLargeRow bool
+	building *schema.Table              // the view; nil in a verification
+	copies   map[string][]*matview.Copy // the large rows of a build, by partition key
 }
 
 func (p *page) begin(t *schema.Table, now int64) {
@@ -225,12 +223,14 @@ func (p *page) begin(t *schema.Table, now int64) {
 // Partitions implements replica.ReadOwner.
 func (p *page) Partitions(ps row.Partitions) error {
 	p.updates, p.rows, p.more = nil, 0, false
-	if p.building != nil {
-		ps, p.copies = largeRows{ps, p}, map[string][]*matview.Copy{}
+	p.copies = map[string][]*matview.Copy{}
+	// A build passes on the tombstones within rows: a write with an older timestamp may still arrive, and an update of
+	// a view with the table's key columns does not compare cells.
+	if p.building == nil {
+		ps = row.Visible(ps, &p.command, false, nil)
 	}
-	live, size := row.Visible(ps, &p.command, false, nil), 0
-	for {
-		part, err := live.Next()
+	for size := 0; ; {
+		part, err := ps.Next()
 		if err != nil || part == nil {
 			return err
 		}
@@ -261,7 +261,7 @@ func (p *page) Partitions(ps row.Partitions) error {
 // ReadDone implements replica.ReadOwner.
 func (p *page) ReadDone(err error) { p.done <- err }
 
-// limitedRows limits a partition to its first rows, and hides its static row.
+// limitedRows limits a partition to its first rows, and hides its static row, range tombstones and large rows.
 type limitedRows struct {
 	row.Partition
 	page              *page
@@ -275,19 +275,25 @@ func (s *limitedRows) StaticRow() *row.Row { return nil }
 
 // Next implements row.Partition.
 func (s *limitedRows) Next() (*row.Unfiltered, error) {
-	if s.left == 0 || s.size >= pageBytes {
-		s.cut = true
-		return nil, nil
-	}
-	u, err := s.Partition.Next()
-	if err == nil && u != nil {
+	for s.left > 0 && s.size < pageBytes {
+		u, err := s.Partition.Next()
+		if u == nil || err != nil {
+			return nil, err
+		}
+		if u.Row == nil {
+			continue
+		}
 		s.left--
 		s.given++
 		s.size += u.Row.Size()
 		s.last = append(s.last[:0], u.Row.Clustering.Order...)
-		if s.page.atLargeRow {
-			return s.Next()
+		if u.Row.Pieces == nil {
+			return u, nil
+		}
+		if err := s.page.addCopy(s.Key(), u.Row); err != nil {
+			return nil, err
 		}
 	}
-	return u, err
+	s.cut = true
+	return nil, nil
 }

@@ -549,3 +549,37 @@ func TestOtherVersions(t *testing.T) {
 		t.Errorf("exit code %d: %s", code, errs)
 	}
 }
+
+// TestForgedLines: the keys and values of a row, which is large enough to come in pieces, cannot start a line.
+func TestForgedLines(t *testing.T) {
+	const forged, elements = "\nforged", 20_000
+	d, by := newDisk(t), token.Murmur3Partitioner{}
+	def, err := rowtest.ParseTable("k text | c text | m map<text,text>")
+	d.must(err)
+	var b row.Builder
+	b.Reset()
+	b.Begin(def, []byte(forged))
+	b.BeginRow([]byte(forged))
+	for i := range elements {
+		b.Cell(def.Regulars[0],
+			row.Cell{LocalTime: row.NoDeletionTime, Path: fmt.Append(nil, "element", i), Value: []byte(forged)})
+	}
+	b.EndRow()
+	updates, err := row.Updates(b.Finish(nil))
+	d.must(err)
+	var u row.Update
+	d.must(u.Reset(updates[0], def, by))
+	d.must(d.MkdirAll("/t"))
+	w, err := sstable.NewWriter(sstable.WriterOptions{FS: d.FS, Dir: "/t", Table: def, Partitioner: by, Keys: 1,
+		Descriptor: sstable.Descriptor{Version: sstable.NB, ID: sstable.SequenceID(1)}})
+	d.must(err)
+	d.must(w.Append(&u))
+	_, err = w.Finish()
+	d.must(err)
+	for command, want := range map[string]int{"dump": elements, "dump -d": elements, "metadata": 0, "partitions": 0} {
+		out := d.ok(command + " /t")
+		if strings.Contains(out, forged) || !strings.Contains(out, "forged") || strings.Count(out, "element") != want {
+			t.Errorf("%s: %.500q", command, out)
+		}
+	}
+}

@@ -82,8 +82,8 @@ func (r *Row) HasCell(c *Cell) bool {
 
 var errPageFull = errors.New("the page is full")
 
-// Page returns r with copies of about bytesMax of the cells that follow after, which may be nil. If there are more, last
-// is the Filter.AfterCell of the read for the next page.
+// Page returns r with copies of about bytesMax of the cells that follow after, which may be nil. If there are more,
+// last is the Filter.AfterCell of the read for the next page.
 func (r *Row) Page(after *Cell, bytesMax int) (page *Row, last *Cell, _ error) {
 	var arena Arena
 	out, size := *r, 0

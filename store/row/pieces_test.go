@@ -85,9 +85,11 @@ type diffTaker struct {
 	RepairDiff
 	mutations [3][][]byte
 	rows      [3]int
+	largest   int
 }
 
 func (d *diffTaker) TakeDiff() error {
+	d.largest = max(d.largest, d.SizeBytes())
 	for i := range d.mutations {
 		d.rows[i] += d.Rows(i)
 		d.mutations[i] = append(d.mutations[i], d.TakeAll(i)...)
@@ -121,15 +123,19 @@ func TestPieces(t *testing.T) {
 			purger := &Purger{Table: table, Now: c.Now}
 			purger.GCBefore = token.Times{Plus: gcBefore}
 			return map[string]any{
-				"merge":  text(merged()),
-				"purge":  text(PurgePartitions(merged(), purger)),
-				"view":   text(Visible(merged(), c, true, nil)),
-				"hash":   hashOf(t, merged(), c),
-				"shadow": shadowOf(t, sources(), c),
-				"diff":   diffOf(t, sources(), c),
+				"merge":        text(merged()),
+				"purge":        text(PurgePartitions(merged(), purger)),
+				"view":         text(Visible(merged(), c, true, nil)),
+				"hash":         hashOf(t, merged(), c),
+				"shadow":       shadowOf(t, sources(), c),
+				"diff":         diffOf(t, sources(), c, 64),
+				"unsplit diff": diffOf(t, sources(), c, 1<<30),
 			}
 		}
 		got := results(func(ps Partitions) Partitions { return inPieces{ps, r} })
+		if !reflect.DeepEqual(got["diff"], got["unsplit diff"]) {
+			t.Fatalf("seed %d: splitting has changed the diff:\n%v\nwant:\n%v", seed, got["diff"], got["unsplit diff"])
+		}
 		for name, want := range results(func(ps Partitions) Partitions { return ps }) {
 			if !reflect.DeepEqual(got[name], want) {
 				t.Fatalf("seed %d, %s:\n%v\nwant:\n%v", seed, name, got[name], want)
@@ -163,14 +169,17 @@ func shadowOf(t *testing.T, sources []Partitions, c *Command) string {
 	return allText(t, BufferedPartitions(false, keepOne(t, p, false)), c.Table)
 }
 
-// diffOf returns what each source lacks. The diff is taken so often that rows are split between mutations.
-func diffOf(t *testing.T, sources []Partitions, c *Command) (out []string) {
+// diffOf returns what each source lacks. The diff must be taken before it has grown far beyond splitBytes.
+func diffOf(t *testing.T, sources []Partitions, c *Command, splitBytes int) (out []string) {
 	d := new(diffTaker)
-	d.SplitBytes, d.Sink = 64, d
+	d.SplitBytes, d.Sink = splitBytes, d
 	d.Reset(c.Table, &c.Filter, len(sources))
 	err := WatchNewest(Resolve(murmur.CompareTie, false, &d.RepairDiff, sources...), 0).Drain()
 	if err = errors.Join(err, d.TakeDiff()); err != nil {
 		t.Fatal(err)
+	}
+	if d.largest > splitBytes+400 {
+		t.Fatalf("the diff has grown to %d bytes", d.largest)
 	}
 	for i, mutations := range d.mutations {
 		updates, err := Updates(mutations...)

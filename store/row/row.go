@@ -215,7 +215,7 @@ type Filter struct {
 	Statics  []bool
 	Regulars []bool
 	// Elements, for the selected columns that it names, limits the selection to some elements. A Collector treats the
-	// others like those of an unselected column, but View does not drop them. Nodes of feature level 1 cannot decode it.
+	// others like those of an unselected column, but View does not drop them. It needs feature level 2.
 	Elements []ElementRange
 	// Meter is charged by the memtables and SSTables that are read. It may be nil.
 	Meter *Meter

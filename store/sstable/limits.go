@@ -21,8 +21,8 @@ type Limits struct {
 	WriterBytes int64
 	// RowBytes bounds one encoded row. Default: 2 GiB, as in Cassandra.
 	RowBytes int64
-	// ValueBytes bounds what a reader holds at once: a value, a clustering, or a row that it does not read in pieces. It
-	// is for SSTables of unknown origin, in which a few KiB can decompress to 2 GiB. Default: no limit.
+	// ValueBytes bounds what a reader holds at once: a value, a clustering, or a row that it does not read in pieces.
+	// It is for SSTables of unknown origin, in which a few KiB can decompress to 2 GiB. Default: no limit.
 	ValueBytes int64
 }
 

@@ -78,6 +78,7 @@ func TestColumnize(t *testing.T) {
 func TestErrorText(t *testing.T) {
 	for want, err := range map[string]error{
 		`InvalidRequest: Error from server: code=2200 [Invalid query] message="no"`: helenus.Invalid("no"),
+		`SyntaxException: a\u000ab`: helenus.Errorf(helenus.CodeSyntax, "a\nb"),
 		"SyntaxException: line 1:0": helenus.Errorf(helenus.CodeSyntax, "line 1:0"),
 		"AlreadyExists: Table 'ks.t' already exists": &helenus.Error{Code: helenus.CodeAlreadyExists, Keyspace: "ks",
 			Table: "t"},
