@@ -57,6 +57,9 @@ func TestIntermediateValuesAreBounded(t *testing.T) {
 	to := smallNode(t)
 	huge, large := nested("to_json(", "'a'", ")", 24), nested("to_json(", "'a'", ")", 14)
 	keyType := nested("frozen<map<", "text", ",int>>", 24)
+	mustRun(t, to, "CREATE TABLE f (k int PRIMARY KEY, s frozen<set<int>>)")
+	unsorted := intList(30000)
+	unsorted.Bytes[8] = 0x7f // the first element
 	const tooLarge = "A single row or value"
 	for _, c := range []struct {
 		text, want string
@@ -74,6 +77,9 @@ func TestIntermediateValuesAreBounded(t *testing.T) {
 		{text: "SELECT * FROM w WHERE k = 'a' AND a IN (" + numberList(1000) + ") AND b > " + large},
 		{text: "SELECT * FROM w WHERE k = 'a' AND a IN (" + numberList(1000) + ") AND b != " + large},
 		{text: "SELECT * FROM w WHERE k = 'a' AND a IN ?", values: []Value{intList(30000)}},
+		{text: "INSERT INTO f (k, s) VALUES (0, ?)", values: []Value{unsorted}},
+		{text: "UPDATE w SET l = ? WHERE k = 'a' AND a = 1 AND b = 'b'", values: []Value{intList(30000)}},
+		{text: "UPDATE w SET l = l - ? WHERE k = 'a' AND a = 1 AND b = 'b'", values: []Value{intList(100000)}},
 		{text: "INSERT INTO w JSON ?", values: []Value{{Bytes: []byte(`{"l":[` + numberList(20000) + `]}`)}}},
 		{text: `INSERT INTO w JSON '{"l":[` + numberList(20000) + `]}'`},
 		{text: "UPDATE w SET l = from_json('[" + numberList(20000) + "]') WHERE k = 'a' AND a = 1 AND b = 'b'"},

@@ -228,9 +228,13 @@ func (o *discardFromList) apply(x *execution, m *modifyRun) error {
 	if err != nil || v.Unset || v.Bytes == nil {
 		return err
 	}
+	if err := x.Reserve(expr.ElementBytes * types.CollectionLen(v.Bytes)); err != nil {
+		return err
+	}
 	unwanted := expr.ElementsOf(o.col.Type, v.Bytes)
+	slices.SortFunc(unwanted, bytes.Compare)
 	for _, e := range m.currentList(o.col) {
-		if slices.ContainsFunc(unwanted, func(u []byte) bool { return bytes.Equal(u, e.value) }) {
+		if _, found := slices.BinarySearchFunc(unwanted, e.value, bytes.Compare); found {
 			m.cell(o.col, e.path, nil)
 		}
 	}

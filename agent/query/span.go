@@ -82,7 +82,9 @@ func (x *execution) list(e expr.Expr, elem *types.Type) (v Value, out [][]byte, 
 		if err := elem.Validate(b); err != nil {
 			return v, nil, helenus.Invalid("%s", err.Error())
 		}
-		out[i] = elem.Sorted(b)
+		if out[i], err = x.Sorted(elem, b); err != nil {
+			return v, nil, err
+		}
 	}
 	return v, out, nil
 }

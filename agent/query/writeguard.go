@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"helenus"
-	"helenus/agent/query/expr"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 	"helenus/internal/meta"
@@ -138,7 +137,7 @@ func (x *execution) guardRow(p *Protection, t *schema.Table, r *row.Row) error {
 			}
 		}
 		if !col.IsComplex() && items > 0 && col.Type.IsCollection() {
-			items = countElements(col.Type, r.Cells[from].Value)
+			items = types.CollectionLen(r.Cells[from].Value)
 		}
 		if items > 0 && col.Type.IsCollection() {
 			if err := x.guardSize("items_per_collection", p.CollectionItems, name, items,
@@ -173,7 +172,8 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 			name, threshold = "sai_frozen_term_size", p.FrozenTermBytes
 			if index.Part != "" && index.Part != "full" {
 				size = 0
-				for _, e := range expr.ElementsOf(col.Type, c.Value) {
+				it := col.Type.Elements(c.Value)
+				for e, ok := it.Next(); ok; e, ok = it.Next() {
 					size = max(size, len(e))
 				}
 			}
@@ -188,15 +188,6 @@ func (x *execution) guardTerms(p *Protection, t *schema.Table, col *schema.Colum
 		}
 	}
 	return nil
-}
-
-// countElements counts the elements of a serialized collection. A map entry counts as one element.
-func countElements(t *types.Type, b []byte) int {
-	n := len(expr.ElementsOf(t, b))
-	if t.Kind == types.Map {
-		n /= 2
-	}
-	return n
 }
 
 func (x *execution) guardSize(name string, threshold [2]int, column string, n int, text string) error {

@@ -125,8 +125,8 @@ func (e *MarkerExpr) Eval(x *Env, _ *Row) (Value, error) {
 	if err := e.Typ.Validate(v.Bytes); err != nil {
 		return v, helenus.Invalid("%s", err.Error())
 	}
-	v.Bytes = e.Typ.Sorted(v.Bytes)
-	return v, nil
+	sorted, err := x.Sorted(e.Typ, v.Bytes)
+	return Value{Bytes: sorted}, err
 }
 
 // collectionExpr builds a serialized list, set, vector or map from its elements. For a map, keys and values alternate.

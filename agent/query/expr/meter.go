@@ -77,6 +77,18 @@ func (m *Meter) HoldElements(collection []byte) error {
 	return m.Hold(ElementBytes * min(max(types.CollectionLen(collection), 0), len(collection)/lengthBytes))
 }
 
+// Sorted is t.Sorted for a bound value, which may have millions of elements.
+func (m *Meter) Sorted(t *types.Type, v []byte) ([]byte, error) {
+	n := t.SortBytes(v)
+	if n == 0 {
+		return v, nil
+	}
+	if err := m.Reserve(n); err != nil {
+		return nil, err
+	}
+	return t.Sorted(v), nil
+}
+
 // ChargedBytes returns the memory that is held.
 func (m *Meter) ChargedBytes() int { return m.chargedBytes }
 

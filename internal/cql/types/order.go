@@ -18,6 +18,22 @@ func (t *Type) Sorted(v []byte) []byte {
 	}
 }
 
+// SortBytes estimates the memory that Sorted needs for v. It is zero if v is in order.
+func (t *Type) SortBytes(v []byte) int {
+	if len(v) == 0 || !t.needsSorting() || t.isSorted(v) {
+		return 0
+	}
+	const elementBytes = 3 * 24 // Sorted and Compose have up to three slices of the elements
+	n := len(v)
+	for it, i := t.Elements(v), 0; ; i++ {
+		e, ok := it.Next()
+		if !ok {
+			return n
+		}
+		n += elementBytes + t.Elems[i%len(t.Elems)].SortBytes(e)
+	}
+}
+
 // needsSorting reports whether values of the type contain a set or map that Sorted must put in order.
 func (t *Type) needsSorting() bool {
 	return t.Kind == Set || t.Kind == Map || t.Kind == List && t.Elems[0].needsSorting()
