@@ -26,8 +26,11 @@ func TestLargeRow(t *testing.T) {
 	l := openLargeRows(t)
 	l.put(1, 0, elements, valueBytes)
 	l.refuses("a read of the memtable", size/2, nil)
-	l.refuses("a response beyond a message", 2*size, func(_ *row.Command, o *row.ResponseOptions) {
-		o.MessageBytesMax = size / 2
+	l.allocates("a response beyond a message", 1<<20+size, func() { // the row, but not its encoding
+		err := l.read(0, func(_ *row.Command, o *row.ResponseOptions) { o.MessageBytesMax = size / 2 })
+		if e, _ := errors.AsType[*row.TooLargeError](err); e == nil || !e.Message {
+			t.Errorf("got %v", err)
+		}
 	})
 	l.allocates("a flush", size/8, l.flush)
 	l.allocates("a read of no column", size/8, func() {

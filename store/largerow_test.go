@@ -74,10 +74,11 @@ func (l largeRows) allocates(what string, bytesMax int, do func()) {
 	}
 }
 
-// refuses checks that a read fails as too large, before it has allocated much more than the limit.
+// refuses checks that a read fails as too large, before it has allocated much more than the limit. It cannot
+// fail sooner, because only the merge shows which cells are deleted.
 func (l largeRows) refuses(what string, rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) {
 	l.t.Helper()
-	l.allocates(what, 2<<20+rowBytesMax*3/2, func() {
+	l.allocates(what, 1<<20+rowBytesMax*9/8, func() {
 		err := l.read(rowBytesMax, change)
 		if _, ok := errors.AsType[*row.TooLargeError](err); !ok {
 			l.t.Errorf("%s: %v", what, err)

@@ -1,6 +1,9 @@
 package row
 
-import "bytes"
+import (
+	"bytes"
+	"slices"
+)
 
 // Arena allocates copies of rows and markers from shared chunks, to save allocations. A copy is valid until Reset.
 type Arena struct {
@@ -28,6 +31,9 @@ func (a *Arena) Bytes(b []byte) []byte {
 		return []byte{}
 	}
 	if len(b) > cap(a.bytes)-len(a.bytes) {
+		if len(b) > arenaBytes/8 && len(a.bytes) > 0 { // a new chunk could waste more than the copy takes
+			return slices.Clip(bytes.Clone(b))
+		}
 		a.bytes = make([]byte, 0, max(arenaBytes, len(b)))
 	}
 	from := len(a.bytes)

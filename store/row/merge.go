@@ -130,7 +130,9 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		unchanged := len(m.consumed) == 1 && active.IsLive() && !m.normalize
 		if unchanged && (m.diff == nil || first.Row.Pieces == nil) { // see RepairDiff.diffPieces
 			if m.diff != nil {
-				m.diff.row(m, first.Row, first.Row)
+				if m.diff.row(m, first.Row, first.Row); m.diff.err != nil {
+					return nil, m.diff.err
+				}
 			}
 			return first, nil
 		}

@@ -119,7 +119,7 @@ func TestBoundedRow(t *testing.T) {
 // TestBoundedRowInView builds a view that includes the large column, and moves the row to another key of the view.
 func TestBoundedRowInView(t *testing.T) {
 	testenv.NeedSoak(t)
-	l := &largeRow{lab: &lab{t: t, more: boundedConfig + "write_request_timeout: 2m\n"}}
+	l := &largeRow{lab: &lab{t: t, more: boundedConfig}}
 	l.own = func(p *process) string {
 		p.confine()
 		return ""

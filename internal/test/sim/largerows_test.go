@@ -124,9 +124,10 @@ func TestReadRepairOfViewRow(t *testing.T) {
 			r.must(first, helenus.Quorum, "INSERT INTO ks.b (k, v, a, b) VALUES (1, 2, 3, 4)")
 			r.RunFor(time.Second)
 			r.restart(absent)
+			r.kill(r.nodes[1]) // so that only one response has the row
 			r.RunFor(convicted)
 			r.wants(absent, helenus.One, "SELECT b FROM ks.v WHERE v = 2", "")
-			r.wants(first, helenus.All, "SELECT a FROM ks.v WHERE v = 2", "3")
+			r.wants(first, helenus.Quorum, "SELECT a FROM ks.v WHERE v = 2", "3")
 			r.wants(absent, helenus.One, "SELECT b FROM ks.v WHERE v = 2", "4")
 		})
 }
