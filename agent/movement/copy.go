@@ -42,6 +42,9 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	m.progress.begin()
 	defer m.progress.end()
 	defer m.setWaiting(nil)
+	if err := m.renewCounterID(s); err != nil {
+		return err
+	}
 	m.opts.Log.Info("streaming for movement started", "movement", began)
 	left := m.remaining(&m.cursor, began, m.pieces(s))
 	o := copyParams{
@@ -71,6 +74,24 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 		m.opts.Log.Info("streaming for movement finished", "movement", began, "bytes", done)
 	}
 	return nil
+}
+
+// renewCounterID gives this node new counter shards in the ranges that it gains. It may have owned them before, and its
+// sources need not have the newest versions of its old shards.
+func (m *Mover) renewCounterID(s *meta.State) error {
+	var ranges []token.Range
+	for _, p := range m.pieces(s) {
+		if slices.Contains(p.table.Flags(), "counter") {
+			ranges = append(ranges, p.copy.Range)
+		}
+	}
+	switch {
+	case len(ranges) == 0:
+		return nil
+	case s.Level < meta.Level2:
+		return m.opts.Store.RenewCounterID()
+	}
+	return m.opts.Store.RenewCounterIDIn(token.Normalize(ranges))
 }
 
 // operation returns the label under which this node's streams for the current movement are reported.

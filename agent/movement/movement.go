@@ -29,8 +29,10 @@ import (
 	"helenus/store"
 )
 
-// Store deletes data outside the given ranges.
+// Store is this node's data. *store.Store implements it.
 type Store interface {
+	RenewCounterID() error
+	RenewCounterIDIn(ranges []token.Range) error
 	Cleanup(ctx context.Context, id schema.TableID, ranges []token.Range,
 		freed func(store.CleanupResult)) (store.CleanupResult, error)
 }

@@ -99,7 +99,8 @@ func (c *Count) startRead() {
 
 // Partitions implements ReadOwner.
 func (c *Count) Partitions(ps row.Partitions) error {
-	update, err := c.update.Append(nil, ps, c.r.opts.Store.CounterID(c.Self), c.Now.UnixMicro())
+	id := c.r.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
+	update, err := c.update.Append(nil, ps, id, c.Now.UnixMicro())
 	c.Counted = row.AppendMutation(nil, update)
 	return err
 }
