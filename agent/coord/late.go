@@ -30,7 +30,7 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 			done(err)
 			return
 		}
-		if t := s.Schema.Table(id); t != nil && s.Outlived(t, c.opts.Clock.Now().Sub(began).Nanoseconds()) {
+		if t := s.Schema.Table(id); t != nil && s.Outlived(t, began.UnixMilli(), c.opts.Clock.Now().UnixMilli()) {
 			continue
 		}
 		wanted = append(wanted, update)

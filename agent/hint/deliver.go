@@ -226,8 +226,8 @@ func (d *delivery) deliverablePart(s *meta.State, rec record, now time.Time) (mu
 			rounds++
 			continue
 		}
-		grace := min(rec.grace, uint32(t.Options.GCGraceSeconds))
-		if s.GCMode(t) != schema.GCRepair && rec.created+int64(grace)*1000 < now.UnixMilli() {
+		expired := s.GCMode(t) != schema.GCRepair && rec.created+int64(rec.grace)*1000 < now.UnixMilli()
+		if expired || s.Outlived(t, rec.created, now.UnixMilli()) {
 			h.mu.Lock()
 			h.markLocked(d.q, id, now)
 			h.mu.Unlock()

@@ -62,7 +62,8 @@ func (d *definition) current(*meta.State) bool { return true }
 
 // execute implements statement. Committing blocks, so it runs on a new goroutine; schema changes are rare.
 func (d *definition) execute(x *execution) {
-	change, err := x.guardProperties(d.Change((*generator)(x)))
+	change := x.state.KeepingPurgeHorizon(d.Change((*generator)(x)), x.engine.opts.Clock.Now().Unix())
+	change, err := x.guardProperties(change)
 	if err != nil {
 		x.fail(err)
 		return

@@ -2,8 +2,10 @@ package meta
 
 import (
 	"fmt"
+	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/meta/ddl"
 	"helenus/internal/token"
 )
 
@@ -59,11 +61,37 @@ func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
 	return token.Times{Plus: now - int64(t.Options.GCGraceSeconds)}
 }
 
-// Outlived reports whether a delayed write to a table is older than gc_grace_seconds. A tombstone that deletes it may
-// then have been purged, so applying it could resurrect data. With repair-based GC it is always false, and Late
-// decides.
-func (s *State) Outlived(t *schema.Table, ageNanos int64) bool {
-	return s.GCMode(t) != schema.GCRepair && ageNanos >= int64(t.Options.GCGraceSeconds)*1e9
+// Outlived reports whether a delayed write to a table is older than gc_grace_seconds, now or under the table's earlier
+// options. A tombstone that deletes it may then have been purged, so applying it could resurrect data. Late decides
+// about the tombstones that repairs have released. began and now are in milliseconds since 1970.
+func (s *State) Outlived(t *schema.Table, began, now int64) bool {
+	// A horizon in the future comes from a wrong clock.
+	if purged := t.PurgedBefore * 1000; began < purged && purged <= now {
+		return true
+	}
+	return s.GCMode(t) != schema.GCRepair && now-began >= int64(t.Options.GCGraceSeconds)*1000
+}
+
+// KeepingPurgeHorizon returns c. If c changes when a table's tombstones are purged, the result also records how far
+// they may have been purged until the Unix second now.
+func (s *State) KeepingPurgeHorizon(c Change, now int64) Change {
+	horizon := func(keyspace, table string, properties []ddl.Property) int64 {
+		t := s.Schema.Find(keyspace, table)
+		changes := func(p ddl.Property) bool { return p.Name == "gc_grace_seconds" || p.Name == "tombstone_gc" }
+		if s.Level < Level2 || t == nil || !slices.ContainsFunc(properties, changes) {
+			return 0
+		}
+		return max(0, s.GCBefore(t, now).Plus) // which is positive only if tombstones are purged by age
+	}
+	switch c := c.(type) {
+	case ddl.AlterTableOptions:
+		c.PurgedBefore = horizon(c.Keyspace, c.Table, c.Properties)
+		return c
+	case ddl.AlterView:
+		c.PurgedBefore = horizon(c.Keyspace, c.Name, c.Properties)
+		return c
+	}
+	return c
 }
 
 // Lateness is what a replica must do with a write that arrives long after the client sent it, such as a hint or a

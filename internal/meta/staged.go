@@ -166,6 +166,7 @@ func (c Publish) apply(s *State) (*State, error) {
 // Merged returns the schema that publishing the keyspaces would result in.
 func (s *State) Merged(keyspaces []*schema.Keyspace) (_ *schema.Schema, err error) {
 	c := s.catalog()
+	c.Schema = s.Schema.WithStaged(nil)
 	for _, ks := range keyspaces {
 		if c.Schema, err = c.Merge(ks); err != nil {
 			return nil, err

@@ -254,8 +254,11 @@ func (e *AmbiguousError) Error() string {
 	}
 	fmt.Fprintf(&text, "%s is ambiguous, because the cluster was rolled back or cloned; choose a history with "+
 		"--history NUMBER:", when)
-	for _, h := range e.Histories {
-		fmt.Fprintf(&text, "\n  history %d", h.Number)
+	for i, h := range e.Histories {
+		if i > 0 {
+			text.WriteByte(';')
+		}
+		fmt.Fprintf(&text, " history %d", h.Number)
 		if h.Number == e.Viewer.History && e.Viewer.Diverged == 0 {
 			text.WriteString(" (this cluster's)")
 		} else if h.Number == e.Viewer.History {

@@ -170,6 +170,13 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	if change.Keyspaces, _, err = j.keyspaces(src.state, s, j.Mask); err != nil {
 		return err
 	}
+	after, err := s.Merged(change.Keyspaces)
+	if err == nil {
+		_, err = checkFields(after, change.Keyspaces)
+	}
+	if err != nil {
+		return err
+	}
 	if j.Asked.Roles {
 		change.Roles = src.state.Roles.Export(j.Caller)
 	}

@@ -1,6 +1,7 @@
 package restore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,6 +146,11 @@ func (r *Restorer) describe(d *draft) error {
 		if err != nil {
 			return err
 		}
+		renamed, err := checkFields(after, keyspaces)
+		if err = cmp.Or(err, d.checkLatest(s, keyspaces, m)); err != nil {
+			return err
+		}
+		p.Warnings = append(p.Warnings, renamed...)
 		d.describeSchema(s.Schema, after, keyspaces, m, e)
 	}
 	if s.Movement != nil {
@@ -162,6 +168,45 @@ func (r *Restorer) describe(d *draft) error {
 		p.Nodes = append(p.Nodes, n)
 	}
 	return nil
+}
+
+// checkLatest handles a restore to the latest time from this cluster's backup while that is disabled. The bucket then
+// cannot show that the time is long past, or that it would undo another restore.
+func (d *draft) checkLatest(s *meta.State, keyspaces []*schema.Keyspace, m mask) error {
+	if own := backup.SettingsOf(s); d.Asked.Time != 0 || own.Enabled || d.Asked.From != own.URL {
+		return nil
+	}
+	end := chain.FormatTime(d.Point.Time)
+	for _, ks := range keyspaces {
+		for _, t := range ks.SortedTables() {
+			if live := s.Schema.Find(ks.Name, t.Name); live != nil && live.Published && live.ID != m.apply(t.ID) {
+				return fmt.Errorf("cannot restore the latest time: table %s was replaced by a restore after backup was "+
+					"disabled; to undo that restore, name the time %s", live.QualifiedName(), end)
+			}
+		}
+	}
+	d.warn("backup is disabled, so the latest time is %s, and later writes are not restored", end)
+	return nil
+}
+
+// checkFields compares the user-defined types of a restore with their definitions after it, which differ if other
+// tables use them. Values are stored by position, so a field may have been renamed, but must not have moved.
+func checkFields(after *schema.Schema, keyspaces []*schema.Keyspace) (warnings []string, _ error) {
+	for _, ks := range keyspaces {
+		for _, u := range ks.TypesInOrder() {
+			names := after.Keyspaces[ks.Name].Types[u.Name].FieldNames
+			for i, name := range u.FieldNames {
+				if at := slices.Index(names, name); at < 0 {
+					warnings = append(warnings, fmt.Sprintf("field %s of type %s.%s is restored under its new name %s",
+						name, ks.Name, u.Name, names[i]))
+				} else if at != i {
+					return nil, fmt.Errorf("cannot restore type %s.%s: a type of that name is in use, and has field %s "+
+						"in another position; choose another keyspace, or drop what uses the type", ks.Name, u.Name, name)
+				}
+			}
+		}
+	}
+	return warnings, nil
 }
 
 // describeSchema lists the tables of a restore, and warns of the effects on the schema that may be unexpected.

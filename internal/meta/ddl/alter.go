@@ -254,6 +254,6 @@ func (c AlterTableOptions) apply(s *Catalog) (*Catalog, error) {
 	if id != (schema.TableID{}) {
 		return nil, config("Cannot alter table id.")
 	}
-	t.Options = options
+	t.Options, t.PurgedBefore = options, max(t.PurgedBefore, c.PurgedBefore)
 	return s.withTable(t)
 }

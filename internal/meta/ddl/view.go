@@ -32,6 +32,8 @@ type AlterView struct {
 	Name       string
 	IfExists   bool
 	Properties []Property
+	// PurgedBefore raises schema.Table.PurgedBefore. It needs feature level 2.
+	PurgedBefore int64 `cbor:",omitzero"`
 }
 
 // DropView is DROP MATERIALIZED VIEW.
@@ -257,7 +259,7 @@ func (c AlterView) apply(s *Catalog) (*Catalog, error) {
 			"view always expire at the same time than the corresponding data in the parent table. " +
 			"default_time_to_live must be set to zero, see CASSANDRA-12868 for more information")
 	}
-	altered.Options = options
+	altered.Options, altered.PurgedBefore = options, max(t.PurgedBefore, c.PurgedBefore)
 	return s.withTable(&altered)
 }
 

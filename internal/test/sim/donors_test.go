@@ -283,3 +283,62 @@ func TestDrainedNodeDoesNotMove(t *testing.T) {
 		r.restart(n)
 	})
 }
+
+// TestCountersInRegainedRange: a node leads counters, gives them up, and gets them back from a replica that lacks them.
+func TestCountersInRegainedRange(t *testing.T) {
+	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
+		t.Run(fmt.Sprint("level ", level), func(t *testing.T) {
+			inCluster(t, 1, withoutHints(Layout{Nodes: 4, Replicas: 3, FeatureLevel: level}), func(r *testCluster) {
+				r.define("CREATE TABLE ks.c (k int PRIMARY KEY, n counter)")
+				order := r.inRingOrder()
+				leader, absent := order[2], order[1]
+				add := func(cl helenus.Consistency, amount int) {
+					for k := range 30 {
+						r.must(leader, cl, fmt.Sprintf("UPDATE ks.c SET n = n + %d WHERE k = %d", amount, k))
+					}
+				}
+				// swap moves a node just behind another, which takes its place in some range.
+				swap := func(n, behind *Node) {
+					s := n.State()
+					at := s.Node(behind.HostID()).Tokens[0]
+					at.Prefix++
+					r.runJob(n, "/move", fmt.Sprintf(`{"to": [%q]}`, s.Partitioner.Format(at)), "")
+					r.awaitStable(time.Minute)
+				}
+				r.stop(absent)
+				add(helenus.Quorum, 50)
+				r.restart(absent)
+				swap(leader, order[3])
+				swap(absent, leader)
+				r.stop(leader)
+				r.restart(leader)
+				clear(r.conns)
+				add(helenus.All, 1)
+				if got := slices.Compact(r.lines("SELECT n FROM ks.c")); !slices.Equal(got, []string{"51"}) {
+					r.Errorf("the counters are %v, want 51", got)
+				}
+			})
+		})
+	}
+}
+
+// TestHintsAfterTemporaryGrace delivers hints whose rows were deleted, and purged while gc_grace_seconds was 0.
+func TestHintsAfterTemporaryGrace(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		keeper := r.nodes[0]
+		r.operate(keeper, "/hints/settings", `{"paused": true}`)
+		keys := r.hintsFor(r.nodes[1], keeper, "ks.r", helenus.Quorum)
+		r.restart(r.nodes[1])
+		r.must(keeper, helenus.All, "DELETE FROM ks.r WHERE k IN ('"+strings.Join(keys, "', '")+"')")
+		r.define("ALTER TABLE ks.r WITH gc_grace_seconds = 0")
+		r.RunFor(5 * time.Second)
+		for _, n := range r.nodes {
+			r.operate(n, "/flush", "{}")
+			r.runJob(n, "/compact", `{"keyspace": "ks"}`, "")
+		}
+		r.define("ALTER TABLE ks.r WITH gc_grace_seconds = 864000")
+		r.operate(keeper, "/hints/settings", `{"paused": false}`)
+		r.RunFor(time.Minute)
+		r.wantsRows(0)
+	})
+}

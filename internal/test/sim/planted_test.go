@@ -196,6 +196,8 @@ var plants = []plant{
 		{"agent/replica/viewmovement.go", "ViewsOf(t)) == 0 {", "ViewsOf(t)) >= 0 {"}}},
 	{"writes ignore streamed SSTables", "views", "internal/test/sim:^TestViewsOfWritesDuringIngestion$", []edit{
 		{"agent/replica/viewmovement.go", "if in == nil ||", "if true ||"}}},
+	{"a regained range keeps its counter id", "counters", "internal/test/sim:^TestCountersInRegainedRange$", []edit{
+		{"agent/movement/copy.go", "case len(ranges) == 0:", "case len(ranges) >= 0:"}}},
 	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
 		{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
 

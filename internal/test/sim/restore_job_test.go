@@ -413,3 +413,26 @@ func TestRestoreRoles(t *testing.T) {
 		})
 	})
 }
+
+func TestRestoreOfChangedType(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		r.define("CREATE TYPE ks.u (a int, b int)", "CREATE TABLE ks.first (k int PRIMARY KEY, v u)")
+		q := report.RestoreRequest{Keyspace: "ks", Table: "first", Time: r.point()}
+		r.define("DROP TABLE ks.first", "DROP TYPE ks.u", "CREATE TYPE ks.u (b int, a int)",
+			"CREATE TABLE ks.second (k int PRIMARY KEY, v u)")
+		r.wantRefused(q, "field a in another position")
+		r.define("ALTER TYPE ks.u RENAME a TO y AND b TO x")
+		r.adminContains(r.nodes[0], "/restore/plan", jsonOf(q), "field a of type ks.u is restored under its new name x")
+	})
+}
+
+func TestLatestOfDisabledBackup(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		q := report.RestoreRequest{Keyspace: "ks", Time: r.point()}
+		r.RunFor(30 * time.Second)
+		r.operate(r.nodes[0], "/backup/disable", "{}")
+		r.adminContains(r.nodes[0], "/restore/plan", `{"keyspace": "ks"}`, "later writes are not restored")
+		r.restore(q)
+		r.wantRefused(report.RestoreRequest{Keyspace: "ks"}, "was replaced by a restore")
+	})
+}
