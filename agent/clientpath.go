@@ -60,12 +60,12 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 			return cfg.TombstoneWarn, cfg.TombstoneFail
 		},
 		RequestTimeout: func() time.Duration { return r.Settings.Config().RequestTimeout },
-		Features:       query.Features(r.Config.Features),
+		Features:       r.Config.Features,
 		Slow:           slowLog{r.Settings, p.slow},
-		Policy:         auth.Policy(r.Config.Policy),
+		Policy:         r.Config.Policy,
 		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.View().FullDisks() },
 	})
-	p.engine.Protect(protection(&r.Config))
+	p.engine.Protect(r.Config.Guardrails.Protection)
 	p.memory = r.Budget.Child("native transport", r.Config.InFlightBytesMax)
 	p.server = server.New(server.Options{
 		Engine:          p.engine,
@@ -110,7 +110,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 	})
 	r.Settings.Subscribe(func(cfg *config.Config) {
 		p.server.SetLimits(clientLimits(cfg))
-		p.engine.Protect(protection(cfg))
+		p.engine.Protect(cfg.Guardrails.Protection)
 		p.engine.SetKeyspaceFactor(cfg.DefaultKeyspaceRF)
 	})
 	return p
@@ -144,41 +144,6 @@ func clientLimits(cfg *config.Config) server.Limits {
 		l.RequestsPerSecond = cfg.RequestsPerSecondMax
 	}
 	return l
-}
-
-// protection returns the guardrails that apply to roles other than superusers.
-func protection(cfg *config.Config) query.Protection {
-	p := query.Protection{
-		Thresholds: query.Thresholds(cfg.Guardrails.Thresholds),
-		Levels:     query.Levels(cfg.Guardrails.Levels),
-		Properties: query.Properties(cfg.Guardrails.TableProperties),
-	}
-	allowed := &cfg.Guardrails
-	for _, r := range []struct {
-		allowed bool
-		without query.Guardrails
-	}{
-		{allowed.AllowFiltering, query.NoAllowFiltering}, {allowed.AlterTable, query.NoAlterTable},
-		{allowed.DropKeyspace, query.NoDropKeyspace},
-		{allowed.DropTruncateTable, query.NoDropTruncateTable}, {allowed.GroupBy, query.NoGroupBy},
-		{allowed.UserTimestamps, query.NoUserTimestamps},
-		{allowed.SecondaryIndexes, query.NoSecondaryIndexes}, {allowed.SimpleStrategy, query.NoSimpleStrategy},
-		{allowed.UncompressedTables, query.NoUncompressedTables}, {allowed.CompactTables, query.NoCompactTables},
-		{allowed.ListReads, query.NoListReads}, {allowed.ZeroTTLOnTWCS, query.NoZeroTTLOnTWCS},
-		{allowed.UnrestrictedIndex, query.NoUnrestrictedIndex}, {allowed.VectorType, query.NoVectorType},
-		{allowed.IntersectFiltering, query.NoIntersectFiltering},
-	} {
-		if !r.allowed {
-			p.Flags |= r.without
-		}
-	}
-	if allowed.WarnOfZeroTTLOnTWCS {
-		p.Discouraged |= query.NoZeroTTLOnTWCS
-	}
-	if allowed.WarnOfIntersectFiltering {
-		p.Discouraged |= query.NoIntersectFiltering
-	}
-	return p
 }
 
 // slowLog implements query.SlowStatements.

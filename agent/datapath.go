@@ -75,7 +75,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Cluster:         c.Log,
 		Store:           d.store,
 		Replica:         d.replica,
-		TruncateTimeout: func() time.Duration { return r.Settings.Config().TruncateTimeout },
+		TruncateTimeout: func() time.Duration { return r.Settings.Config().Timeouts.Truncate },
 		FS:              r.FS,
 		File:            r.MetadataDir() + "/truncated",
 		Log:             r.Log,
@@ -114,12 +114,10 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	var proximity coord.Proximity
 	if r.Config.DynamicSnitch {
 		d.dynamic = snitch.NewDynamic(snitch.DynamicOptions{
-			Self:             self,
-			Datacenter:       c.Node.Datacenter,
-			Rack:             c.Node.Rack,
-			UpdateInterval:   r.Config.DynamicSnitchUpdateInterval,
-			ResetInterval:    r.Config.DynamicSnitchResetInterval,
-			BadnessThreshold: r.Config.DynamicSnitchBadness,
+			Self:       self,
+			Datacenter: c.Node.Datacenter,
+			Rack:       c.Node.Rack,
+			Scoring:    r.Config.SnitchScoring,
 		})
 		proximity = d.dynamic
 	}
@@ -135,7 +133,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Liveness:    c.Gossip,
 		Hints:       d.hints,
 		Proximity:   proximity,
-		Timeouts:    d.timeouts,
+		Timeouts:    r.Settings.Timeouts,
 		States:      c.Applied,
 		Behind:      c.Members.Behind,
 		Memory:      r.Budget.Child("responses of other nodes", r.Config.InFlightBytesMax),
@@ -161,19 +159,6 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	return d, r.Metrics.Register(d.tracer.Metrics()...)
 }
 
-func (d *dataPath) timeouts() coord.Timeouts {
-	c := d.r.Settings.Config()
-	return coord.Timeouts{
-		Read:             c.ReadTimeout,
-		Range:            c.RangeTimeout,
-		Write:            c.WriteTimeout,
-		Counter:          c.CounterWriteTimeout,
-		Contention:       c.CASTimeout,
-		Truncate:         c.TruncateTimeout,
-		BatchBytesPerSec: c.BatchReplayBytesPerSec,
-	}
-}
-
 // Forward writes a hinted mutation to its current replicas. It is used when the hint's target has left the cluster,
 // or this node is leaving it.
 func (d *dataPath) Forward(mutation []byte, began int64, done func(error)) {
@@ -186,7 +171,7 @@ func (d *dataPath) Forward(mutation []byte, began int64, done func(error)) {
 
 // truncate executes a client's TRUNCATE.
 func (d *dataPath) truncate(t query.TruncateTable) error {
-	ctx, cancel := context.WithTimeout(context.Background(), d.r.Settings.Config().TruncateTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), d.r.Settings.Config().Timeouts.Truncate)
 	defer cancel()
 	return d.coord.Truncate(ctx, d.c.Applied.State(), t.Table, func(ctx context.Context) (*meta.State, error) {
 		return d.catalog.Commit(ctx, meta.Truncate{Table: t.Table.ID, Millis: d.c.Clock.Now().UnixMilli()})

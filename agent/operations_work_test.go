@@ -150,7 +150,7 @@ func TestSettingsWhileRunning(t *testing.T) {
 			t.Errorf("%s: %s", tt[0], got)
 		}
 	}
-	if got := r.data.timeouts().Read; got != 7*time.Second {
+	if got := r.data.r.Settings.Timeouts().Read; got != 7*time.Second {
 		t.Errorf("reads take %v", got)
 	}
 	old := client.Config{Version: proto.V4, Dial: portZero(nil).Dial}

@@ -13,7 +13,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"helenus/agent/cluster/snitch"
+	"helenus/agent/coord"
+	"helenus/agent/hint"
+	"helenus/agent/query"
 	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 )
 
 // Config holds every setting that Helenus implements. In fields marked "auto", zero lets the package that uses the
@@ -87,32 +92,21 @@ type Config struct {
 	InternodeConnectTimeout time.Duration
 	PhiConvictThreshold     float64
 	// DynamicSnitch prefers the replicas with the lowest recent latency.
-	DynamicSnitch               bool
-	DynamicSnitchUpdateInterval time.Duration
-	DynamicSnitchResetInterval  time.Duration
-	DynamicSnitchBadness        float64
+	DynamicSnitch bool
+	SnitchScoring snitch.Scoring
 
 	HintsDirectory           string // defaults to a hints directory beside the commit log
-	HintedHandoff            bool
-	HintsDisabledDatacenters []string
-	MaxHintWindow            time.Duration
-	HintBytesPerSec          int64
+	Hints                    hint.Settings
 	HintFileBytesMax         int64
-	HintsPerHostBytesMax     int64 // 0: no limit
 	StreamBytesPerSec        int64 // total outbound; 0: no limit; may be AutoRate
 	InterDCStreamBytesPerSec int64 // limit on streams to other datacenters
 	AutoCleanup              bool
 
-	RequestTimeout      time.Duration
-	ReadTimeout         time.Duration
-	RangeTimeout        time.Duration
-	WriteTimeout        time.Duration
-	CounterWriteTimeout time.Duration
-	CASTimeout          time.Duration
-	TruncateTimeout     time.Duration
-	SlowStatement       time.Duration // slow query log threshold; 0: disabled
-	TraceTTL            time.Duration
-	RepairTraceTTL      time.Duration
+	RequestTimeout time.Duration
+	Timeouts       coord.Timeouts
+	SlowStatement  time.Duration // slow query log threshold; 0: disabled
+	TraceTTL       time.Duration
+	RepairTraceTTL time.Duration
 
 	FrameBytesMax           int64
 	ConnectionsMax          int // -1: auto; 0: no limit
@@ -125,7 +119,6 @@ type Config struct {
 	ReadSizeFailBytes       int
 	BatchWarnBytes          int64
 	BatchFailBytes          int64
-	BatchReplayBytesPerSec  int64 // for the whole cluster; 0: no limit
 	UnloggedBatchWarn       int
 	TombstoneWarn           int
 	ExpiryOverflow          string // reject, cap or cap_nowarn
@@ -136,8 +129,8 @@ type Config struct {
 	RateLimiting            bool  // enables RequestsPerSecondMax
 	RequestsPerSecondMax    int
 	Guardrails              Guardrails
-	Features                Features
-	Policy                  Policy
+	Features                query.Features
+	Policy                  auth.Policy
 	Audit                   audit.Settings
 	QueryLog                audit.QuerySettings
 	// Certificates is CertificatesFiles or CertificatesManaged. CertificateLifetime applies to managed certificates.
@@ -367,16 +360,16 @@ func peers(c *Config) []*setting {
 		timeout("internode_tcp_connect_timeout", &c.InternodeConnectTimeout, "1500ms"),
 		decimal("phi_convict_threshold", &c.PhiConvictThreshold, "8", 1, 100),
 		boolean("dynamic_snitch", &c.DynamicSnitch, "true"),
-		duration("dynamic_snitch_update_interval", &c.DynamicSnitchUpdateInterval, "100ms"),
-		duration("dynamic_snitch_reset_interval", &c.DynamicSnitchResetInterval, "600000ms"),
-		decimal("dynamic_snitch_badness_threshold", &c.DynamicSnitchBadness, "1.0", 0, 1000),
+		duration("dynamic_snitch_update_interval", &c.SnitchScoring.UpdateInterval, "100ms"),
+		duration("dynamic_snitch_reset_interval", &c.SnitchScoring.ResetInterval, "600000ms"),
+		decimal("dynamic_snitch_badness_threshold", &c.SnitchScoring.BadnessThreshold, "1.0", 0, 1000),
 		text("hints_directory", &c.HintsDirectory, ""),
-		boolean("hinted_handoff_enabled", &c.HintedHandoff, "true"),
-		commaList("hinted_handoff_disabled_datacenters", &c.HintsDisabledDatacenters),
-		duration("max_hint_window", &c.MaxHintWindow, "3h"),
-		size("hinted_handoff_throttle", &c.HintBytesPerSec, "1024KiB"),
+		boolean("hinted_handoff_enabled", &c.Hints.Enabled, "true"),
+		commaList("hinted_handoff_disabled_datacenters", &c.Hints.DisabledDCs),
+		duration("max_hint_window", &c.Hints.Window, "3h"),
+		size("hinted_handoff_throttle", &c.Hints.BytesPerSec, "1024KiB"),
 		size("max_hints_file_size", &c.HintFileBytesMax, "128MiB"),
-		size("max_hints_size_per_host", &c.HintsPerHostBytesMax, "0B"),
+		size("max_hints_size_per_host", &c.Hints.BytesPerHostMax, "0B"),
 		auto(rate("stream_throughput_outbound", &c.StreamBytesPerSec, "auto")).
 			converts("stream_throughput_outbound_megabits_per_sec", megabits()),
 		rate("inter_dc_stream_throughput_outbound", &c.InterDCStreamBytesPerSec, "24MiB/s").
@@ -427,12 +420,12 @@ func storage(c *Config) []*setting {
 func limits(c *Config) []*setting {
 	return []*setting{
 		timeout("request_timeout", &c.RequestTimeout, "10000ms"),
-		timeout("read_request_timeout", &c.ReadTimeout, "5000ms"),
-		timeout("range_request_timeout", &c.RangeTimeout, "10000ms"),
-		timeout("write_request_timeout", &c.WriteTimeout, "2000ms"),
-		timeout("counter_write_request_timeout", &c.CounterWriteTimeout, "5000ms"),
-		timeout("cas_contention_timeout", &c.CASTimeout, "1800ms"),
-		timeout("truncate_request_timeout", &c.TruncateTimeout, "60000ms"),
+		timeout("read_request_timeout", &c.Timeouts.Read, "5000ms"),
+		timeout("range_request_timeout", &c.Timeouts.Range, "10000ms"),
+		timeout("write_request_timeout", &c.Timeouts.Write, "2000ms"),
+		timeout("counter_write_request_timeout", &c.Timeouts.Counter, "5000ms"),
+		timeout("cas_contention_timeout", &c.Timeouts.Contention, "1800ms"),
+		timeout("truncate_request_timeout", &c.Timeouts.Truncate, "60000ms"),
 		duration("slow_query_log_timeout", &c.SlowStatement, "500ms"),
 		duration("trace_type_query_ttl", &c.TraceTTL, "1d").was("tracetype_query_ttl", "s"),
 		duration("trace_type_repair_ttl", &c.RepairTraceTTL, "7d").was("tracetype_repair_ttl", "s"),
@@ -453,7 +446,7 @@ func limits(c *Config) []*setting {
 		number("native_transport_max_requests_per_second", &c.RequestsPerSecondMax, "1000000", 1, 1e9),
 		size("batch_size_warn_threshold", &c.BatchWarnBytes, "5KiB"),
 		size("batch_size_fail_threshold", &c.BatchFailBytes, "50KiB"),
-		size("batchlog_replay_throttle", &c.BatchReplayBytesPerSec, "1024KiB"),
+		size("batchlog_replay_throttle", &c.Timeouts.BatchBytesPerSec, "1024KiB"),
 		number("unlogged_batch_across_partitions_warn_threshold", &c.UnloggedBatchWarn, "10", 0, 1<<30),
 		number("tombstone_warn_threshold", &c.TombstoneWarn, "1000", 0, 1<<30),
 		enum("expiration_date_overflow_policy", &c.ExpiryOverflow, "reject", "cap", "cap_nowarn"),

@@ -8,7 +8,14 @@ import (
 	"testing"
 	"time"
 
+	"helenus"
+	"helenus/agent/cluster/snitch"
+	"helenus/agent/coord"
+	"helenus/agent/hint"
+	"helenus/agent/query"
+	"helenus/agent/replica"
 	"helenus/agent/security/audit"
+	"helenus/agent/security/auth"
 )
 
 // load loads a configuration from one file's text and no other source.
@@ -46,17 +53,19 @@ func TestDefaults(t *testing.T) {
 		CommitLogReplayErrors: ReplayStop, DiskFailurePolicy: "best_effort", CommitFailurePolicy: "stop_commit",
 		MutationBytesMax: 16 << 20, ColumnIndexBytes: 64 << 10,
 		CompactionBytesPerSec: AutoRate, AutoSnapshot: true, DefaultKeyspaceRF: 1,
-		PhiConvictThreshold: 8, DynamicSnitch: true, DynamicSnitchUpdateInterval: 100 * time.Millisecond,
-		DynamicSnitchResetInterval: 10 * time.Minute,
-		DynamicSnitchBadness:       1, HintedHandoff: true, MaxHintWindow: 3 * time.Hour, HintBytesPerSec: 1 << 20,
-		BatchReplayBytesPerSec: 1 << 20,
-		HintFileBytesMax:       128 << 20, StreamBytesPerSec: AutoRate, InterDCStreamBytesPerSec: 24 << 20,
+		PhiConvictThreshold: 8, DynamicSnitch: true,
+		SnitchScoring: snitch.Scoring{UpdateInterval: 100 * time.Millisecond, ResetInterval: 10 * time.Minute,
+			BadnessThreshold: 1},
+		Hints:            hint.Settings{Enabled: true, Window: 3 * time.Hour, BytesPerSec: 1 << 20},
+		HintFileBytesMax: 128 << 20, StreamBytesPerSec: AutoRate, InterDCStreamBytesPerSec: 24 << 20,
 		AutoCleanup: true, CompactOnStartup: true, InternodeCompression: CompressAll,
 		InternodeConnectTimeout: 1500 * time.Millisecond, NativeTimeout: 12 * time.Second,
 		ReadSizeWarnBytes: -1, ReadSizeFailBytes: -1,
-		RequestTimeout: 10 * time.Second, ReadTimeout: 5 * time.Second, RangeTimeout: 10 * time.Second,
-		WriteTimeout: 2 * time.Second, CounterWriteTimeout: 5 * time.Second, CASTimeout: 1800 * time.Millisecond,
-		TruncateTimeout: time.Minute, SlowStatement: 500 * time.Millisecond, TraceTTL: 24 * time.Hour,
+		RequestTimeout: 10 * time.Second,
+		Timeouts: coord.Timeouts{Read: 5 * time.Second, Range: 10 * time.Second,
+			Write: 2 * time.Second, Counter: 5 * time.Second, Contention: 1800 * time.Millisecond,
+			Truncate: time.Minute, BatchBytesPerSec: 1 << 20},
+		SlowStatement: 500 * time.Millisecond, TraceTTL: 24 * time.Hour,
 		FrameBytesMax:  16 << 20,
 		ConnectionsMax: -1, ConnectionsPerIPMax: -1, BatchWarnBytes: 5 << 10, BatchFailBytes: 50 << 10,
 		UnloggedBatchWarn: 10, TombstoneWarn: 1000, ExpiryOverflow: "reject", TombstoneFail: 100000,
@@ -73,16 +82,15 @@ func TestDefaults(t *testing.T) {
 		Authenticator: AllowAllAuthenticator, Authorizer: AllowAllAuthorizer, PasswordUpdateInterval: 5 * time.Second,
 		NetworkAuthorizer: "AllowAllNetworkAuthorizer",
 		CIDR:              CIDRAuthorizer{Class: "AllowAllCIDRAuthorizer", Mode: MonitorCIDRs},
-		Features:          Features{DefaultIndex: "legacy_local_table"},
-		Guardrails: Guardrails{AllowFiltering: true, AlterTable: true, DropKeyspace: true, DropTruncateTable: true,
-			GroupBy: true, UserTimestamps: true,
-			SecondaryIndexes: true, SimpleStrategy: true, UncompressedTables: true,
-			CompactTables: true, ListReads: true, ZeroTTLOnTWCS: true, UnrestrictedIndex: true, VectorType: true,
-			IntersectFiltering: true, WarnOfZeroTTLOnTWCS: true,
-			Storage: StorageThresholds{none, none, none, -1},
-			Thresholds: Thresholds{none, none, none, none, none, none, none, none, none, none, none, none, none, none,
-				none, none, none, none, none, none}},
-		Policy: Policy{Length: [2]int{12, 8}, Upper: [2]int{2, 1}, Lower: [2]int{2, 1}, Digits: [2]int{2, 1},
+		Features:          query.Features{DefaultIndex: "legacy_local_table"},
+		Guardrails: Guardrails{Storage: StorageThresholds{none, none, none, -1}, Protection: query.Protection{
+			Discouraged: query.NoZeroTTLOnTWCS,
+			Thresholds: query.Thresholds{Keyspaces: none, Tables: none, ColumnsPerTable: none, IndexesPerTable: none,
+				FieldsPerType: none, MinimumFactor: none, MaximumFactor: none, PageSize: none, KeysInSelect: none,
+				InCombinations: none, VectorDimension: none, ViewsPerTable: none, CollectionItems: none,
+				CollectionBytes: none, ValueBytes: none, MicrosAhead: none, MicrosBehind: none,
+				StringTermBytes: none, FrozenTermBytes: none, VectorTermBytes: none}}},
+		Policy: auth.Policy{Length: [2]int{12, 8}, Upper: [2]int{2, 1}, Lower: [2]int{2, 1}, Digits: [2]int{2, 1},
 			Special:         [2]int{2, 1},
 			Characteristics: [2]int{3, 2}, LengthMax: 1000, SequenceLength: 5, Detailed: true, NameLengthMin: 10},
 	}
@@ -93,7 +101,7 @@ func TestDefaults(t *testing.T) {
 
 func TestShippedFilesLoad(t *testing.T) {
 	now := shipped(t, "shipped-5.0.yaml")
-	if c := now.Config; c.Seeds[0] != "127.0.0.1:7000" || c.AllocateRF != 3 || c.CASTimeout != time.Second {
+	if c := now.Config; c.Seeds[0] != "127.0.0.1:7000" || c.AllocateRF != 3 || c.Timeouts.Contention != time.Second {
 		t.Errorf("5.0: %+v", c)
 	}
 	for _, name := range []string{"shipped-4.0.yaml", "shipped-4.1.yaml"} {
@@ -114,7 +122,7 @@ func TestShippedFilesLoad(t *testing.T) {
 	old := shipped(t, "shipped-3.11.yaml").Config
 	got := []any{old.Seeds, old.CommitLogSegmentBytes, old.PreparedStatementsBytes, old.ColumnIndexBytes,
 		old.CompactionBytesPerSec,
-		old.ReadTimeout, old.BatchWarnBytes, old.FrameBytesMax, old.TraceTTL, old.MutationBytesMax}
+		old.Timeouts.Read, old.BatchWarnBytes, old.FrameBytesMax, old.TraceTTL, old.MutationBytesMax}
 	want := []any{[]string{"10.0.0.1", "10.0.0.2"}, int64(16 << 20), int64(10 << 20), int64(64 << 10), int64(16 << 20),
 		4 * time.Second, int64(7 << 10), int64(256 << 20), 24 * time.Hour, int64(8 << 20)}
 	if !reflect.DeepEqual(got, want) {
@@ -390,5 +398,17 @@ func TestMappings(t *testing.T) {
 func TestNumTokensFromInitialToken(t *testing.T) {
 	if c := load(t, "initial_token: 1, 2,3").Config; c.NumTokens != 3 || len(c.InitialToken) != 3 {
 		t.Errorf("%d tokens, %v", c.NumTokens, c.InitialToken)
+	}
+}
+
+// TestLargestMutation: what query lets through fits into a frame, with the
+// longest list of those that it is passed on to.
+func TestLargestMutation(t *testing.T) {
+	const frameBytesMax = 32 << 20 // of wire.Options
+	m := replica.Mutation{Epoch: 1<<63 - 1, AckTo: helenus.HostID{1}, ID: 1<<64 - 1, Forward: make([]helenus.HostID,
+		255),
+		Bytes: make([]byte, MutationBytesLimit)}
+	if n := len(m.AppendTo(nil)); n > frameBytesMax {
+		t.Errorf("%d bytes", n)
 	}
 }

@@ -9,72 +9,15 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/query"
 	"helenus/internal/meta/ddl"
 )
 
 // Guardrails restrict what roles other than superusers may do. They correspond to Cassandra's guardrails of the same
 // names, and allow everything by default.
 type Guardrails struct {
-	AllowFiltering    bool
-	AlterTable        bool // adding, dropping and renaming columns
-	DropKeyspace      bool
-	DropTruncateTable bool
-	GroupBy           bool
-	UserTimestamps    bool
-
-	SecondaryIndexes   bool // creating indexes
-	SimpleStrategy     bool
-	UncompressedTables bool
-	CompactTables      bool // creating COMPACT STORAGE tables
-	ListReads          bool // list operations that read before they write
-	ZeroTTLOnTWCS      bool
-	UnrestrictedIndex  bool // index queries without a partition key
-	VectorType         bool // creating vector columns and fields
-	IntersectFiltering bool // filtering on several columns across several replicas
-
-	WarnOfZeroTTLOnTWCS      bool
-	WarnOfIntersectFiltering bool
-
-	Thresholds
+	query.Protection
 	Storage StorageThresholds
-	Levels
-	TableProperties
-}
-
-// TableProperties lists the table options that are warned about, ignored or rejected, as space-separated names.
-type TableProperties struct{ Warned, Ignored, Refused string }
-
-// Levels lists the consistency levels that are warned about or rejected, as space-separated names.
-type Levels struct{ ReadsWarned, ReadsRefused, WritesWarned, WritesRefused string }
-
-// Thresholds are {warn, fail} pairs. A value above the first causes a warning and a value above the second an error; -1
-// disables the check. For MinimumFactor, values below the thresholds trigger them.
-type Thresholds struct {
-	Keyspaces       [2]int
-	Tables          [2]int
-	ColumnsPerTable [2]int
-	IndexesPerTable [2]int
-	FieldsPerType   [2]int
-	MinimumFactor   [2]int
-	MaximumFactor   [2]int
-	PageSize        [2]int
-	KeysInSelect    [2]int // partitions selected with IN
-	InCombinations  [2]int
-	VectorDimension [2]int
-	ViewsPerTable   [2]int
-
-	// These apply to a single write. Unlike Cassandra, Helenus does not check whole collections when it writes
-	// SSTables.
-	CollectionItems [2]int
-	CollectionBytes [2]int
-	ValueBytes      [2]int
-	MicrosAhead     [2]int // how far USING TIMESTAMP may be in the future
-	MicrosBehind    [2]int
-
-	// The size of a value in a column that has a storage-attached index.
-	StringTermBytes [2]int
-	FrozenTermBytes [2]int
-	VectorTermBytes [2]int
 }
 
 // StorageThresholds apply to the data a node stores, regardless of which role wrote it.
@@ -116,30 +59,31 @@ func (g Guardrails) Values() map[string]string {
 
 func guardrails(g *Guardrails) []*setting {
 	all := []*setting{
-		onOff("allow_filtering_enabled", &g.AllowFiltering, "true"),
-		onOff("alter_table_enabled", &g.AlterTable, "true"),
-		onOff("drop_keyspace_enabled", &g.DropKeyspace, "true"),
-		onOff("drop_truncate_table_enabled", &g.DropTruncateTable, "true"),
-		onOff("group_by_enabled", &g.GroupBy, "true"),
-		onOff("user_timestamps_enabled", &g.UserTimestamps, "true"),
-		onOff("secondary_indexes_enabled", &g.SecondaryIndexes, "true"),
-		onOff("simplestrategy_enabled", &g.SimpleStrategy, "true"),
-		onOff("uncompressed_tables_enabled", &g.UncompressedTables, "true"),
-		onOff("compact_tables_enabled", &g.CompactTables, "true"),
-		onOff("read_before_write_list_operations_enabled", &g.ListReads, "true"),
-		onOff("zero_ttl_on_twcs_enabled", &g.ZeroTTLOnTWCS, "true"),
-		onOff("non_partition_restricted_index_query_enabled", &g.UnrestrictedIndex, "true"),
-		onOff("vector_type_enabled", &g.VectorType, "true"),
-		onOff("intersect_filtering_query_enabled", &g.IntersectFiltering, "true"),
+		enabled("allow_filtering_enabled", &g.Flags, query.NoAllowFiltering),
+		enabled("alter_table_enabled", &g.Flags, query.NoAlterTable),
+		enabled("drop_keyspace_enabled", &g.Flags, query.NoDropKeyspace),
+		enabled("drop_truncate_table_enabled", &g.Flags, query.NoDropTruncateTable),
+		enabled("group_by_enabled", &g.Flags, query.NoGroupBy),
+		enabled("user_timestamps_enabled", &g.Flags, query.NoUserTimestamps),
+		enabled("secondary_indexes_enabled", &g.Flags, query.NoSecondaryIndexes),
+		enabled("simplestrategy_enabled", &g.Flags, query.NoSimpleStrategy),
+		enabled("uncompressed_tables_enabled", &g.Flags, query.NoUncompressedTables),
+		enabled("compact_tables_enabled", &g.Flags, query.NoCompactTables),
+		enabled("read_before_write_list_operations_enabled", &g.Flags, query.NoListReads),
+		enabled("zero_ttl_on_twcs_enabled", &g.Flags, query.NoZeroTTLOnTWCS),
+		enabled("non_partition_restricted_index_query_enabled", &g.Flags, query.NoUnrestrictedIndex),
+		enabled("vector_type_enabled", &g.Flags, query.NoVectorType),
+		enabled("intersect_filtering_query_enabled", &g.Flags, query.NoIntersectFiltering),
 		// Cassandra warns by default, because such queries can return wrong results in Cassandra. In Helenus they are
 		// always correct.
-		onOff("intersect_filtering_query_warned", &g.WarnOfIntersectFiltering, "false"),
-		onOff("zero_ttl_on_twcs_warned", &g.WarnOfZeroTTLOnTWCS, "true"),
+		warned("intersect_filtering_query_warned", &g.Discouraged, query.NoIntersectFiltering, "false"),
+		warned("zero_ttl_on_twcs_warned", &g.Discouraged, query.NoZeroTTLOnTWCS, "true"),
 		measured("data_disk_usage_max_disk_size", &g.Storage.DiskBytesMax, sizeUnits, 1),
 		counted("data_disk_usage_percentage_warn_threshold", &g.Storage.DiskPercent[0], 100),
 		counted("data_disk_usage_percentage_fail_threshold", &g.Storage.DiskPercent[1], 100),
-		tableOptions("table_properties_warned", &g.Warned), tableOptions("table_properties_ignored", &g.Ignored),
-		tableOptions("table_properties_disallowed", &g.Refused),
+		tableOptions("table_properties_warned", &g.Properties.Warned),
+		tableOptions("table_properties_ignored", &g.Properties.Ignored),
+		tableOptions("table_properties_disallowed", &g.Properties.Refused),
 		levels("read_consistency_levels_warned", &g.ReadsWarned),
 		levels("read_consistency_levels_disallowed", &g.ReadsRefused),
 		levels("write_consistency_levels_warned", &g.WritesWarned),
@@ -196,10 +140,31 @@ const (
 	systemTables    = 51
 )
 
-// onOff is a guardrail that is on or off.
-func onOff(name string, field *bool, fallback string) *setting {
-	s := boolean(name, field, fallback)
-	s.show = func() string { return strconv.FormatBool(*field) }
+// enabled defines a guardrail that adds a feature to the forbidden ones if it is false.
+func enabled(name string, forbidden *query.Guardrails, feature query.Guardrails) *setting {
+	return featureFlag(name, forbidden, feature, false, "true")
+}
+
+// warned defines a guardrail that adds a feature to the discouraged ones if it is true.
+func warned(name string, discouraged *query.Guardrails, feature query.Guardrails, fallback string) *setting {
+	return featureFlag(name, discouraged, feature, true, fallback)
+}
+
+// featureFlag defines a boolean setting whose value is inSetIf exactly if feature is in set.
+func featureFlag(name string, set *query.Guardrails, feature query.Guardrails, inSetIf bool, fallback string) *setting {
+	var on bool
+	s := boolean(name, &on, fallback)
+	parse := s.set
+	s.set = func(v value) error {
+		if err := parse(v); err != nil {
+			return err
+		}
+		if *set &^= feature; on == inSetIf {
+			*set |= feature
+		}
+		return nil
+	}
+	s.show = func() string { return strconv.FormatBool((*set&feature != 0) == inSetIf) }
 	return s
 }
 
@@ -284,23 +249,7 @@ func levels(name string, field *string) *setting {
 	}, show: func() string { return *field }}
 }
 
-// Features holds the switches for optional CQL features.
-type Features struct {
-	UserFunctions      bool
-	Masking            bool
-	DropCompactStorage bool
-
-	// These features are enabled by default. Cassandra disables the first two by default.
-	NoViews        bool
-	NoSASI         bool
-	NoUse          bool
-	DefaultIndex   string // index type of CREATE INDEX without USING
-	NoDefaultIndex bool
-
-	DefaultCompaction map[string]string // the option compaction of new tables and views; nil: size-tiered
-}
-
-func features(f *Features) []*setting {
+func features(f *query.Features) []*setting {
 	return []*setting{
 		boolean("user_defined_functions_enabled", &f.UserFunctions, "false").was("enable_user_defined_functions", ""),
 		boolean("dynamic_data_masking_enabled", &f.Masking, "false"),

@@ -152,7 +152,7 @@ func TestOldNames(t *testing.T) {
 
 func TestStockFileOf311(t *testing.T) {
 	l := shipped(t, "stock-3.11.yaml")
-	if c := l.Config; c.NumTokens != 256 || c.CompactionBytesPerSec != 16<<20 || c.CASTimeout != time.Second ||
+	if c := l.Config; c.NumTokens != 256 || c.CompactionBytesPerSec != 16<<20 || c.Timeouts.Contention != time.Second ||
 		c.InternodeCompression != CompressDCs {
 		t.Errorf("%+v", c)
 	}

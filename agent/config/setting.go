@@ -326,9 +326,13 @@ func list(name string, field *[]string, fallback string) *setting {
 }
 
 // commaList defines a list that may be written as one comma-separated string, like initial_token.
-func commaList(name string, field *[]string) *setting {
-	return &setting{name: name, set: func(v value) (err error) {
-		*field, err = v.list()
+func commaList[T ~string](name string, field *[]T) *setting {
+	return &setting{name: name, set: func(v value) error {
+		texts, err := v.list()
+		*field = nil
+		for _, text := range texts {
+			*field = append(*field, T(text))
+		}
 		return err
 	}}
 }

@@ -17,9 +17,14 @@ import (
 
 // DynamicOptions holds this node's location and the dynamic_snitch settings.
 type DynamicOptions struct {
-	Self           helenus.HostID
-	Datacenter     helenus.Datacenter
-	Rack           helenus.Rack
+	Self       helenus.HostID
+	Datacenter helenus.Datacenter
+	Rack       helenus.Rack
+	Scoring
+}
+
+// Scoring holds the dynamic_snitch settings.
+type Scoring struct {
 	UpdateInterval time.Duration // how often scores are recomputed; 0: 100 ms
 	ResetInterval  time.Duration // how often latencies are discarded, to retry slow nodes; 0: 10 min
 	// BadnessThreshold is how much slower a closer replica may be before a farther one is preferred. For example, with

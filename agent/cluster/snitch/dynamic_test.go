@@ -20,7 +20,8 @@ func id(n byte) helenus.HostID { return helenus.HostID{n} }
 
 // dynamicOf returns a Dynamic for node 1 in a/r1.
 func dynamicOf(threshold float64) *Dynamic {
-	return NewDynamic(DynamicOptions{Self: id(1), Datacenter: "a", Rack: "r1", BadnessThreshold: threshold})
+	return NewDynamic(DynamicOptions{Self: id(1), Datacenter: "a", Rack: "r1",
+		Scoring: Scoring{BadnessThreshold: threshold}})
 }
 
 // nodesOf parses a list such as "2 a/r1, 3 b/r2".

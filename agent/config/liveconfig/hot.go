@@ -68,14 +68,14 @@ func withGuardrails(all map[string]hot) map[string]hot {
 // hotSettings returns all settings that can be changed at run time, by name.
 func hotSettings() map[string]hot {
 	return withGuardrails(map[string]hot{
-		"read_request_timeout":  hotDuration(func(c *config.Config) time.Duration { return c.ReadTimeout }),
-		"range_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.RangeTimeout }),
-		"write_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.WriteTimeout }),
+		"read_request_timeout":  hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Read }),
+		"range_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Range }),
+		"write_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Write }),
 		"counter_write_request_timeout": hotDuration(func(c *config.Config) time.Duration {
-			return c.CounterWriteTimeout
+			return c.Timeouts.Counter
 		}),
-		"cas_contention_timeout":   hotDuration(func(c *config.Config) time.Duration { return c.CASTimeout }),
-		"truncate_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.TruncateTimeout }),
+		"cas_contention_timeout":   hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Contention }),
+		"truncate_request_timeout": hotDuration(func(c *config.Config) time.Duration { return c.Timeouts.Truncate }),
 		"slow_query_log_timeout":   hotDuration(func(c *config.Config) time.Duration { return c.SlowStatement }),
 		"request_timeout":          hotDuration(func(c *config.Config) time.Duration { return c.RequestTimeout }),
 		// Limits on clients.
@@ -135,20 +135,20 @@ func hotSettings() map[string]hot {
 			amount: func(s *Settings) int64 { return int64(s.live.Load().DefaultKeyspaceRF) },
 		},
 		"batchlog_replay_throttle": {
-			text:   func(s *Settings) string { return bytesize.Exact(s.live.Load().BatchReplayBytesPerSec) },
-			amount: func(s *Settings) int64 { return s.live.Load().BatchReplayBytesPerSec },
+			text:   func(s *Settings) string { return bytesize.Exact(s.live.Load().Timeouts.BatchBytesPerSec) },
+			amount: func(s *Settings) int64 { return s.live.Load().Timeouts.BatchBytesPerSec },
 		},
 		"hinted_handoff_enabled": {
 			text: func(s *Settings) string { return fmt.Sprint(s.handoff.Load().Enabled) },
 			apply: func(s *Settings, next *config.Config) {
-				s.changeHandoff(report.HintChange{Enabled: &next.HintedHandoff})
+				s.changeHandoff(report.HintChange{Enabled: &next.Hints.Enabled})
 			},
 		},
 		"max_hint_window": {
 			text:   func(s *Settings) string { return millisText(s.handoff.Load().Window) },
 			amount: func(s *Settings) int64 { return s.handoff.Load().Window.Milliseconds() },
 			apply: func(s *Settings, next *config.Config) {
-				millis := next.MaxHintWindow.Milliseconds()
+				millis := next.Hints.Window.Milliseconds()
 				s.changeHandoff(report.HintChange{WindowMillis: &millis})
 			},
 		},
@@ -156,7 +156,7 @@ func hotSettings() map[string]hot {
 			text:   func(s *Settings) string { return bytesize.Exact(s.handoff.Load().BytesPerSec) },
 			amount: func(s *Settings) int64 { return s.handoff.Load().BytesPerSec },
 			apply: func(s *Settings, next *config.Config) {
-				kib := next.HintBytesPerSec >> 10
+				kib := next.Hints.BytesPerSec >> 10
 				s.changeHandoff(report.HintChange{ThrottleKiBPerSec: &kib})
 			},
 		},

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"helenus"
 	"helenus/agent/config"
+	"helenus/agent/coord"
 	"helenus/agent/hint"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -52,15 +52,7 @@ func New(opts Options) *Settings {
 	s.PaceCompaction(0)
 	s.Streaming.set(c.StreamBytesPerSec)
 	s.InterDC.set(c.InterDCStreamBytesPerSec)
-	hints := hint.Settings{
-		Enabled:         c.HintedHandoff,
-		Window:          c.MaxHintWindow,
-		BytesPerHostMax: c.HintsPerHostBytesMax,
-		BytesPerSec:     c.HintBytesPerSec,
-	}
-	for _, dc := range c.HintsDisabledDatacenters {
-		hints.DisabledDCs = append(hints.DisabledDCs, helenus.Datacenter(dc))
-	}
+	hints := c.Hints
 	s.handoff.Store(&hints)
 	return s
 }
@@ -86,10 +78,13 @@ func (s *Settings) PaceCompaction(waiting int) {
 // Hints returns the current hinted handoff settings.
 func (s *Settings) Hints() hint.Settings { return *s.handoff.Load() }
 
+// Timeouts returns the current request timeouts.
+func (s *Settings) Timeouts() coord.Timeouts { return s.Config().Timeouts }
+
 // LongestRequest returns the longest timeout of any request that reads or writes rows.
 func (s *Settings) LongestRequest() time.Duration {
-	c := s.Config()
-	return max(c.ReadTimeout, c.RangeTimeout, c.WriteTimeout, c.CounterWriteTimeout, c.CASTimeout)
+	t := &s.Config().Timeouts
+	return max(t.Read, t.Range, t.Write, t.Counter, t.Contention)
 }
 
 // ThrottleStream blocks until bytes may be streamed to another node, or returns ctx.Err().

@@ -210,3 +210,17 @@ func (p *Policy) RoleName(options map[string]string, rand func([]byte)) (string,
 	first := string(letters[chance[0]%6]) // a name that begins with a letter needs no quotes
 	return options["name_prefix"] + (first + hex.EncodeToString(chance[1:]))[:size] + options["name_suffix"], nil
 }
+
+// Validate rejects an inconsistent policy, whose generator would produce passwords that it does not accept.
+func (p *Policy) Validate() error {
+	for _, pair := range [][2]int{p.Length, p.Upper, p.Lower, p.Digits, p.Special, p.Characteristics} {
+		if pair[warns] < pair[refuses] {
+			return fmt.Errorf("warn threshold %d is less than fail threshold %d", pair[warns], pair[refuses])
+		}
+	}
+	least := max(p.Length[warns], p.Upper[warns]+p.Lower[warns]+p.Digits[warns]+p.Special[warns])
+	if least > p.LengthMax {
+		return fmt.Errorf("max_length is less than the %d characters that the other keys require", least)
+	}
+	return nil
+}
