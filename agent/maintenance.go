@@ -86,7 +86,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Members:        c.Members,
 		LongestRequest: r.Settings.LongestRequest,
 		Throttle:       c.ThrottleStream,
-		Overload:       m.health.Overload,
+		CheckLoad:      m.health.CheckLoad,
 		Cores:          r.Cores,
 		Unfinished:     d.paxos.Unfinished,
 		Finish:         d.coord.Finish,

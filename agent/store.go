@@ -41,7 +41,7 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 		err = r.FS.SyncDir(r.DataDir())
 	}
 	if err == nil {
-		s.jobs, err = job.Open(job.Options{FS: r.PlainFS, Dir: dir, States: c.Applied, Leads: c.Leads,
+		s.jobs, err = job.Open(job.Options{FS: r.PlainFS, Dir: dir, States: c.Applied, Leads: c.Leads, Now: r.Now,
 			Log: r.Loggers.For(liveconfig.LogAdmin)})
 	}
 	if err != nil {

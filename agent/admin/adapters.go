@@ -40,8 +40,8 @@ func (h *repairHost) Note(id meta.RepairID, runs bool) { h.s.Repairs.Note(id, ru
 // LongestRequest implements schedule.Host.
 func (h *repairHost) LongestRequest() time.Duration { return h.settings.LongestRequest() }
 
-// Overload implements schedule.Host.
-func (h *repairHost) Overload() string { return h.s.Health.Overload() }
+// CheckLoad implements schedule.Host.
+func (h *repairHost) CheckLoad() error { return h.s.Health.CheckLoad() }
 
 // TombstonePressure implements schedule.Host.
 func (h *repairHost) TombstonePressure() []*schema.Table { return h.tables.UnderTombstonePressure() }

@@ -232,8 +232,9 @@ func (c *Clock) keepAhead(first bool) {
 	}
 	now := c.Now().UnixMicro()
 	stamps := c.stamps.headroom(now)
-	if (first || c.stamps.inUse(now)) && stamps < 2*interval || stamps > JumpMin ||
-		c.ballots.inUse(now) && c.ballots.headroom(now) < 2*interval {
+	stampsLow := (first || c.stamps.inUse(now)) && stamps < 2*interval
+	ballotsLow := c.ballots.inUse(now) && c.ballots.headroom(now) < 2*interval
+	if stampsLow || ballotsLow || stamps > JumpMin {
 		c.writeBounds()
 	}
 }

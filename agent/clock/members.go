@@ -183,7 +183,8 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 	for i := range members {
 		to := members[(tick/period*queriesPerRound+i)%len(members)]
 		known := c.findLocked(to.ID) >= 0
-		if i < turns || known && all || !known && free > 0 {
+		refreshes, fillsSlot := known && all, !known && free > 0
+		if i < turns || refreshes || fillsSlot {
 			if out = append(out, to); !known {
 				free--
 			}

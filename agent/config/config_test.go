@@ -405,9 +405,8 @@ func TestNumTokensFromInitialToken(t *testing.T) {
 // longest list of those that it is passed on to.
 func TestLargestMutation(t *testing.T) {
 	const frameBytesMax = 32 << 20 // of wire.Options
-	m := replica.Mutation{Epoch: 1<<63 - 1, AckTo: helenus.HostID{1}, ID: 1<<64 - 1, Forward: make([]helenus.HostID,
-		255),
-		Bytes: make([]byte, MutationBytesLimit)}
+	m := replica.Mutation{Epoch: 1<<63 - 1, AckTo: helenus.HostID{1}, ID: 1<<64 - 1,
+		Forward: make([]helenus.HostID, 255), Bytes: make([]byte, MutationBytesLimit)}
 	if n := len(m.AppendTo(nil)); n > frameBytesMax {
 		t.Errorf("%d bytes", n)
 	}

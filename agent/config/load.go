@@ -223,8 +223,9 @@ func (l *loader) check() {
 		l.fail(from("rpc_address"), "rpc_address %s is a wildcard address; set broadcast_rpc_address", a)
 	}
 	// Without an authenticator, anyone who can connect to the admin port has full control of the cluster.
-	if a, err := netip.ParseAddr(c.AdminAddress); c.AdminAddress != "localhost" && (err != nil || !a.IsLoopback()) &&
-		(c.Authenticator == AllowAllAuthenticator || c.AdminAddress == "") {
+	admin, parseErr := netip.ParseAddr(c.AdminAddress)
+	adminIsLocal := c.AdminAddress == "localhost" || parseErr == nil && admin.IsLoopback()
+	if !adminIsLocal && (c.Authenticator == AllowAllAuthenticator || c.AdminAddress == "") {
 		l.fail(from("admin_address"), "admin_address %s is not a loopback address; other hosts may connect only if "+
 			"authenticator is set, for example to PasswordAuthenticator", c.AdminAddress)
 	}

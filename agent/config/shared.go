@@ -18,8 +18,9 @@ func Shared(c *Config, origins []Origin) map[string]string {
 		"{enabled: %t, optional: %t, require_client_auth: %s}", c.ClientTLS.Enabled, c.ClientTLS.Optional,
 		c.ClientTLS.ClientAuth)}
 	for _, o := range origins {
-		if o.Value != "" && slices.Contains(sharedNames, o.Name) && (o.From != "default" || o.Name == "cluster_name" ||
-			o.Name == "endpoint_snitch" || o.Name == "authenticator" || o.Name == "authorizer") {
+		evenIfDefault := []string{"cluster_name", "endpoint_snitch", "authenticator", "authorizer"}
+		matters := o.From != "default" || slices.Contains(evenIfDefault, o.Name)
+		if o.Value != "" && slices.Contains(sharedNames, o.Name) && matters {
 			out[o.Name] = o.Value
 		}
 	}

@@ -96,7 +96,8 @@ func (h *Hints) updateQueues() {
 		}
 		alive := h.opts.Liveness.Alive(n.HostID)
 		h.mu.Lock()
-		if q := h.findLocked(n.HostID); q == nil && !alive || q != nil && alive == (q.downSince != 0) {
+		q := h.findLocked(n.HostID)
+		if wasAlive := q == nil || q.downSince == 0; alive != wasAlive {
 			q, since := h.queueLocked(n.HostID), now
 			if alive {
 				since = 0

@@ -51,7 +51,8 @@ type Options struct {
 	FS     vfs.FS
 	Dir    string // holds the journal; must exist
 	States meta.Source
-	Leads  func() bool // reports whether this node is the metadata leader
+	Leads  func() bool      // reports whether this node is the metadata leader
+	Now    func() time.Time // dates the jobs; nil means time.Now
 	Log    *slog.Logger
 }
 
@@ -171,6 +172,9 @@ type record struct {
 // Open loads the journal, and marks the jobs that were running as interrupted. An unreadable journal is renamed and
 // logged, because it is no reason to keep the node down.
 func Open(opts Options) (*Runner, error) {
+	if opts.Now == nil {
+		opts.Now = time.Now
+	}
 	r := &Runner{opts: opts, jobs: map[string]*entry{}, resumers: map[string]func(json.RawMessage) (work, error){},
 		levels: map[string]operation.Level{}}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -237,7 +241,7 @@ func (r *Runner) Resume() {
 func (r *Runner) start(e *entry, run work) (report.Job, error) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	e.progress, e.cancel = &Progress{runner: r, entry: e, id: e.job.ID}, cancel
-	e.job.State, e.job.Started = report.Running, time.Now().UTC().Truncate(time.Millisecond)
+	e.job.State, e.job.Started = report.Running, r.opts.Now().UTC().Truncate(time.Millisecond)
 	if err := r.admit(e); err != nil {
 		cancel()
 		return report.Job{}, err
@@ -280,7 +284,7 @@ func (r *Runner) admit(e *entry) error {
 func (r *Runner) end(e *entry, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	now := time.Now().UTC().Truncate(time.Millisecond)
+	now := r.opts.Now().UTC().Truncate(time.Millisecond)
 	e.job = e.snapshot(now)
 	e.job.Ended, e.job.ETASeconds = &now, nil
 	switch {
@@ -353,7 +357,7 @@ func (r *Runner) List() []report.Job {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	jobs := make([]report.Job, 0, len(r.jobs))
-	now := time.Now()
+	now := r.opts.Now()
 	for _, e := range r.jobs {
 		jobs = append(jobs, e.snapshot(now))
 	}
@@ -374,7 +378,7 @@ func (r *Runner) Get(id string) (report.Job, error) {
 	if !ok {
 		return report.Job{}, report.Errorf(report.NotFound, "no job %s", id)
 	}
-	return e.snapshot(time.Now()), nil
+	return e.snapshot(r.opts.Now()), nil
 }
 
 // Cancel cancels a job's context and returns at once. The state becomes Cancelled when the work returns an error, or
@@ -396,7 +400,7 @@ func (r *Runner) Cancel(id string) (report.Job, error) {
 	}
 	e.stopped = true
 	e.cancel()
-	return e.snapshot(time.Now()), nil
+	return e.snapshot(r.opts.Now()), nil
 }
 
 // Close cancels all local jobs and waits for them.

@@ -252,13 +252,14 @@ func (c *check) contradicts(d *check) error {
 	}
 	both := func(k *check) string { return k.column.Name + " " + k.Op.String() + " " + k.Value.Text }
 	lower := func(op parse.Operator) bool { return op == parse.Gt || op == parse.Ge }
+	sameBound := isSlice(c.Op) && isSlice(d.Op) && lower(c.Op) == lower(d.Op)
 	switch {
 	case c.Op == parse.Neq && d.Op == parse.Neq:
 		if c.Value.Text == d.Value.Text {
 			return helenus.Invalid("There are duplicate constraint definitions on column '%s'.", c.column.Name)
 		}
 		return nil
-	case c.Op == parse.Eq || d.Op == parse.Eq || isSlice(c.Op) && isSlice(d.Op) && lower(c.Op) == lower(d.Op):
+	case c.Op == parse.Eq || d.Op == parse.Eq || sameBound:
 		return helenus.Invalid("Constraints combination of %s is not supported: %s, %s", name, both(c), both(d))
 	}
 	compared := c.length - d.length

@@ -204,8 +204,8 @@ func (x *execution) warnOnce(text string) {
 // guardPage checks the page size of a SELECT, unless its LIMIT keeps the result within one page.
 func (x *execution) guardPage(p *selectPlan, rowsMax int) error {
 	size := x.req.Params.PageSize
-	if t := x.engine.protection.Load(); t == nil || !isSet(t.PageSize) || p.group == nil && rowsMax <= size ||
-		isSystemKeyspace(p.Table.Keyspace) {
+	t, onePage := x.engine.protection.Load(), p.group == nil && rowsMax <= size
+	if t == nil || !isSet(t.PageSize) || onePage || isSystemKeyspace(p.Table.Keyspace) {
 		return nil
 	}
 	return x.most("page_size", x.protection().PageSize, p.Table.Name, size,

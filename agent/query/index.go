@@ -15,8 +15,9 @@ import (
 func indexFor(t *schema.Table, f *filter) (found *schema.Index) {
 	part := f.part()
 	for i := range t.Indexes {
-		if x := &t.Indexes[i]; x.Column == f.column.Name && x.Part == part && f.servedBy(x) &&
-			(found == nil || x.IsAttached()) {
+		x := &t.Indexes[i]
+		serves := x.Column == f.column.Name && x.Part == part && f.servedBy(x)
+		if serves && (found == nil || x.IsAttached()) {
 			found = x
 		}
 	}

@@ -245,8 +245,8 @@ func (m *modifyRun) keepLists(key row.Key, r *row.Row, kind schema.ColumnKind) {
 // currentList returns the elements that a list column of the current row has.
 func (m *modifyRun) currentList(col *schema.Column) []listElement {
 	for _, l := range m.lists {
-		if l.item == m.itemIndex && l.col == col && bytes.Equal(l.key, m.key.Bytes) &&
-			(col.Kind == schema.Static || bytes.Equal(l.order, m.order)) {
+		sameColumn := l.item == m.itemIndex && l.col == col && bytes.Equal(l.key, m.key.Bytes)
+		if sameColumn && (col.Kind == schema.Static || bytes.Equal(l.order, m.order)) {
 			return l.elems
 		}
 	}

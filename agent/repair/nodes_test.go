@@ -179,7 +179,7 @@ func (c *nodes) start(i int, fs *vfstest.Mem) *testNode {
 		Metadata:       metadataOf{c, n},
 		Partitioner:    token.Murmur3Partitioner{},
 		Members:        c,
-		Overload:       func() string { return "" },
+		CheckLoad:      func() error { return nil },
 		LongestRequest: func() time.Duration { return 10 * time.Second },
 		Cores:          32,
 		Now:            time.Now,

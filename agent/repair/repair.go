@@ -130,13 +130,13 @@ type Options struct {
 	Throttle func(ctx context.Context, to helenus.HostID, bytes int64) error
 	// Cores is the number of processors, or 0 if unknown. See window.
 	Cores int
-	// Overload, if set, returns why this node should slow down hashing, or "".
-	Overload func() string
-	Now      func() time.Time
-	Rand     func(b []byte)
-	Panics   *assert.Panics
-	Log      *slog.Logger
-	Wire     wire.Caller // sends requests to other nodes
+	// CheckLoad, if set, returns why this node should slow down hashing, or nil.
+	CheckLoad func() error
+	Now       func() time.Time
+	Rand      func(b []byte)
+	Panics    *assert.Panics
+	Log       *slog.Logger
+	Wire      wire.Caller // sends requests to other nodes
 }
 
 // Stats are the repair counters of one node.

@@ -365,12 +365,12 @@ func TestRepairsLargePartitionsUnderWrites(t *testing.T) {
 		c.repair(0, c.session()) // from now on the hashes are known
 		c.put(0, "partition 1\nrow 50 v=new@6")
 		wrote := false
-		c.all[1].repairs.opts.Overload = func() string { // called before the second response
+		c.all[1].repairs.opts.CheckLoad = func() error { // called before the second response
 			if !wrote {
 				wrote = true
 				c.put(1, "partition 1\nrow 90 v=newer@7")
 			}
-			return ""
+			return nil
 		}
 		if c.repair(0, c.session()); !wrote || c.content(0) != c.content(1) {
 			t.Errorf("written meanwhile: %v, and the replicas differ", wrote)

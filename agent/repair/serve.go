@@ -294,7 +294,7 @@ func (r *Repairs) blocks(_ context.Context, q *wire.Request) (wire.Message, erro
 // stops.
 func (r *Repairs) yield(ctx context.Context) error {
 	for range yieldsMax {
-		if r.opts.Overload == nil || r.opts.Overload() == "" {
+		if r.opts.CheckLoad == nil || r.opts.CheckLoad() == nil {
 			return nil
 		}
 		if !pause.For(ctx, yieldTime) {

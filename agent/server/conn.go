@@ -392,7 +392,8 @@ func (c *conn) settleLocked() {
 // the connection, which could discard that response.
 func (c *conn) linger() {
 	c.mu.Lock()
-	for (c.writing || c.out.Len() > 0 || c.tooBig && c.inFlight > 0) && !c.closed {
+	owesResponse := func() bool { return c.writing || c.out.Len() > 0 || c.tooBig && c.inFlight > 0 }
+	for owesResponse() && !c.closed {
 		c.cond.Wait()
 	}
 	c.closed = true

@@ -52,6 +52,7 @@ func (c *conn) check(now time.Time) {
 	}
 	still := now.Sub(c.since)
 	limit := c.server.limits.Load().IdleTimeout
+	starting := c.driver.Load() == nil || c.server.opts.Auth != nil && c.user.Load() == nil
 	switch {
 	case writing && still >= writeTimeout:
 		c.server.opts.Log.Info("closing client connection: client is not reading responses", "client", c.session.Client)
@@ -60,7 +61,7 @@ func (c *conn) check(now time.Time) {
 		c.server.opts.Log.Info("closing client connection: timed out reading a partial request",
 			"client", c.session.Client)
 		c.close()
-	case idle && (c.driver.Load() == nil || c.server.opts.Auth != nil && c.user.Load() == nil) && still >= startTimeout:
+	case idle && starting && still >= startTimeout:
 		c.close()
 	case idle && limit > 0 && still >= limit:
 		c.close()

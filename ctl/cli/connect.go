@@ -184,12 +184,13 @@ func (c *Context) Client(address string) (*adminclient.Client, error) {
 	host, _, _ := net.SplitHostPort(address)
 	_, near := adminclient.OwnAddress(context.Background(), host)
 	named := a.Username != "" || o.CertFile+o.KeyFile != ""
+	local := near || a.Socket != "" || c.ssh != "" && !o.Enabled
 	switch {
 	case named && a.Socket != "":
 		return nil, Usagef("--socket logs in as your operating system user; omit --username and --usercert")
 	case a.Username == "" && a.password+a.PasswordFile != "":
 		return nil, Usagef("a password needs a role; add --username")
-	case !named && (near || a.Socket != "" || c.ssh != "" && !o.Enabled):
+	case !named && local:
 		return c.localClient(address), nil
 	}
 	options := adminclient.Options{Username: a.Username, Dial: adminclient.DialPort}

@@ -158,8 +158,8 @@ func (t *table) order() []string {
 // options returns the options that Helenus has, as "name = value".
 func (t *table) options() (out []string) {
 	for _, option := range slices.Sorted(maps.Keys(t.row)) {
-		if !ddl.IsTableOption(option) || option == "id" || option == "extensions" ||
-			option == "default_time_to_live" && t.row["view_name"] != nil {
+		isViewTTL := option == "default_time_to_live" && t.row["view_name"] != nil
+		if !ddl.IsTableOption(option) || option == "id" || option == "extensions" || isViewTTL {
 			continue
 		}
 		value := fmt.Sprint(t.row[option])

@@ -8,6 +8,7 @@ package rolling
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os/exec"
@@ -214,7 +215,8 @@ func (r *rolling) prepare(ctx context.Context, m report.Member) error {
 		return fmt.Errorf("the node was not stopped, because it might not start again: %w", err)
 	}
 	// Without a supervisor, the operator may also replace the binary while the node is down.
-	if r.upgrades && (r.install == "" && next.Supervised || r.install != "" && !r.dryRun) {
+	byOperator, byCommand := r.install == "" && next.Supervised, r.install != "" && !r.dryRun
+	if r.upgrades && (byOperator || byCommand) {
 		return r.checkInstalled(ctx, m, next.Build)
 	}
 	return nil
@@ -253,44 +255,43 @@ func (r *rolling) ready(ctx context.Context, m report.Member) error {
 	if r.dryRun {
 		return nil
 	}
-	pending := r.pendingHints(ctx, ring.Members)
-	if pending == "" {
+	pending := r.checkNoHints(ctx, ring.Members)
+	if pending == nil {
 		return nil
 	}
 	r.printf(m, "waiting up to %s for hints to be delivered: %s", r.timeout, pending)
-	return r.until(ctx, "hints", func() string { return r.pendingHints(ctx, ring.Members) })
+	return r.until(ctx, "hints", func() error { return r.checkNoHints(ctx, ring.Members) })
 }
 
-// pendingHints returns a description of the first undelivered hints that it finds, or "" if there are none. It ignores
-// pendingHints that are stored on, or addressed to, the nodes that this command has drained.
-func (r *rolling) pendingHints(ctx context.Context, members []report.Member) string {
+// checkNoHints returns an error for the first undelivered hints that it finds, or nil if there are none. It ignores
+// hints that are stored on, or addressed to, the nodes that this command has drained.
+func (r *rolling) checkNoHints(ctx context.Context, members []report.Member) error {
 	for _, m := range members {
 		if slices.Contains(r.drained, m.HostID) {
 			continue
 		}
 		list, err := operation.ListPendingHints.Ask(ctx, r.member(m), report.Empty{})
 		if err != nil {
-			return err.Error()
+			return err
 		}
 		for _, h := range list.Hints {
 			if h.SizeBytes > 0 && h.Address != "" && !slices.Contains(r.drained, h.HostID) {
-				return fmt.Sprintf("%s has hints for %s", m.Address, h.Address)
+				return fmt.Errorf("%s has hints for %s", m.Address, h.Address)
 			}
 		}
 	}
-	return ""
+	return nil
 }
 
-// until polls the function left, which returns what is still being waited for, until it returns "". After r.timeout,
-// until fails with an error that includes the last such reason.
-func (r *rolling) until(ctx context.Context, what string, left func() string) error {
+// until polls check until it succeeds. After r.timeout, it fails with the text of the last error.
+func (r *rolling) until(ctx context.Context, what string, check func() error) error {
 	for end := time.Now().Add(r.timeout); ; {
-		reason := left()
-		if reason == "" {
+		err := check()
+		if err == nil {
 			return nil
 		}
 		if time.Now().After(end) {
-			return fmt.Errorf("waited %s for %s: %s", r.timeout, what, reason)
+			return fmt.Errorf("waited %s for %s: %s", r.timeout, what, err.Error())
 		}
 		if !pause.For(ctx, cli.PollInterval) {
 			return ctx.Err()
@@ -304,13 +305,13 @@ func (r *rolling) drain(ctx context.Context, m report.Member) error {
 }
 
 func (r *rolling) restart(ctx context.Context, m report.Member) error {
-	return r.cycle(ctx, m, func() string { return "" })
+	return r.cycle(ctx, m, func() error { return nil })
 }
 
 // cycle restarts node m: it drains and stops the node, and runs the --exec command if there is one. It then waits until
 // the node serves clients again and every node sees it as up. check is a further condition to wait for, which returns
-// "" once it is met and otherwise the reason why not.
-func (r *rolling) cycle(ctx context.Context, m report.Member, check func() string) error {
+// nil once it is met and otherwise the reason why not.
+func (r *rolling) cycle(ctx context.Context, m report.Member, check func() error) error {
 	node := r.member(m)
 	before, err := operation.Info.Ask(ctx, node, report.Empty{})
 	if err == nil {
@@ -323,11 +324,11 @@ func (r *rolling) cycle(ctx context.Context, m report.Member, check func() strin
 		return err
 	}
 	if r.start != "" {
-		err := r.until(ctx, "the node to stop", func() string {
+		err := r.until(ctx, "the node to stop", func() error {
 			if _, err := operation.Version.Ask(ctx, node, report.Empty{}); err == nil {
-				return "it is still responding"
+				return errors.New("it is still responding")
 			}
-			return ""
+			return nil
 		})
 		if err != nil {
 			return err
@@ -336,35 +337,35 @@ func (r *rolling) cycle(ctx context.Context, m report.Member, check func() strin
 			return err
 		}
 	}
-	return r.until(ctx, "the node to come back", func() string {
+	return r.until(ctx, "the node to come back", func() error {
 		after, err := operation.Info.Ask(ctx, node, report.Empty{})
 		switch {
 		case err != nil:
-			return err.Error()
+			return err
 		case after.Generation == before.Generation:
-			return "it has not restarted yet"
+			return errors.New("it has not restarted yet")
 		case !after.NativeActive:
-			return "it does not serve clients yet"
+			return errors.New("it does not serve clients yet")
 		}
 		return cmp.Or(check(), r.checkAllSeenUp(ctx))
 	})
 }
 
-// checkAllSeenUp returns "" if every member sees all other members as up. Otherwise it describes the first exception.
-func (r *rolling) checkAllSeenUp(ctx context.Context) string {
+// checkAllSeenUp returns nil if every member sees all other members as up. Otherwise it describes the first exception.
+func (r *rolling) checkAllSeenUp(ctx context.Context) error {
 	ring, err := operation.Status.Ask(ctx, r.c.Node(), report.KeyspaceRequest{})
 	if err != nil {
-		return err.Error()
+		return err
 	}
 	for _, other := range ring.Members {
 		seen, err := operation.Status.Ask(ctx, r.member(other), report.KeyspaceRequest{})
 		if err != nil {
-			return err.Error()
+			return err
 		}
 		if i := slices.IndexFunc(seen.Members,
 			func(one report.Member) bool { return one.Liveness != report.Up }); i >= 0 {
-			return fmt.Sprintf("%s does not see %s as up yet", other.Address, seen.Members[i].Address)
+			return fmt.Errorf("%s does not see %s as up yet", other.Address, seen.Members[i].Address)
 		}
 	}
-	return ""
+	return nil
 }

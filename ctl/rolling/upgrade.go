@@ -48,17 +48,17 @@ func (r *rolling) upgrade(ctx context.Context, m report.Member) error {
 	}
 	r.printf(m, "stopping build %s, and waiting for the node to start with the new one", before.Build)
 	now := ""
-	err = r.cycle(ctx, m, func() string {
+	err = r.cycle(ctx, m, func() error {
 		v, err := operation.Version.Ask(ctx, node, report.Empty{})
 		switch now = v.Build; {
 		case err != nil:
-			return err.Error()
+			return err
 		case r.build != "" && now != r.build:
-			return fmt.Sprintf("it runs %s instead of %s; replace its binary and restart it", now, r.build)
+			return fmt.Errorf("it runs %s instead of %s; replace its binary and restart it", now, r.build)
 		case now == before.Build:
-			return fmt.Sprintf("it still runs %s; replace its binary and restart it", now)
+			return fmt.Errorf("it still runs %s; replace its binary and restart it", now)
 		}
-		return ""
+		return nil
 	})
 	if err == nil {
 		r.build = now

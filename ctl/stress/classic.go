@@ -43,8 +43,11 @@ func routeClassic(args []string) []string {
 	}
 	rest := args[at+1:]
 	own := slices.Index(ownCommands, rest[0])
-	if own > 2 || own >= 0 && !classic.Is(rest[1:]) ||
-		own < 0 && (rest[0] == "--help" || !isClassicCommand(rest[0]) && !classic.Is(rest[1:])) {
+	isClassic := classic.Is(rest[1:])
+	if own < 0 {
+		isClassic = rest[0] != "--help" && (isClassic || isClassicCommand(rest[0]))
+	}
+	if own > 2 || !isClassic {
 		return args
 	}
 	return append(append(slices.Clone(args[:at+1]), classicCommand, "--"), rest...)

@@ -61,8 +61,7 @@ func parseS3(u *url.URL) (URL, error) {
 		}
 		out.Prefix = prefix + "/"
 	}
-	if e, err := url.Parse(out.Endpoint); out.Endpoint != "" &&
-		(err != nil || e.Scheme != "http" && e.Scheme != "https" || e.Host == "" || e.User != nil || e.RawQuery != "") {
+	if out.Endpoint != "" && !isEndpoint(out.Endpoint) {
 		return URL{}, errors.New("the endpoint must have the form https://HOST[:PORT] or http://HOST[:PORT]")
 	}
 	return out, nil
@@ -88,4 +87,14 @@ func (u URL) String() string {
 		Path:     strings.TrimSuffix(u.Prefix, "/"),
 		RawQuery: readable,
 	}).String()
+}
+
+// isEndpoint reports whether text is an HTTP or HTTPS URL without credentials or a query.
+func isEndpoint(text string) bool {
+	e, err := url.Parse(text)
+	if err != nil {
+		return false
+	}
+	isHTTP := e.Scheme == "http" || e.Scheme == "https"
+	return isHTTP && e.Host != "" && e.User == nil && e.RawQuery == ""
 }

@@ -182,9 +182,10 @@ func validateType(t *types.Type, depth int, parts *int) error {
 	default:
 		valid = len(t.Elems) == 0
 	}
-	if !valid || (t.Name != "") != (t.Kind == types.UDT || t.Kind == types.Custom) ||
-		t.Kind != types.UDT && (len(t.FieldNames) > 0 || t.Keyspace != "") ||
-		t.Kind != types.Vector && t.Dimension != 0 {
+	needsName := t.Kind == types.UDT || t.Kind == types.Custom
+	strayFields := t.Kind != types.UDT && (len(t.FieldNames) > 0 || t.Keyspace != "")
+	strayDimension := t.Kind != types.Vector && t.Dimension != 0
+	if !valid || (t.Name != "") != needsName || strayFields || strayDimension {
 		return fmt.Errorf("malformed %s type", t.Kind)
 	}
 	for _, e := range t.Elems {
@@ -227,16 +228,19 @@ func validateTable(t *schema.Table) error {
 	ids, names := make(map[schema.ColumnID]bool), make(map[string]bool)
 	for kind, group := range [][]*schema.Column{t.PartitionKey, t.Clustering, t.Statics, t.Regulars} {
 		for _, c := range group {
-			if c.Kind != schema.ColumnKind(kind) || c.ID >= t.NextColumnID || ids[c.ID] || names[c.Name] ||
-				c.Kind < schema.Static && c.Type.IsMultiCell() || c.Reversed && c.Kind != schema.Clustering {
+			unique := c.ID < t.NextColumnID && !ids[c.ID] && !names[c.Name]
+			multiCellKey := c.Kind < schema.Static && c.Type.IsMultiCell()
+			strayOrder := c.Reversed && c.Kind != schema.Clustering
+			if c.Kind != schema.ColumnKind(kind) || !unique || multiCellKey || strayOrder {
 				return invalid("column " + c.Name)
 			}
 			ids[c.ID], names[c.Name] = true, true
 		}
 	}
 	for _, d := range t.Dropped {
-		if d.Kind != schema.Static && d.Kind != schema.Regular || d.ID >= t.NextColumnID ||
-			ids[d.ID] && !names[d.Name] {
+		droppable := d.Kind == schema.Static || d.Kind == schema.Regular
+		idReused := ids[d.ID] && !names[d.Name]
+		if !droppable || d.ID >= t.NextColumnID || idReused {
 			return invalid("dropped column " + d.Name)
 		}
 	}

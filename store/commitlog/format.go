@@ -146,14 +146,11 @@ func parseBlock(block []byte) (h blockHeader, body []byte, ok bool) {
 	return h, block[blockHeaderSize : blockHeaderSize+used], true
 }
 
-// checkFrame verifies a framed record. It returns what is wrong with it, or "".
-func checkFrame(rec []byte) (reason string) {
+// frameIntact reports whether a framed record matches its checksum.
+func frameIntact(rec []byte) bool {
 	crc := crc32.Update(0, castagnoli, rec[:4])
 	crc = crc32.Update(crc, castagnoli, rec[frameSize:])
-	if crc != binary.LittleEndian.Uint32(rec[4:]) {
-		return "record checksum mismatch"
-	}
-	return ""
+	return crc == binary.LittleEndian.Uint32(rec[4:])
 }
 
 // parseData splits the body of a data record, kind included.

@@ -287,9 +287,9 @@ func (s *scanner) parseRecords(off, at uint32, h blockHeader, body []byte, fn fu
 func (s *scanner) emit(record []byte, fn func(Position, []byte) error) error {
 	body := record[frameSize:]
 	if !s.checked {
-		if reason := checkFrame(record); reason != "" {
+		if !frameIntact(record) {
 			s.record = s.record[:0]
-			s.openGap(s.recordAt, s.recordAt/s.seg.blockSize*s.seg.blockSize, reason)
+			s.openGap(s.recordAt, s.recordAt/s.seg.blockSize*s.seg.blockSize, "record checksum mismatch")
 			return nil
 		}
 	}

@@ -41,7 +41,8 @@ func (t *Set) indexesFor(c *row.Command, n int) (out []*Index) {
 			// coordinator merges the responses without a second read. Each replica must therefore return the static row
 			// of every matching partition in its first response. An index on a clustering column cannot provide that:
 			// it has no entry for a partition in which this replica has only a static row.
-			if !x.Serves(p) || x.OfClustering() && c.MultiReplica && c.LeadColumn() == nil && len(c.Table.Statics) > 0 {
+			missesStatics := x.OfClustering() && c.MultiReplica && len(c.Table.Statics) > 0 && c.LeadColumn() == nil
+			if !x.Serves(p) || missesStatics {
 				continue
 			}
 			if !slices.Contains(out, x) {

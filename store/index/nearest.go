@@ -202,8 +202,9 @@ func (n *nearestSearch) floor() float32 {
 // rankCandidate ranks a candidate's row, unless it is known not to match.
 func (n *nearestSearch) rankCandidate(e Entry) error {
 	by, kept := n.t.storage.opts.Partitioner, len(n.seen)
-	if !n.c.Start.AfterStart(e.Key, by) || !n.c.End.BeforeEnd(e.Key, by) ||
-		n.filter != nil && n.filter.complete() && !n.filter.accepts(tagOf(e)) {
+	inRange := n.c.Start.AfterStart(e.Key, by) && n.c.End.BeforeEnd(e.Key, by)
+	filtered := n.filter != nil && n.filter.complete()
+	if !inRange || filtered && !n.filter.accepts(tagOf(e)) {
 		return nil
 	}
 	if err := n.rankRow(e); err != nil || n.filter == nil || len(n.seen) > kept {

@@ -255,7 +255,8 @@ func (cs *componentSet) sumAll() error {
 			continue // required components are checked elsewhere
 		}
 		size, err := f.Size()
-		if cs.o.Unverified && (c == Data || c == Index || c == partitionTrie || c == rowTrie) {
+		large := c == Data || c == Index || c == partitionTrie || c == rowTrie
+		if cs.o.Unverified && large {
 			cs.sums[c] = blockSums{bytes: size}
 		} else if err == nil {
 			cs.sums[c], err = sumReader(c, f, size)

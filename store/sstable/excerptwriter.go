@@ -150,8 +150,9 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 	for range d.u8() {
 		c := Component(d.block16())
 		size := d.i64()
-		if _, got, ok := ParseFile(w.set.File(c)); d.err == nil &&
-			(!ok || got != c || size < 0 || !slices.Contains(streamableComponents[:], c)) {
+		_, got, ok := ParseFile(w.set.File(c))
+		valid := ok && got == c && size >= 0 && slices.Contains(streamableComponents[:], c)
+		if d.err == nil && !valid {
 			return fmt.Errorf("invalid component %q of %d bytes", c, size)
 		}
 		if err := w.o.Limits.checkComponent(w.set, c, size); err != nil {

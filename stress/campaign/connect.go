@@ -84,8 +84,9 @@ func (c *Campaign) connect(ctx context.Context) error {
 	var seen []string
 	for _, n := range members {
 		seen = append(seen, n.Datacenter)
-		if n.Datacenter != datacenter || c.Nodes.Rack != "" && n.Rack != c.Nodes.Rack ||
-			c.Nodes.Only && !slices.Contains(contacts, n.Address) {
+		otherRack := c.Nodes.Rack != "" && n.Rack != c.Nodes.Rack
+		unlisted := c.Nodes.Only && !slices.Contains(contacts, n.Address)
+		if n.Datacenter != datacenter || otherRack || unlisted {
 			continue
 		}
 		c.addresses = append(c.addresses, n.Address)

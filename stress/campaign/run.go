@@ -317,8 +317,9 @@ func (w *watcher) interval(i stress.Interval) {
 	fmt.Fprintln(w.out, line.String())
 	w.c.logs.interval(w.began.Add(i.Elapsed), i)
 	w.series.Add(i)
-	if n := w.error.Count(); w.stopWhenStable && !w.stopped &&
-		(n >= w.c.Least && share < w.c.Uncertainty || n >= w.c.Most) {
+	n := w.error.Count()
+	enough := n >= w.c.Least && share < w.c.Uncertainty || n >= w.c.Most
+	if w.stopWhenStable && !w.stopped && enough {
 		w.stopped = true
 		close(w.stop)
 	}

@@ -141,6 +141,8 @@ func (s *Server) guard(next http.Handler) http.Handler {
 		w.Header().Set("Cache-Control", "no-store")
 		site, origin, secured := r.Header.Get("Sec-Fetch-Site"), r.Header.Get("Origin"), s.opt.Auth != nil
 		var problem *report.Error
+		otherOrigin := origin != "" && origin != originOf(r)
+		otherSite := site != "" && site != "same-origin" && site != "none"
 		switch {
 		case secured && (r.URL.Path == healthPath || r.URL.Path == readyPath):
 			// Load balancers and orchestrators probe from other hosts, under any name.
@@ -156,8 +158,7 @@ func (s *Server) guard(next http.Handler) http.Handler {
 		case (!secured || r.TLS == nil) && !s.ownName(r):
 			problem = report.Errorf(report.Forbidden, "host %q is not a loopback name or an address of this node",
 				r.Host)
-		case !followed(r) && (origin != "" && origin != originOf(r) ||
-			site != "" && site != "same-origin" && site != "none"):
+		case !followed(r) && (otherOrigin || otherSite):
 			problem = report.Errorf(report.Forbidden, "cross-origin requests are not allowed")
 		}
 		if problem != nil {

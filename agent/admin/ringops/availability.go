@@ -53,12 +53,12 @@ func firstUnavailable(
 ) *report.UnavailableRange {
 	for p := s.Placement(keyspace); p != nil; p = p.OtherRing() {
 		for _, r := range p.Ranges() {
-			if why := lacks(p.Strategy, r.Replicas, level, up); why != "" {
+			if err := checkAvailable(p.Strategy, r.Replicas, level, up); err != nil {
 				return &report.UnavailableRange{
 					Keyspace: keyspace,
 					Start:    s.Partitioner.Format(r.Range.Left),
 					End:      s.Partitioner.Format(r.Range.Right),
-					Why:      why,
+					Why:      err.Error(),
 				}
 			}
 		}
@@ -66,11 +66,11 @@ func firstUnavailable(
 	return nil
 }
 
-// lacks explains why too few replicas are up for a level, or returns "". Local levels must hold in every datacenter,
-// since any of them may have clients.
-func lacks(s ring.Strategy, replicas []*ring.Node, level helenus.Consistency, up func(*ring.Node) bool) string {
+// checkAvailable explains why too few replicas are up for a level, or returns nil. Local levels must hold in every
+// datacenter, since any of them may have clients.
+func checkAvailable(s ring.Strategy, replicas []*ring.Node, level helenus.Consistency, up func(*ring.Node) bool) error {
 	if level == helenus.Any {
-		return "" // a hint is enough
+		return nil // a hint is enough
 	}
 	each := level // the level required in each group of replicas
 	if level == helenus.EachQuorum {
@@ -96,9 +96,9 @@ func lacks(s ring.Strategy, replicas []*ring.Node, level helenus.Consistency, up
 			if dc != "" {
 				where = " in " + string(dc)
 			}
-			return fmt.Sprintf("%d of %d replicas%s would be up, and %s needs %d", alive, len(nodes), where, level,
+			return fmt.Errorf("%d of %d replicas%s would be up, and %s needs %d", alive, len(nodes), where, level,
 				need)
 		}
 	}
-	return ""
+	return nil
 }

@@ -1,6 +1,7 @@
 package ringops
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -36,10 +37,10 @@ func TestTooFewReplicasForConsistencyLevel(t *testing.T) {
 		{helenus.All, "3", "needs 5"},
 		{helenus.Any, "12345", ""},
 	} {
-		got := lacks(strategy, replicas, tt.level, func(n *ring.Node) bool {
+		got := checkAvailable(strategy, replicas, tt.level, func(n *ring.Node) bool {
 			return !strings.Contains(tt.down, string('0'+rune(n.HostID[0])))
 		})
-		if !strings.Contains(got, tt.want) || (tt.want == "") != (got == "") {
+		if !strings.Contains(fmt.Sprint(got), tt.want) || (tt.want == "") != (got == nil) {
 			t.Errorf("%s without %s: %q, want %q", tt.level, tt.down, got, tt.want)
 		}
 	}
@@ -47,8 +48,8 @@ func TestTooFewReplicasForConsistencyLevel(t *testing.T) {
 	if strategy, err = ring.NewStrategy(ring.NetworkName, map[string]string{"dc1": "5"}); err != nil {
 		t.Fatal(err)
 	}
-	got := lacks(strategy, replicas[:3], helenus.Quorum, func(n *ring.Node) bool { return n.HostID[0] != 1 })
-	if want := "2 of 3 replicas would be up, and QUORUM needs 3"; got != want {
+	got := checkAvailable(strategy, replicas[:3], helenus.Quorum, func(n *ring.Node) bool { return n.HostID[0] != 1 })
+	if want := "2 of 3 replicas would be up, and QUORUM needs 3"; fmt.Sprint(got) != want {
 		t.Errorf("three nodes for five replicas: %q, want %q", got, want)
 	}
 }

@@ -317,8 +317,8 @@ func (m moment) base(table schema.TableID) (newest *Base) {
 	all := m.bases[table]
 	for i := range all {
 		b := &all[i]
-		if b.Second < m.time && m.run.holds(b.From, b.Second) && m.run.holds(b.At, b.Second) &&
-			(newest == nil || b.At.Compare(newest.At) >= 0) {
+		usable := b.Second < m.time && m.run.holds(b.From, b.Second) && m.run.holds(b.At, b.Second)
+		if usable && (newest == nil || b.At.Compare(newest.At) >= 0) {
 			newest = b
 		}
 	}

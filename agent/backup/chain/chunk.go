@@ -92,7 +92,9 @@ var ErrFull = errors.New("chain: the batch is full")
 // Add adds the next record of the log. It copies what it keeps. A mutation whose payload is nil is skipped.
 func (b *Batch) Add(r *commitlog.Archived) error {
 	c := &b.chunk
-	if b.open && c.end != c.after && (r.Kind == commitlog.Gap || len(b.blocks) >= chunkBytes || len(b.states) > 16) {
+	hasRecords := b.open && c.end != c.after
+	full := len(b.blocks) >= chunkBytes || len(b.states) > 16
+	if hasRecords && (full || r.Kind == commitlog.Gap) {
 		return ErrFull
 	}
 	switch {

@@ -3,6 +3,7 @@ package chain
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
@@ -129,18 +130,18 @@ func (v *cover) knows(r token.Range) bool {
 	return v != nil && !slices.ContainsFunc(v.broken, r.Intersects)
 }
 
-// shortfall returns why a cut cannot restore what q selects, or "" if it can.
-func (x *cut) shortfall(q Query) string {
+// checkCovers returns why a cut cannot restore what q selects, or nil if it can.
+func (x *cut) checkCovers(q Query) error {
 	if x == nil {
-		return "the commit log archive does not cover that time"
+		return errors.New("the commit log archive does not cover that time")
 	}
 	if !q.foundIn(x.layout) {
-		return fmt.Sprintf("the backup has no table in %s (give names without quotes, and a table instead of its view)",
+		return fmt.Errorf("the backup has no table in %s (give names without quotes, and a table instead of its view)",
 			q.target())
 	}
 	for _, dc := range q.Datacenters {
 		if !slices.ContainsFunc(x.layout.Nodes, func(n layoutNode) bool { return string(n.Datacenter) == dc }) {
-			return fmt.Sprintf("the cluster had no datacenter %q", dc)
+			return fmt.Errorf("the cluster had no datacenter %q", dc)
 		}
 	}
 	// Tables of one placement mostly have the same coverage, which needs to be checked only once.
@@ -162,16 +163,16 @@ func (x *cut) shortfall(q Query) string {
 			continue
 		}
 		checked[string(signature)] = true
-		if why := x.lacksMajority(q, &x.layout.Placements[t.Placement], covers); why != "" {
-			return fmt.Sprintf("table %s: %s", t.Table, why)
+		if err := x.checkMajority(q, &x.layout.Placements[t.Placement], covers); err != nil {
+			return fmt.Errorf("table %s: %w", t.Table, err)
 		}
 	}
-	return ""
+	return nil
 }
 
-// lacksMajority describes the ranges for which no majority of the replicas is backed up. It returns "" if there is
+// checkMajority describes the ranges for which no majority of the replicas is backed up. It returns nil if there is
 // none. A majority in each datacenter intersects every quorum, whether local or not.
-func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
+func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 	short, missing := 0, map[string]bool{}
 	surplus := map[helenus.Datacenter]int{} // replicas that are backed up, less those that are not
 	for _, r := range p.Ranges {
@@ -201,7 +202,7 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 		}
 	}
 	if short == 0 {
-		return ""
+		return nil
 	}
 	hosts := slices.Sorted(maps.Keys(missing))
 	if len(hosts) > 5 {
@@ -212,7 +213,7 @@ func (x *cut) lacksMajority(q Query, p *placement, covers []*cover) string {
 	if len(surplus) > 1 {
 		why += "; --datacenters can leave out a datacenter"
 	}
-	return why
+	return errors.New(why)
 }
 
 // boundaries returns, in ascending order, every second s for which a restore to s may differ from one to s+1 in whether
@@ -271,7 +272,7 @@ func (c *Catalog) Windows(ctx context.Context, q Query) (out []Window, err error
 		switch {
 		case err != nil && !IsLost(err):
 			return nil, err
-		case x.shortfall(q) != "":
+		case x.checkCovers(q) != nil:
 		case len(out) > 0 && out[len(out)-1].To == boundaries[i-1]:
 			out[len(out)-1].To = boundaries[i]
 		default:
@@ -282,19 +283,19 @@ func (c *Catalog) Windows(ctx context.Context, q Query) (out []Window, err error
 }
 
 // Newest returns the newest time at which everything that q selects can be restored, or 0 if there is none. It ignores
-// q.Time. held says why a later time cannot be restored although some node has archived it; it may be "".
-func (c *Catalog) Newest(ctx context.Context, q Query) (time int64, held string, err error) {
+// q.Time. laterCause says why a later time cannot be restored although some node has archived it; it may be "".
+func (c *Catalog) Newest(ctx context.Context, q Query) (time int64, laterCause string, err error) {
 	n, err := c.newest(ctx, q)
 	if n.cut != nil {
 		time = n.time
 	}
-	return time, n.held, err
+	return time, n.laterCause, err
 }
 
 // newestCut is the newest cut that can be restored.
 type newestCut struct {
-	*cut        // nil if there is none
-	held string // why the second after it cannot be restored, although some node has archived it
+	*cut              // nil if there is none
+	laterCause string // why the second after it cannot be restored, although some node has archived it
 	// reach is the newest time that any node has archived and at which the selected tables existed.
 	reach int64
 }
@@ -309,16 +310,16 @@ func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 		if n.reach = max(n.reach, time); x != nil && !q.foundIn(x.layout) {
 			n.reach = 0
 		}
-		why := x.shortfall(q)
-		if why == "" {
+		gap := x.checkCovers(q)
+		if gap == nil {
 			n.cut = x
 			return n, nil
 		}
-		if n.held = why; x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
-			newestWhy, found = why, q.foundIn(x.layout)
+		if n.laterCause = gap.Error(); x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
+			newestWhy, found = n.laterCause, q.foundIn(x.layout)
 		}
 	}
-	n.held = cmp.Or(newestWhy, "no node has archived its commit log yet")
+	n.laterCause = cmp.Or(newestWhy, "no node has archived its commit log yet")
 	return n, nil
 }
 

@@ -191,8 +191,11 @@ func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.Tabl
 		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
 		truncated := s.TruncatedAt(t.ID)
-		if before != nil && !slices.Contains(filled, t.ID) &&
-			(truncated != before.TruncatedAt(t.ID) || before.Schema.Table(t.ID) == nil && !t.Published) {
+		if before == nil || slices.Contains(filled, t.ID) {
+			continue
+		}
+		createdEmpty := before.Schema.Table(t.ID) == nil && !t.Published
+		if createdEmpty || truncated != before.TruncatedAt(t.ID) {
 			m.Emptied = append(m.Emptied, Base{Table: t.ID, Truncated: truncated})
 		}
 	}

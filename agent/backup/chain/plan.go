@@ -139,9 +139,9 @@ func (c *Catalog) Plan(ctx context.Context, q Query) (*Plan, error) {
 		}
 		switch {
 		case IsLost(err):
-			if x.sources[n] = nil; x.shortfall(q) != "" {
-				return nil, fmt.Errorf("cannot restore to %s: %w; without that node, %s", FormatTime(x.time), err,
-					x.shortfall(q))
+			x.sources[n] = nil
+			if gap := x.checkCovers(q); gap != nil {
+				return nil, fmt.Errorf("cannot restore to %s: %w; without that node, %w", FormatTime(x.time), err, gap)
 			}
 			plan.Lost = append(plan.Lost, err.Error())
 			plan.Warnings = append(plan.Warnings, fmt.Sprintf("the backup of node %s is not used: %v", s.host, err))
@@ -211,10 +211,11 @@ func (c *Catalog) choose(ctx context.Context, q Query) (*cut, error) {
 	if err != nil {
 		return nil, err
 	}
-	refusal := &UnrestorableError{Time: q.Time, Cause: x.shortfall(q)}
-	if refusal.Cause == "" {
+	gap := x.checkCovers(q)
+	if gap == nil {
 		return x, nil
 	}
+	refusal := &UnrestorableError{Time: q.Time, Cause: gap.Error()}
 	windows, err := c.Windows(ctx, q)
 	if err != nil {
 		return nil, err
@@ -254,17 +255,17 @@ func (c *Catalog) chooseNewest(ctx context.Context, q Query) (*cut, error) {
 		last, err := c.cut(ctx, d.Time+1, d.epoch-1)
 		if err != nil && !IsLost(err) {
 			return nil, err
-		} else if last.shortfall(q) == "" {
+		} else if last.checkCovers(q) == nil {
 			return last, nil
 		}
 	}
 	switch {
 	case n.cut == nil:
-		return nil, &UnrestorableError{Cause: n.held}
+		return nil, &UnrestorableError{Cause: n.laterCause}
 	case n.reach-n.time > n.layout.Settings.LagMax, n.reach > n.time && slices.ContainsFunc(n.sources,
 		func(s *source) bool { return s != nil && s.run.cutShort && s.run.seal == n.time }):
 		// A lost node or object must not take the restore back in time, unless the operator asks for that time.
-		return nil, &UnrestorableError{Time: n.reach, Cause: n.held, Before: n.time}
+		return nil, &UnrestorableError{Time: n.reach, Cause: n.laterCause, Before: n.time}
 	}
 	// Nor may it undo another restore, however recent.
 	for _, t := range current.Tables {
@@ -396,8 +397,8 @@ func (c *Catalog) Without(ctx context.Context, p Point, host helenus.HostID) (Po
 			return p, err
 		}
 	}
-	if why := x.shortfall(p.Query); why != "" {
-		return p, &UnrestorableError{Time: p.Time, Cause: why}
+	if err := x.checkCovers(p.Query); err != nil {
+		return p, &UnrestorableError{Time: p.Time, Cause: err.Error()}
 	}
 	return p, nil
 }

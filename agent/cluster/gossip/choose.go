@@ -63,8 +63,11 @@ func (c *core) chooseSeed(
 			others++
 		}
 	}
-	if others == 0 || live >= others && slices.ContainsFunc(chosen, isSeed) ||
-		live > 0 && rng.Float64()*float64(all) >= float64(others) {
+	hasSeed := live >= others && slices.ContainsFunc(chosen, isSeed)
+	if others == 0 || hasSeed {
+		return wire.Target{}, false
+	}
+	if live > 0 && rng.Float64()*float64(all) >= float64(others) {
 		return wire.Target{}, false
 	}
 	at := rng.IntN(others)

@@ -264,7 +264,7 @@ func (l *Log) replay(name string, s *meta.State, h history) (_ *meta.State, _ hi
 	}
 	for at := logHeaderSize; at < len(b); {
 		f, size, problem := parseFrame(b[at:])
-		if problem != "" {
+		if problem != nil {
 			if isTorn(b, at, size) {
 				return s, h, true, nil
 			}
@@ -350,29 +350,29 @@ func appendFrame(dst []byte, number uint64, body ...[]byte) []byte {
 	return append(binary.BigEndian.AppendUint32(dst, crc(dst[at:])), frameEndMark)
 }
 
-// parseFrame reads the frame at the start of b. If there is a problem, size is the frame's declared size, or the size
+// parseFrame reads the frame at the start of b. After an error, size is the frame's declared size, or the size
 // of the header if that is unreadable.
-func parseFrame(b []byte) (f frame, size int, problem string) {
+func parseFrame(b []byte) (f frame, size int, err error) {
 	if len(b) < frameHeaderSize {
-		return f, frameHeaderSize, "truncated entry header"
+		return f, frameHeaderSize, errors.New("truncated entry header")
 	}
 	if b[0] != frameMark || crc(b[:13]) != binary.BigEndian.Uint32(b[13:]) {
-		return f, frameHeaderSize, "entry header checksum mismatch"
+		return f, frameHeaderSize, errors.New("entry header checksum mismatch")
 	}
 	length := binary.BigEndian.Uint32(b[1:])
 	if length > frameSizeMax {
-		return f, frameHeaderSize, "invalid entry length"
+		return f, frameHeaderSize, errors.New("invalid entry length")
 	}
 	size = frameHeaderSize + int(length) + frameTailSize
 	if len(b) < size {
-		return f, size, "truncated entry"
+		return f, size, errors.New("truncated entry")
 	}
 	f.body = b[frameHeaderSize : size-frameTailSize]
 	if crc(f.body) != binary.BigEndian.Uint32(b[size-frameTailSize:]) || b[size-1] != frameEndMark {
-		return f, size, "entry checksum mismatch"
+		return f, size, errors.New("entry checksum mismatch")
 	}
 	f.number = binary.BigEndian.Uint64(b[5:])
-	return f, size, ""
+	return f, size, nil
 }
 
 // isTorn reports whether the invalid bytes b[at:at+size] can be an unacknowledged write that a power failure

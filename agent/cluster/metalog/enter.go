@@ -30,6 +30,7 @@ const (
 // other nodes join or update their entry later, in Run.
 func (l *Log) begin() error {
 	s := l.State()
+	needsOthers := l.cfg.NeverFound || !l.isAlone() || l.cfg.Replaces.given()
 	switch {
 	case l.wasRemoved():
 		return nil // Run returns ErrRemoved
@@ -37,7 +38,7 @@ func (l *Log) begin() error {
 		return fmt.Errorf("cluster: %d seeds; the limit is %d", len(l.cfg.Seeds), seedsMax)
 	case s.CheckLevel(l.cfg.Node.Level) != nil:
 		return helenus.Misconfigured(fmt.Errorf("cluster: %w", s.CheckLevel(l.cfg.Node.Level)))
-	case !s.Founded() && l.cfg.Founding == nil && (l.cfg.NeverFound || !l.isAlone() || l.cfg.Replaces.given()):
+	case !s.Founded() && l.cfg.Founding == nil && needsOthers:
 		return nil
 	case !s.Founded() || len(s.Nodes) == 0:
 		return l.found()

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -67,7 +68,7 @@ func planEntry(me *nodeInfo, statuses []seedStatus) (plan, error) {
 	}
 	lowest, agreeing := me.Host, map[helenus.HostID]bool{me.Host: true}
 	for _, s := range statuses {
-		if s.info != nil && disagreement(me, s.info) == "" {
+		if s.info != nil && checkAgreement(me, s.info) == nil {
 			agreeing[s.info.Host] = true
 			if bytes.Compare(s.info.Host[:], lowest[:]) < 0 {
 				lowest = s.info.Host
@@ -107,17 +108,17 @@ func sameCluster(me, seed *nodeInfo, addr helenus.Endpoint) error {
 	return nil
 }
 
-// disagreement returns why two new nodes cannot found a cluster together, or "" if they can.
-func disagreement(a, b *nodeInfo) string {
+// checkAgreement returns why two new nodes cannot found a cluster together, or nil if they can.
+func checkAgreement(a, b *nodeInfo) error {
 	switch {
 	case b.ClusterName != a.ClusterName:
-		return fmt.Sprintf("is configured for cluster %q", b.ClusterName)
+		return fmt.Errorf("is configured for cluster %q", b.ClusterName)
 	case b.Partitioner != a.Partitioner:
-		return "is configured with " + b.Partitioner
+		return errors.New("is configured with " + b.Partitioner)
 	case !slices.Equal(a.Seeds, b.Seeds):
-		return fmt.Sprintf("has a different seed list, %v", b.Seeds)
+		return fmt.Errorf("has a different seed list, %v", b.Seeds)
 	}
-	return ""
+	return nil
 }
 
 // missing describes the seeds that a new node is still waiting for.
@@ -126,8 +127,8 @@ func missing(me *nodeInfo, statuses []seedStatus) string {
 	for _, s := range statuses {
 		if s.info == nil {
 			out = append(out, fmt.Sprintf("%s %s", s.addr, s.reason))
-		} else if d := disagreement(me, s.info); d != "" {
-			out = append(out, fmt.Sprintf("%s %s", s.addr, d))
+		} else if err := checkAgreement(me, s.info); err != nil {
+			out = append(out, fmt.Sprintf("%s %s", s.addr, err))
 		}
 	}
 	if len(out) == 0 {
@@ -154,7 +155,7 @@ func answerFounding(me *nodeInfo, have promise, asker *nodeInfo, lowest helenus.
 		if asker.Cluster == (meta.ClusterID{}) && asker.Host == have.Host && asker.Round > have.Round {
 			return promise{}
 		}
-	case disagreement(me, asker) != "" || bytes.Compare(asker.Host[:], lowest[:]) > 0:
+	case checkAgreement(me, asker) != nil || bytes.Compare(asker.Host[:], lowest[:]) > 0:
 	case have.Host == (helenus.HostID{}) || have.Host == asker.Host:
 		return promise{Host: asker.Host, Round: max(asker.Round, have.Round), Seeds: seedsHash(me.Seeds)}
 	}
@@ -166,7 +167,7 @@ func mayFound(me *nodeInfo, statuses []seedStatus) bool {
 	promised := map[helenus.HostID]bool{me.Host: true}
 	for _, s := range statuses {
 		if s.info != nil && s.info.Cluster == (meta.ClusterID{}) && s.info.Promised == me.Host &&
-			disagreement(me, s.info) == "" {
+			checkAgreement(me, s.info) == nil {
 			promised[s.info.Host] = true
 		}
 	}

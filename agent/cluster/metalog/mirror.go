@@ -188,7 +188,7 @@ func validBytes(name string, b []byte) int {
 	at := header
 	for at < len(b) {
 		_, size, problem := parseFrame(b[at:])
-		if problem != "" {
+		if problem != nil {
 			break
 		}
 		at += size

@@ -109,7 +109,7 @@ func (f *raftFile) replay(b []byte, all *raftRecord) (torn bool, err error) {
 	f.bytes = len(b)
 	for at := raftHeaderSize; at < len(b); {
 		fr, size, problem := parseFrame(b[at:])
-		if problem != "" {
+		if problem != nil {
 			// The first frame is written atomically with the file, so it cannot be torn.
 			if f.frames > 0 && isTorn(b, at, size) {
 				return true, nil

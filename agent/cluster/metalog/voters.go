@@ -55,8 +55,8 @@ func planVoters(s *meta.State, alive, lost func(helenus.HostID) bool) []helenus.
 		candidates, count = preferLiving(candidates, count, alive)
 	}
 	picked := pickVoters(s, candidates, count)
-	if slices.Equal(picked, s.Voters) || healthy && leaving == 0 && count == len(s.Voters) &&
-		spread(s, picked) >= spread(s, s.Voters) {
+	intact := healthy && leaving == 0 && count == len(s.Voters)
+	if slices.Equal(picked, s.Voters) || intact && spread(s, picked) >= spread(s, s.Voters) {
 		return nil
 	}
 	return picked

@@ -2,7 +2,6 @@ package lwt
 
 import (
 	"slices"
-	"time"
 
 	"helenus"
 	"helenus/internal/assert"
@@ -20,7 +19,7 @@ func (c *Proposer) Finish(state *meta.State, t *schema.Table, key []byte) (err e
 	r := c.newPaxosRun(Request{
 		State:   state,
 		Serial:  helenus.Serial,
-		Command: &row.Command{Table: t, Now: time.Now().Unix(), Keys: []row.Key{k}},
+		Command: &row.Command{Table: t, Now: c.opts.Clock.Now().Unix(), Keys: []row.Key{k}},
 	})
 	r.needsAll = true
 	for {

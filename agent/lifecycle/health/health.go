@@ -174,10 +174,10 @@ func (b *backlog) get(count func() map[*schema.Table]int) int {
 	return b.n
 }
 
-// Overload returns why a repair would hurt this node's clients now, or "" if it would not.
-func (m *Monitor) Overload() string {
+// CheckLoad returns why a repair would hurt this node's clients now, or nil if it would not.
+func (m *Monitor) CheckLoad() error {
 	if pending := m.backlog.get(m.opts.Store.Compactor.Pending); pending > compactionsMax {
-		return fmt.Sprintf("%d compactions are pending", pending)
+		return fmt.Errorf("%d compactions are pending", pending)
 	}
 	l := &m.opts.Coord.Stats().Latencies
 	for _, one := range []struct {
@@ -187,8 +187,8 @@ func (m *Monitor) Overload() string {
 		lately, ever := one.of.Window(), one.of.Snapshot()
 		now := time.Duration(lately.Percentile(0.99))
 		if lately.Count >= requestsMin && now > slowMin && now > slowerMax*time.Duration(ever.Percentile(0.99)) {
-			return fmt.Sprintf("%s take %s (p99)", one.what, now.Round(time.Millisecond))
+			return fmt.Errorf("%s take %s (p99)", one.what, now.Round(time.Millisecond))
 		}
 	}
-	return ""
+	return nil
 }

@@ -2,6 +2,7 @@ package rebalance
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -11,11 +12,11 @@ import (
 	"helenus/internal/window"
 )
 
-// obstacle returns the reason why no move may start now, or "" if one may. The text avoids numbers that keep changing,
-// such as the current load, because every new text is committed to the metadata.
-func (b *Rebalancer) obstacle(ctx context.Context, s *meta.State, run *report.Balancing) string {
-	if reason := b.unready(s); reason != "" {
-		return reason
+// checkMayMove returns the reason why no move may start now, or nil if one may. The text avoids numbers that keep
+// changing, such as the current load, because every new text is committed to the metadata.
+func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *report.Balancing) error {
+	if err := b.checkStable(s); err != nil {
+		return err
 	}
 	now := b.opts.Now()
 	open := len(run.Request.Windows) == 0 || slices.ContainsFunc(run.Request.Windows, func(text string) bool {
@@ -23,40 +24,40 @@ func (b *Rebalancer) obstacle(ctx context.Context, s *meta.State, run *report.Ba
 		return err == nil && w.Open(now)
 	})
 	if !open {
-		return "outside its time windows"
+		return errors.New("outside its time windows")
 	}
 	delay := time.Duration(run.Request.DelaySeconds) * time.Second
 	// Use the absolute difference: the end time can be in the future if it came from another node's clock, or the clock
 	// was set back.
 	if n := len(run.Done); n > 0 && now.Sub(*run.Done[n-1].Ended).Abs() < delay {
-		return "waiting for the delay between moves"
+		return errors.New("waiting for the delay between moves")
 	}
 	if run.Request.LoadMax > 0 {
-		return b.busy(ctx, s, run.Request.LoadMax)
+		return b.checkLoad(ctx, s, run.Request.LoadMax)
 	}
-	return ""
+	return nil
 }
 
-// busy returns a reason if some node's load average per CPU is above loadMax or unknown, and "" otherwise.
-func (b *Rebalancer) busy(ctx context.Context, s *meta.State, loadMax float64) string {
+// checkLoad returns an error if some node's load average per CPU is above loadMax or unknown, and nil otherwise.
+func (b *Rebalancer) checkLoad(ctx context.Context, s *meta.State, loadMax float64) error {
 	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 	defer cancel()
 	for _, n := range s.Nodes {
 		address := n.Broadcast.Addr().String()
 		node, err := b.opts.Members.Node(n.HostID.String())
 		if err != nil {
-			return err.Error()
+			return err
 		}
 		stats, err := operation.Metrics.Ask(ctx, node, report.Empty{})
 		if err != nil {
-			return address + " did not report its load"
+			return errors.New(address + " did not report its load")
 		}
 		load, processors := number(stats, "host_load_1m"), number(stats, "host_processors")
 		if processors > 0 && load/processors > loadMax {
-			return "the load of " + address + " is too high"
+			return errors.New("the load of " + address + " is too high")
 		}
 	}
-	return ""
+	return nil
 }
 
 func number(all report.Metrics, name string) float64 {

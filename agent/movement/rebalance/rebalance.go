@@ -104,7 +104,8 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	case run.State == report.BalancePaused:
 		return nil
 	}
-	if reason := b.obstacle(ctx, s, &run); reason != "" {
+	if err := b.checkMayMove(ctx, s, &run); err != nil {
+		reason := err.Error()
 		return b.change(ctx, func(run *report.Balancing) bool {
 			same := run.Reason == reason
 			run.Reason = reason
@@ -258,18 +259,18 @@ func relocation(s *meta.State, step *report.BalanceMove) (meta.Relocation, error
 	return meta.Relocation{Host: n.HostID, Tokens: tokens}, err
 }
 
-// unready returns a reason if the cluster is not stable enough for a move, and "" otherwise.
-func (b *Rebalancer) unready(s *meta.State) string {
+// checkStable returns an error if the cluster is not stable enough for a move, and nil otherwise.
+func (b *Rebalancer) checkStable(s *meta.State) error {
 	if len(s.Altered) > 0 {
-		return "waiting for a replication change to finish"
+		return errors.New("waiting for a replication change to finish")
 	}
 	for _, n := range s.Nodes {
 		switch {
 		case !b.opts.Members.Alive(n.HostID):
-			return n.Broadcast.Addr().String() + " is down"
+			return errors.New(n.Broadcast.Addr().String() + " is down")
 		case n.State != ring.Normal:
-			return n.Broadcast.Addr().String() + " is " + strings.ToLower(n.State.String())
+			return errors.New(n.Broadcast.Addr().String() + " is " + strings.ToLower(n.State.String()))
 		}
 	}
-	return ""
+	return nil
 }

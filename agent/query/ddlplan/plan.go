@@ -252,7 +252,9 @@ func (c *Planner) keyspaceProperties(name string, in []parse.Property) []ddl.Pro
 		}
 		isSimple, isNetwork := strings.HasSuffix(p.Map["class"], ring.SimpleName),
 			strings.HasSuffix(p.Map["class"], ring.NetworkName)
-		if before == nil && (isSimple || isNetwork) || isSimple && before.Replication.Options[ring.FactorOption] == "" {
+		isNew := before == nil
+		lacksFactor := isNew || before.Replication.Options[ring.FactorOption] == ""
+		if isSimple && lacksFactor || isNetwork && isNew {
 			p.Map[ring.FactorOption] = strconv.Itoa(c.KeyspaceFactor)
 		}
 	}

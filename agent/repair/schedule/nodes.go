@@ -88,7 +88,10 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 
 // readiness is this node's response to pollNodes.
 func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadiness, error) {
-	out := report.RepairReadiness{Overload: s.opts.Host.Overload(), Runs: s.opts.Host.Runs()}
+	out := report.RepairReadiness{Runs: s.opts.Host.Runs()}
+	if err := s.opts.Host.CheckLoad(); err != nil {
+		out.Overload = err.Error()
+	}
 	for _, t := range s.opts.Host.TombstonePressure() {
 		out.TombstonePressure = append(out.TombstonePressure, t.QualifiedName())
 	}

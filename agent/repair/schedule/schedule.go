@@ -66,8 +66,8 @@ type Host interface {
 	LongestRequest() time.Duration
 	// Bytes returns the size of each table's SSTables on this node.
 	Bytes() map[schema.TableID]int64
-	// Overload returns the reason why this node is too busy for a repair right now, or "" if it is not.
-	Overload() string
+	// CheckLoad returns the reason why this node is too busy for a repair right now, or nil if it is not.
+	CheckLoad() error
 	// TombstonePressure returns the tables whose tombstones trouble this node; see plan.Table.TombstonePressure.
 	TombstonePressure() []*schema.Table
 	// HintWindow returns how long hints are stored for a node that is down.

@@ -449,7 +449,7 @@ func (h *host) Repair(ctx context.Context, w Work) error         { return h.c.re
 func (*host) Runs() []report.RepairRun                           { return nil }
 func (*host) Note(meta.RepairID, bool)                           {}
 func (*host) LongestRequest() time.Duration                      { return 10 * time.Second }
-func (*host) Overload() string                                   { return "" }
+func (*host) CheckLoad() error                                   { return nil }
 func (*host) TombstonePressure() []*schema.Table                 { return nil }
 func (*host) HintWindow() time.Duration                          { return 3 * time.Hour }
 func (*host) Missed() []Missed                                   { return nil }

@@ -140,21 +140,19 @@ func (b *balancer) step(ctx context.Context, m *report.BalanceMove, changed []st
 // ready waits until a move may start, and checks that the plan still applies.
 func (b *balancer) ready(ctx context.Context) error {
 	var actual *balance.Ring
-	err := b.await(ctx, func() string {
+	err := b.await(ctx, func() error {
 		if windows := b.pacing.Windows; len(windows) > 0 &&
 			!slices.ContainsFunc(windows, func(w window.Window) bool { return w.Open(time.Now()) }) {
-			return "outside its time windows"
+			return errors.New("outside its time windows")
 		}
-		if reason := b.unsettled(ctx); reason != "" {
-			return reason
+		if err := b.checkSettled(ctx); err != nil {
+			return err
 		}
 		ctx, cancel := context.WithTimeout(ctx, queryTimeout)
 		defer cancel()
 		var err error
-		if actual, err = live.Ring(ctx, b.opts.Node); err != nil {
-			return err.Error()
-		}
-		return ""
+		actual, err = live.Ring(ctx, b.opts.Node)
+		return err
 	})
 	if err == nil && (actual.Hash() != b.ring.Hash() || actual.Replication() != b.ring.Replication()) {
 		return ErrStale
@@ -180,45 +178,46 @@ func (b *balancer) move(ctx context.Context, m *report.BalanceMove) (failure str
 	return "", nil
 }
 
-// settle waits until unsettled has no objection.
+// settle waits until checkSettled succeeds.
 func (c *Cluster) settle(ctx context.Context) error {
 	began := time.Now()
-	return c.await(ctx, func() string {
-		reason := c.unsettled(ctx)
-		if reason != "" && changing(c.members) != "" && time.Since(began) > slowMoveThreshold {
-			reason += "; if ctl netstats shows no streams there, the move has failed, and the node must be restarted"
+	return c.await(ctx, func() error {
+		err := c.checkSettled(ctx)
+		if err != nil && checkNoMovement(c.members) != nil && time.Since(began) > slowMoveThreshold {
+			return fmt.Errorf("%w; if ctl netstats shows no streams there, the move has failed, and the node must "+
+				"be restarted", err)
 		}
-		return reason
+		return err
 	})
 }
 
-// unsettled returns "" if all nodes are up, none is changing its tokens, and all of them see the same ring. A node that
-// has not heard of a move yet would report a successful cleanup without removing anything.
-func (c *Cluster) unsettled(ctx context.Context) string {
+// checkSettled returns nil if all nodes are up, none is changing its tokens, and all of them see the same ring. A node
+// that has not heard of a move yet would report a successful cleanup without removing anything.
+func (c *Cluster) checkSettled(ctx context.Context) error {
 	if _, err := c.readRing(ctx); err != nil {
-		return err.Error()
+		return err
 	}
-	objection := func(members []report.Member) string {
+	checkView := func(members []report.Member) error {
 		if i := slices.IndexFunc(members, func(m report.Member) bool { return m.Liveness != report.Up }); i >= 0 {
-			return members[i].Address + " is down"
+			return errors.New(members[i].Address + " is down")
 		}
-		return changing(members)
+		return checkNoMovement(members)
 	}
-	if reason := objection(c.members); reason != "" {
-		return reason
+	if err := checkView(c.members); err != nil {
+		return err
 	}
 	want := layout(c.members)
 	for _, m := range c.members {
 		switch seen, err := view(ctx, c.node(m.HostID)); {
 		case err != nil:
-			return m.Address + ": " + err.Error()
-		case objection(seen) != "":
-			return objection(seen)
+			return fmt.Errorf("%s: %w", m.Address, err)
+		case checkView(seen) != nil:
+			return checkView(seen)
 		case layout(seen) != want:
-			return m.Address + " sees another ring than the other nodes"
+			return errors.New(m.Address + " sees another ring than the other nodes")
 		}
 	}
-	return ""
+	return nil
 }
 
 // cleanUp cleans up the nodes of the journal one at a time, and then removes it. It checks the ring before each node
@@ -258,12 +257,12 @@ func (c *Cluster) cleanUpNode(ctx context.Context, m *report.Member) error {
 	n := c.node(m.HostID)
 	// The cleanup of an interrupted run may still be running. Cassandra would then abort either that one or the new
 	// one.
-	if err := c.await(ctx, func() string {
+	if err := c.await(ctx, func() error {
 		stats, _ := ask(ctx, n, operation.CompactionStats, report.Empty{}) // if it fails, so does the flush
 		if slices.ContainsFunc(stats.Active, func(a report.Compaction) bool { return a.Kind == "Cleanup" }) {
-			return "another cleanup is running on " + m.Address
+			return errors.New("another cleanup is running on " + m.Address)
 		}
-		return ""
+		return nil
 	}); err != nil {
 		return err
 	}

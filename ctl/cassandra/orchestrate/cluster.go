@@ -154,10 +154,10 @@ func (c *Cluster) waiting(reason string) {
 	}
 }
 
-// await polls until obstacle returns "", and prints what it returns meanwhile.
-func (c *Cluster) await(ctx context.Context, obstacle func() string) error {
-	for reason := obstacle(); reason != "" && ctx.Err() == nil; reason = obstacle() {
-		c.waiting(reason)
+// await polls until check succeeds, and prints its errors meanwhile.
+func (c *Cluster) await(ctx context.Context, check func() error) error {
+	for err := check(); err != nil && ctx.Err() == nil; err = check() {
+		c.waiting(err.Error())
 		pause.For(ctx, pollInterval)
 	}
 	return ctx.Err()
@@ -240,14 +240,14 @@ func layout(members []report.Member) string {
 	return fmt.Sprintf("%.16x", h.Sum(nil))
 }
 
-// changing describes a member that is joining, leaving or moving, or returns "".
-func changing(members []report.Member) string {
+// checkNoMovement describes a member that is joining, leaving or moving, or returns nil.
+func checkNoMovement(members []report.Member) error {
 	for _, m := range members {
 		if m.Movement != report.Normal {
-			return m.Address + " is " + strings.ToLower(string(m.Movement))
+			return errors.New(m.Address + " is " + strings.ToLower(string(m.Movement)))
 		}
 	}
-	return ""
+	return nil
 }
 
 // resumable adds to the error of a job how to continue.

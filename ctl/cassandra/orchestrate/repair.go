@@ -85,7 +85,7 @@ type repairer struct {
 	progressed time.Time // when stallTimeout began to run
 	ringRead   time.Time // zero: read it now
 	unsaved    bool      // the journal is out of date
-	hold       string    // why no session may start
+	blocked    error     // why no session may start
 	idle       bool      // no earlier repair is running any more
 	problem    string    // the last failure
 
@@ -150,28 +150,28 @@ func (x *repairer) collect(ctx context.Context) error {
 
 // refresh reads the ring from time to time, and decides whether sessions may start.
 func (x *repairer) refresh(ctx context.Context) {
-	if time.Since(x.ringRead) < ringInterval && x.hold == "" {
+	if time.Since(x.ringRead) < ringInterval && x.blocked == nil {
 		return
 	}
 	if err := x.readTables(ctx); err != nil {
-		x.hold = err.Error()
+		x.blocked = err
 		return
 	}
-	x.ringRead, x.hold = time.Now(), changing(x.members)
+	x.ringRead, x.blocked = time.Now(), checkNoMovement(x.members)
 	// A failed repair, or that of a ctl that was killed, may still be running. The busy nodes run this one's sessions.
-	for i := 0; !x.idle && x.hold == "" && i < len(x.members); i++ {
+	for i := 0; !x.idle && x.blocked == nil && i < len(x.members); i++ {
 		if m := &x.members[i]; m.Liveness == report.Up && !x.busy[hostOf(m.HostID)] {
-			x.hold = repairing(ctx, x.node(m.HostID), m.Address)
+			x.blocked = checkNoRepair(ctx, x.node(m.HostID), m.Address)
 		}
 	}
-	x.idle = x.idle || x.hold == ""
+	x.idle = x.idle || x.blocked == nil
 }
 
-// repairing returns "" if a node neither coordinates a repair nor validates data for one, and otherwise says so.
-func repairing(ctx context.Context, n operation.Node, address string) string {
+// checkNoRepair returns nil if a node neither coordinates a repair nor validates data for one, and otherwise says so.
+func checkNoRepair(ctx context.Context, n operation.Node, address string) error {
 	stats, err := ask(ctx, n, operation.TPStats, report.Empty{})
 	if err != nil {
-		return err.Error()
+		return err
 	}
 	positive := func(tasks *int64) bool { return tasks != nil && *tasks > 0 }
 	if slices.ContainsFunc(stats.Pools, func(p report.Pool) bool {
@@ -179,15 +179,15 @@ func repairing(ctx context.Context, n operation.Node, address string) string {
 		return strings.HasPrefix(p.Name, "Repair#") ||
 			(p.Name == "Repair-Task" || p.Name == "ValidationExecutor") && (positive(p.Active) || positive(p.Pending))
 	}) {
-		return "another repair is running on " + address + "; if it hangs, run ctl repair_admin cancel -s " +
-			report.AllRepairs + " there"
+		return errors.New("another repair is running on " + address + "; if it hangs, run ctl repair_admin cancel -s " +
+			report.AllRepairs + " there")
 	}
-	return ""
+	return nil
 }
 
 // stalled is called while nothing runs. It prints why, and returns an error if that has lasted too long.
 func (x *repairer) stalled(cluster *plan.Cluster) error {
-	reason := x.hold
+	reason := cluster.PauseReason
 	for table := 0; reason == "" && table < len(cluster.Tables); table++ {
 		for p := range cluster.Pieces(table) {
 			if reason = cluster.WhyWaiting(&p); reason != "" {
@@ -258,7 +258,7 @@ func repairRange(
 // stopRepairs makes sure that a failed repair is not still running on its coordinator, so that its replicas can get the
 // next one. If the coordinator is unreachable, refresh looks for the repair before another one starts.
 func stopRepairs(ctx context.Context, n operation.Node) {
-	if pause.For(ctx, pollInterval) && repairing(ctx, n, "") != "" {
+	if pause.For(ctx, pollInterval) && checkNoRepair(ctx, n, "") != nil {
 		_, _ = ask(ctx, n, operation.CancelRepair, report.RepairCancel{ID: report.AllRepairs})
 	}
 }

@@ -200,8 +200,11 @@ func (c *catalog) replicaSets(ranges []report.TokenRange) (*plan.Ring, map[strin
 
 // planInput returns the cluster as the planner needs it.
 func (x *repairer) planInput() *plan.Cluster {
-	c := &plan.Cluster{Now: time.Now(), Partitioner: x.partitioner, Tables: x.tables, Busy: x.busy, PauseReason: x.hold,
+	c := &plan.Cluster{Now: time.Now(), Partitioner: x.partitioner, Tables: x.tables, Busy: x.busy,
 		Intensity: intensity, Nodes: map[helenus.HostID]plan.Node{}}
+	if x.blocked != nil {
+		c.PauseReason = x.blocked.Error()
+	}
 	for _, m := range x.members {
 		c.Nodes[hostOf(m.HostID)] = plan.Node{Name: m.Address, Alive: m.Liveness == report.Up}
 	}

@@ -300,7 +300,11 @@ func (s *Catalog) withNoteMoved(keyspace, kind, name, from, to string) *Catalog 
 func withoutNotes(ks *schema.Keyspace, kind, partKind, name, part string) *schema.Keyspace {
 	for key := range ks.Notes {
 		p := strings.Split(key, "\x00")
-		if p[1] == name && (part == "" && p[0] == kind || p[0] == partKind && (part == "" || p[2] == part)) {
+		if p[1] != name {
+			continue
+		}
+		ofWhole, ofPart := p[0] == kind && part == "", p[0] == partKind && (part == "" || p[2] == part)
+		if ofWhole || ofPart {
 			ks = ks.WithNote(key, schema.Note{})
 		}
 	}

@@ -254,9 +254,9 @@ func (r *testCluster) metricsOf(n *Node) (page string) {
 	return page
 }
 
-// TestPressedTableIsRepairedEarly checks that reads which fail on tombstones recover without an operator, that a
+// TestTombstonePressureAdvancesRepair checks that reads which fail on tombstones recover without an operator, that a
 // replica which is down prevents that, and that other tables keep their schedule.
-func TestPressedTableIsRepairedEarly(t *testing.T) {
+func TestTombstonePressureAdvancesRepair(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: lowThresholds}, func(r *testCluster) {
 		n := r.nodes[0]
 		repaired := func(keyspace, table string) int64 {
