@@ -50,7 +50,7 @@ const hintSegmentBytesMax = 32 << 20
 func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *closers) (*dataPath, error) {
 	d, p := &dataPath{storage: s, r: r, c: c}, r.Partitioner
 	self, log := c.ID(), r.Loggers.For(liveconfig.LogRing)
-	d.tables = system.NewTables(system.Env{State: c.Applied.State, Self: self, Generation: int32(c.Generation),
+	d.tables = system.NewTables(system.Env{States: c.Applied, Self: self, Generation: int32(c.Generation),
 		PeerSchema: c.Members.SchemaVersion, Snitch: c.Snitch.Name(),
 		KeyspaceViews: tableops.Estimates{Self: self, States: c.Applied, Store: d.store}.Views()})
 
@@ -63,7 +63,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		QueueMax:      readQueueMax,
 		Responses:     r.NewResponsePool("responses to other nodes"),
 		States:        c.Applied,
-		Behind:        c.Members.Behind,
+		Fetcher:       c.Members,
 		TombstonesMax: func() int { return r.Settings.Config().TombstoneFail },
 		StartedMicros: c.Clock.Now().UnixMicro(),
 		Now:           c.Clock.Now,
@@ -93,10 +93,10 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Dir:          r.Config.HintsDir(),
 		Self:         self,
 		Settings:     r.Settings.Hints,
-		State:        c.Applied.State,
+		States:       c.Applied,
 		Liveness:     c.Gossip,
 		Replica:      d.replica,
-		Behind:       c.Members.Behind,
+		Fetcher:      c.Members,
 		Commit:       d.catalog.Commit,
 		Now:          c.Clock.Now,
 		Log:          r.Loggers.For(liveconfig.LogHints),
@@ -135,7 +135,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Proximity:   proximity,
 		Timeouts:    r.Settings.Timeouts,
 		States:      c.Applied,
-		Behind:      c.Members.Behind,
+		Fetcher:     c.Members,
 		Memory:      r.Budget.Child("responses of other nodes", r.Config.InFlightBytesMax),
 		Panics:      r.Panics,
 		Log:         log,
@@ -147,8 +147,8 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 	d.hints.Connect(d, d.coord.Batchlog())
 	d.tracer = tracing.New(tracing.Options{
 		Self:        c.Node.Broadcast,
-		State:       c.Applied.State,
-		Write:       d.coord.WriteTrace,
+		States:      c.Applied,
+		Writer:      d.coord,
 		QueryTTL:    r.Config.TraceTTL,
 		RepairTTL:   r.Config.RepairTraceTTL,
 		Probability: r.Settings.TraceShare,

@@ -88,8 +88,8 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Throttle:       c.ThrottleStream,
 		CheckLoad:      m.health.CheckLoad,
 		Cores:          r.Cores,
-		Unfinished:     d.paxos.Unfinished,
-		Finish:         d.coord.Finish,
+		Acceptor:       d.paxos,
+		Proposer:       d.coord,
 		Copy: func(ctx context.Context, x repair.Copy) error {
 			return m.mover.Fetch(ctx, x.From, x.Table, x.Ranges, x.Keep, x.Total, x.Done)
 		},

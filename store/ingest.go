@@ -11,6 +11,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
@@ -57,27 +58,49 @@ func (s *Store) ExportUnit(
 	return e, err
 }
 
-func (t *table) forTransfer() *transfer.Table {
-	o := &t.store.opts
-	return &transfer.Table{
-		FS: o.FS, Background: o.Background, Def: t.def.Load, PickDir: t.pickDir, Release: t.releaseFiles,
-		NewWriter: func() sstable.WriterOptions {
-			return sstable.WriterOptions{
-				FS:               o.FS,
-				Table:            t.def.Load(),
-				Partitioner:      o.Partitioner,
-				Descriptor:       sstable.Descriptor{ID: t.newID()},
-				ColumnIndexBytes: t.store.columnIndexBytes(),
-				Limits:           o.limits,
-			}
-		},
-		Open: func(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error) {
-			options := t.openOptions(dir, d, o.Now())
-			options.Limits.ValueBytes = valueBytesMax
-			return t.openFileWith(options)
-		},
-		// A compaction holds a value several times. Whatever a client can write is accepted.
-		ValueBytesMax: max(o.Budget.Limit()/32, int64(t.store.MutationBytesMax())),
+// transferTable implements transfer.Table.
+type transferTable struct{ t *table }
+
+func (t *table) forTransfer() transfer.Table { return transferTable{t} }
+
+// FS implements transfer.Table.
+func (x transferTable) FS() vfs.FS { return x.t.store.opts.FS }
+
+// Background implements transfer.Table.
+func (x transferTable) Background(work func()) { x.t.store.opts.Background(work) }
+
+// Def implements transfer.Table.
+func (x transferTable) Def() *schema.Table { return x.t.def.Load() }
+
+// PickDir implements transfer.Table.
+func (x transferTable) PickDir() string { return x.t.pickDir() }
+
+// Release implements transfer.Table.
+func (x transferTable) Release(files []*sstable.Table) { x.t.releaseFiles(files) }
+
+// Open implements transfer.Table.
+func (x transferTable) Open(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error) {
+	options := x.t.openOptions(dir, d, x.t.store.opts.Now())
+	options.Limits.ValueBytes = valueBytesMax
+	return x.t.openFileWith(options)
+}
+
+// ValueBytesMax implements transfer.Table. A compaction holds a value several times. Whatever a client can write is
+// accepted.
+func (x transferTable) ValueBytesMax() int64 {
+	return max(x.t.store.opts.Budget.Limit()/32, int64(x.t.store.MutationBytesMax()))
+}
+
+// NewWriter implements transfer.Table.
+func (x transferTable) NewWriter() sstable.WriterOptions {
+	t, o := x.t, &x.t.store.opts
+	return sstable.WriterOptions{
+		FS:               o.FS,
+		Table:            t.def.Load(),
+		Partitioner:      o.Partitioner,
+		Descriptor:       sstable.Descriptor{ID: t.newID()},
+		ColumnIndexBytes: t.store.columnIndexBytes(),
+		Limits:           o.limits,
 	}
 }
 

@@ -179,8 +179,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, repairs, rebalancer, scheduler,
 		a.diagnose, s.Backup, a.recorder, s.Slow, r.Logs, r.Events, c.Audit,
 		&metalog.Admin{Log: c.Log},
-		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), CheckServing: s.Service.CheckServing,
-			ServesClients: s.Service.ServesClients, ReloadSeeds: c.ReloadSeeds, Log: r.Log},
+		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},
 		&auth.Admin{Metadata: s.Catalog},
 	} {

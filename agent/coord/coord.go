@@ -77,9 +77,9 @@ type Options struct {
 	Proximity Proximity       // nil: own datacenter first, then by host id
 	Timeouts  func() Timeouts // nil: Cassandra's defaults
 	// States provides the metadata. A request whose replicas have changed is replanned with the newest State; if States
-	// is nil, it fails. Behind is called when another node has a newer epoch, and must not block.
-	States meta.Source
-	Behind func(from helenus.HostID, e meta.Epoch)
+	// is nil, it fails. Fetcher is notified when another node has a newer epoch, and must not block.
+	States  meta.Source
+	Fetcher meta.Fetcher
 	// Memory limits the total size of the buffered replica responses that no Claim pays for. A read that would exceed
 	// the limit fails with Overloaded. A read with a Claim starts again, one part at a time, if its responses alone
 	// exceed the limit. Nil means no limit.

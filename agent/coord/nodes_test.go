@@ -105,7 +105,7 @@ func (n *testNode) Alive(id helenus.HostID) bool {
 // Healthy implements Liveness.
 func (n *testNode) Healthy(helenus.HostID) bool { return true }
 
-func (n *testNode) heard(_ helenus.HostID, e meta.Epoch) {
+func (n *testNode) Behind(_ helenus.HostID, e meta.Epoch) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.behind = append(n.behind, e)
@@ -397,7 +397,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		c.Fatal(err)
 	}
 	share := replica.Options{Wire: n.wire, Self: n.id, Store: n.store, Readers: 2, QueueMax: 64, States: n.states,
-		Behind: n.heard}
+		Fetcher: n}
 	if s.replica != nil {
 		s.replica(i, &share)
 	}
@@ -405,7 +405,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 	n.replica.Connect(n)
 	o := Options{Wire: n.wire, Self: n.id, Datacenter: self.Datacenter, Partitioner: token.Murmur3Partitioner{},
 		Replica: n.replica, Tables: noTables{}, MutationBytesMax: n.store.MutationBytesMax(),
-		Clock: clock.New(time.Now), Liveness: n, Hints: n.hints, States: n.states, Behind: share.Behind}
+		Clock: clock.New(time.Now), Liveness: n, Hints: n.hints, States: n.states, Fetcher: n}
 	if o.Ledger, err = paxos.NewLedger(c.state); err != nil {
 		c.Fatal(err)
 	}
@@ -413,7 +413,7 @@ func (c *nodes) startNode(i int, s spec) *testNode {
 		Partitioner: o.Partitioner, Ledger: o.Ledger, States: n.states}
 	verbs := append(n.replica.Verbs(), n.roundVerbs(rounds)...)
 	if s.hinted {
-		n.kept, err = hint.Open(hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, State: n.states.State, Liveness: n,
+		n.kept, err = hint.Open(hint.Options{FS: n.fs, Dir: "/hints", Self: n.id, States: n.states, Liveness: n,
 			Replica: n.replica, Now: time.Now, Log: quiet,
 			Settings: func() hint.Settings { return hint.Settings{Enabled: true, Window: 3 * time.Hour} }})
 		if err != nil {

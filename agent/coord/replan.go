@@ -23,8 +23,8 @@ var errStale error = replica.Failed(replica.ReasonStale, "the replicas have chan
 
 // noteStale asks for newer metadata if a replica has refused a request as stale.
 func (c *Coordinator) noteStale(reason uint16, from *ring.Node, planned *meta.State) {
-	if reason == replica.ReasonStale && c.opts.Behind != nil {
-		c.opts.Behind(from.HostID, planned.Epoch+1)
+	if reason == replica.ReasonStale && c.opts.Fetcher != nil {
+		c.opts.Fetcher.Behind(from.HostID, planned.Epoch+1)
 	}
 }
 

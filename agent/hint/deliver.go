@@ -156,7 +156,7 @@ func (d *delivery) skip(end int64, err error) {
 // empty. It returns nil after skipping a corrupt segment.
 func (d *delivery) next() *batch {
 	h, r := d.h, d.reader
-	state, now := h.opts.State(), h.opts.Now()
+	state, now := h.opts.States.State(), h.opts.Now()
 	b := &batch{Epoch: state.Epoch}
 	sum := 0
 	d.need, d.waits, d.moved, d.movedBytes = 0, false, nil, 0
@@ -320,7 +320,7 @@ func (d *delivery) advance(offset int64) {
 
 func (d *delivery) ask(ctx context.Context, b *batch) (grant, error) {
 	h := d.h
-	s := h.opts.State()
+	s := h.opts.States.State()
 	n := s.Node(d.q.host)
 	if n == nil {
 		return grant{}, errStopped

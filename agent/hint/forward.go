@@ -17,11 +17,11 @@ import (
 // their original start times. A node that is itself leaving forwards all its hints in the same way.
 
 // handsOff reports whether this node is about to leave the cluster, or has left it.
-func (h *Hints) handsOff() bool { return h.opts.State().HandsOff(h.opts.Self) }
+func (h *Hints) handsOff() bool { return h.opts.States.State().HandsOff(h.opts.Self) }
 
 // isGone reports whether all hints for a host must be forwarded.
 func (h *Hints) isGone(host helenus.HostID) bool {
-	s := h.opts.State()
+	s := h.opts.States.State()
 	return h.forwarder != nil && s.Founded() && (s.Node(host) == nil || h.handsOff())
 }
 

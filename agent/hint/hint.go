@@ -46,11 +46,11 @@ type Options struct {
 	Dir      string
 	Self     helenus.HostID
 	Settings func() Settings
-	State    func() *meta.State
+	States   meta.Reader
 	Liveness meta.Liveness
 	Replica  Replica
-	// Behind is called when a sender has a newer epoch than this node. It may be nil.
-	Behind func(from helenus.HostID, e meta.Epoch)
+	// Fetcher is notified when a sender has a newer epoch than this node. It may be nil.
+	Fetcher meta.Fetcher
 	// Commit commits a change to the cluster metadata. lowerRepairs uses it to keep running repairs from invalidating
 	// stored hints, and does nothing if it is nil.
 	Commit func(ctx context.Context, c meta.Change) (*meta.State, error)

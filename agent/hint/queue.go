@@ -230,7 +230,7 @@ func (h *Hints) flush(q *queue) {
 // flushed is called after a buffer has been written to disk, and adds it to the queue's segments. It does not add the
 // buffer if the write failed, or if the queue was discarded in the meantime.
 func (h *Hints) flushed(q *queue, buffer []byte, skips int, err error) (kept bool) {
-	state := h.opts.State()
+	state := h.opts.States.State()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.buffered -= int64(len(buffer))

@@ -70,11 +70,11 @@ const creditTime = 10 * time.Second
 // receive handles a batch of hints from another node.
 func (h *Hints) receive(q *wire.Request) {
 	m := q.Message.(*batch)
-	if m.Epoch > h.opts.State().Epoch {
+	if m.Epoch > h.opts.States.State().Epoch {
 		from, epoch := q.From, m.Epoch
 		q.Fail(helenus.Errorf(helenus.CodeOverloaded, "this node's metadata is behind the sender's"))
-		if h.opts.Behind != nil {
-			h.opts.Behind(from, epoch)
+		if h.opts.Fetcher != nil {
+			h.opts.Fetcher.Behind(from, epoch)
 		}
 		return
 	}

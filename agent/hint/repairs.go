@@ -20,7 +20,7 @@ func (h *Hints) lowerRepairs(ctx context.Context) {
 	if h.opts.Commit == nil || !h.lowering.CompareAndSwap(false, true) {
 		return
 	}
-	s := h.opts.State()
+	s := h.opts.States.State()
 	changes := h.lowered(s)
 	// Scan the batchlog only if a repair has begun since the last scan. Batches that are stored later are newer than
 	// the watermarks of the repairs that were running then.

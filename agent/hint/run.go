@@ -88,7 +88,7 @@ func (h *Hints) clampTimes() {
 
 // updateQueues records since when nodes are down, and removes the queues of former members once they are empty.
 func (h *Hints) updateQueues() {
-	state := h.opts.State()
+	state := h.opts.States.State()
 	now := h.opts.Now().UnixMilli()
 	for _, n := range state.Nodes {
 		if n.HostID == h.opts.Self {
@@ -173,7 +173,7 @@ const retryAfter = 5 * time.Second
 // node's part.
 func (h *Hints) share(bytesPerSec int64) int64 {
 	others := 0
-	for _, n := range h.opts.State().Nodes {
+	for _, n := range h.opts.States.State().Nodes {
 		if n.HostID != h.opts.Self {
 			others++
 		}
@@ -183,5 +183,5 @@ func (h *Hints) share(bytesPerSec int64) int64 {
 
 // reachable reports whether a delivery may continue.
 func (h *Hints) reachable(host helenus.HostID) bool {
-	return !h.opts.Settings().Paused && h.opts.Liveness.Alive(host) && h.opts.State().Node(host) != nil
+	return !h.opts.Settings().Paused && h.opts.Liveness.Alive(host) && h.opts.States.State().Node(host) != nil
 }

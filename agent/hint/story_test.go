@@ -125,7 +125,7 @@ func (s *story) Alive(id helenus.HostID) bool {
 	return !s.dead[id]
 }
 
-func (s *story) metadata() *meta.State {
+func (s *story) State() *meta.State {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.state
@@ -134,7 +134,7 @@ func (s *story) metadata() *meta.State {
 func (s *story) apply(changes ...meta.Change) {
 	s.t.Helper()
 	for _, change := range changes {
-		next, err := meta.Apply(s.metadata(), change)
+		next, err := meta.Apply(s.State(), change)
 		if err != nil {
 			s.t.Fatal(err)
 		}
@@ -149,7 +149,7 @@ func (s *story) commit(_ context.Context, c meta.Change) (*meta.State, error) {
 		return nil, fmt.Errorf("nobody decides")
 	}
 	s.apply(c)
-	return s.metadata(), nil
+	return s.State(), nil
 }
 
 func (s *story) now() time.Time { return time.Now().Add(time.Duration(s.skew.Load())) }
@@ -192,7 +192,7 @@ func (s *story) cluster(n int, grace string) {
 func (m *member) start() {
 	s := m.s
 	var err error
-	m.hints, err = Open(Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, State: s.metadata, Liveness: s, Replica: m,
+	m.hints, err = Open(Options{FS: m.fs, Dir: "/hints", Self: m.target.ID, States: s, Liveness: s, Replica: m,
 		Commit: s.commit, Now: s.now,
 		Log: slog.New(slog.DiscardHandler), SegmentBytes: 2000, BatchBytes: 500, ReceiveBytes: 1000,
 		Settings: func() Settings {
@@ -245,7 +245,7 @@ func (s *story) mutation(key int, tables ...string) []byte {
 	var b row.Builder
 	b.Reset()
 	for _, name := range tables {
-		t := s.metadata().Schema.Find("ks", name)
+		t := s.State().Schema.Find("ks", name)
 		b.Begin(t, []byte{0, 0, byte(key >> 8), byte(key)})
 		b.BeginRow()
 		b.Liveness(row.Liveness{Timestamp: 5, LocalTime: row.NoDeletionTime})
@@ -321,7 +321,7 @@ func (s *story) step(t *testing.T, d *datadriven.TestData) string {
 		s.apply(ddl.DropTable{Keyspace: "ks", Name: d.CmdArgs[0].Key})
 	case "truncate":
 		if err := s.all[0].hints.Truncated(t.Context(),
-			s.metadata().Schema.Find("ks", d.CmdArgs[0].Key).ID); err != nil {
+			s.State().Schema.Find("ks", d.CmdArgs[0].Key).ID); err != nil {
 			t.Fatal(err)
 		}
 	case "repair", "repaired", "spare", "discard":
@@ -362,7 +362,7 @@ func (s *story) repair(d *datadriven.TestData) {
 		s.apply(meta.EndRepair{ID: meta.RepairID{1}, Success: d.CmdArgs[0].Key == "yes"})
 	case "repair":
 		s.apply(meta.BeginRepair{Repair: meta.Repair{ID: meta.RepairID{1}, Host: hostID(0),
-			Tables: []schema.TableID{s.metadata().Schema.Find("ks", d.CmdArgs[0].Key).ID},
+			Tables: []schema.TableID{s.State().Schema.Find("ks", d.CmdArgs[0].Key).ID},
 			Ranges: []token.Range{token.Whole()}, Before: s.now().Unix() - 10, AllReplicas: true}})
 	}
 }
@@ -404,7 +404,7 @@ func (s *story) store(d *datadriven.TestData) string {
 	kept, from := 0, number(d, "from", 1)
 	to := number(d, "to", from)
 	for i := from; i <= to; i++ {
-		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.metadata(), s.mutation(i, tables...), age) {
+		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.State(), s.mutation(i, tables...), age) {
 			kept++
 		}
 	}
@@ -483,10 +483,10 @@ func TestHintAfterShutdown(t *testing.T) {
 			m.end()
 		}
 		h := s.all[0].hints
-		if h.Store(hostID(1), s.metadata(), s.mutation(1, "t"), 0) {
+		if h.Store(hostID(1), s.State(), s.mutation(1, "t"), 0) {
 			t.Error("it is taken")
 		}
-		h.StoreSynced(hostID(1), s.metadata(), s.mutation(2, "t"), 0, func(kept bool) {
+		h.StoreSynced(hostID(1), s.State(), s.mutation(2, "t"), 0, func(kept bool) {
 			if kept {
 				t.Error("it is kept")
 			}
@@ -497,7 +497,7 @@ func TestHintAfterShutdown(t *testing.T) {
 		defer s.all[0].end()
 		facts := s.all[0].hints.Hosts()
 		if len(facts) != 1 || len(facts[0].Missed) != 1 ||
-			facts[0].Missed[0].Table != s.metadata().Schema.Find("ks", "t").ID {
+			facts[0].Missed[0].Table != s.State().Schema.Find("ks", "t").ID {
 			t.Errorf("%+v", facts)
 		}
 	})
@@ -517,7 +517,7 @@ func TestCrash(t *testing.T) {
 			for range 3 {
 				first := next
 				for range 1 + rng.IntN(30) {
-					s.all[0].hints.Store(hostID(1), s.metadata(), s.mutation(next, "t"), 0)
+					s.all[0].hints.Store(hostID(1), s.State(), s.mutation(next, "t"), 0)
 					next++
 				}
 				if rng.IntN(2) == 0 {
@@ -570,7 +570,7 @@ func TestStoreSynced(t *testing.T) {
 		var told []bool
 		began := time.Now()
 		store := func(to int) {
-			s.all[0].hints.StoreSynced(hostID(to), s.metadata(), s.mutation(1, "t"), 0,
+			s.all[0].hints.StoreSynced(hostID(to), s.State(), s.mutation(1, "t"), 0,
 				func(kept bool) { told = append(told, kept) })
 			synctest.Wait()
 		}

@@ -51,7 +51,7 @@ func New(r *platform.Resources, opts Options) *Network {
 	}
 	n.Dialer = internode.NewDialer(internode.Options{
 		Self:        opts.Self,
-		State:       opts.Log.State,
+		States:      opts.Log,
 		Dial:        n.dialPeer,
 		PreferLocal: opts.Snitch.PreferLocal,
 		Encryption:  r.Config.NodeTLS,
@@ -78,25 +78,22 @@ func (n *Network) WireOptions(fence wire.Fence) wire.Options {
 	// deliver to no other replica, not even by repair.
 	messageBytes := max(n.r.Config.InFlightBytesMax, 2*n.r.Config.MutationBytesMax)
 	return wire.Options{
-		Self:              wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
-		Identity:          identity,
-		Net:               n.Dialer,
-		Rand:              n.r.Rand,
-		Log:               n.r.Loggers.For(liveconfig.LogRing),
-		Panics:            n.r.Panics,
-		Budget:            n.r.Budget.Child("messages", messageBytes),
-		ResponseBytesMax:  replica.ReplyBytesMax(n.r.RowBytesMax()),
-		ConnectTimeout:    n.r.Config.InternodeConnectTimeout,
-		Uncompressed:      n.uncompressed,
-		TLS:               n.opts.Credentials.TLS.Inbound.ForServer(),
-		Gate:              n.Dialer.Gate(),
-		OnRefused:         n.refusedPeer,
-		OnRemoved:         n.revoked,
-		OnWrongCluster:    n.wrongCluster,
-		OnPlaintextDenied: n.Dialer.RequireTLS,
-		Fence:             fence,
-		SmallConnections:  liveconfig.PeerConnections(n.r.Cores),
-		IdleMax:           liveconfig.IdleMax(n.r.OpenFilesMax, n.r.Config.MemoryLimitBytes),
+		Self:             wire.Target{ID: n.opts.Self.HostID, Addr: n.opts.Self.Broadcast},
+		Identity:         identity,
+		Net:              n.Dialer,
+		Rand:             n.r.Rand,
+		Log:              n.r.Loggers.For(liveconfig.LogRing),
+		Panics:           n.r.Panics,
+		Budget:           n.r.Budget.Child("messages", messageBytes),
+		ResponseBytesMax: replica.ReplyBytesMax(n.r.RowBytesMax()),
+		ConnectTimeout:   n.r.Config.InternodeConnectTimeout,
+		Uncompressed:     n.uncompressed,
+		TLS:              n.opts.Credentials.TLS.Inbound.ForServer(),
+		Gate:             n.Dialer.Gate(),
+		Refusals:         n,
+		Fence:            fence,
+		SmallConnections: liveconfig.PeerConnections(n.r.Cores),
+		IdleMax:          liveconfig.IdleMax(n.r.OpenFilesMax, n.r.Config.MemoryLimitBytes),
 	}
 }
 
@@ -109,21 +106,25 @@ func (n *Network) uncompressed(peer helenus.HostID) bool {
 	return member != nil && member.Datacenter == n.opts.Self.Datacenter
 }
 
-// refusedPeer records a refusal on the storage port.
-func (n *Network) refusedPeer(from netip.AddrPort, reason string) {
+// PeerRefused records a refusal on the storage port.
+func (n *Network) PeerRefused(from netip.AddrPort, reason string) {
 	n.opts.Audit.Record(audit.Record{Type: audit.PeerRefused, Interface: audit.Internode, Source: from, Error: reason})
 }
 
-// revoked stops this node after a member has told it that its key is revoked. Such a node gets no more metadata, so it
+// Removed stops this node after a member has told it that its key is revoked. Such a node gets no more metadata, so it
 // would otherwise keep serving clients from an outdated ring. A decommissioned node need not be stopped here, because
 // it already knows that it has left.
-func (n *Network) revoked() {
+func (n *Network) Removed() {
 	if s := n.opts.Log.State(); len(s.Nodes) == 0 || s.Node(n.opts.Log.Self()) != nil {
 		n.r.RequestExit(metalog.ErrRemoved)
 	}
 }
 
-func (n *Network) wrongCluster(expected helenus.HostID) {
+// PlaintextDenied makes later connections to an address use TLS.
+func (n *Network) PlaintextDenied(at helenus.Endpoint) { n.Dialer.RequireTLS(at) }
+
+// WrongCluster stops this node if it has founded a cluster by mistake.
+func (n *Network) WrongCluster(expected helenus.HostID) {
 	if err := n.checkMistaken(expected); err != nil {
 		n.r.RequestExit(helenus.Misconfigured(err))
 	}

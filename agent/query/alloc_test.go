@@ -144,7 +144,7 @@ func logIn(t testing.TB, n *node, s *Session) {
 			t.Fatal(err)
 		}
 	}
-	n.engine.opts.Auth = auth.New(auth.Options{State: n.meta.State, Authorize: true, Rand: n.engine.opts.Rand})
+	n.engine.opts.Auth = auth.New(auth.Options{States: n.meta, Authorize: true, Rand: n.engine.opts.Rand})
 	var err error
 	s.Principal, err = n.engine.opts.Auth.LoginCertificate(
 		&x509.Certificate{URIs: []*url.URL{{Scheme: "spiffe", Host: "test", Path: "/ann"}}})

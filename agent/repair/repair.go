@@ -20,6 +20,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
@@ -110,6 +111,11 @@ func (r *Result) Add(o Result) {
 	r.Complete = r.Complete && o.Complete
 }
 
+// Proposer completes the newest Paxos round of a partition on all replicas. It is a *coord.Coordinator.
+type Proposer interface {
+	Finish(t *schema.Table, key []byte) error
+}
+
 // Options configure Repairs.
 type Options struct {
 	Self        helenus.HostID
@@ -118,10 +124,8 @@ type Options struct {
 	Metadata    meta.Committer
 	Partitioner token.Partitioner
 	Members     meta.Liveness
-	// Unfinished visits the Paxos proposals that this node has accepted but not committed (see paxos.Acceptor). Finish
-	// completes one on all replicas.
-	Unfinished func(ranges []token.Range, before int64, visit func(table schema.TableID, key []byte) bool) error
-	Finish     func(t *schema.Table, key []byte) error
+	Acceptor    *paxos.Acceptor // lists the unfinished Paxos rounds; may be nil
+	Proposer    Proposer
 	// Copy streams SSTables from another replica into this node's store. If nil, all repair is row by row.
 	Copy func(ctx context.Context, c Copy) error
 	// LongestRequest returns the longest request timeout.

@@ -59,7 +59,7 @@ func (x *session) finish(ctx context.Context, k tableKey) error {
 		return nil
 	}
 	for try := 1; ; try++ {
-		err := x.r.opts.Finish(t, []byte(k.Key))
+		err := x.r.opts.Proposer.Finish(t, []byte(k.Key))
 		if err == nil {
 			x.mu.Lock()
 			x.result.Finished++

@@ -434,10 +434,10 @@ func (r *Repairs) write(ctx context.Context, q *wire.Request) (wire.Message, err
 // rounds serves a roundsRequest.
 func (r *Repairs) rounds(ctx context.Context, q *wire.Request) (wire.Message, error) {
 	m, out := q.Message.(*roundsRequest), &roundsResponse{}
-	if r.opts.Unfinished == nil {
+	if r.opts.Acceptor == nil {
 		return out, nil
 	}
-	err := r.opts.Unfinished(m.Ranges, m.Before, func(table schema.TableID, key []byte) bool {
+	err := r.opts.Acceptor.Unfinished(m.Ranges, m.Before, func(table schema.TableID, key []byte) bool {
 		if slices.Contains(m.Tables, table) {
 			out.Keys = append(out.Keys, tableKey{table, string(key)})
 		}

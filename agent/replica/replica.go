@@ -98,12 +98,12 @@ type Options struct {
 	// Now returns the cluster's time. If it is nil, no timestamp counts as being in the future.
 	Now func() time.Time
 
-	// States provides the metadata that has been applied to the store. Behind is called when another node has a newer
-	// epoch, and must not block. Both are nil if the Replica is not part of a cluster.
-	States meta.Source
-	Behind func(from helenus.HostID, e meta.Epoch)
-	Panics *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
-	Wire   wire.Caller    // sends requests to other nodes
+	// States provides the metadata that has been applied to the store. Fetcher is notified when another node has a
+	// newer epoch, and must not block. Both are nil if the Replica is not part of a cluster.
+	States  meta.Source
+	Fetcher meta.Fetcher
+	Panics  *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
+	Wire    wire.Caller    // sends requests to other nodes
 }
 
 // Replica applies mutations to this node's store and reads from it.

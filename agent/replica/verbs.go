@@ -58,8 +58,8 @@ func (r *Replica) atEpoch(e meta.Epoch, q *wire.Request, run func(*Replica, *wir
 		q.Fail(helenus.Errorf(helenus.CodeOverloaded, "too many requests are waiting for newer metadata (limit %d)",
 			parkedMax))
 	}
-	if r.opts.Behind != nil {
-		r.opts.Behind(from, e)
+	if r.opts.Fetcher != nil {
+		r.opts.Fetcher.Behind(from, e)
 	}
 	if e <= r.opts.States.State().Epoch { // the epoch arrived while q was being parked
 		r.parked.release(r)

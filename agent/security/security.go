@@ -43,7 +43,7 @@ func NewGuard(r *platform.Resources, datacenter helenus.Datacenter, states meta.
 		return nil
 	}
 	return auth.New(auth.Options{
-		State:                  states.State,
+		States:                 states,
 		Authorize:              r.Config.Authorizer == config.CassandraAuthorizer,
 		Access:                 access(r, datacenter),
 		Rand:                   r.Rand,

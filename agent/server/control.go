@@ -99,8 +99,8 @@ func (k *call) trace(asked bool) {
 	case proto.OpExecute:
 		request = "Execute CQL3 prepared query"
 		parameters["query"] = fmt.Sprintf("prepared statement %x", d.ID)
-		if textOf := k.conn.server.opts.PreparedText; textOf != nil {
-			parameters["query"] = cmp.Or(tracedText(textOf(d.ID)), parameters["query"])
+		if known := k.conn.server.opts.Statements; known != nil {
+			parameters["query"] = cmp.Or(tracedText(known.PreparedText(d.ID)), parameters["query"])
 		}
 	default:
 		parameters["query"] = tracedText(d.Text)

@@ -278,6 +278,8 @@ type fakeTracer struct {
 	said []string
 }
 
+func (*fakeTracer) Sampled() bool { return false }
+
 func (f *fakeTracer) note(s string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -321,7 +323,7 @@ func inBubble(t *testing.T, change func(*Options), f func(h *harness)) {
 		opts := Options{Engine: h.engine, State: h.state, Tracer: h.tracer,
 			Log:    slog.New(slog.NewTextHandler(io.Discard, nil)),
 			Budget: h.budget, FrameBytesMax: 1 << 20, InFlightBytes: 32 << 20,
-			PreparedText: func(id []byte) string { return map[string]string{"void": "its text"}[string(id)] }}
+			Statements: fakeStatements{}}
 		if change != nil {
 			change(&opts)
 		}
@@ -437,3 +439,11 @@ func (s *sink) RemoteAddr() net.Addr             { return &net.TCPAddr{} }
 func (s *sink) SetDeadline(time.Time) error      { return nil }
 func (s *sink) SetReadDeadline(time.Time) error  { return nil }
 func (s *sink) SetWriteDeadline(time.Time) error { return nil }
+
+type fakeStatements struct{}
+
+func (fakeStatements) Detach(r *query.Request) bool { return r.Verb == query.VerbExecute }
+
+func (fakeStatements) PreparedText(id []byte) string {
+	return map[string]string{"void": "its text"}[string(id)]
+}

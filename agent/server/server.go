@@ -34,16 +34,18 @@ type Engine interface {
 	Execute(*query.Request)
 }
 
+// Statements knows the prepared statements; see query.Engine.
+type Statements interface {
+	PreparedText(id []byte) string
+	Detach(*query.Request) bool
+}
+
 // Tracer records traced requests.
 type Tracer interface {
 	// Begin starts a trace, which the caller must End. It may return nil, and the request then runs without one.
 	Begin(tracing.Session) *tracing.Trace
-}
-
-// State provides the cluster metadata from which schema and topology events are derived.
-type State interface {
-	State() *meta.State
-	Changed() <-chan struct{}
+	// Sampled reports whether to trace a request for which the client did not request tracing.
+	Sampled() bool
 }
 
 // Peers reports which other nodes accept client connections.
@@ -56,21 +58,16 @@ type Peers interface {
 
 // Options configures a Server.
 type Options struct {
-	Engine Engine
-	State  State
-	Peers  Peers          // nil for a single node
-	Self   helenus.HostID // no events are sent about this node
-	Auth   Authenticator  // nil disables authentication
-	Audit  *audit.Log     // records logins; may be nil
-	Tracer Tracer
-	// PreparedText, if set, returns the text of a prepared statement for its trace, or "" if the ID is unknown.
-	PreparedText func(id []byte) string
+	Engine     Engine
+	State      meta.Source    // for schema and topology events
+	Peers      Peers          // nil for a single node
+	Self       helenus.HostID // no events are sent about this node
+	Auth       Authenticator  // nil disables authentication
+	Audit      *audit.Log     // records logins; may be nil
+	Tracer     Tracer
+	Statements Statements // may be nil unless there are Workers
 	// Workers is the number of goroutines that help busy connections to start their requests; less than 2 means none.
-	// Detach is required if there are any; see query.Engine.Detach.
 	Workers int
-	Detach  func(*query.Request) bool
-	// Sampled, if set, reports whether to trace a request for which the client did not request tracing.
-	Sampled func() bool
 	Log     *slog.Logger
 	Panics  *assert.Panics // counts and logs panics in requests; may be nil
 	Budget  *budget.Budget // memory for the requests and responses of all connections

@@ -18,7 +18,7 @@ const collectedMax = 16 * workers.PartItemsMin
 func (c *conn) execute(r *query.Request) {
 	s := c.server
 	// During an overload, the time slices need the time that each request takes on the reader.
-	if s.workers == nil || s.queue.isOverloaded(c.begins) || !s.opts.Detach(r) {
+	if s.workers == nil || s.queue.isOverloaded(c.begins) || !s.opts.Statements.Detach(r) {
 		c.startCollected()
 		s.opts.Engine.Execute(r)
 		return

@@ -36,7 +36,6 @@ func TestOneConnectionUsesSeveralCores(t *testing.T) {
 		engine := new(chargedEngine)
 		inBubble(t, func(o *Options) {
 			o.Engine, o.Workers = engine, workers
-			o.Detach = func(r *query.Request) bool { return r.Verb == query.VerbExecute }
 		}, func(h *harness) {
 			c := h.connect(4, 0)
 			defer c.Close()

@@ -31,12 +31,17 @@ const Keyspace = "system_traces"
 // RepairCommand is the Session.Command of a repair.
 const RepairCommand = "REPAIR"
 
+// Writer stores traces. It is a *coord.Coordinator.
+type Writer interface {
+	// WriteTrace writes a mutation to the replicas that are up. It calls done once, when they have responded.
+	WriteTrace(mutation []byte, done func(error))
+}
+
 // Options configure a Tracer.
 type Options struct {
-	Self  helenus.Endpoint
-	State func() *meta.State
-	// Write writes a mutation to the replicas that are up. It calls done once, when they have responded.
-	Write func(mutation []byte, done func(error))
+	Self   helenus.Endpoint
+	States meta.Reader
+	Writer Writer
 	// QueryTTL and RepairTTL are how long traces are kept. Zero means forever.
 	QueryTTL, RepairTTL time.Duration
 	Probability         func() float64 // of tracing a request whose client did not ask for it
@@ -161,7 +166,7 @@ func (t *Tracer) Run(ctx context.Context) error {
 
 func (t *Tracer) write(p Part) {
 	defer t.opts.Panics.Contain("tracing")
-	t.opts.Write(t.mutation(&p), func(err error) {
+	t.opts.Writer.WriteTrace(t.mutation(&p), func(err error) {
 		if err != nil {
 			t.lost.Inc()
 		}

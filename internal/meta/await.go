@@ -6,9 +6,20 @@ import (
 	"helenus"
 )
 
+// Reader returns a node's latest State.
+type Reader interface {
+	State() *State
+}
+
+// Fetcher fetches newer metadata from other nodes.
+type Fetcher interface {
+	// Behind is called when a node has an epoch that this one lacks. It does not block.
+	Behind(from helenus.HostID, e Epoch)
+}
+
 // Source publishes a node's latest State.
 type Source interface {
-	State() *State
+	Reader
 	// Changed returns a channel that is closed when the next State is published. Call Changed first and State second;
 	// in the opposite order, a State that is published between the two calls would go unnoticed.
 	Changed() <-chan struct{}

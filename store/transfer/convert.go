@@ -50,7 +50,7 @@ func (b Batch) Converter(
 // convert writes the rows of a batch as new SSTables in the staging directory, and validates them there.
 func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hiddenRows int64, err error) {
 	w := in.t.NewWriter()
-	c, err := b.Converter(in.t.FS, w.Table, w.Partitioner, in.t.ValueBytesMax)
+	c, err := b.Converter(in.t.FS(), w.Table, w.Partitioner, in.t.ValueBytesMax())
 	if err != nil {
 		return 0, err
 	}
@@ -69,7 +69,7 @@ func (in *Staging) convert(ctx context.Context, b Batch, o ImportOptions) (hidde
 		if !ok || err != nil {
 			return c.HiddenRows, err
 		}
-		if err := in.t.checkImported(w.Dir, written.Descriptor, o); err != nil {
+		if err := checkImported(in.t, w.Dir, written.Descriptor, o); err != nil {
 			return 0, err
 		}
 		in.addSet(tableDir, written.Descriptor)

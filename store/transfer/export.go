@@ -20,12 +20,12 @@ type Export struct {
 	// estimates the data in the requested ranges after that token.
 	Through   token.Token
 	RestBytes int64
-	t         *Table
+	t         Table
 }
 
 // NewExport selects the parts of the SSTables in files that lie in ranges. It takes ownership of the caller's
 // references on files, even if it fails.
-func NewExport(ctx context.Context, t *Table, files []*sstable.Table, ranges []token.Range) (*Export, error) {
+func NewExport(ctx context.Context, t Table, files []*sstable.Table, ranges []token.Range) (*Export, error) {
 	e := &Export{t: t}
 	var kept []*sstable.Table
 	for i, f := range files {

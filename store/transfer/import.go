@@ -173,10 +173,10 @@ func (in *Staging) link(x Location, o ImportOptions) error {
 		return err
 	}
 	d := sstable.Descriptor{Version: x.Descriptor.Version, ID: in.t.NewWriter().Descriptor.ID}
-	if err := link(in.t.FS, x, Location{dir, d}, o.Copy, sstable.Component.Known); err != nil {
+	if err := link(in.t.FS(), x, Location{dir, d}, o.Copy, sstable.Component.Known); err != nil {
 		return err
 	}
-	if err := in.t.checkImported(dir, d, o); err != nil {
+	if err := checkImported(in.t, dir, d, o); err != nil {
 		return fmt.Errorf("%s: %w", x.Descriptor.File(sstable.Data), err)
 	}
 	in.addSet(tableDir, d)
@@ -186,7 +186,7 @@ func (in *Staging) link(x Location, o ImportOptions) error {
 // Check validates the staged SSTables as Import does, and resets their level and repaired time.
 func (in *Staging) Check(o ImportOptions) error {
 	for _, x := range in.Staged() {
-		if err := in.t.checkImported(in.dirIn(x.Dir), x.Descriptor, o); err != nil {
+		if err := checkImported(in.t, in.dirIn(x.Dir), x.Descriptor, o); err != nil {
 			return err
 		}
 	}
@@ -243,8 +243,8 @@ func linkOrCopy(fsys vfs.FS, from, to string, copied bool) error {
 }
 
 // checkImported checks that an SSTable is intact and fits this table and node, and resets its level and repaired time.
-func (t *Table) checkImported(dir string, d sstable.Descriptor, o ImportOptions) error {
-	f, err := t.Open(dir, d, t.ValueBytesMax)
+func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) error {
+	f, err := t.Open(dir, d, t.ValueBytesMax())
 	if err != nil {
 		return err
 	}
@@ -286,7 +286,7 @@ func (t *Table) checkImported(dir string, d sstable.Descriptor, o ImportOptions)
 	if !o.KeepLevel {
 		label.Level = 0
 	}
-	return sstable.Relabel(t.FS, dir, d, label)
+	return sstable.Relabel(t.FS(), dir, d, label)
 }
 
 // checkAge rejects an SSTable that has data older than the oldest accepted write time for its tokens; see

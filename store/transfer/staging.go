@@ -24,26 +24,26 @@ import (
 const DirName = "incoming"
 
 // Table is what this package needs from a table of the store.
-type Table struct {
-	FS         vfs.FS
-	Background func(work func()) // runs work at low priority and waits for it
-	Def        func() *schema.Table
+type Table interface {
+	FS() vfs.FS
+	Background(work func()) // runs work at low priority and waits for it
+	Def() *schema.Table
 	// PickDir returns the table directory in which the next SSTable should be stored.
-	PickDir func() string
+	PickDir() string
 	// NewWriter returns the options for writing an SSTable with a new id, except for Dir.
-	NewWriter func() sstable.WriterOptions
+	NewWriter() sstable.WriterOptions
 	// Open opens an SSTable with the table's current definition, and Release drops references to SSTables.
 	// valueBytesMax is its sstable.Limits.ValueBytes.
-	Open    func(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error)
-	Release func([]*sstable.Table)
+	Open(dir string, d sstable.Descriptor, valueBytesMax int64) (*sstable.Table, error)
+	Release([]*sstable.Table)
 	// ValueBytesMax limits the values of imported and loaded SSTables.
-	ValueBytesMax int64
+	ValueBytesMax() int64
 }
 
 // Staging collects SSTables in a temporary directory until they are linked into the table. Several goroutines may add
 // SSTables at once.
 type Staging struct {
-	t    *Table
+	t    Table
 	name string
 
 	mu   checked.Mutex // guards the fields below
@@ -53,7 +53,7 @@ type Staging struct {
 }
 
 // NewStaging returns an empty Staging. name must be unique within the table.
-func NewStaging(t *Table, name string) *Staging { return &Staging{t: t, name: name} }
+func NewStaging(t Table, name string) *Staging { return &Staging{t: t, name: name} }
 
 // Staged lists the complete SSTables. Each comes with the table directory into which Link will link it.
 func (in *Staging) Staged() []Location {
@@ -79,9 +79,9 @@ func (in *Staging) makeDir() (tableDir, dir string, err error) {
 	dir = in.dirIn(tableDir)
 	if !slices.Contains(in.dirs, dir) {
 		// Another transfer removes the parent if it finds it empty, possibly just after MkdirAll has seen it.
-		err := in.t.FS.MkdirAll(dir)
+		err := in.t.FS().MkdirAll(dir)
 		for tries := 1; errors.Is(err, fs.ErrNotExist) && tries < 10; tries++ {
-			err = in.t.FS.MkdirAll(dir)
+			err = in.t.FS().MkdirAll(dir)
 		}
 		if err != nil {
 			return "", "", err
@@ -190,10 +190,10 @@ func (in *Staging) Discard() error {
 	dirs := in.dirs
 	in.dirs = nil
 	in.mu.Unlock()
-	fsys := in.t.FS
+	fsys := in.t.FS()
 	var errs []error
 	for _, dir := range dirs {
-		errs = append(errs, vfs.RemoveAll(fsys, dir), vfs.RemoveEmpty(in.t.FS, dir[:len(dir)-len(in.name)-1]))
+		errs = append(errs, vfs.RemoveAll(fsys, dir), vfs.RemoveEmpty(in.t.FS(), dir[:len(dir)-len(in.name)-1]))
 	}
 	return errors.Join(errs...)
 }
@@ -201,7 +201,7 @@ func (in *Staging) Discard() error {
 // Link durably hard-links staged SSTables into their table directories, dirs. The caller must have recorded them in a
 // transaction.
 func (in *Staging) Link(dirs []string, sets []Location) error {
-	fsys := in.t.FS
+	fsys := in.t.FS()
 	for _, dir := range dirs {
 		names, err := fsys.List(in.dirIn(dir))
 		if err != nil {

@@ -51,7 +51,7 @@ func newSecured(t *testing.T) *secured {
 		Pages: c.Pages(), Assets: c.Assets(), LoginForm: c.LoginForm, Rand: random,
 		Now: func() time.Time { s.mu.Lock(); defer s.mu.Unlock(); return s.now },
 		Auth: auth.New(auth.Options{Authorize: true, Rand: random,
-			State: func() *meta.State { s.mu.Lock(); defer s.mu.Unlock(); return s.state }}),
+			States: s}),
 		TLS: testTLS(t),
 	}, nil)
 	if err != nil {
@@ -184,4 +184,10 @@ func TestLoginInBrowser(t *testing.T) {
 	p.wait(loggedIn)
 	s.apply(meta.DropRole{Name: "ops"})
 	p.wait(atForm) // the next refresh finds that the session has ended
+}
+
+func (s *secured) State() *meta.State {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.state
 }

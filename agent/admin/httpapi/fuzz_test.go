@@ -40,7 +40,7 @@ func FuzzUnauthenticatedRequest(f *testing.F) {
 		state := meta.New(nil)
 		s, err := New(Options{
 			Registry: metrics.New(), Log: slog.New(slog.DiscardHandler), Now: time.Now, Rand: func([]byte) {},
-			Auth: auth.New(auth.Options{State: func() *meta.State { return state }, Rand: func([]byte) {},
+			Auth: auth.New(auth.Options{States: fixedState{state}, Rand: func([]byte) {},
 				Work: func(func()) {}}), // no hash is computed, and no password matches
 			Pages: map[string]http.Handler{"/{$}": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				t.Error("a page was shown")
@@ -74,3 +74,7 @@ func FuzzOwnPath(f *testing.F) {
 		}
 	})
 }
+
+type fixedState struct{ state *meta.State }
+
+func (f fixedState) State() *meta.State { return f.state }

@@ -6,18 +6,18 @@ import (
 	"slices"
 
 	"helenus"
+	"helenus/agent/lifecycle"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 )
 
 // Admin serves the admin operations on gossip and the failure detector.
 type Admin struct {
-	Gossip        *Gossip
-	Self          helenus.HostID
-	CheckServing  func() error // fails unless the node has started and is not drained
-	ServesClients func() bool
-	ReloadSeeds   func() error
-	Log           *slog.Logger
+	Gossip  *Gossip
+	Self    helenus.HostID
+	Service *lifecycle.Service
+	Seeds   interface{ ReloadSeeds() error }
+	Log     *slog.Logger
 }
 
 // Handlers returns the operations of this package.
@@ -87,17 +87,17 @@ func (a *Admin) gossipService(context.Context, report.Empty) (report.Service, er
 }
 
 func (a *Admin) disableGossip(ctx context.Context, _ report.Empty) (report.Empty, error) {
-	if err := a.CheckServing(); err != nil {
+	if err := a.Service.CheckServing(); err != nil {
 		return report.Empty{}, err
 	}
 	a.Log.Warn("gossip disabled by an operator; other nodes will mark this node down",
-		"serves_clients", a.ServesClients())
+		"serves_clients", a.Service.ServesClients())
 	a.Gossip.Stop(ctx)
 	return report.Empty{}, nil
 }
 
 func (a *Admin) enableGossip(context.Context, report.Empty) (report.Empty, error) {
-	if err := a.CheckServing(); err != nil {
+	if err := a.Service.CheckServing(); err != nil {
 		return report.Empty{}, err
 	}
 	a.Gossip.Start()
@@ -114,7 +114,7 @@ func (a *Admin) listSeeds(context.Context, report.Empty) (report.Seeds, error) {
 
 // reloadSeeds reads the seed list from the configuration file again.
 func (a *Admin) reloadSeeds(ctx context.Context, e report.Empty) (report.Seeds, error) {
-	if err := a.ReloadSeeds(); err != nil {
+	if err := a.Seeds.ReloadSeeds(); err != nil {
 		return report.Seeds{}, report.Errorf(report.Invalid, "%s", err.Error())
 	}
 	return a.listSeeds(ctx, e)

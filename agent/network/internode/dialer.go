@@ -71,7 +71,7 @@ type Dialer struct {
 // Options configure a Dialer and its Gate.
 type Options struct {
 	Self        meta.Node // this node's host ID and location
-	State       func() *meta.State
+	States      meta.Reader
 	Dial        func(ctx context.Context, address string) (net.Conn, error)
 	PreferLocal func() bool // the snitch's prefer_local
 	Encryption  config.NodeTLS
@@ -129,7 +129,7 @@ func (d *Dialer) local(address netip.AddrPort) netip.AddrPort {
 	if !d.opts.PreferLocal() || d.far.has(address) {
 		return address
 	}
-	for _, m := range d.opts.State().Nodes {
+	for _, m := range d.opts.States.State().Nodes {
 		// Skip this node's own entry: another machine may have taken over its old address.
 		if m.Broadcast == address && m.Datacenter == d.opts.Self.Datacenter && m.HostID != d.opts.Self.HostID &&
 			d.isAt(m) {

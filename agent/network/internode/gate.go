@@ -33,11 +33,11 @@ func (d *Dialer) Gate() Gate { return Gate{&d.opts} }
 func (o *Options) checksKeys() bool { return o.Keys != nil && !o.Encryption.Optional }
 
 // Version implements wire.Gate.
-func (g Gate) Version() uint64 { return uint64(g.opts.State().Epoch) }
+func (g Gate) Version() uint64 { return uint64(g.opts.States.State().Epoch) }
 
 // Admit implements wire.Gate.
 func (g Gate) Admit(p wire.Peer) (wire.Access, error) {
-	s := g.opts.State()
+	s := g.opts.States.State()
 	if err := g.authenticate(s, p); err != nil {
 		return wire.JoinAccess, err
 	}
@@ -103,7 +103,7 @@ func (g Gate) Verify(p wire.Peer) error {
 	if p.Certificate == nil || !g.opts.Encryption.VerifyHost || g.opts.Keys != nil {
 		return nil
 	}
-	m := g.opts.State().Node(p.Host)
+	m := g.opts.States.State().Node(p.Host)
 	if m == nil {
 		return nil
 	}

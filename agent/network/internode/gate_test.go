@@ -67,7 +67,7 @@ func TestAdmit(t *testing.T) {
 		{"managed, revoked", all, fakeKeys{}, 2, 2, node(9), 0, "revoked"},
 		{"managed, plaintext", all, fakeKeys{}, 2, 2, nil, 0, "encrypted connections only"},
 	} {
-		gate := NewDialer(Options{Self: *state.Nodes[0], State: func() *meta.State { return state },
+		gate := NewDialer(Options{Self: *state.Nodes[0], States: fixedState{state},
 			Encryption: c.encryption, Keys: c.keys}).Gate()
 		access, err := gate.Admit(wire.Peer{Host: helenus.HostID{c.claims}, Address: address(c.from),
 			Encrypted: c.shown != nil, Certificate: c.shown})
@@ -77,3 +77,7 @@ func TestAdmit(t *testing.T) {
 		}
 	}
 }
+
+type fixedState struct{ state *meta.State }
+
+func (f fixedState) State() *meta.State { return f.state }

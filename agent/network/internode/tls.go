@@ -75,7 +75,7 @@ func (d *Dialer) encrypts(at netip.AddrPort) bool {
 	if _, strict := d.strict.Load(at); strict {
 		return true
 	}
-	nodes := d.opts.State().Nodes
+	nodes := d.opts.States.State().Nodes
 	i := slices.IndexFunc(nodes, func(m *meta.Node) bool { return m.Broadcast == at })
 	return i < 0 || !d.opts.exempt(nodes[i])
 }

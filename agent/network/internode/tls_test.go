@@ -49,7 +49,7 @@ func TestHandshakeTimeoutIsNotARefusal(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	n := &silentNet{timeOver: cancel}
-	a := NewDialer(Options{Dial: n.Dial, State: func() *meta.State { return meta.New(nil) },
+	a := NewDialer(Options{Dial: n.Dial, States: fixedState{meta.New(nil)},
 		PreferLocal: func() bool { return false },
 		TLS:         func() *tls.Config { return &tls.Config{MinVersion: tls.VersionTLS13} }})
 	a.opts.Encryption.Internode = config.EncryptAll

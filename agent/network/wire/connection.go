@@ -104,12 +104,12 @@ func (l *link) accepts(nc net.Conn, a *welcome) error {
 	shown.Host = a.from
 	switch want := l.p.to.ID; {
 	case a.status == statusRemoved:
-		if o := &l.w.opts; o.OnRemoved != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
-			o.OnRemoved()
+		if o := &l.w.opts; o.Refusals != nil && shown.Certificate != nil && o.Gate.Verify(shown) == nil {
+			o.Refusals.Removed()
 		}
 		return refused(a.reason)
-	case a.status == statusDenied && !shown.Encrypted && l.w.opts.OnPlaintextDenied != nil:
-		l.w.opts.OnPlaintextDenied(l.w.opts.Locate(l.p.to))
+	case a.status == statusDenied && !shown.Encrypted && l.w.opts.Refusals != nil:
+		l.w.opts.Refusals.PlaintextDenied(l.w.opts.Locate(l.p.to))
 		return refused(a.reason)
 	case a.status != statusWelcome && a.status != statusFenced:
 		return refused(a.reason)

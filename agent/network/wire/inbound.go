@@ -118,11 +118,11 @@ func (w *Wire) noteGreeting(nc net.Conn, err error) {
 	}
 }
 
-// logRefusal reports a refused peer to Options.OnRefused and to the log. The log is rate-limited, because
+// logRefusal reports a refused peer to Options.Refusals and to the log. The log is rate-limited, because
 // misconfigured peers keep retrying and attackers could fill the disk.
 func (w *Wire) logRefusal(message string, from netip.AddrPort, cause error) {
-	if w.opts.OnRefused != nil {
-		w.opts.OnRefused(from, cause.Error())
+	if w.opts.Refusals != nil {
+		w.opts.Refusals.PeerRefused(from, cause.Error())
 	}
 	if w.refusalLog.Allow() {
 		w.opts.Log.Warn(message, "address", from.String(), "reason", cause.Error())
@@ -183,8 +183,8 @@ func (c *inbound) greet(h *hello) welcome {
 	me := w.hello(h.lane, h.from)
 	answer := answerHello(&me, h, c.peer.Encrypted)
 	if answer.status == statusCluster && h.to != (helenus.HostID{}) && h.to != me.from && h.cluster != (ClusterID{}) &&
-		w.opts.OnWrongCluster != nil {
-		w.opts.OnWrongCluster(h.to)
+		w.opts.Refusals != nil {
+		w.opts.Refusals.WrongCluster(h.to)
 	}
 	if answer.status != statusWelcome {
 		return answer

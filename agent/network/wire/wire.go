@@ -52,6 +52,18 @@ type Identity struct {
 // FrameBytesDefault is the default size limit of a message.
 const FrameBytesDefault = 32 << 20
 
+// Refusals is notified of refused connections, in both directions. Its methods must not block.
+type Refusals interface {
+	// PeerRefused is called for each connection or request that this node refuses.
+	PeerRefused(from netip.AddrPort, reason string)
+	// PlaintextDenied is called when the node at an address has refused a connection because it did not use TLS.
+	PlaintextDenied(at helenus.Endpoint)
+	// Removed is called when an authenticated peer refuses this node's connection with ErrRemoved.
+	Removed()
+	// WrongCluster is called when a node of another cluster expected one of its members at this node's address.
+	WrongCluster(expected helenus.HostID)
+}
+
 // Options configures a Wire. Zero sizes and durations get the default in their comment.
 type Options struct {
 	Self     Target
@@ -76,18 +88,8 @@ type Options struct {
 	// error counts as a refusal. If Join is nil, such connections are refused.
 	Join func(nc net.Conn, from Peer) error
 	// Gate decides which peers may connect, and which verbs they may use. If it is nil, all may use all.
-	Gate Gate
-	// OnRefused is called for each refused connection or request. It must not block, and may be nil.
-	OnRefused func(from netip.AddrPort, reason string)
-	// OnPlaintextDenied is called when the node at the given address has refused a connection from this node because it
-	// did not use TLS. It must not block, and may be nil.
-	OnPlaintextDenied func(at helenus.Endpoint)
-	// OnRemoved is called when an authenticated peer refuses this node's connection with ErrRemoved. It must not block,
-	// and may be nil.
-	OnRemoved func()
-	// OnWrongCluster is called when a node of another cluster expected to find one of its members at this node's
-	// address. It must not block, and may be nil.
-	OnWrongCluster func(expected helenus.HostID)
+	Gate     Gate
+	Refusals Refusals // may be nil
 	// Fence decides which process may speak for a host. If it is nil, any may.
 	Fence Fence
 	// Seconds receives the seconds of other nodes, and supplies the one that is sent to them. It may be nil.

@@ -7,7 +7,7 @@ import (
 )
 
 func (t *Tables) local() []Record {
-	s := t.env.State()
+	s := t.env.States.State()
 	n := s.Node(t.env.Self)
 	if n == nil {
 		return nil
@@ -41,7 +41,7 @@ func tokenTexts(s *meta.State, n *meta.Node) deferred {
 // others returns a row for each member except this node and joining nodes. Every column is filled in, because drivers
 // fail on incomplete peer rows.
 func (t *Tables) others(f func(*meta.State, *meta.Node) Record) []Record {
-	s := t.env.State()
+	s := t.env.States.State()
 	var out []Record
 	for _, n := range s.Nodes {
 		if n.HostID != t.env.Self && n.State != ring.Joining {

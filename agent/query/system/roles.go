@@ -6,7 +6,7 @@ import "helenus/internal/meta"
 // depend on the keyspace's replication factor.
 
 func (t *Tables) roles() (out []Record) {
-	for _, r := range t.env.State().Roles.Sorted() {
+	for _, r := range t.env.States.State().Roles.Sorted() {
 		rec := Record{"role": r.Name, "can_login": r.Login, "is_superuser": r.Superuser}
 		if r.Hash != "" {
 			rec["salted_hash"] = r.Hash
@@ -20,7 +20,7 @@ func (t *Tables) roles() (out []Record) {
 }
 
 func (t *Tables) identities() (out []Record) {
-	roles := t.env.State().Roles
+	roles := t.env.States.State().Roles
 	for _, name := range roles.Identities() {
 		id, _ := roles.Identity(name)
 		out = append(out, Record{"identity": name, "role": id.Role})
@@ -29,7 +29,7 @@ func (t *Tables) identities() (out []Record) {
 }
 
 func (t *Tables) roleMembers() (out []Record) {
-	for _, r := range t.env.State().Roles.Sorted() {
+	for _, r := range t.env.States.State().Roles.Sorted() {
 		for _, above := range r.MemberOf {
 			out = append(out, Record{"role": above, "member": r.Name})
 		}
@@ -56,7 +56,7 @@ func (t *Tables) resourceRoles() (out []Record) {
 }
 
 func (t *Tables) grants(f func(*meta.Role, meta.Grant)) {
-	for _, r := range t.env.State().Roles.Sorted() {
+	for _, r := range t.env.States.State().Roles.Sorted() {
 		for _, g := range r.Grants {
 			f(r, g)
 		}
@@ -64,7 +64,7 @@ func (t *Tables) grants(f func(*meta.Role, meta.Grant)) {
 }
 
 func (t *Tables) roleDatacenters() (out []Record) {
-	for _, r := range t.env.State().Roles.Sorted() {
+	for _, r := range t.env.States.State().Roles.Sorted() {
 		if len(r.Datacenters) > 0 {
 			out = append(out, Record{"role": string(meta.RoleResource(r.Name)), "dcs": r.Datacenters})
 		}
@@ -73,7 +73,7 @@ func (t *Tables) roleDatacenters() (out []Record) {
 }
 
 func (t *Tables) roleGroups() (out []Record) {
-	for _, r := range t.env.State().Roles.Sorted() {
+	for _, r := range t.env.States.State().Roles.Sorted() {
 		if len(r.Groups) > 0 {
 			out = append(out, Record{"role": r.Name, "cidr_groups": r.Groups})
 		}
@@ -82,7 +82,7 @@ func (t *Tables) roleGroups() (out []Record) {
 }
 
 func (t *Tables) cidrGroups() (out []Record) {
-	roles := t.env.State().Roles
+	roles := t.env.States.State().Roles
 	for _, name := range roles.CIDRGroups() {
 		var cidrs []any
 		for _, p := range roles.CIDRGroup(name) {

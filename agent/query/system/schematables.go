@@ -12,7 +12,7 @@ const locatorPackage = "org.apache.cassandra.locator."
 
 // each calls f for every virtual keyspace, or for every non-virtual one.
 func (t *Tables) each(virtual bool, f func(ks *schema.Keyspace)) {
-	for _, ks := range t.env.State().Schema.Sorted() {
+	for _, ks := range t.env.States.State().Schema.Sorted() {
 		if ks.Virtual == virtual {
 			f(ks)
 		}

@@ -25,8 +25,8 @@ type deferred func() any
 
 // Env provides the data shown in the system tables.
 type Env struct {
-	State func() *meta.State
-	Self  helenus.HostID
+	States meta.Reader
+	Self   helenus.HostID
 	// Generation is this node's start time in Unix seconds, for system.local.
 	Generation int32
 	// PeerSchema, if set, returns the last known schema version of another node.
@@ -90,7 +90,7 @@ func NewTables(env Env) *Tables {
 		t.sources[name] = f
 	}
 	t.Register(t.sources)
-	for _, ks := range env.State().LocalKeyspaces() {
+	for _, ks := range env.States.State().LocalKeyspaces() {
 		for _, table := range ks.Tables {
 			if table.Rendered {
 				t.owned[table.ID] = true
@@ -129,7 +129,7 @@ func (t *Tables) Read(cmd *row.Command) (row.Partitions, error) {
 	} else if cmd.Table.Virtual { // an empty result would look like a measurement
 		return nil, fmt.Errorf("system: read %s: the table has no source of rows", name)
 	}
-	p := t.env.State().Partitioner
+	p := t.env.States.State().Partitioner
 	if p == nil {
 		return nil, fmt.Errorf("system: read %s: the node has not joined a cluster yet", cmd.Table.QualifiedName())
 	}

@@ -58,7 +58,7 @@ func testState(t testing.TB, more ...meta.Change) *meta.State {
 }
 
 func testTables(t testing.TB, s *meta.State) *Tables {
-	return NewTables(Env{State: func() *meta.State { return s }, Self: self, Generation: 5, Snitch: "SimpleSnitch",
+	return NewTables(Env{States: fixedState{s}, Self: self, Generation: 5, Snitch: "SimpleSnitch",
 		TruncatedAt: func() map[[16]byte][]byte { return map[[16]byte][]byte{{2}: {8}, {1}: {9}} }})
 }
 
@@ -381,3 +381,7 @@ func TestStoredTables(t *testing.T) {
 		t.Errorf("stored are %q, want %q", stored, want)
 	}
 }
+
+type fixedState struct{ state *meta.State }
+
+func (f fixedState) State() *meta.State { return f.state }

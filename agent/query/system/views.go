@@ -8,7 +8,7 @@ import (
 
 // eachView calls f for each materialized view and its base table.
 func (t *Tables) eachView(f func(base, view *schema.Table)) {
-	s := t.env.State().Schema
+	s := t.env.States.State().Schema
 	t.each(false, func(ks *schema.Keyspace) {
 		for _, view := range ks.SortedTables() {
 			if view.View != nil {
@@ -32,7 +32,7 @@ func (t *Tables) views() (out []Record) {
 
 // builtViews lists the views whose build is complete on this node.
 func (t *Tables) builtViews() (out []Record) {
-	s := t.env.State()
+	s := t.env.States.State()
 	t.eachView(func(_, view *schema.Table) {
 		if !s.Builds(view.ID, t.env.Self) {
 			out = append(out, Record{"keyspace_name": view.Keyspace, "view_name": view.Name, "status_replicated": true})
@@ -43,7 +43,7 @@ func (t *Tables) builtViews() (out []Record) {
 
 // viewBuilds lists the build status of every view on every member.
 func (t *Tables) viewBuilds() (out []Record) {
-	s := t.env.State()
+	s := t.env.States.State()
 	t.eachView(func(_, view *schema.Table) {
 		for _, n := range s.Nodes {
 			status := "SUCCESS"

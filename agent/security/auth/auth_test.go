@@ -46,7 +46,7 @@ func newNode(t testing.TB, hashesMax int, changes ...meta.Change) *node {
 	}, changes...) {
 		n.apply(t, c)
 	}
-	n.Guard = New(Options{State: n.State, Authorize: true, HashesMax: hashesMax,
+	n.Guard = New(Options{States: n, Authorize: true, HashesMax: hashesMax,
 		Rand: func(b []byte) { b[0] = byte(n.chance.Add(1)) }, Work: func(work func()) {
 			n.hashes.Add(1)
 			n.work()

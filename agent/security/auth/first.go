@@ -56,7 +56,7 @@ func (g *Guard) EnsureSuperuser(ctx context.Context, f SuperuserOptions) {
 // EnsurePagingKey creates the cluster's key for paging states if there is none. It retries like EnsureSuperuser.
 func (g *Guard) EnsurePagingKey(ctx context.Context, f SuperuserOptions) {
 	retry(ctx, func() error {
-		if g.opts.State().PagingKey != (meta.PagingKey{}) {
+		if g.opts.States.State().PagingKey != (meta.PagingKey{}) {
 			return nil
 		}
 		var change meta.InitPagingKey
@@ -92,7 +92,7 @@ func retry(ctx context.Context, try func() error, report func(error)) {
 // password.
 func (g *Guard) tryEnsureSuperuser(ctx context.Context, f SuperuserOptions) error {
 	info, err := f.FS.Stat(f.Dir + "/" + resetFile)
-	reset, file, state := err == nil && !info.IsDir, f.Dir+"/"+PasswordFile, g.opts.State()
+	reset, file, state := err == nil && !info.IsDir, f.Dir+"/"+PasswordFile, g.opts.States.State()
 	b, err := vfs.ReadFile(f.FS, file, 1<<10)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -13,8 +13,8 @@ import (
 
 // Options configures a Guard.
 type Options struct {
-	State func() *meta.State
-	Mode  Mode
+	States meta.Reader
+	Mode   Mode
 	// Authorize enables permission checks. Without it, any authenticated role may do everything that is not reserved
 	// for superusers.
 	Authorize bool
@@ -86,7 +86,7 @@ func (g *Guard) Login(ctx context.Context, client netip.Addr, token []byte) (Pri
 // LoginPassword verifies the password of a role, regardless of Options.Mode. It fails with BadCredentials, or with
 // Overloaded if the attempt was throttled for waitMax or until ctx was done.
 func (g *Guard) LoginPassword(ctx context.Context, client netip.Addr, name, password string) (Principal, error) {
-	role := g.opts.State().Roles.Find(name)
+	role := g.opts.States.State().Roles.Find(name)
 	var hash string
 	if role != nil {
 		hash = role.Hash
@@ -96,7 +96,7 @@ func (g *Guard) LoginPassword(ctx context.Context, client netip.Addr, name, pass
 		return Principal{}, err
 	}
 	// The password may have been changed while the attempt waited.
-	if role = g.opts.State().Roles.Find(name); !ok || role == nil || role.Hash != hash {
+	if role = g.opts.States.State().Roles.Find(name); !ok || role == nil || role.Hash != hash {
 		return Principal{}, badCredentials("Provided username %s and/or password are incorrect", name)
 	}
 	return admit(role)

@@ -14,7 +14,7 @@ import (
 // nothing can be granted, and only superusers have a level: turning on passwords must not hand the cluster to every
 // application.
 func (g *Guard) Level(p Principal, from netip.Addr) (operation.Level, error) {
-	roles := g.opts.State().Roles
+	roles := g.opts.States.State().Roles
 	if err := g.Check(roles, p, from); err != nil {
 		return 0, err
 	}
@@ -41,7 +41,7 @@ func PermissionFor(level operation.Level) meta.Permissions {
 
 // PasswordVersion returns a value that changes whenever the password of a role does. It must be kept secret.
 func (g *Guard) PasswordVersion(name string) string {
-	if role := g.opts.State().Roles.Find(name); role != nil {
+	if role := g.opts.States.State().Roles.Find(name); role != nil {
 		return role.Hash
 	}
 	return ""

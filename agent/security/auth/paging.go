@@ -43,7 +43,7 @@ func (g *Guard) OpenPagingState(sealed []byte, table [16]byte) ([]byte, error) {
 }
 
 func (g *Guard) pagingCipher() (cipher.AEAD, error) {
-	key := g.opts.State().PagingKey
+	key := g.opts.States.State().PagingKey
 	if key == (meta.PagingKey{}) {
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "Cannot page through masked primary keys yet: the cluster "+
 			"creates the key for their paging states once a majority of the metadata voters is up")

@@ -39,7 +39,7 @@ func (p Principal) validFor(roles *meta.Roles) bool {
 }
 
 // Valid reports whether an earlier login is still valid.
-func (g *Guard) Valid(p Principal) bool { return p.validFor(g.opts.State().Roles) }
+func (g *Guard) Valid(p Principal) bool { return p.validFor(g.opts.States.State().Roles) }
 
 // Check returns an Unauthorized error if an earlier login is no longer valid under the given roles, or if its role may
 // not use this datacenter or connect from the address.
@@ -72,7 +72,7 @@ func (g *Guard) LoginCertificate(cert *x509.Certificate) (Principal, error) {
 		return Principal{}, badCredentials("Unable to extract client identity from certificate for authentication: " +
 			"it has no subject alternative name that is a spiffe:// URI")
 	}
-	roles := g.opts.State().Roles
+	roles := g.opts.States.State().Roles
 	id, ok := roles.Identity(name)
 	if !ok {
 		return Principal{}, badCredentials("Certificate identity '%s' not authorized", name)
