@@ -4,7 +4,10 @@
 // Load builds a Config from Sources. Flags override the environment, which overrides the file, which overrides the
 // defaults. An Origin records where each value came from.
 //
-// cmd/helenus-agent loads the settings once and passes the Config to package agent. This package does not open files or
+// Where a subsystem defines a struct for its settings, such as coord.Timeouts, Config holds that struct. Package
+// liveconfig chooses the automatic sizes, and publishes a new Config whenever an operator changes a setting.
+//
+// agent/daemon loads the settings and passes the Config to package agent. This package does not open files or
 // read the environment itself.
 package config
 

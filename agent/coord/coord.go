@@ -1,16 +1,3 @@
-// Package coord is the coordinator. It sends a read or write to the replicas of its keys, and completes it when enough
-// of them have responded for the consistency level.
-//
-// The main types are Coordinator; Write, Read and CAS (the requests); tally (counts responses against a consistency
-// level); and replicatedWrite and replicatedRead (requests in progress). Lightweight transactions are run by package
-// lwt and logged batches by package batchlog.
-//
-// Plain reads and writes do not block a goroutine. A request continues on the goroutine that delivers the deciding
-// response, and ends with a call to its owner; see docs/design/requests.md. If this node is the only replica needed,
-// its result goes straight to the owner.
-//
-// Package query calls it and package agent creates it. It never sees statements or client frames, and reaches this
-// node's data only through the Replica interface.
 package coord
 
 import (

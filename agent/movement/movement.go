@@ -1,8 +1,3 @@
-// Package movement carries out topology and replication changes: it streams data to new replicas, advances a movement
-// from phase to phase, and deletes data that a node no longer owns.
-//
-// Each node has one Mover. The state of a movement is in the cluster metadata (internal/meta, movement.go), so any node
-// can continue it after a crash. docs/design/movement.md states the rules that comments here cite by number.
 package movement
 
 import (

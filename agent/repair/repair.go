@@ -1,12 +1,3 @@
-// Package repair compares the replicas of token ranges and sends each replica the data that it lacks.
-//
-// One node coordinates a Session. It divides the ranges into segments and asks each replica for a hash of each segment.
-// Where the hashes differ it narrows the difference down to leaves, reads those rows, merges them, and writes
-// the missing parts back. A session with all replicas is recorded in the metadata when it succeeds: the ranges are then
-// marked as repaired up to its start time, which allows older tombstones to be purged.
-//
-// Package manual runs sessions for operators, and package schedule runs them automatically. This package decides
-// neither when a repair is due nor which tombstones may be purged. See docs/design/repair.md.
 package repair
 
 import (
