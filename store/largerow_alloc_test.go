@@ -92,7 +92,7 @@ func (l largeRows) foreignSSTable(elements, valueBytes int) sstable.WriterOption
 // TestImportOfHugeValue: a value is refused before it is decompressed, even if its SSTable has a Checksums.db.
 func TestImportOfHugeValue(t *testing.T) {
 	l := openLargeRows(t)
-	limit := l.s.table(l.def.ID).forTransfer().ValueBytesMax
+	limit := l.s.table(l.def.ID).forTransfer().ValueBytesMax()
 	o := l.foreignSSTable(1, int(limit)+1)
 	refuses := func() {
 		err := l.s.Import(t.Context(), l.def.ID, []string{o.Dir}, transfer.ImportOptions{NoVerify: true})
