@@ -139,7 +139,9 @@ func (x *Session) showRoles(shown []*meta.Role, users bool) Rows {
 	}
 	var rows [][][]byte
 	for _, role := range shown {
-		name, super, datacenters := []byte(role.Name), booleanCell(x.isSuperuser(role.Name)), []byte("ALL")
+		name, datacenters := []byte(role.Name), []byte("ALL")
+		// As in Cassandra, only LIST USERS shows an inherited status.
+		super := booleanCell(role.Superuser || users && x.isSuperuser(role.Name))
 		switch restricted, _ := x.Auth.Restricts(); {
 		case restricted && !role.Login:
 			datacenters = []byte("n/a")
