@@ -21,17 +21,31 @@ const sectorSize = 512
 
 // sectorHistory holds the earlier versions of a sector, oldest first, starting with the synced content. It does not
 // include the current content.
-type sectorHistory struct{ held [][]byte }
+type sectorHistory struct{ versions [][]byte }
 
 // historyMax bounds the versions kept of one sector, the synced one included.
 const historyMax = 4
 
-// sector returns a copy of sector i, which is short at the end of the file.
-func (n *node) sector(i int64) []byte {
-	start := min(i*sectorSize, int64(len(n.data)))
-	end := min(start+sectorSize, int64(len(n.data)))
-	return slices.Clone(n.data[start:end])
+// stored returns the part of data between two offsets. It is short or empty where data ends.
+func (n *node) stored(from, to int64) []byte {
+	end := int64(len(n.data))
+	return n.data[min(from, end):min(to, end)]
 }
+
+// writeAt stores p at an offset. The file must be large enough.
+func (n *node) writeAt(p []byte, off int64) {
+	if hole := off - int64(len(n.data)); hole > 0 {
+		n.data = append(n.data, make([]byte, hole)...)
+	}
+	rest := p[copy(n.data[off:], p):]
+	if len(rest) > cap(n.data)-len(n.data) {
+		n.data = slices.Grow(n.data, max(len(rest), len(n.data))) // append would grow a large file by only a quarter
+	}
+	n.data = append(n.data, rest...)
+}
+
+// sector returns sector i, which may lack its trailing zeros.
+func (n *node) sector(i int64) []byte { return n.stored(i*sectorSize, (i+1)*sectorSize) }
 
 // saveSectors saves the content of the sectors that a write is about to change.
 func (n *node) saveSectors(off, size int64) {
@@ -47,16 +61,16 @@ func (n *node) saveSectors(off, size int64) {
 			f = &sectorHistory{}
 			n.dirty[i] = f
 		}
-		if len(f.held) == historyMax {
-			f.held = slices.Delete(f.held, 1, 2)
+		if len(f.versions) == historyMax {
+			f.versions = slices.Delete(f.versions, 1, 2)
 		}
-		f.held = append(f.held, n.sector(i))
+		f.versions = append(f.versions, slices.Clone(n.sector(i)))
 	}
 }
 
 // resize changes the file's length. Truncated data may reappear after a crash.
 func (n *node) resize(size int64) {
-	old := int64(len(n.data))
+	old := n.size
 	if size == old {
 		return
 	}
@@ -66,15 +80,13 @@ func (n *node) resize(size int64) {
 	}
 	if size < old {
 		n.saveSectors(size, old-size)
-		n.data = n.data[:size]
-		return
+		n.data = n.stored(0, size)
 	}
-	n.data = slices.Grow(n.data, int(size-old))[:size]
-	clear(n.data[old:])
+	n.size = size
 }
 
 func (n *node) synced() {
-	n.syncedSize = int64(len(n.data))
+	n.syncedSize = n.size
 	n.sizes = n.sizes[:0]
 	clear(n.dirty)
 }
@@ -86,18 +98,18 @@ func (n *node) crashed(pick func(count int) int) *node {
 		return n
 	}
 	sizes := append([]int64{n.syncedSize}, n.sizes...)
-	sizes = append(sizes, int64(len(n.data)))
+	sizes = append(sizes, n.size)
 	size := sizes[pick(len(sizes))]
-	out := &node{data: make([]byte, size), syncedSize: size}
-	copy(out.data, n.data)
+	out := &node{size: size, data: slices.Clone(n.stored(0, size)), syncedSize: size}
 	for _, i := range slices.Sorted(maps.Keys(n.dirty)) {
-		held := n.dirty[i].held
-		choice := pick(len(held) + 1)
-		if choice == len(held) || i*sectorSize >= size {
+		versions := n.dirty[i].versions
+		choice := pick(len(versions) + 1)
+		if choice == len(versions) || i*sectorSize >= size {
 			continue
 		}
-		sector := out.data[i*sectorSize : min((i+1)*sectorSize, size)]
-		clear(sector[copy(sector, held[choice]):])
+		old, off := versions[choice], i*sectorSize
+		clear(out.sector(i))
+		out.writeAt(old[:min(int64(len(old)), size-off)], off)
 	}
 	return out
 }
@@ -154,12 +166,13 @@ func (m *Mem) Kill() *Mem {
 }
 
 func (n *node) clone() *node {
-	c := &node{dir: n.dir, data: slices.Clone(n.data), syncedSize: n.syncedSize, sizes: slices.Clone(n.sizes)}
+	c := &node{dir: n.dir, size: n.size, data: slices.Clone(n.data), syncedSize: n.syncedSize,
+		sizes: slices.Clone(n.sizes)}
 	if len(n.dirty) > 0 {
 		c.dirty = make(map[int64]*sectorHistory, len(n.dirty))
 	}
 	for i, f := range n.dirty {
-		c.dirty[i] = &sectorHistory{held: slices.Clone(f.held)}
+		c.dirty[i] = &sectorHistory{versions: slices.Clone(f.versions)}
 	}
 	return c
 }
@@ -214,7 +227,7 @@ func (m *Mem) imageLocked(names map[string]*node, chooser func() func(int) int) 
 		}
 		if made[n] == nil {
 			made[n] = n.crashed(chooser())
-			out.used += int64(len(made[n].data))
+			out.used += made[n].size
 		}
 		out.names[name], out.durable[name] = made[n], made[n]
 	}

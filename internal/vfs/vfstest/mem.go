@@ -46,7 +46,8 @@ type nameChange struct {
 // node is a file or directory, like an inode.
 type node struct {
 	dir  bool
-	data []byte
+	size int64
+	data []byte // may be shorter than size, so that preallocation is free; the rest reads as zeros
 
 	// State for simulating power failures; see crash.go.
 	syncedSize int64
@@ -134,7 +135,7 @@ func (m *Mem) Create(name string) (vfs.File, error) {
 		if n.dir {
 			return nil, memError("open", name, syscall.EISDIR)
 		}
-		m.used -= int64(len(n.data))
+		m.used -= n.size
 		n.resize(0)
 		return &memFile{fs: m, node: n, name: name, write: true}, nil
 	}
@@ -156,7 +157,7 @@ func (m *Mem) open(name string, write bool) (vfs.File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &memFile{fs: m, node: n, name: name, write: write, at: int64(len(n.data))}, nil
+	return &memFile{fs: m, node: n, name: name, write: write, at: n.size}, nil
 }
 
 // Rename implements vfs.FS. It does not support directories.
@@ -231,7 +232,7 @@ func (m *Mem) unusedLocked(n *node) {
 			return
 		}
 	}
-	m.used -= int64(len(n.data))
+	m.used -= n.size
 }
 
 // MkdirAll implements vfs.FS.
@@ -287,7 +288,7 @@ func (m *Mem) Stat(name string) (vfs.Info, error) {
 	if !ok {
 		return vfs.Info{}, memError("stat", name, syscall.ENOENT)
 	}
-	return vfs.Info{Size: int64(len(n.data)), IsDir: n.dir}, nil
+	return vfs.Info{Size: n.size, IsDir: n.dir}, nil
 }
 
 // Resolve implements vfs.FS. A Mem has no symbolic links.

@@ -45,12 +45,13 @@ func (f *memFile) WriteAt(p []byte, off int64) (int, error) {
 		return 0, err
 	}
 	f.node.saveSectors(off, int64(len(p)))
-	return copy(f.node.data[off:], p), nil
+	f.node.writeAt(p, off)
+	return len(p), nil
 }
 
 // growLocked extends the file to at least size bytes, or fails with ENOSPC.
 func (f *memFile) growLocked(op string, size int64) error {
-	more := size - int64(len(f.node.data))
+	more := size - f.node.size
 	if more <= 0 {
 		return nil
 	}
@@ -71,13 +72,14 @@ func (f *memFile) ReadAt(p []byte, off int64) (int, error) {
 	if off < 0 {
 		return 0, memError("read", f.name, syscall.EINVAL)
 	}
-	if off >= int64(len(f.node.data)) {
+	if off >= f.node.size {
 		if len(p) == 0 {
 			return 0, nil
 		}
 		return 0, io.EOF
 	}
-	n := copy(p, f.node.data[off:])
+	n := int(min(int64(len(p)), f.node.size-off))
+	clear(p[copy(p, f.node.stored(off, off+int64(n))):n])
 	if n < len(p) {
 		return n, io.EOF
 	}
@@ -90,7 +92,7 @@ func (f *memFile) Size() (int64, error) {
 	if err := f.checkLocked("stat", false); err != nil {
 		return 0, err
 	}
-	return int64(len(f.node.data)), nil
+	return f.node.size, nil
 }
 
 func (f *memFile) Preallocate(size int64) error {
@@ -108,7 +110,7 @@ func (f *memFile) Truncate(size int64) error {
 	if err := f.checkLocked("truncate", true); err != nil {
 		return err
 	}
-	if less := int64(len(f.node.data)) - size; less > 0 {
+	if less := f.node.size - size; less > 0 {
 		f.fs.used -= less
 		f.node.resize(size)
 	}

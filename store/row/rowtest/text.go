@@ -5,8 +5,8 @@ package rowtest
 import (
 	"encoding/binary"
 	"encoding/hex"
-	"regexp"
 	"strconv"
+	"strings"
 
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -29,8 +29,11 @@ import (
 // Integers, booleans, UUIDs and simple words are written as is, other text as a Go string literal, and everything else
 // in hexadecimal with 0x. Null is null, and an empty value is "".
 
-// bare matches text that needs no quotes.
-var bare = regexp.MustCompile(`^[A-Za-z0-9_.-]+$`)
+// needsQuotes reports whether a text with this character must be quoted.
+func needsQuotes(c rune) bool {
+	letter, digit := c|0x20 >= 'a' && c|0x20 <= 'z', c >= '0' && c <= '9'
+	return !letter && !digit && c != '_' && c != '.' && c != '-'
+}
 
 const noValueText = `""`
 
@@ -221,7 +224,7 @@ func printValue(dst []byte, t *types.Type, v []byte) []byte {
 	switch {
 	case t.Kind == types.Text || t.Kind == types.ASCII:
 		s := string(v)
-		if bare.MatchString(s) && s != "null" && (len(s) < 2 || s[:2] != "0x") {
+		if !strings.ContainsFunc(s, needsQuotes) && s != "null" && (len(s) < 2 || s[:2] != "0x") {
 			return append(dst, s...)
 		}
 		return strconv.AppendQuote(dst, s)
