@@ -38,11 +38,14 @@ func TestReadRanges(t *testing.T) {
 			if len(all) != 1100 {
 				t.Fatalf("the table has %d partitions", len(all))
 			}
+			tokens := map[string]token.Token{}
+			for _, key := range all {
+				tokens[key] = p.Token([]byte(key))
+			}
 			for range 200 {
 				ranges := someRanges(r, p, all)
 				want := slices.DeleteFunc(slices.Clone(all), func(key string) bool {
-					return !slices.ContainsFunc(ranges,
-						func(in token.Range) bool { return in.Contains(p.Token([]byte(key))) })
+					return !slices.ContainsFunc(ranges, func(in token.Range) bool { return in.Contains(tokens[key]) })
 				})
 				var behind []byte
 				if len(want) > 0 && ranges[0].Contains(p.Token([]byte(want[0]))) && r.IntN(2) == 0 {

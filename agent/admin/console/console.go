@@ -12,6 +12,7 @@ import (
 	"html/template"
 	"log/slog"
 	"net/http"
+	"sync"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -69,28 +70,34 @@ type cachedOverview struct {
 	cluster *overview.Cluster
 }
 
-// New parses the page templates and returns a Console.
+// New returns a Console.
 func New(opt Options) (*Console, error) {
-	c := &Console{
+	pages, err := templates()
+	return &Console{
 		opt:           opt,
-		pages:         map[string]*template.Template{},
+		pages:         pages,
 		overviewsLock: semaphore.NewWeighted(1),
 		overviews:     map[overviewKey]cachedOverview{},
 		hotLock:       semaphore.NewWeighted(1),
 		diagnosisLock: semaphore.NewWeighted(1),
-	}
+	}, err
+}
+
+// templates returns the template of each page. They are parsed once per process, which may run many simulated nodes.
+var templates = sync.OnceValues(func() (map[string]*template.Template, error) {
+	pages := map[string]*template.Template{}
 	frame, err := template.New("frame.html").Funcs(functions()).ParseFS(files, "frame.html", "parts.html")
 	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "events", "log",
 		"doctor", "settings", "problem", "login"} {
 		if err == nil {
-			c.pages[name], err = frame.Clone()
+			pages[name], err = frame.Clone()
 		}
 		if err == nil {
-			_, err = c.pages[name].ParseFS(files, name+".html")
+			_, err = pages[name].ParseFS(files, name+".html")
 		}
 	}
-	return c, err
-}
+	return pages, err
+})
 
 // Pages returns the HTTP handlers, keyed by http.ServeMux pattern.
 func (c *Console) Pages() map[string]http.Handler {

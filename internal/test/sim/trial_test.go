@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -22,7 +21,6 @@ import (
 // trial_features_test.go and some of the faults in trial_faults_test.go. One workload runs through the faults, and the
 // cluster and its backup must then keep what the docs guarantee for that configuration.
 func TestFeaturesUnderFaults(t *testing.T) {
-	defer debug.SetGCPercent(debug.SetGCPercent(400)) // the heap is small, and collecting it is a fifth of the cost
 	for _, seed := range testenv.SeedList(max(3, 100*testenv.Soak())) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			x := newTrial(seed)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"io/fs"
 	"os"
+	"strconv"
 
 	"helenus/internal/checked"
 	"helenus/internal/vfs"
@@ -54,17 +55,18 @@ func (o Op) Mutates() bool {
 	return true
 }
 
-// String formats the operation as a trace line.
+// String formats the operation as a trace line. The simulation calls it for every operation, so it avoids fmt.
 func (o Op) String() string {
+	line := string(o.Kind) + " " + o.Name
 	switch o.Kind {
 	case OpRename, OpLink:
-		return fmt.Sprintf("%s %s %s", o.Kind, o.Name, o.NewName)
+		return line + " " + o.NewName
 	case OpRead, OpWrite:
-		return fmt.Sprintf("%s %s %d+%d", o.Kind, o.Name, o.Offset, o.Size)
+		return line + " " + strconv.FormatInt(o.Offset, 10) + "+" + strconv.FormatInt(o.Size, 10)
 	case OpPreallocate, OpTruncate:
-		return fmt.Sprintf("%s %s %d", o.Kind, o.Name, o.Size)
+		return line + " " + strconv.FormatInt(o.Size, 10)
 	}
-	return fmt.Sprintf("%s %s", o.Kind, o.Name)
+	return line
 }
 
 // Fault is a failure to inject into an operation. The zero value injects nothing.
