@@ -35,7 +35,7 @@ func (e *Engine) tryDefinition(s *meta.State, text string, ids *countingGenerato
 		return s, nil
 	case *definition:
 		change := d.Change(ids)
-		if err := meta.CheckProposal(change); err != nil {
+		if err := meta.CheckProposal(s, change); err != nil {
 			return nil, err
 		}
 		return meta.Apply(s, change)

@@ -80,13 +80,18 @@ func Warnings(old, new *State, c Change) []string {
 }
 
 // CheckProposal returns an error for a change that Apply accepts only because an earlier release may have logged it.
-// A node calls it before it proposes a change.
-func CheckProposal(c Change) error {
+// A node calls it before it proposes a change to s.
+func CheckProposal(s *State, c Change) error {
 	switch c := c.(type) {
 	case Creation:
-		return CheckProposal(c.Change)
+		return CheckProposal(s, c.Change)
 	case ddl.Statement:
-		return ddl.CheckNames(c)
+		if err := ddl.CheckNames(c); err != nil {
+			return err
+		}
+		if next, err := s.catalog().Apply(c); err == nil { // other errors are left to Apply
+			return checkExpandedSizes(s.Schema, next)
+		}
 	}
 	return nil
 }

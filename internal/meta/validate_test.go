@@ -57,3 +57,35 @@ func TestSchemaStaysDecodable(t *testing.T) {
 		})
 	}
 }
+
+// TestExpandedSizes: an oversized definition is refused as a proposal, but is applied if it is in the log.
+func TestExpandedSizes(t *testing.T) {
+	text := types.Native(types.Text)
+	columns := func(typ string, n int) (out []ddl.ColumnDef) {
+		for i := range n {
+			out = append(out, ddl.ColumnDef{Name: fmt.Sprint("c", i),
+				Type: &types.Type{Kind: types.UDT, Name: typ, Frozen: true}})
+		}
+		return out
+	}
+	table := func(id byte, n int) Change {
+		return ddl.CreateTable{Keyspace: "ks", Name: fmt.Sprint("wide", n), ID: [16]byte{id}, KeyClauses: 1,
+			PartitionKey: []string{"c0"}, Columns: append(columns("a", n)[1:], ddl.ColumnDef{Name: "c0", Type: text})}
+	}
+	long := func(s string) ddl.ColumnDef { return ddl.ColumnDef{Name: strings.Repeat(s, 30000), Type: text} }
+	s := must(t, goldenState(t), ddl.CreateType{Keyspace: "ks", Name: "a", Fields: []ddl.ColumnDef{long("a")}})
+	s = must(t, s, table(78, 30))
+	for _, c := range []Change{
+		ddl.CreateType{Keyspace: "ks", Name: "b", Fields: columns("a", 40)},
+		table(79, 40),
+		ddl.AddField{Keyspace: "ks", Type: "a", Field: long("b")},
+	} {
+		if err := CheckProposal(s, c); err == nil || !strings.Contains(err.Error(), "would exceed 2 MiB") {
+			t.Errorf("%T: %v", c, err)
+		}
+		drop := ddl.DropColumns{Keyspace: "ks", Table: "wide30", Names: []string{"c1"}, Micros: 5}
+		if err := CheckProposal(must(t, s, c), drop); err != nil {
+			t.Errorf("dropping a column after %T: %v", c, err)
+		}
+	}
+}

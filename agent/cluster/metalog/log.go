@@ -264,7 +264,7 @@ func (l *Log) publish(s *meta.State, h history) {
 // Config.CommitTimeout, it is a *helenus.Error whose text says whether the change may still take effect. After any
 // other error the outcome is unknown.
 func (l *Log) Commit(ctx context.Context, c meta.Change) (*meta.State, error) {
-	if err := meta.CheckProposal(c); err != nil {
+	if err := meta.CheckProposal(l.State(), c); err != nil {
 		return nil, err
 	}
 	change := meta.EncodeChange(nil, c)
@@ -340,6 +340,12 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 	}
 	if !complete {
 		return nil, entry{}, errOutcomeUnknown
+	}
+	// The proposer has checked an older State, and concurrent changes may add up.
+	if c, err := meta.DecodeChange(p.Change); err == nil {
+		if err := meta.CheckProposal(pub.state, c); err != nil {
+			return nil, entry{}, err
+		}
 	}
 	next, err := l.cfg.apply(pub.state, p.Change)
 	if err != nil || next == pub.state {

@@ -393,3 +393,17 @@ func (p *classParser) udt(depth int) (*Type, error) {
 	}
 	return t, p.expect(')')
 }
+
+// ExpandedBytes estimates the size of t with all user-defined types written out, as in ClassName, which is the largest
+// of its encodings. It stops counting once the size exceeds limit.
+func (t *Type) ExpandedBytes(limit int) int {
+	const classBytes = len(marshal) + 16
+	n := classBytes + len(t.Keyspace) + 2*len(t.Name) // names are in hexadecimal
+	for _, name := range t.FieldNames {
+		n += 2 * len(name)
+	}
+	for i := 0; i < len(t.Elems) && n <= limit; i++ {
+		n += t.Elems[i].ExpandedBytes(limit - n)
+	}
+	return n
+}
