@@ -557,6 +557,12 @@ func TestConcurrentPartsShareMemory(t *testing.T) {
 // TestReadsWaitForMemory starts reads while the pools of the coordinator and of the replicas are taken. They must wait
 // and succeed, or fail as overloaded if the memory does not come in time.
 func TestReadsWaitForMemory(t *testing.T) {
+	for _, level := range []helenus.Consistency{helenus.All, helenus.Serial} {
+		t.Run(level.String(), func(t *testing.T) { readsWaitForMemory(t, level) })
+	}
+}
+
+func readsWaitForMemory(t *testing.T, level helenus.Consistency) {
 	const readers, rows = 8, 6
 	var budgets [3]*budget.Budget // of the two replicas and of the coordinator
 	var pools [3]*budget.Pool
@@ -574,7 +580,7 @@ func TestReadsWaitForMemory(t *testing.T) {
 			var claim budget.Claim
 			claim.SetPool(pools[2])
 			o := &countedRows{c: c.command("ks", 1), done: make(chan struct{}, 2)}
-			r := &Read{State: c.state, Consistency: helenus.All, Command: o.c, Done: o, Memory: &claim}
+			r := &Read{State: c.state, Consistency: level, Command: o.c, Done: o, Memory: &claim}
 			c.all[0].coord.Read(r)
 			<-o.done
 			if claim.Close(); r.Err == nil && o.rows != rows {

@@ -124,8 +124,9 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		return true
 	}
 	if errors.Is(err, row.ErrUndecided) && r.Command.SampleSize > 0 {
-		r.Command.SampleSize, r.Tombstones = 0, 0
-		r.Trace.Event("Repeating the read with all elements: the replicas disagree about whether a large row exists")
+		r.Command.EnlargeSample()
+		r.Tombstones = 0
+		r.Trace.Event("Repeating the read with more elements: the replicas disagree about whether a large row exists")
 		c.startRead(r)
 		return true
 	}

@@ -19,6 +19,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -101,11 +102,13 @@ type prepareOp struct {
 	after   record
 	future  bool // some rows have timestamps above the request's horizon
 	answer  row.Response
+	memory  budget.Claim
 	reply   PrepareResponse
 }
 
 func (a *Acceptor) prepare(q *wire.Request) {
 	s := &prepareOp{a: a, q: q, m: q.Message.(*PrepareRequest)}
+	s.memory.SetPool(a.opts.Replica.Responses())
 	if err := s.decode(); err != nil {
 		a.opts.Panics.Note(err, "paxos")
 		q.Fail(replica.Failed(replica.ReasonSchema, "%s", err.Error()))
@@ -148,8 +151,7 @@ func (s *prepareOp) decode() (err error) {
 // promise promises the requested ballot, unless a later one was promised.
 func (s *prepareOp) promise() {
 	if s.q.Expired() {
-		s.leave()
-		s.q.Drop()
+		s.abandon()
 		return
 	}
 	if earlier, ok := s.at.promise(s.m.Ballot); !ok {
@@ -264,6 +266,9 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 			TombstonesMax:   s.a.opts.Replica.TombstonesMax(),
 		})
 	})
+	if errors.Is(err, budget.ErrNoMemory) {
+		return err
+	}
 	s.a.opts.Store.NoteScan(c, s.answer.Rows, s.answer.Tombstones, err)
 	if err == nil && s.future {
 		s.reply.Future, err = s.readFuture(mode)
@@ -274,6 +279,7 @@ func (s *prepareOp) readRows(mode store.ReadMode) error {
 // readTrackingNewest runs a command and passes its rows to consume. It raises s.reply.Newest to the latest timestamp in
 // those rows, and sets s.future if any timestamp is beyond the horizon.
 func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, consume func(*row.Newest) error) error {
+	c.Memory = &s.memory
 	c.AllTimestamps = s.m.Horizon != 0 // the statement may write columns that it does not select
 	ps, err := s.a.opts.Store.Read(c, mode)
 	if err != nil {
@@ -288,8 +294,15 @@ func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, cons
 	return err
 }
 
-// end unlocks the partition and responds.
+// end unlocks the partition and responds, or reads again if the read only lacked memory.
 func (s *prepareOp) end(err error) {
+	if errors.Is(err, budget.ErrNoMemory) {
+		// The partition stays locked. That cannot deadlock, because no request has memory before it has its lock.
+		s.answer, s.before, s.after = row.Response{}, record{}, record{} // nothing pays for them during the wait
+		s.a.opts.Replica.AwaitMemory(s.q, &s.memory, s.readAndRespond, s.abandon)
+		return
+	}
+	s.q.Memory = s.memory.End()
 	if err != nil {
 		s.leave()
 		s.a.opts.Panics.Note(err, "paxos")
@@ -317,6 +330,13 @@ func (s *prepareOp) end(err error) {
 	}
 	s.a.applyRepairs(&s.reply, id, key, r)
 	s.q.Reply(&s.reply)
+}
+
+// abandon ends a request whose coordinator no longer waits for it.
+func (s *prepareOp) abandon() {
+	s.leave()
+	s.q.Memory = s.memory.End()
+	s.q.Drop()
 }
 
 func (s *prepareOp) leave() {

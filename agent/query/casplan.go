@@ -19,8 +19,10 @@ type casPlan struct {
 	// hidden is parallel to shown. It marks the columns that are always returned as null, because Cassandra does not
 	// read them.
 	hidden []bool
-	// statics are the static columns that are read.
-	statics []*schema.Column
+	// A failed condition without a row shows the static row if one of testedStatics has a value or, with
+	// writesStatics, if any static column has.
+	testedStatics []*schema.Column
+	writesStatics bool
 	// selected has the Statics and Regulars whose values the statements need.
 	selected row.Filter
 	applied  *ResultMetadata // result columns if all conditions hold
@@ -60,7 +62,7 @@ func (c *compiler) finishConditional(p *modifyPlan) error {
 		}
 	}
 	p.cas = newCASPlan([]*modifyPlan{p}, false)
-	return nil
+	return c.CheckMetadata(p.cas.refused.Columns)
 }
 
 // newCASPlan plans the combined read and the result columns for the statements of one conditional request.
@@ -101,9 +103,10 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 			show(col)
 		}
 	}
+	p.writesStatics = statics
 	for _, col := range t.Statics {
-		if statics || slices.Contains(looked, col) {
-			p.statics = append(p.statics, col)
+		if slices.Contains(looked, col) {
+			p.testedStatics = append(p.testedStatics, col)
 		}
 	}
 	p.applied = appliedMetadata(t, nil)
@@ -123,14 +126,17 @@ func newCASPlan(plans []*modifyPlan, batch bool) *casPlan {
 func (p *casPlan) selectColumns(plans []*modifyPlan, looked []*schema.Column) {
 	f := &p.selected
 	f.Statics, f.Regulars = row.NoColumns(plans[0].table)
-	// A single IF EXISTS on a row fails only if there is no such row, so it never shows the values of regular columns.
-	showsRows := len(plans) > 1 || !plans[0].ifExists || !plans[0].namesRow()
+	// A single IF EXISTS fails only if the row or static row that it tests is absent, so it never shows its values.
+	onlyExists, tested := len(plans) == 1 && plans[0].ifExists, schema.Static
+	if plans[0].namesRow() {
+		tested = schema.Regular
+	}
 	for i, slot := range p.shown {
-		if col := p.view.Columns[slot]; !p.hidden[i] && (showsRows || col.Kind != schema.Regular) {
+		if col := p.view.Columns[slot]; !p.hidden[i] && (!onlyExists || col.Kind != tested) {
 			f.Select(col)
 		}
 	}
-	for _, col := range slices.Concat(looked, p.statics) {
+	for _, col := range looked {
 		f.Select(col)
 	}
 	for _, m := range plans {
@@ -151,5 +157,5 @@ func appliedMetadata(t *schema.Table, columns []*schema.Column) *ResultMetadata 
 	for _, col := range columns {
 		specs = append(specs, expr.SpecOf(t, col))
 	}
-	return &ResultMetadata{ID: metadataID(specs), Columns: specs}
+	return newResultMetadata(specs)
 }

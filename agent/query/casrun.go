@@ -6,6 +6,7 @@ import (
 
 	"helenus"
 	"helenus/agent/query/expr"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -47,6 +48,9 @@ func (m *modifyRun) startConditional(batch bool) error {
 // start sends the statement to the coordinator, which calls Decide and Mutation.
 func (r *casRun) start() error {
 	x := r.x
+	if !x.req.Memory.Cover(r.plan.refused.sizeBytes) {
+		return budget.ErrNoMemory
+	}
 	if err := r.planCommand(); err != nil {
 		return err
 	}
@@ -141,7 +145,7 @@ func (r *casRun) planCommand() error {
 			}
 		}
 	}
-	r.command = row.Command{Table: t, Now: x.nowSeconds, Keys: r.keys}
+	r.command = row.Command{Table: t, Now: x.nowSeconds, Keys: r.keys, Memory: x.req.Memory}
 	if len(r.conditionSlices) == 0 && len(r.slices) == 0 {
 		r.slices = append(r.slices, row.Slice{})
 		r.command.Limits.Rows = 1
@@ -360,7 +364,8 @@ func (r *casRun) shownRows(applied bool) (rows []*row.Row) {
 		}
 	}
 	hasStatic := func(col *schema.Column) bool { return len(expr.Cells(r.found.Static, col)) > 0 }
-	if len(rows) == 0 && slices.ContainsFunc(r.plan.statics, hasStatic) {
+	if len(rows) == 0 && r.found.Static != nil &&
+		(r.plan.writesStatics || slices.ContainsFunc(r.plan.testedStatics, hasStatic)) {
 		rows = append(rows, nil)
 	}
 	return rows

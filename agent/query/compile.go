@@ -74,6 +74,9 @@ func (e *Engine) compileText(env *expr.Env, state *meta.State, keyspace, text st
 			return nil, helenus.Invalid("Cannot infer type for bind marker %d", i+1)
 		}
 	}
+	if err := c.CheckMetadata(c.Specs); err != nil {
+		return nil, err
+	}
 	return c, nil
 }
 

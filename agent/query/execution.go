@@ -155,7 +155,7 @@ func (x *execution) finish() {
 // finishWithRows completes the request with rows that do not come from a table.
 func (x *execution) finishWithRows(columns []ColumnSpec, rows [][][]byte) {
 	out := x.req.Out
-	out.Begin(&ResultMetadata{ID: metadataID(columns), Columns: columns}, false, false)
+	out.Begin(newResultMetadata(columns), false, false)
 	for _, r := range rows {
 		for _, cell := range r {
 			out.Cell(cell)

@@ -244,3 +244,23 @@ func TestGroupsAndFunctionsAreBounded(t *testing.T) {
 		t.Error("an aggregate ran after the deadline")
 	}
 }
+
+func TestMetadataIsBounded(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TYPE a ("+strings.Repeat("a", 30000)+" int)")
+	mustRun(t, to, "CREATE TABLE u (k frozen<a> PRIMARY KEY)")
+	for _, c := range [][3]string{
+		{"SELECT ", "k", " FROM u"},
+		{"SELECT ", "(a) null", " FROM u"},
+		{"SELECT to_json((", "k", ")) FROM u"},
+		{"SELECT to_json((tuple<", "a", ">) null) FROM u"},
+		{"SELECT k FROM u WHERE k IN (", "?", ")"},
+	} {
+		for _, n := range []int{2, 200} {
+			got := to.do(ask{verb: VerbPrepare, text: c[0] + strings.Repeat(c[1]+",", n) + c[1] + c[2]})
+			if (got.err != nil) != (n == 200) || got.err != nil && got.err.Code != helenus.CodeInvalid {
+				t.Errorf("%q, %d times: %.200v", c, n, got.err)
+			}
+		}
+	}
+}

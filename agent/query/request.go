@@ -149,6 +149,8 @@ type ResultMetadata struct {
 	ID      [16]byte // changes when the columns do
 	Columns []ColumnSpec
 
+	sizeBytes int // see expr.MetadataBytes
+
 	encoded [3]atomic.Value // by version; see Encoded
 }
 
@@ -195,4 +197,8 @@ type RowWriter interface {
 	SizeBytes() int
 	// End completes the result; pagingState is nil on the last page.
 	End(pagingState []byte)
+}
+
+func newResultMetadata(columns []ColumnSpec) *ResultMetadata {
+	return &ResultMetadata{ID: metadataID(columns), Columns: columns, sizeBytes: expr.MetadataBytes(columns)}
 }

@@ -143,7 +143,10 @@ func (c *compiler) selectors(p *selectPlan, s *parse.Select) error {
 		p.outputs = []expr.Expr{&expr.RowToJSON{Columns: specs, Values: p.outputs}}
 		specs = []ColumnSpec{{Keyspace: t.Keyspace, Table: t.Name, Name: "[json]", Type: types.Native(types.Text)}}
 	}
-	p.resultMetadata = &ResultMetadata{ID: metadataID(specs), Columns: specs}
+	if err := c.CheckMetadata(specs); err != nil {
+		return err
+	}
+	p.resultMetadata = newResultMetadata(specs)
 	c.result = p.resultMetadata
 	return nil
 }

@@ -91,6 +91,9 @@ func (r *selectRun) startRead(x *execution) {
 func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	x.Group = &r.group.Group
 	r.reset(x, p)
+	if !x.req.Memory.Cover(p.resultMetadata.sizeBytes) { // even a result without rows has it
+		return budget.ErrNoMemory
+	}
 	var err error
 	if r.predicates, err = p.bindFilters(x, r.predicates); err != nil {
 		return err

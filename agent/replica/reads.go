@@ -277,25 +277,35 @@ func (r *Replica) NoteScan(c *row.Command, s *row.Scan, err error) {
 
 // ReadDone implements ReadOwner.
 func (s *servedRead) ReadDone(err error) {
-	if errors.Is(err, budget.ErrNoMemory) && s.r.ctx.Err() == nil {
-		s.r.wg.Go(s.awaitMemory)
+	if errors.Is(err, budget.ErrNoMemory) {
+		s.answer = row.Response{} // nothing pays for it during the wait
+		s.r.AwaitMemory(s.request, &s.memory, s.start, func() { s.finish(errAbandoned) })
 		return
 	}
 	s.r.opts.Store.NoteScan(s.command, s.answer.Rows, s.answer.Tombstones, err)
 	s.finish(err)
 }
 
-// awaitMemory blocks until the memory for the response is available, and then starts the read again.
-func (s *servedRead) awaitMemory() {
-	defer s.r.opts.Panics.Contain("replica")
-	s.answer = row.Response{} // nothing pays for it during the wait
-	ctx, cancel := context.WithDeadline(s.r.ctx, s.request.Deadline())
-	defer cancel()
-	if s.memory.Wait(ctx) != nil {
-		s.finish(errAbandoned)
+// Responses returns the pool that pays for responses to coordinators. It may be nil.
+func (r *Replica) Responses() *budget.Pool { return r.opts.Responses }
+
+// AwaitMemory waits in the background for the memory that a response has lacked, and then calls restart. If the request
+// expires or the node shuts down first, it calls abandon instead.
+func (r *Replica) AwaitMemory(q *wire.Request, memory *budget.Claim, restart, abandon func()) {
+	if r.ctx.Err() != nil {
+		abandon()
 		return
 	}
-	s.start()
+	r.wg.Go(func() {
+		defer r.opts.Panics.Contain("replica")
+		ctx, cancel := context.WithDeadline(r.ctx, q.Deadline())
+		defer cancel()
+		if memory.Wait(ctx) != nil {
+			abandon()
+			return
+		}
+		restart()
+	})
 }
 
 func (s *servedRead) finish(err error) {

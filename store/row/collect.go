@@ -8,8 +8,22 @@ import (
 // SampleSize is the usual value of Command.SampleSize.
 const SampleSize = 128
 
+// deadSampleSize limits the tombstones and expired cells of each unselected collection. Zero means no limit.
+func (c *Command) deadSampleSize() int { return 8 * c.SampleSize }
+
+// EnlargeSample prepares a command for another attempt after ErrUndecided. The second call turns sampling off.
+func (c *Command) EnlargeSample() {
+	// This is enough for as many dead cells as the default tombstone_failure_threshold allows.
+	const enlarged = 128 * SampleSize
+	if c.SampleSize > 0 && c.SampleSize < enlarged {
+		c.SampleSize = enlarged
+	} else {
+		c.SampleSize = 0
+	}
+}
+
 // ErrUndecided means that the merged responses do not show whether a row exists, because the replicas have sent only a
-// sample of its elements. The read must be repeated with a Command.SampleSize of zero.
+// sample of its elements. The read must be repeated after Command.EnlargeSample.
 var ErrUndecided = errors.New("row: the sampled elements of a row do not show whether it exists")
 
 // Collector turns the rows of a merged partition into whole rows for a Command. Of the cells that come in Pieces it
@@ -24,9 +38,16 @@ type Collector struct {
 	statics, rows collectedRow
 	u             Unfiltered
 
-	sample []sampledCell // the newest live elements of the current column so far
-	oldest []int32       // a heap of indexes into sample
+	live, dead sample // of the current column
 }
+
+// sample holds the newest of the elements that were added to it.
+type sample struct {
+	cells  []sampledCell
+	oldest []int32 // a heap of indexes into cells
+}
+
+func (x *sample) reset() { x.cells, x.oldest = x.cells[:0], x.oldest[:0] }
 
 // collectedRow is a row with the memory behind it.
 type collectedRow struct {
@@ -61,7 +82,7 @@ func (x *Collector) Release() {
 func (x *Collector) release(r *collectedRow) {
 	if r.charged > 0 {
 		x.meter.Unbuffer(r.charged)
-		*r, x.sample = collectedRow{}, nil
+		*r, x.live, x.dead = collectedRow{}, sample{}, sample{}
 	}
 }
 
@@ -92,7 +113,8 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 	cells := to.row.Cells[:0]
 	to.row, to.bytes = *r, 0
 	to.row.Cells, to.row.Pieces = cells, nil
-	x.sample, x.oldest = x.sample[:0], x.oldest[:0]
+	x.live.reset()
+	x.dead.reset()
 	column, from, arrival := int32(noColumn), 0, 0
 	err := r.EachPiece(func(cells []Cell) error {
 		for i := range cells {
@@ -105,8 +127,12 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
-			if arrival++; !isSelected && x.c.SampleSize > 0 && c.Path != nil && c.IsLive(x.c.Now) {
-				to.bytes += x.addToSample(&c, arrival)
+			if arrival++; !isSelected && x.c.SampleSize > 0 && c.Path != nil {
+				if c.IsLive(x.c.Now) {
+					to.bytes += x.live.add(&c, arrival, x.c.SampleSize)
+				} else {
+					to.bytes += x.dead.add(&c, arrival, x.c.deadSampleSize())
+				}
 				if err := x.charge(to); err != nil {
 					return err
 				}
@@ -147,20 +173,20 @@ func (x *Collector) charge(r *collectedRow) error {
 	return err
 }
 
-// addToSample keeps c if it is among the newest elements. It returns the number of bytes by which the sample has grown.
-func (x *Collector) addToSample(c *Cell, arrival int) (grown int) {
-	at := int32(len(x.sample))
+// add keeps c if it is among the newest elements. It returns the number of bytes by which the sample has grown.
+func (x *sample) add(c *Cell, arrival, size int) (grown int) {
+	at := int32(len(x.cells))
 	switch {
-	case len(x.sample) < x.c.SampleSize:
-		x.sample, grown = slices.Grow(x.sample, 1)[:at+1], CellBytes
-		x.sample[at].path = x.sample[at].path[:0]
-	case c.Timestamp <= x.sample[x.oldest[0]].Timestamp:
+	case len(x.cells) < size:
+		x.cells, grown = slices.Grow(x.cells, 1)[:at+1], CellBytes
+		x.cells[at].path = x.cells[at].path[:0]
+	case c.Timestamp <= x.cells[x.oldest[0]].Timestamp:
 		return 0
 	default:
 		at = x.oldest[0]
 		x.oldest = popHeap(x.oldest, x.isOlder)
 	}
-	s := &x.sample[at]
+	s := &x.cells[at]
 	grown -= len(s.path)
 	s.Cell, s.arrival, s.path = *c, arrival, append(append(s.path[:0], c.Path...), c.PathOrder...)
 	s.Path, s.PathOrder = orEmpty(s.path[:len(c.Path)]), orEmpty(s.path[len(c.Path):])
@@ -168,23 +194,25 @@ func (x *Collector) addToSample(c *Cell, arrival int) (grown int) {
 	return grown + len(s.path)
 }
 
-func (x *Collector) isOlder(i, j int32) bool {
-	a, b := &x.sample[i], &x.sample[j]
+func (x *sample) isOlder(i, j int32) bool {
+	a, b := &x.cells[i], &x.cells[j]
 	return a.Timestamp < b.Timestamp || a.Timestamp == b.Timestamp && a.arrival > b.arrival
 }
 
-// endSample adds the sample to the cells of its column, which start at the index from.
+// endSample adds the samples to the cells of their column, which start at the index from.
 func (x *Collector) endSample(to *collectedRow, from int) {
-	if len(x.sample) == 0 {
+	if len(x.live.cells)+len(x.dead.cells) == 0 {
 		return
 	}
-	for i := range x.sample {
-		c := x.sample[i].Cell
-		to.arena.Cell(&c)
-		to.add(&c)
+	for _, s := range [...]*sample{&x.live, &x.dead} {
+		for i := range s.cells {
+			c := s.cells[i].Cell
+			to.arena.Cell(&c)
+			to.add(&c)
+		}
+		s.reset()
 	}
 	slices.SortFunc(to.row.Cells[from:], func(a, b Cell) int { return compareCells(&a, &b) })
-	x.sample, x.oldest = x.sample[:0], x.oldest[:0]
 }
 
 // Collect applies a Collector to every partition of ps.
@@ -215,12 +243,15 @@ func (s *collectedPartitions) Close() error {
 	return s.Partitions.Close()
 }
 
-// CheckSamples wraps the merge of several responses to c. It fails with ErrUndecided at a row that is not live, but
-// might be if the replicas had sent all of its elements.
+// CheckSamples wraps the merge of several responses to c. It fails with ErrUndecided at a row whose existence
+// might be different if the replicas had sent all of its elements.
 //
 // A replica omits only live elements that are no newer than those in its sample. If a deletion of the collection, row,
 // range or partition covers one sampled element, it therefore covers all omitted ones. Otherwise the merged row has a
 // cell for each sampled element, and it is dead only if other sources have replaced them all with dead cells.
+//
+// The same holds for the sample of dead elements. If an omitted one shadows a live element, the merged row therefore
+// has a whole sample of cells that are at least as new as that element.
 func CheckSamples(ps Partitions, c *Command) Partitions {
 	if c.SampleSize == 0 {
 		return ps
@@ -263,6 +294,62 @@ func (p *checkedPartition) isUndecided(r *Row) bool {
 	if r == nil || !p.c.Filter.hasUnselected(r, p.c.SampleSize) {
 		return false
 	}
-	live, _ := r.count(p.c.Now)
-	return !live
+	if r.Liveness.IsLive(p.c.Now) {
+		return false
+	}
+	for cells := r.Cells; len(cells) > 0; {
+		n := firstColumnLen(cells)
+		if p.c.provesLive(r.Static, cells[:n]) {
+			return false
+		}
+		cells = cells[n:]
+	}
+	return true
+}
+
+// firstColumnLen returns the number of cells that belong to the same column as the first.
+func firstColumnLen(cells []Cell) (n int) {
+	for n < len(cells) && cells[n].Column == cells[0].Column {
+		n++
+	}
+	return n
+}
+
+// provesLive reports whether the merged cells of a column include a live one that no omitted cell can shadow.
+func (c *Command) provesLive(static bool, cells []Cell) bool {
+	var newest *Cell
+	for i := range cells {
+		switch cell := &cells[i]; {
+		case !cell.IsLive(c.Now):
+		case c.Filter.selectsCell(static, cell):
+			return true
+		case newest == nil || cell.Timestamp > newest.Timestamp:
+			newest = cell
+		}
+	}
+	if newest == nil {
+		return false
+	}
+	newer := 0
+	for i := range cells {
+		// A cell that has not expired may have replaced an expired one with the same timestamp.
+		if cells[i].Timestamp >= newest.Timestamp && cells[i].Flags&(Tombstone|Expiring) != 0 {
+			newer++
+		}
+	}
+	return newer < c.deadSampleSize()
+}
+
+// hasFullDeadSample reports whether a Collector may have omitted dead cells from those of a column.
+func (c *Command) hasFullDeadSample(static bool, cells []Cell) bool {
+	if c.SampleSize == 0 || len(cells) < c.deadSampleSize() {
+		return false
+	}
+	dead := 0
+	for i := range cells {
+		if !cells[i].IsLive(c.Now) && !c.Filter.selectsCell(static, &cells[i]) {
+			dead++
+		}
+	}
+	return dead >= c.deadSampleSize()
 }

@@ -70,7 +70,7 @@ const scannedRowsMax = 100_000
 // When it has scanned scannedMax rows, the filter yields the current row whether or not it matches. The response can
 // then end at that row, and the next request resumes after it.
 type predicateFilter struct {
-	ps         Partitions
+	ps         *purgedPartitions
 	c          *Command
 	test       evaluator
 	own        []Predicate // backs test.predicates
@@ -88,7 +88,7 @@ type predicateFilter struct {
 	u      Unfiltered
 }
 
-func (m *predicateFilter) reset(ps Partitions, c *Command, o *ResponseOptions) {
+func (m *predicateFilter) reset(ps *purgedPartitions, c *Command, o *ResponseOptions) {
 	m.ps, m.c, m.scanned, m.tombstones, m.rows = ps, c, 0, 0, false
 	m.tombstonesMax, m.scannedMax = o.TombstonesMax, cmp.Or(o.LookedMax, scannedRowsMax)
 	m.own = m.own[:0]
@@ -150,7 +150,7 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 			_, dead := u.Row.count(m.c.Now)
 			m.tombstones += dead
 		}
-		if m.tombstonesMax > 0 && m.tombstones > m.tombstonesMax {
+		if m.tombstonesMax > 0 && m.tombstones-m.ps.x.spared > m.tombstonesMax {
 			return nil, &TombstonesError{Table: m.c.Table.QualifiedName(), Scanned: m.tombstones}
 		}
 	}

@@ -280,3 +280,52 @@ func TestSamples(t *testing.T) {
 		t.Errorf("%d responses were sampled, and %d reads were undecided", sampled, undecided)
 	}
 }
+
+// TestDeadSamples: one replica has a live element, and the other has more dead ones than it sends. Some are purgeable.
+func TestDeadSamples(t *testing.T) {
+	table := modelTable(t)
+	column := table.Regulars[slices.IndexFunc(table.Regulars, (*schema.Column).IsComplex)]
+	decided := 0
+	for seed := range uint64(500) {
+		r := rand.New(rand.NewPCG(seed, 48))
+		c := &Command{Table: table, Now: 200, SampleSize: 1, Filter: Filter{Slices: AllRows()}}
+		c.Start.Open, c.End.Open = true, true
+		c.Filter.Statics, c.Filter.Regulars = NoColumns(table)
+		var template write
+		for template.column != column || template.cell == nil {
+			template = randomWrites(r, table, 1)[0]
+		}
+		var writes [2][]write
+		add := func(replica int, cell Cell) {
+			template.cell = &cell
+			writes[replica] = append(writes[replica], template)
+		}
+		add(0, Cell{Path: int32Bytes(r.IntN(40)), Timestamp: r.Int64N(10), Value: []byte("x")})
+		for i := range 30 {
+			add(1, Cell{Path: int32Bytes(i), Timestamp: r.Int64N(10), Flags: Tombstone, LocalTime: 100 + r.Int64N(2)})
+		}
+		var all, responses []Partitions
+		for _, own := range writes {
+			data := kept(t, table, own)
+			a := answer(t, Collect(inPieces{BufferedPartitions(false, data...), r}, c, nil), c,
+				ResponseOptions{GCBefore: token.Times{Plus: 101}})
+			if a.Tombstones > 8 {
+				t.Fatalf("seed %d: %d tombstones", seed, a.Tombstones)
+			}
+			all, responses = append(all, BufferedPartitions(false, data...)), append(responses, answersOf(a, c))
+		}
+		merged := CheckSamples(MergePartitions(murmur.CompareTie, false, responses...), c)
+		p, err := Visible(merged, c, true, nil).Next()
+		if errors.Is(err, ErrUndecided) {
+			continue
+		}
+		decided++
+		want := visibleText(t, MergePartitions(murmur.CompareTie, false, all...), c)
+		if err != nil || (p != nil) != (want != "") {
+			t.Fatalf("seed %d: exists: %t, %v; want:\n%s", seed, p != nil, err, want)
+		}
+	}
+	if decided < 50 {
+		t.Errorf("%d reads were decided", decided)
+	}
+}

@@ -39,6 +39,11 @@ type Purger struct {
 	rows      purgedRow
 	u         Unfiltered
 	marker    Marker
+
+	// sampled is the command of a Response. Its full samples of dead cells are not purged, because they tell
+	// CheckSamples that there may be more. spared counts the cells that were kept only for that reason.
+	sampled *Command
+	spared  int
 }
 
 type purgedRow struct {
@@ -138,11 +143,19 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 
 // appendCells appends the cells that are not purgeable.
 func (x *Purger) appendCells(dst []Cell, static bool, cells []Cell) []Cell {
+	columnEnd, isSample := 0, false
 	for i := range cells {
+		if x.sampled != nil && i == columnEnd {
+			columnEnd += firstColumnLen(cells[i:])
+			isSample = x.sampled.hasFullDeadSample(static, cells[i:columnEnd])
+		}
 		c := cells[i]
 		if !c.IsLive(x.Now) {
 			if x.purgeable(c.Timestamp, c.LocalTime-int64(c.WrittenTTL())) {
-				continue
+				if !isSample || x.sampled.Filter.selectsCell(static, &cells[i]) {
+					continue
+				}
+				x.spared++
 			}
 			if len(c.Value) > 0 {
 				least := leastValue(ValueType(ColumnsOf(x.Table, static)[c.Column], c.Path), c.Value)

@@ -91,6 +91,7 @@ func (a *Response) Reset() {
 	a.Digest, a.More, a.Rows, a.Tombstones = [16]byte{}, false, 0, 0
 	a.c, a.parts, a.purged.ps, a.purged.peeked, a.purger.p = nil, 0, nil, peekedPartition{}, nil
 	a.match.ps, a.match.c, a.match.p, a.match.peeked, a.match.tombstones = nil, nil, nil, peekedPartition{}, 0
+	a.purger.sampled, a.purger.spared = nil, 0
 	clear(a.match.own)
 }
 
@@ -103,6 +104,7 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 	a.Reset()
 	a.c, a.o = c, o
 	a.purger.Table, a.purger.Now, a.purger.GCBefore = c.Table, c.Now, o.GCBefore
+	a.purger.sampled = c
 	a.purged.ps, a.purged.x = ps, &a.purger
 	from := Partitions(&a.purged)
 	if len(c.Predicates) > 0 {
@@ -130,7 +132,7 @@ func (a *Response) Write(ps Partitions, c *Command, o ResponseOptions) error {
 
 // seal finishes the response and computes its digest.
 func (a *Response) seal() {
-	a.Tombstones += a.match.tombstones
+	a.Tombstones = max(0, a.Tombstones+a.match.tombstones-a.purger.spared)
 	if !a.o.Digest {
 		return
 	}
@@ -208,7 +210,7 @@ func (a *Response) partition(p Partition) error {
 			return err
 		}
 		more = a.emit(u, hashFrom)
-		if n := a.o.TombstonesMax; n > 0 && a.Tombstones > n {
+		if n := a.o.TombstonesMax; n > 0 && a.Tombstones-a.purger.spared > n {
 			return &TombstonesError{Table: a.c.Table.QualifiedName(), Scanned: a.Tombstones}
 		}
 		// The response cannot end early for lack of memory, because all replicas must end theirs at the same row.

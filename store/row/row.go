@@ -290,8 +290,9 @@ type Command struct {
 	// order.
 	Nearest *Nearest
 
-	// SampleSize, if not zero, limits the live elements of each unselected collection to this many of the newest. They
-	// matter only because they keep the row alive. Whoever merges several responses must use CheckSamples.
+	// SampleSize, if not zero, limits the live elements of each unselected collection to this many of the newest, and
+	// the dead ones to eight times as many. They matter only because they decide whether the row exists. Whoever
+	// merges several responses must use CheckSamples.
 	SampleSize int
 	// RowBytesMax, if not zero, is the coordinator's limit on the memory for one row, and on the size of a response.
 	//

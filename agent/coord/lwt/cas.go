@@ -8,10 +8,12 @@ import (
 	"helenus/agent/paxos"
 	"helenus/agent/replica"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/store/row"
 )
 
-// CAS runs a conditional write to the end. The error is meant for the client.
+// CAS runs a conditional write to the end. The error is meant for the client, except for budget.ErrNoMemory, after
+// which the statement has had no effect.
 func (c *Proposer) CAS(q Request, op Write) (err error) {
 	defer assert.Recover(&err)
 	assert.That(len(q.Command.Keys) == 1, "lwt: a conditional write must name exactly one partition")
@@ -48,6 +50,10 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if err != nil {
 		return false, err
 	}
+	// The statement can start again only if none of its proposals may have been accepted.
+	if !r.command.Memory.Cover(f.sizeBytes()) && len(r.unsureBallots) == 0 {
+		return false, budget.ErrNoMemory
+	}
 	found, err := f.partitions(r.command, r.c.opts.Partitioner)
 	if err != nil {
 		return false, err
@@ -67,7 +73,7 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 		}
 		return true, nil
 	case errors.Is(err, row.ErrUndecided):
-		r.command.SampleSize = 0
+		r.command.EnlargeSample()
 		return true, nil
 	case err != nil:
 		return false, err

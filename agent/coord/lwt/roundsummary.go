@@ -1,6 +1,7 @@
 package lwt
 
 import (
+	"bytes"
 	"errors"
 	"math"
 	"slices"
@@ -25,7 +26,7 @@ type roundSummary struct {
 	applied         bool // every replica that responded has that round's update in its table, on disk
 	partlyCommitted bool // some replica does not know that the round was decided
 
-	rows       [][]byte // each replica's rows, encoded like row.Response.Data
+	rows       [][]byte // the replicas' distinct rows, encoded like row.Response.Data
 	future     [][]byte // see paxos.PrepareResponse.Future
 	tombstones int
 }
@@ -41,7 +42,9 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		}
 		f.newest = max(f.newest, a.Newest)
 		f.tombstones = max(f.tombstones, a.Tombstones)
-		f.rows = append(f.rows, a.Data)
+		if !slices.ContainsFunc(f.rows, func(b []byte) bool { return bytes.Equal(b, a.Data) }) {
+			f.rows = append(f.rows, a.Data)
+		}
 		if len(a.Future) > 0 {
 			f.future = append(f.future, a.Future)
 		}
@@ -67,6 +70,15 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 		f.update = nil
 	}
 	return f
+}
+
+// sizeBytes returns the size of the rows and the update.
+func (f *roundSummary) sizeBytes() int {
+	n := len(f.update)
+	for _, data := range f.rows {
+		n += len(data)
+	}
+	return n
 }
 
 // outcomeOf reports whether the earlier round with ballot b took effect, or will take effect once the newest round is
@@ -95,7 +107,11 @@ func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Par
 		}
 		from = append(from, row.BufferedPartitions(c.Filter.Reversed, kept))
 	}
-	return row.CheckSamples(row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...), c), nil
+	merged := row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...)
+	if len(from) == 1 {
+		return merged, nil // the replicas agree, so their samples are conclusive
+	}
+	return row.CheckSamples(merged, c), nil
 }
 
 // supersede makes sure that an update wins over the data that it replaces (rule 10). The update's timestamp, micros, is

@@ -8,6 +8,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/paxos"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/store/row"
 )
 
@@ -77,6 +78,9 @@ func (s *serialRows) read() error {
 	}
 	if err != nil {
 		return err
+	}
+	if !s.r.Command.Memory.Cover(f.sizeBytes()) {
+		return budget.ErrNoMemory
 	}
 	*s.tombstones = max(*s.tombstones, f.tombstones)
 	s.at, err = f.partitions(&command, s.c.opts.Partitioner)

@@ -587,6 +587,7 @@ func fieldIndex(t *types.Type, name string) (int, error) {
 // ResolveType resolves a parsed type. Unqualified user types are looked up in the keyspace of the statement's table, or
 // else in the session's.
 func (c *Compiler) ResolveType(e parse.TypeExpr) (*types.Type, error) {
+	sumBytes := 0
 	return e.Resolve(func(ks, name string) (*types.Type, error) {
 		if ks == "" && c.Target != nil {
 			ks = c.Target.Keyspace
@@ -595,7 +596,7 @@ func (c *Compiler) ResolveType(e parse.TypeExpr) (*types.Type, error) {
 			ks = c.Keyspace
 		}
 		if k := c.Schema.Keyspaces[ks]; k != nil && k.Types[name] != nil {
-			return k.Types[name], nil
+			return k.Types[name], c.countType(k.Types[name], &sumBytes)
 		}
 		return nil, helenus.Invalid("Unknown type %s.%s", ks, name)
 	})

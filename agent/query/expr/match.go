@@ -158,6 +158,17 @@ func asMap(e *parse.UDTLit) *parse.MapLit {
 
 // Known returns the type that an expression has regardless of context. It is nil for constants and bind markers.
 func (c *Compiler) Known(e parse.Expr, s *Scope) (*types.Type, error) {
+	t, err := c.infer(e, s)
+	if err != nil || t == nil || len(t.Elems) == 0 {
+		return t, err
+	}
+	if err := c.countType(t, new(int)); err != nil {
+		return nil, err
+	}
+	return t, nil
+}
+
+func (c *Compiler) infer(e parse.Expr, s *Scope) (*types.Type, error) {
 	switch e := e.(type) {
 	case *parse.Constant, *parse.BindMarker, *parse.MapLit, *parse.UDTLit:
 		return nil, nil

@@ -293,3 +293,41 @@ func TestElementsOfWriteAreCharged(t *testing.T) {
 		r.wantError("4,200 elements", err, "with its intermediate values")
 	})
 }
+
+// TestUnneededCollections: neither a large static collection nor many dead elements block what does not select them.
+func TestUnneededCollections(t *testing.T) {
+	settings := map[string]string{"native_transport_max_request_data_in_flight": "512KiB"}
+	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define("CREATE TABLE ks.n (k int, c int, v int, f set<int>, sv int static, s map<int, text> static, " +
+			"PRIMARY KEY (k, c))")
+		for i := range 80 {
+			r.must(n, helenus.All,
+				fmt.Sprintf("UPDATE ks.n SET s[%d] = '%s' WHERE k = 1", i, strings.Repeat("x", 15<<10)))
+			var elements []string
+			for j := range 150 {
+				elements = append(elements, fmt.Sprint(150*i+j))
+			}
+			r.must(n, helenus.All, fmt.Sprintf("UPDATE ks.n USING TTL 1 SET f = f %c {%s} WHERE k = 2 AND c = 1",
+				"+-"[i%2], strings.Join(elements, ",")))
+		}
+		r.RunFor(3 * time.Second)
+		for _, n := range r.nodes {
+			r.operate(n, "/flush", `{"keyspace": "ks"}`)
+		}
+		for _, cl := range []helenus.Consistency{helenus.One, helenus.All, helenus.Serial} {
+			r.wants(n, cl, "SELECT count(*) FROM ks.n WHERE k = 2", "0")
+		}
+		for _, text := range []string{
+			"UPDATE ks.n SET sv = 1 WHERE k = 1 IF EXISTS",
+			"UPDATE ks.n SET sv = 2 WHERE k = 1 IF sv = 1",
+			"DELETE s FROM ks.n WHERE k = 1 IF EXISTS",
+			"UPDATE ks.n SET v = 1 WHERE k = 2 AND c = 1 IF v = null",
+			"UPDATE ks.n SET v = 2 WHERE k = 2 AND c = 1 IF EXISTS",
+		} {
+			r.wants(n, helenus.All, text, "true")
+		}
+		r.wants(n, helenus.All, "SELECT v FROM ks.n WHERE k = 2", "2")
+		r.wants(n, helenus.All, "SELECT f[5] FROM ks.n WHERE k = 2", "null")
+	})
+}
