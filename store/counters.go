@@ -69,8 +69,9 @@ func (r *keyRead) took() int64 {
 	return took
 }
 
-// Tick advances the window of the recent histograms. It must be called once a minute.
+// Tick advances the window of the recent histograms, and ages the traffic. It must be called once a minute.
 func (s *Store) Tick() {
+	s.LoadMeter.decay()
 	for _, t := range s.tables.Load().byID {
 		for _, h := range []*metrics.Recent{&t.counters.Reads, &t.counters.Ranges, &t.counters.Writes,
 			&t.counters.Files, &t.counters.rows, &t.counters.tombstones} {
@@ -93,6 +94,9 @@ func countRead(ps row.Partitions) {
 	case *keyRead:
 		r.t.counters.Reads.Record(r.took())
 		r.t.counters.Files.Record(int64(r.filesRead))
+		for _, k := range r.c.Keys {
+			r.t.store.LoadMeter.noteRequest(r.t, k.Bytes)
+		}
 	case *rangeRead:
 		r.t.counters.Ranges.Record(int64(r.t.store.now() - r.began))
 	case *profiledRead:

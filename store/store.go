@@ -124,6 +124,7 @@ type Store struct {
 	Archive   *Archive
 	Caches    Caches
 	Compactor *Compactor
+	LoadMeter *LoadMeter
 	Snapshots *Snapshots
 
 	opts Options
@@ -210,6 +211,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.memtablePools = memtable.NewPools()
 	s.health.opts, s.health.memory = &s.opts, &s.memory
 	s.dirs.opts, s.drops.store = &s.opts, s
+	s.LoadMeter = &LoadMeter{s: s}
 	s.Archive, s.Snapshots = &Archive{s}, newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	for _, dir := range append(opts.dataDirs(), opts.LogDir) {
@@ -287,6 +289,7 @@ func (s *Store) openAll() error {
 	if err := s.endDrain(replaced); err != nil {
 		return err
 	}
+	s.LoadMeter.start()
 	s.drops.resume(notes)
 	return nil
 }

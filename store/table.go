@@ -285,6 +285,7 @@ func (t *table) applyUpdate(g *tableMemtable, update []byte) error {
 		timer.took = int64(t.store.now() - began)
 	}
 	t.counters.Writes.Record(timer.took)
+	t.store.LoadMeter.noteRequest(t, u.Key().Bytes)
 	if p := t.store.profile.Load(); p != nil {
 		p.wrote(t.id, u.Key(), len(update))
 	}

@@ -71,6 +71,7 @@ type Table struct {
 
 	fingerprint    atomic.Uint64            // 0 until computed
 	sampled        atomic.Pointer[[]uint64] // see SampledPrefixes
+	density        atomic.Pointer[density]  // see SampleBytes
 	largest        atomic.Pointer[largestPartitions]
 	falsePositives atomic.Uint64
 	labelMutex     lock.Mutex // serializes changes to level, repaired and pending; held during I/O

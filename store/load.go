@@ -1,0 +1,149 @@
+package store
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"helenus/internal/checked"
+	"helenus/internal/cql/schema"
+	"helenus/internal/token"
+	"helenus/store/sstable"
+)
+
+// LoadMeter measures where on the ring a Store's bytes and requests are; see docs/design/balance.md.
+type LoadMeter struct {
+	s *Store
+	// odds is the probability that a request is sampled, times 2^32. It is 0 during commit log replay.
+	odds atomic.Uint64
+
+	mu       checked.Mutex             // guards the fields below
+	requests map[string][]token.Sample // by keyspace
+	added    int                       // samples since they were last condensed
+	seconds  float64                   // how long requests have been sampled, decayed like them
+	decayed  time.Duration             // the Store.now of the last decay
+}
+
+const (
+	// loadSamples is about how many samples a measurement has for all tables together.
+	loadSamples = 4096
+	// trafficHalfLife is the age at which a request counts half.
+	trafficHalfLife = 3 * time.Hour
+)
+
+// Bytes returns samples of a table's SSTables, in no order, and the size of its memtables. It fails if an SSTable
+// cannot be read.
+func (m *LoadMeter) Bytes(ctx context.Context, id schema.TableID) (out []token.Sample, unflushed int64, _ error) {
+	t := m.s.table(id)
+	if t == nil {
+		return nil, 0, nil
+	}
+	if v := t.acquireView(); v != nil {
+		unflushed = t.stats(v).MemtableBytes
+		v.release()
+	}
+	files, err := t.acquireFiles()
+	if err != nil {
+		return nil, 0, nil //nolint:nilerr // the table has just been dropped
+	}
+	defer t.releaseFiles(files)
+	for _, f := range files {
+		samples, err := sstable.SampleBytes(ctx, f, float64(m.s.totalFileBytes.Load())/loadSamples)
+		if err != nil {
+			return nil, 0, fmt.Errorf("store: measure %s: %w", t.def.Load().QualifiedName(), err)
+		}
+		out = append(out, samples...)
+	}
+	return out, unflushed, nil
+}
+
+// Traffic returns samples of a keyspace's reads by key and writes, in no order. Their amounts are requests per day, and
+// requests is the decayed number of requests from which that rate was computed.
+func (m *LoadMeter) Traffic(keyspace string) (out []token.Sample, requests float64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	out = slices.Clone(m.requests[keyspace])
+	requests = token.Total(out)
+	days := max(1, m.seconds+(m.s.now()-m.decayed).Seconds()) / (24 * 60 * 60)
+	for i := range out {
+		out[i].Amount /= days
+	}
+	return out, requests
+}
+
+// Capacity returns the size of the volumes that hold the data directories, in bytes.
+func (m *LoadMeter) Capacity() (bytes int64, _ error) {
+	sizes := map[uint64]uint64{}
+	for _, dir := range m.s.opts.dataDirs() {
+		u, err := m.s.opts.FS.DiskUsage(dir)
+		if err != nil {
+			return 0, err
+		}
+		sizes[u.Volume] = u.Total
+	}
+	for _, size := range sizes {
+		bytes += int64(min(size, freeBytesMax))
+	}
+	return bytes, nil
+}
+
+// start begins to sample requests.
+func (m *LoadMeter) start() {
+	m.requests, m.decayed = map[string][]token.Sample{}, m.s.now()
+	m.odds.Store(1 << 32)
+}
+
+// noteRequest counts a request for a partition. The more requests there have been, the fewer are sampled, so a busy
+// node pays for one random number.
+func (m *LoadMeter) noteRequest(t *table, key []byte) {
+	odds := m.odds.Load()
+	if uint64(rand.Uint32()) >= odds {
+		return
+	}
+	def := t.def.Load()
+	if def.Staged || def.Keyspace == "system" {
+		return
+	}
+	sample := token.NewSample(m.s.opts.Partitioner, key, 1<<32/float64(odds), def.Name)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.requests[def.Keyspace] = append(m.requests[def.Keyspace], sample)
+	if m.added++; m.added >= loadSamples {
+		grain := m.adjustLocked() / loadSamples * 2
+		for name, samples := range m.requests {
+			m.requests[name] = slices.Clone(token.Condense(samples, grain, nil))
+		}
+		m.added = 0
+	}
+}
+
+// adjustLocked sets the odds from the total of the samples, and returns that total.
+func (m *LoadMeter) adjustLocked() (total float64) {
+	for name, samples := range m.requests {
+		sum := token.Total(samples)
+		if total += sum; sum < 0.01 { // the keyspace is idle or was dropped
+			delete(m.requests, name)
+		}
+	}
+	m.odds.Store(max(1, uint64(1<<32/max(1, total/(4*loadSamples)))))
+	return total
+}
+
+// decay ages the samples.
+func (m *LoadMeter) decay() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	elapsed := m.s.now() - m.decayed
+	factor := math.Exp2(-elapsed.Hours() / trafficHalfLife.Hours())
+	m.seconds, m.decayed = (m.seconds+elapsed.Seconds())*factor, m.decayed+elapsed
+	for _, samples := range m.requests {
+		for i := range samples {
+			samples[i].Amount *= factor
+		}
+	}
+	m.adjustLocked()
+}
