@@ -54,6 +54,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Paxos:     d.paxos,
 		Hints:     d.hints,
 		Batchlog:  d.coord.Batchlog(),
+		Yields:    rebalance.IsMovingAutomatically,
 		Cleanup:   func() bool { return r.Config.AutoCleanup || rebalance.Active(c.Applied.State()) },
 		OnWaiting: r.Trouble.Raise,
 		FS:        r.FS,

@@ -47,6 +47,8 @@ func BuildPlan(r *Ring, goal Goal, acts []Action, m *Model) (*Plan, *Verdict, er
 		RackScore: v.RackScore,
 		Cleanups:  v.Cleanups,
 		PeakDisk:  v.PeakDisk,
+
+		DeviationBound: v.DeviationBound,
 	}
 	if t := goal.Throughput.Float(); t > 0 {
 		p.Summary.ETA = v.Bytes.Float() / t

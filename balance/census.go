@@ -7,6 +7,8 @@ type ownershipSnapshot struct {
 	shares map[string]Share
 	stats  Evenness
 	mode   string
+	bound  float64 // see Model.limits, also for notes
+	notes  []string
 }
 
 // ownership computes the nodes' shares after the steps replayed so far, and reports whether every circle is balanced.
@@ -15,23 +17,32 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 	m, r := j.m, j.r
 	circles := m.circles(j.goal.Mode, alive)
 	c := ownershipSnapshot{shares: make(map[string]Share, len(m.Ring.Nodes)), mode: resolved(circles)}
-	total := 0.0
-	for _, s := range m.spaces {
-		total += s.Total.Float()
+	loads := r.Loads(&j.goal)
+	totals := make([]float64, len(m.DCs)) // of one replica
+	for dc := range totals {
+		for i, s := range m.spaces {
+			// A sampled ring has the same data once for each datacenter.
+			if !m.Ring.Sampled() || m.Places[i].Domain == dc || m.Places[i].Domain == AllDatacenters {
+				totals[dc] += s.Total.Float()
+			}
+		}
+	}
+	if m.Ring.Sampled() {
+		c.bound, c.notes = m.limits(&j.goal, circles, loads)
 	}
 	primary := j.primaries()
 	for v := range m.Ring.Nodes {
 		if alive(v) {
 			c.shares[m.Ring.Nodes[v].ID] = Share{
 				Primary:   primary[v],
-				Effective: Ratio(r.Stored[v].Float(), total),
+				Effective: Ratio(r.Stored[v].Float(), totals[m.DCOf[v]]),
 				Bytes:     m.show(r.Stored[v]),
 			}
 		}
 	}
 	balanced := true
 	for i := range circles {
-		judged := circles[i].Judge(m, &j.goal, r.Tokens, r.Stored)
+		judged := circles[i].Judge(m, &j.goal, r.Tokens, loads)
 		balanced = balanced && judged.Balanced
 		c.stats.Worst = max(c.stats.Worst, judged.worst)
 		for v, d := range judged.deviation {
@@ -40,7 +51,7 @@ func (j *verifier) ownership(alive func(int) bool) (ownershipSnapshot, bool) {
 			c.shares[m.Ring.Nodes[v].ID] = s
 		}
 	}
-	j.evenness(&c, alive)
+	j.evenness(&c, loads, alive)
 	return c, balanced
 }
 
@@ -61,13 +72,13 @@ func (j *verifier) primaries() []float64 {
 	return out
 }
 
-// evenness fills in c.stats. It divides each node's stored bytes by the amount that the node would store if its
-// datacenter's data were divided by weight, and records the maximum, minimum and standard deviation of that ratio.
-func (j *verifier) evenness(c *ownershipSnapshot, alive func(int) bool) {
+// evenness fills in c.stats. It divides each node's load by the amount that the node would have if its
+// datacenter's load were divided by weight, and records the maximum, minimum and standard deviation of that ratio.
+func (j *verifier) evenness(c *ownershipSnapshot, loads []Bytes, alive func(int) bool) {
 	sum, weight := make([]float64, len(j.m.DCs)), make([]float64, len(j.m.DCs))
 	for v := range j.m.Ring.Nodes {
 		if alive(v) {
-			sum[j.m.DCOf[v]] += j.r.Stored[v].Float()
+			sum[j.m.DCOf[v]] += loads[v].Float()
 			weight[j.m.DCOf[v]] += float64(j.m.Ring.Nodes[v].Weight.Value())
 		}
 	}
@@ -77,7 +88,7 @@ func (j *verifier) evenness(c *ownershipSnapshot, alive func(int) bool) {
 		if !alive(v) || sum[dc] == 0 {
 			continue
 		}
-		x := j.r.Stored[v].Float() / (sum[dc] * float64(j.m.Ring.Nodes[v].Weight.Value()) / weight[dc])
+		x := loads[v].Float() / (sum[dc] * float64(j.m.Ring.Nodes[v].Weight.Value()) / weight[dc])
 		c.stats.MaxOverMean = max(c.stats.MaxOverMean, x)
 		if n == 0 || x < c.stats.MinOverMean {
 			c.stats.MinOverMean = x

@@ -38,6 +38,11 @@ func (r *Ring) Check() error {
 	if err := r.checkNodes(); err != nil {
 		return err
 	}
+	for i := range r.Loads {
+		if err := r.Loads[i].check(r.Size()); err != nil {
+			return fmt.Errorf("balance: load of %s: %w", r.Loads[i].Name, err)
+		}
+	}
 	names := make(map[string]bool)
 	for i := range r.Keyspaces {
 		k := &r.Keyspaces[i]

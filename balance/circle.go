@@ -59,7 +59,8 @@ func (m *Model) circles(mode string, alive func(node int) bool) []Circle {
 
 // ModeOf returns the mode that ModeAuto stands for in a domain with the given number of racks. The result is ModeRack
 // if every keyspace has as many replicas as there are racks, because each rack then acts as a separate ring that holds
-// one replica of all data. Otherwise it is ModeReplicated for vnodes and ModePrimary for single tokens.
+// one replica of all data. Otherwise it is ModeReplicated for vnodes and for measured load, and ModePrimary for single
+// tokens.
 func (m *Model) ModeOf(domain, racks int, vnodes bool) string {
 	perRack, any := racks > 1, false
 	for _, p := range m.Places {
@@ -71,7 +72,7 @@ func (m *Model) ModeOf(domain, racks int, vnodes bool) string {
 	switch {
 	case any && perRack:
 		return ModeRack
-	case vnodes:
+	case vnodes || m.Ring.Sampled():
 		return ModeReplicated
 	}
 	return ModePrimary
@@ -116,7 +117,7 @@ func (c *Circle) Measure(m *Model, left, right Position) (sum Bytes) {
 // token of the circle.
 func (c *Circle) owned(m *Model, tokens [][]Position, stored []Bytes) (own map[int]Bytes, total Bytes) {
 	own = make(map[int]Bytes, len(c.Nodes))
-	if c.Mode == ModeReplicated {
+	if c.Mode == ModeReplicated || m.Ring.Sampled() {
 		for _, v := range c.Nodes {
 			own[v] = stored[v]
 			total = total.Add(stored[v])
@@ -146,6 +147,9 @@ func (c *Circle) owned(m *Model, tokens [][]Position, stored []Bytes) (own map[i
 // SlackUnit returns the most that a node's share can change, in bytes, when a range boundary moves by one token.
 // Goal.Slack is given in tokens, and this is the factor that converts it to bytes.
 func (c *Circle) SlackUnit(m *Model) uint64 {
+	if m.Ring.Sampled() { // a large partition is no rounding error
+		return 1
+	}
 	n := uint64(0)
 	for _, p := range m.Places {
 		if (p.Domain == c.Domain || p.Domain == AllDatacenters) &&

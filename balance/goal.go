@@ -17,6 +17,10 @@ type Goal struct {
 	Join      []Join   `json:"join"`
 	Leave     []string `json:"leave"`
 
+	// By is what to balance: bytes, traffic or tokens. Empty means bytes if they are known.
+	By string `json:"by,omitempty"`
+	// OneWay keeps a plan for measured load from returning data to a node that gave it up in an earlier step.
+	OneWay bool `json:"one_way,omitempty"`
 	// Slack is an allowed deviation from the ideal share, in tokens. It is added to Tolerance.
 	Slack      uint64             `json:"slack,omitempty"`
 	Cleanup    string             `json:"cleanup,omitempty"`          // each, needed, deferred
@@ -45,6 +49,10 @@ const (
 	ModePrimary    = "primary"
 	ModeRack       = "rack"
 	ModeReplicated = "replicated"
+
+	MeasureBytes   = "bytes"
+	MeasureTraffic = "traffic"
+	MeasureTokens  = "tokens"
 
 	RacksTiebreak = "tiebreak"
 	RacksRequire  = "require"
@@ -79,7 +87,7 @@ func (j *Join) UnmarshalText(b []byte) (err error) {
 }
 
 // normalized returns g with its defaults filled in. It rejects invalid or contradictory settings.
-func (g Goal) normalized() (Goal, error) {
+func (g Goal) normalized(r *Ring) (Goal, error) {
 	for _, f := range []struct {
 		what  string
 		value *string
@@ -124,7 +132,7 @@ func (g Goal) normalized() (Goal, error) {
 	if g.MovesMax < 0 || g.Frontier < 0 {
 		return g, fmt.Errorf("balance: goal: max_moves and frontier must not be negative")
 	}
-	return g, nil
+	return g, g.checkMeasure(r)
 }
 
 func (g *Goal) normalObjective() error {

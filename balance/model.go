@@ -37,6 +37,8 @@ type Placement struct {
 	Factor    int
 	RackAware bool
 	Data      []*KeyspaceData
+	Load      *Load // nil unless the ring is sampled
+	traffic   *KeyspaceData
 }
 
 // KeyspaceData describes how the data of a keyspace is spread along the ring, counting one replica. The tokens in Cuts
@@ -54,6 +56,10 @@ type KeyspaceData struct {
 func NewModel(r *Ring) (*Model, error) {
 	m := &Model{Ring: r, Size: r.Size(), ByID: make(map[string]int, len(r.Nodes))}
 	m.index()
+	if r.Sampled() {
+		m.addLoads()
+		return m, nil
+	}
 	keyspaces := r.Keyspaces
 	if !r.ReplicationKnown() {
 		m.assumed = true
@@ -214,14 +220,14 @@ func (m *Model) placeAt(domain, factor int, rackAware bool, s *KeyspaceData) {
 			return
 		}
 	}
-	m.Places = append(m.Places, &Placement{domain, factor, rackAware, []*KeyspaceData{s}})
+	m.Places = append(m.Places, &Placement{Domain: domain, Factor: factor, RackAware: rackAware, Data: []*KeyspaceData{s}})
 }
 
 // TokensAsData returns a Placement with one replica in which every token counts as one byte. Planners use it to balance
 // the token ranges of a domain that stores no data.
 func (m *Model) TokensAsData(domain int) *Placement {
 	s := &KeyspaceData{Cuts: []Position{{}}, density: []uint64{1}, cum: []Bytes{{}}, Total: bytesIn(m.Size, 1)}
-	return &Placement{domain, 1, false, []*KeyspaceData{s}}
+	return &Placement{Domain: domain, Factor: 1, Data: []*KeyspaceData{s}}
 }
 
 // DensityAt returns the bytes per token just after p.

@@ -21,6 +21,39 @@ type ringJSON struct {
 	Partitioner   string         `json:"partitioner,omitempty"`
 	Nodes         []nodeJSON     `json:"nodes"`
 	Keyspaces     []keyspaceJSON `json:"keyspaces,omitempty"`
+	Loads         []loadJSON     `json:"loads,omitempty"`
+}
+
+type loadJSON struct {
+	Name    string       `json:"name"`
+	DC      string       `json:"dc,omitempty"`
+	RF      int          `json:"rf"`
+	Bytes   []sampleJSON `json:"bytes"`
+	Traffic []sampleJSON `json:"traffic,omitempty"`
+}
+
+type sampleJSON struct {
+	Token  text   `json:"token"`
+	Amount uint64 `json:"amount"`
+	Table  string `json:"table,omitempty"`
+}
+
+func (r *Ring) parseSamples(in []sampleJSON) (out []Sample, _ error) {
+	for _, s := range in {
+		at, err := r.ParseToken(string(s.Token))
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, Sample{at, s.Amount, s.Table})
+	}
+	return out, nil
+}
+
+func (r *Ring) formatSamples(in []Sample) (out []sampleJSON) {
+	for _, s := range in {
+		out = append(out, sampleJSON{text(r.FormatToken(s.At)), s.Amount, s.Table})
+	}
+	return out
 }
 
 type nodeJSON struct {
@@ -98,6 +131,14 @@ func Parse(data []byte) (*Ring, error) {
 			return nil, fmt.Errorf("balance: keyspace %s: %w", in.Keyspaces[i].Name, err)
 		}
 		r.Keyspaces = append(r.Keyspaces, k)
+	}
+	for _, l := range in.Loads {
+		sizes, sizesErr := r.parseSamples(l.Bytes)
+		traffic, trafficErr := r.parseSamples(l.Traffic)
+		if err := errors.Join(sizesErr, trafficErr); err != nil {
+			return nil, fmt.Errorf("balance: load of %s: %w", l.Name, err)
+		}
+		r.Loads = append(r.Loads, Load{l.Name, l.DC, l.RF, sizes, traffic})
 	}
 	r.everyDC()
 	return r, r.Check()
@@ -272,6 +313,10 @@ func (r *Ring) MarshalJSON() ([]byte, error) {
 			j.Density = append(j.Density, [2]text{text(r.FormatToken(d.After)), text(d.Factor)})
 		}
 		out.Keyspaces = append(out.Keyspaces, j)
+	}
+	for _, l := range r.Loads {
+		out.Loads = append(out.Loads,
+			loadJSON{l.Name, l.DC, l.Factor, r.formatSamples(l.Bytes), r.formatSamples(l.Traffic)})
 	}
 	return json.Marshal(out)
 }

@@ -104,14 +104,21 @@ func NewPartReplay(m *Model, domain int, places []*Placement, tokens [][]Positio
 // Layout returns the current layout of a domain. The next step modifies it in place.
 func (r *Replay) Layout(domain int) *Layout { return r.domains[domain].now }
 
-// Try calls see for every range that a step would change in a domain, without applying the step.
-func (r *Replay) Try(domain int, a Action, see func(RangeChange)) {
-	d := r.domains[domain]
-	d.next.apply(r.m, a)
-	for _, p := range r.places {
-		r.differ.diff(p, d.now, d.next, a.From, a.To, see)
+// Try calls see for every range that a step would change, without applying the step.
+func (r *Replay) Try(a Action, see func(RangeChange)) {
+	for _, domain := range [...]int{int(r.m.DCOf[a.Node]), AllDatacenters} {
+		d := r.domains[domain]
+		if d == nil {
+			continue
+		}
+		d.next.apply(r.m, a)
+		for _, p := range r.places {
+			if p.Domain == domain {
+				r.differ.diff(p, d.now, d.next, a.From, a.To, see)
+			}
+		}
+		d.next.apply(r.m, a.Reverse())
 	}
-	d.next.apply(r.m, a.Reverse())
 }
 
 func (r *Replay) addLayout(id int) {
@@ -120,7 +127,9 @@ func (r *Replay) addLayout(id int) {
 }
 
 // Fill adds to Stored the bytes that each node replicates under placement p.
-func (r *Replay) Fill(p *Placement) {
+func (r *Replay) Fill(p *Placement) { r.fill(r.Stored, p) }
+
+func (r *Replay) fill(sums []Bytes, p *Placement) {
 	l := r.domains[p.Domain].now
 	t := p.Terms(l)
 	var buf []int32
@@ -129,7 +138,7 @@ func (r *Replay) Fill(p *Placement) {
 		w := p.Between(left, right)
 		buf, _ = p.Replicas(r.m, l, t, i, buf[:0])
 		for _, v := range buf {
-			r.Stored[v] = r.Stored[v].Add(w)
+			sums[v] = sums[v].Add(w)
 		}
 	}
 }

@@ -1,6 +1,6 @@
 // Package balance models a token ring, defines the goals of a balancing plan, and verifies plans. Its subpackages
-// create the plans: balance/single for single-token nodes, balance/vnode for vnodes, and balance/planner, which chooses
-// between them for ctl and the agent.
+// create the plans: balance/single for single-token nodes, balance/vnode for vnodes, balance/measured for measured
+// load, and balance/planner, which chooses between them for ctl and the agent.
 //
 // A Ring holds nodes, tokens and keyspaces, and a Goal defines "balanced" and limits what a plan may do. A Plan is a
 // sequence of steps with their bytes and cleanups, and Verify checks it and returns a Verdict.
@@ -31,6 +31,7 @@ type Ring struct {
 	Circumference *big.Int
 	Nodes         []Node
 	Keyspaces     []Keyspace
+	Loads         []Load // nil unless the load was measured
 	// Notes are caveats about the input. They become warnings in the plan.
 	Notes []string
 	// long holds the full text of ByteOrdered tokens that do not fit in a Position, such as the 16-byte tokens that
@@ -217,12 +218,13 @@ func (r *Ring) Replication() string {
 // ReplicationKnown reports whether the ring has any replicated keyspace. If not, plans assume one replica in every
 // datacenter.
 func (r *Ring) ReplicationKnown() bool {
-	return slices.ContainsFunc(r.Keyspaces, func(k Keyspace) bool { return k.replicated() })
+	return r.Sampled() || slices.ContainsFunc(r.Keyspaces, func(k Keyspace) bool { return k.replicated() })
 }
 
 // Measured reports whether the ring has sizes in bytes. If not, every token counts as one byte.
 func (r *Ring) Measured() bool {
-	return slices.ContainsFunc(r.Keyspaces, func(k Keyspace) bool { return k.PerToken != "" || len(k.Density) > 0 })
+	return r.Sampled() ||
+		slices.ContainsFunc(r.Keyspaces, func(k Keyspace) bool { return k.PerToken != "" || len(k.Density) > 0 })
 }
 
 func (r *Ring) byID() []int {

@@ -43,7 +43,7 @@ func NewTask(r *Ring, g Goal) (*Task, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	goal, err := g.normalized()
+	goal, err := g.normalized(r)
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (w *Task) Settled() bool {
 		return false
 	}
 	for i := range w.Circles {
-		if !w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Stored).Balanced {
+		if !w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Loads(&w.Goal)).Balanced {
 			return false
 		}
 	}
@@ -191,7 +191,7 @@ func (w *Task) Actions(p *Plan) (out []Action) {
 // WorstDeviation returns the largest relative deviation of any node from its ideal share.
 func (w *Task) WorstDeviation(r *Replay) (worst float64) {
 	for i := range w.Circles {
-		worst = max(worst, w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Stored).worst)
+		worst = max(worst, w.Circles[i].Judge(w.Model, &w.Goal, r.Tokens, r.Loads(&w.Goal)).worst)
 	}
 	return worst
 }

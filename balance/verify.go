@@ -15,6 +15,8 @@ type Verdict struct {
 	Step     int    `json:"step,omitempty"`   // the invalid step, or 0 for the plan as a whole
 	Stale    bool   `json:"stale,omitempty"`
 	Balanced bool   `json:"balanced"`
+	// DeviationBound is as in Summary.
+	DeviationBound float64 `json:"deviation_bound,omitempty"`
 
 	Mode      string        `json:"mode"`
 	Moves     int           `json:"moves"`
@@ -89,7 +91,7 @@ func newVerifier(p *Plan, r *Ring) (*verifier, error) {
 	if err := r.Check(); err != nil {
 		return nil, err
 	}
-	goal, err := p.Goal.normalized()
+	goal, err := p.Goal.normalized(r)
 	if err != nil {
 		return nil, err
 	}
@@ -152,7 +154,8 @@ func (j *verifier) run(p *Plan) {
 	}
 	after, balanced := j.ownership(j.owning)
 	j.v.Ownership.After, j.v.Ownership.Stats.After = after.shares, after.stats
-	j.v.Balanced, j.v.Mode = balanced, after.mode
+	j.v.Balanced, j.v.Mode, j.v.DeviationBound = balanced, after.mode, after.bound
+	j.v.Warnings = append(j.v.Warnings, after.notes...)
 	j.v.Bytes, j.v.Distance = j.m.show(j.bytes), show(j.distance.Big(), 0)
 	j.v.RackScore = j.m.rackScore(j.r)
 	j.v.Warnings = append(j.v.Warnings, j.m.warnings(&j.goal, j.owning)...)
@@ -186,8 +189,14 @@ func (j *verifier) unknownKeyspaces(p *Plan) {
 // owning reports whether a node currently holds tokens.
 func (j *verifier) owning(node int) bool { return len(j.r.Tokens[node]) > 0 }
 
+// measurementError is by how much two measurements of a node's deviation may differ.
+const measurementError = 0.03
+
 func (j *verifier) finish(p *Plan) {
-	partial := j.goal.MovesMax > 0 || j.goal.BytesMax != ""
+	// Measured load may not allow any balanced ring. Such a plan must say how far it gets.
+	claimed := p.Ownership.Stats.After.Worst + measurementError
+	closest := j.m.Ring.Sampled() && (j.building || j.v.Ownership.Stats.After.Worst <= claimed)
+	partial := j.goal.MovesMax > 0 || j.goal.BytesMax != "" || closest
 	if j.goal.MovesMax > 0 && j.v.Moves > j.goal.MovesMax {
 		j.fail(0, "%d moves exceed the limit of %d", j.v.Moves, j.goal.MovesMax)
 	}

@@ -49,7 +49,9 @@ func (m *Model) warnings(g *Goal, stays func(node int) bool) (out []string) {
 			warn("mode rack balances ranges within racks, but SimpleStrategy of keyspace %s ignores racks: "+
 				"stored data may be uneven", p.Data[0].name)
 		}
-		m.warnHot(p, max(1, count), warn)
+		if !r.Sampled() { // see limits
+			m.warnHot(p, max(1, count), warn)
+		}
 	}
 	return out
 }

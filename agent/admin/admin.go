@@ -139,7 +139,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Clock:    c.Clock,
 	})
 	rebalancer := rebalance.New(rebalance.Options{Self: c.ID(), Metadata: s.Catalog, Members: c.Members, Mover: a.Ring,
-		Node: r.Operations, Now: r.Now, Log: log})
+		Store: s.Store, Cores: r.Cores, Node: r.Operations, Now: r.Now, Log: log})
 	scheduler := schedule.New(schedule.Options{
 		Self:     c.ID(),
 		Metadata: s.Catalog,
@@ -150,7 +150,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 		Rand:     r.Rand,
 		Log:      log,
 	})
-	a.Controllers = []job.Controller{rebalancer.Controller(), scheduler.Controller()}
+	a.Controllers = append(rebalancer.Controllers(), scheduler.Controller())
 
 	a.recorder = newRecorder(r, c, s)
 	a.archive = history.OpenArchive(r.PlainFS, r.DataDir(), a.recorder, r.Events, r.Log)
@@ -169,6 +169,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	s.Tables.Register(tables.Views())
 	s.Tables.Register(status.Views())
 	s.Tables.Register(repairs.Views())
+	s.Tables.Register(rebalancer.Views())
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
 		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), scheduler.Metrics())...); err != nil {
 		return nil, err

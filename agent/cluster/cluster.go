@@ -9,13 +9,16 @@ import (
 
 	"helenus"
 	"helenus/agent/admin/relay"
+	"helenus/agent/admin/ringops"
 	"helenus/agent/cluster/gossip"
 	"helenus/agent/cluster/members"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/network"
 	"helenus/agent/network/wire"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 	"helenus/store"
 )
 
@@ -74,7 +77,23 @@ func (m *Member) Connect(data *store.Store) (_ *Cluster, err error) {
 	}
 	c.Relay = relay.New(c.Wire, r.Panics)
 	c.Members = members.New(members.Options{Cluster: m.Log, Gossip: c.Gossip, Relay: c.Relay, Own: r.Operations})
+	m.Log.UseTokenFitter(c)
 	return c, nil
+}
+
+// FitTokens implements metalog.TokenFitter.
+func (c *Cluster) FitTokens(ctx context.Context, member wire.Target, s *meta.State, joins meta.Node) []token.Token {
+	var tokens []token.Token
+	capacity, capacityErr := c.store.LoadMeter.Capacity()
+	load, err := c.Relay.Load(ctx, member)
+	if err = errors.Join(err, capacityErr); err == nil {
+		tokens, err = ringops.FitTokens(s, joins, load, report.MachineLoad{Cores: c.r.Cores, CapacityBytes: capacity})
+	}
+	if err != nil {
+		c.r.Log.Info("choosing tokens by token shares instead of load", "reason", err)
+		return joins.Tokens
+	}
+	return tokens
 }
 
 // beginGeneration makes this process the node's current generation. If an operator has accepted stale data, the node

@@ -82,6 +82,8 @@ type Options struct {
 	Cursor string
 	// Cleanup reports whether unowned data is deleted automatically.
 	Cleanup func() bool
+	// Yields reports whether the movement in a State is background work, for whose end other changes wait.
+	Yields func(*meta.State) bool
 	// OnWaiting is called when the result of Waiting changes.
 	OnWaiting func()
 	Log       *slog.Logger

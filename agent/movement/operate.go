@@ -97,7 +97,7 @@ func (m *Mover) isTransient(s *meta.State, refusal error) bool {
 	if errors.As(refusal, &unclean) {
 		return m.opts.Members.Alive(unclean.Host) && m.opts.Cleanup()
 	}
-	return s.Movement != nil && s.Movement.Phase != meta.Copying &&
+	return s.Movement != nil && (s.Movement.Phase != meta.Copying || m.opts.Yields(s)) &&
 		!slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !m.opts.Members.Alive(n.HostID) })
 }
 

@@ -1,14 +1,16 @@
 // Package planner creates plans that balance a ring. MakePlan creates one plan, and Simulate a series for a growing
 // ring.
 //
-// It delegates to balance/single for single-token nodes and to balance/vnode for vnodes. If the goal limits moves or
-// bytes, it chooses the moves that help most. Like those packages, it does no I/O and reads no clock.
+// It delegates to balance/measured if the ring's load was measured, and otherwise to balance/single for single-token
+// nodes and to balance/vnode for vnodes. If the goal limits moves or bytes, it chooses the moves that help most. Like
+// those packages, it does no I/O and reads no clock.
 package planner
 
 import (
 	"math"
 
 	"helenus/balance"
+	"helenus/balance/measured"
 	"helenus/balance/single"
 	"helenus/balance/vnode"
 )
@@ -26,6 +28,9 @@ func MakePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	if r.Sampled() {
+		return planMeasured(t)
+	}
 	w := &work{Task: t, nodes: single.New(t), tokens: vnode.New(t)}
 	plan := w.full
 	if w.Goal.MovesMax > 0 || w.Goal.BytesMax != "" {
@@ -39,6 +44,48 @@ func MakePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 		w.frontier(p)
 	}
 	return p, nil
+}
+
+// Resume returns the remaining moves of an earlier plan, with their current sizes and cleanups. It returns nil if they
+// are no longer possible on the sampled ring r, or no longer make it more even. It ignores the goal's limits.
+func Resume(r *balance.Ring, g balance.Goal, steps []balance.Step) []balance.Step {
+	g.MovesMax, g.BytesMax = 0, ""
+	t, err := balance.NewTask(r, g)
+	if err != nil || len(steps) == 0 {
+		return nil
+	}
+	p, err := t.Finish(t.Actions(&balance.Plan{Steps: steps}), balance.Quality{})
+	if err != nil || len(p.Steps) != len(steps) {
+		return nil
+	}
+	if s := p.Ownership.Stats; s.After.Worst >= s.Before.Worst && s.After.StdDev >= s.Before.StdDev {
+		return nil
+	}
+	return p.Steps
+}
+
+// planMeasured plans for a sampled ring. Each point of its frontier is a plan of its own.
+func planMeasured(t *balance.Task) (*balance.Plan, error) {
+	p, err := measured.Plan(t)
+	if err != nil || t.Goal.Frontier == 0 {
+		return p, err
+	}
+	p.Frontier = []balance.Point{{Bytes: "0", Worst: p.Ownership.Stats.Before.Worst}}
+	for t.Goal.MovesMax = 1; t.Goal.MovesMax <= min(t.Goal.Frontier, p.Summary.Moves-1); t.Goal.MovesMax++ {
+		if part, err := measured.Plan(t); err == nil && part.Summary.Moves == t.Goal.MovesMax {
+			p.Frontier = append(p.Frontier, pointOf(part))
+		}
+	}
+	if p.Summary.Moves > 0 {
+		p.Frontier = append(p.Frontier, pointOf(p))
+	}
+	knee(p.Frontier)
+	return p, nil
+}
+
+func pointOf(p *balance.Plan) balance.Point {
+	s := &p.Summary
+	return balance.Point{Moves: s.Moves, Bytes: s.Bytes, Worst: p.Ownership.Stats.After.Worst, RackScore: s.RackScore}
 }
 
 // full plans all the moves needed for balance.
@@ -139,12 +186,7 @@ func (w *work) fewMoves(limit int, choose func(limit, norm int) []balance.Action
 // frontier fills in p.Frontier, which shows the balance that 0, 1, 2 or more moves would achieve. The last point is the
 // full plan.
 func (w *work) frontier(p *balance.Plan) {
-	full := balance.Point{
-		Moves:     p.Summary.Moves,
-		Bytes:     p.Summary.Bytes,
-		Worst:     p.Ownership.Stats.After.Worst,
-		RackScore: p.Summary.RackScore,
-	}
+	full := pointOf(p)
 	ways := [][]balance.Action{nil}
 	switch {
 	case len(w.Goal.Join)+len(w.Goal.Leave) > 0:

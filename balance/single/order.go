@@ -96,7 +96,7 @@ func (o *orderer) computeFinalLayout() {
 // evaluate sets o.waste[i] and o.cost[i] to what move i would waste and stream if it ran next.
 func (o *orderer) evaluate(i int) {
 	o.waste[i], o.cost[i] = 0, 0
-	o.r.Try(o.p.c.Domain, o.todo[i], func(c balance.RangeChange) {
+	o.r.Try(o.todo[i], func(c balance.RangeChange) {
 		waste, cost := o.rangeCost(c)
 		o.waste[i], o.cost[i] = o.waste[i]+waste, o.cost[i]+cost
 	})

@@ -250,7 +250,7 @@ func (a *allocator) within(end balance.Position) (at balance.Position, cost floa
 // probe adds to into[v] the bytes that each node v would gain if the new token were at p. Losses are negative.
 func (a *allocator) probe(p balance.Position, into []float64) {
 	step := balance.Action{Kind: balance.MoveToken, Node: a.node, To: []balance.Position{p}}
-	a.r.Try(a.domain, step, func(c balance.RangeChange) {
+	a.r.Try(step, func(c balance.RangeChange) {
 		w := c.Place.Between(c.Left, c.Right).Float()
 		for _, v := range c.After {
 			if !slices.Contains(c.Before, v) {

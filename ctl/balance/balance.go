@@ -6,6 +6,7 @@
 package balance
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -45,10 +46,13 @@ type balancing struct {
 	c      *cli.Context
 	source source
 	goal   balance.Goal
-	text   goalTexts
-	check  bool
-	color  string
-	ascii  bool
+	// flagGoal is goal without what the cluster has added, and file is the plan that an argument names.
+	flagGoal balance.Goal
+	file     *balance.Plan
+	text     goalTexts
+	check    bool
+	color    string
+	ascii    bool
 	// prepare, if set, runs before the ring is read.
 	prepare func(context.Context) error
 }
@@ -68,6 +72,9 @@ func balanceCmd(c *cli.Context) *cobra.Command {
 	cmd := cli.Parent(append(b.runs(),
 		cli.Define("plan", "Plan the token moves that balance the ring",
 			"ctl balance plan --tolerance 5%\nctl balance plan --contact 10.0.0.1 -o commands > balance.sh", b.plan()),
+		cli.Define("goal", "Show or set what the cluster's ring is balanced by",
+			"ctl balance goal\nctl balance goal --by traffic --tolerance 15% --weight 10.0.0.7=2", b.storedGoal()),
+		cli.Define("auto", "Control automatic balancing", "ctl balance auto on", b.automatic()),
 		cli.Define("verify PLAN", "Check that a plan is valid, and print its cost and resulting ownership",
 			"ctl balance verify plan.json --ring-file ring.json", b.verify()),
 		cli.Define("simulate NODES [NODES...]", "Simulate growing the ring to the given node counts, in stages",
@@ -75,7 +82,7 @@ func balanceCmd(c *cli.Context) *cobra.Command {
 		cli.Define("show [PLAN]", "Show the current ring, or the effect of a plan on it",
 			"ctl balance show\nctl balance show plan.json -o svg > plan.svg", b.show()),
 	)...)
-	cmd.Long = `Plans use the fewest moves and stream the least data.
+	cmd.Long = `Plans even out the measured load with few moves and little streaming.
 
 The ring is read from the node at --host, unless --contact, --ring-file or --paste is given.
 Output formats (-o): table, json, yaml, svg, commands (a nodetool script for Cassandra).
@@ -94,11 +101,13 @@ Exit codes: 0 balanced or planned, 1 usage or connection error, 2 moves needed (
 // constraintFlags adds the flags that say what a plan must achieve and what it may cost.
 func (b *balancing) constraintFlags(f *pflag.FlagSet) {
 	g, t := &b.goal, &b.text
+	f.StringVar(&g.By, "by", "", "What to balance: bytes, traffic or tokens (default: see ctl balance goal)")
 	f.StringVar(&g.Mode, "mode", "", "Ownership to equalize: auto, primary, rack or replicated (default auto)")
 	f.StringVar(&g.Racks, "racks", "",
 		"Whether racks must alternate around the ring: tiebreak, require or ignore (default tiebreak)")
 	f.StringVar(&t.tolerance, "tolerance", "",
-		"Allowed deviation from a node's ideal share, such as 5% or 0.05 (default: exact, or 5% with vnodes)")
+		"Allowed deviation from a node's ideal share, such as 5% or 0.05 "+
+			"(default: see ctl balance goal; for token shares exact, or 5% with vnodes)")
 	f.Uint64Var(&g.Slack, "slack", 0, "Allowed deviation in tokens, in addition to --tolerance")
 	f.StringSliceVar(&t.weights, "weight", nil, "Relative share of a node, as node=2 for twice the normal share")
 	f.StringSliceVar(&t.joins, "join", nil, "Node to add, as id@dc/rack")
@@ -120,7 +129,7 @@ func (b *balancing) goalFlags(f *pflag.FlagSet) {
 	g, t := &b.goal, &b.text
 	f.StringSliceVar(&t.objective, "objective", nil, "Priority order of what to minimize, from moves,bytes,rack")
 	f.StringVar(&b.source.sizes, "sizes", "", "How to estimate data sizes: token (uniform), "+
-		"load (from node loads) or estimates (measured; needs --contact)")
+		"load (from node loads) or estimates (measured)")
 	f.StringVar(&t.throughput, "throughput", "", "Streaming throughput for time estimates, such as 200MiB/s")
 	f.IntVar(&g.Frontier, "frontier", 0, "Also print the best balance for each number of moves up to this one")
 	f.BoolVar(&g.Exhaustive, "exhaustive", false,
@@ -170,11 +179,9 @@ Exit codes: 0 valid, 1 usage or connection error, 3 invalid, 4 stale (the ring h
 since the plan was made).`,
 		Args: exactly(1, "the plan file, or - for standard input"),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			b.readsPlan(args[0])
 			return b.do(cmd, args, []string{"table", "json", "yaml"}, func(ctx context.Context, r *balance.Ring) error {
-				p, err := b.readPlan(args[0], r)
-				if err != nil {
-					return err
-				}
+				p := b.planFor(r)
 				v, err := cli.Interruptible(ctx, func() (*balance.Verdict, error) { return balance.Verify(p, r) })
 				if err != nil {
 					return err
@@ -247,6 +254,7 @@ json prints the ring in the format of --ring-file.`,
 			outputs := []string{"table", "json", "yaml", "svg"}
 			if len(args) == 1 {
 				outputs = append(outputs, "commands")
+				b.readsPlan(args[0])
 			}
 			return b.do(cmd, args, outputs, func(ctx context.Context, r *balance.Ring) error {
 				if len(args) == 0 {
@@ -257,22 +265,9 @@ json prints the ring in the format of --ring-file.`,
 					}
 					return b.showRing(r)
 				}
-				p, err := b.readPlan(args[0], r)
-				if err != nil {
+				p := b.planFor(r)
+				if _, err := cli.Interruptible(ctx, func() (any, error) { return nil, verifyAndFill(p, r) }); err != nil {
 					return err
-				}
-				v, err := cli.Interruptible(ctx, func() (*balance.Verdict, error) { return balance.Verify(p, r) })
-				if err != nil {
-					return err
-				}
-				if code := verdictExitCode(v); code != cli.ExitOK {
-					return cli.Exit(code, fmt.Errorf("the plan is not valid: %s", reason(v)))
-				}
-				fill(p, v)
-				for _, w := range slices.Concat(r.Notes, v.Warnings) {
-					if !slices.Contains(p.Warnings, w) {
-						p.Warnings = append(p.Warnings, w)
-					}
 				}
 				return b.showPlan(r, p)
 			})
@@ -324,7 +319,11 @@ func (b *balancing) do(
 			return exitOf(err)
 		}
 	}
-	r, err := b.source.ring(cmd, b.c)
+	b.flagGoal = b.goal
+	if b.file != nil {
+		b.goal.By = cmp.Or(b.goal.By, b.file.Goal.By)
+	}
+	r, err := b.source.ring(cmd, b.c, &b.goal)
 	if err == nil {
 		err = b.checkRingData(r)
 	}
@@ -375,21 +374,25 @@ func inParallel(n int, f func(int)) {
 	_ = g.Wait() // f cannot fail
 }
 
-// readPlan reads a plan file and overrides its goal with the flags that were given. If the ring's data sizes or
+// readsPlan makes do read a plan file before the ring, which must be measured as it was for the plan.
+func (b *balancing) readsPlan(name string) {
+	b.prepare = func(context.Context) error {
+		data, err := b.c.ReadInput(name)
+		if err == nil {
+			b.file, err = balance.ParsePlan(data)
+		}
+		return err
+	}
+}
+
+// planFor returns the plan file, with its goal overridden by the flags that were given. If the ring's data sizes or
 // replication have changed since the plan was made, it removes the plan's byte counts so that they are recomputed.
 // Otherwise any growth of the data would make the plan fail verification.
-func (b *balancing) readPlan(name string, r *balance.Ring) (*balance.Plan, error) {
-	data, err := b.c.ReadInput(name)
-	if err != nil {
-		return nil, err
-	}
-	p, err := balance.ParsePlan(data)
-	if err != nil {
-		return nil, err
-	}
+func (b *balancing) planFor(r *balance.Ring) *balance.Plan {
+	p := b.file
 	b.override(&p.Goal)
 	if p.RingHash != "" && p.RingHash != r.Hash() || b.sameSizes(p, r) {
-		return p, nil
+		return p
 	}
 	p.Summary = balance.Summary{}
 	if p.Claims != nil {
@@ -405,7 +408,7 @@ func (b *balancing) readPlan(name string, r *balance.Ring) (*balance.Plan, error
 		// only on the nodes that lose data, since the others do not need one.
 		p.Goal.Cleanup = balance.CleanupNeeded
 	}
-	return p, nil
+	return p
 }
 
 // sameSizes reports whether the plan was made with the ring's current sizes and replication. If the plan records no
@@ -424,6 +427,24 @@ func (b *balancing) sameSizes(p *balance.Plan, r *balance.Ring) bool {
 		}
 	}
 	return true
+}
+
+// verifyAndFill fails unless a plan is valid, and completes its figures and warnings.
+func verifyAndFill(p *balance.Plan, r *balance.Ring) error {
+	v, err := balance.Verify(p, r)
+	if err != nil {
+		return err
+	}
+	if code := verdictExitCode(v); code != cli.ExitOK {
+		return cli.Exit(code, fmt.Errorf("the plan is not valid: %s", reason(v)))
+	}
+	fill(p, v)
+	for _, w := range slices.Concat(r.Notes, v.Warnings) {
+		if !slices.Contains(p.Warnings, w) {
+			p.Warnings = append(p.Warnings, w)
+		}
+	}
+	return nil
 }
 
 // fill completes the plan's missing fields from the verdict.

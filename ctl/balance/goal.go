@@ -10,6 +10,7 @@ import (
 
 	"helenus/balance"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 )
 
@@ -70,10 +71,13 @@ func (b *balancing) readGoal() error {
 	return nil
 }
 
-// defaultTolerance sets a 5% tolerance for a vnode ring if none was given, because such a ring cannot be balanced
-// exactly.
+// defaultTolerance sets a tolerance if none was given and the ring cannot be balanced exactly: one with vnodes or with
+// measured load.
 func (b *balancing) defaultTolerance(r *balance.Ring) {
 	g := &b.goal
+	if g.Tolerance == "" && r.Sampled() {
+		g.Tolerance = balance.DecimalOf(report.BalanceGoal{}.WithDefaults().Tolerance)
+	}
 	if g.Tolerance == "" && g.Slack == 0 &&
 		slices.ContainsFunc(r.Nodes, func(n balance.Node) bool { return len(n.Tokens) > 1 }) {
 		g.Tolerance = "0.05"
@@ -82,7 +86,8 @@ func (b *balancing) defaultTolerance(r *balance.Ring) {
 
 // override replaces the fields of g, the goal of a plan file, that were given as flags.
 func (b *balancing) override(g *balance.Goal) {
-	flag := &b.goal
+	flag := &b.flagGoal
+	over(&g.By, b.goal.By)
 	over(&g.Mode, flag.Mode)
 	over(&g.Racks, flag.Racks)
 	over(&g.Tolerance, flag.Tolerance)

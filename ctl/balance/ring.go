@@ -2,6 +2,7 @@ package balance
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"helenus/ctl/balance/paste"
 	"helenus/ctl/cassandra/cqlring"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/report"
 )
 
 // source holds the flags that say where to read the ring from.
@@ -21,6 +23,8 @@ type source struct {
 	file, paste, contact string
 	rf                   string
 	sizes                string
+	// load is what a Helenus cluster has measured. It is nil for other sources.
+	load *report.RingLoad
 }
 
 // given reports whether the ring comes from somewhere other than the Helenus node at --host.
@@ -43,8 +47,8 @@ func (s *source) flags(f *pflag.FlagSet) {
 	f.StringVar(&s.rf, "rf", "", "Replication for --paste, such as 3, dc1=3,dc2=2 or SimpleStrategy=3")
 }
 
-// ring validates the source flags and reads the ring.
-func (s *source) ring(cmd *cobra.Command, c *cli.Context) (*balance.Ring, error) {
+// ring validates the source flags and reads the ring. It completes g from the cluster's stored goal.
+func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*balance.Ring, error) {
 	given := []string{}
 	for _, f := range []struct{ flag, value string }{{"--ring-file", s.file}, {"--paste", s.paste},
 		{"--contact", s.contact}} {
@@ -59,19 +63,50 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context) (*balance.Ring, error)
 		return nil, cli.Usagef("--rf requires --paste; other sources include the replication")
 	case s.sizes != "" && s.sizes != sizesToken && s.sizes != sizesLoad && s.sizes != sizesEstimates:
 		return nil, cli.Usagef("invalid --sizes %q; use token, load or estimates", s.sizes)
-	case s.sizes == sizesEstimates && s.contact == "":
-		return nil, cli.Usagef("--sizes estimates requires --contact")
+	case s.sizes == sizesEstimates && s.file+s.paste != "":
+		return nil, cli.Usagef("--sizes estimates requires --contact, or a Helenus node at --host")
 	case len(given) > 0 && (cmd.Flags().Changed("host") || cmd.Flags().Changed("port")):
 		return nil, cli.Usagef("--host and --port select a Helenus node, and cannot be used with %s", given[0])
 	}
-	r, err := s.read(cmd.Context(), c)
+	if s.sizes == sizesToken || s.sizes == sizesLoad {
+		if g.By != "" && g.By != balance.MeasureTokens {
+			return nil, cli.Usagef("--sizes %s balances token shares, and cannot be used with --by %s", s.sizes, g.By)
+		}
+		g.By = balance.MeasureTokens
+	}
+	r, err := s.read(cmd.Context(), c, g.By)
 	if err != nil {
 		return nil, err
+	}
+	if s.load != nil {
+		// A command that moves nothing can do without a measurement.
+		optional := cmd.Name() == "show" || g.NodesDown && cmd.Name() != "run"
+		if err := applyLoad(r, s.load, g, optional); err != nil {
+			return nil, err
+		}
+	}
+	if g.By == balance.MeasureTokens {
+		r.Loads = nil
+		for i := range r.Keyspaces {
+			if k := &r.Keyspaces[i]; k.Density != nil {
+				k.PerToken, k.Density = "", nil
+			}
+		}
 	}
 	return r, s.setSizes(r)
 }
 
-func (s *source) read(ctx context.Context, c *cli.Context) (*balance.Ring, error) {
+func applyLoad(r *balance.Ring, load *report.RingLoad, g *balance.Goal, optional bool) error {
+	var missing *balance.Impossible
+	err := live.Apply(r, load, g)
+	if errors.As(err, &missing) && optional {
+		g.By, r.Notes = balance.MeasureTokens, append(r.Notes, "these are token shares: "+missing.Reason)
+		return live.Apply(r, load, g)
+	}
+	return err
+}
+
+func (s *source) read(ctx context.Context, c *cli.Context, by string) (_ *balance.Ring, err error) {
 	switch {
 	case s.file != "":
 		data, err := c.ReadInput(s.file)
@@ -98,7 +133,13 @@ func (s *source) read(ctx context.Context, c *cli.Context) (*balance.Ring, error
 		if _, _, err := net.SplitHostPort(address); err != nil {
 			address = net.JoinHostPort(strings.Trim(address, "[]"), "9042")
 		}
-		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.sizes == "" || s.sizes == sizesEstimates)
+		if s.load, err = cqlring.ReadLoad(ctx, cqlring.Dial(login), address); err != nil {
+			return nil, err
+		}
+		return cqlring.ReadRing(ctx, cqlring.Dial(login), address, s.load == nil && by != balance.MeasureTokens)
+	}
+	if s.load, err = live.Measure(ctx, c.Node(), by); err != nil {
+		return nil, err
 	}
 	return live.Ring(ctx, c.Node())
 }

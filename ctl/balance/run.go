@@ -34,7 +34,7 @@ func (b *balancing) runs() []*cobra.Command {
 		return operation.BalanceStatus.Ask(ctx, b.c.Node(), report.Empty{})
 	}, printBalancing)
 	return []*cobra.Command{
-		cli.Define("run", "Balance the ring, one token move at a time",
+		cli.Define("run [PLAN]", "Balance the ring, one token move at a time",
 			"ctl balance run\nctl balance run --window 22:00-06:00 --background", b.run()),
 		cli.Define("status", "Print the progress of balancing", "ctl balance status", status),
 		cli.Define("pause", "Pause balancing after the current move", "ctl balance pause", order("pause")),
@@ -51,7 +51,8 @@ func (b *balancing) run() *cobra.Command {
 	var cassandra *cassandraRun
 	cmd := &cobra.Command{
 		Long: `The cluster at --host moves one token, waits for the nodes that lost ranges to clean up, and
-plans again from the resulting ring. No move starts while a node is down.
+measures the resulting ring again. No move starts while a node is down. PLAN is a file from
+ctl balance plan -o json; without it, a new plan is made.
 
 The command prints each move and waits for completion. Balancing continues if the command
 exits or a node fails; control it with ctl balance status, pause, resume and abort. To roll
@@ -59,17 +60,20 @@ back the current move, use ctl movement abort.
 
 On Apache Cassandra, this command drives the moves and cleanups itself, and so must keep
 running. If it is interrupted, run it again as the same user on the same machine.`,
-		Args: cli.MaxArgs(0),
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		Args: cli.MaxArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
 			r.DelaySeconds = int64(delay / time.Second)
 			if b.source.given() {
 				return cli.Usagef("run reads the ring from the node at --host; for other rings, " +
 					"generate a script with ctl balance plan -o commands")
 			}
-			start := func(ctx context.Context, _ *balance.Ring, _ *balance.Plan) error {
+			start := func(ctx context.Context, ring *balance.Ring, p *balance.Plan) error {
+				r.Moves = live.PlannedMoves(ring, p.Steps)
 				return b.start(ctx, r, background)
 			}
-			if !dryRun {
+			if len(args) > 0 {
+				b.readsPlan(args[0])
+			} else if !dryRun {
 				b.prepare = func(ctx context.Context) (err error) {
 					if cassandra, err = b.openCassandra(ctx, &r, background); cassandra != nil {
 						start = cassandra.run
@@ -80,14 +84,16 @@ running. If it is interrupted, run it again as the same user on the same machine
 			defer func() { cassandra.close() }()
 			return b.do(cmd, nil, []string{"table", "json", "yaml"},
 				func(ctx context.Context, ring *balance.Ring) error {
+					if b.file != nil {
+						b.goal = b.planFor(ring).Goal
+					}
 					b.defaultTolerance(ring)
 					goal, err := json.Marshal(b.goal)
 					if err = cmp.Or(err, live.CheckGoal(b.goal)); err != nil {
 						return err
 					}
 					r.Goal = string(goal)
-					p, err := cli.Interruptible(ctx,
-						func() (*balance.Plan, error) { return planner.MakePlan(ring, b.goal) })
+					p, err := cli.Interruptible(ctx, func() (*balance.Plan, error) { return b.planToRun(ring) })
 					if err != nil {
 						return err
 					}
@@ -96,6 +102,7 @@ running. If it is interrupted, run it again as the same user on the same machine
 					}
 					if b.c.Output == "table" {
 						fmt.Fprintln(b.c.Out, b.headline(ring, p))
+						notes(b.c.Out, p.Warnings)
 					}
 					return start(ctx, ring, p)
 				})
@@ -112,6 +119,17 @@ running. If it is interrupted, run it again as the same user on the same machine
 	return cmd
 }
 
+// planToRun returns the plan file, if there is one and it is valid, or else a new plan.
+func (b *balancing) planToRun(r *balance.Ring) (*balance.Plan, error) {
+	if b.file == nil {
+		return planner.MakePlan(r, b.goal)
+	}
+	if b.source.load == nil || !r.Sampled() {
+		return nil, cli.Usagef("only a plan for the measured load of a Helenus cluster can be run; omit the file")
+	}
+	return b.file, verifyAndFill(b.file, r)
+}
+
 // start starts balancing and, unless background is set, prints each move until it finishes.
 func (b *balancing) start(ctx context.Context, r report.BalanceRequest, background bool) error {
 	n := b.c.Node()
@@ -120,7 +138,7 @@ func (b *balancing) start(ctx context.Context, r report.BalanceRequest, backgrou
 		return err
 	}
 	var printed []string
-	for !background && !run.State.Over() {
+	for !background {
 		if b.c.Output == "table" {
 			for _, line := range moveLines(run) {
 				if !slices.Contains(printed, line) {
@@ -128,6 +146,9 @@ func (b *balancing) start(ctx context.Context, r report.BalanceRequest, backgrou
 					fmt.Fprintln(b.c.Out, line)
 				}
 			}
+		}
+		if run.State.Over() {
+			break
 		}
 		if !pause.For(ctx, cli.PollInterval) {
 			return fmt.Errorf("stopped waiting, but balancing continues; see ctl balance status: %w", ctx.Err())
@@ -156,41 +177,45 @@ func (b *balancing) start(ctx context.Context, r report.BalanceRequest, backgrou
 func moveLines(run report.Balancing) (lines []string) {
 	for _, m := range run.Done {
 		lines = append(lines, fmt.Sprintf("move %d: %s has token %s", m.N, m.Node, m.To))
+		if e := m.Effect; e != nil && e.Actual != nil {
+			lines = append(lines, fmt.Sprintf("move %d: %s went from %.2fx to %.2fx its share (predicted %.2fx)", m.N,
+				e.Node, e.Before, *e.Actual, e.Predicted))
+		}
 	}
 	switch {
 	case run.Step != nil:
 		lines = append(lines, fmt.Sprintf("move %d: %s is moving from token %s to %s, about %s", run.Step.N,
 			run.Step.Node, run.Step.From, run.Step.To, bytesize.Format(run.Step.Bytes)))
-	case run.Reason != "":
+	case run.Reason != "" && !run.State.Over():
 		lines = append(lines, "waiting: "+run.Reason)
 	}
 	return lines
 }
 
 func printBalancing(w io.Writer, run report.Balancing) {
-	line := func(name, format string, args ...any) {
-		fmt.Fprintf(w, "%-11s: %s\n", name, fmt.Sprintf(format, args...))
-	}
 	if run.State == report.BalanceNone {
 		fmt.Fprintln(w, "Balancing has not been run yet; start it with ctl balance run")
 		return
 	}
-	line("State", "%s", run.State)
-	line("Moves", "%d done, %d planned initially", run.Moves, run.Planned)
-	line("Streamed", "about %s", bytesize.Format(run.Bytes))
+	printField(w, "State", "%s", run.State)
+	if run.Automatic() {
+		printField(w, "Automatic", "started because %s", run.Cause)
+	}
+	printField(w, "Moves", "%d done, %d planned initially", run.Moves, run.Planned)
+	printField(w, "Streamed", "about %s", bytesize.Format(run.Bytes))
 	if m := run.Step; m != nil {
-		line("Current", "%s is moving from token %s to %s, about %s", m.Node, m.From, m.To, bytesize.Format(m.Bytes))
+		printField(w, "Current", "%s is moving from token %s to %s, about %s", m.Node, m.From, m.To, bytesize.Format(m.Bytes))
 	}
 	if len(run.Cleaning) > 0 {
-		line("Cleaning up", "%s", strings.Join(run.Cleaning, ", "))
+		printField(w, "Cleaning up", "%s", strings.Join(run.Cleaning, ", "))
 	}
 	if run.Reason != "" {
-		line(map[bool]string{true: "Reason", false: "Waiting"}[run.State.Over()], "%s", run.Reason)
+		printField(w, map[bool]string{true: "Reason", false: "Waiting"}[run.State.Over()], "%s", run.Reason)
 	}
 	if run.By != "" {
-		line("Coordinator", "%s", run.By)
+		printField(w, "Coordinator", "%s", run.By)
 	}
 	if run.Ended != nil {
-		line("Took", "%s", run.Ended.Sub(run.Started))
+		printField(w, "Took", "%s", run.Ended.Sub(run.Started))
 	}
 }

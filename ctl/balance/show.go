@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"math"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"helenus/balance"
+	"helenus/balance/measured"
 	"helenus/balance/planner"
 	"helenus/ctl/balance/picture"
 	"helenus/ctl/cli"
@@ -88,7 +90,15 @@ func (b *balancing) headline(r *balance.Ring, p *balance.Plan) string {
 	if b.replicationMissing(r) {
 		return "replication unknown, 1 replica assumed (" + b.replicationHint() + "): " + b.figures(r, p)
 	}
-	return b.figures(r, p)
+	return measureOf(r, &p.Goal) + b.figures(r, p)
+}
+
+// measureOf returns the prefix of a summary line, which says what was measured.
+func measureOf(r *balance.Ring, g *balance.Goal) string {
+	if !r.Sampled() {
+		return ""
+	}
+	return "by " + cmp.Or(g.By, balance.MeasureBytes) + ": "
 }
 
 // replicationMissing reports whether a ring from a file or pasted output lacks its replication. A plan for the wrong
@@ -109,11 +119,15 @@ func (b *balancing) replicationHint() string {
 func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	before, after := p.Ownership.Stats.Before, p.Ownership.Stats.After
 	racks := ""
-	if n := p.Summary.RackScore; n > 0 && p.Goal.Racks != balance.RacksIgnore && !vnodes(r) {
+	if n := p.Summary.RackScore; n > 0 && p.Goal.Racks != balance.RacksIgnore && !vnodes(r) && !r.Sampled() {
 		racks = fmt.Sprintf(", racks repeated %d", n)
 	}
 	if len(p.Steps) == 0 {
-		return fmt.Sprintf("balanced, no moves needed: max/mean %.2fx, worst %.2f%% from ideal%s", before.MaxOverMean,
+		verdict := "balanced, no moves needed"
+		if isUnreachable(r, p) {
+			verdict = "not balanced, but no move helps"
+		}
+		return fmt.Sprintf("%s: max/mean %.2fx, worst %.2f%% from ideal%s", verdict, before.MaxOverMean,
 			100*before.Worst, racks)
 	}
 	show := b.bytes(r, p)
@@ -142,6 +156,12 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 		parts = append(parts, "about "+duration(s.ETA))
 	}
 	return strings.Join(parts, ", ")
+}
+
+// isUnreachable reports whether a plan has no moves although the ring is beyond the tolerance.
+func isUnreachable(r *balance.Ring, p *balance.Plan) bool {
+	tolerance, _ := p.Goal.Tolerance.Rat().Float64()
+	return r.Sampled() && len(p.Steps) == 0 && p.Ownership.Stats.Before.Worst > max(tolerance, measured.ToleranceMin)
 }
 
 // vnodes reports whether any node has several tokens. The rack score is not shown for such rings, because their racks
@@ -351,7 +371,7 @@ func (b *balancing) ownershipTable(w io.Writer, v *picture.View, own balance.Own
 // showRing prints the current ring.
 func (b *balancing) showRing(r *balance.Ring) error {
 	verdict, err := balance.Verify(&balance.Plan{
-		Goal:     balance.Goal{Mode: b.goal.Mode, NodesDown: true},
+		Goal:     balance.Goal{By: b.goal.By, Mode: b.goal.Mode, Tolerance: b.goal.Tolerance, NodesDown: true},
 		RingHash: r.Hash(),
 	}, r)
 	if err != nil {
@@ -364,6 +384,7 @@ func (b *balancing) showRing(r *balance.Ring) error {
 	st := verdict.Ownership.Stats.Before
 	line := fmt.Sprintf("%s, max/mean %.2fx, min/mean %.2fx, worst %.2f%% from ideal (%s)",
 		plural(len(r.Nodes), "node"), st.MaxOverMean, st.MinOverMean, 100*st.Worst, verdict.Mode)
+	line = measureOf(r, &b.goal) + line
 	v := picture.New(r, nil, verdict.Ownership, verdict.Mode, amountFormatOf(r, total))
 	if b.c.Output == "svg" {
 		_, err := io.WriteString(b.c.Out, v.SVG(line))

@@ -136,6 +136,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Repair != "" {
 		fmt.Fprintf(w, "Repair: %s\n", ring.Repair)
 	}
+	if ring.Skew != nil {
+		fmt.Fprintf(w, "Balance: %s; fix it with ctl balance run\n", ring.Skew)
+	}
 	if ring.Backup != nil {
 		fmt.Fprintf(w, "Backup: %s\n", ring.Backup.Summary())
 	}

@@ -49,6 +49,10 @@ func Collect(
 		if m, err := operation.Metadata.Ask(ctx, here, report.Empty{}); note("the metadata status", err) {
 			c.Metadata = &m
 		}
+		goal, err := operation.BalanceGoal.Ask(ctx, here, report.Empty{})
+		if report.KindOf(err) != report.Unsupported && note("the balance of the ring", err) {
+			c.Balance = goal.Watch
+		}
 		c.Repairs, err = operation.RepairStatus.Ask(ctx, here, report.TablesRequest{})
 		note("the repair status", err)
 		c.Certificates, err = operation.Certificates.Ask(ctx, here, report.Empty{})

@@ -30,7 +30,8 @@ type Cluster struct {
 	Repairs      report.RepairStatus
 	Certificates report.Certificates  // empty unless certificates are managed
 	Backup       *report.BackupHealth // nil unless backup is enabled
-	Failures     []string             // the requests for the fields above that failed
+	Balance      report.BalanceWatch
+	Failures     []string // the requests for the fields above that failed
 }
 
 // Down is the Error of a Node that was not queried, because the cluster considers it down.
@@ -103,6 +104,7 @@ func rules() []rule {
 		{name: "few-replicas", check: fewReplicas, production: true, cassandra: true},
 		{name: "simple-strategy", check: simpleStrategy, cassandra: true},
 		{name: "racks", check: racks, production: true, cassandra: true},
+		{name: "skew", check: skew},
 		{name: "token-imbalance", check: tokenImbalance, cassandra: true},
 		{name: "load-imbalance", check: loadImbalance, cassandra: true},
 		{name: "versions", check: versions, cassandra: true},

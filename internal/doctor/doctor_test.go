@@ -235,6 +235,10 @@ func TestRules(t *testing.T) {
 			c.Keyspaces[0].Owns["id2"], n.TokenCount = 1, 32
 		}, "", ""},
 		{func(c *Cluster, n *Node) { c.Keyspaces[0].Owns["id2"], n.Movement = 1, report.Moving }, "", ""},
+		{func(c *Cluster, n *Node) { // token shares do not count then
+			c.Keyspaces[0].Owns["id2"], c.Balance.Measured = 1, true
+			c.Balance.Skew = &report.Skew{Node: n.Address, By: "bytes", Ratio: 1.5, Exceeds: true, Fixable: true}
+		}, "warning skew [10.0.0.2]", "1.50 times its share of bytes"},
 		{func(_ *Cluster, n *Node) { *n.LoadBytes = 200 * gib },
 			"warning load-imbalance [10.0.0.2]", "stores 200 GiB, but its ownership explains only 103 GiB"},
 
@@ -390,8 +394,8 @@ func TestCollectReportsEveryFailure(t *testing.T) {
 			t.Fatal(err, ctx.Err())
 		}
 		d := Diagnose(c)
-		if d.Nodes != 0 || len(d.Findings) != 6 || len(d.Findings[0].Nodes) != 300 ||
-			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[5].Rule != "incomplete" {
+		if d.Nodes != 0 || len(d.Findings) != 7 || len(d.Findings[0].Nodes) != 300 ||
+			!strings.Contains(d.Findings[0].Problem, "did not respond in time") || d.Findings[6].Rule != "incomplete" {
 			t.Errorf("%+v", d)
 		}
 	})

@@ -238,9 +238,10 @@ func (c *Cluster) moving() bool {
 }
 
 // peerGroups returns sets of nodes that should own equal shares. One ring cannot be balanced for every replication
-// factor at once, so each datacenter is judged by its keyspace with the most replicas.
+// factor at once, so each datacenter is judged by its keyspace with the most replicas. Token shares mean nothing
+// in a cluster that measures its load.
 func (c *Cluster) peerGroups() (out []replicaSet) {
-	if c.moving() {
+	if c.moving() || c.Balance.Measured {
 		return nil
 	}
 	sets := c.replicaSets()
@@ -267,6 +268,24 @@ func (c *Cluster) peerGroups() (out []replicaSet) {
 		}
 	}
 	return out
+}
+
+func skew(c *Cluster) []report.Finding {
+	k := c.Balance.Skew
+	if k == nil || !k.Exceeds {
+		return nil
+	}
+	f := report.Finding{
+		Severity: report.Warning,
+		Nodes:    []string{k.Node},
+		Problem:  fmt.Sprintf("The node has %.2f times its share of %s.", k.Ratio, k.By),
+		Why:      "The busiest node limits the throughput of the cluster, and the fullest disk its capacity.",
+		Fix:      "ctl balance plan, then: ctl balance run",
+	}
+	if !k.Fixable {
+		f.Fix = "Moving tokens does not help; ctl balance plan says why. To accept the skew: ctl balance goal --tolerance"
+	}
+	return []report.Finding{f}
 }
 
 func tokenImbalance(c *Cluster) (out []report.Finding) {

@@ -14,6 +14,7 @@ import (
 
 	"helenus"
 	"helenus/agent/cluster/members"
+	"helenus/agent/movement/rebalance"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -60,6 +61,7 @@ func (a *Admin) status(ctx context.Context, r report.KeyspaceRequest) (report.Ri
 	}
 	if err == nil {
 		out.Repair, out.Security = a.opts.Scheduler.Line(), securityWarning(a.opts.Members.State())
+		out.Skew = rebalance.SkewOf(a.opts.Members.State())
 	}
 	return out, err
 }

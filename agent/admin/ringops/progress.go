@@ -17,8 +17,8 @@ import (
 // progressInterval is how often a job polls the bytes streamed.
 const progressInterval = 2 * time.Second
 
-// measured runs work, and meanwhile updates p from measure.
-func measured(
+// withProgress runs work, and meanwhile updates p from measure.
+func withProgress(
 	ctx context.Context, p *job.Progress, measure func(context.Context) (done, total int64), work func() error,
 ) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -51,7 +51,7 @@ func (a *Admin) changeRing(ctx context.Context, p *job.Progress, host helenus.Ho
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	return measured(ctx, p, a.copiedFor(host), change)
+	return withProgress(ctx, p, a.copiedFor(host), change)
 }
 
 // copiedFor returns a function that measures the bytes streamed by all nodes in the movement of host.

@@ -26,7 +26,7 @@ func (a *Admin) rebuild(ctx context.Context, r report.RebuildRequest, p *job.Pro
 	copies, _ := a.opts.Mover.PreviewRebuild(what)
 	what.Job, what.Notify = p.ID(), p.SetSummary
 	expected := a.estimate(ctx, copies).Bytes
-	return measured(ctx, p, func(context.Context) (done, total int64) {
+	return withProgress(ctx, p, func(context.Context) (done, total int64) {
 		done, total = a.opts.Mover.Progress()
 		return done, max(total, expected)
 	}, func() error { return a.opts.Mover.Rebuild(ctx, what) })

@@ -7,7 +7,10 @@ import (
 	"slices"
 
 	"helenus/balance"
+	"helenus/balance/live"
+	"helenus/balance/measured"
 	"helenus/balance/vnode"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 )
@@ -42,15 +45,53 @@ func TokenAllocator(factor int, rand func([]byte), log *slog.Logger) func(*meta.
 const allocatedTokensMax = 64
 
 func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]byte)) ([]token.Token, error) {
+	r, err := ringOf(s, slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.HostID == joins.HostID }))
+	if err != nil {
+		return nil, err
+	}
+	var seed [8]byte
+	rand(seed[:])
+	at, err := vnode.JoinTokens(r, joinOf(joins), count, factor, binary.BigEndian.Uint64(seed[:]))
+	if err != nil {
+		return nil, err
+	}
+	return tokensAt(s, r, at)
+}
+
+// FitTokens changes the allocated tokens of a node that joins s, so that it takes its share of the measured load from
+// the nodes that have most. machine has the node's cores and disk capacity.
+func FitTokens(s *meta.State, joins meta.Node, load report.RingLoad, machine report.MachineLoad) ([]token.Token, error) {
+	r, err := ringOf(s, append(slices.Clone(s.Nodes), &joins))
+	if err != nil {
+		return nil, err
+	}
+	machine.HostID, machine.FreeBytes = joins.HostID.String(), machine.CapacityBytes
+	load.Nodes = append(slices.Clone(load.Nodes), machine)
+	var goal balance.Goal
+	if err := live.Apply(r, &load, &goal); err != nil || !r.Sampled() {
+		return joins.Tokens, err
+	}
+	node := &r.Nodes[len(r.Nodes)-1]
+	at := node.Tokens
+	node.Tokens = nil
+	if at, err = measured.JoinTokens(r, goal, joinOf(&joins), at); err != nil {
+		return nil, err
+	}
+	return tokensAt(s, r, at)
+}
+
+func joinOf(n *meta.Node) balance.Join {
+	return balance.Join{ID: n.HostID.String(), DC: string(n.Datacenter), Rack: string(n.Rack)}
+}
+
+func ringOf(s *meta.State, nodes []*meta.Node) (*balance.Ring, error) {
 	r, err := balance.NewRing(s.Partitioner.Name())
 	if err != nil {
 		return nil, err
 	}
-	for _, n := range s.Nodes {
-		if n.HostID == joins.HostID {
-			continue
-		}
-		node := balance.Node{ID: n.HostID.String(), DC: string(n.Datacenter), Rack: string(n.Rack)}
+	for _, n := range nodes {
+		j := joinOf(n)
+		node := balance.Node{ID: j.ID, HostID: j.ID, DC: j.DC, Rack: j.Rack}
 		for _, t := range n.Tokens {
 			at, err := r.ParseToken(s.Partitioner.Format(t))
 			if err != nil {
@@ -60,14 +101,10 @@ func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]
 		}
 		r.Nodes = append(r.Nodes, node)
 	}
-	var seed [8]byte
-	rand(seed[:])
-	at, err := vnode.JoinTokens(r,
-		balance.Join{ID: joins.HostID.String(), DC: string(joins.Datacenter), Rack: string(joins.Rack)},
-		count, factor, binary.BigEndian.Uint64(seed[:]))
-	if err != nil {
-		return nil, err
-	}
+	return r, nil
+}
+
+func tokensAt(s *meta.State, r *balance.Ring, at []balance.Position) (_ []token.Token, err error) {
 	tokens := make([]token.Token, len(at))
 	for i, p := range at {
 		if tokens[i], err = s.Partitioner.Parse(r.FormatToken(p)); err != nil {

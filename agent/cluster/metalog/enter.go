@@ -419,7 +419,7 @@ func (l *Log) joinBy(ctx context.Context, to wire.Target) (why string, err error
 		if err != nil {
 			return "", err
 		}
-		p := &proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, change)}
+		p := &proposal{Base: s.Epoch, Change: meta.EncodeChange(nil, l.withFittedTokens(ctx, to, s, change))}
 		if err := l.random(p.ID[:]); err != nil {
 			return "", err
 		}
@@ -479,6 +479,25 @@ func (l *Log) joining(ctx context.Context, s *meta.State) (meta.Change, error) {
 		return nil, fmt.Errorf("cluster: this node cannot join %s: %w", s.ClusterName, err)
 	}
 	return change, nil
+}
+
+// TokenFitter adapts the allocated tokens of a joining node to the cluster's data.
+type TokenFitter interface {
+	// FitTokens may ask a member for the load. It returns the node's own tokens if that fails.
+	FitTokens(ctx context.Context, member wire.Target, s *meta.State, joins meta.Node) []token.Token
+}
+
+// UseTokenFitter must be called before Run.
+func (l *Log) UseTokenFitter(f TokenFitter) { l.fitter = f }
+
+func (l *Log) withFittedTokens(ctx context.Context, member wire.Target, s *meta.State, c meta.Change) meta.Change {
+	join, streams := c.(meta.Join)
+	allocated := l.cfg.Allocate != nil && len(l.cfg.InitialTokens) == 0 && !l.cfg.Replaces.given()
+	if !streams || !allocated || l.fitter == nil || s.Level < meta.Level2 {
+		return c
+	}
+	join.Node.Tokens = l.fitter.FitTokens(ctx, member, s, join.Node)
+	return join
 }
 
 // ErrCloned means that the node was started on a copy of a running node's directories.

@@ -19,7 +19,12 @@ func (b *Rebalancer) checkMayMove(ctx context.Context, s *meta.State, run *repor
 		return err
 	}
 	now := b.opts.Now()
-	open := len(run.Request.Windows) == 0 || slices.ContainsFunc(run.Request.Windows, func(text string) bool {
+	windows := run.Request.Windows
+	if len(windows) == 0 {
+		goal, _, _ := b.goal.Load(s) // planning reports a goal that cannot be decoded
+		windows = goal.Windows
+	}
+	open := len(windows) == 0 || slices.ContainsFunc(windows, func(text string) bool {
 		w, err := window.Parse(text)
 		return err == nil && w.Open(now)
 	})

@@ -1,105 +1,28 @@
 package rebalance
 
 import (
+	"cmp"
 	"context"
-	"encoding/json"
 	"fmt"
-	"math/big"
-	"time"
 
-	"helenus/balance"
 	"helenus/balance/live"
-	"helenus/balance/planner"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
-	"helenus/internal/window"
 )
 
-// Handlers returns the operations that start, show, pause and abort a run.
+// Handlers returns the operations on runs, the goal and the load.
 func (b *Rebalancer) Handlers() operation.Handlers {
 	return operation.Handlers{operation.BalanceRun.By(b.begin), operation.BalanceStatus.By(b.status),
-		operation.BalanceOrder.By(b.order)}
-}
-
-// planned holds the moves of a plan.
-type planned struct{ steps []report.BalanceMove }
-
-// plan computes the remaining moves for the current ring.
-func (b *Rebalancer) plan(ctx context.Context, run *report.Balancing) (out planned, err error) {
-	var goal balance.Goal
-	if err = json.Unmarshal([]byte(run.Request.Goal), &goal); err != nil {
-		return out, report.Errorf(report.Invalid, "cannot decode the goal: %v", err)
-	}
-	if err := live.CheckGoal(goal); err != nil {
-		return out, err
-	}
-	if goal.MovesMax > 0 {
-		if goal.MovesMax -= run.Moves; goal.MovesMax <= 0 {
-			return out, nil
-		}
-	}
-	r, err := live.Ring(ctx, b.opts.Node)
-	if err != nil {
-		return out, err
-	}
-	r.SpreadLoads()
-	b.addFreeSpace(ctx, r)
-	p, err := planner.MakePlan(r, goal)
-	if err != nil {
-		return out, report.Errorf(report.Conflict, "%v", err)
-	}
-	host := map[string]string{}
-	for i := range r.Nodes {
-		host[r.Nodes[i].ID] = r.Nodes[i].HostID
-	}
-	for _, s := range p.Steps {
-		out.steps = append(out.steps,
-			report.BalanceMove{
-				Node:  s.Node,
-				Host:  host[s.Node],
-				From:  s.From,
-				To:    s.To,
-				Bytes: bytesOf(s.Bytes, r.Measured()),
-			})
-	}
-	return out, nil
-}
-
-// addFreeSpace adds each node's free disk space to r, so that no plan fills a disk. A node that does not respond is
-// assumed to have enough.
-func (b *Rebalancer) addFreeSpace(ctx context.Context, r *balance.Ring) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
-	for i := range r.Nodes {
-		n, err := b.opts.Members.Node(r.Nodes[i].HostID)
-		if err != nil {
-			continue
-		}
-		if stats, err := operation.Metrics.Ask(ctx, n, report.Empty{}); err == nil {
-			if free, reserve := stats.FreeDisk(); free != nil {
-				r.Nodes[i].DiskFree = big.NewInt(max(0, *free-reserve))
-			}
-		}
-	}
-}
-
-// bytesOf returns the size of a move in bytes. If no node has reported its load yet, measured is false and the plan's
-// amounts are not bytes, so the result is 0.
-func bytesOf(a balance.Amount, measured bool) int64 {
-	f, _, err := big.ParseFloat(string(a), 10, 64, big.ToZero)
-	if err != nil || !measured {
-		return 0
-	}
-	n, _ := f.Int64()
-	return n
+		operation.BalanceOrder.By(b.order), operation.BalanceGoal.By(b.showGoal),
+		operation.SetBalanceGoal.By(b.changeGoal), operation.BalanceLoad.By(b.measure),
+		operation.BalanceNodeLoad.By(b.measureNode)}
 }
 
 // begin validates a request and stores it as a new run in the metadata, where the leader picks it up.
 func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report.Balancing, error) {
-	for _, w := range r.Windows {
-		if _, err := window.Parse(w); err != nil {
-			return report.Balancing{}, report.Errorf(report.Invalid, "%v", err)
-		}
+	goal, err := decodeGoal(r)
+	if err = cmp.Or(err, live.CheckGoal(goal), checkWindows(r.Windows)); err != nil {
+		return report.Balancing{}, err
 	}
 	if r.LoadMax < 0 || r.DelaySeconds < 0 {
 		return report.Balancing{}, report.Errorf(report.Invalid, "load and delay must not be negative")
@@ -109,12 +32,20 @@ func (b *Rebalancer) begin(ctx context.Context, r report.BalanceRequest) (report
 			return report.Balancing{}, err
 		}
 	}
-	run := report.Balancing{State: report.BalanceRunning, Request: r, Started: b.opts.Now().UTC().Truncate(time.Second)}
-	p, err := b.plan(ctx, &run)
-	if err != nil {
-		return report.Balancing{}, err
+	run := report.Balancing{Request: r}
+	v, err := b.view(ctx, goal)
+	if err == nil {
+		err = b.prepare(v, &run)
 	}
-	run.Planned = len(p.steps)
+	if err != nil {
+		return report.Balancing{}, report.Errorf(report.Conflict, "%v", err)
+	}
+	if v.ring.Sampled() { // so that the doctor does not object to the token shares that the run leaves
+		_ = b.goal.Update(ctx, func(_ *report.BalanceGoal, seen *report.BalanceWatch) error { // or watch does it later
+			seen.Measured = true
+			return nil
+		})
+	}
 	return run, report.AsConflict(b.store(ctx, run))
 }
 
@@ -127,6 +58,7 @@ func (b *Rebalancer) store(ctx context.Context, run report.Balancing) error {
 		if err := checkOver(cursor); err != nil { // another run may have started during planning
 			return err
 		}
+		run.LastMoved = cursor.LastMoved
 		*request, *cursor = run.Request, run
 		cursor.Request = report.BalanceRequest{}
 		return nil

@@ -1,5 +1,5 @@
 // Package rebalance balances the ring of a running cluster. It plans, moves one token, waits until the old replicas
-// have cleaned up, and plans again.
+// have cleaned up, and measures again. See docs/design/balance.md.
 //
 // A run is a cluster job: its request and progress are in the metadata, and the leader advances it, so it survives the
 // loss of any node. Package balance computes the plans, and agent/movement moves the data.
@@ -13,15 +13,19 @@ import (
 	"log/slog"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"helenus"
 	"helenus/agent/job"
 	"helenus/agent/movement"
+	"helenus/balance"
+	"helenus/balance/live"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
+	"helenus/store"
 )
 
 // Kind is the kind of the job in the metadata.
@@ -29,7 +33,7 @@ const Kind = "balance"
 
 const (
 	pollInterval = time.Second
-	queryTimeout = 5 * time.Second // for collecting the load or free space of all nodes
+	queryTimeout = 5 * time.Second // for collecting the load average of all nodes
 	triesMax     = 3               // attempts per move
 	doneMax      = 20              // finished moves that are listed individually
 )
@@ -48,6 +52,8 @@ type Options struct {
 		operation.Members
 	}
 	Mover Mover
+	Store *store.Store
+	Cores int
 	Node  operation.Node // runs operations on this node
 	Now   func() time.Time
 	Log   *slog.Logger
@@ -55,8 +61,15 @@ type Options struct {
 
 // Rebalancer serves the balance operations, and advances the run while this node is the leader.
 type Rebalancer struct {
-	opts   Options
-	record record
+	opts    Options
+	record  record
+	goal    goalRecord
+	watched watchState
+
+	// See Views.
+	viewRow    atomic.Pointer[viewRow]
+	viewWanted atomic.Bool
+	viewWake   chan struct{}
 }
 
 // record is the metadata job that holds the latest run. Its cursor is the run's status, without the request.
@@ -64,7 +77,8 @@ type record = job.Record[report.BalanceRequest, report.Balancing]
 
 // New returns a Rebalancer.
 func New(opts Options) *Rebalancer {
-	return &Rebalancer{opts, record{Kind: Kind, Metadata: opts.Metadata}}
+	return &Rebalancer{opts: opts, record: record{Kind: Kind, Metadata: opts.Metadata},
+		goal: goalRecord{Kind: goalKind, Metadata: opts.Metadata}, viewWake: make(chan struct{}, 1)}
 }
 
 // Active reports whether a run is in progress. Nodes then clean up after each move even if automatic cleanup is off,
@@ -74,6 +88,12 @@ func Active(s *meta.State) bool {
 	return err == nil && !run.State.Over()
 }
 
+// IsMovingAutomatically reports whether the movement in s belongs to an automatic run.
+func IsMovingAutomatically(s *meta.State) bool {
+	run, err := read(s)
+	return err == nil && run.Automatic() && run.Step != nil
+}
+
 // read returns the latest run. Its state is BalanceNone if there has never been one.
 func read(s *meta.State) (report.Balancing, error) {
 	request, run, err := record{Kind: Kind}.Load(s)
@@ -81,15 +101,19 @@ func read(s *meta.State) (report.Balancing, error) {
 	return run, err
 }
 
-// Controller returns the cluster job that advances the run on the leader.
-func (b *Rebalancer) Controller() job.Controller {
-	return job.Controller{Kind: Kind, OnLeader: b.step, Interval: pollInterval,
-		Idle: func(s *meta.State) bool { return !Active(s) }}
+// Controllers returns the cluster jobs: the leader advances the run and watches the ring.
+func (b *Rebalancer) Controllers() []job.Controller {
+	return []job.Controller{
+		{Kind: Kind, OnLeader: b.step, Interval: pollInterval, Idle: func(s *meta.State) bool { return !Active(s) }},
+		{Kind: goalKind, OnLeader: b.watch, Interval: watchPoll, Idle: isUnwatched},
+		{Kind: "balance_view", OnNode: b.measureForView, Wake: b.viewWake},
+	}
 }
 
 // step records the outcome of the last move, or starts the next one once its cleanup has finished.
 func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 	run, err := read(s)
+	goal, _, _ := b.goal.Load(s)
 	switch {
 	case err != nil:
 		return err
@@ -99,7 +123,7 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 		return b.settle(ctx, s, run.Step)
 	case len(s.Leftovers) > 0:
 		return nil
-	case run.State == report.BalanceAborting:
+	case run.State == report.BalanceAborting, run.Automatic() && !goal.Automatic:
 		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceAborted, "") })
 	case run.State == report.BalancePaused:
 		return nil
@@ -119,7 +143,7 @@ func (b *Rebalancer) step(ctx context.Context, s *meta.State) error {
 // "return end(...)".
 func (b *Rebalancer) end(run *report.Balancing, state report.BalanceState, reason string) bool {
 	now := b.opts.Now().UTC().Truncate(time.Second)
-	run.State, run.Reason, run.Ended, run.Step = state, reason, &now, nil
+	run.State, run.Reason, run.Ended, run.Step, run.Next = state, reason, &now, nil, nil
 	b.opts.Log.Info("ring balancing finished", "state", state, "moves", run.Moves, "reason", reason)
 	return true
 }
@@ -149,6 +173,9 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		ended := *run.Step
 		ended.Ended = &now
 		run.Moves, run.Bytes, run.Tries, run.Reason, run.Step = run.Moves+1, run.Bytes+ended.Bytes, 0, "", nil
+		if run.Next = run.Next[min(1, len(run.Next)):]; s.Level >= meta.Level2 {
+			run.LastMoved = &now
+		}
 		run.Done = append(run.Done, ended)
 		run.Done = run.Done[max(0, len(run.Done)-doneMax):]
 		return true
@@ -179,13 +206,55 @@ func nodeOf(s *meta.State, host string) *meta.Node {
 	return nil
 }
 
-// next plans again, records the plan's first move in the cursor, and makes it.
+// recordEffect logs and stores the measured effect of the last move, unless that has been done.
+func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]float64) error {
+	return b.change(ctx, func(run *report.Balancing) bool {
+		if len(run.Done) == 0 {
+			return false
+		}
+		m := run.Done[len(run.Done)-1]
+		e := m.Effect
+		if e == nil || e.Actual != nil {
+			return false
+		}
+		e.Actual = new(1 + deviations[e.Node])
+		b.opts.Log.Info("moved token to balance the ring", "move", m.N, "reason", cmp.Or(run.Cause, "operator"),
+			"bytes", m.Bytes, "node", e.Node, "load_before", fmt.Sprintf("%.3f", e.Before),
+			"load_predicted", fmt.Sprintf("%.3f", e.Predicted), "load_actual", fmt.Sprintf("%.3f", *e.Actual))
+		return true
+	})
+}
+
+// plan measures the ring, and returns the next move with all that remain. The move is nil if there is none.
+func (b *Rebalancer) plan(ctx context.Context, run *report.Balancing) (*report.BalanceMove, []report.PlannedMove, error) {
+	v, err := b.viewFor(ctx, run)
+	if err != nil {
+		return nil, nil, err
+	}
+	var steps []balance.Step
+	deviations, err := live.Deviations(v.ring, v.goal)
+	if err == nil {
+		err = b.recordEffect(ctx, deviations)
+	}
+	if err == nil {
+		steps, err = v.remaining(run)
+	}
+	if len(steps) == 0 {
+		return nil, nil, err
+	}
+	move, err := v.describe(&steps[0], deviations)
+	return &move, v.remember(steps), err
+}
+
+// next records the next move in the cursor, and makes it.
 func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balancing) error {
-	p, err := b.plan(ctx, run)
+	step, remaining, err := b.plan(ctx, run)
 	switch {
+	case b.opts.Metadata.State().WritersEpoch != s.WritersEpoch, b.checkStable(s) != nil:
+		return nil // something has happened during the measurement
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
-	case len(p.steps) == 0:
+	case step == nil:
 		return b.change(ctx, func(run *report.Balancing) bool { return b.end(run, report.BalanceDone, "") })
 	case run.Moves >= 2*run.Planned+triesMax:
 		return b.change(ctx, func(run *report.Balancing) bool {
@@ -194,7 +263,6 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 					"data is growing unevenly, or the membership is changing", run.Moves, run.Planned))
 		})
 	}
-	step := p.steps[0]
 	step.N, step.Began = run.Moves+1, b.opts.Now().UTC().Truncate(time.Second)
 	if me := s.Node(b.opts.Self); me != nil {
 		step.By = me.Broadcast.Addr().String()
@@ -202,13 +270,13 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	begun := false
 	err = b.change(ctx, func(run *report.Balancing) bool {
 		begun = run.State == report.BalanceRunning && run.Step == nil && run.Moves+1 == step.N
-		run.Step, run.By, run.Reason = &step, step.By, ""
+		run.Step, run.By, run.Reason, run.Next = step, step.By, "", remaining
 		return begun
 	})
 	if err != nil || !begun {
 		return err
 	}
-	return b.move(ctx, &step)
+	return b.move(ctx, step)
 }
 
 // move makes a move that is recorded in the cursor.
@@ -263,6 +331,9 @@ func relocation(s *meta.State, step *report.BalanceMove) (meta.Relocation, error
 func (b *Rebalancer) checkStable(s *meta.State) error {
 	if len(s.Altered) > 0 {
 		return errors.New("waiting for a replication change to finish")
+	}
+	if s.Staging != nil {
+		return errors.New("waiting for a restore to finish")
 	}
 	for _, n := range s.Nodes {
 		switch {

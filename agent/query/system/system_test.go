@@ -76,7 +76,7 @@ func TestDescribeSystem(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, r := range d.Rows {
-			if !ofCassandra6(string(r[2])) {
+			if !isNewer(string(r[2])) {
 				got.WriteString(string(r[3]) + "\n")
 			}
 		}
@@ -84,9 +84,10 @@ func TestDescribeSystem(t *testing.T) {
 	compare(t, "testdata/describe.txt", strings.Split(got.String(), "\n"))
 }
 
-// ofCassandra6 reports whether a table is new in Cassandra 6.
-func ofCassandra6(table any) bool {
-	return table == "schema_comments" || table == "schema_security_labels" || table == "slow_queries"
+// isNewer reports whether a table is new in Cassandra 6, or exists only in Helenus.
+func isNewer(table any) bool {
+	return table == "schema_comments" || table == "schema_security_labels" || table == "slow_queries" ||
+		table == "ring_load"
 }
 
 // absentViews matches Cassandra's description of the tables of system_views that Helenus does not have, in both files.
@@ -140,7 +141,7 @@ func TestSchemaTables(t *testing.T) {
 	for _, name := range strings.Fields("system_schema.keyspaces system_schema.tables system_schema.columns " +
 		"system_virtual_schema.keyspaces system_virtual_schema.tables system_virtual_schema.columns") {
 		for _, rec := range tables.sources[name]() {
-			if !strings.HasPrefix(rec["keyspace_name"].(string), "system") || ofCassandra6(rec["table_name"]) {
+			if !strings.HasPrefix(rec["keyspace_name"].(string), "system") || isNewer(rec["table_name"]) {
 				continue
 			}
 			line := name

@@ -2,14 +2,20 @@ package cqlring
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math/big"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
+	"helenus"
 	"helenus/balance"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/pause"
 )
 
 // keyspaces reads the replication of the user keyspaces. System keyspaces hold very little data and are ignored.
@@ -297,4 +303,33 @@ func number(s string) *big.Int {
 	}
 	n, _ := big.NewFloat(v).Int(nil)
 	return n
+}
+
+// loadPoll is how often ReadLoad asks whether the measurement has finished.
+const loadPoll = 100 * time.Millisecond
+
+// ReadLoad returns the load that a Helenus cluster measures, or nil if the node at contact cannot measure it.
+func ReadLoad(ctx context.Context, connect Connect, contact string) (*report.RingLoad, error) {
+	s, err := connect(ctx, contact)
+	if err != nil {
+		return nil, fmt.Errorf("contact %s: %w", contact, err)
+	}
+	defer func() { _ = s.Close() }() // it only reads
+	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
+	defer cancel()
+	for {
+		rows, err := s.QueryRecords(ctx, "SELECT * FROM system_views.ring_load")
+		var refused *helenus.Error
+		switch {
+		case errors.As(err, &refused) && refused.Code == helenus.CodeInvalid: // there is no such table
+			return nil, nil
+		case err != nil:
+			return nil, fmt.Errorf("read system_views.ring_load of %s: %w", contact, err)
+		case len(rows) > 0:
+			var load *report.RingLoad
+			err := json.Unmarshal([]byte(rows[0].Text("json")), &load)
+			return load, err
+		}
+		pause.For(ctx, loadPoll)
+	}
 }

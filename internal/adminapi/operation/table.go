@@ -97,6 +97,14 @@ var (
 		"Show the progress of ring balancing.")
 	BalanceOrder = change[report.BalanceOrder, report.Balancing](Operate, "balance_order", "/balance/order",
 		"Pause, resume or abort ring balancing.")
+	BalanceGoal = query[report.Empty, report.BalanceGoalStatus](View, "balance_goal", "/balance/goal",
+		"Show the goal of ring balancing, and the state of automatic balancing.")
+	SetBalanceGoal = change[report.BalanceGoalChange, report.BalanceGoalStatus](Operate, "balance_set_goal",
+		"/balance/goal", "Change the goal of ring balancing, or turn automatic balancing on or off.")
+	BalanceLoad = query[report.RingLoadRequest, report.RingLoad](View, "balance_load", "/balance/load",
+		"Measure where on the ring the cluster's bytes and requests are.")
+	BalanceNodeLoad = query[report.NodeLoadRequest, report.RingLoad](View, "balance_node_load", "/balance/load/node",
+		"Measure where on the ring this node's bytes and requests are.")
 )
 
 // Backup. Any node serves the first group, and calls the second on the members.

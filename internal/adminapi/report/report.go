@@ -92,6 +92,7 @@ type Ring struct {
 	Members   []Member `json:"members"`
 	Repair    string   `json:"repair,omitempty"`   // the one-line repair summary; only in status
 	Security  string   `json:"security,omitempty"` // a warning if the cluster is not secured; only in status
+	Skew      *Skew    `json:"skew,omitempty"`     // one that ctl balance run would fix; only in status
 	// Backup is the leader's last check of the backup. It is null unless backup is enabled.
 	Backup *BackupHealth `json:"backup,omitempty"`
 }

@@ -53,6 +53,7 @@ func faultClasses() []faultClass {
 		{option: option{name: "replacement", percent: 25}, incident: (*trial).replaceNode},
 		{option: option{name: "decommission", percent: 30}, incident: (*trial).decommissionNodes},
 		{option: option{name: "lower replication", percent: 25}, incident: (*trial).lowerReplication},
+		{option: option{name: "automatic balancing", percent: 15}, incident: (*trial).balanceAutomatically},
 		{option: option{name: "truncation", percent: 30}, incident: func(x *trial) { x.insist(x.timeline.Truncate) }},
 		{option: option{name: "repair", percent: 30}, incident: (*trial).repairAndCompact},
 		{option: option{name: "purge", percent: 40}, incident: (*trial).purge},
@@ -330,6 +331,33 @@ func (x *trial) lowerReplication() {
 		}
 		return nil
 	})
+}
+
+// balanceAutomatically gives a node a smaller share, and waits for the cluster to act on that while faults go on.
+// Measuring needs all nodes, so the faults pause until the run has started.
+func (x *trial) balanceAutomatically() {
+	x.calmDown()
+	x.define("CREATE TABLE ks.bulk (k int PRIMARY KEY, v blob)")
+	x.insertBlobs("ks.bulk", 0, 150, 2<<10)
+	// The racks have a copy each, so the node needs a neighbor in its own.
+	n := x.nodes[0]
+	for _, a := range x.nodesIn("dc1") {
+		if slices.ContainsFunc(x.nodesIn("dc1"), func(b *Node) bool { return a != b && a.options.Rack == b.options.Rack }) {
+			n = a
+		}
+	}
+	x.operate(n, "/balance/goal", fmt.Sprintf(`{"automatic": true, "after_seconds": 1, "bytes_min": 1,
+		"budget_bytes": 1000000000, "weights": {%q: "0.05"}}`, n.options.Address))
+	for i := 0; i < 15 && runOf(n).State == ""; i++ {
+		x.everywhere("/flush", `{"keyspace": "ks"}`)
+	}
+	x.calm = false
+	x.RunFor(15 * time.Second)
+	x.calmDown()
+	x.operate(n, "/balance/goal", `{"automatic": false}`)
+	x.RunUntil(time.Minute, func() bool { return runOf(n).State == "" || runOf(n).State.Over() })
+	x.awaitStable(5 * time.Minute)
+	x.t.Logf("automatic balancing made %d moves", runOf(n).Moves)
 }
 
 func (x *trial) compactAll() {

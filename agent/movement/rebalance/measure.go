@@ -1,0 +1,282 @@
+package rebalance
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus"
+	"helenus/agent/query/system"
+	"helenus/balance"
+	"helenus/balance/live"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+)
+
+const (
+	measureTimeout     = 20 * time.Second
+	measureConcurrency = 32
+	// largeGrains is the size, in samples of the usual size, from which a sample is reported as a large partition.
+	largeGrains = 8
+)
+
+// samplesPerNode returns into how many parts a node divides its load. It keeps the reports of a large cluster small.
+func samplesPerNode(s *meta.State) float64 { return float64(min(max(32768/len(s.Nodes), 256), 1024)) }
+
+// group is the keyspaces that have the same replicas in a datacenter, with their samples.
+type group struct {
+	report.Density
+	placement      *ring.Placement
+	bytes, traffic []token.Sample
+}
+
+func (g *group) matches(d *report.Density) bool {
+	return g.Datacenter == d.Datacenter && g.Factor == d.Factor
+}
+
+func (g *group) includes(dc helenus.Datacenter) bool {
+	return g.Datacenter == "" || g.Datacenter == string(dc)
+}
+
+// groupsOf returns the groups of the user keyspaces whose replicas depend on tokens.
+func groupsOf(s *meta.State) (out []*group) {
+	for _, ks := range s.Schema.Sorted() {
+		p := s.Placement(ks.Name)
+		if p == nil || meta.IsSystemKeyspace(ks.Name) {
+			continue
+		}
+		var settings []report.Density
+		switch p.Strategy.(type) {
+		case ring.Local, ring.Everywhere:
+		case *ring.Network:
+			for _, dc := range p.Topology.Datacenters() {
+				settings = append(settings, report.Density{Datacenter: string(dc), Factor: p.Strategy.FactorIn(dc)})
+			}
+		default:
+			settings = []report.Density{{Factor: p.Strategy.Factor()}}
+		}
+		for _, d := range slices.DeleteFunc(settings, func(d report.Density) bool { return d.Factor == 0 }) {
+			i := slices.IndexFunc(out, func(g *group) bool { return g.matches(&d) })
+			if i < 0 {
+				i, out = len(out), append(out, &group{Density: d, placement: p})
+			}
+			out[i].Keyspaces = append(out[i].Keyspaces, ks.Name)
+		}
+	}
+	return out
+}
+
+// checkCaller protects partition keys, which ByteOrdered tokens reveal. encode blurs those of the other partitioners.
+func checkCaller(ctx context.Context, s *meta.State) error {
+	if _, ordered := s.Partitioner.(token.ByteOrderedPartitioner); ordered &&
+		operation.CallerOf(ctx).Level < operation.Administer {
+		return report.Errorf(report.Forbidden, "measuring the load needs the administer level, because the tokens of "+
+			"ByteOrderedPartitioner are partition keys")
+	}
+	return nil
+}
+
+// measureNode returns this node's load.
+func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) (out report.RingLoad, err error) {
+	s, err := meta.Await(ctx, b.opts.Metadata, meta.AtLeast(meta.Epoch(q.Epoch)))
+	if err != nil {
+		return out, err
+	}
+	me, meter := s.Node(b.opts.Self), b.opts.Store.LoadMeter
+	if changed := q.Epoch != 0 && s.ReadersEpoch > meta.Epoch(q.Epoch); me == nil || changed {
+		return out, report.Errorf(report.Conflict, "the ring has changed since epoch %d; try again", q.Epoch)
+	}
+	machine := report.MachineLoad{HostID: me.HostID.String(), Cores: b.opts.Cores}
+	free, reserve, spaceErr := b.opts.Store.Space()
+	machine.CapacityBytes, err = meter.Capacity()
+	if machine.FreeBytes, err = free-reserve, cmp.Or(checkCaller(ctx, s), spaceErr, err); err != nil {
+		return out, err
+	}
+	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })
+	for _, g := range groups {
+		for _, name := range g.Keyspaces {
+			for _, t := range s.Schema.Keyspaces[name].SortedTables() {
+				samples, unflushed, err := meter.Bytes(ctx, t.ID)
+				if err != nil {
+					return out, report.Errorf(report.Conflict, "%v", err)
+				}
+				g.bytes = append(g.bytes, qualify(name, samples)...)
+				machine.UnflushedBytes += unflushed
+			}
+			// The traffic of ranges that have moved away still counts, because their new replicas have not seen it.
+			if q.Traffic {
+				samples, requests := meter.Traffic(name)
+				g.traffic = append(g.traffic, qualify(name, samples)...)
+				machine.Requests += int64(requests)
+			}
+		}
+		g.bytes = slices.DeleteFunc(g.bytes, func(x token.Sample) bool {
+			return !slices.ContainsFunc(g.placement.Replicas(x.Token),
+				func(n *ring.Node) bool { return n.HostID == me.HostID })
+		})
+		machine.Bytes += int64(token.Total(g.bytes))
+	}
+	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
+}
+
+func qualify(keyspace string, samples []token.Sample) []token.Sample {
+	for i := range samples {
+		samples[i].Table = keyspace + "." + samples[i].Table
+	}
+	return samples
+}
+
+// encode condenses the samples of all groups together to about count.
+func encode(s *meta.State, groups []*group, count float64) (out []report.Density) {
+	var bytes, traffic float64
+	for _, g := range groups {
+		bytes, traffic = bytes+token.Total(g.bytes), traffic+token.Total(g.traffic)
+	}
+	_, ordered := s.Partitioner.(token.ByteOrderedPartitioner)
+	for _, g := range groups {
+		condense := func(samples []token.Sample, grain float64) (out report.TokenSamples) {
+			out.Tables = map[string]string{}
+			for _, x := range token.Condense(samples, grain, g.placement.Topology.Tokens()) {
+				if !ordered { // the hash of a short key can be inverted
+					x.Token.Prefix |= math.MaxUint32
+					x.Token.Tail = string(make([]byte, len(x.Token.Tail)))
+				}
+				text := s.Partitioner.Format(x.Token)
+				out.Tokens, out.Amounts = append(out.Tokens, text), append(out.Amounts, int64(math.Round(x.Amount)))
+				if x.Amount >= largeGrains*grain && x.Table != "" {
+					out.Tables[text] = x.Table
+				}
+			}
+			return out
+		}
+		g.Bytes, g.Traffic = condense(g.bytes, bytes/count), condense(g.traffic, traffic/count)
+		out = append(out, g.Density)
+	}
+	return out
+}
+
+// add adds a node's samples to a group's, so that the group gets the average of its replicas.
+func (g *group) add(s *meta.State, to *[]token.Sample, in report.TokenSamples) error {
+	replicas := 0
+	for _, n := range g.placement.Replicas(token.Token{}) {
+		if g.includes(n.Datacenter) {
+			replicas++
+		}
+	}
+	for i := range min(len(in.Tokens), len(in.Amounts)) {
+		at, err := s.Partitioner.Parse(in.Tokens[i])
+		if err != nil {
+			return err
+		}
+		*to = append(*to, token.Sample{Token: at, Amount: float64(in.Amounts[i]) / float64(max(1, replicas)),
+			Table: in.Tables[in.Tokens[i]]})
+	}
+	return nil
+}
+
+// measure merges the loads of all nodes. They are taken on request, so none is stale.
+func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out report.RingLoad, err error) {
+	s := b.opts.Metadata.State()
+	out.Goal, _, err = b.goal.Load(s)
+	if err = cmp.Or(checkLevel(s), checkCaller(ctx, s), err); err != nil {
+		return out, err
+	}
+	parts, err := b.collect(ctx, s, q.Traffic || out.Goal.By == balance.MeasureTraffic)
+	if err != nil {
+		out.Problem = err.Error()
+		return out, ctx.Err()
+	}
+	groups := groupsOf(s)
+	for _, part := range parts {
+		out.Nodes = append(out.Nodes, part.Nodes...)
+		for _, d := range part.Densities {
+			for _, g := range groups {
+				if g.matches(&d) {
+					err = cmp.Or(err, g.add(s, &g.bytes, d.Bytes), g.add(s, &g.traffic, d.Traffic))
+				}
+			}
+		}
+	}
+	out.Densities = encode(s, groups, samplesPerNode(s)*float64(len(parts)))
+	return out, err
+}
+
+func (b *Rebalancer) collect(ctx context.Context, s *meta.State, traffic bool) ([]report.RingLoad, error) {
+	ctx, cancel := context.WithTimeout(ctx, measureTimeout)
+	defer cancel()
+	g, ctx := errgroup.WithContext(ctx)
+	g.SetLimit(measureConcurrency)
+	parts := make([]report.RingLoad, len(s.Nodes))
+	for i, n := range s.Nodes {
+		g.Go(func() error {
+			if !b.opts.Members.Alive(n.HostID) {
+				return fmt.Errorf("%s is down; start, replace or remove it", n.Broadcast.Addr())
+			}
+			node, err := b.opts.Members.Node(n.HostID.String())
+			if err == nil {
+				parts[i], err = operation.BalanceNodeLoad.Ask(ctx, node,
+					report.NodeLoadRequest{Epoch: int64(s.Epoch), Traffic: traffic})
+			}
+			if err != nil {
+				return fmt.Errorf("%s has sent no report: %w", n.Broadcast.Addr(), err)
+			}
+			return nil
+		})
+	}
+	return parts, g.Wait()
+}
+
+func checkLevel(s *meta.State) error {
+	if s.Level < meta.Level2 {
+		return report.Errorf(report.Unsupported, "balancing by load needs feature level 2; upgrade all nodes")
+	}
+	return nil
+}
+
+// viewRow is a measurement for system_views.ring_load.
+type viewRow struct {
+	text  string
+	taken time.Time
+}
+
+const viewRowAgeMax = 5 * time.Second
+
+// Views returns system_views.ring_load, through which ctl balance --contact reads the load. A query must not wait for
+// other nodes, so the first one starts a measurement and gets no row, and a later one takes the result.
+func (b *Rebalancer) Views() map[string]func() []system.Record {
+	return map[string]func() []system.Record{"system_views.ring_load": func() []system.Record {
+		if row := b.viewRow.Swap(nil); row != nil && time.Since(row.taken) < viewRowAgeMax {
+			return []system.Record{{"key": "cluster", "json": row.text}}
+		}
+		if !b.viewWanted.Swap(true) {
+			select {
+			case b.viewWake <- struct{}{}:
+			default:
+			}
+		}
+		return nil
+	}}
+}
+
+func (b *Rebalancer) measureForView(ctx context.Context, _ *meta.State) error {
+	if !b.viewWanted.Load() {
+		return nil
+	}
+	defer b.viewWanted.Store(false)
+	load, err := live.Measure(ctx, b.opts.Node, balance.MeasureTraffic)
+	if err != nil {
+		load = &report.RingLoad{Problem: err.Error()}
+	}
+	text, err := json.Marshal(load)
+	b.viewRow.Store(&viewRow{string(text), time.Now()})
+	return err
+}

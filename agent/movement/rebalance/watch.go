@@ -1,0 +1,155 @@
+package rebalance
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"reflect"
+	"time"
+
+	"helenus/agent/job"
+	"helenus/balance"
+	"helenus/balance/live"
+	"helenus/balance/planner"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/meta"
+)
+
+// The metadata leader measures the ring regularly, records a skew for ctl status, and starts automatic runs. Such a run
+// follows a single plan that returns no data to a node, and starts a day after the last move at the earliest. So no
+// range moves back within a day, and the limit of one plan is the daily budget.
+
+const (
+	watchPoll = 5 * time.Second
+	// triggerPart is the part of the tolerance from which a skew counts, so that a run starts before it is exceeded.
+	triggerPart = 0.8
+	restTime    = 24 * time.Hour
+	// retryTime is the pause after a plan without moves, and after a run that has moved nothing.
+	retryTime = time.Hour
+	// automaticDelaySeconds lets an operator's topology change begin between two moves.
+	automaticDelaySeconds = 10
+)
+
+// watchState is the leader's volatile state.
+type watchState struct{ measured, planned time.Time }
+
+func isUnwatched(s *meta.State) bool {
+	return checkLevel(s) != nil || len(s.Nodes) < 2 || s.UserTable() == "" || s.Movement != nil || Active(s)
+}
+
+func (b *Rebalancer) watch(ctx context.Context, s *meta.State) error {
+	if isUnwatched(s) {
+		return nil
+	}
+	goal, before, err := b.goal.Load(s)
+	now, after := b.opts.Now(), time.Duration(goal.WithDefaults().AfterSeconds)*time.Second
+	if b.watched.measured.IsZero() {
+		b.watched.measured = now
+	}
+	interval := min(time.Duration(max(len(s.Nodes), 6))*watchPoll, after)
+	if err != nil || now.Sub(b.watched.measured).Abs() < interval {
+		return err
+	}
+	b.watched.measured = now
+	seen := report.BalanceWatch{Measured: before.Measured, Skew: before.Skew}
+	v, err := b.view(ctx, balance.Goal{})
+	if err == nil {
+		seen.Measured = v.ring.Sampled()
+		seen.Skew, err = b.findSkew(s, v, before.Skew)
+	}
+	if err == nil && goal.Automatic {
+		err = b.startAutomatic(ctx, s, v, seen.Skew)
+	}
+	if err != nil && goal.Automatic {
+		seen.Waiting = err.Error()
+	}
+	return b.goal.Update(ctx, func(latest *report.BalanceGoal, stored *report.BalanceWatch) error {
+		if reflect.DeepEqual(*stored, seen) || !reflect.DeepEqual(*latest, goal) {
+			return job.ErrUnchanged
+		}
+		*stored = seen
+		return nil
+	})
+}
+
+// findSkew returns the node that is farthest from its share, or nil if all are close enough. The skew has lasted if the
+// node of the previous one is still too far on the same side.
+func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*report.Skew, error) {
+	if !v.ring.Sampled() {
+		return nil, nil
+	}
+	deviations, err := live.Deviations(v.ring, v.goal)
+	node, tolerance := live.Farthest(v.ring, deviations), v.load.Goal.WithDefaults().Tolerance
+	worst := deviations[node]
+	if err != nil || math.Abs(worst) <= triggerPart*tolerance || live.IsNoise(v.load, v.goal.By, worst) {
+		return nil, err
+	}
+	k := report.Skew{Node: node, By: v.goal.By, Ratio: 1 + worst, Since: b.opts.Now().UTC().Truncate(time.Second),
+		Epoch: int64(s.WritersEpoch), Exceeds: math.Abs(worst) > tolerance}
+	lasts := previous != nil && !previous.Since.After(k.Since) &&
+		deviations[previous.Node]*math.Copysign(1, previous.Ratio-1) > triggerPart*tolerance
+	same := false
+	if lasts {
+		// Each new figure is committed to the metadata, so small changes are ignored.
+		same = math.Abs(math.Abs(worst)-math.Abs(previous.Ratio-1)) < 0.02 && k.Epoch == previous.Epoch &&
+			k.Exceeds == previous.Exceeds
+		if k.Since, k.Fixable = previous.Since, previous.Fixable; same {
+			k = *previous
+		}
+	}
+	if known := same || k.Fixable && k.Epoch == previous.Epoch; k.Exceeds && !known {
+		p, err := planner.MakePlan(v.ring, v.goal)
+		if err != nil {
+			return previous, err
+		}
+		k.Fixable = len(p.Steps) > 0
+	}
+	return &k, nil
+}
+
+// startAutomatic starts a run for a skew, which may be nil, or returns why it does not.
+func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view, skew *report.Skew) error {
+	if !v.ring.Sampled() {
+		return errors.New("there is too little data to measure")
+	}
+	last, err := read(s)
+	if skew == nil || err != nil {
+		return err
+	}
+	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
+	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
+	errNoPlan := errors.New("no plan within the budget and the free disk space improves the ring; see ctl balance plan")
+	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
+	case within(&skew.Since, after):
+		return fmt.Errorf("the skew must last until %s", skew.Since.Add(after).Format(time.RFC3339))
+	case within(last.LastMoved, restTime):
+		return fmt.Errorf("the ring rests for a day after a run, until %s",
+			last.LastMoved.Add(restTime).Format(time.RFC3339))
+	case within(last.Ended, retryTime):
+		return errors.New("the last run ended less than an hour ago")
+	case within(&b.watched.planned, retryTime):
+		return errNoPlan
+	}
+	run := report.Balancing{Cause: skew.String(), Request: report.BalanceRequest{DelaySeconds: automaticDelaySeconds}}
+	if err := b.checkMayMove(ctx, s, &run); err != nil {
+		return err
+	}
+	if goal.BudgetBytes == 0 {
+		for _, n := range v.load.Nodes {
+			goal.BudgetBytes += n.Bytes / 10
+		}
+	}
+	g := &v.goal
+	g.Tolerance, g.BytesMax = balance.DecimalOf(triggerPart*goal.Tolerance), balance.Amount(fmt.Sprint(goal.BudgetBytes))
+	g.OneWay, g.MovesMax = true, nextMax
+	if err := b.prepare(v, &run); err != nil {
+		return err
+	}
+	if run.Planned == 0 {
+		b.watched.planned = now
+		return errNoPlan
+	}
+	b.opts.Log.Info("automatic balancing started", "reason", run.Cause, "since", skew.Since, "moves", run.Planned)
+	return b.store(ctx, run)
+}

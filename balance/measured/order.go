@@ -1,0 +1,110 @@
+package measured
+
+import (
+	"math"
+	"slices"
+
+	"helenus/balance"
+)
+
+// sequence chooses the order in which tokens go to their targets. Tokens move one at a time, so a node may have to take
+// a range that it does not keep, or give up one that it needs again. The order decides how much is streamed in vain.
+type sequence struct {
+	*state
+	final  map[*curve][][]span // what each node replicates in the target ring
+	growth []float64           // per node, in bytes
+	lost   [][]transfer        // per node
+	acts   []balance.Action
+	balance.Figures
+}
+
+// candidatesMax limits the moves that are compared for each position in the order.
+const candidatesMax = 256
+
+// order returns the actions that lead to the ring that a search has found. If a limit of the goal or a disk does not
+// allow all of them, it ends at the most even ring on the way.
+func (p *problem) order(target *search) outcome {
+	q := &sequence{state: p.newState(), final: map[*curve][][]span{}, growth: make([]float64, len(p.ideal)),
+		lost: make([][]transfer, len(p.ideal))}
+	for place, c := range p.curves {
+		q.final[c] = c.holdings(p.Model, place, target.replay)
+	}
+	for _, a := range p.joinsAndLeaves(target.tokens) {
+		q.add(a)
+	}
+	best := q.result()
+	for todo := target.movesToTarget(); len(todo) > 0; {
+		next, least := -1, math.Inf(1)
+		for i := 0; i < len(todo) && (i < candidatesMax || next < 0); i++ {
+			if score, ok := q.score(todo[i]); ok && score < least {
+				next, least = i, score
+			}
+		}
+		if next < 0 {
+			break
+		}
+		q.add(todo[next])
+		q.Moves, todo = q.Moves+1, slices.Delete(todo, next, next+1)
+		if now := q.result(); p.cost(now) < p.cost(best) {
+			best = now
+		}
+	}
+	return best
+}
+
+func (s *search) movesToTarget() (out []balance.Action) {
+	for _, v := range s.movable {
+		kind := balance.MoveToken
+		if !s.Vnodes {
+			kind = balance.MoveNode
+		}
+		for i, from := range s.start[v] {
+			if to := s.tokens[v][i]; to != from && s.original[from] {
+				out = append(out,
+					balance.Action{Kind: kind, Node: v, From: []balance.Position{from}, To: []balance.Position{to}})
+			}
+		}
+	}
+	return out
+}
+
+// score rates a move as the next one; lower is better. Among moves that waste nothing, the one that helps most wins,
+// because a run can be stopped at any time. ok is false if the move is not allowed now.
+func (q *sequence) score(a balance.Action) (score float64, ok bool) {
+	penalty, waste, bytes := q.try(a), 0.0, q.Bytes
+	gains := map[int32]float64{}
+	for _, t := range q.transfers {
+		temporary := t.curve.bytesOutside(t.span, q.final[t.curve][t.node])
+		if t.sign < 0 {
+			waste += t.bytes() - temporary
+			continue
+		}
+		waste, bytes, gains[t.node] = waste+temporary, bytes+t.bytes(), gains[t.node]+t.bytes()
+		returns := q.Goal.OneWay && slices.ContainsFunc(q.lost[t.node], t.overlaps)
+		if returns || !q.fits(t.node, q.growth[t.node]+gains[t.node]) {
+			return 0, false
+		}
+	}
+	return waste/q.nodeBytes + penalty/1e6, bytes <= q.bytesMax
+}
+
+func (t *transfer) overlaps(u transfer) bool {
+	return t.curve == u.curve && t.from < u.to && u.from < t.to
+}
+
+func (q *sequence) add(a balance.Action) {
+	q.try(a)
+	q.commit(a)
+	q.acts = append(q.acts, a)
+	for _, t := range q.transfers {
+		if q.growth[t.node] += float64(t.sign * t.bytes()); t.sign > 0 {
+			q.Bytes += t.bytes()
+		} else {
+			q.lost[t.node] = append(q.lost[t.node], t)
+		}
+	}
+}
+
+func (q *sequence) result() outcome {
+	return outcome{Figures: q.Figures, acts: q.acts, loads: slices.Clone(q.loads), penalty: q.penalty(), worst: q.worst()}
+}

@@ -1,0 +1,305 @@
+package measured
+
+import (
+	"math"
+	"slices"
+	"sort"
+	"strings"
+
+	"helenus/balance"
+)
+
+// problem is a Task in the form that the search needs. It does not change, so searches can share it.
+type problem struct {
+	*balance.Task
+	curves    map[*balance.Placement]*curve
+	points    [][]balance.Position // per datacenter, the tokens of the samples that the goal balances
+	start     [][]balance.Position // per node, its tokens once nodes have joined and left
+	movable   []int                // the nodes whose tokens may change
+	ideal     []float64            // per node, its ideal load; 0 if its load does not matter
+	budgets   []float64            // per node, the bytes that it may receive; nil if unknown
+	tolerance float64
+	bytesMax  float64
+	nodeBytes float64 // the bytes of an average node, which is the unit of cost
+	moveCost  float64
+}
+
+// curve is the cumulative load of one Placement. An index i stands for all tokens that have i samples at or before
+// them.
+type curve struct {
+	at          []balance.Position
+	bytes, load []float64 // by index
+	held        [][]span  // per node, what it replicates before the plan, in ascending order
+}
+
+// span is the samples between two indexes of a curve.
+type span struct{ from, to int }
+
+func newProblem(t *balance.Task) *problem {
+	m := t.Model
+	p := &problem{Task: t, curves: map[*balance.Placement]*curve{}, points: make([][]balance.Position, len(m.DCs)),
+		ideal: make([]float64, len(m.Ring.Nodes)), budgets: m.DiskBudgets(&t.Goal), bytesMax: math.Inf(1)}
+	p.tolerance, _ = t.Goal.Tolerance.Rat().Float64()
+	p.tolerance = max(p.tolerance, ToleranceMin)
+	if t.Goal.BytesMax != "" {
+		p.bytesMax = t.Goal.BytesMax.Float()
+	}
+	if p.moveCost = 0.001; t.Goal.MovesFirst() {
+		p.moveCost = 0.01
+	}
+	r := balance.NewReplay(m)
+	for _, place := range m.Places {
+		samples := place.Load.Samples(&t.Goal)
+		c := newCurve(place.Load.Bytes, samples)
+		c.held, p.curves[place] = c.holdings(m, place, r), c
+		for dc := range m.DCs {
+			if place.Domain == dc || place.Domain == balance.AllDatacenters {
+				p.points[dc] = union(p.points[dc], samples)
+			}
+		}
+	}
+	for _, bytes := range r.Stored {
+		p.nodeBytes += bytes.Float()
+	}
+	p.nodeBytes = max(p.nodeBytes/float64(len(r.Stored)), 1)
+	p.changeMembers(r)
+	loads := r.Loads(&t.Goal)
+	for _, c := range t.Circles {
+		var total, weights float64
+		for _, v := range c.Nodes {
+			total, weights = total+loads[v].Float(), weights+float64(m.Ring.Nodes[v].Weight.Value())
+		}
+		for _, v := range c.Nodes {
+			if p.ideal[v] = total * float64(m.Ring.Nodes[v].Weight.Value()) / weights; total > 0 {
+				p.movable = append(p.movable, v)
+			}
+		}
+	}
+	// The plan must not depend on the order in which a source lists nodes and tokens.
+	slices.SortFunc(p.movable, func(a, b int) int { return strings.Compare(m.Ring.Nodes[a].ID, m.Ring.Nodes[b].ID) })
+	for _, tokens := range p.start {
+		slices.SortFunc(tokens, balance.Position.Compare)
+	}
+	return p
+}
+
+// changeMembers applies the joins and leaves to r, and sets p.start. A new node starts with evenly spaced tokens.
+func (p *problem) changeMembers(r *balance.Replay) {
+	m := p.Model
+	for k, j := range p.Goal.Join {
+		v, count := m.ByID[j.ID], 1
+		for u := range m.Ring.Nodes {
+			if m.DCOf[u] == m.DCOf[v] {
+				count = max(count, len(m.Ring.Nodes[u].Tokens))
+			}
+		}
+		slots := len(p.Goal.Join) + 1
+		for i := range count {
+			at := m.Size.Fraction(uint64(i*slots+k+1), uint64(count*slots))
+			for tries := 0; r.Owner(at) >= 0 && tries < len(m.Ring.Nodes); tries++ {
+				at = balance.Advance(at, balance.At(1), m.Size)
+			}
+			r.Apply(balance.Action{Kind: balance.JoinNode, Node: v, To: []balance.Position{at}}, nil)
+		}
+	}
+	for _, a := range p.leaves() {
+		r.Apply(a, nil)
+	}
+	p.start = r.Tokens
+}
+
+func (p *problem) leaves() (out []balance.Action) {
+	for _, id := range p.Goal.Leave {
+		v := p.Model.ByID[id]
+		out = append(out, balance.Action{Kind: balance.LeaveNode, Node: v, From: p.Model.Ring.Nodes[v].Tokens})
+	}
+	return out
+}
+
+// joinsAndLeaves returns the actions that change the membership, given the tokens of all nodes.
+func (p *problem) joinsAndLeaves(tokens [][]balance.Position) (out []balance.Action) {
+	for _, j := range p.Goal.Join {
+		v := p.Model.ByID[j.ID]
+		out = append(out, balance.Action{Kind: balance.JoinNode, Node: v, To: slices.Clone(tokens[v])})
+	}
+	return append(out, p.leaves()...)
+}
+
+// union adds the tokens of samples to a sorted set.
+func union(tokens []balance.Position, samples []balance.Sample) []balance.Position {
+	for _, s := range samples {
+		tokens = append(tokens, s.At)
+	}
+	slices.SortFunc(tokens, balance.Position.Compare)
+	return slices.Compact(tokens)
+}
+
+// countUpTo returns how many of the sorted tokens are at most p.
+func countUpTo(tokens []balance.Position, p balance.Position) int {
+	return sort.Search(len(tokens), func(i int) bool { return p.Less(tokens[i]) })
+}
+
+func newCurve(bytes, load []balance.Sample) *curve {
+	c := &curve{at: union(union(nil, bytes), load)}
+	cumulate := func(samples []balance.Sample) []float64 {
+		sums := make([]float64, len(c.at)+1)
+		for i, at := range c.at {
+			if sums[i+1] = sums[i]; len(samples) > 0 && samples[0].At == at {
+				sums[i+1], samples = sums[i]+float64(samples[0].Amount), samples[1:]
+			}
+		}
+		return sums
+	}
+	c.bytes, c.load = cumulate(bytes), cumulate(load)
+	return c
+}
+
+// spans returns the samples in (left, right]. The second span is empty unless the range wraps.
+func (c *curve) spans(left, right balance.Position) [2]span {
+	from, to := countUpTo(c.at, left), countUpTo(c.at, right)
+	if left.Less(right) {
+		return [2]span{{from, to}}
+	}
+	return [2]span{{0, to}, {from, len(c.at)}}
+}
+
+// holdings returns what each node replicates in r.
+func (c *curve) holdings(m *balance.Model, place *balance.Placement, r *balance.Replay) [][]span {
+	out, l := make([][]span, len(m.Ring.Nodes)), r.Layout(place.Domain)
+	var replicas []int32
+	for i, from := 0, 0; i <= len(l.Tokens) && len(l.Tokens) > 0; i++ {
+		to := len(c.at)
+		if i < len(l.Tokens) {
+			to = countUpTo(c.at, l.Tokens[i])
+		}
+		replicas, _ = place.Replicas(m, l, place.Terms(l), i%len(l.Tokens), replicas[:0])
+		for _, v := range replicas {
+			out[v] = append(out[v], span{from, to})
+		}
+		from = to
+	}
+	return out
+}
+
+// bytesOutside returns the bytes of s that are in none of the sorted spans.
+func (c *curve) bytesOutside(s span, spans []span) float64 {
+	bytes := c.bytes[s.to] - c.bytes[s.from]
+	i := sort.Search(len(spans), func(i int) bool { return spans[i].to > s.from })
+	for ; i < len(spans) && spans[i].from < s.to; i++ {
+		bytes -= c.bytes[min(s.to, spans[i].to)] - c.bytes[max(s.from, spans[i].from)]
+	}
+	return bytes
+}
+
+// state is a ring that actions can be tried on.
+type state struct {
+	*problem
+	replay   *balance.Replay
+	loads    []float64 // per node
+	stress   []float64 // per node, the factor on its penalty in try
+	received []float64 // per node, the bytes that it replicates now, but not before the plan
+
+	// The effect of the last call of try.
+	transfers []transfer
+	changes   []change
+}
+
+// transfer is some samples that a node gains (sign 1) or loses (sign -1).
+type transfer struct {
+	span
+	curve *curve
+	node  int32
+	sign  float64
+}
+
+func (t *transfer) bytes() float64 { return t.curve.bytes[t.to] - t.curve.bytes[t.from] }
+
+// change sums the transfers of one node.
+type change struct {
+	node           int32
+	load, received float64
+}
+
+// newState returns the ring before the plan.
+func (p *problem) newState() *state {
+	s := &state{problem: p, replay: balance.NewReplay(p.Model), received: make([]float64, len(p.ideal))}
+	for _, load := range s.replay.Loads(&p.Goal) {
+		s.loads, s.stress = append(s.loads, load.Float()), append(s.stress, 1)
+	}
+	return s
+}
+
+// try computes the effect of an action, and returns by how much it would change the penalty.
+func (s *state) try(a balance.Action) (penalty float64) {
+	s.transfers, s.changes = s.transfers[:0], s.changes[:0]
+	s.replay.Try(a, s.addTransfers)
+	for _, t := range s.transfers {
+		i := slices.IndexFunc(s.changes, func(c change) bool { return c.node == t.node })
+		if i < 0 {
+			i, s.changes = len(s.changes), append(s.changes, change{node: t.node})
+		}
+		s.changes[i].load += float64(t.sign * (t.curve.load[t.to] - t.curve.load[t.from]))
+		s.changes[i].received += float64(t.sign * t.curve.bytesOutside(t.span, t.curve.held[t.node]))
+	}
+	for _, c := range s.changes {
+		v := int(c.node)
+		penalty += float64(s.stress[v] * (s.penaltyOf(v, s.loads[v]+c.load) - s.penaltyOf(v, s.loads[v])))
+	}
+	return penalty
+}
+
+func (s *state) addTransfers(r balance.RangeChange) {
+	c := s.curves[r.Place]
+	for _, part := range c.spans(r.Left, r.Right) {
+		if part.from == part.to {
+			continue
+		}
+		for _, v := range r.After {
+			if !slices.Contains(r.Before, v) {
+				s.transfers = append(s.transfers, transfer{part, c, v, 1})
+			}
+		}
+		for _, v := range r.Before {
+			if !slices.Contains(r.After, v) {
+				s.transfers = append(s.transfers, transfer{part, c, v, -1})
+			}
+		}
+	}
+}
+
+// commit applies the action that was tried last.
+func (s *state) commit(a balance.Action) {
+	s.replay.Apply(a, nil)
+	for _, c := range s.changes {
+		s.loads[c.node] += c.load
+		s.received[c.node] += c.received
+	}
+}
+
+// deviation returns how far a node is above its ideal load, as a fraction of it.
+func (p *problem) deviation(node int, load float64) float64 {
+	if p.ideal[node] == 0 {
+		return 0
+	}
+	return load/p.ideal[node] - 1
+}
+
+func (p *problem) penaltyOf(node int, load float64) float64 {
+	outside := max(0, math.Abs(p.deviation(node, load))-float64(aim*p.tolerance))
+	return float64(outside * outside)
+}
+
+// penalty returns the sum of the squares of how far the nodes are outside the band that the plan aims for.
+func (s *state) penalty() (sum float64) {
+	for v, load := range s.loads {
+		sum += s.penaltyOf(v, load)
+	}
+	return sum
+}
+
+func (s *state) worst() (worst float64) {
+	for v, load := range s.loads {
+		worst = max(worst, math.Abs(s.deviation(v, load)))
+	}
+	return worst
+}
