@@ -57,6 +57,10 @@ type Console struct {
 	hot           cachedHotPage
 	diagnosisLock *semaphore.Weighted
 	diagnosis     *diagnosis
+	loadsLock     *semaphore.Weighted
+	loads         map[loadKey]*ringLoad
+	plansLock     *semaphore.Weighted
+	plans         map[string]*ringPlan // by measure
 }
 
 // overviewKey includes the viewer's level, because what the nodes report depends on it.
@@ -80,6 +84,10 @@ func New(opt Options) (*Console, error) {
 		overviews:     map[overviewKey]cachedOverview{},
 		hotLock:       semaphore.NewWeighted(1),
 		diagnosisLock: semaphore.NewWeighted(1),
+		loadsLock:     semaphore.NewWeighted(1),
+		loads:         map[loadKey]*ringLoad{},
+		plansLock:     semaphore.NewWeighted(1),
+		plans:         map[string]*ringPlan{},
 	}, err
 }
 
@@ -88,7 +96,7 @@ var templates = sync.OnceValues(func() (map[string]*template.Template, error) {
 	pages := map[string]*template.Template{}
 	frame, err := template.New("frame.html").Funcs(functions()).ParseFS(files, "frame.html", "parts.html")
 	for _, name := range []string{"overview", "node", "tables", "table", "hot", "slow", "events", "log",
-		"doctor", "settings", "problem", "login"} {
+		"balance", "doctor", "settings", "problem", "login"} {
 		if err == nil {
 			pages[name], err = frame.Clone()
 		}
@@ -106,6 +114,7 @@ func (c *Console) Pages() map[string]http.Handler {
 		"/node":     c.page("node", c.node),
 		"/tables":   c.page("tables", c.tables),
 		"/table":    c.page("table", c.table),
+		"/balance":  c.page("balance", c.balance),
 		"/hot":      c.page("hot", c.hotPartitions),
 		"/slow":     c.page("slow", c.slow),
 		"/events":   c.page("events", c.events),

@@ -30,27 +30,30 @@ const (
 	hues        = 12
 )
 
-// rings draws one ring per datacenter. It relies on c.Nodes being sorted by datacenter.
-func rings(c *overview.Cluster) (out []ringPicture) {
+// rings draws one ring per datacenter. It relies on c.Nodes being sorted by datacenter. With a load, the nodes are
+// sized and colored by it.
+func rings(c *overview.Cluster, load *ringLoad) (out []ringPicture) {
 	for begin := 0; begin < len(c.Nodes); {
 		end := begin + 1
 		for end < len(c.Nodes) && c.Nodes[end].Datacenter == c.Nodes[begin].Datacenter {
 			end++
 		}
-		out = append(out, ringPicture{c.Nodes[begin].Datacenter, ring(c.Nodes[begin:end], begin)})
+		out = append(out, ringPicture{c.Nodes[begin].Datacenter, ring(c.Nodes[begin:end], begin, load)})
 		begin = end
 	}
 	return out
 }
 
 // ring draws the nodes of one datacenter. first is the index of nodes[0] in the cluster, which selects the colors.
-func ring(nodes []overview.Node, first int) template.HTML {
+func ring(nodes []overview.Node, first int, load *ringLoad) template.HTML {
 	var w strings.Builder
 	fmt.Fprintf(&w, `<svg class="ring" viewBox="-262 -200 524 400" role="img" aria-label="%d nodes on the ring">`,
 		len(nodes))
 	weights, sum := make([]float64, len(nodes)), 0.0
 	for i := range nodes {
-		if owns := nodes[i].Owns; owns != nil {
+		if deviation, ok := load.deviation(nodes[i].HostID); ok {
+			weights[i] = 1 + deviation
+		} else if owns := nodes[i].Owns; owns != nil {
 			weights[i] = *owns
 		}
 		sum += weights[i]
@@ -68,17 +71,27 @@ func ring(nodes []overview.Node, first int) template.HTML {
 	at := 0.0
 	for i := range nodes {
 		n, width := &nodes[i], weights[i]/total
-		fmt.Fprintf(&w, `<g class="node n%d %s" data-node="%s"><title>%s</title>`, (first+i)%hues,
+		color, detail := fmt.Sprint("n", (first+i)%hues), ""
+		if deviation, ok := load.deviation(n.HostID); ok {
+			color, detail = load.Heat(deviation), multiple(deviation)
+		}
+		if s := overview.State(&n.Member); s != "up" {
+			detail = s
+		}
+		fmt.Fprintf(&w, `<g class="node %s %s" data-node="%s"><title>%s</title>`, color,
 			overview.State(&n.Member), template.HTMLEscapeString(n.HostID), template.HTMLEscapeString(describe(n)))
 		fmt.Fprintf(&w, `<path class="piece" d="%s"/>`, arc(nodeRadius, at+gap/2, at+width-gap/2))
 		if ranges[i] != "" {
 			fmt.Fprintf(&w, `<path class="tokens" d="%s"/>`, ranges[i])
 		}
 		if len(nodes) <= labelsMax {
-			label(&w, n, at+width/2)
+			label(&w, n, detail, at+width/2)
 		}
 		w.WriteString(`</g>`)
 		at += width
+	}
+	if load != nil {
+		density(&w, load, nodes[0].Datacenter)
 	}
 	fmt.Fprintf(
 		&w,
@@ -89,6 +102,28 @@ func ring(nodes []overview.Node, first int) template.HTML {
 		plural(tokens),
 	)
 	return template.HTML(w.String()) //nolint:gosec // values from other nodes are escaped
+}
+
+// density draws a histogram of a datacenter's load by token, inward from the token ranges.
+func density(w *strings.Builder, load *ringLoad, dc string) {
+	const barCount, base, heightMax = 120, tokenRadius - 8, 55
+	bars, size := make([]float64, barCount), load.Ring.Size().Float()
+	for _, l := range load.Ring.Loads {
+		if l.DC == "" || l.DC == dc {
+			for _, s := range l.Samples(&load.goal) {
+				bars[min(int(s.At.Float()/size*barCount), barCount-1)] += float64(s.Amount) * float64(l.Factor)
+			}
+		}
+	}
+	w.WriteString(`<path class="density" d="`)
+	highest := max(1, slices.Max(bars))
+	for i, amount := range bars {
+		place := (float64(i) + 0.5) / barCount
+		x1, y1 := spot(base, place)
+		x2, y2 := spot(base-heightMax*amount/highest, place)
+		fmt.Fprintf(w, "M%.1f %.1fL%.1f %.1f", x1, y1, x2, y2)
+	}
+	w.WriteString(`"/>`)
 }
 
 func plural(n int) string {
@@ -106,7 +141,7 @@ func describe(n *overview.Node) string {
 	return text
 }
 
-func label(w *strings.Builder, n *overview.Node, middle float64) {
+func label(w *strings.Builder, n *overview.Node, detail string, middle float64) {
 	x, y := spot(labelRadius, middle)
 	anchor := "start"
 	if x < -20 {
@@ -114,15 +149,15 @@ func label(w *strings.Builder, n *overview.Node, middle float64) {
 	} else if x < 20 {
 		anchor = "middle"
 	}
-	above := 0.0 // keeps the second line, the state, clear of the ring
-	if y < 0 && overview.State(&n.Member) != "up" {
+	above := 0.0 // keeps the second line clear of the ring
+	if y < 0 && detail != "" {
 		above = 14
 	}
 	y -= above
 	fmt.Fprintf(w, `<text class="name" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y+4, anchor,
 		template.HTMLEscapeString(n.Address))
-	if s := overview.State(&n.Member); s != "up" {
-		fmt.Fprintf(w, `<text class="state" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y+18, anchor, s)
+	if detail != "" {
+		fmt.Fprintf(w, `<text class="state" x="%.1f" y="%.1f" text-anchor="%s">%s</text>`, x, y+18, anchor, detail)
 	}
 }
 

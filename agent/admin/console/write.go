@@ -1,12 +1,14 @@
 package console
 
 import (
+	"errors"
 	"fmt"
 	"html/template"
 	"strconv"
 	"strings"
 	"time"
 
+	"helenus/balance"
 	"helenus/internal/adminapi/overview"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
@@ -32,6 +34,14 @@ func functions() template.FuncMap {
 				return "–"
 			}
 			return fmt.Sprintf("%.0f%%", *share*100)
+		},
+		"multiple": multiple,
+		"amount":   func(a balance.Amount) string { return bytesize.Format(int64(a.Float())) },
+		"reason": func(err error) string {
+			if impossible, ok := errors.AsType[*balance.Impossible](err); ok {
+				return impossible.Reason
+			}
+			return err.Error()
 		},
 		"meter":      meter,
 		"fraction":   overview.Percent,
@@ -102,3 +112,6 @@ func meter(share float32) template.HTML {
 	//nolint:gosec // contains only a number
 	return template.HTML(fmt.Sprintf(`<meter max="100" high="80" optimum="0" value="%.0f"></meter>`, share*100))
 }
+
+// multiple formats a node's deviation from its share.
+func multiple(deviation float64) string { return fmt.Sprintf("%.2f×", 1+deviation) }

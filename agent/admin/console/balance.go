@@ -1,0 +1,186 @@
+package console
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"net/http"
+	"slices"
+	"time"
+
+	"helenus/balance"
+	"helenus/balance/live"
+	"helenus/balance/planner"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
+)
+
+const (
+	loadTTL = 10 * time.Second
+	// A plan is reused for planTTL, unless the ring or the goal changes, or a node's load drifts by planDrift of its
+	// share.
+	planTTL, planDrift = 10 * time.Minute, 0.03
+	// planRest is the pause between two plans for a measure, as a multiple of the time that planning took.
+	planRest = 20
+	// movesMax limits the moves that are listed.
+	movesMax = 20
+)
+
+// loadKey includes the viewer's level, because ByteOrdered tokens reveal keys.
+type loadKey struct {
+	by    string
+	level operation.Level
+}
+
+// ringLoad is a measurement. It is shared and must not be modified.
+type ringLoad struct {
+	At        time.Time
+	Ring      *balance.Ring
+	Tolerance float64
+	Shares    map[string]balance.Share // by node ID; nil if the load is unknown
+	Err       error
+	goal      balance.Goal
+	inputs    string // identifies the tokens, the replication and the stored goal
+}
+
+// Heat returns the CSS class for a node's deviation from its share.
+func (l *ringLoad) Heat(deviation float64) string {
+	switch {
+	case deviation > l.Tolerance:
+		return "over"
+	case deviation < -l.Tolerance:
+		return "under"
+	}
+	return "even"
+}
+
+// Outliers returns the number of nodes that are beyond the tolerance.
+func (l *ringLoad) Outliers() (n int) {
+	for _, s := range l.Shares {
+		if math.Abs(s.Deviation) > l.Tolerance {
+			n++
+		}
+	}
+	return n
+}
+
+// deviation returns how far a host is from its share, if that is known. l may be nil.
+func (l *ringLoad) deviation(hostID string) (float64, bool) {
+	if l != nil {
+		if i := slices.IndexFunc(l.Ring.Nodes, func(n balance.Node) bool { return n.HostID == hostID }); i >= 0 {
+			s, ok := l.Shares[l.Ring.Nodes[i].ID]
+			return s.Deviation, ok
+		}
+	}
+	return 0, false
+}
+
+func (l *ringLoad) measure(ctx context.Context, n operation.Node) error {
+	load, err := operation.BalanceLoad.Ask(ctx, n, report.RingLoadRequest{Traffic: l.goal.By == balance.MeasureTraffic})
+	if err != nil {
+		return err
+	}
+	if l.Ring, err = live.Ring(ctx, n); err != nil {
+		return err
+	}
+	if err := live.Apply(l.Ring, &load, &l.goal); err != nil || !l.Ring.Sampled() {
+		return err
+	}
+	v, err := balance.Verify(&balance.Plan{Goal: l.goal}, l.Ring)
+	if err != nil {
+		return err
+	}
+	l.Shares, l.Tolerance = v.Ownership.Before, load.Goal.WithDefaults().Tolerance
+	l.inputs = fmt.Sprint(l.Ring.Hash(), l.Ring.Replication(), load.Goal)
+	return nil
+}
+
+// load returns a measurement that is at most loadTTL old.
+func (c *Console) load(ctx context.Context, by string) *ringLoad {
+	if err := c.loadsLock.Acquire(ctx, 1); err != nil {
+		return &ringLoad{Err: err}
+	}
+	defer c.loadsLock.Release(1)
+	key := loadKey{by, operation.CallerOf(ctx).Level}
+	if l := c.loads[key]; l != nil && c.opt.Now().Sub(l.At).Abs() < loadTTL {
+		return l
+	}
+	l := &ringLoad{goal: balance.Goal{By: by}}
+	l.Err = l.measure(ctx, c.opt.Node)
+	if l.At = c.opt.Now(); ctx.Err() == nil {
+		c.loads[key] = l
+	}
+	return l
+}
+
+// ringPlan is the plan for a measurement. It is shared and must not be modified.
+type ringPlan struct {
+	*balance.Plan
+	Err  error
+	At   time.Time
+	took time.Duration
+	load *ringLoad
+}
+
+func (p *ringPlan) suits(l *ringLoad) bool {
+	for id, s := range l.Shares {
+		if math.Abs(s.Deviation-p.load.Shares[id].Deviation) > planDrift {
+			return false
+		}
+	}
+	return p.Err == nil && p.load.inputs == l.inputs && (p.load.Outliers() == 0) == (l.Outliers() == 0)
+}
+
+// plan returns the plan for l, or nil if it has to wait. Planning takes seconds of CPU, so all viewers share the
+// result, even if the one who has started it disconnects.
+func (c *Console) plan(ctx context.Context, l *ringLoad) *ringPlan {
+	if c.plansLock.Acquire(ctx, 1) != nil {
+		return nil
+	}
+	defer c.plansLock.Release(1)
+	began := c.opt.Now()
+	if p := c.plans[l.goal.By]; p != nil {
+		switch age := began.Sub(p.At).Abs(); {
+		case p.load == l, age < planTTL && p.suits(l):
+			return p
+		case age < planRest*p.took:
+			return nil
+		}
+	}
+	p := &ringPlan{load: l}
+	p.Plan, p.Err = planner.MakePlan(l.Ring, l.goal)
+	p.At = c.opt.Now()
+	p.took, c.plans[l.goal.By] = p.At.Sub(began), p
+	return p
+}
+
+type balancePage struct {
+	By       string
+	Load     *ringLoad
+	Rings    []ringPicture
+	Run      report.Balancing
+	Plan     *ringPlan // nil during a run, which has its own
+	MovesMax int
+}
+
+func (c *Console) balance(ctx context.Context, r *http.Request, out *content) error {
+	cluster, err := c.look(ctx, overview.Request{})
+	if err != nil {
+		return err
+	}
+	p := &balancePage{By: balance.MeasureBytes, MovesMax: movesMax}
+	if r.FormValue("by") == balance.MeasureTraffic {
+		p.By = balance.MeasureTraffic
+	}
+	if p.Run, err = operation.BalanceStatus.Ask(ctx, c.opt.Node, report.Empty{}); err != nil {
+		return err
+	}
+	if p.Load = c.load(ctx, p.By); p.Load.Shares != nil {
+		if p.Rings = rings(cluster, p.Load); p.Run.State.Over() {
+			p.Plan = c.plan(ctx, p.Load)
+		}
+	}
+	out.Title, out.Cluster, out.Body = "Balance", cluster.About.Name, p
+	return nil
+}
