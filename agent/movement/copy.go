@@ -47,6 +47,7 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 	}
 	m.opts.Log.Info("streaming for movement started", "movement", began)
 	left := m.remaining(&m.cursor, began, m.pieces(s))
+	resumed := !m.cursor.empty()
 	o := copyParams{
 		epoch:     began,
 		operation: m.operation(s),
@@ -69,8 +70,11 @@ func (m *Mover) copyStep(ctx context.Context, s *meta.State) error {
 			pause.For(ctx, wait)
 		}
 	}
+	done, _ := m.Progress()
+	if len(left) == 0 && !resumed {
+		m.received.Store(&Received{s.Movement.Began, done})
+	}
 	if ctx.Err() == nil && m.commit(ctx, meta.Copied{Movement: began, Host: m.opts.Self}) {
-		done, _ := m.Progress()
 		m.opts.Log.Info("streaming for movement finished", "movement", began, "bytes", done)
 	}
 	return nil

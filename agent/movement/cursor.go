@@ -71,6 +71,8 @@ func (c *cursor) open(began meta.Epoch) error {
 	return nil
 }
 
+func (c *cursor) empty() bool { return len(c.copied)+len(c.partial) == 0 }
+
 // has reports whether a range of a table has been copied.
 func (c *cursor) has(id schema.TableID, r token.Range) bool {
 	have := c.copied[id]

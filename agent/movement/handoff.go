@@ -43,10 +43,16 @@ func (m *Mover) HandOff(ctx context.Context) error {
 // CheckHandOff returns an error if HandOff cannot succeed without an operator.
 func (m *Mover) CheckHandOff() error { return m.opts.Hints.CheckDrain() }
 
+// HoldDeparture keeps this node a member at the end of its decommission, until release is called once.
+func (m *Mover) HoldDeparture() (release func()) {
+	m.held.Add(1)
+	return func() { m.held.Add(-1) }
+}
+
 // handoffStep hands off this node's batches and hints before it leaves, and then lets the movement end.
 func (m *Mover) handoffStep(ctx context.Context, s *meta.State) error {
 	self := m.opts.Self
-	if !mustHandOff(s, self) {
+	if !mustHandOff(s, self) || m.held.Load() > 0 {
 		return nil
 	}
 	ctx, cancel := m.contextWhile(ctx, func(now *meta.State) bool {

@@ -98,6 +98,8 @@ type Mover struct {
 
 	copying  lock.Mutex // held while streaming or cleaning up, which must not overlap
 	progress progress
+	received atomic.Pointer[Received]
+	held     atomic.Int32 // see HoldDeparture
 	waiting  atomic.Pointer[error]
 	leader   leaderState
 	cursor   cursor
@@ -133,6 +135,16 @@ func (p *progress) end() {
 func (m *Mover) Progress() (done, total int64) {
 	return m.progress.done.Load(), m.progress.total.Load()
 }
+
+// Received is what this node has streamed for a movement.
+type Received struct {
+	Began meta.Epoch
+	Bytes int64
+}
+
+// Received returns the result of the last copy that has finished, or nil. It omits a copy that was resumed, because the
+// size of its earlier part is unknown.
+func (m *Mover) Received() *Received { return m.received.Load() }
 
 // Waiting returns why streaming or the handoff for the current movement has failed. It returns nil if nothing has
 // failed, or once a retry is receiving data.

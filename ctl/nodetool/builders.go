@@ -60,14 +60,17 @@ func runJob[Request any](
 			return err
 		}
 		job, err := o.Ask(cmd.Context(), c.Node(), request)
-		if err == nil {
+		reports := reportsBytes(o.Spec)
+		if err == nil && reports && !c.AsNodetool() {
+			job, err = c.WatchJob(cmd.Context(), c.Node(), job)
+		} else if err == nil {
 			job, err = cli.FollowJob(cmd.Context(), c.Node(), job, func(report.Job) {})
 		}
 		if err != nil {
 			return err
 		}
 		return c.Print(job, func(w io.Writer) {
-			if job.Summary != "" {
+			if silent := reports && c.AsNodetool(); job.Summary != "" && !silent {
 				fmt.Fprintln(w, job.Summary)
 			}
 		})
@@ -81,4 +84,9 @@ func printNothing[Response any](io.Writer, Response) {}
 // passed to call.
 func withContext[Response any](c *cli.Context, text func(*cli.Context, io.Writer, Response)) func(io.Writer, Response) {
 	return func(w io.Writer, r Response) { text(c, w, r) }
+}
+
+// reportsBytes reports whether ctl prints a job's progress and result where nodetool prints nothing.
+func reportsBytes(s *operation.Spec) bool {
+	return s == operation.Cleanup.Spec || s == operation.Move.Spec || s == operation.Decommission.Spec
 }

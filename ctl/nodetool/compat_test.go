@@ -84,3 +84,21 @@ func TestScripts(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyCtlReportsBytes(t *testing.T) {
+	node := operation.Handlers{
+		operation.Cleanup.By(func(context.Context, report.CleanupRequest) (report.Job, error) {
+			return report.Job{Kind: "cleanup", Target: "ks", State: report.Running, Total: 2048, Unit: "bytes"}, nil
+		}),
+		operation.Job.By(func(context.Context, report.JobRequest) (report.Job, error) {
+			return report.Job{State: report.Done, Summary: "Freed 1 KiB."}, nil
+		})}
+	for program, want := range map[string]string{"ctl": "cleanup of ks: 0% of 2 KiB\nFreed 1 KiB.\n", "nodetool": ""} {
+		var out strings.Builder
+		cli.Run(t.Context(), cli.Env{Name: program, Args: []string{"cleanup"}, Out: &out, Err: &out,
+			Dial: func(string) operation.Node { return node }}, Module())
+		if out.String() != want {
+			t.Errorf("%s printed %q, want %q", program, &out, want)
+		}
+	}
+}

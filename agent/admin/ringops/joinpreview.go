@@ -31,10 +31,14 @@ func (a *Admin) previewJoin(ctx context.Context, r report.JoinRequest) (report.P
 		return report.Preview{}, err
 	}
 	names := map[string]string{}
+	load := a.measure(ctx)
 	var begin meta.BeginMovement
 	for i, c := range joins {
 		if c.Replaces == (helenus.HostID{}) {
-			c.Node.Tokens = a.imaginedTokens(s, c.Node)
+			if ctx.Err() != nil {
+				return report.Preview{}, ctx.Err()
+			}
+			c.Node.Tokens = a.imaginedTokens(s, c.Node, load)
 		} else if dead, err := a.opts.Members.Dead(ctx, s.Node(c.Replaces)); err != nil {
 			return report.Preview{}, err
 		} else if len(dead) == 0 {
@@ -98,9 +102,18 @@ func imaginedJoins(s *meta.State, me *meta.Node, r report.JoinRequest) (out []me
 	return out, nil
 }
 
-func (a *Admin) imaginedTokens(s *meta.State, n meta.Node) (tokens []token.Token) {
+// imaginedTokens chooses tokens as a joining node would on a machine like this one.
+func (a *Admin) imaginedTokens(s *meta.State, n meta.Node, load report.RingLoad) (tokens []token.Token) {
 	if a.opts.Allocate != nil {
-		return a.opts.Allocate(s, n, len(n.Tokens))
+		n.Tokens = a.opts.Allocate(s, n, len(n.Tokens))
+		self := a.opts.Members.Self().String()
+		if i := slices.IndexFunc(load.Nodes, func(m report.MachineLoad) bool { return m.HostID == self }); i >= 0 {
+			machine := report.MachineLoad{Cores: load.Nodes[i].Cores, CapacityBytes: load.Nodes[i].CapacityBytes}
+			if fitted, err := FitTokens(s, n, load, machine); err == nil {
+				return fitted
+			}
+		}
+		return n.Tokens
 	}
 	for i := range n.Tokens {
 		tokens = append(tokens, s.Partitioner.Token(fmt.Append(nil, s.Epoch, n.HostID, i)))

@@ -34,7 +34,7 @@ func (a *Admin) decommission(ctx context.Context, r report.LeaveRequest, p *job.
 	if err := a.fits(ctx, meta.Decommission(self, r.Force)); err != nil {
 		return err
 	}
-	if err := a.changeRing(ctx, p, self, func() error { return a.opts.Mover.Leave(ctx, self, r.Force) }); err != nil {
+	if err := a.changeSelf(ctx, p, func() error { return a.opts.Mover.Leave(ctx, self, r.Force) }); err != nil {
 		return err
 	}
 	pause.For(ctx, lastClients)
@@ -136,7 +136,7 @@ func (a *Admin) move(ctx context.Context, r report.MoveRequest, p *job.Progress)
 	if err := a.fits(ctx, meta.BeginMovement{Moving: []meta.Relocation{to}, Force: r.Force}); err != nil {
 		return err
 	}
-	return a.changeRing(ctx, p, to.Host, func() error { return a.opts.Mover.Move(ctx, []meta.Relocation{to}) })
+	return a.changeSelf(ctx, p, func() error { return a.opts.Mover.Move(ctx, []meta.Relocation{to}) })
 }
 
 // relocation returns this node's tokens after the requested move.
@@ -191,6 +191,9 @@ func nodeName(s *meta.State, id helenus.HostID) string {
 func (a *Admin) dataMovement(ctx context.Context, _ report.Empty) (report.DataMovement, error) {
 	s := a.opts.Members.State()
 	out := report.DataMovement{Phase: "none"}
+	if r := a.opts.Mover.Received(); r != nil {
+		out.Received = &report.ReceivedData{Began: uint64(r.Began), Bytes: r.Bytes}
+	}
 	for _, n := range s.Nodes {
 		switch n.State {
 		case ring.Joining:

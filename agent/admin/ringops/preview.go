@@ -84,11 +84,15 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 	s := a.opts.Members.State()
 	var busiest int64 // the most bytes that any node sends or receives
 	sent, sentFar := map[helenus.HostID]int64{}, map[helenus.HostID]int64{}
+	var sizes *rangeSizes
 	for _, ks := range copies {
 		if meta.IsSystemKeyspace(ks.Keyspace.Name) {
 			continue // negligible
 		}
-		density := a.density(ctx, ks.Keyspace.Name)
+		if sizes == nil {
+			sizes = newRangeSizes(s.Partitioner, a.measure(ctx))
+		}
+		even := a.extrapolate(ctx, ks.Keyspace.Name)
 		for _, c := range ks.Copies {
 			i, known := at[c.To.HostID]
 			if !known {
@@ -97,9 +101,9 @@ func (a *Admin) estimate(ctx context.Context, copies []meta.KeyspaceCopies) repo
 				out.Receivers = append(out.Receivers,
 					report.Receiver{Address: c.To.Endpoint.Addr().String(), HostID: c.To.HostID.String()})
 			}
-			bytes := int64(density * s.Partitioner.Share(c.Range.Left, c.Range.Right))
 			out.Receivers[i].Ranges++
 			for _, from := range a.opts.Mover.Senders(&c) {
+				bytes := sizes.bytes(ks.Keyspace.Name, even, from.Datacenter, c.Range)
 				out.Receivers[i].Bytes += bytes
 				out.Bytes += bytes
 				sent[from.HostID] += bytes

@@ -2,6 +2,7 @@ package ringops
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -11,6 +12,8 @@ import (
 	"helenus/agent/job"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
+	"helenus/internal/meta"
 	"helenus/internal/pause"
 )
 
@@ -52,6 +55,60 @@ func (a *Admin) changeRing(ctx context.Context, p *job.Progress, host helenus.Ho
 		return ctx.Err()
 	}
 	return withProgress(ctx, p, a.copiedFor(host), change)
+}
+
+// changeSelf is changeRing for this node. It ends with a summary of the bytes that the receivers have counted.
+func (a *Admin) changeSelf(ctx context.Context, p *job.Progress, change func() error) error {
+	self := a.opts.Members.Self()
+	watching, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	var summary string
+	release := a.opts.Mover.HoldDeparture() // only a member may query other nodes
+	wg.Go(func() {
+		defer release()
+		moves := func(s *meta.State) bool { return s.Movement != nil && s.Movement.Changes(self) }
+		begun, err := meta.Await(watching, a.opts.States, moves)
+		if err != nil {
+			return
+		}
+		_, _ = meta.Await(watching, a.opts.States, // fails only if the change is over
+			func(s *meta.State) bool { return !moves(s) || s.Movement.Phase != meta.Copying })
+		summary = a.streamed(ctx, begun)
+	})
+	err := a.changeRing(ctx, p, self, change)
+	cancel()
+	if wg.Wait(); err == nil {
+		p.SetSummary(summary)
+	}
+	return err
+}
+
+// streamed says how much was streamed for the movement in begun.
+func (a *Admin) streamed(ctx context.Context, begun *meta.State) string {
+	ctx, cancel := context.WithTimeout(ctx, 3*members.QueryTimeout)
+	defer cancel()
+	var receivers []helenus.HostID
+	for _, ks := range begun.Copies() {
+		for _, c := range ks.Copies {
+			if !slices.Contains(receivers, c.To.HostID) {
+				receivers = append(receivers, c.To.HostID)
+			}
+		}
+	}
+	bytes, unknown := int64(0), 0
+	for _, id := range receivers {
+		m, err := members.Query(ctx, a.opts.Members, id.String(), operation.Movement)
+		if err == nil && m.Received != nil && m.Received.Began == uint64(begun.Movement.Began) {
+			bytes += m.Received.Bytes
+		} else {
+			unknown++
+		}
+	}
+	if unknown > 0 {
+		return fmt.Sprintf("Streamed at least %s; %d of %d receivers have reported no total.", bytesize.Format(bytes),
+			unknown, len(receivers))
+	}
+	return "Streamed " + bytesize.Format(bytes) + "."
 }
 
 // copiedFor returns a function that measures the bytes streamed by all nodes in the movement of host.

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"strings"
 
-	"helenus/agent/cluster/members"
-	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
 	"helenus/internal/meta"
@@ -66,35 +64,4 @@ func checkReceivers(receivers []report.Receiver) error {
 			strings.Join(full, "; "))
 	}
 	return nil
-}
-
-// density estimates the size of one full replica of a keyspace, by extrapolating from this node's share, or from
-// another node's if this one has none. It includes memtables, because a source flushes them before it streams.
-func (a *Admin) density(ctx context.Context, keyspace string) float64 {
-	s := a.opts.Members.State()
-	shares := members.Shares(s, s.Placement(keyspace))
-	if share := shares[a.opts.Members.Self()]; share > 0 {
-		bytes := int64(0)
-		for _, f := range a.opts.Store.TableStats() {
-			if f.Table.Keyspace == keyspace {
-				bytes += f.FileBytes + f.MemtableBytes
-			}
-		}
-		return float64(bytes) / share
-	}
-	for _, n := range s.Nodes {
-		if shares[n.HostID] == 0 || !a.opts.Members.Alive(n.HostID) {
-			continue
-		}
-		if stats, err := members.Query(ctx, a.opts.Members, n.HostID.String(), operation.Metrics); err == nil {
-			bytes := 0.0
-			for _, v := range append(stats.Values("table_load"), stats.Values("table_memtable_data")...) {
-				if v.Labels["keyspace"] == keyspace {
-					bytes += v.Number
-				}
-			}
-			return bytes / shares[n.HostID]
-		}
-	}
-	return 0
 }

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 
 	"helenus/agent/job"
 	"helenus/agent/movement"
 	"helenus/agent/replica"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
@@ -39,13 +41,19 @@ func (a *Admin) cleanup(ctx context.Context, r report.CleanupRequest, p *job.Pro
 		}
 	}
 	jobs := a.tablesAtOnce(r.Jobs)
-	return report.AsConflict(a.opts.Mover.Clean(ctx, which, jobs, func(t *schema.Table, kept store.CleanupResult) {
+	var freed atomic.Int64
+	err = a.opts.Mover.Clean(ctx, which, jobs, func(t *schema.Table, kept store.CleanupResult) {
 		p.Add(sizes[t.ID])
+		freed.Add(kept.Freed)
 		if kept != (store.CleanupResult{}) {
 			a.opts.Log.Info("cleaned up", "table", t.QualifiedName(), "files_dropped", kept.Dropped,
 				"files_rewritten", kept.Rewritten, "bytes_freed", kept.Freed)
 		}
-	}))
+	})
+	if err == nil {
+		p.SetSummary("Freed " + bytesize.Format(max(0, freed.Load())) + ".")
+	}
+	return report.AsConflict(err)
 }
 
 // importFiles imports SSTables from directories on this machine.

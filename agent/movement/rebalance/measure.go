@@ -67,6 +67,7 @@ func groupsOf(s *meta.State) (out []*group) {
 		for _, d := range slices.DeleteFunc(settings, func(d report.Density) bool { return d.Factor == 0 }) {
 			i := slices.IndexFunc(out, func(g *group) bool { return g.matches(&d) })
 			if i < 0 {
+				d.KeyspaceBytes = map[string]int64{}
 				i, out = len(out), append(out, &group{Density: d, placement: p})
 			}
 			out[i].Keyspaces = append(out[i].Keyspaces, ks.Name)
@@ -109,6 +110,11 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 				if err != nil {
 					return out, report.Errorf(report.Conflict, "%v", err)
 				}
+				samples = slices.DeleteFunc(samples, func(x token.Sample) bool {
+					return !slices.ContainsFunc(g.placement.Replicas(x.Token),
+						func(n *ring.Node) bool { return n.HostID == me.HostID })
+				})
+				g.KeyspaceBytes[name] += int64(token.Total(samples))
 				g.bytes = append(g.bytes, qualify(name, samples)...)
 				machine.UnflushedBytes += unflushed
 			}
@@ -119,10 +125,6 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 				machine.Requests += int64(requests)
 			}
 		}
-		g.bytes = slices.DeleteFunc(g.bytes, func(x token.Sample) bool {
-			return !slices.ContainsFunc(g.placement.Replicas(x.Token),
-				func(n *ring.Node) bool { return n.HostID == me.HostID })
-		})
 		machine.Bytes += int64(token.Total(g.bytes))
 	}
 	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(s, groups, samplesPerNode(s))}, nil
@@ -202,6 +204,9 @@ func (b *Rebalancer) measure(ctx context.Context, q report.RingLoadRequest) (out
 			for _, g := range groups {
 				if g.matches(&d) {
 					err = cmp.Or(err, g.add(s, &g.bytes, d.Bytes), g.add(s, &g.traffic, d.Traffic))
+					for name, bytes := range d.KeyspaceBytes {
+						g.KeyspaceBytes[name] += bytes
+					}
 				}
 			}
 		}

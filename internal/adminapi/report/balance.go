@@ -210,6 +210,8 @@ type Density struct {
 	Factor     int          `json:"factor"`
 	Bytes      TokenSamples `json:"bytes"`
 	Traffic    TokenSamples `json:"traffic"` // requests per day
+	// KeyspaceBytes is the size of each keyspace, summed over the replicas.
+	KeyspaceBytes map[string]int64 `json:"keyspace_bytes,omitempty"`
 }
 
 // TokenSamples gives the amount around each of some ascending tokens.

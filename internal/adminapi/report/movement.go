@@ -123,6 +123,14 @@ type DataMovement struct {
 	// ExpectedBytes is an estimate of the final value of TotalBytes, which grows as streaming starts for each table.
 	ExpectedBytes int64  `json:"expected_bytes,omitempty"`
 	ETASeconds    *int64 `json:"eta_seconds,omitempty"`
+	// Received is what the responding node has streamed for the last movement that it has copied in one attempt.
+	Received *ReceivedData `json:"received,omitempty"`
+}
+
+// ReceivedData is what a node has received in a movement.
+type ReceivedData struct {
+	Began uint64 `json:"began"` // as in DataMovement
+	Bytes int64  `json:"bytes"`
 }
 
 // WithHostID names a node whose address alone is ambiguous.
