@@ -19,6 +19,7 @@ import (
 	"helenus/internal/test/peer"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
+	"helenus/internal/token"
 )
 
 // orchestrated is a real Cassandra cluster with the table shop.orders at replication factor 2.
@@ -98,11 +99,10 @@ func TestOrchestrateCassandra(t *testing.T) {
 	}
 }
 
-func orchestrateRelease(t *testing.T, release string) {
+func newOrchestrated(t *testing.T, release string, tokens ...string) *orchestrated {
 	o := &orchestrated{t: t, home: t.TempDir()}
-	for i, token := range []string{"-9000000000000000000", "-8000000000000000000", "-6000000000000000000",
-		"-5500000000000000000"} {
-		opt := peer.Options{Release: release, Tokens: []string{token}, RingDelay: 15 * time.Second,
+	for i, at := range tokens {
+		opt := peer.Options{Release: release, Tokens: []string{at}, RingDelay: 15 * time.Second,
 			YAML: "auto_bootstrap: false\nhinted_handoff_enabled: false\n"}
 		if i > 0 {
 			opt.Seed = o.nodes[0]
@@ -117,7 +117,39 @@ func orchestrateRelease(t *testing.T, release string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer o.conn.Close()
+	t.Cleanup(func() { o.conn.Close() })
+	return o
+}
+
+// TestBalanceCassandraByBytes balances two real nodes that have equal token shares but unequal data.
+func TestBalanceCassandraByBytes(t *testing.T) {
+	testenv.Need(t, testenv.Cassandra)
+	o := newOrchestrated(t, peer.Release, "0", "9223372036854775000")
+	o.must(helenus.One,
+		"CREATE KEYSPACE IF NOT EXISTS shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
+	o.must(helenus.One,
+		"CREATE TABLE IF NOT EXISTS shop.orders (k text PRIMARY KEY, v text) WITH compression = {'enabled': false}")
+	awaitTable(t, "-h "+o.nodes[0].Address()+" ", "shop.orders", len(o.nodes))
+	for k := range 400 {
+		size := 4 << 10
+		if at := (token.Murmur3Partitioner{}).Token(fmt.Append(nil, k)).Int64(); at > 2e18 && at < 7e18 {
+			size *= 10
+		}
+		o.must(helenus.One, "INSERT INTO shop.orders (k, v) VALUES ('%d', '%s')", k, strings.Repeat("x", size))
+	}
+	o.run("flush --all shop")
+	if out, code := o.run("balance run"); code != 0 || !strings.Contains(out, "(estimated)") ||
+		!strings.Contains(out, "measured again") {
+		t.Error("the run has failed, or has not measured")
+	}
+	if _, code := o.run("balance plan --check"); code != 0 || o.must(helenus.One, "SELECT k FROM shop.orders") != 400 {
+		t.Error("the ring is not balanced, or rows are missing")
+	}
+}
+
+func orchestrateRelease(t *testing.T, release string) {
+	o := newOrchestrated(t, release, "-9000000000000000000", "-8000000000000000000", "-6000000000000000000",
+		"-5500000000000000000")
 	o.must(helenus.One,
 		"CREATE KEYSPACE IF NOT EXISTS shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 2}")
 	o.must(helenus.One, "CREATE TABLE IF NOT EXISTS shop.orders (k int PRIMARY KEY)")

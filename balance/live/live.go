@@ -109,17 +109,22 @@ func CheckGoal(goal balance.Goal) error {
 	return nil
 }
 
+// Keyspace parses the replication of k.
+func Keyspace(k report.Keyspace) (balance.Keyspace, error) {
+	options := map[string]string{"class": k.Class}
+	for name, value := range k.Options {
+		options[name] = value
+	}
+	return balance.ParseKeyspace(k.Name, options)
+}
+
 // addKeyspaces adds the user keyspaces. System keyspaces are negligible in size.
 func addKeyspaces(r *balance.Ring, all []report.Keyspace) error {
 	for _, k := range all {
 		if k.Name == "system" || strings.HasPrefix(k.Name, "system_") {
 			continue
 		}
-		options := map[string]string{"class": k.Class}
-		for name, value := range k.Options {
-			options[name] = value
-		}
-		out, err := balance.ParseKeyspace(k.Name, options)
+		out, err := Keyspace(k)
 		if err != nil {
 			return err
 		}

@@ -24,6 +24,14 @@ type work struct {
 
 // MakePlan returns a plan that takes ring r to goal g. If it finds none, the error is a *balance.Impossible.
 func MakePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
+	p, err := makePlan(r, g)
+	if err == nil && r.Estimated && len(p.Steps) > 0 {
+		p.Summary.Proof, p.Summary.LowerBound, p.Summary.Gap = balance.ProofHeuristic, "0", -1
+	}
+	return p, err
+}
+
+func makePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 	t, err := balance.NewTask(r, g)
 	if err != nil {
 		return nil, err

@@ -3,12 +3,14 @@ package balance
 import (
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"time"
 
 	"helenus/balance"
 	"helenus/ctl/cassandra/orchestrate"
 	"helenus/ctl/cli"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/window"
 )
@@ -62,4 +64,31 @@ func (r *cassandraRun) close() {
 	if r != nil {
 		r.cluster.Close()
 	}
+}
+
+// measureCassandra gives r the sizes that JMX offers, if n is Cassandra and the goal can use them. If that is optional,
+// a failure is only noted.
+func measureCassandra(ctx context.Context, n operation.Node, r *balance.Ring, g *balance.Goal, optional bool) error {
+	if g.By != "" && g.By != balance.MeasureBytes {
+		return nil
+	}
+	if is, err := orchestrate.IsCassandra(ctx, n); !is {
+		return err
+	}
+	// A node's size says next to nothing about any one of its vnodes.
+	if r.Estimated = true; vnodes(r) || g.NeedsTokenShares() {
+		return nil
+	}
+	switch err := orchestrate.Measure(ctx, n, r); {
+	case err != nil && !optional:
+		return fmt.Errorf("cannot measure the load: %w", err)
+	case err != nil:
+		r.Notes = append(r.Notes, "these are token shares: "+err.Error())
+	case r.Sampled():
+		r.Notes = append(r.Notes, "Cassandra reports sizes only per node, including data that awaits cleanup or "+
+			"compaction, so all figures are estimates; a run measures again after each move")
+	default:
+		r.Notes = append(r.Notes, "too little data to measure, so token shares are balanced")
+	}
+	return nil
 }

@@ -84,6 +84,10 @@ func (s *source) ring(cmd *cobra.Command, c *cli.Context, g *balance.Goal) (*bal
 		if err := applyLoad(r, s.load, g, optional); err != nil {
 			return nil, err
 		}
+	} else if !s.given() {
+		if err := measureCassandra(cmd.Context(), c.Node(), r, g, cmd.Name() != "run"); err != nil {
+			return nil, err
+		}
 	}
 	if g.By == balance.MeasureTokens {
 		r.Loads = nil

@@ -139,6 +139,8 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	}
 	bound := ""
 	switch {
+	case r.Estimated:
+		bound = " (estimated)"
 	case s.Proof == balance.ProofExhaustive, s.Proof == balance.ProofBound:
 		bound = " (optimal, by " +
 			map[string]string{

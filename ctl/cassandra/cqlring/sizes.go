@@ -80,6 +80,7 @@ func (r *reader) estimates(reports []nodeReport) {
 			k.PerToken = "0" // other keyspaces have estimates, so this one is empty
 		}
 	}
+	r.ring.Estimated = known
 	switch {
 	case known && scaled:
 		r.note("sizes are disk usage, distributed according to the nodes' range estimates")

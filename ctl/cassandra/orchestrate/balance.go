@@ -1,6 +1,7 @@
 package orchestrate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"helenus/balance"
 	"helenus/balance/live"
+	"helenus/balance/planner"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/pause"
@@ -18,6 +20,8 @@ import (
 const (
 	balanceFile = "balance.json"
 	triesMax    = 3 // attempts per move and per cleanup
+	// movesPerNodeMax ends a run whose measurements keep asking for more moves.
+	movesPerNodeMax = 5
 	// slowMoveThreshold is how long a move may take before the operator is told how to check it.
 	slowMoveThreshold = 10 * time.Minute
 )
@@ -60,7 +64,7 @@ func (c *Cluster) FinishMove(ctx context.Context) error {
 
 // Balance makes the moves of a plan for ring, one at a time, and after each cleans up the nodes that the plan names. It
 // waits while a node is down. It returns ErrStale if anything else changes the ring. The result describes the moves
-// that were made, also after an error.
+// that were made, also after an error. If the ring has Loads (see Measure), it revises the plan after each move.
 func (c *Cluster) Balance(
 	ctx context.Context, ring *balance.Ring, plan *balance.Plan, pacing Pacing,
 ) (run report.Balancing, err error) {
@@ -70,9 +74,10 @@ func (c *Cluster) Balance(
 		return run, report.Errorf(report.Unsupported, "Cassandra can move only nodes with a single token; "+
 			"to balance vnodes, replace nodes with the tokens of ctl balance plan --join")
 	}
-	b := &balancer{Cluster: c, ring: ring, pacing: pacing}
-	for i := range plan.Steps {
-		s := &plan.Steps[i]
+	b := &balancer{Cluster: c, ring: ring, goal: plan.Goal, pacing: pacing}
+	limit := cmp.Or(plan.Goal.MovesMax, max(len(plan.Steps), movesPerNodeMax*len(ring.Nodes)))
+	for steps := plan.Steps; len(steps) > 0; {
+		s, i := &steps[0], run.Moves
 		if i > 0 {
 			pause.For(ctx, pacing.Delay)
 		}
@@ -81,11 +86,16 @@ func (c *Cluster) Balance(
 		if ring.Measured() {
 			move.Bytes = int64(s.Bytes.Float())
 		}
-		if err := b.step(ctx, &move, s.Cleanup); err != nil {
+		if err := b.step(ctx, &move, s); err != nil {
 			return run, resumable(ctx, err)
 		}
 		move.Ended = new(now())
 		run.Moves, run.Bytes, run.Done = run.Moves+1, run.Bytes+move.Bytes, append(run.Done, move)
+		if steps = steps[1:]; ring.Sampled() {
+			if steps, err = b.revise(ctx, &run, steps, limit); err != nil {
+				return run, resumable(ctx, err)
+			}
+		}
 	}
 	run.State = report.BalanceDone
 	return run, nil
@@ -97,6 +107,7 @@ func now() time.Time { return time.Now().UTC().Truncate(time.Second) }
 type balancer struct {
 	*Cluster
 	ring   *balance.Ring // what the ring should be now; each move updates it
+	goal   balance.Goal
 	pacing Pacing
 }
 
@@ -104,19 +115,86 @@ func (b *balancer) expected(id string) *balance.Node {
 	return &b.ring.Nodes[slices.IndexFunc(b.ring.Nodes, func(n balance.Node) bool { return n.ID == id })]
 }
 
-// step makes one move, and then cleans up the named nodes.
-func (b *balancer) step(ctx context.Context, m *report.BalanceMove, changed []string) error {
+// revise measures the ring, and returns the remaining steps while they still help, or else those of a new plan. If the
+// run ends unbalanced, it sets the reason.
+func (b *balancer) revise(
+	ctx context.Context, run *report.Balancing, steps []balance.Step, limit int,
+) ([]balance.Step, error) {
+	if err := Measure(ctx, b.opts.Node, b.ring); err != nil {
+		return nil, err
+	}
+	t, err := balance.NewTask(b.ring, b.goal)
+	if err != nil {
+		return nil, err
+	}
+	state := fmt.Sprintf("the farthest node is about %.0f%% from its share",
+		100*t.WorstDeviation(balance.NewReplay(t.Model)))
+	b.say("move %d: measured again: %s", run.Moves, state)
+	switch {
+	case t.Settled():
+		return nil, nil
+	case run.Moves >= limit:
+		run.Reason = fmt.Sprintf("stopped at the limit of %d moves; %s", limit, state)
+		return nil, nil
+	}
+	if steps = planner.Resume(b.ring, b.goal, steps); len(steps) > 0 {
+		return steps, nil
+	}
+	goal := b.goal
+	goal.MovesMax, goal.Frontier = limit-run.Moves, 0
+	p, err := planner.MakePlan(b.ring, goal)
+	if err != nil {
+		return nil, err
+	}
+	if len(p.Steps) == 0 {
+		run.Reason = "no further move helps; " + state
+	}
+	return p.Steps, nil
+}
+
+// changedBy returns the nodes to clean up after a step. The plan names only those for the user keyspaces, but stale
+// rows of system_auth could bring back a dropped role.
+func (b *balancer) changedBy(ctx context.Context, s *balance.Step) ([]string, error) {
+	cluster, err := ask(ctx, b.opts.Node, operation.DescribeCluster, report.Empty{})
+	i := slices.IndexFunc(cluster.Keyspaces, func(k report.Keyspace) bool { return k.Name == "system_auth" })
+	if i < 0 {
+		return s.Cleanup, err
+	}
+	auth, err := live.Keyspace(cluster.Keyspaces[i])
+	if err != nil {
+		return nil, err
+	}
+	r := b.ring.Clone()
+	r.Keyspaces, r.Loads = []balance.Keyspace{auth}, nil
+	t, err := balance.NewTask(r, balance.Goal{Cleanup: balance.CleanupNeeded, NodesDown: true})
+	if err != nil {
+		return nil, err
+	}
+	p, _, err := balance.BuildPlan(r, t.Goal, t.Actions(&balance.Plan{Steps: []balance.Step{*s}}), t.Model)
+	if err != nil {
+		return nil, err
+	}
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(s.Cleanup, p.Steps[0].Cleanup)))), nil
+}
+
+// step makes one move, and then cleans up after it.
+func (b *balancer) step(ctx context.Context, m *report.BalanceMove, s *balance.Step) error {
 	to, err := b.ring.ParseToken(m.To)
 	if err != nil {
 		return err
 	}
 	var owed cleanup
-	for _, id := range changed {
-		owed.Nodes = append(owed.Nodes, b.expected(id).HostID)
-	}
 	for try := 1; ; try++ {
 		if err := b.ready(ctx); err != nil {
 			return err
+		}
+		changed, err := b.changedBy(ctx, s)
+		if err != nil {
+			return err
+		}
+		owed.Nodes = nil
+		for _, id := range changed {
+			owed.Nodes = append(owed.Nodes, b.expected(id).HostID)
 		}
 		if err := b.save(balanceFile, &owed); err != nil {
 			return err

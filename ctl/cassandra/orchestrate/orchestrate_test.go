@@ -35,6 +35,8 @@ type model struct {
 
 	mu           sync.Mutex
 	factor       int
+	authFactor   int // of system_auth, if it exists
+	size         func(node int) int64
 	tokens       []int64 // by node
 	previous     []int64 // before the last move
 	moved        time.Time
@@ -177,6 +179,9 @@ func (n modelNode) Do(ctx context.Context, s *operation.Spec, request any) (any,
 	case operation.DescribeRing.Spec:
 		return n.describeRing(), nil
 	case operation.TableStats.Spec:
+		if n.size != nil {
+			return report.TableList{Tables: []report.TableStats{{LiveBytes: n.size(n.at)}}}, nil
+		}
 		if request.(report.TablesRequest).Keyspace == "logs" {
 			return report.TableList{Tables: []report.TableStats{{Table: "log"}}}, nil
 		}
@@ -227,6 +232,10 @@ func (n modelNode) describeCluster() report.Cluster {
 		return c
 	}
 	c.Schemas[0].Version = hostID(n.factor)
+	if n.authFactor > 0 {
+		c.Keyspaces = append(c.Keyspaces, report.Keyspace{Name: "system_auth", Class: "SimpleStrategy",
+			Options: map[string]string{"replication_factor": fmt.Sprint(n.authFactor)}})
+	}
 	for _, name := range []string{"logs", "shop"} {
 		if name != "logs" || n.logs {
 			c.Keyspaces = append(c.Keyspaces, report.Keyspace{Name: name, Class: "SimpleStrategy",
@@ -257,6 +266,8 @@ func (n modelNode) move(r report.MoveRequest) report.Job {
 		if n.moving = -1; n.fails() {
 			return errors.New("stream failed")
 		}
+		auth := &model{factor: n.authFactor, tokens: n.tokens}
+		authBefore := &model{factor: n.authFactor, tokens: slices.Clone(n.tokens)}
 		var before [][]token.Range
 		for i := range n.tokens {
 			before = append(before, n.owned(i))
@@ -264,7 +275,8 @@ func (n modelNode) move(r report.MoveRequest) report.Job {
 		n.previous, n.moved = slices.Clone(n.tokens), time.Now()
 		n.tokens[n.at], _ = strconv.ParseInt(r.To[0], 10, 64)
 		for i := range n.tokens {
-			if len(token.Subtract(before[i], n.owned(i))) > 0 {
+			if len(token.Subtract(before[i], n.owned(i))) > 0 ||
+				len(token.Subtract(authBefore.owned(i), auth.owned(i))) > 0 {
 				n.stale[i], n.dirty[i] = true, true
 			}
 			if !slices.Equal(before[i], n.owned(i)) {
