@@ -32,8 +32,15 @@ func TestSizesOnSkewedRing(t *testing.T) {
 			}
 			return int64(number * map[string]float64{"bytes.": 1, "KiB.": 1 << 10, "MiB.": 1 << 20}[unit])
 		}
-		// The estimate ignores the system keyspaces and the overhead of a stream, so the data must dwarf them.
-		r.define("CREATE TABLE ks.more (k int PRIMARY KEY, v blob)")
+		// Each unit of a stream has whole chunks and metadata, which would add 40% to the simulation's tiny units.
+		for _, n := range r.nodes {
+			r.stop(n)
+			n.options.StreamUnitBytes = 64 << 20
+			r.restart(n)
+		}
+		r.awaitStable(time.Minute)
+		r.define("CREATE TABLE ks.more (k int PRIMARY KEY, v blob) " +
+			"WITH compression = {'class': 'LZ4Compressor', 'chunk_length_in_kb': 1}")
 		r.insertBlobs("ks.more", 0, 200, 7<<10)
 		for _, n := range r.nodes {
 			r.operate(n, "/flush", "{}")

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -95,6 +96,8 @@ type Options struct {
 	// Unscheduled runs the node on a private network without the scheduler. Use it to inspect a disk rather than to
 	// test the node.
 	Unscheduled bool
+	// StreamUnitBytes overrides streamUnitBytes.
+	StreamUnitBytes int64
 }
 
 // streamUnitBytes is small, so that the tests of data movement stream in several units.
@@ -259,7 +262,7 @@ func (n *Node) Start() error {
 		Now:             n.Now,
 		Rand:            n.rand.fill,
 		FeatureLevel:    n.options.FeatureLevel,
-		StreamUnitBytes: streamUnitBytes,
+		StreamUnitBytes: cmp.Or(n.options.StreamUnitBytes, streamUnitBytes),
 		Cloud:           n.options.Cloud,
 		OpenBucket:      l.openBucket,
 		Log:             slog.New(slog.NewTextHandler(&n.log, nil)),
