@@ -220,7 +220,10 @@ func (m *Model) placeAt(domain, factor int, rackAware bool, s *KeyspaceData) {
 			return
 		}
 	}
-	m.Places = append(m.Places, &Placement{Domain: domain, Factor: factor, RackAware: rackAware, Data: []*KeyspaceData{s}})
+	m.Places = append(
+		m.Places,
+		&Placement{Domain: domain, Factor: factor, RackAware: rackAware, Data: []*KeyspaceData{s}},
+	)
 }
 
 // TokensAsData returns a Placement with one replica in which every token counts as one byte. Planners use it to balance

@@ -49,7 +49,12 @@ func Plan(t *balance.Task) (*balance.Plan, error) {
 
 // JoinTokens improves the tokens of a node that joins a sampled ring. It keeps those that already suit the measured
 // load, and moves no other node.
-func JoinTokens(r *balance.Ring, g balance.Goal, j balance.Join, tokens []balance.Position) ([]balance.Position, error) {
+func JoinTokens(
+	r *balance.Ring,
+	g balance.Goal,
+	j balance.Join,
+	tokens []balance.Position,
+) ([]balance.Position, error) {
 	g.Join, g.NodesDown = []balance.Join{j}, true
 	t, err := balance.NewTask(r, g)
 	if err != nil {

@@ -190,7 +190,8 @@ func TestLimits(t *testing.T) {
 				r.Nodes[v].DiskFree = big.NewInt(1e12)
 			}
 			p, _ := plan(t, r, g)
-			if s := p.Ownership.Stats; s.After.StdDev >= s.Before.StdDev || (s.After.Worst <= 0.1) != (name == "members") {
+			if s := p.Ownership.Stats; s.After.StdDev >= s.Before.StdDev ||
+				(s.After.Worst <= 0.1) != (name == "members") {
 				t.Errorf("%+v", s)
 			}
 		})
@@ -219,7 +220,12 @@ func TestJoinKeepsTokensForEvenData(t *testing.T) {
 	r := newRing(6, 4, 1)
 	addLoad(r, 1, even)
 	allocated := []balance.Position{balance.At(1), balance.At(1 << 60)}
-	tokens, err := JoinTokens(r, balance.Goal{Tolerance: "0.1"}, balance.Join{ID: "new", DC: "dc", Rack: "r0"}, allocated)
+	tokens, err := JoinTokens(
+		r,
+		balance.Goal{Tolerance: "0.1"},
+		balance.Join{ID: "new", DC: "dc", Rack: "r0"},
+		allocated,
+	)
 	if err != nil || !slices.Equal(tokens, allocated) {
 		t.Errorf("%v, %v", tokens, err)
 	}

@@ -106,5 +106,11 @@ func (q *sequence) add(a balance.Action) {
 }
 
 func (q *sequence) result() outcome {
-	return outcome{Figures: q.Figures, acts: q.acts, loads: slices.Clone(q.loads), penalty: q.penalty(), worst: q.worst()}
+	return outcome{
+		Figures: q.Figures,
+		acts:    q.acts,
+		loads:   slices.Clone(q.loads),
+		penalty: q.penalty(),
+		worst:   q.worst(),
+	}
 }

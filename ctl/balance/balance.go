@@ -266,7 +266,10 @@ json prints the ring in the format of --ring-file.`,
 					return b.showRing(r)
 				}
 				p := b.planFor(r)
-				if _, err := cli.Interruptible(ctx, func() (any, error) { return nil, verifyAndFill(p, r) }); err != nil {
+				if _, err := cli.Interruptible(
+					ctx,
+					func() (any, error) { return nil, verifyAndFill(p, r) },
+				); err != nil {
 					return err
 				}
 				return b.showPlan(r, p)

@@ -204,7 +204,15 @@ func printBalancing(w io.Writer, run report.Balancing) {
 	printField(w, "Moves", "%d done, %d planned initially", run.Moves, run.Planned)
 	printField(w, "Streamed", "about %s", bytesize.Format(run.Bytes))
 	if m := run.Step; m != nil {
-		printField(w, "Current", "%s is moving from token %s to %s, about %s", m.Node, m.From, m.To, bytesize.Format(m.Bytes))
+		printField(
+			w,
+			"Current",
+			"%s is moving from token %s to %s, about %s",
+			m.Node,
+			m.From,
+			m.To,
+			bytesize.Format(m.Bytes),
+		)
 	}
 	if len(run.Cleaning) > 0 {
 		printField(w, "Cleaning up", "%s", strings.Join(run.Cleaning, ", "))

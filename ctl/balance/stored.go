@@ -59,8 +59,18 @@ unless it has a weight.`,
 	f := cmd.Flags()
 	f.StringVar(&by, "by", "", "What to balance: bytes, traffic or tokens")
 	f.StringVar(&tolerance, "tolerance", "", "Allowed deviation from a node's share, such as 10%")
-	f.StringSliceVar(&weights, "weight", nil, "Share of a node, as node=2 for twice that of a typical node, or node=auto")
-	f.StringSliceVar(&windows, "window", nil, "Period in UTC during which moves may start, such as 22:00-06:00, or always")
+	f.StringSliceVar(
+		&weights,
+		"weight",
+		nil,
+		"Share of a node, as node=2 for twice that of a typical node, or node=auto",
+	)
+	f.StringSliceVar(
+		&windows,
+		"window",
+		nil,
+		"Period in UTC during which moves may start, such as 22:00-06:00, or always",
+	)
 	f.StringVar(&sizeMin, "min-size", "", "Average data per node below which token shares are balanced, or default")
 	return cmd
 }
@@ -166,8 +176,11 @@ func printAutomatic(w io.Writer, s report.BalanceGoalStatus) {
 		if g.BudgetBytes > 0 {
 			budget = bytesize.Format(g.BudgetBytes)
 		}
-		state = fmt.Sprintf("on, for a skew that lasts %s; streams at most %s per day", duration(float64(g.AfterSeconds)),
-			budget)
+		state = fmt.Sprintf(
+			"on, for a skew that lasts %s; streams at most %s per day",
+			duration(float64(g.AfterSeconds)),
+			budget,
+		)
 	}
 	printField(w, "Automatic", "%s", state)
 	if s.Watch.Skew != nil {

@@ -44,7 +44,12 @@ func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) e
 	if err != nil {
 		return err
 	}
-	p := &overviewPage{Cluster: cluster, Rings: rings(cluster, nil), Work: cluster.Work(), Busiest: cluster.UserTables()}
+	p := &overviewPage{
+		Cluster: cluster,
+		Rings:   rings(cluster, nil),
+		Work:    cluster.Work(),
+		Busiest: cluster.UserTables(),
+	}
 	p.Charts = trafficCharts(cluster)
 	brief, cancel := context.WithTimeout(ctx, diagnosisWait)
 	defer cancel()

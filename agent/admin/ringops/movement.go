@@ -85,7 +85,12 @@ func (a *Admin) resumeBootstrap(ctx context.Context, _ report.ResumeRequest, p *
 	if n := a.opts.Members.State().Node(a.opts.Members.Self()); n != nil && n.State != ring.Joining {
 		return report.Errorf(report.Conflict, "Node is already bootstrapped.")
 	}
-	return withProgress(ctx, p, a.copiedFor(a.opts.Members.Self()), func() error { return a.opts.Mover.Joined(ctx, true) })
+	return withProgress(
+		ctx,
+		p,
+		a.copiedFor(a.opts.Members.Self()),
+		func() error { return a.opts.Mover.Joined(ctx, true) },
+	)
 }
 
 // showBootstrap starts a job that shows the progress of this node's bootstrap.

@@ -45,7 +45,10 @@ func TokenAllocator(factor int, rand func([]byte), log *slog.Logger) func(*meta.
 const allocatedTokensMax = 64
 
 func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]byte)) ([]token.Token, error) {
-	r, err := ringOf(s, slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.HostID == joins.HostID }))
+	r, err := ringOf(
+		s,
+		slices.DeleteFunc(slices.Clone(s.Nodes), func(n *meta.Node) bool { return n.HostID == joins.HostID }),
+	)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +63,12 @@ func joinTokens(s *meta.State, joins *meta.Node, count, factor int, rand func([]
 
 // FitTokens changes the allocated tokens of a node that joins s, so that it takes its share of the measured load from
 // the nodes that have most. machine has the node's cores and disk capacity.
-func FitTokens(s *meta.State, joins meta.Node, load report.RingLoad, machine report.MachineLoad) ([]token.Token, error) {
+func FitTokens(
+	s *meta.State,
+	joins meta.Node,
+	load report.RingLoad,
+	machine report.MachineLoad,
+) ([]token.Token, error) {
 	r, err := ringOf(s, append(slices.Clone(s.Nodes), &joins))
 	if err != nil {
 		return nil, err

@@ -180,8 +180,12 @@ func (d *draft) checkLatest(s *meta.State, keyspaces []*schema.Keyspace, m mask)
 	for _, ks := range keyspaces {
 		for _, t := range ks.SortedTables() {
 			if live := s.Schema.Find(ks.Name, t.Name); live != nil && live.Published && live.ID != m.apply(t.ID) {
-				return fmt.Errorf("cannot restore the latest time: table %s was replaced by a restore after backup was "+
-					"disabled; to undo that restore, name the time %s", live.QualifiedName(), end)
+				return fmt.Errorf(
+					"cannot restore the latest time: table %s was replaced by a restore after backup was "+
+						"disabled; to undo that restore, name the time %s",
+					live.QualifiedName(),
+					end,
+				)
 			}
 		}
 	}
@@ -200,8 +204,13 @@ func checkFields(after *schema.Schema, keyspaces []*schema.Keyspace) (warnings [
 					warnings = append(warnings, fmt.Sprintf("field %s of type %s.%s is restored under its new name %s",
 						name, ks.Name, u.Name, names[i]))
 				} else if at != i {
-					return nil, fmt.Errorf("cannot restore type %s.%s: a type of that name is in use, and has field %s "+
-						"in another position; choose another keyspace, or drop what uses the type", ks.Name, u.Name, name)
+					return nil, fmt.Errorf(
+						"cannot restore type %s.%s: a type of that name is in use, and has field %s "+
+							"in another position; choose another keyspace, or drop what uses the type",
+						ks.Name,
+						u.Name,
+						name,
+					)
 				}
 			}
 		}

@@ -82,7 +82,11 @@ func setWeights(s *meta.State, g *report.BalanceGoal, weights map[string]string)
 	for name, weight := range weights {
 		n := meta.FindNode(s, name)
 		if n == nil {
-			return report.Errorf(report.NotFound, "no member has the address or host id %s; ctl status lists them", name)
+			return report.Errorf(
+				report.NotFound,
+				"no member has the address or host id %s; ctl status lists them",
+				name,
+			)
 		}
 		if _, err := balance.ParseWeight(balance.Decimal(weight)); err != nil && weight != "auto" {
 			return report.Errorf(report.Invalid, "%s: %v", name, err)

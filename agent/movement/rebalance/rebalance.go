@@ -226,7 +226,10 @@ func (b *Rebalancer) recordEffect(ctx context.Context, deviations map[string]flo
 }
 
 // plan measures the ring, and returns the next move with all that remain. The move is nil if there is none.
-func (b *Rebalancer) plan(ctx context.Context, run *report.Balancing) (*report.BalanceMove, []report.PlannedMove, error) {
+func (b *Rebalancer) plan(
+	ctx context.Context,
+	run *report.Balancing,
+) (*report.BalanceMove, []report.PlannedMove, error) {
 	v, err := b.viewFor(ctx, run)
 	if err != nil {
 		return nil, nil, err

@@ -141,7 +141,11 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 		}
 	}
 	g := &v.goal
-	g.Tolerance, g.BytesMax = balance.DecimalOf(triggerPart*goal.Tolerance), balance.Amount(fmt.Sprint(goal.BudgetBytes))
+	g.Tolerance, g.BytesMax = balance.DecimalOf(
+		triggerPart*goal.Tolerance,
+	), balance.Amount(
+		fmt.Sprint(goal.BudgetBytes),
+	)
 	g.OneWay, g.MovesMax = true, nextMax
 	if err := b.prepare(v, &run); err != nil {
 		return err

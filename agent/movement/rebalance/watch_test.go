@@ -57,8 +57,10 @@ func newModelCluster(t *testing.T, nodes, tokens int) *modelCluster {
 	}
 	c.apply(ddl.CreateKeyspace{Name: "ks", Properties: []ddl.Property{{Name: "replication", IsMap: true,
 		Map: map[string]string{"class": "NetworkTopologyStrategy", "dc": "3"}}}})
-	c.apply(ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, KeyClauses: 1, PartitionKey: []string{"k"},
-		Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}})
+	c.apply(
+		ddl.CreateTable{Keyspace: "ks", Name: "t", ID: schema.TableID{1}, KeyClauses: 1, PartitionKey: []string{"k"},
+			Columns: []ddl.ColumnDef{{Name: "k", Type: types.Native(types.Int)}}},
+	)
 	c.Rebalancer = New(Options{Metadata: c, Members: c, Mover: c, Log: slog.New(slog.DiscardHandler),
 		Now: func() time.Time { return c.now }})
 	c.opts.Node = append(c.Handlers(), operation.Ring.By(c.members), operation.DescribeCluster.By(c.describe))
@@ -141,7 +143,10 @@ func (c *modelCluster) report(name string) report.RingLoad {
 	}
 	machine := report.MachineLoad{HostID: name, CapacityBytes: 1e13 + 2e10*int64(id[2]), FreeBytes: 5e12,
 		Bytes: int64(token.Total(groups[0].bytes))}
-	return report.RingLoad{Nodes: []report.MachineLoad{machine}, Densities: encode(c.state, groups, samplesPerNode(c.state))}
+	return report.RingLoad{
+		Nodes:     []report.MachineLoad{machine},
+		Densities: encode(c.state, groups, samplesPerNode(c.state)),
+	}
 }
 
 func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error {
@@ -158,7 +163,10 @@ func (c *modelCluster) MoveTokens(_ context.Context, to []meta.Relocation) error
 	}
 	after := c.state.Placement("ks")
 	only := func(p, other *ring.Placement, at token.Token) []*ring.Node {
-		return slices.DeleteFunc(slices.Clone(p.Replicas(at)), func(n *ring.Node) bool { return other.Replicates(n.HostID, at) })
+		return slices.DeleteFunc(
+			slices.Clone(p.Replicas(at)),
+			func(n *ring.Node) bool { return other.Replicates(n.HostID, at) },
+		)
 	}
 	run, _ := read(c.state)
 	for i, x := range c.data {

@@ -204,7 +204,12 @@ func (l *skewedLab) check() {
 	}
 	// The volume that the nodes share may be nearly full.
 	plan := l.plan("--headroom", "1%")
-	if other := l.plan("--headroom", "1%", "--contact", fmt.Sprint(l.nodes[1].host, ":", l.nodes[1].cql)); l.hot == nil &&
+	if other := l.plan(
+		"--headroom",
+		"1%",
+		"--contact",
+		fmt.Sprint(l.nodes[1].host, ":", l.nodes[1].cql),
+	); l.hot == nil &&
 		other.Summary.Bytes != plan.Summary.Bytes {
 		t.Errorf("the plan streams %s bytes, and with --contact %s", plan.Summary.Bytes, other.Summary.Bytes)
 	}
@@ -236,9 +241,18 @@ func (l *skewedLab) check() {
 			streamed += n
 		}
 	}
-	t.Logf("worst %.0f%% -> %.1f%%, prediction off by %.1f%%, %d moves of %d, %.1f MB streamed, %.1f planned, bound %.1f; %s",
-		100*plan.Ownership.Stats.Before.Worst, 100*worst, 100*mistake, run.Moves, plan.Summary.Moves, streamed/1e6,
-		plan.Summary.Bytes.Float()/1e6, plan.Summary.LowerBound.Float()/1e6, load)
+	t.Logf(
+		"worst %.0f%% -> %.1f%%, prediction off by %.1f%%, %d moves of %d, %.1f MB streamed, %.1f planned, bound %.1f; %s",
+		100*plan.Ownership.Stats.Before.Worst,
+		100*worst,
+		100*mistake,
+		run.Moves,
+		plan.Summary.Moves,
+		streamed/1e6,
+		plan.Summary.Bytes.Float()/1e6,
+		plan.Summary.LowerBound.Float()/1e6,
+		load,
+	)
 	if worst > 0.1 || mistake > 0.05 {
 		t.Errorf("the loads are %.0f", loads)
 	}

@@ -342,7 +342,10 @@ func (x *trial) balanceAutomatically() {
 	// The racks have a copy each, so the node needs a neighbor in its own.
 	n := x.nodes[0]
 	for _, a := range x.nodesIn("dc1") {
-		if slices.ContainsFunc(x.nodesIn("dc1"), func(b *Node) bool { return a != b && a.options.Rack == b.options.Rack }) {
+		if slices.ContainsFunc(
+			x.nodesIn("dc1"),
+			func(b *Node) bool { return a != b && a.options.Rack == b.options.Rack },
+		) {
 			n = a
 		}
 	}
