@@ -39,7 +39,7 @@ func (r *Ring) Check() error {
 		return err
 	}
 	for i := range r.Loads {
-		if err := r.Loads[i].check(r.Size()); err != nil {
+		if err := r.Loads[i].check(r); err != nil {
 			return fmt.Errorf("balance: load of %s: %w", r.Loads[i].Name, err)
 		}
 	}

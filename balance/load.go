@@ -1,6 +1,7 @@
 package balance
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"math"
@@ -27,7 +28,11 @@ type Sample struct {
 // Sampled reports whether the ring has Loads.
 func (r *Ring) Sampled() bool { return len(r.Loads) > 0 }
 
-func (l *Load) check(size Position) error {
+func (l *Load) check(r *Ring) error {
+	if l.DC != "" && !slices.ContainsFunc(r.Nodes, func(n Node) bool { return n.DC == l.DC }) {
+		return fmt.Errorf("datacenter %q has no node", l.DC)
+	}
+	size := r.Size()
 	if l.Factor < 1 || l.Factor > FactorMax {
 		return fmt.Errorf("replication factor %d is not between 1 and %d", l.Factor, FactorMax)
 	}
@@ -48,9 +53,7 @@ func (m *Model) addLoads() {
 	for _, l := range m.Ring.Loads {
 		domain := AllDatacenters
 		if l.DC != "" {
-			if domain = slices.Index(m.DCs, l.DC); domain < 0 {
-				continue
-			}
+			domain = slices.Index(m.DCs, l.DC)
 		}
 		data := sampledData(l.Name, l.Bytes)
 		m.spaces = append(m.spaces, data)
@@ -101,11 +104,13 @@ func (r *Replay) Loads(g *Goal) []Bytes {
 
 // checkMeasure rejects the parts of a goal that do not apply to the ring.
 func (g *Goal) checkMeasure(r *Ring) error {
+	hasSamples := func(l Load) bool { return len(l.Samples(g)) > 0 }
 	switch {
 	case !slices.Contains([]string{"", MeasureBytes, MeasureTraffic, MeasureTokens}, g.By):
 		return fmt.Errorf("balance: goal: by is %q, not one of bytes, traffic, tokens", g.By)
-	case !r.Sampled() && g.By == MeasureTraffic:
-		return errors.New("balance: goal: the ring has no measured traffic")
+	case (r.Sampled() || g.By == MeasureTraffic) && !slices.ContainsFunc(r.Loads, hasSamples):
+		return fmt.Errorf("balance: goal: the ring has no measured %s; choose another measure with --by",
+			cmp.Or(g.By, MeasureBytes))
 	case r.Sampled() && g.NeedsTokenShares():
 		return errors.New("balance: goal: mode primary, slack, exhaustive search and alternating racks apply to " +
 			"token shares, not to measured load; add --by tokens")
@@ -252,6 +257,9 @@ func (g *Goal) describeLarge(r *Ring, s Sample) string {
 	if g.By == MeasureTraffic {
 		size = fmt.Sprintf("gets %.1f requests per second and replica", float64(s.Amount)/(24*60*60))
 		command = "ctl toppartitions"
+	}
+	if r.Partitioner == ByteOrdered {
+		size += fmt.Sprintf(" (keys with the same first %d bytes count as one partition)", byteOrderedBytes)
 	}
 	return fmt.Sprintf("a partition of %s near token %s %s, and cannot be split; see %s", s.Table, r.FormatToken(s.At),
 		size, command)

@@ -100,11 +100,13 @@ func subtractEverywhere(ctx context.Context, n operation.Node, r *balance.Ring, 
 	return nil
 }
 
-// CheckGoal rejects goals that can be planned but that a cluster cannot run: joins, leaves and byte limits.
+// CheckGoal rejects goals that can be planned but that a cluster cannot run: joins, leaves, and byte limits for token
+// shares.
 func CheckGoal(goal balance.Goal) error {
-	if len(goal.Join)+len(goal.Leave) > 0 || goal.BytesMax != "" {
+	byLoad := goal.By == balance.MeasureBytes || goal.By == balance.MeasureTraffic
+	if len(goal.Join)+len(goal.Leave) > 0 || goal.BytesMax != "" && !byLoad {
 		return report.Errorf(report.Invalid, "a run only moves tokens: start nodes to join them, "+
-			"use ctl decommission to remove them, and use --max-bytes only with plan")
+			"use ctl decommission to remove them, and use --max-bytes only with plan or for measured load")
 	}
 	return nil
 }

@@ -154,7 +154,7 @@ impossible.`,
 					if err != nil {
 						return err
 					}
-					if err := b.showPlan(r, p); err != nil {
+					if err := b.showNewPlan(r, p); err != nil {
 						return err
 					}
 					if b.check && len(p.Steps) > 0 {

@@ -33,6 +33,9 @@ func (b *balancing) openCassandra(
 	if background || r.LoadMax != 0 || b.goal.Cleanup == balance.CleanupDeferred {
 		return nil, cli.Usagef("--background, --load-max and --cleanup deferred are not supported on Cassandra")
 	}
+	if b.goal.BytesMax != "" {
+		return nil, cli.Usagef("on Cassandra, use --max-bytes only with plan")
+	}
 	run := &cassandraRun{c: b.c, pacing: orchestrate.Pacing{Delay: time.Duration(r.DelaySeconds) * time.Second}}
 	for _, text := range r.Windows {
 		w, err := window.Parse(text)

@@ -98,7 +98,7 @@ running. If it is interrupted, run it again as the same user on the same machine
 						return err
 					}
 					if dryRun || len(p.Steps) == 0 {
-						return b.showPlan(ring, p)
+						return b.showNewPlan(ring, p)
 					}
 					if b.c.Output == "table" {
 						fmt.Fprintln(b.c.Out, b.headline(ring, p))

@@ -211,6 +211,14 @@ func (b *balancing) style() picture.Style {
 	return s
 }
 
+// showNewPlan is like showPlan, but fails if the ring is unbalanced and no move helps.
+func (b *balancing) showNewPlan(r *balance.Ring, p *balance.Plan) error {
+	if err := b.showPlan(r, p); err != nil || !isUnreachable(r, p) {
+		return err
+	}
+	return cli.Exit(exitImpossible, nil)
+}
+
 // showPlan prints a plan in the format chosen by --output.
 func (b *balancing) showPlan(r *balance.Ring, p *balance.Plan) error {
 	switch b.c.Output {

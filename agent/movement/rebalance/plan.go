@@ -103,7 +103,7 @@ func (v *view) remaining(run *report.Balancing) ([]balance.Step, error) {
 	if len(steps) > 0 && goal.BytesMax != "" && float64(run.Bytes)+steps[0].Bytes.Float() > goal.BytesMax.Float() {
 		return nil, nil
 	}
-	if len(steps) > 0 || run.Automatic() {
+	if len(steps) > 0 || goal.BytesMax != "" { // a budget, which every automatic run has, is for one plan
 		return steps, nil
 	}
 	p, err := planner.MakePlan(v.ring, goal)

@@ -119,7 +119,7 @@ func (b *Rebalancer) startAutomatic(ctx context.Context, s *meta.State, v *view,
 	}
 	goal, now := v.load.Goal.WithDefaults(), b.opts.Now()
 	within := func(since *time.Time, d time.Duration) bool { return since != nil && now.Sub(*since).Abs() < d }
-	errNoPlan := errors.New("no plan within the budget and the free disk space improves the ring; see ctl balance plan")
+	errNoPlan := errors.New("no move within the budget improves the ring; ctl balance plan says why")
 	switch after := time.Duration(goal.AfterSeconds) * time.Second; {
 	case within(&skew.Since, after):
 		return fmt.Errorf("the skew must last until %s", skew.Since.Add(after).Format(time.RFC3339))
