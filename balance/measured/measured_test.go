@@ -107,7 +107,7 @@ var skews = []struct {
 	}},
 }
 
-// TestSkews checks that one plan reaches the tolerance. With -v it prints the figures of docs/benchmarks.md.
+// TestSkews checks that one plan reaches the tolerance. With -v it prints the cost of each plan.
 func TestSkews(t *testing.T) {
 	shapes := [][3]int{{7, 1, 1}, {7, 16, 1}}
 	if !testing.Short() {

@@ -254,7 +254,7 @@ func (b *Rebalancer) next(ctx context.Context, s *meta.State, run *report.Balanc
 	step, remaining, err := b.plan(ctx, run)
 	switch {
 	case b.opts.Metadata.State().WritersEpoch != s.WritersEpoch, b.checkStable(s) != nil:
-		return nil // something has happened during the measurement
+		return nil //nolint:nilerr // the ring has changed during the measurement, and the next step waits
 	case err != nil:
 		return errors.Join(err, b.change(ctx, func(run *report.Balancing) bool { return b.failed(run, err.Error()) }))
 	case step == nil:
