@@ -54,6 +54,12 @@ func makePlan(r *balance.Ring, g balance.Goal) (*balance.Plan, error) {
 	return p, nil
 }
 
+// IsUnreachable reports whether a plan has no moves although the ring is beyond the tolerance. Its warnings say why.
+func IsUnreachable(r *balance.Ring, p *balance.Plan) bool {
+	tolerance, _ := p.Goal.Tolerance.Rat().Float64()
+	return r.Sampled() && len(p.Steps) == 0 && p.Ownership.Stats.Before.Worst > max(tolerance, measured.ToleranceMin)
+}
+
 // Resume returns the remaining moves of an earlier plan, with their current sizes and cleanups. It returns nil if they
 // are no longer possible on the sampled ring r, or no longer make it more even. It ignores the goal's limits.
 func Resume(r *balance.Ring, g balance.Goal, steps []balance.Step) []balance.Step {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"helenus/balance"
-	"helenus/balance/measured"
 	"helenus/balance/planner"
 	"helenus/ctl/balance/picture"
 	"helenus/ctl/cli"
@@ -124,7 +123,7 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 	}
 	if len(p.Steps) == 0 {
 		verdict := "balanced, no moves needed"
-		if isUnreachable(r, p) {
+		if planner.IsUnreachable(r, p) {
 			verdict = "not balanced, but no move helps"
 		}
 		return fmt.Sprintf("%s: max/mean %.2fx, worst %.2f%% from ideal%s", verdict, before.MaxOverMean,
@@ -158,12 +157,6 @@ func (b *balancing) figures(r *balance.Ring, p *balance.Plan) string {
 		parts = append(parts, "about "+duration(s.ETA))
 	}
 	return strings.Join(parts, ", ")
-}
-
-// isUnreachable reports whether a plan has no moves although the ring is beyond the tolerance.
-func isUnreachable(r *balance.Ring, p *balance.Plan) bool {
-	tolerance, _ := p.Goal.Tolerance.Rat().Float64()
-	return r.Sampled() && len(p.Steps) == 0 && p.Ownership.Stats.Before.Worst > max(tolerance, measured.ToleranceMin)
 }
 
 // vnodes reports whether any node has several tokens. The rack score is not shown for such rings, because their racks
@@ -213,7 +206,7 @@ func (b *balancing) style() picture.Style {
 
 // showNewPlan is like showPlan, but fails if the ring is unbalanced and no move helps.
 func (b *balancing) showNewPlan(r *balance.Ring, p *balance.Plan) error {
-	if err := b.showPlan(r, p); err != nil || !isUnreachable(r, p) {
+	if err := b.showPlan(r, p); err != nil || !planner.IsUnreachable(r, p) {
 		return err
 	}
 	return cli.Exit(exitImpossible, nil)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"helenus/balance"
@@ -51,6 +52,9 @@ func (b *Rebalancer) prepare(v *view, run *report.Balancing) error {
 		p, err := planner.MakePlan(v.ring, v.goal)
 		if err != nil {
 			return err
+		}
+		if planner.IsUnreachable(v.ring, p) && !run.Automatic() {
+			return &balance.Impossible{Reason: strings.Join(p.Warnings, "; ")}
 		}
 		steps = p.Steps
 	} else if len(steps) == 0 {
