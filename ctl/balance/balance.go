@@ -325,6 +325,9 @@ func (b *balancing) do(
 	b.flagGoal = b.goal
 	if b.file != nil {
 		b.goal.By = cmp.Or(b.goal.By, b.file.Goal.By)
+		if b.goal.By == balance.MeasureTraffic { // the plan's headroom replaces the default
+			b.goal.Headroom = cmp.Or(b.goal.Headroom, b.file.Goal.Headroom)
+		}
 	}
 	r, err := b.source.ring(cmd, b.c, &b.goal)
 	if err == nil {

@@ -224,7 +224,7 @@ func (l *skewedLab) check() {
 	var run report.Balancing
 	_ = json.Unmarshal(l.ctl("balance", "run", file, "-o", "json"), &run) // or it is an empty plan
 	load.end()
-	if again := l.plan(); len(again.Steps) > 0 {
+	if again := l.plan("--headroom", "1%"); len(again.Steps) > 0 {
 		t.Errorf("a second plan has %d moves", len(again.Steps))
 	}
 	var total, weights, worst, mistake, streamed float64
