@@ -78,7 +78,7 @@ func (l largeRows) allocates(what string, bytesMax int, do func()) {
 // fail sooner, because only the merge shows which cells are deleted.
 func (l largeRows) refuses(what string, rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) {
 	l.t.Helper()
-	l.allocates(what, 1<<20+rowBytesMax*9/8, func() {
+	l.allocates(what, 2<<20+rowBytesMax*3/2, func() { // the race detector's build allocates more
 		err := l.read(rowBytesMax, change)
 		if _, ok := errors.AsType[*row.TooLargeError](err); !ok {
 			l.t.Errorf("%s: %v", what, err)
