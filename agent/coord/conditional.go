@@ -113,7 +113,29 @@ func (l lwtCluster) Commit(c lwt.Commit, done func(error)) {
 	l.c.startWrite(&m.write)
 }
 
-// commitWrite is the write that applies a decided Paxos round on the replicas. It is sent like any other write.
+// Repair implements lwt.Cluster.
+func (l lwtCluster) Repair(q lwt.Request, mutation []byte, level helenus.Consistency) error {
+	l.c.stats.BlockingRepairs.Add(1)
+	q.Trace.Event("Sending a read repair mutation: the replicas of the Paxos round have different rows")
+	done := make(chan error, 1)
+	m := &commitWrite{done: func(err error) { done <- err }}
+	key := row.Key{Prefix: q.Command.Keys[0].Prefix, Bytes: slices.Clone(q.Command.Keys[0].Bytes)}
+	m.write = Write{
+		Mutation:    mutation,
+		State:       q.State,
+		Targets:     []Target{{Keyspace: q.Command.Table.Keyspace, Key: key}},
+		Consistency: level,
+		Type:        helenus.WriteCAS,
+		Trace:       q.Trace,
+		Done:        m,
+		origin:      fromPaxosRepair,
+		began:       l.c.deadlines.now(),
+	}
+	l.c.startWrite(&m.write)
+	return <-done
+}
+
+// commitWrite is a write of package lwt. It is sent like any other write.
 type commitWrite struct {
 	write Write
 	done  func(err error)

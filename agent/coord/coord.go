@@ -158,6 +158,7 @@ func New(opts Options) *Coordinator {
 			Closed:      c.ctx.Done(),
 			Contentions: &c.stats.Contentions,
 			Unavailable: &c.stats.Unavailable,
+			RepairBytes: c.repairSplitBytes(),
 		})
 	c.batchlog = batchlog.New(batchlogCluster{peers{c}},
 		batchlog.Options{

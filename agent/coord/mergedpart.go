@@ -184,11 +184,14 @@ func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	if t.Options.ReadRepair == "NONE" {
 		return row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
 	}
-	// A mutation can exceed SplitBytes by one cell, which may take 4/5 of the limit.
-	o.diff = &row.RepairDiff{SplitBytes: x.c.opts.MutationBytesMax / 16, Sink: o}
+	o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now}
 	o.diff.Reset(t, &g.command.Filter, len(ps))
 	return &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
 }
+
+// repairSplitBytes returns row.RepairDiff.SplitBytes. A mutation can exceed that by one cell, which may take 4/5 of the
+// limit.
+func (c *Coordinator) repairSplitBytes() int { return c.opts.MutationBytesMax / 16 }
 
 // repairing wraps the merged partitions, and sends read repairs while the rows are still being consumed. If the repairs
 // were sent only at the end, a large read could collect a mutation that is too large to send.

@@ -115,6 +115,44 @@ func readsFinish(c *counters) {
 	}
 }
 
+// TestTornSerialRead: node 0 responds to a serial read. A round then writes two rows without node 1, and a read repair
+// copies one of them to node 1, which responds next. The read must not return half of that round.
+func TestTornSerialRead(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2 dc1/r3 dc1/r4", keyspaces: map[string]string{"ks": "3"},
+		latency: time.Millisecond}, func(c *nodes) {
+		k := c.key(0)
+		c.cut(3, 1, true)
+		c.cut(3, 2, true)
+		c.cut(0, 1, true)
+		result := make(chan string)
+		go func() {
+			text, err := c.read(3, helenus.Serial, c.command("ks", k))
+			result <- fmt.Sprintf("%s, %v", rowsOf(text), err)
+		}()
+		time.Sleep(10 * soon)
+		a := &adding{c: c, k: k, done: make(chan error, 1)}
+		c.all[0].coord.CAS(&CAS{Command: c.command("ks", k), State: c.state, Serial: helenus.Serial,
+			Consistency: helenus.Quorum, Done: twoRows{a}})
+		if err := <-a.done; err != nil {
+			t.Error(err)
+		}
+		c.applyAt(1, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5", k))
+		c.cut(3, 1, false)
+		if got := <-result; got != "1=x 2=y, <nil>" {
+			t.Errorf("the read returned %s", got)
+		}
+	})
+}
+
+// twoRows writes rows 1 and 2.
+type twoRows struct{ *adding }
+
+// Mutation implements CASOwner.
+func (o twoRows) Mutation(int64) ([]byte, error) {
+	w, _ := o.c.newWrite(helenus.Quorum, "ks", fmt.Sprintf("partition %d\nrow 1 live=5 v=x@5\nrow 2 live=5 v=y@5", o.k))
+	return w.Mutation, nil
+}
+
 // largeRow writes a row of its own with a value of rowBytes.
 type largeRow struct {
 	*adding

@@ -90,8 +90,8 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 }
 
 // holdsEarlierRead reports whether a write's content dates from before this attempt: a counter shard, a view update, a
-// replayed batch or a Paxos commit. If the table has been truncated in the meantime, replanning such a write would
-// bring back data from before the truncation.
+// replayed batch, or a Paxos commit or repair. If the table has been truncated in the meantime, replanning such a write
+// would bring back data from before the truncation.
 func (w *Write) holdsEarlierRead() bool {
 	return w.origin.isDerived() || w.late != 0 || w.Type == helenus.WriteCAS
 }
@@ -130,9 +130,9 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
-	if f := &r.Command.Filter; errors.Is(err, row.ErrPartialRow) && f.Regulars != nil {
-		f.Regulars, f.Elements, r.Tombstones = nil, nil, 0
-		r.Trace.Event("Repeating the read with all columns: a replica lacks a row of the view")
+	if r.Command.SelectForRepair(err) {
+		r.Tombstones = 0
+		r.Trace.Event("Repeating the read with more columns: a read repair needs them")
 		c.startRead(r)
 		return true
 	}

@@ -310,7 +310,7 @@ func (op *replicatedWrite) hintDead() {
 }
 
 func (op *replicatedWrite) hintCopy(x *replicaCopy) {
-	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin != fromTracing {
+	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin.isHinted() {
 		if h.Store(x.node.HostID, op.state, x.payload, op.age()) && op.trace != nil {
 			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}

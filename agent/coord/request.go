@@ -50,8 +50,13 @@ const (
 	fromClient        writeOrigin = iota // a statement, a Paxos commit, or the replay of one
 	fromCounterLeader                    // a counter shard that this node has already applied
 	fromBaseTable                        // a view update
-	fromTracing                          // a trace, for which no hints are stored; see WriteTrace
+	fromTracing                          // a trace; see WriteTrace
+	fromPaxosRepair                      // data that a Paxos round has found on only some replicas
 )
+
+// isHinted reports whether replicas that miss the write get it later. A hint for a repair would carry old data past the
+// fence of docs/design/tombstones.md.
+func (o writeOrigin) isHinted() bool { return o != fromTracing && o != fromPaxosRepair }
 
 // isDerived reports whether the write follows from something that has already happened and cannot be undone. It is
 // then sent even if too few replicas are alive.

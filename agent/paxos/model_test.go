@@ -44,6 +44,9 @@ type rules struct {
 	clocksGoBack     bool // rounds with later ballots get earlier times from their clocks
 	clockAlone       bool // ... and write these, whatever they have read
 	ballotsGoBack    bool // ... and promises go back with the clock at a restart
+	unrepaired       bool // what only some respondents have is not written to a majority
+	partialRepairs   bool // plain reads copy the value, but not the set, from one replica to another
+	noRecheck        bool // ... and a statement does not look for a later round after its own repair
 	crashes          int8
 }
 
@@ -83,7 +86,8 @@ func askReplica(t *testing.T) *replicaRules {
 	return r
 }
 
-// planned is an operation: a conditional write (W), a SERIAL read (R) or a plain write (P).
+// planned is an operation: a conditional write (W), a SERIAL read (R), a plain write (P), or an earlier plain write
+// that has reached only one replica (O). The last never returns, so it may take effect at any time, but only once.
 type planned struct {
 	kind     byte
 	from, to int8   // the condition, and the value that is written
@@ -99,7 +103,7 @@ func parsePlan(t *testing.T, text string) (plan []planned) {
 		switch p.kind {
 		case 'W':
 			p.from, p.to = int8(w[1]-'0'), int8(w[2]-'0')
-		case 'P':
+		case 'P', 'O':
 			if _, err := fmt.Sscanf(w[1:], "%d@%d", &p.to, &p.time); err != nil {
 				t.Fatal(err)
 			}
@@ -171,20 +175,28 @@ func (m *model) key(seed maphash.Seed, s *modelState) uint64 {
 // over reports whether nothing that follows can be judged.
 func (m *model) over(s *modelState) bool {
 	all := true
-	for i, p := range m.plan {
+	for i := range m.plan {
 		all = all && s.o[i].returned
-		if p.kind == 'P' && s.o[i].mixed {
-			return true // nothing is promised for plain writes that overlap others
+		if m.isUnisolated(s, i) {
+			return true
 		}
 	}
 	return all
 }
 
+// isUnisolated reports whether an operation ends all guarantees: a plain write that overlaps another operation, or a
+// conditional write during which another operation may spread a plain write. Replicas take plain writes regardless of
+// their promises, so such a write can arrive between the test of a condition and its update.
+func (m *model) isUnisolated(s *modelState, i int) bool {
+	mayBeOvertaken := m.plan[0].kind == 'O' && s.o[i].done
+	return s.o[i].mixed && (m.plan[i].kind == 'P' || mayBeOvertaken)
+}
+
 // linear looks for an order of the operations that explains every response.
 func (m *model) linear(s *modelState) bool {
 	var all uint8
-	for i, p := range m.plan {
-		if p.kind == 'P' && s.o[i].mixed {
+	for i := range m.plan {
+		if m.isUnisolated(s, i) {
 			return true
 		}
 		if s.o[i].started {
@@ -207,7 +219,7 @@ func (m *model) explains(s *modelState, left uint8, value int8, writes uint8) bo
 		}
 		rest, same, ok := left&^(1<<i), o.result.value == value && o.result.writes == writes, false
 		switch {
-		case p.kind == 'P':
+		case p.kind == 'P', p.kind == 'O':
 			ok = m.explains(s, rest, p.to, writes)
 		case p.kind == 'R':
 			ok = o.returned && same && m.explains(s, rest, value, writes)
@@ -255,7 +267,7 @@ func (m *model) name(i int8) string {
 	switch p := m.plan[i]; p.kind {
 	case 'W':
 		return fmt.Sprintf("write %d (if %d set %d)", i+1, p.from, p.to)
-	case 'P':
+	case 'P', 'O':
 		return fmt.Sprintf("plain write %d (set %d)", i+1, p.to)
 	}
 	return fmt.Sprintf("read %d", i+1)
@@ -326,6 +338,9 @@ func TestAgreement(t *testing.T) {
 		{"statements that are tried again", 1, rules{retries: true},
 			[]string{"W01 W02", "W01 W02 R", "W01 R R", "R W01 R", "W01 W12 R", "W12 W01 R"}},
 		{"plain writes that overlap nothing", 1, rules{}, plansOfPlain},
+		{"a plain write has reached one replica", 3, rules{},
+			[]string{"O5@1 R R", "O5@1 W01 W02", "O5@1 W51 R", "O5@1 R W01 R"}},
+		{"plain reads repair parts of rounds", 2, rules{partialRepairs: true}, []string{"R W01", "W23 W01", "R W01 W12"}},
 		{"a replica hands over to another", 2, rules{moves: true}, plansOfMoves},
 		{"that is aborted", 1, rules{moves: true, aborted: true}, []string{"W01 R", "R W01", "W01 W02", "W01 W12"}},
 		{"a dead replica is replaced", 1, rules{moves: true, lost: true}, plansOfMoves},
@@ -362,6 +377,9 @@ func TestAgreementRules(t *testing.T) {
 		{"an accepted round is not on disk", 1, rules{acceptUnsynced: true, crashes: 1}, []string{"W01 R"}},
 		{"replicas take plain writes that are older than conditional ones", 1, rules{plainTaken: true},
 			[]string{"W01 P5@1 R"}},
+		{"a round does not repair what it has read", 1, rules{unrepaired: true}, []string{"O5@1 R R"}},
+		{"a read does not look for a later round after a repair", 1, rules{partialRepairs: true, noRecheck: true},
+			[]string{"R W01"}},
 		{"a replica forgets a round that others have not applied", 0, rules{purge: true, purgeAlone: true},
 			plansOfThree},
 		{"a majority of the new replicas is enough while data moves", 1, rules{moves: true, newMajority: true},

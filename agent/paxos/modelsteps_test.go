@@ -28,6 +28,14 @@ func (e effect) with(o effect) effect {
 	return e
 }
 
+func (e effect) sharedWith(o effect) effect {
+	if o.time < e.time {
+		e.value, e.time = o.value, o.time
+	}
+	e.writes &= o.writes
+	return e
+}
+
 // known is what a replica has of the partition.
 type known struct {
 	promised int8
@@ -51,6 +59,8 @@ type modelReplica struct {
 const (
 	asks     = iota // a read's first trip: no promise
 	prepares        // a promise, and what is there
+	repairs         // writes what only some respondents had
+	rechecks        // looks for a later round
 	proposes
 	commits // only where the write waits for it
 	over
@@ -71,6 +81,8 @@ type modelOperation struct {
 	heard, agree, known, all bool
 	ballot                   int8
 	newest, data             effect
+	common                   effect // the data that all responses have
+	afterRepair              int8   // the next phase
 }
 
 type modelState struct {
@@ -134,6 +146,12 @@ func (m *model) next(s *modelState, emit modelEmit) {
 			m.deliver(s, i, emit)
 			continue
 		}
+		if p := m.plan[i]; p.kind == 'O' {
+			n := *s
+			n.o[i].started, n.o[i].phase, n.r[0].data = true, over, effect{value: p.to, time: p.time}
+			emit(&n, modelStep{"is written to $r", int8(i), 0}, -1)
+			return
+		}
 		for e := int8(0); e <= s.epoch; e++ {
 			if only := m.plan[i].epochs; only != "" && !strings.ContainsRune(only, rune("bda"[e])) {
 				continue
@@ -160,7 +178,7 @@ func (m *model) start(s *modelState, i int, epoch int8) {
 	}
 	for j := range m.plan {
 		p := &s.o[j]
-		if j == i || !p.started {
+		if j == i || !p.started || m.plan[j].kind == 'O' {
 			continue
 		}
 		if p.returned {
@@ -185,6 +203,7 @@ func (m *model) deliver(s *modelState, i int, emit modelEmit) {
 		stale := o.epoch < s.r[r].epoch && !m.noFence || s.r[r].out
 		if !stale {
 			m.question(s, i, r, emit)
+			m.repair(s, i, r, emit)
 			m.proposal(s, i, r, emit)
 		}
 		m.commit(s, i, r, emit)
@@ -244,6 +263,52 @@ func (m *model) question(s *modelState, i, r int, emit modelEmit) {
 	emit(&n, modelStep{what, int8(i), int8(r)}, m.answer(&n, i, q))
 }
 
+// repair delivers a read repair, or the request that follows it. A statement that finds a later round starts again,
+// which the model leaves out.
+func (m *model) repair(s *modelState, i, r int, emit modelEmit) {
+	isDue := s.o[i].phase == repairs || s.o[i].phase == rechecks && s.r[r].ballot <= s.o[i].ballot
+	if !isDue || s.r[r].answered[i] {
+		return
+	}
+	n, what, returned := *s, "finds no later round at $r", -1
+	o, q := &n.o[i], &n.r[r]
+	if q.answered[i] = true; o.phase == repairs {
+		q.data, what = q.data.with(o.data), "repairs $r"
+		q.disk.data = q.data
+	}
+	if m.majority(o.epoch, func(r int) bool { return n.r[r].answered[i] }) {
+		for r := range n.r {
+			n.r[r].answered[i] = false
+		}
+		next := o.afterRepair
+		if o.phase == repairs && next == over && !m.noRecheck {
+			o.phase, o.data = rechecks, effect{}
+		} else {
+			o.afterRepair, o.ballot, o.data = 0, 0, effect{}
+			returned = enter(&n, i, next)
+		}
+	}
+	emit(&n, modelStep{what, int8(i), int8(r)}, returned)
+}
+
+// repairAndEnter moves an operation to the phase proposes or over, after a read repair if it needs one.
+func (m *model) repairAndEnter(s *modelState, i int, found *modelOperation, next int8) int {
+	if m.unrepaired || found.common.with(found.newest) == found.data.with(found.newest) {
+		return enter(s, i, next)
+	}
+	o := &s.o[i]
+	o.phase, o.afterRepair, o.ballot, o.data = repairs, next, found.ballot, found.data
+	return -1
+}
+
+func enter(s *modelState, i int, phase int8) int {
+	if phase == over {
+		return finish(s, i)
+	}
+	s.o[i].phase, s.o[i].proposed = proposes, true
+	return -1
+}
+
 func (m *model) proposal(s *modelState, i, r int, emit modelEmit) {
 	o, p, ballot := &s.o[i], &s.r[r], m.roundOf(s, i)
 	if first := m.ballotOf(i); o.again && m.code.accepts(p.promised, p.ballot, first) { // a message that is late
@@ -299,7 +364,7 @@ func finish(s *modelState, i int) int {
 func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 	o, plan := &s.o[i], m.plan[i]
 	if !o.heard {
-		o.heard, o.agree, o.all = true, true, true
+		o.heard, o.agree, o.all, o.common = true, true, true, r.data
 	} else if o.ballot != r.ballot {
 		o.agree, o.all = false, false
 	}
@@ -310,11 +375,12 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 		o.known = o.known || !r.open
 		o.all = o.all && !r.open
 	}
-	o.data = o.data.with(r.data)
+	o.data, o.common = o.data.with(r.data), o.common.sharedWith(r.data)
 	if !m.majority(o.epoch, func(r int) bool { return s.r[r].answered[i] }) {
 		return -1
 	}
 	found := *o
+	o.common = effect{}
 	o.heard, o.agree, o.known, o.all, o.ballot, o.newest, o.data = false, false, false, false, 0, effect{}, effect{}
 	for r := range s.r {
 		s.r[r].answered[i] = false
@@ -334,7 +400,7 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 		return -1
 	}
 	if !o.done && (decided || m.roundLeftOpen) {
-		return finish(s, i)
+		return m.repairAndEnter(s, i, &found, over)
 	}
 	if o.phase == asks { // the one trip was not enough
 		o.phase, o.result = prepares, effect{}
@@ -348,8 +414,7 @@ func (m *model) answer(s *modelState, i int, r *modelReplica) int {
 		o.mine = o.mine.with(effect{plan.to, m.timestamp(m.roundOf(s, i), now.time), 1 << i})
 		o.result = effect{}
 	}
-	o.phase, o.proposed = proposes, true
-	return -1
+	return m.repairAndEnter(s, i, &found, proposes)
 }
 
 // timestamp is that of a round's write, which has read a cell with the timestamp found.
@@ -375,12 +440,17 @@ func (m *model) complete(s *modelState, i int, found *modelOperation, decided bo
 	return -1
 }
 
-// faults are restarts, and rounds that are forgotten.
+// faults are restarts, partial read repairs, and rounds that are forgotten.
 func (m *model) faults(s *modelState, emit modelEmit) {
 	for r := range 3 {
 		p := &s.r[r]
 		if s.crashes < m.crashes && p.known != p.disk {
 			m.restart(s, r, emit)
+		}
+		for from := 0; m.partialRepairs && from < 3; from++ {
+			n := *s
+			n.r[r].data = p.data.with(effect{value: s.r[from].data.value, time: s.r[from].data.time})
+			emit(&n, modelStep{"a plain read repairs the value at $r", -1, int8(r)}, -1)
 		}
 		if m.purge && p.newest != (effect{}) && (m.purgeAlone && !p.open || settled(s, p.ballot)) {
 			n := *s

@@ -2,7 +2,6 @@ package row
 
 import (
 	"cmp"
-	"errors"
 	"slices"
 
 	"helenus/internal/assert"
@@ -11,13 +10,16 @@ import (
 
 // RepairDiff records, for each source of a merge, the parts of the merged result that the source is missing. The
 // coordinator writes them back to stale replicas (read repair). It covers only the rows that the merge has consumed and
-// the columns that were requested, since nothing is known about the others.
+// the columns that were requested, since the values of the others are unknown. If a repair needs those, the merge fails
+// with an *UnselectedError.
 type RepairDiff struct {
 	// SplitBytes is the mutation size at which a row is split and continued in another mutation; see TakeAll. A row
 	// that many writes have built up can exceed the maximum mutation size. Zero means that rows are not split.
 	SplitBytes int
 	// Sink, if not nil, receives the diff of a large row in parts, while the merge reads that row.
 	Sink DiffSink
+	// Now is the read's Command.Now. It matters only if the filter leaves out some cells.
+	Now int64
 
 	table    *schema.Table
 	filter   *Filter
@@ -27,6 +29,7 @@ type RepairDiff struct {
 	values   [][]byte
 
 	err         error // from the Pieces of a row or from Sink; ends the merge
+	rowIsDead   bool  // the current row does not exist, so its unselected tombstones are repaired too
 	key         Key
 	missingOpen int // number of sources that are missing the open range deletion
 	// last is the most recent row or marker position whose clustering values are known. Its Size is NoSize if there is
@@ -34,10 +37,6 @@ type RepairDiff struct {
 	last    Marker
 	lastBuf []byte // backs last
 }
-
-// ErrPartialRow means that a source lacks the marker of a Whole row, of which the read has selected only some cells. A
-// repair with those alone would erase the others, so the read must be repeated with all columns.
-var ErrPartialRow = errors.New("row: the repair of a view row needs all of its columns")
 
 // DiffSink empties a RepairDiff.
 type DiffSink interface {
@@ -172,10 +171,8 @@ func (l *RepairDiff) row(m *Merger, at, merged *Row) {
 
 // diffVersions adds to each source's diff the parts of merged that its row in l.versions lacks.
 func (l *RepairDiff) diffVersions(merged *Row) {
-	lacksMarker := func(version *Row) bool { return version == nil || version.Liveness != merged.Liveness }
-	if merged.Whole && merged.Liveness.TTL != DeadTTL && slices.ContainsFunc(l.versions, lacksMarker) &&
-		(len(l.filter.Elements) > 0 || slices.Contains(l.filter.Regulars, false)) {
-		l.err = cmp.Or(l.err, ErrPartialRow)
+	if err := l.checkUnselected(merged); err != nil {
+		l.err = cmp.Or(l.err, err)
 		return
 	}
 	if merged.Pieces != nil || l.Sink != nil && l.SplitBytes > 0 && merged.Size() > l.SplitBytes {
@@ -371,7 +368,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Complex) && version.Complex[at].Column < d.Column {
 			at++
 		}
-		if !wanted(mask, int(d.Column)) || at < len(version.Complex) && version.Complex[at] == d {
+		needed := l.rowIsDead || wanted(mask, int(d.Column))
+		if !needed || at < len(version.Complex) && version.Complex[at] == d {
 			continue
 		}
 		l.beginRow(s, merged)
@@ -383,7 +381,8 @@ func (l *RepairDiff) diff(s *sourceDiff, merged, version *Row) {
 		for at < len(version.Cells) && compareCells(&version.Cells[at], c) < 0 {
 			at++
 		}
-		if !l.filter.selectsCell(merged.Static, c) || at < len(version.Cells) && version.Cells[at].Equal(c) {
+		needed := l.filter.selectsCell(merged.Static, c) || l.rowIsDead && c.Flags&Tombstone != 0
+		if !needed || at < len(version.Cells) && version.Cells[at].Equal(c) {
 			continue
 		}
 		if s.inRow && l.SplitBytes > 0 && s.size > l.SplitBytes {

@@ -281,6 +281,7 @@ func TestDigestIgnoresIrrelevantData(t *testing.T) {
 // source had.
 func TestRepairDiff(t *testing.T) {
 	table := modelTable(t)
+	widened := 0
 	for seed := range uint64(2500) {
 		r := rand.New(rand.NewPCG(seed, 13))
 		c := randomCommand(r, table)
@@ -301,19 +302,36 @@ func TestRepairDiff(t *testing.T) {
 		for _, w := range parts {
 			heard = append(heard, w...)
 		}
+		for c.SelectForRepair(resolveAll(t, c, parts)) {
+			widened++
+		}
 		checkLacks(t, r, fmt.Sprintf("seed %d", seed), c, parts, heard, masked)
 	}
+	if widened == 0 {
+		t.Error("no repair needed an unselected cell")
+	}
+}
+
+// responsesTo returns the responses of replicas that have received the given writes.
+func responsesTo(t *testing.T, c *Command, parts [][]write) (sources []Partitions) {
+	for _, w := range parts {
+		a := answer(t, BufferedPartitions(c.Filter.Reversed, kept(t, c.Table, w)...), c, ResponseOptions{})
+		sources = append(sources, answersOf(a, c))
+	}
+	return sources
+}
+
+func resolveAll(t *testing.T, c *Command, parts [][]write) error {
+	diff := RepairDiff{Now: c.Now}
+	diff.Reset(c.Table, &c.Filter, len(parts))
+	return WatchNewest(Resolve(murmur.CompareTie, c.Filter.Reversed, &diff, responsesTo(t, c, parts)...), 0).Drain()
 }
 
 func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]write, heard []write, masked bool) {
 	t.Helper()
 	table, reversed := c.Table, c.Filter.Reversed
-	var sources []Partitions
-	for _, w := range parts {
-		a := answer(t, BufferedPartitions(reversed, kept(t, table, w)...), c, ResponseOptions{})
-		sources = append(sources, answersOf(a, c))
-	}
-	var lacks RepairDiff
+	sources := responsesTo(t, c, parts)
+	lacks := RepairDiff{Now: c.Now}
 	lacks.Reset(table, &c.Filter, len(parts))
 	ps := Resolve(murmur.CompareTie, reversed, &lacks, sources...)
 	early := r.IntN(4) == 0
@@ -362,7 +380,14 @@ func checkLacks(t *testing.T, r *rand.Rand, name string, c *Command, parts [][]w
 			}
 			repaired = []*Buffered{keepOne(t, p, false)}
 		}
-		if early || masked {
+		if early {
+			continue
+		}
+		if got, want := visibleText(t, BufferedPartitions(reversed, repaired...), c),
+			visibleText(t, BufferedPartitions(reversed, together...), c); got != want {
+			t.Fatalf("%s: source %d repaired shows\n%swant\n%s", name, i, got, want)
+		}
+		if masked {
 			continue
 		}
 		if got := answer(t, BufferedPartitions(reversed, repaired...), c,

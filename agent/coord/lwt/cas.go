@@ -54,16 +54,19 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	if !r.command.Memory.Cover(f.sizeBytes()) && len(r.unsureBallots) == 0 {
 		return false, budget.ErrNoMemory
 	}
-	found, err := f.partitions(r.command, r.c.opts.Partitioner)
-	if err != nil {
-		return false, err
-	}
 	for _, b := range r.unsureBallots {
 		if took, sure := f.outcomeOf(b); took {
 			return r.finishEarlierRound(op, f)
 		} else if !sure {
 			return false, r.errUnknownOutcome()
 		}
+	}
+	if again, err := r.repair(f); again || err != nil {
+		return again, err
+	}
+	found, err := f.partitions(r.command, r.c.opts.Partitioner)
+	if err != nil {
+		return false, err
 	}
 	r.conditionHolds, err = op.Statement.Decide(found)
 	switch {
@@ -181,6 +184,8 @@ func (r *paxosRun) confirmFound(f *roundSummary) (again bool, err error) {
 			return again, err
 		}
 		f.ballot = r.ballot
+	} else if r.mayBeTorn(f) {
+		return true, nil
 	}
 	if f.partlyCommitted && len(f.update) > 0 && !r.participants.onlyOne {
 		r.commitAgain(f)

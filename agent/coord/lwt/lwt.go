@@ -37,6 +37,8 @@ type Cluster interface {
 	AwaitNewerState(planned *meta.State, deadline time.Time) *meta.State
 	// Commit replicates a decided round like a plain write, with hints. done is called exactly once.
 	Commit(c Commit, done func(error))
+	// Repair writes a mutation of q's partition to its replicas, without hints, and waits for the consistency level.
+	Repair(q Request, mutation []byte, level helenus.Consistency) error
 	// ReadLatencies returns the latency history of a table's reads.
 	ReadLatencies(*schema.Table, *meta.State) Latencies
 	// Timeouts returns the timeout of a conditional write, and for how long it retries under contention.
@@ -96,6 +98,7 @@ type Options struct {
 	Partitioner token.Partitioner
 	Clock       *clock.Clock
 	Ledger      *paxos.Ledger
+	RepairBytes int             // the approximate size limit of a read repair's mutations; zero means none
 	Closed      <-chan struct{} // closed at shutdown
 	// Contentions counts rounds that lost to another round. Unavailable counts requests that found too few live
 	// replicas.

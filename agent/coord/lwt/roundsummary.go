@@ -25,6 +25,7 @@ type roundSummary struct {
 	decided         bool // a majority has accepted that round, or there was none
 	applied         bool // every replica that responded has that round's update in its table, on disk
 	partlyCommitted bool // some replica does not know that the round was decided
+	repaired        bool // the replicas' rows differed in more than that round's update; see paxosRun.repair
 
 	rows       [][]byte // the replicas' distinct rows, encoded like row.Response.Data
 	future     [][]byte // see paxos.PrepareResponse.Future
@@ -94,8 +95,17 @@ func (f *roundSummary) outcomeOf(b paxos.Ballot) (took, sure bool) {
 // partitions returns a new iterator over the rows, with the newest round's update applied. It fails with errMoreNeeded
 // where a replica's response was truncated.
 func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Partitions, error) {
-	from := make([]row.Partitions, 0, len(f.rows)+1)
-	for _, data := range f.rows {
+	merged, err := f.withUpdate(f.rows, c, by)
+	if err != nil || len(f.rows) == 1 && len(f.update) == 0 {
+		return merged, err // the replicas agree, so their samples are conclusive
+	}
+	return row.CheckSamples(merged, c), nil
+}
+
+// withUpdate merges some elements of f.rows with the newest round's update.
+func (f *roundSummary) withUpdate(rows [][]byte, c *row.Command, by token.Partitioner) (row.Partitions, error) {
+	from := make([]row.Partitions, 0, len(rows)+1)
+	for _, data := range rows {
 		s := &replicaResponse{}
 		s.answers.Reset(data, c, by)
 		from = append(from, s)
@@ -107,11 +117,7 @@ func (f *roundSummary) partitions(c *row.Command, by token.Partitioner) (row.Par
 		}
 		from = append(from, row.BufferedPartitions(c.Filter.Reversed, kept))
 	}
-	merged := row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...)
-	if len(from) == 1 {
-		return merged, nil // the replicas agree, so their samples are conclusive
-	}
-	return row.CheckSamples(merged, c), nil
+	return row.MergePartitions(by.CompareTie, c.Filter.Reversed, from...), nil
 }
 
 // supersede makes sure that an update wins over the data that it replaces (rule 10). The update's timestamp, micros, is

@@ -94,7 +94,11 @@ func (r *paxosRun) readWithBallot() (*roundSummary, error) {
 		if err != nil {
 			return nil, err
 		}
-		if again, err := r.confirmFound(f); !again || err != nil {
+		again, err := r.repair(f)
+		if !again && err == nil {
+			again, err = r.confirmFound(f)
+		}
+		if !again || err != nil {
 			return f, err
 		}
 	}
@@ -113,7 +117,11 @@ func (r *paxosRun) readWithoutBallot() (*roundSummary, error) {
 		same, stale := x.agreement()
 		switch {
 		case same != nil:
-			return summarize(same), nil
+			f := summarize(same)
+			if again, err := r.repair(f); again || err != nil || r.mayBeTorn(f) {
+				return nil, err
+			}
+			return f, nil
 		case stale && r.waitForNewerState():
 			continue
 		case stale || !time.Now().Before(r.end):

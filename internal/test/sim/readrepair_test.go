@@ -1,7 +1,11 @@
 package sim
 
 import (
+	"fmt"
+	"strconv"
+	"strings"
 	"testing"
+	"time"
 
 	"helenus"
 	"helenus/internal/test/testenv"
@@ -33,4 +37,61 @@ func TestReadRepairOrWholeWrites(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestMonotonicReads writes to one replica. What a statement has seen through that replica, it must see again without
+// it, even if only columns that it does not select decide whether the row exists.
+func TestMonotonicReads(t *testing.T) {
+	const (
+		setV  = "UPDATE ks.w SET v = 1 WHERE k = $ AND c = 1"
+		setM  = "UPDATE ks.w SET m[1] = 1 WHERE k = $ AND c = 1"
+		count = "SELECT count(c) FROM ks.w WHERE k = $"
+	)
+	manyRows := "BEGIN UNLOGGED BATCH "
+	for c := range 12 {
+		manyRows += fmt.Sprintf("UPDATE ks.w SET m[%d] = 1 WHERE k = $ AND c = %[1]d; ", c)
+	}
+	cases := []struct{ onAll, onOne, read, want string }{
+		{"", setV, "SELECT v FROM ks.w WHERE k = $", "1"},
+		{"", setV, count, "1"},
+		{"", setM, count, "1"},
+		{"", setM, "SELECT c, m[2] FROM ks.w WHERE k = $", "1 null"},
+		{"", manyRows + "APPLY BATCH", count, "12"},
+		{"", "UPDATE ks.w SET s = 1 WHERE k = $", "SELECT count(k) FROM ks.w WHERE k = $", "1"},
+		{setV, "DELETE v FROM ks.w WHERE k = $ AND c = 1", count, "0"},
+		{setM, "DELETE m FROM ks.w WHERE k = $ AND c = 1", count, "0"},
+		{setV, "UPDATE ks.w USING TTL 1 SET v = 2 WHERE k = $ AND c = 1", count, "0"},
+		{setV, "DELETE FROM ks.w WHERE k = $ AND c > 0", count, "0"},
+		{"", setV, "UPDATE ks.w SET v = 2 WHERE k = $ AND c = 1 IF v = null", "false 1"},
+		{"", setV, "UPDATE ks.w SET s = 2 WHERE k = $ AND c = 1 IF v = 1", "true"},
+		{"", setM, "DELETE v FROM ks.w WHERE k = $ AND c = 1 IF EXISTS", "true"},
+	}
+	layout := Layout{Nodes: 3, Racks: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}}
+	inCluster(t, testenv.SeedList(1)[0], layout, func(r *testCluster) {
+		r.define("CREATE TABLE ks.w (k int, c int, s int STATIC, v int, m map<int, int>, PRIMARY KEY (k, c))")
+		// Each case has two partitions, of which the second is read at SERIAL.
+		at := func(k int, statement string) string { return strings.ReplaceAll(statement, "$", strconv.Itoa(k)) }
+		for k := range 2 * len(cases) {
+			if c := cases[k/2]; c.onAll != "" {
+				r.must(r.nodes[0], helenus.All, at(k, c.onAll))
+			}
+		}
+		r.stop(r.nodes[1:]...)
+		for k := range 2 * len(cases) {
+			r.must(r.nodes[0], helenus.One, at(k, cases[k/2].onOne))
+		}
+		time.Sleep(2 * time.Second)
+		r.restart(r.nodes[1:]...)
+		for _, down := range []*Node{r.nodes[2], r.nodes[0]} {
+			r.stop(down)
+			for k := range 2 * len(cases) {
+				c, level := cases[k/2], helenus.Quorum
+				if k%2 == 1 && strings.HasPrefix(c.read, "SELECT") {
+					level = helenus.Serial
+				}
+				r.wants(r.nodes[1], level, at(k, c.read), c.want)
+			}
+			r.restart(down)
+		}
+	})
 }

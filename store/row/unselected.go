@@ -1,0 +1,106 @@
+package row
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"slices"
+
+	"helenus/internal/cql/schema"
+)
+
+// UnselectedError means that a read repair needs values that the read has not selected. The read must be repeated after
+// Command.SelectForRepair.
+type UnselectedError struct {
+	column    *schema.Column // nil if all regular columns are needed
+	pathOrder []byte         // of an element of a complex column
+}
+
+func (*UnselectedError) Error() string {
+	return "row: a read repair needs cells that were not selected"
+}
+
+// repairElementsMax is how many single elements of a column SelectForRepair selects before it selects the whole column.
+// Each one costs another attempt at the read, but the whole column may be large.
+const repairElementsMax = 8
+
+// SelectForRepair reports whether err is an *UnselectedError, and if so adds the missing cells to c.Filter. It replaces
+// the filter's slices instead of changing them, so they may be shared.
+func (c *Command) SelectForRepair(err error) bool {
+	e, ok := errors.AsType[*UnselectedError](err)
+	if !ok {
+		return false
+	}
+	f := &c.Filter
+	if e.column == nil {
+		f.Regulars, f.Elements = nil, nil
+		return true
+	}
+	if f.columns(e.column.Kind == schema.Static) != nil {
+		f.Statics, f.Regulars = slices.Clone(f.Statics), slices.Clone(f.Regulars)
+		f.Select(e.column)
+	}
+	others := slices.DeleteFunc(slices.Clone(f.Elements), func(r ElementRange) bool { return r.Column == e.column })
+	isLevel2 := c.SampleSize > 0 || c.RowBytesMax > 0
+	hasSpace := len(f.Elements) < min(len(others)+repairElementsMax, ElementRangesMax)
+	if e.column.IsComplex() && isLevel2 && hasSpace {
+		f.Elements = append(slices.Clip(f.Elements), ElementRange{e.column, e.pathOrder, e.pathOrder})
+	} else {
+		f.Elements = others
+	}
+	return true
+}
+
+// checkUnselected returns an *UnselectedError if the selected cells of merged are not enough to repair l.versions. A
+// read shows whether a row exists, whichever columns it selects, so that must be repaired too. It sets l.rowIsDead.
+func (l *RepairDiff) checkUnselected(merged *Row) error {
+	l.rowIsDead = false
+	if len(l.filter.Elements) == 0 && !slices.Contains(l.filter.columns(merged.Static), false) {
+		return nil
+	}
+	if merged.Whole {
+		// A new marker with only some of its cells would erase the others.
+		lacksMarker := func(version *Row) bool { return version == nil || version.Liveness != merged.Liveness }
+		if merged.Liveness.TTL != DeadTTL && slices.ContainsFunc(l.versions, lacksMarker) {
+			return &UnselectedError{}
+		}
+		return nil
+	}
+	if merged.Liveness.IsLive(l.Now) {
+		return nil
+	}
+	var live, expired *Cell // unselected cells that a source needs in order to see the row, or to stop seeing it
+	for i := range merged.Cells {
+		c := &merged.Cells[i]
+		isSelected := l.filter.selectsCell(merged.Static, c)
+		switch missing, hidesLive := l.compareVersions(c); {
+		case c.IsLive(l.Now) && (isSelected || !missing):
+			return nil
+		case c.IsLive(l.Now):
+			live = cmp.Or(live, c)
+		case hidesLive && !isSelected && c.Flags&Tombstone == 0:
+			expired = cmp.Or(expired, c)
+		}
+	}
+	if c := cmp.Or(live, expired); c != nil {
+		return &UnselectedError{ColumnsOf(l.table, merged.Static)[c.Column], bytes.Clone(c.PathOrder)}
+	}
+	l.rowIsDead = true
+	return nil
+}
+
+// compareVersions reports whether some source lacks a live cell with the position and timestamp of c, and whether some
+// source has any live cell in that position.
+func (l *RepairDiff) compareVersions(c *Cell) (missing, live bool) {
+	for _, version := range l.versions {
+		if version == nil {
+			missing = true
+			continue
+		}
+		i, ok := slices.BinarySearchFunc(version.Cells, c, func(a Cell, b *Cell) int { return compareCells(&a, b) })
+		isLive := ok && version.Cells[i].IsLive(l.Now)
+		missing = missing || !isLive || version.Cells[i].Timestamp != c.Timestamp
+		live = live || isLive
+	}
+	return missing, live
+}
