@@ -226,7 +226,11 @@ func (s *prepareOp) read(mode store.ReadMode) error {
 		same := s.before.accepted == s.after.accepted && s.before.decided == s.after.decided &&
 			s.before.applied == s.after.applied
 		s.before, s.after = s.after, s.before
+		if !s.memory.Cover(len(s.answer.Data) + len(s.before.update)) {
+			return budget.ErrNoMemory
+		}
 		if same {
+			s.after = record{}
 			return nil
 		}
 	}

@@ -16,11 +16,17 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/escape"
 )
 
 // printText prints a message only if the output format is text.
 func printText(c *cli.Context, format string, args ...any) {
 	if c.Output == "text" {
+		for i, arg := range args {
+			if text, ok := arg.(string); ok {
+				args[i] = escape.Line(text)
+			}
+		}
 		fmt.Fprintf(c.Out, format, args...)
 	}
 }

@@ -8,11 +8,31 @@ import (
 	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
+	"helenus/internal/meta/ddl"
 )
 
 // expandedBytesMax limits the size of a schema object with all user-defined types written out. That is how the
 // metadata, every SSTable and every result store it, so a few short statements could otherwise describe gigabytes.
 const expandedBytesMax = 2 << 20
+
+// stateBytesMax limits the encoded State, of which every node holds a few copies at times.
+const stateBytesMax = 32 << 20
+
+var errStateTooLarge = helenus.Invalid("The schema and roles of the cluster would exceed %d MiB, with user-defined "+
+	"types expanded. Drop unused objects, or shorten their comments.", stateBytesMax>>20)
+
+// CheckSize returns an error if a statement about the schema or roles has made the State larger than the limit, and
+// larger than it was. Other changes keep the cluster running, and are never refused. It encodes the State, so only the
+// leader calls it, after CheckProposal.
+func CheckSize(old, next *State, c Change) error {
+	switch c.(type) {
+	case Creation, ddl.Statement, CreateRole, AlterRole, GrantRole, GrantPermissions, AddIdentity:
+		if n := len(EncodeState(nil, next)); n > stateBytesMax && n > len(EncodeState(nil, old)) {
+			return errStateTooLarge
+		}
+	}
+	return nil
+}
 
 // checkExpandedSizes returns an error if an object has grown beyond expandedBytesMax. One that an earlier release has
 // accepted may still be changed in other ways.
@@ -41,14 +61,20 @@ func checkGrowth[T any](kind string, old, next map[string]*T, size func(object *
 		}
 	}
 	slices.Sort(changed)
+	grown := 0 // ALTER TYPE changes any number of objects, which CheckSize must be able to encode
 	for _, name := range changed {
-		limit := expandedBytesMax
+		before := 0
 		if was := old[name]; was != nil {
-			limit = max(limit, size(was, math.MaxInt))
+			before = size(was, math.MaxInt)
 		}
-		if size(next[name], limit) > limit {
+		limit := max(expandedBytesMax, before)
+		after := size(next[name], limit)
+		if after > limit {
 			return helenus.Invalid("The definition of %s %s would exceed %d MiB with its user-defined types expanded. "+
 				"Use shorter names, or fewer columns, fields or levels of nesting.", kind, name, expandedBytesMax>>20)
+		}
+		if grown += after - before; grown > stateBytesMax {
+			return errStateTooLarge
 		}
 	}
 	return nil

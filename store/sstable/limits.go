@@ -14,7 +14,7 @@ import (
 // the filter, samples the summary less densely, and uses larger compression chunks if it knows the size of the data. If
 // the data still does not fit, the write fails with ErrTooLarge before the SSTable is complete.
 type Limits struct {
-	// ComponentBytes bounds every component but Data and Index. Default: 1 GiB.
+	// ComponentBytes bounds every component but Data and Index. Default: 1 GiB, or 4 times ValueBytes if that is less.
 	ComponentBytes int64
 	// WriterBytes is the size within which a writer tries to keep each of those components, because it builds them in
 	// memory. Default: ComponentBytes.
@@ -36,7 +36,9 @@ const (
 // ErrTooLarge is returned by a writer for data that would exceed Limits.
 var ErrTooLarge = errors.New("too large for an SSTable")
 
-func (l Limits) component() int64 { return cmp.Or(l.ComponentBytes, componentBytesMax) }
+func (l Limits) component() int64 {
+	return cmp.Or(l.ComponentBytes, min(4*l.ValueBytes, componentBytesMax), componentBytesMax)
+}
 
 func (l Limits) writer() int64 { return min(cmp.Or(l.WriterBytes, componentBytesMax), l.component()) }
 

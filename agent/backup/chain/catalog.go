@@ -236,7 +236,7 @@ func (c *Catalog) OpenFile(ctx context.Context, host helenus.HostID, f File, key
 	name := filesPrefix(host) + f.name()
 	r, w := io.Pipe()
 	go func() {
-		w.CloseWithError(read(ctx, c.bucket, name, func(object io.Reader) error {
+		w.CloseWithError(readData(ctx, c.bucket, name, anySize, func(object io.Reader) error {
 			plain, err := keys.Decrypt(object)
 			if err == nil {
 				_, err = io.CopyBuffer(w, struct{ io.Reader }{plain}, make([]byte, 256<<10))
@@ -251,7 +251,7 @@ func (c *Catalog) OpenFile(ctx context.Context, host helenus.HostID, f File, key
 // only during the call. A corrupt chunk causes an error, possibly after some calls.
 func (c *Catalog) Replay(ctx context.Context, p Point, host helenus.HostID, chunk Chunk, keys bucket.Keys,
 	fn func(at commitlog.Position, mutation []byte) error) error {
-	return read(ctx, c.bucket, sequencePrefix(host)+chunk.Name, func(object io.Reader) error {
+	return readData(ctx, c.bucket, sequencePrefix(host)+chunk.Name, anySize, func(object io.Reader) error {
 		plain, err := keys.Decrypt(object)
 		if err != nil {
 			return err

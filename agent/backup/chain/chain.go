@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 
@@ -343,8 +344,18 @@ func IsLost(err error) bool {
 	return errors.Is(err, bucket.ErrNotFound) || errors.Is(err, bucket.ErrCorrupt)
 }
 
-// read passes an object to fn, and names the object in any error.
+// read is readData for an object that describes the backup. Its size is limited, so that a forged one cannot stall
+// every command that lists the backup.
 func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) error) error {
+	return readData(ctx, b, name, 4*summaryBytesMax, fn)
+}
+
+// anySize is the limit of readData for SSTables and chunks.
+const anySize = math.MaxInt64
+
+// readData passes an object to fn, and names the object in any error. The object is corrupt if fn leaves restBytesMax
+// or more unread.
+func readData(ctx context.Context, b bucket.Bucket, name string, restBytesMax int64, fn func(io.Reader) error) error {
 	r, err := b.Get(ctx, name)
 	if err != nil {
 		return err // it names the object
@@ -352,7 +363,11 @@ func read(ctx context.Context, b bucket.Bucket, name string, fn func(io.Reader) 
 	defer r.Close()
 	err = fn(r)
 	// The checksum is at the end. If the content made no sense, it shows whether the object is corrupt.
-	if _, rest := io.Copy(io.Discard, r); rest != nil && (err == nil || IsLost(rest)) {
+	n, rest := io.Copy(io.Discard, io.LimitReader(r, restBytesMax))
+	if n == restBytesMax {
+		rest = fmt.Errorf("%w: it is far too large", bucket.ErrCorrupt)
+	}
+	if rest != nil && (err == nil || IsLost(rest)) {
 		err = rest
 	}
 	if err != nil && !strings.Contains(err.Error(), name) {

@@ -55,7 +55,7 @@ func (s storedFiles) check(ctx context.Context, f File) error {
 		return nil
 	}
 	// An SSTable keeps its ID when a component is rebuilt, so only the checksum proves that the object is corrupt.
-	err := read(ctx, s.bucket, name, func(io.Reader) error { return nil })
+	err := readData(ctx, s.bucket, name, anySize, func(io.Reader) error { return nil })
 	if err == nil {
 		s.sizes[f.name()] = f.objectBytes()
 	} else if IsLost(err) {

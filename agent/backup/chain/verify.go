@@ -69,5 +69,5 @@ func (c *Catalog) Summarize(ctx context.Context, host helenus.HostID) (*Summary,
 
 // Verify reads an object and checks its checksum, which needs no key. It is safe for concurrent use.
 func (c *Catalog) Verify(ctx context.Context, name string) error {
-	return read(ctx, c.bucket, name, func(io.Reader) error { return nil })
+	return readData(ctx, c.bucket, name, anySize, func(io.Reader) error { return nil })
 }

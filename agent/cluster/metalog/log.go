@@ -344,7 +344,8 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 		return nil, entry{}, errOutcomeUnknown
 	}
 	// The proposer has checked an older State, and concurrent changes may add up.
-	if c, err := meta.DecodeChange(p.Change); err == nil {
+	c, err := meta.DecodeChange(p.Change)
+	if err == nil {
 		if err := meta.CheckProposal(pub.state, c); err != nil {
 			return nil, entry{}, err
 		}
@@ -352,6 +353,9 @@ func (l *Log) evaluate(p *proposal) (*meta.State, entry, error) {
 	next, err := l.cfg.apply(pub.state, p.Change)
 	if err != nil || next == pub.state {
 		return next, entry{}, err
+	}
+	if err := meta.CheckSize(pub.state, next, c); err != nil {
+		return nil, entry{}, err
 	}
 	e := entry{Epoch: next.Epoch, Payload: payload(p.ID, p.Change)}
 	e.Hash = link(pub.history.end().Hash, e.Epoch, e.Payload)

@@ -80,7 +80,7 @@ func TestMonotonicReads(t *testing.T) {
 		for k := range 2 * len(cases) {
 			r.must(r.nodes[0], helenus.One, at(k, cases[k/2].onOne))
 		}
-		time.Sleep(2 * time.Second)
+		r.RunFor(2 * time.Second)
 		r.restart(r.nodes[1:]...)
 		for _, down := range []*Node{r.nodes[2], r.nodes[0]} {
 			r.stop(down)
