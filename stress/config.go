@@ -8,15 +8,12 @@ import (
 	"net"
 	"time"
 
-	"helenus"
 	"helenus/internal/cql/proto"
 )
 
 // Config describes a run: the load, the nodes to send it to, the rate and the duration.
 type Config struct {
-	// Workload is the built-in load, which is used if Load is nil.
-	Workload Workload
-	Load     Load
+	Load Load
 	// Addresses are the nodes as host:port. Connections are assigned to them round-robin.
 	Addresses []string
 	// Dial opens a connection. If nil, TCP is used.
@@ -37,11 +34,7 @@ type Config struct {
 	Operations uint64
 	Duration   time.Duration
 
-	// Consistency is numbered as in the protocol, so leaving it unset means ANY.
-	Consistency        helenus.Consistency
-	Unprepared         bool // send statements as text with inline values
 	LZ4                bool
-	NoVerify           bool // reads check only the row count, not the values
 	Username, Password string
 	Version            proto.Version // protocol version; 0 means the highest that the node supports
 
@@ -75,7 +68,6 @@ type Config struct {
 
 const (
 	inFlightMax         = 1 << 17
-	slotBytesMax        = 1 << 30
 	depthMax            = 1 << 15 // the number of stream IDs on a connection
 	rateMax             = 1 << 32
 	stallTimeoutDefault = 30 * time.Second
@@ -84,11 +76,6 @@ const (
 
 // Check validates the configuration and fills in defaults.
 func (c *Config) Check() error {
-	if c.Load == nil {
-		if err := c.checkWorkload(); err != nil {
-			return err
-		}
-	}
 	inFlight := cmp.Or(c.InFlight, c.Connections*c.Depth)
 	switch {
 	case len(c.Addresses) == 0:
@@ -97,9 +84,6 @@ func (c *Config) Check() error {
 		return fmt.Errorf("%d connections with %d in flight: both must be positive, with at most %d each "+
 			"and %d in total",
 			c.Connections, c.Depth, depthMax, inFlightMax)
-	case c.Load == nil && inFlight > slotBytesMax/c.Workload.Table.rowBytes():
-		return fmt.Errorf("%d rows of %d bytes in flight exceed the limit of %d bytes", inFlight,
-			c.Workload.Table.rowBytes(), slotBytesMax)
 	case c.InFlight < 0 || c.InFlight > c.Connections*c.Depth:
 		return fmt.Errorf("%d operations in flight do not fit on %d connections with %d each", c.InFlight,
 			c.Connections, c.Depth)
@@ -121,20 +105,6 @@ func (c *Config) Check() error {
 	c.InFlight = inFlight
 	if c.StallTimeout <= 0 {
 		c.StallTimeout = stallTimeoutDefault
-	}
-	return nil
-}
-
-func (c *Config) checkWorkload() error {
-	w := &c.Workload
-	if err := w.check(); err != nil {
-		return err
-	}
-	if !c.Consistency.Valid() || c.Consistency == helenus.Any && !w.writesOnly() {
-		return fmt.Errorf("consistency level %s cannot be used for reads", c.Consistency)
-	}
-	if c.Consistency.IsSerial() && w.Mix[Insert]+w.Mix[Update] > 0 {
-		return fmt.Errorf("consistency level %s cannot be used for writes", c.Consistency)
 	}
 	return nil
 }

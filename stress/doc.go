@@ -1,7 +1,6 @@
 // Package stress generates load on a cluster and measures throughput and latency as clients see them.
 //
-// Run executes a Config and returns a Result. It gets its operations from a Load, such as the built-in Workload, whose
-// keys and values are derived from a seed so that reads can be verified.
+// Run executes a Config and returns a Result. It gets its operations from a Load.
 //
 // A run is either a closed loop, which starts an operation whenever one completes, or an open loop, which follows a
 // Schedule. An open loop measures latency from each operation's scheduled start, which avoids coordinated omission, and

@@ -3,11 +3,13 @@ package stress
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"sync/atomic"
 	"time"
 
 	"helenus"
+	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
 )
@@ -109,3 +111,21 @@ func (f *fakeNode) serveOne(req *proto.Request, w *proto.Writer, dec *proto.Deco
 	}
 	return nil
 }
+
+// fakeLoad sends the same statement in every operation.
+type fakeLoad struct{}
+
+func (*fakeLoad) Kinds() []string                                  { return []string{"insert"} }
+func (*fakeLoad) Prepare(context.Context, *client.Conn, int) error { return nil }
+func (*fakeLoad) NewOperation() Operation                          { return &fakeOperation{} }
+
+type fakeOperation struct{ number uint64 }
+
+func (o *fakeOperation) Begin(n uint64) (int, *proto.Request) {
+	o.number = n
+	return 0, new(client.Conn).QueryRequest("INSERT")
+}
+func (*fakeOperation) HandleResponse(*proto.Response) OpResult {
+	return OpResult{Partitions: 1, Rows: 1}
+}
+func (o *fakeOperation) Where() string { return fmt.Sprint("key = ", o.number) }

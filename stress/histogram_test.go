@@ -10,7 +10,9 @@ import (
 func TestHdrHistogram(t *testing.T) {
 	var h Histogram
 	for i := uint64(1); i <= 100000; i++ {
-		x := mix(i)
+		x := (i ^ i>>30) * 0xbf58476d1ce4e5b9 // the finalizer of SplitMix64
+		x = (x ^ x>>27) * 0x94d049bb133111eb
+		x ^= x >> 31
 		h.Record(int64(x >> 22 >> (x & 31)))
 	}
 	var c Counts

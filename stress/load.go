@@ -7,8 +7,7 @@ import (
 	"helenus/internal/cql/proto"
 )
 
-// Load supplies the operations of a run. This package has one implementation, which is built from Config.Workload.
-// Package stress/ops implements the operations of cassandra-stress.
+// Load supplies the operations of a run. Package stress/ops implements it.
 type Load interface {
 	// Kinds returns the names of the operation kinds.
 	Kinds() []string

@@ -53,43 +53,6 @@ type run struct {
 	stalled chan struct{} // closed after Config.StallTimeout without a response
 }
 
-// Setup creates the keyspace and table if they do not exist, and waits for schema agreement. replication is a CQL map,
-// such as "{'class': 'SimpleStrategy', 'replication_factor': 1}". If it is empty, the keyspace gets three replicas, or
-// one per node in a smaller cluster, so that the load survives a node failure.
-func Setup(ctx context.Context, cfg Config, replication string) error {
-	if err := cfg.Check(); err != nil {
-		return fmt.Errorf("stress: %w", err)
-	}
-	c, err := cfg.connect(ctx, cfg.Addresses[0])
-	if err != nil {
-		return fmt.Errorf("stress: %w", err)
-	}
-	defer func() { _ = c.Close() }() // never fails
-	if replication == "" {
-		if replication, err = defaultReplication(ctx, c); err != nil {
-			return fmt.Errorf("stress: count nodes: %w", err)
-		}
-	}
-	t := &cfg.Workload.Table
-	for _, text := range []string{"CREATE KEYSPACE IF NOT EXISTS " + t.Keyspace + " WITH replication = " + replication,
-		t.Definition(), writtenDefinition(t.Keyspace)} {
-		if _, err := c.Query(ctx, text); err != nil {
-			return fmt.Errorf("stress: %s: %w", text, err)
-		}
-	}
-	_, err = cfg.agree(ctx, c)
-	return err
-}
-
-func defaultReplication(ctx context.Context, c *client.Conn) (string, error) {
-	peers, err := c.Query(ctx, "SELECT peer FROM system.peers")
-	if err != nil {
-		return "", err
-	}
-	rows, err := peers.All()
-	return fmt.Sprintf("{'class': 'SimpleStrategy', 'replication_factor': %d}", min(1+len(rows), 3)), err
-}
-
 // AwaitSchemaAgreement waits until all nodes in cfg have the same schema version as the node behind conn. With
 // cfg.Reconnect, it skips unreachable nodes and returns their addresses.
 func AwaitSchemaAgreement(ctx context.Context, cfg Config, conn *client.Conn) (unreachable []string, err error) {
@@ -204,9 +167,6 @@ func (c *Config) connect(ctx context.Context, address string) (*client.Conn, err
 func Run(ctx context.Context, cfg Config) (*Result, error) {
 	if err := cfg.Check(); err != nil {
 		return nil, fmt.Errorf("stress: %w", err)
-	}
-	if cfg.Load == nil {
-		cfg.Load = newRowsLoad(&cfg)
 	}
 	r := &run{cfg: cfg, schedule: newSchedule(cfg.Rate, cfg.Shape), kinds: cfg.Load.Kinds(), slots: cfg.InFlight,
 		disconnected: make(chan struct{}), stalled: make(chan struct{})}

@@ -3,7 +3,6 @@ package stress
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math"
 	"net"
 	"strings"
@@ -12,17 +11,13 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/test/sim"
 )
 
 // writes returns the configuration for a write load on a fake node. The tests run in virtual time, which advances only
 // when all goroutines are blocked.
 func writes(f *fakeNode) Config {
-	cfg := Config{Addresses: []string{"fake"}, Dial: f.dial, Connections: 1, Depth: 8, Consistency: helenus.LocalOne,
-		Sleep: time.Sleep,
-		Workload: Workload{Table: Table{Keyspace: "ks", Name: "t", Partitions: 1000, Rows: 1, Columns: 1,
-			ColumnBytes: 10}}}
-	cfg.Workload.Mix[Insert] = 1
+	cfg := Config{Addresses: []string{"fake"}, Dial: f.dial, Connections: 1, Depth: 8, Sleep: time.Sleep,
+		Load: &fakeLoad{}}
 	return cfg
 }
 
@@ -252,22 +247,19 @@ func TestNoNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := writes(&fakeNode{})
 		cfg.Dial, cfg.Operations = (&fakeNode{answer: func(int64) action { return action{hangup: true} }}).dial, 1
-		cfg.Workload.Table.Name = ""
+		cfg.Addresses = nil
 		if res, err := Run(t.Context(), cfg); res != nil || err == nil ||
-			!strings.HasPrefix(err.Error(), "stress: invalid table name ") {
+			!strings.HasPrefix(err.Error(), "stress: no nodes ") {
 			t.Errorf("%+v %v", res, err)
 		}
 	})
 }
 
-// TestSetupWaitsForSchemaAgreement checks that the load starts only when all nodes have the table.
-func TestSetupWaitsForSchemaAgreement(t *testing.T) {
+// TestAwaitSchemaAgreement checks that the load starts only when all nodes have the table.
+func TestAwaitSchemaAgreement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, known := range []int64{3, math.MaxInt64} {
-			first := &fakeNode{answer: func(n int64) action {
-				if n <= 2 { // CREATE
-					return action{}
-				}
+			first := &fakeNode{answer: func(int64) action {
 				return action{cell: "new"}
 			}}
 			second := &fakeNode{answer: func(n int64) action {
@@ -281,95 +273,18 @@ func TestSetupWaitsForSchemaAgreement(t *testing.T) {
 			cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 				return map[string]*fakeNode{"first": first, "second": second}[address].dial(ctx, address)
 			}
-			err := Setup(t.Context(), cfg, "{}")
+			conn, err := Connect(t.Context(), cfg, "first")
+			if err != nil {
+				t.Fatal(err)
+			}
+			_, err = AwaitSchemaAgreement(t.Context(), cfg, conn)
+			conn.Close()
 			if known == 3 && (err != nil || second.requests.Load() != 3) {
 				t.Errorf("%v after %d looks", err, second.requests.Load())
 			}
 			if known != 3 && (err == nil ||
 				!strings.Contains(err.Error(), "no schema agreement after 10s between first and second")) {
 				t.Errorf("nodes that never agree: %v", err)
-			}
-		}
-	})
-}
-
-// TestAgainstAnAgent runs every operation kind against a real agent, and checks that reads detect wrong data.
-func TestAgainstAnAgent(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		node, err := sim.New(t, 1).NewNode(sim.Options{Unscheduled: true})
-		if err == nil {
-			err = node.Start()
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer node.Stop()
-		synctest.Wait() // wait until the agent listens
-		base := Config{Addresses: []string{node.Address()}, Dial: node.Dial, Connections: 2, Depth: 4,
-			Consistency: helenus.One, Sleep: time.Sleep, Operations: 300,
-			Workload: Workload{Table: Table{Keyspace: "ks", Name: "t", Partitions: 30, Rows: 10, Columns: 3,
-				ColumnBytes: 13, Window: 7}}}
-		load := func(kind Kind, change func(*Config)) *Result {
-			cfg := base
-			cfg.Workload.Mix[kind] = 1
-			cfg.Workload.SliceRows = 4
-			if change != nil {
-				change(&cfg)
-			}
-			if err := Setup(t.Context(), cfg, ""); err != nil {
-				t.Fatal(err)
-			}
-			return mustRun(t, cfg)
-		}
-		expect := func(what string, res *Result, rows int64, errors string) {
-			t.Helper()
-			total := res.Operations + res.ErrorCount()
-			if total != 300 || res.Rows != rows || errors == "" && len(res.Errors) > 0 ||
-				errors != "" && res.Errors[errors] == 0 {
-				t.Errorf("%s: %+v", what, res)
-			}
-		}
-		revision := func(n uint64) func(*Config) { return func(c *Config) { c.Workload.Revision = n } }
-		expect("read too early", load(Select, nil), 0, "lost")
-		expect("insert", load(Insert, nil), 300, "")
-		expect("select", load(Select, nil), 300, "")
-		expect("select, uniform, text", load(Select, func(c *Config) {
-			c.Workload.Order, c.Unprepared = Uniform, true
-		}), 300, "")
-		expect("slice", load(Slice, func(c *Config) { c.Workload.Order = Uniform }), 1200, "")
-		expect("missing", load(Missing, nil), 300, "")
-		expect("LZ4", load(Select, func(c *Config) { c.LZ4 = true }), 300, "")
-		stale := load(Select, revision(1))
-		expect("select of what is not there yet", stale, 0, "stale")
-		if len(stale.Samples) == 0 || !strings.Contains(stale.Samples[0], "AND row = ") ||
-			!strings.Contains(stale.Samples[0], ": column c0: expected \"") {
-			t.Errorf("%q", stale.Samples)
-		}
-		expect("update", load(Update, func(c *Config) { c.Workload.Revision, c.Unprepared = 1, true }), 300, "")
-		expect("select of the update", load(Select, revision(1)), 300, "")
-		expect("select of other data", load(Select, revision(0)), 0, "corrupt")
-		expect("mixed", load(Select, func(c *Config) {
-			c.Workload.Mix[Insert], c.Workload.Order = 1, Uniform
-			c.Workload.Revision = 1
-		}), 300, "")
-		for _, order := range []Order{Sequential, Uniform} {
-			some := func(c *Config) { c.Workload.Table.Name, c.Workload.Order = fmt.Sprint("part", order), order }
-			var half Config
-			for _, first := range []uint64{0, 40} {
-				res := load(Insert, func(c *Config) { some(c); c.Operations, c.Workload.First = 40, first; half = *c })
-				if err := SaveWritten(t.Context(), half, res); err != nil {
-					t.Fatal(err)
-				}
-			}
-			written, err := LoadWritten(t.Context(), half)
-			if err != nil || written == nil || written.All() || written.Span != (Span{order, 0, 80}) {
-				t.Fatalf("%+v, %v", written, err)
-			}
-			for _, reads := range []Order{Sequential, Uniform} {
-				expect("select of what was written", load(Select, func(c *Config) {
-					some(c)
-					c.Workload.Order, c.Workload.Written = reads, written.Span
-				}), 300, "")
 			}
 		}
 	})
@@ -404,9 +319,16 @@ func TestErrorMapper(t *testing.T) {
 			}
 			return action{}
 		}})
-		cfg.Operations, cfg.Retries, cfg.Load = 100, 5, judged{newRowsLoad(&cfg)}
+		cfg.Operations, cfg.Retries, cfg.Load = 100, 5, judged{cfg.Load}
 		if res := mustRun(t, cfg); res.Errors["stale"] != 10 || len(res.Errors) != 1 || res.Retries != 0 {
 			t.Errorf("%v, %d retries", res.Errors, res.Retries)
 		}
 	})
+}
+
+func TestSlotDoesNotAllocate(t *testing.T) {
+	s := &slot{run: &run{}, op: &fakeOperation{}, into: &recorder{kinds: make([]kindRecorder, 1)}}
+	if n := testing.AllocsPerRun(100, func() { s.record(1000, OpResult{Rows: 20}) }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
 }

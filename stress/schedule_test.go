@@ -41,3 +41,22 @@ func TestShape(t *testing.T) {
 		}
 	}
 }
+
+// TestSchedule checks that due and at agree.
+func TestSchedule(t *testing.T) {
+	for _, rate := range []uint64{1, 3, 7, 999, 1000, 10_000, 333_333, 1_000_000_007, rateMax} {
+		s := Schedule{Rate: rate}
+		for _, n := range []uint64{0, 1, 2, 999, 1_000_000, 1 << 40} {
+			at := s.at(n)
+			if got := s.due(at); got > n {
+				t.Errorf("rate %d: %d are due before %d, when operation %d is to begin", rate, got, at, n)
+			}
+			if got := s.due(at + 1); got <= n && at < math.MaxInt64 {
+				t.Errorf("rate %d: %d are due after %d, when operation %d is to begin", rate, got, at, n)
+			}
+		}
+	}
+	if at := (&Schedule{Rate: 3}).at(3_000_000); at != 1_000_000*second {
+		t.Errorf("at 3 a second the three-millionth begins at %d", at)
+	}
+}

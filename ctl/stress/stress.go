@@ -1,7 +1,7 @@
 // Package stress implements ctl stress, the load generator's command line.
 //
 // It accepts two syntaxes, and stress/campaign runs both. The write, read and mixed commands with ordinary flags
-// (stress.go) are presets for the built-in workload. A cassandra-stress command line (classic.go, plan.go) bypasses
+// (stress.go) run the profile of stress/preset. A cassandra-stress command line (classic.go, plan.go) bypasses
 // flag parsing, and is parsed by stress/classic.
 package stress
 
@@ -21,9 +21,9 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/stress"
 	"helenus/stress/campaign"
 	"helenus/stress/classic"
+	"helenus/stress/preset"
 )
 
 // Module returns the stress command.
@@ -40,7 +40,7 @@ func Module() cli.Module {
 
 // stressFlags holds the flags of ctl stress write, read and mixed.
 type stressFlags struct {
-	cfg         stress.Config
+	cfg         preset.Config
 	nodes       []string
 	level       string
 	compression string
@@ -48,7 +48,6 @@ type stressFlags struct {
 	rate        string
 	operations  string
 	partitions  string
-	replication string
 	update      bool
 	missing     bool
 	reads       int
@@ -167,7 +166,7 @@ func (f *stressFlags) register(cmd *cobra.Command) {
 
 // registerCreate adds the flags of commands that create the keyspace.
 func (f *stressFlags) registerCreate(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.replication, "replication", "",
+	cmd.Flags().StringVar(&f.cfg.Replication, "replication", "",
 		"CQL replication map, if the keyspace is created (default: 3 replicas, or one per node if fewer)")
 }
 
@@ -213,15 +212,15 @@ func (f *stressFlags) complete(kind string) error {
 	switch f.order {
 	case "":
 		if kind != "write" {
-			w.Order = stress.Uniform
+			w.Order = preset.Uniform
 		}
 	case "sequential":
 	case "uniform":
-		w.Order = stress.Uniform
+		w.Order = preset.Uniform
 	default:
 		return cli.Usagef("invalid --order %q; use sequential or uniform", f.order)
 	}
-	if w.Table.Window > 0 && w.Order == stress.Uniform {
+	if w.Table.Window > 0 && w.Order == preset.Uniform {
 		return cli.Usagef("--window requires --order sequential")
 	}
 	if w.Table.Name == "" {
@@ -249,19 +248,19 @@ func (f *stressFlags) mix(kind string) error {
 		if f.reads < 0 || f.reads > 100 {
 			return cli.Usagef("--reads %d: must be between 0 and 100", f.reads)
 		}
-		w.Mix[stress.Select], w.Mix[stress.Insert] = f.reads, 100-f.reads
+		w.Mix[preset.Select], w.Mix[preset.Insert] = f.reads, 100-f.reads
 	case kind == "write" && f.update:
-		w.Mix[stress.Update] = 1
+		w.Mix[preset.Update] = 1
 	case kind == "write":
-		w.Mix[stress.Insert] = 1
+		w.Mix[preset.Insert] = 1
 	case f.missing && w.SliceRows > 0:
 		return cli.Usagef("--missing and --slice cannot be used together")
 	case f.missing:
-		w.Mix[stress.Missing] = 1
+		w.Mix[preset.Missing] = 1
 	case w.SliceRows > 0:
-		w.Mix[stress.Slice] = 1
+		w.Mix[preset.Slice] = 1
 	default:
-		w.Mix[stress.Select] = 1
+		w.Mix[preset.Select] = 1
 	}
 	if endless && kind == "write" {
 		f.cfg.Operations = w.Table.Partitions * w.Table.Rows
@@ -309,12 +308,12 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 			return err
 		}
 	}
-	if kind != "read" {
-		if err := stress.Setup(ctx, f.cfg, f.replication); err != nil {
-			return cli.Error(err)
-		}
+	run, err := campaign.Start(ctx, s, env)
+	if err != nil {
+		return withExitCode(err)
 	}
-	res, err := campaign.RunPreset(ctx, s, env, f.cfg)
+	defer run.Close()
+	res, err := run.Once(ctx, s.Rate.Threads)
 	if res == nil {
 		return withExitCode(err)
 	}

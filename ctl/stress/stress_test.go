@@ -11,7 +11,7 @@ import (
 
 	"helenus"
 	"helenus/ctl/cli"
-	"helenus/stress"
+	"helenus/stress/preset"
 	"helenus/stress/profile"
 )
 
@@ -72,16 +72,16 @@ func TestStressDefaults(t *testing.T) {
 	}
 	f := complete("write", func(*stressFlags) {})
 	if f.cfg.Operations != 140_000 || f.cfg.Duration != 0 || !f.cfg.LZ4 || f.cfg.Consistency != helenus.LocalQuorum ||
-		f.cfg.Workload.Table.Name != "wide" || f.cfg.Workload.Order != stress.Sequential {
+		f.cfg.Workload.Table.Name != "wide" || f.cfg.Workload.Order != preset.Sequential {
 		t.Errorf("write: %+v", f.cfg)
 	}
 	f = complete("read", func(*stressFlags) {})
-	if f.cfg.Operations != 0 || f.cfg.Duration != 30*time.Second || f.cfg.Workload.Order != stress.Uniform {
+	if f.cfg.Operations != 0 || f.cfg.Duration != 30*time.Second || f.cfg.Workload.Order != preset.Uniform {
 		t.Errorf("read: %+v", f.cfg)
 	}
 	f = complete("mixed", func(f *stressFlags) { f.reads, f.operations = 20, "5" })
-	if f.cfg.Operations != 5 || f.cfg.Duration != 0 || f.cfg.Workload.Mix[stress.Select] != 20 ||
-		f.cfg.Workload.Mix[stress.Insert] != 80 {
+	if f.cfg.Operations != 5 || f.cfg.Duration != 0 || f.cfg.Workload.Mix[preset.Select] != 20 ||
+		f.cfg.Workload.Mix[preset.Insert] != 80 {
 		t.Errorf("mixed: %+v", f.cfg)
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"helenus/ctl/cli"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // loadWritten configures a read load from the record that the last write load saved in the cluster, so that it reads
@@ -17,7 +18,7 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 	if f.given.Changed("partitions") || f.missing {
 		return nil
 	}
-	written, err := stress.LoadWritten(ctx, f.cfg)
+	written, err := preset.LoadWritten(ctx, f.cfg)
 	switch {
 	case err != nil:
 		return cli.Error(err)
@@ -65,7 +66,7 @@ func (f *stressFlags) saveWritten(ctx context.Context, warnings io.Writer, res *
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
-	if err := stress.SaveWritten(ctx, f.cfg, res); err != nil {
+	if err := preset.SaveWritten(ctx, f.cfg, res); err != nil {
 		fmt.Fprintf(warnings, "Cannot record what was written, so reads will need --partitions: %v\n", err)
 	}
 }

@@ -81,7 +81,7 @@ func Run(ctx context.Context, s *classic.Settings, env Env) error {
 		return c.logs.end(err)
 	}
 	if s.Rate.Threads > 0 {
-		_, err = c.once(ctx, s.Rate.Threads)
+		_, err = c.Once(ctx, s.Rate.Threads)
 	} else {
 		err = c.search(ctx)
 	}
@@ -157,6 +157,9 @@ func Overlay(p *profile.Insert, s *profile.Insert) profile.Insert {
 }
 
 func (c *Campaign) readProfiles() error {
+	if c.Preset != nil {
+		c.targets = []target{{c.Preset.Profile(), &ops.Table{}}}
+	}
 	for _, name := range c.Profiles {
 		data, err := c.env.Read(name)
 		if err != nil {
@@ -236,7 +239,6 @@ func (c *Campaign) config() stress.Config {
 		Ring:         c.ring,
 		Interval:     c.Log.Interval,
 		LastInterval: true,
-		Consistency:  helenus.LocalOne,
 	}
 	return cfg
 }
@@ -274,7 +276,9 @@ func (c *Campaign) define(ctx context.Context) error {
 			return fmt.Errorf("%s: %w", t.profile.File, err)
 		}
 		c.targets[i].table.Schema = schema
-		c.warnProfile(t.profile, schema)
+		if c.Preset == nil {
+			c.warnProfile(t.profile, schema)
+		}
 		if i == 0 {
 			keyspace = schema.Keyspace
 		}
@@ -344,6 +348,9 @@ func (c *Campaign) loadOf(seeds *ops.Seeds, partitions int64, only int) (*ops.Lo
 	}
 	if len(c.Mix) > 1 {
 		opt.Runs = c.Runs
+	}
+	if c.Preset != nil {
+		return c.Preset.NewLoad(opt)
 	}
 	l := ops.NewLoad(opt, seeds)
 	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap}

@@ -532,7 +532,7 @@ func TestRouting(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.ring = ring
-		if res, err := c.once(b.t.Context(), 2); err != nil || res.Operations != 50 {
+		if res, err := c.Once(b.t.Context(), 2); err != nil || res.Operations != 50 {
 			t.Errorf("%v %+v", err, res)
 		}
 		if _, err := ops.RingOf(b.t.Context(), c.conn, "nowhere", c.nodes, c.addresses); err == nil {

@@ -213,7 +213,7 @@ func alternate(ctx context.Context, cs [2]*Campaign, runs [2]*report.Series, rou
 					return err
 				}
 			}
-			res, err := c.once(ctx, c.Rate.Threads)
+			res, err := c.Once(ctx, c.Rate.Threads)
 			if res == nil {
 				return err
 			}

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/test/sim"
 	"helenus/stress"
 	"helenus/stress/classic"
+	"helenus/stress/preset"
 )
 
 // countingConn adds up the bytes that a client sends.
@@ -48,24 +49,32 @@ func TestPresetRoutesToAllNodes(t *testing.T) {
 		}
 		s.RunFor(3 * time.Second)
 		const rows, rowBytes = 120, 1000
-		cfg := stress.Config{Addresses: []string{nodes[0].Address()}, Connections: 1, Depth: 1, Operations: rows,
-			Consistency: helenus.One,
+		cfg := preset.Config{Consistency: helenus.One}
+		cfg.Config = stress.Config{Addresses: []string{nodes[0].Address()}, Connections: 1, Depth: 1,
+			Operations: rows,
 			Dial: func(ctx context.Context, address string) (net.Conn, error) {
 				conn, err := nodes[0].Dial(ctx, address)
 				return countingConn{conn, sent[address]}, err
 			}}
-		cfg.Workload.Table = stress.Table{Keyspace: "ks", Name: "t", Partitions: rows, Rows: 1, Columns: 1,
+		cfg.Workload.Table = preset.Table{Keyspace: "ks", Name: "t", Partitions: rows, Rows: 1, Columns: 1,
 			ColumnBytes: rowBytes}
-		cfg.Workload.Mix[stress.Insert] = 1
+		cfg.Workload.Mix[preset.Insert] = 1
 		env := Env{Out: io.Discard, Err: io.Discard, Dial: cfg.Dial, Sleep: time.Sleep, Read: (&bench{}).read}
 		var done atomic.Bool
 		s.Go("client", func(*sim.Actor) {
 			defer done.Store(true)
 			ctx := context.Background()
-			if err := stress.Setup(ctx, cfg, "{'class': 'SimpleStrategy', 'replication_factor': 1}"); err != nil {
+			cfg.Replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
+			if err := cfg.Check(); err != nil {
 				t.Error(err)
 			}
-			if res, err := RunPreset(ctx, classic.Preset(&cfg), env, cfg); err != nil || res.Operations != rows {
+			c, err := Start(ctx, classic.Preset(&cfg), env)
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			defer c.Close()
+			if res, err := c.Once(ctx, 1); err != nil || res.Operations != rows {
 				t.Errorf("%+v, %v", res, err)
 			}
 		})

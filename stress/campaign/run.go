@@ -10,7 +10,6 @@ import (
 
 	"helenus/internal/pause"
 	"helenus/stress"
-	"helenus/stress/classic"
 	"helenus/stress/report"
 )
 
@@ -37,6 +36,10 @@ func (c *Campaign) setConcurrency(cfg *stress.Config, threads int) {
 	}
 	if c.Mode.Pending > 0 {
 		cfg.InFlight = min(cfg.InFlight, cfg.Connections*c.Mode.Pending)
+	}
+	if p := c.Preset; p != nil {
+		// Every node gets the same number of connections. Round down, because fewer connections batch more requests.
+		cfg.Connections, cfg.InFlight = max(p.Connections/nodes, 1)*nodes, threads
 	}
 	cfg.Depth = (cfg.InFlight + cfg.Connections - 1) / cfg.Connections
 }
@@ -132,8 +135,8 @@ func (c *Campaign) truncate(ctx context.Context) error {
 	return nil
 }
 
-// once runs the load with the given thread count and prints the results.
-func (c *Campaign) once(ctx context.Context, threads int) (*stress.Result, error) {
+// Once runs the load with the given thread count and prints the results. The result is nil if the load did not start.
+func (c *Campaign) Once(ctx context.Context, threads int) (*stress.Result, error) {
 	l, err := c.load(c.Partitions, -1)
 	if err != nil {
 		return nil, err
@@ -141,7 +144,9 @@ func (c *Campaign) once(ctx context.Context, threads int) (*stress.Result, error
 	cfg := c.config()
 	cfg.Load, cfg.Shape, cfg.Duration = l, c.Own.Shape, c.Duration
 	cfg.Rate = max(c.Rate.Fixed, c.Rate.Throttle)
-	if cfg.Duration == 0 && len(cfg.Shape) == 0 {
+	if c.Preset != nil {
+		cfg.Operations = c.Preset.Operations
+	} else if cfg.Duration == 0 && len(cfg.Shape) == 0 {
 		// There is no limit on operations, because the load itself ends after the n= partitions.
 		cfg.Operations = math.MaxInt64
 	}
@@ -229,7 +234,7 @@ func (c *Campaign) printErrors(res *stress.Result) {
 		fmt.Fprintf(c.env.Err, "The load stopped after %.1f s; use -errors ignore to continue after errors.\n",
 			res.Seconds)
 	}
-	if res.Errors["lost"] > 0 && c.Command != classic.PresetCommand {
+	if res.Errors["lost"] > 0 && c.Preset == nil {
 		fmt.Fprintln(c.env.Err, "Were these rows written? Run write first, with the same -pop, -col and profile.")
 	}
 }
@@ -344,7 +349,7 @@ func (c *Campaign) search(ctx context.Context) error {
 				return err
 			}
 		}
-		res, err := c.once(ctx, threads)
+		res, err := c.Once(ctx, threads)
 		if err != nil {
 			return err
 		}

@@ -9,6 +9,7 @@ import (
 	"helenus/stress"
 	"helenus/stress/gen"
 	"helenus/stress/ops"
+	"helenus/stress/preset"
 	"helenus/stress/profile"
 )
 
@@ -38,6 +39,7 @@ type Settings struct {
 	Runs        gen.Spec // how many consecutive operations are of the same kind
 	Mix         []Weight
 	Profiles    []string
+	Preset      *preset.Config // the built-in profile, instead of Profiles and Mix
 
 	Rate       Rate
 	Population ops.Population
@@ -213,13 +215,11 @@ func defaults() *Settings {
 	return s
 }
 
-// PresetCommand is the Command of the settings that Preset returns.
-const PresetCommand = "preset"
-
-// Preset returns the settings with which the built-in Workload of cfg connects and reports.
-func Preset(cfg *stress.Config) *Settings {
+// Preset returns the settings for the built-in load, which must have been checked.
+func Preset(cfg *preset.Config) *Settings {
 	s := defaults()
-	s.Command, s.Schema.Keyspace, s.Nodes.Addresses = PresetCommand, cfg.Workload.Table.Keyspace, cfg.Addresses
+	s.Command, s.Preset, s.Nodes.Addresses = "user", cfg, cfg.Addresses
+	s.Rate.Threads, s.Rate.Fixed = cfg.InFlight, cfg.Rate
 	s.Partitions, s.Duration = int64(min(cfg.Operations, math.MaxInt64)), cfg.Duration
 	s.Log.Interval, s.Errors.Ignore = cfg.Interval, true
 	if cfg.LZ4 {

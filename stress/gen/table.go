@@ -2,6 +2,7 @@ package gen
 
 import (
 	"bytes"
+	"encoding/binary"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -26,6 +27,11 @@ const (
 type Table struct {
 	Keys, Clusterings, Values []*Column
 	Order                     Order
+	// Revision selects other contents for the same keys. Only a numbered table has revisions.
+	Revision uint64
+
+	formula Formula // set in a numbered table
+	number  uint64  // of the current partition, in a numbered table
 
 	averages  []int      // average number of values per clustering column
 	most      int        // maximum rows per partition
@@ -126,6 +132,9 @@ func (t *Table) rowsWritten() int {
 // Partition generates the partition with the given seed and makes it the current one, to which Row and the other
 // methods refer. It returns the number of rows to write. Cells from earlier calls to Row become invalid.
 func (t *Table) Partition(seed int64) int {
+	if t.formula != nil {
+		return t.numberedPartition(uint64(seed))
+	}
 	t.buf = t.buf[:0]
 	t.leafSeed = 0
 	for i, c := range t.Keys {
@@ -206,6 +215,10 @@ func compareJava(t *types.Type, a, b []byte) int {
 // cells are valid until the next call.
 func (t *Table) Row(n int, filled float64) [][]byte {
 	t.Clustering(n)
+	if t.formula != nil {
+		t.formula.Fill(t.rowBuf, t.number, uint64(n), t.Revision)
+		return t.cells
+	}
 	values := t.cells[len(t.Keys)+len(t.Clusterings):]
 	t.rowBuf = t.rowBuf[:0]
 	seed := t.leafSeed
@@ -227,6 +240,10 @@ func (t *Table) Row(n int, filled float64) [][]byte {
 
 // Clustering generates only the primary key of the n-th row. The other cells keep their previous values.
 func (t *Table) Clustering(n int) [][]byte {
+	if t.formula != nil && len(t.Clusterings) > 0 {
+		binary.BigEndian.PutUint32(t.cells[1], uint32(n))
+		return t.cells
+	}
 	for i := len(t.Clusterings) - 1; i >= 0; i-- {
 		t.cells[len(t.Keys)+i] = t.levels[i][n%len(t.levels[i])]
 		n /= len(t.levels[i])

@@ -8,6 +8,7 @@ import (
 	"helenus"
 	"helenus/internal/test/sim"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestDriver checks that gocql writes and reads the same rows as our client, and that errors keep their kind.
@@ -22,24 +23,25 @@ func TestDriver(t *testing.T) {
 		}
 		defer node.Stop()
 		synctest.Wait() // wait until the agent listens
-		cfg := stress.Config{Addresses: []string{node.Address()}, Dial: node.Dial, Connections: 2, Depth: 4,
-			Consistency: helenus.One, Sleep: time.Sleep, Operations: 200,
-			Workload: stress.Workload{Table: stress.Table{Keyspace: "ks", Name: "t", Partitions: 20, Rows: 10,
+		cfg := preset.Config{Consistency: helenus.One,
+			Config: stress.Config{Addresses: []string{node.Address()}, Dial: node.Dial, Connections: 2, Depth: 4,
+				Sleep: time.Sleep, Operations: 200},
+			Workload: preset.Workload{Table: preset.Table{Keyspace: "ks", Name: "t", Partitions: 20, Rows: 10,
 				Columns: 3, ColumnBytes: 13, Window: 7}}}
-		cfg.Workload.Mix[stress.Insert] = 1
-		if err := stress.Setup(t.Context(), cfg, "{'class': 'SimpleStrategy', 'replication_factor': 1}"); err != nil {
+		cfg.Workload.Mix[preset.Insert] = 1
+		if err := preset.Setup(t.Context(), cfg, "{'class': 'SimpleStrategy', 'replication_factor': 1}"); err != nil {
 			t.Fatal(err)
 		}
 		for _, load := range []struct {
-			kind   stress.Kind
+			kind   preset.Kind
 			driver func(*stress.Config) (stress.Driver, error)
 			level  helenus.Consistency
 			errors string
-		}{{stress.Insert, Open, helenus.One, ""}, {stress.Select, nil, helenus.One, ""},
-			{stress.Select, Open, helenus.One, ""}, {stress.Select, Open, helenus.Three, "unavailable"}} {
+		}{{preset.Insert, Open, helenus.One, ""}, {preset.Select, nil, helenus.One, ""},
+			{preset.Select, Open, helenus.One, ""}, {preset.Select, Open, helenus.Three, "unavailable"}} {
 			clear(cfg.Workload.Mix[:])
 			cfg.Workload.Mix[load.kind], cfg.Driver, cfg.Consistency = 1, load.driver, load.level
-			res, err := stress.Run(t.Context(), cfg)
+			res, err := preset.Run(t.Context(), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -71,8 +71,28 @@ func (c *checker) row() int {
 	return c.rows.Find(c.key)
 }
 
-// compare checks c.cells against row n.
+// staleRevisionsMax is how many earlier revisions a wrong row is compared with.
+const staleRevisionsMax = 16
+
+// compare checks c.cells against row n. A row with the values of an earlier revision is stale.
 func (c *checker) compare(n int) error {
+	wrong := c.difference(n)
+	if wrong == nil {
+		return nil
+	}
+	current := c.rows.Revision
+	for range min(current, staleRevisionsMax) {
+		if c.rows.Revision--; c.difference(n) == nil {
+			wrong.Kind, wrong.Text = stress.Stale, fmt.Sprintf("%s (revision %d)", wrong.Text, c.rows.Revision)
+			break
+		}
+	}
+	c.rows.Revision = current
+	return wrong
+}
+
+// difference describes the first column in which c.cells differs from row n, or returns nil.
+func (c *checker) difference(n int) *stress.Mismatch {
 	want := c.rows.Row(n, 1)
 	for i, got := range c.cells {
 		if c.skip[i] || bytes.Equal(got, want[c.columns[i]]) && got != nil {

@@ -203,8 +203,17 @@ func Define(ctx context.Context, conn *client.Conn, p *profile.Profile) error {
 		}
 		return fmt.Errorf("%s: %s: %w", s.At.In(p.File), what, err)
 	}
-	if p.KeyspaceCQL.Text != "" {
-		if err := run("keyspace_definition", p.KeyspaceCQL); err != nil {
+	keyspace := p.KeyspaceCQL
+	if keyspace.Text == "" && p.Replicas > 0 {
+		nodes, err := Members(ctx, conn)
+		if err != nil {
+			return err
+		}
+		keyspace.Text = fmt.Sprintf("CREATE KEYSPACE IF NOT EXISTS %s WITH replication = {'class': 'SimpleStrategy', "+
+			"'replication_factor': %d}", types.QuoteName(p.KeyspaceName()), min(p.Replicas, len(nodes)))
+	}
+	if keyspace.Text != "" {
+		if err := run("keyspace_definition", keyspace); err != nil {
 			return err
 		}
 	}

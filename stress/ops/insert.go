@@ -21,13 +21,14 @@ type Table struct {
 	Shapes map[string]gen.Shape
 	Order  gen.Order
 	Insert profile.Insert
-	make   func() (*gen.Table, error) // if set, replaces the generator derived from Schema
+	// NewGenerator, if set, replaces the generator derived from Schema.
+	NewGenerator func() (*gen.Table, error)
 }
 
 // Generator returns a new row generator for the table.
 func (t *Table) Generator() (*gen.Table, error) {
-	if t.make != nil {
-		return t.make()
+	if t.NewGenerator != nil {
+		return t.NewGenerator()
 	}
 	return t.Schema.NewTable(t.Shapes, t.Order)
 }

@@ -29,6 +29,10 @@ type Options struct {
 	Random uint64
 	// Routed computes each operation's token, for token-aware routing.
 	Routed bool
+	// Script, if set, chooses the operations, instead of the weights, the Seeds and Partitions.
+	Script Script
+	// Inline puts the values of Unprepared queries on a numbered table into their text.
+	Inline bool
 }
 
 // Load is a weighted mix of operations. It implements stress.Load.
@@ -201,6 +205,7 @@ type operation struct {
 	nothingWritten bool // set by a read that cannot start because nothing has been written yet
 	lastRequest    *proto.Request
 	recheck        recheck
+	step           Step // the current operation of a Script
 }
 
 // NewOperation implements stress.Load.
@@ -219,7 +224,13 @@ func (l *Load) NewOperation() stress.Operation {
 }
 
 // Begin implements stress.Operation.
-func (o *operation) Begin(uint64) (int, *proto.Request) {
+func (o *operation) Begin(n uint64) (int, *proto.Request) {
+	if script := o.load.opt.Script; script != nil {
+		o.step = script.Step(n)
+		o.now = o.step.Kind
+		o.lastRequest, o.recheck.found = o.actions[o.now].begin(), nil
+		return o.now, o.lastRequest
+	}
 	for range len(o.actions) + 1 {
 		for o.left <= 0 {
 			o.now, o.left = o.pick(), o.runs.Next()

@@ -2,6 +2,7 @@ package ops
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -17,13 +18,14 @@ import (
 // handling, because a generated value would rarely match. The operation first reads the column and then binds its
 // current value, so the condition holds unless another write intervenes.
 type queryKind struct {
-	load    *Load
-	table   *Table
-	query   profile.Query
-	verify  bool
-	text    statement
-	reads   *statement // reads the columns in the conditions; nil if there are none
-	indexes []int
+	load     *Load
+	table    *Table
+	query    profile.Query
+	verify   bool
+	text     statement
+	reads    *statement // reads the columns in the conditions; nil if there are none
+	indexes  []int
+	keysOnly bool // all bind markers are for columns of the primary key
 	// conditionColumns says, for each bind marker, which result column of reads supplies its value. It is -1 for a
 	// marker that gets a generated value.
 	conditionColumns []int
@@ -97,7 +99,9 @@ func (k *queryKind) statements() []*statement {
 }
 
 func (k *queryKind) afterPrepare() (err error) {
-	k.indexes, err = markers(k.text.known.Load().Params, k.table.mustGenerator())
+	rows := k.table.mustGenerator()
+	k.indexes, err = markers(k.text.known.Load().Params, rows)
+	k.keysOnly = !slices.ContainsFunc(k.indexes, func(at int) bool { return at >= len(rows.Keys)+len(rows.Clusterings) })
 	return err
 }
 
@@ -146,6 +150,9 @@ func isStatic(s *profile.Schema) func(string) bool {
 
 // choose selects a partition to read, and returns its seed and number of written rows. ok is false if there is none.
 func (o *operation) choose(rows *gen.Table) (seed int64, count int, ok bool) {
+	if o.load.opt.Script != nil {
+		return o.step.Seed, rows.Partition(o.step.Seed), true
+	}
 	if o.load.take(1) == 0 {
 		return 0, 0, false
 	}
@@ -170,17 +177,22 @@ func (a *queryAction) begin() *proto.Request {
 		a.check.rows.Partition(seed)
 	}
 	a.buf.reset()
-	a.row = a.o.random.IntN(count)
-	a.cells = a.rows.Row(a.row, 1)
+	if a.row = a.o.step.Row; a.load.opt.Script == nil {
+		a.row = a.o.random.IntN(count)
+	}
+	a.generate(a.row)
 	for _, at := range a.indexes {
 		if !a.query.SameRow && at >= len(a.rows.Keys) && count > 1 {
-			a.cells = a.rows.Row(a.o.random.IntN(count), 1)
+			a.generate(a.o.random.IntN(count))
 		}
 		a.buf.add(a.cells[at])
 	}
 	a.o.setToken(a.rows, a.cells)
 	a.values = a.buf.values(a.values[:0])
 	a.request.Params.Values = a.values
+	if a.load.opt.Inline {
+		a.inline()
+	}
 	if a.reading = a.read != nil; a.reading {
 		a.read.Params.Values = a.read.Params.Values[:0]
 		for _, c := range a.rows.Clustering(a.row)[:len(a.rows.Keys)+len(a.rows.Clusterings)] {
@@ -191,7 +203,19 @@ func (a *queryAction) begin() *proto.Request {
 	return a.request
 }
 
+// generate sets a.cells to as much of a row as the bind markers need.
+func (a *queryAction) generate(row int) {
+	if a.keysOnly {
+		a.cells = a.rows.Clustering(row)
+	} else {
+		a.cells = a.rows.Row(row, 1)
+	}
+}
+
 func (a *queryAction) handleResponse(r *proto.Response) stress.OpResult {
+	if a.load.opt.Script != nil {
+		return a.checkStep(r)
+	}
 	if a.reading {
 		a.reading = false
 		return a.bindConditions(r)

@@ -20,6 +20,9 @@ type recheck struct {
 // as the next request. For the response to that read, it returns the final classification. Other results pass through
 // unchanged.
 func (d *recheck) handle(request *proto.Request, result stress.OpResult) stress.OpResult {
+	if d.found == nil && result.Err == nil {
+		return result // before errors.As, which allocates
+	}
 	var wrong *stress.Mismatch
 	isWrong := errors.As(result.Err, &wrong)
 	switch {

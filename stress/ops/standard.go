@@ -221,5 +221,5 @@ func StandardColumns(n int) []string {
 // Table returns standard1 as a Table. The result has no Schema, and can be used only to call Generator.
 func (s *Standard) Table() (*Table, error) {
 	_, err := s.table()
-	return &Table{make: s.table}, err
+	return &Table{NewGenerator: s.table}, err
 }

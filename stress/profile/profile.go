@@ -18,6 +18,8 @@ type Profile struct {
 	Keyspace   string
 	Table      string
 	KeyspaceAt Place
+	// Replicas, without KeyspaceCQL, creates the keyspace with this many replicas, or one per node if there are fewer.
+	Replicas int
 	// The statements that create the keyspace and table. If one is empty, the object must already exist.
 	KeyspaceCQL, TableCQL Statement
 	ExtraCQL              []Statement

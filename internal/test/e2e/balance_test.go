@@ -20,6 +20,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestBalanceRun balances a ring of six nodes under load. The plan must predict the bytes of each move within 5%, and
@@ -78,8 +79,9 @@ func unequalLab(t *testing.T, tokens int, data tableFiles) *lab {
 // fill creates a table with three replicas and gives each node its share of the rows.
 func (l *lab) fill(data tableFiles) {
 	l.t.Helper()
-	cfg := stress.Config{Connections: 1, Depth: 1, Operations: 1, Consistency: helenus.Quorum,
-		StallTimeout: time.Minute, Workload: workload(data.Table, stress.Sequential, stress.Insert)}
+	cfg := preset.Config{Consistency: helenus.Quorum, Workload: workload(data.Table, preset.Sequential, preset.Insert)}
+	cfg.Config = stress.Config{Connections: 1, Depth: 1, Operations: 1,
+		StallTimeout: time.Minute}
 	if l.net != nil {
 		cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 			return l.clients.Dial(ctx, "tcp", address)
@@ -88,7 +90,7 @@ func (l *lab) fill(data tableFiles) {
 	for _, p := range l.nodes {
 		cfg.Addresses = append(cfg.Addresses, net.JoinHostPort(p.host, strconv.Itoa(p.cql)))
 	}
-	if err := stress.Setup(context.Background(), cfg, "{'class': 'NetworkTopologyStrategy', 'dc1': 3}"); err != nil {
+	if err := preset.Setup(context.Background(), cfg, "{'class': 'NetworkTopologyStrategy', 'dc1': 3}"); err != nil {
 		l.t.Fatal(err)
 	}
 	var cleanups []report.Job

@@ -21,7 +21,7 @@ import (
 	"helenus/internal/cql/client"
 	"helenus/internal/test/peer"
 	"helenus/internal/test/testagent"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestBenchBackup measures what an encrypted backup to SeaweedFS costs, and how fast it is restored. Two servers of
@@ -49,7 +49,7 @@ func TestBenchBackup(t *testing.T) {
 	b.data = table("written", 1, 1)
 	b.data.Partitions = uint64(cmp.Or(*mibFlag, 128)) << 20 / uint64(b.data.DataBytes())
 	for _, s := range []*server{without, b.with} {
-		b.setup(s, workload(b.data, stress.Sequential, stress.Insert))
+		b.setup(s, workload(b.data, preset.Sequential, preset.Insert))
 		b.setup(s, awake())
 		b.agree(s)
 	}
@@ -82,7 +82,7 @@ type backupBench struct {
 	with     *server
 	node     operation.Node // the first of with
 	url, key string
-	data     stress.Table
+	data     preset.Table
 }
 
 func ask[Request, Response any](b *backupBench, o operation.Operation[Request, Response], r Request) Response {
@@ -112,7 +112,7 @@ func (b *backupBench) insert(without *server) {
 	for round := range uint64(rounds) {
 		for i := range uint64(2) {
 			s := servers[(round+i)%2]
-			cfg := b.config(benchLoad{workload: workload(b.data, stress.Sequential, stress.Insert),
+			cfg := b.config(benchLoad{workload: workload(b.data, preset.Sequential, preset.Insert),
 				level: helenus.Quorum}, s, b.crowd)
 			cfg.Workload.First, cfg.Operations, cfg.Retries = round*each, each, 20
 			b.run(s, cfg)

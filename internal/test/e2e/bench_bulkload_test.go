@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/stress"
+	"helenus/stress/preset"
 
 	"golang.org/x/sys/unix"
 )
@@ -46,7 +46,7 @@ func TestBenchBulkLoad(t *testing.T) {
 			}
 			b := newRingBench(t)
 			s := one.launch(b)
-			b.setup(s, workload(data.Table, stress.Sequential, stress.Insert))
+			b.setup(s, workload(data.Table, preset.Sequential, preset.Insert))
 			b.setup(s, awake())
 			b.agree(s)
 			unix.Sync()

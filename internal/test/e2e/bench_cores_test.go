@@ -20,7 +20,7 @@ import (
 
 	"helenus"
 	"helenus/internal/test/testagent"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // goroutineShareMax is the share of a node's CPU time, in percent, that one goroutine may have. A goroutine can use one
@@ -38,8 +38,8 @@ func TestBenchCores(t *testing.T) {
 	t.Setenv(traceVariable, "1")
 	more := testagent.LongTimeouts + "memory_limit: 2GiB\n"
 	rows := table("kept", 100_000, 1)
-	writes := benchLoad{workload: workload(rows, stress.Sequential, stress.Insert)}
-	reads := benchLoad{workload: workload(rows, stress.Uniform, stress.Select)}
+	writes := benchLoad{workload: workload(rows, preset.Sequential, preset.Insert)}
+	reads := benchLoad{workload: workload(rows, preset.Uniform, preset.Select)}
 	measure := func(p *process, b *bench, others []*process, loads map[string]benchLoad) {
 		files := filepath.Join(t.TempDir(), "node")
 		profile(p, files, func(on *server, section func(name string, do func())) {
@@ -73,7 +73,7 @@ func TestBenchCores(t *testing.T) {
 	l.nodes[0].kill() // it is started again, with profiling
 	rows.Partitions /= 10
 	writes.workload.Table = rows
-	mixed := benchLoad{workload: workload(rows, stress.Uniform, stress.Insert, stress.Select), level: helenus.Quorum}
+	mixed := benchLoad{workload: workload(rows, preset.Uniform, preset.Insert, preset.Select), level: helenus.Quorum}
 	measure(l.nodes[0], newRingBench(t), l.nodes[1:], map[string]benchLoad{"three-nodes": mixed})
 }
 

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // joinRowBytes is the size of a row: five columns.
@@ -66,8 +66,8 @@ func TestBenchJoin(t *testing.T) {
 }
 
 // movedTable describes a table of the given uncompressed size.
-func movedTable(mib int) stress.Table {
-	return stress.Table{Keyspace: "bench", Name: "moved", Partitions: uint64(mib) << 20 / joinRowBytes, Rows: 1,
+func movedTable(mib int) preset.Table {
+	return preset.Table{Keyspace: "bench", Name: "moved", Partitions: uint64(mib) << 20 / joinRowBytes, Rows: 1,
 		Columns: columnCount, ColumnBytes: joinRowBytes / columnCount, Seed: 1}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"helenus"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // phase says where a load's data is.
@@ -28,7 +29,7 @@ type shape struct{ connections, depth int }
 type benchLoad struct {
 	name, title string
 	phase       phase
-	workload    stress.Workload
+	workload    preset.Workload
 	level       helenus.Consistency // the zero value means LOCAL_ONE
 	unprepared  bool
 	lz4         bool
@@ -49,13 +50,13 @@ const (
 // endless is more partitions than a run can insert.
 const endless = 1 << 40
 
-func table(name string, partitions, rows uint64) stress.Table {
-	return stress.Table{Keyspace: "bench", Name: name, Partitions: partitions, Rows: rows, Columns: columnCount,
+func table(name string, partitions, rows uint64) preset.Table {
+	return preset.Table{Keyspace: "bench", Name: name, Partitions: partitions, Rows: rows, Columns: columnCount,
 		ColumnBytes: columnBytes, Seed: 1}
 }
 
-func workload(t stress.Table, order stress.Order, kinds ...stress.Kind) stress.Workload {
-	w := stress.Workload{Table: t, Order: order, SliceRows: min(t.Rows, wideRows)}
+func workload(t preset.Table, order preset.Order, kinds ...preset.Kind) preset.Workload {
+	w := preset.Workload{Table: t, Order: order, SliceRows: min(t.Rows, wideRows)}
 	for _, k := range kinds {
 		w.Mix[k] = 1
 	}
@@ -72,7 +73,7 @@ func nodePlan(size benchSize) plan {
 			{"group, periodic", "Helenus group", "Cassandra periodic"},
 		},
 		loads: nodeLoads(size),
-		kept:  []stress.Table{table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows)},
+		kept:  []preset.Table{table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows)},
 	}
 }
 
@@ -85,37 +86,37 @@ func nodeLoads(size benchSize) []benchLoad {
 	}
 	kept, wide, disk := table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows),
 		table("disk", size.diskRows, 1)
-	mixed := workload(kept, stress.Uniform, stress.Insert, stress.Select)
+	mixed := workload(kept, preset.Uniform, preset.Insert, preset.Select)
 	var compacting []uint64
 	if size.compaction {
 		compacting = size.rates
 	}
 	return []benchLoad{
 		{name: "select-memory", title: "SELECT by key, from memory",
-			workload: workload(kept, stress.Uniform, stress.Select), readOnly: true, shapes: most, rates: size.rates},
+			workload: workload(kept, preset.Uniform, preset.Select), readOnly: true, shapes: most, rates: size.rates},
 		{name: "slice", title: "SELECT of 100 rows of a partition, from memory",
-			workload: workload(wide, stress.Uniform, stress.Slice), readOnly: true, shapes: few},
+			workload: workload(wide, preset.Uniform, preset.Slice), readOnly: true, shapes: few},
 		{name: "insert", title: "INSERT into many partitions",
-			workload: workload(table("written", endless, 1), stress.Sequential, stress.Insert), shapes: most,
+			workload: workload(table("written", endless, 1), preset.Sequential, preset.Insert), shapes: most,
 			rates: size.rates},
 		{name: "insert-wide", title: "INSERT into partitions of 100 rows",
-			workload: workload(table("widened", endless, wideRows), stress.Sequential, stress.Insert), shapes: few},
+			workload: workload(table("widened", endless, wideRows), preset.Sequential, preset.Insert), shapes: few},
 		{name: "update", title: "UPDATE of rows of partitions of 100 rows",
-			workload: workload(wide, stress.Uniform, stress.Update), shapes: few},
+			workload: workload(wide, preset.Uniform, preset.Update), shapes: few},
 		{name: "mixed", title: "50 % INSERT, 50 % SELECT by key, from memory", workload: mixed, shapes: few,
 			rates: size.rates},
 		{name: "unprepared", title: "50 % INSERT, 50 % SELECT, as text, not prepared", workload: mixed,
 			unprepared: true, shapes: few},
 		{name: "lz4", title: "50 % INSERT, 50 % SELECT, compressed with LZ4", workload: mixed, lz4: true, shapes: few},
 		{name: "select-cold", title: "SELECT by key, from disk, caches empty", phase: onDiskCold,
-			workload: workload(disk, stress.Uniform, stress.Select), readOnly: true, shapes: []shape{{8, 64}}},
+			workload: workload(disk, preset.Uniform, preset.Select), readOnly: true, shapes: []shape{{8, 64}}},
 		{name: "select-disk", title: "SELECT by key, from files in the page cache", phase: onDiskWarm,
-			workload: workload(disk, stress.Uniform, stress.Select), readOnly: true, shapes: few, rates: compacting},
+			workload: workload(disk, preset.Uniform, preset.Select), readOnly: true, shapes: few, rates: compacting},
 		{name: "compaction", title: "SELECT by key, from files, during a full compaction", phase: onDiskWarm,
-			workload: workload(disk, stress.Uniform, stress.Select), readOnly: true,
+			workload: workload(disk, preset.Uniform, preset.Select), readOnly: true,
 			compacting: true, rates: compacting},
 		{name: "missing", title: "SELECT of missing keys, from files", phase: onDiskWarm,
-			workload: workload(disk, stress.Uniform, stress.Missing), readOnly: true, shapes: few},
+			workload: workload(disk, preset.Uniform, preset.Missing), readOnly: true, shapes: few},
 	}
 }
 
@@ -133,13 +134,14 @@ type cell struct {
 }
 
 // config returns the load generator's configuration for a load.
-func (b *bench) config(l benchLoad, s *server, sh shape) stress.Config {
+func (b *bench) config(l benchLoad, s *server, sh shape) preset.Config {
 	level := l.level
 	if level == helenus.Any {
 		level = helenus.LocalOne
 	}
-	cfg := stress.Config{Workload: l.workload, Addresses: s.addresses(), Connections: sh.connections, Depth: sh.depth,
-		Consistency: level, Unprepared: l.unprepared, LZ4: l.lz4, StallTimeout: time.Minute, Dial: benchDial}
+	cfg := preset.Config{Workload: l.workload, Consistency: level, Unprepared: l.unprepared}
+	cfg.Config = stress.Config{Addresses: s.addresses(), Connections: sh.connections, Depth: sh.depth,
+		LZ4: l.lz4, StallTimeout: time.Minute, Dial: benchDial}
 	if l.special != none {
 		cfg.Load = &agreementLoad{special: l.special}
 	}
@@ -147,7 +149,7 @@ func (b *bench) config(l benchLoad, s *server, sh shape) stress.Config {
 }
 
 // startAt makes a run write from row `first` on, so that it does not overwrite earlier runs.
-func startAt(cfg *stress.Config, first uint64) {
+func startAt(cfg *preset.Config, first uint64) {
 	cfg.Workload.First = first
 	if l, ok := cfg.Load.(*agreementLoad); ok {
 		cfg.Load = &agreementLoad{special: l.special, first: first * batchRows}
@@ -155,9 +157,9 @@ func startAt(cfg *stress.Config, first uint64) {
 }
 
 // run puts a load on a server.
-func (b *bench) run(s *server, cfg stress.Config) *stress.Result {
+func (b *bench) run(s *server, cfg preset.Config) *stress.Result {
 	b.t.Helper()
-	res, err := stress.Run(context.Background(), cfg)
+	res, err := preset.Run(context.Background(), cfg)
 	if err != nil {
 		b.t.Fatalf("%s: %v", s.name, err)
 	}
@@ -283,17 +285,17 @@ func (b *bench) serversOf(l benchLoad) []*server {
 }
 
 // setup creates the table of a workload.
-func (b *bench) setup(s *server, w stress.Workload) {
+func (b *bench) setup(s *server, w preset.Workload) {
 	b.t.Helper()
 	cfg := b.config(benchLoad{workload: w}, s, shape{1, 1})
 	cfg.Operations = 1
-	if err := stress.Setup(context.Background(), cfg, b.replication); err != nil {
+	if err := preset.Setup(context.Background(), cfg, b.replication); err != nil {
 		b.t.Fatalf("%s: %v", s.name, err)
 	}
 }
 
 // awake is a write that checks that all nodes of a server are reachable.
-func awake() stress.Workload { return workload(table("awake", 1, 1), stress.Sequential, stress.Insert) }
+func awake() preset.Workload { return workload(table("awake", 1, 1), preset.Sequential, preset.Insert) }
 
 // agreeMax is how long nodes may take to see each other again.
 const agreeMax = 2 * time.Minute
@@ -307,7 +309,7 @@ func (b *bench) agree(s *server) {
 	for _, address := range s.addresses() {
 		cfg.Addresses = []string{address}
 		for {
-			res, err := stress.Run(context.Background(), cfg)
+			res, err := preset.Run(context.Background(), cfg)
 			if err == nil && res.ErrorCount() == 0 {
 				break
 			}
@@ -342,7 +344,7 @@ func (b *bench) fill() {
 			s.pause() // no selected load reads the preloaded rows
 			continue
 		}
-		b.warm(benchLoad{name: "filling", workload: workload(b.kept[0], stress.Uniform, stress.Insert)}, s)
+		b.warm(benchLoad{name: "filling", workload: workload(b.kept[0], preset.Uniform, preset.Insert)}, s)
 		s.resume()
 		s.written("before any flush", func() (size int64) {
 			for _, t := range b.kept {
@@ -397,8 +399,8 @@ func (b *bench) warm(l benchLoad, s *server) {
 }
 
 // preload writes all rows of a table at ALL and returns their size in bytes.
-func (b *bench) preload(s *server, t stress.Table) int64 {
-	cfg := b.config(benchLoad{workload: workload(t, stress.Sequential, stress.Insert), level: helenus.All}, s, b.crowd)
+func (b *bench) preload(s *server, t preset.Table) int64 {
+	cfg := b.config(benchLoad{workload: workload(t, preset.Sequential, preset.Insert), level: helenus.All}, s, b.crowd)
 	cfg.Operations = t.Partitions * t.Rows
 	b.run(s, cfg)
 	return int64(cfg.Operations) * int64(t.DataBytes())

@@ -183,7 +183,7 @@ func agreementLoads(shapes []shape) []benchLoad {
 func (b *bench) define(s *server) {
 	b.t.Helper()
 	cfg := b.config(benchLoad{special: insertsIfNone}, s, b.crowd)
-	c, err := stress.Connect(b.t.Context(), cfg, s.addresses()[0])
+	c, err := stress.Connect(b.t.Context(), cfg.Config, s.addresses()[0])
 	if err != nil {
 		b.t.Fatalf("%s: %v", s.name, err)
 	}
@@ -193,7 +193,7 @@ func (b *bench) define(s *server) {
 			b.t.Fatalf("%s: %s: %v", s.name, text, err)
 		}
 	}
-	if _, err := stress.AwaitSchemaAgreement(b.t.Context(), cfg, c); err != nil {
+	if _, err := stress.AwaitSchemaAgreement(b.t.Context(), cfg.Config, c); err != nil {
 		b.t.Fatalf("%s: %v", s.name, err)
 	}
 	wait(time.Second) // let the stores create the tables

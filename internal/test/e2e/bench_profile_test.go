@@ -20,7 +20,7 @@ import (
 
 	"helenus/agent/clock"
 	"helenus/agent/daemon"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestBenchProfile profiles an agent under load. It writes a CPU profile and an allocation profile for each load to the
@@ -42,12 +42,12 @@ func TestBenchProfile(t *testing.T) {
 		profile(newProcess(t, "memory_limit: "+memory+"\n"+mode.more), filepath.Join(dir, mode.name),
 			func(on *server, section func(name string, do func())) {
 				b := &bench{t: t, plan: nodePlan(sizes())}
-				put := func(name string, rows stress.Table, kind stress.Kind) {
-					w, operations := workload(rows, stress.Uniform, kind), operations
+				put := func(name string, rows preset.Table, kind preset.Kind) {
+					w, operations := workload(rows, preset.Uniform, kind), operations
 					switch kind {
-					case stress.Insert:
-						w.Order = stress.Sequential
-					case stress.Slice:
+					case preset.Insert:
+						w.Order = preset.Sequential
+					case preset.Slice:
 						operations /= 10
 					}
 					b.setup(on, w)
@@ -61,16 +61,16 @@ func TestBenchProfile(t *testing.T) {
 							float64(used.Nanoseconds())/float64(operations)/1e3, res.Rate, res.Latency)
 					})
 				}
-				put("insert", kept, stress.Insert)
+				put("insert", kept, preset.Insert)
 				if mode.name != "group" {
 					return
 				}
-				put("wide", wide, stress.Insert)
-				put("memtable", kept, stress.Select)
-				put("slice", wide, stress.Slice)
+				put("wide", wide, preset.Insert)
+				put("memtable", kept, preset.Select)
+				put("slice", wide, preset.Slice)
 				on.flush()
-				put("file", kept, stress.Select)
-				put("slice-file", wide, stress.Slice)
+				put("file", kept, preset.Select)
+				put("slice-file", wide, preset.Slice)
 			})
 	}
 }

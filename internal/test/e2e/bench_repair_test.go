@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // repairSettings disable hints and throttles, so that only repair delivers missed writes, at full speed.
@@ -52,10 +52,10 @@ func TestBenchRepair(t *testing.T) {
 }
 
 // miss overwrites rows all over the ring while the last node is down.
-func (b *bench) miss(s *server, data stress.Table, rows uint64) {
+func (b *bench) miss(s *server, data preset.Table, rows uint64) {
 	s.flush()
 	s.without(func() {
-		cfg := b.config(benchLoad{workload: workload(data, stress.Sequential, stress.Insert), level: helenus.Quorum}, s,
+		cfg := b.config(benchLoad{workload: workload(data, preset.Sequential, preset.Insert), level: helenus.Quorum}, s,
 			shape{2, 16})
 		cfg.Addresses, cfg.Operations = cfg.Addresses[:2], rows
 		b.run(s, cfg)
@@ -101,7 +101,7 @@ func TestBenchRepairUnderLoad(t *testing.T) {
 	b := newRingBench(t)
 	s := repairedRing(b)
 	b.store(s, data)
-	cfg := b.config(benchLoad{workload: workload(data.Table, stress.Uniform, stress.Insert, stress.Select),
+	cfg := b.config(benchLoad{workload: workload(data.Table, preset.Uniform, preset.Insert, preset.Select),
 		level: helenus.Quorum}, s, b.crowd)
 	cfg.Rate, cfg.Operations = rate, 60*rate
 	for _, repairs := range []bool{false, true, true, false} {

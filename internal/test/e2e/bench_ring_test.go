@@ -17,7 +17,7 @@ import (
 	"helenus/ctl"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // ringSizes returns the sizes for three nodes. They suit a two-core machine, where three Cassandra nodes serve a few
@@ -37,8 +37,8 @@ func ringSizes() benchSize {
 func ringPlan(size benchSize) plan {
 	kept := table("kept", size.keptRows, 1)
 	shapes := []shape{{3, 1}, {9, 32}}
-	insert := workload(table("written", endless, 1), stress.Sequential, stress.Insert)
-	read := workload(kept, stress.Uniform, stress.Select)
+	insert := workload(table("written", endless, 1), preset.Sequential, preset.Insert)
+	read := workload(kept, preset.Uniform, preset.Select)
 	return plan{nodes: 3, replication: "{'class': 'NetworkTopologyStrategy', 'replication_factor': 3}",
 		launch: launchRings, crowd: shape{9, 32}, rampUp: time.Second,
 		pairs: []pair{
@@ -55,7 +55,7 @@ func ringPlan(size benchSize) plan {
 			{name: "select-one", title: "SELECT by key at ONE", workload: read, level: helenus.One, readOnly: true,
 				shapes: shapes, rates: size.rates},
 		}, agreementLoads(shapes)...),
-		kept: []stress.Table{kept},
+		kept: []preset.Table{kept},
 	}
 }
 
@@ -66,22 +66,22 @@ func newRingBench(t *testing.T) *bench {
 
 // tableFiles is a table with a directory of SSTables.
 type tableFiles struct {
-	stress.Table
+	preset.Table
 	dir string
 }
 
 // writeFiles generates a table's SSTables on one Helenus node. All servers import the same files, which is much faster
 // than writing gigabytes to Cassandra row by row.
-func writeFiles(t *testing.T, data stress.Table) tableFiles {
+func writeFiles(t *testing.T, data preset.Table) tableFiles {
 	b, s := newRingBench(t),
 		newHelenus(t, "writer", testagent.LongTimeouts+helenusPeriodic+"compaction_throughput: 0MiB/s\n", 1)
 	b.replication = "{'class': 'SimpleStrategy', 'replication_factor': 1}"
-	b.setup(s, workload(data, stress.Sequential, stress.Insert))
-	cfg := b.config(benchLoad{workload: workload(data, stress.Sequential, stress.Insert), level: helenus.One}, s,
+	b.setup(s, workload(data, preset.Sequential, preset.Insert))
+	cfg := b.config(benchLoad{workload: workload(data, preset.Sequential, preset.Insert), level: helenus.One}, s,
 		shape{2, 64})
 	for cfg.Workload.First < data.Partitions {
 		cfg.Operations = min(100_000, data.Partitions-cfg.Workload.First)
-		res, err := stress.Run(t.Context(), cfg)
+		res, err := preset.Run(t.Context(), cfg)
 		if err != nil || res.ErrorCount() != res.Errors["overloaded"] {
 			t.Fatalf("%v, %+v", err, res)
 		}
@@ -99,7 +99,7 @@ func writeFiles(t *testing.T, data stress.Table) tableFiles {
 
 // store creates a table and imports its SSTables on every node.
 func (b *bench) store(s *server, data tableFiles) {
-	b.setup(s, workload(data.Table, stress.Sequential, stress.Insert))
+	b.setup(s, workload(data.Table, preset.Sequential, preset.Insert))
 	b.setup(s, awake())
 	b.agree(s)
 	s.load(data)

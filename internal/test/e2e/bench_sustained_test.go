@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestBenchSustained writes -disk-rows rows of 1 KiB to one node, and counts its CPU time until all compactions have
@@ -50,13 +51,13 @@ func TestBenchSustained(t *testing.T) {
 }
 
 // sustainedWrites fills a table, and returns the report's cells about that.
-func (b *bench) sustainedWrites(s *server, data stress.Table) string {
-	warmUp := benchLoad{name: "writes", workload: workload(data, stress.Uniform, stress.Insert)}
+func (b *bench) sustainedWrites(s *server, data preset.Table) string {
+	warmUp := benchLoad{name: "writes", workload: workload(data, preset.Uniform, preset.Insert)}
 	warmUp.workload.Table.Name = "warm"
 	b.setup(s, warmUp.workload)
 	b.warm(warmUp, s)
 	s.resume()
-	cfg := b.config(benchLoad{workload: workload(data, stress.Sequential, stress.Insert)}, s, b.crowd)
+	cfg := b.config(benchLoad{workload: workload(data, preset.Sequential, preset.Insert)}, s, b.crowd)
 	cfg.Operations = data.Partitions
 	b.setup(s, cfg.Workload)
 	s.awaitCompacted()
@@ -71,8 +72,8 @@ func (b *bench) sustainedWrites(s *server, data stress.Table) string {
 }
 
 // coldReads reads random rows of a table from the disk, and returns the report's cells about that.
-func (b *bench) coldReads(s *server, data stress.Table) string {
-	reads := benchLoad{name: "reads", workload: workload(data, stress.Uniform, stress.Select)}
+func (b *bench) coldReads(s *server, data preset.Table) string {
+	reads := benchLoad{name: "reads", workload: workload(data, preset.Uniform, preset.Select)}
 	b.warm(reads, s)
 	s.resume()
 	if s.warmDepth == 0 { // Helenus has a cache of its own, and no compiled code to lose

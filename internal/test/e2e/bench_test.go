@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"helenus/internal/vfs"
-	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // Benchmark flags. For sizes, 0 selects the default for -size.
@@ -161,7 +161,7 @@ type plan struct {
 	launch      func(b *bench) []*server
 	pairs       []pair
 	loads       []benchLoad // in order of execution
-	kept        []stress.Table
+	kept        []preset.Table
 	crowd       shape         // the shape for preloading and for fixed rates
 	rampUp      time.Duration // unmeasured time before each cell, for a resumed server to recover
 }

@@ -27,6 +27,7 @@ import (
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 // TestRestoreAfterLosingCluster backs up five secured nodes to a real S3 server, under load, while a node joins, one is
@@ -44,21 +45,21 @@ func TestRestoreAfterLosingCluster(t *testing.T) {
 	}
 	s.createOrders("'datacenter1': 3", s.members)
 	s.desk.Run(superuserCQL + `"` + strings.Join(s.timeline.Tables(), "; ") + `"`)
-	setup := s.bulkLoad(stress.Insert, 0, 1)
+	setup := s.bulkLoad(preset.Insert, 0, 1)
 	setup.Username, setup.Password = "cassandra", s.desk.Read("first.password")
-	if err := stress.Setup(t.Context(), setup, "{'class': 'NetworkTopologyStrategy', 'datacenter1': 3}"); err != nil {
+	if err := preset.Setup(t.Context(), setup, "{'class': 'NetworkTopologyStrategy', 'datacenter1': 3}"); err != nil {
 		t.Fatal(err)
 	}
 	s.insist(s.timeline.Fill)
 
 	// Half of the bulk data is in the first base backup, and half in the commit log archive.
 	half := s.bulk.Partitions / 2
-	s.run(s.bulkLoad(stress.Insert, 0, half))
+	s.run(s.bulkLoad(preset.Insert, 0, half))
 	public := strings.TrimSpace(s.desk.Run("ctl backup keygen backup.key 2>/dev/null"))
 	s.desk.Run(fmt.Sprintf("%sbackup enable '%s' --encrypt-to %s", superuserCtl, from, public))
 	s.desk.Run(superuserCtl+"backup now", "restorable to")
 	stopLoad := s.startWriters()
-	s.run(s.bulkLoad(stress.Insert, half, s.bulk.Partitions-half))
+	s.run(s.bulkLoad(preset.Insert, half, s.bulk.Partitions-half))
 
 	times := s.live()
 	stopLoad()
@@ -91,7 +92,7 @@ type backupSite struct {
 	*site
 	members  []*machine.Machine
 	timeline *history.Timeline
-	bulk     stress.Table // written before the first time that is restored
+	bulk     preset.Table // written before the first time that is restored
 }
 
 // startObjectStore starts SeaweedFS, which the hosts reach through the desk, and returns a URL for the backup.
@@ -218,11 +219,12 @@ func (s *backupSite) startWriters() (stop func()) {
 }
 
 // bulkLoad returns a load that inserts or reads some rows of the bulk data.
-func (s *backupSite) bulkLoad(kind stress.Kind, first, count uint64) stress.Config {
-	cfg := stress.Config{Workload: workload(s.bulk, stress.Sequential, kind), Operations: count, Depth: 16,
-		Connections: len(s.members), Consistency: helenus.Quorum, Username: "orders", Password: ordersPassword,
-		Retries: 20, StallTimeout: loadTimeout,
-		Dial: func(ctx context.Context, address string) (net.Conn, error) { return s.dial(ctx, "tcp", address) }}
+func (s *backupSite) bulkLoad(kind preset.Kind, first, count uint64) preset.Config {
+	cfg := preset.Config{Workload: workload(s.bulk, preset.Sequential, kind), Consistency: helenus.Quorum}
+	cfg.Config = stress.Config{Operations: count, Depth: 16, Connections: len(s.members),
+		Username: "orders", Password: ordersPassword, Retries: 20,
+		StallTimeout: loadTimeout,
+		Dial:         func(ctx context.Context, address string) (net.Conn, error) { return s.dial(ctx, "tcp", address) }}
 	cfg.Workload.First = first
 	for _, m := range s.members {
 		cfg.Addresses = append(cfg.Addresses, fmt.Sprint(m.Address, ":", cqlPort))
@@ -230,8 +232,8 @@ func (s *backupSite) bulkLoad(kind stress.Kind, first, count uint64) stress.Conf
 	return cfg
 }
 
-func (s *backupSite) run(cfg stress.Config) {
-	if res, err := stress.Run(s.t.Context(), cfg); err != nil {
+func (s *backupSite) run(cfg preset.Config) {
+	if res, err := preset.Run(s.t.Context(), cfg); err != nil {
 		s.t.Fatal(err)
 	} else if res.ErrorCount() > 0 || uint64(res.Operations) != cfg.Operations {
 		s.t.Fatalf("%d of %d operations have succeeded: %v\n%s", res.Operations, cfg.Operations, res.Errors,
@@ -266,7 +268,7 @@ func (s *backupSite) check(at time.Time, wholeBatches bool) {
 	if s.t.Logf("at %v: %d partitions, %d checked", at, len(first), required); err != nil || required < 50 {
 		s.t.Errorf("the restore to %v is wrong, or the load too small: %v", at, err)
 	}
-	read := s.bulkLoad(stress.Select, 0, s.bulk.Partitions)
+	read := s.bulkLoad(preset.Select, 0, s.bulk.Partitions)
 	read.Consistency = helenus.One
 	s.run(read)
 }

@@ -25,6 +25,7 @@ import (
 	"helenus/internal/metrics"
 	"helenus/internal/test/chart"
 	"helenus/stress"
+	"helenus/stress/preset"
 )
 
 var (
@@ -86,7 +87,7 @@ func TestSoak(t *testing.T) {
 	s.checkGrowth()
 	p := s.nodes[0]
 	s.registers.check(p, "at the end")
-	s.visitBulk(stress.Select)
+	s.visitBulk(preset.Select)
 	t.Log(p.awaitJob(p.startJob("/backup/now", report.BackupJobRequest{})))
 	t.Log(p.awaitJob(p.startJob("/backup/verify", report.BackupVerifyRequest{})))
 }
@@ -96,7 +97,7 @@ func TestSoak(t *testing.T) {
 type soak struct {
 	*lab
 	registers *ringLoad
-	bulk      stress.Table
+	bulk      preset.Table
 	bucket    string // the directory of the backup
 	began     time.Time
 
@@ -119,7 +120,7 @@ func newSoak(t *testing.T) *soak {
 	awaitLiveness(t, s.nodes, s.nodes, true)
 	s.makeRegisters("'dc1': 3")
 	s.bulk.Keyspace = "k"
-	if err := stress.Setup(t.Context(), s.bulkLoad(stress.Sequential, stress.Insert),
+	if err := preset.Setup(t.Context(), s.bulkLoad(preset.Sequential, preset.Insert),
 		"{'class': 'NetworkTopologyStrategy', 'dc1': 3}"); err != nil {
 		t.Fatal(err)
 	}
@@ -130,7 +131,7 @@ func newSoak(t *testing.T) *soak {
 		p.query(c, "ALTER TABLE k."+table+" WITH memtable_flush_period_in_ms = 20000")
 	}
 	s.awaitSchema()
-	s.visitBulk(stress.Insert)
+	s.visitBulk(preset.Insert)
 	if err := p.call("/backup/enable", report.BackupChange{URL: new("file://" + s.bucket),
 		BaseSeconds: new(int64(60)), RetentionSeconds: new(int64(120))}, &report.BackupSettings{}); err != nil {
 		t.Fatal(err)
@@ -159,10 +160,10 @@ func (s *soak) runRegisters(ctx context.Context) {
 }
 
 // bulkLoad returns a load with as many operations as the bulk table has rows.
-func (s *soak) bulkLoad(order stress.Order, kinds ...stress.Kind) stress.Config {
-	cfg := stress.Config{Workload: workload(s.bulk, order, kinds...), Operations: s.bulk.Partitions,
-		Connections: soakNodes, Depth: 16, Consistency: helenus.Quorum, Retries: 5, Reconnect: true,
-		StallTimeout: loadTimeout}
+func (s *soak) bulkLoad(order preset.Order, kinds ...preset.Kind) preset.Config {
+	cfg := preset.Config{Workload: workload(s.bulk, order, kinds...), Consistency: helenus.Quorum}
+	cfg.Config = stress.Config{Operations: s.bulk.Partitions, Connections: soakNodes, Depth: 16,
+		Retries: 5, Reconnect: true, StallTimeout: loadTimeout}
 	for _, p := range s.nodes {
 		cfg.Addresses = append(cfg.Addresses, fmt.Sprint(p.host, ":", p.cql))
 	}
@@ -170,8 +171,8 @@ func (s *soak) bulkLoad(order stress.Order, kinds ...stress.Kind) stress.Config 
 }
 
 // visitBulk writes or checks every row of the bulk table.
-func (s *soak) visitBulk(kind stress.Kind) {
-	res, err := stress.Run(s.t.Context(), s.bulkLoad(stress.Sequential, kind))
+func (s *soak) visitBulk(kind preset.Kind) {
+	res, err := preset.Run(s.t.Context(), s.bulkLoad(preset.Sequential, kind))
 	if err != nil {
 		s.t.Fatal(err)
 	} else if uint64(res.Operations) != s.bulk.Partitions {
@@ -180,10 +181,10 @@ func (s *soak) visitBulk(kind stress.Kind) {
 }
 
 func (s *soak) runBulk(ctx context.Context) {
-	cfg := s.bulkLoad(stress.Uniform, stress.Insert, stress.Select)
+	cfg := s.bulkLoad(preset.Uniform, preset.Insert, preset.Select)
 	cfg.Operations, cfg.Duration, cfg.Rate, cfg.Stop = 0, *soakFlag, *soakRateFlag/2, ctx.Done()
 	cfg.Sleep = wait // the default spends CPU time on precision
-	res, err := stress.Run(s.t.Context(), cfg)
+	res, err := preset.Run(s.t.Context(), cfg)
 	if err != nil {
 		s.t.Errorf("bulk load: %v", err)
 		return

@@ -1,4 +1,4 @@
-package stress
+package preset
 
 import (
 	"encoding/binary"
@@ -98,15 +98,15 @@ func below(x, n uint64) uint64 {
 	return hi
 }
 
-// key returns the key of a partition. Distinct partitions have distinct keys.
-func (t *Table) key(partition uint64) int64 { return int64((partition + mix(t.Seed)) * golden) }
+// Key returns the key of a partition. Distinct partitions have distinct keys.
+func (t *Table) Key(partition uint64) int64 { return int64((partition + mix(t.Seed)) * golden) }
 
 // absent returns a partition number that is never written.
 func absent(partition uint64) uint64 { return ^partition }
 
-// fill generates the values of a row's columns and writes them to dst, one after the other. Each byte is a printable
+// Fill generates the values of a row's columns and writes them to dst, one after the other. Each byte is a printable
 // character that carries six pseudorandom bits and needs no escaping in a CQL string.
-func (t *Table) fill(dst []byte, partition, row, revision uint64) {
+func (t *Table) Fill(dst []byte, partition, row, revision uint64) {
 	const low, zero = 0x3f3f3f3f3f3f3f3f, 0x3030303030303030
 	x := mix(mix(mix(t.Seed^partition*golden)+row*golden) + revision*golden)
 	for len(dst) >= 8 {

@@ -1,4 +1,4 @@
-package stress
+package preset
 
 import (
 	"context"
@@ -9,6 +9,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
+	"helenus/stress"
 )
 
 // Written records which rows a write load has stored. It is saved in the table's keyspace, so that a later read knows
@@ -50,7 +51,7 @@ func LoadWritten(ctx context.Context, cfg Config) (*Written, error) {
 }
 
 // SaveWritten records what a write load has stored. If the load continued the previous one, it extends that record.
-func SaveWritten(ctx context.Context, cfg Config, r *Result) error {
+func SaveWritten(ctx context.Context, cfg Config, r *stress.Result) error {
 	w := &cfg.Workload
 	now := Written{w.Table, w.Revision, Span{w.Order, w.First, uint64(r.Operations + r.ErrorCount())}}
 	// Some writes got no response and may not have been applied. They must be among the last operations, so leave out
@@ -106,7 +107,7 @@ func (c *Config) withConn(ctx context.Context, use func(*client.Conn) error) err
 	if err := c.Check(); err != nil {
 		return fmt.Errorf("stress: %w", err)
 	}
-	conn, err := c.connect(ctx, c.Addresses[0])
+	conn, err := stress.Connect(ctx, c.Config, c.Addresses[0])
 	if err == nil {
 		defer func() { _ = conn.Close() }() // never fails
 		err = use(conn)

@@ -1,9 +1,11 @@
-package stress
+package preset
 
 import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"helenus/stress/ops"
 )
 
 // Kind is the type of an operation.
@@ -22,9 +24,6 @@ const (
 var kindNames = [kindCount]string{"insert", "update", "select", "missing", "slice"}
 
 func (k Kind) String() string { return kindNames[k] }
-
-// Writes reports whether operations of this kind write.
-func (k Kind) Writes() bool { return k == Insert || k == Update }
 
 // Order is the order in which operations visit rows.
 type Order uint8
@@ -78,29 +77,22 @@ func (w *Workload) check() error {
 	return nil
 }
 
-func (w *Workload) writesOnly() bool { return w.Mix[Select]+w.Mix[Missing]+w.Mix[Slice] == 0 }
+func (w *Workload) reads() bool  { return w.Mix[Select]+w.Mix[Missing]+w.Mix[Slice] > 0 }
+func (w *Workload) writes() bool { return w.Mix[Insert]+w.Mix[Update] > 0 }
 
-// operation is the kind, first row and row count of one operation.
-type operation struct {
-	kind           Kind
-	partition, row uint64
-	rows           uint64
-}
-
-// at returns the n-th operation.
-func (w *Workload) at(n uint64) operation {
+// Step implements ops.Script.
+func (w *Workload) Step(n uint64) ops.Step {
 	n += w.First
-	op := operation{kind: w.kindOf(n), rows: 1}
-	t := &w.Table
-	op.partition, op.row = w.place(n)
-	switch op.kind {
+	kind, index := w.kindOf(n)
+	partition, row := w.place(n)
+	rows := uint64(1)
+	switch kind {
 	case Missing:
-		op.partition = absent(op.partition)
+		partition, rows = absent(partition), 0
 	case Slice:
-		op.rows = w.SliceRows
-		op.row = min(op.row, t.Rows-w.SliceRows)
+		row, rows = min(row, w.Table.Rows-w.SliceRows), w.SliceRows
 	}
-	return op
+	return ops.Step{Kind: index, Seed: int64(partition), Row: int(row), Rows: int(rows)}
 }
 
 // place returns the row of the n-th operation.
@@ -121,21 +113,21 @@ func (w *Workload) place(n uint64) (partition, row uint64) {
 	return number / t.Rows, number % t.Rows
 }
 
-func (w *Workload) kindOf(n uint64) Kind {
+// kindOf returns the kind of the n-th operation, and its index among the kinds that have a weight.
+func (w *Workload) kindOf(n uint64) (kind Kind, index int) {
 	sum := 0
 	for _, weight := range w.Mix {
 		sum += weight
 	}
 	pick := int(below(mix(n^mix(w.Table.Seed+1)), uint64(sum)))
-	for k, weight := range w.Mix {
-		if pick -= weight; pick < 0 {
-			return Kind(k)
-		}
+	for ; pick >= w.Mix[kind]; kind++ {
+		pick -= w.Mix[kind]
+		index += min(w.Mix[kind], 1)
 	}
-	return kindCount - 1 // not reached: pick is below the sum
+	return kind, index
 }
 
-// statement returns the CQL to prepare for a kind. newOperation must bind values in the same order.
+// statement returns the CQL to prepare for a kind.
 func (w *Workload) statement(k Kind) string {
 	t := &w.Table
 	name := t.Keyspace + "." + t.Name

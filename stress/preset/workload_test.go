@@ -1,37 +1,25 @@
-package stress
+package preset
 
 import (
+	"errors"
 	"fmt"
 	"math"
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/cockroachdb/datadriven"
 
+	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/cql/proto"
 	"helenus/internal/cql/types"
+	"helenus/internal/test/sim"
+	"helenus/stress"
+	"helenus/stress/ops"
 )
-
-// TestSchedule checks that due and at agree.
-func TestSchedule(t *testing.T) {
-	for _, rate := range []uint64{1, 3, 7, 999, 1000, 10_000, 333_333, 1_000_000_007, rateMax} {
-		s := Schedule{Rate: rate}
-		for _, n := range []uint64{0, 1, 2, 999, 1_000_000, 1 << 40} {
-			at := s.at(n)
-			if got := s.due(at); got > n {
-				t.Errorf("rate %d: %d are due before %d, when operation %d is to begin", rate, got, at, n)
-			}
-			if got := s.due(at + 1); got <= n && at < math.MaxInt64 {
-				t.Errorf("rate %d: %d are due after %d, when operation %d is to begin", rate, got, at, n)
-			}
-		}
-	}
-	if at := (&Schedule{Rate: 3}).at(3_000_000); at != 1_000_000*second {
-		t.Errorf("at 3 a second the three-millionth begins at %d", at)
-	}
-}
 
 // TestSequence checks that a sequence visits every row once before it repeats.
 func TestSequence(t *testing.T) {
@@ -66,8 +54,8 @@ func TestAbsentKeys(t *testing.T) {
 	table := Table{Seed: 7}
 	seen := map[int64]bool{}
 	for p := range uint64(10000) {
-		seen[table.key(p)] = true
-		seen[table.key(absent(p))] = true
+		seen[table.Key(p)] = true
+		seen[table.Key(absent(p))] = true
 	}
 	if len(seen) != 20000 {
 		t.Errorf("%d keys", len(seen))
@@ -76,7 +64,7 @@ func TestAbsentKeys(t *testing.T) {
 
 // TestWorkloadGolden pins the operations, statements and rows, so that one release can verify data written by another.
 func TestWorkloadGolden(t *testing.T) {
-	datadriven.RunTest(t, "testdata/workload.txt", func(t *testing.T, d *datadriven.TestData) string {
+	datadriven.RunTest(t, "../testdata/workload.txt", func(t *testing.T, d *datadriven.TestData) string {
 		w := Workload{Table: Table{Keyspace: "ks", Name: "t", Partitions: 1000, Rows: 1, Columns: 2, ColumnBytes: 11}}
 		var first, count uint64
 		for _, a := range d.CmdArgs {
@@ -127,13 +115,14 @@ func TestWorkloadGolden(t *testing.T) {
 		case "operations":
 			row := make([]byte, w.Table.rowBytes())
 			for n := first; n < first+count; n++ {
-				op := w.at(n)
-				w.Table.fill(row, op.partition, op.row, w.Revision)
-				fmt.Fprintf(&b, "%d: %s partition %d row %d rows %d: key %d %s\n", n, op.kind, op.partition, op.row,
-					op.rows, w.Table.key(op.partition), row)
+				op := w.Step(n)
+				partition, kind := uint64(op.Seed), (&Config{Workload: w}).Profile().Queries[op.Kind].Name
+				w.Table.Fill(row, partition, uint64(op.Row), w.Revision)
+				fmt.Fprintf(&b, "%d: %s partition %d row %d rows %d: key %d %s\n", n, kind, partition, op.Row,
+					max(op.Rows, 1), w.Table.Key(partition), row)
 			}
 		case "literals":
-			o := bareOperation(&w)
+			o := bareOperation(t, &w)
 			for n := first; n < first+count; n++ {
 				_, request := o.Begin(n)
 				fmt.Fprintf(&b, "%s\n", request.Text)
@@ -143,11 +132,35 @@ func TestWorkloadGolden(t *testing.T) {
 	})
 }
 
-// bareOperation returns an operation with unprepared statements, which needs no real connection.
-func bareOperation(w *Workload) *rowOperation {
-	l := newRowsLoad(&Config{Workload: *w, Unprepared: true})
-	l.conn = new(client.Conn)
-	return l.newOperation()
+func withNode(t *testing.T, f func(*testing.T, Config)) {
+	synctest.Test(t, func(t *testing.T) {
+		node, err := sim.New(t, 1).NewNode(sim.Options{Unscheduled: true})
+		if err == nil {
+			err = node.Start()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Stop()
+		synctest.Wait() // wait until the agent listens
+		f(t, Config{Consistency: helenus.One, Config: stress.Config{Addresses: []string{node.Address()},
+			Dial: node.Dial, Connections: 2, Depth: 4, Sleep: time.Sleep, Operations: 300}})
+	})
+}
+
+// bareOperation returns an operation with unprepared statements, whose node has stopped.
+func bareOperation(t *testing.T, w *Workload) (o stress.Operation) {
+	withNode(t, func(t *testing.T, cfg Config) {
+		cfg.Workload, cfg.Unprepared = *w, true
+		l, err := cfg.NewLoad(ops.Options{Routed: true})
+		if err = errors.Join(err, Setup(t.Context(), cfg, ""), cfg.withConn(t.Context(), func(c *client.Conn) error {
+			return l.Prepare(t.Context(), c, stress.AllKinds)
+		})); err != nil {
+			t.Fatal(err)
+		}
+		o = l.NewOperation()
+	})
+	return o
 }
 
 func TestStatementsDoNotAllocate(t *testing.T) {
@@ -157,7 +170,7 @@ func TestStatementsDoNotAllocate(t *testing.T) {
 	if err := w.check(); err != nil {
 		t.Fatal(err)
 	}
-	o := bareOperation(&w)
+	o := bareOperation(t, &w)
 	n := uint64(0)
 	if allocs := testing.AllocsPerRun(1000, func() { n++; o.Begin(n) }); allocs != 0 {
 		t.Errorf("%v allocations", allocs)
@@ -172,18 +185,18 @@ func TestVerifyDoesNotAllocate(t *testing.T) {
 	if err := w.check(); err != nil {
 		t.Fatal(err)
 	}
-	o := bareOperation(&w)
+	o := bareOperation(t, &w)
 	o.Begin(5)
-	s := &slot{run: &run{}, op: o, kind: int(Slice), into: &recorder{kinds: make([]kindRecorder, kindCount)}}
+	step := w.Step(5)
 	cols := make([]proto.Column, w.Table.Columns)
 	for i := range cols {
 		cols[i] = proto.Column{Keyspace: "ks", Table: "t", Name: "c", Type: types.Native(types.Text)}
 	}
 	var rows proto.RowsWriter
 	rows.Begin(nil, proto.RowsHead{Columns: proto.EncodeColumns(proto.V5, cols)})
-	for i := range o.rows {
+	for i := range step.Rows {
 		row := make([]byte, w.Table.rowBytes())
-		w.Table.fill(row, o.partition, o.operation.row+i, 0)
+		w.Table.Fill(row, uint64(step.Seed), uint64(step.Row+i), 0)
 		for c := range cols {
 			rows.Cell(row[c*36 : (c+1)*36])
 		}
@@ -194,17 +207,18 @@ func TestVerifyDoesNotAllocate(t *testing.T) {
 		Body: rows.End(nil)}); err != nil {
 		t.Fatal(err)
 	}
+	response, verified := new(proto.Response), 0
 	n := testing.AllocsPerRun(100, func() {
-		s.call.Response = answer
-		s.record(1000, o.HandleResponse(&s.call.Response))
+		*response = answer
+		verified += o.HandleResponse(response).Rows
 	})
-	if rows := s.into.kinds[Slice].rows.Load(); n != 0 || rows != 101*20 {
-		t.Errorf("%v allocations, %d rows, %q", n, rows, s.run.samples.all())
+	if n != 0 || verified != 101*20 {
+		t.Errorf("%v allocations, %d rows", n, verified)
 	}
 }
 
 func TestCheck(t *testing.T) {
-	good := Config{Addresses: []string{"a"}, Connections: 1, Depth: 1, Operations: 1,
+	good := Config{Config: stress.Config{Addresses: []string{"a"}, Connections: 1, Depth: 1, Operations: 1},
 		Workload: Workload{Table: Table{Keyspace: "k", Name: "t", Partitions: 1, Rows: 1, Columns: 1, ColumnBytes: 1}}}
 	good.Workload.Mix[Insert] = 1
 	if err := good.Check(); err != nil {
@@ -249,4 +263,79 @@ func TestCheck(t *testing.T) {
 			t.Errorf("line %d of testdata/check.txt: %s", i+1, got)
 		}
 	}
+}
+
+// TestAgainstAnAgent runs every operation kind against a real agent, and checks that reads detect wrong data.
+func TestAgainstAnAgent(t *testing.T) {
+	withNode(t, func(t *testing.T, base Config) {
+		base.Workload.Table = Table{Keyspace: "ks", Name: "t", Partitions: 30, Rows: 10, Columns: 3, ColumnBytes: 13,
+			Window: 7}
+		load := func(kind Kind, change func(*Config)) *stress.Result {
+			cfg := base
+			cfg.Workload.Mix[kind] = 1
+			cfg.Workload.SliceRows = 4
+			if change != nil {
+				change(&cfg)
+			}
+			if err := Setup(t.Context(), cfg, ""); err != nil {
+				t.Fatal(err)
+			}
+			res, err := Run(t.Context(), cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return res
+		}
+		expect := func(what string, res *stress.Result, rows int64, errors string) {
+			t.Helper()
+			total := res.Operations + res.ErrorCount()
+			if total != 300 || res.Rows != rows || errors == "" && len(res.Errors) > 0 ||
+				errors != "" && res.Errors[errors] == 0 {
+				t.Errorf("%s: %+v", what, res)
+			}
+		}
+		revision := func(n uint64) func(*Config) { return func(c *Config) { c.Workload.Revision = n } }
+		expect("read too early", load(Select, nil), 0, "lost")
+		expect("insert", load(Insert, nil), 300, "")
+		expect("select", load(Select, nil), 300, "")
+		expect("select, uniform, text", load(Select, func(c *Config) {
+			c.Workload.Order, c.Unprepared = Uniform, true
+		}), 300, "")
+		expect("slice", load(Slice, func(c *Config) { c.Workload.Order = Uniform }), 1200, "")
+		expect("missing", load(Missing, nil), 300, "")
+		expect("LZ4", load(Select, func(c *Config) { c.LZ4 = true }), 300, "")
+		stale := load(Select, revision(1))
+		expect("select of what is not there yet", stale, 0, "stale")
+		if len(stale.Samples) == 0 || !strings.Contains(stale.Samples[0], "AND row = ") ||
+			!strings.Contains(stale.Samples[0], ": column c0: expected '") {
+			t.Errorf("%q", stale.Samples)
+		}
+		expect("update", load(Update, func(c *Config) { c.Workload.Revision, c.Unprepared = 1, true }), 300, "")
+		expect("select of the update", load(Select, revision(1)), 300, "")
+		expect("select of other data", load(Select, revision(0)), 0, "corrupt")
+		expect("mixed", load(Select, func(c *Config) {
+			c.Workload.Mix[Insert], c.Workload.Order = 1, Uniform
+			c.Workload.Revision = 1
+		}), 300, "")
+		for _, order := range []Order{Sequential, Uniform} {
+			some := func(c *Config) { c.Workload.Table.Name, c.Workload.Order = fmt.Sprint("part", order), order }
+			var half Config
+			for _, first := range []uint64{0, 40} {
+				res := load(Insert, func(c *Config) { some(c); c.Operations, c.Workload.First = 40, first; half = *c })
+				if err := SaveWritten(t.Context(), half, res); err != nil {
+					t.Fatal(err)
+				}
+			}
+			written, err := LoadWritten(t.Context(), half)
+			if err != nil || written == nil || written.All() || written.Span != (Span{order, 0, 80}) {
+				t.Fatalf("%+v, %v", written, err)
+			}
+			for _, reads := range []Order{Sequential, Uniform} {
+				expect("select of what was written", load(Select, func(c *Config) {
+					some(c)
+					c.Workload.Order, c.Workload.Written = reads, written.Span
+				}), 300, "")
+			}
+		}
+	})
 }
