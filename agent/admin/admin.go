@@ -178,7 +178,7 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	*r.Operations = slices.Concat(s.Handlers, r.Settings.Handlers(s.Catalog), batchlog.Handlers(s.Coord.Batchlog()))
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, repairs, rebalancer, scheduler,
-		a.diagnose, s.Backup, a.recorder, s.Slow, r.Logs, r.Events, c.Audit,
+		a.diagnose, s.Backup, a.recorder, s.Slow, r.Logs, r.Events, c.Audit, &usage{r, c, s},
 		&metalog.Admin{Log: c.Log},
 		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},

@@ -162,6 +162,7 @@ func (c *conn) readLoop(ctx context.Context) {
 			break
 		}
 		n, err := c.nc.Read(room)
+		c.server.stats.Bytes.Add(uint64(n))
 		if n == 0 && errors.Is(err, os.ErrDeadlineExceeded) && c.nc.SetReadDeadline(time.Time{}) == nil {
 			c.decoder.Rest() // the watchdog asked us to shrink the buffers
 			continue
@@ -406,6 +407,7 @@ func (c *conn) linger() {
 	// A client may read the error only after it has written all of an oversized frame.
 	for left := lingerBytes; left > 0 || c.tooBig; {
 		n, err := c.nc.Read(buf)
+		c.server.stats.Bytes.Add(uint64(n))
 		if err != nil {
 			return
 		}

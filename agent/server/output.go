@@ -54,6 +54,7 @@ func (c *conn) write(b []byte) error {
 	c.activity.Add(1)
 	for len(b) > 0 {
 		n, err := c.nc.Write(b[:min(len(b), writeBytesMax)])
+		c.server.stats.Bytes.Add(uint64(n))
 		if err != nil {
 			return err
 		}

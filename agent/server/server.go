@@ -137,6 +137,7 @@ type Stats struct {
 	Accepted    atomic.Uint64
 	Refused     atomic.Uint64
 	Requests    atomic.Uint64
+	Bytes       atomic.Uint64 // received and sent
 	Errors      atomic.Uint64
 	InFlight    atomic.Int64  // current
 	Delayed     atomic.Uint64 // requests delayed by backpressure

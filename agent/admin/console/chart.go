@@ -165,7 +165,9 @@ func timeTicks(end time.Time, step time.Duration, count int) (ticks []tick) {
 		return nil
 	}
 	var every time.Duration
-	for _, seconds := range []int{5, 15, 30, 60, 120, 180, 300, 600, 900, 1800, 3600, 7200} {
+	const hour, day = 3600, 24 * 3600
+	for _, seconds := range []int{5, 15, 30, 60, 120, 180, 300, 600, 900, 1800, hour, 2 * hour, 6 * hour, day, 2 * day,
+		7 * day, 21 * day} {
 		if every = time.Duration(seconds) * time.Second; span <= ticksMax*every {
 			break
 		}
@@ -173,6 +175,8 @@ func timeTicks(end time.Time, step time.Duration, count int) (ticks []tick) {
 	layout := "15:04"
 	if every < time.Minute {
 		layout = time.TimeOnly
+	} else if every >= day*time.Second {
+		layout = "Jan 2"
 	}
 	begin := end.Add(-span)
 	for t := begin.Truncate(every).Add(every); t.Before(end); t = t.Add(every) {

@@ -156,6 +156,7 @@ type content struct {
 	Release string
 	At      time.Time
 	Long    bool   // show 12 hours of history instead of 15 minutes
+	Trend   bool   // show 90 days
 	Path    string // URL of this page, ready for a span parameter to be appended
 	Every   int    // refresh interval in seconds; 0 disables refreshing
 	Body    any
@@ -179,6 +180,9 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			At:      c.opt.Now().UTC(),
 			Long:    q.Get("span") == "12h",
 			Every:   5,
+		}
+		if what.Trend = q.Get("span") == "90d" && name != "table"; what.Trend {
+			what.Every = 60 // these series are long, and change slowly
 		}
 		if caller := operation.CallerOf(ctx); caller.Via == operation.ViaConsole ||
 			caller.Via == operation.ViaCertificate {

@@ -16,7 +16,7 @@
     },
     throughput: v => number.bytes(v) + '/s',
   };
-  const clock = seconds => new Date(seconds * 1000).toISOString().slice(11, 19) + ' UTC';
+  const clock = seconds => new Date(seconds * 1000).toISOString().slice(location.search.includes('span=90d') ? 0 : 11, 19).replace('T', ' ') + ' UTC';
 
   function point() {
     for (const [i, plot] of main.querySelectorAll('.plot').entries()) {

@@ -174,6 +174,7 @@ func TestPages(t *testing.T) {
 		{"/log?node=three", 200, []string{"Unknown."}},
 		{"/log?node=nobody", 404, nil},
 		{"/doctor", 200, []string{"1 finding", "Writes will fail.", "ctl clearsnapshot --all", "expired 3 h ago"}},
+		{"/?span=90d", 200, []string{`span=90d" aria-current="true"`}},
 		{"/?span=12h", 200, []string{`span=12h" aria-current="true"`}},
 		{"/node?id=one", 200, []string{"10.0.0.1 is up", "2 h"}},
 		{"/node?id=three", 200, []string{"10.0.0.3 is down"}},

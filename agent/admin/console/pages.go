@@ -39,7 +39,7 @@ type slowStatements struct {
 }
 
 func (c *Console) overview(ctx context.Context, _ *http.Request, out *content) error {
-	cluster, err := c.look(ctx, overview.Request{History: report.HistoryRequest{Long: out.Long}, Tables: true,
+	cluster, err := c.look(ctx, overview.Request{History: out.span(), Tables: true,
 		Events: latestEventsMax, Log: 4 * latestErrorsMax})
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ type nodePage struct {
 func (c *Console) node(ctx context.Context, r *http.Request, out *content) error {
 	name := cmp.Or(r.FormValue("id"), c.opt.Address)
 	cluster, err := c.look(ctx,
-		overview.Request{History: report.HistoryRequest{Long: out.Long}, Only: name, Tables: true, Hosts: true})
+		overview.Request{History: out.span(), Only: name, Tables: true, Hosts: true})
 	if err != nil {
 		return err
 	}
@@ -318,4 +318,9 @@ func (c *Console) settings(ctx context.Context, r *http.Request, out *content) e
 	about, err := operation.DescribeCluster.Ask(ctx, c.opt.Node, report.Empty{})
 	out.Title, out.Cluster, out.Body, out.Every = "Settings", about.Name, p, 0
 	return err
+}
+
+// span returns the part of the nodes' history that the page shows.
+func (c *content) span() report.HistoryRequest {
+	return report.HistoryRequest{Long: c.Long, Trend: c.Trend}
 }

@@ -17,10 +17,16 @@ import (
 )
 
 // The files of an Archive; see docs/format/history.md.
-const nodeFile, tablesFile, eventsFile = "node.history", "tables.history", "events.history"
+const (
+	nodeFile   = "node.history"
+	tablesFile = "tables.history"
+	eventsFile = "events.history"
+	trendFile  = "trend.history"
+)
 
 var (
 	seriesEnvelope = vfs.Envelope{Kind: "series", Version: 1, MaxBytes: 16 << 20}
+	trendEnvelope  = vfs.Envelope{Kind: "trend", Version: 1, MaxBytes: 16 << 20}
 	eventsEnvelope = vfs.Envelope{Kind: "events", Version: 1, MaxBytes: 16 << 20}
 )
 
@@ -40,6 +46,7 @@ type Archive struct {
 	saves         int
 	subjectsSaved int             // the result of Recorder.subjects when the tables were last written
 	eventsSaved   int             // the result of Events.changes when the events were last written
+	trendSaved    int64           // the newest step of the trend when it was last written
 	failing       map[string]bool // the files whose last write failed
 }
 
@@ -50,6 +57,7 @@ func OpenArchive(disk vfs.FS, dir string, recorder *Recorder, events *Events, lo
 		recorder.markLost()
 	}
 	a.load(seriesEnvelope, tablesFile, recorder.restore)
+	a.load(trendEnvelope, trendFile, recorder.restoreTrend)
 	a.subjectsSaved = recorder.subjects()
 	if !a.load(eventsEnvelope, eventsFile, events.restore) {
 		a.eventsSaved = -1 // replace the file even if nothing happens
@@ -88,6 +96,9 @@ func (a *Archive) save(tables bool) {
 		}
 	}
 	a.write(seriesEnvelope, nodeFile, a.recorder.encode(false))
+	if t, ok := a.recorder.trendAfter(a.trendSaved); ok && a.write(trendEnvelope, trendFile, codec.Append(nil, t)) {
+		a.trendSaved = t.Last
+	}
 	if subjects := a.recorder.subjects(); tables && a.write(seriesEnvelope, tablesFile, a.recorder.encode(true)) {
 		a.subjectsSaved = subjects
 	}
@@ -156,6 +167,39 @@ func (t *track) saved() savedTrack {
 	return savedTrack{t.last, t.width, values}
 }
 
+func (t *savedTrack) check() error {
+	if t.Last < 0 || t.Columns < 1 || t.Columns > 1<<10 || len(t.Values)%(4*t.Columns) != 0 {
+		return fmt.Errorf("%w: a series has %d bytes in %d columns, and ends at step %d", vfs.ErrCorrupt,
+			len(t.Values), t.Columns, t.Last)
+	}
+	return nil
+}
+
+// trendAfter returns the trend, unless it is empty or still ends at the given step.
+func (r *Recorder) trendAfter(step int64) (_ savedTrack, ok bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.trend.last == step || len(r.trend.values) == 0 {
+		return savedTrack{}, false
+	}
+	return r.trend.saved(), true
+}
+
+func (r *Recorder) restoreTrend(body []byte) error {
+	var saved savedTrack
+	if err := codec.Decode(body, &saved); err != nil {
+		return err
+	}
+	if err := saved.check(); err != nil {
+		return err
+	}
+	step := stepAt(r.opts.Now(), trendStep)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.trend.restore(saved, step)
+	return nil
+}
+
 // restore adds the subjects of a file, or none if it returns an error.
 func (r *Recorder) restore(body []byte) error {
 	var subjects []savedSubject
@@ -164,9 +208,8 @@ func (r *Recorder) restore(body []byte) error {
 	}
 	for _, s := range subjects {
 		for _, t := range []savedTrack{s.Short, s.Long} {
-			if t.Last < 0 || t.Columns < 1 || t.Columns > 1<<10 || len(t.Values)%(4*t.Columns) != 0 {
-				return fmt.Errorf("%w: a series has %d bytes in %d columns, and ends at step %d", vfs.ErrCorrupt,
-					len(t.Values), t.Columns, t.Last)
+			if err := t.check(); err != nil {
+				return err
 			}
 		}
 	}

@@ -144,6 +144,33 @@ func TestFullDisk(t *testing.T) {
 	}
 }
 
+// The trend keeps 90 days, and survives a crash.
+func TestTrend(t *testing.T) {
+	const perStep = int(trendStep / shortStep)
+	disk := vfstest.NewMem()
+	a := startAt(disk, 0)
+	for i := range trendCount + 10 {
+		a.machine.DiskUsed = float64(i)
+		a.record(epoch.Add(time.Duration(i) * trendStep))
+		if i != 1 {
+			continue
+		}
+		a.archive.Save()
+		file, err := vfs.ReadFile(disk, "/data/"+trendFile, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		checkGolden(t, "testdata/trend1.txt", fmt.Sprintf("%q\n", file))
+	}
+	a.archive.Save()
+	h := startAt(disk, (trendCount+10)*perStep).ask(t, report.HistoryRequest{Trend: true})
+	used := h.Series.DiskUsed
+	if int64(len(used))*h.StepSeconds != 90*86400 || used[0] != 11 ||
+		!slices.Equal(newest(used, 2), []float32{trendCount + 9, unknown}) {
+		t.Errorf("steps of %d s: %v", h.StepSeconds, used)
+	}
+}
+
 func TestFormat(t *testing.T) {
 	disk, got := stoppedNode(), ""
 	for _, name := range []string{nodeFile, tablesFile, eventsFile} {
@@ -153,7 +180,11 @@ func TestFormat(t *testing.T) {
 		}
 		got += fmt.Sprintf("%s %q\n", name, file)
 	}
-	const golden = "testdata/v1.txt"
+	checkGolden(t, "testdata/v1.txt", got)
+}
+
+func checkGolden(t *testing.T, golden, got string) {
+	t.Helper()
 	if testenv.Rewrite() {
 		if err := os.WriteFile(golden, []byte(got), 0o644); err != nil {
 			t.Fatal(err)
@@ -172,7 +203,7 @@ func FuzzRestore(f *testing.F) {
 	f.Add([]byte(`{"events":[{"kind":"node"}]}`))
 	f.Fuzz(func(t *testing.T, body []byte) {
 		a := startAt(vfstest.NewMem(), 2)
-		_, _ = a.restore(body), a.events.restore(body)
+		_, _, _ = a.restore(body), a.restoreTrend(body), a.events.restore(body)
 		a.work(2, 3)
 		h := a.ask(t, report.HistoryRequest{})
 		if _, err := json.Marshal(h); err != nil || len(h.Series.Reads) > shortCount {

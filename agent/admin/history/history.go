@@ -21,6 +21,7 @@ import (
 const (
 	shortStep, shortCount = 5 * time.Second, 180 // a quarter of an hour
 	longStep, longCount   = 2 * time.Minute, 360 // twelve hours
+	trendStep, trendCount = 2 * time.Hour, 1080  // 90 days, for the node only
 	// tablesMax bounds the tables that are tracked, at about 20 KiB each.
 	tablesMax = 200
 	// sampleOffset offsets the sampling from the whole seconds at which other periodic work runs.
@@ -69,6 +70,11 @@ type Host struct {
 	MemoryBytes                             int64              // of the machine or container; 0 if unknown
 	DiskUsed                                float64            // the used fraction of the fullest volume
 	DiskBusySeconds                         map[string]float64 // by directory, since some fixed point
+
+	// Only ctl size uses the remaining fields; see report.Usage.
+	BootID        string
+	StolenSeconds float64
+	WrittenBytes  int64
 }
 
 // UnknownHost returns a Host in which nothing is measured.
@@ -83,6 +89,7 @@ type Recorder struct {
 
 	mu      checked.Mutex // guards the fields below
 	tracked map[string]*tracks
+	trend   track
 	added   int  // counts the subjects that were ever added to tracked
 	host    Host // the latest measurement
 	// counted has the requests of each user table at the last sample, and replica is the sum of their increases.
@@ -102,7 +109,8 @@ type tracks struct {
 
 // New returns a Recorder. Sampling starts with Run.
 func New(opts Options) *Recorder {
-	return &Recorder{opts: opts, tracked: map[string]*tracks{}}
+	return &Recorder{opts: opts, tracked: map[string]*tracks{},
+		trend: track{step: trendStep, count: trendCount, width: nodeColumns}}
 }
 
 // Run takes a sample every shortStep until ctx is done.
@@ -142,6 +150,7 @@ func (r *Recorder) record(now time.Time) {
 	own := read(step, r.opts.Node)
 	own.replica, own.host = r.replica, host
 	node.add(own)
+	r.trend.add(stepAt(now, trendStep), own)
 	for name, t := range r.tracked {
 		switch {
 		case t == node || t.seen == step:
@@ -195,7 +204,12 @@ func (r *Recorder) history(q report.HistoryRequest) (report.History, error) {
 			long: track{step: longStep, width: tableColumns}}
 	}
 	t := &chosen.short
-	if q.Long {
+	switch {
+	case q.Trend && q.Table != "":
+		return out, report.Errorf(report.Invalid, "The history of a table covers only 12 hours.")
+	case q.Trend:
+		t = &r.trend
+	case q.Long:
 		t = &chosen.long
 	}
 	out.StepSeconds, out.Step, out.Series = int64(t.step/time.Second), t.last, t.series()

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
+	"strings"
 
 	"github.com/shirou/gopsutil/v3/cpu"
 	"github.com/shirou/gopsutil/v3/disk"
@@ -119,11 +120,15 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 	h := history.UnknownHost()
 	h.MemoryBytes, h.DiskBusySeconds = MemoryBytes(), map[string]float64{}
 	if all, err := cpu.Times(false); err == nil && len(all) == 1 {
-		h.BusySeconds = busySeconds(all[0])
+		h.BusySeconds, h.StolenSeconds = busySeconds(all[0]), all[0].Steal
 		h.CPUSeconds = h.BusySeconds + all[0].Idle + all[0].Iowait + all[0].Steal
 	}
 	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
 		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
+		h.WrittenBytes = u.Oublock * 512
+	}
+	if id, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
+		h.BootID = strings.TrimSpace(string(id))
 	}
 	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
 		var size, resident int64 // in pages

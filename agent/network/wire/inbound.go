@@ -243,6 +243,7 @@ func (c *inbound) readLoop() error {
 	defer r.release()
 	for {
 		n, err := c.nc.Read(r.buffer())
+		c.w.stats.servedBytes.Add(uint64(n))
 		now := c.w.now()
 		c.moved.Store(int64(now))
 		r.fill(n)
@@ -547,6 +548,7 @@ func (c *inbound) sendLocked(b []byte) {
 func (c *inbound) write(b []byte) error {
 	for len(b) > 0 {
 		n, err := c.nc.Write(b[:min(len(b), writeBytesMax)])
+		c.w.stats.servedBytes.Add(uint64(n))
 		if err != nil {
 			return err
 		}

@@ -17,6 +17,8 @@ type Stats struct {
 	Garbage  uint64 // connections closed because of a protocol error
 	HalfOpen uint64 // connections closed because the peer was silent for too long
 	Handed   uint64 // connections passed on to other packages
+	// ServedBytes is the size of the requests from other nodes and of the responses to them.
+	ServedBytes uint64
 }
 
 // VerbStats counts the requests of one verb that this node has sent and received.
@@ -85,7 +87,8 @@ func (w *Wire) Stats() Stats {
 	order, inbound := w.order, len(w.inbound)
 	w.mu.Unlock()
 	f := Stats{Inbound: inbound, Accepted: w.stats.accepted.Load(), Refused: w.stats.refused.Load(),
-		Garbage: w.stats.garbage.Load(), HalfOpen: w.stats.halfOpen.Load(), Handed: w.stats.handedOver.Load()}
+		Garbage: w.stats.garbage.Load(), HalfOpen: w.stats.halfOpen.Load(), Handed: w.stats.handedOver.Load(),
+		ServedBytes: w.stats.servedBytes.Load()}
 	for _, v := range w.verbs {
 		if v == nil {
 			continue

@@ -183,7 +183,7 @@ const refusalLogBurst = 5
 
 // stats count since the start.
 type stats struct {
-	accepted, refused, garbage, halfOpen, handedOver atomic.Uint64
+	accepted, refused, garbage, halfOpen, handedOver, servedBytes atomic.Uint64
 }
 
 // New returns a Wire. Calls to this node work immediately, calls to others only while Run is running.

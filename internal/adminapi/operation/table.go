@@ -341,6 +341,8 @@ var (
 		"Check the cluster and all its hosts, and list the problems found.")
 	Host = query[report.Empty, report.Host](View, "host", "/host",
 		"Show the limits, volumes, ports and certificates of this node.")
+	Usage = query[report.KeyspaceRequest, report.Usage](View, "usage", "/usage",
+		"Show the CPU time, disk writes and traffic of this node since it started.")
 	Pprof = change[report.PprofRequest, report.Pprof](Operate, "pprof", "/pprof",
 		"Profile the node's process for go tool pprof.").within(PprofSecondsMax*time.Second + deadlineDefault)
 )

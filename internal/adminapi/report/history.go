@@ -10,6 +10,7 @@ import (
 // HistoryRequest asks for a node's recent rates and latencies.
 type HistoryRequest struct {
 	Long  bool   `json:"long,omitempty"`  // the last twelve hours instead of fifteen minutes
+	Trend bool   `json:"trend,omitempty"` // the last 90 days; a table has none
 	Table string `json:"table,omitempty"` // keyspace.table; empty: all requests that the node coordinates
 }
 
@@ -47,6 +48,29 @@ type Series struct {
 	DiskBusy      []float32 `json:"disk_busy,omitempty"`      // the fraction of the time that the busiest disk worked
 	Received      []float32 `json:"received,omitempty"`       // the machine's network traffic, in bytes per second
 	Sent          []float32 `json:"sent,omitempty"`           //
+}
+
+// Usage has the counters from which ctl size computes the cost of an operation. A negative value means unknown.
+type Usage struct {
+	Machine string `json:"machine"` // the same for nodes that share a kernel
+	Cores   int    `json:"cores"`
+	// The time of all CPUs of the machine, the part of it that was busy or stolen, and the node's part.
+	CPUSeconds     float64 `json:"cpu_seconds"`
+	BusySeconds    float64 `json:"busy_seconds"`
+	ProcessSeconds float64 `json:"process_seconds"`
+
+	WrittenBytes   int64 `json:"written_bytes"`   // to disks, as the kernel counts it
+	CompactedBytes int64 `json:"compacted_bytes"` // the part of it that compactions wrote
+	InternodeBytes int64 `json:"internode_bytes"` // the requests of other nodes, and the responses to them
+	ClientBytes    int64 `json:"client_bytes"`    // likewise for clients
+	BlockLookups   int64 `json:"block_lookups"`   // in the block and key caches
+	OtherRequests  int64 `json:"other_requests"`  // local reads and writes in the other user keyspaces
+
+	// The remaining fields are for the requested keyspace.
+	Reads             int64 `json:"reads"` // local
+	SSTableBytes      int64 `json:"sstable_bytes"`
+	DataBytes         int64 `json:"data_bytes"` // the part of it that is in Data.db
+	UncompressedBytes int64 `json:"uncompressed_bytes"`
 }
 
 // TableActivity is the current load of one table on one node. A negative value means unknown.
