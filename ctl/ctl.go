@@ -13,7 +13,7 @@
 //   - offline: sstable, which inspects and repairs SSTable files
 //   - cql: the CQL shell
 //   - balance: token balancing
-//   - stress: the load generator
+//   - stress: the load generator, and ctl size
 //
 // Otherwise the families do not import each other. Package cli holds what they share: global flags, ctl.yaml, output
 // formats and exit codes. Commands reach a node only through internal/adminapi/operation or CQL, and never change its

@@ -1,7 +1,6 @@
 package backup
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"fmt"
@@ -134,20 +133,7 @@ func parseTime(text string, now time.Time) (int64, error) {
 // confirm asks whether to go on.
 func confirm(ctx context.Context, c *cli.Context) error {
 	fmt.Fprint(c.Out, "\nRestore? [y/N] ")
-	answer := make(chan string, 1)
-	go func() { // a read cannot be interrupted, and the process exits soon after ctx is done
-		line, _ := bufio.NewReader(cmp.Or[io.Reader](c.In, strings.NewReader(""))).ReadString('\n')
-		answer <- strings.ToLower(strings.TrimSpace(line))
-	}()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case word := <-answer:
-		if word != "y" && word != "yes" {
-			return cli.Errorf("nothing was restored; answer y, or use --yes")
-		}
-		return nil
-	}
+	return c.Confirm(ctx, "nothing was restored")
 }
 
 // formatPoint formats a restore point in UTC, and in the local time zone if that differs.

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -120,6 +121,18 @@ func SSHOutput(ctx context.Context, via, host, command string) (io.ReadCloser, e
 	return sshOutput{s, context.AfterFunc(ctx, func() { _ = s.Close() })}, nil
 }
 
+// SSHSession runs a command on [USER@]HOST, and returns its standard input and output. Ctrl-C does not reach this ssh,
+// so that the caller can still collect results. It therefore cannot prompt either.
+func SSHSession(ctx context.Context, destination, command string) (io.ReadWriteCloser, error) {
+	ssh := exec.Command("ssh", keepAlive, "-oBatchMode=yes", "-T", "--", destination, command)
+	ssh.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	s, err := startSSHCommand(ctx, ssh)
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
 type sshOutput struct {
 	*sshConn
 	stop func() bool
@@ -160,10 +173,14 @@ var logins = semaphore.NewWeighted(loginsMax)
 
 // startSSH starts ssh. ctx limits only the wait for other logins.
 func startSSH(ctx context.Context, args ...string) (*sshConn, error) {
+	return startSSHCommand(ctx, exec.Command("ssh", args...))
+}
+
+func startSSHCommand(ctx context.Context, ssh *exec.Cmd) (*sshConn, error) {
 	if err := logins.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
-	s := &sshConn{ssh: exec.Command("ssh", args...), loggedIn: sync.OnceFunc(func() { logins.Release(1) })}
+	s := &sshConn{ssh: ssh, loggedIn: sync.OnceFunc(func() { logins.Release(1) })}
 	time.AfterFunc(loginTimeMax, s.loggedIn)
 	// A ControlMaster that ssh leaves in the background may keep standard error open.
 	s.ssh.Stderr, s.ssh.WaitDelay, s.wait = &s.stderr, 100*time.Millisecond, sync.OnceValue(s.ssh.Wait)

@@ -22,6 +22,22 @@ type TLSOptions struct {
 	VerifyName  bool   // check the host name even with CAFile, which cqlsh does not do
 	ServerName  string // the name to check instead of the host's
 	FlagName    string // the flag to name in errors; defaults to cqlsh's flags
+	// Files has the contents of the files above, after Embed.
+	Files map[string][]byte
+}
+
+// Embed reads the files that o names into it, so that it can be used on another machine.
+func (o *TLSOptions) Embed(getenv func(string) string) (err error) {
+	if !o.Enabled {
+		return nil
+	}
+	o.CAFile, o.Files = cmp.Or(o.CAFile, getenv("SSL_CERTFILE")), map[string][]byte{}
+	for _, name := range []string{o.CAFile, o.CertFile, o.KeyFile} {
+		if name != "" && err == nil {
+			o.Files[name], err = os.ReadFile(name)
+		}
+	}
+	return err
 }
 
 // Config returns the TLS configuration, or nil if TLS is disabled. Like cqlsh, it skips verification if $SSL_VALIDATE
@@ -35,8 +51,8 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 	}
 	c := &tls.Config{ServerName: o.ServerName}
 	if o.CertFile+o.KeyFile != "" {
-		cert, err := readKeys(cmp.Or(o.CertFile, o.KeyFile), o.KeyPassword)
-		key, err2 := readKeys(cmp.Or(o.KeyFile, o.CertFile), o.KeyPassword)
+		cert, err := o.readKeys(cmp.Or(o.CertFile, o.KeyFile), o.KeyPassword)
+		key, err2 := o.readKeys(cmp.Or(o.KeyFile, o.CertFile), o.KeyPassword)
 		pair, err3 := tls.X509KeyPair(cert, key)
 		if err = cmp.Or(err, err2, err3); err != nil {
 			return nil, Usagef("%s: %v", cmp.Or(o.FlagName, "--usercert, --userkey"), err)
@@ -50,7 +66,7 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 	case CAFile != "" || o.CA != nil:
 		text, err := o.CA, error(nil)
 		if text == nil {
-			text, err = readKeys(CAFile, o.CAPassword)
+			text, err = o.readKeys(CAFile, o.CAPassword)
 		}
 		if err != nil {
 			return nil, Usagef("%s: %v", cmp.Or(o.FlagName, "--certfile"), err)
@@ -67,8 +83,11 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 	return c, nil
 }
 
-func readKeys(name, password string) ([]byte, error) {
-	data, err := os.ReadFile(name)
+func (o *TLSOptions) readKeys(name, password string) (_ []byte, err error) {
+	data, embedded := o.Files[name]
+	if !embedded {
+		data, err = os.ReadFile(name)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -71,7 +71,7 @@ func handshake(t *testing.T, node tls.Certificate, config *tls.Config) (shown in
 // TestJavaKeyStores checks that Java key stores work as trust store and as client certificate.
 func TestJavaKeyStores(t *testing.T) {
 	const stores = "../../internal/pki/testdata/"
-	text, err := readKeys(stores+"key.p12", "cassandra")
+	text, err := new(TLSOptions).readKeys(stores+"key.p12", "cassandra")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -192,6 +192,9 @@ func campaignEnv(ctx context.Context, c *cli.Context, s *classic.Settings) (camp
 			FlagName:    "-transport",
 		}
 	}
+	env.Worker = func(ctx context.Context, host string) (io.ReadWriteCloser, error) {
+		return startWorker(ctx, c, host, o)
+	}
 	if env.Dial, err = c.CQLDialer(o); err != nil {
 		return env, cli.Errorf("%v", err)
 	}

@@ -1,6 +1,6 @@
-// Package stress implements ctl stress, the load generator's command line.
+// Package stress implements ctl stress, the load generator's command line, and ctl size, which measures with it.
 //
-// It accepts two syntaxes, and stress/campaign runs both. The write, read and mixed commands with ordinary flags
+// There are two syntaxes, and stress/campaign runs both. The write, read and mixed commands with ordinary flags
 // (stress.go) run the profile of stress/preset. A cassandra-stress command line (classic.go, plan.go) bypasses
 // flag parsing, and is parsed by stress/classic.
 package stress
@@ -26,7 +26,7 @@ import (
 	"helenus/stress/preset"
 )
 
-// Module returns the stress command.
+// Module returns the stress and size commands.
 func Module() cli.Module {
 	return cli.Module{RewriteArgs: routeClassic, Commands: func(c *cli.Context) []*cobra.Command {
 		return cli.InTopic(cli.TopicStart,
@@ -34,6 +34,7 @@ func Module() cli.Module {
 				"ctl stress write -n 100k\nctl stress read --rate 5k --duration 1m\n"+
 					"ctl stress write n=100k -rate threads=50\nctl stress user profile=table.yaml 'ops(insert=1)'",
 				stressCmd(c)),
+			sizeCmd(c),
 		)
 	}}
 }
@@ -41,6 +42,7 @@ func Module() cli.Module {
 // stressFlags holds the flags of ctl stress write, read and mixed.
 type stressFlags struct {
 	cfg         preset.Config
+	clients     []string
 	nodes       []string
 	level       string
 	compression string
@@ -77,7 +79,7 @@ cassandra-stress command lines also work unchanged; see "ctl stress help".`,
 		}
 		return cmd.Root().PersistentPreRunE(cmd, args)
 	}
-	cmd.AddCommand(classicCmd(c),
+	cmd.AddCommand(classicCmd(c), workerCmd(c),
 		cli.Define("explain PROFILE | COMMAND LINE", "Describe what a workload would send, without running it",
 			"ctl stress explain readings.yaml\n"+
 				"ctl stress explain user profile=readings.yaml 'ops(insert=1,day=3)' n=1m", explainCmd(c)),
@@ -134,6 +136,7 @@ func workloadCmd(c *cli.Context, kind string, more func(*cobra.Command, *stressF
 func (f *stressFlags) register(cmd *cobra.Command) {
 	flags, w := cmd.Flags(), &f.cfg.Workload
 	flags.StringSliceVar(&f.nodes, "node", []string{"127.0.0.1:9042"}, "Contact points, as host or host:port")
+	flags.StringSliceVar(&f.clients, "clients", nil, "Generate the load on these hosts, through ssh")
 	flags.StringVar(&f.rate, "rate", "0", "Target operations per second, such as 20k (0 for unthrottled)")
 	flags.StringVarP(&f.operations, "operations", "n", "0", "Stop after this many operations (suffixes: k, m, b)")
 	flags.DurationVarP(&f.cfg.Duration, "duration", "d", 0, "Stop after this long (default for read and mixed: 30s)")
@@ -293,7 +296,7 @@ func runStress(ctx context.Context, c *cli.Context, kind string, f *stressFlags)
 	}
 	c.Access.Username = cmp.Or(f.cfg.Username, c.Access.Username)
 	s := classic.Preset(&f.cfg)
-	s.Own.Driver = f.driver
+	s.Own.Driver, s.Own.Clients = f.driver, f.clients
 	env, err := campaignEnv(ctx, c, s)
 	if err != nil {
 		return err

@@ -60,6 +60,10 @@ func (f *stressFlags) loadWritten(ctx context.Context) error {
 // saveWritten saves a record of what the load has written, for loadWritten. It does so even if ctx has been canceled,
 // because an interrupted run has still written rows.
 func (f *stressFlags) saveWritten(ctx context.Context, warnings io.Writer, res *stress.Result) {
+	if len(f.clients) > 1 && uint64(res.Operations+res.ErrorCount()) != f.cfg.Operations {
+		fmt.Fprintln(warnings, "The clients stopped at different rows, so what they wrote is not recorded for reads.")
+		return
+	}
 	timeout := 10 * time.Second
 	if ctx.Err() != nil {
 		timeout = time.Second // the user is waiting for the command to stop

@@ -1,12 +1,14 @@
 package campaign
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"runtime"
 	"slices"
 	"strings"
 	"time"
@@ -31,6 +33,8 @@ type Env struct {
 	Create func(name string) (io.WriteCloser, error) // creates or truncates a file
 	// Command runs a shell command.
 	Command func(ctx context.Context, text string, out, err io.Writer) error
+	// Worker starts Work on one of --clients, and returns its input and output.
+	Worker func(ctx context.Context, host string) (io.ReadWriteCloser, error)
 	// Serve serves HTTP at an address until the result is closed.
 	Serve func(address string, h http.Handler) (io.Closer, error)
 	// Metrics fetches a node's metrics in Prometheus format. If nil, metrics are not collected.
@@ -63,7 +67,12 @@ type Campaign struct {
 	ring      *stress.Ring
 	tokens    []int64
 	logs      *logs
-	bar       *report.Bar // nil unless the output is a terminal
+	bar       *report.Bar       // nil unless the output is a terminal
+	files     map[string][]byte // the profiles, by name
+	seeds     *ops.Seeds        // see loadSpec.Resume
+	workers   []*worker
+	// clientLoad is that of the busiest client in the last run.
+	clientLoad ClientLoad
 }
 
 // Run executes a command line.
@@ -119,6 +128,9 @@ func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error)
 			err = c.define(ctx)
 		}
 	}
+	if err == nil {
+		err = c.startWorkers(ctx)
+	}
 	if err != nil {
 		c.Close()
 		return nil, err
@@ -126,9 +138,10 @@ func Start(ctx context.Context, s *classic.Settings, env Env) (*Campaign, error)
 	return c, nil
 }
 
-// Close clears the progress bar and closes the control connection.
+// Close clears the progress bar, stops the workers and closes the control connection.
 func (c *Campaign) Close() {
 	c.bar.Show("")
+	c.closeWorkers()
 	if c.conn != nil {
 		_ = c.conn.Close() // never fails
 	}
@@ -156,16 +169,28 @@ func Overlay(p *profile.Insert, s *profile.Insert) profile.Insert {
 	return i
 }
 
+func (c *Campaign) readProfile(name string) (p *profile.Profile, err error) {
+	if c.files == nil {
+		c.files = map[string][]byte{}
+	}
+	if c.files[name] == nil {
+		if c.files[name], err = c.env.Read(name); err != nil {
+			return nil, fmt.Errorf("profile: %w", err)
+		}
+	}
+	if p, err = profile.Parse(name, c.files[name]); err == nil && c.Scratch.Keyspace != "" {
+		p.Varied = true // no other tool reads these rows, and their size must be realistic
+		err = p.MoveTo(c.Scratch.Keyspace, c.Scratch.Protected)
+	}
+	return p, err
+}
+
 func (c *Campaign) readProfiles() error {
 	if c.Preset != nil {
 		c.targets = []target{{c.Preset.Profile(), &ops.Table{}}}
 	}
 	for _, name := range c.Profiles {
-		data, err := c.env.Read(name)
-		if err != nil {
-			return fmt.Errorf("profile: %w", err)
-		}
-		p, err := profile.Parse(name, data)
+		p, err := c.readProfile(name)
 		if err != nil {
 			return err
 		}
@@ -179,7 +204,8 @@ func (c *Campaign) readProfiles() error {
 		if c.Population.Revisit.IsZero() {
 			c.Population.Revisit = insert.Revisit
 		}
-		c.targets = append(c.targets, target{p, &ops.Table{Shapes: p.Columns, Order: c.Order, Insert: insert}})
+		c.targets = append(c.targets,
+			target{p, &ops.Table{Shapes: p.Columns, Varied: p.Varied, Order: c.Order, Insert: insert}})
 	}
 	for _, w := range c.Mix {
 		if c.Command != "user" {
@@ -266,6 +292,11 @@ func (c *Campaign) define(ctx context.Context) error {
 	for _, a := range unreachable {
 		fmt.Fprintf(c.out, "%s is unreachable; it will get load once it responds\n", a)
 	}
+	return c.readTables(ctx)
+}
+
+// readTables reads the table definitions and the ring.
+func (c *Campaign) readTables(ctx context.Context) error {
 	keyspace := c.Schema.Keyspace
 	for i, t := range c.targets {
 		schema, err := c.readSchema(ctx, t.profile)
@@ -322,24 +353,61 @@ func (c *Campaign) statements() []string {
 	return append([]string{text}, c.standard().Definitions(c.Command == "counter_write", options)...)
 }
 
-// load builds the weighted mix of operations. partitions limits how many partitions the load visits, and 0 means no
-// limit. If only is not negative, the load has just the operation with that index in c.Mix.
-func (c *Campaign) load(partitions int64, only int) (*ops.Load, error) {
+// loadSpec selects the load of one run.
+type loadSpec struct {
+	Partitions int64  // how many partitions to visit; 0 means no limit
+	Only       string // if set, the only operation of the mix to run
+	Resume     bool   // continue in the sequence of partitions where the previous such run stopped
+}
+
+// ClientLoad is the busy fraction of a client's CPUs during a run.
+type ClientLoad struct {
+	Client string
+	Busy   float64
+}
+
+func ownLoad(res *stress.Result) ClientLoad {
+	return ClientLoad{"this client", res.ClientCPU / 1e6 * res.Rate / float64(runtime.GOMAXPROCS(0))}
+}
+
+// Limits reports whether the client, rather than the cluster, may have limited the run.
+func (l ClientLoad) Limits() bool { return l.Busy > clientBusy }
+
+// String describes the limit and its remedy.
+func (l ClientLoad) String() string {
+	return fmt.Sprintf("the CPU of %s (%.0f%% busy): add client machines with --clients", l.Client, 100*l.Busy)
+}
+
+// run runs a load on the workers, or on this machine if there are none.
+func (c *Campaign) run(ctx context.Context, spec loadSpec, cfg stress.Config) (res *stress.Result, err error) {
+	if cfg.Load, err = c.load(spec); err != nil {
+		return nil, err
+	}
+	if len(c.workers) > 0 {
+		return c.runOnWorkers(ctx, spec, &cfg)
+	}
+	if res, err = stress.Run(ctx, cfg); res != nil {
+		c.clientLoad = ownLoad(res)
+	}
+	return res, err
+}
+
+// load builds the weighted mix of operations.
+func (c *Campaign) load(spec loadSpec) (*ops.Load, error) {
 	seeds, err := ops.NewSeeds(c.Population)
 	if err != nil {
 		return nil, err
 	}
-	return c.loadOf(seeds, partitions, only)
-}
-
-// loadOf is like load, but takes its partitions from the given seeds. Loads that share their seeds each continue in the
-// sequence of partitions where the previous one stopped.
-func (c *Campaign) loadOf(seeds *ops.Seeds, partitions int64, only int) (*ops.Load, error) {
+	if spec.Resume {
+		c.seeds = cmp.Or(c.seeds, seeds)
+		seeds = c.seeds
+	}
 	opt := ops.Options{
 		Level:      c.Level,
 		Serial:     c.Serial,
 		Unprepared: c.Mode.Unprepared,
-		Partitions: partitions,
+		Partitions: spec.Partitions,
+		Share:      c.Population.Share,
 		Random:     c.Own.Seed,
 		Routed:     c.ring != nil,
 	}
@@ -353,9 +421,9 @@ func (c *Campaign) loadOf(seeds *ops.Seeds, partitions int64, only int) (*ops.Lo
 		return c.Preset.NewLoad(opt)
 	}
 	l := ops.NewLoad(opt, seeds)
-	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap}
-	for i, w := range c.Mix {
-		if w.Share == 0 || only >= 0 && only != i {
+	ranges := &ops.Ranges{Ends: c.tokens, Split: c.Scan.Split, Wrap: c.Scan.Wrap, Share: opt.Share}
+	for _, w := range c.Mix {
+		if w.Share == 0 || cmp.Or(spec.Only, w.Name) != w.Name {
 			continue
 		}
 		if err := c.addTo(l, w, ranges); err != nil {

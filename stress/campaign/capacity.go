@@ -8,7 +8,6 @@ import (
 	"maps"
 	"math"
 	"net"
-	"runtime"
 	"slices"
 	"time"
 
@@ -16,7 +15,6 @@ import (
 	"helenus/stress"
 	"helenus/stress/capacity"
 	"helenus/stress/classic"
-	"helenus/stress/ops"
 	"helenus/stress/report"
 )
 
@@ -61,11 +59,7 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 		return err
 	}
 	defer c.Close()
-	seeds, err := ops.NewSeeds(c.Population)
-	if err != nil {
-		return err
-	}
-	t := &trials{c: c, aim: aim, seeds: seeds, search: capacity.NewSearch(aim.First)}
+	t := &trials{c: c, aim: aim, search: capacity.NewSearch(aim.First)}
 	if err := t.resolveGoals(); err != nil {
 		return c.logs.end(err)
 	}
@@ -94,10 +88,8 @@ func Capacity(ctx context.Context, s *classic.Settings, env Env, aim CapacityOpt
 type trials struct {
 	c            *Campaign
 	aim          CapacityOptions
-	seeds        *ops.Seeds
 	search       *capacity.Search
 	last         *report.Series // the last trial
-	lastResult   *stress.Result
 	confirmed    *stress.Result
 	rate         float64 // the confirmed rate
 	unsteady     int     // number of failed steady runs
@@ -145,13 +137,9 @@ func (t *trials) find(ctx context.Context) error {
 // resolveGoals matches the operation names in the goals, such as read in read.p99<10ms, with the operations of the
 // load. It fails if a goal names an unknown operation.
 func (t *trials) resolveGoals() error {
-	l, err := t.c.loadOf(t.seeds, 0, -1)
+	kinds, err := t.c.Operations()
 	if err != nil {
 		return err
-	}
-	var kinds []capacity.Operation
-	for i, name := range l.Kinds() {
-		kinds = append(kinds, capacity.Operation{Name: name, Reads: l.Reads(i)})
 	}
 	return t.aim.Goals.Fit(kinds)
 }
@@ -164,19 +152,15 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 			return nil, err
 		}
 	}
-	l, err := c.loadOf(t.seeds, 0, -1)
-	if err != nil {
-		return nil, err
-	}
 	cfg := c.config()
-	cfg.Load, cfg.StopOnError, cfg.Duration = l, false, long
+	cfg.Duration = long
 	cfg.Shape = []stress.Leg{{For: long, From: trial.Rate, To: trial.Rate}}
 	// setConcurrency allows the many operations in flight of an open loop only if c.Own.Shape is set.
 	c.Own.Shape = cfg.Shape
 	c.setConcurrency(&cfg, max(c.Rate.Threads, 1))
 	watch := c.watch(nil)
 	watch.out = io.Discard // a trial prints a single line
-	res, err := watch.follow(ctx, cfg)
+	res, err := watch.follow(ctx, loadSpec{Resume: true}, cfg)
 	if res == nil {
 		return nil, err
 	}
@@ -190,7 +174,6 @@ func (t *trials) try(ctx context.Context, long time.Duration, trial report.Trial
 		t.last.Capacity = nil
 	}
 	t.last = watch.series
-	t.lastResult = res
 	t.last.Capacity = t.currentResult()
 	c.logs.result(res, watch.series)
 	fmt.Fprintf(c.out, "%10.0f %10.0f %9.2f %9.2f %9.2f  %s\n", trial.Rate, res.Rate, res.Latency.P50/1e3,
@@ -348,11 +331,8 @@ type limit struct {
 
 // bottleneck finds the limit in the metrics of the last trial.
 func (t *trials) bottleneck() limit {
-	if r := t.lastResult; r != nil {
-		if used := r.ClientCPU / 1e6 * r.Rate; used > clientBusy*float64(runtime.GOMAXPROCS(0)) {
-			return limit{fmt.Sprintf("the CPU of this client (%.1f of %d cores): add client machines", used,
-				runtime.GOMAXPROCS(0)), true}
-		}
+	if l := t.c.clientLoad; l.Limits() {
+		return limit{l.String(), true}
 	}
 	if text := externalLimit(t.last.Server, t.c.local()); text != "" {
 		return limit{text, true}

@@ -214,10 +214,10 @@ func TestNodeCountIsWithheld(t *testing.T) {
 		{values{machineBusy: 70, stolen: 25}, 1, 800, "steals", [2]int{}},
 	} {
 		search := &trials{
-			c:          &Campaign{addresses: []string{"10.0.0.1:9042"}},
-			last:       &report.Series{Server: []report.ServerPoint{{Node: "10.0.0.1", Values: c.seen}}},
-			lastResult: &stress.Result{Rate: 800, ClientCPU: c.clientCPU},
+			c:    &Campaign{addresses: []string{"10.0.0.1:9042"}},
+			last: &report.Series{Server: []report.ServerPoint{{Node: "10.0.0.1", Values: c.seen}}},
 		}
+		search.c.clientLoad = ownLoad(&stress.Result{Rate: 800, ClientCPU: c.clientCPU})
 		k := &report.Capacity{Target: 10_000, High: 1200, Confirmed: c.confirmed}
 		limit := search.bottleneck()
 		text := estimateNodes(k, 3, limit)

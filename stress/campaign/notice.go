@@ -89,6 +89,9 @@ func (c *Campaign) notes(server []report.ServerPoint) []string {
 	}
 	notes := []string{fmt.Sprintf("Client: %d cores, %s on %s, driver %s. Nodes: %d, of which %d got load, running %s.",
 		runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, c.Own.Driver, len(c.nodes), len(c.addresses), product)}
+	if len(c.workers) > 0 {
+		notes = append(notes, "The load came from "+strings.Join(c.Own.Clients, ", ")+".")
+	}
 	if !reportsCPU {
 		notes = append(notes, "These nodes do not report CPU usage, because Cassandra has no table for it. Check "+
 			"their machines.")

@@ -60,19 +60,15 @@ func (c *Campaign) warmUp(ctx context.Context) error {
 	if c.Rate.Threads > 0 {
 		threads = min(threads, c.Rate.Threads)
 	}
-	for i, w := range c.Mix {
+	for _, w := range c.Mix {
 		if w.Share == 0 {
 			continue
 		}
 		fmt.Fprintf(c.out, "Warming up %s with %d iterations...\n", w.Name, n)
-		l, err := c.load(n, i)
-		if err != nil {
-			return err
-		}
 		cfg := c.config()
-		cfg.Load, cfg.Duration = l, time.Hour
+		cfg.Duration = time.Hour
 		c.setConcurrency(&cfg, threads)
-		res, err := stress.Run(ctx, cfg)
+		res, err := c.run(ctx, loadSpec{Partitions: n, Only: w.Name}, cfg)
 		if err == nil && res.Interrupted {
 			err = context.Cause(ctx)
 		}
@@ -137,12 +133,8 @@ func (c *Campaign) truncate(ctx context.Context) error {
 
 // Once runs the load with the given thread count and prints the results. The result is nil if the load did not start.
 func (c *Campaign) Once(ctx context.Context, threads int) (*stress.Result, error) {
-	l, err := c.load(c.Partitions, -1)
-	if err != nil {
-		return nil, err
-	}
 	cfg := c.config()
-	cfg.Load, cfg.Shape, cfg.Duration = l, c.Own.Shape, c.Duration
+	cfg.Shape, cfg.Duration = c.Own.Shape, c.Duration
 	cfg.Rate = max(c.Rate.Fixed, c.Rate.Throttle)
 	if c.Preset != nil {
 		cfg.Operations = c.Preset.Operations
@@ -162,7 +154,7 @@ func (c *Campaign) measure(ctx context.Context, cfg stress.Config) (*stress.Resu
 	watch := c.watch(stop)
 	fmt.Fprintln(c.out, report.Heading())
 	d := c.startDuring(ctx)
-	res, err := watch.follow(ctx, cfg)
+	res, err := watch.follow(ctx, loadSpec{Partitions: c.Partitions}, cfg)
 	duringErr := d.end(watch.series)
 	if res == nil {
 		return nil, err
@@ -266,12 +258,12 @@ func (c *Campaign) watch(stop chan struct{}) *watcher {
 }
 
 // follow runs a load, collecting its intervals and the nodes' metrics in w.series.
-func (w *watcher) follow(ctx context.Context, cfg stress.Config) (*stress.Result, error) {
+func (w *watcher) follow(ctx context.Context, load loadSpec, cfg stress.Config) (*stress.Result, error) {
 	c := w.c
 	cfg.Progress = w.interval
 	cfg.Begin = func() { w.began = c.env.Now() }
 	o := c.observe(ctx)
-	res, err := stress.Run(ctx, cfg)
+	res, err := c.run(ctx, load, cfg)
 	c.bar.Show("")
 	w.series.Server = o.end()
 	w.series.Notes = c.notes(w.series.Server)

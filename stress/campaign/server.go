@@ -50,7 +50,9 @@ func (c *Campaign) observe(ctx context.Context) *observer {
 	for _, a := range c.addresses {
 		o.done.Go(func() { o.follow(ctx, a) })
 	}
-	o.done.Go(func() { o.pollClientCPU(ctx) })
+	if len(c.workers) == 0 {
+		o.done.Go(func() { o.pollClientCPU(ctx) })
+	}
 	return o
 }
 

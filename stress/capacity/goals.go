@@ -111,6 +111,9 @@ func (o *Outcome) String() string {
 // LimitsErrors reports whether the goal limits the error rate rather than latency.
 func (g *Goal) LimitsErrors() bool { return g.errors }
 
+// Covers reports whether the goal applies to an operation, after Fit. The name "" stands for all operations together.
+func (g *Goal) Covers(name string) bool { return name == g.Kind || slices.Contains(g.of, name) }
+
 // Outcomes evaluates every goal against a result.
 func (gs Goals) Outcomes(r *stress.Result) []Outcome {
 	all := make([]Outcome, len(gs))
@@ -149,8 +152,8 @@ func (g *Goal) outcome(r *stress.Result) Outcome {
 
 // Operation describes one operation kind of a load.
 type Operation struct {
-	Name  string
-	Reads bool
+	Name  string `json:"name"`
+	Reads bool   `json:"reads"`
 }
 
 // Fit matches the operation name in each goal with the operations of a load, and returns an error if there is no match.

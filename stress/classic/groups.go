@@ -117,7 +117,7 @@ func options() []group {
 			func(s *Settings, v string) error { s.CredentialsFile = v; return nil }},
 		{"-sample", "ignored: all latencies are recorded",
 			[]option{{"history=", "", ignored}, {"live=", "", ignored}, {"report=", "", ignored}}, nil},
-		{"-sendto", "ignored: load always comes from this machine", nil, ignored},
+		{"-sendto", "ignored: use --clients", nil, ignored},
 		{"-jmx", "ignored: JMX is not used", []option{{"user=", "", ignored}, {"password=", "", ignored}}, nil},
 	}, own()...)
 }

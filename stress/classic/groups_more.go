@@ -135,6 +135,8 @@ func own() []group {
 			text(func(s *Settings) *string { return &s.Own.During })),
 		word("--driver", "choose the client: helenus (default), or gocql as a cross-check",
 			oneOf(func(s *Settings) *string { return &s.Own.Driver }, "helenus", "gocql")),
+		word("--clients", "generate the load on these hosts, through ssh: host1,user@host2",
+			func(s *Settings, v string) error { s.Own.Clients = strings.Split(v, ","); return nil }),
 		word("--seed", "set the random seed, to reproduce a run",
 			number(0, math.MaxInt64, func(s *Settings, n int64) { s.Own.Seed = uint64(n) })),
 		{"--verify", "verify query results against what inserts write", nil, nil},

@@ -100,7 +100,7 @@ func Shown(args []string) string {
 // Parse parses a command line without the program name. Usage errors have the type *Error.
 func Parse(args []string) (*Settings, error) {
 	s := defaults()
-	s.Line = Shown(args)
+	s.Line, s.Args = Shown(args), args
 	seen := map[string]bool{}
 	s.given.words = seen
 	// The value of --during is a shell command. Remove it first, because words would split it at its spaces.

@@ -21,8 +21,9 @@ type Weight struct {
 
 // Settings is a parsed command line.
 type Settings struct {
-	Command string // write, read, mixed, counter_write, counter_read, user, help, print or version
-	Line    string // the command line, with passwords masked
+	Command string   // write, read, mixed, counter_write, counter_read, user, help, print or version
+	Line    string   // the command line, with passwords masked
+	Args    []string // the command line as given
 
 	// A run ends after it has visited Partitions partitions (n=) or has lasted for Duration (duration=). If neither is
 	// set, it ends when the relative standard error of the rate falls below Uncertainty (err<).
@@ -66,7 +67,14 @@ type Settings struct {
 	Distribution    gen.Spec // for the print command
 	Topic           string   // for the help command
 
-	Own Own
+	Own     Own
+	Scratch Scratch
+}
+
+// Scratch, if set, is a keyspace that the profiles use instead of their own; see profile.Profile.MoveTo.
+type Scratch struct {
+	Keyspace  string
+	Protected []string
 }
 
 // Rate holds the -rate options.
@@ -157,7 +165,8 @@ type Own struct {
 	Trace      string // file to read the shape from
 	Seed       uint64
 	Routing    bool
-	Driver     string // helenus or gocql
+	Driver     string   // helenus or gocql
+	Clients    []string // ssh destinations that generate the load, instead of this machine
 }
 
 // Refusal names an option that cannot be used in some mode, such as a capacity search, and gives the reason.

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"helenus/internal/cql/types"
+	"helenus/internal/token"
 )
 
 // Order is the order in which a partition's rows are generated.
@@ -27,6 +28,9 @@ const (
 type Table struct {
 	Keys, Clusterings, Values []*Column
 	Order                     Order
+	// Varied derives a row's values from a hash of its key. In cassandra-stress every generated uuid folds to the same
+	// seed, so all rows with such a key have the same values, and compress to almost nothing.
+	Varied bool
 	// Revision selects other contents for the same keys. Only a numbered table has revisions.
 	Revision uint64
 
@@ -140,7 +144,7 @@ func (t *Table) Partition(seed int64) int {
 	for i, c := range t.Keys {
 		c.Seed(seed)
 		t.cells[i] = t.append(c)
-		t.leafSeed = fold(c.Type, t.cells[i], t.leafSeed)
+		t.leafSeed = t.fold(c.Type, t.cells[i], t.leafSeed)
 	}
 	t.rows = 1
 	for i, c := range t.Clusterings {
@@ -149,7 +153,7 @@ func (t *Table) Partition(seed int64) int {
 		t.generated += int64(count)
 		c.Seed(t.leafSeed)
 		t.levels[i] = t.distinct(c, count, t.levels[i][:0])
-		t.leafSeed = fold(c.Type, t.levels[i][0], t.leafSeed)
+		t.leafSeed = t.fold(c.Type, t.levels[i][0], t.leafSeed)
 		if t.rows > math.MaxInt32/len(t.levels[i]) {
 			t.rows = math.MaxInt32
 			continue
@@ -158,6 +162,14 @@ func (t *Table) Partition(seed int64) int {
 	}
 	t.rows = t.rowsWritten()
 	return t.rows
+}
+
+func (t *Table) fold(of *types.Type, v []byte, seed int64) int64 {
+	if !t.Varied {
+		return fold(of, v, seed)
+	}
+	hash, _ := token.Murmur3(v)
+	return seed*31 + int64(hash)
 }
 
 // ValuesGenerated returns how many clustering values Partition has generated so far, including duplicates. Its cost is
@@ -223,7 +235,7 @@ func (t *Table) Row(n int, filled float64) [][]byte {
 	t.rowBuf = t.rowBuf[:0]
 	seed := t.leafSeed
 	if last := len(t.Clusterings) - 1; last >= 0 {
-		seed = fold(t.Clusterings[last].Type, t.cells[len(t.Keys)+last], seed)
+		seed = t.fold(t.Clusterings[last].Type, t.cells[len(t.Keys)+last], seed)
 	}
 	for i, c := range t.Values {
 		if float64(i+1)/float64(len(t.Values)) > filled {

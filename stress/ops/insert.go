@@ -20,6 +20,7 @@ type Table struct {
 	Schema *profile.Schema
 	Shapes map[string]gen.Shape
 	Order  gen.Order
+	Varied bool // see gen.Table.Varied
 	Insert profile.Insert
 	// NewGenerator, if set, replaces the generator derived from Schema.
 	NewGenerator func() (*gen.Table, error)
@@ -30,7 +31,11 @@ func (t *Table) Generator() (*gen.Table, error) {
 	if t.NewGenerator != nil {
 		return t.NewGenerator()
 	}
-	return t.Schema.NewTable(t.Shapes, t.Order)
+	rows, err := t.Schema.NewTable(t.Shapes, t.Order)
+	if err == nil {
+		rows.Varied = t.Varied
+	}
+	return rows, err
 }
 
 // mustGenerator is like Generator, but panics on error. Callers use it only after Generator has succeeded once for the

@@ -23,6 +23,8 @@ type Options struct {
 	Unprepared    bool
 	// Partitions limits the total number of partitions visited, like n= in cassandra-stress. 0 means no limit.
 	Partitions int64
+	// Share is this client's part of Partitions and of the Script.
+	Share Share
 	// Runs is the number of consecutive operations of the same kind.
 	Runs gen.Spec
 	// Random seeds all random choices.
@@ -45,7 +47,7 @@ type Load struct {
 	places  []string // per kind, its file and line in a profile, if any, for errors
 	weights []float64
 	// operationCount numbers the results of NewOperation, to give each a different random seed.
-	operationCount atomic.Uint64
+	operationCount atomic.Int64
 }
 
 // kind is one entry of the mix. It is shared by all goroutines.
@@ -74,7 +76,7 @@ func NewLoad(opt Options, seeds *Seeds) *Load {
 	l := &Load{opt: opt, seeds: seeds}
 	l.left.Store(math.MaxInt64)
 	if opt.Partitions > 0 {
-		l.left.Store(opt.Partitions)
+		l.left.Store(int64(opt.Share.Of(uint64(opt.Partitions))))
 	}
 	if opt.Runs.IsZero() {
 		l.opt.Runs = gen.Fixed(1)
@@ -212,7 +214,7 @@ type operation struct {
 func (l *Load) NewOperation() stress.Operation {
 	o := &operation{
 		load:   l,
-		random: rand.New(rand.NewPCG(l.opt.Random, l.operationCount.Add(1))),
+		random: rand.New(rand.NewPCG(l.opt.Random, uint64(l.opt.Share.position(l.operationCount.Add(1))))),
 		runs:   l.opt.Runs.New(),
 	}
 	o.runs.Seed(o.random.Int64())
@@ -226,7 +228,7 @@ func (l *Load) NewOperation() stress.Operation {
 // Begin implements stress.Operation.
 func (o *operation) Begin(n uint64) (int, *proto.Request) {
 	if script := o.load.opt.Script; script != nil {
-		o.step = script.Step(n)
+		o.step = script.Step(uint64(o.load.opt.Share.position(int64(n))))
 		o.now = o.step.Kind
 		o.lastRequest, o.recheck.found = o.actions[o.now].begin(), nil
 		return o.now, o.lastRequest

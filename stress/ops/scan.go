@@ -17,9 +17,10 @@ type Ranges struct {
 	Ends  []int64 // sorted tokens of the ring
 	Split int     // number of parts to split each range into
 	Wrap  bool    // start over after the last range
+	Share Share
 
 	mu   sync.Mutex
-	next int
+	next int64
 }
 
 // Arc is the token range (After, Last].
@@ -31,13 +32,11 @@ func (r *Ranges) Next() (Arc, bool) {
 	defer r.mu.Unlock()
 	split := max(r.Split, 1)
 	count := (len(r.Ends) + 1) * split
-	if r.next >= count {
-		if !r.Wrap {
-			return Arc{}, false
-		}
-		r.next = 0
+	at := int(r.Share.position(r.next))
+	if at >= count && !r.Wrap {
+		return Arc{}, false
 	}
-	i, part := r.next/split, r.next%split
+	i, part := at%count/split, at%split
 	r.next++
 	whole := Arc{math.MinInt64, math.MaxInt64}
 	if i > 0 {
@@ -58,7 +57,7 @@ func (r *Ranges) Next() (Arc, bool) {
 func (r *Ranges) over() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return !r.Wrap && r.next >= (len(r.Ends)+1)*max(r.Split, 1)
+	return !r.Wrap && int(r.Share.position(r.next)) >= (len(r.Ends)+1)*max(r.Split, 1)
 }
 
 // scanKind reads a table range by range, one page per operation.

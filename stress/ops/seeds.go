@@ -24,6 +24,8 @@ type Population struct {
 	// visits wait in a pool. Each insert draws an index into the pool from Revisit, and starts a new partition if the
 	// pool is not that large, so the range of Revisit also limits the size of the pool.
 	Visits, Revisit gen.Spec
+	// Share is this client's part of the sequence.
+	Share Share
 }
 
 // RevisitDefault is the default of cassandra-stress for Population.Revisit. The range of Revisit also determines how
@@ -116,11 +118,14 @@ func (s *Seeds) fresh(d *streams) (v visit, ok bool) {
 		return visit{seed: d.dist.Next() * s.multiplier, visits: 1}, true
 	}
 	n := s.next.Add(1) - 1
-	if s.Once && n >= s.count {
+	if s.Once && s.Share.position(n) >= s.count {
 		return v, false
 	}
-	return visit{seed: (s.Low + n%s.count) * s.multiplier, number: n, visits: 1}, true
+	return visit{seed: s.seedAt(n), number: n, visits: 1}, true
 }
+
+// seedAt returns the n-th seed of this client's part of the sequence.
+func (s *Seeds) seedAt(n int64) int64 { return (s.Low + s.Share.position(n)%s.count) * s.multiplier }
 
 // write chooses the partition for an insert: either a new one, or one from the pool that earlier inserts have only
 // partly written. It returns false if the sequence has ended.
@@ -130,6 +135,9 @@ func (s *Seeds) write(d *streams) (visit, bool) {
 	}
 	s.mu.Lock()
 	index := int(d.revisit.Next() - s.offset)
+	if s.Once && s.Share.position(s.next.Load()) >= s.count {
+		index %= max(len(s.pool), 1) // the sequence has ended, so complete the remaining partitions
+	}
 	if index < len(s.pool) {
 		v := s.pool[index]
 		s.pool[index] = s.pool[len(s.pool)-1]
@@ -191,7 +199,7 @@ func (s *Seeds) read(d *streams) (v visit, ok, notYet bool) {
 		return v, true, true
 	}
 	n := s.written.back(max(d.lookback.Next(), 1))
-	return visit{seed: (s.Low + n%s.count) * s.multiplier, number: n}, true, false
+	return visit{seed: s.seedAt(n), number: n}, true, false
 }
 
 // rowsOf returns how many of a partition's rows have been written so far.

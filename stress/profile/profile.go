@@ -20,6 +20,7 @@ type Profile struct {
 	KeyspaceAt Place
 	// Replicas, without KeyspaceCQL, creates the keyspace with this many replicas, or one per node if there are fewer.
 	Replicas int
+	Varied   bool // see gen.Table.Varied
 	// The statements that create the keyspace and table. If one is empty, the object must already exist.
 	KeyspaceCQL, TableCQL Statement
 	ExtraCQL              []Statement
@@ -143,8 +144,16 @@ func Parse(file string, data []byte) (*Profile, error) {
 			p.KeyspaceAt = keyOf(e)
 		},
 		"keyspace_definition": r.statement(&p.KeyspaceCQL),
-		"table":               r.text(&p.Table),
-		"table_definition":    r.statement(&p.TableCQL),
+		"replicas": parsed(r, &p.Replicas, func(text string) (int, error) {
+			n, err := strconv.Atoi(text)
+			if err != nil || n < 1 {
+				return 0, fmt.Errorf("%q is not a positive number", text)
+			}
+			return n, nil
+		}),
+		"varied":           parsed(r, &p.Varied, strconv.ParseBool),
+		"table":            r.text(&p.Table),
+		"table_definition": r.statement(&p.TableCQL),
 		"extra_definitions": func(e yaml.Entry) {
 			for _, n := range e.Value.Items() {
 				s, _ := n.Scalar()
@@ -169,6 +178,8 @@ func (r *reader) complete(p *Profile) {
 	switch {
 	case p.Keyspace == "":
 		r.fail(Place{}, "keyspace is missing")
+	case p.Replicas > 0 && p.KeyspaceCQL.Text != "":
+		r.fail(p.KeyspaceCQL.At, "keyspace_definition and replicas cannot be combined")
 	case p.Table == "":
 		r.fail(Place{}, "table is missing")
 	}

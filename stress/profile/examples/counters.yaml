@@ -1,8 +1,7 @@
 # Daily page view counters.
 # Try: ctl stress user profile=counters.yaml 'ops(insert=9,week=1)' n=100k -pop 'dist=zipf(1..10k)'
 keyspace: site
-keyspace_definition: |
-  CREATE KEYSPACE site WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}
+replicas: 3                         # or one per node, in a smaller cluster
 table: views
 table_definition: |
   CREATE TABLE views (

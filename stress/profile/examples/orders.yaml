@@ -1,8 +1,8 @@
 # Customer orders, with a map, a user-defined type and natural-looking text.
 # Try: ctl stress user profile=orders.yaml 'ops(insert=1,recent=4,pay=1)' n=100k -pop seq=1..10k --verify
 keyspace: shop
-keyspace_definition: |
-  CREATE KEYSPACE shop WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}
+replicas: 3                         # or one per node, in a smaller cluster
+varied: true                        # otherwise rows with uuid keys repeat the same values
 table: orders
 table_definition: |
   CREATE TABLE orders (

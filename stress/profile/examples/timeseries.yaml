@@ -1,8 +1,8 @@
 # Sensor readings, with one partition per device and day.
 # Try: ctl stress explain timeseries.yaml
 keyspace: metrics
-keyspace_definition: |
-  CREATE KEYSPACE metrics WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}
+replicas: 3                         # or one per node, in a smaller cluster
+varied: true                        # otherwise rows with uuid keys repeat the same values
 table: measurements
 table_definition: |
   CREATE TABLE measurements (

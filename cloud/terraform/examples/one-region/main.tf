@@ -38,7 +38,10 @@ module "helenus" {
   cluster             = "shop"
   package             = var.package
   network             = module.network
-  nodes_per_zone      = 1
+  instance_type       = var.instance_type
+  nodes_per_zone      = var.nodes_per_zone
+  instance_store      = var.instance_store
+  volume              = var.volume
   client_cidrs        = [module.network.cidr]
   deletion_protection = var.deletion_protection
 }

@@ -1,0 +1,61 @@
+package stress
+
+import (
+	"os"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/cockroachdb/datadriven"
+)
+
+const sizeSaved = "size ../../stress/sizing/testdata/v1.json "
+
+// TestSize takes flags on the first line of the input, and a machines file on the others. The command "table" keeps
+// only the answers.
+func TestSize(t *testing.T) {
+	dir := t.TempDir()
+	datadriven.RunTest(t, "testdata/size.txt", func(t *testing.T, d *datadriven.TestData) string {
+		flags, machines, _ := strings.Cut(d.Input, "\n")
+		if machines != "" {
+			flags += " --machines " + dir + "/m.yaml"
+			if err := os.WriteFile(dir+"/m.yaml", []byte(machines), 0o600); err != nil {
+				t.Fatal(err)
+			}
+		}
+		code, out, errs := run(sizeSaved + flags + " --top 2 --html " + dir + "/report.html")
+		if (code == 0) != (out != "") || code == 0 && strings.Contains(out, "ranked by cores") != (machines != "") {
+			t.Errorf("code %d with the output %q", code, out)
+		}
+		if d.Cmd == "table" {
+			out, _, _ = strings.Cut(out, "\nArithmetic")
+		}
+		return strings.NewReplacer(dir+"/", "", "\n\n", "\n").Replace(out + errs)
+	})
+}
+
+// TestSizeTFVars checks that the module declares what -o tfvars sets, and that the example passes it on.
+func TestSizeTFVars(t *testing.T) {
+	has := func(file, pattern string) {
+		text, err := os.ReadFile("../../cloud/terraform/" + file)
+		if !regexp.MustCompile(pattern).Match(text) {
+			t.Errorf("%s lacks %s (%v)", file, pattern, err)
+		}
+	}
+	for types, count := range map[string]int{"m7i.*": 7, "i4i.*": 3} {
+		_, out, errs := run(sizeSaved + "--rate 10k --data 1b -o tfvars --type " + types)
+		names := regexp.MustCompile(`(\s)(\w+) += `).FindAllStringSubmatch(out, -1)
+		if len(names) != count {
+			t.Errorf("%s%s", out, errs)
+		}
+		for _, m := range names {
+			if m[1] == " " {
+				has("variables.tf", `variable "volume" \{[^}]* `+m[2]+` += optional\(number`)
+				continue
+			}
+			has("variables.tf", `variable "`+m[2]+`"`)
+			has("examples/one-region/size.tf", `variable "`+m[2]+`"`)
+			has("examples/one-region/main.tf", m[2]+` += var.`+m[2])
+		}
+	}
+}

@@ -1,0 +1,157 @@
+package sizing
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/overview"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/pause"
+)
+
+// Cluster is the datacenter on which Measure runs, as the admin API shows it.
+type Cluster struct {
+	// InUse lists the user keyspaces that have data or have had requests.
+	InUse []string
+
+	datacenter string
+	nodes      []operation.Node
+	keyspaces  []string
+}
+
+// Inspect finds the nodes in the datacenter of here. member returns a client for the node with a host ID.
+func Inspect(ctx context.Context, here operation.Node, member func(id string) operation.Node) (*Cluster, error) {
+	info, err := operation.Info.Ask(ctx, here, report.Empty{})
+	if err != nil {
+		return nil, err
+	}
+	ring, err := operation.Status.Ask(ctx, here, report.KeyspaceRequest{})
+	if err != nil {
+		return nil, err
+	}
+	c := &Cluster{datacenter: info.Datacenter}
+	for _, m := range ring.Members {
+		if m.Datacenter != c.datacenter {
+			continue
+		}
+		if m.Letters() != "UN" {
+			return nil, fmt.Errorf("%s is %s; measure when all nodes are up and normal", m.Address, overview.State(&m))
+		}
+		c.nodes = append(c.nodes, member(m.HostID))
+	}
+	if _, err := c.usage(ctx, ""); err != nil {
+		return nil, fmt.Errorf("read the nodes' counters, which needs Helenus 0.4.0 or later: %w", err)
+	}
+	tables, err := c.tables(ctx, report.TablesRequest{})
+	for _, t := range tables {
+		c.keyspaces = append(c.keyspaces, t.Keyspace)
+		if !overview.IsSystem(t.Keyspace) && t.LiveBytes+t.MemtableCells+t.Reads+t.RangeReads > 0 {
+			c.InUse = append(c.InUse, t.Keyspace)
+		}
+	}
+	slices.Sort(c.keyspaces)
+	slices.Sort(c.InUse)
+	c.keyspaces, c.InUse = slices.Compact(c.keyspaces), slices.Compact(c.InUse)
+	return c, err
+}
+
+// askAll calls ask for all nodes at once.
+func askAll[T any](c *Cluster, ask func(operation.Node) (T, error)) ([]T, error) {
+	var g errgroup.Group
+	all := make([]T, len(c.nodes))
+	for i, n := range c.nodes {
+		g.Go(func() (err error) { all[i], err = ask(n); return err })
+	}
+	return all, g.Wait()
+}
+
+func (c *Cluster) tables(ctx context.Context, q report.TablesRequest) ([]report.TableStats, error) {
+	all, err := askAll(c, func(n operation.Node) ([]report.TableStats, error) {
+		list, err := operation.TableStats.Ask(ctx, n, q)
+		return list.Tables, err
+	})
+	return slices.Concat(all...), err
+}
+
+func (c *Cluster) usage(ctx context.Context, keyspace string) ([]report.Usage, error) {
+	return askAll(c, func(n operation.Node) (report.Usage, error) {
+		return operation.Usage.Ask(ctx, n, report.KeyspaceRequest{Keyspace: keyspace})
+	})
+}
+
+func (c *Cluster) flush(ctx context.Context, keyspace string) error {
+	_, err := askAll(c, func(n operation.Node) (report.Empty, error) {
+		return operation.Flush.Ask(ctx, n, report.TablesRequest{Keyspace: keyspace})
+	})
+	return err
+}
+
+func (c *Cluster) compact(ctx context.Context, keyspace string) error {
+	_, err := askAll(c, func(n operation.Node) (report.Job, error) {
+		job, err := operation.Compact.Ask(ctx, n, report.CompactRequest{Keyspace: keyspace})
+		for err == nil && job.State == report.Running {
+			pause.For(ctx, 200*time.Millisecond)
+			job, err = operation.Job.Ask(ctx, n, report.JobRequest{ID: job.ID})
+		}
+		if err == nil && job.State != report.Done {
+			err = fmt.Errorf("compact %s: %s: %s", keyspace, job.State, job.Error)
+		}
+		return job, err
+	})
+	return err
+}
+
+// spent is what the nodes used during some time.
+type spent struct {
+	// Usage has the increase of each counter and the final sizes, summed over the nodes. Cores is the highest.
+	report.Usage
+	machines map[string]machineTime
+}
+
+// machineTime is the CPU time that a machine offered, and the part that went to anything but the nodes.
+type machineTime struct{ offered, others float64 }
+
+// meter returns what the nodes use while work runs.
+func (c *Cluster) meter(ctx context.Context, keyspace string, work func() error) (s spent, err error) {
+	before, err := c.usage(ctx, keyspace)
+	if err == nil {
+		err = work()
+	}
+	if err != nil {
+		return s, err
+	}
+	after, err := c.usage(ctx, keyspace)
+	s.machines = map[string]machineTime{}
+	for i := 0; i < len(after) && err == nil; i++ {
+		if after[i].ProcessSeconds < before[i].ProcessSeconds {
+			err = fmt.Errorf("a node of %s restarted during the measurement; repeat it", c.datacenter)
+		}
+		s.add(&before[i], &after[i])
+	}
+	return s, err
+}
+
+func (s *spent) add(a, b *report.Usage) {
+	t, seen := s.machines[b.Machine]
+	if !seen {
+		t = machineTime{b.CPUSeconds - a.CPUSeconds, b.BusySeconds - a.BusySeconds}
+	}
+	t.others -= b.ProcessSeconds - a.ProcessSeconds
+	s.machines[b.Machine], s.Cores = t, max(s.Cores, b.Cores)
+	s.ProcessSeconds += b.ProcessSeconds - a.ProcessSeconds
+	s.WrittenBytes += b.WrittenBytes - a.WrittenBytes
+	s.CompactedBytes += b.CompactedBytes - a.CompactedBytes
+	s.InternodeBytes += b.InternodeBytes - a.InternodeBytes
+	s.ClientBytes += b.ClientBytes - a.ClientBytes
+	s.BlockLookups += b.BlockLookups - a.BlockLookups
+	s.OtherRequests += b.OtherRequests - a.OtherRequests
+	s.Reads += b.Reads - a.Reads
+	s.SSTableBytes += b.SSTableBytes
+	s.DataBytes += b.DataBytes
+	s.UncompressedBytes += b.UncompressedBytes
+}

@@ -1,0 +1,77 @@
+# The machines that ctl size chooses from. Copy this file, edit it, and pass it with --machines.
+# Only source and machines are required. Without all prices, clusters are ranked by cores and disk.
+#
+# The figures come from these copies of AWS's data, not from AWS itself:
+# [1] Instance prices: github.com/aws/karpenter-provider-aws, commit 1d927085d, zz_generated.pricing_aws.go, which was
+#     generated from the AWS price list on 2026-07-20.
+# [2] Instance specifications: the responses of DescribeInstanceTypes in moto 5.2.7 (PyPI), read on 2026-12-28.
+# [3] github.com/Netflix-Skunkworks/service-capacity-modeling, commit dc693073 of 2026-08-21, hardware/profiles.
+# [4] AWS's price list (SKU SQUFRQX4K92S4SBB) and the EBS user guide, from undated quotations read on 2026-12-28.
+source: EC2 on demand in us-east-1, with prices of July and August 2026; ctl size --print-machines lists the sources.
+currency: USD
+cross_zone_per_gib: 0.02      # [3] for both ends together
+backup_per_gib_month: 0.021   # [3] S3 Standard, in its cheapest tier
+
+volume:                       # for machines without disk_gib
+  name: gp3
+  max_gib: 16384              # [3]
+  max_iops: 16000             # [3]
+  max_mibps: 1000             # [4]
+  max_iops_per_gib: 500       # [4]
+  max_mibps_per_iops: 0.25    # [4]
+  included_iops: 3000         # [3]
+  included_mibps: 125         # [4]
+  per_gib_month: 0.08         # [3]
+  per_iops_month: 0.005       # [3]
+  per_mibps_month: 0.04       # [4]
+
+# speed         Optional: a vCPU relative to a measured core. 0.65 is an assumption for one of two hyperthreads.
+# network_gbps  The baseline, not the burst [2].
+# disk_gib      Optional: the local disks [2].
+# iops, mibps   Without disk_gib, the machine's baseline for volumes [2]. With it, the random reads of the local
+#               disks [3], and as a lower bound for their throughput, those reads times 4 KiB.
+# per_hour      Optional [1].
+machines:
+  - {name: c8g.large, arch: arm64, vcpus: 2, memory_gib: 4, network_gbps: 0.937, iops: 3600, mibps: 75, per_hour: 0.07976}
+  - {name: c8g.xlarge, arch: arm64, vcpus: 4, memory_gib: 8, network_gbps: 1.875, iops: 6000, mibps: 149, per_hour: 0.15952}
+  - {name: c8g.2xlarge, arch: arm64, vcpus: 8, memory_gib: 16, network_gbps: 3.75, iops: 12000, mibps: 298, per_hour: 0.31904}
+  - {name: c8g.4xlarge, arch: arm64, vcpus: 16, memory_gib: 32, network_gbps: 7.5, iops: 20000, mibps: 596, per_hour: 0.63808}
+  - {name: c8g.8xlarge, arch: arm64, vcpus: 32, memory_gib: 64, network_gbps: 15, iops: 40000, mibps: 1192, per_hour: 1.27616}
+  - {name: m8g.large, arch: arm64, vcpus: 2, memory_gib: 8, network_gbps: 0.937, iops: 3600, mibps: 75, per_hour: 0.08976}
+  - {name: m8g.xlarge, arch: arm64, vcpus: 4, memory_gib: 16, network_gbps: 1.875, iops: 6000, mibps: 149, per_hour: 0.17952}
+  - {name: m8g.2xlarge, arch: arm64, vcpus: 8, memory_gib: 32, network_gbps: 3.75, iops: 12000, mibps: 298, per_hour: 0.35904}
+  - {name: m8g.4xlarge, arch: arm64, vcpus: 16, memory_gib: 64, network_gbps: 7.5, iops: 20000, mibps: 596, per_hour: 0.71808}
+  - {name: m8g.8xlarge, arch: arm64, vcpus: 32, memory_gib: 128, network_gbps: 15, iops: 40000, mibps: 1192, per_hour: 1.43616}
+  - {name: r8g.large, arch: arm64, vcpus: 2, memory_gib: 16, network_gbps: 0.937, iops: 3600, mibps: 75, per_hour: 0.11782}
+  - {name: r8g.xlarge, arch: arm64, vcpus: 4, memory_gib: 32, network_gbps: 1.875, iops: 6000, mibps: 149, per_hour: 0.23564}
+  - {name: r8g.2xlarge, arch: arm64, vcpus: 8, memory_gib: 64, network_gbps: 3.75, iops: 12000, mibps: 298, per_hour: 0.47128}
+  - {name: r8g.4xlarge, arch: arm64, vcpus: 16, memory_gib: 128, network_gbps: 7.5, iops: 20000, mibps: 596, per_hour: 0.94256}
+  - {name: r8g.8xlarge, arch: arm64, vcpus: 32, memory_gib: 256, network_gbps: 15, iops: 40000, mibps: 1192, per_hour: 1.88512}
+  - {name: c7i.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 4, network_gbps: 0.781, iops: 3600, mibps: 77, per_hour: 0.08925}
+  - {name: c7i.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 8, network_gbps: 1.562, iops: 6000, mibps: 149, per_hour: 0.1785}
+  - {name: c7i.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 16, network_gbps: 3.125, iops: 12000, mibps: 298, per_hour: 0.357}
+  - {name: c7i.4xlarge, arch: x86_64, vcpus: 16, speed: 0.65, memory_gib: 32, network_gbps: 6.25, iops: 20000, mibps: 596, per_hour: 0.714}
+  - {name: c7i.8xlarge, arch: x86_64, vcpus: 32, speed: 0.65, memory_gib: 64, network_gbps: 12.5, iops: 40000, mibps: 1192, per_hour: 1.428}
+  - {name: m7i.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 8, network_gbps: 0.781, iops: 3600, mibps: 77, per_hour: 0.1008}
+  - {name: m7i.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 16, network_gbps: 1.562, iops: 6000, mibps: 149, per_hour: 0.2016}
+  - {name: m7i.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 32, network_gbps: 3.125, iops: 12000, mibps: 298, per_hour: 0.4032}
+  - {name: m7i.4xlarge, arch: x86_64, vcpus: 16, speed: 0.65, memory_gib: 64, network_gbps: 6.25, iops: 20000, mibps: 596, per_hour: 0.8064}
+  - {name: m7i.8xlarge, arch: x86_64, vcpus: 32, speed: 0.65, memory_gib: 128, network_gbps: 12.5, iops: 40000, mibps: 1192, per_hour: 1.6128}
+  - {name: r7i.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 16, network_gbps: 0.781, iops: 3600, mibps: 77, per_hour: 0.1323}
+  - {name: r7i.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 32, network_gbps: 1.562, iops: 6000, mibps: 149, per_hour: 0.2646}
+  - {name: r7i.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 64, network_gbps: 3.125, iops: 12000, mibps: 298, per_hour: 0.5292}
+  - {name: r7i.4xlarge, arch: x86_64, vcpus: 16, speed: 0.65, memory_gib: 128, network_gbps: 6.25, iops: 20000, mibps: 596, per_hour: 1.0584}
+  - {name: r7i.8xlarge, arch: x86_64, vcpus: 32, speed: 0.65, memory_gib: 256, network_gbps: 12.5, iops: 40000, mibps: 1192, per_hour: 2.1168}
+  - {name: i4i.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 16, network_gbps: 0.781, disk_gib: 435, iops: 50000, mibps: 195, per_hour: 0.172}
+  - {name: i4i.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 32, network_gbps: 1.875, disk_gib: 872, iops: 100000, mibps: 390, per_hour: 0.343}
+  - {name: i4i.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 64, network_gbps: 4.687, disk_gib: 1746, iops: 200000, mibps: 781, per_hour: 0.686}
+  - {name: i4i.4xlarge, arch: x86_64, vcpus: 16, speed: 0.65, memory_gib: 128, network_gbps: 9.375, disk_gib: 3492, iops: 400000, mibps: 1562, per_hour: 1.373}
+  - {name: i4i.8xlarge, arch: x86_64, vcpus: 32, speed: 0.65, memory_gib: 256, network_gbps: 18.75, disk_gib: 6984, iops: 800000, mibps: 3125, per_hour: 2.746}
+  - {name: i7i.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 16, network_gbps: 1.171, disk_gib: 435, iops: 74905, mibps: 292, per_hour: 0.1888}
+  - {name: i7i.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 32, network_gbps: 2.343, disk_gib: 872, iops: 149981, mibps: 585, per_hour: 0.3775}
+  - {name: i7i.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 64, network_gbps: 4.687, disk_gib: 1746, iops: 299963, mibps: 1171, per_hour: 0.755}
+  - {name: i7i.4xlarge, arch: x86_64, vcpus: 16, speed: 0.65, memory_gib: 128, network_gbps: 9.375, disk_gib: 3492, iops: 599926, mibps: 2343, per_hour: 1.5101}
+  - {name: i7i.8xlarge, arch: x86_64, vcpus: 32, speed: 0.65, memory_gib: 256, network_gbps: 25, disk_gib: 6984, iops: 1200023, mibps: 4687, per_hour: 3.0202}
+  - {name: i3en.large, arch: x86_64, vcpus: 2, speed: 0.65, memory_gib: 16, network_gbps: 2.1, disk_gib: 1164, iops: 42500, mibps: 166, per_hour: 0.226}
+  - {name: i3en.xlarge, arch: x86_64, vcpus: 4, speed: 0.65, memory_gib: 32, network_gbps: 4.2, disk_gib: 2328, iops: 85000, mibps: 332, per_hour: 0.452}
+  - {name: i3en.2xlarge, arch: x86_64, vcpus: 8, speed: 0.65, memory_gib: 64, network_gbps: 8.4, disk_gib: 4656, iops: 170000, mibps: 664, per_hour: 0.904}
