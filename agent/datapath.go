@@ -61,6 +61,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		Log:           log,
 		Readers:       r.Config.ConcurrentReads,
 		QueueMax:      readQueueMax,
+		Scheduler:     r.Scheduler,
 		Responses:     r.NewResponsePool("responses to other nodes"),
 		States:        c.Applied,
 		Fetcher:       c.Members,
@@ -122,6 +123,7 @@ func openDataPath(r *platform.Resources, c *cluster.Cluster, s storage, opened *
 		proximity = d.dynamic
 	}
 	d.coord = coord.New(coord.Options{
+		Scheduler:   r.Scheduler,
 		Self:        self,
 		Datacenter:  c.Node.Datacenter,
 		Partitioner: p,

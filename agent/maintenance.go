@@ -35,6 +35,7 @@ type maintenance struct {
 func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, service *lifecycle.Service) *maintenance {
 	m, log := &maintenance{}, r.Loggers.For(liveconfig.LogRing)
 	m.stream = stream.New(stream.Options{
+		Scheduler: r.Scheduler,
 		Store:     d.store,
 		Wire:      c.Wire,
 		Replica:   d.replica,
@@ -78,6 +79,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 	})
 	r.Settings.Subscribe(func(*config.Config) { m.health.Advertise() }) // the disk usage thresholds may have changed
 	m.repairs = repair.New(repair.Options{
+		Scheduler:      r.Scheduler,
 		Self:           c.ID(),
 		Store:          d.store,
 		Replica:        d.replica,
@@ -107,6 +109,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 
 func newBackup(r *platform.Resources, c *cluster.Cluster, d *dataPath) *backup.Backup {
 	return backup.New(backup.Options{
+		Scheduler: r.Scheduler,
 		Self:      c.ID(),
 		Metadata:  d.catalog,
 		Committed: c.Log,
@@ -123,6 +126,7 @@ func newBackup(r *platform.Resources, c *cluster.Cluster, d *dataPath) *backup.B
 
 func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, streams *stream.Stream) *restore.Restorer {
 	return restore.New(restore.Options{
+		Scheduler:  r.Scheduler,
 		Self:       c.ID(),
 		Metadata:   d.catalog,
 		Members:    c.Members,

@@ -106,7 +106,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 		LogBytesMax:        cfg.CommitLogTotalBytes,
 		CommitLog:          log,
 		Workers:            liveconfig.Workers(r.Cores),
-		Background:         r.Background,
+		Scheduler:          r.Scheduler,
 		Openers:            r.Cores,
 		SetAside:           cfg.CommitLogReplayErrors == config.ReplaySetAside,
 		Compactors:         cfg.ConcurrentCompactors,

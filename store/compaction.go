@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/store/compact"
 	"helenus/store/row"
@@ -356,16 +357,14 @@ func (c *compaction) runStep(ctx context.Context, job *compact.Job) (outputs []*
 			func(f *sstable.Table) bool { return f.Corruption() != nil }))
 	}
 	var result *compact.Result
-	s.opts.Background(func() {
-		switch {
-		case c.keepRanges != nil:
-			result, err = compact.Trim(ctx, job, c.keepRanges)
-		case c.onLost != nil:
-			result, err = compact.Scrub(ctx, job, c.onLost)
-		default:
-			result, err = compact.Run(ctx, job)
-		}
-	})
+	switch {
+	case c.keepRanges != nil:
+		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Trim(ctx, job, c.keepRanges) })
+	case c.onLost != nil:
+		job.Scheduler.Run(elastic.Compaction, func() { result, err = compact.Scrub(ctx, job, c.onLost) })
+	default:
+		result, err = compact.Run(ctx, job)
+	}
 	if err != nil {
 		t.releaseFiles(outputs)
 		return nil, err
@@ -409,7 +408,7 @@ func (c *compaction) job(def *schema.Table, inputs []*sstable.Table) *compact.Jo
 		Throttle:         s.opts.CompactionThrottle,
 		Appended:         s.opts.Listener.PartitionWritten,
 		Limits:           s.opts.limits,
-		Background:       s.opts.Background,
+		Scheduler:        s.opts.Scheduler,
 		Progress:         func(n, _ int64) { c.progress.done.Store(done + n) },
 	}
 	if c.task.LevelOf != nil {

@@ -13,6 +13,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/pause"
 	"helenus/store/compact"
 )
@@ -335,7 +336,9 @@ func (c *Compactor) run(ctx context.Context) {
 				}
 			})
 		}
-		s.opts.Listener.CompactionBacklog(c.backlog())
+		backlog := c.backlog()
+		s.opts.Listener.CompactionBacklog(backlog)
+		s.opts.Scheduler.SetBacklog(elastic.Compaction, backlog)
 	}
 }
 

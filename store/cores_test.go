@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/vfs/vfstest"
 )
 
@@ -82,19 +83,22 @@ func (w syncWaiter) Synced(err error) { w <- err }
 
 // slowFlushes makes writing an SSTable take a virtual second, and records how many were written at once.
 type slowFlushes struct {
+	elastic.OS
 	mu            sync.Mutex
 	running, most int
 	total         atomic.Int32
 }
 
-func (f *slowFlushes) background(work func()) {
+func (f *slowFlushes) scheduler() *elastic.Scheduler { return elastic.New(f, 1, 1) }
+
+func (f *slowFlushes) Run(_ int, work func(elastic.ThreadID)) {
 	f.mu.Lock()
 	f.running++
 	f.most = max(f.most, f.running)
 	f.mu.Unlock()
 	f.total.Add(1)
 	time.Sleep(time.Second)
-	work()
+	work(0)
 	f.mu.Lock()
 	f.running--
 	f.mu.Unlock()
@@ -107,7 +111,7 @@ func TestFlushInParts(t *testing.T) {
 		fs := vfstest.NewMem()
 		change := func(o *Options) {
 			withWorkers(16)(o)
-			o.Background, o.flushPartBytes = flushes.background, 1
+			o.Scheduler, o.flushPartBytes = flushes.scheduler(), 1
 		}
 		s, def := openTiny(t, fs, change)
 		keys := 0
@@ -145,7 +149,7 @@ func TestTablesFlushSideBySide(t *testing.T) {
 		var flushes slowFlushes
 		s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 			withWorkers(16)(o)
-			o.Background, o.MemtableBytes = flushes.background, 1<<20
+			o.Scheduler, o.MemtableBytes = flushes.scheduler(), 1<<20
 		})
 		defer s.Close()
 		second := definition(t, 1, 0)
@@ -180,7 +184,7 @@ func TestTablesShareFlushThreads(t *testing.T) {
 			var flushes slowFlushes
 			s, first := openTiny(t, vfstest.NewMem(), func(o *Options) {
 				withWorkers(16)(o)
-				o.Background, o.flushPartBytes, o.FlushThreads = flushes.background, 1, given
+				o.Scheduler, o.flushPartBytes, o.FlushThreads = flushes.scheduler(), 1, given
 			})
 			defer s.Close()
 			second := definition(t, 1, 0)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/store/compact"
 	"helenus/store/sstable"
 )
@@ -170,7 +171,7 @@ func (s *Store) Scrub(
 			return sum, ctx.Err()
 		}
 		var bad error
-		s.opts.Background(func() { bad = f.Verify(!o.NoValidate) })
+		s.opts.Scheduler.Run(elastic.Compaction, func() { bad = f.Verify(!o.NoValidate) })
 		sum.Files++
 		if bad != nil || f.Corruption() != nil {
 			if err := t.scrub(ctx, f, &sum); err != nil {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/cql/types"
+	"helenus/internal/elastic"
 	"helenus/internal/vfs"
 	"helenus/store/commitlog"
 	"helenus/store/compact"
@@ -265,6 +266,10 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 			return nil, err
 		}
 	}
+	if v := t.acquireView(); v != nil {
+		t.store.opts.Scheduler.SetBacklog(elastic.Flush, max(0, len(v.flushing)-1))
+		v.release()
+	}
 	var writers errgroup.Group
 	for i := range outputs {
 		o := o
@@ -276,7 +281,7 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 				defer func() { <-t.store.flusher.slots }()
 			}
 			var meta *sstable.Meta
-			if t.store.opts.Background(func() { meta, err = sstable.Write(o, ps) }); meta == nil {
+			if t.store.opts.Scheduler.Run(elastic.Flush, func() { meta, err = sstable.Write(o, ps) }); meta == nil {
 				outputs[i] = sstable.Descriptor{}
 			}
 			return err

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/store/repairhash"
 	"helenus/store/row"
@@ -16,7 +17,7 @@ func (s *Store) Hash(ctx context.Context, q *repairhash.Request) (h *repairhash.
 	if t == nil {
 		return nil, errDropped(q.Table.ID)
 	}
-	s.opts.Background(func() { h, err = s.hasher.Hash(ctx, t.forHashing(), q) })
+	s.opts.Scheduler.Run(elastic.Repair, func() { h, err = s.hasher.Hash(ctx, t.forHashing(), q) })
 	return h, err
 }
 

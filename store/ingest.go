@@ -10,6 +10,7 @@ import (
 	"helenus"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/snapshot"
@@ -67,7 +68,9 @@ func (t *table) forTransfer() transfer.Table { return transferTable{t} }
 func (x transferTable) FS() vfs.FS { return x.t.store.opts.FS }
 
 // Background implements transfer.Table.
-func (x transferTable) Background(work func()) { x.t.store.opts.Background(work) }
+func (x transferTable) Background(work func()) {
+	x.t.store.opts.Scheduler.Run(elastic.Compaction, work)
+}
 
 // Def implements transfer.Table.
 func (x transferTable) Def() *schema.Table { return x.t.def.Load() }
@@ -452,7 +455,7 @@ func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o 
 			err = ctx.Err()
 		}
 		if err == nil {
-			s.opts.Background(func() { hiddenRows, err = in.staging.Import(ctx, b, o) })
+			s.opts.Scheduler.Run(elastic.Streaming, func() { hiddenRows, err = in.staging.Import(ctx, b, o) })
 		}
 		if hiddenRows > 0 {
 			s.opts.Log.Warn("found undeclared Thrift columns, which CQL shows only after DROP COMPACT STORAGE",

@@ -17,6 +17,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -90,9 +91,8 @@ type Options struct {
 	// Workers is the number of goroutines that apply synced writes. It also determines the number of memtable shards
 	// and of concurrent flushes. If it is less than 2, the commit log's goroutine applies all writes.
 	Workers int
-	// Background runs I/O-heavy work and returns when it is done. It may use a low-priority thread, so that requests
-	// take precedence. If it is nil, the work runs on the calling goroutine.
-	Background func(work func())
+	// Scheduler runs flushes, compactions and other maintenance. It may be nil.
+	Scheduler *elastic.Scheduler
 	// Openers is how many more goroutines may open tables and SSTables. With 0 they are opened one after the other,
 	// which keeps simulations deterministic.
 	Openers int
@@ -188,9 +188,6 @@ var ErrClosed = errors.New("store: closed")
 // Options.StopOnCorruption and Options.SetAside control how corruption is handled. epoch is the version of sch;
 // SetSchema ignores older versions.
 func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
-	if opts.Background == nil {
-		opts.Background = func(work func()) { work() }
-	}
 	if opts.Listener == nil {
 		opts.Listener = NopListener{}
 	}
@@ -238,7 +235,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 		MemtablePools:  s.memtablePools,
 		Fanout:         opts.indexFanout,
 		SortBytes:      cmp.Or(opts.sortedEntriesMax, min(max(opts.MemtableBytes/2, 8<<20), 64<<20)),
-		Background:     opts.Background,
+		Scheduler:      opts.Scheduler,
 		Builders:       func() int { return s.Compactor.workers() - 1 },
 		Building:       opts.Listener.Indexing,
 	})

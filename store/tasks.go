@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/store/compact"
 	"helenus/store/row"
@@ -237,7 +238,7 @@ func (s *Store) Verify(ctx context.Context, id schema.TableID, o VerifyOptions, 
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		s.opts.Background(func() { errs = append(errs, o.check(f)) })
+		s.opts.Scheduler.Run(elastic.Compaction, func() { errs = append(errs, o.check(f)) })
 		done(f.Bytes())
 	}
 	return errors.Join(errs...)

@@ -196,6 +196,7 @@ func newStatus(
 	scheduler *schedule.Scheduler,
 ) *nodestatus.Admin {
 	return nodestatus.New(nodestatus.Options{
+		Elastic:       r.Scheduler,
 		Members:       c.Members,
 		Service:       s.Service,
 		Health:        s.Health,

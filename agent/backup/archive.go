@@ -187,6 +187,7 @@ func (u *uploader) connect(ctx context.Context) (_ *chain.Writer, err error) {
 	if err != nil {
 		return nil, err
 	}
+	w.Scheduler = u.opts.Scheduler
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	u.writer = w

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -37,6 +38,8 @@ type Options struct {
 	// LastDrill returns the last drill that has passed or failed, or nil.
 	LastDrill func(*meta.State) *report.Restore
 	Log       *slog.Logger
+	// Scheduler runs the uploads of SSTables. It may be nil.
+	Scheduler *elastic.Scheduler
 }
 
 // Backup is one node's part of the cluster's backup. It is safe for concurrent use.

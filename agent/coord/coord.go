@@ -18,6 +18,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
@@ -77,6 +78,8 @@ type Options struct {
 	RowBytesMax int
 	Panics      *assert.Panics // recovers from panics in requests; if nil, a panic crashes the node
 	Log         *slog.Logger   // nil: nothing is logged
+	// Scheduler paces the merging of long responses. It may be nil.
+	Scheduler *elastic.Scheduler
 }
 
 // Coordinator sends requests to replicas and counts their responses. It is safe for concurrent use.

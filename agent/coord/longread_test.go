@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/replica"
+	"helenus/internal/elastic"
 	"helenus/store"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -136,6 +138,40 @@ func TestHiddenRowsCountAsWork(t *testing.T) {
 					keys...); err != store.ErrWouldBlock { //nolint:errorlint // not wrapped
 					c.Errorf("flushed=%v, keys %v: got %v", flushed, keys, err)
 				}
+			}
+		})
+	}
+}
+
+// TestSlowReadIsReported checks that the owner of a long read learns when half of its time has passed.
+func TestSlowReadIsReported(t *testing.T) {
+	for tenths, want := range map[time.Duration]bool{4: false, 6: true} {
+		runServing(t, three, func(c *nodes) {
+			c.applyLong(1)
+			r, o := c.startStalled(helenus.One, nil)
+			time.Sleep(c.all[0].coord.timeouts().Read * tenths / 10)
+			close(o.resume)
+			if <-o.done; r.Err != nil || r.Slow != want {
+				c.Errorf("after %d tenths of the timeout: slow is %v, error %v", int(tenths), r.Slow, r.Err)
+			}
+		})
+	}
+}
+
+// TestLongReadsAreScheduled stalls a long read on a replica, and one on a coordinator. It must hold a slot until it ends.
+func TestLongReadsAreScheduled(t *testing.T) {
+	for _, cl := range []helenus.Consistency{helenus.One, helenus.All} {
+		scheduler, nodesSpec := elastic.New(elastic.OS{}, 1, 1), three
+		nodesSpec.replica = func(_ int, o *replica.Options) { o.Scheduler = scheduler }
+		runServing(t, nodesSpec, func(c *nodes) {
+			c.all[0].coord.opts.Scheduler = scheduler
+			c.applyLong(1)
+			r, o := c.startStalled(cl, nil)
+			during := scheduler.Usage()[elastic.LongRead].Tasks
+			close(o.resume)
+			<-o.done
+			if after := scheduler.Usage()[elastic.LongRead].Tasks; during != 1 || after != 0 || r.Err != nil {
+				c.Errorf("%s: %d tasks during the read, %d after it, error %v", cl, during, after, r.Err)
 			}
 		})
 	}

@@ -103,6 +103,7 @@ func (s *partsReader) advance() (bool, error) {
 // wait calls begin, which starts asynchronous work, and blocks until that work signals the channel that begin was
 // given.
 func (x *replicatedRead) wait(begin func(signal chan struct{}) error) error {
+	x.task.Pause()
 	signal := make(chan struct{}, 1)
 	if err := begin(signal); err != nil {
 		return err
@@ -286,6 +287,7 @@ func (o *mergedPart) addReplicaRows(from *replicaCall) {
 
 // Next implements row.Partitions.
 func (s *replicaRows) Next() (row.Partition, error) {
+	s.o.x.pace()
 	for {
 		s.part.free()
 		p, err := s.responses.Next()
@@ -372,6 +374,7 @@ func (p *replicaRowsPart) Close() error { return nil }
 
 // Next implements row.Partition.
 func (p *replicaRowsPart) Next() (*row.Unfiltered, error) {
+	p.s.o.x.pace()
 	for p.at != nil {
 		u, err := p.at.Next()
 		if u != nil || err != nil {

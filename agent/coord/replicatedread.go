@@ -10,6 +10,7 @@ import (
 	"helenus/agent/replica"
 	"helenus/internal/assert"
 	"helenus/internal/checked"
+	"helenus/internal/elastic"
 	"helenus/internal/ring"
 	"helenus/store/row"
 )
@@ -58,6 +59,8 @@ type replicatedRead struct {
 	partsRead    int // parts that have ended
 	partsCounted int // number of parts whose rows have been added to rows
 	reader       partsReader
+	task         *elastic.Task // nil unless the read has a goroutine of its own
+	work         int           // rows merged since the task last yielded
 
 	// received is the size of the responses of all parts that have not been released. The read's Claim covers it.
 	received atomic.Int64
@@ -432,9 +435,20 @@ func (x *replicatedRead) stream() bool {
 	c.background.Go(func() {
 		defer c.streams.Add(-1)
 		defer c.opts.Panics.Contain("coord")
-		x.finish(x.deliverRows(true))
+		x.task = c.opts.Scheduler.NewTask()
+		err := x.deliverRows(true)
+		x.task.End()
+		x.finish(err)
 	})
 	return true
+}
+
+// pace is called for each row and each partition of a response.
+func (x *replicatedRead) pace() {
+	if x.work++; x.work > row.InlineRows {
+		x.work = 0
+		x.task.Yield()
+	}
 }
 
 // deliverRows passes the merged partitions to the owner.
@@ -475,6 +489,7 @@ func (x *replicatedRead) awaitRepairs() {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	for x.repairs > repairsMax && x.err == nil {
+		x.task.Pause()
 		x.acked.Wait()
 	}
 }

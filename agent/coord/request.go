@@ -96,6 +96,9 @@ type Read struct {
 	// Scan, if not nil, is where the owner counts what it reads. If this node serves the read alone, the counts go into
 	// the table's statistics.
 	Scan *row.Scan
+	// Slow is set during ReadOwner.Partitions once the read has used half of its timeout and needs more time for further
+	// rows. The owner should then end its page.
+	Slow bool
 	Err  error
 	Took time.Duration // set at the end; 0: it was not measured
 
@@ -116,7 +119,9 @@ func (r *Read) deadline() time.Duration {
 // Canceled implements row.Canceler. As in Cassandra, the timeout covers the whole request, however many rows an
 // aggregate or a filter has to read.
 func (r *Read) Canceled() error {
-	if r.c.deadlines.now() < r.deadline() && (r.Abandoned == nil || !r.Abandoned.Load()) {
+	now, deadline := r.c.deadlines.now(), r.deadline()
+	r.Slow = now-r.began > deadline-now
+	if now < deadline && (r.Abandoned == nil || !r.Abandoned.Load()) {
 		return nil
 	}
 	return r.errCanceled()

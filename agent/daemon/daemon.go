@@ -36,6 +36,7 @@ import (
 	"helenus/agent/platform"
 	"helenus/agent/security/ca"
 	"helenus/internal/adminapi/adminsocket"
+	"helenus/internal/elastic"
 	"helenus/internal/escape"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
@@ -119,7 +120,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 	}
 	host := machine(&loaded.Config)
 	limitHeap(liveconfig.HeapLimitBytes(loaded.Config, host.MemoryBytes))
-	addProcs(liveconfig.BackgroundThreads(loaded.Config, host))
+	scheduler := newScheduler(host.Cores, liveconfig.BackgroundThreads(loaded.Config, host))
 	reload := func() (config.Config, error) {
 		again, err := load(*file, set)
 		if err != nil {
@@ -151,7 +152,7 @@ func Run(ctx context.Context, version string, args []string, now func() time.Tim
 			Host:         func(address netip.Addr) history.Host { return httpapi.MeasureHost(dirs, address) },
 			OpenFilesMax: openFilesMax(),
 			System:       diagnose.NewLinux(),
-			Background:   background,
+			Scheduler:    scheduler,
 			Cores:        host.Cores,
 			ListenSocket: adminsocket.Listen,
 			ReadFile:     beside(*file),
@@ -254,13 +255,15 @@ func limitHeap(bytes int64) {
 	}
 }
 
-// addProcs raises GOMAXPROCS by the number of flush and compaction threads, so that they never occupy a P that a
-// request could use. The kernel, which knows their lower priority, then decides what runs. The GOMAXPROCS variable
-// takes precedence.
-func addProcs(threads int) {
+// newScheduler returns the scheduler for elastic work. It raises GOMAXPROCS, so that such work does not occupy a
+// processor that a short request could use. The GOMAXPROCS variable takes precedence, and then only one is kept free.
+func newScheduler(cores, backgroundThreads int) *elastic.Scheduler {
+	procs := cores - 1
 	if os.Getenv("GOMAXPROCS") == "" {
-		runtime.GOMAXPROCS(runtime.GOMAXPROCS(0) + threads)
+		procs = max(cores, backgroundThreads)
+		runtime.GOMAXPROCS(cores + procs)
 	}
+	return elastic.New(elastic.OS{}, cores, procs)
 }
 
 // beside returns a function that reads files, resolving relative names against the directory of the configuration file.

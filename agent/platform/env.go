@@ -18,6 +18,7 @@ import (
 	"helenus/agent/network/internode"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/vfs"
@@ -45,9 +46,8 @@ type Env struct {
 	PID     int
 	// Cores is the number of CPUs that the node may use. With 0, as in simulations, no work is spread over cores.
 	Cores int
-	// Background runs CPU-heavy work, such as writing SSTables and hashing passwords, possibly at a lower priority than
-	// requests. nil runs it directly. See store.Options.
-	Background func(work func())
+	// Scheduler keeps long reads and maintenance from delaying short requests. It is nil in simulations.
+	Scheduler *elastic.Scheduler
 	// ListenSocket listens on the Unix socket of the admin API. nil means that the node has none.
 	ListenSocket func(path string) (net.Listener, error)
 	// Members probes peers, as gossip's second source of liveness. nil uses memberlist.

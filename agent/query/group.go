@@ -299,6 +299,7 @@ func (r *selectRun) endGroups(x *execution) error {
 	if err := r.writeGroup(x); err != nil {
 		return err
 	}
+	x.read.Slow = false // it has ended in time
 	if !r.hasNextPage && r.pageFull(x) {
 		r.hasNextPage = r.mayHaveMore()
 	}

@@ -11,6 +11,8 @@ import (
 	"helenus/internal/budget"
 
 	"helenus"
+	"helenus/agent/coord"
+	"helenus/store/row"
 )
 
 // The size of an unpaged result is limited. The same rows can still be read in pages, or with a LIMIT that fits.
@@ -106,4 +108,64 @@ func FuzzPagingState(f *testing.F) {
 			t.Fatalf("%+v came back as %+v, %v", s, again, err)
 		}
 	})
+}
+
+// slowCoordinator reports every read as slow, once it has begun to pass its rows.
+type slowCoordinator struct{ Coordinator }
+
+func (c slowCoordinator) Read(r *Read) {
+	r.Done = slowOwner{r.Done, r}
+	c.Coordinator.Read(r)
+}
+
+type slowOwner struct {
+	coord.ReadOwner
+	r *Read
+}
+
+func (o slowOwner) Partitions(ps row.Partitions) error {
+	return o.ReadOwner.Partitions(slowPartitions{ps, o.r})
+}
+
+type slowPartitions struct {
+	row.Partitions
+	r *Read
+}
+
+func (s slowPartitions) Next() (row.Partition, error) {
+	s.r.Slow = true
+	return s.Partitions.Next()
+}
+
+// TestSlowReadsReturnShortPages checks that a slow read loses no rows, and that aggregates stay complete.
+func TestSlowReadsReturnShortPages(t *testing.T) {
+	to := session(t)
+	mustRun(t, to, "CREATE TABLE p (k int, c int, PRIMARY KEY (k, c))")
+	for i := range 6 {
+		mustRun(t, to, fmt.Sprintf("INSERT INTO p (k, c) VALUES (%d, %d)", i%2, i))
+	}
+	read := func(text string) (rows string, pages int) {
+		for p := (Params{Consistency: helenus.One, PageSize: 100}); pages == 0 || len(p.PagingState) > 0; pages++ {
+			out, res := to.execute(&Request{Session: &to.session, Verb: VerbQuery, Text: text, Params: p})
+			if res.Err != nil {
+				t.Fatal(res.Err)
+			}
+			for _, r := range out.rows {
+				rows += fmt.Sprint(r)
+			}
+			p.PagingState = out.paging
+		}
+		return rows, pages
+	}
+	fast := to.engine.opts.Coordinator
+	for text, wantPages := range map[string]int{
+		"SELECT * FROM p": 7, "SELECT count(*) FROM p": 1, "SELECT count(*) FROM p GROUP BY k": 2,
+	} {
+		to.engine.opts.Coordinator = fast
+		want, _ := read(text)
+		to.engine.opts.Coordinator = slowCoordinator{fast}
+		if got, pages := read(text); got != want || pages != wantPages {
+			t.Errorf("%s: %s in %d pages, want %s in %d", text, got, pages, want, wantPages)
+		}
+	}
 }

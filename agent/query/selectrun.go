@@ -345,6 +345,7 @@ func (r *selectRun) startResult(x *execution) {
 // consume reads partitions and writes their rows until the page is full.
 func (r *selectRun) consume(x *execution, ps row.Partitions) error {
 	r.startResult(x)
+	x.read.Slow = false // the rows that have arrived meanwhile take no more time
 	if r.command.Cancel != nil {
 		x.Cancel = r.command.Cancel
 	}
@@ -477,10 +478,16 @@ func (r *selectRun) mayHaveMore() bool {
 	return len(keys) == 0 || !r.pageEnd.partitionDone || !bytes.Equal(keys[len(keys)-1].Bytes, r.pageEnd.key)
 }
 
-// pageFull reports whether the page cannot take another row. That includes a lack of memory for a row of average size.
+// pageFull reports whether the page cannot take another row. That includes a lack of time, and of memory for a row of
+// average size.
 func (r *selectRun) pageFull(x *execution) bool {
-	return r.pageRows > 0 && (r.rows >= r.pageRows || r.sizeBytes > x.engine.opts.Limits.PageBytesMax ||
-		r.sizeBytes > shortPageBytes && !r.command.Memory.Cover(r.sizeBytes+r.sizeBytes/r.rows))
+	switch {
+	case r.pageRows <= 0:
+		return false
+	case r.rows >= r.pageRows, r.sizeBytes > x.engine.opts.Limits.PageBytesMax, r.rows > 0 && x.read.Slow:
+		return true
+	}
+	return r.sizeBytes > shortPageBytes && !r.command.Memory.Cover(r.sizeBytes+r.sizeBytes/r.rows)
 }
 
 // reasonReadSize is the protocol's failure reason for a read that exceeds a size threshold.

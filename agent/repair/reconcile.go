@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/field"
 	"helenus/internal/meta"
 	"helenus/internal/token"
@@ -22,7 +23,11 @@ const (
 )
 
 // reconcile reads the rows of one replica from each group, merges them, and sends each group the data that it lacks.
-func (x *session) reconcile(
+func (x *session) reconcile(ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions) error {
+	return x.r.opts.Scheduler.Do(elastic.Repair, func() error { return x.sendDifferences(ctx, t, groups, sources) })
+}
+
+func (x *session) sendDifferences(
 	ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions,
 ) (err error) {
 	out := &sending{x: x, ctx: ctx, table: t, groups: groups, slots: semaphore.NewWeighted(sendingMax)}

@@ -16,6 +16,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/token"
@@ -132,6 +133,8 @@ type Options struct {
 	Panics    *assert.Panics
 	Log       *slog.Logger
 	Wire      wire.Caller // sends requests to other nodes
+	// Scheduler runs the comparison of rows. It may be nil.
+	Scheduler *elastic.Scheduler
 }
 
 // Stats are the repair counters of one node.

@@ -13,6 +13,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/agent/replica"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/token"
@@ -334,7 +335,9 @@ func (r *Repairs) rows(_ context.Context, q *wire.Request) (wire.Message, error)
 		if m.Paged {
 			pages.pageBytes = piecesPerPage * r.opts.Store.PieceBytes()
 		}
-		err := a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: rowsBytesMax})
+		err := r.opts.Scheduler.Do(elastic.Repair, func() error {
+			return a.Write(pages, c, row.ResponseOptions{Data: true, GCBefore: gcBefore, BytesMax: rowsBytesMax})
+		})
 		if m.Paged {
 			a.Data = pages.partial.appendTo(a.Data)
 		}

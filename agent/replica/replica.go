@@ -23,6 +23,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/store"
@@ -81,9 +82,10 @@ type Options struct {
 	Store *store.Store
 	Log   *slog.Logger // nil: nothing is logged
 	// Readers is how many reads may use the disk at the same time. QueueMax is how many
-	// more may wait; further reads are refused as Overloaded.
-	Readers  int
-	QueueMax int
+	// more may wait; further reads are refused as Overloaded. Both apply separately to range scans and to reads by key.
+	Readers   int
+	QueueMax  int
+	Scheduler *elastic.Scheduler // paces long reads; may be nil
 	// Responses pays for large responses to coordinators until they have been written. It may be nil. It must not be
 	// the Pool of a coordinator, which holds its memory while it waits for replicas.
 	Responses *budget.Pool
@@ -112,8 +114,8 @@ type Replica struct {
 	delayed        []DelayedWrites
 	opts           Options
 	stats          Stats
-	queue          chan queuedRead
-	meanReadNanos  atomic.Int64 // average time of the latest reads from disk
+	keyReads       readQueue
+	scans          readQueue // separate, because scans could otherwise occupy all readers
 	wg             sync.WaitGroup
 	ctx            context.Context // canceled by Close
 	stop           context.CancelFunc
@@ -151,6 +153,12 @@ type Stats struct {
 	Misrouted atomic.Uint64
 }
 
+// readQueue holds the reads that wait for one set of reader goroutines.
+type readQueue struct {
+	reads     chan queuedRead
+	meanNanos atomic.Int64 // average time of the latest reads
+}
+
 type queuedRead struct {
 	command *row.Command
 	owner   ReadOwner
@@ -162,11 +170,13 @@ type queuedRead struct {
 func New(opts Options) *Replica {
 	opts.Log = cmp.Or(opts.Log, slog.New(slog.DiscardHandler))
 	ctx, stop := context.WithCancel(context.Background())
-	r := &Replica{opts: opts, queue: make(chan queuedRead, opts.QueueMax), ctx: ctx, stop: stop}
+	r := &Replica{opts: opts, ctx: ctx, stop: stop}
 	r.conditional.newest.Store(opts.StartedMicros)
-	for range opts.Readers {
-		r.wg.Add(1)
-		go r.readLoop(ctx)
+	for _, q := range []*readQueue{&r.keyReads, &r.scans} {
+		q.reads = make(chan queuedRead, opts.QueueMax)
+		for range opts.Readers {
+			r.wg.Go(func() { r.readLoop(ctx, q) })
+		}
 	}
 	return r
 }
@@ -176,13 +186,15 @@ func (r *Replica) Close() {
 	r.stop()
 	r.wg.Wait()
 	for {
+		var p queuedRead
 		select {
-		case p := <-r.queue:
-			r.fence.leave(p.counter)
-			p.finish(errShuttingDown)
+		case p = <-r.keyReads.reads:
+		case p = <-r.scans.reads:
 		default:
 			return
 		}
+		r.fence.leave(p.counter)
+		p.finish(errShuttingDown)
 	}
 }
 
@@ -252,11 +264,15 @@ const waitMax = 2 * time.Second
 
 // enqueue passes a read on to the readers.
 func (r *Replica) enqueue(p queuedRead) {
-	waiting := len(r.queue)
-	if wait := time.Duration(r.meanReadNanos.Load()) * time.Duration(waiting) / time.Duration(max(1,
+	q := &r.keyReads
+	if p.command != nil && p.command.Keys == nil {
+		q = &r.scans
+	}
+	waiting := len(q.reads)
+	if wait := time.Duration(q.meanNanos.Load()) * time.Duration(waiting) / time.Duration(max(1,
 		r.opts.Readers)); wait <= waitMax {
 		select {
-		case r.queue <- p:
+		case q.reads <- p:
 			return
 		default:
 		}
@@ -270,21 +286,21 @@ func (r *Replica) enqueue(p queuedRead) {
 func (r *Replica) Stats() *Stats { return &r.stats }
 
 // Waiting returns how many reads are in the queue.
-func (r *Replica) Waiting() int { return len(r.queue) }
+func (r *Replica) Waiting() int { return len(r.keyReads.reads) + len(r.scans.reads) }
 
-func (r *Replica) readLoop(ctx context.Context) {
-	defer r.wg.Done()
+func (r *Replica) readLoop(ctx context.Context, q *readQueue) {
+	task := r.opts.Scheduler.NewTask()
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case p := <-r.queue:
-			r.readWaiting(p)
+		case p := <-q.reads:
+			r.readWaiting(q, p, task)
 		}
 	}
 }
 
-func (r *Replica) readWaiting(p queuedRead) {
+func (r *Replica) readWaiting(q *readQueue, p queuedRead, task *elastic.Task) {
 	defer r.opts.Panics.Contain("replica")
 	r.stats.Active.Add(1)
 	began := time.Now()
@@ -292,13 +308,16 @@ func (r *Replica) readWaiting(p queuedRead) {
 	if p.several != nil {
 		err = p.several.run(store.Blocking)
 	} else {
+		p.command.Task = task
 		err = r.readStore(p.command, p.owner, store.Blocking)
+		p.command.Task = nil
+		task.End()
 	}
 	r.stats.Active.Add(-1)
 	r.stats.Completed.Add(1)
-	before := r.meanReadNanos.Load()
+	before := q.meanNanos.Load()
 	// a moving average; losing a sample to a race is harmless
-	r.meanReadNanos.Store(before + (int64(time.Since(began))-before)/16)
+	q.meanNanos.Store(before + (int64(time.Since(began))-before)/16)
 	r.fence.leave(p.counter)
 	p.finish(err)
 }

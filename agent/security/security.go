@@ -14,6 +14,7 @@ import (
 	"helenus/agent/security/audit"
 	"helenus/agent/security/auth"
 	"helenus/agent/security/ca"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 )
 
@@ -47,7 +48,7 @@ func NewGuard(r *platform.Resources, datacenter helenus.Datacenter, states meta.
 		Authorize:              r.Config.Authorizer == config.CassandraAuthorizer,
 		Access:                 access(r, datacenter),
 		Rand:                   r.Rand,
-		Work:                   r.Background,
+		Work:                   func(work func()) { r.Scheduler.Run(elastic.Password, work) },
 		HashesMax:              runtime.GOMAXPROCS(0) / 4,
 		Mode:                   loginMode(&r.Config),
 		PasswordInterval:       r.Config.PasswordUpdateInterval,

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/row"
@@ -60,9 +61,9 @@ type Job struct {
 	TxnID    [16]byte                       // a version 1 UUID
 	HostID   [16]byte
 	// Workers returns how many of the shards between Borders may be written at once; nil means 1. It is asked again
-	// before each shard. Background, if set, runs each.
-	Workers    func() int
-	Background func(work func())
+	// before each shard. Scheduler, if set, runs each.
+	Workers   func() int
+	Scheduler *elastic.Scheduler
 	// Open, if set, is called with the outputs before the replacement is committed. An error aborts the
 	// compaction, so the inputs are never released in favour of an output that cannot be read.
 	Open func(outputs []sstable.Descriptor) error
@@ -121,7 +122,7 @@ func Run(ctx context.Context, j *Job) (*Result, error) {
 }
 
 // writeShards merges the inputs, and writes each shard between Borders to its own SSTables.
-func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Descriptor, error) {
+func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) (out []sstable.Descriptor, err error) {
 	all := spanOf(j.Inputs[0])
 	for _, t := range j.Inputs {
 		all = span{min(all.first, spanOf(t).first), max(all.last, spanOf(t).last)}
@@ -129,7 +130,10 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 	shards := all.cut(j.Borders)
 	if len(shards) == 1 {
 		open := row.Bound{Open: true}
-		return j.write(j.writerOptions(ctx, txn), j.merged(ctx, open, open, math.MaxInt64))
+		j.Scheduler.Run(elastic.Compaction, func() {
+			out, err = j.write(j.writerOptions(ctx, txn), j.merged(ctx, open, open, math.MaxInt64))
+		})
+		return out, err
 	}
 	outputs := make([][]sstable.Descriptor, len(shards))
 	g, ctx := errgroup.WithContext(ctx)
@@ -143,16 +147,11 @@ func (j *Job) writeShards(ctx context.Context, txn *sstable.Txn) ([]sstable.Desc
 		running++
 		g.Go(func() (err error) {
 			defer func() { ended <- struct{}{} }()
-			work := func() { outputs[i], err = j.writeShard(ctx, o, s) }
-			if j.Background == nil {
-				work()
-			} else {
-				j.Background(work)
-			}
+			j.Scheduler.Run(elastic.Compaction, func() { outputs[i], err = j.writeShard(ctx, o, s) })
 			return err
 		})
 	}
-	err := g.Wait()
+	err = g.Wait()
 	return slices.Concat(outputs...), err
 }
 

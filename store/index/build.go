@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"helenus/internal/checked"
+	"helenus/internal/elastic"
 	"helenus/store/sstable"
 )
 
@@ -120,7 +121,7 @@ func (t *Set) indexFile(ctx context.Context, f *sstable.Table, x *Index) (err er
 	if err := t.removeEntrySets(dir, func(d sstable.Descriptor) bool { return d == f.Descriptor() }); err != nil {
 		return err
 	}
-	t.storage.opts.Background(func() {
+	t.storage.opts.Scheduler.Run(elastic.IndexBuild, func() {
 		if x.Vectors != nil {
 			err = t.writeSegments(ctx, x, f)
 			return

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"helenus/internal/elastic"
 	"helenus/internal/vfs"
 	"helenus/store/memtable"
 	"helenus/store/row"
@@ -30,7 +31,7 @@ func (t *Set) Flush(g *Memtable, dir string, d sstable.Descriptor) {
 			continue
 		}
 		var err error
-		t.storage.opts.Background(func() { err = t.writeEntries(x, dir, d, m) })
+		t.storage.opts.Scheduler.Run(elastic.Flush, func() { err = t.writeEntries(x, dir, d, m) })
 		if err != nil {
 			t.storage.opts.Log.Warn("cannot write index entries, will rebuild them", "index", x.Name, "error", err)
 		}

@@ -9,6 +9,7 @@ import (
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -34,8 +35,7 @@ type Options struct {
 	// Fanout lets tests get buckets and multi-pass sorts with few entries; see bucketShape. Zero means the default.
 	Fanout int64
 
-	// Background runs work at low priority and returns when it is done.
-	Background func(work func())
+	Scheduler *elastic.Scheduler // may be nil
 	// Builders returns how many SSTables Set.Build may index at once.
 	Builders func() int
 	// Building, if not nil, is called when a large background build starts, with the total size of the SSTables to

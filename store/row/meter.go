@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"helenus/internal/budget"
+	"helenus/internal/elastic"
 )
 
 // ErrWouldBlock aborts an inline read, which is a read that runs on the goroutine of a network connection, if it needs
@@ -98,7 +99,16 @@ func (m *Meter) check(last int) error {
 		return budget.ErrNoMemory
 	}
 	m.left = InlineRows
+	m.Task().Yield()
 	return m.canceled()
+}
+
+// Task returns the command's Task, or nil.
+func (m *Meter) Task() *elastic.Task {
+	if m == nil || m.c == nil {
+		return nil
+	}
+	return m.c.Task
 }
 
 func (m *Meter) canceled() error {

@@ -15,6 +15,7 @@ import (
 
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 )
 
 // NoTimestamp means that there is no write or deletion. It is less than every real timestamp.
@@ -303,6 +304,8 @@ type Command struct {
 
 	// Cancel is polled during a long read. It may be nil.
 	Cancel Canceler
+	// Task paces a long read. It may be nil.
+	Task *elastic.Task
 	// Memory is grown to cover large rows and the response. The read fails with budget.ErrNoMemory if it cannot be. It
 	// may be nil.
 	Memory *budget.Claim

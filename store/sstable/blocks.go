@@ -387,13 +387,25 @@ func (w *window) load(i int64) ([]byte, error) {
 	if w.o.Sequential && w.f.resident == nil {
 		return w.ahead.load(w.f, i, w.o.Only != nil)
 	}
-	h, err := w.f.get(i, &w.o)
+	h, err := w.get(i)
 	if err != nil {
 		return nil, err
 	}
 	w.handle.Release()
 	w.handle = h
 	return h.Bytes(), nil
+}
+
+// get returns block i from the block cache. A long read lets another one have its core while it waits for the disk.
+func (w *window) get(i int64) (cache.Handle, error) {
+	if task := w.meter.Task(); task.HasSlot() {
+		pages := 1
+		if h, err := w.f.get(i, &ReadOptions{NonBlocking: true, Pages: &pages}); !errors.Is(err, ErrWouldBlock) {
+			return h, err
+		}
+		task.Pause()
+	}
+	return w.f.get(i, &w.o)
 }
 
 // load returns block i. If the argument once is true, the read bypasses the page cache; see readOnce.

@@ -7,6 +7,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/ring"
@@ -110,7 +111,31 @@ func (a *Admin) Metrics() []metrics.Metric {
 		count("hints_dropped", "Hints dropped because they had expired or their table was dropped.", hs.Dropped.Load),
 	}
 	return slices.Concat(all, a.antiEntropyMetrics(), a.cacheMetrics(), a.poolMetrics(), a.messageMetrics(),
-		a.latencyMetrics(), a.repairMetrics())
+		a.latencyMetrics(), a.repairMetrics(), a.elasticMetrics())
+}
+
+// elasticMetrics show who is using the node besides short requests.
+func (a *Admin) elasticMetrics() []metrics.Metric {
+	each := func(number func(elastic.Usage) float64) func(func(metrics.Value)) {
+		return func(emit func(metrics.Value)) {
+			for _, u := range a.opts.Elastic.Usage() {
+				emit(metrics.Value{Labels: []string{u.Kind.String()}, Number: number(u)})
+			}
+		}
+	}
+	return []metrics.Metric{{
+		Name:   "elastic_cpu_seconds",
+		Help:   "CPU time of long reads and of each kind of maintenance, which give way to short requests.",
+		Kind:   metrics.CounterKind,
+		Labels: []string{"kind"},
+		Read:   each(func(u elastic.Usage) float64 { return u.CPUTime.Seconds() }),
+	}, {
+		Name:   "elastic_tasks",
+		Help:   "Maintenance threads, and long reads that are running or waiting for a core.",
+		Kind:   metrics.GaugeKind,
+		Labels: []string{"kind"},
+		Read:   each(func(u elastic.Usage) float64 { return float64(u.Tasks) }),
+	}}
 }
 
 // antiEntropyMetrics compares the three anti-entropy mechanisms in one metric.

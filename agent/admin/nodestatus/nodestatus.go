@@ -31,6 +31,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/assert"
 	"helenus/internal/budget"
+	"helenus/internal/elastic"
 	"helenus/store"
 )
 
@@ -68,6 +69,8 @@ type Options struct {
 	PID           int
 	Started       time.Time
 	Now           func() time.Time
+	// Elastic reports the CPU time of elastic work. It may be nil.
+	Elastic *elastic.Scheduler
 }
 
 // Admin serves the node-wide reports.

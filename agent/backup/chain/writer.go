@@ -8,12 +8,14 @@ import (
 	"io"
 	"math"
 	"slices"
+	"strings"
 
 	"helenus"
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/store/commitlog"
 )
@@ -23,6 +25,9 @@ import (
 // It is safe for concurrent use, with two exceptions: one goroutine calls NewBatch and Append, and one calls PutFile,
 // AppendBases, Relist and Prune. The second rule keeps Prune from deleting a file that a base backup is about to name.
 type Writer struct {
+	// Scheduler, if set before the first upload, reads and encrypts SSTables.
+	Scheduler *elastic.Scheduler
+
 	bucket   bucket.Bucket
 	host     helenus.HostID
 	departed bool // the node has left the cluster
@@ -103,11 +108,15 @@ func (w *Writer) Append(ctx context.Context, b *Batch, to bucket.Recipients) err
 // put uploads plain followed by the encryption of secret. An object that exists is no error, because the same name
 // means the same content.
 func (w *Writer) put(ctx context.Context, name string, plain []byte, secret io.Reader, to bucket.Recipients) error {
+	scheduler := w.Scheduler
+	if !strings.HasPrefix(name, filesPrefix(w.host)) {
+		scheduler = nil // the commit log archive must keep up with the writes
+	}
 	r, sealed := io.Pipe()
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		sealed.CloseWithError(encryptTo(sealed, secret, to))
+		sealed.CloseWithError(scheduler.Do(elastic.Backup, func() error { return encryptTo(sealed, secret, to) }))
 	}()
 	err := w.bucket.Put(ctx, name, io.MultiReader(bytes.NewReader(plain), r))
 	_ = r.Close() // it unblocks the encryption, and never fails

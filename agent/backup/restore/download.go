@@ -16,6 +16,7 @@ import (
 	"helenus/agent/paxos"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -102,7 +103,7 @@ func (w *worker) downloadGroup(ctx context.Context, tasks []task) (count int, er
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(transfersMax)
 	for _, t := range tasks[:count] {
-		g.Go(func() error { return t.run(ctx) })
+		g.Go(func() error { return w.opts.Scheduler.Do(elastic.Restore, func() error { return t.run(ctx) }) })
 	}
 	return count, g.Wait()
 }

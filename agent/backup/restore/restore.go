@@ -26,6 +26,7 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/internal/vfs"
@@ -53,6 +54,8 @@ type Options struct {
 	Now    func() time.Time
 	Rand   func([]byte)
 	Log    *slog.Logger
+	// Scheduler runs the downloads. It may be nil.
+	Scheduler *elastic.Scheduler
 }
 
 // Restorer runs this node's part of restores and drills.

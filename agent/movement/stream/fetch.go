@@ -12,6 +12,7 @@ import (
 	"helenus/agent/network/wire"
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
 	"helenus/internal/token"
@@ -223,7 +224,8 @@ func (f *fetch) receive(ctx context.Context, in *store.Incoming, opened *openRes
 	}
 	defer f.expect(0)
 	for i, one := range opened.Files {
-		if err := f.file(ctx, in, opened.Session, uint64(i), one); err != nil {
+		receive := func() error { return f.file(ctx, in, opened.Session, uint64(i), one) }
+		if err := f.s.opts.Scheduler.Do(elastic.Streaming, receive); err != nil {
 			return f.cause(ctx, opened.Session, uint64(i), err)
 		}
 	}

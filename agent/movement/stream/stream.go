@@ -17,6 +17,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/checked"
+	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/store"
@@ -44,6 +45,8 @@ type Options struct {
 	Wire  wire.Caller // sends requests to other nodes
 	// UnitBytes is how much Fetch transfers before it ingests it. Zero means 1 GiB; only tests set it.
 	UnitBytes int64
+	// Scheduler runs the receiving of SSTables. It may be nil.
+	Scheduler *elastic.Scheduler
 }
 
 // Stream serves SSTables to other nodes and fetches theirs. Lock order: mu, then session.mu.

@@ -1,0 +1,158 @@
+// Package elastic schedules the work that can wait, so that it uses the CPU time that short requests leave free.
+// docs/design/elastic.md explains the design.
+//
+// A short request can be delayed at two levels. The Go runtime notices it only if it has an idle processor (P), so a
+// node has more processors than cores, and the Scheduler keeps elastic work within the extra ones. The kernel must then
+// give the request's thread a core, which needs one of two things:
+//
+//   - Maintenance goes through Scheduler.Run, and has a thread of low priority that the kernel preempts.
+//   - A read turns out to be long only after it has started, and cannot change threads then. Its Task yields the core
+//     every fraction of a millisecond, and takes turns with the other long reads.
+package elastic
+
+import (
+	"time"
+
+	"helenus/internal/checked"
+)
+
+// Kind is a kind of elastic work.
+type Kind uint8
+
+// Compaction includes cleanup, scrub and verify. Streaming includes imports.
+const (
+	LongRead Kind = iota
+	Flush
+	Compaction
+	IndexBuild
+	Repair
+	Streaming
+	Backup
+	Restore
+	Password
+	kinds
+)
+
+func (k Kind) String() string {
+	return [kinds]string{"long_read", "flush", "compaction", "index_build", "repair", "streaming", "backup", "restore",
+		"password"}[k]
+}
+
+// ThreadID identifies a thread of the operating system.
+type ThreadID int
+
+// Threads is what a Scheduler needs from the operating system.
+type Threads interface {
+	// Run calls work on a thread of its own with the given nice value, and waits for it.
+	Run(nice int, work func(ThreadID))
+	// CPUTime returns the CPU time of a thread whose work has not returned. Only differences are meaningful.
+	CPUTime(ThreadID) time.Duration
+	// Yield lets any thread run that is waiting for the caller's core.
+	Yield()
+}
+
+// Scheduler is safe for concurrent use. A nil Scheduler runs all work at once, on the calling goroutine.
+type Scheduler struct {
+	threads      Threads
+	cores, procs int
+
+	mu      checked.Mutex
+	workers map[*worker]struct{}
+	running [kinds]int // workers, or for LongRead the slots in use
+	used    [kinds]time.Duration
+	backlog [kinds]int
+	waiting []*Task // for a slot, in the order of arrival
+}
+
+// worker is a call of Run.
+type worker struct {
+	kind   Kind
+	thread ThreadID
+	began  time.Duration // the thread's CPU time
+}
+
+// New returns a Scheduler for work that may occupy procs of the Go runtime's processors.
+func New(threads Threads, cores, procs int) *Scheduler {
+	return &Scheduler{threads: threads, cores: cores, procs: procs, workers: map[*worker]struct{}{}}
+}
+
+// A thread with niceMax gets a tenth of a core that requests would fill. Each unit of backlog lowers its nice value by
+// niceStep, which makes it 1.6 times as heavy.
+const (
+	niceMax  = 10
+	niceStep = 2
+)
+
+// Run calls work at low priority, and waits for it. The work may block. Goroutines that it starts have normal priority.
+// A call costs about 100 µs, so the work should take at least a millisecond.
+func (s *Scheduler) Run(kind Kind, work func()) {
+	if s == nil {
+		work()
+		return
+	}
+	s.mu.Lock()
+	nice := max(0, niceMax-niceStep*s.backlog[kind])
+	s.mu.Unlock()
+	s.threads.Run(nice, func(thread ThreadID) {
+		w := &worker{kind, thread, s.threads.CPUTime(thread)}
+		s.mu.Lock()
+		s.workers[w] = struct{}{}
+		s.running[kind]++
+		s.mu.Unlock()
+		defer s.endWorker(w)
+		work()
+	})
+}
+
+// Do is Run for work that can fail.
+func (s *Scheduler) Do(kind Kind, work func() error) (err error) {
+	s.Run(kind, func() { err = work() })
+	return err
+}
+
+func (s *Scheduler) endWorker(w *worker) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.workers, w)
+	s.running[w.kind]--
+	s.used[w.kind] += s.threads.CPUTime(w.thread) - w.began
+	s.admitLocked()
+}
+
+// SetBacklog reports how many jobs of a kind are waiting for the running ones. With a backlog, running jobs take cores
+// away from long reads, and new ones get a higher priority.
+func (s *Scheduler) SetBacklog(kind Kind, jobs int) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.backlog[kind] = jobs
+	s.admitLocked()
+}
+
+// Usage describes one Kind of work.
+type Usage struct {
+	Kind Kind
+	// CPUTime counts from the start of the node. For LongRead it is the time in which reads had a slot and did not yield.
+	CPUTime time.Duration
+	Tasks   int // running, or waiting for a slot
+}
+
+// Usage returns one element for each Kind.
+func (s *Scheduler) Usage() []Usage {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	all := make([]Usage, kinds)
+	for k := range kinds {
+		all[k] = Usage{k, s.used[k], s.running[k]}
+	}
+	for w := range s.workers {
+		all[w.kind].CPUTime += s.threads.CPUTime(w.thread) - w.began
+	}
+	all[LongRead].Tasks += len(s.waiting)
+	return all
+}
