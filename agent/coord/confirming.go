@@ -26,7 +26,7 @@ const confirmMax = 100
 
 func (o *mergedPart) confirmMatches(lead *schema.Column, sources []row.Partitions) row.Partitions {
 	c := &confirmedMatches{o: o, rows: lead.Kind == schema.Regular}
-	c.found = row.MergeCandidates(o.x.c.opts.Partitioner.CompareTie, o.g.command.Filter.Reversed, sources...)
+	c.found = row.MergeCandidates(o.x.c.opts.Partitioner.CompareTie, o.g.command.Filter.Reversed, o.diff, sources...)
 	return c
 }
 

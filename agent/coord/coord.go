@@ -203,8 +203,15 @@ func (c *Coordinator) Read(r *Read) {
 	r.c, r.began, r.keepSpares, r.Command.Cancel = c, c.deadlines.now(), false, r
 	r.Command.Memory, r.oneByOne = r.Memory, len(r.Command.Keys) == 1
 	c.limitLargeRows(r.Command, r.State)
+	if r.Memory != nil {
+		r.Command.RowBytesMax /= unreservedShare
+	}
 	c.startRead(r)
 }
+
+// unreservedShare divides the limit for one row, until a read has met a larger row and has reserved memory for it.
+// Otherwise the replicas would send the largest rows to any number of reads, which can only drop them and wait.
+const unreservedShare = 8
 
 // limitLargeRows tells the replicas how much of a large row to send, if they all understand that. command may be nil.
 func (c *Coordinator) limitLargeRows(command *row.Command, s *meta.State) {

@@ -11,7 +11,9 @@ import (
 
 	"helenus"
 	"helenus/agent/replica"
+	"helenus/internal/budget"
 	"helenus/internal/elastic"
+	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
 	"helenus/store/row/rowtest"
@@ -175,4 +177,34 @@ func TestLongReadsAreScheduled(t *testing.T) {
 			}
 		})
 	}
+}
+
+// TestLargeRowsWaitOnReplicas checks that no replica sends a large row before its coordinator has memory for it.
+func TestLargeRowsWaitOnReplicas(t *testing.T) {
+	runServing(t, three, func(c *nodes) {
+		coordinator, value := c.all[0].coord, strings.Repeat("x", 10_000)
+		coordinator.opts.RowBytesMax = 1 << 20
+		for i := range c.all {
+			c.applyAt(i, "ks", rowText(1, 5, strings.Repeat(value, 30)))
+		}
+		pool := budget.NewPool(budget.New("responses", 1<<19))
+		var own, other budget.Claim
+		own.SetPool(pool)
+		other.SetPool(pool)
+		other.Cover(1 << 19)
+		state := *c.state
+		state.Level = meta.Level2
+		o := &shownRows{c: c.command("ks", 1), done: make(chan struct{}, 2)}
+		r := &Read{State: &state, Consistency: helenus.All, Command: o.c, Done: o, Memory: &own}
+		received := &coordinator.latencies.of(o.c.Table, o.c.Table.Options.SpeculativeRetry, &state).rowBytes
+		coordinator.Read(r)
+		time.Sleep(time.Second)
+		if n := received.Load(); n != 0 {
+			c.Errorf("a row of %d bytes has arrived", n)
+		}
+		other.Close()
+		if <-o.done; r.Err != nil || strings.Count(o.text, value) != 30 || received.Load() == 0 {
+			c.Errorf("the read returned %d bytes, %v", len(o.text), r.Err)
+		}
+	})
 }

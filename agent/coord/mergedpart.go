@@ -178,16 +178,21 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 // merge merges the responses of several replicas.
 func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	x, g := o.x, o.g
-	if lead := g.command.LeadColumn(); lead != nil {
-		return o.confirmMatches(lead, ps)
-	}
 	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
-	if t.Options.ReadRepair == "NONE" {
-		return row.MergePartitions(tie, g.command.Filter.Reversed, ps...)
+	if t.Options.ReadRepair != "NONE" {
+		o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now}
+		o.diff.Reset(t, &g.command.Filter, len(ps))
 	}
-	o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now}
-	o.diff.Reset(t, &g.command.Filter, len(ps))
-	return &repairing{Partitions: row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...), o: o}
+	var merged row.Partitions
+	if lead := g.command.LeadColumn(); lead != nil {
+		merged = o.confirmMatches(lead, ps)
+	} else {
+		merged = row.Resolve(tie, g.command.Filter.Reversed, o.diff, ps...)
+	}
+	if o.diff == nil {
+		return merged
+	}
+	return &repairing{Partitions: merged, o: o}
 }
 
 // repairSplitBytes returns row.RepairDiff.SplitBytes. A mutation can exceed that by one cell, which may take 4/5 of the

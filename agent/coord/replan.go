@@ -119,6 +119,12 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 // changed. It also helps, once, if a range read failed at a replica that is down; see rangeParts.keepSpares. A read
 // that lacked memory is started again when it has got it, or with smaller batches.
 func (c *Coordinator) retryRead(r *Read, err error) bool {
+	if err == nil {
+		return false
+	}
+	if isTooLarge(err) && c.retryLargeRow(r) {
+		return true
+	}
 	if errors.Is(err, budget.ErrNoMemory) {
 		c.background.Go(func() { c.awaitMemory(r) })
 		return true
@@ -142,7 +148,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		c.startRead(r)
 		return true
 	}
-	if err != nil && r.Command.Keys == nil && !r.keepSpares && metDeadReplica(err) {
+	if r.Command.Keys == nil && !r.keepSpares && hasFailure(err, replica.ReasonNodeDown) {
 		r.keepSpares, r.Tombstones = true, 0
 		r.Trace.Event("Replanning the read: a replica is down")
 		c.startRead(r)
@@ -162,6 +168,25 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 		r.Trace.Event("Replanning the read: its replicas have changed")
 		c.startRead(r)
 	})
+	return true
+}
+
+// retryLargeRow starts a read again that has met too large a row, if it can select less or reserve more memory.
+func (c *Coordinator) retryLargeRow(r *Read) bool {
+	limit := r.Command.RowBytesMax
+	switch {
+	case r.Canceled() == nil && r.Command.UndoSelectForRepair():
+		r.Trace.Event("Repeating the read with fewer columns: those for its read repair are too large")
+	case limit > 0 && limit < c.opts.RowBytesMax:
+		r.Trace.Event("Repeating the read with memory for a large row")
+		if r.Command.RowBytesMax = c.opts.RowBytesMax; !r.Memory.Cover(2 * limit) {
+			return c.retryRead(r, budget.ErrNoMemory)
+		}
+	default:
+		return false
+	}
+	r.Tombstones = 0
+	c.startRead(r)
 	return true
 }
 
@@ -200,9 +225,14 @@ func (c *Coordinator) claimMemory(r *Read) error {
 	return r.Canceled()
 }
 
-// metDeadReplica reports whether a read has failed at a replica that could not be reached.
-func metDeadReplica(err error) bool {
+// isTooLarge reports whether a read has failed because of row.Command.RowBytesMax, on any node.
+func isTooLarge(err error) bool {
+	return replica.ReasonOf(err) == replica.ReasonReadSize || hasFailure(err, replica.ReasonReadSize) ||
+		errors.Is(err, ErrSerialReadTooLarge)
+}
+
+// hasFailure reports whether a read has failed at some replica for the given reason.
+func hasFailure(err error, reason uint16) bool {
 	var e *helenus.Error
-	return errors.As(err, &e) &&
-		slices.ContainsFunc(e.Failures, func(f helenus.Failure) bool { return f.Reason == replica.ReasonNodeDown })
+	return errors.As(err, &e) && slices.ContainsFunc(e.Failures, func(f helenus.Failure) bool { return f.Reason == reason })
 }

@@ -37,9 +37,10 @@ func MergePartitions(tie func(a, b []byte) int, reversed bool, sources ...Partit
 }
 
 // Resolve is like MergePartitions for the responses of two or more replicas. It records in diff what each replica is
-// missing. The diff of a partition is complete after the following call to Next or Close.
+// missing. The diff of a partition is complete after the following call to Next or Close. diff may be nil.
 func Resolve(tie func(a, b []byte) int, reversed bool, diff *RepairDiff, sources ...Partitions) Partitions {
-	assert.That(len(sources) == len(diff.sources), "row: Resolve with a RepairDiff for a different number of sources")
+	assert.That(diff == nil || len(sources) == len(diff.sources),
+		"row: Resolve with a RepairDiff for a different number of sources")
 	return mergePartitions(tie, reversed, diff, sources)
 }
 
@@ -176,9 +177,9 @@ type Candidates struct {
 	all bool
 }
 
-// MergeCandidates merges two or more sources, like MergePartitions.
-func MergeCandidates(tie func(a, b []byte) int, reversed bool, sources ...Partitions) *Candidates {
-	return &Candidates{m: *mergePartitions(tie, reversed, nil, sources)}
+// MergeCandidates merges two or more sources, like Resolve. diff may be nil.
+func MergeCandidates(tie func(a, b []byte) int, reversed bool, diff *RepairDiff, sources ...Partitions) *Candidates {
+	return &Candidates{m: *mergePartitions(tie, reversed, diff, sources)}
 }
 
 // Next implements Partitions.

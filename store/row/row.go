@@ -317,6 +317,8 @@ type Command struct {
 	AllTimestamps bool
 	// Sources, if not nil, is filled in by the store.
 	Sources *Sources
+
+	widened *widenedFilter // nil until SelectForRepair has changed Filter
 }
 
 // Nearest describes a vector search. The column's index defines the similarity function.

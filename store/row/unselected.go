@@ -36,6 +36,9 @@ func (c *Command) SelectForRepair(err error) bool {
 		f.Regulars, f.Elements = nil, nil
 		return true
 	}
+	if c.widened == nil {
+		c.widened = &widenedFilter{original: *f}
+	}
 	if f.columns(e.column.Kind == schema.Static) != nil {
 		f.Statics, f.Regulars = slices.Clone(f.Statics), slices.Clone(f.Regulars)
 		f.Select(e.column)
@@ -46,8 +49,25 @@ func (c *Command) SelectForRepair(err error) bool {
 	if e.column.IsComplex() && isLevel2 && hasSpace {
 		f.Elements = append(slices.Clip(f.Elements), ElementRange{e.column, e.pathOrder, e.pathOrder})
 	} else {
+		c.widened.canUndo = c.widened.canUndo || len(f.Elements) > len(c.widened.original.Elements)
 		f.Elements = others
 	}
+	return true
+}
+
+// widenedFilter is what UndoSelectForRepair needs.
+type widenedFilter struct {
+	original Filter
+	canUndo  bool // a whole column was selected after some single elements, whose rows have been repaired
+}
+
+// UndoSelectForRepair is called after a *TooLargeError. It restores the original filter, and returns true, if a column
+// that SelectForRepair has added may be the cause, and another attempt would get further.
+func (c *Command) UndoSelectForRepair() bool {
+	if c.widened == nil || !c.widened.canUndo {
+		return false
+	}
+	c.Filter, c.widened = c.widened.original, nil
 	return true
 }
 

@@ -83,6 +83,9 @@ func (r *paxosRun) prepareRequest(b paxos.Ballot) func(v *paxosCall) wire.Messag
 	c := *r.command
 	c.Limits.Rows <<= 3 * r.enlarged
 	c.Limits.PerPartition <<= 3 * r.enlarged
+	if r.enlarged == enlargedMax { // any number of a replica's rows may have been deleted on another
+		c.Limits.Rows, c.Limits.PerPartition = 0, 0
+	}
 	bytesMax := roundBytes << (3 * r.enlarged)
 	// Half of the limit is left for the row that ends a response.
 	bytesMax = min(bytesMax, max(c.RowBytesMax/2, level1RoundBytesMax))
@@ -134,6 +137,7 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 			if !r.waitForNewerState() {
 				return nil, r.errTimeout()
 			}
+		case replica.ReasonOf(r.failure) == replica.ReasonReadSize && r.command.UndoSelectForRepair():
 		case refused == 0:
 			return nil, r.errNoMajority()
 		default:

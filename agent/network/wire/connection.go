@@ -330,7 +330,9 @@ func (l *link) finishCall(o endedCall, h *header, body []byte, r *frameReader, s
 	}
 	o.call.Served = time.Duration(h.arg) * time.Microsecond
 	o.succeed(m)
-	o.verb.responses.recycle(m)
+	if len(raw) <= keepBytes { // in the pool, m would keep a large buffer alive, for which nothing pays
+		o.verb.responses.recycle(m)
+	}
 	checked.Poison(slices.Clip(raw))
 	return nil
 }

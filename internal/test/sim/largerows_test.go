@@ -111,6 +111,32 @@ func TestPartsOfRowTooLarge(t *testing.T) {
 	})
 }
 
+// TestReadRepairBesideRowTooLarge counts rows that one replica lacks, each of which has another element of a map. Their
+// repair must not fail at a row in which that map is beyond the limit.
+func TestReadRepairBesideRowTooLarge(t *testing.T) {
+	settings := map[string]string{"native_transport_max_request_data_in_flight": "256KiB",
+		"hinted_handoff_enabled": "false"}
+	inCluster(t, 1, Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+		const update = "UPDATE ks.large SET m[%d] = '%s' WHERE k = %d AND c = %d"
+		first, absent := r.nodes[0], r.nodes[2]
+		r.define("CREATE TABLE ks.large (k int, c int, m map<int, text>, PRIMARY KEY (k, c))")
+		for i := range 160 {
+			r.must(first, helenus.All, fmt.Sprintf(update, -i, strings.Repeat("x", 8<<10), i%2, -1))
+		}
+		r.stop(absent)
+		for i := range 60 {
+			r.must(first, helenus.Quorum, fmt.Sprintf(update, i, "x", i%2, i))
+		}
+		r.restart(absent)
+		r.stop(r.nodes[1])
+		for k, level := range []helenus.Consistency{helenus.Quorum, helenus.Serial} {
+			count := fmt.Sprint("SELECT count(*) FROM ks.large WHERE k = ", k)
+			r.wants(first, level, count, "31")
+			r.wants(absent, helenus.One, count, "31")
+		}
+	})
+}
+
 // TestReadRepairOfViewRow: a replica that gets the marker of a view row must also get the unselected columns.
 func TestReadRepairOfViewRow(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 3, Settings: map[string]string{"hinted_handoff_enabled": "false"}},

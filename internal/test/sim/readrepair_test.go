@@ -47,6 +47,10 @@ func TestMonotonicReads(t *testing.T) {
 		setM  = "UPDATE ks.w SET m[1] = 1 WHERE k = $ AND c = 1"
 		count = "SELECT count(c) FROM ks.w WHERE k = $"
 	)
+	hiddenRows := "BEGIN UNLOGGED BATCH "
+	for c := range 600 {
+		hiddenRows += fmt.Sprintf("INSERT INTO ks.w (k, c) VALUES ($, %d); ", c)
+	}
 	manyRows := "BEGIN UNLOGGED BATCH "
 	for c := range 12 {
 		manyRows += fmt.Sprintf("UPDATE ks.w SET m[%d] = 1 WHERE k = $ AND c = %[1]d; ", c)
@@ -62,6 +66,11 @@ func TestMonotonicReads(t *testing.T) {
 		{setM, "DELETE m FROM ks.w WHERE k = $ AND c = 1", count, "0"},
 		{setV, "UPDATE ks.w USING TTL 1 SET v = 2 WHERE k = $ AND c = 1", count, "0"},
 		{setV, "DELETE FROM ks.w WHERE k = $ AND c > 0", count, "0"},
+		{hiddenRows + "APPLY BATCH", "DELETE FROM ks.w WHERE k = $ AND c < 599",
+			"SELECT c FROM ks.w WHERE k = $ LIMIT 1", "599"},
+		{setV, setM, "SELECT m[1] FROM ks.w WHERE k = $ AND v = 1 ALLOW FILTERING", "1"},
+		{"UPDATE ks.w SET s = 1, v = 1 WHERE k = $ AND c = 1", "DELETE FROM ks.w WHERE k = $ AND c > 0",
+			count + " AND s = 1 ALLOW FILTERING", "0"},
 		{"", setV, "UPDATE ks.w SET v = 2 WHERE k = $ AND c = 1 IF v = null", "false 1"},
 		{"", setV, "UPDATE ks.w SET s = 2 WHERE k = $ AND c = 1 IF v = 1", "true"},
 		{"", setM, "DELETE v FROM ks.w WHERE k = $ AND c = 1 IF EXISTS", "true"},
