@@ -44,6 +44,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/store"
@@ -249,7 +250,7 @@ func newRecorder(r *platform.Resources, c *cluster.Cluster, s Subsystems) *histo
 	}
 	host := history.UnknownHost
 	if r.Host != nil {
-		host = func() history.Host { return r.Host(c.Node.Broadcast.Addr()) }
+		host = func() history.Host { return withElasticWork(r.Host(c.Node.Broadcast.Addr()), r.Scheduler) }
 	}
 	return history.New(history.Options{Now: r.Now, Node: node, Tables: tables, Host: host,
 		Exists: func(keyspace, table string) bool { return c.Applied.State().Schema.Find(keyspace, table) != nil }})
@@ -315,3 +316,15 @@ func (a *Admin) Tick() {
 
 // SaveHistory saves all of the history, at shutdown.
 func (a *Admin) SaveHistory() { a.archive.SaveAll() }
+
+// withElasticWork adds the scheduler's CPU times to a measurement of the host.
+func withElasticWork(h history.Host, s *elastic.Scheduler) history.Host {
+	for _, u := range s.Usage() {
+		if u.Kind == elastic.LongRead {
+			h.LongReadSeconds = u.CPUTime.Seconds()
+		} else {
+			h.MaintenanceSeconds += u.CPUTime.Seconds()
+		}
+	}
+	return h
+}

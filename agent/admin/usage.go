@@ -2,7 +2,6 @@ package admin
 
 import (
 	"context"
-	"runtime"
 
 	"helenus/agent/cluster"
 	"helenus/agent/platform"
@@ -30,7 +29,7 @@ func (u *usage) read(_ context.Context, q report.KeyspaceRequest) (report.Usage,
 	host := u.resources.Host(u.cluster.Node.Broadcast.Addr())
 	out := report.Usage{
 		Machine:        host.BootID,
-		Cores:          runtime.GOMAXPROCS(0),
+		Cores:          u.resources.Cores,
 		CPUSeconds:     host.CPUSeconds,
 		BusySeconds:    host.BusySeconds + host.StolenSeconds,
 		ProcessSeconds: host.ProcessSeconds,

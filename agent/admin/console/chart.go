@@ -90,6 +90,8 @@ func resourceCharts(c *overview.Cluster, n *overview.Node) []template.HTML {
 	}
 	return []template.HTML{
 		plot(c, "CPU", fraction, line{"machine", "a", s.CPU}, line{"this node", "b", s.ProcessCPU}),
+		plot(c, "CPU for elastic work", fraction,
+			line{"long reads", "a", s.LongReadCPU}, line{"maintenance", "b", s.MaintenanceCPU}),
 		plot(c, "Memory"+limit, size, line{"resident", "a", s.Memory}),
 		plot(c, "Disk", fraction, line{"full", "a", s.DiskUsed}, line{"busy", "b", s.DiskBusy}),
 		plot(c, "Network", throughput, line{"in", "a", s.Received}, line{"out", "b", s.Sent}),

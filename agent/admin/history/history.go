@@ -65,6 +65,7 @@ type Options struct {
 type Host struct {
 	// CPU time since some fixed point: of all CPUs together, the part of it that was not idle, and the node's part.
 	CPUSeconds, BusySeconds, ProcessSeconds float64
+	LongReadSeconds, MaintenanceSeconds     float64 // the elastic parts of ProcessSeconds
 	ReceivedBytes, SentBytes                float64 // since some fixed point
 	ResidentBytes                           float64
 	MemoryBytes                             int64              // of the machine or container; 0 if unknown

@@ -29,6 +29,8 @@ const (
 	diskBusy
 	received
 	sent
+	longReadCPU
+	maintenanceCPU
 
 	nodeColumns  = iota
 	tableColumns = replicaReads // a table has only the columns before this one
@@ -122,6 +124,8 @@ func between(before, now *reading) (row [nodeColumns]float32) {
 	capacity := float64(increase(a.CPUSeconds, b.CPUSeconds, 1))
 	row[cpu] = min(increase(a.BusySeconds, b.BusySeconds, capacity), 1)
 	row[processCPU] = min(increase(a.ProcessSeconds, b.ProcessSeconds, capacity), 1)
+	row[longReadCPU] = min(increase(a.LongReadSeconds, b.LongReadSeconds, capacity), 1)
+	row[maintenanceCPU] = min(increase(a.MaintenanceSeconds, b.MaintenanceSeconds, capacity), 1)
 	row[memory] = float32(b.ResidentBytes)
 	row[received] = increase(a.ReceivedBytes, b.ReceivedBytes, seconds)
 	row[sent] = increase(a.SentBytes, b.SentBytes, seconds)
@@ -148,7 +152,7 @@ func (t *track) series() (s report.Series) {
 		readP50: &s.ReadP50, readP99: &s.ReadP99, writeP50: &s.WriteP50, writeP99: &s.WriteP99,
 		replicaReads: &s.ReplicaReads, replicaWrites: &s.ReplicaWrites,
 		cpu: &s.CPU, processCPU: &s.ProcessCPU, memory: &s.Memory, diskUsed: &s.DiskUsed, diskBusy: &s.DiskBusy,
-		received: &s.Received, sent: &s.Sent,
+		received: &s.Received, sent: &s.Sent, longReadCPU: &s.LongReadCPU, maintenanceCPU: &s.MaintenanceCPU,
 	}
 	for c, column := range columns[:t.width] {
 		*column = make([]float32, len(t.values)/t.width)

@@ -48,6 +48,10 @@ type Series struct {
 	DiskBusy      []float32 `json:"disk_busy,omitempty"`      // the fraction of the time that the busiest disk worked
 	Received      []float32 `json:"received,omitempty"`       // the machine's network traffic, in bytes per second
 	Sent          []float32 `json:"sent,omitempty"`           //
+
+	// The parts of ProcessCPU that give way to short requests.
+	LongReadCPU    []float32 `json:"long_read_cpu,omitempty"`
+	MaintenanceCPU []float32 `json:"maintenance_cpu,omitempty"`
 }
 
 // Usage has the counters from which ctl size computes the cost of an operation. A negative value means unknown.
