@@ -153,13 +153,17 @@ func TestResources(t *testing.T) {
 		{CPUSeconds: 100, BusySeconds: 10, ProcessSeconds: 1, ReceivedBytes: 1000, SentBytes: 9000, ResidentBytes: 7,
 			DiskUsed: 0.5, DiskBusySeconds: map[string]float64{"a": 1, "b": 1}},
 		{CPUSeconds: 120, BusySeconds: 20, ProcessSeconds: 6, ReceivedBytes: 1500, SentBytes: 10, ResidentBytes: 8,
-			DiskUsed: 0.75, DiskBusySeconds: map[string]float64{"a": 2, "b": 3.5}},
+			DiskUsed: 0.75, DiskBusySeconds: map[string]float64{"a": 2, "b": 3.5},
+			LongReadSeconds: 2, MaintenanceSeconds: 1},
 		UnknownHost(),
 	} {
 		r.machine = h
 		r.work(step, step)
 	}
 	s := r.ask(t, report.HistoryRequest{}).Series
+	if got := fmt.Sprint(s.LongReadCPU, s.MaintenanceCPU); got != "[-1 0.1 -1] [-1 0.05 -1]" {
+		t.Errorf("elastic work: %s", got)
+	}
 	got := fmt.Sprint(s.CPU, s.ProcessCPU, s.Memory, s.DiskUsed, s.DiskBusy, s.Received, s.Sent)
 	// The counter of sent bytes was reset.
 	if want := "[-1 0.5 -1] [-1 0.25 -1] [7 8 -1] [0.5 0.75 -1] [-1 0.5 -1] [-1 100 -1] [-1 -1 -1]"; got != want {
