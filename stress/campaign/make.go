@@ -205,6 +205,8 @@ func (v *columnStats) spec(t *types.Type) string {
 		}
 	}
 	switch {
+	case v.low <= v.high && uint64(v.high-v.low) >= 1<<62: // random bigints; no distribution may be that wide
+		text += fmt.Sprintf("    population: uniform(%d..%d)\n", v.low/8, v.high/8)
 	case v.low <= v.high:
 		text += fmt.Sprintf("    population: uniform(%d..%d)\n", v.low, v.high)
 	case len(v.values) > 0 && len(v.values) <= lowCardinality && t.Kind != types.Boolean:

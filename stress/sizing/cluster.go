@@ -21,6 +21,7 @@ type Cluster struct {
 
 	datacenter string
 	nodes      []operation.Node
+	hostIDs    []string
 	keyspaces  []string
 }
 
@@ -42,7 +43,7 @@ func Inspect(ctx context.Context, here operation.Node, member func(id string) op
 		if m.Letters() != "UN" {
 			return nil, fmt.Errorf("%s is %s; measure when all nodes are up and normal", m.Address, overview.State(&m))
 		}
-		c.nodes = append(c.nodes, member(m.HostID))
+		c.nodes, c.hostIDs = append(c.nodes, member(m.HostID)), append(c.hostIDs, m.HostID)
 	}
 	if _, err := c.usage(ctx, ""); err != nil {
 		return nil, fmt.Errorf("read the nodes' counters, which needs Helenus 0.4.0 or later: %w", err)
@@ -144,7 +145,7 @@ func (s *spent) add(a, b *report.Usage) {
 	t.others -= b.ProcessSeconds - a.ProcessSeconds
 	s.machines[b.Machine], s.Cores = t, max(s.Cores, b.Cores)
 	s.ProcessSeconds += b.ProcessSeconds - a.ProcessSeconds
-	s.WrittenBytes += b.WrittenBytes - a.WrittenBytes
+	s.CommitLogBytes += b.CommitLogBytes - a.CommitLogBytes
 	s.CompactedBytes += b.CompactedBytes - a.CompactedBytes
 	s.InternodeBytes += b.InternodeBytes - a.InternodeBytes
 	s.ClientBytes += b.ClientBytes - a.ClientBytes

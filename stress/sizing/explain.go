@@ -74,7 +74,7 @@ func (m *model) figures() (all []Figure) {
 	add("Operation", "%v rows written, %v replica reads", m.RowsWritten, m.ReplicaReads)
 	add("Network", "%v bytes between nodes and %v with clients, per operation", m.InternodeBytes, m.ClientBytes)
 	if m.BlocksPerRead > 0 {
-		add("Uncached read", "%v blocks per SSTable, each of them one disk read", m.BlocksPerRead)
+		add("Uncached read", "%v blocks per SSTable must come from disk", m.BlocksPerRead)
 	}
 	origin = "assumed"
 	add("CPU speed", "%v ±%v times that of a measured core (--cpu-speed), and linear in the cores", m.need.CPUSpeed,
@@ -83,6 +83,9 @@ func (m *model) figures() (all []Figure) {
 		percent(cacheShare*uncertainty), percent(m.need.Hot))
 	add("SSTables per read", "%v (--sstables-per-read), with at least 2 blocks each", m.sstables())
 	add("Cache miss", "%v µs of CPU per block, and %v µs more from disk", blockMicros, diskReadMicros)
+	add("Readahead", "one disk read of %v per missing block; disks are chosen for up to %v", size(diskReadBytes),
+		readahead)
+	add("Sustained rate", "%v of the rate that saturates a resource", percent(knee))
 	add("Rewrites", "once per size tier above a flush of %v of the memory; five times per level", percent(flushShare))
 	add("Latency", "%v between zones, %v for a volume, %v for a local disk", zoneRoundTrip, volumeLatency,
 		localDiskLatency)
@@ -142,7 +145,7 @@ func (n *node) arithmetic() (all []Figure) {
 	reads := n.rate * n.diskReads
 	add("Disk IOPS", "%v reads + %v sequential = %v, after %v for commit log syncs", reads,
 		n.resources[1].Demand-reads, use(1), n.syncs)
-	add("Disk throughput", "%v reads × %v + %v MiB/s of rows × (%v + 2 × %v rewrites) = %v", reads, size(blockBytes),
+	add("Disk throughput", "%v reads × %v + %v MiB/s of rows × (%v + 2 × %v rewrites) = %v", reads, size(diskReadBytes),
 		n.flushed/mib, max(m.WriteAmplification, 1), n.rewrites, use(2))
 	add("Network", "%v op/s × %v bytes = %v", n.rate, n.internodeBytes()+m.ClientBytes, use(3))
 	busiest, surge := n.busiest(), ZoneFailure.surge(n.nodes)

@@ -71,6 +71,9 @@ func Measure(ctx context.Context, c *Cluster, x Experiment) (_ *Measurement, err
 	e.Env.Out, e.Env.Terminal = io.Discard, false
 	e.result = Measurement{Version: measurementVersion, Time: x.Env.Now().UTC().Truncate(time.Second),
 		Profile: x.Profile.File, Mix: x.Mix, Consistency: x.Consistency, Nodes: len(c.nodes), Replicas: x.Replicas}
+	if err := e.checkContact(ctx); err != nil {
+		return nil, err
+	}
 	_, err = e.query(ctx, "CREATE KEYSPACE %s WITH replication = {'class': 'NetworkTopologyStrategy', '%s': %d}",
 		e.keyspace, strings.ReplaceAll(c.datacenter, "'", "''"), x.Replicas)
 	if err != nil && ctx.Err() == nil {
@@ -97,6 +100,16 @@ func (e *experiment) query(ctx context.Context, format string, args ...any) ([]c
 	}
 	defer func() { _ = conn.Close() }() // never fails
 	return conn.QueryRecords(ctx, fmt.Sprintf(format, args...))
+}
+
+// checkContact makes sure that the load goes to the cluster that was inspected, and that the user has confirmed.
+func (e *experiment) checkContact(ctx context.Context) error {
+	rows, err := e.query(ctx, "SELECT CAST(host_id AS text) AS id FROM system.local")
+	known := len(rows) == 1 && slices.Contains(e.cluster.hostIDs, rows[0].Text("id"))
+	if err == nil && !known {
+		err = fmt.Errorf("%s is not a node of the datacenter at --host; give one with --node", e.Contact)
+	}
+	return err
 }
 
 // drop drops the keyspace, without the automatic snapshots that would keep its disk space.
@@ -199,7 +212,7 @@ func (e *experiment) fill(ctx context.Context) error {
 	m.RowBytes = float64(stored.SSTableBytes) / copies
 	m.RowIndexBytes = float64(stored.SSTableBytes-stored.DataBytes) / copies
 	m.RowUncompressedBytes = float64(stored.UncompressedBytes) / copies
-	m.WriteAmplification = max(float64(written.WrittenBytes-written.CompactedBytes), 0) * distinct /
+	m.WriteAmplification = (float64(written.CommitLogBytes)*distinct + float64(written.SSTableBytes)) /
 		float64(stored.SSTableBytes)
 	m.OneMachine, e.cores = len(stored.machines) == 1, stored.Cores*len(stored.machines)/m.Nodes
 	return err

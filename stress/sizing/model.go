@@ -16,12 +16,14 @@ const (
 	flushShare        = 0.03  // the size of a flush, as a fraction of the memory
 	blockMicros       = 10    // CPU to fetch and decompress a block that is not in the block cache
 	diskReadMicros    = 25    // CPU for a read from the disk
-	blockBytes        = 16 << 10
+	readahead         = 1.8   // the most disk reads per missing block, when the kernel's readahead evicts pages
+	diskReadBytes     = 32 << 10
+	knee              = 0.85 // the utilization above which queues spoil the latency
 	sequentialIOBytes = 256 << 10
 	zoneRoundTrip     = time.Millisecond
 	volumeLatency     = time.Millisecond
 	localDiskLatency  = 200 * time.Microsecond
-	imbalance         = 1.05 // of the fullest node, unless every node has all data
+	imbalance         = 1.1  // of the fullest node, unless every node has all data
 	expiryLag         = 1.25 // an expired row stays on disk until it is compacted
 	reservedBytes     = 10 * gib
 	uncertainty       = 0.25 // of the speed of another CPU, and of the size of the cache
@@ -52,7 +54,7 @@ type Resource struct {
 	Demand   float64 `json:"demand"`
 	Capacity float64 `json:"capacity"`
 
-	risk float64 // the further demand if the cache is at the low end of its range
+	risk float64 // the further demand under pessimistic assumptions about the cache
 }
 
 // Used returns the utilization.
@@ -68,8 +70,8 @@ type node struct {
 	flushed           float64 // bytes per second
 	rewrites          float64 // how often compaction rewrites a byte
 	lookups           float64 // blocks per operation
-	loads, diskReads  float64 // those of them that miss the block cache, and all caches
-	riskReads         float64 // further disk reads with a small cache
+	loads, diskReads  float64 // those that miss the block cache, and the resulting disk reads
+	riskReads         float64 // further disk reads with a small cache and wasteful readahead
 	inFlight          float64 // the concurrency whose CPU cost applies
 	requestMicros     float64 // CPU per operation: for the request itself,
 	missMicros        float64 // for its cache misses,
@@ -130,8 +132,8 @@ func (n *node) predictDisk() (iops, throughput Resource) {
 	sequential := n.flushed * (max(n.WriteAmplification, 1) + 2*n.rewrites) // a compaction reads and writes
 	reads, risk := n.rate*n.diskReads, n.rate*n.riskReads
 	iops = Resource{Name: DiskIOPS, Unit: "IOPS", Demand: reads + sequential/sequentialIOBytes, risk: risk}
-	throughput = Resource{Name: DiskThroughput, Unit: "MiB/s", Demand: (reads*blockBytes + sequential) / mib,
-		risk: risk * blockBytes / mib}
+	throughput = Resource{Name: DiskThroughput, Unit: "MiB/s", Demand: (reads*diskReadBytes + sequential) / mib,
+		risk: risk * diskReadBytes / mib}
 	if n.disk = n.machine.Disk; !n.machine.hasLocalDisk() {
 		n.disk = n.catalog.Volume.provision(Disk{n.requiredGiB(), n.required(iops) + n.syncs, n.required(throughput)})
 	}
@@ -184,7 +186,11 @@ func (n *node) predictReads() {
 	n.lookups = reads * (1 + dataBlocks)
 	stored := blocks{dataBlocks, rows * (n.RowBytes - n.RowIndexBytes)}
 	n.diskReads = reads * misses(memory*cacheShare, index, stored)
-	n.riskReads = reads*misses(n.machine.MemoryGiB*gib*(1-uncertainty)*cacheShare, index, stored) - n.diskReads
+	if n.bias > 0 {
+		n.diskReads *= readahead
+	}
+	smallCache := n.machine.MemoryGiB * gib * (1 - uncertainty) * cacheShare
+	n.riskReads = readahead*reads*misses(smallCache, index, stored) - n.diskReads
 	n.loads = reads * misses(memory*blockCacheShare, index, blocks{dataBlocks, rows * n.RowUncompressedBytes})
 	n.missMicros = n.loads*blockMicros + n.diskReads*diskReadMicros
 }
@@ -282,8 +288,8 @@ func (n *node) busiest() Resource {
 	return slices.MaxFunc(n.resources, func(a, b Resource) int { return cmp.Compare(a.Used(), b.Used()) })
 }
 
-// rateMax returns the rate at which the cluster is saturated, with all nodes up.
-func (n *node) rateMax() float64 { return n.need.Rate / n.busiest().Used() }
+// rateMax returns the highest rate that the cluster sustains, with all nodes up.
+func (n *node) rateMax() float64 { return knee * n.need.Rate / n.busiest().Used() }
 
 func (n *node) replaceSeconds() float64 { return n.bytes / n.streamBytesPerSec }
 

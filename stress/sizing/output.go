@@ -18,7 +18,7 @@ import (
 // Table returns the answers as rows of text, after a row of headings.
 func (p *Plan) Table() [][]string {
 	rows := [][]string{{"Type", "Per zone", "Disk per node", "IOPS", "MiB/s", "Limited by", "Zone down",
-		"Saturated at op/s", "Replace"}}
+		"Sustains op/s", "Replace"}}
 	if p.Currency != "" {
 		rows[0] = append(rows[0], p.Currency+"/month")
 	}

@@ -33,7 +33,7 @@ type Answer struct {
 	Disk       Disk    `json:"disk"`
 	DataBytes  float64 `json:"data_bytes_per_node"`
 	LimitedBy  string  `json:"limited_by"`
-	// RateMax saturates the cluster with all nodes up.
+	// RateMax is the highest sustainable rate, with all nodes up.
 	RateMax        float64    `json:"max_rate"`
 	RateRange      [2]float64 `json:"max_rate_range"`
 	Resources      []Resource `json:"resources"`

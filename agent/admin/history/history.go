@@ -75,7 +75,6 @@ type Host struct {
 	// Only ctl size uses the remaining fields; see report.Usage.
 	BootID        string
 	StolenSeconds float64
-	WrittenBytes  int64
 }
 
 // UnknownHost returns a Host in which nothing is measured.

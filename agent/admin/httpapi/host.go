@@ -125,7 +125,6 @@ func MeasureHost(dirs []string, address netip.Addr) history.Host {
 	}
 	if u := new(unix.Rusage); unix.Getrusage(unix.RUSAGE_SELF, u) == nil {
 		h.ProcessSeconds = float64(u.Utime.Nano()+u.Stime.Nano()) / 1e9
-		h.WrittenBytes = u.Oublock * 512
 	}
 	if id, err := os.ReadFile("/proc/sys/kernel/random/boot_id"); err == nil {
 		h.BootID = strings.TrimSpace(string(id))

@@ -63,12 +63,12 @@ type Usage struct {
 	BusySeconds    float64 `json:"busy_seconds"`
 	ProcessSeconds float64 `json:"process_seconds"`
 
-	WrittenBytes   int64 `json:"written_bytes"`   // to disks, as the kernel counts it
-	CompactedBytes int64 `json:"compacted_bytes"` // the part of it that compactions wrote
-	InternodeBytes int64 `json:"internode_bytes"` // the requests of other nodes, and the responses to them
-	ClientBytes    int64 `json:"client_bytes"`    // likewise for clients
-	BlockLookups   int64 `json:"block_lookups"`   // in the block and key caches
-	OtherRequests  int64 `json:"other_requests"`  // local reads and writes in the other user keyspaces
+	CommitLogBytes int64 `json:"commit_log_bytes"` // written to disk, in whole blocks
+	CompactedBytes int64 `json:"compacted_bytes"`  // written by compactions
+	InternodeBytes int64 `json:"internode_bytes"`  // the requests of other nodes, and the responses to them
+	ClientBytes    int64 `json:"client_bytes"`     // likewise for clients
+	BlockLookups   int64 `json:"block_lookups"`    // in the block and key caches
+	OtherRequests  int64 `json:"other_requests"`   // local reads and writes in the other user keyspaces
 
 	// The remaining fields are for the requested keyspace.
 	Reads             int64 `json:"reads"` // local

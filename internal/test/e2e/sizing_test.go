@@ -93,13 +93,18 @@ func (l *sizedLab) decode(into any, text string) {
 func TestSize(t *testing.T) {
 	testenv.NeedLong(t)
 	l := newSizedLab(t, buildPrograms(t), 3)
-	l.run("ctl stress write -n 100 --node $CQL; ctl stress init stress.standard -node $CQL >p.yaml")
+	l.run("ctl stress write -n 200 --node $CQL; ctl stress init stress.standard -node $CQL >p.yaml")
+	other := newProcess(t, "")
+	other.start()
 	const size = "ctl size $ADMIN p.yaml --rate 10k --data 1b --slo 'p99<1m' --sample 5k --trial 1s --allow-busy"
 	for flags, want := range map[string]string{"": "has data or traffic in stress", "-y --replicas 5": "takes 5 nodes",
 		"-y --ops none=1": "unknown operation none"} {
 		if out, err := l.try("%s %s", size, flags); err == nil || !strings.Contains(out, want) {
 			t.Errorf("%q: %v\n%s", flags, err, out)
 		}
+	}
+	if out, _ := l.try("%s -y --node 127.0.0.1:%d", size, other.cql); !strings.Contains(out, "is not a node of") {
+		t.Errorf("the CQL address of another cluster: %s", out)
 	}
 	var m sizing.Measurement
 	l.decode(&m, l.run("%s -y >out 2>&1 || cat out; cat p.size.json", size))
@@ -118,7 +123,7 @@ func TestSize(t *testing.T) {
 	}
 	c := l.nodes[0].session()
 	defer c.Close()
-	if rows := l.nodes[0].query(c, "SELECT key FROM stress.standard"); len(rows) > 100 {
+	if rows := l.nodes[0].query(c, "SELECT key FROM stress.standard"); len(rows) > 200 {
 		t.Errorf("the user's table has grown to %d rows", len(rows))
 	}
 }
@@ -205,7 +210,7 @@ func (l *sizedLab) stress(format string, args ...any) *stress.Result {
 	return file.Runs[0].Result
 }
 
-// sizedLoad is an example profile, with as many partitions as give each of three nodes about 400 MiB.
+// sizedLoad is an example profile, with as many partitions as give each of three nodes 270 to 520 MiB.
 type sizedLoad struct {
 	example, keyspace, mix string
 	partitions             int
@@ -223,13 +228,13 @@ func TestPredictions(t *testing.T) {
 		t.Skip("runs with -predictions")
 	}
 	dir := buildPrograms(t)
-	for _, load := range []sizedLoad{{"keyvalue", "sessions", "insert=1,get=4", 750_000},
-		{"orders", "shop", "insert=1,recent=4", 240_000}, {"wide", "chat", "insert=1,newest=1", 16_000}} {
+	for _, load := range []sizedLoad{{"keyvalue", "sessions", "insert=1,get=4", 500_000},
+		{"orders", "shop", "insert=1,recent=4", 160_000}, {"wide", "chat", "insert=1,newest=1", 11_000}} {
 		t.Run(load.example+"/measure", func(t *testing.T) {
 			l := newSizedLab(t, dir, 3)
 			l.restart(2048)
 			t.Log(l.run("ctl stress example %s >p.yaml; ctl size $ADMIN p.yaml --ops %s --rate 1k --data 1m --top 1 "+
-				"--sample 100k --trial 2s --allow-busy", load.example, load.mix))
+				"--sample 60k --trial 2s --allow-busy", load.example, load.mix))
 		})
 		t.Run(load.example+"/3", func(t *testing.T) {
 			newSizedLab(t, dir, 3).compare(load, sizedMachine{0.35, 2048, 3000, 100}, sizedMachine{0.35, 256, 1000, 250})
@@ -267,11 +272,14 @@ func (l *sizedLab) compare(load sizedLoad, machines ...sizedMachine) {
 		l.stress("%s", mix) // warms the caches
 		l.throttle(m)
 		predicted := l.predict(m, rows, 1)
+		l.t.Log(predicted.Arithmetic[3:6])
 		rate, limit := l.search(m, mix, predicted.RateMax)
 
 		// This is the highest rate for which ctl size recommends the cluster, and so promises to survive a zone.
-		promised := math.Floor(predicted.RateMax * 0.7 / 1.5)
-		l.predict(m, rows, promised)
+		promised := math.Floor(0.7 / predicted.ZoneDown)
+		for l.predict(m, rows, promised) == nil {
+			promised *= 0.95
+		}
 		for i := 2; i < len(l.nodes); i += 3 {
 			l.nodes[i].kill()
 		}
@@ -305,14 +313,18 @@ func (l *sizedLab) throttle(m sizedMachine) {
 	}
 }
 
-func (l *sizedLab) predict(m sizedMachine, rows int64, rate float64) sizing.Answer {
+// predict returns nil if ctl size does not recommend the cluster for a rate above 1.
+func (l *sizedLab) predict(m sizedMachine, rows int64, rate float64) *sizing.Answer {
 	var plan sizing.Plan
 	l.run("echo '{source: cgroups, machines: [{name: cgroup, vcpus: %v, memory_gib: %v, iops: %d, mibps: 500, "+
 		"disk_gib: 50, network_gbps: 10}]}' >machines.yaml", m.cores, float64(m.memoryMiB)/1024, m.iops)
-	l.decode(&plan, l.run("ctl size p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate %v "+
-		"--slo 'p99<%dms' --sstables-per-read 1 -o json", len(l.nodes)/3, rows, rate, m.p99Milli))
-	l.t.Log(plan.Answers[0].Arithmetic[3:7])
-	return plan.Answers[0]
+	out, _ := l.try("ctl size p.size.json --machines machines.yaml --nodes-per-zone %d --data %d --rate %v "+
+		"--slo 'p99<%dms' --sstables-per-read 1 -o json", len(l.nodes)/3, rows, rate, m.p99Milli)
+	if rate > 1 && strings.Contains(out, "no cluster can meet") {
+		return nil
+	}
+	l.decode(&plan, out)
+	return &plan.Answers[0]
 }
 
 // counters returns each node's CPU seconds and disk reads.

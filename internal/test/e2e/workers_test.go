@@ -43,7 +43,7 @@ func TestStressWorkers(t *testing.T) {
 	main.Await("ctl stress write -n 3001 --table one --node " + node)
 
 	var merged stress.Result
-	text := main.Run("ctl -o json stress write -n 3001 --table three --node " + node + all + " 2>log || cat log")
+	text := main.Run("ctl -o json stress write -n 3001 --table three --node " + node + all + " 2>out || cat out")
 	if err := json.Unmarshal([]byte(text), &merged); err != nil {
 		t.Fatal(err, text)
 	}
