@@ -201,6 +201,9 @@ func (a *Agent) tick(ctx context.Context) error {
 // Address returns the address at which clients are served, or "" if they are not.
 func (a *Agent) Address() string { return a.clients.service.Address() }
 
+// ThriftAddress is like Address for Thrift clients.
+func (a *Agent) ThriftAddress() string { return a.clients.service.ThriftAddress() }
+
 // Ready reports whether the node serves clients or, with start_native_transport: false, could serve them.
 func (a *Agent) Ready() bool {
 	return a.Address() != "" || !a.r.Config.StartNative && a.clients.service.Mode() == report.Serving

@@ -16,6 +16,7 @@ import (
 	"helenus/agent/security"
 	"helenus/agent/security/auth"
 	"helenus/agent/server"
+	"helenus/agent/thrift"
 	"helenus/internal/budget"
 )
 
@@ -90,17 +91,23 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		TLSOptional:     r.Config.ClientTLS.Optional,
 		DrainTimeout:    r.Settings.LongestRequest,
 	})
+	api := thrift.New(thrift.Options{Engine: p.engine, Metadata: d.catalog, Members: c.Members, Tracer: d.tracer,
+		Datacenter: c.Node.Datacenter, Snitch: r.Config.Snitch, Log: log,
+		ResultBytesMax: queryLimits(&r.Config).UnpagedBytesMax})
+	port := func(s *server.Server, number int, starts bool) lifecycle.Port {
+		address := net.JoinHostPort(r.Config.RPCAddress, strconv.Itoa(number))
+		return lifecycle.Port{Address: address, Server: s, StartsOff: !starts}
+	}
 	p.service = lifecycle.New(lifecycle.Options{
 		Self:         c.ID(),
 		States:       c.Applied,
 		Net:          r.Net,
-		Address:      net.JoinHostPort(r.Config.RPCAddress, strconv.Itoa(r.Config.NativePort)),
-		Server:       p.server,
+		CQL:          port(p.server, r.Config.NativePort, r.Config.StartNative),
+		Thrift:       port(p.server.For(api, int(r.Config.ThriftFrameBytesMax)), r.Config.RPCPort, r.Config.StartRPC),
 		Store:        d.store,
 		Peers:        c,
 		Troubled:     r.Trouble.Raise,
 		Exit:         r.Exit,
-		StartsOff:    !r.Config.StartNative,
 		AdminAddress: net.JoinHostPort(r.Config.AdminAddress, strconv.Itoa(r.Config.AdminPort)),
 		Started:      r.Started,
 		Now:          r.Now,

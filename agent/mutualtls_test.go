@@ -39,17 +39,22 @@ func selfSigned(t *testing.T, identity string) (tls.Certificate, string) {
 		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 }
 
+const mutualAuthenticator = "authenticator={class_name: " +
+	"org.apache.cassandra.auth.MutualTlsWithPasswordFallbackAuthenticator, " +
+	"parameters: {validator_class_name: org.apache.cassandra.auth.SpiffeCertificateValidator}}"
+
+func mutualEncryption(t *testing.T, trusted string) string {
+	return fmt.Sprintf("client_encryption_options={enabled: true, optional: true, require_client_auth: true, "+
+		"ssl_context_factory: {class_name: PEMBasedSslContextFactory, parameters: {private_key: %q, "+
+		"trusted_certificates: %q}}}", keystore(t), trusted)
+}
+
 // TestMutualTLS logs in with a certificate on a node that also accepts passwords.
 func TestMutualTLS(t *testing.T) {
 	const identity = "spiffe://shop/orders"
 	orders, trusted := selfSigned(t, identity)
 	forged, _ := selfSigned(t, identity)
-	encryption := fmt.Sprintf("client_encryption_options={enabled: true, optional: true, require_client_auth: true, "+
-		"ssl_context_factory: {class_name: PEMBasedSslContextFactory, parameters: {private_key: %q, "+
-		"trusted_certificates: %q}}}", keystore(t), trusted)
-	n := start(t, vfstest.NewMem(), encryption, "authorizer=CassandraAuthorizer",
-		"authenticator={class_name: org.apache.cassandra.auth.MutualTlsWithPasswordFallbackAuthenticator, "+
-			"parameters: {validator_class_name: org.apache.cassandra.auth.SpiffeCertificateValidator}}")
+	n := start(t, vfstest.NewMem(), mutualEncryption(t, trusted), mutualAuthenticator, "authorizer=CassandraAuthorizer")
 	connect := func(cert tls.Certificate) (*client.Conn, error) {
 		dialer := tls.Dialer{Config: &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{cert}}}
 		return client.Connect(t.Context(), n.Address(), client.Config{DriverName: "mutual",

@@ -82,6 +82,9 @@ type diagnosed struct {
 // ServesCQL implements diagnose.Subsystems.
 func (d *diagnosed) ServesCQL() bool { return d.s.Service.ServesClients() }
 
+// ServesThrift implements diagnose.Subsystems.
+func (d *diagnosed) ServesThrift() bool { return d.s.Service.ThriftAddress() != "" }
+
 // Mode implements diagnose.Subsystems.
 func (d *diagnosed) Mode() report.Mode { return d.s.Service.Mode() }
 

@@ -51,6 +51,9 @@ type Config struct {
 	StoragePort            int
 	NativePort             int
 	StartNative            bool
+	RPCPort                int // for Thrift
+	StartRPC               bool
+	ThriftFrameBytesMax    int64
 	AllowOlderProtocols    bool
 	Authenticator          string        // one of the authenticator classes below
 	PasswordUpdateInterval time.Duration // the least time between two changes of a password
@@ -328,6 +331,9 @@ func network(c *Config) []*setting {
 		number("storage_port", &c.StoragePort, "7000", 0, 65535),
 		number("native_transport_port", &c.NativePort, "9042", 0, 65535),
 		boolean("start_native_transport", &c.StartNative, "true"),
+		boolean("start_rpc", &c.StartRPC, "false"),
+		number("rpc_port", &c.RPCPort, "9160", 0, 65535),
+		size("thrift_framed_transport_size", &c.ThriftFrameBytesMax, "15MiB"),
 		boolean("native_transport_allow_older_protocols", &c.AllowOlderProtocols, "true"),
 		duration("native_transport_idle_timeout", &c.NativeIdleTimeout, "0ms"),
 		enum("certificates", &c.Certificates, CertificatesFiles, CertificatesManaged),
@@ -473,8 +479,6 @@ func refusals() []*setting {
 		only("cdc_enabled", "false"),
 		only("native_transport_port_ssl", "").because("native_transport_port serves both encrypted and " +
 			"unencrypted clients if client_encryption_options has optional: true"),
-		unprotected("start_rpc", "false").because("Thrift was removed in Cassandra 4.0. Clients use CQL, which " +
-			"start_native_transport: true serves on native_transport_port (9042) instead of rpc_port (9160)"),
 		unprotected("listen_on_broadcast_address", "false").because("other nodes are served only on " +
 			"listen_address; forward broadcast_address to it, or use one address for both"),
 		unprotected("transfer_hints_on_decommission", "true").because("a hint can be the only copy of a write; " +

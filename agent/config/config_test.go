@@ -46,6 +46,7 @@ func TestDefaults(t *testing.T) {
 		Seeds: []string{"localhost"}, ListenAddress: "localhost", BroadcastAddress: "localhost",
 		RPCAddress:          "localhost",
 		BroadcastRPCAddress: "localhost", StoragePort: 7000, NativePort: 9042, StartNative: true,
+		RPCPort: 9160, ThriftFrameBytesMax: 15 << 20,
 		AllowOlderProtocols: true, DataDirectories: []string{"/var/lib/helenus/data"},
 		CommitLogDirectory: "/var/lib/helenus/commitlog", CommitLogSync: SyncGroup,
 		CommitLogSyncPeriod: 10 * time.Second,
@@ -243,8 +244,7 @@ func TestInvalidSettings(t *testing.T) {
 		{"no directories", "data_file_directories: []", "must not be empty"},
 		{"a directory twice", "data_file_directories: [/a, /b, /a]",
 			"helenus.yaml:1: data_file_directories lists /a twice"},
-		{"Thrift", "start_rpc: true", "helenus.yaml:1: start_rpc: must be false: Thrift was removed in Cassandra " +
-			"4.0. Clients use CQL, which start_native_transport: true serves on native_transport_port"},
+		{"Thrift", "start_rpc: true\nrpc_port: 9042", "rpc_port and native_transport_port are both 9042"},
 		{"both names of an ignored setting", "cross_node_timeout: true\ninternode_timeout: true", "the same setting"},
 		{"compaction class", "default_compaction: Fast", "Unable to find compaction strategy class"},
 		{"compaction option", "default_compaction: {class_name: LeveledCompactionStrategy, parameters: {a: 1}}",

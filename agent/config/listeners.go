@@ -24,6 +24,9 @@ func (c *Config) Listeners() []Listener {
 		{"admin_address", c.AdminAddress, "admin_port", c.AdminPort},
 		{"metrics_address", c.MetricsAddress, "metrics_port", c.MetricsPort},
 	}
+	if c.StartRPC {
+		all = append(all, Listener{"rpc_address", c.RPCAddress, "rpc_port", c.RPCPort})
+	}
 	// Operators can always connect on loopback.
 	if ip, err := netip.ParseAddr(c.AdminAddress); err == nil && !ip.IsLoopback() && !ip.IsUnspecified() {
 		all = append(all, Listener{"admin_address", loopbackHost, "admin_port", c.AdminPort})

@@ -157,7 +157,7 @@ func TestStockFileOf311(t *testing.T) {
 		t.Errorf("%+v", c)
 	}
 	if notes := strings.Join(l.Notes, "\n"); !strings.Contains(notes,
-		"rpc_port, rpc_server_type, thrift_framed_transport_size_in_mb, request_scheduler. Helenus has no Thrift") {
+		"rpc_server_type, request_scheduler. Thrift clients share") {
 		t.Error(notes)
 	}
 }

@@ -1,17 +1,19 @@
-// Package lifecycle owns a node's CQL listener and its operating mode.
+// Package lifecycle owns a node's client listeners and its operating mode.
 //
 // A node goes from Starting to Serving. From there it can become Draining and then Drained (ctl drain), Stopped (a disk
 // failure policy) or Decommissioned; only a restart leaves those modes, and the admin API stays available in all of
-// them. While the node is Serving, an operator or the health monitor can close and reopen the listener.
+// them. While the node is Serving, an operator or the health monitor can close and reopen the listeners.
 package lifecycle
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"net"
+	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 
 	"helenus"
 	"helenus/internal/adminapi/operation"
@@ -21,7 +23,7 @@ import (
 	"helenus/internal/pause"
 )
 
-// Net opens the CQL port.
+// Net opens a port.
 type Net interface {
 	Listen(ctx context.Context, address string) (net.Listener, error)
 }
@@ -44,44 +46,46 @@ type Options struct {
 	Self         helenus.HostID
 	States       meta.Source
 	Net          Net
-	Address      string // of the CQL port
-	Server       Server
+	CQL, Thrift  Port
 	Store        interface{ Drain(context.Context) error } // Drain refuses further writes and flushes all memtables
 	Peers        interface{ Leave() }                      // Leave tells them that this node is going down, and finishes their requests
 	Troubled     func()                                    // signals that Suspended has changed
 	Exit         func()                                    // makes the node shut down
-	StartsOff    bool                                      // clients are not served until ctl enablebinary
 	AdminAddress string                                    // for the log
 	Started      time.Time
 	Now          func() time.Time
 	Log          *slog.Logger
 }
 
-// Service switches a node's CQL listener on and off. Lock order: switching, then mu.
+// Service switches a node's client listeners on and off. Lock order: switching, then listener.mu.
 type Service struct {
 	opts          Options
-	address       atomic.Pointer[net.Addr]    // nil while clients are not served
+	cql, thrift   *listener
 	begun         atomic.Bool                 // startup is complete
 	draining      atomic.Pointer[report.Mode] // the mode after Serving; nil until then
 	suspendReason atomic.Pointer[error]       // the reason given to Suspend
 
-	switching checked.Mutex // held while the listener is closed or reopened
-	opened    chan opened   // passes a reopened listener to Serve
-	suspended bool          // guarded by switching: Suspend closed the listener and will reopen it
-
-	mu   checked.Mutex
-	stop func()        // stops the current listener; nil if there is none
-	over chan struct{} // closed when that listener has stopped
+	switching checked.Mutex // held while a listener is closed or reopened
 }
 
 // New returns a Service in mode Starting.
-func New(opts Options) *Service { return &Service{opts: opts, opened: make(chan opened)} }
+func New(opts Options) *Service {
+	return &Service{opts: opts,
+		// The messages are Cassandra's, because tools such as Testcontainers wait for them.
+		cql: &listener{Port: opts.CQL, name: "native transport", setting: "native_transport_port",
+			message: "Starting listening for CQL clients", opened: make(chan opened)},
+		thrift: &listener{Port: opts.Thrift, name: "Thrift server", setting: "rpc_port",
+			message: "Listening for thrift clients", opened: make(chan opened)},
+	}
+}
 
 // Handlers returns the operations that switch the listener, drain the node and stop it.
 func (s *Service) Handlers() operation.Handlers {
 	return operation.Handlers{
-		operation.StatusBinary.By(s.nativeService),
-		operation.SwitchBinary.By(s.switchNative),
+		operation.StatusBinary.By(s.cql.status),
+		operation.SwitchBinary.By(s.switcher(s.cql)),
+		operation.StatusThrift.By(s.thrift.status),
+		operation.SwitchThrift.By(s.switcher(s.thrift)),
 		operation.Drain.By(s.drain),
 		operation.StopDaemon.By(s.stopDaemon),
 	}
@@ -115,112 +119,75 @@ func (s *Service) Suspended() error {
 	return nil
 }
 
-// opened is a reopened listener. served is closed once it accepts clients.
-type opened struct {
-	net.Listener
-	served chan struct{}
-}
-
-// Serve opens the CQL port and serves clients until ctx is done. When the listener is switched off, it waits for the
-// next one.
-func (s *Service) Serve(ctx context.Context, peers Advertiser) (err error) {
-	var ln net.Listener
-	if !s.opts.StartsOff {
-		if ln, err = s.opts.Net.Listen(ctx, s.opts.Address); ctx.Err() != nil && err != nil {
-			return nil //nolint:nilerr // the node is shutting down
-		} else if err != nil {
-			return fmt.Errorf("listen for clients (rpc_address, native_transport_port): %w", err)
-		}
+// Serve opens the client ports and serves them until ctx is done.
+func (s *Service) Serve(ctx context.Context, peers Advertiser) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, l := range s.listeners() {
+		g.Go(func() error { return l.run(ctx, peers, s.opts.Log) })
 	}
-	served := make(chan struct{})
-	for off := s.opts.StartsOff; ; off = false {
-		if off {
-			s.begun.Store(true)
-			peers.Advertise()
-			s.opts.Log.Info("not serving clients, because start_native_transport is false; use ctl enablebinary")
-			s.logStartup()
-		} else if err := s.serveUntilStopped(ctx, peers, ln, served); err != nil || ctx.Err() != nil {
+	g.Go(func() error {
+		if err := s.start(ctx, peers); ctx.Err() == nil { // otherwise the node is shutting down
 			return err
-		} else {
-			s.opts.Log.Info("stopped serving clients")
 		}
-		select {
-		case <-ctx.Done():
-			return nil
-		case next := <-s.opened:
-			ln, served = next.Listener, next.served
-		}
-	}
-}
-
-func (s *Service) serveUntilStopped(
-	ctx context.Context,
-	peers Advertiser,
-	ln net.Listener,
-	served chan struct{},
-) error {
-	inner, stop := context.WithCancel(ctx)
-	defer stop()
-	over := make(chan struct{})
-	defer close(over)
-	s.mu.Lock()
-	s.stop, s.over = stop, over
-	s.mu.Unlock()
-	first := !s.begun.Swap(true)
-	address := ln.Addr()
-	s.address.Store(&address)
-	peers.Advertise()
-	// These two messages are Cassandra's, because tools such as Testcontainers wait for them.
-	s.opts.Log.Info("Starting listening for CQL clients", "address", address.String())
-	if first {
-		s.logStartup()
-	}
-	close(served)
-	announced := make(chan struct{})
-	context.AfterFunc(inner, func() { // drivers learn of it while their connections drain
-		defer close(announced)
-		s.address.Store(nil)
-		peers.Announce()
+		return nil
 	})
-	err := s.opts.Server.Run(inner, ln)
-	stop()
-	<-announced
-	s.mu.Lock()
-	s.stop = nil
-	s.mu.Unlock()
-	return err
+	return g.Wait()
 }
 
-func (s *Service) logStartup() {
+func (s *Service) listeners() []*listener { return []*listener{s.cql, s.thrift} }
+
+// start opens the CQL port last, because whoever sees it open takes the startup for complete.
+func (s *Service) start(ctx context.Context, peers Advertiser) error {
+	s.switching.Lock()
+	defer s.switching.Unlock()
+	if !s.thrift.StartsOff {
+		if err := s.thrift.open(ctx, s.opts.Net); err != nil {
+			return err
+		}
+	}
+	s.begun.Store(true)
+	if s.cql.StartsOff {
+		peers.Advertise()
+		s.opts.Log.Info("not serving clients, because start_native_transport is false; use ctl enablebinary")
+	} else if err := s.cql.open(ctx, s.opts.Net); err != nil {
+		return err
+	}
 	s.opts.Log.Info("Startup complete", "admin", s.opts.AdminAddress, "host_id", s.opts.Self.String(),
 		"took", s.opts.Now().Sub(s.opts.Started))
+	return nil
 }
 
-// Address returns the address at which clients are served, or "" if they are not.
-func (s *Service) Address() string {
-	if addr := s.address.Load(); addr != nil {
-		return (*addr).String()
-	}
-	return ""
-}
+// Address returns the address at which CQL clients are served, or "" if they are not.
+func (s *Service) Address() string { return s.cql.bound() }
+
+// ThriftAddress is like Address for Thrift clients.
+func (s *Service) ThriftAddress() string { return s.thrift.bound() }
 
 // ServesClients reports whether the CQL port is open.
 func (s *Service) ServesClients() bool { return s.Address() != "" }
 
-// nativeService reports whether clients are served.
-func (s *Service) nativeService(context.Context, report.Empty) (report.Service, error) {
-	return report.Service{Running: s.Address() != ""}, nil
+// switcher implements ctl enablebinary and disablebinary, or enablethrift and disablethrift.
+func (s *Service) switcher(l *listener) func(context.Context, report.Switch) (report.Service, error) {
+	return func(ctx context.Context, r report.Switch) (report.Service, error) {
+		s.switching.Lock()
+		defer s.switching.Unlock()
+		if !r.On && s.Mode() != report.Starting {
+			l.suspended = false
+			l.close()
+			return report.Service{}, nil
+		}
+		if err := s.CheckServing(); err != nil {
+			return report.Service{}, err
+		}
+		if err := l.open(ctx, s.opts.Net); err != nil {
+			return report.Service{}, report.Errorf(report.Conflict, "%s", err.Error())
+		}
+		return l.status(ctx, report.Empty{})
+	}
 }
 
-// switchNative implements ctl enablebinary and disablebinary.
-func (s *Service) switchNative(ctx context.Context, r report.Switch) (report.Service, error) {
-	s.switching.Lock()
-	defer s.switching.Unlock()
-	return s.switchNativeLocked(ctx, r)
-}
-
-// Suspend stops serving clients, and shows the reason in ctl status. A nil reason resumes serving, unless an operator
-// has disabled the native transport meanwhile. It is idempotent.
+// Suspend stops serving clients, and shows the reason in ctl status. A nil reason resumes serving, except on a port
+// that an operator has disabled meanwhile. It is idempotent.
 func (s *Service) Suspend(ctx context.Context, reason error) {
 	if reason == nil && s.suspendReason.Load() == nil {
 		return
@@ -228,58 +195,42 @@ func (s *Service) Suspend(ctx context.Context, reason error) {
 	s.switching.Lock()
 	defer s.switching.Unlock()
 	defer s.opts.Troubled()
-	if reason != nil {
-		s.suspendReason.Store(&reason)
-		if !s.suspended && s.Address() != "" {
-			s.opts.Log.Error("suspending the native transport", "reason", reason)
-			s.suspended = true
-			s.stopNative()
-		}
+	if reason == nil {
+		s.resumeLocked(ctx)
 		return
 	}
-	if s.suspended && s.Mode() == report.Serving {
-		if _, err := s.switchNativeLocked(ctx, report.Switch{On: true}); err != nil {
-			s.opts.Log.Error("cannot resume the native transport; retrying", "error", err)
-			return
+	s.suspendReason.Store(&reason)
+	var closing sync.WaitGroup
+	for _, l := range s.listeners() {
+		if !l.suspended && l.bound() != "" {
+			s.opts.Log.Error("suspending the "+l.name, "reason", reason)
+			l.suspended = true
+			closing.Go(l.close)
 		}
 	}
-	s.suspended = false
+	closing.Wait()
+}
+
+func (s *Service) resumeLocked(ctx context.Context) {
+	for _, l := range s.listeners() {
+		if l.suspended && s.Mode() == report.Serving {
+			if err := l.open(ctx, s.opts.Net); err != nil {
+				s.opts.Log.Error("cannot resume the "+l.name+"; retrying", "error", err)
+				return
+			}
+		}
+		l.suspended = false
+	}
 	s.suspendReason.Store(nil)
 }
 
-func (s *Service) switchNativeLocked(ctx context.Context, r report.Switch) (report.Service, error) {
-	if !r.On && s.Mode() != report.Starting {
-		s.suspended = false
-		s.stopNative()
-		return s.nativeService(ctx, report.Empty{})
+// closeListeners returns when the connections of all listeners have drained.
+func (s *Service) closeListeners() {
+	var closing sync.WaitGroup
+	for _, l := range s.listeners() {
+		closing.Go(l.close)
 	}
-	if err := s.CheckServing(); err != nil || s.Address() != "" {
-		return report.Service{Running: err == nil}, err
-	}
-	ln, err := s.opts.Net.Listen(ctx, s.opts.Address)
-	if err != nil {
-		return report.Service{}, report.Errorf(report.Conflict, "listen for clients: %s", err.Error())
-	}
-	next := opened{ln, make(chan struct{})}
-	select {
-	case s.opened <- next:
-		<-next.served
-	case <-ctx.Done():
-		_ = ln.Close() // never served
-		return report.Service{}, ctx.Err()
-	}
-	return s.nativeService(ctx, report.Empty{})
-}
-
-// stopNative closes the listener and waits until its connections have drained.
-func (s *Service) stopNative() {
-	s.mu.Lock()
-	stop, over := s.stop, s.over
-	s.mu.Unlock()
-	if stop != nil {
-		stop()
-		<-over
-	}
+	closing.Wait()
 }
 
 // Mode returns the node's operating mode.
@@ -320,7 +271,7 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 	draining, drained := report.Draining, report.Drained
 	s.draining.Store(&draining)
 	s.opts.Log.Info("draining")
-	s.stopNative()
+	s.closeListeners()
 	s.opts.Peers.Leave()
 	if err := s.opts.Store.Drain(ctx); err != nil {
 		return report.Empty{}, err
@@ -343,7 +294,7 @@ func (s *Service) Halt() bool {
 	}
 	stopped := report.Stopped
 	s.draining.Store(&stopped)
-	s.stopNative()
+	s.closeListeners()
 	s.opts.Peers.Leave()
 	return true
 }

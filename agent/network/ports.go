@@ -66,6 +66,13 @@ func (n *Network) Listen(ctx context.Context, memberlist bool) (d Ports, err err
 			return d, fmt.Errorf("agent: listen for %s (%s): %w", l.who, l.settings, err)
 		}
 	}
+	if c := &n.r.Config; c.StartRPC {
+		thrift, err := n.r.Net.Listen(ctx, net.JoinHostPort(c.RPCAddress, strconv.Itoa(c.RPCPort)))
+		if err != nil {
+			return d, fmt.Errorf("agent: listen for Thrift clients (rpc_address, rpc_port): %w", err)
+		}
+		_ = thrift.Close() // like the CQL port, it is only checked here
+	}
 	if err := n.openLocal(ctx, &d); err != nil {
 		return d, err
 	}

@@ -173,6 +173,8 @@ func (x *execution) rejectedEntry() (e auditEntry) {
 	switch x.req.Verb {
 	case VerbBatch:
 		return batchEntry(len(x.req.Batch))
+	case VerbCells:
+		return x.req.Cells.auditEntry(text, x.req.Cells.firstTable())
 	case VerbExecute:
 		p := x.engine.prepared.get(x.req.ID)
 		if p == nil {

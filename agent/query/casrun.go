@@ -209,15 +209,15 @@ func (r *casRun) writtenCommand() *row.Command {
 		return nil
 	}
 	c := &row.Command{Table: r.command.Table, Now: r.x.nowSeconds, Keys: r.keys}
-	c.Filter.Slices = unitedSlices(r.unreadSlices)
+	c.Filter.Slices = UnitedSlices(r.unreadSlices)
 	var none row.Filter
 	none.Statics, none.Regulars = row.NoColumns(c.Table)
 	r.selectColumns(c, &none)
 	return c
 }
 
-// unitedSlices sorts slices, and joins those that touch.
-func unitedSlices(in []row.Slice) []row.Slice {
+// UnitedSlices sorts slices, and joins those that touch.
+func UnitedSlices(in []row.Slice) []row.Slice {
 	slices.SortFunc(in, func(a, b row.Slice) int { return bytes.Compare(a.Start, b.Start) })
 	out := in[:0]
 	for _, s := range in {

@@ -168,6 +168,8 @@ func (e *Engine) execute(req *Request) {
 		err = x.executePrepared()
 	case VerbBatch:
 		err = x.batch()
+	case VerbCells:
+		err = x.cells()
 	}
 	if err != nil {
 		x.fail(err)

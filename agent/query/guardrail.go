@@ -157,6 +157,8 @@ func (x *execution) guardRequest(p *Protection, s statement) error {
 			}
 		}
 		return x.guardLevel("write", level, p.WritesWarned, p.WritesRefused)
+	case *cellsRun:
+		return s.guardLevels(p)
 	case *batchPlan:
 		for _, item := range s.items {
 			if err := x.guardRequest(p, item.plan); err != nil {
@@ -221,7 +223,11 @@ func (x *execution) guardKeys(p *selectPlan, n int) error {
 	if err := x.guardCombinations("partition key", n); err != nil {
 		return err
 	}
-	return x.most("partition_keys_in_select", x.protection().KeysInSelect, p.Table.Name, n,
+	return x.guardKeyCount(p.Table, n)
+}
+
+func (x *execution) guardKeyCount(t *schema.Table, n int) error {
+	return x.most("partition_keys_in_select", x.protection().KeysInSelect, t.Name, n,
 		"Query with partition keys in IN clause on table %s, with number of partition keys %d exceeds "+
 			"warning threshold of %d.",
 		"Aborting query with partition keys in IN clause on table %s, number of partition keys %d exceeds "+
@@ -285,6 +291,8 @@ func guardrailsOf(s statement) (g Guardrails) {
 		for _, item := range s.items {
 			g |= guardrailsOf(item.plan)
 		}
+	case *cellsRun:
+		g = s.guardrails()
 	case *truncation:
 		g |= NoDropTruncateTable
 	case *definition:

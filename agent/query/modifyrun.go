@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/coord"
 	"helenus/agent/query/expr"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
@@ -274,6 +275,12 @@ func (m *modifyRun) writeOrReadOn() {
 		m.WriteDone(&Write{})
 		return
 	}
+	m.send(mutation, m)
+}
+
+// send passes the builder's mutation to the coordinator.
+func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
+	x := m.x
 	m.targets = m.targets[:0]
 	for i := range m.builder.Len() {
 		table, key := m.builder.Partition(i)
@@ -281,7 +288,7 @@ func (m *modifyRun) writeOrReadOn() {
 			Target{Keyspace: table.Keyspace, Key: row.Key{Prefix: x.engine.opts.Partitioner.Prefix(key), Bytes: key}})
 	}
 	x.write = Write{Mutation: mutation, State: x.state, Targets: m.targets,
-		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: m}
+		Consistency: x.req.Params.Consistency, Type: m.kind, Trace: x.req.Trace, Done: done}
 	if m.usesNodeTimestamp {
 		x.write.Stamp.Micros = x.timestamp
 	}
@@ -299,6 +306,11 @@ func (m *modifyRun) build(x *execution) ([]byte, error) {
 	if m.builder.Len() == 0 {
 		return nil, nil // IN () names no partition
 	}
+	return m.encode(x)
+}
+
+// encode returns the builder's mutation, unless it breaks a limit.
+func (m *modifyRun) encode(x *execution) ([]byte, error) {
 	m.buf = m.builder.Finish(m.buf[:0])
 	if max := x.engine.opts.Limits.MaxMutationBytes; len(m.buf) > max {
 		return nil, m.oversized(max)
@@ -379,11 +391,7 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 			if len(v.Bytes) != 8 {
 				return helenus.Invalid("Invalid null value of timestamp")
 			}
-			m.timestamp = int64(binary.BigEndian.Uint64(v.Bytes))
-			if m.timestamp == row.NoTimestamp {
-				return helenus.Invalid("Out of bound timestamp, must be in [%d, %d]", row.NoTimestamp+1, int64(1<<63-1))
-			}
-			if err := x.guardTimestamp(p.table.Name, m.timestamp); err != nil {
+			if err := m.setTimestamp(int64(binary.BigEndian.Uint64(v.Bytes))); err != nil {
 				return err
 			}
 		}
@@ -392,34 +400,43 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 	}
 	m.ttl = p.table.Options.DefaultTTLSeconds
 	if p.ttl == nil {
-		return m.limitExpiry(x, p)
+		return m.limitExpiry(x, p, "default ttl")
 	}
 	v, err := p.ttl.Eval(&x.Env, nil)
 	if err != nil || v.Unset {
 		return err
 	}
-	switch ttl := expr.Signed(v.Bytes); {
-	case v.Bytes == nil:
-		m.ttl = 0
+	if err := m.setTTL(expr.Signed(v.Bytes)); err != nil {
+		return err
+	}
+	return m.limitExpiry(x, p, "ttl")
+}
+
+// setTimestamp sets a timestamp that the client has chosen.
+func (m *modifyRun) setTimestamp(micros int64) error {
+	if m.timestamp = micros; micros == row.NoTimestamp {
+		return helenus.Invalid("Out of bound timestamp, must be in [%d, %d]", row.NoTimestamp+1, int64(1<<63-1))
+	}
+	return m.x.guardTimestamp(m.plan.table.Name, micros)
+}
+
+// setTTL sets a TTL that the client has chosen.
+func (m *modifyRun) setTTL(ttl int64) error {
+	switch limit := m.x.engine.opts.Limits.MaxTTLSeconds; {
 	case ttl < 0:
 		return helenus.Invalid("A TTL must be greater or equal to 0, but was %d", ttl)
-	case ttl > x.engine.opts.Limits.MaxTTLSeconds:
-		return helenus.Invalid("ttl is too large. requested (%d) maximum (%d)", ttl, x.engine.opts.Limits.MaxTTLSeconds)
-	default:
-		m.ttl = int32(ttl)
+	case ttl > limit:
+		return helenus.Invalid("ttl is too large. requested (%d) maximum (%d)", ttl, limit)
 	}
-	return m.limitExpiry(x, p)
+	m.ttl = int32(ttl)
+	return nil
 }
 
 // limitExpiry rejects or caps a TTL that would expire later than Cassandra's SSTable format can represent.
-func (m *modifyRun) limitExpiry(x *execution, p *modifyPlan) error {
+func (m *modifyRun) limitExpiry(x *execution, p *modifyPlan, what string) error {
 	l := &x.engine.opts.Limits
 	if m.ttl <= 0 || p.verb == verbDelete || x.nowSeconds+int64(m.ttl) <= l.MaxExpirySeconds {
 		return nil
-	}
-	what := "ttl"
-	if p.ttl == nil {
-		what = "default ttl"
 	}
 	text := fmt.Sprintf("Request on table %s with %s of %d seconds exceeds maximum supported expiration date of %s",
 		p.table.QualifiedName(),
@@ -430,7 +447,7 @@ func (m *modifyRun) limitExpiry(x *execution, p *modifyPlan) error {
 			"where this limitation is fixed. See CASSANDRA-14092 and CASSANDRA-14227 for more details.", text)
 	}
 	if l.WarnsOfExpiry {
-		x.warn(text + " and will have its expiration capped to that date. In order to avoid this use a lower TTL.")
+		x.warnOnce(text + " and will have its expiration capped to that date. In order to avoid this use a lower TTL.")
 	}
 	m.ttl = int32(max(l.MaxExpirySeconds-x.nowSeconds, 1))
 	return nil

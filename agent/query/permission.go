@@ -79,6 +79,8 @@ func (x *execution) checkPermissions(s statement) error {
 			}
 		}
 		return nil
+	case *cellsRun:
+		return s.checkPermissions()
 	case *truncation:
 		return x.checkTablePermission(meta.MayModify, s.table)
 	case *definition:

@@ -26,6 +26,12 @@ type Session struct {
 	access atomic.Pointer[sessionAccess] // replaced when out of date
 }
 
+// SetPrincipal changes the login. No request of the session may be running.
+func (s *Session) SetPrincipal(p auth.Principal) {
+	s.Principal = p
+	s.access.Store(nil)
+}
+
 // sessionAccess caches what a session may do under one version of the roles.
 type sessionAccess struct {
 	rights  *auth.Rights
@@ -41,6 +47,7 @@ const (
 	VerbPrepare
 	VerbExecute
 	VerbBatch
+	VerbCells // see Cells
 )
 
 type (
@@ -97,7 +104,8 @@ type RequestOwner interface {
 type Request struct {
 	Session *Session
 	Verb    Verb
-	Text    string // QUERY, PREPARE
+	Text    string // QUERY, PREPARE; for VerbCells, the name of the client's call
+	Cells   *Cells // VerbCells
 	ID      []byte // EXECUTE
 	// ResultMetadataID identifies the result columns that a protocol v5 client expects.
 	ResultMetadataID []byte

@@ -13,6 +13,7 @@ import (
 	"helenus/agent/query/expr"
 	"helenus/agent/tracing"
 	"helenus/internal/budget"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/token"
 	"helenus/store/row"
@@ -125,7 +126,9 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	if r.slices, err = p.where.rowSlices(x, r.slices[:0]); err != nil {
 		return err
 	}
-	f.Slices = r.slices
+	if f.Slices = r.slices; p.Table.Compact == schema.Sparse {
+		f.Slices = nil // its rows are undeclared Thrift columns, which CQL does not show
+	}
 	if err := r.tokenRange(x); err != nil {
 		return err
 	}
@@ -191,7 +194,7 @@ func (r *selectRun) canEndPageEarly() bool {
 
 // empty reports whether the statement cannot match any row.
 func (r *selectRun) empty() bool {
-	return r.rowsMax == 0 || (r.plan.where.wholeKey() && len(r.command.Keys) == 0) || len(r.command.Filter.Slices) == 0
+	return r.rowsMax == 0 || (r.plan.where.wholeKey() && len(r.command.Keys) == 0) || len(r.slices) == 0
 }
 
 // setLimitsForReplicas tells the replicas how many rows are needed, if that is known.
@@ -495,10 +498,10 @@ const reasonReadSize = 4
 
 // checkPageSize applies the coordinator_read_size thresholds to a complete page, with Cassandra's messages. System
 // tables are exempt, because drivers cannot connect without reading them.
-func (r *selectRun) checkPageSize(x *execution) error {
-	l, t := &x.engine.opts.Limits, r.plan.Table
+func (x *execution) checkPageSize(t *schema.Table, sizeBytes int) error {
+	l := &x.engine.opts.Limits
 	exceeds := func(limit int) bool {
-		return limit > 0 && x.req.Out.SizeBytes() > limit && !isSystemKeyspace(t.Keyspace)
+		return limit > 0 && sizeBytes > limit && !isSystemKeyspace(t.Keyspace)
 	}
 	text := func(kind string, limit int) string {
 		return fmt.Sprintf("Read on table %s has exceeded the size %s threshold of %d bytes with %s",
@@ -591,14 +594,9 @@ func (r *selectRun) finish(x *execution, err error) {
 		x.fail(err)
 		return
 	}
-	if dead := max(r.scan.Tombstones, x.read.Tombstones); dead > 0 {
-		if warn, _ := x.engine.opts.Tombstones(); dead > warn {
-			x.warn(fmt.Sprintf("Read %d live rows and %d tombstone cells for query %s (see tombstone_warn_threshold)",
-				r.scan.Rows, dead, shortenedName(x.engine.textOf(x.req))))
-		}
-	}
+	x.warnOfTombstones(&r.scan)
 	r.writeSorted(x)
-	if err := r.checkPageSize(x); err != nil {
+	if err := x.checkPageSize(r.plan.Table, x.req.Out.SizeBytes()); err != nil {
 		x.fail(err)
 		return
 	}
@@ -616,6 +614,15 @@ func (r *selectRun) finish(x *execution, err error) {
 	x.req.Out.End(state)
 	x.req.Result.Kind = ResultRows
 	x.finish()
+}
+
+func (x *execution) warnOfTombstones(scan *row.Scan) {
+	if dead := max(scan.Tombstones, x.read.Tombstones); dead > 0 {
+		if warn, _ := x.engine.opts.Tombstones(); dead > warn {
+			x.warn(fmt.Sprintf("Read %d live rows and %d tombstone cells for query %s (see tombstone_warn_threshold)",
+				scan.Rows, dead, shortenedName(x.engine.textOf(x.req))))
+		}
+	}
 }
 
 func (r *selectRun) sortKept() {

@@ -71,6 +71,8 @@ func (x *execution) table() *schema.Table {
 		if len(s.items) > 0 {
 			return s.items[0].plan.table
 		}
+	case *cellsRun:
+		return s.firstTable()
 	case nil:
 		if x.req.Verb == VerbBatch && len(x.modifyRun.items) > 0 {
 			return x.modifyRun.items[0].plan.table

@@ -53,8 +53,9 @@ func (c *conn) start(e proto.Envelope) {
 	if len(e.Body) > shortBodyBytes && e.Op != proto.OpExecute {
 		cost += c.server.compileBytes(e)
 	}
-	warning, ok := c.enter(e, cost)
-	if !ok {
+	warning, refused := c.enter(len(e.Body), cost)
+	if refused != nil {
+		c.respondError(e.Version, e.Stream, refused)
 		return
 	}
 	k := c.server.calls.Get().(*call)

@@ -257,9 +257,7 @@ func (c *conn) drain() bool {
 		switch {
 		case perr != nil:
 			if c.neverFits {
-				perr.Err = helenus.Invalid("Request is too big: all requests together may use %d bytes of memory. "+
-					"Send smaller requests, or raise native_transport_max_request_data_in_flight or memory_limit.",
-					c.server.opts.Budget.Limit())
+				perr.Err = errNeverFits(c.server.opts.Budget)
 			}
 			c.refuse(perr)
 			// Skipping an oversized frame would also skip later requests if its length is wrong.
@@ -276,6 +274,11 @@ func (c *conn) drain() bool {
 			return false
 		}
 	}
+}
+
+func errNeverFits(memory *budget.Budget) *helenus.Error {
+	return helenus.Invalid("Request is too big: all requests together may use %d bytes of memory. Send smaller "+
+		"requests, or raise native_transport_max_request_data_in_flight or memory_limit.", memory.Limit())
 }
 
 // relieve writes the pending responses although the reader still has requests to start. It then waits if the connection

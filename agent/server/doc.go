@@ -11,5 +11,7 @@
 // when requests queue for too long (queue.go). A watchdog closes connections whose client stops reading responses, or
 // leaves a request incomplete, for writeTimeout.
 //
+// A second Server can carry another protocol, Thrift, under the same limits, logins and draining (framed.go).
+//
 // Server.mu and conn.mu are never held together, and neither is held during socket I/O.
 package server

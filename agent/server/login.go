@@ -67,10 +67,18 @@ func (c *conn) login(e proto.Envelope, q *proto.Request) {
 	c.respond(e.Version, e.Stream, proto.OpAuthSuccess, proto.AppendToken(nil, nil))
 }
 
-// finishLogin handles the outcome of a login and reports whether the login succeeded. After a failure it has already
-// sent the error to the client. The audit log records the login method and claimed, which is the user name that the
-// client sent.
+// finishLogin is like recordLogin, but sends the error to the client. It reports whether the login succeeded.
 func (c *conn) finishLogin(e proto.Envelope, method, claimed string, p auth.Principal, err error) bool {
+	refused := c.recordLogin(method, claimed, p, err)
+	if refused != nil {
+		c.respondError(e.Version, e.Stream, refused)
+	}
+	return refused == nil
+}
+
+// recordLogin handles the outcome of a login, and returns the error for the client. The audit log records the login
+// method and claimed, which is the user name that the client sent.
+func (c *conn) recordLogin(method, claimed string, p auth.Principal, err error) *helenus.Error {
 	record := audit.Record{Type: audit.LoginSuccess, User: cmp.Or(p.User, claimed), Source: c.session.Client,
 		Operation: "login with " + method}
 	if err == nil {
@@ -90,12 +98,12 @@ func (c *conn) finishLogin(e proto.Envelope, method, claimed string, p auth.Prin
 		}
 		record.Type, record.Error = audit.LoginError, told.Message
 		c.server.opts.Audit.Record(record)
-		c.respondError(e.Version, e.Stream, told)
-		return false
+		return told
 	}
 	c.server.opts.Audit.Record(record)
-	c.session.Principal, c.unauthenticated = p, false
-	return true
+	c.session.SetPrincipal(p)
+	c.unauthenticated = false
+	return nil
 }
 
 // revokedGrace is how long a connection whose login was revoked may stay open to receive its outstanding responses. One

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"helenus"
-	"helenus/internal/cql/proto"
 	"helenus/internal/pause"
 )
 
@@ -27,12 +26,11 @@ const (
 	holdMax = 64 * time.Millisecond
 )
 
-// enter admits a request or responds with an Overloaded error. The warning is set if the request was delayed by
-// backpressure.
-func (c *conn) enter(e proto.Envelope, cost int) (warning string, ok bool) {
+// enter admits a request of sizeBytes that needs cost bytes of memory. The warning is set if the request was delayed
+// by backpressure.
+func (c *conn) enter(sizeBytes, cost int) (warning string, _ *helenus.Error) {
 	if c.server.refusing.Load() {
-		c.respondError(e.Version, e.Stream, helenus.Errorf(helenus.CodeOverloaded, "Server is shutting down"))
-		return "", false
+		return "", helenus.Errorf(helenus.CodeOverloaded, "Server is shutting down")
 	}
 	now := c.beginTime()
 	waited := now.Sub(c.arrived)
@@ -41,44 +39,40 @@ func (c *conn) enter(e proto.Envelope, cost int) (warning string, ok bool) {
 		c.server.opts.Log.Warn("node is overloaded, shedding requests", "waited", waited)
 	}
 	if refuse {
-		c.refuseOverload(e, "Request waited for %d ms. Server is currently in an overloaded state and cannot accept "+
-			"more requests.", waited.Milliseconds())
-		return "", false
+		return "", c.overloaded("Request waited for %d ms. Server is currently in an overloaded state and "+
+			"cannot accept more requests.", waited.Milliseconds())
 	}
 	if r := c.server.rate.Load(); r != nil && !r.Allow() {
 		if c.throwOnOverload || !c.hold(r.Allow) {
-			c.refuseOverload(e, "Request breached global limit of %d requests/second. Server is currently in an "+
-				"overloaded state and cannot accept more requests.", int(r.Limit()))
-			return "", false
+			return "", c.overloaded("Request breached global limit of %d requests/second. Server is currently "+
+				"in an overloaded state and cannot accept more requests.", int(r.Limit()))
 		}
 		warning = fmt.Sprintf("Request breached global limit of %d requests/second and triggered backpressure.",
 			int(r.Limit()))
 	}
 	if c.admit(cost) {
-		return warning, true
+		return warning, nil
 	}
 	limit, memory := c.server.limits.Load().InFlightPerHost, c.server.opts.Budget
 	if need := int64(cost + c.held); need > memory.Limit() {
 		// Drivers retry Overloaded, which cannot help here.
-		c.respondError(e.Version, e.Stream, helenus.Invalid("Request of %d bytes needs %d bytes of memory, but all "+
+		return "", helenus.Invalid("Request of %d bytes needs %d bytes of memory, but all "+
 			"requests together may use %d. Send smaller requests, use bind markers instead of many literals, or "+
 			"raise native_transport_max_request_data_in_flight or memory_limit.",
-			len(e.Body), need, memory.Limit()))
-		return "", false
+			sizeBytes, need, memory.Limit())
 	}
 	if c.throwOnOverload || !c.hold(func() bool { return c.admit(cost) }) {
-		c.refuseOverload(e, "Request breached limit on bytes in flight. (Endpoint: %d/%d bytes, Global: %d/%d bytes.) "+
-			"Server is currently in an overloaded state and cannot accept more requests.",
+		return "", c.overloaded("Request breached limit on bytes in flight. (Endpoint: %d/%d bytes, "+
+			"Global: %d/%d bytes.) Server is currently in an overloaded state and cannot accept more requests.",
 			c.host.bytes.Load(), limit, memory.Used(), memory.Limit())
-		return "", false
 	}
 	return fmt.Sprintf("Request breached limit(s) on bytes in flight (Endpoint: %d, Global: %d) and triggered "+
-		"backpressure.", limit, memory.Limit()), true
+		"backpressure.", limit, memory.Limit()), nil
 }
 
-func (c *conn) refuseOverload(e proto.Envelope, format string, args ...any) {
+func (c *conn) overloaded(format string, args ...any) *helenus.Error {
 	c.server.stats.Overloaded.Add(1)
-	c.respondError(e.Version, e.Stream, helenus.Errorf(helenus.CodeOverloaded, format, args...))
+	return helenus.Errorf(helenus.CodeOverloaded, format, args...)
 }
 
 // growBuffers charges for growth of the decoder's buffers while the reader is decoding the bytes of one socket read. It

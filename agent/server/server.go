@@ -108,27 +108,33 @@ type Limits struct {
 
 const inFlightBytesDefault = 8 << 20
 
-// Server serves the CQL native protocol on one listener.
+// Server serves the CQL native protocol, or another Protocol, on one listener.
 type Server struct {
-	opts    Options
-	stats   Stats
-	calls   checked.Pool  // *call
-	workers *workers.Pool // exists during Run
+	*clients
+	opts     Options
+	protocol Protocol      // nil for CQL
+	calls    checked.Pool  // *call
+	workers  *workers.Pool // exists during Run
 
+	refusing atomic.Bool      // the server is stopping and takes no more requests
+	now      func() time.Time // clock for queueing times
+	closed   bool             // guarded by mu
+
+	run sync.WaitGroup
+}
+
+// clients is what the Servers of a node share, so that each limit covers the clients of all protocols together.
+type clients struct {
+	stats     Stats
 	limits    atomic.Pointer[Limits]
 	rate      atomic.Pointer[rate.Limiter] // nil: no limit
 	queue     queue
-	overdrawn atomic.Bool      // a connection may exceed the budget; see conn.overdraw
-	refusing  atomic.Bool      // the server is stopping and takes no more requests
-	now       func() time.Time // clock for queueing times
+	overdrawn atomic.Bool // a connection may exceed the budget; see conn.overdraw
 
 	mu      checked.Mutex // guards what follows
 	conns   map[*conn]struct{}
 	hosts   map[netip.Addr]*host
 	refused time.Time // when a refused connection was last logged
-	closed  bool
-
-	run sync.WaitGroup
 }
 
 // Stats holds the server's counters, cumulative since New unless noted.
@@ -150,7 +156,8 @@ func New(opts Options) *Server {
 	if opts.InFlightBytes < 1 {
 		opts.InFlightBytes = inFlightBytesDefault
 	}
-	s := &Server{opts: opts, conns: make(map[*conn]struct{}), hosts: make(map[netip.Addr]*host), now: clock.Cheap()}
+	s := &Server{opts: opts, now: clock.Cheap(),
+		clients: &clients{conns: make(map[*conn]struct{}), hosts: make(map[netip.Addr]*host)}}
 	s.queue.timeout = opts.WaitMax
 	s.SetLimits(opts.Limits)
 	s.calls.New = func() any {
@@ -212,9 +219,13 @@ func (s *Server) accept(ctx context.Context, nc net.Conn) {
 		_ = nc.Close() // nothing has been sent on it
 		return
 	}
-	s.run.Go(c.writeLoop)
 	s.run.Go(func() {
 		defer s.remove(c)
+		if s.protocol != nil {
+			c.serveFramed()
+			return
+		}
+		s.run.Go(c.writeLoop)
 		c.readLoop(ctx)
 	})
 }
@@ -307,10 +318,11 @@ func (s *Server) closeAll() {
 	}
 }
 
+// all returns the connections of this Server's listener.
 func (s *Server) all() []*conn {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.Collect(maps.Keys(s.conns))
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.conns)), func(c *conn) bool { return c.server != s })
 }
 
 // registered returns the connections that registered for an event type.
@@ -319,7 +331,7 @@ func (s *Server) registered(bit eventBits) []*conn {
 	defer s.mu.Unlock()
 	var out []*conn
 	for c := range s.conns {
-		if c.events.Load()&uint32(bit) != 0 {
+		if c.server == s && c.events.Load()&uint32(bit) != 0 {
 			out = append(out, c)
 		}
 	}

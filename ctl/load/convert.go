@@ -43,7 +43,8 @@ func (l *Loader) convert(ctx context.Context, uploads *errgroup.Group, s *source
 	}
 	if c.HiddenRows > 0 {
 		fmt.Fprintf(l.Warnings, "ctl: warning: %s has undeclared Thrift columns (hidden rows: %d). They are loaded, "+
-			"but CQL shows them only after ALTER TABLE ... DROP COMPACT STORAGE\n", s.path(), c.HiddenRows)
+			"and Thrift clients see them, but CQL shows them only after ALTER TABLE ... DROP COMPACT STORAGE\n",
+			s.path(), c.HiddenRows)
 	}
 	if left.Add(-1) == 0 {
 		l.journal.Add(s.id)

@@ -37,6 +37,7 @@ type table struct {
 	name
 	row                        row
 	key, clustering, others    []column // as clients see them
+	hiddenName, hiddenValue    column   // of a sparse table
 	dropped, indexes, triggers []row
 	views                      []*table
 }
@@ -150,6 +151,7 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 		kind := r.Text("kind")
 		c := column{name: r.Text("column_name"), typ: r.Text("type"), static: kind == "static" && !t.isSparse(),
 			descending: r.Text("clustering_order") == "desc"}
+		c.typ = strings.ReplaceAll(c.typ, dateType, "timestamp")
 		c.position, _ = r["position"].(int)
 		for _, mask := range masks[t.String()+"."+c.name] {
 			c.mask = maskCall(mask)
@@ -157,7 +159,11 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 		switch {
 		case kind == "partition_key":
 			t.key = append(t.key, c)
-		case t.isSparse() && kind != "static", c.typ == "empty":
+		case t.isSparse() && kind == "clustering":
+			t.hiddenName = c
+		case t.isSparse() && kind == "regular":
+			t.hiddenValue = c
+		case c.typ == "empty":
 		case kind == "clustering":
 			t.clustering = append(t.clustering, c)
 		case c.name == "":
@@ -210,10 +216,12 @@ func (t *table) gcGrace() time.Duration {
 }
 
 // gcMode returns a Helenus table's tombstone_gc mode, or "" if it is not set.
-func (t *table) gcMode() string {
+func (t *table) gcMode() string { return t.extension(schema.TombstoneGC) }
+
+func (t *table) extension(name string) string {
 	extensions, _ := t.row["extensions"].(map[any]any)
-	mode, _ := extensions[schema.TombstoneGC].([]byte)
-	return string(mode)
+	value, _ := extensions[name].([]byte)
+	return string(value)
 }
 
 func (t *table) isLoading() bool { return t.gcMode() == schema.GCLoading }

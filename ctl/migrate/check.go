@@ -15,6 +15,7 @@ import (
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bytesize"
+	"helenus/internal/cql/schema"
 )
 
 // Findings is the result of Check.
@@ -243,7 +244,7 @@ func (m *Migration) checkSchema(ctx context.Context, s *survey, st *state) error
 		}
 		if theirs := s.from.keyspaces[ks].row.TextMap("replication"); !maps.Equal(replication, theirs) {
 			s.notef("keyspace %s has the replication %s on the target, but %s on the source", ks,
-				mapLiteral(replication), mapLiteral(theirs))
+				schema.MapLiteral(replication), schema.MapLiteral(theirs))
 		}
 		s.checkTypes(ks)
 		common := s.from.keyspaces[ks].objects(replication)
@@ -314,6 +315,9 @@ func (s *survey) checkTypes(ks string) {
 	}
 }
 
+const thriftWriters = "a CQL proxy does not see Thrift calls: Thrift writers must write to both clusters, or pause " +
+	"during load --final, for which you name their tables with --pause"
+
 // checkTable reports what the statements of a table leave out.
 func (s *survey) checkTable(t *table) {
 	for _, r := range t.triggers {
@@ -327,9 +331,14 @@ func (s *survey) checkTable(t *table) {
 	case t.has("super"):
 		s.notef("%s is a super column family, and becomes the table %s", t, t.layout())
 	case s.from.release < 4 && t.isSparse():
-		s.notef("%s may have undeclared columns that were written through Thrift; CQL cannot read or verify them", t)
-	case t.has("dense") && len(t.clustering) > 1:
-		s.notef("%s may have rows that lack their last clustering columns; Helenus cannot write such rows", t)
+		s.notef("%s may have undeclared columns from Thrift; they are loaded, but CQL cannot read or verify them", t)
+	}
+	if s.from.release < 4 && t.isColumnFamily() && !slices.Contains(s.Warnings, thriftWriters) {
+		s.notef(thriftWriters)
+	}
+	if existing, option := s.to.tables[t.String()], t.thriftOption(); existing != nil && option != nil &&
+		!slices.Equal(existing.thriftOption(), option) {
+		s.notef("%s exists on the target without the option %s, which Thrift clients need", t, option[0])
 	}
 	for _, v := range t.views {
 		s.notef("materialized view %s exists on the target only after %s has been loaded; until then, its queries "+

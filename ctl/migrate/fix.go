@@ -22,6 +22,10 @@ import (
 
 // fix fixes a confirmed difference as far as it can, and sets s.difference to what remains.
 func (v *verifier) fix(ctx context.Context, s *suspect) error {
+	if s.key.missingComponents() > 0 {
+		s.difference += " (only Thrift can write a row with a shorter composite name)"
+		return nil
+	}
 	// An acknowledged write may be on a single replica of the primary, and must not be taken for a surplus one.
 	p, err := v.read(ctx, s.key, helenus.All)
 	if err != nil {
@@ -88,16 +92,18 @@ func (f *fixer) fixRow(p pair, secondary int, ignoreWriteTime bool) {
 			1
 	}
 	hasCounters := slices.ContainsFunc(f.cells, func(c column) bool { return c.typ == "counter" })
+	// Deleting a row of a sparse table would also delete its undeclared Thrift columns.
+	deletesRow := want == nil && !f.static && !f.table.isSparse()
 	switch {
 	case hasCounters && !f.overwrite:
 		return
-	case want == nil && !f.static && hasCounters:
+	case deletesRow && hasCounters:
 		f.add("DELETE FROM " + f.table.quoted())
 		return
-	case want == nil && !f.static && f.overwrite:
+	case deletesRow && f.overwrite:
 		f.add(fmt.Sprintf("DELETE FROM %s USING TIMESTAMP %d", f.table.quoted(), f.now))
 		return
-	case want == nil && !f.static && len(newest) > 0:
+	case deletesRow && len(newest) > 0:
 		f.add(fmt.Sprintf("DELETE FROM %s USING TIMESTAMP %d", f.table.quoted(), slices.Max(newest)))
 		return
 	}

@@ -151,14 +151,8 @@ func fromCassandra(t *testing.T, release, settings string) {
 	}
 	defer r.target.Close()
 
-	// The nodes' files are on this machine, so ssh only has to run the command.
-	writeFile(t, filepath.Join(dir, "ssh"), "#!/bin/sh\nfor command; do :; done\nexec sh -c \"$command\"\n")
-	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	r.setFlags(nodes[0], agents[0])
 	wrong := writeFile(t, filepath.Join(dir, "wrong"), "wrong")
-	r.flags = fmt.Sprintf("--source %s --source-username cassandra --source-password-file %s --source-jmx-username %s "+
-		"--source-jmx-password-file %s -p %d -u cassandra --password-file %s", nodes[0].Address(),
-		writeFile(t, filepath.Join(dir, "cql"), "cassandra"), peer.JMXUser,
-		writeFile(t, filepath.Join(dir, "jmx"), peer.JMXPassword), agents[0].admin, agents[0].passwordFile())
 	r.ctl("check --source-jmx-password-file "+wrong, 1, "refused the JMX login", "--source-jmx-password-file")
 	r.ctl("check --source-password-file "+wrong, 1, "source's CQL port", "password are incorrect")
 	r.ctl("check --source "+nodes[0].Address()+":1", 1, "cannot reach the JMX port", "--source-ssh")
@@ -171,6 +165,18 @@ func fromCassandra(t *testing.T, release, settings string) {
 		r.goBackWithSSTables(nodes, agents, password)
 	}
 	r.changeRing(nodes)
+}
+
+// setFlags makes ctl connect to two real clusters.
+func (r *rig) setFlags(source *peer.Cassandra, target agent) {
+	t, dir := r.t, r.stateDir
+	// The nodes' files are on this machine, so ssh only has to run the command.
+	writeFile(t, filepath.Join(dir, "ssh"), "#!/bin/sh\nfor command; do :; done\nexec sh -c \"$command\"\n")
+	t.Setenv("PATH", dir+":"+os.Getenv("PATH"))
+	r.flags = fmt.Sprintf("--source %s --source-username cassandra --source-password-file %s --source-jmx-username %s "+
+		"--source-jmx-password-file %s -p %d -u cassandra --password-file %s", source.Address(),
+		writeFile(t, filepath.Join(dir, "cql"), "cassandra"), peer.JMXUser,
+		writeFile(t, filepath.Join(dir, "jmx"), peer.JMXPassword), target.admin, target.passwordFile())
 }
 
 func nodetool(t *testing.T, n *peer.Cassandra, args ...string) {

@@ -71,11 +71,22 @@ func (p *projection) scan(r token.Range) (q query) {
 
 // lookup reads the record with a key, and returns nil if there is none.
 func (p *projection) lookup(ctx context.Context, s *session, key *record, level helenus.Consistency) (*record, error) {
-	q := query{text: p.selection + " WHERE " + equalities(p.key), values: key.values, level: level}
+	n := len(p.key) - key.missingComponents() // a shorter name is the first row that has its components
+	q := query{text: p.selection + " WHERE " + equalities(p.key[:n]) + " LIMIT 1", values: key.values[:n], level: level}
 	for r, err := range p.records(ctx, s, q) {
-		return r, err
+		if err != nil || r.missingComponents() == key.missingComponents() {
+			return r, err
+		}
 	}
 	return nil, nil
+}
+
+// missingComponents returns the number of nulls that end the key, as they do for a shorter composite name of Thrift.
+func (r *record) missingComponents() int {
+	if i := slices.IndexFunc(r.values, func(v []byte) bool { return v == nil }); i >= 0 {
+		return len(r.values) - i
+	}
+	return 0
 }
 
 // record is one row of a projection.
@@ -199,6 +210,9 @@ func (p *projection) order(a, b *record) int {
 		return cmp.Compare(cmp.Or(p.partitioner.Token(x).Compare(p.partitioner.Token(y)), bytes.Compare(x, y)), 0)
 	}
 	for i := n; i < len(p.key); i++ {
+		if a.values[i] == nil || b.values[i] == nil {
+			return cmp.Compare(b.missingComponents(), a.missingComponents())
+		}
 		order := cmp.Compare(a.types[i].Compare(a.values[i], b.values[i]), 0)
 		// An empty value comes first in either direction.
 		if p.key[i].descending && len(a.values[i]) > 0 && len(b.values[i]) > 0 {

@@ -23,14 +23,6 @@ type object struct {
 	view       bool // it is created after its base table has been loaded
 }
 
-func mapLiteral(m map[string]string) string {
-	var parts []string
-	for _, k := range slices.Sorted(maps.Keys(m)) {
-		parts = append(parts, schema.Literal(k)+": "+schema.Literal(m[k]))
-	}
-	return "{" + strings.Join(parts, ", ") + "}"
-}
-
 func quotedNames(columns []column) string {
 	var names []string
 	for _, c := range columns {
@@ -53,7 +45,7 @@ func (k *keyspace) objects(replication map[string]string) []object {
 	ks := k.row.Text("keyspace_name")
 	out := []object{{what: "keyspace " + ks, required: true, statements: []string{
 		fmt.Sprintf("CREATE KEYSPACE IF NOT EXISTS %s WITH replication = %s AND durable_writes = %t",
-			types.QuoteName(ks), mapLiteral(replication), k.row["durable_writes"] != false)}}}
+			types.QuoteName(ks), schema.MapLiteral(replication), k.row["durable_writes"] != false)}}}
 	add := func(kind string, r row, rest string) {
 		n := name{ks, r.Text(kind + "_name")}
 		out = append(out, object{what: kind + " " + n.String(), statements: []string{
@@ -167,7 +159,7 @@ func (t *table) options() (out []string) {
 		case string:
 			value = schema.Literal(v)
 		case map[any]any:
-			value = mapLiteral(t.row.TextMap(option))
+			value = schema.MapLiteral(t.row.TextMap(option))
 		}
 		out = append(out, option+" = "+value)
 	}
@@ -197,7 +189,7 @@ func (t *table) objects(existing *table) []object {
 			delete(options, "target")
 			delete(options, "class_name")
 			if kind, using = "CUSTOM ", " USING "+schema.Literal(class); len(options) > 0 {
-				using += " WITH OPTIONS = " + mapLiteral(options)
+				using += " WITH OPTIONS = " + schema.MapLiteral(options)
 			}
 		} else {
 			using = " USING 'legacy_local_table'" // whatever default_secondary_index says
@@ -231,7 +223,7 @@ func (t *table) statements(existing *table) (out []string) {
 		if !t.has("super") && (t.has("dense") || !t.has("compound")) {
 			with = append(with, "COMPACT STORAGE")
 		}
-		with = slices.Concat(with, t.order(), t.options(), []string{gcOption(schema.GCLoading)})
+		with = slices.Concat(with, t.order(), t.options(), t.thriftOption(), []string{gcOption(schema.GCLoading)})
 		out = append(out, fmt.Sprintf("CREATE TABLE IF NOT EXISTS %s (%s, %s) WITH %s", t.quoted(),
 			strings.Join(definitions, ", "), t.primaryKey(), strings.Join(with, " AND ")))
 		existing = &table{others: t.others}

@@ -1,14 +1,10 @@
 package nodetool
 
 import (
-	"fmt"
-	"io"
 	"strings"
 
 	"github.com/spf13/cobra"
 
-	"helenus/ctl/cli"
-	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 )
 
@@ -111,26 +107,6 @@ var alternatives = map[string]string{
 	"sstablerepairedset": "repair does not skip SSTables that are marked as repaired; ctl repair -full " +
 		"reads all of them",
 	"reloadtriggers": "Helenus has no triggers",
-	"enablethrift":   "Helenus has no Thrift interface; clients must use CQL",
-}
-
-// thriftCommands returns the hidden commands with which restart scripts for Cassandra 3 make sure that Thrift is off.
-// Such a script usually stops at the first error, after it has disabled gossip.
-func thriftCommands(c *cli.Context) (out []*cobra.Command) {
-	for name, text := range map[string]string{"disablethrift": "", "statusthrift": running(false) + "\n"} {
-		out = append(out, &cobra.Command{Use: name, Hidden: true, Args: cli.MaxArgs(0),
-			RunE: func(cmd *cobra.Command, _ []string) error {
-				v, err := operation.Version.Ask(cmd.Context(), c.Node(), report.Empty{})
-				if err != nil {
-					return err
-				}
-				if v.Helenus == "" {
-					return report.Errorf(report.Unsupported, "%s is not supported on Cassandra; use its nodetool", name)
-				}
-				return c.Print(report.Service{}, func(w io.Writer) { fmt.Fprint(w, text) })
-			}})
-	}
-	return out
 }
 
 // unsupportedCommands returns a hidden stub for each nodetool command that is not implemented. A stub accepts any flags

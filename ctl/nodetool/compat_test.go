@@ -50,7 +50,7 @@ func TestEveryCommandIsKnown(t *testing.T) {
 	}
 }
 
-// Scripts get only nodetool's lines through a link of that name, and may turn off Thrift unless the node could have it.
+// Scripts get only nodetool's lines through a link of that name.
 func TestScripts(t *testing.T) {
 	ring := report.Ring{Members: []report.Member{{Address: "10.0.0.1", Trouble: "disk full"}}, Note: "no owners",
 		Repair: "node 10.0.0.1 is down"}
@@ -63,10 +63,6 @@ func TestScripts(t *testing.T) {
 		{"/usr/bin/nodetool", "status", "1.0", 0, "\nNote: no owners\n"},
 		{"ctl", "version", "1.0", 0, "Helenus: 1.0\n"},
 		{"nodetool", "version", "1.0", 0, "ReleaseVersion: 5.0.9\n"},
-		{"ctl", "disablethrift", "1.0", 0, ""},
-		{"ctl", "statusthrift", "1.0", 0, "not running\n"},
-		{"ctl", "disablethrift", "", 1, "use its nodetool\n"},
-		{"ctl", "enablethrift", "1.0", 1, "clients must use CQL\n"},
 	} {
 		node := operation.Handlers{
 			operation.Status.By(func(context.Context, report.KeyspaceRequest) (report.Ring, error) {

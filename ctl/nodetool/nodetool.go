@@ -53,7 +53,7 @@ func commands(c *cli.Context) []*cobra.Command {
 			cmd.ValidArgsFunction = tableCompleter(c)
 		}
 	}
-	return slices.Concat(all, unsupportedCommands(), thriftCommands(c))
+	return slices.Concat(all, unsupportedCommands())
 }
 
 func clusterCommands(c *cli.Context) []*cobra.Command {
@@ -107,6 +107,12 @@ func lifecycleCommands(c *cli.Context) []*cobra.Command {
 			disableBinaryCmd(c)),
 		cli.Define("statusbinary", "Print whether the node accepts CQL clients (native transport)", "ctl statusbinary",
 			call(c, operation.StatusBinary, noArgs, printService)),
+		cli.Define("enablethrift", "Start accepting Thrift clients", "ctl enablethrift",
+			call(c, operation.SwitchThrift, fixed(report.Switch{On: true}), printNothing)),
+		cli.Define("disablethrift", "Stop accepting Thrift clients", "ctl disablethrift",
+			call(c, operation.SwitchThrift, fixed(report.Switch{On: false}), printNothing)),
+		cli.Define("statusthrift", "Print whether the node accepts Thrift clients", "ctl statusthrift",
+			call(c, operation.StatusThrift, noArgs, printService)),
 	}
 }
 

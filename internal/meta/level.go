@@ -3,6 +3,8 @@ package meta
 import (
 	"errors"
 	"fmt"
+
+	"helenus/internal/meta/ddl"
 )
 
 // Level is a feature level: the set of changes, fields and messages that a build understands. The cluster's
@@ -47,6 +49,9 @@ type leveled interface {
 func minLevel(c Change) Level {
 	if l, ok := c.(leveled); ok {
 		return l.minLevel()
+	}
+	if s, ok := c.(ddl.Statement); ok && ddl.SetsThrift(s) {
+		return Level2
 	}
 	return 0
 }

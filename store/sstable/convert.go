@@ -95,6 +95,9 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 		} else if c.table.Compact == schema.Sparse {
 			o.Table = m.header.withHiddenColumns(c.table)
 			s.otherHidden = o.Table != c.table
+			if !d.Version.Native() {
+				o.Table, s.declared = m.header.withThriftNames(o.Table)
+			}
 		}
 	}
 	var err error
@@ -102,7 +105,8 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 		return err
 	}
 	filter := allRows()
-	if s.super || slices.ContainsFunc(slices.Concat(c.table.Statics, c.table.Regulars), isCounter) {
+	counters := slices.ContainsFunc(slices.Concat(c.table.Statics, c.table.Regulars), isCounter)
+	if s.super || s.declared != nil || counters {
 		filter.PieceBytes = 0 // their cells are rewritten, and Limits.ValueBytes bounds such a row
 	}
 	s.Partitions = s.t.Scan(filter, ReadOptions{Sequential: true})
@@ -116,7 +120,7 @@ func (c *Converter) Add(fsys vfs.FS, dir string, d Descriptor) error {
 func isCounter(c *schema.Column) bool { return c.Type.Kind == types.Counter }
 
 // withHiddenColumns returns a sparse table with the hidden columns of the file, or def itself if it already has their
-// types. CQL always creates them as text and blob, but Thrift could choose any types.
+// types. They are text and blob unless the table option schema.Thrift has chosen others.
 func (h *header) withHiddenColumns(def *schema.Table) *schema.Table {
 	file, err := h.schema()
 	if err != nil || len(file.Clustering) != 1 || len(file.Regulars) > 1 {
@@ -130,6 +134,36 @@ func (h *header) withHiddenColumns(def *schema.Table) *schema.Table {
 	other := *def
 	other.Clustering, other.Regulars = file.Clustering, file.Regulars
 	return other.Finish()
+}
+
+// withThriftNames returns a sparse table whose declared columns are named as in a file of Cassandra 3, which has their
+// Thrift names, and the position in def of each of them. It returns def and nil if the names are the same.
+func (h *header) withThriftNames(def *schema.Table) (*schema.Table, []int32) {
+	comparator := def.Clustering[0].Type
+	if comparator.Kind == types.Text || comparator.Kind == types.ASCII {
+		return def, nil
+	}
+	other, positions := *def, map[string]int32{}
+	other.Statics, other.Dropped, other.Indexes = nil, nil, nil
+	for _, hc := range h.statics {
+		name := schema.DeclaredName(comparator, []byte(hc.name))
+		if c := cmp.Or(def.Column(name), def.Column(hc.name)); c != nil && c.Kind == schema.Static {
+			renamed := *c
+			renamed.Name, positions[hc.name] = hc.name, int32(c.Position)
+			other.Statics = append(other.Statics, &renamed)
+		}
+		for _, d := range def.Dropped {
+			if d.Name == name {
+				d.Name = hc.name
+				other.Dropped = append(other.Dropped, d)
+			}
+		}
+	}
+	var declared []int32
+	for _, c := range other.Finish().Statics {
+		declared = append(declared, positions[c.Name])
+	}
+	return &other, declared
 }
 
 // Converted describes the SSTable that Converter.Write has written.
@@ -217,7 +251,8 @@ type convertedScan struct {
 	c           *Converter
 	t           *Table
 	super       bool
-	otherHidden bool // see withHiddenColumns
+	otherHidden bool    // see withHiddenColumns
+	declared    []int32 // see withThriftNames
 	current     convertedPartition
 }
 
@@ -225,6 +260,21 @@ type convertedScan struct {
 type convertedPartition struct {
 	tidyPartition
 	scan *convertedScan
+}
+
+// StaticRow implements row.Partition.
+func (p *convertedPartition) StaticRow() *row.Row {
+	r := p.tidyPartition.StaticRow()
+	if r == nil || p.scan.declared == nil {
+		return r
+	}
+	moved := *r
+	moved.Cells = slices.Clone(r.Cells)
+	for i, c := range r.Cells {
+		moved.Cells[i].Column = p.scan.declared[c.Column]
+	}
+	slices.SortFunc(moved.Cells, func(a, b row.Cell) int { return cmp.Compare(a.Column, b.Column) })
+	return &moved
 }
 
 // Next implements row.Partition.
@@ -256,9 +306,9 @@ func (s *convertedScan) Next() (row.Partition, error) {
 func (s *convertedScan) check(u *row.Unfiltered) error {
 	to := s.c.table
 	if s.otherHidden {
-		return s.t.schemaMismatch(to, "partition %#x has undeclared Thrift columns with names of type %s: use a table "+
-			"without COMPACT STORAGE, in which the declared columns are static, and which has the clustering column "+
-			"column1 and the column value", s.current.Key().Bytes, s.t.Schema().Clustering[0].Type)
+		return s.t.schemaMismatch(to, "partition %#x has undeclared Thrift columns with names of type %s: create the "+
+			"table with the option thrift = {'layout': 'declared', 'comparator': ..., "+
+			"'default_validation_class': ...}", s.current.Key().Bytes, s.t.Schema().Clustering[0].Type)
 	}
 	if u.Row == nil {
 		return nil
@@ -267,11 +317,11 @@ func (s *convertedScan) check(u *row.Unfiltered) error {
 		s.c.HiddenRows++
 	}
 	values := row.ReadValues(to.ClusteringTypes(), len(to.Clustering), u.Row.Clustering.Values)
-	for _, c := range to.Clustering {
-		if v, _ := values.Next(); v == nil {
-			return fmt.Errorf("%s: partition %#x has a row without a value for clustering column %s, which Helenus "+
-				"cannot store: in Cassandra, rewrite such rows with complete keys, delete them, and compact the table "+
-				"after gc_grace_seconds", s.t.o.Descriptor.File(Data), s.current.Key().Bytes, c.Name)
+	for i, c := range to.Clustering {
+		isShorterName := to.Compact == schema.Dense && i > 0
+		if v, _ := values.Next(); v == nil && !isShorterName {
+			return fmt.Errorf("%s: partition %#x has a row without a value for clustering column %s, which only a "+
+				"COMPACT STORAGE table can store", s.t.o.Descriptor.File(Data), s.current.Key().Bytes, c.Name)
 		}
 	}
 	return nil

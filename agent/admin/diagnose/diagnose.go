@@ -30,6 +30,7 @@ type System interface {
 // Subsystems reports the state of the rest of the node.
 type Subsystems interface {
 	ServesCQL() bool
+	ServesThrift() bool
 	Mode() report.Mode
 	FlushErrors() []error // see store.Store.FlushErrors
 	Certificates() []report.HostCertificate
@@ -170,6 +171,11 @@ func (a *Admin) listeners(ctx context.Context) []report.Listener {
 		// With an authenticator, the admin API refuses plaintext from other hosts.
 		{Kind: report.AdminListener, Address: c.AdminAddress, Port: c.AdminPort, Serving: true, Authenticated: logins,
 			Encrypted: logins},
+	}
+	if a.opts.Subsystems.ServesThrift() {
+		thrift := out[1] // it is protected like the CQL port
+		thrift.Kind, thrift.Port, thrift.Serving = report.ThriftListener, c.RPCPort, true
+		out = append(out, thrift)
 	}
 	for i := range out {
 		if address, err := a.opts.Resolve(ctx, out[i].Address); err == nil {

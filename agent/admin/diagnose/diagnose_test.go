@@ -146,6 +146,7 @@ func TestProfiles(t *testing.T) {
 // failingFlushes is a node that serves clients, but cannot flush.
 type failingFlushes struct{}
 
+func (failingFlushes) ServesThrift() bool                                { return false }
 func (failingFlushes) ServesCQL() bool                                   { return true }
 func (failingFlushes) Mode() report.Mode                                 { return report.Serving }
 func (failingFlushes) FlushErrors() []error                              { return []error{errors.New("denied")} }

@@ -199,6 +199,10 @@ var (
 		"Check whether the native transport is running.")
 	SwitchBinary = change[report.Switch, report.Service](Operate, "switchbinary", "/native/switch",
 		"Enable or disable the native transport.")
+	StatusThrift = query[report.Empty, report.Service](View, "statusthrift", "/thrift/status",
+		"Check whether the Thrift server is running.")
+	SwitchThrift = change[report.Switch, report.Service](Operate, "switchthrift", "/thrift/switch",
+		"Enable or disable the Thrift server.")
 	ClientStats = query[report.Empty, report.Clients](View, "clientstats", "/clients", "List the client connections.")
 )
 

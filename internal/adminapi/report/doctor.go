@@ -103,6 +103,7 @@ type ListenerKind string
 const (
 	StorageListener ListenerKind = "storage"
 	CQLListener     ListenerKind = "CQL"
+	ThriftListener  ListenerKind = "Thrift" // listed only while it is open
 	AdminListener   ListenerKind = "admin"
 )
 

@@ -35,7 +35,8 @@ func (id TableID) String() string {
 	return fmt.Sprintf("%x-%x-%x-%x-%x", id[0:4], id[4:6], id[6:8], id[8:10], id[10:16])
 }
 
-func mapText(m map[string]string) string {
+// MapLiteral formats a map of strings as CQL, sorted by key.
+func MapLiteral(m map[string]string) string {
 	var parts []string
 	for _, k := range slices.Sorted(maps.Keys(m)) {
 		parts = append(parts, Literal(k)+": "+Literal(m[k]))
@@ -102,7 +103,7 @@ func (t *Table) CreateStatement(internals bool) string {
 	if t.Virtual {
 		with = append(with, "comment = "+Literal(t.Options.Comment))
 	} else {
-		with = append(with, t.Options.lines()...)
+		with = slices.Concat(with, t.Options.lines(), t.thriftOption())
 	}
 	b.WriteString(strings.Join(with, "\n    AND ") + ";")
 	if t.Virtual {
@@ -202,7 +203,7 @@ func (t *Table) orderText() string {
 func (o *Options) lines() []string {
 	extensions := make([]string, 0, len(o.Extensions))
 	for _, k := range slices.Sorted(maps.Keys(o.Extensions)) {
-		if k == TombstoneGC {
+		if k == TombstoneGC || k == Thrift {
 			continue // it has a line of its own
 		}
 		extensions = append(extensions, Literal(k)+": 0x"+hex.EncodeToString(o.Extensions[k]))
@@ -211,11 +212,11 @@ func (o *Options) lines() []string {
 		"additional_write_policy = " + Literal(o.AdditionalWritePolicy),
 		fmt.Sprintf("allow_auto_snapshot = %t", o.AllowAutoSnapshot),
 		"bloom_filter_fp_chance = " + FormatDouble(o.BloomFilterFPChance),
-		"caching = " + mapText(o.Caching),
+		"caching = " + MapLiteral(o.Caching),
 		fmt.Sprintf("cdc = %t", o.CDC),
 		"comment = " + Literal(o.Comment),
-		"compaction = " + mapText(o.Compaction),
-		"compression = " + mapText(o.Compression),
+		"compaction = " + MapLiteral(o.Compaction),
+		"compression = " + MapLiteral(o.Compression),
 		"memtable = " + Literal(o.Memtable),
 		"crc_check_chance = " + FormatDouble(o.CRCCheckChance),
 		fmt.Sprintf("default_time_to_live = %d", o.DefaultTTLSeconds),

@@ -23,7 +23,7 @@ type Index struct {
 }
 
 // OptionsText formats the options as a CQL map.
-func (x *Index) OptionsText() string { return mapText(x.Options) }
+func (x *Index) OptionsText() string { return MapLiteral(x.Options) }
 
 // Similarity returns the name of the index's vector similarity function, or "" for the default.
 func (x *Index) Similarity() string { return strings.ToLower(x.Options["similarity_function"]) }

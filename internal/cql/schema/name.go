@@ -87,7 +87,7 @@ func Uses(t *types.Type, f func(name string)) {
 }
 
 // Key returns a string that is equal for equal replication settings.
-func (r Replication) Key() string { return r.Class + " " + mapText(r.Options) }
+func (r Replication) Key() string { return r.Class + " " + MapLiteral(r.Options) }
 
 // WithTable returns a Keyspace in which a table is replaced or added.
 func (k *Keyspace) WithTable(t *Table) *Keyspace {

@@ -58,7 +58,9 @@ func (c AddColumns) apply(s *Catalog) (*Catalog, error) {
 			return nil, invalid("Column with name '%s' already exists", def.Name)
 		}
 		if t.Compact != schema.NotCompact {
-			return nil, invalid("Cannot add new column to a COMPACT STORAGE table")
+			if err := declare(t, &def); err != nil {
+				return nil, err
+			}
 		}
 		col, err := newColumn(t, s.Schema.Keyspaces[c.Keyspace], def)
 		if err != nil {
@@ -253,6 +255,9 @@ func (c AlterTableOptions) apply(s *Catalog) (*Catalog, error) {
 	}
 	if id != (schema.TableID{}) {
 		return nil, config("Cannot alter table id.")
+	}
+	if hiddenTypes(c.Properties) != nil {
+		return nil, errHiddenTypes()
 	}
 	t.Options, t.PurgedBefore = options, max(t.PurgedBefore, c.PurgedBefore)
 	return s.withTable(t)

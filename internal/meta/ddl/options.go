@@ -96,7 +96,7 @@ var tableProperty = func() map[string]bool {
 	for _, name := range strings.Fields(`additional_write_policy allow_auto_snapshot bloom_filter_fp_chance caching cdc
 		comment compaction compression crc_check_chance default_time_to_live extensions gc_grace_seconds id
 		incremental_backups max_index_interval memtable memtable_flush_period_in_ms min_index_interval read_repair
-		speculative_retry tombstone_gc`) {
+		speculative_retry thrift tombstone_gc`) {
 		m[name] = true
 	}
 	return m
@@ -127,7 +127,7 @@ func setOption(o *schema.Options, p Property) (err error) {
 		o.IncrementalBackups, err = parseBool(p)
 	case "cdc":
 		o.CDC, err = parseBool(p)
-	case "caching", "compaction", "compression", "extensions", schema.TombstoneGC:
+	case "caching", "compaction", "compression", "extensions", schema.TombstoneGC, schema.Thrift:
 		return setMapOption(o, p)
 	default:
 		return setTextOption(o, p)
@@ -173,6 +173,8 @@ func setMapOption(o *schema.Options, p Property) (err error) {
 		o.Compression, err = compression(p.Map)
 	case schema.TombstoneGC:
 		err = setGCMode(o, p.Map)
+	case schema.Thrift:
+		err = setThriftLayout(o, p.Map)
 	} // extensions are accepted and ignored, as in Cassandra
 	return err
 }

@@ -161,6 +161,10 @@ func (c DropCompactStorage) apply(s *Catalog) (*Catalog, error) {
 		return nil, invalid("Cannot DROP COMPACT STORAGE on table without COMPACT STORAGE")
 	}
 	t.Compact = schema.NotCompact
+	if t.Options.ThriftLayout() != schema.ThriftSuper {
+		t.Options = t.Options.Clone()
+		delete(t.Options.Extensions, schema.Thrift)
+	}
 	return s.withTable(t)
 }
 

@@ -50,6 +50,9 @@ func (c CreateTable) apply(s *Catalog) (*Catalog, error) {
 			return nil, err
 		}
 	}
+	if err := setHiddenTypes(t, c.Properties); err != nil {
+		return nil, err
+	}
 	applyRules(t, c.Rules)
 	t.Finish()
 	if err := checkTable(t); err != nil {
@@ -217,7 +220,7 @@ func checkTable(t *schema.Table) error {
 	if counters && t.Options.DefaultTTLSeconds > 0 {
 		return errCounterTTL
 	}
-	return nil
+	return checkThriftLayout(t)
 }
 
 // parseTableID reads the property `id`.

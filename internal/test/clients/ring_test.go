@@ -31,6 +31,8 @@ type ring struct {
 	datacenter          string
 	cql, storage, admin int // the same at every address, as drivers expect
 	members             []*member
+	settings            string // more lines of helenus.yaml
+	oneAddress          bool   // each member serves clients on its internode address
 }
 
 // member is one node of a ring. Numbers start at 1.
@@ -66,7 +68,7 @@ func (r *ring) add(bootstrap bool) *member {
 	m := &member{r: r, number: len(r.members) + 1}
 	m.host = address(m.number)
 	m.native = m.host
-	if m.number > 3 {
+	if m.number > 3 && !r.oneAddress {
 		m.native = address(100 + m.number) // a CQL address that differs from the internode address
 	}
 	dir := filepath.Join(r.dir, strconv.Itoa(m.number))
@@ -85,7 +87,7 @@ func (r *ring) add(bootstrap bool) *member {
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		r.t.Fatal(err)
 	}
-	for name, text := range map[string]string{m.config: text,
+	for name, text := range map[string]string{m.config: text + r.settings,
 		filepath.Join(dir, "cassandra-rackdc.properties"): fmt.Sprintf("dc=%s\nrack=rack%d\n", r.datacenter,
 			(m.number-1)%3+1)} {
 		if err := os.WriteFile(name, []byte(text), 0o600); err != nil {

@@ -22,9 +22,10 @@ import (
 // Each partition has one writer, and each write has a greater number than those before it. The number is the value,
 // and also the timestamp where the client may choose one, so a restore that went by timestamps would fail.
 type Timeline struct {
-	keyspace string
-	now      func() time.Time
-	hasLarge bool // see AddLargeTable
+	keyspace  string
+	now       func() time.Time
+	hasLarge  bool // see AddLargeTable
+	hasThrift bool // see AddThriftTable
 
 	mu          sync.Mutex         // guards the fields below, and every write
 	writes      map[Place][]*write // oldest first
@@ -417,6 +418,11 @@ func (l *Timeline) Read(ctx context.Context, c *client.Conn, level helenus.Consi
 				int64(binary.BigEndian.Uint64(row[1])), len(row) > 2 && row[2] != nil}
 		}
 	}
+	if l.hasThrift {
+		if err := l.readColumns(ctx, c, level, out); err != nil {
+			return nil, err
+		}
+	}
 	if l.hasLarge {
 		return out, l.readElements(ctx, c, level, out)
 	}
@@ -434,7 +440,7 @@ func (l *Timeline) Check(found map[Place]Value, e Expectation) (required int, _ 
 		}
 	}
 	for p, writes := range l.writes {
-		if p.Table != LargeTable && slices.ContainsFunc(writes, e.requires) {
+		if slices.Contains(timelineTables, p.Table) && slices.ContainsFunc(writes, e.requires) {
 			required++
 		}
 		if !l.allows(p, found[p], e) {

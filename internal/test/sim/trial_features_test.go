@@ -12,6 +12,7 @@ import (
 	"helenus"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/history"
+	"helenus/internal/test/thrifttest"
 )
 
 // trialFeature is something that a trial's cluster or workload may use. All fields but option may be empty.
@@ -53,6 +54,8 @@ func features() []trialFeature {
 		{option: option{name: "indexes", percent: 30}, start: (*trial).createIndex, check: (*trial).checkIndex},
 		{option: option{name: largeRows, percent: 25}, writes: []history.Kind{history.Elements},
 			start: (*trial).createLargeRows, check: (*trial).checkLargeRows},
+		{option: option{name: "Thrift", percent: 25}, settings: []string{"start_rpc", "true"},
+			start: (*trial).startThrift, check: (*trial).checkThrift},
 		{option: option{name: backedUp, percent: 40}, start: (*trial).enableBackup}, // see checkBackup
 	}
 }
@@ -110,6 +113,50 @@ func (x *trial) generateKeys() {
 		req.Params.Consistency = helenus.LocalQuorum
 		_, _ = c.Do(ctx, req) // it may fail
 	})
+}
+
+func (x *trial) startThrift() {
+	x.define(x.timeline.AddThriftTable())
+	w := x.timeline.Writer()
+	x.client("Thrift", 700*time.Millisecond, func(a *Actor, _ *client.Conn, n *Node) {
+		// It may fail.
+		_ = withThrift(a, n, time.Second, func(c thrifttest.Client) error { return w.WriteThrift(c, a.Rand) })
+	})
+}
+
+// withThrift calls do with a new Thrift connection.
+func withThrift(a *Actor, n *Node, timeout time.Duration, do func(thrifttest.Client) error) error {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	conn, err := n.host.net.Host(a.Name).Dial(ctx, fmt.Sprintf("%s:%d", n.cfg.RPCAddress, n.cfg.RPCPort))
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	c := thrifttest.Client{Conn: conn}
+	if err := errors.Join(c.SetDeadline(time.Now().Add(timeout)), c.Call(nil, "set_keyspace", "ks")); err != nil {
+		return err
+	}
+	return do(c)
+}
+
+// checkThrift checks that Thrift reads the same columns as CQL.
+func (x *trial) checkThrift(found map[history.Place]history.Value) error {
+	want := maps.Clone(found)
+	maps.DeleteFunc(want, func(p history.Place, _ history.Value) bool { return p.Table != history.ThriftTable })
+	x.operate(x.nodes[0], "/thrift/switch", `{"on": true}`) // a restored cluster has the default settings
+	result := make(chan error, 1)
+	x.Go(fmt.Sprint("Thrift reader at ", x.Elapsed()), func(a *Actor) {
+		result <- withThrift(a, x.nodes[0], time.Minute, func(c thrifttest.Client) error {
+			got, err := history.ReadThrift(c)
+			if err == nil && !maps.Equal(got, want) {
+				err = fmt.Errorf("get_range_slices returns %v, but CQL %v", got, want)
+			}
+			return err
+		})
+	})
+	x.RunUntil(3*time.Minute, func() bool { return len(result) > 0 })
+	return <-result
 }
 
 func (x *trial) createView() {

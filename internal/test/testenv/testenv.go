@@ -126,6 +126,20 @@ func Peer() string { return os.Getenv("HELENUS_PEER_CQL") }
 // LegacySSTables returns HELENUS_LEGACY_SSTABLES, the directory test/data/legacy-sstables in Cassandra's source tree.
 func LegacySSTables() string { return os.Getenv("HELENUS_LEGACY_SSTABLES") }
 
+// Dtest returns HELENUS_DTEST, a checkout of apache/cassandra-dtest, or skips the test.
+func Dtest(t testing.TB) string { return checkout(t, "HELENUS_DTEST") }
+
+// Pycassa returns HELENUS_PYCASSA, a checkout of pycassa/pycassa, or skips the test.
+func Pycassa(t testing.TB) string { return checkout(t, "HELENUS_PYCASSA") }
+
+func checkout(t testing.TB, variable string) string {
+	dir := os.Getenv(variable)
+	if dir == "" {
+		t.Skipf("runs if %s is the absolute path of a checkout", variable)
+	}
+	return dir
+}
+
 // number returns the value of a numeric environment variable, or fallback if it is unset. It panics on an invalid
 // value, so that a test never silently runs at the wrong size.
 func number(name string, fallback uint64) uint64 {
