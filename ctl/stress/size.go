@@ -119,7 +119,11 @@ func (f *sizeFlags) measurement(cmd *cobra.Command, c *cli.Context, file string)
 		if err != nil {
 			return nil, cli.Errorf("%s is not a measurement of ctl size: %v", file, err)
 		}
-		return m, allowOnly(cmd, "a saved measurement", func(name string) bool { return f.measuring.Lookup(name) == nil })
+		return m, allowOnly(
+			cmd,
+			"a saved measurement",
+			func(name string) bool { return f.measuring.Lookup(name) == nil },
+		)
 	}
 	f.save = cmp.Or(f.save, strings.TrimSuffix(path.Base(file), path.Ext(file))+".size.json")
 	_, noDirectory := os.Stat(path.Dir(f.save))

@@ -32,7 +32,14 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 	n, x := &f.need, &f.experiment
 	flags.SortFlags = false
 	define(flags, &n.Rate, parseCount, "rate", "", "Peak `number` of operations per second, such as 50k")
-	define(flags, &n.Goals, capacity.ParseGoals, "slo", "p99<50ms", "Latency `objectives`, such as read.p99<10ms,mean<2ms")
+	define(
+		flags,
+		&n.Goals,
+		capacity.ParseGoals,
+		"slo",
+		"p99<50ms",
+		"Latency `objectives`, such as read.p99<10ms,mean<2ms",
+	)
 	define(flags, &n.Data, parseAmount, "data", "", "Initial `amount` of data, for one replica: rows (2b) or bytes on "+
 		"disk (500GiB)")
 	define(flags, &n.Growth, parseAmount, "growth", "", "Daily `amount` of new data (default: none, or all writes "+
@@ -42,10 +49,24 @@ func (f *sizeFlags) register(flags *pflag.FlagSet) {
 		"ttl", "", "The `time` after which rows expire, or 0 (default: that of the table)")
 	flags.IntVar(&n.Replicas, "replicas", 3, "Replication factor")
 	flags.StringVar((*string)(&n.Survive), "survive", "zone", "What may fail at the peak: zone, node or none")
-	define(flags, &n.Utilization, parsePercent, "utilization", "70%", "Highest utilization during a failure, in `percent`")
+	define(
+		flags,
+		&n.Utilization,
+		parsePercent,
+		"utilization",
+		"70%",
+		"Highest utilization during a failure, in `percent`",
+	)
 	define(flags, &n.ReplaceMax, parseTime, "replace-within", "12h", "Longest `time` to stream the data of a lost node")
 	define(flags, &n.Retention, parseTime, "backup-retention", "7d", "The `time` for which backups are kept, or 0")
-	define(flags, &n.Average, parsePercent, "average", "50%", "Mean rate in `percent` of the peak, for costs and growth")
+	define(
+		flags,
+		&n.Average,
+		parsePercent,
+		"average",
+		"50%",
+		"Mean rate in `percent` of the peak, for costs and growth",
+	)
 	define(flags, &n.Hot, parsePercent, "hot", "100%", "The part of the data that is read, in `percent`")
 	define(flags, &n.CPUSpeed, parseCount, "cpu-speed", "1", "Speed of the machines' cores as a `multiple` of the "+
 		"measured ones")
@@ -153,7 +174,15 @@ func parseAmount(text string) (sizing.Amount, error) {
 	if rows, err := parseCount(text); err == nil || text == "0" {
 		return sizing.Amount{Rows: rows}, nil
 	}
-	bytes, err := quantity(text, map[string]float64{"mib": 1 << 20, "gib": 1 << 30, "tib": 1 << 40, "pib": 1 << 50,
-		"mb": 1e6, "gb": 1e9, "tb": 1e12, "pb": 1e15}, 0, 1e18, "rows such as 20m or 2b, or bytes such as 500GiB or 1.5TB")
+	bytes, err := quantity(text, map[string]float64{
+		"mib": 1 << 20,
+		"gib": 1 << 30,
+		"tib": 1 << 40,
+		"pib": 1 << 50,
+		"mb":  1e6,
+		"gb":  1e9,
+		"tb":  1e12,
+		"pb":  1e15,
+	}, 0, 1e18, "rows such as 20m or 2b, or bytes such as 500GiB or 1.5TB")
 	return sizing.Amount{Bytes: bytes}, err
 }

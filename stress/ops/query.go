@@ -101,7 +101,8 @@ func (k *queryKind) statements() []*statement {
 func (k *queryKind) afterPrepare() (err error) {
 	rows := k.table.mustGenerator()
 	k.indexes, err = markers(k.text.known.Load().Params, rows)
-	k.keysOnly = !slices.ContainsFunc(k.indexes, func(at int) bool { return at >= len(rows.Keys)+len(rows.Clusterings) })
+	keys := len(rows.Keys) + len(rows.Clusterings)
+	k.keysOnly = !slices.ContainsFunc(k.indexes, func(at int) bool { return at >= keys })
 	return err
 }
 
@@ -176,19 +177,12 @@ func (a *queryAction) begin() *proto.Request {
 	if a.check != nil {
 		a.check.rows.Partition(seed)
 	}
-	a.buf.reset()
 	if a.row = a.o.step.Row; a.load.opt.Script == nil {
 		a.row = a.o.random.IntN(count)
 	}
 	a.generate(a.row)
-	for _, at := range a.indexes {
-		if !a.query.SameRow && at >= len(a.rows.Keys) && count > 1 {
-			a.generate(a.o.random.IntN(count))
-		}
-		a.buf.add(a.cells[at])
-	}
+	a.bind(count)
 	a.o.setToken(a.rows, a.cells)
-	a.values = a.buf.values(a.values[:0])
 	a.request.Params.Values = a.values
 	if a.load.opt.Inline {
 		a.inline()
@@ -201,6 +195,24 @@ func (a *queryAction) begin() *proto.Request {
 		return a.read
 	}
 	return a.request
+}
+
+// bind sets a.values, for a partition of count rows. Only values of different rows have to be copied.
+func (a *queryAction) bind(count int) {
+	if a.values = a.values[:0]; a.query.SameRow {
+		for _, at := range a.indexes {
+			a.values = append(a.values, proto.Value{Bytes: a.cells[at]})
+		}
+		return
+	}
+	a.buf.reset()
+	for _, at := range a.indexes {
+		if at >= len(a.rows.Keys) && count > 1 {
+			a.generate(a.o.random.IntN(count))
+		}
+		a.buf.add(a.cells[at])
+	}
+	a.values = a.buf.values(a.values)
 }
 
 // generate sets a.cells to as much of a row as the bind markers need.

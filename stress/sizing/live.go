@@ -148,7 +148,7 @@ func (a *Assessment) measure(nodes []ObservedNode, need *Need) {
 		a.PeakRate += max(n.peak(requests), 0)
 		a.HistorySeconds = max(a.HistorySeconds, covered(&n.Short), covered(&n.Long), covered(&n.Trend))
 		if own := n.peak(func(s *report.Series) []float32 { return s.ProcessCPU }); cpu-own > othersBusyMax {
-			a.Notes = append(a.Notes, sentence("%v itself used only %v of its machine's CPU; the rest is other processes.",
+			a.Notes = append(a.Notes, sentence("%v itself used only %v of its machine's CPU.",
 				n.Address, percent(own)))
 		}
 		busy := n.peak(func(s *report.Series) []float32 { return s.DiskBusy })
@@ -213,7 +213,10 @@ func (a *Assessment) checkZones(o *Observation) {
 	}
 	if i := slices.IndexFunc(a.Resources, func(h Headroom) bool { return h.ZoneDown > 1 }); i >= 0 {
 		h := &a.Resources[i]
-		a.ZoneProblems = append(a.ZoneProblems, sentence("%v would need %v of its %v", h.Node, percent(h.ZoneDown), h.Name))
+		a.ZoneProblems = append(
+			a.ZoneProblems,
+			sentence("%v would need %v of its %v", h.Node, percent(h.ZoneDown), h.Name),
+		)
 	}
 	a.SurvivesZone = len(a.ZoneProblems) == 0
 }
@@ -245,8 +248,11 @@ func (a *Assessment) advise(horizon time.Duration) {
 
 // WriteText prints the assessment.
 func (a *Assessment) WriteText(w io.Writer) {
-	fmt.Fprint(w, sentence("Datacenter %v: nodes %v, zones %v, history %v, peak %v op/s", a.Datacenter, a.Nodes, a.Zones,
-		duration(a.HistorySeconds), a.PeakRate))
+	fmt.Fprint(
+		w,
+		sentence("Datacenter %v: nodes %v, zones %v, history %v, peak %v op/s", a.Datacenter, a.Nodes, a.Zones,
+			duration(a.HistorySeconds), a.PeakRate),
+	)
 	if a.TrafficGrowth != nil {
 		fmt.Fprintf(w, ", %+.0f%% in 30 days", *a.TrafficGrowth*30*100)
 	}

@@ -269,7 +269,8 @@ func (m *Measurement) cpuMicrosAt(inFlight float64) float64 {
 		return m.Steps[0].CPUMicros
 	}
 	a, b := &m.Steps[i-1], &m.Steps[i]
-	return a.CPUMicros * math.Pow(b.CPUMicros/a.CPUMicros, math.Log(inFlight/a.InFlight)/math.Log(b.InFlight/a.InFlight))
+	position := math.Log(inFlight/a.InFlight) / math.Log(b.InFlight/a.InFlight)
+	return a.CPUMicros * math.Pow(b.CPUMicros/a.CPUMicros, position)
 }
 
 // provision returns the smallest volume with the demanded size and speed, within its limits.

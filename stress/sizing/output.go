@@ -130,15 +130,18 @@ func (p *Plan) charts() []*chart {
 	}
 	disk := &chart{Title: "Data on a disk of " + size(best.Disk.GiB*gib), Full: best.Disk.GiB * gib,
 		Limit: best.Disk.GiB * gib * m.fillMax()}
-	for quarter := range time.Duration(5) {
-		after := m.need.Horizon / 4 * quarter
+	for quarter := range 5 {
+		after := m.need.Horizon / 4 * time.Duration(quarter)
 		bytes := best.DataBytes * m.need.bytesAt(m.Measurement, after) / m.dataBytes()
 		disk.add(fmt.Sprintf("day %.0f", days(after)), size(bytes), bytes)
 	}
 	cpu := &chart{Title: "Measured CPU per operation"}
 	for _, s := range m.Steps {
-		cpu.add(sentence("%v in flight", s.InFlight), sentence("%v µs, p99 %v ms", s.CPUMicros, s.Latencies[""].P99/1e3),
-			s.CPUMicros)
+		cpu.add(
+			sentence("%v in flight", s.InFlight),
+			sentence("%v µs, p99 %v ms", s.CPUMicros, s.Latencies[""].P99/1e3),
+			s.CPUMicros,
+		)
 	}
 	return []*chart{cost, use, disk, cpu}
 }

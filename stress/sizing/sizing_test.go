@@ -91,7 +91,10 @@ func observed(replicas int, at func(ago float32) (cpu, disk float32)) *Observati
 	s.ProcessCPU = s.CPU
 	o, h, all := &Observation{}, report.History{StepSeconds: 7200, Series: s}, []report.Replica{}
 	for _, id := range []string{"a", "b", "c"} {
-		o.Nodes = append(o.Nodes, ObservedNode{Member: report.Member{Address: id, HostID: id, Rack: id}, Short: h, Trend: h})
+		o.Nodes = append(
+			o.Nodes,
+			ObservedNode{Member: report.Member{Address: id, HostID: id, Rack: id}, Short: h, Trend: h},
+		)
 		all = append(all, report.Replica{HostID: id, Rack: id})
 	}
 	o.Keyspaces = []report.TokenRanges{{Keyspace: "ks", Ranges: []report.TokenRange{{Replicas: all[:replicas]}}}}

@@ -135,7 +135,11 @@ func (b *latencyBench) scan() {
 	began := time.Now()
 	for i := range int64(16) {
 		c, from := b.connect(), math.MinInt64+i*width
-		text := fmt.Sprintf("SELECT count(*) FROM bench.disk WHERE token(key) > %d AND token(key) <= %d", from, from+width)
+		text := fmt.Sprintf(
+			"SELECT count(*) FROM bench.disk WHERE token(key) > %d AND token(key) <= %d",
+			from,
+			from+width,
+		)
 		all.Go(func() {
 			for ; time.Since(began) < b.size.paced; done.Add(1) {
 				if _, err := c.Query(context.Background(), text); err != nil {

@@ -221,10 +221,16 @@ func (s *backupSite) startWriters() (stop func()) {
 // bulkLoad returns a load that inserts or reads some rows of the bulk data.
 func (s *backupSite) bulkLoad(kind preset.Kind, first, count uint64) preset.Config {
 	cfg := preset.Config{Workload: workload(s.bulk, preset.Sequential, kind), Consistency: helenus.Quorum}
-	cfg.Config = stress.Config{Operations: count, Depth: 16, Connections: len(s.members),
-		Username: "orders", Password: ordersPassword, Retries: 20,
+	cfg.Config = stress.Config{
+		Operations:   count,
+		Depth:        16,
+		Connections:  len(s.members),
+		Username:     "orders",
+		Password:     ordersPassword,
+		Retries:      20,
 		StallTimeout: loadTimeout,
-		Dial:         func(ctx context.Context, address string) (net.Conn, error) { return s.dial(ctx, "tcp", address) }}
+		Dial:         func(ctx context.Context, address string) (net.Conn, error) { return s.dial(ctx, "tcp", address) },
+	}
 	cfg.Workload.First = first
 	for _, m := range s.members {
 		cfg.Addresses = append(cfg.Addresses, fmt.Sprint(m.Address, ":", cqlPort))

@@ -237,7 +237,11 @@ func TestPredictions(t *testing.T) {
 				"--sample 60k --trial 2s --allow-busy", load.example, load.mix))
 		})
 		t.Run(load.example+"/3", func(t *testing.T) {
-			newSizedLab(t, dir, 3).compare(load, sizedMachine{0.35, 2048, 3000, 100}, sizedMachine{0.35, 256, 1000, 250})
+			newSizedLab(
+				t,
+				dir,
+				3,
+			).compare(load, sizedMachine{0.35, 2048, 3000, 100}, sizedMachine{0.35, 256, 1000, 250})
 		})
 		t.Run(load.example+"/6", func(t *testing.T) {
 			load.partitions *= 2
@@ -268,7 +272,11 @@ func (l *sizedLab) compare(load sizedLoad, machines ...sizedMachine) {
 				l.run("find %s/data/%s -name '*.db' -exec cat {} + >/dev/null || true", p.dir, load.keyspace)
 			}
 		}
-		mix := fmt.Sprintf("'ops(%s)' duration=3s -pop 'dist=uniform(1..%d)' -rate threads=200", load.mix, load.partitions)
+		mix := fmt.Sprintf(
+			"'ops(%s)' duration=3s -pop 'dist=uniform(1..%d)' -rate threads=200",
+			load.mix,
+			load.partitions,
+		)
 		l.stress("%s", mix) // warms the caches
 		l.throttle(m)
 		predicted := l.predict(m, rows, 1)
@@ -284,10 +292,25 @@ func (l *sizedLab) compare(load sizedLoad, machines ...sizedMachine) {
 			l.nodes[i].kill()
 		}
 		down := l.stress("%s fixed=%.0f/s", mix, promised)
-		l.t.Logf("| %s | %d | %v, %d, %d | %.0f / %.0f (%+.0f%%) | %.0f / %.0f (%+.0f%%) | %s / %s | %.0f of %d ms%s |",
-			load.example, len(l.nodes), m.cores, m.memoryMiB, m.iops, predicted.DataBytes/(1<<20), stored/(1<<20),
-			100*(predicted.DataBytes/stored-1), predicted.RateMax, rate, 100*(predicted.RateMax/rate-1),
-			predicted.LimitedBy, limit, down.Latency.P99/1e3, m.p99Milli, map[bool]string{false: ", MISSED"}[m.met(down)])
+		l.t.Logf(
+			"| %s | %d | %v, %d, %d | %.0f / %.0f (%+.0f%%) | %.0f / %.0f (%+.0f%%) | %s / %s | %.0f of %d ms%s |",
+			load.example,
+			len(l.nodes),
+			m.cores,
+			m.memoryMiB,
+			m.iops,
+			predicted.DataBytes/(1<<20),
+			stored/(1<<20),
+			100*(predicted.DataBytes/stored-1),
+			predicted.RateMax,
+			rate,
+			100*(predicted.RateMax/rate-1),
+			predicted.LimitedBy,
+			limit,
+			down.Latency.P99/1e3,
+			m.p99Milli,
+			map[bool]string{false: ", MISSED"}[m.met(down)],
+		)
 	}
 }
 

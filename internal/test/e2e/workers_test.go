@@ -25,8 +25,10 @@ func TestStressWorkers(t *testing.T) {
 	main.AwaitStartup()
 	main.Copy(dir+"/ctl", "/usr/bin/ctl")
 	main.Copy(dir+"/helenus-agent", "/usr/bin/helenus-agent")
-	key := main.Run("chmod +x /usr/bin/ctl /usr/bin/helenus-agent; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; " +
-		"echo StrictHostKeyChecking no >.ssh/config; cat .ssh/id_ed25519.pub")
+	key := main.Run(
+		"chmod +x /usr/bin/ctl /usr/bin/helenus-agent; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; " +
+			"echo StrictHostKeyChecking no >.ssh/config; cat .ssh/id_ed25519.pub",
+	)
 	var clients []string
 	for _, h := range workers {
 		h.AwaitStartup()
@@ -37,8 +39,12 @@ func TestStressWorkers(t *testing.T) {
 		clients = append(clients, "ops@"+h.Net.Address.String())
 	}
 	node, all := main.Net.Address.String(), " --clients "+strings.Join(clients, ",")
-	main.WriteFile("/root/node.yaml", fmt.Appendf(nil, "{listen_address: %[1]s, rpc_address: %[1]s, seed_provider: %[1]s, "+
-		"data_file_directories: [/root/data], commitlog_directory: /root/log, memory_limit: 256MiB}", node), 0o644)
+	main.WriteFile(
+		"/root/node.yaml",
+		fmt.Appendf(nil, "{listen_address: %[1]s, rpc_address: %[1]s, seed_provider: %[1]s, "+
+			"data_file_directories: [/root/data], commitlog_directory: /root/log, memory_limit: 256MiB}", node),
+		0o644,
+	)
 	main.Run("systemd-run helenus-agent --config /root/node.yaml")
 	main.Await("ctl stress write -n 3001 --table one --node " + node)
 
@@ -59,7 +65,10 @@ func TestStressWorkers(t *testing.T) {
 		}
 		parts = append(parts, reply.Result)
 	}
-	if sum := stress.Sum(parts); merged.Operations != 3001 || parts[2].Operations != 1000 || merged.Latency != sum.Latency {
+	if sum := stress.Sum(
+		parts,
+	); merged.Operations != 3001 || parts[2].Operations != 1000 ||
+		merged.Latency != sum.Latency {
 		t.Errorf("%d operations with %+v, but the workers have %+v", merged.Operations, merged.Latency, sum.Latency)
 	}
 	rows := func(table string) string {
