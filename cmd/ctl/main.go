@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/signal"
 	"syscall"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -17,8 +18,13 @@ import (
 var version = "unknown"
 
 func main() {
-	terminated, forget := signal.NotifyContext(context.Background(), syscall.SIGTERM)
-	context.AfterFunc(terminated, forget) // a second SIGTERM kills a command that is still cleaning up
+	terminating := []os.Signal{syscall.SIGTERM}
+	if !signal.Ignored(syscall.SIGHUP) { // as it is under nohup
+		terminating = append(terminating, syscall.SIGHUP)
+	}
+	terminated, forget := signal.NotifyContext(context.Background(), terminating...)
+	// A second signal kills a command that is still cleaning up, but not at once, because timeout(1) always sends two.
+	context.AfterFunc(terminated, func() { time.AfterFunc(100*time.Millisecond, forget) })
 	ctx, stop := signal.NotifyContext(terminated, os.Interrupt)
 	interrupts := make(chan os.Signal, 1)
 	signal.Notify(interrupts, os.Interrupt)

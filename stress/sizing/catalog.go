@@ -93,6 +93,8 @@ func (c *Catalog) addMachine(n yaml.Node) error {
 	switch {
 	case err != nil:
 		return err
+	case strings.ContainsAny(m.Name, "{\r\n"): // it would start a template in tfvars, or a line in a report
+		return fmt.Errorf("line %d: the name %q has a brace or a line break", n.Line(), m.Name)
 	case !m.hasLocalDisk() && c.Volume.Name == "":
 		return fmt.Errorf("line %d: %s has no disk_gib, and the file has no volume", n.Line(), m.Name)
 	case slices.ContainsFunc(c.Machines, func(other Machine) bool { return other.Name == m.Name }):

@@ -148,8 +148,14 @@ func (n *node) arithmetic() (all []Figure) {
 	add("Disk throughput", "%v reads × %v + %v MiB/s of rows × (%v + 2 × %v rewrites) = %v", reads, size(diskReadBytes),
 		n.flushed/mib, max(m.WriteAmplification, 1), n.rewrites, use(2))
 	add("Network", "%v op/s × %v bytes = %v", n.rate, n.internodeBytes()+m.ClientBytes, use(3))
-	busiest, surge := n.busiest(), ZoneFailure.surge(n.nodes)
-	add("Zone down", "%v of %v × %v = %v", percent(busiest.Used()), busiest.Name, surge, percent(busiest.Used()*surge))
+	addFailure := func(name string, f Failure) {
+		busiest, surge := n.busiest(), f.surge(n.nodes)
+		add(name, "%v of %v × %v = %v", percent(busiest.Used()), busiest.Name, surge, percent(busiest.Used()*surge))
+	}
+	if n.need.Survive == NodeFailure {
+		addFailure("Node down", NodeFailure)
+	}
+	addFailure("Zone down", ZoneFailure)
 	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(n.bytes), n.streamBytesPerSec/mib,
 		duration(n.replaceSeconds()))
 	if c := n.cost(); n.catalog.priced() {

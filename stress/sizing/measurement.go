@@ -10,6 +10,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"helenus"
@@ -81,13 +82,17 @@ func (m *Measurement) check() error {
 		m.RowBytes - m.RowIndexBytes, m.RowUncompressedBytes}
 	previous := 0.0
 	for _, s := range m.Steps {
-		positive = append(positive, s.InFlight-previous, s.Rate, s.CPUMicros, 1-s.CPUSpread, s.Latencies[""].Max)
+		positive = append(positive, s.InFlight-previous, s.Rate, s.CPUMicros, 1-s.CPUSpread, 1+s.CPUSpread,
+			s.Latencies[""].Max)
 		previous = s.InFlight
 	}
 	all := append([]float64{m.WriteAmplification, m.CompactionNanos, m.BlocksPerRead, m.RowsWritten, m.ReplicaReads,
-		m.InternodeBytes, m.ClientBytes}, positive...)
+		m.InternodeBytes, m.ClientBytes, float64(m.TTLSeconds), m.Visits, m.SampleRows}, positive...)
 	if valid := slices.Min(positive) > 0 && slices.Min(all) >= 0 && slices.Max(all) < 1e15; !valid {
 		return errors.New("some of its figures are missing or out of range")
+	}
+	if strings.ContainsAny(m.Profile+m.Mix+m.Compaction+strings.Join(m.Warnings, ""), "\r\n") {
+		return errors.New("it has a line break in a name or warning")
 	}
 	_, err := helenus.ParseConsistency(m.Consistency)
 	return err
