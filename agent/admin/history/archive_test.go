@@ -180,7 +180,28 @@ func TestFormat(t *testing.T) {
 		}
 		got += fmt.Sprintf("%s %q\n", name, file)
 	}
-	checkGolden(t, "testdata/v1.txt", got)
+	checkGolden(t, "testdata/v1-elastic.txt", got)
+}
+
+// TestFewerColumns reads the files of release 0.3.0, which has no columns for elastic work.
+func TestFewerColumns(t *testing.T) {
+	text, err := os.ReadFile("testdata/v1.txt")
+	var name, file string
+	if err == nil {
+		_, err = fmt.Sscanf(string(text), "%s %q", &name, &file)
+	}
+	disk := stoppedNode()
+	if err == nil {
+		err = vfs.WriteFile(disk, "/data/"+name, []byte(file))
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := startAt(disk, 2).ask(t, report.HistoryRequest{}).Series
+	want := startAt(stoppedNode(), 2).ask(t, report.HistoryRequest{}).Series
+	if len(got.Reads) == 0 || !slices.Equal(got.Reads, want.Reads) || slices.Max(got.LongReadCPU) != unknown {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
 }
 
 func checkGolden(t *testing.T, golden, got string) {
