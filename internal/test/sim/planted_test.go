@@ -146,6 +146,8 @@ var plants = []plant{
 		[]edit{{"agent/query/expr/typed.go",
 			"s == nil && !f.deterministic()", "s == nil && false"}},
 	},
+	{"a shorter name as a finish includes longer ones", "thrift", trials(127, "Thrift"),
+		[]edit{{"agent/thrift/family.go", "p.complete(s.end.prefix), 1}", "s.end.prefix, 1}"}}},
 	{"movements wait for lost nodes", "forced commands", trials(69, disasters), []edit{{"agent/movement/gap.go",
 		"return slices.Contains(s.Movement.Lost, id) && !alive(id)", "return false"}}},
 	{"clones are not fenced", "lineage", trials(455, disasters), []edit{{"agent/cluster/lineage/history.go",
