@@ -25,6 +25,10 @@ func checkFleet(cfg *config.Config) error {
 		return errors.New("ec2_bucket needs ec2_bucket_region and `certificates: managed`; " +
 			"`helenus-agent init --ec2` sets all three")
 	}
+	contact := cfg.EC2ContactName != "" || cfg.EC2HostedZone != ""
+	if contact && slices.Contains([]string{cfg.EC2ContactName, cfg.EC2HostedZone, cfg.EC2Bucket}, "") {
+		return errors.New("ec2_contact_name and ec2_hosted_zone need each other, and ec2_bucket")
+	}
 	return nil
 }
 
@@ -51,6 +55,9 @@ func newFleet(
 		Address:  c.Node.Broadcast.Addr(),
 		Now:      r.Now,
 		Log:      r.Loggers.For(liveconfig.LogRing),
+
+		ContactName: r.Config.EC2ContactName,
+		HostedZone:  r.Config.EC2HostedZone,
 	})
 	keeper.AdmitInstances(fleet)
 	return fleet

@@ -31,6 +31,25 @@ type Group struct {
 	Retained []string
 }
 
+// HostTag is the tag whose value is the host ID of the node that a volume belongs to.
+const HostTag = "helenus:host"
+
+// Volume is an EBS volume with the directories of a node.
+type Volume struct {
+	ID, Zone string
+	Host     string // the value of HostTag
+	Instance string // the ID of the instance that it is attached to, or ""
+}
+
+// VolumeSpec describes the encrypted gp3 volumes of new nodes. Zero values, except for the size, are EBS's defaults.
+type VolumeSpec struct {
+	SizeGiB       int32             `json:"size_gib"`
+	IOPS          int32             `json:"iops"`
+	ThroughputMiB int32             `json:"throughput_mib"` // per second
+	KMSKey        string            `json:"kms_key_arn"`
+	Tags          map[string]string `json:"tags"`
+}
+
 // Object is the content of an S3 object.
 type Object struct {
 	Data []byte

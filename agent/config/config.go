@@ -145,17 +145,19 @@ type Config struct {
 	CertificateNames    []string // DNS names and addresses for a managed certificate, besides the node's own
 	// EC2Bucket is the S3 bucket through which EC2 instances find the cluster. Setting it turns on agent/cluster/ec2.
 	EC2Bucket, EC2BucketRegion string
-	ClientTLS                  ClientTLS
-	NodeTLS                    NodeTLS
-	AdminAddress               string
-	AdminPort                  int
-	AdminSocket                string // a path, AdminSocketAuto or AdminSocketNone
-	Metrics                    bool
-	MetricsAddress             string // serves metrics to other hosts; empty: only on the admin port
-	MetricsPort                int
-	LogLevel                   string // debug, info, warn or error
-	LogFormat                  string // LogText or LogJSON
-	commitLogSyncDecided       bool
+	// EC2ContactName is a DNS name that the nodes point at themselves, in the Route 53 zone with the ID EC2HostedZone.
+	EC2ContactName, EC2HostedZone string
+	ClientTLS                     ClientTLS
+	NodeTLS                       NodeTLS
+	AdminAddress                  string
+	AdminPort                     int
+	AdminSocket                   string // a path, AdminSocketAuto or AdminSocketNone
+	Metrics                       bool
+	MetricsAddress                string // serves metrics to other hosts; empty: only on the admin port
+	MetricsPort                   int
+	LogLevel                      string // debug, info, warn or error
+	LogFormat                     string // LogText or LogJSON
+	commitLogSyncDecided          bool
 	// CommitLogReplayErrors selects how replay handles a mutation that cannot be decoded: ReplayStop or ReplaySetAside.
 	CommitLogReplayErrors string
 	// DiskFailurePolicy and CommitFailurePolicy select how the node reacts to a permanent disk failure.
@@ -314,6 +316,8 @@ func cluster(c *Config) []*setting {
 		text("accept_stale_data", &c.AcceptStaleData, ""),
 		text("ec2_bucket", &c.EC2Bucket, ""),
 		text("ec2_bucket_region", &c.EC2BucketRegion, ""),
+		text("ec2_contact_name", &c.EC2ContactName, ""),
+		text("ec2_hosted_zone", &c.EC2HostedZone, ""),
 		number("default_keyspace_rf", &c.DefaultKeyspaceRF, "1", 1, 1000),
 	}
 }

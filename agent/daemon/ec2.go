@@ -23,6 +23,9 @@ With init, the first instance to claim the cluster in the bucket creates it, and
 instance never creates a cluster. It replaces a member of its zone whose instance is terminated, if there is one. Its
 datacenter is the region, and its rack is the zone. The command waits as long as it has to, and says why.
 
+With --volume, the node's data is on an EBS volume that outlives the instance. The instance then takes over the volume
+of a terminated member, and replaces that member only if its volume is gone.
+
 The instance and its Auto Scaling group need the tag helenus:cluster=NAME; see docs/operations/ec2.md.
 
 Usage:
@@ -30,6 +33,7 @@ Usage:
   helenus-agent join --ec2 --cluster NAME --bucket BUCKET [flags] [FILE]
 
 Examples:
+  helenus-agent init --ec2 --cluster shop --bucket shop-helenus --volume '{"size_gib": 200}'
   helenus-agent init --ec2 --cluster shop --bucket shop-helenus --format-instance-store
   helenus-agent join --ec2 --cluster shop --bucket shop-helenus --bucket-region us-east-1
 `
@@ -61,6 +65,12 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	bucket := f.String("bucket", "", "S3 `bucket` that records the cluster and its join token")
 	region := f.String("bucket-region", "", "The bucket's `region` (default: the instance's)")
 	format := f.Bool("format-instance-store", false, "Format blank instance-store disks, and keep the data on them")
+	var volume *cloud.VolumeSpec
+	f.Func("volume", "Keep the data on an EBS volume. A `JSON` object describes a new one: size_gib, and optionally "+
+		"iops, throughput_mib, kms_key_arn and tags", func(text string) (err error) {
+		volume, err = parseVolume(text)
+		return err
+	})
 	if _, err := s.parse(f, args); err != nil {
 		return err
 	}
@@ -72,6 +82,8 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 			"the instance")
 	case *format && s.given["data"]:
 		return errors.New("--data cannot be combined with --format-instance-store")
+	case volume != nil && (*format || s.given["data"]):
+		return errors.New("--volume cannot be combined with --data or --format-instance-store")
 	case s.file == "-":
 		return errors.New("--ec2 needs a FILE to write, because it also prepares the data directory")
 	}
@@ -95,20 +107,29 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 	if err := s.useInstanceStore(ctx, *format); err != nil {
 		return err
 	}
+	if volume != nil {
+		s.data, s.given["data"] = []string{volumeDir}, true
+	}
 	c, err := s.inspect()
 	if err != nil {
 		return err
 	}
-	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init"}
-	founded := false
-	if err := s.prepare(c, func(n node) (err error) {
-		founded, err = s.enter(ctx, newcomer, n, c)
-		return err
-	}); err != nil {
+	newcomer := ec2.Newcomer{Cloud: aws, Cluster: s.cluster, Self: self, MayFound: command == "init", Volume: volume,
+		Waiting: s.reportWaiting()}
+	var entered ec2.Entered
+	if volume != nil {
+		entered, err = s.enterWithVolume(ctx, newcomer, c)
+	} else {
+		err = s.prepare(c, func(n node) (err error) {
+			entered, err = s.enter(ctx, newcomer, n, c)
+			return err
+		})
+	}
+	if err != nil {
 		return err
 	}
 	running, err := s.finish(ctx, false)
-	if err == nil && founded {
+	if err == nil && entered.Founder {
 		s.printNextSteps(c, running)
 	}
 	return err
@@ -116,51 +137,58 @@ func (s *setup) onEC2(ctx context.Context, command string, args []string) error 
 
 // useInstanceStore puts the data on the instance-store disks if format is set, and otherwise only points them out.
 func (s *setup) useInstanceStore(ctx context.Context, format bool) (err error) {
-	disks := cloud.HostInstanceStore()
+	disks := cloud.HostDisks()
 	if format {
-		if s.data, err = disks.Mount(ctx, serviceHome); err != nil {
+		if s.data, err = disks.MountInstanceStore(ctx, serviceHome); err != nil {
 			return fmt.Errorf("--format-instance-store: %w", err)
 		}
 		fmt.Fprintf(s.out, "The instance-store disks are mounted at %s.\n", strings.Join(s.data, ", "))
-	} else if devices := disks.Devices(); len(devices) > 0 && !s.given["data"] {
+	} else if devices := disks.InstanceStore(); len(devices) > 0 && !s.given["data"] {
 		fmt.Fprintf(s.out, "Not using the instance-store disks %s; --format-instance-store would.\n",
 			strings.Join(devices, ", "))
 	}
 	return nil
 }
 
-// enter gives the node its credentials, unless it has them. It reports whether it has created the cluster.
-func (s *setup) enter(ctx context.Context, newcomer ec2.Newcomer, n node, c *config.Config) (bool, error) {
+// reportWaiting returns a function that prints each new reason to wait.
+func (s *setup) reportWaiting() func(error) {
+	last := ""
+	return func(reason error) {
+		if reason.Error() != last {
+			last = reason.Error()
+			fmt.Fprintln(s.out, "Waiting:", last)
+		}
+	}
+}
+
+// enter gives the node its credentials, unless it has them or the instance inherits another node.
+func (s *setup) enter(ctx context.Context, newcomer ec2.Newcomer, n node, c *config.Config) (ec2.Entered, error) {
 	if n.store.Belongs(n.host) {
 		s.shared = n.store.Settings() // in case the configuration is missing
 		fmt.Fprintf(s.out, "This node already belongs to cluster %q.\n", c.ClusterName)
-		return false, nil
+		return ec2.Entered{}, nil
 	}
 	if n.used {
-		return false, fmt.Errorf("%s has the data of an earlier node, but not its key; terminate this instance, or "+
-			"run `helenus-agent join` with a token", n.store.DataDir)
+		return ec2.Entered{}, fmt.Errorf("%s has the data of an earlier node, but not its key; terminate this "+
+			"instance, or run `helenus-agent join` with a token", n.store.DataDir)
 	}
 	// The member checks the connection's source address, and an instance can have several.
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: newcomer.Self.Private.AsSlice()}}
 	newcomer.Node = ca.Applicant{Store: n.store, Host: n.host, Now: s.now,
 		Address: netip.AddrPortFrom(newcomer.Self.Private, uint16(c.StoragePort)),
 		Dial:    func(ctx context.Context, to string) (net.Conn, error) { return dialer.DialContext(ctx, "tcp", to) }}
-	last := ""
-	newcomer.Waiting = func(reason error) {
-		if reason.Error() != last {
-			last = reason.Error()
-			fmt.Fprintln(s.out, "Waiting:", last)
-		}
-	}
 	entered, err := newcomer.Enter(ctx)
 	switch {
 	case err != nil:
-		return false, err
+		return entered, err
 	case entered.Founder:
 		fmt.Fprintf(s.out, "This instance creates cluster %q. TLS, passwords and permissions are on.\n", c.ClusterName)
-		return true, ca.Found(n.store, n.host, nil, s.now())
+		return entered, ca.Found(n.store, n.host, nil, s.now())
+	case entered.Inherited.ID != "":
+		fmt.Fprintf(s.out, "This instance takes over node %s.\n", entered.Inherited.Host)
+	default:
+		fmt.Fprintf(s.out, "Cluster %q has accepted this instance.\n", c.ClusterName)
 	}
 	s.shared, s.Seeds = entered.Settings, strings.Join(entered.Seeds, ",")
-	fmt.Fprintf(s.out, "Cluster %q has accepted this instance.\n", c.ClusterName)
-	return false, nil
+	return entered, nil
 }

@@ -15,6 +15,8 @@ func TestEC2RefusesContradictoryFlags(t *testing.T) {
 		"init --ec2 --cluster shop --bucket b --rack r":                         "cannot be combined with --ec2",
 		"join --cluster shop --bucket b --ec2 --address 10.0.0.1":               "cannot be combined with --ec2",
 		"init --ec2 --cluster shop --bucket b --data d --format-instance-store": "--data cannot be combined",
+		`init --ec2 --cluster c --bucket b --data d --volume {"size_gib":1}`:    "--volume cannot be combined",
+		`init --ec2 --volume {"size":1}`:                                        "unknown field",
 		"init --ec2 --cluster shop --bucket b -":                                "needs a FILE",
 		"init --ec2 --cluster shop --bucket b":                                  "invalid metadata service URL",
 	} {

@@ -60,6 +60,9 @@ func (c *Credentials) certificateHosts(public netip.Addr) []string {
 		hosts = append(hosts, public.String())
 	}
 	hosts = append(hosts, c.r.Config.CertificateNames...)
+	if name := c.r.Config.EC2ContactName; name != "" {
+		hosts = append(hosts, name)
+	}
 	slices.Sort(hosts)
 	return slices.Compact(hosts)
 }

@@ -1,5 +1,5 @@
-// Package awsapi is the client for the parts of the EC2, Auto Scaling and S3 APIs that a cluster uses. Client
-// implements fleet.Cloud with the credentials of the instance's IAM role. Bucket stores backups.
+// Package awsapi is the client for the parts of the EC2, Auto Scaling, Route 53 and S3 APIs that a cluster uses. Client
+// implements ec2.Cloud with the credentials of the instance's IAM role. Bucket stores backups.
 //
 // The SDK's service packages take minutes to compile, so only agent/daemon imports this package.
 package awsapi
@@ -20,6 +20,8 @@ import (
 	scaling "github.com/aws/aws-sdk-go-v2/service/autoscaling/types"
 	"github.com/aws/aws-sdk-go-v2/service/ec2"
 	compute "github.com/aws/aws-sdk-go-v2/service/ec2/types"
+	"github.com/aws/aws-sdk-go-v2/service/route53"
+	dns "github.com/aws/aws-sdk-go-v2/service/route53/types"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
 	storage "github.com/aws/aws-sdk-go-v2/service/s3/types"
 
@@ -29,7 +31,7 @@ import (
 const (
 	// callTimeout bounds one method, including the SDK's retries of throttled and failed requests.
 	callTimeout    = 10 * time.Second
-	objectBytesMax = 64 << 10
+	objectBytesMax = 1 << 20
 	filterSizeMax  = 200 // EC2's limit on the values of a filter
 	// hookName is the lifecycle hook that delays the termination of an instance.
 	hookName = "helenus-terminate"
@@ -67,6 +69,11 @@ func New(o Options) (*Client, error) {
 	return c, nil
 }
 
+func (c *Client) compute(region string) *ec2.Client {
+	return ec2.New(ec2.Options{Region: region, Credentials: c.credentials, BaseEndpoint: c.endpoint,
+		HTTPClient: c.http})
+}
+
 // Tagged returns the running instances of a region that have the cluster's tag.
 func (c *Client) Tagged(ctx context.Context, region, cluster string) ([]cloud.Machine, error) {
 	return c.describe(ctx, region, compute.Filter{Name: new("tag:" + cloud.ClusterTag), Values: []string{cluster}},
@@ -89,14 +96,8 @@ func (c *Client) Describe(ctx context.Context, region string, ids ...string) (ou
 func (c *Client) describe(ctx context.Context, region string, by ...compute.Filter) (out []cloud.Machine, err error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	api := ec2.New(ec2.Options{
-		Region:       region,
-		Credentials:  c.credentials,
-		BaseEndpoint: c.endpoint,
-		HTTPClient:   c.http,
-	})
 	for request := (&ec2.DescribeInstancesInput{Filters: by}); ; {
-		page, err := api.DescribeInstances(ctx, request)
+		page, err := c.compute(region).DescribeInstances(ctx, request)
 		if err != nil {
 			return nil, fmt.Errorf("list the instances in %s: %w", region, err)
 		}
@@ -112,7 +113,7 @@ func (c *Client) describe(ctx context.Context, region string, by ...compute.Filt
 }
 
 func machineOf(i *compute.Instance) cloud.Machine {
-	m := cloud.Machine{ID: aws.ToString(i.InstanceId)}
+	m := cloud.Machine{ID: aws.ToString(i.InstanceId), Cluster: tagValue(i.Tags, cloud.ClusterTag)}
 	if i.Placement != nil {
 		m.Zone = aws.ToString(i.Placement.AvailabilityZone)
 	}
@@ -121,12 +122,16 @@ func machineOf(i *compute.Instance) cloud.Machine {
 	}
 	m.Private, _ = netip.ParseAddr(aws.ToString(i.PrivateIpAddress)) // an address that is missing stays invalid
 	m.Public, _ = netip.ParseAddr(aws.ToString(i.PublicIpAddress))
-	for _, tag := range i.Tags {
-		if aws.ToString(tag.Key) == cloud.ClusterTag {
-			m.Cluster = aws.ToString(tag.Value)
+	return m
+}
+
+func tagValue(tags []compute.Tag, key string) string {
+	for _, tag := range tags {
+		if aws.ToString(tag.Key) == key {
+			return aws.ToString(tag.Value)
 		}
 	}
-	return m
+	return ""
 }
 
 func (c *Client) scaling(region string) *autoscaling.Client {
@@ -181,6 +186,25 @@ func (c *Client) AllowTermination(ctx context.Context, region, group, id string)
 		AutoScalingGroupName: &group, LifecycleHookName: new(hookName), InstanceId: &id,
 		LifecycleActionResult: new("CONTINUE")})
 	return err
+}
+
+// SetAddresses creates or replaces the A record of a name in a hosted zone. region only selects the AWS partition.
+func (c *Client) SetAddresses(ctx context.Context, region, zone, name string, addresses []netip.Addr) error {
+	const ttlSeconds = 30
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	record := &dns.ResourceRecordSet{Name: &name, Type: dns.RRTypeA, TTL: aws.Int64(ttlSeconds)}
+	for _, a := range addresses {
+		record.ResourceRecords = append(record.ResourceRecords, dns.ResourceRecord{Value: new(a.String())})
+	}
+	upsert := dns.Change{Action: dns.ChangeActionUpsert, ResourceRecordSet: record}
+	api := route53.New(route53.Options{Region: region, Credentials: c.credentials, BaseEndpoint: c.endpoint,
+		HTTPClient: c.http})
+	if _, err := api.ChangeResourceRecordSets(ctx, &route53.ChangeResourceRecordSetsInput{HostedZoneId: &zone,
+		ChangeBatch: &dns.ChangeBatch{Changes: []dns.Change{upsert}}}); err != nil {
+		return fmt.Errorf("set the addresses of %s: %w", name, err)
+	}
+	return nil
 }
 
 func (c *Client) s3() *s3.Client {

@@ -3,6 +3,7 @@
 #   helenus/NAME/   which instance founded the cluster, and the secret with which the others join
 #   packages/       the package that new instances install
 #   ca.pem          the certificate that clients trust
+#   ready/          an empty object for each instance whose node has started, for scripts/roll
 #   backups/        the backups, after `ctl backup enable s3://BUCKET/backups`
 
 locals {
@@ -19,6 +20,8 @@ locals {
   package_format = endswith(var.package, ".rpm") ? "rpm" : "deb"
   package_sha256 = filesha256(var.package)
   package_url    = "s3://${local.bucket}/${aws_s3_object.package.key}"
+
+  install_command = "/usr/local/sbin/helenus-install ${local.package_url} ${local.package_sha256}"
 }
 
 resource "aws_s3_bucket" "cluster" {

@@ -5,6 +5,9 @@
 
 locals {
   group_names = { for zone in keys(var.network.subnets) : zone => "${local.name}-${zone}" }
+
+  # AWS refuses the forced deletion of a group that retains instances.
+  abandoned_hook = var.deletion_protection ? "retain" : "terminate"
 }
 
 resource "aws_autoscaling_group" "zone" {
@@ -50,6 +53,7 @@ resource "aws_autoscaling_group" "zone" {
     aws_s3_bucket_server_side_encryption_configuration.cluster,
     aws_vpc_security_group_egress_rule.node,
     aws_vpc_security_group_ingress_rule.node,
+    terraform_data.volumes,
   ]
 }
 
@@ -60,12 +64,13 @@ resource "terraform_data" "retain_instances" {
   for_each = aws_autoscaling_group.zone
 
   input            = each.value.name
-  triggers_replace = each.value.arn
+  triggers_replace = [each.value.arn, local.abandoned_hook]
 
   provisioner "local-exec" {
     command = join(" ", [
-      "aws autoscaling update-auto-scaling-group --region ${local.region} --auto-scaling-group-name ${self.input}",
-      "--instance-lifecycle-policy RetentionTriggers={TerminateHookAbandon=retain}",
+      "bash '${path.module}/scripts/as-provider' ${local.provider_identity}",
+      "aws autoscaling update-auto-scaling-group --auto-scaling-group-name ${self.input}",
+      "--instance-lifecycle-policy RetentionTriggers={TerminateHookAbandon=${local.abandoned_hook}}",
     ])
   }
 }
@@ -79,6 +84,26 @@ resource "aws_autoscaling_lifecycle_hook" "terminate" {
   default_result         = "ABANDON"
   # A hook can be extended to 100 times this timeout, but to 48 hours at most.
   heartbeat_timeout = 1800
+}
+
+# The nodes create their data volumes, so the provider does not know them. The groups depend on this resource, so it is
+# destroyed after them.
+resource "terraform_data" "volumes" {
+  input            = { protected = var.deletion_protection, cluster = var.cluster, identity = local.provider_identity }
+  triggers_replace = var.cluster
+
+  # Create no group if the AWS CLI could not go on to protect its instances.
+  provisioner "local-exec" {
+    command = "bash '${path.module}/scripts/as-provider' ${self.input.identity} true"
+  }
+
+  provisioner "local-exec" {
+    when = destroy
+    command = self.input.protected ? "echo Keeping the data volumes." : join(" ", [
+      "bash '${path.module}/scripts/as-provider' ${self.input.identity}",
+      "bash '${path.module}/scripts/delete-volumes' ${self.input.cluster}",
+    ])
+  }
 }
 
 # The lifecycle argument prevent_destroy cannot depend on a variable. This resource does its job: it depends on all

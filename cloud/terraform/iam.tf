@@ -1,6 +1,16 @@
 locals {
   # The bucket policy recognizes the roles of all regions by this path.
   role_path = "/helenus/${var.cluster}/"
+  ec2_arn   = "arn:${local.partition}:ec2:${local.region}:${local.account}"
+
+  # Amazon's managed policy for Systems Manager would also let a node read every parameter in the account.
+  session_manager_actions = [
+    "ssm:UpdateInstanceInformation",
+    "ssmmessages:CreateControlChannel",
+    "ssmmessages:CreateDataChannel",
+    "ssmmessages:OpenControlChannel",
+    "ssmmessages:OpenDataChannel",
+  ]
 }
 
 resource "aws_iam_role" "node" {
@@ -24,12 +34,12 @@ resource "aws_iam_instance_profile" "node" {
   tags = local.tags
 }
 
-# A node cannot launch, terminate or tag instances, resize a group, delete an object, or replace the package.
+# A node cannot launch, terminate or tag instances, resize a group, detach, retag or delete a volume, or replace the package.
 data "aws_iam_policy_document" "node" {
   statement {
     # AWS does not allow these actions to be limited to resources.
     sid       = "FindNodes"
-    actions   = ["ec2:DescribeInstances", "autoscaling:DescribeAutoScalingGroups"]
+    actions   = ["ec2:DescribeInstances", "ec2:DescribeVolumes", "autoscaling:DescribeAutoScalingGroups"]
     resources = ["*"]
   }
 
@@ -40,6 +50,66 @@ data "aws_iam_policy_document" "node" {
       for name in values(local.group_names) :
       "arn:${local.partition}:autoscaling:${local.region}:${local.account}:autoScalingGroup:*:autoScalingGroupName/${name}"
     ]
+  }
+
+  statement {
+    # No snapshot is among the resources, so the volume can only be blank.
+    sid       = "CreateVolume"
+    actions   = ["ec2:CreateVolume"]
+    resources = ["${local.ec2_arn}:volume/*"]
+    condition {
+      test     = "StringEquals"
+      variable = "aws:RequestTag/${local.cluster_tag}"
+      values   = [var.cluster]
+    }
+  }
+
+  statement {
+    sid       = "TagNewVolume"
+    actions   = ["ec2:CreateTags"]
+    resources = ["${local.ec2_arn}:volume/*"]
+    condition {
+      test     = "StringEquals"
+      variable = "ec2:CreateAction"
+      values   = ["CreateVolume"]
+    }
+  }
+
+  statement {
+    sid       = "AttachVolume"
+    actions   = ["ec2:AttachVolume"]
+    resources = ["${local.ec2_arn}:volume/*", "${local.ec2_arn}:instance/*"]
+    condition {
+      test     = "StringEquals"
+      variable = "aws:ResourceTag/${local.cluster_tag}"
+      values   = [var.cluster]
+    }
+  }
+
+  dynamic "statement" {
+    for_each = var.volume.kms_key_arn[*]
+    content {
+      sid       = "EncryptVolume"
+      actions   = ["kms:CreateGrant", "kms:Decrypt", "kms:DescribeKey", "kms:GenerateDataKeyWithoutPlaintext", "kms:ReEncrypt*"]
+      resources = [statement.value]
+      condition {
+        test     = "StringEquals"
+        variable = "kms:ViaService"
+        values   = ["ec2.${local.region}.amazonaws.com"]
+      }
+    }
+  }
+
+  statement {
+    sid       = "PublishContactPoints"
+    actions   = ["route53:ChangeResourceRecordSets"]
+    resources = [aws_route53_zone.contact.arn]
+  }
+
+  statement {
+    sid       = "ReportReady"
+    actions   = ["s3:PutObject"]
+    resources = ["${local.bucket_arn}/ready/*"]
   }
 
   statement {
@@ -83,18 +153,11 @@ data "aws_iam_policy_document" "node" {
     }
   }
 
-  # Amazon's managed policy for Systems Manager would also let a node read every parameter in the account.
   dynamic "statement" {
     for_each = var.session_manager ? [true] : []
     content {
-      sid = "SessionManager"
-      actions = [
-        "ssm:UpdateInstanceInformation",
-        "ssmmessages:CreateControlChannel",
-        "ssmmessages:CreateDataChannel",
-        "ssmmessages:OpenControlChannel",
-        "ssmmessages:OpenDataChannel",
-      ]
+      sid       = "SessionManager"
+      actions   = local.session_manager_actions
       resources = ["*"]
     }
   }

@@ -15,7 +15,8 @@ locals {
   agent_arguments = concat(
     [local.first_region ? "init" : "join", "--ec2", "--cluster", var.cluster],
     ["--bucket", local.bucket, "--bucket-region", local.bucket_region],
-    var.instance_store ? ["--format-instance-store"] : [],
+    var.instance_store ? ["--format-instance-store"] : ["--volume", jsonencode(merge(var.volume, { tags = var.tags }))],
+    ["--set", "ec2_contact_name=${local.contact_name}", "--set", "ec2_hosted_zone=${aws_route53_zone.contact.zone_id}"],
     flatten([for name, value in var.settings : ["--set", "${name}=${value}"]]),
   )
 
@@ -26,6 +27,7 @@ locals {
     package_url=${local.package_url}
     package_sha256=${local.package_sha256}
     ca_url=${local.ca_url}
+    ready_url=s3://${local.bucket}/ready
     password_secret=${join("", aws_secretsmanager_secret.first_password[*].arn)}
     agent_arguments=(${join(" ", [for word in local.agent_arguments : "'${replace(word, "'", "'\\''")}'"])})
   END
@@ -95,14 +97,13 @@ resource "aws_launch_template" "node" {
     http_put_response_hop_limit = 1
   }
 
+  # The data volume is not listed, because the agent creates it, or attaches that of the predecessor.
   # With any other device name, this would add a second volume and leave the root volume unencrypted.
   block_device_mappings {
     device_name = data.aws_ami.node.root_device_name
     ebs {
       volume_type           = "gp3"
-      volume_size           = var.volume.size_gib
-      iops                  = var.volume.iops
-      throughput            = var.volume.throughput_mib
+      volume_size           = var.root_volume_gib
       encrypted             = true
       kms_key_id            = var.volume.kms_key_arn
       delete_on_termination = true
@@ -115,6 +116,14 @@ resource "aws_launch_template" "node" {
   }
 
   lifecycle {
+    precondition {
+      condition     = !can(regex("[-_]0\\.3\\.[0-9]", basename(var.package)))
+      error_message = "New instances could not start with ${basename(var.package)}; this module needs release 0.4.0 or later."
+    }
+    precondition {
+      condition     = var.instance_store || data.aws_ec2_instance_type.node.hypervisor != "xen"
+      error_message = "${var.instance_type} does not attach volumes as NVMe devices; choose a Nitro type such as m7i.xlarge."
+    }
     precondition {
       condition     = !can(regex(local.arm ? "amd64|x86_64" : "arm64|aarch64", basename(var.package)))
       error_message = "${basename(var.package)} does not run on ${var.instance_type}; run `make packages ARCH=${local.arm ? "arm64" : "amd64"}`."

@@ -16,10 +16,17 @@ data "aws_caller_identity" "current" {}
 data "aws_partition" "current" {}
 data "aws_region" "current" {}
 
+data "aws_iam_session_context" "current" {
+  arn = data.aws_caller_identity.current.arn
+}
+
 locals {
   account   = data.aws_caller_identity.current.account_id
   partition = data.aws_partition.current.partition
   region    = data.aws_region.current.region
+
+  # The arguments of scripts/as-provider.
+  provider_identity = "${data.aws_iam_session_context.current.issuer_arn} ${local.region} '${var.aws_profile}'"
 
   name = "helenus-${var.cluster}"
   # Nodes find each other by this tag, and their IAM policy is limited by it.

@@ -38,5 +38,28 @@ output "role_name" {
 
 output "install_command" {
   description = "The command that installs the current package on a running instance, for an upgrade."
-  value       = "/usr/local/sbin/helenus-install ${local.package_url} ${local.package_sha256}"
+  value       = local.install_command
+}
+
+output "roll_command" {
+  description = "The shell command that replaces the instances with an outdated type, image or settings, one at a time."
+  value = join(" ", concat(
+    ["bash '${path.module}/scripts/roll'", local.provider_identity, local.bucket, local.bucket_region],
+    values(local.group_names),
+  ))
+}
+
+output "contact_name" {
+  description = "The DNS name that applications in the VPC use as their contact point."
+  value       = local.contact_name
+}
+
+output "hosted_zone_id" {
+  description = "The private zone of contact_name, to associate further VPCs with."
+  value       = aws_route53_zone.contact.zone_id
+}
+
+output "load_generators" {
+  description = "The instance IDs of the load generators, and their addresses as the value of `ctl stress --clients`."
+  value       = { ids = aws_instance.generator[*].id, clients = join(",", aws_instance.generator[*].private_ip) }
 }

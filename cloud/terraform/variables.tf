@@ -64,7 +64,7 @@ variable "image_id" {
 }
 
 variable "volume" {
-  description = "The encrypted gp3 root volume of new instances. It also holds the data, unless instance_store is set."
+  description = "The encrypted gp3 data volume of new nodes, unless instance_store is set. The key also encrypts the root volumes."
   type = object({
     size_gib       = optional(number, 200)
     iops           = optional(number, 3000)
@@ -72,6 +72,43 @@ variable "volume" {
     kms_key_arn    = optional(string)
   })
   default = {}
+
+  # The nodes create the volumes, so AWS would report these errors only after `apply`.
+  validation {
+    condition = alltrue([
+      var.volume.size_gib >= 1,
+      var.volume.iops >= 3000 && var.volume.iops <= max(3000, 500 * var.volume.size_gib),
+      var.volume.throughput_mib >= 125 && var.volume.throughput_mib <= var.volume.iops / 4,
+    ])
+    error_message = "A gp3 volume has at least 1 GiB, 3,000 IOPS and 125 MiB/s, and at most 500 IOPS per GiB and 1 MiB/s per 4 IOPS."
+  }
+}
+
+variable "root_volume_gib" {
+  description = "Size of the root volume of new instances. It must be at least that of the image."
+  type        = number
+  default     = 30
+}
+
+variable "load_generators" {
+  description = "Instances for `ctl stress --clients`. Their type defaults to instance_type, and must have its architecture."
+  type = object({
+    count         = optional(number, 0)
+    instance_type = optional(string)
+  })
+  default = {}
+
+  validation {
+    condition     = var.load_generators.count == 0 || var.key_name != null
+    error_message = "Load generators are driven over ssh, so they need key_name."
+  }
+}
+
+variable "aws_profile" {
+  description = "The provider's `profile`, if it has one. The module runs the AWS CLI, and cannot read that argument."
+  type        = string
+  default     = ""
+  nullable    = false
 }
 
 variable "instance_store" {

@@ -30,15 +30,31 @@ func awsAPI(n *Node) (out []report.Finding) {
 	return out
 }
 
-func retainedInstances(c *Cluster) (out []report.Finding) {
-	var ids []string
+// awsResources returns the IDs that any node has in one list of its report.
+func awsResources(c *Cluster, list func(*report.AWS) []string) (ids []string) {
 	for _, n := range c.Nodes {
 		if n.Host.AWS != nil {
-			ids = append(ids, n.Host.AWS.Retained...)
+			ids = append(ids, list(n.Host.AWS)...)
 		}
 	}
 	slices.Sort(ids)
-	for _, id := range slices.Compact(ids) {
+	return slices.Compact(ids)
+}
+
+func unusedVolumes(c *Cluster) (out []report.Finding) {
+	for _, id := range awsResources(c, func(a *report.AWS) []string { return a.UnusedVolumes }) {
+		out = append(out, report.Finding{
+			Severity: report.Warning,
+			Problem:  "Volume " + id + " belongs to a node that is no longer in the cluster.",
+			Why:      "AWS charges for it, and no instance will use it again.",
+			Fix:      "Unless you need to recover data from it: aws ec2 delete-volume --volume-id " + id,
+		})
+	}
+	return out
+}
+
+func retainedInstances(c *Cluster) (out []report.Finding) {
+	for _, id := range awsResources(c, func(a *report.AWS) []string { return a.Retained }) {
 		out = append(out, report.Finding{
 			Severity: report.Warning,
 			Problem:  "Instance " + id + " is retained by its Auto Scaling group.",

@@ -111,7 +111,7 @@ func versions(c *Cluster) []report.Finding {
 var perNodeSettings = []string{
 	"listen_address", "listen_interface", "broadcast_address", "rpc_address", "rpc_interface", "broadcast_rpc_address",
 	"admin_address", "metrics_address", "storage_port", "native_transport_port", "admin_port", "metrics_port",
-	"admin_socket", "certificate_names", "seed_provider",
+	"admin_socket", "certificate_names", "ec2_contact_name", "ec2_hosted_zone", "seed_provider",
 
 	"data_file_directories", "commitlog_directory", "hints_directory", "gossip_key_file", "client_encryption_options",
 	"server_encryption_options",

@@ -125,6 +125,7 @@ func rules() []rule {
 		{name: "certificates", check: certificates},
 		{name: "aws-api", check: eachNode(awsAPI)},
 		{name: "retained-instance", check: retainedInstances},
+		{name: "unused-volume", check: unusedVolumes},
 	}
 }
 

@@ -148,6 +148,8 @@ func TestRules(t *testing.T) {
 			n.Host.AWS = &report.AWS{Retained: []string{"i-1"}}
 			c.Nodes[0].Host.AWS = n.Host.AWS
 		}, "warning retained-instance []", "--instance-id i-1"},
+		{func(_ *Cluster, n *Node) { n.Host.AWS = &report.AWS{UnusedVolumes: []string{"vol-1"}} },
+			"warning unused-volume []", "--volume-id vol-1"},
 		{func(_ *Cluster, n *Node) {
 			n.Host.AWS = &report.AWS{Failures: []report.AWSFailure{{Action: "s3:GetObject", Seconds: 299},
 				{Action: "s3:PutObject", Seconds: 300, Error: "denied"}}}

@@ -27,6 +27,7 @@ type entry struct {
 	ClusterID string   `json:"cluster_id,omitempty"`
 	Token     string   `json:"token,omitempty"` // the standing join token, which includes the CA's fingerprint
 	Members   []string `json:"members,omitempty"`
+	Hosts     []string `json:"hosts,omitempty"` // the nodes whose volumes a new instance may attach
 }
 
 const (
@@ -116,6 +117,9 @@ func (p *publisher) wanted(s *meta.State) []byte {
 		if n.State == ring.Normal && len(e.Members) < membersMax {
 			e.Members = append(e.Members, n.Broadcast.String())
 		}
+	}
+	if s.Level >= meta.Level2 {
+		e.Hosts = resumable(s)
 	}
 	return e.encode()
 }

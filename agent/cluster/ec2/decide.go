@@ -16,8 +16,9 @@ import (
 // candidate is an instance that EC2 has vouched for.
 type candidate struct {
 	cloud.Machine
-	region string
-	group  cloud.Group
+	region  string
+	group   cloud.Group
+	volumes []cloud.Volume // of the cluster's nodes in its region
 }
 
 // verify checks that a caller is the running instance that it claims to be, and that the instance is meant for this
@@ -30,7 +31,7 @@ func verify(
 		return candidate{}, fmt.Errorf("EC2 does not list instance %s in this account in %s", claimed.ID,
 			claimed.Region)
 	}
-	c := candidate{listed[at], claimed.Region, groupOf(groups, claimed.ID)}
+	c := candidate{Machine: listed[at], region: claimed.Region, group: groupOf(groups, claimed.ID)}
 	switch {
 	case c.State != cloud.Running:
 		return c, fmt.Errorf("instance %s is %s", c.ID, c.State)
@@ -54,22 +55,17 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 		slices.ContainsFunc(s.Revoked, func(r meta.Revocation) bool { return r.Instance == c.ID }) {
 		return none, fmt.Errorf("instance %s has joined before; terminate it, so that a new one takes its place", c.ID)
 	}
-	reserved := map[helenus.HostID]bool{} // the members that are being replaced
-	for _, k := range s.Nodes {
-		if state.Node(k.Replaces) != nil {
-			reserved[k.Replaces] = true
-		}
-	}
+	reserved := beingReplaced(state, s)
 	var lost *meta.Node
-	for _, n := range state.Nodes {
-		if n.Replaces != none && state.Node(n.Replaces) != nil {
-			reserved[n.Replaces] = true // by an operator
-		}
-	}
+	var kept cloud.Volume // of a terminated member
 	for _, n := range state.Nodes {
 		k := s.Node(n.HostID)
 		if k == nil || !k.Instance.Terminated || reserved[n.HostID] || n.State == ring.Joining ||
 			k.Instance.Region != c.region || k.Instance.Zone != c.Zone {
+			continue
+		}
+		if v := volumeOf(c.volumes, n.HostID); v.ID != "" {
+			kept = v
 			continue
 		}
 		// EC2 reuses addresses, and a node can have a member's address only if it replaces that member.
@@ -78,6 +74,9 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 		}
 	}
 	switch {
+	case lost == nil && kept.ID != "":
+		return none, fmt.Errorf("member %s is terminated, but its data is on volume %s, which an instance with "+
+			"--volume takes over; to replace the node instead, delete the volume", kept.Host, kept.ID)
 	case lost == nil:
 	case alive(lost.HostID):
 		return none, fmt.Errorf("member %s is still up, although EC2 reports its instance as terminated", lost.HostID)
@@ -99,6 +98,84 @@ func place(state *meta.State, s *meta.Security, c candidate, alive func(helenus.
 	return none, nil
 }
 
+// beingReplaced returns the members whose replacement has been admitted or has started.
+func beingReplaced(state *meta.State, s *meta.Security) map[helenus.HostID]bool {
+	out := map[helenus.HostID]bool{}
+	for _, k := range s.Nodes {
+		if state.Node(k.Replaces) != nil {
+			out[k.Replaces] = true
+		}
+	}
+	for _, n := range state.Nodes {
+		if state.Node(n.Replaces) != nil {
+			out[n.Replaces] = true // by an operator
+		}
+	}
+	return out
+}
+
+// holdsData reports whether a host is a member that reads may depend on.
+func holdsData(s *meta.State, host helenus.HostID) bool {
+	n := s.Node(host)
+	copied := s.Movement != nil && s.Movement.Phase != meta.Copying && s.Movement.Changes(host)
+	return n != nil && (n.State != ring.Joining || copied)
+}
+
+// resumable returns the host IDs of the members that may continue on another instance.
+func resumable(s *meta.State) (hosts []string) {
+	replaced := beingReplaced(s, s.Security)
+	for _, n := range s.Nodes {
+		if holdsData(s, n.HostID) && !replaced[n.HostID] {
+			hosts = append(hosts, n.HostID.String())
+		}
+	}
+	return hosts
+}
+
+// inherit returns the volume whose node an instance must run, or the zero Volume. hosts is the result of resumable.
+func inherit(self cloud.Identity, volumes []cloud.Volume, hosts []string) (free cloud.Volume) {
+	for _, v := range volumes {
+		if v.Instance == self.ID {
+			return v
+		}
+		if v.Instance == "" && v.Zone == self.Zone && slices.Contains(hosts, v.Host) {
+			free = v
+		}
+	}
+	return free
+}
+
+// unused returns the IDs of the detached volumes of former nodes. Operators delete those, so it is not enough that s
+// does not know a host: s may be outdated.
+func unused(s *meta.State, volumes []cloud.Volume) (ids []string) {
+	if s.Security == nil {
+		return nil
+	}
+	for _, r := range s.Security.Revoked {
+		if v := volumeOf(volumes, r.Host); v.ID != "" && v.Instance == "" {
+			ids = append(ids, v.ID)
+		}
+	}
+	return ids
+}
+
+// contactsPerRack keeps the DNS response small, and its writers within Route 53's limit on requests.
+const contactsPerRack = 3
+
+// contacts returns the addresses that the contact name of a datacenter should have.
+func contacts(s *meta.State, datacenter helenus.Datacenter) (out []netip.Addr) {
+	listed := map[helenus.Rack]int{}
+	for _, n := range s.Nodes {
+		k := s.Security.Node(n.HostID)
+		serves := n.State != ring.Joining && k != nil && !k.Instance.Terminated
+		if serves && n.Datacenter == datacenter && listed[n.Rack] < contactsPerRack {
+			listed[n.Rack]++
+			out = append(out, n.Native.Addr())
+		}
+	}
+	return out
+}
+
 // count returns how many of a group's nodes match. That includes nodes that are admitted but have not started yet.
 func count(state *meta.State, s *meta.Security, region, group string, match func(meta.NodeKey) bool) (n int) {
 	for _, k := range s.Nodes {
@@ -112,11 +189,11 @@ func count(state *meta.State, s *meta.Security, region, group string, match func
 
 // abandoned returns the change that gives up on a terminated node that was to receive or give up data, or nil if
 // there is none. Waiting for it would block all other changes of the ring, including its own replacement. The result is
-// never an abort that would also remove a healthy joining node.
-func abandoned(s *meta.State, alive func(helenus.HostID) bool) meta.Change {
+// never an abort that would also remove a healthy joining node. survives reports whether a node is up or will return.
+func abandoned(s *meta.State, survives func(helenus.HostID) bool) meta.Change {
 	gone := func(id helenus.HostID) bool {
 		k := s.Security.Node(id)
-		return k != nil && k.Instance.Terminated && !alive(id)
+		return k != nil && k.Instance.Terminated && !survives(id)
 	}
 	joiners, lost := 0, 0 // of the movement
 	for _, n := range s.Nodes {
@@ -149,7 +226,7 @@ type exit int
 
 const (
 	atOnce         exit = iota + 1 // it has no data
-	byDrain                        // the next instance replaces it
+	byDrain                        // the next instance takes its volume, or replaces it
 	byDecommission                 // the group has shrunk
 )
 
@@ -158,9 +235,8 @@ const (
 func retire(
 	s *meta.State, self, retiring helenus.HostID, region string, group cloud.Group, alive func(helenus.HostID) bool,
 ) (exit, error) {
-	me := s.Node(self)
 	switch {
-	case me == nil || me.State == ring.Joining && (s.Movement == nil || s.Movement.Phase == meta.Copying):
+	case !holdsData(s, self):
 		return atOnce, nil
 	case retiring != self && s.Node(retiring) != nil:
 		return 0, fmt.Errorf("member %s has not left or been replaced yet", retiring)

@@ -114,6 +114,8 @@ func TestPlace(t *testing.T) {
 		{"terminated", func(w *world, _ *candidate) { w.terminate(2) }, "2"},
 		{"terminated, and scale out", func(w *world, c *candidate) { w.terminate(2); c.group.Desired = 3 }, "2"},
 		{"terminated but up", func(w *world, _ *candidate) { w.terminate(2); w.down = nil }, "is still up"},
+		{"with a volume", func(w *world, c *candidate) { w.terminate(2); c.volumes = volumes(2) }, "on volume vol-2"},
+		{"one of two volumes", func(w *world, c *candidate) { w.terminate(1, 2); c.volumes = volumes(1) }, "2"},
 		{"other zone", func(w *world, _ *candidate) { w.terminate(3) }, full},
 		{"other region", func(w *world, c *candidate) { w.terminate(2); c.region = "eu-west-1" }, "0"},
 		{"reused address", func(w *world, c *candidate) { w.terminate(1, 2); c.Private = address(2) }, "2"},
@@ -132,7 +134,7 @@ func TestPlace(t *testing.T) {
 	} {
 		w := newWorld(t)
 		newcomer := candidate{cloud.Machine{ID: "i-9", Zone: "a", Private: address(9)}, region,
-			cloud.Group{Name: "a", Desired: 2}}
+			cloud.Group{Name: "a", Desired: 2}, nil}
 		c.setUp(w, &newcomer)
 		got, err := place(w.State, w.Security, newcomer, w.alive)
 		check(t, c.name, got[0], err, c.want)
@@ -252,4 +254,41 @@ func TestOneNodeDrainsForEvents(t *testing.T) {
 	may("after the other is back", other, now.Add(time.Hour), "yes")
 	w.down = []int{2}
 	may("while the other is down", other, now.Add(time.Hour), "02000000-0000-0000-0000-000000000000 is down")
+}
+
+// volumes returns detached volumes of the given nodes in zone a.
+func volumes(nodes ...int) (out []cloud.Volume) {
+	for _, n := range nodes {
+		out = append(out, cloud.Volume{ID: fmt.Sprint("vol-", n), Zone: "a", Host: host(n).String()})
+	}
+	return out
+}
+
+func TestInherit(t *testing.T) {
+	for _, c := range []struct {
+		name  string
+		setUp func(*world, *cloud.Volume)
+		want  string
+	}{
+		{"detached", func(*world, *cloud.Volume) {}, "vol-2"},
+		{"attached elsewhere", func(_ *world, v *cloud.Volume) { v.Instance = "i-2" }, ""},
+		{"attached by an earlier run", func(_ *world, v *cloud.Volume) { v.Instance = "i-9" }, "vol-2"},
+		{"other zone", func(_ *world, v *cloud.Volume) { v.Zone = "b" }, ""},
+		{"no member", func(_ *world, v *cloud.Volume) { v.Host = host(7).String() }, ""},
+		{"being replaced", func(w *world, _ *cloud.Volume) { w.admit(5, "a", 2) }, ""},
+		{"joining", func(w *world, v *cloud.Volume) {
+			w.apply(t, meta.Join{Node: node(5, "a")})
+			v.Host = host(5).String()
+		}, ""},
+	} {
+		w, listed := newWorld(t), volumes(2)
+		c.setUp(w, &listed[0])
+		check(t, c.name, inherit(cloud.Identity{ID: "i-9", Zone: "a"}, listed, resumable(w.State)).ID, nil, c.want)
+	}
+}
+
+func TestOnlyVolumesOfRemovedNodesAreUnused(t *testing.T) {
+	w := newWorld(t)
+	w.Security.Revoke(host(1), false)
+	check(t, "unused", unused(w.State, volumes(1, 2, 7)), nil, "[vol-1]")
 }

@@ -36,6 +36,11 @@ type Cloud interface {
 	DelayTermination(ctx context.Context, region, group, id string) error
 	AllowTermination(ctx context.Context, region, group, id string) error
 
+	Volumes(ctx context.Context, region, cluster string) ([]cloud.Volume, error)
+	CreateVolume(ctx context.Context, at cloud.Identity, cluster, host string, spec cloud.VolumeSpec) error
+	AttachVolume(ctx context.Context, to cloud.Identity, id string) error
+	SetAddresses(ctx context.Context, region, zone, name string, addresses []netip.Addr) error
+
 	Get(ctx context.Context, key string) (cloud.Object, error)
 	Put(ctx context.Context, key string, o cloud.Object) error
 }
@@ -66,6 +71,8 @@ type Options struct {
 	Address  netip.Addr // of this node, for events
 	Now      func() time.Time
 	Log      *slog.Logger
+	// ContactName is a DNS name to point at the nodes of this datacenter, or "". HostedZone is the ID of its zone.
+	ContactName, HostedZone string
 }
 
 // Fleet is a node's part of the automation.
@@ -80,7 +87,8 @@ type Fleet struct {
 type progress struct {
 	// Open is set once the object in the bucket names this cluster; see AwaitOpen.
 	Open bool `json:"open"`
-	// Retiring is the last node that was allowed to complete its lifecycle hook. No other may while it is a member.
+	// Retiring is the last node that was allowed to complete its lifecycle hook. No other may while it is a member,
+	// until it clears this field on its next instance.
 	Retiring helenus.HostID `json:"retiring"`
 	// Draining is the last node that has drained for a notice, at DrainingSince.
 	Draining      helenus.HostID `json:"draining,omitzero"`
@@ -113,6 +121,7 @@ func (f *Fleet) Controllers() []job.Controller {
 		{Kind: "ec2 groups", OnNode: f.monitor.step},
 		{Kind: "ec2 notices", OnNode: watcher.step},
 		{Kind: "ec2 lifecycle hook", OnNode: (&retiree{Fleet: f}).step},
+		{Kind: "ec2 contact name", OnNode: (&registrar{Fleet: f}).step},
 	}
 	for i := range all {
 		all[i].Interval, all[i].Debounce = pollInterval, debounce
@@ -163,11 +172,33 @@ func (f *Fleet) Vouch(ctx context.Context, from netip.Addr, claimed meta.Instanc
 	if err != nil {
 		return nil, err
 	}
+	if c.volumes, err = f.volumes(ctx, c.region); err != nil {
+		return nil, err
+	}
 	return func(state *meta.State, s *meta.Security, key *meta.NodeKey) (err error) {
 		key.Instance = meta.Instance{Region: c.region, Zone: c.Zone, ID: c.ID, Group: c.group.Name}
 		key.Replaces, err = place(state, s, c, f.opts.Members.Alive)
 		return err
 	}, nil
+}
+
+// volumes returns the volumes in a region that successors would take. Before level 2 they take none, because the entry
+// lists no hosts.
+func (f *Fleet) volumes(ctx context.Context, region string) ([]cloud.Volume, error) {
+	if f.opts.Metadata.State().Level < meta.Level2 {
+		return nil, nil
+	}
+	return f.opts.Cloud.Volumes(ctx, region, f.opts.Cluster)
+}
+
+// volumeOf returns the volume of a host, or the zero Volume.
+func volumeOf(volumes []cloud.Volume, host helenus.HostID) cloud.Volume {
+	for _, v := range volumes {
+		if v.Host == host.String() {
+			return v
+		}
+	}
+	return cloud.Volume{}
 }
 
 // lookUp asks AWS about an instance that has connected from an address, and returns an error unless it may be a node.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -22,7 +23,8 @@ const (
 	failureLifetime = 2 * groupsInterval
 )
 
-// monitor is a Cloud that remembers for ctl doctor which calls keep failing, and which instances are retained.
+// monitor is a Cloud that remembers for ctl doctor which calls keep failing, which instances are retained, and which
+// volumes are unused.
 type monitor struct {
 	Cloud
 	cluster string
@@ -31,6 +33,7 @@ type monitor struct {
 	mu       checked.Mutex      // guards the fields below
 	failures map[string]failure // by the name of the API action
 	retained []string
+	unused   []string // volumes
 }
 
 // failure is a series of failed calls without a success between them.
@@ -44,7 +47,7 @@ func (f *Fleet) Status() *report.AWS {
 	m := f.monitor
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	out := &report.AWS{Retained: m.retained}
+	out := &report.AWS{Retained: m.retained, UnusedVolumes: m.unused}
 	for _, action := range slices.Sorted(maps.Keys(m.failures)) {
 		if one := m.failures[action]; time.Since(one.last) < failureLifetime {
 			out.Failures = append(out.Failures, report.AWSFailure{Action: action, Error: one.err.Error(),
@@ -54,7 +57,7 @@ func (f *Fleet) Status() *report.AWS {
 	return out
 }
 
-func (m *monitor) step(ctx context.Context, _ *meta.State) error {
+func (m *monitor) step(ctx context.Context, s *meta.State) error {
 	if time.Since(m.listed) < groupsInterval {
 		return nil
 	}
@@ -67,13 +70,14 @@ func (m *monitor) step(ctx context.Context, _ *meta.State) error {
 	if err != nil {
 		return err
 	}
+	volumes, err := m.Volumes(ctx, self.Region, m.cluster)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.retained = nil
+	m.retained, m.unused = nil, unused(s, volumes)
 	for _, g := range groups {
 		m.retained = append(m.retained, g.Retained...)
 	}
-	return nil
+	return err
 }
 
 // note records the result of a call, and returns it.
@@ -112,6 +116,17 @@ func (m *monitor) DelayTermination(ctx context.Context, region, group, id string
 // AllowTermination implements Cloud.
 func (m *monitor) AllowTermination(ctx context.Context, region, group, id string) error {
 	return m.note("autoscaling:CompleteLifecycleAction", m.Cloud.AllowTermination(ctx, region, group, id))
+}
+
+// Volumes implements Cloud.
+func (m *monitor) Volumes(ctx context.Context, region, cluster string) ([]cloud.Volume, error) {
+	volumes, err := m.Cloud.Volumes(ctx, region, cluster)
+	return volumes, m.note("ec2:DescribeVolumes", err)
+}
+
+// SetAddresses implements Cloud.
+func (m *monitor) SetAddresses(ctx context.Context, region, zone, name string, addresses []netip.Addr) error {
+	return m.note("route53:ChangeResourceRecordSets", m.Cloud.SetAddresses(ctx, region, zone, name, addresses))
 }
 
 // Get implements Cloud.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"helenus"
 	"helenus/agent/security/ca"
 	"helenus/cloud"
 	"helenus/internal/meta"
@@ -24,6 +25,8 @@ type Newcomer struct {
 	Self     cloud.Identity
 	Node     ca.Applicant // Enter sets its Instance
 	MayFound bool
+	// Volume describes the EBS volume for the node's directories. It is nil if they are on the instance's own disks.
+	Volume *cloud.VolumeSpec
 	// Waiting is called with the reason for each retry.
 	Waiting func(error)
 }
@@ -32,6 +35,9 @@ type Newcomer struct {
 type Entered struct {
 	// Founder reports that this instance has won the right to found the cluster. The caller must call trust.Found.
 	Founder bool
+	// Inherited is set if the instance has attached the volume of an existing node, and must run that node instead of
+	// Newcomer.Node. Joined then has only the seeds.
+	Inherited cloud.Volume
 	ca.Joined
 }
 
@@ -42,32 +48,76 @@ const (
 	dialTimeout = 3 * time.Second
 )
 
-// Enter joins the cluster or becomes its founder. No operator is there to repeat the command, so it retries until ctx
-// ends. Its error then wraps trust.ErrUncertain if the cluster may know the node's key.
+// Enter takes over a node's volume, joins the cluster or becomes its founder. It retries until ctx ends. Its error then
+// wraps ca.ErrUncertain if the cluster may know the node's key.
 func (n Newcomer) Enter(ctx context.Context) (Entered, error) {
-	n.Node.Instance = meta.Instance{Region: n.Self.Region, ID: n.Self.ID}
+	n.Node.Instance = n.instance()
 	dial := n.Node.Dial
 	n.Node.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		return dial(ctx, address)
 	}
+	var entered Entered
 	var uncertain error
-	for attempt := 0; ; attempt++ {
-		entered, err := n.try(ctx, attempt)
-		if err == nil {
-			return entered, nil
-		}
-		if errors.Is(err, ca.ErrUncertain) {
+	if err := n.retry(ctx, func(attempt int) (err error) {
+		if entered, err = n.try(ctx, attempt); errors.Is(err, ca.ErrUncertain) {
 			uncertain = ca.ErrUncertain
+		}
+		return err
+	}); err != nil {
+		return Entered{}, errors.Join(err, uncertain)
+	}
+	return entered, nil
+}
+
+// NewVolume creates and attaches the volume of a host that has founded or joined the cluster, unless an earlier call
+// has done so. It retries until ctx ends.
+func (n Newcomer) NewVolume(ctx context.Context, host helenus.HostID) (v cloud.Volume, err error) {
+	err = n.retry(ctx, func(int) error {
+		volumes, err := n.Cloud.Volumes(ctx, n.Self.Region, n.Cluster)
+		if err != nil {
+			return err
+		}
+		if v = volumeOf(volumes, host); v.ID != "" {
+			return n.attach(ctx, v)
+		}
+		// EBS reports no error if it cannot use the key; the volume just disappears.
+		return cmp.Or(n.Cloud.CreateVolume(ctx, n.Self, n.Cluster, host.String(), *n.Volume),
+			errors.New("EBS is creating the volume; if that takes minutes, check the role's access to the KMS key"))
+	})
+	return v, err
+}
+
+// retry calls step until it succeeds or ctx ends, because no operator is there to repeat the command.
+func (n Newcomer) retry(ctx context.Context, step func(attempt int) error) error {
+	for attempt := 0; ; attempt++ {
+		err := step(attempt)
+		if err == nil {
+			return nil
 		}
 		if ctx.Err() == nil {
 			n.Waiting(err)
 		}
 		if !pause.For(ctx, pause.Backoff{Min: retryMin, Max: retryMax}.Delay(attempt/3)) {
-			return Entered{}, errors.Join(ctx.Err(), uncertain)
+			return ctx.Err()
 		}
 	}
+}
+
+// attach attaches a volume to this instance, unless it is attached already, or the instance is not meant to be a node.
+func (n Newcomer) attach(ctx context.Context, v cloud.Volume) error {
+	if v.Instance == n.Self.ID {
+		return nil
+	}
+	if _, err := lookUp(ctx, n.Cloud, n.Cluster, n.instance(), n.Self.Private); err != nil {
+		return err
+	}
+	return n.Cloud.AttachVolume(ctx, n.Self, v.ID)
+}
+
+func (n Newcomer) instance() meta.Instance {
+	return meta.Instance{Region: n.Self.Region, ID: n.Self.ID}
 }
 
 func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error) {
@@ -85,12 +135,23 @@ func (n Newcomer) try(ctx context.Context, attempt int) (out Entered, err error)
 			others = append(others, netip.AddrPortFrom(m.Private, n.Node.Address.Port()).String())
 		}
 	}
+	if n.Volume != nil {
+		volumes, err := n.Cloud.Volumes(ctx, n.Self.Region, n.Cluster)
+		if err != nil {
+			return out, err
+		}
+		out.Inherited = inherit(n.Self, volumes, e.Hosts)
+	}
+	// The tags find members that the entry does not list yet, and the entry finds those of other regions.
+	addresses := slices.Concat(others, e.Members)
+	slices.Sort(addresses)
+	addresses = slices.Compact(addresses)
 	switch {
+	case out.Inherited.ID != "":
+		out.Seeds = addresses // all addresses that the node remembers may have changed
+		return out, n.attach(ctx, out.Inherited)
 	case e.isOpen():
-		// The tags find members that the entry does not list yet, and the entry finds those of other regions.
-		addresses := slices.Concat(others, e.Members)
-		slices.Sort(addresses)
-		out.Joined, err = n.join(ctx, e, slices.Compact(addresses), attempt)
+		out.Joined, err = n.join(ctx, e, addresses, attempt)
 		return out, err
 	case !n.MayFound:
 		return out, errors.New("the cluster has not been created yet; `helenus-agent init --ec2` does that")

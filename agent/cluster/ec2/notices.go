@@ -93,12 +93,17 @@ type retiree struct {
 	*Fleet
 	heartbeat time.Time // of the last successful one
 	waitsFor  string    // the last reason that was logged
+	draining  bool      // this process has begun to drain
+	returned  time.Time // when this process first found that it was retiring on an earlier instance
 	gone      exit      // how the node has made way for the termination; 0 until it has
 	done      bool      // AWS knows that
 }
 
 func (r *retiree) step(ctx context.Context, s *meta.State) error {
-	if !r.terminating.Load() || r.done || s.Security == nil {
+	if !r.terminating.Load() {
+		return r.release(ctx, s)
+	}
+	if r.done || s.Security == nil {
 		return nil
 	}
 	self, err := r.opts.Cloud.Identity(ctx)
@@ -145,6 +150,29 @@ func (r *retiree) step(ctx context.Context, s *meta.State) error {
 	return err
 }
 
+// settleTime is how long the other nodes and the clients get to notice that a node is back, before the next one goes.
+const settleTime = 15 * time.Second
+
+// release lets the next node go if this one has retired, and now runs on another instance.
+func (r *retiree) release(ctx context.Context, s *meta.State) error {
+	if _, p, err := r.record.Load(s); err != nil || p.Retiring != r.opts.Self {
+		return err
+	}
+	if r.returned.IsZero() {
+		r.returned = time.Now()
+	}
+	if time.Since(r.returned) < settleTime {
+		return nil
+	}
+	return r.record.Update(ctx, func(_ *struct{}, p *progress) error {
+		if p.Retiring != r.opts.Self {
+			return job.ErrUnchanged
+		}
+		p.Retiring = helenus.HostID{}
+		return nil
+	})
+}
+
 // delay sends a heartbeat if one is due. A failure must not keep the node from preparing, since it then has less time.
 func (r *retiree) delay(ctx context.Context, self cloud.Identity, group cloud.Group) {
 	if time.Since(r.heartbeat) < heartbeatInterval {
@@ -172,7 +200,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 				return nil
 			}
 		}
-		if how == byDrain && p.Retiring != r.opts.Self { // otherwise this node may be drained already
+		if how == byDrain && !r.draining {
 			if wait = r.opts.Node.CanStop(ctx); wait != nil {
 				how = 0
 			}
@@ -189,6 +217,7 @@ func (r *retiree) prepare(ctx context.Context, region string, group cloud.Group,
 	case atOnce:
 	case byDrain:
 		r.announce("draining because the Auto Scaling group replaces this instance", "group", group.Name)
+		r.draining = true
 		err = r.opts.Node.Drain(ctx)
 	case byDecommission:
 		r.announce("decommissioning because the Auto Scaling group has shrunk", "group", group.Name,

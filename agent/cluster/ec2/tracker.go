@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"helenus"
 	"helenus/internal/meta"
 )
 
@@ -34,7 +35,13 @@ func (t *tracker) recordSelf(ctx context.Context, s *meta.State) error {
 	if err != nil {
 		return err
 	}
-	return t.opts.Keeper.EditKeys(ctx, func(_ *meta.State, s *meta.Security) error {
+	return t.opts.Keeper.EditKeys(ctx, func(state *meta.State, s *meta.Security) error {
+		// The instance may have been admitted as a new node without learning of it, and then have taken this volume.
+		for _, k := range slices.Clone(s.Nodes) {
+			if k.Instance.ID == self.ID && k.Host != t.opts.Self && state.Node(k.Host) == nil {
+				s.Revoke(k.Host, false)
+			}
+		}
 		if key := s.Node(t.opts.Self); key != nil {
 			key.Instance = meta.Instance{
 				Region: self.Region,
@@ -88,10 +95,30 @@ func (t *tracker) markTerminated(ctx context.Context, id string) error {
 	return err
 }
 
+// returning returns the terminated members that a movement should wait for, because their volumes have their data.
+func (t *tracker) returning(ctx context.Context, s *meta.State) (map[helenus.HostID]bool, error) {
+	out := map[helenus.HostID]bool{}
+	for _, k := range s.Security.Nodes {
+		if s.Movement != nil && k.Instance.Terminated && slices.Contains(resumable(s), k.Host.String()) {
+			volumes, err := t.volumes(ctx, k.Instance.Region)
+			if err != nil {
+				return nil, err
+			}
+			out[k.Host] = volumeOf(volumes, k.Host).ID != ""
+		}
+	}
+	return out, nil
+}
+
 // cleanUp removes nodes that were terminated before they had joined, which frees their places for other instances. It
 // also keeps a movement from waiting for the data of a terminated node.
-func (t *tracker) cleanUp(ctx context.Context, s *meta.State) (err error) {
-	switch c := abandoned(s, t.opts.Members.Alive).(type) {
+func (t *tracker) cleanUp(ctx context.Context, s *meta.State) error {
+	returning, err := t.returning(ctx, s)
+	if err != nil {
+		return err
+	}
+	survives := func(id helenus.HostID) bool { return t.opts.Members.Alive(id) || returning[id] }
+	switch c := abandoned(s, survives).(type) {
 	case meta.AbortMovement:
 		t.opts.Log.Warn("aborting a movement that waits for a terminated instance")
 		err = t.opts.Node.AbortMovement(ctx) // which refuses if that could lose writes

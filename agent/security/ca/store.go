@@ -89,18 +89,22 @@ func (s Store) createKey() (*nodeKey, error) {
 	}
 	text, err := pki.Keystore(private)
 	if err == nil {
-		err = s.FS.MkdirAll(s.Dir())
-	}
-	if err == nil {
-		err = s.FS.SyncDir(s.DataDir)
-	}
-	if err == nil {
-		err = vfs.WriteFile(s.FS, s.KeyFile(), text)
+		err = s.writeKey(text)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("create the node's private key: %w", err)
 	}
 	return newNodeKey(private)
+}
+
+func (s Store) writeKey(text []byte) error {
+	if err := s.FS.MkdirAll(s.Dir()); err != nil {
+		return err
+	}
+	if err := s.FS.SyncDir(s.DataDir); err != nil {
+		return err
+	}
+	return vfs.WriteFile(s.FS, s.KeyFile(), text)
 }
 
 // ensureKey returns the node's key, and creates one if it is missing or corrupt.
@@ -134,6 +138,23 @@ func (s Store) Belongs(host helenus.HostID) bool {
 	return err == nil && registered != nil && registered.TLS == key.fingerprint
 }
 
+// MoveTo moves the key and the credentials to another data directory. It can be repeated after a crash for as long as s
+// has the key, which is deleted last.
+func (s Store) MoveTo(to Store) error {
+	content, err := s.read()
+	if err != nil {
+		return err
+	}
+	key, err := vfs.ReadFile(s.FS, s.KeyFile(), keyFileBytesMax)
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(to.writeKey(key), to.write(content)); err != nil {
+		return err
+	}
+	return s.eraseKey()
+}
+
 // Found creates the credentials of a new cluster, which the node founds at its next start. authority is an
 // organization's CA as PEM, or empty to generate one.
 func Found(s Store, host helenus.HostID, authority []byte, now time.Time) error {
@@ -149,8 +170,9 @@ func Found(s Store, host helenus.HostID, authority []byte, now time.Time) error 
 }
 
 // Erase deletes the node's key, so that its disk no longer gives access to the cluster's secrets.
-func (id *Identity) Erase() error {
-	s := id.opts.Store
+func (id *Identity) Erase() error { return id.opts.Store.eraseKey() }
+
+func (s Store) eraseKey() error {
 	if err := s.FS.Remove(s.KeyFile()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

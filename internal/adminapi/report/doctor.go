@@ -52,6 +52,8 @@ type AWS struct {
 	// Retained lists the cluster's instances in the node's region that are in the state Terminating:Retained.
 	Retained []string     `json:"retained,omitempty"`
 	Failures []AWSFailure `json:"failures,omitempty"`
+	// UnusedVolumes lists the detached EBS volumes of former nodes in the node's region.
+	UnusedVolumes []string `json:"unused_volumes,omitempty"`
 }
 
 // AWSFailure is an action of the AWS API whose latest call has failed.

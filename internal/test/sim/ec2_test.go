@@ -33,6 +33,9 @@ type account struct {
 	desired   map[string]int // by zone, which is also the name of its group
 	object    cloud.Object
 	writes    int
+	spec      *cloud.VolumeSpec // of new instances
+	volumes   []cloud.Volume
+	contacts  []netip.Addr
 	down      bool // the APIs fail, but not the metadata service
 	readOnly  bool // the bucket refuses writes
 }
@@ -58,6 +61,7 @@ type instance struct {
 	heartbeats          int
 	waiting             string // the last reason of its Newcomer
 	founder, entered    bool
+	result              ec2.Entered
 	cancel              context.CancelFunc // stops its Newcomer
 }
 
@@ -187,7 +191,7 @@ func (r ec2Cluster) launchIn(in, zone string, adjust ...func(*instance)) *instan
 		Datacenter: helenus.Datacenter(in),
 		Rack:       helenus.Rack(in + zone), Settings: withSettings(nil, "certificates", "managed",
 			"server_encryption_options", "{internode_encryption: all}", "ec2_bucket", "b", "ec2_bucket_region",
-			region)})
+			region, "ec2_contact_name", "cql.sim", "ec2_hosted_zone", "Z1")})
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -196,20 +200,25 @@ func (r ec2Cluster) launchIn(in, zone string, adjust ...func(*instance)) *instan
 		f(i)
 	}
 	r.aws.with(func() { r.aws.instances = append(r.aws.instances, i) })
+	spec := r.aws.spec
 	r.Go("cloud-init of "+n.name, func(*Actor) {
 		self, _ := i.Identity(ctx)
 		host, err := n.storedHostID()
-		entered, stopped := ec2.Newcomer{Cloud: i, Cluster: "sim", Self: self, MayFound: in == region,
+		newcomer := ec2.Newcomer{Cloud: i, Cluster: "sim", Self: self, MayFound: in == region, Volume: spec,
 			Waiting: func(reason error) { i.with(func() { i.waiting = reason.Error() }) },
 			Node: ca.Applicant{Store: n.trustStore(), Host: host, Address: netip.AddrPortFrom(n.host.addr, 7000),
-				Now: n.Now, Dial: n.host.Dial}}.Enter(ctx)
+				Now: n.Now, Dial: n.host.Dial}}
+		entered, stopped := newcomer.Enter(ctx)
+		if stopped == nil && spec != nil && entered.Inherited.ID == "" {
+			_, stopped = newcomer.NewVolume(ctx, host)
+		}
 		if entered.Founder {
 			err = errors.Join(err, ca.Found(n.trustStore(), host, nil, n.Now()))
 		}
 		if err != nil {
 			r.Errorf("%s: %v", n.name, err)
 		}
-		i.with(func() { i.founder, i.entered = entered.Founder, stopped == nil })
+		i.with(func() { i.founder, i.entered, i.result = entered.Founder, stopped == nil, entered })
 	})
 	return i
 }

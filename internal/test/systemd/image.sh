@@ -5,6 +5,6 @@ flock 9
 [ ! -d "$1" ] || exit 0
 rm -rf "$1.new"
 mmdebstrap --quiet --mode=root --variant=apt \
-  --include=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,curl,nftables,cloud-init \
+  --include=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,curl,nftables,cloud-init,e2fsprogs \
   bookworm "$1.new" 'deb http://deb.debian.org/debian bookworm main'
 mv "$1.new" "$1"

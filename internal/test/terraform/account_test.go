@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"encoding/base64"
 	"encoding/json"
+	"encoding/xml"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -32,10 +34,13 @@ type account struct {
 
 	mu    sync.Mutex
 	calls []call
+	// emulate, if set, sees the operator's requests before moto does, and reports whether it has responded.
+	emulate func(http.ResponseWriter, *http.Request, call) bool
 }
 
 // call is a request to an AWS API.
 type call struct {
+	key    string // the access key ID
 	region string
 	action string // as IAM names it, such as ec2:DescribeInstances
 	// resource is the ARN that IAM would check, or "*" for an action on no particular resource.
@@ -70,17 +75,73 @@ func (a *account) record(w http.ResponseWriter, r *http.Request) {
 	c := parseCall(r)
 	a.mu.Lock()
 	a.calls = append(a.calls, c)
+	emulate := a.emulate
 	a.mu.Unlock()
+	if emulate != nil && emulate(w, r, c) {
+		return
+	}
+	forced := c.action == "autoscaling:DeleteAutoScalingGroup" && c.form.Get("ForceDelete") == "true"
+	if forced && a.retains(c.resource) {
+		http.Error(w, "<ErrorResponse><Error><Code>ValidationError</Code><Message>cannot force the deletion of a "+
+			"group that retains instances</Message></Error></ErrorResponse>", http.StatusBadRequest)
+		return
+	}
 	// moto knows only the images of Amazon Linux.
 	if c.action == "ssm:GetParameter" {
 		setBody(r, bytes.Replace(c.body, []byte("debian/release/12/latest/amd64"),
 			[]byte("ami-amazon-linux-latest/al2023-ami-kernel-default-x86_64"), 1))
+	}
+	// moto fails to launch from a later version of a template if that has user data.
+	if c.action == "ec2:CreateLaunchTemplateVersion" {
+		form := maps.Clone(c.form)
+		form.Del("LaunchTemplateData.UserData")
+		setBody(r, []byte(form.Encode()))
 	}
 	// moto does not evaluate conditions, so it would apply the policy's denials to everyone.
 	if c.action == "s3:PutBucketPolicy" {
 		setBody(r, bytes.ReplaceAll(c.body, []byte(`"Deny"`), []byte(`"Allow"`)))
 	}
 	a.moto.ServeHTTP(w, r)
+}
+
+const hookTrigger = "InstanceLifecyclePolicy.RetentionTriggers.TerminateHookAbandon"
+
+// retains reports whether a group keeps the instances whose hooks time out. moto does not know this policy.
+func (a *account) retains(group string) (retains bool) {
+	for _, c := range a.sent("autoscaling:UpdateAutoScalingGroup") {
+		if c.resource == group && c.form.Has(hookTrigger) {
+			retains = c.form.Get(hookTrigger) == "retain"
+		}
+	}
+	return retains
+}
+
+// ask sends a request straight to moto, which costs much less than the AWS CLI, and decodes the response into out.
+// request is a path to get, or the parameters of the Query protocol.
+func (a *account) ask(service, request string, out any) {
+	r := httptest.NewRequest(http.MethodPost, "http://localhost/", strings.NewReader(request))
+	r.Header.Set("Content-Type", "application/x-www-form-urlencoded")
+	if strings.HasPrefix(request, "/") {
+		r = httptest.NewRequest(http.MethodGet, "http://localhost"+request, nil)
+	}
+	r.Header.Set("Authorization", "AWS4-HMAC-SHA256 Credential=test/20200101/"+east+"/"+service+
+		"/aws4_request, SignedHeaders=host, Signature=0")
+	response := httptest.NewRecorder()
+	a.moto.ServeHTTP(response, r)
+	if err := xml.Unmarshal(response.Body.Bytes(), out); err != nil || response.Code != http.StatusOK {
+		a.t.Errorf("%s: %v: %s", request, err, response.Body)
+	}
+}
+
+// override replaces arguments of the example.
+func (a *account) override(text string) {
+	check(a.t, os.WriteFile(filepath.Join(a.dir, "override.tf"), []byte(text), 0o644))
+}
+
+// destroy deletes the cluster as the operator's page says.
+func (a *account) destroy() {
+	a.apply("-var", "deletion_protection=false")
+	a.apply("-var", "deletion_protection=false", "-destroy")
 }
 
 // sent returns the requests for an action.
@@ -126,8 +187,13 @@ func (a *account) apply(args ...string) {
 // userData returns the user data of a region's instances.
 func (a *account) userData(region string) string {
 	a.t.Helper()
-	text, err := base64.StdEncoding.DecodeString(
-		a.only("ec2:CreateLaunchTemplate", region).form.Get("LaunchTemplateData.UserData"))
+	var latest call
+	for _, c := range slices.Concat(a.sent("ec2:CreateLaunchTemplate"), a.sent("ec2:CreateLaunchTemplateVersion")) {
+		if c.region == region {
+			latest = c
+		}
+	}
+	text, err := base64.StdEncoding.DecodeString(latest.form.Get("LaunchTemplateData.UserData"))
 	check(a.t, err)
 	return string(text)
 }
@@ -143,7 +209,7 @@ func (a *account) role(region string) (p policy) {
 	return p
 }
 
-var credentialScope = regexp.MustCompile(`Credential=[^/]*/\d+/([^/]+)/([^/]+)/`)
+var credentialScope = regexp.MustCompile(`Credential=([^/]*)/\d+/([^/]+)/([^/]+)/`)
 
 // parseCall identifies a request, and leaves its body readable.
 func parseCall(r *http.Request) call {
@@ -154,8 +220,8 @@ func parseCall(r *http.Request) call {
 	if scope == nil {
 		return c
 	}
-	c.region = scope[1]
-	switch service, target := scope[2], r.Header.Get("X-Amz-Target"); {
+	c.key, c.region = scope[1], scope[2]
+	switch service, target := scope[3], r.Header.Get("X-Amz-Target"); {
 	case service == "s3":
 		c.action, c.resource = "s3:GetObject", "arn:aws:s3:::"+r.URL.Path[1:]
 		switch {
@@ -168,6 +234,9 @@ func parseCall(r *http.Request) call {
 		case r.URL.Query().Has("list-type"):
 			c.action = "s3:ListBucket"
 		}
+	case service == "route53" && r.Method == http.MethodPost && strings.Contains(r.URL.Path, "/rrset"):
+		c.action = "route53:ChangeResourceRecordSets"
+		c.resource = "arn:aws:route53:::hostedzone/" + strings.Split(r.URL.Path, "/")[3]
 	case target != "":
 		c.action = service + ":" + target[strings.LastIndexByte(target, '.')+1:]
 		var request struct{ SecretID string }
@@ -179,6 +248,8 @@ func parseCall(r *http.Request) call {
 		c.action = service + ":" + c.form.Get("Action")
 		if name := c.form.Get("AutoScalingGroupName"); name != "" {
 			c.resource = groupARN(c.region, name)
+		} else if strings.HasSuffix(c.action, "Volume") {
+			c.resource = volumeARN(c.region)
 		}
 	}
 	return c
@@ -187,6 +258,8 @@ func parseCall(r *http.Request) call {
 func groupARN(region, name string) string {
 	return "arn:aws:autoscaling:" + region + ":123456789012:autoScalingGroup:id:autoScalingGroupName/" + name
 }
+
+func volumeARN(region string) string { return "arn:aws:ec2:" + region + ":123456789012:volume/vol-1" }
 
 func setBody(r *http.Request, body []byte) {
 	r.Body, r.ContentLength, r.TransferEncoding = io.NopCloser(bytes.NewReader(body)), int64(len(body)), nil
@@ -201,7 +274,7 @@ type statement struct {
 	Condition        map[string]map[string]patterns
 }
 
-// allows reports whether a policy that has neither denials nor conditions allows an action.
+// allows reports whether a policy without denials allows an action, provided that its conditions are met.
 func (p policy) allows(action, resource string) bool {
 	return slices.ContainsFunc(p.Statement, func(s statement) bool {
 		return s.Effect == "Allow" && s.Action.match(action) && s.Resource.match(resource)

@@ -1,18 +1,13 @@
 package terraform
 
 import (
-	"encoding/json"
 	"fmt"
-	"net"
-	"net/http"
-	"net/http/httptest"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
-	"helenus/internal/test/peer"
 	"helenus/internal/test/systemd"
 	"helenus/internal/test/testenv"
 )
@@ -22,50 +17,26 @@ const (
 	// askIMDS is the first request of every client of IMDSv2.
 	askIMDS = "curl -sSf -X PUT -H 'X-aws-ec2-metadata-token-ttl-seconds: 60' http://" + imdsAddress +
 		"/latest/api/token"
-	// awsScript runs the AWS CLI from the archive of packAWSCLI, with an endpoint.
-	awsScript = `#!/bin/sh -e
-[ -d /opt/awscli ] || { mkdir /opt/awscli; tar -xf /opt/awscli.tar -C /opt/awscli; }
-PYTHONPATH=/opt/awscli AWS_ENDPOINT_URL=%s exec python3 -m awscli "$@"
-`
 )
 
 // TestBoot applies the example for one region, and boots a host for each instance that its groups have launched. The
 // hosts get only the rendered user data, and may call AWS only as the module's IAM role allows. The test then follows
-// docs/operations/ec2.md to a loaded cluster.
+// docs/operations/ec2.md to a loaded cluster, changes its image and its instance type, and deletes it.
 func TestBoot(t *testing.T) {
 	t.Parallel()
 	testenv.Need(t, testenv.Cloud)
-	hosts := systemd.New(t, 4)
-	aws, hosts := hosts[3], hosts[:3] // the last one only lends its address
+	spare := systemd.New(t, 10)
 	a := newAccount(t, "one-region")
 	debs, err := filepath.Glob(filepath.Join(systemd.BuildPackages(t, "FORMATS=deb"), "*.deb"))
 	check(t, err)
-	a.apply("-var", "package="+debs[0])
+	a.env = append(a.env, "TF_VAR_package="+debs[0])
+	a.apply()
 
-	// moto makes up the instances' addresses, so its responses must be changed to name those of the hosts.
-	var addresses []string
-	instances := strings.Split(a.run("aws", "ec2", "describe-instances", "--region", east, "--output", "text",
-		"--query",
-		"Reservations[].Instances[].[InstanceId,Placement.AvailabilityZone,PrivateIpAddress]"), "\n")
-	if len(instances) != len(hosts) {
-		t.Fatalf("instances: %q", instances)
-	}
-	for i, h := range hosts {
-		f := strings.Fields(instances[i])
-		addresses = append(addresses, ">"+f[2]+"<", fmt.Sprint(">", h.Net.Address, "<"))
-		startIMDS(t, h, f[0], f[1])
-	}
-	endpoint := serveAWS(a, aws, strings.NewReplacer(addresses...))
-	cli := packAWSCLI(t)
-	for _, h := range hosts {
-		h.WriteFile("/etc/systemd/system.conf.d/aws.conf",
-			[]byte("[Manager]\nDefaultEnvironment=AWS_ENDPOINT_URL="+endpoint+"\n"), 0o644)
-		h.Copy(cli, "/opt/awscli.tar")
-		h.WriteFile("/usr/local/bin/aws", fmt.Appendf(nil, awsScript, endpoint), 0o755)
-		h.SetUserData(a.userData(east))
-	}
-	for _, h := range hosts {
-		h.Boot()
+	f := newFleet(a, spare)
+	f.launch()
+	hosts := f.hosts()
+	if len(hosts) != 3 {
+		t.Fatalf("%d instances", len(hosts))
 	}
 	for _, h := range hosts {
 		h.AwaitStartup()
@@ -102,6 +73,7 @@ func TestBoot(t *testing.T) {
 	if out, err := h.Try(install); err == nil || !strings.Contains(out, "refusing to install") {
 		t.Errorf("a changed package was not refused: %v\n%s", err, out)
 	}
+	a.run("aws", "s3", "cp", debs[0], strings.Fields(install)[1])
 
 	checkIMDS(t, h)
 	for _, command := range []string{"start", "reload", "stop"} {
@@ -112,6 +84,75 @@ func TestBoot(t *testing.T) {
 	h.AwaitStartup()
 	checkIMDS(t, h)
 	h.Run("systemctl is-active helenus")
+
+	checkRoll(f, password)
+	checkDestroy(f)
+}
+
+// checkRoll replaces all instances twice under load.
+func checkRoll(f *fleet, password string) {
+	t, a := f.t, f.account
+	hostIDs := func() string { return f.hosts()[0].Run("ctl status | grep ^UN | grep -oE '[-0-9a-f]{36}' | sort") }
+	before := hostIDs()
+	app := newApplication(f, password)
+	stop := app.start()
+	defer stop()
+	const image = "ami-12c6146b" // one of moto's
+	for _, instanceType := range []string{"m7i.xlarge", "m7i.2xlarge"} {
+		old := f.hosts()
+		a.override(fmt.Sprintf("module \"helenus\" {\n image_id = %q\n instance_type = %q\n}", image, instanceType))
+		a.apply()
+		t.Log(f.operate(documented(t, `eval "$(tofu output -raw roll_command)"`)))
+		for _, m := range f.running() {
+			if m.Image != image || m.Type != instanceType {
+				t.Errorf("%+v is outdated", m)
+			}
+		}
+		for _, h := range f.hosts() {
+			log := h.Run("journalctl --no-pager -u helenus -u helenus-setup")
+			streamed := strings.Contains(log, "streaming for movement")
+			if slices.Contains(old, h) || streamed || !strings.Contains(log, "takes over node") {
+				t.Errorf("%s has not taken over a volume:\n%s", h.Name, log)
+			}
+		}
+	}
+	written := stop()
+	if after := hostIDs(); after != before {
+		t.Errorf("the nodes were\n%s\nand are\n%s", before, after)
+	}
+	app = newApplication(f, password)
+	var want []string
+	for _, h := range f.hosts() {
+		want = append(want, h.Net.Address.String())
+	}
+	if got := app.resolve(); !slices.Equal(slices.Sorted(slices.Values(got)), slices.Sorted(slices.Values(want))) {
+		t.Errorf("the contact name has %q, want %q", got, want)
+	}
+	if rows := app.query("SELECT k FROM app.t"); rows != written || written == 0 {
+		t.Errorf("%d of %d rows are left", rows, written)
+	}
+	t.Logf("wrote and read %d rows at QUORUM", written)
+}
+
+// checkDestroy checks that destroy deletes the cluster's volumes, and no others.
+func checkDestroy(f *fleet) {
+	volumes := func() int {
+		var listed struct {
+			IDs []string `xml:"volumeSet>item>volumeId"`
+		}
+		f.ask("ec2", "Action=DescribeVolumes&Filter.1.Name=tag-key&Filter.1.Value.1=helenus:host", &listed)
+		return len(listed.IDs)
+	}
+	f.run("aws", "ec2", "create-volume", "--size", "1", "--availability-zone", east+"a", "--tag-specifications",
+		"ResourceType=volume,Tags=[{Key=helenus:cluster,Value=shop-test},{Key=helenus:host,Value=other}]")
+	for _, h := range f.hosts() {
+		h.PowerOff()
+	}
+	before := volumes()
+	f.destroy()
+	if after := volumes(); before != 4 || after != 1 || len(f.running()) > 0 {
+		f.t.Errorf("%d of %d volumes are left, and the instances %v", after, before, f.running())
+	}
 }
 
 func checkIMDS(t *testing.T, h *systemd.Host) {
@@ -121,64 +162,6 @@ func checkIMDS(t *testing.T, h *systemd.Host) {
 			t.Errorf("%s asks the metadata service: %v\n%s", user, err, out)
 		}
 	}
-}
-
-// startIMDS runs the metadata mock at the real service's address, in a host's network namespace.
-func startIMDS(t *testing.T, h *systemd.Host, id, zone string) {
-	config, err := json.Marshal(map[string]any{"metadata": map[string]any{"values": map[string]any{
-		"instance-id": id, "local-ipv4": h.Net.Address, "placement-availability-zone": zone, "placement-region": east,
-		"iam-security-credentials": map[string]string{"Code": "Success", "AccessKeyId": "node",
-			"SecretAccessKey": "node", "Token": "node", "Expiration": "2100-01-01T00:00:00Z"},
-	}}})
-	check(t, err)
-	file := filepath.Join(t.TempDir(), "config.json")
-	check(t, os.WriteFile(file, config, 0o644))
-	ip := exec.Command("ip", "address", "add", imdsAddress+"/32", "dev", "lo")
-	check(t, h.Net.Start(ip))
-	check(t, ip.Wait())
-	// An IP count of zero turns off the mock's spot notices and scheduled events.
-	mock := exec.Command(peer.MetadataMock(t), "--imdsv2", "--hostname", imdsAddress, "--port", "80",
-		"--config-file", file, "--mock-ip-count", "0")
-	check(t, h.Net.Start(mock))
-	t.Cleanup(func() {
-		_ = mock.Process.Kill() // it may have exited already
-		_ = mock.Wait()
-	})
-}
-
-// serveAWS makes the account reachable at a host's address, and returns the URL. A request that the nodes' role does
-// not allow fails the test.
-func serveAWS(a *account, at *systemd.Host, addresses *strings.Replacer) string {
-	role := a.role(east)
-	listener, err := at.Net.Listen("tcp", net.JoinHostPort(fmt.Sprint(at.Net.Address), "0"))
-	check(a.t, err)
-	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		c := parseCall(r)
-		if !role.allows(c.action, c.resource) {
-			a.t.Errorf("the role does not allow %s on %s", c.action, c.resource)
-		}
-		if c.action != "ec2:DescribeInstances" {
-			a.moto.ServeHTTP(w, r)
-			return
-		}
-		response := httptest.NewRecorder()
-		a.moto.ServeHTTP(response, r)
-		w.WriteHeader(response.Code)
-		_, _ = addresses.WriteString(w, response.Body.String()) // the client sees the failure
-	})
-	server := &httptest.Server{Listener: listener, Config: &http.Server{Handler: handler}}
-	server.Start()
-	a.t.Cleanup(server.Close)
-	return server.URL
-}
-
-// packAWSCLI returns an archive of the AWS CLI, which Amazon's images have and the hosts' image lacks.
-func packAWSCLI(t *testing.T) string {
-	_, dir := peer.AWSCLI(t)
-	archive := filepath.Join(t.TempDir(), "awscli.tar")
-	check(t, exec.Command("tar", "-cf", archive, "-C", dir, "--exclude=./pip", "--exclude=./setuptools",
-		"--exclude=./awscli/examples", ".").Run())
-	return archive
 }
 
 // documented returns the command in the operator's page that starts with prefix.

@@ -2,6 +2,7 @@ package terraform
 
 import (
 	"encoding/json"
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -23,23 +24,27 @@ const (
 func TestTwoRegions(t *testing.T) {
 	t.Parallel()
 	a := newAccount(t, "two-regions")
-	rpm := filepath.Join(t.TempDir(), "helenus.x86_64.rpm")
-	check(t, os.WriteFile(rpm, []byte("not installed in this test"), 0o644))
-	a.env = append(a.env, "TF_VAR_package="+rpm)
-	check(t, os.WriteFile(filepath.Join(a.dir, "override.tf"), []byte(`module "west" {
+	usePlaceholderPackage(a)
+	a.override(`module "west" {
   instance_type  = "i4i.xlarge"
   instance_store = true
   settings       = { certificate_names = "['db.example.com', \"$(echo expanded)\"]" }
-}`), 0o644))
+}`)
 	a.run("tofu", "validate")
 	a.apply()
 
 	bucket := a.run("tofu", "output", "-raw", "bucket")
 	secret := a.run("tofu", "output", "-raw", "password_secret")
+	contact := func(region string) string {
+		domain := "shop." + region + ".helenus.internal"
+		return "--set|ec2_contact_name=cql." + domain + "|--set|ec2_hosted_zone=" + hostedZone(a, domain) + "|"
+	}
 	for _, r := range []struct{ region, own, peer, command, options string }{
-		{east, "10.10.0.0/16", "10.20.0.0/16", "init", ""},
+		{east, "10.10.0.0/16", "10.20.0.0/16", "init",
+			`--volume|{"iops":3000,"kms_key_arn":null,"size_gib":200,"tags":{},"throughput_mib":250}|` + contact(east)},
 		{west, "10.20.0.0/16", "10.10.0.0/16", "join",
-			`--format-instance-store|--set|certificate_names=['db.example.com', "$(echo expanded)"]|`},
+			"--format-instance-store|" + contact(west) +
+				`--set|certificate_names=['db.example.com', "$(echo expanded)"]|`},
 	} {
 		checkLaunchTemplate(a, r.region)
 		checkUserData(a, r.region,
@@ -59,9 +64,79 @@ func TestTwoRegions(t *testing.T) {
 		t.Errorf("the refused destroy deleted resources:\n%s", out)
 	}
 	if testenv.Soak() > 0 {
-		a.apply("-var", "deletion_protection=false")
-		a.apply("-var", "deletion_protection=false", "-destroy")
+		a.destroy()
 	}
+}
+
+// TestUpgrade applies the module to a cluster that release 0.3.0 has created, with a provider that assumes a role.
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	a := newAccount(t, "one-region")
+	repository, err := filepath.Abs("../../..")
+	check(t, err)
+	const released = "dc3a6c76:cloud/terraform"
+	if out, err := a.try("git", "-C", repository, "cat-file", "-e", released); err != nil {
+		t.Skipf("needs the repository's history: %s", out)
+	}
+	a.run("sh", "-ec", `rm ../../*.tf; git -C "$0" archive $1 | tar -xC ../..`, repository, released)
+	usePlaceholderPackage(a)
+	a.apply()
+
+	a.run("cp", "-r", repository+"/cloud/terraform/.", "../..")
+	a.env = append(a.env, "AWS_DEFAULT_REGION="+east)
+	role := a.run("aws", "iam", "create-role", "--role-name", "deploy", "--assume-role-policy-document", "{}",
+		"--query", "Role.Arn", "--output", "text")
+	a.run("aws", "ec2", "create-key-pair", "--region", east, "--key-name", "operator")
+	a.override(`provider "aws" {
+  assume_role { role_arn = "` + role + `" }
+}
+module "helenus" {
+  key_name        = "operator"
+  load_generators = { count = 2 }
+}`)
+	before := len(a.sent("autoscaling:UpdateAutoScalingGroup"))
+	a.apply()
+	for _, action := range []string{"autoscaling:DeleteAutoScalingGroup", "autoscaling:DeleteLifecycleHook",
+		"autoscaling:StartInstanceRefresh", "autoscaling:TerminateInstanceInAutoScalingGroup", "ec2:TerminateInstances",
+		"ec2:DeleteSecurityGroup", "iam:DeleteRole"} {
+		if len(a.sent(action)) > 0 {
+			t.Errorf("the upgrade has called %s", action)
+		}
+	}
+	updates := a.sent("autoscaling:UpdateAutoScalingGroup")[before:]
+	if !slices.ContainsFunc(updates, func(c call) bool { return c.form.Has(hookTrigger) }) {
+		t.Error("the AWS CLI has not run")
+	}
+	for _, c := range updates {
+		if c.key == "testing" || !a.retains(c.resource) {
+			t.Errorf("%s was updated with key %s; it retains instances: %t", c.resource, c.key, a.retains(c.resource))
+		}
+	}
+	generators := a.sent("ec2:RunInstances")
+	if len(generators) != 2 || strings.Contains(fmt.Sprint(generators[0].form), "helenus:cluster") {
+		t.Errorf("want two load generators without the cluster's tag, got %d", len(generators))
+	}
+	if out, err := a.try("aws", "autoscaling", "delete-auto-scaling-group", "--region", east, "--force-delete",
+		"--auto-scaling-group-name", "helenus-shop-"+east+"a"); !strings.Contains(out, "ValidationError") {
+		t.Errorf("a protected group could be deleted: %v\n%s", err, out)
+	}
+}
+
+func usePlaceholderPackage(a *account) {
+	rpm := filepath.Join(a.t.TempDir(), "helenus.x86_64.rpm")
+	check(a.t, os.WriteFile(rpm, []byte("not installed in this test"), 0o644))
+	a.env = append(a.env, "TF_VAR_package="+rpm)
+}
+
+// hostedZone returns the ID of a domain's zone.
+func hostedZone(a *account, domain string) string {
+	var listed struct {
+		IDs []string `xml:"HostedZones>HostedZone>Id"`
+	}
+	if a.ask("route53", "/2013-04-01/hostedzonesbyname?dnsname="+domain, &listed); len(listed.IDs) == 0 {
+		a.t.Fatalf("no hosted zone for %s", domain)
+	}
+	return filepath.Base(listed.IDs[0])
 }
 
 // expect checks the parameters of a request.
@@ -147,6 +222,8 @@ func checkRole(a *account, region, bucket, secret string) {
 		{"autoscaling:CompleteLifecycleAction", groupARN(region, "helenus-shop-test-"+region+"a"), false},
 		{"autoscaling:SetDesiredCapacity", group, false},
 		{"ec2:TerminateInstances", "*", false},
+		{"ec2:DeleteVolume", volumeARN(region), false},
+		{"ec2:DetachVolume", volumeARN(region), false},
 		{"ec2:CreateTags", "*", false},
 		{"s3:PutObject", objects + "packages/evil.rpm", false},
 		{"s3:DeleteObject", objects + "backups/weekly", true},

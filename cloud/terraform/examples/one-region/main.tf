@@ -61,3 +61,15 @@ output "password_secret" {
 output "install_command" {
   value = module.helenus.install_command
 }
+
+output "roll_command" {
+  value = module.helenus.roll_command
+}
+
+output "contact_name" {
+  value = module.helenus.contact_name
+}
+
+output "load_generators" {
+  value = module.helenus.load_generators
+}

@@ -116,3 +116,11 @@ output "password_secret" {
 output "install_command" {
   value = module.east.install_command
 }
+
+output "roll_command" {
+  value = "${module.east.roll_command} && ${module.west.roll_command}"
+}
+
+output "contact_names" {
+  value = { east = module.east.contact_name, west = module.west.contact_name }
+}

@@ -31,7 +31,7 @@ func TestInstanceStoreFormatsOnlyBlankDisks(t *testing.T) {
 	}
 	content, mounted := map[string]string{"/dev/nvme2n1": "TYPE=xfs"}, map[string]bool{}
 	var changes []string
-	store := InstanceStore{root, func(_ context.Context, program string, args ...string) (string, error) {
+	store := Disks{root, func(_ context.Context, program string, args ...string) (string, error) {
 		last := args[len(args)-1]
 		switch {
 		case program == "blkid" && content[last] == "", program == "mountpoint" && !mounted[last]:
@@ -45,17 +45,49 @@ func TestInstanceStoreFormatsOnlyBlankDisks(t *testing.T) {
 		}
 		return content[last], nil
 	}}
-	if _, err := store.Mount(t.Context(), "/data"); err == nil || len(changes) > 0 {
+	if _, err := store.MountInstanceStore(t.Context(), "/data"); err == nil || len(changes) > 0 {
 		t.Fatalf("with a foreign file system: %v, %v", changes, err)
 	}
 	content["/dev/nvme2n1"] = "TYPE=ext4\nLABEL=helenus0"
 	for range 2 {
-		dirs, err := store.Mount(t.Context(), "/data")
+		dirs, err := store.MountInstanceStore(t.Context(), "/data")
 		fstab, _ := os.ReadFile(filepath.Join(root, "etc/fstab"))
 		want := []string{"mount /data/nvme0", "format /dev/nvme1n1 helenus1", "mount /data/nvme1"}
 		if err != nil || !slices.Equal(dirs, []string{"/data/nvme0", "/data/nvme1"}) || !slices.Equal(changes, want) ||
 			strings.Count(string(fstab), "\nLABEL=helenus") != 2 {
 			t.Fatalf("got %v, %v after %q; fstab:\n%s", dirs, err, changes, fstab)
+		}
+	}
+}
+
+func TestVolumeIsFormattedOnlyIfNewAndBlank(t *testing.T) {
+	root := t.TempDir()
+	for _, dir := range []string{"etc", "dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol1"} {
+		if err := os.MkdirAll(filepath.Join(root, dir), 0o755); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, c := range []struct {
+		isNew         bool
+		content, want string
+	}{
+		{true, "", "mkfs.ext4 mount"},
+		{true, "LABEL=helenus", "mount"},
+		{true, "TYPE=xfs", ""},
+		{false, "", "mount"}, // a corrupt superblock
+	} {
+		var ran []string
+		disks := Disks{root, func(_ context.Context, program string, _ ...string) (string, error) {
+			if program == "mountpoint" || program == "blkid" && c.content == "" {
+				return "", exitStatus(2)
+			} else if program != "blkid" {
+				ran = append(ran, program)
+			}
+			return c.content, nil
+		}}
+		err := disks.MountVolume(t.Context(), "vol-1", "/data", c.isNew)
+		if strings.Join(ran, " ") != c.want || (err != nil) != (c.want == "") {
+			t.Errorf("%+v: ran %q: %v", c, ran, err)
 		}
 	}
 }

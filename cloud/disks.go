@@ -9,24 +9,27 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"time"
+
+	"helenus/internal/pause"
 )
 
 // instanceStoreModel distinguishes instance-store disks from EBS volumes, which are NVMe devices too.
 const instanceStoreModel = "Amazon EC2 NVMe Instance Storage"
 
-// labelPrefix starts the label of the file systems that Mount creates.
+// labelPrefix starts the label of the file systems that Disks creates.
 const labelPrefix = "helenus"
 
-// InstanceStore is the set of local NVMe disks of this instance.
-type InstanceStore struct {
-	Root string // the directory that has sys and etc; "/" except in tests
+// Disks formats and mounts the instance-store disks and EBS volumes of this instance.
+type Disks struct {
+	Root string // the directory that has dev, sys and etc; "/" except in tests
 	// Run runs a program and returns its standard output.
 	Run func(ctx context.Context, program string, args ...string) (string, error)
 }
 
-// HostInstanceStore returns the InstanceStore of this host.
-func HostInstanceStore() InstanceStore {
-	return InstanceStore{"/", func(ctx context.Context, program string, args ...string) (string, error) {
+// HostDisks returns the Disks of this host.
+func HostDisks() Disks {
+	return Disks{"/", func(ctx context.Context, program string, args ...string) (string, error) {
 		out, err := exec.CommandContext(ctx, program, args...).Output()
 		if failed, ok := errors.AsType[*exec.ExitError](err); ok {
 			err = fmt.Errorf("%s: %w: %s", program, err, strings.TrimSpace(string(failed.Stderr)))
@@ -35,8 +38,8 @@ func HostInstanceStore() InstanceStore {
 	}}
 }
 
-// Devices returns the paths of the disks, such as /dev/nvme1n1.
-func (s InstanceStore) Devices() (out []string) {
+// InstanceStore returns the paths of the local disks, such as /dev/nvme1n1.
+func (s Disks) InstanceStore() (out []string) {
 	models, _ := filepath.Glob(filepath.Join(s.Root, "sys/block/nvme*/device/model")) // the pattern is valid
 	for _, file := range models {
 		if model, _ := os.ReadFile(file); strings.TrimSpace(string(model)) == instanceStoreModel {
@@ -46,10 +49,11 @@ func (s InstanceStore) Devices() (out []string) {
 	return out
 }
 
-// Mount formats the blank disks, mounts all disks below parent, and adds them to /etc/fstab. It returns the mount
-// points. It keeps the file systems of an earlier call, and changes nothing if a disk has any other content.
-func (s InstanceStore) Mount(ctx context.Context, parent string) (dirs []string, err error) {
-	devices := s.Devices()
+// MountInstanceStore formats the blank local disks, mounts all of them below parent, and adds them to /etc/fstab. It
+// returns the mount points. It keeps the file systems of an earlier call, and changes nothing if a disk has any other
+// content.
+func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []string, err error) {
+	devices := s.InstanceStore()
 	if len(devices) == 0 {
 		return nil, errors.New("this instance has no instance-store NVMe disk; choose an instance type that has " +
 			"one, or use --data")
@@ -69,14 +73,12 @@ func (s InstanceStore) Mount(ctx context.Context, parent string) (dirs []string,
 	for i := range devices {
 		label, dir := fmt.Sprint(labelPrefix, i), filepath.Join(parent, fmt.Sprint("nvme", i))
 		if !labeled[label] && len(blank) > 0 {
-			// Instance-store disks arrive trimmed, and discarding them again takes minutes.
-			if _, err := s.Run(ctx, "mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard", "-L", label,
-				blank[0]); err != nil {
+			if err := s.format(ctx, blank[0], label); err != nil {
 				return nil, err
 			}
 			blank = blank[1:]
 		}
-		if err := s.mount(ctx, label, dir); err != nil {
+		if err := s.mount(ctx, "LABEL="+label, dir); err != nil {
 			return nil, err
 		}
 		dirs = append(dirs, dir)
@@ -84,8 +86,47 @@ func (s InstanceStore) Mount(ctx context.Context, parent string) (dirs []string,
 	return dirs, nil
 }
 
-// label returns the label that Mount has given to a disk, or "" if the disk is blank.
-func (s InstanceStore) label(ctx context.Context, device string) (string, error) {
+// MountVolume waits for the device of an attached EBS volume, mounts it at dir, and adds it to /etc/fstab. It formats
+// the volume only if that is blank and isNew is set, because a corrupt file system can look blank too.
+func (s Disks) MountVolume(ctx context.Context, id, dir string, isNew bool) error {
+	device := "/dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_" + strings.ReplaceAll(id, "-", "")
+	if err := s.await(ctx, device); err != nil {
+		return err
+	}
+	if isNew {
+		label, err := s.label(ctx, device)
+		if err == nil && label == "" {
+			err = s.format(ctx, device, labelPrefix)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return s.mount(ctx, device, dir)
+}
+
+// await returns when a device exists.
+func (s Disks) await(ctx context.Context, device string) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Minute)
+	defer cancel()
+	for {
+		if _, err := os.Stat(filepath.Join(s.Root, device)); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		if !pause.For(ctx, time.Second) {
+			return fmt.Errorf("%s has not appeared; it needs udev and an instance type with NVMe volumes", device)
+		}
+	}
+}
+
+func (s Disks) format(ctx context.Context, device, label string) error {
+	// New disks arrive trimmed, and discarding them again takes minutes.
+	_, err := s.Run(ctx, "mkfs.ext4", "-q", "-m", "0", "-E", "nodiscard", "-L", label, device)
+	return err
+}
+
+// label returns the label that Disks has given to a disk, or "" if the disk is blank.
+func (s Disks) label(ctx context.Context, device string) (string, error) {
 	const nothingFound = 2 // blkid's exit status
 	found, err := s.Run(ctx, "blkid", "--probe", "--output", "export", device)
 	var exit interface{ ExitCode() int }
@@ -103,7 +144,7 @@ func (s InstanceStore) label(ctx context.Context, device string) (string, error)
 		"needed, or mount it and use --data", device)
 }
 
-func (s InstanceStore) mount(ctx context.Context, label, dir string) error {
+func (s Disks) mount(ctx context.Context, source, dir string) error {
 	fstab := filepath.Join(s.Root, "etc/fstab")
 	text, err := os.ReadFile(fstab)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -111,7 +152,7 @@ func (s InstanceStore) mount(ctx context.Context, label, dir string) error {
 	}
 	// With nofail the instance still boots after a stop has erased the disk. That also removes the ordering that makes
 	// services wait for the mount, so it is added back.
-	entry := fmt.Sprintf("\nLABEL=%s %s ext4 noatime,nofail,x-systemd.before=helenus.service 0 2\n", label, dir)
+	entry := fmt.Sprintf("\n%s %s ext4 noatime,nofail,x-systemd.before=helenus.service 0 2\n", source, dir)
 	if !strings.Contains(string(text), entry) {
 		f, err := os.OpenFile(fstab, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
 		if err != nil {
