@@ -50,3 +50,19 @@ func TestEvents(t *testing.T) {
 		t.Errorf("got  %q\nwant %q", got, want)
 	}
 }
+
+// A job is accepted before its arguments are checked, so its rejection needs an event of its own.
+func TestRejectedJobIsAnEvent(t *testing.T) {
+	r := start(t, vfstest.NewMem())
+	job := post[report.Job](r, "/removenode", `{"host_id": "127.0.0.1"}`)
+	for job.State == report.Running {
+		job = get[report.Job](r, "/jobs/"+job.ID)
+	}
+	events := get[report.Events](r, "/events").Events
+	if !slices.ContainsFunc(events, func(e report.Event) bool {
+		return e.Text == "Operation removenode failed on 127.0.0.1" && e.Warning &&
+			e.Detail == "127.0.0.1 error: Cannot remove self: use decommission"
+	}) {
+		t.Errorf("%+v", events)
+	}
+}

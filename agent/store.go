@@ -14,6 +14,7 @@ import (
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
 	"helenus/agent/platform"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
@@ -42,7 +43,8 @@ func openStorage(r *platform.Resources, c *cluster.Member, opened *closers) (s s
 	}
 	if err == nil {
 		s.jobs, err = job.Open(job.Options{FS: r.PlainFS, Dir: dir, States: c.Applied, Leads: c.Leads, Now: r.Now,
-			Log: r.Loggers.For(liveconfig.LogAdmin)})
+			Log:       r.Loggers.For(liveconfig.LogAdmin),
+			OnFailure: func(j report.Job) { r.Events.JobFailed(c.Node.Broadcast, j) }})
 	}
 	if err != nil {
 		return s, err

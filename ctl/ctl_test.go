@@ -3,6 +3,7 @@ package ctl
 import (
 	"bytes"
 	"context"
+	"net"
 	"os"
 	"reflect"
 	"strings"
@@ -64,5 +65,25 @@ func TestManual(t *testing.T) {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is not in\n%s", want, text)
 		}
+	}
+}
+
+func TestWrongPort(t *testing.T) {
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer listener.Close()
+	go func() {
+		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+			_, _ = conn.Read(make([]byte, 4096))
+			_, _ = conn.Write([]byte("\x85\x00\x00\nInvalid or unsupported protocol version"))
+			_ = conn.Close()
+		}
+	}()
+	var out strings.Builder
+	Run(t.Context(), Env{Args: []string{"-h", listener.Addr().String(), "status"}, Out: &out, Err: &out})
+	if !strings.Contains(out.String(), "--port takes the admin port") {
+		t.Error(out.String())
 	}
 }

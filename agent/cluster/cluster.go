@@ -204,6 +204,15 @@ func (n checkpointed) Changes() uint64 {
 	return n.c.store.LogStats().Appends + uint64(n.c.Log.State().Epoch)
 }
 
+// Depart is the last step of a decommission: the node erases its key and gives up its access to the cluster. It stops
+// its periodic requests first, each of which the members would refuse with a warning.
+func (c *Cluster) Depart(ctx context.Context) error {
+	c.departed.Store(true)
+	c.Gossip.Stop(ctx)
+	erase := c.Credentials.Erase()
+	return errors.Join(erase, c.Log.Depart(ctx, erase == nil))
+}
+
 // ThrottleStream blocks until bytes may be streamed to a node.
 func (c *Cluster) ThrottleStream(ctx context.Context, to helenus.HostID, bytes int64) error {
 	n := c.Log.State().Node(to)

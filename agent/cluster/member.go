@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"helenus"
@@ -123,6 +124,8 @@ type Member struct {
 	Clock   *clock.Clock
 
 	r *platform.Resources
+
+	departed atomic.Bool
 }
 
 // Open opens the metadata, and asks other members whether this node's data is current. It accepts no connections. On
@@ -294,13 +297,12 @@ func (m *Member) ID() helenus.HostID { return m.Log.Self() }
 // Leads reports whether this node is the metadata leader.
 func (m *Member) Leads() bool { return m.Log.Status().Leader == m.ID() }
 
-// Peers returns the other members.
-func (m *Member) Peers() []wire.Target { return members.Peers(m.Log.State(), m.ID()) }
-
-// Depart is the last step of a decommission: the node erases its key and gives up its access to the cluster.
-func (m *Member) Depart(ctx context.Context) error {
-	erase := m.Credentials.Erase()
-	return errors.Join(erase, m.Log.Depart(ctx, erase == nil))
+// Peers returns the other members. A node that has departed has none.
+func (m *Member) Peers() []wire.Target {
+	if m.departed.Load() {
+		return nil
+	}
+	return members.Peers(m.Log.State(), m.ID())
 }
 
 // Close saves and closes what Open has opened. The store must be closed already.

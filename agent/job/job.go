@@ -54,6 +54,8 @@ type Options struct {
 	Leads  func() bool      // reports whether this node is the metadata leader
 	Now    func() time.Time // dates the jobs; nil means time.Now
 	Log    *slog.Logger
+	// OnFailure, if set, is called with each local job that fails. It must neither block nor call the Runner.
+	OnFailure func(report.Job)
 }
 
 // Runner runs the jobs of one node. Close stops the local jobs; controllers stop when Run returns.
@@ -296,7 +298,7 @@ func (r *Runner) end(e *entry, err error) {
 		e.job.State, e.job.Error = report.Interrupted, err.Error()
 	default:
 		e.job.State, e.job.Error = report.Failed, err.Error()
-		r.opts.Log.Error("job failed", "kind", e.job.Kind, "target", e.job.Target, "id", e.job.ID, "error", err)
+		r.reportFailure(e.job, err)
 	}
 	if err != nil {
 		e.job.ErrorKind = report.KindOf(err)
@@ -306,6 +308,21 @@ func (r *Runner) end(e *entry, err error) {
 	}
 	e.progress = nil
 	r.forgetLocked()
+}
+
+// reportFailure logs a job's failure. A request that the node has rejected is no error of the node.
+func (r *Runner) reportFailure(j report.Job, err error) {
+	fields := []any{"kind", j.Kind, "target", j.Target, "id", j.ID, "error", err}
+	kind := report.KindOf(err)
+	refusedAtOnce := kind == report.Conflict && j.Total == 0 && j.Done == 0
+	if kind == report.Invalid || kind == report.NotFound || refusedAtOnce {
+		r.opts.Log.Info("job rejected", fields...)
+	} else {
+		r.opts.Log.Error("job failed", fields...)
+	}
+	if r.opts.OnFailure != nil {
+		r.opts.OnFailure(j)
+	}
 }
 
 // forgetLocked evicts the oldest finished jobs beyond endedMax.

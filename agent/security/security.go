@@ -27,7 +27,7 @@ func OpenAudit(r *platform.Resources, self helenus.Endpoint, states meta.Source)
 		Queries:    r.Config.QueryLog,
 		DefaultDir: r.DataDir() + "/audit.logs", // the dot prevents a clash with a keyspace
 		Host:       self,
-		OnChange:   func(record audit.Record) { r.Events.Audited(self, record) },
+		OnChange:   func(record audit.Record) { r.Events.Audited(self, record, *r.Operations) },
 		IsRole:     func(name string) bool { return states.State().Roles.Find(name) != nil },
 		Now:        r.Now,
 		Log:        r.Log,

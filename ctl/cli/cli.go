@@ -122,7 +122,7 @@ func Build(env Env, modules ...Module) (root *cobra.Command, args []string) {
 		}
 	}
 	finishHelp(root)
-	return root, args
+	return root, protectNegativeNumbers(root, args)
 }
 
 func (c *Context) root() *cobra.Command {

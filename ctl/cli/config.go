@@ -72,6 +72,9 @@ func (c *Context) ApplyConfig(cmd *cobra.Command) error {
 			failed = Usagef("%s: --%s %s: %v", from, flag.Name, value, err)
 		}
 	})
+	if failed == nil {
+		failed = c.splitHost(cmd.Flags())
+	}
 	if failed == nil && chosen != nil {
 		failed = c.useCluster(chosen, cmd)
 	}
@@ -168,7 +171,8 @@ func (c *Context) bypasses(cluster *ctlconfig.Cluster, cmd *cobra.Command) bool 
 	if cluster.SSH != "" || !cmd.Flags().Changed("host") && !c.AsNodetool() {
 		return false
 	}
-	if address, _ := adminclient.OwnAddress(cmd.Context(), c.Host); !address.IsLoopback() {
+	host, _, _ := net.SplitHostPort(c.Host) // empty if there is no port
+	if address, _ := adminclient.OwnAddress(cmd.Context(), cmp.Or(host, c.Host)); !address.IsLoopback() {
 		return false
 	}
 	entry, _ := entryPoint(cluster)

@@ -4,7 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
+	"strings"
 	"sync"
 
 	"helenus/ctl/adminclient"
@@ -175,7 +177,7 @@ func (d *detector) do(
 		d.remember(n)
 		return target(n).Do(ctx, s, request)
 	case errors.Is(jmxErr, jmx.ErrNotJMX), notConnected(jmxErr) && !errors.Is(jmxErr, jmx.ErrSecondPort):
-		return nil, err
+		return nil, wrongPort(err)
 	}
 	return nil, jmxErr
 }
@@ -184,6 +186,21 @@ func (d *detector) remember(g operation.Gateway) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.found = g
+}
+
+// wrongPort explains the error of an HTTP request to a port that serves neither the admin API nor JMX.
+func wrongPort(err error) error {
+	failed, _ := errors.AsType[*operation.Unreachable](err) // mayBeJMX has found it
+	_, port, _ := net.SplitHostPort(failed.Address)
+	what := map[string]string{"9042": "the CQL port", "7000": "the internode port", "9160": "the Thrift port"}[port]
+	if what == "" && strings.Contains(err.Error(), "malformed HTTP") { // net/http has no type for this error
+		what = "another protocol's port, perhaps that of CQL"
+	}
+	if what == "" {
+		return err
+	}
+	return &operation.Unreachable{Address: failed.Address,
+		Cause: fmt.Errorf("that is %s; --port takes the admin port, which is %d by default", what, defaultPort)}
 }
 
 // mayBeJMX reports whether err says that something accepted the connection, but did not respond. A failure of TLS does

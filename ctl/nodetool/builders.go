@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -25,6 +26,35 @@ func noArgs(args []string) (report.Empty, error) { return report.Empty{}, cli.Ch
 
 // parseTables parses [keyspace [table...]].
 func parseTables(args []string) (report.TablesRequest, error) { return tables(args), nil }
+
+// acceptQualifiedTables lets a command and its subcommands take keyspace.table where their usage has the two names as
+// the first arguments. Neither name can contain a dot.
+func acceptQualifiedTables(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		acceptQualifiedTables(sub)
+	}
+	usage := strings.TrimPrefix(cmd.Use, cmd.Name()+" ")
+	several := strings.HasPrefix(usage, "[keyspace [table...]]")
+	if !several && !strings.HasPrefix(usage, "<keyspace> <table>") {
+		return
+	}
+	run := cmd.RunE
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		// A file name, which compact --user-defined takes, has a hyphen.
+		keyspace, table, qualified := strings.Cut(first(args), ".")
+		if !qualified || strings.ContainsAny(args[0], "/-") {
+			return run(cmd, args)
+		}
+		split := []string{keyspace, table}
+		for _, arg := range args[1:] {
+			if several {
+				arg = strings.TrimPrefix(arg, keyspace+".")
+			}
+			split = append(split, arg)
+		}
+		return run(cmd, split)
+	}
+}
 
 // parseKey returns a parser for <keyspace> <table> <key>. usage is nodetool's error for a wrong argument count.
 func parseKey(usage string) parser[report.KeyRequest] {

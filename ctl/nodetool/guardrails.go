@@ -154,6 +154,5 @@ func setGuardrailsCmd(c *cli.Context) *cobra.Command {
 	}}
 	cmd.Long = `A threshold takes two values: first the one that fails a request, then the one that warns. -1
 removes a limit on a count, and null a limit on a size or time; null also empties a list.`
-	cmd.Flags().SetInterspersed(false) // -1 is a value
 	return cmd
 }

@@ -38,7 +38,7 @@ func removeNodeCmd(c *cli.Context) *cobra.Command {
 	cmd := runJob(c, operation.RemoveNode, func(args []string) (report.RemoveRequest, error) {
 		if len(args) != 1 {
 			return report.RemoveRequest{},
-				cli.Usagef("removenode requires the host ID of a dead node; ctl status lists host IDs")
+				cli.Usagef("removenode requires the host ID or address of a dead node; ctl status lists them")
 		}
 		if args[0] == "force" {
 			return report.RemoveRequest{},
@@ -82,12 +82,11 @@ func moveCmd(c *cli.Context) *cobra.Command {
 		}
 		if len(to) != 1 {
 			return report.MoveRequest{},
-				cli.Usagef("move requires one new token, for example: ctl move -- -9223372036854775808")
+				cli.Usagef("move requires one new token, for example: ctl move -9223372036854775808")
 		}
 		return report.MoveRequest{From: from, To: to, Force: force}, nil
 	})
-	cmd.Long = `A node with several tokens moves one of them at a time, with --from and --to. Put -- before
-a negative token.`
+	cmd.Long = `A node with several tokens moves one of them at a time, with --from and --to.`
 	cmd.Flags().StringVar(&from, "from", "", "Token to replace, if the node has several")
 	cmd.Flags().StringSliceVar(&to, "to", nil, "New token (alternative to the argument)")
 	cmd.Flags().BoolVarP(&force, "force", "f", false, "Proceed even if a disk may fill up")

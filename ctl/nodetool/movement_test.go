@@ -37,6 +37,7 @@ func TestTopologyPreviewsAndErrors(t *testing.T) {
 	}
 	for _, tt := range []struct{ line, want string }{
 		{"rebuild --dry-run", "free during free afterwards a 1 1 GiB 10 GiB 7 GiB 9 GiB"},
+		{"move --from -5 -100 --dry-run", "in 40 s or more"},
 		{"assassinate 10.0.0.7 --dry-run", "in 40 s or more"},
 		{"bootstrap --dry-run --racks r1,r2", "r1+r2 0"},
 		{"datacenter add dc2 --rf 5 --dry-run", "dc2 5"},

@@ -52,6 +52,7 @@ func commands(c *cli.Context) []*cobra.Command {
 		if strings.Contains(cmd.Use, "keyspace") {
 			cmd.ValidArgsFunction = tableCompleter(c)
 		}
+		acceptQualifiedTables(cmd)
 	}
 	return slices.Concat(all, unsupportedCommands())
 }
@@ -129,7 +130,7 @@ func topologyCommands(c *cli.Context) []*cobra.Command {
 			"ctl assassinate 10.0.0.7 10.0.0.8 --dry-run\nctl assassinate 10.0.0.7 --confirm 10.0.0.7",
 			assassinateCmd(c)),
 		cli.Define("move <new token>", "Move this node to a new token and wait for streaming to finish",
-			"ctl move -- -3074457345618258603\nctl move --from 1000 --to 2000", moveCmd(c)),
+			"ctl move -3074457345618258603\nctl move --from 1000 --to 2000", moveCmd(c)),
 		cli.Define("rebuild [<source datacenter>]", "Stream this node's data again from other replicas",
 			"ctl rebuild dc1 --keyspace shop", rebuildCmd(c)),
 		cli.Define("replication <keyspace> <factors>",

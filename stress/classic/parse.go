@@ -224,8 +224,11 @@ func (s *Settings) complete() error {
 		}
 		return nil
 	case "user":
-		if len(s.Profiles) == 0 || len(s.Mix) == 0 {
-			return usageError("user", "user needs profile=FILE and ops(insert=1)")
+		if len(s.Profiles) == 0 {
+			return usageError("user", "user needs profile=FILE")
+		}
+		if len(s.Mix) == 0 {
+			return usageError("user", "user needs the operations to run, such as 'ops(insert=1)'")
 		}
 	case "mixed":
 		if len(s.Mix) == 0 {

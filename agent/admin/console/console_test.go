@@ -29,7 +29,7 @@ var now = time.Date(2026, 12, 21, 7, 0, 0, 0, time.UTC)
 func cluster() operation.Handlers {
 	load, owns, left, soon := int64(5<<20), 0.5, int64(90), int64(40)
 	tokens := []string{"-9000000000000000000", "0", "4000000000000000000"}
-	ring := report.Ring{Members: []report.Member{
+	ring := report.Ring{Effective: true, Members: []report.Member{
 		{Address: "10.0.0.1", HostID: "one", Datacenter: "dc1", Rack: nasty, Liveness: report.Up,
 			Movement: report.Normal, LoadBytes: &load, Owns: &owns, TokenCount: 3, Tokens: tokens},
 		{Address: "10.0.0.2", HostID: "two", Datacenter: "dc1", Rack: "r2", Liveness: report.Up,

@@ -135,8 +135,8 @@ func plural(n int) string {
 
 func describe(n *overview.Node) string {
 	text := fmt.Sprintf("%s, %s, rack %s, %d tokens", n.Address, overview.State(&n.Member), n.Rack, n.TokenCount)
-	if n.Owns != nil {
-		text += fmt.Sprintf(", %.1f%% of the data", *n.Owns*100)
+	if n.Stores != nil {
+		text += fmt.Sprintf(", %.1f%% of the data", *n.Stores*100)
 	}
 	return text
 }

@@ -29,16 +29,17 @@ func TestAuditedEvents(t *testing.T) {
 	e, self := NewEvents(time.Now), netip.MustParseAddrPort("10.0.0.1:7000")
 	for _, r := range []audit.Record{
 		{Type: audit.AdminOperation, User: "ann", Source: netip.MustParseAddrPort("10.9.9.9:1"),
-			Operation: `flush {"a":1}`},
+			Operation: `flush {"a":1,"b":["x","y"]}`},
+		{Type: audit.AdminOperation, User: "ann", Operation: "backup_node_archive"},
 		{Type: audit.AdminOperation, User: "ann", Operation: "drain", Scope: "10.0.0.2"},
 		{Type: audit.AdminOperation, User: "ann", Operation: "profileload"},
 		{Type: audit.AdminOperation, User: "bob", Operation: "move", Error: "no"},
 		{Type: audit.DropRole, User: "bob", Operation: "DROP ROLE ann", Scope: "ann"},
 	} {
-		e.Audited(self, r)
+		e.Audited(self, r, operation.Handlers{{Spec: operation.BackupArchive.Spec}})
 	}
 	for level, want := range map[operation.Level][]string{
-		operation.Administer: {`Operation flush was run on 10.0.0.1|ann from 10.9.9.9|{"a":1}`,
+		operation.Administer: {`Operation flush was run on 10.0.0.1|ann from 10.9.9.9|a=1 b=x,y`,
 			"Operation move failed on 10.0.0.1|bob|error: no", "Roles or permissions were changed|bob|DROP ROLE ann"},
 		operation.Operate: {"Operation flush was run on 10.0.0.1||", "Operation move failed on 10.0.0.1||",
 			"Roles or permissions were changed||"},

@@ -1,7 +1,10 @@
 package history
 
 import (
+	"cmp"
+	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -50,11 +53,16 @@ func (e *Events) LivenessChanged(member helenus.Endpoint, up, announced bool) {
 }
 
 // Audited records the audit record of an admin operation or a role change. The text says only what kind of change it
-// was, because everyone who can open the console sees it.
-func (e *Events) Audited(self helenus.Endpoint, r audit.Record) {
+// was, because everyone who can open the console sees it. operations are those of this node.
+func (e *Events) Audited(self helenus.Endpoint, r audit.Record, operations operation.Handlers) {
 	event := report.Event{Time: r.Time, Kind: report.OperatorEvent, User: r.User, Detail: r.Operation,
 		Warning: r.Error != ""}
-	switch name, arguments, _ := strings.Cut(r.Operation, " "); {
+	name, arguments, _ := strings.Cut(r.Operation, " ")
+	spec := &operation.Spec{}
+	if i := slices.IndexFunc(operations, func(h operation.Handler) bool { return h.Name == name }); i >= 0 {
+		spec = operations[i].Spec
+	}
+	switch {
 	case r.Type != audit.AdminOperation && r.Error == "":
 		event.Text = "Roles or permissions were changed"
 	case r.Type != audit.AdminOperation:
@@ -63,10 +71,17 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record) {
 		return
 	case name == operation.ProfileLoad.Name:
 		return // an open page of hot partitions runs this every few seconds
-	case r.Error == "":
-		event.Text, event.Detail = fmt.Sprintf("Operation %s was run on %s", name, self.Addr()), arguments
+	case r.Error != "":
+		event.Text = operationText(name, "failed", self)
+	case spec.Step:
+		return
+	case spec.Job: // JobFailed may follow
+		event.Text = operationText(name, "was requested", self)
 	default:
-		event.Text, event.Detail = fmt.Sprintf("Operation %s failed on %s", name, self.Addr()), arguments
+		event.Text = operationText(name, "was run", self)
+	}
+	if r.Type == audit.AdminOperation {
+		event.Detail = argumentsText(arguments)
 	}
 	if r.Source.IsValid() {
 		event.User += " from " + r.Source.Addr().Unmap().String()
@@ -75,6 +90,43 @@ func (e *Events) Audited(self helenus.Endpoint, r audit.Record) {
 		event.Detail = strings.TrimSpace(event.Detail + " error: " + r.Error)
 	}
 	e.Record(event)
+}
+
+// JobFailed records that a job of this node has failed or was rejected.
+func (e *Events) JobFailed(self helenus.Endpoint, j report.Job) {
+	e.Record(report.Event{Kind: report.OperatorEvent, Text: operationText(j.Kind, "failed", self), Warning: true,
+		Detail: strings.TrimSpace(j.Target + " error: " + j.Error)})
+}
+
+// commandNames has the words of ctl for the operations whose names in the API are much different.
+var commandNames = map[string]string{
+	operation.ChangeSetting.Name:  "config set",
+	operation.PersistSetting.Name: "config set --persist",
+	operation.UnsetSetting.Name:   "config unset",
+}
+
+func operationText(name, outcome string, node helenus.Endpoint) string {
+	words := cmp.Or(commandNames[name], strings.ReplaceAll(name, "_", " "))
+	return fmt.Sprintf("Operation %s %s on %s", words, outcome, node.Addr())
+}
+
+// argumentsText formats the JSON object of an audit record as name=value pairs.
+func argumentsText(object string) string {
+	var fields map[string]json.RawMessage
+	if json.Unmarshal([]byte(object), &fields) != nil {
+		return object // it is empty or was truncated
+	}
+	var pairs []string
+	for _, name := range slices.Sorted(maps.Keys(fields)) {
+		value := string(fields[name])
+		if !strings.ContainsAny(value, ` \{`) {
+			value = strings.Trim(strings.ReplaceAll(value, `"`, ""), "[]")
+		}
+		if value != "" {
+			pairs = append(pairs, name+"="+value)
+		}
+	}
+	return strings.Join(pairs, " ")
 }
 
 // MetadataChanged records the effects of one metadata change on the members and the schema. Every node derives the same

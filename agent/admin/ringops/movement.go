@@ -103,15 +103,32 @@ func (a *Admin) showBootstrap() {
 	}
 }
 
+// memberToRemove returns the member with a host ID, or the only one with an address.
+func (a *Admin) memberToRemove(name string) (found *meta.Node, _ error) {
+	id, _ := uuid.Parse(name) // no member has the result for an address
+	for _, n := range a.opts.Members.State().Nodes {
+		if n.HostID != helenus.HostID(id) && n.Broadcast.String() != name && n.Broadcast.Addr().String() != name {
+			continue
+		}
+		if found != nil {
+			return nil, report.Errorf(report.Invalid, "several members have the address %s; use a host ID", name)
+		}
+		found = n
+	}
+	if found == nil {
+		return nil, report.Errorf(report.NotFound, "Host ID not found: %s; ctl status lists the members", name)
+	}
+	return found, nil
+}
+
 // removeNode removes a dead node, and restores the replication of its ranges from the other replicas.
 func (a *Admin) removeNode(ctx context.Context, r report.RemoveRequest, p *job.Progress) error {
-	id, err := uuid.Parse(r.HostID)
-	host := helenus.HostID(id)
-	n := a.opts.Members.State().Node(host)
-	switch {
-	case err != nil || n == nil:
-		return report.Errorf(report.NotFound, "Host ID not found: %s; ctl status lists the members", r.HostID)
-	case host == a.opts.Members.Self():
+	n, err := a.memberToRemove(r.HostID)
+	if err != nil {
+		return err
+	}
+	host := n.HostID
+	if host == a.opts.Members.Self() {
 		return report.Errorf(report.Conflict, "Cannot remove self: use decommission")
 	}
 	if dead, err := a.opts.Members.Dead(ctx, n); err != nil {

@@ -6,8 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/google/uuid"
-
 	"helenus"
 	"helenus/agent/cluster/members"
 	"helenus/agent/job"
@@ -41,15 +39,14 @@ func (a *Admin) preview(ctx context.Context, r report.PreviewRequest) (report.Pr
 		}
 		c = meta.Decommission(a.opts.Members.Self(), r.Force)
 	default:
-		id, err := uuid.Parse(r.Leaves)
-		if err != nil || a.opts.Members.State().Node(helenus.HostID(id)) == nil {
-			return report.Preview{}, report.Errorf(report.NotFound,
-				"Host ID not found: %s; ctl status lists the members", r.Leaves)
+		n, err := a.memberToRemove(r.Leaves)
+		if err != nil {
+			return report.Preview{}, err
 		}
 		if r.Force || r.LoseWrites {
-			return a.previewRemoval(ctx, nodeRemoval(helenus.HostID(id), r.Force, r.LoseWrites))
+			return a.previewRemoval(ctx, nodeRemoval(n.HostID, r.Force, r.LoseWrites))
 		}
-		c.Leaving = []helenus.HostID{helenus.HostID(id)}
+		c.Leaving = []helenus.HostID{n.HostID}
 	}
 	next, err := a.opts.Mover.Preview(a.opts.Members.State(), c)
 	if err != nil {

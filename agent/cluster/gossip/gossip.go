@@ -233,6 +233,7 @@ func (g *Gossip) Run(ctx context.Context, w wire.Caller, packets net.PacketConn)
 						Self:    g.opts.Self,
 						Cluster: cluster,
 						Wire:    w,
+						Stopped: g.stopped.Load,
 						Packets: packets,
 						Reports: (*reports)(g),
 					}); err != nil {

@@ -35,6 +35,7 @@ type MembersEnv struct {
 	Wire    wire.Caller
 	Packets net.PacketConn // the UDP socket of the storage port; Run closes it
 	Reports Reports
+	Stopped func() bool // reports whether gossip is disabled, so that the wire must not be used; may be nil
 }
 
 // Reports receives the findings of Members, on any goroutine.
@@ -114,6 +115,9 @@ func (p *Probes) Run(ctx context.Context, env MembersEnv) error {
 		case <-timer.C:
 		}
 		timer.Reset(interval)
+		if env.Stopped != nil && env.Stopped() {
+			continue
+		}
 		if to, ok := p.next(); ok {
 			x := &probe{to: to.ID, reports: env.Reports, began: time.Now()}
 			x.call = wire.Call{Verb: verbSyn, Request: new(packet), Timeout: probeTimeout, Owner: x}

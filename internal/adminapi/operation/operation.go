@@ -26,6 +26,8 @@ type Spec struct {
 	Level   Level // what a caller needs
 	Changes bool  // the operation changes state, and uses POST
 	Job     bool  // the operation starts a job and responds with it
+	// Step means that nodes or ctl run the operation as a part of a larger one, so its success is no cluster event.
+	Step bool
 	// Upload means that the HTTP body is a stream of any size, which is the request's field Body, an io.Reader. The
 	// other fields are in the URL. Such an operation cannot be forwarded.
 	Upload bool
@@ -68,6 +70,13 @@ func upload[Request, Response any](level Level, name, path, summary string) Oper
 func job[Request any](level Level, name, path, summary string) Operation[Request, report.Job] {
 	o := change[Request, report.Job](level, name, path, summary)
 	o.Job = true
+	return o
+}
+
+// step defines a change that is a part of a larger operation.
+func step[Request, Response any](level Level, name, path, summary string) Operation[Request, Response] {
+	o := change[Request, Response](level, name, path, summary)
+	o.Step = true
 	return o
 }
 

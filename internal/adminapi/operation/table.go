@@ -41,7 +41,7 @@ var (
 	Drain   = change[report.Empty, report.Empty](Operate, "drain", "/drain",
 		"Stop serving clients and peers, and flush all memtables.").within(flushDeadline)
 	StopDaemon   = change[report.Empty, report.Empty](Operate, "stopdaemon", "/stop", "Shut the node down.")
-	CheckRestart = change[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
+	CheckRestart = step[report.Empty, report.RestartCheck](Operate, "check_restart", "/restart/check",
 		"Check that the installed binary and configuration could start this node.").within(time.Minute)
 )
 
@@ -128,22 +128,22 @@ var (
 
 	BackupNode = query[report.Empty, report.BackupNode](View, "backup_node", "/backup/node",
 		"Show the uploads of this node.")
-	BackupProbe = change[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
+	BackupProbe = step[report.BackupProbe, report.Empty](Administer, "backup_node_probe", "/backup/node/probe",
 		"Check that this node can upload to a URL (used by backup_enable).").within(bucketDeadline)
-	BackupConfirm = change[report.BackupConfirm, report.BackupConfirmed](Administer, "backup_node_confirm",
+	BackupConfirm = step[report.BackupConfirm, report.BackupConfirmed](Administer, "backup_node_confirm",
 		"/backup/node/confirm", "Check or claim this node's part of the backup (used by starting nodes).").
 		within(bucketDeadline)
-	BackupArchive = change[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
+	BackupArchive = step[report.Empty, report.Empty](Administer, "backup_node_archive", "/backup/node/archive",
 		"Archive this node's commit log up to now (used by backup_sync).").within(bucketDeadline)
-	BackupPruneNode = change[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
+	BackupPruneNode = step[report.BackupHorizon, report.BackupPruned](Administer, "backup_node_prune",
 		"/backup/node/prune", "Prune this node's objects (used by backup_prune).").within(repairDeadline)
-	BackupAnnounce = change[report.BackupHealth, report.Empty](Administer, "backup_node_health", "/backup/node/health",
+	BackupAnnounce = step[report.BackupHealth, report.Empty](Administer, "backup_node_health", "/backup/node/health",
 		"Tell this node the newest restorable time (used by the leader).")
 )
 
 // Restores and restore drills.
 var (
-	RestorePlan = change[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
+	RestorePlan = step[report.RestoreRequest, report.RestorePlan](Administer, "restore_plan", "/restore/plan",
 		"Check a restore and describe what it would do, without starting it.").within(flushDeadline)
 	Restore = change[report.RestoreRequest, report.Restore](Administer, "restore", "/restore/start",
 		"Start restoring tables from a backup.").within(flushDeadline)
@@ -168,7 +168,7 @@ var (
 	RepairOrder = change[report.RepairScheduleChange, report.RepairSchedule](Operate, "repair_order",
 		"/repair/schedule",
 		"Change, pause or resume the automatic repair schedule.")
-	RepairRanges = change[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
+	RepairRanges = step[report.RepairTask, report.RepairOutcome](Operate, "repair_ranges", "/repair/ranges",
 		"Repair some ranges and wait for the result (used by the scheduler).").within(repairDeadline)
 	RepairReadiness = query[report.Empty, report.RepairReadiness](View, "repair_readiness", "/repair/readiness",
 		"Report whether this node is too busy for repair (used by the scheduler).")
@@ -257,11 +257,11 @@ var (
 		"Check that SSTables can be loaded into a table.")
 	Load = upload[report.LoadRequest, report.Empty](Administer, "load", "/load",
 		"Send an excerpt of an SSTable to its replicas, and wait until all have it.").within(loadDeadline)
-	LoadFetch = change[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
+	LoadFetch = step[report.LoadFetchRequest, report.Empty](Administer, "load_fetch", "/load/fetch",
 		"Fetch this replica's share of an excerpt (used by the node that received it).").within(time.Hour)
 	LoadStage = change[report.LoadStageRequest, report.Empty](Administer, "load_stage", "/load/stage",
 		"Create, empty or publish hidden copies of tables (used by ctl migrate).").within(flushDeadline)
-	CheckSchema = change[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
+	CheckSchema = step[report.SchemaCheckRequest, report.SchemaCheck](Administer, "check_schema", "/schema/check",
 		"Check whether DDL statements would succeed, without running them.").within(flushDeadline)
 	RebuildIndex = job[report.IndexesRequest](Operate, "rebuild_index", "/indexes/rebuild",
 		"Rebuild secondary indexes of a table.")

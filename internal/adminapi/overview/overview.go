@@ -54,6 +54,9 @@ type Cluster struct {
 // Node is a cluster member together with the reports that it returned. Missing reports are left empty.
 type Node struct {
 	report.Member
+	// Stores is the fraction of the data that ctl status shows as Owns. It is nil if the keyspaces differ in their
+	// replication, in which case Member.Owns counts only primary ranges.
+	Stores      *float64               `json:"-"`
 	Series      report.Series          `json:"series"`
 	MemoryBytes int64                  `json:"memory_bytes,omitempty"` // of the machine or container
 	Host        *report.Host           `json:"-"`                      // nil unless requested
@@ -129,7 +132,11 @@ func Collect(
 	note("repair status", err)
 	for _, m := range ring.Members {
 		if q.Only == "" || q.Only == m.Address || q.Only == m.HostID {
-			c.Nodes = append(c.Nodes, Node{Member: m})
+			n := Node{Member: m}
+			if ring.Effective {
+				n.Stores = m.Owns
+			}
+			c.Nodes = append(c.Nodes, n)
 		}
 	}
 	slices.SortFunc(c.Nodes, func(a, b Node) int {

@@ -261,3 +261,16 @@ func TestMovementIsShown(t *testing.T) {
 		r.awaitJob(n, job, "aborted")
 	})
 }
+
+// A node that keeps running after its decommission causes no warnings on the members.
+func TestDecommissionedNodeIsQuiet(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4}, func(r *testCluster) {
+		r.runJob(r.nodes[3], "/decommission", "{}", "")
+		r.nodes = r.nodes[:3]
+		before := len(r.nodes[0].Log())
+		r.RunFor(time.Minute)
+		if log := r.nodes[0].Log()[before:]; strings.Contains(log, "level=WARN") {
+			r.Errorf("%s", log)
+		}
+	})
+}
