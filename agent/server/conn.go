@@ -47,6 +47,7 @@ type conn struct {
 	overdrawn       bool          // this connection has set Server.overdrawn
 	neverFits       bool          // a frame needs more memory than the whole budget
 	tooBig          bool          // the connection is closing because of an oversized frame
+	wrongVersion    bool          // it is closing because the client's protocol version is not supported
 	requests        uint64
 	arrived         time.Time // estimated arrival time of the requests from the last socket read
 	free            time.Time // when the reader was last able to read
@@ -260,6 +261,7 @@ func (c *conn) drain() bool {
 				perr.Err = errNeverFits(c.server.opts.Budget)
 			}
 			c.refuse(perr)
+			c.wrongVersion = perr.VersionMismatch
 			// Skipping an oversized frame would also skip later requests if its length is wrong.
 			if c.tooBig = perr.Err.Code == helenus.CodeInvalid; perr.Fatal || c.tooBig {
 				return false
@@ -403,7 +405,12 @@ func (c *conn) linger() {
 	c.closed = true
 	c.mu.Unlock()
 	half, ok := c.nc.(interface{ CloseWrite() error })
-	if !ok || half.CloseWrite() != nil || c.nc.SetReadDeadline(time.Now().Add(writeTimeout)) != nil {
+	if !ok || c.nc.SetReadDeadline(time.Now().Add(writeTimeout)) != nil {
+		return
+	}
+	// A client that negotiates its version closes first, as with Cassandra. A proxy that sees the end of the stream
+	// may drop its own client without passing the error on.
+	if !c.wrongVersion && half.CloseWrite() != nil {
 		return
 	}
 	buf := make([]byte, 4<<10)

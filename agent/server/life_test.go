@@ -218,12 +218,32 @@ func TestErrorBeforeClose(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		go func() { _, _ = nc.Write(append(frame(66, 5, 7), make([]byte, 500<<10)...)) }()
+		go func() {
+			_, _ = nc.Write(append(frame(66, 5, 7), make([]byte, 500<<10)...))
+			_ = nc.(*net.TCPConn).CloseWrite()
+		}()
 		reply, err := io.ReadAll(nc)
 		if err != nil || !strings.Contains(string(reply), "Invalid or unsupported protocol version (66)") {
 			t.Errorf("%q, %v", reply, err)
 		}
 		nc.Close()
+	}
+}
+
+// After "unsupported protocol version", the server leaves it to the client to close the connection.
+func TestVersionErrorLeavesConnectionOpen(t *testing.T) {
+	nc, err := dialTCP(t.Context(), loopback(t, noop{}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer nc.Close()
+	_, _ = nc.Write(frame(66, 5, 7)) // a failure shows below
+	if _, err := nc.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	_ = nc.SetReadDeadline(time.Now().Add(100 * time.Millisecond))
+	if reply, err := io.ReadAll(nc); err == nil {
+		t.Errorf("the server closed the connection after %q", reply)
 	}
 }
 

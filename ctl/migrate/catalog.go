@@ -20,7 +20,8 @@ import (
 // catalog is a cluster's schema, without the system keyspaces. It is read from system_schema, because Cassandra 3 has
 // no DESCRIBE.
 type catalog struct {
-	release     int // the major version of Cassandra
+	release     int    // the major version of Cassandra
+	datacenter  string // of the node that was asked
 	partitioner token.Partitioner
 	addresses   map[string]string // the members' CQL addresses, by host ID
 	keyspaces   map[string]*keyspace
@@ -50,11 +51,12 @@ type column struct {
 }
 
 func readCatalog(ctx context.Context, s *session) (*catalog, error) {
-	local, err := s.rows(ctx, helenus.One, "SELECT release_version, partitioner FROM system.local")
+	local, err := s.rows(ctx, helenus.One, "SELECT release_version, partitioner, data_center FROM system.local")
 	if err != nil || len(local) != 1 {
 		return nil, cmp.Or(err, fmt.Errorf("%s: system.local has %d rows", s.name, len(local)))
 	}
 	c := &catalog{keyspaces: map[string]*keyspace{}, tables: map[string]*table{}}
+	c.datacenter = local[0].Text("data_center")
 	major, _, _ := strings.Cut(local[0].Text("release_version"), ".")
 	if c.release, _ = strconv.Atoi(major); c.release < 3 {
 		return nil, fmt.Errorf("the %s runs Cassandra %s: upgrade it to 3.0 or later, and run nodetool upgradesstables",

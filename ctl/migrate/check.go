@@ -341,8 +341,20 @@ func (s *survey) checkTable(t *table) {
 		s.notef("%s exists on the target without the option %s, which Thrift clients need", t, option[0])
 	}
 	for _, v := range t.views {
-		s.notef("materialized view %s exists on the target only after %s has been loaded; until then, its queries "+
-			"cannot be prepared through a proxy", v, t)
+		s.notef("materialized view %s misses rows on the target until %s has been loaded; the load then waits for "+
+			"its build, which the estimate of the pause does not include", v, t)
+	}
+	for _, v := range cmp.Or(s.to.tables[t.String()], &table{}).views {
+		if !slices.ContainsFunc(t.views, func(theirs *table) bool { return theirs.name == v.name }) {
+			s.problemf("materialized view %s is only on the target, and would miss the loaded rows; drop it until %s "+
+				"has been loaded", v, t)
+		}
+	}
+	for _, c := range t.others {
+		if strings.HasPrefix(c.typ, "list<") {
+			s.notef("SET %[1]s[i] = ? and DELETE %[1]s[i] on %[2]s fail from the start of dual writes until --final, "+
+				"because the target lacks the old elements; write whole lists, or pause those writers", c.name, t)
+		}
 	}
 }
 

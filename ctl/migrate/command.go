@@ -40,7 +40,7 @@ func module(connect func(*command, context.Context) (disconnect func(), err erro
 				"ctl migrate load --source 10.1.0.1 --schema shop\n"+
 					"ctl migrate load --source 10.1.0.1 --dual-writers 10.3.0.0/24\n"+
 					"ctl migrate load --source 10.1.0.1 --dual-writers 10.3.0.0/24 --final", m.loadCmd()),
-			cli.Define("verify [KEYSPACE[.TABLE]...]", "Compare the rows of both clusters, with write times and TTLs",
+			cli.Define("verify [KEYSPACE[.TABLE]...]", "Compare the schema, roles and rows of both clusters",
 				"ctl migrate verify --source 10.1.0.1\nctl migrate verify --source 10.1.0.1 --fix shop.orders",
 				m.verifyCmd()))
 		parent.Long = "The source is the Cassandra cluster at --source. The target is the Helenus cluster at --host."
@@ -159,6 +159,7 @@ func (m *command) connect(ctx context.Context) (disconnect func(), err error) {
 	m.Source.Member = func(id string) operation.Node { return sourceNode{source.To(id)} }
 	m.Target.Node, m.FS, m.files = c.Node(), vfs.NewReal(), Shell(m.runSSH)
 	m.Target.Member = func(id string) operation.Node { return cli.Member(m.Target.Node, id) }
+	m.Target.Role = c.Access.Username
 	return source.Close, nil
 }
 
@@ -348,7 +349,7 @@ func (m *command) verifyCmd() *cobra.Command {
 	var primary, consistency string
 	cmd := &cobra.Command{
 		Long: `Clients may write meanwhile: a row counts as different only if it stays so over three reads. The exit code is 0
-if all rows are equal or were fixed, and 2 otherwise.`,
+if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
 		RunE: m.runE(func(ctx context.Context) (err error) {
 			o.Consistency, err = helenus.ParseConsistency(consistency)
 			switch o.TargetIsPrimary = primary == "target"; {
@@ -370,6 +371,9 @@ if all rows are equal or were fixed, and 2 otherwise.`,
 	f.BoolVar(&o.Overwrite, "overwrite", false,
 		"Let --fix use new timestamps and change counters; the writers must be paused (implies --ignore-writetime)")
 	f.BoolVar(&o.IgnoreWriteTime, "ignore-writetime", false, "Compare only values and TTLs")
+	f.BoolVar(&o.SkipSchema, "skip-schema", false, "Do not compare indexes, views, functions, masks and options")
+	f.BoolVar(&m.SkipRoles, "skip-roles", false, "Do not compare roles and permissions")
+	f.StringVar(&m.Datacenter, "source-dc", "", "Datacenter that was loaded (default: that of --source-cql)")
 	f.StringVar(&consistency, "consistency", "QUORUM", "Consistency level of the reads")
 	f.DurationVar(&o.RecheckDelay, "recheck-delay", 2*time.Second, "Time between the reads of a row that differs")
 	f.Int32Var(&o.PageSize, "page-size", 1000, "Number of rows to read at a time")
@@ -393,7 +397,7 @@ func (m *command) verify(ctx context.Context, o VerifyOptions) error {
 	if err := m.c.Print(all, func(io.Writer) {}); err != nil || unequal == 0 {
 		return err
 	}
-	return cli.Exit(cli.ExitFailure, fmt.Errorf("%d of %d table(s) differ or were not compared", unequal, len(all)))
+	return cli.Exit(cli.ExitFailure, fmt.Errorf("%d of %d comparisons differ or are incomplete", unequal, len(all)))
 }
 
 func (c *Comparison) write(w io.Writer) {
@@ -412,6 +416,10 @@ func (c *Comparison) write(w io.Writer) {
 	}
 	if len(c.Examples) > 0 {
 		result += bullets(c.Examples)
+	}
+	if c.Subject != "" {
+		fmt.Fprintf(w, "%s: %s\n", c.Subject, result)
+		return
 	}
 	fmt.Fprintf(w, "%s: %d rows, %s\n", c.Table, c.Rows, result)
 }

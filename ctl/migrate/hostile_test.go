@@ -33,7 +33,7 @@ func TestHostileSource(t *testing.T) {
 			"GRANT SELECT ON shop.plain TO "+role, `ALTER TABLE shop.plain ADD "`+name+`" int`)
 		r.on(r.target, "CREATE ROLE "+role)
 		out := r.ctl("check", 0, "roles such as ../../x") + r.ctl("load --schema", 0, "role ../../x") +
-			r.ctl("load --final", 0) + r.ctl("verify", 0)
+			r.ctl("load --final", 0) + r.ctl("verify", 2, "roles: 2 differ") + r.ctl("verify --skip-roles", 0)
 		if strings.Contains(out, "\x1b") {
 			t.Errorf("the output has a control character: %q", out)
 		}

@@ -16,6 +16,7 @@ import (
 	"helenus/ctl/load"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/pause"
 	"helenus/internal/vfs"
 )
 
@@ -101,7 +102,7 @@ func (m *Migration) Load(ctx context.Context, o LoadOptions) (LoadResult, error)
 	// The first release frees the space of abandoned snapshots before the transfer, which may take days.
 	release := func(ctx context.Context) error { return m.release(ctx, st) }
 	for _, step := range []func(context.Context) error{l.reconcile, l.stage, l.takeSnapshots, release, l.loadTables,
-		l.publish, l.finish, release} {
+		l.publish, l.finish, release, l.awaitViews} {
 		if err := step(ctx); err != nil {
 			return LoadResult{}, err
 		}
@@ -370,7 +371,7 @@ func (l *loader) publish(ctx context.Context) error {
 	return l.state.save()
 }
 
-// finish creates the views of the tables that have all their data, and lets those tables purge tombstones.
+// finish rebuilds the views of the tables that have all their data, and lets those tables purge tombstones.
 func (l *loader) finish(ctx context.Context) error {
 	for _, t := range l.tables {
 		known := l.of(t)
@@ -381,12 +382,7 @@ func (l *loader) finish(ctx context.Context) error {
 		if l.result.Loaded = append(l.result.Loaded, t.String()); known.Done {
 			continue
 		}
-		if err := l.create(ctx, l.objects[t.name], true); err != nil {
-			return err
-		}
-		if err := l.grant(ctx, l.access.grants(func(resource string) bool {
-			return slices.ContainsFunc(t.views, func(v *table) bool { return v.resource() == resource })
-		})); err != nil {
+		if err := l.rebuildViews(ctx, t); err != nil {
 			return err
 		}
 		if err := l.target.define(ctx, t.setGCMode(known.GCMode)); err != nil {
@@ -401,4 +397,59 @@ func (l *loader) finish(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// rebuildViews creates the views of a loaded table again. So far they have only let clients prepare their queries: they
+// lack the loaded rows, and may have rows that those have overwritten.
+func (l *loader) rebuildViews(ctx context.Context, t *table) error {
+	for _, o := range l.objects[t.name] {
+		if o.view == nil {
+			continue
+		}
+		o.statements = append([]string{o.view.dropView()}, o.statements...)
+		if err := l.create(ctx, o); err != nil {
+			return err
+		}
+		onView := func(resource string) bool { return resource == o.view.resource() }
+		if err := l.grant(ctx, l.access.grants(onView)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// awaitViews waits until all nodes have built the views of the loaded tables, including those of earlier runs.
+func (l *loader) awaitViews(ctx context.Context) error {
+	now, err := readCatalog(ctx, l.target)
+	if err != nil {
+		return err
+	}
+	for _, key := range l.result.Loaded {
+		for _, v := range cmp.Or(now.tables[key], &table{}).views {
+			if err := l.awaitView(ctx, v); err != nil {
+				return fmt.Errorf("materialized view %s may still miss rows: %w; run the command again", v, err)
+			}
+		}
+	}
+	return nil
+}
+
+func (l *loader) awaitView(ctx context.Context, v *table) error {
+	for polls := 0; ; polls++ {
+		if built, err := l.isBuilt(ctx, v); err != nil || built {
+			return err
+		}
+		if polls == 0 {
+			l.logf("Waiting for materialized view %s; ctl viewbuildstatus shows which nodes are building it.", v)
+		}
+		if !pause.For(ctx, cli.PollInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+func (m *Migration) isBuilt(ctx context.Context, view *table) (bool, error) {
+	build, err := operation.ViewBuildStatus.Ask(ctx, m.Target.Node,
+		report.ViewRequest{Keyspace: view.keyspace, View: view.table})
+	return build.Built, err
 }

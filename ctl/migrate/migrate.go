@@ -27,9 +27,10 @@ import (
 
 // Cluster says how to reach one of the two clusters.
 type Cluster struct {
-	Node    operation.Node                     // any member; Verify does not use it
+	Node    operation.Node                     // any member
 	Member  func(hostID string) operation.Node // returns another member
 	CQL     string                             // host:port of any member
+	Role    string                             // that Connect logs in as; needed only for the target
 	Connect func(ctx context.Context, address string) (*client.Conn, error)
 }
 

@@ -14,7 +14,7 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// access is the content of the source's system_auth, by table.
+// access is the content of a cluster's system_auth, by table.
 type access map[string][]row
 
 // defaultRole exists in every cluster, also in one without authentication.
@@ -25,7 +25,7 @@ func (m *Migration) checkRoles(ctx context.Context, s *survey, st *state) (err e
 	if m.SkipRoles || st.SkipRoles {
 		return nil
 	}
-	if s.access, err = m.readAccess(ctx); s.access == nil {
+	if s.access, err = readAccess(ctx, m.source, helenus.Quorum); s.access == nil {
 		return err
 	}
 	s.Roles = len(s.access["roles"])
@@ -58,12 +58,12 @@ func (m *Migration) checkRestrictions(ctx context.Context, s *survey) error {
 	return nil
 }
 
-// readAccess returns the source's roles, or nil if there is nothing to copy.
-func (m *Migration) readAccess(ctx context.Context) (access, error) {
+// readAccess returns a cluster's roles, or nil if it has only the default one.
+func readAccess(ctx context.Context, s *session, level helenus.Consistency) (access, error) {
 	out := access{}
 	for _, from := range strings.Fields("roles role_permissions network_permissions cidr_groups cidr_permissions " +
 		"identity_to_role") {
-		rows, err := m.source.rows(ctx, helenus.Quorum, "SELECT * FROM system_auth."+from)
+		rows, err := s.rows(ctx, level, "SELECT * FROM system_auth."+from)
 		if err != nil && (!isInvalid(err) || from == "roles") { // older versions lack some of the tables
 			return nil, cli.Errorf("cannot read the roles: %w; log in as a superuser, or add --skip-roles", err)
 		}

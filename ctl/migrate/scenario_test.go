@@ -372,7 +372,8 @@ func (r *rig) migrate(replication string) {
 	version := r.read(r.source, schemaQuery)
 	r.ctl("load", 1, "run ctl migrate load --schema first")
 	r.ctl("load --schema", 0)
-	r.ctl("load --schema shop", 0)
+	r.ctl("load --schema shop", 0, "SET l[i] = ? and DELETE l[i] on shop.log fail")
+	r.want(r.target, "SELECT v FROM shop.by_v")
 	r.ctl("verify shop.orders", 2, "has not been loaded completely")
 
 	w.during(func() {
@@ -407,6 +408,7 @@ func (r *rig) migrate(replication string) {
 	r.ctl("verify", 0)
 	r.want(r.source, schemaQuery, version...)
 	r.checkTargetSchema(w)
+	r.plantDefinitions()
 	r.plantAndFix()
 	r.goBack(w)
 }
@@ -416,7 +418,8 @@ func (r *rig) checkTargetSchema(w *workload) {
 	r.want(r.target, "SELECT k FROM shop.locks WHERE owner = 7", "7")
 	r.want(r.target, "SELECT comment, extensions FROM system_schema.tables WHERE keyspace_name = 'shop' AND "+
 		"table_name IN ('orders', 'hits')", "'it''s' {}", "'' {}")
-	for len(r.read(r.target, "SELECT v FROM shop.by_v")) != len(w.orders) && pause.For(r.t.Context(), time.Second) {
+	if rows := r.read(r.target, "SELECT v FROM shop.by_v"); len(rows) != len(w.orders) {
+		r.t.Errorf("the view has %d of %d rows", len(rows), len(w.orders))
 	}
 	app, err := r.login("app", "secret")
 	if err != nil {
@@ -431,6 +434,19 @@ func (r *rig) checkTargetSchema(w *workload) {
 		r.t.Errorf("the migrated role can read a table without a grant")
 	}
 	r.ctl("load", 0, "Loaded 0 bytes", "6 table(s) are complete")
+}
+
+// plantDefinitions makes the target's schema and roles differ, and restores them.
+func (r *rig) plantDefinitions() {
+	r.on(r.target, "DROP INDEX shop.by_mail", "ALTER TABLE shop.kv WITH default_time_to_live = 60",
+		"REVOKE readers FROM app", "GRANT MODIFY ON shop.kv TO app", "ALTER ROLE readers WITH LOGIN = true")
+	const verify = "verify shop.Users shop.kv"
+	r.ctl(verify, 2, "schema: 2 differ", "index shop.by_mail: only on the source",
+		"default_time_to_live of shop.kv: differs", "roles: 3 differ", "GRANT readers TO app: only on the source",
+		"GRANT MODIFY ON TABLE shop.kv TO 'app': only on the target", "role readers: differs")
+	r.ctl(verify+" --skip-schema --skip-roles", 0)
+	r.on(r.target, `CREATE INDEX by_mail ON shop."Users" ("Mail")`, "ALTER TABLE shop.kv WITH default_time_to_live = 0",
+		"GRANT readers TO app", "REVOKE MODIFY ON shop.kv FROM app", "ALTER ROLE readers WITH LOGIN = false")
 }
 
 // plantAndFix plants one difference of each kind.

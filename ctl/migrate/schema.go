@@ -8,8 +8,8 @@ import (
 	"helenus/ctl/cli"
 )
 
-// LoadSchema creates the selected tables, marked as loading, with their keyspaces, types, functions and indexes, and
-// copies the roles. It fails if anything would not carry over, unless skipUnsupported is set.
+// LoadSchema creates the selected tables, marked as loading, with their keyspaces, types, functions, indexes and
+// views, and copies the roles. It fails if anything would not carry over, unless skipUnsupported is set.
 func (m *Migration) LoadSchema(ctx context.Context, skipUnsupported bool) (Findings, error) {
 	st, unlock, err := m.lock()
 	if err != nil {
@@ -58,15 +58,11 @@ func (m *Migration) createSchema(ctx context.Context, s *survey) error {
 	for _, ks := range s.keyspaces {
 		owners = append(owners, name{keyspace: ks})
 	}
-	views := map[string]bool{}
 	for _, t := range s.tables {
 		owners = append(owners, t.name)
-		for _, v := range t.views {
-			views[v.resource()] = true
-		}
 	}
 	for _, owner := range owners {
-		if err := m.create(ctx, s.objects[owner], false); err != nil {
+		if err := m.create(ctx, s.objects[owner]...); err != nil {
 			return err
 		}
 	}
@@ -77,16 +73,11 @@ func (m *Migration) createSchema(ctx context.Context, s *survey) error {
 	if err := m.copyRoles(ctx, s.access, s.targetRoles); err != nil {
 		return err
 	}
-	return m.grant(ctx,
-		s.access.grants(func(resource string) bool { return !views[resource] && !s.leavesOut(resource) }))
+	return m.grant(ctx, s.access.grants(func(resource string) bool { return !s.leavesOut(resource) }))
 }
 
-// create creates either the views among some objects, or all the others.
-func (m *Migration) create(ctx context.Context, objects []object, views bool) error {
+func (m *Migration) create(ctx context.Context, objects ...object) error {
 	for _, o := range objects {
-		if o.view != views {
-			continue
-		}
 		if err := m.target.define(ctx, o.statements...); err != nil {
 			return fmt.Errorf("cannot create %s: %w", o.what, err)
 		}

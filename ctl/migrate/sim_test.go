@@ -248,7 +248,8 @@ func TestRefusals(t *testing.T) {
 		r.ctl("load --schema --skip-roles --skip-unsupported", 0)
 		r.ctl("load", 1, "the schema of shop.plain has changed")
 		r.ctl("load --restart --final", 0)
-		r.ctl("verify", 0, "shop.plain: 2 rows, equal")
+		r.ctl("verify", 2, "function shop.one: only on the source", "roles: NOT COMPARED")
+		r.ctl("verify --skip-schema --skip-roles", 0, "shop.plain: 2 rows, equal")
 
 		r.rewire(func(m *command) { m.Source, m.Target = m.Target, m.Source })
 		r.ctl("load", 1, "belongs to a migration between other clusters")
@@ -323,7 +324,7 @@ func TestOwnedRanges(t *testing.T) {
 			ask(r.rig, operation.Move, r.sourceNodes[1], report.MoveRequest{To: []string{"12345"}}))
 		r.ctl("load", 1, "the source's ring has changed")
 		r.ctl("load --restart", 0)
-		r.ctl("verify shop.plain", 0, "2 rows, equal")
+		r.ctl("verify --skip-roles shop.plain", 0, "2 rows, equal")
 
 		// Each node appears to have the other's snapshot, as if a cleanup had been missed. None of it may be loaded.
 		r.ctl("load --schema --skip-roles shop.stale", 0)
@@ -335,7 +336,7 @@ func TestOwnedRanges(t *testing.T) {
 			t.Errorf("the SSTables were not read: %s", out)
 		}
 		r.want(r.target, "SELECT k FROM shop.stale")
-		r.ctl("verify shop.stale --fix", 0, "10 fixed")
+		r.ctl("verify --skip-roles shop.stale --fix", 0, "10 fixed")
 		r.want(r.target, "SELECT k FROM shop.stale", all...)
 	})
 }

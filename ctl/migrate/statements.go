@@ -19,8 +19,8 @@ import (
 type object struct {
 	what       string // such as "index shop.by_customer"
 	statements []string
-	required   bool // tables cannot be loaded without it
-	view       bool // it is created after its base table has been loaded
+	required   bool   // tables cannot be loaded without it
+	view       *table // set for a materialized view, which is created again after its base table has been loaded
 }
 
 func quotedNames(columns []column) string {
@@ -171,6 +171,8 @@ func (n name) setGCMode(mode string) string {
 	return "ALTER TABLE " + n.quoted() + " WITH " + gcOption(mode)
 }
 
+func (n name) dropView() string { return "DROP MATERIALIZED VIEW IF EXISTS " + n.quoted() }
+
 func gcOption(mode string) string {
 	if mode == "" {
 		return schema.TombstoneGC + " = {}"
@@ -182,6 +184,11 @@ func gcOption(mode string) string {
 // same name, or nil.
 func (t *table) objects(existing *table) []object {
 	out := []object{{what: "table " + t.String(), required: true, statements: t.statements(existing)}}
+	if existing != nil && existing.isLoading() && len(out[0].statements) > 0 {
+		for _, v := range existing.views { // a table with views cannot drop a column
+			out[0].statements = slices.Insert(out[0].statements, 0, v.dropView())
+		}
+	}
 	for _, r := range t.indexes {
 		options, kind, using := r.TextMap("options"), "", ""
 		target := options["target"]
@@ -204,7 +211,7 @@ func (t *table) objects(existing *table) []object {
 		if v.row["include_all_columns"] == true {
 			columns = "*"
 		}
-		out = append(out, object{what: "materialized view " + v.String(), view: true, statements: []string{
+		out = append(out, object{what: "materialized view " + v.String(), view: v, statements: []string{
 			fmt.Sprintf("CREATE MATERIALIZED VIEW IF NOT EXISTS %s AS SELECT %s FROM %s WHERE %s %s WITH %s",
 				v.quoted(), columns, t.quoted(), v.row.Text("where_clause"), v.primaryKey(),
 				strings.Join(append(v.order(), v.options()...), " AND "))}})

@@ -32,11 +32,13 @@ type VerifyOptions struct {
 	TargetIsPrimary bool
 	// Overwrite lets Fix use new timestamps, which is safe only while the writers are paused. It implies
 	// IgnoreWriteTime.
-	Overwrite bool
+	Overwrite  bool
+	SkipSchema bool
 }
 
-// Comparison is the result of Verify for one table.
+// Comparison is the result of Verify for one table, for the schema, or for the roles.
 type Comparison struct {
+	Subject   string `json:"subject,omitempty"` // "schema" or "roles"; empty for a table
 	Table     string `json:"table"`
 	Rows      int64  `json:"rows"`      // the static columns of a partition count as one
 	Different int64  `json:"different"` // rows that still differ
@@ -62,7 +64,7 @@ const (
 	suspectBytesMax = 8 << 20
 )
 
-// Verify compares the selected tables row by row. It calls report with the result of each.
+// Verify compares the schema, the roles, and the selected tables row by row. It calls report with each result.
 func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Comparison)) error {
 	defer m.open()()
 	s := &survey{}
@@ -70,6 +72,20 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 		return err
 	}
 	tables, err := m.selected(s.from)
+	if err != nil {
+		return err
+	}
+	for _, t := range tables {
+		s.tables, s.keyspaces = append(s.tables, t), slices.Compact(append(s.keyspaces, t.keyspace))
+	}
+	if !o.SkipSchema {
+		report(m.compareSchema(ctx, s))
+	}
+	if !m.SkipRoles {
+		if err := m.compareRoles(ctx, s, report); err != nil {
+			report(Comparison{Subject: "roles", Error: err.Error()})
+		}
+	}
 	o.IgnoreWriteTime = o.IgnoreWriteTime || o.Overwrite
 	for i := 0; i < len(tables) && ctx.Err() == nil; i++ {
 		t, c := tables[i], Comparison{Table: tables[i].String()}
@@ -89,7 +105,7 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 		}
 		report(c)
 	}
-	return cmp.Or(err, ctx.Err())
+	return ctx.Err()
 }
 
 // compare compares all projections of a table, and adds the outcome to c.

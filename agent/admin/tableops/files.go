@@ -151,13 +151,15 @@ func (a *Admin) oneTable(keyspace, table string) (*schema.Table, error) {
 	return tables[0], nil
 }
 
-// importTable returns the table to import into. It must have no views.
+// importTable returns the table to import into. It must have no views, unless ctl migrate is loading it, which
+// creates them again afterwards.
 func (a *Admin) importTable(keyspace, table string) (*schema.Table, error) {
 	t, err := a.oneTable(keyspace, table)
 	if err != nil {
 		return nil, err
 	}
-	if views := a.opts.Members.State().Schema.ViewsOf(t); len(views) > 0 {
+	loading := t.Options.GCMode() == schema.GCLoading
+	if views := a.opts.Members.State().Schema.ViewsOf(t); len(views) > 0 && !loading {
 		return nil, report.Errorf(report.Invalid,
 			"table %s has the materialized view %s, which an import would not update: drop "+
 				"its views, import the SSTables, and create the views again",

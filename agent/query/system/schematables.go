@@ -2,6 +2,7 @@ package system
 
 import (
 	"maps"
+	"strings"
 	"time"
 
 	"helenus/internal/cql/schema"
@@ -198,9 +199,12 @@ func (t *Tables) columnMasks() (out []Record) {
 				if c.Mask == nil {
 					continue
 				}
-				nulls := make([]bool, len(c.Mask.Args))
+				nulls, values := make([]bool, len(c.Mask.Args)), make([]string, len(c.Mask.Args))
 				for i, a := range c.Mask.Args {
-					nulls[i] = a == ""
+					nulls[i], values[i] = a == "", a
+					if len(a) >= 2 && a[0] == '\'' { // Cassandra lists the value, not its literal
+						values[i] = strings.ReplaceAll(a[1:len(a)-1], "''", "'")
+					}
 				}
 				out = append(out, Record{
 					"keyspace_name":            ks.Name,
@@ -209,7 +213,7 @@ func (t *Tables) columnMasks() (out []Record) {
 					"function_keyspace":        c.Mask.Keyspace,
 					"function_name":            c.Mask.Name,
 					"function_argument_types":  ddl.TypeTexts(c.Mask.Types),
-					"function_argument_values": c.Mask.Args,
+					"function_argument_values": values,
 					"function_argument_nulls":  nulls,
 				})
 			}

@@ -53,6 +53,9 @@ type Options struct {
 	// RingDelay is how long the node waits for the others to learn of its move or join. The default is short, so writes
 	// at that time can miss the new replica.
 	RingDelay time.Duration
+	// Address and Launch, if set, put the node on another host, such as a network namespace.
+	Address string
+	Launch  func(*exec.Cmd) error
 }
 
 // Cassandra is a Cassandra node, running or stopped.
@@ -68,6 +71,7 @@ type Cassandra struct {
 	delay   time.Duration // Cassandra's ring delay
 	lib     string
 	cmd     *exec.Cmd
+	start   func(*exec.Cmd) error
 	ended   chan struct{}
 	release func() // frees the address
 	stop    sync.Once
@@ -133,7 +137,10 @@ func prepare(t testing.TB, opt Options) *Cassandra {
 		c.heap = "512m"
 	}
 	c.lib, c.program = libraries(t, c.version), javaFor(t, c.version)
-	c.address, c.release = takeAddress(t)
+	if c.address, c.start = opt.Address, opt.Launch; opt.Launch == nil {
+		c.address, c.release = takeAddress(t)
+		c.start = (*exec.Cmd).Start
+	}
 	c.configureJMX(t)
 	c.configure(t, opt)
 	return c
@@ -343,7 +350,7 @@ func (c *Cassandra) launch(t testing.TB) {
 	}
 	c.cmd = c.java("org.apache.cassandra.service.CassandraDaemon", options, nil)
 	c.cmd.Stdout, c.cmd.Stderr = log, log
-	if err := c.cmd.Start(); err != nil {
+	if err := c.start(c.cmd); err != nil {
 		t.Fatal(err)
 	}
 	c.ended = make(chan struct{})

@@ -153,3 +153,15 @@ func number(name string, fallback uint64) uint64 {
 	}
 	return n
 }
+
+// ZDMProxy returns HELENUS_ZDM_PROXY, the path of zdm-proxy, and skips the test if it is not set.
+func ZDMProxy(t testing.TB) string { return needPath(t, "HELENUS_ZDM_PROXY") }
+
+func needPath(t testing.TB, variable string) string {
+	t.Helper()
+	path := os.Getenv(variable)
+	if path == "" {
+		t.Skipf("needs %s; see docs/contributing/testing.md", variable)
+	}
+	return path
+}
