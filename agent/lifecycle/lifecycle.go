@@ -277,7 +277,7 @@ func (s *Service) drain(ctx context.Context, _ report.Empty) (report.Empty, erro
 		return report.Empty{}, err
 	}
 	s.draining.Store(&drained)
-	s.opts.Log.Info("drained: the node can be stopped")
+	s.opts.Log.Info("drained: the node can be stopped", "mode", "DRAINED") // ccm waits for this word
 	return report.Empty{}, nil
 }
 

@@ -18,7 +18,7 @@ import (
 
 // localCommands lists the commands that do not address a cluster, and so ignore ctl.yaml and CTL_* variables.
 var localCommands = strings.Fields("up down man help completion clusters login logout tunnel __complete " +
-	"__completeNoDesc")
+	"__completeNoDesc ccm-dir")
 
 // ConfigFile reads ctl.yaml. If there is none, it returns an empty file whose Path is "".
 func (c *Context) ConfigFile() (*ctlconfig.File, error) {

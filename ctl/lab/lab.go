@@ -31,6 +31,8 @@ func Module() cli.Module {
 				"ctl up --nodes 3\nctl up --nodes 6 --datacenters 2 --dir two-dcs", upCmd(c)),
 			cli.Define("down", "Stop a local cluster, or kill one of its nodes", "ctl down\nctl down --node 2",
 				downCmd(c)),
+			cli.Define("ccm-dir DIR", "Write an installation directory with which ccm runs Helenus",
+				"ctl ccm-dir ~/helenus-ccm", ccmDirCmd(c)),
 		)
 	}}
 }

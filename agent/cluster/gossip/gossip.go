@@ -311,12 +311,18 @@ func (g *Gossip) logEvents(events []event) {
 		if !e.first && g.opts.OnLiveness != nil {
 			g.opts.OnLiveness(e.target.Addr, e.liveness == Up, e.reason == reasonShutdown)
 		}
+		log := g.opts.Log.With("address", e.target.Addr.String(), "host_id", e.target.ID.String())
+		// ccm waits for the words in status. Its releases differ in whether they expect the port in a DOWN.
 		if e.liveness == Up {
-			g.opts.Log.Info("node is up", "address", e.target.Addr.String(), "host_id", e.target.ID.String())
-		} else {
-			g.opts.Log.Warn("node is down", "address", e.target.Addr.String(), "host_id", e.target.ID.String(),
-				"reason", e.reason)
+			log.Info("node is up", "status", e.target.Addr.String()+" is now UP")
+			continue
 		}
+		down := log.Warn
+		if e.reason == reasonShutdown {
+			down = log.Info
+		}
+		down("node is down", "reason", e.reason, "status", e.target.Addr.String()+" is now DOWN",
+			"host_status", e.target.Addr.Addr().String()+" is now DOWN")
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"helenus/internal/test/testenv"
@@ -54,4 +55,11 @@ func (p Python) Run(t testing.TB, args ...string) string {
 func (p Python) Cqlsh(t testing.TB, args ...string) string {
 	t.Helper()
 	return output(t, exec.Command(p.program("cqlsh"), args...))
+}
+
+// PythonWith returns the bin directory of a Python environment with some packages, installing them on first use.
+func PythonWith(t testing.TB, packages ...string) string {
+	t.Helper()
+	testenv.Need(t, testenv.Clients, "python3")
+	return environment(t, []byte(strings.Join(packages, "\n"))).program("")
 }

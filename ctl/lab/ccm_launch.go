@@ -1,0 +1,190 @@
+package lab
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+
+	"helenus/ctl/cli"
+	"helenus/internal/yaml"
+)
+
+// ccmNode is a node that ccm has configured.
+type ccmNode struct {
+	dir      string // has conf and logs; its parent belongs to the cluster
+	settings map[string]yaml.Node
+}
+
+var (
+	jmxPort = regexp.MustCompile(`(?m)^\s*JMX_PORT="?(\d+)`)
+	// Cassandra's distributed tests set this for every node. Helenus has no such check, and rejects the setting.
+	tombstoneCheck = regexp.MustCompile(`(?m)^corrupted_tombstone_strategy:.*$`)
+	// Ignoring one of these would start another kind of node than the caller wants.
+	unsupportedOption = regexp.MustCompile(`(?i)-Dcassandra\.(join_ring=false|write_survey=true|replace_token=\S+)`)
+)
+
+// launchForCCM does what Cassandra's bin/cassandra does: it starts a node in the background, and writes its process ID
+// to the file after -p. args begins with the path of helenus-agent.
+func launchForCCM(c *cli.Context, args []string) error {
+	conf, pidAt := c.Getenv("CASSANDRA_CONF"), slices.Index(args, "-p")+1
+	if conf == "" || pidAt < 2 || pidAt == len(args) {
+		return cli.Usagef("bin/cassandra needs CASSANDRA_CONF and -p FILE; start the node with ccm")
+	}
+	options := c.Getenv("JVM_EXTRA_OPTS") + " " + strings.Join(args[1:], " ")
+	if option := unsupportedOption.FindString(options); option != "" {
+		return cli.Errorf("Helenus does not support %s", option)
+	}
+	n := &ccmNode{dir: filepath.Dir(conf)}
+	flags, err := n.configure(c)
+	if err != nil {
+		return cli.Errorf("cannot configure the node in %s: %w", n.dir, err)
+	}
+	log, err := os.OpenFile(filepath.Join(n.dir, "logs", "system.log"), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	agent := exec.Command(args[0], flags...)
+	agent.Env = append(os.Environ(), "JVM_EXTRA_OPTS="+options) // where the agent looks for a node to replace
+	agent.Dir, agent.Stdout, agent.Stderr, agent.SysProcAttr = n.dir, log, log, &syscall.SysProcAttr{Setsid: true}
+	// ccm shows only what this process prints, and would wait for minutes for a node that has exited.
+	check := exec.Command(args[0], append(flags, "--check")...)
+	check.Dir, check.Env = agent.Dir, agent.Env
+	if out, err := check.CombinedOutput(); err != nil {
+		_, _ = log.Write(out) // the error has it too
+		return cli.Errorf("%s: %w: %s", args[0], err, out)
+	}
+	if err := agent.Start(); err != nil {
+		return err
+	}
+	return os.WriteFile(args[pidAt], []byte(strconv.Itoa(agent.Process.Pid)), 0o644)
+}
+
+// configure translates ccm's files, and returns the agent's flags.
+func (n *ccmNode) configure(c *cli.Context) ([]string, error) {
+	conf := filepath.Join(n.dir, "conf")
+	text, err := os.ReadFile(filepath.Join(conf, "cassandra.yaml"))
+	if err != nil {
+		return nil, err
+	}
+	root, err := yaml.Parse(text)
+	if err != nil {
+		return nil, err
+	}
+	n.settings = entriesOf(root)
+	env, err := os.ReadFile(filepath.Join(conf, "cassandra-env.sh"))
+	port := jmxPort.FindSubmatch(env)
+	if port == nil {
+		return nil, cmp.Or(err, errors.New("cassandra-env.sh has no JMX_PORT"))
+	}
+	file := filepath.Join(conf, "helenus.yaml")
+	if err := os.WriteFile(file, tombstoneCheck.ReplaceAll(text, nil), 0o600); err != nil {
+		return nil, err
+	}
+	if err := n.allowTestLogin(c); err != nil {
+		return nil, err
+	}
+	seeds, err := n.seeds()
+	return []string{"--config", file, "--set", "admin_port=" + string(port[1]), "--set", "seed_provider=" + seeds}, err
+}
+
+// seeds returns the node's seeds. ccm lists all nodes and may start only one, which would wait for a majority of them.
+// The first seed to start therefore founds the cluster alone, and the others leave themselves out, so that they
+// cannot found a second one.
+func (n *ccmNode) seeds() (string, error) {
+	provider := entriesOf(firstItem(n.settings["seed_provider"]))
+	listed, _ := entriesOf(firstItem(provider["parameters"]))["seeds"].Scalar()
+	host := cmp.Or(n.setting("broadcast_address"), n.setting("listen_address"))
+	self := net.JoinHostPort(host, n.setting("storage_port"))
+	all := strings.Split(strings.ReplaceAll(listed, " ", ""), ",")
+	others := slices.DeleteFunc(slices.Clone(all), func(seed string) bool { return seed == host || seed == self })
+	// A seed that has started has this file, until "ccm clear" deletes its data.
+	const marker = "started-by-ccm"
+	if len(others) == len(all) {
+		return listed, nil
+	}
+	// ccm runs the launchers of several nodes at once.
+	cluster, err := os.Open(filepath.Dir(n.dir))
+	if err != nil {
+		return "", err
+	}
+	defer cluster.Close()
+	if err := syscall.Flock(int(cluster.Fd()), syscall.LOCK_EX); err != nil {
+		return "", err
+	}
+	started, _ := fs.Glob(os.DirFS(cluster.Name()), "*/data0/"+marker) // the pattern is valid
+	alone := len(started) == 0 || slices.Equal(started, []string{filepath.Base(n.dir) + "/data0/" + marker})
+	if alone || len(others) == 0 {
+		others = []string{self}
+	}
+	return strings.Join(others, ","), replaceFile(filepath.Join(n.dir, "data0", marker), "")
+}
+
+// allowTestLogin makes cassandra the first superuser's password, as tests expect, unless other hosts could use it.
+func (n *ccmNode) allowTestLogin(c *cli.Context) error {
+	data, _ := firstItem(n.settings["data_file_directories"]).Scalar()
+	// The cluster remembers the password, so this file keeps any of its nodes from being opened to other hosts later.
+	marker := filepath.Join(n.dir, "..", "helenus-test-login")
+	authenticator := n.setting("authenticator")
+	if n.settings["authenticator"].IsNull() || strings.HasSuffix(authenticator, "AllowAllAuthenticator") {
+		return nil
+	}
+	if exposed := n.exposedBy(c); exposed != "" && exists(marker) {
+		return fmt.Errorf("%s is not a loopback address, but the cluster has the test login; change the password of "+
+			"cassandra, and delete %s", exposed, marker)
+	} else if exposed != "" {
+		return nil
+	}
+	password := filepath.Join(cmp.Or(data, n.dir), "first-superuser-password")
+	if exists(password) {
+		return nil
+	}
+	return errors.Join(replaceFile(marker, ""), replaceFile(password, "cassandra\n"))
+}
+
+// exposedBy returns a setting through which other hosts can reach the node, or "".
+func (n *ccmNode) exposedBy(c *cli.Context) string {
+	for _, name := range strings.Fields("listen_address listen_interface rpc_address rpc_interface admin_address") {
+		value := cmp.Or(c.Getenv("HELENUS_"+strings.ToUpper(name)), n.setting(name), "localhost")
+		if address, _ := netip.ParseAddr(value); value != "localhost" && !address.IsLoopback() {
+			return name
+		}
+	}
+	return ""
+}
+
+func (n *ccmNode) setting(name string) string {
+	if n.settings[name].IsNull() {
+		return ""
+	}
+	text, _ := n.settings[name].Scalar()
+	return text
+}
+
+// entriesOf returns the entries of a mapping. The agent reports a value of the wrong kind.
+func entriesOf(n yaml.Node) map[string]yaml.Node {
+	out := map[string]yaml.Node{}
+	entries, _ := n.Entries()
+	for _, e := range entries {
+		out[e.Key] = e.Value
+	}
+	return out
+}
+
+func firstItem(n yaml.Node) yaml.Node {
+	if items := n.Items(); len(items) > 0 {
+		return items[0]
+	}
+	return yaml.Node{}
+}

@@ -1,0 +1,55 @@
+package lab
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"helenus/ctl/cli"
+)
+
+func TestCCMTestLoginNeedsLoopback(t *testing.T) {
+	cluster, c := t.TempDir(), &cli.Context{Env: cli.Env{Getenv: func(string) string { return "" }}}
+	for _, step := range []struct {
+		node, address string
+		login, fails  bool
+	}{
+		{"node1", "0.0.0.0", false, false},
+		{"node2", "127.0.0.2", true, false},
+		{"node3", "192.0.2.1", false, true},
+	} {
+		n := &ccmNode{dir: filepath.Join(cluster, step.node)}
+		for name, text := range map[string]string{
+			"cassandra-env.sh": `JMX_PORT="7100"`,
+			"cassandra.yaml": "authenticator: {class_name: PasswordAuthenticator}\nrpc_address: " + step.address +
+				"\ndata_file_directories: [" + n.dir + "/data0]\n",
+		} {
+			if err := replaceFile(filepath.Join(n.dir, "conf", name), text); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, err := n.configure(c)
+		login := exists(n.dir + "/data0/first-superuser-password")
+		if login != step.login || (err != nil) != step.fails {
+			t.Errorf("%+v: login %t, %v", step, login, err)
+		}
+	}
+}
+
+func TestCCMDirOverwritesOnlyItsOwnFiles(t *testing.T) {
+	other, dir := t.TempDir(), t.TempDir()
+	ctl := filepath.Join(other, "ctl")
+	if err := replaceFile(ctl, "program"); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := writeCCMDir(other, ctl, "agent"); err == nil || !strings.Contains(err.Error(), "other files") {
+		t.Errorf("a directory with other files: %v", err)
+	}
+	for range 2 {
+		_, err := writeCCMDir(dir, ctl, "agent")
+		if text, _ := os.ReadFile(ctl); err != nil || string(text) != "program" {
+			t.Errorf("ctl is now %q: %v", text, err)
+		}
+	}
+}
