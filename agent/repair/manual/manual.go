@@ -27,6 +27,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/pause"
 	"helenus/internal/ring"
 	"helenus/internal/token"
 	"helenus/store"
@@ -72,6 +73,9 @@ const jobThreadsDefault = 2
 
 // repair repairs the ranges of this node against their other replicas.
 func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progress) error {
+	if err := a.awaitReplication(ctx, r.Keyspace, p); err != nil {
+		return err
+	}
 	sessions, err := a.sessionsOf(r)
 	if err != nil {
 		return err
@@ -107,6 +111,27 @@ func (a *Admin) repair(ctx context.Context, r report.RepairRequest, p *job.Progr
 	err = g.Wait()
 	p.SetSummary(repaired(r, &sum) + trace.where)
 	return report.AsConflict(err)
+}
+
+// awaitReplication waits until an ALTER KEYSPACE has taken effect, for one keyspace or, if that is empty, for all.
+// Cassandra's procedure is to repair straight after the statement, and to rely on the new replicas after the repair.
+func (a *Admin) awaitReplication(ctx context.Context, keyspace string, p *job.Progress) error {
+	selected := func(k meta.KeyspaceReplication) bool { return keyspace == "" || k.Keyspace == keyspace }
+	for {
+		s := a.opts.Members.State()
+		moving := s.Movement != nil && slices.ContainsFunc(s.Movement.Before, selected)
+		if !moving && !slices.ContainsFunc(s.Altered, selected) {
+			return nil
+		}
+		if slices.ContainsFunc(s.Nodes, func(n *meta.Node) bool { return !a.opts.Members.Alive(n.HostID) }) {
+			return report.Errorf(report.Conflict, "cannot repair before a change of replication has finished, which "+
+				"may need a node that is down; see ctl movement")
+		}
+		p.SetSummary("waiting for a change of replication; see ctl movement")
+		if !pause.For(ctx, 100*time.Millisecond) {
+			return ctx.Err()
+		}
+	}
 }
 
 // repaired returns the summary of a finished repair.

@@ -19,7 +19,7 @@ func (p *parser) userName() string {
 	case tokString:
 		return p.expectText(tokString)
 	case tokIdent:
-		return p.name()
+		return p.expectText(tokIdent) // unlike other names, it keeps its case
 	case tokQuoted:
 		p.plain("Quoted strings are are not supported for user names and USER is deprecated, please use ROLE")
 	default:

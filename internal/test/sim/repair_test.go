@@ -267,3 +267,20 @@ func TestRepairFigures(t *testing.T) {
 		}
 	})
 }
+
+// Cassandra's procedure for more replicas is ALTER KEYSPACE and then a repair, after which they have the data.
+func TestRepairWaitsForNewReplication(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+		const replication = " KEYSPACE grown WITH replication = {'class': 'SimpleStrategy', 'replication_factor': %d}"
+		r.define(fmt.Sprintf("CREATE"+replication, 1), WorkloadTable("grown.r"))
+		n := r.nodes[0]
+		r.nodes[2].SetDiskDelay(200 * time.Millisecond)
+		r.must(n, helenus.One, fmt.Sprintf("ALTER"+replication, 3))
+		moving := func() bool { return n.State().Movement != nil || len(n.State().Altered) > 0 }
+		before := moving()
+		r.runJob(n, "/repair", `{"keyspace": "grown"}`, "")
+		if jobs := r.operate(n, "/jobs", ""); !before || moving() || !strings.Contains(jobs, "partitions compared") {
+			r.Errorf("data moved before the repair: %t, and after it: %t; jobs: %s", before, moving(), jobs)
+		}
+	})
+}
