@@ -97,6 +97,10 @@ func (a *account) record(w http.ResponseWriter, r *http.Request) {
 		form.Del("LaunchTemplateData.UserData")
 		setBody(r, []byte(form.Encode()))
 	}
+	// moto fails to remove delete markers once destroy has suspended the bucket's versioning.
+	if r.URL.Query().Has("versioning") && bytes.Contains(c.body, []byte("Suspended")) {
+		return
+	}
 	// moto does not evaluate conditions, so it would apply the policy's denials to everyone.
 	if c.action == "s3:PutBucketPolicy" {
 		setBody(r, bytes.ReplaceAll(c.body, []byte(`"Deny"`), []byte(`"Allow"`)))
