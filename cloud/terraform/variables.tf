@@ -82,6 +82,11 @@ variable "volume" {
     ])
     error_message = "A gp3 volume has at least 1 GiB, 3,000 IOPS and 125 MiB/s, and at most 500 IOPS per GiB and 1 MiB/s per 4 IOPS."
   }
+
+  validation {
+    condition     = var.volume.size_gib <= 65536 && var.volume.iops <= 80000 && var.volume.throughput_mib <= 2000
+    error_message = "A gp3 volume has at most 64 TiB, 80,000 IOPS and 2,000 MiB/s."
+  }
 }
 
 variable "root_volume_gib" {
