@@ -60,7 +60,7 @@ type replicatedRead struct {
 	partsCounted int // number of parts whose rows have been added to rows
 	reader       partsReader
 	task         *elastic.Task // nil unless the read has a goroutine of its own
-	work         int           // rows merged since the task last yielded
+	work         int           // merged rows; the task yields when this exceeds row.InlineRows
 
 	// received is the size of the responses of all parts that have not been released. The read's Claim covers it.
 	received atomic.Int64
@@ -446,7 +446,7 @@ func (x *replicatedRead) stream() bool {
 // pace is called for each row and each partition of a response.
 func (x *replicatedRead) pace() {
 	if x.work++; x.work > row.InlineRows {
-		x.work = 0
+		x.work -= row.YieldRows
 		x.task.Yield()
 	}
 }

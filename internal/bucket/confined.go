@@ -3,7 +3,6 @@ package bucket
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"path"
@@ -52,7 +51,7 @@ func errSpecial(name string) error {
 func (c confined) Create(name string) (f vfs.File, err error) {
 	err = c.in(name, func(root *os.Root, name string) error {
 		file, err := root.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
-		f = osFile{file}
+		f = vfs.FromOS(file)
 		return err
 	})
 	return f, err
@@ -74,7 +73,7 @@ func (c confined) OpenRead(name string) (f vfs.File, err error) {
 		if info, err := file.Stat(); err != nil || !info.Mode().IsRegular() {
 			return errors.Join(errSpecial(name), file.Close())
 		}
-		f = osFile{file}
+		f = vfs.FromOS(file)
 		return nil
 	})
 	return f, err
@@ -164,12 +163,3 @@ func (c confined) ModTime(name string) (time.Time, error) {
 	}
 	return info.ModTime(), nil
 }
-
-// osFile is a vfs.File of the operating system.
-type osFile struct{ *os.File }
-
-// Size implements vfs.File.
-func (f osFile) Size() (int64, error) { return f.Seek(0, io.SeekEnd) }
-
-// Preallocate implements vfs.File. A Dir does not need it.
-func (osFile) Preallocate(int64) error { return errors.ErrUnsupported }

@@ -192,7 +192,30 @@ func (Real) DiskUsage(dir string) (Usage, error) {
 	return Usage{Total: st.Blocks * block, Free: st.Bavail * block, Volume: volume}, nil
 }
 
-type realFile struct{ *os.File }
+type realFile struct {
+	*os.File
+	dirtyBytes int // appended since the last writeback
+}
+
+// FromOS returns the File for a file that the caller has opened itself.
+func FromOS(f *os.File) File { return &realFile{File: f} }
+
+// writebackBytes is how much Write appends before it hands the data to the disk.
+const writebackBytes = 1 << 20
+
+// Write keeps a large file from piling up in the page cache. Its Sync would write it all at once, and every sync of the
+// commit log would wait behind that. Instead, the writer slows down to the speed that the disk has left for it.
+func (f *realFile) Write(b []byte) (int, error) {
+	n, err := f.File.Write(b)
+	if f.dirtyBytes += n; err != nil || f.dirtyBytes < writebackBytes {
+		return n, err
+	}
+	f.dirtyBytes = 0
+	if err := writeBack(f.File); err != nil { // Sync would not report it again
+		return n, &fs.PathError{Op: "write", Path: f.Name(), Err: err}
+	}
+	return n, nil
+}
 
 func (f *realFile) Size() (int64, error) {
 	info, err := f.Stat()

@@ -57,3 +57,15 @@ func preallocate(f *os.File, size int64) error {
 		}
 	}
 }
+
+// writeBack waits for the pages that are being written, and starts to write the other dirty ones. Not every sandbox
+// and file system allows that.
+func writeBack(f *os.File) error {
+	err := unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WAIT_BEFORE|unix.SYNC_FILE_RANGE_WRITE)
+	for _, harmless := range []error{errors.ErrUnsupported, unix.EPERM, unix.EINVAL, unix.ESPIPE, unix.EINTR} {
+		if errors.Is(err, harmless) {
+			return nil
+		}
+	}
+	return err
+}

@@ -16,6 +16,9 @@ var ErrWouldBlock = errors.New("the read would block")
 // connection wait meanwhile, so the limit is low: this much work takes about a third of a millisecond.
 const InlineRows = 1024
 
+// YieldRows is how many more rows a long read decodes before it gives way to other work; see Command.Task.
+const YieldRows = InlineRows / 4
+
 // Work returns the cost, in rows, of decoding a row, marker or partition header of the given encoded size.
 func Work(sizeBytes int) int { return 1 + sizeBytes>>10 }
 
@@ -45,7 +48,7 @@ func (m *Meter) Start(c *Command, inline bool) {
 }
 
 // Spend records that the read has decoded some more rows; see Work. An inline read gets ErrWouldBlock once it exceeds
-// InlineRows. Any other read may continue, but Spend asks the command's Canceler after every InlineRows and returns its
+// InlineRows. Any other read may continue, but Spend asks the command's Canceler after every YieldRows and returns its
 // error.
 func (m *Meter) Spend(rows int) error {
 	if m == nil {
@@ -88,8 +91,8 @@ func (m *Meter) Unbuffer(bytes int) {
 	}
 }
 
-// check is called when the work has passed a multiple of InlineRows, which every row of a megabyte or more causes.
-// last is the work of the last row.
+// check is called when the work has passed InlineRows, or YieldRows more, which every row of a megabyte or more
+// causes. last is the work of the last row.
 func (m *Meter) check(last int) error {
 	m.long = true
 	if m.inline {
@@ -98,7 +101,7 @@ func (m *Meter) check(last int) error {
 	if m.c != nil && !m.c.Memory.Cover(last<<10) { // before the reader copies the row
 		return budget.ErrNoMemory
 	}
-	m.left = InlineRows
+	m.left = YieldRows
 	m.Task().Yield()
 	return m.canceled()
 }
