@@ -234,5 +234,6 @@ func isTooLarge(err error) bool {
 // hasFailure reports whether a read has failed at some replica for the given reason.
 func hasFailure(err error, reason uint16) bool {
 	var e *helenus.Error
-	return errors.As(err, &e) && slices.ContainsFunc(e.Failures, func(f helenus.Failure) bool { return f.Reason == reason })
+	return errors.As(err, &e) &&
+		slices.ContainsFunc(e.Failures, func(f helenus.Failure) bool { return f.Reason == reason })
 }

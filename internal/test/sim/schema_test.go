@@ -375,12 +375,23 @@ func TestSchemaSizeIsLimited(t *testing.T) {
 	testenv.NeedLong(t)
 	inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
 		create := func(i int) string {
-			return fmt.Sprintf("CREATE TABLE ks.c%d (k int PRIMARY KEY) WITH comment = '%s'", i, strings.Repeat("x", 1<<20))
+			return fmt.Sprintf(
+				"CREATE TABLE ks.c%d (k int PRIMARY KEY) WITH comment = '%s'",
+				i,
+				strings.Repeat("x", 1<<20),
+			)
 		}
 		for i := range 31 {
 			r.define(create(i))
 		}
-		if _, err := r.query(r.nodes[1], helenus.One, create(31)); !strings.Contains(fmt.Sprint(err), "would exceed 32 MiB") {
+		if _, err := r.query(
+			r.nodes[1],
+			helenus.One,
+			create(31),
+		); !strings.Contains(
+			fmt.Sprint(err),
+			"would exceed 32 MiB",
+		) {
 			t.Fatalf("the last table: %.200v", err)
 		}
 		r.define("DROP TABLE ks.c0")

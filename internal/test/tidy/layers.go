@@ -125,7 +125,10 @@ func checkImports(p *Package, l layer, layers map[string]layer, used map[string]
 	for _, imp := range sortedKeys(ownImports(p, true)) {
 		to, ok := layers[imp]
 		anyLayer := imp == "internal/test/sim" || imp == "internal/test/peer" ||
-			strings.HasSuffix(imp, "/vfstest") || strings.HasSuffix(imp, "/rowtest") || strings.HasSuffix(imp, "/thrifttest")
+			strings.HasSuffix(
+				imp,
+				"/vfstest",
+			) || strings.HasSuffix(imp, "/rowtest") || strings.HasSuffix(imp, "/thrifttest")
 		if ok && to.number >= l.number && !anyLayer && !used[imp] {
 			add("its tests import %s of layer %d from layer %d: tests may import lower layers, "+
 				"vfstest, rowtest, thrifttest, internal/test/sim and internal/test/peer", imp, to.number, l.number)
