@@ -140,22 +140,25 @@ func (s *Service) listeners() []*listener { return []*listener{s.cql, s.thrift} 
 func (s *Service) start(ctx context.Context, peers Advertiser) error {
 	s.switching.Lock()
 	defer s.switching.Unlock()
-	if !s.thrift.StartsOff {
-		if err := s.thrift.open(ctx, s.opts.Net); err != nil {
+	for _, l := range []*listener{s.thrift, s.cql} {
+		if l.StartsOff {
+			continue
+		}
+		if err := l.open(ctx, s.opts.Net); err != nil {
 			return err
 		}
 	}
-	s.begun.Store(true)
-	if s.cql.StartsOff {
+	if s.begun.Store(true); s.cql.StartsOff {
 		peers.Advertise()
 		s.opts.Log.Info("not serving clients, because start_native_transport is false; use ctl enablebinary")
-	} else if err := s.cql.open(ctx, s.opts.Net); err != nil {
-		return err
 	}
 	s.opts.Log.Info("Startup complete", "admin", s.opts.AdminAddress, "host_id", s.opts.Self.String(),
 		"took", s.opts.Now().Sub(s.opts.Started))
 	return nil
 }
+
+// hasStarted becomes true at the moment when the CQL port opens. Any earlier, and the port would seem to be disabled.
+func (s *Service) hasStarted() bool { return s.ServesClients() || s.begun.Load() }
 
 // Address returns the address at which CQL clients are served, or "" if they are not.
 func (s *Service) Address() string { return s.cql.bound() }
@@ -238,7 +241,7 @@ func (s *Service) Mode() report.Mode {
 	if m := s.draining.Load(); m != nil {
 		return *m
 	}
-	if !s.begun.Load() {
+	if !s.hasStarted() {
 		return report.Starting
 	}
 	return report.Serving

@@ -22,6 +22,7 @@ import (
 )
 
 func (a *Admin) ready(ctx context.Context, _ report.Empty) (report.Ready, error) {
+	err := a.opts.Service.CheckServing() // first, because the startup may complete between the two calls
 	address := a.opts.Service.Address()
 	if a.opts.Service.Mode() == report.Decommissioned {
 		return report.Ready{}, report.Errorf(report.Conflict,
@@ -29,7 +30,6 @@ func (a *Admin) ready(ctx context.Context, _ report.Empty) (report.Ready, error)
 				"it and remove its data, commit log and hints")
 	}
 	if address == "" {
-		err := a.opts.Service.CheckServing()
 		if s := a.opts.Members.State(); err != nil && s.Movement == nil && a.joins(s) {
 			if reason := a.opts.Mover.SelfJoinBlocked(ctx); reason != nil {
 				return report.Ready{}, report.Errorf(report.Overloaded, "the node is waiting to join: %s",
