@@ -147,14 +147,14 @@ func TestHiddenRowsCountAsWork(t *testing.T) {
 
 // TestSlowReadIsReported checks that the owner of a long read learns when half of its time has passed.
 func TestSlowReadIsReported(t *testing.T) {
-	for tenths, want := range map[time.Duration]bool{4: false, 6: true} {
+	for tenths, want := range map[int]bool{4: false, 6: true} {
 		runServing(t, three, func(c *nodes) {
 			c.applyLong(1)
 			r, o := c.startStalled(helenus.One, nil)
-			time.Sleep(c.all[0].coord.timeouts().Read * tenths / 10)
+			time.Sleep(c.all[0].coord.timeouts().Read * time.Duration(tenths) / 10)
 			close(o.resume)
 			if <-o.done; r.Err != nil || r.Slow != want {
-				c.Errorf("after %d tenths of the timeout: slow is %v, error %v", int(tenths), r.Slow, r.Err)
+				c.Errorf("after %d tenths of the timeout: slow is %v, error %v", tenths, r.Slow, r.Err)
 			}
 		})
 	}
