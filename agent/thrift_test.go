@@ -122,6 +122,40 @@ func TestThriftDeclaredColumns(t *testing.T) {
 	c.Must(t, nil, "truncate", "Counters")
 }
 
+// A column's tombstones from before it was declared hide a late write, but not a newer one.
+func TestThriftTombstonesOfUndeclaredColumns(t *testing.T) {
+	_, c := startThrift(t)
+	def := thrift.CfDef{Keyspace: "ks", Name: "f", Comparator: "AsciiType", Validator: "UTF8Type"}
+	c.Must(t, nil, "system_add_column_family", def)
+	c.Must(t, nil, "remove", "k", thrift.ColumnPath{Family: "f", Column: []byte("b")}, int64(4))
+	deleted := &thrift.SlicePredicate{Range: &thrift.SliceRange{Start: []byte("c"), Finish: []byte("d")}}
+	c.Must(t, nil, "batch_mutate", thrift.Mutations{"k": {"f": {{Deletion: &thrift.Deletion{Timestamp: new(int64(4)),
+		Predicate: deleted}}}}}, thrift.One)
+	writes := map[string]int64{"a": 1, "b": 4, "c": 3, "d": 5, "e": 1}
+	for name := range writes {
+		def.Columns = append(def.Columns, thrift.ColumnDef{Name: []byte(name), Validator: "UTF8Type"})
+	}
+	c.Must(t, nil, "system_update_column_family", def)
+	for name, timestamp := range writes {
+		wantText(t, insertColumn(c, "f", "k", name, "x", timestamp), noError)
+	}
+	wantText(t, readRow(c, "f", false), `["a" "x" 1, "d" "x" 5, "e" "x" 1]`)
+	wantText(t, readRow(c, "f", true), `["e" "x" 1, "d" "x" 5, "a" "x" 1]`)
+}
+
+func TestThriftReadsDoNotMultiplyNames(t *testing.T) {
+	_, c := startThrift(t)
+	c.Must(t, nil, "system_add_column_family", thrift.CfDef{Keyspace: "ks", Name: "f", ColumnType: "Super"})
+	var names [][]byte
+	for i := range 3000 {
+		names = append(names, fmt.Append(nil, i))
+	}
+	for keys, super := range map[int][]byte{1: make([]byte, 60000), len(names): nil} {
+		wantText(t, c.Call(nil, "multiget_slice", names[:keys], thrift.ColumnParent{Family: "f", Super: super},
+			thrift.SlicePredicate{Names: names}, thrift.One), "too many columns")
+	}
+}
+
 // Both describe_keyspace and DESCRIBE give definitions that create the same column families again.
 func TestThriftSchema(t *testing.T) {
 	n, c := startThrift(t, "auto_snapshot=false")

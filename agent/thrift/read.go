@@ -23,7 +23,19 @@ func (f *family) first(count int) selection {
 	return selection{parent: parent{family: f}, within: row.AllRows(), count: count}
 }
 
+// A short call can describe a huge read, because each name repeats its super column, and each key all names. These
+// limit the two products.
+const (
+	superNamesBytesMax = 1 << 20
+	multigetBytesMax   = 32 << 20
+)
+
+var errTooManyNames = helenus.Invalid("The call names too many columns; split it, or use a slice_range")
+
 func (p parent) selectNames(names ...[]byte) (selection, error) {
+	if len(p.prefix) > 0 && len(names)*len(p.prefix[0]) > superNamesBytesMax {
+		return selection{}, errTooManyNames
+	}
 	var spans []span
 	for _, name := range names {
 		clustering, err := p.clustering(name)
@@ -89,6 +101,13 @@ func (s *session) readKeys(r *reader, level Level, keys ...[]byte) error {
 }
 
 func (s *session) read(r *reader, c *query.Cells, level Level) error {
+	size := 0
+	for _, slice := range r.within {
+		size += len(slice.Start) + len(slice.StartValues) + len(slice.End) + len(slice.EndValues)
+	}
+	if size*len(r.command.Keys) > multigetBytesMax {
+		return errTooManyNames
+	}
 	r.setLimits()
 	c.Command, c.Reader = &r.command, r
 	return s.cells(c, level, Serial)

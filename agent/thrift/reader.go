@@ -26,8 +26,9 @@ type reader struct {
 
 	result
 	// earlier is what the reader had before the current command. A call may need several, and each may start again.
-	earlier result
-	view    row.View
+	earlier   result
+	view      row.View
+	deletions undeclaredDeletions // of the current partition
 }
 
 // result is what a reader has found.
@@ -102,7 +103,7 @@ func (r *reader) Read(ps row.Partitions, scan *row.Scan) (err error) {
 		if p == nil || err != nil {
 			return err
 		}
-		r.view.Reset(&onePartition{p}, &unlimited, true, scan)
+		r.view.Reset(&onePartition{r.deletions.watch(p, r)}, &unlimited, true, scan)
 		if err := r.readPartition(bytes.Clone(p.Key().Bytes)); err != nil {
 			return err
 		}
@@ -165,7 +166,8 @@ type rowBuilder struct {
 // declaredCell is the value of a declared column.
 type declaredCell struct {
 	*declaredColumn
-	cell row.Cell
+	cell  row.Cell
+	index int // in reader.statics
 }
 
 // merge adds the cells of a partition's static row and of its other rows in the order of their names.
@@ -191,6 +193,10 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 			continue
 		}
 		cell := &declared[0].cell
+		if b.deletions.cover(&declared[0]) {
+			declared = declared[1:]
+			continue
+		}
 		if order == 0 { // the column had a value before it was declared
 			cell, next = newer(cell, &next.Cells[0]), nil
 		}
@@ -204,7 +210,7 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 func (b *rowBuilder) declaredCells(static *row.Row) (out []declaredCell) {
 	for i := range b.statics {
 		if cell := static.SimpleCell(int32(b.statics[i].Position)); cell != nil {
-			d := declaredCell{&b.statics[i], *cell}
+			d := declaredCell{&b.statics[i], *cell, i}
 			d.cell.Value = bytes.Clone(cell.Value)
 			out = append(out, d)
 		}
