@@ -56,7 +56,7 @@ func (reachedNode) Do(context.Context, *operation.Spec, any) (any, error) {
 func TestExamples(t *testing.T) {
 	// processes, files or a CQL port
 	needMore := strings.Fields("up down man help completion clusters logout login stress load migrate sstable " +
-		"dumpfullquerylog size")
+		"dumpfullquerylog size ccm-dir")
 	root, _ := cli.Build(Env{}, modules()...)
 	eachCommand(root, func(cmd *cobra.Command) {
 		for line := range strings.Lines(cmd.Example) {

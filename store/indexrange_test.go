@@ -15,11 +15,11 @@ import (
 	"helenus/store/row/rowtest"
 )
 
-// workCounter counts the rows and entries that reads visit, in steps of row.InlineRows.
+// workCounter counts the rows and entries that a read visits, in the steps of row.Meter.
 type workCounter int
 
 func (w *workCounter) Canceled() error {
-	*w += row.InlineRows
+	*w = max(row.InlineRows, *w+row.YieldRows)
 	return nil
 }
 

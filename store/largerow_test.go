@@ -153,14 +153,6 @@ func TestNeighborsOfLargeRow(t *testing.T) {
 	}
 }
 
-// polls counts how often a read checks for cancellation, which it does about once per MiB that it decodes.
-type polls int
-
-func (p *polls) Canceled() error {
-	*p++
-	return nil
-}
-
 // TestPagesOfLargeRow: reading a row in pages returns each cell once, and takes work in proportion to its size.
 func TestPagesOfLargeRow(t *testing.T) {
 	const elements, valueBytes, sizeMiB = 4096, 16 << 10, 64
@@ -169,7 +161,7 @@ func TestPagesOfLargeRow(t *testing.T) {
 		l.put(1, max(0, from-10), from+elements/4, valueBytes)
 		l.flush()
 	}
-	c, work, next := everything(l.def), new(polls), int32(0)
+	c, work, next, decodedKiB := everything(l.def), new(workCounter), int32(0), 0
 	c.Filter.PieceBytes, c.Cancel = row.PieceBytes/4, work
 	for more := true; more; more = c.Filter.AfterCell != nil {
 		ps, err := l.s.Read(c, Blocking)
@@ -186,9 +178,9 @@ func TestPagesOfLargeRow(t *testing.T) {
 			}
 			next++
 		}
-		c.Filter.AfterCell = last
+		c.Filter.AfterCell, decodedKiB, *work = last, decodedKiB+int(*work), 0 // a KiB counts as a row
 	}
-	if t.Logf("decoded about %d MiB", *work); next != elements || *work > 3*sizeMiB {
+	if t.Logf("decoded about %d MiB", decodedKiB>>10); next != elements || decodedKiB>>10 > 3*sizeMiB {
 		t.Errorf("read %d elements", next)
 	}
 }
