@@ -12,7 +12,7 @@
 //   - cluster.Cluster: gossip and the wire
 //   - dataPath (datapath.go): replica, Paxos acceptor, hints and coordinator
 //   - clientPath (clientpath.go): the query engine and the CQL server
-//   - maintenance (maintenance.go): streaming, movements, repair, view builds, backup and restore
+//   - maintenance (maintenance.go): streaming, movements, repair, view builds, backup, restore and changefeeds
 //   - admin.Admin: the admin API and the console
 package agent
 

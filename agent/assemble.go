@@ -55,7 +55,7 @@ func (a *Agent) assemble() error {
 	}
 
 	a.maintenance.mover.Connect(a.maintenance.repairs, a.admin.Ring)
-	d.catalog.Connect(a.admin.Ring, a.maintenance.backup, r.Settings)
+	d.catalog.Connect(a.admin.Ring, a.maintenance.backup, a.maintenance.feeds, r.Settings)
 	c.Wire.ServeJoins(a.keeper.ServeJoin)
 	if err := c.Wire.Register(a.verbs()); err != nil {
 		return err
@@ -74,7 +74,7 @@ func configure(r *platform.Resources) (cluster.Setup, error) {
 func (a *Agent) verbs() []wire.Verb {
 	d, m := a.data, a.maintenance
 	return slices.Concat(a.cluster.Verbs(), d.replica.Verbs(), d.paxos.Verbs(), d.coord.Verbs(), d.hints.Verbs(),
-		m.stream.Verbs(), m.repairs.Verbs(), m.restorer.Verbs())
+		m.stream.Verbs(), m.repairs.Verbs(), m.restorer.Verbs(), m.feeds.Verbs())
 }
 
 func (a *Agent) subsystems() admin.Subsystems {
@@ -84,6 +84,7 @@ func (a *Agent) subsystems() admin.Subsystems {
 		Replica: d.replica, Hints: d.hints, Coord: d.coord, Tracer: d.tracer,
 		Auth: p.auth, Slow: p.slow, Engine: p.engine, ClientBudget: p.memory, Server: p.server, Service: p.service,
 		Stream: m.stream, Mover: m.mover, Health: m.health, Repairs: m.repairs, Backup: m.backup, Fleet: a.fleet,
+		Feeds: m.feeds,
 		Handlers: slices.Concat(a.keeper.Handlers(), m.views.Handlers(), m.restorer.Handlers(),
 			operation.Handlers{operation.CheckRestart.By(a.checkRestart)}),
 	}
@@ -111,6 +112,7 @@ func (c *closers) close(r *platform.Resources) error {
 	}
 	if c.maintenance != nil {
 		c.maintenance.stream.Close()
+		c.maintenance.feeds.Close()
 		c.maintenance.repairs.Close()
 	}
 	if c.replica != nil {

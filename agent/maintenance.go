@@ -10,6 +10,8 @@ import (
 	"helenus/agent/cluster"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/feed"
+	"helenus/agent/feed/sink"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
@@ -30,11 +32,15 @@ type maintenance struct {
 	views    *views.Builder
 	backup   *backup.Backup
 	restorer *restore.Restorer
+	feeds    *feed.Feeds
 }
 
 func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, service *lifecycle.Service) *maintenance {
 	m, log := &maintenance{}, r.Loggers.For(liveconfig.LogRing)
+	m.backup = newBackup(r, c, d)
+	m.feeds = newFeeds(r, c, d, m.backup)
 	m.stream = stream.New(stream.Options{
+		Feeds:     m.feeds,
 		Scheduler: r.Scheduler,
 		Store:     d.store,
 		Wire:      c.Wire,
@@ -102,8 +108,8 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Log:    log,
 	})
 	m.views = views.New(d.viewOptions())
-	m.backup, m.restorer = newBackup(r, c, d), newRestorer(r, c, d, m.stream)
-	d.events.Backup = m.backup
+	m.restorer = newRestorer(r, c, d, m)
+	d.events.Backup, d.events.feeds = m.backup, m.feeds
 	return m
 }
 
@@ -124,7 +130,28 @@ func newBackup(r *platform.Resources, c *cluster.Cluster, d *dataPath) *backup.B
 	})
 }
 
-func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, streams *stream.Stream) *restore.Restorer {
+func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.Backup) *feed.Feeds {
+	return feed.New(feed.Options{
+		Scheduler:  r.Scheduler,
+		Self:       c.ID(),
+		Metadata:   d.catalog,
+		Members:    c.Members,
+		Wire:       c.Wire,
+		Store:      d.store,
+		Coord:      d.coord,
+		Backup:     b,
+		Clock:      c.Clock,
+		Sinks:      sink.Env{Dial: r.Net.Dial, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile},
+		FS:         r.PlainFS,
+		File:       r.MetadataDir() + "/feeds",
+		LostWrites: c.Lineage.Forced() || d.store.Stats().LogCorruptions.Load() > 0,
+		Rand:       r.Rand,
+		Panics:     r.Panics,
+		Log:        r.Log,
+	})
+}
+
+func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, m *maintenance) *restore.Restorer {
 	return restore.New(restore.Options{
 		Scheduler:  r.Scheduler,
 		Self:       c.ID(),
@@ -132,7 +159,8 @@ func newRestorer(r *platform.Resources, c *cluster.Cluster, d *dataPath, streams
 		Members:    c.Members,
 		Wire:       c.Wire,
 		Store:      d.store,
-		Streams:    streams,
+		Streams:    m.stream,
+		Feeds:      m.feeds,
 		Ledger:     d.ledger,
 		Node:       r.Operations,
 		OpenBucket: r.OpenBucket,
@@ -154,5 +182,5 @@ func (m *maintenance) controllers() []job.Controller {
 	return slices.Concat(m.mover.Controllers(),
 		[]job.Controller{m.repairs.Reaper(), m.repairs.Marker(), m.views.Controller(), m.views.Verifier(),
 			m.health.Advertiser()},
-		m.backup.Controllers(), m.restorer.Controllers())
+		m.backup.Controllers(), m.restorer.Controllers(), m.feeds.Controllers())
 }

@@ -10,6 +10,7 @@ import (
 	"helenus/agent/cluster"
 	"helenus/agent/config"
 	"helenus/agent/config/liveconfig"
+	"helenus/agent/feed"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle/health"
 	"helenus/agent/movement"
@@ -120,6 +121,7 @@ func storeOptions(r *platform.Resources, c *cluster.Member) store.Options {
 			cfg.DiskFailurePolicy == config.FailureStopParanoid,
 		Reserve:                  r.Reserve,
 		ArchiveBytes:             backup.ArchiveBytes(c.Log.State(), c.ID()),
+		FeedBytes:                feed.RetentionBytes(c.Log.State(), c.ID()),
 		TombstonesWarn:           func() int { return r.Settings.Config().TombstoneWarn },
 		Backups:                  cfg.IncrementalBackups,
 		SnapshotBeforeCompaction: cfg.SnapshotBeforeCompaction,
@@ -137,7 +139,11 @@ type storeEvents struct {
 	// Backup provides Ingesting and Ingested. It needs the store, and is set later; nothing is ingested before the node
 	// runs.
 	*backup.Backup
+	feeds *feed.Feeds // set with Backup
 }
+
+// Unlogged implements store.Listener.
+func (e *storeEvents) Unlogged(t *schema.Table, ranges []token.Range) { e.feeds.Unlogged(t, ranges) }
 
 // HealthChanged implements store.Listener.
 func (e *storeEvents) HealthChanged() { e.r.Trouble.Raise() }

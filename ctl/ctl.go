@@ -8,6 +8,7 @@
 //   - top: a live view of the cluster
 //   - diagnose: doctor, pprof and bundle
 //   - backup: continuous backups and restores
+//   - feed: changefeeds
 //   - load: the bulk loader for SSTables
 //   - migrate: migration from Cassandra, which builds on load
 //   - offline: sstable, which inspects and repairs SSTable files
@@ -30,6 +31,7 @@ import (
 	"helenus/ctl/cli"
 	"helenus/ctl/cql"
 	"helenus/ctl/diagnose"
+	"helenus/ctl/feed"
 	"helenus/ctl/lab"
 	"helenus/ctl/load"
 	"helenus/ctl/migrate"
@@ -53,6 +55,7 @@ func modules() []cli.Module {
 	}}
 	return []cli.Module{
 		nodetool.Module(), lab.Module(), rolling.Module(), top.Module(), cql.Module(), balance.Module(),
-		stress.Module(), diagnose.Module(), backup.Module(), load.Module(), migrate.Module(), sstabletool.Module(), own,
+		stress.Module(), diagnose.Module(), backup.Module(), feed.Module(), load.Module(), migrate.Module(),
+		sstabletool.Module(), own,
 	}
 }

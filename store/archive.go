@@ -7,15 +7,37 @@ import (
 	"slices"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/lock"
 	"helenus/internal/token"
 	"helenus/store/commitlog"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
 )
 
-// Archive is what a continuous backup needs from the store: base backups, the commit log as a stream of dated records,
-// and notice of the changes that bypass the commit log.
-type Archive struct{ store *Store }
+// Archive is what backups and changefeeds need from the store: base backups, the commit log as a stream of dated
+// records, and notice of the changes that bypass the commit log.
+type Archive struct {
+	store *Store
+
+	mu       lock.Mutex // guards the fields below, and is held while they are passed to the log
+	limits   [logReaders]int64
+	released [logReaders]commitlog.Position
+}
+
+// LogReader is a subsystem for which the commit log is retained. The log is kept from the oldest position that any of
+// them needs, within the highest of their limits.
+type LogReader int
+
+// The readers of the commit log.
+const (
+	ForBackup LogReader = iota
+	ForFeeds
+	logReaders
+)
+
+func newArchive(s *Store) *Archive {
+	return &Archive{store: s, limits: [logReaders]int64{ForBackup: s.opts.ArchiveBytes, ForFeeds: s.opts.FeedBytes}}
+}
 
 // Base is a base backup of a table. Its SSTables and the table's commit log records after From give the table's
 // contents at At, or at any later position up to the next ingestion or truncation.
@@ -81,8 +103,19 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 	return b, files, err
 }
 
-// SetLimit changes Options.ArchiveBytes. With 0, the retained segments are released and a gap begins.
-func (a *Archive) SetLimit(limit int64) { a.warnOfGap(a.store.log.SetArchiveBytes(limit)) }
+// SetLimit changes how many bytes of the log are retained for a reader, and reports whether any reader remains. If none
+// does, the retained segments are released and a gap begins.
+func (a *Archive) SetLimit(r LogReader, limit int64) (retains bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.limits[r] = limit; limit == 0 {
+		a.released[r] = commitlog.Position{}
+	}
+	limit = slices.Max(a.limits[:])
+	a.warnOfGap(a.store.log.SetArchiveBytes(limit))
+	a.releaseLocked()
+	return limit > 0
+}
 
 func (a *Archive) warnOfGap(err error) {
 	if err != nil {
@@ -92,8 +125,44 @@ func (a *Archive) warnOfGap(err error) {
 	}
 }
 
-// Release releases the commit log segments that a Read after upTo does not need.
-func (a *Archive) Release(upTo commitlog.Position) { a.store.log.Archived(upTo) }
+// Release records that a reader needs only the commit log after upTo.
+func (a *Archive) Release(r LogReader, upTo commitlog.Position) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.released[r] = upTo
+	a.releaseLocked()
+}
+
+func (a *Archive) releaseLocked() {
+	var needed []commitlog.Position
+	for r, limit := range a.limits {
+		if limit > 0 {
+			needed = append(needed, a.released[r])
+		}
+	}
+	if len(needed) > 0 {
+		a.store.log.Archived(slices.MinFunc(needed, commitlog.Position.Compare))
+	}
+}
+
+// RetentionLeft returns by how many bytes the retained log may grow before the records after a position are dropped.
+func (a *Archive) RetentionLeft(after commitlog.Position) int64 {
+	return a.store.log.RetentionLeft(after)
+}
+
+// EndsAt reports whether nothing has happened since Seal returned a position, so that another Seal is needless.
+func (a *Archive) EndsAt(pos commitlog.Position) bool { return a.store.log.EndsAt(pos) }
+
+// SealVisible is like Seal, but also waits until reads see all writes before the position.
+func (a *Archive) SealVisible() (commitlog.Position, int64, error) {
+	s := a.store
+	pos, second, err := s.log.Seal() // it completes after the writes that wait for a sync; see appliers
+	if s.opts.CommitLog.Mode == commitlog.Periodic {
+		s.memtableSwitch.Lock() // the other writes hold it until they are applied
+		defer s.memtableSwitch.Unlock()
+	}
+	return pos, second, err
+}
 
 // RetainedBytes returns the size of the commit log segments that are kept only for the archive.
 func (a *Archive) RetainedBytes() int64 { return a.store.log.RetainedBytes() }

@@ -90,9 +90,9 @@ func TestBase(t *testing.T) {
 		must(t, s.Close())
 		s, _ = openTiny(t, image, options)
 		check(false, 2)
-		s.Archive.SetLimit(0)
+		s.Archive.SetLimit(ForBackup, 0)
 		write()
-		s.Archive.SetLimit(1 << 30)
+		s.Archive.SetLimit(ForBackup, 1<<30)
 		check(true, 0)
 		must(t, s.Close())
 	}

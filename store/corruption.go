@@ -208,6 +208,9 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	}
 	lost, unknown := 0, 0
 	c.onLost = func(key []byte, err error) error {
+		if lost+unknown == 0 {
+			s.opts.Listener.Unlogged(c.def, nil)
+		}
 		if key == nil {
 			unknown = 1
 			s.opts.Log.Warn("scrub dropped an unknown number of unreadable partitions", "file", f.Path(), "error", err)
@@ -219,6 +222,10 @@ func (t *table) scrub(ctx context.Context, f *sstable.Table, sum *ScrubResult) e
 	}
 	if err := c.run(ctx); err != nil {
 		return err
+	}
+	if lost+unknown > 0 {
+		s.Caches.rows.clear(t)
+		s.opts.Listener.Unlogged(c.def, nil)
 	}
 	s.health.opts.Listener.HealthChanged()
 	s.opts.Log.Warn("scrub rewrote a corrupt SSTable", "table", c.def.QualifiedName(), "file", f.Path(),

@@ -115,6 +115,9 @@ func (x transferTable) NewWriter() sstable.WriterOptions {
 // purgeable when the Incoming was created. For this to be safe, create the Incoming before the sender chooses the
 // SSTables to send.
 type Incoming struct {
+	// Published may be set before Ingest. It means that the changefeeds have had all these rows from their source.
+	Published bool
+
 	t           *table
 	staging     *transfer.Staging
 	received    *Received // nil until Open
@@ -254,6 +257,10 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 		return errors.Join(err, txn.Abort())
 	}
 	in.announceLocked()
+	if !in.Published {
+		s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
+		defer s.opts.Listener.Unlogged(t.def.Load(), in.ranges)
+	}
 	if err = txn.Commit(); err == nil {
 		if err = txn.Release(); err != nil {
 			err = fmt.Errorf("%w: %w", sstable.ErrInDoubt, err)

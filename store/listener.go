@@ -16,6 +16,10 @@ type Listener interface {
 	// Ingested follows each Ingesting, whether or not the SSTables were added. It runs with no lock held, and may call
 	// Base.
 	Ingested(t *schema.Table)
+	// Unlogged is called when rows change in a way that no commit log shows: by an ingestion without
+	// Incoming.Published, or by a scrub. It is called before the change, in case of a crash, and again when reads see
+	// it. It may call AppendNote. Nil ranges mean the whole ring.
+	Unlogged(t *schema.Table, ranges []token.Range)
 	// HealthChanged is called when the store starts or stops refusing writes, and when a corrupt SSTable is found or
 	// replaced. It must not block.
 	HealthChanged()
@@ -41,6 +45,9 @@ func (NopListener) Ingesting(*schema.Table, []token.Range) {}
 
 // Ingested implements Listener.
 func (NopListener) Ingested(*schema.Table) {}
+
+// Unlogged implements Listener.
+func (NopListener) Unlogged(*schema.Table, []token.Range) {}
 
 // HealthChanged implements Listener.
 func (NopListener) HealthChanged() {}

@@ -60,11 +60,12 @@ type Options struct {
 	// means 64 KiB.
 	ColumnIndexBytes int
 	CommitLog        commitlog.Options
-	// ArchiveBytes and Second are the commitlog.Options of the same names. If Second is nil, Now is used.
-	ArchiveBytes int64
-	Second       func() (second int64, jumps uint32)
-	Listener     Listener // nil means NopListener
-	Cluster      Cluster  // nil means Standalone
+	// ArchiveBytes and FeedBytes are the first limits of ForBackup and ForFeeds; see Archive.SetLimit.
+	ArchiveBytes, FeedBytes int64
+	// Second is commitlog.Options.Second. If it is nil, Now is used.
+	Second   func() (second int64, jumps uint32)
+	Listener Listener // nil means NopListener
+	Cluster  Cluster  // nil means Standalone
 	// SetAside lets the node start even if an update in the commit log cannot be decoded. The update is saved to a file
 	// next to the log. If SetAside is false, such an update makes Open fail.
 	SetAside bool
@@ -209,7 +210,7 @@ func Open(opts Options, sch *schema.Schema, epoch uint64) (*Store, error) {
 	s.health.opts, s.health.memory = &s.opts, &s.memory
 	s.dirs.opts, s.drops.store = &s.opts, s
 	s.LoadMeter = &LoadMeter{s: s}
-	s.Archive, s.Snapshots = &Archive{s}, newSnapshots(s)
+	s.Archive, s.Snapshots = newArchive(s), newSnapshots(s)
 	s.Compactor = &Compactor{store: s, woken: make(chan struct{}, 1), workersMax: max(1, opts.Compactors)}
 	for _, dir := range append(opts.dataDirs(), opts.LogDir) {
 		if err := opts.FS.MkdirAll(dir); err != nil {
@@ -275,7 +276,7 @@ func (s *Store) openAll() error {
 	s.tables.Load().warnOfOrphanDirs(&s.opts)
 	lo := s.opts.CommitLog
 	lo.OnSynced, lo.Witness = s.appliers.synced, s.opts.DataDir+"/"+logWitnessName
-	lo.ArchiveBytes, lo.Second = s.opts.ArchiveBytes, s.opts.Second
+	lo.ArchiveBytes, lo.Second = max(s.opts.ArchiveBytes, s.opts.FeedBytes), s.opts.Second
 	if s.log, err = commitlog.Open(s.opts.FS, s.opts.LogDir, lo); err != nil {
 		return fmt.Errorf("store: open commit log: %w", err)
 	}

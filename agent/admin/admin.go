@@ -23,6 +23,7 @@ import (
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
 	"helenus/agent/coord/batchlog"
+	"helenus/agent/feed"
 	"helenus/agent/hint"
 	"helenus/agent/job"
 	"helenus/agent/lifecycle"
@@ -74,6 +75,7 @@ type Subsystems struct {
 	Health  *health.Monitor
 	Repairs *repair.Repairs
 	Backup  *backup.Backup
+	Feeds   *feed.Feeds
 	Fleet   *ec2.Fleet // nil unless ec2_bucket is set
 
 	// Handlers are the operations of all other subsystems.
@@ -172,14 +174,14 @@ func New(r *platform.Resources, c *cluster.Cluster, s Subsystems) (*Admin, error
 	s.Tables.Register(repairs.Views())
 	s.Tables.Register(rebalancer.Views())
 	if err := r.Metrics.Register(slices.Concat(status.Metrics(), tables.Metrics(), s.Health.Metrics(),
-		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), scheduler.Metrics())...); err != nil {
+		c.Credentials.TLS.Metrics(), s.Backup.Metrics(), s.Feeds.Metrics(), scheduler.Metrics())...); err != nil {
 		return nil, err
 	}
 
 	*r.Operations = slices.Concat(s.Handlers, r.Settings.Handlers(s.Catalog), batchlog.Handlers(s.Coord.Batchlog()))
 	for _, part := range []interface{ Handlers() operation.Handlers }{
 		status, s.Jobs, s.Service, r.Loggers, c.Credentials.TLS, a.Ring, tables, repairs, rebalancer, scheduler,
-		a.diagnose, s.Backup, a.recorder, s.Slow, r.Logs, r.Events, c.Audit, &usage{r, c, s},
+		a.diagnose, s.Backup, s.Feeds, a.recorder, s.Slow, r.Logs, r.Events, c.Audit, &usage{r, c, s},
 		&metalog.Admin{Log: c.Log},
 		&gossip.Admin{Gossip: c.Gossip, Self: c.ID(), Service: s.Service, Seeds: c, Log: r.Log},
 		&hint.Admin{Hints: s.Hints, States: c.Log, Members: c.Members},
@@ -221,6 +223,7 @@ func newStatus(
 		Clock:         c.Clock,
 		Scheduler:     scheduler,
 		Backup:        s.Backup,
+		Feeds:         s.Feeds,
 		Snitch:        c.Snitch.Name(),
 		DynamicSnitch: r.Config.DynamicSnitch,
 		Generation:    c.Generation,

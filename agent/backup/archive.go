@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,7 @@ import (
 	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/pause"
+	"helenus/store"
 	"helenus/store/commitlog"
 	"helenus/store/row"
 )
@@ -215,17 +217,17 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		if err != nil {
 			return err
 		}
-		u.opts.Store.Archive.Release(after)
+		u.opts.Store.Archive.Release(store.ForBackup, after)
 		if !full {
 			break
 		}
 		logged := map[schema.TableID]int64{}
-		err = u.opts.Store.Archive.Read(after, end, func(r *commitlog.Archived) error {
+		err = u.opts.Store.Archive.Read(after, end, gapWhereDisabled(func(r *commitlog.Archived) error {
 			if r.Kind == commitlog.Mutation && !countUpdates(s, r.Payload, logged) {
 				r.Payload = nil
 			}
 			return batch.Add(r)
-		})
+		}))
 		if full = errors.Is(err, chain.ErrFull); err != nil && !full {
 			return fmt.Errorf("read the commit log: %w", err)
 		}
@@ -242,6 +244,21 @@ func (u *uploader) archivePass(ctx context.Context, w *chain.Writer) error {
 		u.opts.Log.Warn("the commit log archive has a gap; making new base backups", "url", u.url)
 	}
 	return nil
+}
+
+// gapWhereDisabled passes records to add, but turns chain.NoteDisabled into a gap, which lasts until the next time mark.
+func gapWhereDisabled(add func(*commitlog.Archived) error) func(*commitlog.Archived) error {
+	disabled, inGap := chain.NoteDisabled(), false
+	return func(r *commitlog.Archived) error {
+		if r.Kind == commitlog.Note && bytes.Equal(r.Payload, disabled) {
+			inGap = true
+			return add(&commitlog.Archived{Pos: r.Pos, Kind: commitlog.Gap})
+		}
+		if inGap = inGap && r.Kind != commitlog.Mark; inGap {
+			return nil
+		}
+		return add(r)
+	}
 }
 
 // countUpdates adds the sizes of a mutation's updates to those of their tables. It reports whether a restore can need

@@ -103,10 +103,14 @@ func (b *Backup) Applied(s *meta.State) {
 		return
 	}
 	limit := ArchiveBytes(s, b.opts.Self)
-	b.opts.Store.Archive.SetLimit(limit)
+	stops := limit == 0 && (before == nil || ArchiveBytes(before, b.opts.Self) > 0)
+	if retains := b.opts.Store.Archive.SetLimit(store.ForBackup, limit); retains && stops {
+		b.note(chain.NoteDisabled())
+	}
 	// Repair times count too, because they decide which Paxos rounds and logged batches a restore may apply.
 	if limit > 0 && (before == nil || before.ContentEpoch != s.ContentEpoch || !before.SameRepairTimes(s) ||
-		ArchiveBytes(before, b.opts.Self) == 0 || before.Job(Kind).Changed != s.Job(Kind).Changed) {
+		ArchiveBytes(before, b.opts.Self) == 0 || before.Job(Kind).Changed != s.Job(Kind).Changed ||
+		before.Feeds() != s.Feeds()) {
 		b.note(chain.NoteMetadata(before, s, restoreSettings(s), b.filled))
 	}
 	filled := b.filled

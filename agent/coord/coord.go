@@ -209,6 +209,18 @@ func (c *Coordinator) Read(r *Read) {
 	c.startRead(r)
 }
 
+// ReadFrom starts a read of exactly the given replicas, for a changefeed. All of them must respond, and it completes only
+// when all have been repaired, whatever the table's read_repair option says. Each must replicate all that the command
+// reads. Its keys must be in token order, and share one request. The read fails if the replicas change, has no limit on
+// tombstones, and does not count as a client's.
+func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
+	assert.That(len(replicas) > 0, "coord: read from no replicas")
+	r.c, r.began, r.from, r.Consistency, r.oneByOne = c, c.deadlines.now(), replicas, helenus.All, true
+	r.Command.Cancel = r
+	c.limitLargeRows(r.Command, r.State)
+	c.readReplicas(r)
+}
+
 // unreservedShare divides the limit for one row, until a read has met a larger row and has reserved memory for it.
 // Otherwise the replicas would send the largest rows to any number of reads, which can only drop them and wait.
 const unreservedShare = 8
@@ -260,6 +272,11 @@ func (l *localRead) ReadDone(err error) {
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {
+	if r.from != nil {
+		r.Err = err
+		r.Done.ReadDone(r)
+		return
+	}
 	if c.retryRead(r, err) {
 		return
 	}

@@ -1,8 +1,10 @@
 package coord
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
+	"slices"
 
 	"helenus/agent/replica"
 	"helenus/store/row"
@@ -179,7 +181,7 @@ func (x *replicatedRead) mergeResponses(g *partRead, mayWait bool) *mergedPart {
 func (o *mergedPart) merge(ps []row.Partitions) row.Partitions {
 	x, g := o.x, o.g
 	t, tie := g.command.Table, x.c.opts.Partitioner.CompareTie
-	if t.Options.ReadRepair != "NONE" {
+	if t.Options.ReadRepair != "NONE" || x.r.from != nil {
 		o.diff = &row.RepairDiff{SplitBytes: x.c.repairSplitBytes(), Sink: o, Now: g.command.Now}
 		o.diff.Reset(t, &g.command.Filter, len(ps))
 	}
@@ -286,7 +288,7 @@ func (o *mergedPart) addReplicaRows(from *replicaCall) {
 	}
 	s := o.sources[n]
 	s.o, s.call, s.command, s.more, s.last.Bytes = o, from, &o.g.command, from.more &&
-		o.g.command.Keys == nil, s.last.Bytes[:0]
+		len(o.g.command.Keys) != 1, s.last.Bytes[:0]
 	s.responses.Reset(from.data, s.command, o.x.c.opts.Partitioner)
 }
 
@@ -320,7 +322,15 @@ func (s *replicaRows) fetchMore() error {
 		return errors.New("coord: replica returned a truncated response without any rows")
 	}
 	c := *s.command
-	c.Start = row.KeyBound(row.Key{Prefix: s.last.Prefix, Bytes: append([]byte(nil), s.last.Bytes...)}, false)
+	if c.Keys == nil {
+		c.Start = row.KeyBound(row.Key{Prefix: s.last.Prefix, Bytes: append([]byte(nil), s.last.Bytes...)}, false)
+	} else {
+		last := slices.IndexFunc(c.Keys, func(k row.Key) bool { return bytes.Equal(k.Bytes, s.last.Bytes) })
+		if c.Keys = c.Keys[last+1:]; len(c.Keys) == 0 {
+			s.more = false
+			return nil
+		}
+	}
 	c.After, c.AfterValues = nil, nil
 	g, err := s.ask(c)
 	if err != nil {

@@ -149,7 +149,7 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 		s.trace.Sent("Reading digest from", s.node.Endpoint)
 	}
 	s.request = replica.ReadRequest{Epoch: g.x.r.State.Epoch, Data: data, Digest: !g.full && g.contacts.blockFor > 1,
-		Traced: s.trace != nil, BytesMax: g.bytesMax, Command: g.encoded}
+		Traced: s.trace != nil, BytesMax: g.bytesMax, Command: g.encoded, AllTombstones: g.x.r.from != nil}
 	s.sent = time.Now()
 	s.call.Verb, s.call.Request, s.call.Timeout = g.verb, &s.request, max(g.deadline.Sub(s.sent), 0)+replica.CallSlack
 	return s

@@ -97,9 +97,11 @@ func (c *Coordinator) readReplicas(r *Read) {
 	x.r, x.p = r, p
 	var err error
 	var here bool
-	if r.Command.Keys != nil {
+	switch {
+	case r.from != nil: // the caller has planned it
+	case r.Command.Keys != nil:
 		here, err = x.planKeys()
-	} else {
+	default:
 		here, err = x.planRange()
 	}
 	switch {
@@ -187,6 +189,9 @@ func (c *Coordinator) readLocally(r *Read) {
 
 // partsLeft returns how many parts remain.
 func (x *replicatedRead) partsLeft() int {
+	if x.r.from != nil {
+		return 1 - x.partsRead
+	}
 	if x.r.Command.Keys != nil {
 		return len(x.keys)
 	}
@@ -328,6 +333,12 @@ func (x *replicatedRead) newPart(n int) (g *partRead, ok bool, err error) {
 	defer assert.Recover(&err)
 	g = x.c.newPartRead()
 	g.command = *x.r.Command
+	if from := x.r.from; from != nil {
+		g.verb, g.bytesMax, g.command.MultiReplica = replica.VerbReadLarge, smallResponseBytes, len(from) > 1
+		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], from...), len(from)
+		g.prepare(x, true)
+		return g, true, nil
+	}
 	if x.r.Command.TestedLate() {
 		g.command = x.r.Command.WithoutPredicates()
 	}
@@ -399,7 +410,7 @@ func (x *replicatedRead) proceed() {
 // consume passes the rows to the owner. The caller is a connection's reader goroutine, which must not be held up. So
 // consume starts a new goroutine if there are many rows or if it must wait for further responses.
 func (x *replicatedRead) consume() {
-	if x.r.Command.Keys != nil && len(x.partReads) == 1 && x.lat != nil {
+	if x.r.Command.Keys != nil && len(x.partReads) == 1 && x.lat != nil && x.r.from == nil {
 		x.lat.Record(x.partReads[0].took())
 	}
 	if x.isLong() && x.stream() {

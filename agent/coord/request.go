@@ -104,6 +104,7 @@ type Read struct {
 
 	c          *Coordinator
 	began      time.Duration // start time, measured with deadlines.now
+	from       []*ring.Node  // see ReadFrom
 	keepSpares bool          // see rangeParts.keepSpares
 	oneByOne   bool          // only one part is requested at a time; see errBatchTooLarge
 }

@@ -20,10 +20,11 @@ import (
 
 // The flags of a ReadRequest and of a ReadResponse on the wire.
 const (
-	readData   = 1 << iota
-	readDigest // may be combined with readData
-	readMore   // only in responses: there may be further partitions
-	readTraced // the response has Sources
+	readData          = 1 << iota
+	readDigest        // may be combined with readData
+	readMore          // only in responses: there may be further partitions
+	readTraced        // the response has Sources
+	readAllTombstones // only in requests
 
 	readAsked = readData | readDigest
 )
@@ -33,9 +34,11 @@ const (
 type ReadRequest struct {
 	Epoch        meta.Epoch
 	Data, Digest bool
-	Traced       bool   // the response must have Sources
-	BytesMax     int    // approximate size limit of the response
-	Command      []byte // a row.Command
+	Traced       bool // the response must have Sources
+	// AllTombstones lifts the limit on tombstones, so that only BytesMax ends the response. It needs feature level 2.
+	AllTombstones bool
+	BytesMax      int    // approximate size limit of the response
+	Command       []byte // a row.Command
 }
 
 // Borrowed implements wire.Borrowed.
@@ -54,6 +57,9 @@ func (m *ReadRequest) AppendTo(dst []byte) []byte {
 	if m.Traced {
 		flags |= readTraced
 	}
+	if m.AllTombstones {
+		flags |= readAllTombstones
+	}
 	dst = types.AppendUnsignedVInt(append(dst, flags), uint64(m.BytesMax))
 	return append(dst, m.Command...)
 }
@@ -61,17 +67,18 @@ func (m *ReadRequest) AppendTo(dst []byte) []byte {
 // Decode implements wire.Message. Command stays encoded, because decoding it needs the schema.
 func (m *ReadRequest) Decode(b []byte) error {
 	r := field.Read(b)
-	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced)
+	epoch, flags := meta.Epoch(r.Uvint()), r.Flags(readAsked|readTraced|readAllTombstones)
 	if flags&readAsked == 0 {
 		r.Failf("neither data nor a digest is requested")
 	}
 	*m = ReadRequest{
-		Epoch:    epoch,
-		Data:     flags&readData != 0,
-		Digest:   flags&readDigest != 0,
-		Traced:   flags&readTraced != 0,
-		BytesMax: int(r.UvintUpTo(math.MaxInt32)),
-		Command:  r.Rest(),
+		Epoch:         epoch,
+		Data:          flags&readData != 0,
+		Digest:        flags&readDigest != 0,
+		Traced:        flags&readTraced != 0,
+		AllTombstones: flags&readAllTombstones != 0,
+		BytesMax:      int(r.UvintUpTo(math.MaxInt32)),
+		Command:       r.Rest(),
 	}
 	return r.Done("replica: decode read request")
 }
@@ -243,13 +250,17 @@ func (s *servedRead) Partitions(ps row.Partitions) error {
 	if bytesMax <= 0 {
 		bytesMax = responseBytesMax
 	}
+	tombstonesMax := s.r.TombstonesMax()
+	if m.AllTombstones {
+		tombstonesMax = 0
+	}
 	return s.answer.Write(ps, c, row.ResponseOptions{
 		Data:            m.Data,
 		Digest:          m.Digest,
 		BytesMax:        bytesMax,
 		MessageBytesMax: s.r.MessageBytesMax(s.request),
 		GCBefore:        s.state.GCBefore(c.Table, c.Now),
-		TombstonesMax:   s.r.TombstonesMax(),
+		TombstonesMax:   tombstonesMax,
 		LookedMax:       s.r.opts.LookedMax,
 	})
 }

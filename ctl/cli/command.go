@@ -22,7 +22,7 @@ const (
 	TopicRepair     Topic = "Repair, indexes and views"
 	TopicSSTables   Topic = "SSTables"
 	TopicCompaction Topic = "Compaction"
-	TopicBackup     Topic = "Snapshots and backups"
+	TopicBackup     Topic = "Snapshots, backups and changefeeds"
 	TopicHints      Topic = "Hints and batchlog"
 	TopicGossip     Topic = "Gossip"
 	TopicCaches     Topic = "Caches"

@@ -325,7 +325,10 @@ func (s *survey) checkTable(t *table) {
 			fmt.Sprintf("trigger %s on %s: Helenus has no triggers", r.Text("trigger_name"), t))
 	}
 	if t.row["cdc"] == true {
-		s.Missing = append(s.Missing, fmt.Sprintf("change data capture on %s: Helenus writes no CDC log", t))
+		s.Missing = append(
+			s.Missing,
+			fmt.Sprintf("change data capture on %s: Helenus writes no CDC log; use ctl feed", t),
+		)
 	}
 	switch {
 	case t.has("super"):

@@ -142,6 +142,9 @@ func printStatus(c *cli.Context, w io.Writer, ring report.Ring) {
 	if ring.Backup != nil {
 		fmt.Fprintf(w, "Backup: %s\n", ring.Backup.Summary())
 	}
+	for _, h := range ring.Feeds {
+		fmt.Fprintf(w, "Feed %s\n", h.Summary())
+	}
 	if ring.Security != "" {
 		fmt.Fprintf(w, "Security: %s\n", ring.Security)
 	}

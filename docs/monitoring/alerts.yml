@@ -136,3 +136,10 @@ groups:
         annotations:
           summary: The last restore drill failed, or the scheduled drills are not running
           do: ctl backup status shows the result. Fix the cause, then run ctl backup drill.
+      - alert: HelenusFeedFailing
+        expr: max by (job, feed) (helenus_feed_failing) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The changefeed {{ $labels.feed }} fails or lags behind
+          do: ctl feed status shows the error and the remaining retention. See docs/operations/changefeeds.md.

@@ -33,7 +33,7 @@ func Collect(
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Now: now, Backup: ring.Backup}
+	c := &Cluster{Now: now, Backup: ring.Backup, Feeds: ring.Feeds}
 	note := func(what string, err error) bool {
 		if err != nil {
 			c.Failures = append(c.Failures, what+": "+err.Error())

@@ -30,6 +30,7 @@ type Cluster struct {
 	Repairs      report.RepairStatus
 	Certificates report.Certificates  // empty unless certificates are managed
 	Backup       *report.BackupHealth // nil unless backup is enabled
+	Feeds        []report.FeedHealth
 	Balance      report.BalanceWatch
 	Failures     []string // the requests for the fields above that failed
 }
@@ -115,6 +116,7 @@ func rules() []rule {
 		{name: "backup-upload", check: eachNode(backupUpload)},
 		{name: "backup-drill", check: backupDrill},
 		{name: "no-backup", check: noBackup, production: true},
+		{name: "feed", check: feedsCurrent},
 		{name: "compaction-backlog", check: eachNode(compactionBacklog), cassandra: true},
 		{name: "compaction-disabled", check: eachNode(compactionDisabled)},
 		{name: "tombstones", check: eachTable(tombstonesScanned, tombstoneReads)},

@@ -137,6 +137,8 @@ func TestRules(t *testing.T) {
 			"warning backup-drill []", "failed: wrong key"},
 		{func(c *Cluster, _ *Node) { c.Backup.DrillOverdue = true }, "warning backup-drill []", "not running"},
 		{func(c *Cluster, _ *Node) { c.Backup.Drill = &report.Restore{State: report.Done} }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Feeds = []report.FeedHealth{{State: report.FeedScanning}} }, "", ""},
+		{func(c *Cluster, _ *Node) { c.Feeds = []report.FeedHealth{{Problem: "denied"}} }, "warning feed []", "denied"},
 		{func(c *Cluster, _ *Node) { c.Backup = nil }, "warning no-backup []", "ctl backup enable"},
 		{func(c *Cluster, _ *Node) {
 			c.Backup = nil

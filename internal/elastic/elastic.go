@@ -30,12 +30,13 @@ const (
 	Backup
 	Restore
 	Password
+	Feed
 	kinds
 )
 
 func (k Kind) String() string {
 	return [kinds]string{"long_read", "flush", "compaction", "index_build", "repair", "streaming", "backup", "restore",
-		"password"}[k]
+		"password", "feed"}[k]
 }
 
 // ThreadID identifies a thread of the operating system.

@@ -19,6 +19,17 @@ type Job struct {
 	Changed Epoch  // the epoch of the last SetJob
 }
 
+// FeedsJob is the kind of the job whose Request defines the changefeeds. Unlike other jobs, it is part of a backup.
+const FeedsJob = "feeds"
+
+// Feeds returns the Request of the FeedsJob, or "".
+func (s *State) Feeds() string {
+	if j := s.Job(FeedsJob); j != nil {
+		return j.Request
+	}
+	return ""
+}
+
 // jobBytesMax limits the combined size of a job's Request and Cursor, because every member keeps them in memory.
 const jobBytesMax = 64 << 10
 

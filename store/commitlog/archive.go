@@ -236,6 +236,30 @@ func (l *Log) RetainedBytes() int64 {
 	return l.archive.retainedBytes()
 }
 
+// RetentionLeft returns by how many bytes the retained segments may grow before that of a position exceeds the limit.
+// It is 0 if that segment is gone.
+func (l *Log) RetentionLeft(after Position) int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if all := slices.Concat(l.archive.retained, l.clean, l.live); len(all) == 0 || all[0].id > after.Segment {
+		return 0
+	}
+	left := l.archive.bytesMax
+	for _, seg := range l.archive.retained {
+		if seg.id >= after.Segment {
+			left -= seg.slot.size
+		}
+	}
+	return max(left, 0)
+}
+
+// EndsAt reports whether the last record is at pos, and no gap is pending.
+func (l *Log) EndsAt(pos Position) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.appended == pos && !l.archive.gap && l.readClock().jumps == l.archive.last.jumps
+}
+
 func (a *archive) retainedBytes() (n int64) {
 	for _, seg := range a.retained {
 		n += seg.slot.size

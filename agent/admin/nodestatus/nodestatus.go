@@ -16,6 +16,7 @@ import (
 	"helenus/agent/cluster/members"
 	"helenus/agent/config/liveconfig"
 	"helenus/agent/coord"
+	"helenus/agent/feed"
 	"helenus/agent/hint"
 	"helenus/agent/lifecycle"
 	"helenus/agent/lifecycle/health"
@@ -61,6 +62,7 @@ type Options struct {
 	Clock        *clock.Clock
 	Scheduler    *schedule.Scheduler
 	Backup       *backup.Backup
+	Feeds        *feed.Feeds
 
 	Snitch        string
 	DynamicSnitch bool

@@ -123,7 +123,7 @@ func (a *Admin) ring(_ context.Context, r report.KeyspaceRequest) (report.Ring, 
 		}
 		out.Members = append(out.Members, m)
 	}
-	out.Backup = a.opts.Backup.Health()
+	out.Backup, out.Feeds = a.opts.Backup.Health(), a.opts.Feeds.Health()
 	return out, nil
 }
 

@@ -165,10 +165,13 @@ func decodeLayout(b []byte) (*layout, error) {
 	return l, nil
 }
 
-// Note is what a node appends to its commit log for the backup, besides mutations. Exactly one field is set.
+// Note is what a node appends to its commit log for the backup, besides mutations. At most one field is set; the
+// notes of changefeeds have none.
 type Note struct {
 	Metadata *Metadata `cbor:",omitzero"`
 	Break    *Break    `cbor:",omitzero"`
+	// Disabled stands for a gap, in a log that is still retained for changefeeds. The notes of the backup end here.
+	Disabled bool `cbor:",omitzero"`
 }
 
 // Metadata is the cluster metadata as a node notes it, just before it starts to serve requests of that epoch.
@@ -183,10 +186,13 @@ type Metadata struct {
 
 // NoteMetadata returns the note for a State. before is the State that the node used until now; it is nil if the node
 // has just started. filled are tables that have gained rows since the store applied s. The result leaves out the
-// cluster's keys and its jobs.
+// cluster's keys, and of its jobs all but the definitions of changefeeds.
 func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.TableID) []byte {
 	stored := *s
 	stored.Jobs, stored.Security, stored.PagingKey = nil, nil, meta.PagingKey{}
+	if j := s.Job(meta.FeedsJob); j != nil {
+		stored.Jobs = []meta.Job{{Kind: j.Kind, Request: j.Request, Cursor: "{}", Changed: j.Changed}}
+	}
 	m := &Metadata{Epoch: s.Epoch, Content: max(s.ContentEpoch, settings.Changed),
 		Layout: pack(nil, codec.Append(nil, layoutOf(s, settings))), State: pack(nil, meta.EncodeState(nil, &stored))}
 	for _, t := range Tables(s) {
@@ -207,6 +213,9 @@ func NoteMetadata(before, s *meta.State, settings Settings, filled []schema.Tabl
 func NoteBreak(table schema.TableID, ranges []token.Range) []byte {
 	return codec.Append(nil, Note{Break: &Break{Table: table, Ranges: ranges}})
 }
+
+// NoteDisabled returns the note with Note.Disabled.
+func NoteDisabled() []byte { return codec.Append(nil, Note{Disabled: true}) }
 
 func decodeNote(b []byte) (n Note, err error) {
 	err = codec.Decode(b, &n)

@@ -174,6 +174,9 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	if err == nil {
 		_, err = checkFields(after, change.Keyspaces)
 	}
+	if err == nil && src.state.ClusterID != s.ClusterID {
+		err = r.opts.Feeds.Adopt(ctx, src.state, change.Keyspaces)
+	}
 	if err != nil {
 		return err
 	}

@@ -34,8 +34,15 @@ import (
 	"helenus/store/transfer"
 )
 
+// Feeds are the cluster's changefeeds.
+type Feeds interface {
+	// Adopt adds, paused, the feeds of another cluster that follow tables in the given keyspaces. It is idempotent.
+	Adopt(ctx context.Context, from *meta.State, restored []*schema.Keyspace) error
+}
+
 // Options configure a Restorer.
 type Options struct {
+	Feeds    Feeds
 	Self     helenus.HostID
 	Metadata meta.Committer
 	Members  meta.Liveness

@@ -193,6 +193,7 @@ func (f *fetch) fill(ctx context.Context, in *store.Incoming, c Copy) (rest []to
 	}
 	f.flushed = true
 	opened := response.(*openResponse)
+	in.Published = opened.Published
 	defer func() { // Closing the session is best effort, because the source also closes idle sessions.
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 		defer cancel()

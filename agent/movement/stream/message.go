@@ -65,6 +65,8 @@ type openResponse struct {
 	// Through and RestBytes are the fields of transfer.Export.
 	Through   token.Token `cbor:",omitzero"`
 	RestBytes int64       `cbor:",omitzero"`
+	// Published is store.Incoming.Published.
+	Published bool `cbor:",omitzero"`
 }
 
 // AppendTo implements wire.Message.

@@ -17,6 +17,7 @@ import (
 	"helenus"
 	"helenus/agent/network/wire"
 	"helenus/internal/checked"
+	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
 	"helenus/internal/lock"
 	"helenus/internal/meta"
@@ -33,10 +34,18 @@ type Replica interface {
 	LastTruncation() meta.Epoch
 }
 
+// Feeds are the changefeeds of this node.
+type Feeds interface {
+	// AwaitPublished reports whether the feeds of the receiver's datacenter have published all rows that this node has
+	// in a table. It waits for a few seconds at most.
+	AwaitPublished(ctx context.Context, table schema.TableID, receiver helenus.HostID) bool
+}
+
 // Options configure a Stream.
 type Options struct {
 	Store   *store.Store
 	Replica Replica
+	Feeds   Feeds // may be nil
 	// Throttle, if set, blocks until bytes may be sent to a node.
 	Throttle func(ctx context.Context, to helenus.HostID, bytes int64) error
 	// Waits, if set, is called when the result of Waiting changes.
@@ -238,7 +247,9 @@ func (s *Stream) open(ctx context.Context, q *wire.Request) (wire.Message, error
 		x.Close()
 		return nil, helenus.Errorf(helenus.CodeOverloaded, "%d streams are open; try again later", sessionsMax)
 	}
-	return one.describe(), nil
+	response := one.describe()
+	response.Published = s.opts.Feeds != nil && len(x.Files) > 0 && s.opts.Feeds.AwaitPublished(ctx, m.Table, q.From)
+	return response, nil
 }
 
 // Offer creates a session in which one node may fetch SSTables that are not in this node's table; see Copy.Session. It

@@ -128,8 +128,8 @@ func cdcWarnings(before, after *schema.Schema, event *SchemaChange) []string {
 	if t == nil || !t.Options.CDC || old != nil && old.Options.CDC {
 		return nil
 	}
-	return []string{"Change data capture (CDC) is not implemented yet. The option cdc is stored, but no changes of " +
-		t.QualifiedName() + " are captured."}
+	return []string{"The option cdc is stored, but has no effect. To capture the changes of " + t.QualifiedName() +
+		", use ctl feed create."}
 }
 
 // Plan plans CREATE, ALTER, DROP, COMMENT ON or SECURITY LABEL. It returns nil for a statement that can never have an

@@ -107,6 +107,26 @@ var (
 		"Measure where on the ring this node's bytes and requests are.")
 )
 
+// Changefeeds. They export unmasked rows, and even their errors can name a key.
+var (
+	FeedCreate = change[report.FeedSettings, report.FeedSettings](Administer, "feed_create", "/feeds/create",
+		"Start publishing the changes of some tables.")
+	FeedStatus = query[report.FeedName, report.Feeds](Administer, "feed_status", "/feeds",
+		"Show the settings, lag and errors of one changefeed, or of all.")
+	FeedPause = change[report.FeedName, report.Empty](Administer, "feed_pause", "/feeds/pause",
+		"Stop publishing a changefeed, and retain its changes.")
+	FeedResume = change[report.FeedResume, report.Empty](Administer, "feed_resume", "/feeds/resume",
+		"Continue a changefeed, optionally with other limits.")
+	FeedScan = change[report.FeedName, report.Empty](Administer, "feed_scan", "/feeds/scan",
+		"Publish all rows of a changefeed again.")
+	FeedDrop = change[report.FeedName, report.Empty](Administer, "feed_drop", "/feeds/drop",
+		"Delete a changefeed.")
+	FeedTail = change[report.FeedTail, report.FeedName](Administer, "feed_tail", "/feeds/tail",
+		"Create a temporary changefeed, which lasts while feed_events is called on this node.")
+	FeedEvents = query[report.FeedName, report.FeedEvents](Administer, "feed_events", "/feeds/events",
+		"Wait for the next events of a temporary changefeed.")
+)
+
 // Backup. Any node serves the first group, and calls the second on the members.
 var (
 	BackupEnable = change[report.BackupChange, report.BackupSettings](Administer, "backup_enable", "/backup/enable",

@@ -46,6 +46,7 @@ type Cluster struct {
 	Movement report.DataMovement  `json:"movement"`
 	Repairs  report.RepairStatus  `json:"repairs"`
 	Backup   *report.BackupHealth `json:"backup,omitempty"` // nil unless backup is enabled
+	Feeds    []report.FeedHealth  `json:"feeds,omitempty"`
 	// Slow lists the recent slow statements, by descending total time.
 	Slow     []report.SlowStatement `json:"slow"`
 	Problems []string               `json:"problems"` // the cluster-wide queries that failed
@@ -118,7 +119,7 @@ func Collect(
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup}
+	c := &Cluster{At: time.Now().UTC(), Backup: ring.Backup, Feeds: ring.Feeds}
 	note := func(what string, err error) {
 		if err != nil && report.KindOf(err) != report.Unsupported { // tolerate an older release
 			c.Problems = append(c.Problems, what+": "+err.Error())

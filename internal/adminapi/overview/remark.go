@@ -72,6 +72,11 @@ func (c *Cluster) Remarks() []Remark {
 			Remark{Warning, fmt.Sprintf("The nodes have %d versions of the schema.", versions),
 				"This normally resolves within seconds. If it persists, check ctl metadata status."})
 	}
+	for _, h := range c.Feeds {
+		if h.Problem != "" {
+			warnings = append(warnings, Remark{Warning, "Feed " + h.Summary() + ".", "See ctl feed status."})
+		}
+	}
 	if h := c.Backup; h != nil && !h.Checked.IsZero() && h.Problem+h.Missing+h.DrillProblem() != "" {
 		warnings = append(warnings, Remark{Warning, "Backup: " + h.Summary() + ".", "See ctl backup status."})
 	}

@@ -95,6 +95,8 @@ type Ring struct {
 	Skew      *Skew    `json:"skew,omitempty"`     // one that ctl balance run would fix; only in status
 	// Backup is the leader's last check of the backup. It is null unless backup is enabled.
 	Backup *BackupHealth `json:"backup,omitempty"`
+	// Feeds is the leader's last check of each changefeed.
+	Feeds []FeedHealth `json:"feeds,omitempty"`
 }
 
 // Unmeasured names the figures of a response that an older release of Cassandra does not have. Their fields are zero.

@@ -30,6 +30,8 @@ type ObjectStore struct {
 	// they may crash nodes. If Before crashes the sender or returns an error, the request has no effect. An error from
 	// After is reported for a request that has taken effect.
 	Before, After func(r ObjectRequest) error
+	// Stored, if set, is called with the URL and the content of each new object. It must not use the store.
+	Stored func(url string, data []byte)
 
 	mu      sync.Mutex
 	objects map[string][]byte // by the URL of the bucket, a slash and the name
@@ -153,7 +155,9 @@ func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader) error 
 		if b.store.objects == nil {
 			b.store.objects = map[string][]byte{}
 		}
-		b.store.objects[b.root+name] = data
+		if b.store.objects[b.root+name] = data; b.store.Stored != nil {
+			b.store.Stored(b.root+name, data)
+		}
 		return nil
 	})
 }

@@ -39,7 +39,7 @@ func trialSeeds(found string) (seeds []string) {
 	fields := strings.Split(strings.TrimPrefix(found, trialsPrefix), ":")
 	var others []*trial
 	for seed := range uint64(500) {
-		x := newTrial(seed)
+		x := newTrial(seed, "")
 		if !slices.ContainsFunc(fields[1:], func(name string) bool { return !x.has(name) }) {
 			others = append(others, x)
 		}

@@ -59,6 +59,12 @@ func faultClasses() []faultClass {
 		{option: option{name: "purge", percent: 40}, incident: (*trial).purge},
 		{option: option{name: "rollback of all nodes", percent: 20}, incident: (*trial).rollBackCluster},
 		{option: option{name: "staging copy", percent: 20, needs: backedUp}, incident: (*trial).runStagingCopy},
+		{option: option{name: "import", percent: 30, needs: changefeed}, incident: (*trial).importRows},
+		{option: option{name: "restore in place", percent: 50, needs: changefeed}, incident: (*trial).restoreInPlace},
+		{
+			option:    option{name: "sink outages", percent: 50, needs: changefeed, excludes: backedUp},
+			transient: (*trial).bucketOutage,
+		},
 		{option: option{name: disasters, percent: 25}}, // comes last; see suffer
 	}
 }
@@ -459,6 +465,7 @@ func (x *trial) rollBackCluster() {
 		n.CutPower(images[i])
 	}
 	x.epochs = Epochs{}
+	x.consumer.excuse(taken.Add(-unsynced))
 	x.regs.RollBack(taken, taken.Add(-unsynced))
 	x.timeline.RollBack(takenByClock, takenByClock.Add(-unsynced))
 	x.RunFor(3 * skewMax) // so that no second belongs to both histories
@@ -467,6 +474,7 @@ func (x *trial) rollBackCluster() {
 		x.RunUntil(30*time.Second, x.diverged)
 		x.checkHistory(true)
 	}
+	x.continueFeed()
 }
 
 // runStagingCopy boots images of all disks as a second cluster, which reaches the bucket but not the first cluster.

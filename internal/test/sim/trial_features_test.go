@@ -28,6 +28,7 @@ type trialFeature struct {
 // The features that other code asks for.
 const (
 	backedUp            = "backup"
+	changefeed          = "changefeed"
 	largeRows           = "large rows"
 	weakWrites          = "writes at ONE and ANY"
 	periodicSync        = "periodic sync"
@@ -57,6 +58,7 @@ func features() []trialFeature {
 		{option: option{name: "Thrift", percent: 25}, settings: []string{"start_rpc", "true"},
 			start: (*trial).startThrift, check: (*trial).checkThrift},
 		{option: option{name: backedUp, percent: 40}, start: (*trial).enableBackup}, // see checkBackup
+		{option: option{name: changefeed, percent: 25}, start: (*trial).startFeed},  // see checkFeed
 	}
 }
 
@@ -80,6 +82,7 @@ func (x *trial) watchCrashes() {
 	x.Crashed = func(n *Node) {
 		unsynced := x.unsynced(n)
 		x.regs.Lose(time.Now().Add(-unsynced))
+		x.consumer.excuse(time.Now().Add(-unsynced))
 		x.timeline.LoseUnsynced(x.now().Add(-unsynced))
 	}
 }

@@ -21,9 +21,14 @@ import (
 // trial_features_test.go and some of the faults in trial_faults_test.go. One workload runs through the faults, and the
 // cluster and its backup must then keep what the docs guarantee for that configuration.
 func TestFeaturesUnderFaults(t *testing.T) {
-	for _, seed := range testenv.SeedList(max(3, 100*testenv.Soak())) {
+	runTrials(t, max(3, 100*testenv.Soak()), "")
+}
+
+// runTrials runs some seeds, all of which have the feature named by forced, if any.
+func runTrials(t *testing.T, seeds uint64, forced string) {
+	for _, seed := range testenv.SeedList(seeds) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			x := newTrial(seed)
+			x := newTrial(seed, forced)
 			t.Log(strings.Join(x.chosen, ", "))
 			inCluster(t, seed, x.layout, x.run)
 		})
@@ -35,8 +40,10 @@ type trial struct {
 	*testCluster // first the cluster under faults, then the one that restores its backup
 	backups
 	disaster *disaster // nil unless one has struck
+	consumer *consumer // nil without a changefeed
 
 	seed     uint64
+	forced   string
 	chosen   []string // the names of the features and faults
 	features []trialFeature
 	faults   []faultClass
@@ -67,8 +74,8 @@ type option struct {
 	needs, excludes string
 }
 
-func newTrial(seed uint64) *trial {
-	x := &trial{seed: seed, layout: Layout{Nodes: 5, Racks: 3, Settings: withSettings(roomyLog,
+func newTrial(seed uint64, forced string) *trial {
+	x := &trial{seed: seed, forced: forced, layout: Layout{Nodes: 5, Racks: 3, Settings: withSettings(roomyLog,
 		"hinted_handoff_enabled", "false")},
 		writes:     []history.Kind{history.Plain, history.Plain, history.Truncatable},
 		diskStalls: map[*Node][]Fault{}, skews: map[*Node]time.Duration{},
@@ -96,7 +103,7 @@ var roomyLog = map[string]string{"commitlog_segment_size": "128KiB", "commitlog_
 
 func (x *trial) choose(o option) bool {
 	possible := (o.needs == "" || x.has(o.needs)) && !x.has(o.excludes)
-	if !possible || x.draw(o.name, 100) >= o.percent {
+	if drawn := o.name == x.forced || x.draw(o.name, 100) < o.percent; !possible || !drawn {
 		return false
 	}
 	x.chosen = append(x.chosen, o.name)
@@ -141,6 +148,7 @@ func (x *trial) run(r *testCluster) {
 	x.over.Store(true)
 	// A TTL starts by the writer's clock and ends by the reader's.
 	x.RunFor(max(archiveSeconds*time.Second, history.ShortTTL+2*skewMax+time.Second))
+	x.checkFeed()
 	x.checkCluster()
 	if x.t.Logf("%.0f seconds, %d events, %d crashes; %s; registers %+v", x.Elapsed().Seconds(), x.Events, x.crashes,
 		x.timeline, x.regs.Counts()); x.t.Failed() {

@@ -25,6 +25,7 @@ const (
 	Cassandra Dependency = "cassandra" // a real Cassandra or JVM; needs Java 17 and Maven
 	Clients   Dependency = "clients"   // cqlsh and real drivers; needs Python
 	Cloud     Dependency = "cloud"     // emulators of AWS, OpenTofu and cloud-init; needs Python and micromamba
+	Kafka     Dependency = "kafka"     // Kafka, Debezium and PostgreSQL; needs Java 17, Maven and micromamba
 	Systemd   Dependency = "systemd"   // Debian hosts with a real systemd; needs root and mmdebstrap
 )
 
@@ -32,8 +33,8 @@ const (
 func With(d Dependency) bool {
 	listed := strings.FieldsFunc(os.Getenv("HELENUS_WITH"), func(r rune) bool { return r == ',' })
 	for _, name := range listed {
-		if !slices.Contains([]Dependency{"all", Cassandra, Clients, Cloud, Systemd}, Dependency(name)) {
-			panic(fmt.Sprintf("HELENUS_WITH lists %q; use cassandra, clients, cloud, systemd or all", name))
+		if !slices.Contains([]Dependency{"all", Cassandra, Clients, Cloud, Kafka, Systemd}, Dependency(name)) {
+			panic(fmt.Sprintf("HELENUS_WITH lists %q; use cassandra, clients, cloud, kafka, systemd or all", name))
 		}
 	}
 	with := slices.Contains(listed, string(d)) || slices.Contains(listed, "all")

@@ -23,6 +23,7 @@ tests:
       - {series: 'helenus_clock_timestamps_ahead_seconds{instance="a"}', values: '0x60 3600x90'}
       - {series: 'helenus_backup_restorable_timestamp_seconds{instance="a"}', values: '0+60x60 3600x90'}
       - {series: 'helenus_backup_restorable_timestamp_seconds{instance="b"}', values: '0x150'}
+      - {series: 'helenus_feed_failing{instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_diverged{instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_failing{instance="a"}', values: '0x60 1x90'}
       - {series: 'helenus_backup_drill_failing{instance="a"}', values: '0x60 1x90'}
@@ -46,6 +47,7 @@ tests:
           - {labels: '{alertname="HelenusTimestampsAhead"}', value: 1}
           - {labels: '{alertname="HelenusMisroutedRequests"}', value: 1}
           - {labels: '{alertname="HelenusBackupBehind"}', value: 1}
+          - {labels: '{alertname="HelenusFeedFailing"}', value: 1}
           - {labels: '{alertname="HelenusBackupDiverged"}', value: 1}
           - {labels: '{alertname="HelenusBackupUploadFailing"}', value: 1}
           - {labels: '{alertname="HelenusBackupDrillFailing"}', value: 1}

@@ -1,0 +1,269 @@
+package feed
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/store/row"
+)
+
+// batch collects events from reads that are planned with the same metadata.
+type batch struct {
+	*lane
+	state  *meta.State
+	now    int64        // the Unix second that decides what has expired
+	began  time.Time    // before the first read
+	asked  []*ring.Node // the replicas that were read
+	events []event
+	// size is that of the rows in memory. If limited is set, the reads of changes fail once it exceeds batchBytes.
+	size    atomic.Int64
+	limited bool
+}
+
+const (
+	readsInFlightMax = 16
+	keysPerReadMax   = 256
+	// suspectExpiry is how long a lane prefers other replicas to those of a read that has failed.
+	suspectExpiry = time.Minute
+	// readBackSeconds is how long before the arrival of a change its read pretends to run. Replicas would otherwise
+	// leave out what has expired or become purgeable since, and the change would not be found in its row.
+	readBackSeconds = 60
+)
+
+func (l *lane) newBatch(s *meta.State) *batch {
+	maps.DeleteFunc(l.suspects, func(_ helenus.HostID, at time.Time) bool { return time.Since(at) > suspectExpiry })
+	return &batch{lane: l, state: s, now: l.opts.Clock.Steady().Unix(), began: time.Now()}
+}
+
+// readChanges reads each changed row once, and the first page of each deleted range.
+func (b *batch) readChanges(changes []*change) error {
+	b.limited = len(changes) > 1
+	var reads []*read
+	var rows []*change
+	for _, c := range changes {
+		if c.span == nil {
+			rows = append(rows, c)
+			continue
+		}
+		replicas, err := b.chooseReplicas([]*change{c})
+		if err != nil {
+			return err
+		}
+		c.read = b.newRead(c.table, replicas)
+		c.read.selectRange(c)
+		reads = append(reads, c.read)
+	}
+	slices.SortFunc(rows, func(x, y *change) int { return cmp.Or(b.comparePartitions(x, y), compareRows(x, y)) })
+	for len(rows) > 0 {
+		n := 1
+		for n < len(rows) && b.comparePartitions(rows[0], rows[n]) == 0 {
+			n++
+		}
+		replicas, err := b.chooseReplicas(rows[:n])
+		if err != nil {
+			return err
+		}
+		r := sharedRead(reads, rows[0].table, replicas)
+		if r == nil {
+			r = b.newRead(rows[0].table, replicas)
+			reads = append(reads, r)
+		}
+		r.selectRows(rows[:n])
+		rows = rows[n:]
+	}
+	return b.runReads(reads...)
+}
+
+func (b *batch) comparePartitions(x, y *change) int {
+	if x.table != y.table {
+		return bytes.Compare(x.table.ID[:], y.table.ID[:])
+	}
+	return row.CompareKeys(x.key, y.key, b.state.Partitioner.CompareTie)
+}
+
+// compareRows orders the changes of one partition. Those of the static row come first.
+func compareRows(x, y *change) int {
+	return bytes.Compare(x.written.Clustering.Order, y.written.Clustering.Order)
+}
+
+// sharedRead returns a read that can take another partition, or nil. The partitions of a read share its slices, so
+// that is possible only without clustering columns.
+func sharedRead(reads []*read, t *schema.Table, replicas []*ring.Node) *read {
+	if len(t.Clustering) > 0 {
+		return nil
+	}
+	return find(reads, func(r *read) bool {
+		return r.command.Table == t && len(r.command.Keys) < keysPerReadMax && slices.Equal(r.replicas, replicas)
+	})
+}
+
+// chooseReplicas returns the replicas to read for some changes of one partition: their reporters, and a majority of
+// both the old and the new replicas (rules 5 and 6).
+func (b *batch) chooseReplicas(changes []*change) ([]*ring.Node, error) {
+	t := changes[0].table
+	p, at := b.state.Placement(t.Keyspace), b.state.Partitioner.Token(changes[0].key.Bytes)
+	sets := [2][]*ring.Node{b.def.local(p.Replicas(at)), b.def.local(p.SecondWriteSet(at))}
+	chosen := make([]*ring.Node, 0, len(sets[0]))
+	for _, set := range sets {
+		for _, n := range set {
+			reported := slices.ContainsFunc(changes, func(c *change) bool { return c.reporters[0] == n.HostID })
+			if reported && !has(chosen, n.HostID) {
+				chosen = append(chosen, n)
+			}
+		}
+	}
+	for i, set := range sets {
+		for len(set) > 0 && !isMajority(set, func(h helenus.HostID) bool { return has(chosen, h) }) {
+			n := b.bestReplica(set, sets[1-i], chosen)
+			if n == nil {
+				return nil, fmt.Errorf("a row of %s has no majority of live replicas in datacenter %s; see ctl status",
+					t.QualifiedName(), b.def.Datacenter)
+			}
+			chosen = append(chosen, n)
+		}
+	}
+	if len(chosen) == 0 {
+		return nil, b.def.errNoReplicas(t)
+	}
+	slices.SortFunc(chosen, func(x, y *ring.Node) int { return bytes.Compare(x.HostID[:], y.HostID[:]) })
+	return chosen, nil
+}
+
+// bestReplica returns a live replica of set that is not chosen, or nil. It prefers those that have not failed lately,
+// then those that are in the other set too, and then this node.
+func (b *batch) bestReplica(set, other, chosen []*ring.Node) (best *ring.Node) {
+	cost := func(n *ring.Node) (c int) {
+		if !has(other, n.HostID) {
+			c += 2
+		}
+		if n.HostID != b.opts.Self {
+			c++
+		}
+		return c
+	}
+	for _, n := range set {
+		if has(chosen, n.HostID) || !b.opts.Members.Alive(n.HostID) {
+			continue
+		}
+		if best == nil || cmp.Or(b.suspects[n.HostID].Compare(b.suspects[best.HostID]), cost(n)-cost(best)) < 0 {
+			best = n
+		}
+	}
+	return best
+}
+
+func has(nodes []*ring.Node, host helenus.HostID) bool {
+	return slices.ContainsFunc(nodes, func(n *ring.Node) bool { return n.HostID == host })
+}
+
+func isMajority(replicas []*ring.Node, counts func(helenus.HostID) bool) bool {
+	n := 0
+	for _, r := range replicas {
+		if counts(r.HostID) {
+			n++
+		}
+	}
+	return 2*n > len(replicas)
+}
+
+// runReads runs reads concurrently, until one fails.
+func (b *batch) runReads(reads ...*read) (err error) {
+	done := make(chan *read, readsInFlightMax)
+	for running := 0; running > 0 || len(reads) > 0; {
+		if len(reads) > 0 && running < readsInFlightMax {
+			reads[0].start(done)
+			reads, running = reads[1:], running+1
+			continue
+		}
+		r := <-done
+		running--
+		for _, n := range r.replicas {
+			if r.err != nil && !errors.Is(r.err, errFull) {
+				b.suspects[n.HostID] = time.Now()
+			} else if !has(b.asked, n.HostID) {
+				b.asked = append(b.asked, n)
+			}
+		}
+		if r.err != nil && err == nil {
+			reads, err = nil, fmt.Errorf("read %s: %w", r.command.Table.QualifiedName(), r.err)
+		}
+	}
+	return err
+}
+
+// addRangeDeletion adds the rows that survive in a deleted range, and then the event that deletes all others. In the
+// opposite order, a failure between two pages could leave the consumer without the survivors.
+func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
+	r, below := c.read, new(string)
+	b.events = append(b.events, event{mark: below})
+	for b.addPage(r); r.page.more; b.addPage(r) {
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
+		b.limited = false
+		r.nextPage()
+		if err := b.runReads(r); err != nil {
+			return err
+		}
+	}
+	c.applied = r.page.coverage.complete
+	b.events = append(b.events, event{control: rangeDeletion(c, below)})
+	return nil
+}
+
+func (b *batch) addPage(r *read) {
+	for i := range r.page.images {
+		b.events = append(b.events, event{image: &r.page.images[i]})
+	}
+}
+
+// flush sends the events so far.
+func (b *batch) flush(ctx context.Context) error {
+	if err := b.confirm(ctx); err != nil {
+		return err
+	}
+	events := b.events
+	b.events, b.asked, b.began = nil, nil, time.Now()
+	b.size.Store(0)
+	return b.send(ctx, events)
+}
+
+// confirm asks the replicas that were read whether the writers or the lane's term have changed, which fences both the
+// reads and their repairs (rule 7). The replicas also make durable what they have returned. That is of no use if one
+// has restarted since.
+func (b *batch) confirm(ctx context.Context) error {
+	var calls []*call[confirmRequest, confirmResponse]
+	for _, n := range b.state.Nodes {
+		if has(b.asked, n.HostID) {
+			calls = append(
+				calls,
+				&call[confirmRequest, confirmResponse]{to: n, request: confirmRequest{b.state.Epoch, b.id}},
+			)
+		}
+	}
+	callAll(ctx, b.opts.Wire, verbConfirm, calls)
+	for _, c := range calls {
+		switch {
+		case c.err != nil:
+			b.suspects[c.to.HostID] = time.Now()
+			return fmt.Errorf("confirm a read: %w", c.err)
+		case c.response.Stale:
+			b.opts.Members.Behind(c.to.HostID, c.response.Epoch)
+			return errors.New("the replicas or the publisher have changed during a read")
+		case c.response.Uptime < time.Since(b.began):
+			return fmt.Errorf("node %s has restarted during a read", c.to.Broadcast.Addr())
+		}
+	}
+	return nil
+}

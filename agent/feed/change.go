@@ -1,0 +1,252 @@
+package feed
+
+import (
+	"crypto/sha256"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/internal/field"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// change is what one write did to one row or range of rows.
+type change struct {
+	id     changeID
+	table  *schema.Table
+	key    row.Key
+	second int64 // of its arrival
+	// reporters are the nodes that have reported it and have not been read. The next read includes the first.
+	reporters []helenus.HostID
+	// written has the change of a row. For a range, only its Deletion is set, and span is not nil.
+	written row.Row
+	span    *span
+
+	// The following fields are set by each read.
+	read    *read
+	target  *target // nil for a range
+	applied bool    // merging the change into what was read alters nothing
+}
+
+// span is a deleted range of rows. Both markers are zero for a whole partition.
+type span struct{ start, end row.Marker }
+
+// changeID is a hash of a change's table, key and content. It is cryptographic, or a client could hide a write from the
+// feed by making it collide with another.
+type changeID [16]byte
+
+// window remembers the IDs that a lane has published (rule 9), in two generations.
+type window struct {
+	young, old map[changeID]struct{}
+	since      time.Time
+}
+
+const (
+	windowIDsMax = 3 << 19 // per node, which takes at most 64 MiB
+	windowAgeMax = time.Hour
+)
+
+func (w *window) has(id changeID) bool {
+	_, ok := w.young[id]
+	if !ok {
+		_, ok = w.old[id]
+	}
+	return ok
+}
+
+// add requires an earlier call of age.
+func (w *window) add(id changeID) { w.young[id] = struct{}{} }
+
+// age forgets the old generation if the young one has reached half of a limit.
+func (w *window) age(idsMax int) {
+	if time.Since(w.since) > windowAgeMax {
+		w.young = nil
+	}
+	if w.young == nil || len(w.young) >= idsMax/2 || time.Since(w.since) > windowAgeMax/2 {
+		w.old, w.young, w.since = w.young, map[changeID]struct{}{}, time.Now()
+	}
+}
+
+// splitter turns reports into the changes that have not been published.
+type splitter struct {
+	tables      map[schema.TableID]*schema.Table
+	partitioner token.Partitioner
+	published   *window
+
+	changes []*change
+	scans   []scanRequest
+	copies  int64 // changes that were dropped as duplicates
+
+	byID   map[changeID]*change
+	arena  row.Arena
+	hashed []byte
+	// The current update, with its reporter and arrival second.
+	update row.Update
+	from   helenus.HostID
+	second int64
+}
+
+func (x *splitter) addReport(from helenus.HostID, updates []byte) error {
+	r := field.Read(updates)
+	for x.from = from; r.OK() && r.Len() > 0; {
+		x.second = r.Vint()
+		update := r.Block()
+		id, _, err := row.PeekUpdate(update)
+		if err != nil {
+			return err
+		}
+		// If the table is gone, the change of its fingerprint causes a scan. An update cannot be decoded if its table
+		// was created again with the same ID and other columns.
+		if t := x.tables[id]; t != nil && x.addUpdate(t, update) != nil {
+			x.scans = []scanRequest{{Reason: reasonTable}}
+		}
+	}
+	return r.Done("feed: decode report")
+}
+
+func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
+	u := &x.update
+	if err := u.Reset(update, t, x.partitioner); err != nil {
+		return err
+	}
+	if d := u.Deletion(); !d.IsLive() {
+		if len(t.Clustering) > 0 {
+			x.add(deletedRow(d, false), &span{})
+		}
+		if static := len(t.Statics) > 0; static || len(t.Clustering) == 0 {
+			x.add(deletedRow(d, static), nil)
+		}
+	}
+	if r := u.StaticRow(); r != nil {
+		x.addRow(r)
+	}
+	var last row.Marker
+	for {
+		item, err := u.Next()
+		if item == nil || err != nil {
+			return err
+		}
+		if item.Row != nil {
+			x.addRow(item.Row)
+			continue
+		}
+		start := last
+		if x.arena.Marker(&last, item.Marker); !last.Before.IsLive() {
+			x.add(deletedRow(last.Before, false), &span{start, last})
+		}
+	}
+}
+
+func deletedRow(d row.Deletion, static bool) *row.Row {
+	return &row.Row{Static: static, Liveness: row.NoLiveness(), Deletion: d}
+}
+
+// writesPerRowMax limits the changes into which a row is split, because each of their events has the whole row.
+const writesPerRowMax = 16
+
+// addRow adds a change for each write in a row. A repair merges several writes, whose IDs are known only one by one.
+func (x *splitter) addRow(r *row.Row) {
+	var buffer [writesPerRowMax + 1]int64
+	times := writeTimes(buffer[:0], r)
+	if len(times) == 1 || len(times) > writesPerRowMax {
+		x.add(r, nil)
+		return
+	}
+	slices.Sort(times)
+	for _, at := range times {
+		part := *r
+		if r.Liveness.Timestamp != at {
+			part.Liveness = row.NoLiveness()
+		}
+		if r.Deletion.Timestamp != at {
+			part.Deletion = row.Live()
+		}
+		part.Cells = slices.DeleteFunc(slices.Clone(r.Cells), func(c row.Cell) bool { return c.Timestamp != at })
+		part.Complex = slices.DeleteFunc(slices.Clone(r.Complex),
+			func(d row.ComplexDeletion) bool { return writeTimeOf(d, times) != at })
+		x.add(&part, nil)
+	}
+}
+
+// writeTimes appends the distinct timestamps of the writes in a row, until times is full.
+func writeTimes(times []int64, r *row.Row) []int64 {
+	add := func(at int64) {
+		if at != row.NoTimestamp && len(times) < cap(times) && !slices.Contains(times, at) {
+			times = append(times, at)
+		}
+	}
+	add(r.Liveness.Timestamp)
+	add(r.Deletion.Timestamp)
+	for i := range r.Cells {
+		add(r.Cells[i].Timestamp)
+	}
+	for _, d := range r.Complex {
+		add(writeTimeOf(d, times))
+	}
+	return times
+}
+
+// writeTimeOf returns the timestamp of the write that has deleted a collection. A write that replaces one deletes it a
+// microsecond earlier.
+func writeTimeOf(d row.ComplexDeletion, times []int64) int64 {
+	if next := d.Deletion.Timestamp + 1; slices.Contains(times, next) {
+		return next
+	}
+	return d.Deletion.Timestamp
+}
+
+// add adds a change of the current update, unless it is a copy.
+func (x *splitter) add(r *row.Row, s *span) {
+	id := x.hash(r, s)
+	if c := x.byID[id]; c != nil || x.published.has(id) {
+		if x.copies++; c != nil && !slices.Contains(c.reporters, x.from) {
+			c.reporters = append(c.reporters, x.from)
+		}
+		return
+	}
+	c := &change{id: id, table: x.update.Table(), key: x.update.Key(), second: x.second, span: s,
+		reporters: append(make([]helenus.HostID, 0, 3), x.from)}
+	x.arena.Row(&c.written, r)
+	if x.byID == nil {
+		x.byID = map[changeID]*change{}
+	}
+	x.changes, x.byID[id] = append(x.changes, c), c
+}
+
+// hash encodes the content again, because the bytes of an update depend on what else is in it.
+func (x *splitter) hash(r *row.Row, s *span) changeID {
+	e := row.Encoding{Table: x.update.Table()}
+	b := field.AppendBlock(append(x.hashed[:0], e.Table.ID[:]...), x.update.Key().Bytes)
+	if s == nil {
+		b = e.AppendRow(append(b, 'r'), r)
+	} else {
+		b = field.AppendBlock(field.AppendBlock(append(b, 's'), s.start.Bound.Order), s.end.Bound.Order)
+		b = types.AppendVInt(types.AppendVInt(b, r.Deletion.Timestamp), r.Deletion.LocalTime)
+	}
+	x.hashed = b
+	sum := sha256.Sum256(b)
+	return changeID(sum[:])
+}
+
+// isIn reports whether merging a row's change into its current state alters nothing. current may be nil, and covering
+// is the deletion of its partition or range.
+func (c *change) isIn(current *row.Row, covering row.Deletion, m *row.RowMerger) bool {
+	if current == nil {
+		return m.Merge([]*row.Row{&c.written}, covering) == nil
+	}
+	if current.Equal(&c.written) {
+		return true
+	}
+	merged := m.Merge([]*row.Row{current, &c.written}, covering)
+	return merged == nil || merged.Equal(current)
+}
+
+func (s *span) slice() row.Slice {
+	return row.Slice{
+		Start: s.start.Bound.Order, StartValues: s.start.Bound.Values, StartSize: s.start.Size,
+		End: s.end.Bound.Order, EndValues: s.end.Bound.Values, EndSize: s.end.Size,
+	}
+}

@@ -1,0 +1,85 @@
+package feed
+
+import (
+	"cmp"
+	"errors"
+	"io/fs"
+	"maps"
+	"slices"
+
+	"helenus/internal/codec"
+	"helenus/internal/lock"
+	"helenus/internal/meta"
+	"helenus/internal/vfs"
+	"helenus/store"
+	"helenus/store/commitlog"
+)
+
+// cursor says how far a feed has published a node's commit log (rule 2).
+type cursor struct {
+	Position commitlog.Position // zero if it is not known, which calls for a scan
+	Second   int64              // no later record has an earlier one
+	Epoch    meta.Epoch         // the records from before the node applied this epoch are published
+}
+
+var cursorEnvelope = vfs.Envelope{Kind: "feeds", Version: 1, MaxBytes: 1 << 20}
+
+// savedCursors is the body of the cursor file.
+type savedCursors map[feedID]cursor
+
+// cursorFile is the state of Options.File.
+type cursorFile struct {
+	mu      lock.Mutex // held while the file is written
+	saved   savedCursors
+	failing bool
+}
+
+// firstCursor returns where a feed begins on this node. restarted means that an earlier process may have known it.
+func (f *Feeds) firstCursor(id feedID, restarted bool) (c cursor) {
+	c.Second, _ = f.opts.Clock.Second()
+	if !restarted {
+		if end, _, err := f.opts.Store.Archive.SealVisible(); err == nil {
+			c.Position = end
+		}
+		return c
+	}
+	var saved savedCursors
+	body, err := cursorEnvelope.Read(f.opts.FS, f.opts.File)
+	if err == nil {
+		err = codec.Decode(body, &saved)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		f.opts.Log.Warn("cannot read the cursors of changefeeds; they will scan their tables", "error", err)
+	}
+	if err != nil || f.opts.LostWrites {
+		return c
+	}
+	return cmp.Or(saved[id], c)
+}
+
+// saveCursors writes the cursors if they have moved, and releases the log before them. If the file is out of date, a
+// restart repeats events or finds a gap, so a failure loses nothing.
+func (f *Feeds) saveCursors() {
+	file := &f.cursors
+	file.mu.Lock()
+	defer file.mu.Unlock()
+	now := savedCursors{}
+	var positions []commitlog.Position
+	for _, r := range f.allReporters() {
+		c := *r.cursor.Load()
+		now[r.created.ID], positions = c, append(positions, c.Position)
+	}
+	if maps.EqualFunc(now, file.saved, func(a, b cursor) bool { return a.Position == b.Position }) {
+		return
+	}
+	err := cursorEnvelope.Write(f.opts.FS, f.opts.File, codec.Append(nil, now))
+	if err != nil && !file.failing {
+		f.opts.Log.Warn("cannot save the cursors of changefeeds; retrying", "error", err)
+	}
+	if file.failing = err != nil; !file.failing {
+		file.saved = now
+	}
+	if len(positions) > 0 {
+		f.opts.Store.Archive.Release(store.ForFeeds, slices.MinFunc(positions, commitlog.Position.Compare))
+	}
+}

@@ -1,0 +1,265 @@
+package feed
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/hex"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"helenus/agent/feed/sink"
+	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/store/row"
+)
+
+// event is an event that has no version yet. Exactly one of image, control and mark is set.
+// docs/applications/changefeed-events.md describes the encoding.
+type event struct {
+	image   *image
+	change  *change // nil if the row was found by a scan, or has survived a range deletion
+	keyOnly bool
+	control *control
+	// mark is not sent. It receives a version between those of its neighbors.
+	mark *string
+}
+
+// control is an event that is not about one row.
+type control struct {
+	Op       string          `json:"op"`
+	Key      json.RawMessage `json:"key,omitempty"`
+	Start    *bound          `json:"start,omitempty"`
+	End      *bound          `json:"end,omitempty"`
+	Below    *string         `json:"below,omitempty"` // the event deletes the rows with a lower version
+	Change   string          `json:"change,omitempty"`
+	Reason   string          `json:"reason,omitempty"`
+	Resolved int64           `json:"resolved,omitempty"`
+	Source   source          `json:"source"`
+	Millis   int64           `json:"ts_ms"`
+}
+
+type source struct {
+	Feed     string `json:"feed"`
+	Keyspace string `json:"keyspace,omitempty"`
+	Table    string `json:"table,omitempty"`
+	Part     string `json:"part,omitempty"`
+	Lane     int    `json:"lane"`
+	Version  string `json:"version"`
+	ID       string `json:"id,omitempty"`
+	Millis   int64  `json:"ts_ms,omitempty"`
+}
+
+// bound is one end of a deleted range, in the order of the table's rows.
+type bound struct {
+	Clustering json.RawMessage `json:"clustering"`
+	Inclusive  bool            `json:"inclusive"`
+}
+
+func sourceOf(table string) (s source) {
+	s.Keyspace, s.Table, _ = strings.Cut(table, ".")
+	return s
+}
+
+func rangeDeletion(c *change, below *string) *control {
+	t := c.table
+	boundAt := func(m row.Marker, inclusive bool) *bound {
+		if m.Size == 0 {
+			return nil
+		}
+		return &bound{appendObject(nil, t.Clustering, appendClustering(nil, t, m.Size, m.Bound)), inclusive}
+	}
+	return &control{
+		Op:     "delete_range",
+		Key:    appendObject(nil, t.PartitionKey, types.SplitKey(nil, c.key.Bytes, len(t.PartitionKey))),
+		Start:  boundAt(c.span.start, !c.span.start.AfterPrefix),
+		End:    boundAt(c.span.end, c.span.end.AfterPrefix),
+		Below:  below,
+		Change: string(appendChange(nil, t, &c.written)),
+		Source: source{Keyspace: t.Keyspace, Table: t.Name, Part: c.read.shapes.rows.part,
+			ID: hex.EncodeToString(c.id[:]), Millis: c.second * 1000},
+	}
+}
+
+// encoder encodes the events of a lane.
+type encoder struct {
+	feed       string
+	lane       laneID
+	withSchema bool
+
+	count        uint64
+	shapes       map[[2]string]*shapes // by keyspace and table
+	text, change []byte
+}
+
+func (x *encoder) shapesOf(t *schema.Table) *shapes {
+	name := [2]string{t.Keyspace, t.Name}
+	if s := x.shapes[name]; s == nil || s.rows.table != t {
+		if x.shapes == nil {
+			x.shapes = map[[2]string]*shapes{}
+		}
+		x.shapes[name] = newShapes(t, x.withSchema)
+	}
+	return x.shapes[name]
+}
+
+// nextVersion returns the term and a counter as 12 hexadecimal digits each, so that versions sort as text (rule 8).
+func (x *encoder) nextVersion() string {
+	x.count++
+	var b [14]byte
+	binary.BigEndian.PutUint64(b[6:], x.count)
+	binary.BigEndian.PutUint64(b[:], x.lane.Term)
+	return hex.EncodeToString(b[2:])
+}
+
+// encode encodes an event with the next version.
+func (x *encoder) encode(e event, now time.Time) sink.Event {
+	version := x.nextVersion()
+	if c := e.control; c != nil {
+		c.Source.Feed, c.Source.Lane, c.Source.Version, c.Millis = x.feed, x.lane.Lane, version, now.UnixMilli()
+		value, err := json.Marshal(c)
+		assert.That(err == nil, "feed: encode %s: %v", c.Op, err)
+		return sink.Event{Topic: "control", Version: version, Value: value}
+	}
+	m := e.image
+	x.text = x.appendEnvelope(x.text[:0], e, version, now)
+	out := sink.Event{Topic: m.shape.topic, Version: version, Hash: m.hash, Deletes: m.after == nil,
+		Key: withSchema(m.shape.keySchema, m.key), Value: withSchema(m.shape.valueSchema, x.text)}
+	if cap(x.text) > batchBytes {
+		x.text, x.change = nil, nil
+	}
+	return out
+}
+
+// appendEnvelope appends the event of a row in Debezium's format.
+func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Time) []byte {
+	m, after := e.image, e.image.after
+	if e.keyOnly {
+		after = m.key
+	}
+	switch {
+	case m.after == nil:
+		b = append(append(append(b, `{"op":"d","before":`...), m.key...), `,"after":null`...)
+	case e.change == nil:
+		b = append(append(b, `{"op":"r","before":null,"after":`...), after...)
+	default:
+		b = append(append(b, `{"op":"u","before":null,"after":`...), after...)
+	}
+	if !x.withSchema {
+		b = append(append(b, `,"key":`...), m.key...)
+	}
+	if b = append(b, `,"change":`...); e.change == nil || e.keyOnly {
+		b = append(b, "null"...)
+	} else {
+		x.change = appendChange(x.change[:0], m.shape.table, &e.change.written)
+		b = appendQuoted(b, x.change)
+	}
+	b = x.appendSource(append(b, `,"source":`...), e, version)
+	return append(strconv.AppendInt(append(b, `,"ts_ms":`...), now.UnixMilli(), 10), '}')
+}
+
+func (x *encoder) appendSource(b []byte, e event, version string) []byte {
+	s := e.image.shape
+	b = types.AppendJSONString(append(b, `{"feed":`...), x.feed)
+	b = types.AppendJSONString(append(b, `,"keyspace":`...), s.table.Keyspace)
+	b = types.AppendJSONString(append(b, `,"table":`...), s.table.Name)
+	if s.part != "" {
+		b = types.AppendJSONString(append(b, `,"part":`...), s.part)
+	}
+	b = strconv.AppendInt(append(b, `,"lane":`...), int64(x.lane.Lane), 10)
+	b = types.AppendJSONString(append(b, `,"version":`...), version)
+	if c := e.change; c != nil {
+		b = hex.AppendEncode(append(b, `,"id":"`...), c.id[:])
+		b = strconv.AppendInt(append(b, `","ts_ms":`...), c.second*1000, 10)
+	}
+	if e.keyOnly {
+		b = append(b, `,"oversize":true`...)
+	} else if e.image.expires != nil {
+		b = appendQuoted(append(b, `,"expires":`...), e.image.expires)
+	}
+	return append(b, '}')
+}
+
+// appendQuoted appends JSON text as a string. Such text has no control characters.
+func appendQuoted(b, text []byte) []byte {
+	b = append(b, '"')
+	from := 0
+	for i, c := range text {
+		if c == '"' || c == '\\' {
+			b, from = append(append(b, text[from:i]...), '\\'), i
+		}
+	}
+	return append(append(b, text[from:]...), '"')
+}
+
+// withSchema returns a copy of a payload, together with its schema unless that is nil.
+func withSchema(description, payload []byte) []byte {
+	if description == nil {
+		return bytes.Clone(payload)
+	}
+	return slices.Concat([]byte(`{"schema":`), description, []byte(`,"payload":`), payload, []byte("}"))
+}
+
+// connectSchema is a schema in the format of Kafka Connect's JSON converter.
+type connectSchema struct {
+	Field    string          `json:"field,omitempty"`
+	Type     string          `json:"type"`
+	Name     string          `json:"name,omitempty"`
+	Optional bool            `json:"optional,omitempty"`
+	Fields   []connectSchema `json:"fields,omitempty"`
+}
+
+// connectSchemas returns the schemas of a shape's keys and events. Debezium's sinks recognize an event by the end of
+// its schema's name.
+func connectSchemas(s *shape, values []*schema.Column) (key, value []byte) {
+	optional := func(name, kind string) connectSchema { return connectSchema{Field: name, Type: kind, Optional: true} }
+	var columns []connectSchema
+	eachColumn(slices.Concat(s.keys, values), nil, func(c *schema.Column, _ []row.Cell) {
+		one := optional(c.Name, connectType(c.Type))
+		if c.Type.Kind == types.Timestamp {
+			one.Name = "org.apache.kafka.connect.data.Timestamp"
+		}
+		columns = append(columns, one)
+	})
+	rowAs := func(name string) connectSchema {
+		return connectSchema{name, "struct", s.topic + ".Value", true, columns}
+	}
+	// These types cannot fail to encode.
+	key, _ = json.Marshal(connectSchema{Type: "struct", Name: s.topic + ".Key", Fields: columns[:len(s.keys)]})
+	value, _ = json.Marshal(connectSchema{Type: "struct", Name: s.topic + ".Envelope", Fields: []connectSchema{
+		{Field: "op", Type: "string"}, rowAs("before"), rowAs("after"), optional("change", "string"),
+		{Field: "source", Type: "struct", Name: "helenus.Source", Fields: []connectSchema{
+			{Field: "feed", Type: "string"}, {Field: "keyspace", Type: "string"}, {Field: "table", Type: "string"},
+			optional("part", "string"), {Field: "lane", Type: "int32"}, {Field: "version", Type: "string"},
+			optional("id", "string"), optional("ts_ms", "int64"), optional("expires", "string"),
+			optional("oversize", "boolean"),
+		}},
+		{Field: "ts_ms", Type: "int64"},
+	}})
+	return key, value
+}
+
+func connectType(t *types.Type) string {
+	switch t.Kind {
+	case types.TinyInt:
+		return "int8"
+	case types.SmallInt:
+		return "int16"
+	case types.Int:
+		return "int32"
+	case types.BigInt, types.Counter, types.Timestamp:
+		return "int64"
+	case types.Float:
+		return "float"
+	case types.Double:
+		return "double"
+	case types.Boolean:
+		return "boolean"
+	case types.Blob, types.Custom:
+		return "bytes"
+	}
+	return "string"
+}

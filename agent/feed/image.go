@@ -1,0 +1,307 @@
+package feed
+
+import (
+	"bytes"
+	"encoding/base64"
+	"encoding/binary"
+	"hash/crc32"
+	"slices"
+	"strconv"
+	"strings"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+	"helenus/store/row"
+)
+
+// shape describes the events of one kind of row in a table.
+type shape struct {
+	table *schema.Table
+	part  string // empty for the table's ordinary rows
+	topic string
+	keys  []*schema.Column
+	// keySchema and valueSchema are Kafka Connect's schemas. They are nil if the events have none.
+	keySchema, valueSchema []byte
+}
+
+// shapes has the shapes of a table's rows, and of its static rows.
+type shapes struct{ rows, static shape }
+
+func newShapes(t *schema.Table, withSchema bool) *shapes {
+	s := &shapes{
+		rows:   shape{table: t, keys: slices.Concat(t.PartitionKey, t.Clustering)},
+		static: shape{table: t, keys: t.PartitionKey, part: "static"},
+	}
+	if t.Compact == schema.Sparse { // CQL shows only the static row; the others are undeclared Thrift columns
+		s.rows.part, s.static.part = "dynamic", ""
+	}
+	for _, one := range []*shape{&s.rows, &s.static} {
+		if one.topic = strings.TrimSuffix(t.QualifiedName()+"."+one.part, "."); withSchema {
+			one.keySchema, one.valueSchema = connectSchemas(one, row.ColumnsOf(t, one == &s.static))
+		}
+	}
+	return s
+}
+
+// image is the state of a row, as JSON objects.
+type image struct {
+	shape   *shape
+	hash    uint32 // of the partition key
+	key     []byte
+	after   []byte // nil if the row does not exist
+	expires []byte // nil if nothing in it expires
+}
+
+// envelopeBytes is about what an event adds to its row.
+const envelopeBytes = 320
+
+// size estimates the size of an event without its change.
+func (m *image) size() int {
+	return envelopeBytes + len(
+		m.key,
+	) + len(
+		m.after,
+	) + len(
+		m.expires,
+	) + len(
+		m.shape.keySchema,
+	) + len(
+		m.shape.valueSchema,
+	)
+}
+
+// imager makes images. It only holds buffers.
+type imager struct {
+	text  []byte
+	parts [][]byte
+	live  []row.Cell
+}
+
+// image returns what is live in a row at a Unix second.
+func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
+	t := all.rows.table
+	m := image{shape: &all.static, hash: crc32.ChecksumIEEE(key)}
+	if x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey)); !r.Static {
+		m.shape, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
+	}
+	x.text = appendObject(x.text[:0], m.shape.keys, x.parts)
+	m.key, x.live = bytes.Clone(x.text), x.live[:0]
+	for i := range r.Cells {
+		if r.Cells[i].IsLive(now) {
+			x.live = append(x.live, r.Cells[i])
+		}
+	}
+	if len(x.live) == 0 && !r.Liveness.IsLive(now) {
+		return m
+	}
+	columns := row.ColumnsOf(t, r.Static)
+	b := x.text[:len(x.text)-1]
+	eachColumn(columns, x.live, func(c *schema.Column, cells []row.Cell) {
+		b = appendValue(appendName(b, c.Name), c.Type, valueOf(c, cells))
+	})
+	x.text = append(b, '}')
+	m.after, m.expires = bytes.Clone(x.text), expiryOf(columns, x.live, r.Liveness, now)
+	return m
+}
+
+func appendClustering(parts [][]byte, t *schema.Table, size int, c row.Clustering) [][]byte {
+	parts, _ = row.ReadValues(t.ClusteringTypes(), size, c.Values).
+		All(parts)
+		// they were checked when they were decoded
+	return parts
+}
+
+// eachColumn visits the columns with their cells, except the placeholder of a compact table without a value.
+func eachColumn(columns []*schema.Column, cells []row.Cell, visit func(*schema.Column, []row.Cell)) {
+	for i, c := range columns {
+		n := 0
+		for n < len(cells) && int(cells[n].Column) == i {
+			n++
+		}
+		if c.Type.Kind != types.Empty {
+			visit(c, cells[:n])
+		}
+		cells = cells[n:]
+	}
+}
+
+// valueOf returns the CQL value that some cells of a column make up, or nil if there are none.
+func valueOf(c *schema.Column, cells []row.Cell) []byte {
+	switch {
+	case len(cells) == 0:
+		return nil
+	case c.Type.Kind == types.Counter:
+		return binary.BigEndian.AppendUint64(nil, uint64(row.CounterSum(cells[0].Value)))
+	case !c.IsComplex():
+		return orEmpty(cells[0].Value)
+	case c.Type.Kind == types.UDT:
+		fields := make([][]byte, len(c.Type.Elems))
+		for i := range cells {
+			if at := fieldOf(&cells[i]); at < len(fields) {
+				fields[at] = orEmpty(cells[i].Value)
+			}
+		}
+		return types.EncodeFields(fields)
+	}
+	b := types.AppendCount(nil, len(cells))
+	for i := range cells {
+		if c.Type.Kind != types.List {
+			b = types.AppendElement(b, orEmpty(cells[i].Path))
+		}
+		if c.Type.Kind != types.Set {
+			b = types.AppendElement(b, orEmpty(cells[i].Value))
+		}
+	}
+	return b
+}
+
+func fieldOf(c *row.Cell) int { return int(binary.BigEndian.Uint16(c.Path)) }
+
+func orEmpty(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}
+
+// expiryOf returns the Unix seconds at which a row and its live cells expire, or nil if none does.
+func expiryOf(columns []*schema.Column, live []row.Cell, marker row.Liveness, now int64) []byte {
+	expires := func(c row.Cell) bool { return c.LocalTime != row.NoDeletionTime }
+	var last int64
+	if marker.IsLive(now) {
+		last = marker.LocalTime
+	}
+	for i := range live {
+		last = max(last, live[i].LocalTime)
+	}
+	if last == row.NoDeletionTime && !slices.ContainsFunc(live, expires) {
+		return nil
+	}
+	b := append(appendExpiry([]byte(`{"row":`), last), `,"columns":{`...)
+	eachColumn(columns, live, func(c *schema.Column, cells []row.Cell) {
+		if !slices.ContainsFunc(cells, expires) {
+			return
+		}
+		if b = appendName(b, c.Name); !c.IsComplex() {
+			b = appendExpiry(b, cells[0].LocalTime)
+			return
+		}
+		b = append(b, '[')
+		for i := range cells {
+			b = appendExpiry(appendComma(b), cells[i].LocalTime)
+		}
+		b = append(b, ']')
+	})
+	return append(b, "}}"...)
+}
+
+func appendExpiry(b []byte, second int64) []byte {
+	if second == row.NoDeletionTime {
+		return append(b, "null"...)
+	}
+	return strconv.AppendInt(b, second, 10)
+}
+
+// appendComma separates the next member of an open JSON object or array from the one before it, if there is one.
+func appendComma(b []byte) []byte {
+	if last := b[len(b)-1]; last == '{' || last == '[' {
+		return b
+	}
+	return append(b, ',')
+}
+
+func appendName(b []byte, name string) []byte {
+	return append(types.AppendJSONString(appendComma(b), name), ':')
+}
+
+// appendObject appends the values of the first columns.
+func appendObject(b []byte, columns []*schema.Column, values [][]byte) []byte {
+	b = append(b, '{')
+	for i, v := range values {
+		b = appendValue(appendName(b, columns[i].Name), columns[i].Type, v)
+	}
+	return append(b, '}')
+}
+
+// appendValue appends a CQL value as Kafka Connect's JSON converter expects its connectType.
+func appendValue(b []byte, t *types.Type, v []byte) []byte {
+	switch kind := connectType(t); {
+	case v == nil:
+		return append(b, "null"...)
+	case kind == "bytes":
+		return append(base64.StdEncoding.AppendEncode(append(b, '"'), v), '"')
+	case kind == "string":
+		from := len(b)
+		if b = t.AppendJSON(b, v); b[from] == '"' {
+			return b
+		}
+		return types.AppendJSONString(b[:from], string(b[from:]))
+	case len(v) == 0:
+		return append(b, "null"...)
+	case t.Kind == types.Timestamp:
+		return types.Native(types.BigInt).AppendJSON(b, v)
+	}
+	return t.AppendJSON(b, v)
+}
+
+// appendChange appends a write to a row as a JSON object.
+func appendChange(b []byte, t *schema.Table, r *row.Row) []byte {
+	var buffer [writesPerRowMax]int64
+	at, ttl := int64(row.NoTimestamp), r.Liveness.TTL
+	for _, one := range writeTimes(buffer[:0], r) {
+		at = max(at, one)
+	}
+	for i := range r.Cells {
+		at, ttl = max(at, r.Cells[i].Timestamp), max(ttl, r.Cells[i].WrittenTTL())
+	}
+	if b = strconv.AppendInt(append(b, `{"timestamp":`...), at, 10); ttl > 0 {
+		b = strconv.AppendInt(appendName(b, "ttl"), int64(ttl), 10)
+	}
+	if !r.Deletion.IsLive() {
+		b = append(b, `,"delete":true`...)
+	}
+	if !r.Liveness.IsEmpty() {
+		b = append(b, `,"insert":true`...)
+	}
+	b = append(b, `,"columns":{`...)
+	eachColumn(row.ColumnsOf(t, r.Static), r.Cells, func(c *schema.Column, cells []row.Cell) {
+		cleared := slices.ContainsFunc(
+			r.Complex,
+			func(d row.ComplexDeletion) bool { return int(d.Column) == c.Position },
+		)
+		if cleared || len(cells) > 0 {
+			b = appendColumnChange(appendName(b, c.Name), c, cells, cleared)
+		}
+	})
+	return append(b, "}}"...)
+}
+
+func appendColumnChange(b []byte, c *schema.Column, cells []row.Cell, cleared bool) []byte {
+	isDead := func(c row.Cell) bool { return !c.IsLive(0) }
+	switch {
+	case c.IsComplex():
+	case isDead(cells[0]):
+		return append(b, "null"...)
+	case c.Type.Kind == types.Counter: // the log has a node's total, not the increment
+		return append(b, "{}"...)
+	default:
+		return appendValue(b, c.Type, valueOf(c, cells))
+	}
+	if b = append(b, '{'); cleared {
+		b = append(b, `"clear":true`...)
+	}
+	added := slices.DeleteFunc(slices.Clone(cells), isDead)
+	if len(added) > 0 {
+		b = c.Type.AppendJSON(appendName(b, "add"), valueOf(c, added))
+	}
+	if len(added) < len(cells) {
+		b = append(appendName(b, "remove"), '[')
+		for _, cell := range cells {
+			if isDead(cell) {
+				b = row.PathType(c).AppendJSON(appendComma(b), orEmpty(cell.Path))
+			}
+		}
+		b = append(b, ']')
+	}
+	return append(b, '}')
+}

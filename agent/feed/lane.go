@@ -1,0 +1,366 @@
+package feed
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"helenus"
+	"helenus/agent/feed/sink"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/assert"
+	"helenus/internal/bytesize"
+	"helenus/internal/checked"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+)
+
+// lane publishes the changes in one range of tokens, for one term. A single goroutine handles one batch at a time:
+// it reads, sends and acknowledges (rule 4). So a later version of a row always comes from a later read.
+type lane struct {
+	*Feeds
+	id     laneID
+	def    definition
+	counts *counts
+	wake   chan struct{}
+	done   chan struct{} // closed when run has returned
+
+	changeTrouble, scanTrouble, resolvedTrouble trouble
+
+	queueMutex checked.Mutex
+	queue      []*submission // guarded by queueMutex
+
+	// Only run uses the following fields.
+	out       sink.Sink // nil unless it is open
+	encoder   encoder
+	published window
+	batchMax  int                          // changes per batch; it shrinks if their rows are large
+	suspects  map[helenus.HostID]time.Time // when a read from each replica last failed
+	slowest   pace
+	scan      *scan
+	scanAt    time.Time // no scan continues before this
+	resolved  int64     // the last resolved time that was published
+	resolveAt time.Time
+}
+
+// submission is a report that waits for its lane.
+type submission struct {
+	from    helenus.HostID
+	updates []byte
+	logged  time.Time // when its first write was, by this node's monotonic clock
+	result  chan error
+}
+
+// pace is the progress of the reporter that is furthest behind.
+type pace struct{ logged, until time.Time }
+
+const (
+	// gatherDelay is how long a lane waits for the other replicas' copies of a report.
+	gatherDelay = 20 * time.Millisecond
+	// leadMax is how far a reporter may get ahead of another that has reported within paceExpiry (rule 3).
+	leadMax, paceExpiry = 10 * time.Second, time.Second
+	batchChangesMax     = 2048
+	// batchBytes is the size of the rows at which a batch is full. A single row may be larger.
+	batchBytes       = 2 << 20
+	sinkTimeout      = 30 * time.Second
+	resolvedInterval = 10 * time.Second
+)
+
+func newLane(f *Feeds, d *feed, i int, c *counts) *lane {
+	return &lane{
+		Feeds:    f,
+		id:       d.laneID(i),
+		def:      d.definition,
+		counts:   c,
+		wake:     make(chan struct{}, 1),
+		done:     make(chan struct{}),
+		encoder:  encoder{feed: d.Name, lane: d.laneID(i), withSchema: sink.KindOf(d.URL) == sink.Kafka && !d.NoSchema},
+		batchMax: batchChangesMax,
+		suspects: map[helenus.HostID]time.Time{},
+	}
+}
+
+// submit returns nil when all changes of a report have been published.
+func (l *lane) submit(ctx context.Context, from helenus.HostID, q reportRequest) error {
+	s := &submission{from, q.Updates, time.Now().Add(-time.Duration(max(0, q.Lag)) * time.Second), make(chan error, 1)}
+	l.queueMutex.Lock()
+	l.queue = append(l.queue, s)
+	l.queueMutex.Unlock()
+	signal(l.wake)
+	select {
+	case err := <-s.result:
+		return err
+	case <-l.done:
+		return errNotPublisher
+	case <-ctx.Done():
+		l.queueMutex.Lock()
+		defer l.queueMutex.Unlock()
+		l.queue = slices.DeleteFunc(l.queue, func(other *submission) bool { return other == s })
+		return ctx.Err()
+	}
+}
+
+func (l *lane) run(ctx context.Context) {
+	defer close(l.done)
+	defer l.closeSink()
+	for ctx.Err() == nil {
+		reported := l.serveReports(ctx)
+		scanned := l.continueScan(ctx)
+		if l.publishResolved(ctx); !reported && !scanned {
+			sleep(ctx, time.Minute, l.wake)
+		}
+	}
+}
+
+func (l *lane) problem() error {
+	return cmp.Or(l.changeTrouble.current(), l.scanTrouble.current(), l.resolvedTrouble.current())
+}
+
+// attempt runs work with an open sink, and records the outcome. It returns how long to wait after an error.
+func (l *lane) attempt(ctx context.Context, t *trouble, work func() error) (delay time.Duration, err error) {
+	defer func() {
+		l.opts.Panics.Note(err, "feed")
+		before := t.current()
+		if delay = t.record(err); before == nil && t.current() != nil && ctx.Err() == nil {
+			l.opts.Log.Warn("changefeed cannot publish; retrying", "feed", l.def.Name, "lane", l.id.Lane, "error", err)
+		}
+	}()
+	defer assert.Recover(&err)
+	// The sink must fence former publishers before anything is read (rule 8).
+	if err := l.openSink(ctx); err != nil {
+		return 0, &sinkError{error: err}
+	}
+	return 0, work()
+}
+
+// serveReports publishes the reports that are waiting, and reports whether there were any.
+func (l *lane) serveReports(ctx context.Context) bool {
+	l.queueMutex.Lock()
+	idle := len(l.queue) == 0
+	l.queueMutex.Unlock()
+	if idle || !pause.For(ctx, gatherDelay) {
+		return false
+	}
+	taken := l.take()
+	if len(taken) == 0 {
+		return true
+	}
+	delay, err := l.attempt(ctx, &l.changeTrouble, func() error { return l.publishReports(ctx, taken) })
+	for _, s := range taken {
+		s.result <- err
+	}
+	l.slowest = pace{taken[0].logged, time.Now().Add(paceExpiry)}
+	pause.For(ctx, delay)
+	return true
+}
+
+// take removes the oldest reports from the queue. It leaves those that are far ahead of another reporter, whose copies
+// might otherwise arrive after their IDs have been forgotten.
+func (l *lane) take() []*submission {
+	l.queueMutex.Lock()
+	defer l.queueMutex.Unlock()
+	slices.SortStableFunc(l.queue, func(a, b *submission) int { return a.logged.Compare(b.logged) })
+	n := 0
+	for size := 0; n < len(l.queue) && size < 2*chunkBytes; n++ {
+		s := l.queue[n]
+		outrunsLast := time.Now().Before(l.slowest.until) && s.logged.Sub(l.slowest.logged) > leadMax
+		if outrunsLast || s.logged.Sub(l.queue[0].logged) > leadMax {
+			break
+		}
+		size += len(s.updates)
+	}
+	taken := slices.Clone(l.queue[:n])
+	l.queue = slices.Delete(l.queue, 0, n)
+	return taken
+}
+
+func (l *lane) publishReports(ctx context.Context, reports []*submission) error {
+	s := l.opts.Metadata.State()
+	l.published.age(windowIDsMax / max(1, len(l.allLanes())))
+	x := splitter{tables: l.def.tablesIn(s), partitioner: s.Partitioner, published: &l.published}
+	for _, r := range reports {
+		if err := x.addReport(r.from, r.updates); err != nil {
+			return err
+		}
+	}
+	if err := l.requestScans(ctx, l.id.Feed, x.scans...); err != nil {
+		return err
+	}
+	for todo := x.changes; len(todo) > 0; {
+		batch := nextBatch(todo[:min(l.batchMax, len(todo))])
+		err := l.publishBatch(ctx, s, batch)
+		if _, ofSink := errors.AsType[*sinkError](err); err != nil && !ofSink {
+			l.batchMax = max(1, len(batch)/2)
+		}
+		if errors.Is(err, errFull) {
+			continue
+		} else if err != nil {
+			return err
+		}
+		todo, l.batchMax = todo[len(batch):], min(l.batchMax+l.batchMax/4+1, batchChangesMax)
+		for _, c := range batch {
+			if c.applied {
+				l.published.add(c.id)
+			} else if len(c.reporters) > 0 { // they were not read, and may have what the others lack (rule 9)
+				todo = append(todo, c)
+			}
+		}
+	}
+	l.counts.copies.Add(x.copies)
+	return nil
+}
+
+// nextBatch returns the first changes whose reads can run at once. A row must be read only once in a batch, or its later
+// event could have the earlier state. So a range deletion shares no batch with other changes of its partition's rows.
+func nextBatch(todo []*change) []*change {
+	hasRange := map[uint64]bool{} // by the prefix of the token
+	for i, c := range todo {
+		if len(c.table.Clustering) == 0 || c.written.Static {
+			continue
+		}
+		if ranged, seen := hasRange[c.key.Prefix]; ranged || seen && c.span != nil {
+			return todo[:i]
+		}
+		hasRange[c.key.Prefix] = c.span != nil
+	}
+	return todo
+}
+
+// publishBatch reads the rows of some changes, and sends their events in the same order.
+func (l *lane) publishBatch(ctx context.Context, s *meta.State, changes []*change) error {
+	b := l.newBatch(s)
+	if err := b.readChanges(changes); err != nil {
+		return err
+	}
+	for _, c := range changes {
+		if c.span == nil {
+			b.events = append(b.events, event{image: &c.target.image, change: c})
+		} else if err := b.addRangeDeletion(ctx, c); err != nil {
+			return err
+		}
+	}
+	if err := b.flush(ctx); err != nil {
+		return err
+	}
+	for _, c := range changes {
+		c.reporters = slices.DeleteFunc(c.reporters[1:], func(h helenus.HostID) bool { return has(c.read.replicas, h) })
+	}
+	return nil
+}
+
+// publishResolved publishes the leader's resolved time. It covers all lanes, so only the first does that.
+func (l *lane) publishResolved(ctx context.Context) {
+	if l.id.Lane != 0 || l.def.isTail() || time.Now().Before(l.resolveAt) {
+		return
+	}
+	resolved := l.announcedOf(l.id.Feed).Resolved
+	if resolved == l.resolved || resolved == 0 {
+		return
+	}
+	_, err := l.attempt(ctx, &l.resolvedTrouble, func() error {
+		return l.send(ctx, []event{{control: &control{Op: "resolved", Resolved: resolved}}})
+	})
+	if l.resolveAt = time.Now().Add(resolvedInterval); err == nil {
+		l.resolved = resolved
+	}
+}
+
+// sinkError is a failure to deliver events. The key is row data, so it is no part of the text.
+type sinkError struct {
+	error
+	key string
+}
+
+func (l *lane) openSink(ctx context.Context) (err error) {
+	if l.out != nil {
+		return nil
+	}
+	if l.def.isTail() {
+		t, err := l.tailOf(l.def.Name)
+		if err == nil {
+			l.out = t
+		}
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sinkTimeout)
+	defer cancel()
+	l.out, err = l.opts.Sinks.Open(ctx, l.def.sinkOptions(l.id.Lane))
+	return err
+}
+
+func (l *lane) closeSink() {
+	if l.out != nil {
+		l.out.Close()
+		l.out = nil
+	}
+}
+
+// payload is the encoded events of a batch.
+type payload struct {
+	events    []sink.Event
+	oversized int64
+	// largest is the largest event, and largestRow its row or nil.
+	largest    sink.Event
+	largestRow *image
+}
+
+// encode gives the events their versions, and applies the limit on their size.
+func (l *lane) encode(events []event) (*payload, error) {
+	p, limits, now := &payload{events: make([]sink.Event, 0, len(events))}, l.def.Limits, l.opts.Clock.Now()
+	for _, e := range events {
+		if e.mark != nil {
+			*e.mark = l.encoder.nextVersion()
+			continue
+		}
+		one := l.encoder.encode(e, now)
+		if int64(one.Size()) > limits.EventBytesMax && e.image != nil {
+			if limits.OnOversize != report.OversizeKey {
+				return nil, l.errOversize(
+					one,
+					e.image,
+					errors.New("the limit is "+bytesize.Format(limits.EventBytesMax)),
+				)
+			}
+			e.keyOnly, p.oversized = true, p.oversized+1
+			one = l.encoder.encode(e, now)
+		}
+		if p.events = append(p.events, one); one.Size() > p.largest.Size() {
+			p.largest, p.largestRow = one, e.image
+		}
+	}
+	return p, nil
+}
+
+func (l *lane) send(ctx context.Context, events []event) error {
+	p, err := l.encode(events)
+	if err != nil || len(p.events) == 0 {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, sinkTimeout)
+	defer cancel()
+	if err = l.out.Send(ctx, p.events); err == nil {
+		l.counts.events.Add(int64(len(p.events)))
+		l.counts.oversized.Add(p.oversized)
+		return nil
+	}
+	if l.closeSink(); errors.Is(err, sink.ErrTooLarge) {
+		return l.errOversize(p.largest, p.largestRow, err)
+	} else if errors.Is(err, context.DeadlineExceeded) {
+		err = fmt.Errorf("the sink did not respond within %v: %w", sinkTimeout, err)
+	}
+	return &sinkError{error: err}
+}
+
+func (l *lane) errOversize(encoded sink.Event, m *image, cause error) error {
+	const keyRunesMax = 256
+	out := &sinkError{error: fmt.Errorf("an event of %s has %s: %w; run ctl feed resume %s with --max-event-size set "+
+		"to what the sink accepts, and with --on-oversize key to send only the key of larger events", encoded.Topic,
+		bytesize.Format(int64(encoded.Size())), cause, l.def.Name)}
+	if m != nil {
+		out.key = fmt.Sprintf("%.*s", keyRunesMax, m.key)
+	}
+	return out
+}

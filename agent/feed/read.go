@@ -1,0 +1,278 @@
+package feed
+
+import (
+	"bytes"
+	"cmp"
+
+	"helenus/agent/coord"
+	"helenus/internal/cql/schema"
+	"helenus/internal/ring"
+	"helenus/store/row"
+)
+
+// read is one command for some replicas. It fetches either the rows of targets, or a page of all rows in a range.
+type read struct {
+	batch    *batch
+	command  row.Command
+	replicas []*ring.Node
+	shapes   *shapes
+	done     chan<- *read
+	err      error
+	size     int // its part of batch.size
+
+	targets []*target // in the order of the table
+
+	deletion *change // the deleted range, or nil in a scan
+	page     page
+	covered  coverage // by the pages before this one
+}
+
+// target is a changed row.
+type target struct {
+	changes []*change
+	image   image
+}
+
+// page is the result of reading a range of rows or partitions.
+type page struct {
+	images   []image
+	coverage coverage
+	// If more is set, the next page begins after key, or within it if after has an Order.
+	more  bool
+	key   row.Key
+	after row.Clustering
+}
+
+// pageRows limits the rows and partitions that a page visits.
+const pageRows = 2000
+
+func (b *batch) newRead(t *schema.Table, replicas []*ring.Node) *read {
+	return &read{
+		batch:    b,
+		command:  row.Command{Table: t, Now: b.now},
+		replicas: replicas,
+		shapes:   b.encoder.shapesOf(t),
+	}
+}
+
+// selectRows adds the sorted changes of a partition.
+func (r *read) selectRows(changes []*change) {
+	command := &r.command
+	command.Keys, command.Filter.Slices = append(command.Keys, changes[0].key), command.Filter.Slices[:0]
+	first := 0
+	for i, c := range changes {
+		if i == 0 || compareRows(changes[first], c) != 0 {
+			if first, r.targets = i, append(r.targets, new(target)); !c.written.Static {
+				command.Filter.Slices = append(command.Filter.Slices, row.RowSlice(c.table, c.written.Clustering))
+			}
+		}
+		c.read, c.target = r, r.targets[len(r.targets)-1]
+		c.target.changes, command.Now = changes[first:i+1], min(command.Now, c.second-readBackSeconds)
+	}
+}
+
+func (r *read) selectRange(c *change) {
+	r.deletion, r.covered = c, coverage{reached: c.span.start.Bound.Order}
+	r.command.Keys, r.command.Filter.Slices = []row.Key{c.key}, []row.Slice{c.span.slice()}
+	r.command.Now, r.command.Limits.Rows = min(r.command.Now, c.second-readBackSeconds), pageRows
+}
+
+// nextPage moves the command past its page.
+func (r *read) nextPage() {
+	p, c := &r.page, &r.command
+	if c.After, c.AfterValues, r.covered = p.after.Order, p.after.Values, p.coverage; c.Keys == nil {
+		c.Start = row.KeyBound(p.key, c.After != nil)
+	}
+}
+
+func (r *read) start(done chan<- *read) {
+	r.done, r.size = done, 0
+	r.batch.opts.Coord.ReadFrom(r.replicas, &coord.Read{Command: &r.command, State: r.batch.state, Done: r})
+}
+
+// ReadDone implements coord.ReadOwner.
+func (r *read) ReadDone(result *coord.Read) {
+	r.err = result.Err
+	r.done <- r
+}
+
+// Partitions implements coord.ReadOwner. Each call starts afresh.
+func (r *read) Partitions(ps row.Partitions) error {
+	r.batch.size.Add(int64(-r.size))
+	if r.size = 0; r.targets != nil {
+		return (&targetReader{read: r, left: r.targets}).readAll(ps)
+	}
+	r.page = page{coverage: r.covered}
+	return (&pageReader{read: r}).readAll(ps)
+}
+
+// charge counts the memory for some events of a row.
+func (r *read) charge(m *image, events int) error {
+	n := events * m.size()
+	if r.size += n; r.batch.size.Add(int64(n)) > batchBytes && r.batch.limited {
+		return errFull
+	}
+	return nil
+}
+
+// targetReader finds the targets in the result of a read.
+type targetReader struct {
+	*read
+	left    []*target
+	merger  row.RowMerger
+	scratch imager
+}
+
+func (r *targetReader) readAll(ps row.Partitions) error {
+	for {
+		p, err := ps.Next()
+		if err != nil {
+			return err
+		}
+		err = r.resolve(
+			nil,
+			row.Live(),
+			func(c *change) bool { return p == nil || !bytes.Equal(c.key.Bytes, p.Key().Bytes) },
+		)
+		if p == nil || err != nil {
+			return err
+		}
+		if err := r.readPartition(p); err != nil {
+			return err
+		}
+	}
+}
+
+// readPartition reads p to its end, so that all of it is repaired.
+func (r *targetReader) readPartition(p row.Partition) error {
+	key, covering := p.Key().Bytes, p.Deletion()
+	here := func(c *change) bool { return bytes.Equal(c.key.Bytes, key) }
+	err := r.resolve(p.StaticRow(), covering, func(c *change) bool { return here(c) && c.written.Static })
+	for err == nil {
+		var item *row.Unfiltered
+		if item, err = p.Next(); err != nil {
+			return err
+		} else if item == nil {
+			return r.resolve(nil, covering, here)
+		}
+		order := orderOf(item)
+		compare := func(c *change) int { return bytes.Compare(c.written.Clustering.Order, order) }
+		err = cmp.Or(r.resolve(nil, covering, func(c *change) bool { return here(c) && compare(c) < 0 }),
+			r.resolve(item.Row, covering, func(c *change) bool { return here(c) && compare(c) == 0 }))
+		if m := item.Marker; m != nil {
+			if covering = p.Deletion(); m.After.Supersedes(covering) {
+				covering = m.After
+			}
+		}
+	}
+	return err
+}
+
+func orderOf(item *row.Unfiltered) []byte {
+	if item.Row != nil {
+		return item.Row.Clustering.Order
+	}
+	return item.Marker.Bound.Order
+}
+
+// resolve gives the next targets their current row, which may be nil, for as long as their changes match.
+func (r *targetReader) resolve(current *row.Row, covering row.Deletion, match func(*change) bool) error {
+	for ; len(r.left) > 0 && match(r.left[0].changes[0]); r.left = r.left[1:] {
+		t := r.left[0]
+		for _, c := range t.changes {
+			c.applied = c.isIn(current, covering, &r.merger)
+		}
+		c, state := t.changes[0], current
+		if state == nil {
+			state = &row.Row{Static: c.written.Static, Clustering: c.written.Clustering, Liveness: row.NoLiveness()}
+		}
+		t.image = r.scratch.image(r.shapes, c.key.Bytes, state, r.batch.now)
+		if err := r.charge(&t.image, len(t.changes)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pageReader fills the page of a read.
+type pageReader struct {
+	*read
+	visited int
+	scratch imager
+}
+
+func (r *pageReader) readAll(ps row.Partitions) error {
+	for !r.page.more {
+		p, err := ps.Next()
+		if p == nil || err != nil {
+			return err
+		}
+		if err := r.readPartition(p); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *pageReader) readPartition(p row.Partition) error {
+	t, deleted := r.command.Table, !p.Deletion().IsLive()
+	var err error
+	if c := r.deletion; c != nil {
+		r.page.coverage.complete = p.Deletion().Covers(c.written.Deletion.Timestamp)
+	} else if hasStatic := p.StaticRow() != nil || deleted && len(t.Statics) > 0; hasStatic && !r.command.Continues(p.Key()) {
+		err = r.add(p, cmp.Or(p.StaticRow(), deletedRow(p.Deletion(), true)))
+	}
+	for empty := true; err == nil && !r.page.more; empty = false {
+		var item *row.Unfiltered
+		switch item, err = p.Next(); {
+		case err != nil:
+		case item == nil:
+			if empty && deleted && len(t.Clustering) == 0 {
+				err = r.add(p, deletedRow(p.Deletion(), false))
+			}
+			if r.deletion == nil {
+				r.endIfFull(p, row.Clustering{})
+			}
+			return err
+		case item.Row != nil:
+			if err = r.add(p, item.Row); len(t.Clustering) > 0 {
+				r.endIfFull(p, item.Row.Clustering)
+			}
+		case r.deletion != nil:
+			r.page.coverage.add(item.Marker, r.deletion)
+		}
+	}
+	return err
+}
+
+func (r *pageReader) add(p row.Partition, current *row.Row) error {
+	m := r.scratch.image(r.shapes, p.Key().Bytes, current, r.batch.now)
+	if m.after == nil && r.deletion != nil {
+		return nil
+	}
+	r.page.images = append(r.page.images, m)
+	return r.charge(&m, 1)
+}
+
+// endIfFull ends a full page after a row, or after the partition if at is zero.
+func (r *pageReader) endIfFull(p row.Partition, at row.Clustering) {
+	if r.visited++; r.visited >= pageRows || r.size >= batchBytes/2 {
+		r.page.more, r.page.key = true, row.Key{Prefix: p.Key().Prefix, Bytes: bytes.Clone(p.Key().Bytes)}
+		r.page.after = row.Clustering{Order: bytes.Clone(at.Order), Values: bytes.Clone(at.Values)}
+	}
+}
+
+// coverage finds out whether the tombstones in a read include a range deletion.
+type coverage struct {
+	reached  []byte // the range is covered from its start to this position
+	open     bool   // and beyond, up to the next marker
+	complete bool
+}
+
+func (v *coverage) add(m *row.Marker, c *change) {
+	if !v.open && bytes.Compare(m.Bound.Order, v.reached) > 0 {
+		return
+	}
+	v.reached, v.open = bytes.Clone(m.Bound.Order), m.After.Covers(c.written.Deletion.Timestamp)
+	v.complete = v.complete || bytes.Compare(v.reached, c.span.end.Bound.Order) >= 0
+}

@@ -1,0 +1,237 @@
+package feed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/bits"
+	"slices"
+	"time"
+
+	"helenus/agent/job"
+	"helenus/agent/replica"
+	"helenus/internal/assert"
+	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
+	"helenus/internal/meta"
+	"helenus/internal/ring"
+	"helenus/internal/token"
+	"helenus/store/row"
+)
+
+// checkpoint is the part of a scan that another publisher can continue from.
+type checkpoint struct {
+	Requests uint64   // laneState.Requests when the scan began
+	Tables   tableSet // those that remain; the lowest is being scanned
+	Begin    string   `json:",omitzero"` // a version from before that table's first read; empty if it has not begun
+	Token    string   `json:",omitzero"` // the tokens before this one are done
+}
+
+// scan publishes the rows of a lane again, one table after another (rules 12 and 13). Its pages alternate with the
+// lane's other batches, so it needs no snapshot.
+type scan struct {
+	checkpoint
+	saved time.Time
+	// The next page begins at start, and after that row if it has an Order. A schema change can make them meaningless,
+	// so they hold only for one fingerprint.
+	start       row.Bound
+	after       row.Clustering
+	fingerprint uint32
+}
+
+const (
+	checkpointInterval = time.Minute
+	// scanRest is the time between two scans of a lane, in which further requests are merged.
+	scanRest = 15 * time.Second
+	// checkpointTokenMax bounds a checkpoint, because a token of ByteOrderedPartitioner is a whole key.
+	checkpointTokenMax = 64
+	readsPerScanBatch  = 16
+)
+
+// errMoving means that a scan waits for the end of a movement, which is no failure.
+var errMoving = errors.New("the rows are moving between nodes")
+
+// continueScan publishes one batch of a scan if one is due, and reports whether it did.
+func (l *lane) continueScan(ctx context.Context) bool {
+	v := l.view.Load()
+	state := v.lane(l.id)
+	if state == nil || state.Due == 0 || time.Now().Before(l.scanAt) {
+		return false
+	}
+	delay, err := l.attempt(ctx, &l.scanTrouble, func() error {
+		s, err := meta.Await(ctx, l.opts.Metadata, meta.AtLeast(v.Epoch))
+		if err != nil {
+			return err
+		}
+		if l.scan == nil || l.scan.Tables == state.Due && l.scan.Begin == "" { // nothing is done that a request undoes
+			l.beginScan(s, state)
+		}
+		err = l.opts.Scheduler.Do(
+			elastic.Feed,
+			func() error { return l.scanBatch(ctx, s, v.byID(l.id.Feed).scanReason) },
+		)
+		if errors.Is(err, errMoving) {
+			l.scanAt, err = time.Now().Add(time.Second), nil
+		}
+		if err != nil {
+			return fmt.Errorf("scan: %w", err)
+		}
+		return l.saveScan(ctx)
+	})
+	if err != nil {
+		l.scanAt = time.Now().Add(delay)
+	}
+	return err == nil
+}
+
+// beginScan starts a scan, or continues that of a former publisher.
+func (l *lane) beginScan(s *meta.State, state *laneState) {
+	l.published = window{} // rule 9
+	l.scan = &scan{checkpoint: checkpoint{Requests: state.Requests, Tables: state.Due}, saved: time.Now()}
+	if c := state.Scan; c != nil && c.Requests == state.Requests {
+		l.scan.checkpoint = *c
+		if at, err := s.Partitioner.Parse(c.Token); err != nil || c.Token == "" {
+			l.scan.Begin = ""
+		} else {
+			l.scan.start, l.scan.fingerprint = row.TokenBound(
+				at,
+				true,
+			), fingerprint(
+				s,
+				findTable(s, l.scan.table(&l.def)),
+			)
+		}
+	}
+}
+
+func (x *scan) table(d *definition) string { return d.Tables[bits.TrailingZeros64(uint64(x.Tables))] }
+
+// scanBatch publishes the next pages. It advances l.scan only if the sink has them.
+func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err error) {
+	defer assert.Recover(&err)
+	b, x := l.newBatch(s), *l.scan
+	for i := 0; i < readsPerScanBatch && x.Tables != 0 && b.size.Load() < batchBytes/2; i++ {
+		if err := b.scanPage(&x, reason); err != nil {
+			return err
+		}
+	}
+	if err := b.flush(ctx); err != nil {
+		return err
+	}
+	*l.scan = x
+	return nil
+}
+
+// scanPage adds the events of one read, and moves x past it.
+func (b *batch) scanPage(x *scan, reason string) error {
+	name, p := x.table(&b.def), b.state.Partitioner
+	t, whole := findTable(b.state, name), laneRanges(p, b.def.Lanes)[b.id.Lane]
+	if x.Begin == "" || x.fingerprint != fingerprint(b.state, t) {
+		x.start, _ = row.RangeBounds(whole)
+		x.Begin, x.Token, x.after, x.fingerprint = b.encoder.nextVersion(), "", row.Clustering{}, fingerprint(
+			b.state,
+			t,
+		)
+		if t == nil {
+			b.endTable(x, "table_dropped")
+			return nil
+		}
+		b.events = append(b.events, event{control: &control{Op: "scan_begin", Source: sourceOf(name), Reason: reason}})
+	}
+	end := segmentEnd(b.state, t, x.start, whole.Right)
+	replicas, err := b.allReplicas(t, end)
+	if err != nil {
+		return err
+	}
+	r := b.newRead(t, replicas)
+	c := &r.command
+	c.Start, c.After, c.AfterValues = x.start, x.after.Order, x.after.Values
+	c.Filter.Slices, c.Limits.Rows = row.AllRows(), pageRows
+	_, c.End = row.RangeBounds(token.Range{Right: end})
+	if err := b.runReads(r); err != nil {
+		return err
+	}
+	switch b.addPage(r); {
+	case r.page.more:
+		r.nextPage()
+		x.start, x.after, x.Token = c.Start, r.page.after, p.Format(p.Token(r.page.key.Bytes))
+	case end != whole.Right:
+		x.start, x.after, x.Token = row.TokenBound(end, false), row.Clustering{}, p.Format(end)
+	default:
+		b.endTable(x, "scan_end")
+	}
+	return nil
+}
+
+func (b *batch) endTable(x *scan, op string) {
+	below := x.Begin
+	b.events = append(b.events, event{control: &control{Op: op, Source: sourceOf(x.table(&b.def)), Below: &below}})
+	x.Tables, x.Begin, x.Token = x.Tables&(x.Tables-1), "", ""
+}
+
+// segmentEnd returns the last token, up to end, that has the same replicas as start. The minimum token stands for the
+// end of the ring.
+func segmentEnd(s *meta.State, t *schema.Table, start row.Bound, end token.Token) token.Token {
+	for p := s.Placement(t.Keyspace); p != nil; p = p.OtherRing() {
+		tokens := p.Topology.Tokens()
+		i, _ := replica.Span(s.Partitioner, tokens, start, row.Bound{Open: true})
+		if i < len(tokens) && tokens[i].IsMin() { // it ends the last range, and no key has it
+			i++
+		}
+		if i < len(tokens) && (end.IsMin() || tokens[i].Less(end)) {
+			end = tokens[i]
+		}
+	}
+	return end
+}
+
+// allReplicas returns a token's replicas in the feed's datacenter, if all are up and none is changing.
+func (b *batch) allReplicas(t *schema.Table, at token.Token) ([]*ring.Node, error) {
+	p := b.state.Placement(t.Keyspace)
+	replicas := b.def.local(p.Replicas(at))
+	if second := p.SecondWriteSet(at); second != nil {
+		second = b.def.local(second)
+		isNew := func(n *ring.Node) bool { return !has(replicas, n.HostID) }
+		if len(second) != len(replicas) || slices.ContainsFunc(second, isNew) {
+			return nil, errMoving
+		}
+	}
+	if len(replicas) == 0 {
+		return nil, b.def.errNoReplicas(t)
+	}
+	if n := find(replicas, func(n *ring.Node) bool { return !b.opts.Members.Alive(n.HostID) }); n != nil {
+		return nil, fmt.Errorf(
+			"all replicas must be read, and node %s is down; start, replace or remove it",
+			n.Endpoint.Addr(),
+		)
+	}
+	return replicas, nil
+}
+
+// saveScan stores the end of the scan in the record, or a checkpoint if one is due.
+func (l *lane) saveScan(ctx context.Context) error {
+	x := l.scan
+	ended := x.Tables == 0
+	if due := time.Since(x.saved) >= checkpointInterval && len(x.Token) <= checkpointTokenMax; !due && !ended {
+		return nil
+	}
+	x.saved = time.Now()
+	err := l.update(ctx, func(r *record) error {
+		switch state := r.lane(l.id); {
+		case state == nil || state.Requests != x.Requests: // another scan must follow
+			return job.ErrUnchanged
+		case ended:
+			state.Due, state.Scan = 0, nil
+		default:
+			state.Scan = &x.checkpoint
+		}
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("save the progress of a scan: %w", err)
+	}
+	if ended {
+		l.scan, l.scanAt = nil, time.Now().Add(scanRest)
+	}
+	return nil
+}

@@ -1,0 +1,54 @@
+package sink
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"fmt"
+
+	"helenus/internal/bucket"
+)
+
+// objects writes each batch as an object of gzip-compressed JSON lines, named FEED/LANE/VERSION.jsonl.gz after its
+// first event.
+type objects struct {
+	to     bucket.Bucket
+	prefix string
+	zip    *gzip.Writer
+}
+
+func (e Env) prepareBucket(o Options) (opener, error) {
+	u, err := bucket.ParseURL(o.URL)
+	if err != nil {
+		return nil, err
+	}
+	if o.Credentials != "" {
+		return nil, errors.New("a bucket takes no --credentials; nodes use the usual AWS variables, files or roles")
+	}
+	return func(ctx context.Context) (Sink, error) {
+		to, err := e.OpenBucket(ctx, u)
+		if err != nil {
+			return nil, err
+		}
+		zip, _ := gzip.NewWriterLevel(nil, gzip.BestSpeed) // the level is valid
+		return &objects{to, fmt.Sprintf("%s/%02d/", o.Feed, o.Lane), zip}, nil
+	}, nil
+}
+
+// Send implements Sink.
+func (s *objects) Send(ctx context.Context, events []Event) error {
+	var body bytes.Buffer
+	s.zip.Reset(&body)
+	for _, e := range events {
+		_, _ = s.zip.Write(e.Value) // Close repeats any error
+		_, _ = s.zip.Write([]byte{'\n'})
+	}
+	if err := s.zip.Close(); err != nil {
+		return err
+	}
+	return s.to.Put(ctx, s.prefix+events[0].Version+".jsonl.gz", &body)
+}
+
+// Close implements Sink.
+func (*objects) Close() {}

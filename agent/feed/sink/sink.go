@@ -1,0 +1,106 @@
+// Package sink delivers the events of a changefeed to Kafka, a webhook or a bucket. It knows nothing about their
+// content, and does not retry: after an error, its caller opens a new Sink and reads the rows again.
+package sink
+
+import (
+	"context"
+	"errors"
+	"net"
+	"strings"
+
+	"helenus/internal/bucket"
+)
+
+// Sink receives the events of one lane. It is not safe for concurrent use.
+type Sink interface {
+	// Send returns nil when the destination has stored all events. After an error it may have any of them.
+	Send(ctx context.Context, events []Event) error
+	Close()
+}
+
+// Event is an encoded event.
+type Event struct {
+	Topic      string // without the feed's prefix
+	Version    string
+	Key, Value []byte // JSON; a control event has no Key
+	Hash       uint32 // of the partition key
+	Deletes    bool   // the row does not exist
+}
+
+// Size returns the number of bytes that count towards Options.EventBytesMax.
+func (e Event) Size() int { return len(e.Key) + len(e.Value) }
+
+// ErrTooLarge means that the destination has rejected an event for its size.
+var ErrTooLarge = errors.New("the sink rejects an event as too large")
+
+// Env is how sinks reach the outside world; see platform.Env.
+type Env struct {
+	Dial       func(ctx context.Context, address string) (net.Conn, error)
+	OpenBucket func(context.Context, bucket.URL) (bucket.Bucket, error)
+	ReadFile   func(name string) ([]byte, error)
+}
+
+// Options describe the Sink of one lane.
+type Options struct {
+	URL, Credentials string
+	Feed             string
+	Lane             int
+	EventBytesMax    int
+}
+
+// Kind is a kind of destination.
+type Kind int
+
+// The kinds of destination.
+const (
+	Kafka Kind = iota + 1
+	Webhook
+	Bucket
+)
+
+// KindOf returns the kind of a URL, or 0.
+func KindOf(address string) Kind {
+	switch scheme, _, _ := strings.Cut(address, "://"); scheme {
+	case "kafka", "kafka+tls":
+		return Kafka
+	case "http", "https":
+		return Webhook
+	case "s3", "file":
+		return Bucket
+	}
+	return 0
+}
+
+// opener connects to a destination whose options are valid.
+type opener func(context.Context) (Sink, error)
+
+// Check validates the URL and this node's credentials without connecting. Its errors quote neither.
+func (e Env) Check(o Options) error {
+	_, err := e.prepare(o)
+	return err
+}
+
+// Open returns a Sink. It reads the credentials again each time. With Kafka, it fences all earlier Sinks of the lane.
+func (e Env) Open(ctx context.Context, o Options) (Sink, error) {
+	open, err := e.prepare(o)
+	if err != nil {
+		return nil, err
+	}
+	return open(ctx)
+}
+
+func (e Env) prepare(o Options) (opener, error) {
+	switch kind := KindOf(o.URL); {
+	case kind == 0:
+		return nil, errors.New("invalid sink URL: it must begin with kafka://, kafka+tls://, https://, http://, " +
+			"s3:// or file://")
+	case kind == Bucket:
+		return e.prepareBucket(o)
+	case strings.ContainsAny(o.URL, "@?#"):
+		return nil, errors.New("invalid sink URL: it must have no user, password or query, because all nodes store " +
+			"it; put secrets in a file and name it with --credentials")
+	case kind == Kafka:
+		return e.prepareKafka(o)
+	}
+	return e.prepareWebhook(o)
+}

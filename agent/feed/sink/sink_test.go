@@ -1,0 +1,131 @@
+package sink
+
+import (
+	"context"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/kfake"
+)
+
+const secret = "hunter2"
+
+// testEnv has the credentials c, and the certificate of a server, if any, in ca.pem.
+func testEnv(properties string, server *httptest.Server) Env {
+	return Env{
+		Dial: func(ctx context.Context, to string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "tcp", to)
+		},
+		ReadFile: func(name string) ([]byte, error) {
+			switch name {
+			case "feeds/c.properties":
+				return []byte(properties), nil
+			case "ca.pem":
+				return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw}), nil
+			}
+			return nil, &fs.PathError{Path: name, Err: fs.ErrNotExist}
+		},
+	}
+}
+
+func open(t *testing.T, e Env, address string) (Sink, error) {
+	s, err := e.Open(t.Context(), Options{URL: address, Credentials: "c", Feed: "f", EventBytesMax: 1 << 10})
+	if err == nil {
+		t.Cleanup(s.Close)
+	}
+	return s, err
+}
+
+func send(t *testing.T, e Env, address string, events ...Event) error {
+	s, err := open(t, e, address)
+	if err != nil {
+		return err
+	}
+	return s.Send(t.Context(), events)
+}
+
+// wantError checks that an error has some words and no secret, or that it is nil if there are none.
+func wantError(t *testing.T, err error, words string) {
+	t.Helper()
+	if text := fmt.Sprint(
+		err,
+	); (err == nil) != (words == "") || !strings.Contains(text, words) ||
+		strings.Contains(text, secret) {
+		t.Fatalf("got %v, want %q", err, words)
+	}
+}
+
+func TestInvalidOptions(t *testing.T) {
+	for _, c := range [][3]string{
+		{secret, "", "must begin with"},
+		{"kafka://a:" + secret + "@b", "", "--credentials"},
+		{"https://a/?token=" + secret, "", "--credentials"},
+		{"kafka://a/b/c", "", "TOPIC_PREFIX"},
+		{"kafka://a", "password=" + secret, "mechanism"},
+		{"kafka://a", "ca_file=x", "line 1"},
+		{"https://a", "# comment\n" + secret, "line 2"},
+		{"https://a", "key_file=" + secret, "key_file"},
+		{"http://a", "", "unencrypted"},
+		{"s3://a", "", "takes no --credentials"},
+	} {
+		_, err := open(t, testEnv(c[1], nil), c[0])
+		wantError(t, err, c[2])
+	}
+	wantError(t, Env{}.Check(Options{URL: "https://a", Credentials: "../" + secret}), "invalid credentials")
+}
+
+func TestWebhook(t *testing.T) {
+	bodies := make(chan string, 10)
+	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch body, _ := io.ReadAll(r.Body); {
+		case r.Header.Get("Authorization") != "Bearer "+secret:
+			http.Error(w, secret, http.StatusUnauthorized)
+		case r.URL.Path == "/moved":
+			http.Redirect(w, r, "/", http.StatusFound)
+		case len(body) > 5:
+			w.WriteHeader(http.StatusRequestEntityTooLarge)
+		default:
+			bodies <- string(body)
+		}
+	}))
+	defer server.Close()
+	e, one := testEnv("ca_file=ca.pem\nauthorization = Bearer "+secret, server), Event{Value: []byte("1")}
+	wantError(t, send(t, e, server.URL, one, one, one), "")
+	if got := <-bodies + <-bodies; got != "[1][1,1]" {
+		t.Errorf("got %s", got)
+	}
+	wantError(t, send(t, e, server.URL, Event{Value: []byte("123456")}), "too large")
+	wantError(t, send(t, e, server.URL+"/moved", one), "302")
+	wantError(t, send(t, testEnv("ca_file=ca.pem", server), server.URL, one), "credentials")
+	wantError(t, send(t, testEnv("", nil), server.URL, one), "certificate")
+}
+
+func TestKafka(t *testing.T) {
+	server := httptest.NewTLSServer(nil) // only for its certificate
+	server.Close()
+	brokers := kfake.MustCluster(kfake.NumBrokers(1), kfake.SeedTopics(3, "p.t"), kfake.TLS(server.TLS),
+		kfake.EnableSASL(), kfake.Superuser("SCRAM-SHA-256", "me", secret))
+	t.Cleanup(brokers.Close)
+	login := "ca_file=ca.pem\nmechanism=SCRAM-SHA-256\nusername=me\npassword=" + secret
+	e, address := testEnv(login, server), "kafka+tls://"+brokers.ListenAddrs()[0]+"/p"
+	one := Event{Topic: "t", Key: []byte("1"), Value: []byte("1"), Hash: 10, Deletes: true}
+	former, err := open(t, e, address)
+	wantError(t, err, "")
+	wantError(t, send(t, e, address, one), "")
+	if got := brokers.PartitionInfo("p.t", 2).HighWatermark; got != 3 {
+		t.Errorf("the partition has %d records, want the event, a tombstone and the commit", got)
+	}
+	wantError(t, former.Send(t.Context(), []Event{one}), "Kafka")
+	wantError(t, send(t, e, address, Event{Topic: "t", Value: make([]byte, 4<<10)}), "too large")
+	wantError(t, send(t, testEnv(login+"x", server), address, one), "credentials")
+	if !testing.Short() { // the client retries for seconds
+		wantError(t, send(t, e, address, Event{Topic: "none"}), "topic p.none: the topic does not exist")
+	}
+}

@@ -1,0 +1,98 @@
+package sink
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+)
+
+// webhook posts each batch as a JSON array. It follows no redirects, which could take rows and credentials elsewhere.
+type webhook struct {
+	address   string
+	login     credentials
+	transport *http.Transport
+}
+
+// responseBytesMax is how much of a response is read, so that its connection can be used again.
+const responseBytesMax = 64 << 10
+
+func (e Env) prepareWebhook(o Options) (opener, error) {
+	u, err := url.Parse(o.URL)
+	if err != nil || u.Hostname() == "" {
+		return nil, errors.New("invalid sink URL: use https://HOST[:PORT]/PATH")
+	}
+	secure, local := u.Scheme == "https", u.Hostname() == "localhost" || net.ParseIP(u.Hostname()).IsLoopback()
+	if o.Credentials != "" && !secure && !local {
+		return nil, errors.New("http:// would send the credentials unencrypted; use https://")
+	}
+	login, config, err := e.readCredentials(o.Credentials, secure, "authorization", "username", "password")
+	return func(context.Context) (Sink, error) {
+		return &webhook{o.URL, login, &http.Transport{
+			DialContext:            func(ctx context.Context, _, to string) (net.Conn, error) { return e.Dial(ctx, to) },
+			TLSClientConfig:        config,
+			TLSHandshakeTimeout:    connectTimeout,
+			MaxResponseHeaderBytes: responseBytesMax,
+		}}, nil
+	}, err
+}
+
+// Send implements Sink. It splits a batch that the server finds too large.
+func (s *webhook) Send(ctx context.Context, events []Event) error {
+	status, err := s.post(ctx, events)
+	switch half := len(events) / 2; {
+	case err != nil:
+		return fmt.Errorf("post to the webhook: %w", err)
+	case status/100 == 2:
+		return nil
+	case status == http.StatusRequestEntityTooLarge && half == 0:
+		return ErrTooLarge
+	case status == http.StatusRequestEntityTooLarge:
+		if err := s.Send(ctx, events[:half]); err != nil {
+			return err
+		}
+		return s.Send(ctx, events[half:])
+	case status == http.StatusUnauthorized || status == http.StatusForbidden:
+		return fmt.Errorf("the webhook responds with %d %s; check the feed's credentials", status,
+			http.StatusText(status))
+	}
+	// The response's own text is left out, because it may repeat rows or credentials.
+	return fmt.Errorf("the webhook responds with %d %s", status, http.StatusText(status))
+}
+
+func (s *webhook) post(ctx context.Context, events []Event) (status int, _ error) {
+	size := 1
+	for _, e := range events {
+		size += len(e.Value) + 1
+	}
+	body := append(make([]byte, 0, size), '[')
+	for _, e := range events {
+		body = append(append(body, e.Value...), ',')
+	}
+	body[size-1] = ']'
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, s.address, bytes.NewReader(body))
+	if err != nil {
+		return 0, err
+	}
+	request.Header.Set("Content-Type", "application/json")
+	request.Header["Idempotency-Key"] = nil // not sent, but lets the transport retry if an idle connection was closed
+	if value := s.login["authorization"]; value != "" {
+		request.Header.Set("Authorization", value)
+	} else if name := s.login["username"]; name != "" {
+		request.SetBasicAuth(name, s.login["password"])
+	}
+	response, err := s.transport.RoundTrip(request)
+	if err != nil {
+		return 0, err
+	}
+	defer response.Body.Close()
+	_, _ = io.CopyN(io.Discard, response.Body, responseBytesMax) // only the status matters
+	return response.StatusCode, nil
+}
+
+// Close implements Sink.
+func (s *webhook) Close() { s.transport.CloseIdleConnections() }

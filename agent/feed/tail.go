@@ -1,0 +1,105 @@
+package feed
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"sync/atomic"
+	"time"
+
+	"helenus/agent/feed/sink"
+	"helenus/internal/adminapi/report"
+)
+
+// tail is the sink of a temporary feed, which hands its events to ctl feed tail. The feed has one lane, on the node
+// that ctl is connected to.
+type tail struct {
+	batches chan []sink.Event
+	polled  atomic.Pointer[time.Time]
+}
+
+const (
+	tailURL = "tail:"
+	// tailWait is how long a request waits for events, and tailExpiry how long a tail lasts without a request.
+	tailWait, tailExpiry = 2 * time.Second, 30 * time.Second
+)
+
+// Send implements sink.Sink.
+func (t *tail) Send(ctx context.Context, events []sink.Event) error {
+	select {
+	case t.batches <- events:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// Close implements sink.Sink.
+func (*tail) Close() {}
+
+func (t *tail) touch() { t.polled.Store(new(time.Now())) }
+
+func (f *Feeds) startTail(ctx context.Context, q report.FeedTail) (report.FeedName, error) {
+	name, t := fmt.Sprintf("tail-%08x", uint32(f.random())), &tail{batches: make(chan []sink.Event)}
+	t.touch()
+	f.mu.Lock()
+	f.expireTailsLocked()
+	f.tails[name] = t
+	f.mu.Unlock()
+	return report.FeedName{Name: name}, f.start(ctx, f.withDefaults(report.FeedSettings{
+		Name: name, Tables: []string{q.Table}, URL: tailURL, Lanes: 1, NoInitialScan: true,
+		Limits: report.FeedLimits{RetentionBytes: 1 << 30, EventBytesMax: 1 << 20, OnOversize: report.OversizeKey},
+	}))
+}
+
+func (f *Feeds) expireTailsLocked() {
+	maps.DeleteFunc(f.tails, func(_ string, t *tail) bool { return time.Since(*t.polled.Load()) > tailExpiry })
+}
+
+func (f *Feeds) tailOf(name string) (*tail, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.expireTailsLocked(); f.tails[name] == nil || f.view.Load().byName(name) == nil {
+		return nil, report.Errorf(report.NotFound, "the temporary feed %q has ended: it was dropped, its node has "+
+			"restarted, or its events were not fetched for %v", name, tailExpiry)
+	}
+	return f.tails[name], nil
+}
+
+func (f *Feeds) tailEvents(ctx context.Context, q report.FeedName) (report.FeedEvents, error) {
+	out := report.FeedEvents{Events: []string{}}
+	t, err := f.tailOf(q.Name)
+	if err != nil {
+		return out, err
+	}
+	t.touch()
+	ctx, cancel := context.WithTimeout(ctx, tailWait)
+	defer cancel()
+	select {
+	case <-ctx.Done():
+	case events := <-t.batches:
+		for _, e := range events {
+			out.Events = append(out.Events, string(e.Value))
+		}
+	}
+	if d := f.view.Load().byName(q.Name); d != nil {
+		out.Problem = f.announcedOf(d.ID).Problem
+	}
+	return out, nil
+}
+
+// dropAbandonedTails drops the temporary feeds of this node whose events nobody fetches.
+func (f *Feeds) dropAbandonedTails(ctx context.Context, v *view) error {
+	for _, d := range v.feeds {
+		if !d.isTail() || d.lanes[0].Publisher != f.opts.Self.String() {
+			continue
+		}
+		if _, ended := f.tailOf(d.Name); ended == nil {
+			continue
+		}
+		if _, err := f.drop(ctx, report.FeedName{Name: d.Name}); err != nil && report.KindOf(err) != report.NotFound {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,173 @@
+package feed
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"helenus/internal/checked"
+	"helenus/internal/meta"
+	"helenus/internal/pause"
+)
+
+// workers starts and stops this node's reporters and lanes as the metadata changes. One goroutine uses it.
+type workers struct {
+	*Feeds
+	process uint64 // see laneState.Process; 0 until the first claim
+	running []runningWorker
+	wg      sync.WaitGroup
+}
+
+// worker is a reporter or a lane.
+type worker interface{ run(context.Context) }
+
+type runningWorker struct {
+	worker
+	cancel context.CancelFunc
+}
+
+func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
+	v := w.view.Load()
+	if v.Epoch != s.Epoch {
+		return nil // a lane must not read with metadata from before its term; another call follows
+	}
+	if _, ok := w.opts.Backup.Identity(s); ok && s.Founded() {
+		w.checked.Store(true)
+	}
+	var wanted []worker
+	var lanes []*lane
+	for _, r := range w.allReporters() {
+		wanted = append(wanted, r)
+	}
+	unclaimed := false
+	w.eachOwnLane(s, v.feeds, func(d *feed, i int) {
+		if r := w.reporterOf(d.ID); !w.hasClaimed(&d.lanes[i]) {
+			unclaimed = true
+		} else if r != nil {
+			l := w.laneOf(d.laneID(i))
+			if l == nil {
+				l = newLane(w.Feeds, d, i, &r.counts)
+			}
+			wanted, lanes = append(wanted, l), append(lanes, l)
+		}
+	})
+	w.mu.Lock()
+	w.lanes = lanes
+	w.mu.Unlock()
+	w.runOnly(ctx, wanted)
+	for _, l := range lanes {
+		signal(l.wake) // a scan or a resolved time may be due
+	}
+	if unclaimed {
+		if err := w.claim(ctx, s); err != nil {
+			return fmt.Errorf("claim the lanes of changefeeds: %w", err)
+		}
+	}
+	return w.dropAbandonedTails(ctx, v)
+}
+
+// eachOwnLane visits the lanes that this node should publish.
+func (w *workers) eachOwnLane(s *meta.State, feeds []*feed, visit func(d *feed, i int)) {
+	for _, d := range feeds {
+		if mayPublish := w.checked.Load() || d.isTail(); !mayPublish || !w.isActive(s, d) {
+			continue
+		}
+		for i := range d.lanes {
+			if d.lanes[i].Publisher == w.opts.Self.String() {
+				visit(d, i)
+			}
+		}
+	}
+}
+
+func (w *workers) hasClaimed(l *laneState) bool { return l.Process != 0 && l.Process == w.process }
+
+// claim gives new terms to the lanes that are assigned to this node, and that this process has not published yet.
+func (w *workers) claim(ctx context.Context, s *meta.State) error {
+	if w.process == 0 {
+		w.process = w.random() | 1
+	}
+	return w.update(ctx, func(r *record) error {
+		term := r.nextTerm(w.opts.Clock.Now())
+		w.eachOwnLane(s, r.feeds, func(d *feed, i int) {
+			if l := &d.lanes[i]; !w.hasClaimed(l) {
+				l.Process, l.Term = w.process, term
+			}
+		})
+		return nil
+	})
+}
+
+func (f *Feeds) random() uint64 {
+	var b [8]byte
+	f.opts.Rand(b[:])
+	return binary.BigEndian.Uint64(b[:])
+}
+
+// runOnly starts the wanted workers that are not running, and cancels all others.
+func (w *workers) runOnly(ctx context.Context, wanted []worker) {
+	w.running = slices.DeleteFunc(w.running, func(r runningWorker) bool {
+		ends := !slices.Contains(wanted, r.worker)
+		if ends {
+			r.cancel()
+		}
+		return ends
+	})
+	for _, one := range wanted {
+		if !slices.ContainsFunc(w.running, func(r runningWorker) bool { return r.worker == one }) {
+			ctx, cancel := context.WithCancel(ctx)
+			w.running = append(w.running, runningWorker{one, cancel})
+			w.wg.Go(func() { one.run(ctx) })
+		}
+	}
+}
+
+// stop waits for the workers, whose context has ended.
+func (w *workers) stop() {
+	w.wg.Wait()
+	w.saveCursors()
+}
+
+// trouble is the current failure of an activity that is retried.
+type trouble struct {
+	mu          checked.Mutex
+	err         error
+	since, last time.Time
+	failures    int
+}
+
+const (
+	// troubleGrace is how long a failure within the cluster is not shown. Every change of publisher causes some.
+	troubleGrace = 5 * time.Second
+	// troubleExpiry ends a failure of work that nobody asks for any more.
+	troubleExpiry = 2 * reportTimeout
+)
+
+// record notes the outcome of an attempt, and returns how long to wait before the next.
+func (t *trouble) record(err error) time.Duration {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.err == nil {
+		t.since, t.failures = time.Now(), 0
+	}
+	if t.err, t.last = err, time.Now(); err == nil {
+		return 0
+	}
+	t.failures++
+	return pause.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}.Delay(t.failures - 1)
+}
+
+// current returns the failure that operators should see, or nil.
+func (t *trouble) current() error {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, ofSink := errors.AsType[*sinkError](t.err)
+	if isBrief := !ofSink && t.last.Sub(t.since) < troubleGrace; isBrief || time.Since(t.last) > troubleExpiry {
+		return nil
+	}
+	return t.err
+}

@@ -1,0 +1,119 @@
+package report
+
+import (
+	"fmt"
+	"time"
+
+	"helenus/internal/bytesize"
+)
+
+// FeedSettings define a changefeed. In a request, zero values stand for the defaults.
+type FeedSettings struct {
+	Name       string   `json:"name"`
+	Tables     []string `json:"tables"` // each as KEYSPACE.TABLE
+	URL        string   `json:"url"`
+	Datacenter string   `json:"datacenter,omitempty"`
+	Lanes      int      `json:"lanes,omitempty"`
+	// Credentials names a file on each node. It is no secret itself.
+	Credentials    string     `json:"credentials,omitempty"`
+	NoInitialScan  bool       `json:"no_initial_scan,omitempty"`
+	NoSchema       bool       `json:"no_schema,omitempty"` // leave Kafka Connect's schema out of Kafka records
+	IntervalMillis int64      `json:"interval_millis,omitempty"`
+	Limits         FeedLimits `json:"limits,omitzero"`
+}
+
+// FeedLimits are the settings that can change after a feed was created.
+type FeedLimits struct {
+	RetentionBytes int64  `json:"retention_bytes,omitempty"` // of the commit log, per node
+	EventBytesMax  int64  `json:"event_bytes_max,omitempty"`
+	OnOversize     string `json:"on_oversize,omitempty"` // OversizeStop or OversizeKey
+}
+
+// What a feed does with an event that is too large.
+const (
+	OversizeStop = "stop"
+	OversizeKey  = "key"
+)
+
+// FeedName names a changefeed.
+type FeedName struct {
+	Name string `json:"name,omitempty"`
+}
+
+// FeedResume continues a changefeed. Limits that are zero stay as they are.
+type FeedResume struct {
+	Name   string     `json:"name"`
+	Limits FeedLimits `json:"limits,omitzero"`
+}
+
+// FeedTail asks for a temporary changefeed.
+type FeedTail struct {
+	Table string `json:"table"` // as KEYSPACE.TABLE
+}
+
+// FeedEvents are the next events of a temporary changefeed, each as JSON text.
+type FeedEvents struct {
+	Events  []string `json:"events"`
+	Problem string   `json:"problem,omitempty"` // see FeedHealth
+}
+
+// Feeds lists changefeeds.
+type Feeds struct {
+	Feeds []Feed `json:"feeds"`
+}
+
+// Feed is the status of a changefeed.
+type Feed struct {
+	Settings FeedSettings `json:"settings"`
+	Health   FeedHealth   `json:"health"`
+	Nodes    []FeedNode   `json:"nodes"` // those of its datacenter
+}
+
+// FeedState says what a changefeed is doing.
+type FeedState string
+
+// The states of a changefeed.
+const (
+	FeedRunning  FeedState = "running"
+	FeedScanning FeedState = "scanning" // it also publishes changes meanwhile
+	FeedFailing  FeedState = "failing"
+	FeedPaused   FeedState = "paused"
+)
+
+// FeedHealth summarizes a changefeed. It has no row data.
+type FeedHealth struct {
+	Name  string    `json:"name"`
+	State FeedState `json:"state"`
+	// LagSeconds and RetentionLeftBytes are the worst values of the nodes that respond.
+	LagSeconds         int64 `json:"lag_seconds"`
+	RetentionLeftBytes int64 `json:"retention_left_bytes"`
+	// Resolved is a Unix second, or 0. All writes that were acknowledged at LOCAL_QUORUM before it are published.
+	Resolved   int64  `json:"resolved,omitempty"`
+	ScanLanes  int    `json:"scan_lanes,omitempty"`  // the lanes that have a scan to finish
+	ScanReason string `json:"scan_reason,omitempty"` // of the last request for a scan
+	Problem    string `json:"problem,omitempty"`
+}
+
+// Summary returns one line that begins with the feed's name.
+func (h FeedHealth) Summary() string {
+	text := fmt.Sprintf("%s: %s, lag %v, %s of retention left", h.Name, h.State,
+		time.Duration(h.LagSeconds)*time.Second, bytesize.Format(h.RetentionLeftBytes))
+	if h.Problem != "" {
+		text += ": " + h.Problem
+	}
+	return text
+}
+
+// FeedNode is one node's part in a changefeed.
+type FeedNode struct {
+	Address            string `json:"address"`
+	Down               bool   `json:"down,omitempty"` // the node did not respond, so only Lanes is known
+	Lanes              int    `json:"lanes"`
+	LagSeconds         int64  `json:"lag_seconds"`
+	RetentionLeftBytes int64  `json:"retention_left_bytes"`
+	// Events counts what the node has published since it started, and Oversized the events that had only their key.
+	Events    int64  `json:"events"`
+	Oversized int64  `json:"oversized,omitempty"`
+	Problem   string `json:"problem,omitempty"`
+	Key       string `json:"key,omitempty"` // the primary key that Problem is about, as JSON
+}

@@ -1,0 +1,263 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"helenus"
+	"helenus/ctl/adminclient"
+	"helenus/ctl/cli"
+	ctlfeed "helenus/ctl/feed"
+	"helenus/internal/adminapi/operation"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/bucket"
+	"helenus/internal/bytesize"
+	"helenus/internal/test/testenv"
+)
+
+const theFeed = `{"name": "f"}`
+
+// feedCtl runs ctl feed on the first node, and checks its exit code and output.
+func (r *testCluster) feedCtl(line string, code int, words ...string) {
+	r.do("ctl", func(*Actor) error { return runFeedCtl(r.nodes[0], line, code, words...) })
+}
+
+func runFeedCtl(n *Node, line string, code int, words ...string) error {
+	var out strings.Builder
+	node := adminclient.New("127.0.0.1:7199").With(adminclient.Options{Dial: n.host.Dial})
+	got := cli.Run(context.Background(), cli.Env{Args: strings.Fields("feed " + line), Out: &out, Err: &out,
+		Dial: func(string) operation.Node { return node }}, ctlfeed.Module())
+	if got != code || slices.ContainsFunc(words, func(w string) bool { return !strings.Contains(out.String(), w) }) {
+		return fmt.Errorf("ctl feed %s exits with %d, want %d and %q:\n%s", line, got, code, words, &out)
+	}
+	return nil
+}
+
+// TestFeedEvents pins the format of events, and that each change has exactly one on three replicas.
+func TestFeedEvents(t *testing.T) {
+	varying := regexp.MustCompile(`,"(ts_ms|version|id|below|lane)":("\w+"|\d+)|"feed":"f","keyspace":"ks",`)
+	clockTime := regexp.MustCompile(`\b94\d{7,}`)
+	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
+		var c *consumer
+		datadriven.RunTest(t, "testdata/feed-events.txt", func(_ *testing.T, d *datadriven.TestData) (out string) {
+			if d.Cmd == "define" {
+				r.define(strings.Split(d.Input, "\n")...)
+				c = r.createFeed(
+					report.FeedSettings{NoInitialScan: true, IntervalMillis: 250},
+					"wide",
+					"typed",
+					"counted",
+					"sparse",
+				)
+				r.RunFor(3 * time.Second)
+				return ""
+			}
+			before := len(c.matching(`"table"`))
+			r.must(r.nodes[0], helenus.All, d.Input)
+			r.RunFor(time.Second)
+			for _, e := range c.matching(`"table"`)[before:] {
+				out += clockTime.ReplaceAllString(varying.ReplaceAllString(e.text, ""), "TIME")
+			}
+			return out
+		})
+	})
+}
+
+func TestFeedCommands(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1, Settings: roomyLog}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "CREATE TABLE ks.u (k int PRIMARY KEY)")
+		for flags, words := range map[string]string{
+			"--tables ks.none": "no table", "--tables system.local": "system table", "--lanes 3": "power of two",
+			"--datacenter x": "no datacenter", "--to https://a:b@c": "--credentials", "--no-schema": "only for Kafka",
+			"--to https://c --credentials x": "feeds/x.properties", "--on-oversize skip": "stop or key",
+		} {
+			r.feedCtl("create f --tables ks.t --to file:///x "+flags, 1, words)
+		}
+		c := r.createFeed(report.FeedSettings{Limits: report.FeedLimits{EventBytesMax: 1024}}, "t", "u")
+		r.feedCtl("pause f", 0)
+		r.must(n, helenus.One, "INSERT INTO ks.t (k, v) VALUES (1, 'a')")
+		r.RunFor(3 * time.Second)
+		r.feedCtl("status", 1, "paused")
+		c.wantEvents(`"k":1`, 0)
+		r.feedCtl("resume f", 0)
+		c.wantEqual("t")
+
+		r.must(n, helenus.One, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (4711, '%02000d')", 0))
+		r.RunFor(4 * time.Second)
+		r.feedCtl("status f", 2, "--max-event-size", `{"k":4711}`)
+		if shown := r.operate(
+			n,
+			"/status",
+			"",
+		); !strings.Contains(shown, "--max-event-size") ||
+			strings.Contains(shown+n.Log(), `:4711}`) {
+			t.Errorf("the status must have the error, and neither it nor the log the key: %s", shown)
+		}
+		r.feedCtl("resume f --on-oversize key", 0)
+		r.define("DROP TABLE ks.u")
+		c.awaitResolved()
+		c.wantEvents(`"oversize":true`, 1)
+		c.wantEvents("table_dropped", feedLanes)
+		r.feedCtl("status", 2, "ks.u was dropped")
+		r.feedCtl("drop f", 0)
+
+		tailed := make(chan error, 1)
+		r.Go("tail", func(*Actor) { tailed <- runFeedCtl(n, "tail ks.t --count 1", 0, `upsert {"k":2,"v":"b"}`) })
+		r.operate(n, "/feeds/tail", `{"table": "ks.t"}`) // nobody fetches its events
+		r.RunFor(time.Second)
+		r.must(n, helenus.One, "INSERT INTO ks.t (k, v) VALUES (2, 'b')")
+		if r.RunFor(35 * time.Second); len(tailed) == 0 {
+			t.Error("ctl feed tail has not ended")
+		} else if err := <-tailed; err != nil {
+			t.Error(err)
+		}
+		r.feedCtl("list", 0, "no changefeeds")
+	})
+}
+
+// TestFeedNeedsNoScan checks that ordinary operations cause no scan, and that the others do.
+func TestFeedNeedsNoScan(t *testing.T) {
+	testenv.NeedLong(t)
+	inCluster(t, testenv.Seed(1), Layout{Nodes: 5, Settings: roomyLog}, func(r *testCluster) {
+		r.define(
+			"CREATE TABLE ks.t (k int PRIMARY KEY, v int) WITH read_repair = 'NONE'",
+			"CREATE TABLE ks.wide "+wideTable,
+		)
+		c := r.createFeed(report.FeedSettings{NoInitialScan: true}, "t", "wide")
+		r.writeRows(0, 200)
+		c.wantEqual("t")
+		c.wantEvents(`"table":"t"`, 200)
+		r.add()
+		r.writeRows(200, 230)
+		r.awaitStable(time.Minute)
+		r.die(r.nodes[1])
+		r.writeRows(230, 260)
+		c.awaitResolved()
+		r.restart(r.nodes[1])
+		lost := r.nodes[2]
+		r.lose(lost)
+		r.replace(lost, false)
+		r.awaitStable(5 * time.Minute)
+		c.wantEqual("t")
+		c.wantEvents("scan_begin", 0)
+
+		r.importWide(r.nodes[1])
+		r.define("ALTER TABLE ks.t DROP v")
+		if c.wantEqual("t", "wide"); len(c.rows("wide")) == 0 {
+			t.Error("no rows were imported")
+		}
+	})
+}
+
+// TestFeedPages has more rows, tombstones and bytes than fit in a page, a response, a batch or the retention.
+func TestFeedPages(t *testing.T) {
+	testenv.NeedLong(t)
+	for _, partitioner := range []string{"Murmur3Partitioner", "RandomPartitioner", "ByteOrderedPartitioner"} {
+		settings := withSettings(roomyLog, "partitioner", partitioner, "batch_size_fail_threshold", "1MiB")
+		inCluster(t, testenv.Seed(1), Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+			n := r.nodes[0]
+			r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v text)", "CREATE TABLE ks.wide "+wideTable)
+			for from := 0; from < 4500; from += 500 {
+				var list []string
+				for i := range 500 {
+					list = append(list, fmt.Sprint(from+i))
+				}
+				r.must(
+					n,
+					helenus.All,
+					fmt.Sprintf(
+						"UPDATE ks.wide USING TIMESTAMP %d SET s = 1, v = 1 WHERE k = 1 AND c IN (%s)",
+						1+from,
+						strings.Join(list, ","),
+					),
+				)
+			}
+			c := r.createFeed(report.FeedSettings{Limits: report.FeedLimits{RetentionBytes: 1 << 20}}, "t", "wide")
+			c.wantEqual("wide")
+			c.wantEvents(`"op":"r"`, 4501)
+			r.must(n, helenus.All, "DELETE FROM ks.wide USING TIMESTAMP 100 WHERE k = 1 AND c > 10")
+			c.wantEqual("wide")
+			c.wantEvents("delete_range", 1)
+
+			r.Objects.Full = true
+			for k := range 150 {
+				r.must(n, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (%d, '%040000d')", k, k))
+				r.RunFor(20 * time.Millisecond)
+			}
+			r.feedCtl("status", 2, "is full", " "+bytesize.Format(0))
+			r.Objects.Full = false
+			if c.wantEqual("t", "wide"); len(c.matching("commit log has a gap")) == 0 {
+				t.Error("no scan was announced")
+			}
+		})
+	}
+}
+
+// TestFeedAfterRestore checks that a restore in place causes a scan, and that other clusters do not publish by
+// themselves.
+func TestFeedAfterRestore(t *testing.T) {
+	testenv.NeedLong(t)
+	var objects *ObjectStore
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		c := r.createFeed(report.FeedSettings{}, "t")
+		at, images := r.point(), diskImages(r.nodes)
+		r.insert(60, 70)
+		c.wantEqual("t")
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: at})
+		c.wantEqual("t")
+
+		staging := r.staging(images)
+		r.Objects.Before = func(q ObjectRequest) error {
+			if strings.HasPrefix(q.Name, "f/") && slices.Contains(staging.nodes, q.Node) {
+				t.Errorf("a clone publishes %s", q.Name)
+			}
+			return nil
+		}
+		staging.restart(staging.nodes...)
+		staging.writeRows(100, 105)
+		r.RunFor(30 * time.Second)
+		staging.feedCtl("status", 1, "rolled back or cloned")
+		r.feedCtl("status", 0, "running")
+		objects, r.Objects.Before, r.Objects.Stored = r.Objects, nil, nil
+	})
+	inCluster(t, 2, Layout{Nodes: 3}, func(r *testCluster) {
+		r.Objects = objects
+		restoring{r}.restore(report.RestoreRequest{From: restoreURL})
+		r.feedCtl("status", 1, "restored from the backup of another")
+	})
+}
+
+// TestFeedKeepsBackupGap checks that the log that a feed retains does not hide that the backup was disabled.
+func TestFeedKeepsBackupGap(t *testing.T) {
+	testenv.NeedLong(t)
+	withBackup(t, "", func(r *testCluster) {
+		c := r.createFeed(report.FeedSettings{NoInitialScan: true}, "t")
+		r.RunFor(5 * time.Second)
+		r.operate(r.nodes[0], "/backup/disable", "{}")
+		r.writeRows(20, 30)
+		r.RunFor(5 * time.Second)
+		r.Objects.Before = func(q ObjectRequest) error { // so that the first upload comes after a restart
+			if strings.HasPrefix(q.Name, "nodes/") && q.Op == "put" {
+				return bucket.ErrUnreachable
+			}
+			return nil
+		}
+		r.operate(r.nodes[0], "/backup/enable", "{}")
+		r.RunFor(time.Second)
+		r.die(r.nodes...)
+		r.Objects.Before = nil
+		r.restart(r.nodes...)
+		c.awaitResolved()
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.windows(2)
+		c.wantEvents("scan_begin", 0)
+	})
+}
