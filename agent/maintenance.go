@@ -139,6 +139,7 @@ func newFeeds(r *platform.Resources, c *cluster.Cluster, d *dataPath, b *backup.
 		Wire:       c.Wire,
 		Store:      d.store,
 		Coord:      d.coord,
+		Responses:  r.NewResponsePool("responses to changefeeds"),
 		Backup:     b,
 		Clock:      c.Clock,
 		Sinks:      sink.Env{Dial: r.Net.Dial, OpenBucket: r.OpenBucket, ReadFile: r.ReadFile},

@@ -2,6 +2,7 @@ package coord
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -216,7 +217,7 @@ func (c *Coordinator) Read(r *Read) {
 func (c *Coordinator) ReadFrom(replicas []*ring.Node, r *Read) {
 	assert.That(len(replicas) > 0, "coord: read from no replicas")
 	r.c, r.began, r.from, r.Consistency, r.oneByOne = c, c.deadlines.now(), replicas, helenus.All, true
-	r.Command.Cancel = r
+	r.Command.Cancel, r.Command.Memory = r, r.Memory
 	c.limitLargeRows(r.Command, r.State)
 	c.readReplicas(r)
 }
@@ -272,12 +273,12 @@ func (l *localRead) ReadDone(err error) {
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {
+	if mayRetry := r.from == nil || errors.Is(err, budget.ErrNoMemory); mayRetry && c.retryRead(r, err) {
+		return
+	}
 	if r.from != nil {
 		r.Err = err
 		r.Done.ReadDone(r)
-		return
-	}
-	if c.retryRead(r, err) {
 		return
 	}
 	r.Err = readError(err, r.Consistency)

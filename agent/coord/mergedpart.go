@@ -126,6 +126,9 @@ func (x *replicatedRead) readMore(c row.Command, mayWait bool, only *replicaCall
 	}
 	g := x.c.newPartRead()
 	g.command, g.verb, g.bytesMax = c, replica.VerbReadLarge, largeResponseBytes
+	if x.r.from != nil {
+		g.bytesMax = smallResponseBytes
+	}
 	full := true
 	if only != nil {
 		g.contacts.nodes, g.contacts.blockFor = append(g.contacts.nodes[:0], only.node), 1

@@ -46,9 +46,43 @@ func (l *lane) newBatch(s *meta.State) *batch {
 	return &batch{lane: l, state: s, now: l.opts.Clock.Steady().Unix(), began: time.Now()}
 }
 
+// addChanges reads the rows of some changes, and adds their events in the same order.
+func (b *batch) addChanges(ctx context.Context, changes []*change) error {
+	for b.limited = len(changes) > 1; len(changes) > 0; {
+		some := independent(changes)
+		if err := b.readChanges(some); err != nil {
+			return err
+		}
+		for _, c := range some {
+			if c.span == nil {
+				b.events = append(b.events, event{image: &c.target.image, change: c})
+			} else if err := b.addRangeDeletion(ctx, c); err != nil {
+				return err
+			}
+		}
+		changes = changes[len(some):]
+	}
+	return nil
+}
+
+// independent returns the first changes whose reads can run at once. If two such reads had the same row, its later event
+// could have the earlier state. So a range deletion is read apart from the other changes of its partition.
+func independent(todo []*change) []*change {
+	hasRange := map[uint64]bool{} // by the prefix of the token
+	for i, c := range todo {
+		if len(c.table.Clustering) == 0 || c.written.Static {
+			continue
+		}
+		if ranged, seen := hasRange[c.key.Prefix]; ranged || seen && c.span != nil {
+			return todo[:i]
+		}
+		hasRange[c.key.Prefix] = c.span != nil
+	}
+	return todo
+}
+
 // readChanges reads each changed row once, and the first page of each deleted range.
 func (b *batch) readChanges(changes []*change) error {
-	b.limited = len(changes) > 1
 	var reads []*read
 	var rows []*change
 	for _, c := range changes {
@@ -211,7 +245,6 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 		if err := b.flush(ctx); err != nil {
 			return err
 		}
-		b.limited = false
 		r.nextPage()
 		if err := b.runReads(r); err != nil {
 			return err

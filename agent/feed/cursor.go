@@ -37,8 +37,9 @@ type cursorFile struct {
 // firstCursor returns where a feed begins on this node. restarted means that an earlier process may have known it.
 func (f *Feeds) firstCursor(id feedID, restarted bool) (c cursor) {
 	c.Second, _ = f.opts.Clock.Second()
+	end, _, sealErr := f.opts.Store.Archive.SealVisible()
 	if !restarted {
-		if end, _, err := f.opts.Store.Archive.SealVisible(); err == nil {
+		if sealErr == nil {
 			c.Position = end
 		}
 		return c
@@ -51,7 +52,8 @@ func (f *Feeds) firstCursor(id feedID, restarted bool) (c cursor) {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		f.opts.Log.Warn("cannot read the cursors of changefeeds; they will scan their tables", "error", err)
 	}
-	if err != nil || f.opts.LostWrites {
+	logWasLost := sealErr == nil && saved[id].Position.Compare(end) >= 0
+	if err != nil || logWasLost || f.opts.LostWrites {
 		return c
 	}
 	return cmp.Or(saved[id], c)

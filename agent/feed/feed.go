@@ -28,6 +28,7 @@ import (
 	"helenus/agent/job"
 	"helenus/agent/network/wire"
 	"helenus/internal/assert"
+	"helenus/internal/budget"
 	"helenus/internal/checked"
 	"helenus/internal/codec"
 	"helenus/internal/cql/schema"
@@ -57,6 +58,8 @@ type Options struct {
 	Sinks    sink.Env
 	FS       vfs.FS
 	File     string // holds the cursors
+	// Responses pays for what the replicas return.
+	Responses *budget.Pool
 	// LostWrites means that the node may have started without some writes that it once had.
 	LostWrites bool
 	Rand       func([]byte)

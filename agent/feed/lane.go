@@ -190,7 +190,7 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 		return err
 	}
 	for todo := x.changes; len(todo) > 0; {
-		batch := nextBatch(todo[:min(l.batchMax, len(todo))])
+		batch := todo[:min(l.batchMax, len(todo))]
 		err := l.publishBatch(ctx, s, batch)
 		if _, ofSink := errors.AsType[*sinkError](err); err != nil && !ofSink {
 			l.batchMax = max(1, len(batch)/2)
@@ -213,34 +213,19 @@ func (l *lane) publishReports(ctx context.Context, reports []*submission) error 
 	return nil
 }
 
-// nextBatch returns the first changes whose reads can run at once. A row must be read only once in a batch, or its later
-// event could have the earlier state. So a range deletion shares no batch with other changes of its partition's rows.
-func nextBatch(todo []*change) []*change {
-	hasRange := map[uint64]bool{} // by the prefix of the token
-	for i, c := range todo {
-		if len(c.table.Clustering) == 0 || c.written.Static {
-			continue
-		}
-		if ranged, seen := hasRange[c.key.Prefix]; ranged || seen && c.span != nil {
-			return todo[:i]
-		}
-		hasRange[c.key.Prefix] = c.span != nil
-	}
-	return todo
-}
-
-// publishBatch reads the rows of some changes, and sends their events in the same order.
+// publishBatch publishes some changes, and removes the reporters that it has served from them.
 func (l *lane) publishBatch(ctx context.Context, s *meta.State, changes []*change) error {
-	b := l.newBatch(s)
-	if err := b.readChanges(changes); err != nil {
-		return err
-	}
-	for _, c := range changes {
-		if c.span == nil {
-			b.events = append(b.events, event{image: &c.target.image, change: c})
-		} else if err := b.addRangeDeletion(ctx, c); err != nil {
-			return err
+	defer func() {
+		for _, c := range changes {
+			c.read, c.target = nil, nil // or the rows of all batches of a report would stay in memory
 		}
+	}()
+	b := l.newBatch(s)
+	if err := b.addChanges(ctx, changes); err != nil {
+		if c := changes[0]; len(changes) == 1 && c.target != nil { // the row may be too large to read
+			return &rowError{err, new(imager).image(c.read.shapes, c.key.Bytes, &c.written, b.now).key}
+		}
+		return err
 	}
 	if err := b.flush(ctx); err != nil {
 		return err
@@ -268,11 +253,16 @@ func (l *lane) publishResolved(ctx context.Context) {
 	}
 }
 
-// sinkError is a failure to deliver events. The key is row data, so it is no part of the text.
-type sinkError struct {
+// sinkError is a failure to deliver events.
+type sinkError struct{ error }
+
+// rowError is a failure at one row. Its key is row data, so it is no part of the text, which is logged.
+type rowError struct {
 	error
-	key string
+	key []byte
 }
+
+func (e *rowError) Unwrap() error { return e.error }
 
 func (l *lane) openSink(ctx context.Context) (err error) {
 	if l.out != nil {
@@ -354,13 +344,13 @@ func (l *lane) send(ctx context.Context, events []event) error {
 	return &sinkError{error: err}
 }
 
-func (l *lane) errOversize(encoded sink.Event, m *image, cause error) error {
-	const keyRunesMax = 256
-	out := &sinkError{error: fmt.Errorf("an event of %s has %s: %w; run ctl feed resume %s with --max-event-size set "+
-		"to what the sink accepts, and with --on-oversize key to send only the key of larger events", encoded.Topic,
-		bytesize.Format(int64(encoded.Size())), cause, l.def.Name)}
-	if m != nil {
-		out.key = fmt.Sprintf("%.*s", keyRunesMax, m.key)
+// errOversize returns the error for an event that is too large. m is nil for a control event.
+func (l *lane) errOversize(e sink.Event, m *image, cause error) error {
+	err := &sinkError{fmt.Errorf("an event of %s has %s: %w; run ctl feed resume %s with --max-event-size set to "+
+		"what the sink accepts, and with --on-oversize key to send only the key of larger events",
+		e.Topic, bytesize.Format(int64(e.Size())), cause, l.def.Name)}
+	if m == nil {
+		return err
 	}
-	return out
+	return &rowError{err, m.key}
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 
 	"helenus/agent/coord"
+	"helenus/internal/budget"
 	"helenus/internal/cql/schema"
 	"helenus/internal/ring"
 	"helenus/store/row"
@@ -87,11 +88,14 @@ func (r *read) nextPage() {
 
 func (r *read) start(done chan<- *read) {
 	r.done, r.size = done, 0
-	r.batch.opts.Coord.ReadFrom(r.replicas, &coord.Read{Command: &r.command, State: r.batch.state, Done: r})
+	memory := new(budget.Claim)
+	memory.SetPool(r.batch.opts.Responses)
+	r.batch.opts.Coord.ReadFrom(r.replicas, &coord.Read{Memory: memory, Command: &r.command, State: r.batch.state, Done: r})
 }
 
 // ReadDone implements coord.ReadOwner.
 func (r *read) ReadDone(result *coord.Read) {
+	result.Memory.Close()
 	r.err = result.Err
 	r.done <- r
 }

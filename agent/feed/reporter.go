@@ -236,16 +236,17 @@ func (r *reporter) awaitEnd(ctx context.Context) bool {
 	if err != nil {
 		return false
 	}
-	// A cursor from before the start may belong to a log that was lost, so it must move at least once.
-	before := r.cursor.Load()
 	signal(r.wake)
 	for r.trouble.current() == nil && pause.For(ctx, 20*time.Millisecond) {
-		if c := r.cursor.Load(); c != before && c.Position.Compare(end) >= 0 {
+		if r.cursor.Load().Position.Compare(end) >= 0 {
 			return true
 		}
 	}
 	return false
 }
+
+// shownRunesMax limits an error or a key in the status.
+const shownRunesMax = 600
 
 // status returns this node's part of the feed's status.
 func (r *reporter) status() nodeStatus {
@@ -265,10 +266,10 @@ func (r *reporter) status() nodeStatus {
 	}
 	out.Publishing = err != nil
 	if err = cmp.Or(err, r.trouble.current()); err != nil {
-		out.Shown.Problem = escape.Line(err.Error())
+		out.Shown.Problem = escape.Line(fmt.Sprintf("%.*v", shownRunesMax, err))
 	}
-	if e, ok := errors.AsType[*sinkError](err); ok {
-		out.Shown.Key = e.key
+	if e, ok := errors.AsType[*rowError](err); ok {
+		out.Shown.Key = fmt.Sprintf("%.*s", shownRunesMax, e.key)
 	}
 	return out
 }

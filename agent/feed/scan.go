@@ -86,7 +86,6 @@ func (l *lane) continueScan(ctx context.Context) bool {
 
 // beginScan starts a scan, or continues that of a former publisher.
 func (l *lane) beginScan(s *meta.State, state *laneState) {
-	l.published = window{} // rule 9
 	l.scan = &scan{checkpoint: checkpoint{Requests: state.Requests, Tables: state.Due}, saved: time.Now()}
 	if c := state.Scan; c != nil && c.Requests == state.Requests {
 		l.scan.checkpoint = *c
@@ -111,12 +110,17 @@ func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err
 	defer assert.Recover(&err)
 	b, x := l.newBatch(s), *l.scan
 	for i := 0; i < readsPerScanBatch && x.Tables != 0 && b.size.Load() < batchBytes/2; i++ {
-		if err := b.scanPage(&x, reason); err != nil {
+		if err = b.scanPage(&x, reason); err != nil && i == 0 {
 			return err
+		} else if err != nil {
+			break // keep the pages so far; the next batch meets the error again
 		}
 	}
 	if err := b.flush(ctx); err != nil {
 		return err
+	}
+	if l.scan.Begin == "" {
+		l.published = window{} // rule 9
 	}
 	*l.scan = x
 	return nil
@@ -126,7 +130,7 @@ func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err
 func (b *batch) scanPage(x *scan, reason string) error {
 	name, p := x.table(&b.def), b.state.Partitioner
 	t, whole := findTable(b.state, name), laneRanges(p, b.def.Lanes)[b.id.Lane]
-	if x.Begin == "" || x.fingerprint != fingerprint(b.state, t) {
+	if t == nil || x.Begin == "" || x.fingerprint != fingerprint(b.state, t) {
 		x.start, _ = row.RangeBounds(whole)
 		x.Begin, x.Token, x.after, x.fingerprint = b.encoder.nextVersion(), "", row.Clustering{}, fingerprint(
 			b.state,

@@ -125,7 +125,7 @@ func printNodes(w io.Writer, nodes []report.FeedNode, shown string) {
 			fmt.Fprintf(w, "Problem on %s: %s\n", n.Address, n.Problem)
 		}
 		if n.Key != "" {
-			fmt.Fprintf(w, "Key of the oversized event on %s: %s\n", n.Address, n.Key)
+			fmt.Fprintf(w, "Key of the failing row on %s: %s\n", n.Address, n.Key)
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
 )
 
 // consumer is the reference consumer of a changefeed. It follows docs/applications/changefeed-events.md, for tables
@@ -248,12 +250,21 @@ func (c *consumer) rows(table string) map[string]bool {
 }
 
 // tableRows returns the rows of all replicas. A column s is static, and makes a row of its own.
-func (c *consumer) tableRows(table string) (map[string]bool, error) {
-	lines, err := c.r.query(c.r.nodes[0], helenus.All, "SELECT JSON * FROM ks."+table)
+func (c *consumer) tableRows(table string) map[string]bool {
+	var records []client.Record
+	c.r.do("reader", func(a *Actor) error {
+		conn, err := c.r.conn(context.Background(), a, c.r.nodes[0])
+		if err == nil {
+			req := conn.QueryRequest("SELECT JSON * FROM ks." + table)
+			req.Params.Consistency, req.Params.PageSize = helenus.All, 1000
+			records, err = conn.Records(context.Background(), req)
+		}
+		return err
+	})
 	out := map[string]bool{}
-	for line := range strings.Lines(lines) {
+	for _, record := range records {
 		var columns map[string]any
-		c.decode(strings.Trim(line, "'\n"), &columns)
+		c.decode(record.Text("[json]"), &columns)
 		static := columns["s"]
 		if delete(columns, "s"); static != nil {
 			out[rowText(map[string]any{"k": columns["k"], "s": static})] = true
@@ -262,7 +273,7 @@ func (c *consumer) tableRows(table string) (map[string]bool, error) {
 			out[rowText(columns)] = true
 		}
 	}
-	return out, err
+	return out
 }
 
 // awaitResolved waits until the feed says that it has published all writes so far.
@@ -283,14 +294,13 @@ func (c *consumer) compare(tables ...string) (err error) {
 	c.awaitResolved()
 	for _, table := range tables {
 		got := c.rows(table)
-		want, readErr := c.tableRows(table)
+		want := c.tableRows(table)
 		if extra, missing := surplusRows(got, want), surplusRows(want, got); len(extra)+len(missing) > 0 {
 			err = errors.Join(
 				err,
 				fmt.Errorf("of ks.%s, only the consumer has %.200s, and only the table %.200s", table, extra, missing),
 			)
 		}
-		err = errors.Join(err, readErr)
 	}
 	return err
 }

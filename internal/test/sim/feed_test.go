@@ -197,6 +197,18 @@ func TestFeedPages(t *testing.T) {
 			if c.wantEqual("t", "wide"); len(c.matching("commit log has a gap")) == 0 {
 				t.Error("no scan was announced")
 			}
+
+			// Small writes to large rows, and range deletions among writes, in the same reports.
+			r.feedCtl("pause f", 0)
+			changes := len(c.matching(`"id"`))
+			for k := range 150 {
+				r.must(n, helenus.All, fmt.Sprintf("INSERT INTO ks.t (k) VALUES (%d)", k),
+					fmt.Sprintf("BEGIN UNLOGGED BATCH DELETE FROM ks.wide WHERE k = 2 AND c < %d "+
+						"INSERT INTO ks.wide (k, c) VALUES (2, %[1]d) APPLY BATCH", k))
+			}
+			r.feedCtl("resume f", 0)
+			c.wantEqual("t", "wide")
+			c.wantEvents(`"id"`, changes+3*150)
 		})
 	}
 }

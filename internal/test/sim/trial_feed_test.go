@@ -16,7 +16,7 @@ import (
 	"helenus/internal/token"
 )
 
-// TestFeedsUnderFaults is TestFeaturesUnderFaults with a changefeed in every seed.
+// TestFeedsUnderFaults is TestFeaturesUnderFaults with a changefeed in every seed, and without the final restores.
 func TestFeedsUnderFaults(t *testing.T) {
 	testenv.NeedLong(t)
 	runTrials(t, max(2, 100*testenv.Soak()), changefeed)

@@ -154,7 +154,7 @@ func (x *trial) run(r *testCluster) {
 		x.timeline, x.regs.Counts()); x.t.Failed() {
 		return
 	}
-	if x.has(backedUp) {
+	if x.has(backedUp) && x.forced == "" {
 		x.checkBackup()
 	}
 }
