@@ -2,7 +2,6 @@ package coord
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -273,7 +272,7 @@ func (l *localRead) ReadDone(err error) {
 }
 
 func (c *Coordinator) readDone(r *Read, err error) {
-	if mayRetry := r.from == nil || errors.Is(err, budget.ErrNoMemory); mayRetry && c.retryRead(r, err) {
+	if mayRetry := r.from == nil || !c.isStale(err); mayRetry && c.retryRead(r, err) {
 		return
 	}
 	if r.from != nil {

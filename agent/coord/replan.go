@@ -122,7 +122,7 @@ func (c *Coordinator) retryRead(r *Read, err error) bool {
 	if err == nil {
 		return false
 	}
-	if isTooLarge(err) && c.retryLargeRow(r) {
+	if IsTooLarge(err) && c.retryLargeRow(r) {
 		return true
 	}
 	if errors.Is(err, budget.ErrNoMemory) {
@@ -225,8 +225,8 @@ func (c *Coordinator) claimMemory(r *Read) error {
 	return r.Canceled()
 }
 
-// isTooLarge reports whether a read has failed because of row.Command.RowBytesMax, on any node.
-func isTooLarge(err error) bool {
+// IsTooLarge reports whether a read has failed because of row.Command.RowBytesMax, on any node.
+func IsTooLarge(err error) bool {
 	return replica.ReasonOf(err) == replica.ReasonReadSize || hasFailure(err, replica.ReasonReadSize) ||
 		errors.Is(err, ErrSerialReadTooLarge)
 }

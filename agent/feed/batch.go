@@ -12,7 +12,11 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/agent/coord"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
+	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/store/row"
@@ -27,8 +31,9 @@ type batch struct {
 	asked  []*ring.Node // the replicas that were read
 	events []event
 	// size is that of the rows in memory. If limited is set, the reads of changes fail once it exceeds batchBytes.
-	size    atomic.Int64
-	limited bool
+	size       atomic.Int64
+	limited    bool
+	background bool // it belongs to a scan
 }
 
 const (
@@ -116,7 +121,25 @@ func (b *batch) readChanges(changes []*change) error {
 		r.selectRows(rows[:n])
 		rows = rows[n:]
 	}
-	return b.runReads(reads...)
+	if !b.limited {
+		return b.runAlone(reads[0])
+	}
+	err := b.runReads(reads...)
+	if coord.IsTooLarge(err) {
+		return errFull
+	}
+	return err
+}
+
+// runAlone runs the read of one row or page. If a row is too large to read and the feed allows it, it narrows the read
+// until that row is left out, or only its key is read.
+func (b *batch) runAlone(r *read) error {
+	for {
+		err := b.runReads(r)
+		if !coord.IsTooLarge(err) || b.def.Limits.OnOversize != report.OversizeKey || !r.narrow() {
+			return err
+		}
+	}
 }
 
 func (b *batch) comparePartitions(x, y *change) int {
@@ -246,7 +269,7 @@ func (b *batch) addRangeDeletion(ctx context.Context, c *change) error {
 			return err
 		}
 		r.nextPage()
-		if err := b.runReads(r); err != nil {
+		if err := b.runAlone(r); err != nil {
 			return err
 		}
 	}
@@ -266,10 +289,22 @@ func (b *batch) flush(ctx context.Context) error {
 	if err := b.confirm(ctx); err != nil {
 		return err
 	}
-	events := b.events
+	scheduler := b.opts.Scheduler
+	if !b.background {
+		scheduler = nil
+	}
+	var p *payload
+	err := scheduler.Do(elastic.Feed, func() (err error) {
+		defer assert.Recover(&err)
+		p, err = b.encode(b.events)
+		return err
+	})
 	b.events, b.asked, b.began = nil, nil, time.Now()
 	b.size.Store(0)
-	return b.send(ctx, events)
+	if err != nil || len(p.events) == 0 {
+		return err
+	}
+	return b.send(ctx, p)
 }
 
 // confirm asks the replicas that were read whether the writers or the lane's term have changed, which fences both the

@@ -70,11 +70,11 @@ func rangeDeletion(c *change, below *string) *control {
 		if m.Size == 0 {
 			return nil
 		}
-		return &bound{appendObject(nil, t.Clustering, appendClustering(nil, t, m.Size, m.Bound)), inclusive}
+		return &bound{appendKey(nil, t.Clustering, appendClustering(nil, t, m.Size, m.Bound)), inclusive}
 	}
 	return &control{
 		Op:     "delete_range",
-		Key:    appendObject(nil, t.PartitionKey, types.SplitKey(nil, c.key.Bytes, len(t.PartitionKey))),
+		Key:    appendKey(nil, t.PartitionKey, types.SplitKey(nil, c.key.Bytes, len(t.PartitionKey))),
 		Start:  boundAt(c.span.start, !c.span.start.AfterPrefix),
 		End:    boundAt(c.span.end, c.span.end.AfterPrefix),
 		Below:  below,
@@ -219,7 +219,9 @@ func connectSchemas(s *shape, values []*schema.Column) (key, value []byte) {
 	var columns []connectSchema
 	eachColumn(slices.Concat(s.keys, values), nil, func(c *schema.Column, _ []row.Cell) {
 		one := optional(c.Name, connectType(c.Type))
-		if c.Type.Kind == types.Timestamp {
+		if isFloat(c.Type) && len(columns) < len(s.keys) {
+			one.Type = "string" // see appendKey
+		} else if c.Type.Kind == types.Timestamp {
 			one.Name = "org.apache.kafka.connect.data.Timestamp"
 		}
 		columns = append(columns, one)

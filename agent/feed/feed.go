@@ -65,7 +65,7 @@ type Options struct {
 	Rand       func([]byte)
 	Panics     *assert.Panics
 	Log        *slog.Logger
-	// Scheduler runs scans and the reading of a backlog. It may be nil.
+	// Scheduler runs the encoding of scans and the reading of a backlog. It may be nil.
 	Scheduler *elastic.Scheduler
 }
 

@@ -23,8 +23,21 @@ func TestLargestRecordFits(t *testing.T) {
 			d := &feed{definition: definition{ID: 1<<42 + feedID(i)}, scanReason: reasonLoss,
 				fingerprints: slices.Repeat([]uint32{math.MaxUint32}, min(tablesMax, 512/feeds))}
 			all := tableSet(1)<<len(d.fingerprints) - 1
-			d.lanes = slices.Repeat([]laneState{{helenus.HostID{}.String(), math.MaxUint64, 1 << 42, all, 1e9,
-				&checkpoint{1e9, all, new(encoder).nextVersion(), strings.Repeat("f", checkpointTokenMax)}}}, lanesTotalMax/feeds)
+			d.lanes = slices.Repeat([]laneState{
+				{
+					helenus.HostID{}.String(),
+					math.MaxUint64,
+					1 << 42,
+					all,
+					1e9,
+					&checkpoint{
+						1e9,
+						all,
+						new(encoder).nextVersion(),
+						strings.Repeat("f", checkpointTokenMax),
+					},
+				},
+			}, lanesTotalMax/feeds)
 			r.feeds = append(r.feeds, d)
 		}
 		_, p := r.encode()
@@ -69,7 +82,11 @@ func FuzzReport(f *testing.F) {
 	partitionDeletion := slices.Concat([]byte{row.UpdateVersion, 1}, table.ID[:], []byte{1, 'k', 2, 2, 0, 0})
 	f.Add(field.AppendBlock([]byte{0}, partitionDeletion))
 	f.Fuzz(func(t *testing.T, updates []byte) {
-		x := splitter{tables: map[schema.TableID]*schema.Table{table.ID: table}, partitioner: token.Murmur3Partitioner{}, published: new(window)}
+		x := splitter{
+			tables:      map[schema.TableID]*schema.Table{table.ID: table},
+			partitioner: token.Murmur3Partitioner{},
+			published:   new(window),
+		}
 		_ = x.addReport(helenus.HostID{1}, updates)
 		count := len(x.changes)
 		if _ = x.addReport(helenus.HostID{2}, updates); len(x.changes) != count {

@@ -50,6 +50,7 @@ type image struct {
 	key     []byte
 	after   []byte // nil if the row does not exist
 	expires []byte // nil if nothing in it expires
+	unread  bool   // the row exists, but after has only its key
 }
 
 // envelopeBytes is about what an event adds to its row.
@@ -70,8 +71,10 @@ func (m *image) size() int {
 	)
 }
 
-// imager makes images. It only holds buffers.
+// imager makes images.
 type imager struct {
+	keysOnly bool // the rows have no values
+
 	text  []byte
 	parts [][]byte
 	live  []row.Cell
@@ -84,7 +87,7 @@ func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 	if x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey)); !r.Static {
 		m.shape, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
 	}
-	x.text = appendObject(x.text[:0], m.shape.keys, x.parts)
+	x.text = appendKey(x.text[:0], m.shape.keys, x.parts)
 	m.key, x.live = bytes.Clone(x.text), x.live[:0]
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {
@@ -92,6 +95,10 @@ func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 		}
 	}
 	if len(x.live) == 0 && !r.Liveness.IsLive(now) {
+		return m
+	}
+	if x.keysOnly {
+		m.after, m.unread = m.key, true
 		return m
 	}
 	columns := row.ColumnsOf(t, r.Static)
@@ -212,15 +219,6 @@ func appendComma(b []byte) []byte {
 
 func appendName(b []byte, name string) []byte {
 	return append(types.AppendJSONString(appendComma(b), name), ':')
-}
-
-// appendObject appends the values of the first columns.
-func appendObject(b []byte, columns []*schema.Column, values [][]byte) []byte {
-	b = append(b, '{')
-	for i, v := range values {
-		b = appendValue(appendName(b, columns[i].Name), columns[i].Type, v)
-	}
-	return append(b, '}')
 }
 
 // appendValue appends a CQL value as Kafka Connect's JSON converter expects its connectType.

@@ -246,7 +246,9 @@ func (l *lane) publishResolved(ctx context.Context) {
 		return
 	}
 	_, err := l.attempt(ctx, &l.resolvedTrouble, func() error {
-		return l.send(ctx, []event{{control: &control{Op: "resolved", Resolved: resolved}}})
+		b := l.newBatch(l.opts.Metadata.State())
+		b.events = []event{{control: &control{Op: "resolved", Resolved: resolved}}}
+		return b.flush(ctx)
 	})
 	if l.resolveAt = time.Now().Add(resolvedInterval); err == nil {
 		l.resolved = resolved
@@ -306,7 +308,7 @@ func (l *lane) encode(events []event) (*payload, error) {
 			continue
 		}
 		one := l.encoder.encode(e, now)
-		if int64(one.Size()) > limits.EventBytesMax && e.image != nil {
+		if e.image != nil && (e.image.unread || int64(one.Size()) > limits.EventBytesMax) {
 			if limits.OnOversize != report.OversizeKey {
 				return nil, l.errOversize(
 					one,
@@ -324,11 +326,7 @@ func (l *lane) encode(events []event) (*payload, error) {
 	return p, nil
 }
 
-func (l *lane) send(ctx context.Context, events []event) error {
-	p, err := l.encode(events)
-	if err != nil || len(p.events) == 0 {
-		return err
-	}
+func (l *lane) send(ctx context.Context, p *payload) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, sinkTimeout)
 	defer cancel()
 	if err = l.out.Send(ctx, p.events); err == nil {

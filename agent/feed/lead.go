@@ -90,7 +90,7 @@ func (l *leader) observe(s *meta.State, responses polled) {
 	*l = next
 }
 
-// hasLasted reports whether a time of a leader is set, and at least d ago.
+// hasLasted reports whether a time is set, and at least d ago.
 func hasLasted(since time.Time, d time.Duration) bool {
 	return !since.IsZero() && time.Since(since) >= d
 }

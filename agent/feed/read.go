@@ -21,6 +21,8 @@ type read struct {
 	err      error
 	size     int // its part of batch.size
 
+	keysOnly bool // see narrow
+
 	targets []*target // in the order of the table
 
 	deletion *change // the deleted range, or nil in a scan
@@ -81,16 +83,34 @@ func (r *read) selectRange(c *change) {
 // nextPage moves the command past its page.
 func (r *read) nextPage() {
 	p, c := &r.page, &r.command
+	r.keysOnly, c.Filter, c.Limits.Rows = false, row.Filter{Slices: c.Filter.Slices}, pageRows
 	if c.After, c.AfterValues, r.covered = p.after.Order, p.after.Values, p.coverage; c.Keys == nil {
 		c.Start = row.KeyBound(p.key, c.After != nil)
 	}
+}
+
+// narrow shortens the page, and if it has only one row, selects no columns. It reports false if that was done before.
+func (r *read) narrow() bool {
+	switch c := &r.command; {
+	case r.keysOnly:
+		return false
+	case c.Limits.Rows > 1:
+		c.Limits.Rows = max(1, c.Limits.Rows/8)
+	default:
+		r.keysOnly = true
+		c.Filter.Statics, c.Filter.Regulars = row.NoColumns(c.Table)
+	}
+	return true
 }
 
 func (r *read) start(done chan<- *read) {
 	r.done, r.size = done, 0
 	memory := new(budget.Claim)
 	memory.SetPool(r.batch.opts.Responses)
-	r.batch.opts.Coord.ReadFrom(r.replicas, &coord.Read{Memory: memory, Command: &r.command, State: r.batch.state, Done: r})
+	r.batch.opts.Coord.ReadFrom(
+		r.replicas,
+		&coord.Read{Memory: memory, Command: &r.command, State: r.batch.state, Done: r},
+	)
 }
 
 // ReadDone implements coord.ReadOwner.
@@ -104,10 +124,10 @@ func (r *read) ReadDone(result *coord.Read) {
 func (r *read) Partitions(ps row.Partitions) error {
 	r.batch.size.Add(int64(-r.size))
 	if r.size = 0; r.targets != nil {
-		return (&targetReader{read: r, left: r.targets}).readAll(ps)
+		return (&targetReader{read: r, left: r.targets, scratch: imager{keysOnly: r.keysOnly}}).readAll(ps)
 	}
 	r.page = page{coverage: r.covered}
-	return (&pageReader{read: r}).readAll(ps)
+	return (&pageReader{read: r, scratch: imager{keysOnly: r.keysOnly}}).readAll(ps)
 }
 
 // charge counts the memory for some events of a row.
@@ -260,7 +280,7 @@ func (r *pageReader) add(p row.Partition, current *row.Row) error {
 
 // endIfFull ends a full page after a row, or after the partition if at is zero.
 func (r *pageReader) endIfFull(p row.Partition, at row.Clustering) {
-	if r.visited++; r.visited >= pageRows || r.size >= batchBytes/2 {
+	if r.visited++; r.visited >= r.command.Limits.Rows || r.size >= batchBytes/2 {
 		r.page.more, r.page.key = true, row.Key{Prefix: p.Key().Prefix, Bytes: bytes.Clone(p.Key().Bytes)}
 		r.page.after = row.Clustering{Order: bytes.Clone(at.Order), Values: bytes.Clone(at.Values)}
 	}

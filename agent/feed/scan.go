@@ -1,6 +1,7 @@
 package feed
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,9 +11,7 @@ import (
 
 	"helenus/agent/job"
 	"helenus/agent/replica"
-	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
-	"helenus/internal/elastic"
 	"helenus/internal/meta"
 	"helenus/internal/ring"
 	"helenus/internal/token"
@@ -32,6 +31,7 @@ type checkpoint struct {
 type scan struct {
 	checkpoint
 	saved time.Time
+	began time.Time // when its first batch was published, also if it has begun again since
 	// The next page begins at start, and after that row if it has an Order. A schema change can make them meaningless,
 	// so they hold only for one fingerprint.
 	start       row.Bound
@@ -63,13 +63,10 @@ func (l *lane) continueScan(ctx context.Context) bool {
 		if err != nil {
 			return err
 		}
-		if l.scan == nil || l.scan.Tables == state.Due && l.scan.Begin == "" { // nothing is done that a request undoes
+		if l.scan == nil || l.scan.isOutdatedEarly(state) {
 			l.beginScan(s, state)
 		}
-		err = l.opts.Scheduler.Do(
-			elastic.Feed,
-			func() error { return l.scanBatch(ctx, s, v.byID(l.id.Feed).scanReason) },
-		)
+		err = l.scanBatch(ctx, s, v.byID(l.id.Feed).scanReason)
 		if errors.Is(err, errMoving) {
 			l.scanAt, err = time.Now().Add(time.Second), nil
 		}
@@ -86,7 +83,8 @@ func (l *lane) continueScan(ctx context.Context) bool {
 
 // beginScan starts a scan, or continues that of a former publisher.
 func (l *lane) beginScan(s *meta.State, state *laneState) {
-	l.scan = &scan{checkpoint: checkpoint{Requests: state.Requests, Tables: state.Due}, saved: time.Now()}
+	began := cmp.Or(l.scan, &scan{}).began
+	l.scan = &scan{began: began, checkpoint: checkpoint{Requests: state.Requests, Tables: state.Due}, saved: time.Now()}
 	if c := state.Scan; c != nil && c.Requests == state.Requests {
 		l.scan.checkpoint = *c
 		if at, err := s.Partitioner.Parse(c.Token); err != nil || c.Token == "" {
@@ -103,12 +101,18 @@ func (l *lane) beginScan(s *meta.State, state *laneState) {
 	}
 }
 
+// isOutdatedEarly reports whether a request has come so soon that beginning again is cheaper than a second scan. After
+// an outage, for example, each node reports its own gap.
+func (x *scan) isOutdatedEarly(state *laneState) bool {
+	return x.Requests != state.Requests && !hasLasted(x.began, scanRest)
+}
+
 func (x *scan) table(d *definition) string { return d.Tables[bits.TrailingZeros64(uint64(x.Tables))] }
 
 // scanBatch publishes the next pages. It advances l.scan only if the sink has them.
 func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err error) {
-	defer assert.Recover(&err)
 	b, x := l.newBatch(s), *l.scan
+	b.background = true
 	for i := 0; i < readsPerScanBatch && x.Tables != 0 && b.size.Load() < batchBytes/2; i++ {
 		if err = b.scanPage(&x, reason); err != nil && i == 0 {
 			return err
@@ -122,6 +126,7 @@ func (l *lane) scanBatch(ctx context.Context, s *meta.State, reason string) (err
 	if l.scan.Begin == "" {
 		l.published = window{} // rule 9
 	}
+	x.began = cmp.Or(x.began, time.Now())
 	*l.scan = x
 	return nil
 }
@@ -152,7 +157,7 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	c.Start, c.After, c.AfterValues = x.start, x.after.Order, x.after.Values
 	c.Filter.Slices, c.Limits.Rows = row.AllRows(), pageRows
 	_, c.End = row.RangeBounds(token.Range{Right: end})
-	if err := b.runReads(r); err != nil {
+	if err := b.runAlone(r); err != nil {
 		return err
 	}
 	switch b.addPage(r); {

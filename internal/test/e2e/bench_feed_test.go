@@ -30,7 +30,7 @@ func TestBenchFeed(t *testing.T) {
 	b.ring = newHelenusRing(
 		b.bench,
 		"helenus",
-		"memory_limit: 256MiB\ncommitlog_segment_size: 4MiB\ncommitlog_total_space: 16MiB\n",
+		"memory_limit: 1GiB\ncommitlog_segment_size: 4MiB\n",
 		nil,
 	)
 	b.node = adminclient.New(b.ring.nodes[0].admin)
@@ -41,7 +41,7 @@ func TestBenchFeed(t *testing.T) {
 		b.setup(b.ring, awake())
 		b.agree(b.ring)
 		t.Logf("%d rows per partition, %d writes per phase", rows, b.count)
-		b.phase("warm-up", func() { b.insert(b.count, 0) })
+		b.insert(b.count/4, 0) // to warm up
 		without := b.phase("no feed", func() { b.insert(b.count, 0) })
 		if rows == 1 {
 			b.phase("no feed, at a fixed rate", b.insertSlowly)
@@ -133,6 +133,8 @@ func (b *feedBench) phase(name string, work func()) time.Duration {
 	b.mu.Lock()
 	b.delays, b.scanned, b.scans = nil, 0, 0
 	b.mu.Unlock()
+	b.ring.flush() // so that no phase pays for the flushes and compactions of another
+	b.ring.awaitIdle()
 	began, cpu := time.Now(), b.ring.cpu()
 	work()
 	cpu = b.ring.cpu() - cpu
@@ -154,7 +156,7 @@ func (b *feedBench) phase(name string, work func()) time.Duration {
 	return cpu
 }
 
-const feedBenchRate = 2000
+const feedBenchRate = 1000
 
 func (b *feedBench) insertSlowly() { b.insert(10*feedBenchRate, feedBenchRate) }
 
@@ -166,10 +168,8 @@ func (b *feedBench) measureOutages() {
 		b.awaitResolved()
 	})
 	b.down.Store(true)
-	b.ask(operation.FeedResume.Spec, report.FeedResume{Name: "f", Limits: report.FeedLimits{RetentionBytes: 4 << 20}})
-	for range 2 {
-		b.phase("sink down", func() { b.insert(b.count, 0) })
-	}
+	b.ask(operation.FeedResume.Spec, report.FeedResume{Name: "f", Limits: report.FeedLimits{RetentionBytes: 1 << 20}})
+	b.phase("sink down", func() { b.insert(b.count, 0) })
 	b.phase("sink down, at a fixed rate", b.insertSlowly)
 	b.phase("recovery", func() { b.down.Store(false); b.awaitResolved() })
 	b.mu.Lock()

@@ -10,6 +10,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"math"
 	"slices"
 	"strings"
 	"sync"
@@ -194,6 +195,9 @@ func (b *feedBound) admits(e *feedEvent, side int) bool {
 }
 
 func integerOf(v any) int64 {
+	if v == nil { // the missing end of a composite name, which only Thrift can write
+		return math.MinInt64
+	}
 	n, _ := v.(json.Number).Int64()
 	return n
 }

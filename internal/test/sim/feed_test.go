@@ -54,7 +54,7 @@ func TestFeedEvents(t *testing.T) {
 					"wide",
 					"typed",
 					"counted",
-					"sparse",
+					"sparse", "keyed",
 				)
 				r.RunFor(3 * time.Second)
 				return ""
@@ -271,5 +271,27 @@ func TestFeedKeepsBackupGap(t *testing.T) {
 		r.runJob(r.nodes[0], "/backup/now", "{}", "")
 		r.windows(2)
 		c.wantEvents("scan_begin", 0)
+	})
+}
+
+// TestFeedUnreadableRow checks that a row that is too large to read stops a feed with its key, or is sent as a key.
+func TestFeedUnreadableRow(t *testing.T) {
+	testenv.NeedLong(t)
+	settings := withSettings(roomyLog, "native_transport_max_request_data_in_flight", "1MiB")
+	inCluster(t, testenv.Seed(1), Layout{Nodes: 3, Settings: settings}, func(r *testCluster) {
+		r.define("CREATE TABLE ks.t (k int PRIMARY KEY, v int, m map<int, text>)")
+		for i := range 60 {
+			r.must(r.nodes[0], helenus.All, fmt.Sprintf("UPDATE ks.t SET m[%d] = '%040000d' WHERE k = 7", i, i))
+		}
+		c := r.createFeed(report.FeedSettings{NoInitialScan: true}, "t")
+		r.writeRows(0, 30)
+		r.RunFor(15 * time.Second)
+		r.feedCtl("status", 2, "row too large", `{"k":7}`)
+		r.feedCtl("resume f --on-oversize key", 0)
+		c.awaitResolved()
+		r.feedCtl("scan f", 0)
+		c.awaitResolved()
+		c.wantEvents(`"op":"r"`, 30)
+		c.wantEvents("oversize", len(c.matching(`"key":{"k":7}`)))
 	})
 }

@@ -1,0 +1,97 @@
+package feed
+
+import (
+	"encoding/binary"
+	"math"
+	"strings"
+
+	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
+)
+
+// appendKey appends the values of the first columns of a primary key as a JSON object. Consumers identify rows by that
+// text, so it must be the same exactly if the row is. JSON's numbers lack NaN and infinity, and -0 equals 0.
+func appendKey(b []byte, columns []*schema.Column, values [][]byte) []byte {
+	b = append(b, '{')
+	for i, v := range values {
+		c := columns[i]
+		if c.Kind == schema.Clustering { // partitions differ whenever their bytes do
+			v = canonical(c.Type, v)
+		}
+		if b = appendName(b, c.Name); len(v) > 0 && (isFloat(c.Type) || hasNonFinite(c.Type, v)) {
+			b = types.AppendJSONString(b, c.Type.FormatLiteral(v))
+		} else {
+			b = appendValue(b, c.Type, v)
+		}
+	}
+	return append(b, '}')
+}
+
+func isFloat(t *types.Type) bool { return t.Kind == types.Float || t.Kind == types.Double }
+
+// hasNonFinite reports whether a value is or contains NaN or infinity, which toJson prints as null.
+func hasNonFinite(t *types.Type, v []byte) bool {
+	if isFloat(t) {
+		return len(v) > 0 && string(t.AppendJSON(nil, v)) == "null"
+	}
+	for i, e := range elementsOf(t, v) {
+		if hasNonFinite(t.Elems[i%len(t.Elems)], e) {
+			return true
+		}
+	}
+	return false
+}
+
+// elementsOf returns the elements or fields of a value, with the keys and values of a map in turn.
+func elementsOf(t *types.Type, v []byte) (out [][]byte) {
+	if len(t.Elems) == 0 || len(v) == 0 {
+		return nil
+	}
+	all := t.Elements(v)
+	for e, ok := all.Next(); ok; e, ok = all.Next() {
+		out = append(out, e)
+	}
+	return out
+}
+
+// canonical returns a value that prints the same for all values that sort as equal to v.
+func canonical(t *types.Type, v []byte) []byte {
+	if t.Kind == types.Decimal && len(v) > 0 {
+		return canonicalDecimal(v)
+	}
+	elements := elementsOf(t, v)
+	for i, e := range elements {
+		elements[i] = canonical(t.Elems[i%len(t.Elems)], e)
+	}
+	switch {
+	case elements == nil:
+		return v
+	case t.Kind == types.Vector:
+		return types.EncodeVector(t, elements)
+	case t.IsCollection():
+		return types.EncodeCollection(t, elements)
+	}
+	return types.EncodeFields(append(elements, make([][]byte, max(0, len(t.Elems)-len(elements)))...))
+}
+
+// canonicalDecimal removes the trailing zeros of a decimal, except those that a plain integer needs.
+func canonicalDecimal(v []byte) []byte {
+	const scaleBytes, plainZerosMax = 4, 40
+	integer := types.Native(types.VarInt)
+	unscaled := integer.FormatLiteral(v[scaleBytes:])
+	digits := strings.TrimRight(unscaled, "0")
+	scale := int64(int32(binary.BigEndian.Uint32(v))) - int64(len(unscaled)-len(digits))
+	switch {
+	case digits == "":
+		digits, scale = "0", 0
+	case scale < 0 && scale >= -plainZerosMax:
+		digits, scale = digits+strings.Repeat("0", int(-scale)), 0
+	case scale < math.MinInt32:
+		digits, scale = digits+strings.Repeat("0", int(math.MinInt32-scale)), math.MinInt32
+	}
+	number, err := integer.ParseBare(digits)
+	if err != nil {
+		return v
+	}
+	return append(binary.BigEndian.AppendUint32(nil, uint32(scale)), number...)
+}
