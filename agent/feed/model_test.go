@@ -16,7 +16,7 @@ import (
 func TestModel(t *testing.T) {
 	statesMax := 1_000_000
 	if testenv.Soak() > 0 {
-		statesMax = math.MaxInt // this takes two minutes and 3 GiB
+		statesMax = math.MaxInt // this takes minutes and several GiB
 	} else if testing.Short() {
 		statesMax = 5_000
 	}

@@ -30,11 +30,11 @@ func TestBenchFeed(t *testing.T) {
 	b.ring = newHelenusRing(
 		b.bench,
 		"helenus",
-		"memory_limit: 1GiB\ncommitlog_segment_size: 4MiB\n",
+		"memory_limit: 1GiB\ncommitlog_segment_size: 4MiB\ncommitlog_total_space: 48MiB\n",
 		nil,
 	)
 	b.node = adminclient.New(b.ring.nodes[0].admin)
-	for _, rows := range []uint64{1, 10} {
+	for _, rows := range []uint64{10, 1} {
 		b.data, b.written = table(fmt.Sprint("rows", rows), 1<<30, rows), 0
 		b.count = uint64(cmp.Or(*mibFlag, 32)) << 20 / (columnCount * columnBytes)
 		b.setup(b.ring, workload(b.data, preset.Sequential, preset.Insert))
@@ -107,11 +107,15 @@ func (b *feedBench) ask(s *operation.Spec, request any) any {
 	return response
 }
 
+func (b *feedBench) health() report.FeedHealth {
+	return b.ask(operation.FeedStatus.Spec, report.FeedName{}).(report.Feeds).Feeds[0].Health
+}
+
 func (b *feedBench) awaitResolved() {
 	now := time.Now().Unix()
 	eventually(b.t, "the feed to catch up", func() bool {
 		wait(time.Second / 2)
-		return b.ask(operation.FeedStatus.Spec, report.FeedName{}).(report.Feeds).Feeds[0].Health.Resolved > now
+		return b.health().Resolved > now
 	})
 }
 
@@ -169,7 +173,9 @@ func (b *feedBench) measureOutages() {
 	})
 	b.down.Store(true)
 	b.ask(operation.FeedResume.Spec, report.FeedResume{Name: "f", Limits: report.FeedLimits{RetentionBytes: 1 << 20}})
-	b.phase("sink down", func() { b.insert(b.count, 0) })
+	for b.health().RetentionLeftBytes > 0 {
+		b.phase("sink down", func() { b.insert(b.count, 0) })
+	}
 	b.phase("sink down, at a fixed rate", b.insertSlowly)
 	b.phase("recovery", func() { b.down.Store(false); b.awaitResolved() })
 	b.mu.Lock()
