@@ -173,6 +173,9 @@ func (c *conn) readLoop(ctx context.Context) {
 		c.activity.Add(1)
 		c.setDraining()
 		alive := c.drain()
+		if !c.slice.started.IsZero() {
+			c.slice.finish(c.server.now())
+		}
 		c.flush()
 		if !alive {
 			c.linger()

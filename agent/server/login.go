@@ -85,6 +85,7 @@ func (c *conn) recordLogin(method, claimed string, p auth.Principal, err error) 
 		// Store the user first, and then check once more that the login is valid. If the role is revoked concurrently,
 		// either this check or endRevoked will notice.
 		c.user.Store(&p)
+		c.slice.role = p.User
 		if !c.server.opts.Auth.Valid(p) {
 			c.user.Store(nil)
 			err = helenus.Errorf(helenus.CodeBadCredentials, "%s is not permitted to log in", p.User)

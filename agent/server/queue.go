@@ -24,8 +24,6 @@ const (
 	waitMax = 500 * time.Millisecond
 	// waitMaxAgain replaces waitMax during and shortly after an overload.
 	waitMaxAgain = 250 * time.Millisecond
-	// cycle is the sum of all connections' time slices, per processor.
-	cycle = 10 * time.Millisecond
 	// waitUseless is the queueing time after which the client has certainly timed out.
 	waitUseless = 12 * time.Second
 
@@ -52,11 +50,7 @@ type queue struct {
 	next    atomic.Int64 // end of the current period, in Unix nanoseconds
 	refused atomic.Int64 // time of the last rejection, in Unix nanoseconds
 
-	// Used during an overload.
-	typical atomic.Int64 // moving average of reader time per request, in nanoseconds
-	era     atomic.Int64 // the current Unix second; active connections are counted per era
-	busy    atomic.Int64 // connections that were active in the previous era
-	seen    atomic.Int64 // connections that have been active in the current era
+	shares shares
 
 	processors int           // 0: GOMAXPROCS
 	timeout    time.Duration // Options.WaitMax
@@ -69,17 +63,6 @@ type queue struct {
 	bad      time.Time     // start of the current run of bad periods; zero if the last was good
 	lasts    time.Duration // duration of the last overload
 }
-
-// timeSlice tracks a connection's share of the work during an overload.
-type timeSlice struct {
-	asked  time.Time     // when the previous request was considered
-	let    bool          // whether the previous request was admitted
-	worked time.Duration // estimated work since the last socket read
-	era    int64
-}
-
-// begin resets the slice after a socket read.
-func (t *timeSlice) begin() { t.worked, t.let = 0, false }
 
 // refuses reports whether to reject a request. waited is the time that the request has been queued, and requests is the
 // total number received so far. began is true if this call detected the start of an overload.
@@ -95,8 +78,11 @@ func (q *queue) refuses(now time.Time, waited time.Duration, t *timeSlice, reque
 		overloaded = overloaded || began
 	}
 	if refuse = waited >= q.waitLimit(); overloaded {
-		refuse = q.over(now, t) || waited >= waitMax
-		t.let = !refuse
+		t.finish(now)
+		if t.second != now.Unix() {
+			q.shares.renew(now, t, cmp.Or(q.processors, runtime.GOMAXPROCS(0)))
+		}
+		refuse = waited >= waitMax || !t.admit(now)
 	}
 	if refuse {
 		q.refused.Store(now.UnixNano())
@@ -109,40 +95,6 @@ func (q *queue) waitLimit() time.Duration { return cmp.Or(q.timeout, waitUseless
 
 // isOverloaded reports whether the node is shedding load.
 func (q *queue) isOverloaded(now time.Time) bool { return now.UnixNano() < q.until.Load() }
-
-// over reports whether the connection has used up its time slice.
-func (q *queue) over(now time.Time, t *timeSlice) bool {
-	typical := q.typical.Load()
-	if t.let {
-		// Cap the sample: it may include time that the reader spent waiting for a CPU.
-		took := int64(now.Sub(t.asked))
-		if typical == 0 {
-			typical = took
-		}
-		typical += (min(took, 8*typical) - typical) / 16
-		q.typical.Store(typical)
-	}
-	t.asked = now
-	if t.worked >= q.share(now, t) {
-		return true
-	}
-	t.worked += time.Duration(typical)
-	return false
-}
-
-// share returns the length of a connection's time slice.
-func (q *queue) share(now time.Time, t *timeSlice) time.Duration {
-	era := now.Unix()
-	if before := q.era.Load(); before != era && q.era.CompareAndSwap(before, era) {
-		q.busy.Store(q.seen.Swap(0))
-	}
-	if t.era != era {
-		t.era = era
-		q.seen.Add(1)
-	}
-	connections := max(q.busy.Load(), q.seen.Load(), 1)
-	return cycle * time.Duration(cmp.Or(q.processors, runtime.GOMAXPROCS(0))) / time.Duration(connections)
-}
 
 func (q *queue) evaluateLocked(now time.Time, waited time.Duration, requests uint64) (began bool) {
 	since := now.Sub(time.Unix(0, q.until.Load())) // since the last overload ended; negative during one

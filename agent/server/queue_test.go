@@ -79,6 +79,9 @@ type reader struct {
 	came  []time.Duration
 	ready bool
 	turn  timeSlice
+
+	extra  time.Duration // what a request costs beyond serveTime
+	worked time.Duration // on successful requests after crowdBegin
 }
 
 // crowd simulates a node under open-loop load, whose readers take turns on two CPUs.
@@ -86,6 +89,7 @@ type crowd struct {
 	*rand.Rand
 	queue    queue
 	readers  []reader
+	pick     func() int // chooses the reader of a request; uniformly if nil
 	fifo     []*reader
 	free     [2]time.Duration // when each CPU becomes free
 	next     time.Duration    // arrival time of the next request
@@ -104,6 +108,9 @@ const (
 func (m *crowd) arrive(until time.Duration) {
 	for ; m.next <= until; m.next += time.Duration(m.ExpFloat64() * float64(m.interval)) {
 		r := &m.readers[m.IntN(len(m.readers))]
+		if m.pick != nil {
+			r = &m.readers[m.pick()]
+		}
 		if r.came = append(r.came, m.next); !r.ready {
 			r.ready = true
 			m.fifo = append(m.fifo, r)
@@ -132,14 +139,17 @@ func (m *crowd) turn() (now time.Duration) {
 	for _, at := range came {
 		m.requests++
 		refuse, _ := m.queue.refuses(epoch.Add(now), now-arrived, &r.turn, m.requests)
-		to, took := &m.served, serveTime
+		to, took := &m.served, serveTime+r.extra
 		if refuse {
 			to, took = &m.refused, refuseTime
 		}
 		if now += took; now > crowdBegin {
-			*to = append(*to, now-at)
+			if *to = append(*to, now-at); !refuse {
+				r.worked += took
+			}
 		}
 	}
+	r.turn.finish(epoch.Add(now))
 	m.free[p] = now
 	return now
 }
@@ -169,6 +179,42 @@ func TestOverloadWithManyConnections(t *testing.T) {
 				at(m.refused, 0.98) > 100*time.Millisecond || at(m.refused, 0.5) > 50*time.Millisecond {
 				t.Error(text)
 			}
+		}
+	}
+}
+
+// TestGreedyClient checks that a client with two connections keeps its share beside one that offers four times the
+// node's capacity.
+func TestGreedyClient(t *testing.T) {
+	for _, c := range []struct {
+		name, role   string
+		connections  int
+		extra        time.Duration
+		offers, gets float64 // the other client's fraction of the node
+	}{
+		{name: "one connection of the same role", connections: 1, offers: 0.3, gets: 0.28},
+		{name: "expensive requests", connections: 2, extra: 3 * serveTime, offers: 0.25, gets: 0.21},
+		{name: "many connections", role: "greedy", connections: 100, offers: 0.3, gets: 0.28},
+		{name: "both are greedy", role: "greedy", connections: 100, offers: 4, gets: 0.4},
+	} {
+		m := &crowd{queue: queue{processors: 2}, Rand: rand.New(rand.NewPCG(1, 2)),
+			readers: make([]reader, 2+c.connections), interval: time.Duration(float64(serveTime) / 2 / (4 + c.offers))}
+		for i := range c.connections {
+			m.readers[2+i].turn.role, m.readers[2+i].extra = c.role, c.extra
+		}
+		m.pick = func() int {
+			if m.Float64()*(4+c.offers) < c.offers {
+				return m.IntN(2)
+			}
+			return 2 + m.IntN(c.connections)
+		}
+		end := m.turn()
+		for end < 55*time.Second {
+			end = m.turn()
+		}
+		got := float64(m.readers[0].worked+m.readers[1].worked) / 2 / float64(end-crowdBegin)
+		if t.Logf("%s: offers %.2f of the node, gets %.2f", c.name, c.offers, got); got < c.gets || got > 0.6 {
+			t.Errorf("%s: want %.2f", c.name, c.gets)
 		}
 	}
 }
