@@ -43,6 +43,19 @@ func (f *realFile) ReadCachedAt(b []byte, offset int64) error {
 	return nil
 }
 
+var _ Prefetcher = (*realFile)(nil)
+
+// DisableReadahead implements Prefetcher.
+func (f *realFile) DisableReadahead() { _ = unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_RANDOM) }
+
+// Prefetch implements Prefetcher.
+func (f *realFile) Prefetch(offset, size int64) {
+	const pieceBytes = 128 << 10 // Linux cuts a request to the device's limit, which may be this low
+	for end := offset + size; offset < end; offset += pieceBytes {
+		_ = unix.Fadvise(int(f.Fd()), offset, min(pieceBytes, end-offset), unix.FADV_WILLNEED)
+	}
+}
+
 // preallocate reserves disk space. If the file system does not support that, it only sets the length, and a full disk
 // is reported by a later write.
 func preallocate(f *os.File, size int64) error {

@@ -91,6 +91,15 @@ type CachedReaderAt interface {
 	ReadCachedAt(b []byte, offset int64) error
 }
 
+// Prefetcher is a File whose reader can take over readahead from the kernel. Both methods are only advice, and must not
+// run concurrently with Close.
+type Prefetcher interface {
+	// DisableReadahead makes later reads fetch only the pages that they ask for.
+	DisableReadahead()
+	// Prefetch starts to read a range of bytes into the page cache.
+	Prefetch(offset, size int64)
+}
+
 // ErrNotCached is the only error of ReadCachedAt. The caller falls back to ReadAt, which reports any real error.
 var ErrNotCached = errors.New("vfs: data is not in the page cache")
 

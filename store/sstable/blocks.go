@@ -25,6 +25,7 @@ type blockFile struct {
 	name         string
 	file         io.ReaderAt
 	cachedReader vfs.CachedReaderAt // file as a CachedReaderAt; nil if it has no non-blocking reads
+	prefetcher   vfs.Prefetcher     // nil if the kernel reads ahead; see blockRun
 	resident     []byte             // the whole content, if it is kept on the heap
 	backup       io.ReaderAt        // a second copy, for blocks that are corrupt in file; may be nil
 	cache        *cache.Cache
@@ -270,6 +271,7 @@ type window struct {
 	metered int        // what meter has been charged for joined
 	o       ReadOptions
 	ahead   readAhead
+	run     blockRun
 }
 
 // readAhead serves sequential reads without the block cache. It reads larger pieces of the file and decompresses one
@@ -300,7 +302,7 @@ const joinedKeepBytes = 128 << 10
 func (w *window) close() {
 	w.handle.Release()
 	w.dropJoined()
-	w.buf, w.o, w.meter = nil, ReadOptions{}, nil
+	w.buf, w.o, w.meter, w.run = nil, ReadOptions{}, nil, blockRun{}
 }
 
 // dropJoined drops joined if it is large.
@@ -384,6 +386,9 @@ func (w *window) more() (b []byte, ok bool, err error) {
 
 // load returns block i, which stays pinned until the next call.
 func (w *window) load(i int64) ([]byte, error) {
+	if w.f.prefetcher != nil && !w.o.NonBlocking && w.o.Only == nil {
+		w.f.prefetch(w.run.visit(i, w.f.blockSize))
+	}
 	if w.o.Sequential && w.f.resident == nil {
 		return w.ahead.load(w.f, i, w.o.Only != nil)
 	}

@@ -148,6 +148,10 @@ func (cs *componentSet) openFile(c Component) (*blockFile, error) {
 	f := cs.newFile(c, 0)
 	f.file = file
 	f.cachedReader, _ = file.(vfs.CachedReaderAt)
+	if p, ok := file.(vfs.Prefetcher); ok && c == Data {
+		p.DisableReadahead()
+		f.prefetcher = p
+	}
 	if f.stored, err = file.Size(); err != nil {
 		return f, err
 	}

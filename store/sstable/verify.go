@@ -121,7 +121,7 @@ func (t *Table) checkDigest() error {
 		return t.files.corrupt(Digest, 0, errors.New("not a number"))
 	}
 	h := crc32.NewIEEE()
-	if _, err := io.Copy(h, io.NewSectionReader(t.data.file, 0, t.data.stored)); err != nil {
+	if _, err := io.Copy(h, io.NewSectionReader(t.data.inOrder(), 0, t.data.stored)); err != nil {
 		return err
 	}
 	if h.Sum32() != uint32(want) {
@@ -159,7 +159,7 @@ func (t *Table) checkCRC() error {
 	if err != nil {
 		return err
 	}
-	if err := s.checkAll(t.data.name, t.data.file, t.data.stored); err != nil {
+	if err := s.checkAll(t.data.name, t.data.inOrder(), t.data.stored); err != nil {
 		return err
 	}
 	// Cassandra's compaction ends the file with an empty chunk, whose checksum is zero.

@@ -16,7 +16,7 @@ const (
 	flushShare        = 0.03  // the size of a flush, as a fraction of the memory
 	blockMicros       = 10    // CPU to fetch and decompress a block that is not in the block cache
 	diskReadMicros    = 25    // CPU for a read from the disk
-	readahead         = 1.8   // the most disk reads per missing block, when the kernel's readahead evicts pages
+	readahead         = 1.8   // the most disk reads per missing block, when readahead evicts pages
 	diskReadBytes     = 32 << 10
 	knee              = 0.85 // the utilization above which queues spoil the latency
 	sequentialIOBytes = 256 << 10
