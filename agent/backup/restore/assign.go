@@ -2,6 +2,7 @@ package restore
 
 import (
 	"cmp"
+	"math"
 	"slices"
 
 	"helenus"
@@ -69,6 +70,9 @@ type size struct {
 
 // whole returns the size of one copy of the whole ring.
 func (z size) whole() float64 { return z.all / cmp.Or(z.copies, 1) }
+
+// hasSeveralCopies reports whether the copies overlap by more than a rounding error.
+func (z size) hasSeveralCopies() bool { return z.copies > 1+1e-6 }
 
 // estimate holds the expected sizes of a run.
 type estimate struct {
@@ -184,11 +188,13 @@ func (q *request) addBatches(
 	// These are by node. A node needs space for what it has downloaded or what it has in the end, whichever is more,
 	// and for its part of the largest batch.
 	final, batch, extra := make([]float64, len(a.Nodes)), make([]float64, len(a.Nodes)), make([]float64, len(a.Nodes))
-	var collected, copied float64
+	var collected, redundant, copied float64
 	from, sampled := 0, share(p, q.Sample.restrict([]token.Range{token.Whole()}))
 	for i, t := range tables {
 		z, r := e.tables[t.ID], all[t.Keyspace]
-		collected += z.all
+		if collected += z.all; z.hasSeveralCopies() {
+			redundant += z.all
+		}
 		for n, host := range a.Nodes {
 			merges := share(p, r.merges[host])
 			batch[n] += z.all * merges / cmp.Or(sampled, 1)
@@ -206,10 +212,10 @@ func (q *request) addBatches(
 		if add(report.RestoreCollect, collected); q.Sample != nil {
 			add(report.RestoreCheck, collected)
 		} else {
-			add(report.RestoreMerge, collected)
+			add(report.RestoreMerge, math.Ceil(redundant))
 			add(report.RestoreCopy, copied)
 		}
-		from, collected, copied = i+1, 0, 0
+		from, collected, redundant, copied = i+1, 0, 0, 0
 		clear(batch)
 	}
 	for n, host := range a.Nodes {

@@ -142,7 +142,7 @@ type attempt struct {
 type step struct {
 	Phase    report.RestorePhase
 	From, To int   // the tables that it concerns, as indexes into stagedTables
-	Bytes    int64 // an estimate of what all nodes process
+	Bytes    int64 // an estimate of what all nodes process; 0 for a merge of tables that have one copy
 }
 
 // mask gives the tables of an attempt their IDs. XOR with the mask turns a table's ID in the backup into its new ID and

@@ -215,10 +215,11 @@ func (w *worker) fromDownloaders(ranges []token.Range) map[helenus.HostID][]toke
 	return sources
 }
 
-// merge removes the ranges that other nodes have collected, and merges the copies of the remaining ones.
+// merge removes the ranges that other nodes have collected, and merges the copies of the remaining ones. Reads would
+// merge them too, so that only keeps the next step from multiplying them. A single copy is left as it is.
 func (w *worker) merge(ctx context.Context) error {
 	return w.each(func(t *schema.Table) error {
-		if _, err := w.opts.Store.Cleanup(ctx, t.ID, w.merges(t), nil); err != nil {
+		if _, err := w.opts.Store.Cleanup(ctx, t.ID, w.merges(t), nil); err != nil || w.step.Bytes == 0 {
 			return err
 		}
 		defer w.advanced(w.step.Bytes / int64(len(w.job.Nodes)*(w.step.To-w.step.From)))
