@@ -26,7 +26,7 @@ import (
 func TestBenchIndexes(t *testing.T) {
 	benchWanted(t)
 	rows, vectors := *rowsFlag, *vectorsFlag
-	var figures [][]figure
+	var figures [][]indexFigure
 	for _, start := range []func() *server{
 		func() *server {
 			return newHelenus(t, "Helenus", "memory_limit: 2GiB\n"+testagent.LongTimeouts+helenusPeriodic, 1)
@@ -61,10 +61,10 @@ type indexBench struct {
 	conn     *client.Conn
 	keyspace string
 	atOnce   int // concurrent requests
-	figures  []figure
+	figures  []indexFigure
 }
 
-type figure struct {
+type indexFigure struct {
 	what  string
 	value float64
 }
@@ -81,7 +81,7 @@ func (b *indexBench) round(keyspace string, atOnce, rows, vectors int) {
 
 func (b *indexBench) note(what string, value float64) {
 	b.t.Logf("%s, %s: %s: %.4g", b.s.name, b.keyspace, what, value)
-	b.figures = append(b.figures, figure{what, value})
+	b.figures = append(b.figures, indexFigure{what, value})
 }
 
 // measure records the CPU time per operation.

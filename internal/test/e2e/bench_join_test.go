@@ -26,6 +26,7 @@ const streamsFree = "stream_throughput_outbound: 0MiB/s\ninter_dc_stream_through
 func TestBenchJoin(t *testing.T) {
 	benchWanted(t)
 	data := writeFiles(t, movedTable(cmp.Or(*mibFlag, 512)))
+	costs := newFigure(t, "join", "Adding a node: ns of CPU per byte sent (lower is better)")
 	for _, one := range []struct {
 		name        string
 		launch      func(b *bench) *server
@@ -55,6 +56,8 @@ func TestBenchJoin(t *testing.T) {
 			s.rest()
 			after := s.cpu() - before - empty
 			s.nodes = s.nodes[:3] // the cleanup resumes only the original nodes
+			costs.add("Until it is ready", one.name, float64(used)/float64(moved))
+			costs.add("With later compactions", one.name, float64(after)/float64(moved))
 			t.Logf("%d MiB sent, %d on the new node; CPU per byte: %.2f ns until ready, %.2f with later work, "+
 				"excluding %.1f s of startup; streaming %.1f s (%.0f MiB/s), ready after %.1f s",
 				moved>>20, dirBytes(t, filepath.Join(joined.dir, "data", "bench"))>>20, float64(used)/float64(moved),

@@ -29,12 +29,14 @@ type latencyBench struct {
 	s    *server
 	data preset.Table
 	load benchLoad // half reads, half writes
+
+	p99, percentiles *figure
 }
 
 // eachServer calls measure for Helenus with its defaults, and for Cassandra with its own. Neither has a throttle.
-func eachServer(t *testing.T, measure func(b *latencyBench)) {
+func eachServer(t *testing.T, rows preset.Table, measure func(b *latencyBench)) {
 	const unthrottled = streamsFree + "compaction_throughput: 0MiB/s\n"
-	data := writeFiles(t, table("disk", cmp.Or(*diskRowsFlag, 600_000), 1))
+	data := writeFiles(t, rows)
 	for _, name := range []string{"Helenus", "Cassandra"} {
 		t.Run(name, func(t *testing.T) {
 			b := &latencyBench{bench: newBench(t), data: data.Table}
@@ -47,11 +49,6 @@ func eachServer(t *testing.T, measure func(b *latencyBench)) {
 				b.s = newHelenusRing(b.bench, name, unthrottled, nil)
 			}
 			b.store(b.s, data)
-			b.load = benchLoad{workload: workload(b.data, preset.Uniform, preset.Insert, preset.Select),
-				level: helenus.Quorum}
-			b.warm(b.load, b.s)
-			b.s.resume()
-			b.agree(b.s)
 			measure(b)
 		})
 	}
@@ -61,7 +58,16 @@ func eachServer(t *testing.T, measure func(b *latencyBench)) {
 // -nodes=3 that includes repair and a joining node. -loads selects kinds.
 func TestBenchLatency(t *testing.T) {
 	benchWanted(t)
-	eachServer(t, func(b *latencyBench) {
+	suffix := map[int]string{1: "one node", 3: "three nodes"}[*nodesFlag]
+	p99 := newFigure(t, fmt.Sprint("latency-", *nodesFlag), "p99 latency on "+suffix+", in ms")
+	all := newFigure(t, fmt.Sprint("latency-table-", *nodesFlag), "Latency on "+suffix+", in ms")
+	eachServer(t, table("disk", cmp.Or(*diskRowsFlag, 600_000), 1), func(b *latencyBench) {
+		b.p99, b.percentiles = p99, all
+		b.load = benchLoad{workload: workload(b.data, preset.Uniform, preset.Insert, preset.Select),
+			level: helenus.Quorum}
+		b.warm(b.load, b.s)
+		b.s.resume()
+		b.agree(b.s)
 		b.beside("alone", func() { wait(b.size.paced) })
 		if b.wants("idle-scans") {
 			b.scan()
@@ -112,14 +118,21 @@ func (b *latencyBench) beside(name string, work func()) {
 		for _, k := range res.Kinds {
 			line += fmt.Sprintf("; %s p50 %.2f, p99 %.2f, p99.9 %.2f ms", k.Kind, k.Latency.P50/1e3, k.Latency.P99/1e3,
 				k.Latency.P999/1e3)
+			row := name + ": " + k.Kind
+			b.p99.add(row, b.s.name, k.Latency.P99/1e3)
+			b.percentiles.add(row, b.s.name+" p50", k.Latency.P50/1e3)
+			b.percentiles.add(row, b.s.name+" p99", k.Latency.P99/1e3)
+			b.percentiles.add(row, b.s.name+" p99.9", k.Latency.P999/1e3)
 		}
 		b.t.Log(line)
 	})
 	work()
 }
 
-func (b *latencyBench) connect() *client.Conn {
-	c, err := client.Connect(b.t.Context(), b.s.nodes[0].address, client.Config{Dial: benchDial})
+func (b *latencyBench) connect() *client.Conn { return b.connectTo(b.s.nodes[0]) }
+
+func (b *latencyBench) connectTo(n serverNode) *client.Conn {
+	c, err := client.Connect(b.t.Context(), n.address, client.Config{Dial: benchDial})
 	if err != nil {
 		b.t.Fatal(err)
 	}

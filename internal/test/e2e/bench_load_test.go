@@ -68,9 +68,8 @@ func nodePlan(size benchSize) plan {
 	return plan{nodes: 1, replication: "{'class': 'SimpleStrategy', 'replication_factor': 1}", launch: launchNodes,
 		crowd: shape{8, 64}, rampUp: 250 * time.Millisecond,
 		pairs: []pair{
-			{"periodic, periodic", "Helenus periodic", "Cassandra periodic"},
-			{"group, group", "Helenus group", "Cassandra group"},
-			{"group, periodic", "Helenus group", "Cassandra periodic"},
+			{"both periodic", "Helenus periodic", "Cassandra periodic"},
+			{"defaults", "Helenus group", "Cassandra periodic"},
 		},
 		loads: nodeLoads(size),
 		kept:  []preset.Table{table("kept", size.keptRows, 1), table("wide", size.widePaths, wideRows)},
@@ -141,7 +140,7 @@ func (b *bench) config(l benchLoad, s *server, sh shape) preset.Config {
 	}
 	cfg := preset.Config{Workload: l.workload, Consistency: level, Unprepared: l.unprepared}
 	cfg.Config = stress.Config{Addresses: s.addresses(), Connections: sh.connections, Depth: sh.depth,
-		LZ4: l.lz4, StallTimeout: time.Minute, Dial: benchDial}
+		LZ4: l.lz4, StallTimeout: time.Minute, Dial: benchDial, Username: benchRole, Password: benchRole}
 	if l.special != none {
 		cfg.Load = &agreementLoad{special: l.special}
 	}
@@ -280,6 +279,9 @@ func (b *bench) measure(l benchLoad) {
 func (b *bench) serversOf(l benchLoad) []*server {
 	if l.readOnly {
 		return b.servers[:2]
+	}
+	if b.floor != nil && l.workload.Mix[preset.Select] == 0 {
+		return append(slices.Clip(b.servers), b.floor)
 	}
 	return b.servers
 }

@@ -66,6 +66,7 @@ func TestBenchProfile(t *testing.T) {
 					return
 				}
 				put("wide", wide, preset.Insert)
+				put("update", wide, preset.Update)
 				put("memtable", kept, preset.Select)
 				put("slice", wide, preset.Slice)
 				on.flush()

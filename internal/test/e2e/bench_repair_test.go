@@ -30,22 +30,23 @@ func repairedRing(b *bench) *server {
 func TestBenchRepair(t *testing.T) {
 	benchWanted(t)
 	data := writeFiles(t, movedTable(cmp.Or(*mibFlag, 954))) // a million rows
-	for name, launch := range map[string]func(b *bench) *server{
-		"Helenus": repairedRing,
-		"Cassandra": func(b *bench) *server {
-			return newCassandra(b.t, "Cassandra", b.size.heap, cassandraPeriodic+repairSettings, 3)
-		},
-	} {
+	costs := newFigure(t, "repair", "Repair: CPU-seconds on all nodes (lower is better)")
+	for _, name := range []string{"Helenus", "Cassandra"} {
 		t.Run(name, func(t *testing.T) {
 			b := newRingBench(t)
-			s := launch(b)
+			var s *server
+			if name == "Helenus" {
+				s = repairedRing(b)
+			} else {
+				s = newCassandra(t, name, b.size.heap, cassandraPeriodic+repairSettings, 3)
+			}
 			b.store(s, data)
-			s.measureRepair("equal, full", true)
-			s.measureRepair("equal, first incremental", false)
-			s.measureRepair("equal, incremental again", false)
-			for _, full := range []bool{false, true} {
+			s.measureRepair(costs, "No differences, full", true)
+			s.measureRepair(costs, "No differences, first incremental", false)
+			s.measureRepair(costs, "No differences, repeated", false)
+			for _, kind := range []string{"incremental", "full"} {
 				b.miss(s, data.Table, data.Partitions/100)
-				s.measureRepair(fmt.Sprintf("%d rows differ, full is %v", data.Partitions/100, full), full)
+				s.measureRepair(costs, fmt.Sprintf("%d rows differ, %s", data.Partitions/100, kind), kind == "full")
 			}
 		})
 	}
@@ -68,10 +69,11 @@ func (b *bench) miss(s *server, data preset.Table, rows uint64) {
 // missFor exceeds the write timeout, during which Cassandra would still deliver writes to a returning node.
 const missFor = 65 * time.Second
 
-func (s *server) measureRepair(what string, full bool) {
+func (s *server) measureRepair(costs *figure, what string, full bool) {
 	s.rest()
 	cpu, sent, began := s.cpu(), loopbackBytes(s.t), time.Now()
 	output := s.repair(full)
+	costs.add(what, s.name, (s.cpu() - cpu).Seconds())
 	s.t.Logf("%s: %.1f s of CPU, %.1f s, %.1f MB between the nodes; %s",
 		what, (s.cpu() - cpu).Seconds(), time.Since(began).Seconds(), float64(loopbackBytes(s.t)-sent)/1e6, output)
 	wait(11 * time.Second) // or the next repair would be timed while it waits for this one's pause

@@ -249,10 +249,10 @@ func TestBenchReport(t *testing.T) {
 				result: at(c.rate, c.p99)})
 	}
 	b.shows(
-		"| load | in flight | operations per CPU-second: periodic, periodic | group, group | group, periodic | "+
-			"operations/s: periodic, periodic | group, group | group, periodic |\n|---|---|---|---|---|---|---|---|\n",
-		"| insert | 1 x 1 | 4.00 | - | - | 2.50 | - | - |\n",
-		"| insert | 2000/s | 0.25 | - | - | 0.25 | - | - |\n",
+		"| load | in flight | operations per CPU-second: both periodic | defaults | "+
+			"operations/s: both periodic | defaults |\n|---|---|---|---|---|---|\n",
+		"| insert | 1 x 1 | 4.00 | - | 2.50 | - |\n",
+		"| insert | 2000/s | 0.25 | - | 0.25 | - |\n",
 		"| 1 x 1 | Helenus periodic | 10.0 | 2500 | 0.00 | 1.00 | 2.00 | 0.00 | 0.0 | 0 |\n",
 		"| 2000/s | Cassandra periodic | 40.0 | 0.00 | 4.00 | 8.00 | 0.00 | 1.50 | 0.25 | 1.50 % | 7 |\n",
 		"| Cassandra periodic | a note |\n",
@@ -268,7 +268,7 @@ func TestBenchReport(t *testing.T) {
 		b.cells = append(b.cells, c)
 	}
 	b.shows(
-		"| bytes between nodes: periodic, periodic | group, periodic |\n|---|---|---|---|---|---|---|---|\n",
+		"| bytes between nodes: both periodic | defaults |\n|---|---|---|---|---|---|---|---|\n",
 		"| insert-one | 9 x 32 | 10.00 | - | 15.00 | - | 0.50 | - |\n",
 		"| client's CPU, µs | between nodes, B | busy afterwards, s |\n|---|---|---|---|---|---|---|---|---|---|---|\n",
 		"| 9 x 32 | Cassandra periodic | 400.0 | 2000 | 0.00 | 0.01 | 0.02 | 0.00 | 0.0 | 1000 | 2.0 |\n",

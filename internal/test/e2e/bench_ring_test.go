@@ -42,8 +42,8 @@ func ringPlan(size benchSize) plan {
 	return plan{nodes: 3, replication: "{'class': 'NetworkTopologyStrategy', 'replication_factor': 3}",
 		launch: launchRings, crowd: shape{9, 32}, rampUp: time.Second,
 		pairs: []pair{
-			{"periodic, periodic", "Helenus periodic", "Cassandra periodic"},
-			{"group, periodic", "Helenus group", "Cassandra periodic"},
+			{"both periodic", "Helenus periodic", "Cassandra periodic"},
+			{"defaults", "Helenus group", "Cassandra periodic"},
 		},
 		loads: append([]benchLoad{
 			{name: "insert-quorum", title: "INSERT at QUORUM", workload: insert, level: helenus.Quorum, shapes: shapes,
@@ -79,8 +79,8 @@ func writeFiles(t *testing.T, data preset.Table) tableFiles {
 	b.setup(s, workload(data, preset.Sequential, preset.Insert))
 	cfg := b.config(benchLoad{workload: workload(data, preset.Sequential, preset.Insert), level: helenus.One}, s,
 		shape{2, 64})
-	for cfg.Workload.First < data.Partitions {
-		cfg.Operations = min(100_000, data.Partitions-cfg.Workload.First)
+	for rows := data.Partitions * data.Rows; cfg.Workload.First < rows; {
+		cfg.Operations = min(100_000, rows-cfg.Workload.First)
 		res, err := preset.Run(t.Context(), cfg)
 		if err != nil || res.ErrorCount() != res.Errors["overloaded"] {
 			t.Fatalf("%v, %+v", err, res)

@@ -10,18 +10,26 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
+	"helenus/internal/cql/client"
 	"helenus/internal/pki"
+	"helenus/internal/test/testagent"
 )
 
 var (
 	tlsFlag   = flag.Bool("tls", false, "TestBenchPeer: encrypt client and internode connections on both sides")
 	auditFlag = flag.Bool("audit", false, "TestBenchPeer: write every statement to the audit log on both sides")
+
+	passwordsFlag = flag.Bool("passwords", false, "TestBenchPeer: log in as an ordinary role on both sides")
 )
 
-// benchSecurity produces the settings that -tls and -audit ask for. Helenus and Cassandra get the same YAML.
+// benchRole is the name and the password of the role for -passwords.
+const benchRole = "bench"
+
+// benchSecurity produces the settings that the flags ask for. Helenus and Cassandra get the same YAML.
 type benchSecurity struct {
 	t         *testing.T
 	authority *pki.Authority
@@ -40,6 +48,9 @@ func newBenchSecurity(t *testing.T) benchSecurity {
 // yaml returns the settings of the node with the given address and directory, and writes its certificates.
 func (s benchSecurity) yaml(host, dir string) (text string) {
 	s.t.Helper()
+	if *passwordsFlag {
+		text += "authenticator: PasswordAuthenticator\nauthorizer: CassandraAuthorizer\n"
+	}
 	if *auditFlag {
 		// Cassandra enforces max_log_size only when a roll cycle ends, so the cycle is short.
 		text += fmt.Sprintf("audit_logging_options:\n  enabled: true\n  logger: [{class_name: BinAuditLogger}]\n"+
@@ -100,4 +111,31 @@ func (s *server) noteAuditLog() {
 	if *auditFlag {
 		s.note("%d MiB of audit log files at the end", s.dirSize("audit")>>20)
 	}
+}
+
+// createRole creates benchRole, if -passwords is set. A superuser would skip the checks of permissions.
+func (s *server) createRole() {
+	if !*passwordsFlag {
+		return
+	}
+	testagent.Eventually(s.t, "the role", func() string {
+		login := client.Config{Dial: benchDial, Username: "cassandra", Password: "cassandra"}
+		for _, n := range s.nodes {
+			if password, err := os.ReadFile(n.dir + "/data/first-superuser-password"); err == nil {
+				login.Password = strings.TrimSpace(string(password))
+			}
+		}
+		c, err := client.Connect(s.t.Context(), s.nodes[0].address, login)
+		if err != nil {
+			return err.Error()
+		}
+		defer c.Close()
+		for _, text := range []string{"CREATE ROLE IF NOT EXISTS %[1]s WITH LOGIN = true AND PASSWORD = '%[1]s'",
+			"GRANT ALL ON ALL KEYSPACES TO %s"} {
+			if _, err := c.Query(s.t.Context(), fmt.Sprintf(text, benchRole)); err != nil {
+				return err.Error()
+			}
+		}
+		return ""
+	})
 }

@@ -21,6 +21,7 @@ func TestBenchSustained(t *testing.T) {
 	size := sizes()
 	data := table("sustained", cmp.Or(*diskRowsFlag, 5_000_000), 1)
 	data.Columns, data.ColumnBytes = 4, 256
+	costs := newFigure(t, "sustained", "Rows of 1 KiB: µs of CPU per operation (lower is better)")
 	var w strings.Builder
 	fmt.Fprintf(&w, "%d rows of 1 KiB; Cassandra with a heap of %s, Helenus with memory_limit %s.\n\n",
 		data.Partitions, size.heap, size.memory)
@@ -44,14 +45,14 @@ func TestBenchSustained(t *testing.T) {
 		t.Run(one.name, func(t *testing.T) {
 			b, s := &bench{t: t, size: size, plan: nodePlan(size)}, one.launch(t, one.name)
 			b.setup(s, awake())
-			fmt.Fprintf(&w, "| %s | %s | %s |\n", s.name, b.sustainedWrites(s, data), b.coldReads(s, data))
+			fmt.Fprintf(&w, "| %s | %s | %s |\n", s.name, b.sustainedWrites(s, data, costs), b.coldReads(s, data, costs))
 			t.Log(strings.Join(s.notes, "\n"))
 		})
 	}
 }
 
 // sustainedWrites fills a table, and returns the report's cells about that.
-func (b *bench) sustainedWrites(s *server, data preset.Table) string {
+func (b *bench) sustainedWrites(s *server, data preset.Table, costs *figure) string {
 	warmUp := benchLoad{name: "writes", workload: workload(data, preset.Uniform, preset.Insert)}
 	warmUp.workload.Table.Name = "warm"
 	b.setup(s, warmUp.workload)
@@ -67,12 +68,13 @@ func (b *bench) sustainedWrites(s *server, data preset.Table) string {
 	written, ended := s.cpu(), time.Now()
 	s.awaitCompacted()
 	after := s.cpu()
+	costs.add("INSERT, with its compaction", s.name, microsEach(after-before, res))
 	return fmt.Sprintf("%.1f | %.1f | %.0f | %.0f | %d", microsEach(after-before, res), microsEach(after-written, res),
 		res.Rate, time.Since(ended).Seconds(), dirBytes(b.t, s.nodes[0].tableDir(b.t, data.Keyspace, data.Name))>>20)
 }
 
 // coldReads reads random rows of a table from the disk, and returns the report's cells about that.
-func (b *bench) coldReads(s *server, data preset.Table) string {
+func (b *bench) coldReads(s *server, data preset.Table, costs *figure) string {
 	reads := benchLoad{name: "reads", workload: workload(data, preset.Uniform, preset.Select)}
 	b.warm(reads, s)
 	s.resume()
@@ -88,6 +90,7 @@ func (b *bench) coldReads(s *server, data preset.Table) string {
 	cfg.Begin = func() { used = s.usage() }
 	cfg.End = func() { used = s.usage().since(used) }
 	res := b.run(s, cfg)
+	costs.add("SELECT by key, cold disk", s.name, microsEach(used.cpu, res))
 	return fmt.Sprintf("%.1f | %.0f | %d", microsEach(used.cpu, res), res.Rate, used.read/max(1, res.Operations))
 }
 

@@ -57,6 +57,9 @@ func benchWanted(t *testing.T) {
 	if (*tlsFlag || *auditFlag || *shapesFlag != "") && t.Name() != "TestBenchPeer" {
 		t.Fatal("-tls, -audit and -shapes apply only to TestBenchPeer")
 	}
+	if *passwordsFlag && (t.Name() != "TestBenchPeer" || *nodesFlag != 3) {
+		t.Fatal("-passwords applies only to TestBenchPeer with -nodes=3")
+	}
 }
 
 // benchWords splits a comma-separated list.
@@ -151,6 +154,7 @@ func TestBenchPeer(t *testing.T) {
 	if len(b.only) == 0 && b.nodes == 1 {
 		b.crash()
 	}
+	b.figures()
 	b.disk = append(b.disk, diskCost(t))
 }
 
@@ -173,6 +177,7 @@ type bench struct {
 	size    benchSize
 	only    []string
 	servers []*server
+	floor   *server // nil unless there is one node without TLS
 	cells   []cell
 	turn    uint64   // counts runs, so that each inserts different rows
 	disk    []string // diskCost before and after the benchmark
@@ -233,7 +238,6 @@ func (b *bench) wantsDisk() bool {
 const (
 	helenusPeriodic   = "commitlog_sync: periodic\ncommitlog_sync_period: 10s\ncommitlog_sync_decided: true\n"
 	cassandraPeriodic = "commitlog_sync: periodic\ncommitlog_sync_period: 10000ms\n"
-	cassandraGroup    = "commitlog_sync: group\ncommitlog_sync_group_window: 10ms\ncommitlog_sync_period: 0ms\n"
 )
 
 // idleFor is how long idle resource usage is measured.
@@ -257,19 +261,20 @@ func (b *bench) start() {
 	}
 	for _, s := range b.servers {
 		s.noteCipher()
+		s.createRole()
 		s.pause()
 	}
 }
 
-// launchNodes starts the four single-node servers to compare.
+// launchNodes starts the single-node servers to compare.
 func launchNodes(b *bench) []*server {
 	memory := "memory_limit: " + b.size.memory + "\n"
-	group := newCassandra(b.t, "Cassandra group", b.size.heap, cassandraGroup, 1)
-	group.warmDepth = 32 // each write waits for its group
+	if !*tlsFlag {
+		b.floor = newFloor(b.t)
+	}
 	return []*server{
 		newCassandra(b.t, "Cassandra periodic", b.size.heap, cassandraPeriodic, 1),
 		newHelenus(b.t, "Helenus periodic", memory+helenusPeriodic, b.size.starts),
-		group,
 		newHelenus(b.t, "Helenus group", memory, b.size.starts),
 	}
 }
