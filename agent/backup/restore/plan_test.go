@@ -90,3 +90,14 @@ func TestIntersectionOfAllSmallRanges(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlySeveralCopiesAreRewritten(t *testing.T) {
+	for copies, want := range map[float64]int64{1: 0, 1 + 1e-12: 0, 1.01: 900, 3: 900} {
+		var a attempt
+		e := estimate{tables: map[schema.TableID]size{{}: {all: 900, copies: copies}}}
+		new(request).addBatches(&a, &e, token.Murmur3Partitioner{}, []*schema.Table{{}}, nil)
+		if merge := a.Steps[1]; merge.Phase != report.RestoreMerge || merge.Bytes != want {
+			t.Errorf("%v copies: %+v, want a merge of %d bytes", copies, merge, want)
+		}
+	}
+}
