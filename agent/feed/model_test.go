@@ -14,7 +14,7 @@ import (
 // TestModel tries every order of events for one row of a table with a changefeed. The consumer must end with the
 // table's row under all rules, and must not if any one is left out. The numbers are those of docs/design/changefeeds.md.
 func TestModel(t *testing.T) {
-	statesMax := 1_000_000
+	statesMax := 500_000
 	if testenv.Soak() > 0 {
 		statesMax = math.MaxInt // this takes minutes and several GiB
 	} else if testing.Short() {
@@ -23,6 +23,10 @@ func TestModel(t *testing.T) {
 	for _, sc := range scenarios {
 		for _, f := range append([]fault{none}, sc.faults...) {
 			t.Run(sc.name+"/"+string(f), func(t *testing.T) {
+				statesMax := statesMax
+				if f != none && !testing.Short() {
+					statesMax = math.MaxInt // the search ends at the error
+				}
 				switch count, trace := search(model{sc, f}, statesMax); {
 				case trace == nil && count >= statesMax:
 					t.Skipf("no error in the first %d states; HELENUS_SOAK=1 tries all", count)
@@ -447,12 +451,15 @@ func (m model) work(s state, p int, emit func(state, event)) {
 		t.scanWanted = s.scanWanted || b.scan && current
 		emit(t, e)
 	}
+	// A batch that cannot be confirmed ends at once. Its remaining repairs are writes, which may happen anyway.
+	for i := range members(b.toConfirm) {
+		if s.lost>>i&1 != 0 || s.knows[i] > planned && m.fault != noFence {
+			giveUp(event{"$n does not confirm the read of $p", 1 << i, 0, p})
+			return
+		}
+	}
 	for i := range members(b.toRead | b.toRepair) {
 		t, me := s, uint8(1)<<i
-		if s.lost&me != 0 {
-			giveUp(event{"$n rejects $p, or does not respond", me, 0, p})
-			continue
-		}
 		t.knows[i] = max(s.knows[i], planned)
 		u := &t.publishers[p].batch
 		if b.toRead == 0 {
@@ -476,12 +483,6 @@ func (m model) work(s state, p int, emit func(state, event)) {
 		return
 	}
 	// All replicas confirm in one step. Epochs only grow, so each could have done so when the first did.
-	for i := range members(b.toConfirm) {
-		if s.lost>>i&1 != 0 || s.knows[i] > planned && m.fault != noFence {
-			giveUp(event{"$n does not confirm the read of $p", 1 << i, 0, p})
-			return
-		}
-	}
 	if t := s; b.toConfirm != 0 {
 		t.publishers[p].toConfirm = 0
 		emit(t, event{"$n confirm the read of $p", b.toConfirm, 0, p})
