@@ -20,10 +20,11 @@ import (
 // event is an event that has no version yet. Exactly one of image, control and mark is set.
 // docs/applications/changefeed-events.md describes the encoding.
 type event struct {
-	image   *image
-	change  *change // nil if the row was found by a scan, or has survived a range deletion
-	keyOnly bool
-	control *control
+	image  *image
+	change *change // nil if the row was found by a scan, or has survived a range deletion
+	// An event that is too large first loses its change, and then all but its key.
+	noChange, keyOnly bool
+	control           *control
 	// mark is not sent. It receives a version between those of its neighbors.
 	mark *string
 }
@@ -151,7 +152,7 @@ func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Tim
 	if !x.withSchema {
 		b = append(append(b, `,"key":`...), m.key...)
 	}
-	if b = append(b, `,"change":`...); e.change == nil || e.keyOnly {
+	if b = append(b, `,"change":`...); e.change == nil || e.noChange {
 		b = append(b, "null"...)
 	} else {
 		x.change = appendChange(x.change[:0], m.shape.table, &e.change.written)

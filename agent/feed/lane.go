@@ -308,7 +308,8 @@ func (l *lane) encode(events []event) (*payload, error) {
 			continue
 		}
 		one := l.encoder.encode(e, now)
-		if e.image != nil && (e.image.unread || int64(one.Size()) > limits.EventBytesMax) {
+		fits := func() bool { return !e.image.unread && int64(one.Size()) <= limits.EventBytesMax }
+		if e.image != nil && !fits() {
 			if limits.OnOversize != report.OversizeKey {
 				return nil, l.errOversize(
 					one,
@@ -316,8 +317,11 @@ func (l *lane) encode(events []event) (*payload, error) {
 					errors.New("the limit is "+bytesize.Format(limits.EventBytesMax)),
 				)
 			}
-			e.keyOnly, p.oversized = true, p.oversized+1
-			one = l.encoder.encode(e, now)
+			e.noChange = true
+			if one = l.encoder.encode(e, now); !fits() {
+				e.keyOnly, p.oversized = true, p.oversized+1
+				one = l.encoder.encode(e, now)
+			}
 		}
 		if p.events = append(p.events, one); one.Size() > p.largest.Size() {
 			p.largest, p.largestRow = one, e.image

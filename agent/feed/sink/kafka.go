@@ -54,7 +54,7 @@ func (e Env) prepareKafka(o Options) (opener, error) {
 		kgo.ClientID("helenus"),
 		kgo.Dialer(func(ctx context.Context, _, to string) (net.Conn, error) { return e.dialBroker(ctx, to, config) }),
 		kgo.SASL(mechanisms...),
-		kgo.TransactionalID(fmt.Sprintf("helenus-%s-%s-%d", prefix, o.Feed, o.Lane)),
+		kgo.TransactionalID(fmt.Sprintf("helenus-%s/%s/%d", prefix, o.Feed, o.Lane)),
 		kgo.AllowAutoTopicCreation(),
 		kgo.DisableClientMetrics(),
 		kgo.MetadataMinAge(time.Second / 2),
@@ -154,7 +154,7 @@ func explain(what string, err error) error {
 	}
 	switch {
 	case is(kerr.MessageTooLarge, kerr.RecordListTooLarge):
-		return fmt.Errorf("%s: %w", what, ErrTooLarge)
+		return fmt.Errorf("%s: %w, or its batch exceeds max.message.bytes", what, ErrTooLarge)
 	case is(kerr.UnknownTopicOrPartition, kerr.UnknownTopicID):
 		return fmt.Errorf("%s: the topic does not exist; create it, or set auto.create.topics.enable", what)
 	case is(kerr.SaslAuthenticationFailed, kerr.UnsupportedSaslMechanism, kerr.IllegalSaslState):

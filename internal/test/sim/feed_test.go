@@ -102,6 +102,7 @@ func TestFeedCommands(t *testing.T) {
 			t.Errorf("the status must have the error, and neither it nor the log the key: %s", shown)
 		}
 		r.feedCtl("resume f --on-oversize key", 0)
+		r.must(n, helenus.One, fmt.Sprintf("INSERT INTO ks.t (k, v) VALUES (5, '%0500d')", 0)) // fits only once
 		r.define("DROP TABLE ks.u")
 		c.awaitResolved()
 		c.wantEvents(`"oversize":true`, 1)
