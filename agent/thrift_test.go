@@ -122,6 +122,31 @@ func TestThriftDeclaredColumns(t *testing.T) {
 	c.Must(t, nil, "truncate", "Counters")
 }
 
+// However CQL removes a column, its value from before it was declared stays hidden.
+func TestCQLDeletesUndeclaredValues(t *testing.T) {
+	n, c := startThrift(t)
+	def := thrift.CfDef{Keyspace: "ks", Name: "f", Comparator: "AsciiType", Validator: "UTF8Type"}
+	c.Must(t, nil, "system_add_column_family", def)
+	for name := range strings.FieldsSeq("a b c d e f g") {
+		wantText(t, insertColumn(c, "f", "k", name, "old", 2), noError)
+		def.Columns = append(def.Columns, thrift.ColumnDef{Name: []byte(name), Validator: "UTF8Type"})
+	}
+	c.Must(t, nil, "system_update_column_family", def)
+	n.cql("UPDATE ks.f SET a = 'new', c = 'new' WHERE key = 0x6b")
+	n.cql("DELETE a, b FROM ks.f WHERE key IN (0x6a, 0x6b)")
+	n.cql("UPDATE ks.f SET c = null WHERE key = 0x6b IF c = 'new'")
+	n.cql("BEGIN BATCH INSERT INTO ks.f (key, d) VALUES (0x6b, null) APPLY BATCH")
+	n.cql("DELETE e FROM ks.f USING TIMESTAMP 1 WHERE key = 0x6b")
+	n.cql("UPDATE ks.f USING TTL 1 SET f = 'new' WHERE key = 0x6b")
+	testagent.Eventually(t, "the expiry", func() string {
+		if got := readRow(c, "f", false); strings.Contains(got, "new") {
+			return got
+		}
+		return ""
+	})
+	wantText(t, readRow(c, "f", false), `["e" "old" 2, "g" "old" 2]`)
+}
+
 // A column's tombstones from before it was declared hide a late write, but not a newer one.
 func TestThriftTombstonesOfUndeclaredColumns(t *testing.T) {
 	_, c := startThrift(t)
@@ -181,6 +206,8 @@ func TestThriftSchema(t *testing.T) {
 	for problem, f := range map[string]thrift.CfDef{
 		"support the type LexicalUUIDType":      {Comparator: "LexicalUUIDType"},
 		"support the type DynamicCompositeType": {Comparator: "DynamicCompositeType(a=>AsciiType)"},
+		"lacks the type of a component":         {Comparator: "CompositeType()"},
+		"(LongType,) lacks the type":            {KeyValidator: "CompositeType(LongType,)"},
 		"support triggers":                      {Triggers: []struct{}{{}}},
 		"in super column families":              {ColumnType: "Super", Columns: declared},
 		"Cannot mix counter":                    {Validator: "CounterColumnType", Columns: declared},

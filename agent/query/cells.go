@@ -389,7 +389,8 @@ func (m *modifyRun) changeCell(c *Change) error {
 	} else {
 		m.builder.BeginRow(c.Clustering...)
 	}
-	m.builder.Cell(c.Column, cell)
+	m.addCell(c.Column, cell)
 	m.builder.EndRow()
+	m.deleteUndeclared()
 	return nil
 }

@@ -47,6 +47,8 @@ type modifyRun struct {
 	ttl       int32
 	key       row.Key
 	order     []byte // the current row's row.Clustering.Order
+	// vanishing lists the declared Thrift columns that the current static row deletes or writes with a TTL.
+	vanishing []*schema.Column
 }
 
 // modifyItem is one statement of a write with the values bound to it.
@@ -107,7 +109,7 @@ func (x *execution) modify(kind helenus.WriteType) *modifyRun {
 	m := &x.modifyRun
 	clear(m.items)
 	m.x, m.items, m.kind, m.batchTimestamp, m.itemIndex, m.conditional = x, m.items[:0], kind, nil, 0, nil
-	m.lists, m.batch, m.usesNodeTimestamp = m.lists[:0], false, false
+	m.lists, m.vanishing, m.batch, m.usesNodeTimestamp = m.lists[:0], nil, false, false
 	return m
 }
 
@@ -471,6 +473,7 @@ func (m *modifyRun) partition(x *execution, p *modifyPlan) error {
 			}
 		}
 		m.builder.EndRow()
+		m.deleteUndeclared()
 	}
 	if p.removesRows {
 		return m.deleteRows(x, p)

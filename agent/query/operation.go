@@ -267,5 +267,27 @@ func (m *modifyRun) cell(col *schema.Column, path, value []byte) {
 	case m.ttl > 0:
 		c.Flags, c.TTL, c.LocalTime = row.Expiring, m.ttl, m.now+int64(m.ttl)
 	}
+	m.addCell(col, c)
+}
+
+// addCell adds a cell to the current row. After a static row, the caller must call deleteUndeclared.
+func (m *modifyRun) addCell(col *schema.Column, c row.Cell) {
 	m.builder.Cell(col, c)
+	if c.LocalTime != row.NoDeletionTime && col.Kind == schema.Static && m.plan.table.Compact == schema.Sparse {
+		m.vanishing = append(m.vanishing, col)
+	}
+}
+
+// deleteUndeclared deletes the values that the vanishing columns may have had before they were declared. Those are
+// hidden rows of the table, which Thrift clients would see again; see docs/design/thrift.md.
+func (m *modifyRun) deleteUndeclared() {
+	t := m.plan.table
+	for _, col := range m.vanishing {
+		if name := schema.ThriftName(t.Clustering[0].Type, col.Name); name != nil {
+			m.builder.BeginRow(name)
+			m.cell(t.Regulars[0], nil, nil)
+			m.builder.EndRow()
+		}
+	}
+	m.vanishing = nil
 }

@@ -168,7 +168,11 @@ func (p *classParser) components(class, use string) (out []*schema.Column, compo
 	for i, c := range []byte(list) {
 		switch {
 		case c == ',' && depth == 0 || i == len(list)-1:
-			out, from = append(out, p.simple(strings.TrimSpace(list[from:i]), "component of a "+use)), i+1
+			component := strings.TrimSpace(list[from:i])
+			if component == "" {
+				p.err = cmp.Or(p.err, error(helenus.Invalid("The %s %s lacks the type of a component", use, class)))
+			}
+			out, from = append(out, p.simple(component, "component of a "+use)), i+1
 		case c == '(':
 			depth++
 		case c == ')':
@@ -207,7 +211,7 @@ func (def *CfDef) shape() (*shape, error) {
 	for _, d := range def.Columns {
 		c, comparator := p.simple(d.Validator, "validator"), h.clustering[0].Type
 		c.Name = schema.DeclaredName(comparator, d.Name[:min(len(d.Name), math.MaxUint16)])
-		if len(d.Name) == 0 || !slices.Equal(thriftName(comparator, c.Name), d.Name) {
+		if len(d.Name) == 0 || !slices.Equal(schema.ThriftName(comparator, c.Name), d.Name) {
 			return nil, helenus.Invalid("Column name %#.100x is not valid for comparator %s", d.Name, def.Comparator)
 		}
 		h.declared, h.layout = append(h.declared, c), schema.ThriftDeclared

@@ -56,7 +56,7 @@ func (d *undeclaredDeletions) cover(c *declaredCell) bool {
 	if c.index >= len(d.newest) {
 		return false
 	}
-	if c.cell.Flags&row.Expiring != 0 { // it comes with a tombstone of its own timestamp; see writer.change
+	if c.cell.Flags&row.Expiring != 0 { // it comes with a tombstone of its own timestamp
 		return c.cell.Timestamp < d.newest[c.index]
 	}
 	return c.cell.Timestamp <= d.newest[c.index]

@@ -3,7 +3,6 @@ package thrift
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/hex"
 	"math"
 	"slices"
 
@@ -62,18 +61,6 @@ func (f *family) declared(name []byte) *schema.Column {
 	}
 	if c := f.Column(schema.DeclaredName(f.Clustering[0].Type, name)); c != nil && c.Kind == schema.Static {
 		return c
-	}
-	return nil
-}
-
-// thriftName is the inverse of schema.DeclaredName. It returns nil if no name has that text.
-func thriftName(comparator *types.Type, text string) []byte {
-	parse := comparator.ParseBare
-	if comparator.Kind == types.Blob {
-		parse = hex.DecodeString
-	}
-	if name, err := parse(text); err == nil && schema.DeclaredName(comparator, name) == text {
-		return name
 	}
 	return nil
 }
@@ -259,7 +246,7 @@ type declaredColumn struct {
 // declaredIn returns the declared columns whose names are in the slices, in the comparator's order.
 func (f *family) declaredIn(within []row.Slice) (out []declaredColumn) {
 	for _, c := range f.Statics {
-		d := declaredColumn{Column: c, name: thriftName(f.Clustering[0].Type, c.Name)}
+		d := declaredColumn{Column: c, name: schema.ThriftName(f.Clustering[0].Type, c.Name)}
 		d.order = f.order(position{prefix: [][]byte{d.name}})
 		if d.name != nil && slices.ContainsFunc(within, func(s row.Slice) bool { return s.Contains(d.order) }) {
 			out = append(out, d)

@@ -197,14 +197,9 @@ func (w *writer) change(p parent, name []byte, c query.Change) error {
 	case clustering[len(clustering)-1] == nil && w.s.state.Level < meta.Level2:
 		return helenus.Invalid("Composite names must have all their components until every node has been upgraded")
 	}
-	if c.Key, c.Column = w.key, w.declared(name); c.Column != nil {
-		w.changes = append(w.changes, c)
-		if lasts := c.Value != nil && *cmp.Or(c.TTL, &w.Options.DefaultTTLSeconds) == 0; lasts {
-			return nil
-		}
-		c.Value = nil // a value from before the column was declared must not appear when this one is gone
+	if c.Key, c.Column = w.key, w.declared(name); c.Column == nil {
+		c.Column, c.Clustering = w.value, clustering
 	}
-	c.Column, c.Clustering = w.value, clustering
 	w.changes = append(w.changes, c)
 	return nil
 }

@@ -1,6 +1,10 @@
 package schema
 
-import "helenus/internal/cql/types"
+import (
+	"encoding/hex"
+
+	"helenus/internal/cql/types"
+)
 
 // Thrift is the table option that says how Thrift clients see a table, where its columns leave that open. Like
 // TombstoneGC, it is stored in Extensions. It needs feature level 2.
@@ -29,6 +33,18 @@ func (o *Options) ThriftLayout() string { return string(o.Extensions[Thrift]) }
 // DeclaredName returns the CQL name of a declared Thrift column: as in Cassandra, the text form of its Thrift name.
 func DeclaredName(comparator *types.Type, name []byte) string {
 	return string(comparator.AppendPlain(nil, name))
+}
+
+// ThriftName is the inverse of DeclaredName. It returns nil if no name has that text.
+func ThriftName(comparator *types.Type, text string) []byte {
+	parse := comparator.ParseBare
+	if comparator.Kind == types.Blob {
+		parse = hex.DecodeString
+	}
+	if name, err := parse(text); err == nil && DeclaredName(comparator, name) == text {
+		return name
+	}
+	return nil
 }
 
 // thriftOption returns the option Thrift as CQL, if it is set.
