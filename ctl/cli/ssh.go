@@ -56,9 +56,9 @@ func (c *Context) tunnelCmd() *cobra.Command {
 // sshSocket returns a dialer that runs ctl on host, so that the node sees the ssh user at its Unix socket. If ctl
 // cannot run there, as in an account that only allows forwarding, the dialer forwards to the admin port instead.
 func sshSocket(host, socket string) adminclient.Dialer {
-	quote := func(word string) string { return "'" + strings.ReplaceAll(word, "'", `'\''`) + "'" }
 	return func(ctx context.Context, address string) (net.Conn, error) {
-		nc, err := startSSH(ctx, "-T", "--", host, "ctl", tunnelCommand, quote("--socket="+socket), quote(address))
+		nc, err := startSSH(ctx, "-T", "--", host, "ctl", tunnelCommand,
+			ShellQuote("--socket="+socket), ShellQuote(address))
 		if err != nil {
 			return nil, err
 		}

@@ -108,7 +108,7 @@ func script(words ...string) string { return scriptHeader + execLine(words...) }
 func execLine(words ...string) string {
 	text := "exec"
 	for _, word := range words {
-		text += " '" + strings.ReplaceAll(word, "'", `'\''`) + "'"
+		text += " " + cli.ShellQuote(word)
 	}
 	return text + " \"$@\"\n"
 }

@@ -99,9 +99,9 @@ func (n *ccmNode) configure(c *cli.Context) ([]string, error) {
 	return []string{"--config", file, "--set", "admin_port=" + string(port[1]), "--set", "seed_provider=" + seeds}, err
 }
 
-// seeds returns the node's seeds. ccm lists all nodes and may start only one, which would wait for a majority of them.
-// The first seed to start therefore founds the cluster alone, and the others leave themselves out, so that they
-// cannot found a second one.
+// seeds returns the node's seeds. ccm lists all nodes, or those created before this one, and may start any of them
+// first. The first seed to start therefore founds the cluster alone. The others list the seeds that have started, and
+// leave themselves out, so that they cannot found a second one.
 func (n *ccmNode) seeds() (string, error) {
 	provider := entriesOf(firstItem(n.settings["seed_provider"]))
 	listed, _ := entriesOf(firstItem(provider["parameters"]))["seeds"].Scalar()
@@ -109,7 +109,7 @@ func (n *ccmNode) seeds() (string, error) {
 	self := net.JoinHostPort(host, n.setting("storage_port"))
 	all := strings.Split(strings.ReplaceAll(listed, " ", ""), ",")
 	others := slices.DeleteFunc(slices.Clone(all), func(seed string) bool { return seed == host || seed == self })
-	// A seed that has started has this file, until "ccm clear" deletes its data.
+	// A seed that has started has its address in this file, until "ccm clear" deletes its data.
 	const marker = "started-by-ccm"
 	if len(others) == len(all) {
 		return listed, nil
@@ -124,11 +124,20 @@ func (n *ccmNode) seeds() (string, error) {
 		return "", err
 	}
 	started, _ := fs.Glob(os.DirFS(cluster.Name()), "*/data0/"+marker) // the pattern is valid
-	alone := len(started) == 0 || slices.Equal(started, []string{filepath.Base(n.dir) + "/data0/" + marker})
-	if alone || len(others) == 0 {
+	own, alone := filepath.Join(n.dir, "data0", marker), true
+	for _, name := range started {
+		if path := filepath.Join(cluster.Name(), name); path != own {
+			address, err := os.ReadFile(path)
+			if err != nil {
+				return "", err
+			}
+			others, alone = append(others, string(address)), false
+		}
+	}
+	if alone {
 		others = []string{self}
 	}
-	return strings.Join(others, ","), replaceFile(filepath.Join(n.dir, "data0", marker), "")
+	return strings.Join(others, ","), replaceFile(own, self)
 }
 
 // allowTestLogin makes cassandra the first superuser's password, as tests expect, unless other hosts could use it.

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"helenus/ctl/cli"
+	"helenus/internal/yaml"
 )
 
 func TestCCMTestLoginNeedsLoopback(t *testing.T) {
@@ -33,6 +34,27 @@ func TestCCMTestLoginNeedsLoopback(t *testing.T) {
 		login := exists(n.dir + "/data0/first-superuser-password")
 		if login != step.login || (err != nil) != step.fails {
 			t.Errorf("%+v: login %t, %v", step, login, err)
+		}
+	}
+}
+
+// ccm's first node lists only itself as a seed, but the second one may start before it.
+func TestCCMSeedsFoundOneCluster(t *testing.T) {
+	cluster := t.TempDir()
+	for _, step := range []struct{ host, listed, want string }{
+		{"b", "a,b", "b:7000"},
+		{"b", "a,b", "b:7000"},
+		{"a", "a", "b:7000"},
+		{"c", "a", "a"},
+	} {
+		root, err := yaml.Parse([]byte("storage_port: 7000\nlisten_address: " + step.host +
+			"\nseed_provider: [{parameters: [{seeds: '" + step.listed + "'}]}]\n"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		n := &ccmNode{dir: filepath.Join(cluster, step.host), settings: entriesOf(root)}
+		if got, err := n.seeds(); got != step.want || err != nil {
+			t.Errorf("%+v: got %s, %v", step, got, err)
 		}
 	}
 }
