@@ -37,6 +37,18 @@ func (u *Used) Current(s *schema.Schema) bool {
 	return ks.Aggregates[u.Aggregate.Signature()] == u.Aggregate
 }
 
+// use records a call of a user-defined function, or of an aggregate and with it of its functions.
+func (c *Compiler) use(f *Function) {
+	c.Used = append(c.Used, f.used)
+	if f.user == nil {
+		return
+	}
+	c.use(f.user.state)
+	if f.user.final != nil {
+		c.use(f.user.final)
+	}
+}
+
 // userAggregate is a user-defined aggregate with its state and final functions.
 type userAggregate struct {
 	def          *schema.Aggregate

@@ -34,6 +34,10 @@ func (x *Session) grantPermission(t *parse.GrantPermission, on meta.Resource) (m
 	if !x.Auth.Authorizes() {
 		return nil, helenus.Invalid("%s operation is not supported by AllowAllAuthorizer", verb)
 	}
+	builtIn := meta.FunctionsResource("system")
+	if parent, _ := on.Parent(); on == builtIn || parent == builtIn {
+		return nil, helenus.Invalid("Altering permissions on builtin functions is not supported")
+	}
 	if err := x.Require(meta.MayAuthorize, on); err != nil {
 		return nil, err
 	}
