@@ -25,7 +25,7 @@ func TestThroughProxy(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	application := "timeout 600 " + python + " " + script
+	application := python + " " + script
 	hosts, source := machine.New(t, 3)
 	target, proxy, operator := hosts[0], hosts[1], hosts[2] // 10.0.0.1 to 3; the source is 10.0.0.4
 

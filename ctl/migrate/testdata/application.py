@@ -1,4 +1,5 @@
 """application.py STEP HOST [CA] is the client of TestThroughProxy. It counts its rows in the file "rows"."""
+import faulthandler
 import os
 import pathlib
 import ssl
@@ -9,6 +10,7 @@ from cassandra import InvalidRequest
 from cassandra.auth import PlainTextAuthProvider
 from cassandra.cluster import Cluster
 
+faulthandler.dump_traceback_later(300, exit=True)  # a step that stalls fails with the stacks of its threads
 step, host, *ca = sys.argv[1:]
 counter = pathlib.Path("rows")
 rows = int(counter.read_text()) if counter.exists() else 0
