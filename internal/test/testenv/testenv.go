@@ -128,18 +128,13 @@ func Peer() string { return os.Getenv("HELENUS_PEER_CQL") }
 func LegacySSTables() string { return os.Getenv("HELENUS_LEGACY_SSTABLES") }
 
 // Dtest returns HELENUS_DTEST, a checkout of apache/cassandra-dtest, or skips the test.
-func Dtest(t testing.TB) string { return checkout(t, "HELENUS_DTEST") }
+func Dtest(t testing.TB) string { return needPath(t, "HELENUS_DTEST") }
+
+// DtestCCM returns HELENUS_DTEST_CCM, a checkout of the ccm that cassandra-dtest needs, or skips the test.
+func DtestCCM(t testing.TB) string { return needPath(t, "HELENUS_DTEST_CCM") }
 
 // Pycassa returns HELENUS_PYCASSA, a checkout of pycassa/pycassa, or skips the test.
-func Pycassa(t testing.TB) string { return checkout(t, "HELENUS_PYCASSA") }
-
-func checkout(t testing.TB, variable string) string {
-	dir := os.Getenv(variable)
-	if dir == "" {
-		t.Skipf("runs if %s is the absolute path of a checkout", variable)
-	}
-	return dir
-}
+func Pycassa(t testing.TB) string { return needPath(t, "HELENUS_PYCASSA") }
 
 // number returns the value of a numeric environment variable, or fallback if it is unset. It panics on an invalid
 // value, so that a test never silently runs at the wrong size.
