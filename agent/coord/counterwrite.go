@@ -266,13 +266,5 @@ func (l *ledCounterWrite) CountDone(count *replica.Count) {
 	l.c.startWrite(&l.write)
 }
 
-// WriteDone implements WriteOwner. If replicas were unreachable, the client gets a timeout, as in Cassandra: the update
-// has been applied here and must not look like a failure.
-func (l *ledCounterWrite) WriteDone(w *Write) {
-	coded, ok := errors.AsType[*helenus.Error](w.Err)
-	if ok && coded.Code == helenus.CodeWriteFailure &&
-		!slices.ContainsFunc(coded.Failures, func(f helenus.Failure) bool { return !replica.IsNoResponse(f.Reason) }) {
-		w.Err = replica.WriteTimeout(l.level, helenus.WriteCounter, coded.Alive, coded.Required)
-	}
-	l.done(w.Err)
-}
+// WriteDone implements WriteOwner.
+func (l *ledCounterWrite) WriteDone(w *Write) { l.done(w.Err) }

@@ -497,7 +497,8 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 }
 
 // failureLocked returns the client's error for a partition that cannot reach its consistency level. The error is a
-// timeout if any replica timed out, or if no replica reported a failure.
+// timeout if any replica timed out, or if no replica reported a failure. As in Cassandra, an unreachable replica is no
+// failure: clients expect a timeout for a write that other replicas or a hint may still apply.
 func (op *replicatedWrite) failureLocked(part int) error {
 	var failures []helenus.Failure
 	late, overloaded := false, false
@@ -519,7 +520,8 @@ func (op *replicatedWrite) failureLocked(part int) error {
 		return errNotLater
 	}
 	t := &op.tallies[part]
-	if late || len(failures) == 0 {
+	reported := func(f helenus.Failure) bool { return !replica.IsNoResponse(f.Reason) }
+	if late || !slices.ContainsFunc(failures, reported) {
 		return replica.WriteTimeout(op.level, op.w.Type, t.ackCount(), t.blockFor)
 	}
 	err := writeFailure(op.level, op.w.Type, t.ackCount(), t.blockFor, failures)
