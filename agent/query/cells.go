@@ -330,13 +330,14 @@ func (r *cellsRun) CASDone(c *CAS) {
 func (r *cellsRun) build(counters bool, micros int64) ([]byte, error) {
 	m := &r.x.modifyRun
 	m.builder.Reset()
-	m.now, m.timestamp = r.x.nowSeconds, micros
+	m.now, m.timestamp, m.sentBytes = r.x.nowSeconds, micros, 0
 	for i, u := range r.Updates {
 		if m.plan = r.plans[i]; m.plan.counters != counters {
 			continue
 		}
 		for j := range u.Changes {
 			c := &u.Changes[j]
+			m.sentBytes += len(c.Value)
 			if !counters && !r.conditional() {
 				if err := m.setTimestamp(c.Timestamp); err != nil {
 					return nil, err

@@ -89,7 +89,7 @@ func (x *execution) trim() {
 		x.bytes, x.parts, x.keys, x.spans = nil, nil, nil, nil
 	}
 	m := &x.modifyRun
-	if cap(m.buf) > keptMax || cap(m.items) > keptMax/16 {
+	if max(cap(m.buf), m.builder.InputBytes()) > keptMax || cap(m.items) > keptMax/16 {
 		*m = modifyRun{}
 	}
 	m.lists = m.lists[:0]

@@ -117,6 +117,33 @@ func TestEvaluationStopsAtDeadline(t *testing.T) {
 	}
 }
 
+// A mutation needs a claim only for what it has beyond its request.
+func TestRepeatedValuesNeedMemory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		to, pool := smallNode(t), budget.NewPool(budget.New("responses", 4<<20))
+		var other, own budget.Claim
+		other.SetPool(pool)
+		own.SetPool(pool)
+		other.Cover(4 << 20)
+		write := func(keys int) *helenus.Error {
+			_, res := to.execute(&Request{Session: &to.session, Memory: &own,
+				Params: Params{Consistency: helenus.One, Values: []Value{{Bytes: make([]byte, 100<<10)}}},
+				Text:   "UPDATE t SET v = ? WHERE k IN (" + numberList(keys) + ")"})
+			return res.Err
+		}
+		if err := write(1); err != nil {
+			t.Errorf("one row: %v", err)
+		}
+		if err := write(10); err == nil || err.Code != helenus.CodeOverloaded {
+			t.Errorf("without memory: %v", err)
+		}
+		other.Close()
+		if err := write(10); err != nil {
+			t.Errorf("with memory: %v", err)
+		}
+	})
+}
+
 // TestValuesWaitForMemory: a write whose values need memory waits for it, and then keeps its place among the writes.
 func TestValuesWaitForMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -34,6 +34,7 @@ type modifyRun struct {
 	// conditional is set if any statement has conditions. The mutation is built only after they are found to hold.
 	conditional *casRun
 
+	sentBytes int // the size of the values that the client has sent for the items so far; see checkInput
 	itemIndex int // the current item
 	command   row.Command
 	keys      []row.Key   // buffer for the command's keys
@@ -300,7 +301,11 @@ func (m *modifyRun) send(mutation []byte, done coord.WriteOwner) {
 // build evaluates all statements and returns them as one mutation, or nil if there is nothing to write.
 func (m *modifyRun) build(x *execution) ([]byte, error) {
 	m.builder.Reset()
+	m.sentBytes = len(x.req.Text)
 	for m.itemIndex = range m.items {
+		for _, v := range m.items[m.itemIndex].values {
+			m.sentBytes += len(v.Bytes)
+		}
 		if err := m.evaluate(x, m.bind(m.itemIndex)); err != nil {
 			return nil, m.firstError(x, err)
 		}

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"helenus"
+	"helenus/internal/budget"
 	"helenus/store/row"
 )
 
@@ -17,15 +18,19 @@ const topKeysLength = 1024
 const inputSlackBytes = 16 << 20
 
 // checkInput stops a mutation that is far too large before it is encoded. A small request can describe a mutation of
-// any size, because IN repeats its values for each row.
+// any size, because IN repeats its values for each row, and Thrift the name of a super column. The request was
+// admitted for its own size, so it must claim the memory for the rest.
 func (m *modifyRun) checkInput(x *execution) error {
 	limit := x.engine.opts.Limits.MaxMutationBytes
-	if m.builder.InputBytes()-inputSlackBytes <= limit {
-		return nil
+	if m.builder.InputBytes()-inputSlackBytes > limit {
+		return helenus.Invalid("Rejected an oversized mutation (more than %d/%d) for keyspace: %s. Values count once "+
+			"for each row that they are written to; write fewer rows at a time", limit+inputSlackBytes, limit,
+			m.plan.table.Keyspace)
 	}
-	return helenus.Invalid("Rejected an oversized mutation (more than %d/%d) for keyspace: %s. Values count once for "+
-		"each row that they are written to; write fewer rows at a time", limit+inputSlackBytes, limit,
-		m.plan.table.Keyspace)
+	if !x.Memory.Cover(m.builder.InputBytes() - m.sentBytes) {
+		return budget.ErrNoMemory
+	}
+	return nil
 }
 
 // oversized returns Cassandra's error for a mutation that is too large. It lists the
