@@ -186,7 +186,8 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 		order := b.compare(declared, next)
 		if order > 0 {
 			values := row.ReadValues(b.ClusteringTypes(), len(b.Clustering), next.Clustering.Values)
-			if clustering, err = values.All(clustering[:0]); err == nil {
+			clustering, err = values.All(clustering[:0])
+			if err == nil && !b.dropped(clustering[0], &next.Cells[0]) {
 				err = b.add(clustering, &next.Cells[0])
 			}
 			next = nil

@@ -41,6 +41,9 @@ type table struct {
 	hiddenName, hiddenValue    column   // of a sparse table
 	dropped, indexes, triggers []row
 	views                      []*table
+	// declaredLate lists the columns that Thrift has declared on a dense table. Cassandra 3 goes on storing their values
+	// as rows, and leaves the columns and their indexes empty, so these are not migrated.
+	declaredLate []column
 }
 
 type column struct {
@@ -165,6 +168,11 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 			t.hiddenName = c
 		case t.isSparse() && kind == "regular":
 			t.hiddenValue = c
+		case c.static && t.has("dense"):
+			t.declaredLate = append(t.declaredLate, c)
+			t.indexes = slices.DeleteFunc(t.indexes, func(index row) bool {
+				return index.TextMap("options")["target"] == types.QuoteName(c.name)
+			})
 		case c.typ == "empty":
 		case kind == "clustering":
 			t.clustering = append(t.clustering, c)

@@ -336,6 +336,10 @@ func (s *survey) checkTable(t *table) {
 	case s.from.release < 4 && t.isSparse():
 		s.notef("%s may have undeclared columns from Thrift; they are loaded, but CQL cannot read or verify them", t)
 	}
+	if len(t.declaredLate) > 0 {
+		s.notef("%s stays a dynamic column family with all its values; after verify, declare and index %s again",
+			t, quotedNames(t.declaredLate))
+	}
 	if s.from.release < 4 && t.isColumnFamily() && !slices.Contains(s.Warnings, thriftWriters) {
 		s.notef(thriftWriters)
 	}

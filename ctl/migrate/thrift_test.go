@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"helenus/agent/thrift"
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -39,6 +40,14 @@ func TestThriftFamilies(t *testing.T) {
 	})
 	c.Must(t, nil, "system_add_keyspace", thrifttest.Keyspace("shop", 1))
 	c.Must(t, nil, "set_keyspace", "shop")
+	late := thrift.CfDef{Keyspace: "shop", Name: "Late", Comparator: "UTF8Type"}
+	for _, call := range []string{"system_add_column_family", "system_update_column_family"} {
+		c.Must(t, nil, call, late)
+		c.Must(t, nil, "insert", call, thrift.ColumnParent{Family: late.Name},
+			thrift.Column{Name: []byte("b"), Value: []byte("8 bytes."), Timestamp: new(int64(1))}, thrift.One)
+		late.Columns = []thrift.ColumnDef{{Name: []byte("b"), Validator: "LongType", IndexType: new(int32),
+			IndexName: "late_b"}}
+	}
 	g := thrifttest.NewGenerator(0)
 	for i := range 3000 {
 		if _, err := g.Write().Send(c); err != nil {
@@ -51,11 +60,16 @@ func TestThriftFamilies(t *testing.T) {
 		ask(r, operation.ChangeSetting, jmx, report.SettingChange{Name: name, Value: "1000ms"})
 	}
 	r.setFlags(source, agents[0])
-	r.ctl("check shop", 0, "Thrift writers must write to both clusters")
+	r.ctl("check shop", 0, "Thrift writers must write to both clusters", "declare and index b again")
 	r.ctl("load --schema shop", 0)
 	r.ctl("load", 0)
 	r.ctl("load --final", 0)
 	r.ctl("verify shop", 0)
+	target := thrifttest.Dial(t, fmt.Sprint("127.0.0.1:", port))
+	if err := target.Login(defaultRole, password); err != nil {
+		t.Fatal(err)
+	}
+	target.Must(t, nil, "system_update_column_family", late)
 
 	cells := func(address, password string) []string {
 		out, err := exec.Command(python, "testdata/cells.py", address, password).CombinedOutput()
