@@ -14,11 +14,8 @@ import (
 	"helenus/internal/cql/types"
 )
 
-// cqlsh's default precision for float and double values.
-const (
-	floatDigits  = 5
-	doubleDigits = 12
-)
+// floatDigits is cqlsh's default precision for float and double values.
+const floatDigits = 5
 
 // formatValue formats a value as cqlsh does. Strings are quoted only inside collections, and invalid values are printed
 // in hex.
@@ -62,7 +59,7 @@ func formatNested(t *types.Type, v []byte) string {
 	case types.Float:
 		return formatFloat(float64(math.Float32frombits(binary.BigEndian.Uint32(v))), floatDigits)
 	case types.Double:
-		return formatFloat(math.Float64frombits(binary.BigEndian.Uint64(v)), doubleDigits)
+		return formatFloat(math.Float64frombits(binary.BigEndian.Uint64(v)), floatDigits)
 	case types.Timestamp:
 		return "'" + time.UnixMilli(int64(binary.BigEndian.Uint64(v))).UTC().Format("2006-01-02 15:04:05.000000-0700") +
 			"'"

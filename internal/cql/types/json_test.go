@@ -68,3 +68,19 @@ func TestWideJSONObject(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+// The expected texts are those of Java 17.
+func TestLargeWholeFloats(t *testing.T) {
+	for _, tt := range []struct {
+		value float64
+		size  int
+		want  string
+	}{
+		{98712312, 32, "9.8712312E7"}, {-1e7, 32, "-1.0E7"}, {0x1p31, 32, "2.14748365E9"},
+		{float64(float32(1e11)), 32, "9.9999998E10"}, {0x1p62, 64, "4.6116860184273879E18"}, {1e18, 64, "1.0E18"},
+	} {
+		if got := string(appendJavaFloat(nil, tt.value, tt.size)); got != tt.want {
+			t.Errorf("got %s, want %s", got, tt.want)
+		}
+	}
+}

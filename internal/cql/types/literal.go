@@ -157,6 +157,9 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 		}
 		return b
 	}
+	if f == math.Trunc(f) && math.Abs(f) < 0x1p63 {
+		return appendJavaWhole(b, f, size)
+	}
 	mantissa, exponent, _ := strings.Cut(strconv.FormatFloat(f, 'e', -1, size), "e")
 	if !strings.Contains(mantissa, ".") {
 		// Java has at least two digits, the nearest two: 4.9E-324, not 5.0E-324.
@@ -168,6 +171,24 @@ func appendJavaFloat(b []byte, f float64, size int) []byte {
 	}
 	n, _ := strconv.Atoi(exponent)
 	return strconv.AppendInt(append(append(b, mantissa...), 'E'), int64(n), 10)
+}
+
+// appendJavaWhole formats a whole number from 1e7 to 2^63 as Java 11 and 17 do. They do not look for its shortest form,
+// but round away only the digits below a quarter of the distance to the next floating-point number.
+func appendJavaWhole(b []byte, f float64, size int) []byte {
+	if f < 0 {
+		b, f = append(b, '-'), -f
+	}
+	precision, unit := 53, uint64(1)
+	if size == 32 {
+		precision = 24
+	}
+	for quarter := uint64(math.Ldexp(1, math.Ilogb(f)-precision-1)); quarter >= 10; quarter /= 10 {
+		unit *= 10
+	}
+	digits := strconv.FormatUint((uint64(f)+unit/2)/unit*unit, 10)
+	b = append(append(b, digits[0], '.', digits[1]), strings.TrimRight(digits[2:], "0")...)
+	return strconv.AppendInt(append(b, 'E'), int64(len(digits)-1), 10)
 }
 
 // appendDecimalText formats a decimal as Java's BigDecimal does: without an exponent, unless the scale is negative or
