@@ -473,3 +473,14 @@ func runController(ctx context.Context, o views.Options, c job.Controller) error
 	}
 	return jobs.Run(ctx, c)
 }
+
+func TestViewNeedsGracePeriod(t *testing.T) {
+	r := start(t, vfstest.NewMem())
+	const view = "CREATE MATERIALIZED VIEW ks.v AS SELECT * FROM ks.t WHERE k IS NOT NULL PRIMARY KEY (k)"
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY) WITH gc_grace_seconds = 0")
+	_, err := r.Query(t.Context(), view)
+	wantText(t, err, "with gc_grace_seconds of 0")
+	r.cql("ALTER TABLE ks.t WITH gc_grace_seconds = 1", view)
+	_, err = r.Query(t.Context(), "ALTER TABLE ks.t WITH gc_grace_seconds = 0")
+	wantText(t, err, "Cannot alter gc_grace_seconds of the base table")
+}

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"slices"
 
 	"helenus/internal/meta/ddl"
@@ -90,7 +91,7 @@ func CheckProposal(s *State, c Change) error {
 			return err
 		}
 		if next, err := s.catalog().Apply(c); err == nil { // other errors are left to Apply
-			return checkExpandedSizes(s.Schema, next)
+			return cmp.Or(checkExpandedSizes(s.Schema, next), ddl.CheckViewGrace(c, s.Schema, next))
 		}
 	}
 	return nil

@@ -251,9 +251,7 @@ func (c AlterView) apply(s *Catalog) (*Catalog, error) {
 	case id != (schema.TableID{}):
 		return nil, config("Cannot alter table id.")
 	case options.GCGraceSeconds == 0:
-		return nil, invalid("Cannot alter gc_grace_seconds of a materialized view to 0, since this value is used to " +
-			"TTL undelivered updates. Setting gc_grace_seconds too low might cause undelivered updates to expire " +
-			"before being replayed.")
+		return nil, invalid("Cannot alter gc_grace_seconds of a materialized view to 0" + graceReason)
 	case options.DefaultTTLSeconds > 0:
 		return nil, invalid("Forbidden default_time_to_live detected for a materialized view. Data in a materialized " +
 			"view always expire at the same time than the corresponding data in the parent table. " +
@@ -348,4 +346,28 @@ func (s *Catalog) renameInViews(t *schema.Table, renames []Rename) (*Catalog, er
 		}
 	}
 	return s, nil
+}
+
+const graceReason = ", since this value is used to TTL undelivered updates. Setting gc_grace_seconds too low might " +
+	"cause undelivered updates to expire before being replayed."
+
+// CheckViewGrace returns an error if a statement, which turns old into next, gives a view a base table with a
+// gc_grace_seconds of 0. Release 0.3.0 has accepted such statements.
+func CheckViewGrace(c Statement, old, next *schema.Schema) error {
+	lacksGrace := func(s *schema.Schema, keyspace, table string) bool {
+		t := s.Find(keyspace, table)
+		return t != nil && t.Options.GCGraceSeconds == 0 && len(s.ViewsOf(t)) > 0
+	}
+	switch c := c.(type) {
+	case CreateView:
+		if lacksGrace(next, c.Keyspace, c.Base) && old.Find(c.Keyspace, c.Name) == nil {
+			return invalid("Cannot create materialized view '%s' for base table '%s' with gc_grace_seconds of 0"+
+				graceReason, c.Name, c.Base)
+		}
+	case AlterTableOptions:
+		if lacksGrace(next, c.Keyspace, c.Table) && !lacksGrace(old, c.Keyspace, c.Table) {
+			return invalid("Cannot alter gc_grace_seconds of the base table of a materialized view to 0" + graceReason)
+		}
+	}
+	return nil
 }
