@@ -128,6 +128,18 @@ func TestAutoCompactionOnStartup(t *testing.T) {
 	}
 }
 
+func TestEnableAutoCompactionOverridesSchema(t *testing.T) {
+	r := start(t, vfstest.NewMem())
+	const disabled = "WITH compaction = {'class': 'SizeTieredCompactionStrategy', 'enabled': false"
+	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY) "+disabled+"}")
+	on := func() bool { return r.data.store.Compactor.Enabled(r.State().Schema.Find("ks", "t").ID) }
+	wantText(t, on(), "false")
+	r.ask("/compactions/auto", `{"keyspace": "ks", "enabled": true}`)
+	wantText(t, on(), "true")
+	r.cql("ALTER TABLE ks.t " + disabled + ", 'min_threshold': 5}")
+	wantText(t, on(), "false")
+}
+
 func TestReadSizeThresholds(t *testing.T) {
 	r := start(t, vfstest.NewMem(), "read_thresholds_enabled=true", "coordinator_read_size_warn_threshold=1KiB",
 		"coordinator_read_size_fail_threshold=2KiB")

@@ -465,11 +465,14 @@ func (o *Options) compactionOptions(def *schema.Table) (compact.Options, error) 
 	return parsed, err
 }
 
-// compactionOptions returns the table's options, with the thresholds of Compactor.SetThresholds.
+// compactionOptions returns the table's options, as changed by Compactor.SetThresholds and OverrideDisabled.
 func (t *table) compactionOptions(def *schema.Table) (compact.Options, error) {
 	o, err := t.store.opts.compactionOptions(def)
 	if set := t.thresholds.Load(); set != nil && maps.Equal(set.overrides, def.Options.Compaction) {
 		o.MinThreshold, o.MaxThreshold = set.least, set.most
+	}
+	if overridden := t.enabledDespite.Load(); overridden != nil && maps.Equal(*overridden, def.Options.Compaction) {
+		o.Enabled = true
 	}
 	return o, err
 }

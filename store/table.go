@@ -66,6 +66,8 @@ type table struct {
 	pending       pendingCount
 	obsoleteBytes atomic.Int64 // see TableStats.ObsoleteBytes
 	thresholds    atomic.Pointer[thresholds]
+	// enabledDespite holds the compaction options that Compactor.OverrideDisabled has overridden, or nil.
+	enabledDespite atomic.Pointer[map[string]string]
 
 	rowCacheID uint64        // identifies the table in the keys of the row cache
 	sequence   atomic.Uint64 // the number of the newest SSTable

@@ -126,10 +126,23 @@ func (c *Compactor) SetEnabled(id schema.TableID, on bool) {
 	}
 }
 
+// OverrideDisabled ignores a table's compaction option 'enabled': false until the store is closed or the table's
+// compaction options are altered.
+func (c *Compactor) OverrideDisabled(id schema.TableID) {
+	if t := c.store.table(id); t != nil {
+		t.enabledDespite.Store(&t.def.Load().Options.Compaction)
+		c.wake()
+	}
+}
+
 // Enabled reports whether background compactions of a table are on.
 func (c *Compactor) Enabled(id schema.TableID) bool {
 	t := c.store.table(id)
-	return t != nil && !t.backgroundOff.Load()
+	if t == nil || t.backgroundOff.Load() {
+		return false
+	}
+	o, _ := t.compactionOptions(t.def.Load()) // Compactor.run logs this error
+	return o.Enabled
 }
 
 // DisabledTables returns the tables whose background compactions SetEnabled has disabled.

@@ -166,6 +166,9 @@ func (a *Admin) setAutoCompaction(_ context.Context, r report.AutoCompaction) (r
 	tables, err := a.Tables(report.TablesRequest{Keyspace: r.Keyspace, Tables: r.Tables})
 	for _, t := range tables {
 		a.opts.Store.Compactor.SetEnabled(t.ID, r.Enabled)
+		if r.Enabled {
+			a.opts.Store.Compactor.OverrideDisabled(t.ID)
+		}
 	}
 	return report.Empty{}, err
 }
