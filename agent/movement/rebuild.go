@@ -184,7 +184,10 @@ func (m *Mover) rebuildPieces(s *meta.State, r Rebuild, streamed map[string]bool
 		}
 		copies := ring.FetchesToRebuild(p, m.opts.Self, r.From)
 		if r.Ranges != nil {
-			copies = within(copies, r.Ranges)
+			if copies = within(copies, r.Ranges); len(copies) == 0 && r.Keyspace != "" {
+				return nil, helenus.Invalid("this node replicates no part of the given token ranges in keyspace %s; "+
+					"ctl describering shows their replicas", ks.Name)
+			}
 		}
 		for i := range copies {
 			c := &copies[i]

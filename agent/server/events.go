@@ -77,7 +77,8 @@ func (s *Server) watch(ctx context.Context) {
 // clusterView is a snapshot of the cluster state that is visible to clients.
 type clusterView struct {
 	state *meta.State
-	nodes []peer // sorted by host ID; excludes this node and joining nodes
+	nodes []peer     // sorted by host ID; excludes this node and joining nodes
+	self  *meta.Node // nil while this node is joining
 }
 
 type peer struct {
@@ -94,7 +95,11 @@ func (s *Server) clusterView() clusterView {
 		return p
 	}
 	for _, n := range p.state.Nodes {
-		if n.HostID != s.opts.Self && n.State != ring.Joining {
+		switch {
+		case n.State == ring.Joining:
+		case n.HostID == s.opts.Self:
+			p.self = n
+		default:
 			p.nodes = append(p.nodes, peer{Node: n, serving: s.opts.Peers.Serving(n.HostID)})
 		}
 	}
@@ -141,6 +146,10 @@ func (p clusterView) nodeEvents(now clusterView) []proto.Event {
 		if n.serving != 0 && !(known && n.serving == old.serving) {
 			add(proto.EventStatus, "UP", n.Node)
 		}
+	}
+	// A driver gets events from only one node, which must therefore report its own move too.
+	if p.self != nil && now.self != nil && !slices.Equal(p.self.Tokens, now.self.Tokens) {
+		add(proto.EventTopology, "MOVED_NODE", now.self)
 	}
 	return out
 }

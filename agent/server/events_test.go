@@ -51,4 +51,8 @@ func TestNodeEvents(t *testing.T) {
 			t.Errorf("%s: %q, want %q", c.name, got, c.want)
 		}
 	}
+	before, after := clusterView{self: node(1, "0", 1).Node}, clusterView{self: node(1, "7", 1).Node}
+	if got := before.nodeEvents(after); len(got) != 1 || got[0].Change != "MOVED_NODE" {
+		t.Errorf("this node has moved: %v", got)
+	}
 }
