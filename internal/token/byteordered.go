@@ -35,9 +35,9 @@ func (ByteOrderedPartitioner) CompareTie(a, b []byte) int { return bytes.Compare
 // Min implements Partitioner.
 func (ByteOrderedPartitioner) Min() Token { return Token{} }
 
-// Parse implements Partitioner. A token is written in hexadecimal.
+// Parse implements Partitioner. A token is written in hexadecimal. As in Cassandra, a leading zero may be missing.
 func (p ByteOrderedPartitioner) Parse(s string) (Token, error) {
-	b, err := hex.DecodeString(s)
+	b, err := hex.DecodeString("0"[:len(s)%2] + s)
 	if err != nil {
 		return Token{}, fmt.Errorf("token: %q is not a ByteOrdered token (hexadecimal)", s)
 	}

@@ -170,7 +170,10 @@ func TestBadText(t *testing.T) {
 	cases := map[Partitioner][]string{
 		Murmur3Partitioner{}:     {"", "x", "9223372036854775808", "1.5"},
 		RandomPartitioner{}:      {"", "x", "-2", "170141183460469231731687303715884105729"},
-		ByteOrderedPartitioner{}: {"0", "zz"},
+		ByteOrderedPartitioner{}: {"z", "zz"},
+	}
+	if p := (ByteOrderedPartitioner{}); mustParse(t, p, "abc") != mustParse(t, p, "0abc") {
+		t.Error("an odd number of digits is not padded on the left")
 	}
 	for p, ss := range cases {
 		for _, s := range ss {

@@ -50,6 +50,9 @@ type event struct {
 	first    bool // the liveness was unknown before
 }
 
+// reasonRestart is the reason why a node is reported as up again, although it was not marked as down.
+const reasonRestart = "it has restarted"
+
 // reasonShutdown is the reason why a node is down if it announced that itself.
 const reasonShutdown = "it was shut down"
 
@@ -267,6 +270,7 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	}
 	// A new generation means that the node has restarted, possibly at another address.
 	located := d.generation > n.generation
+	restartedUnnoticed := located && n.liveness == Up
 	if located {
 		n.generation, n.heartbeat, n.version, n.values = d.generation, 0, 0, d.values
 		c.touch(n)
@@ -294,6 +298,8 @@ func (c *core) apply(n *node, d *delta, direct bool, at time.Duration) {
 	switch {
 	case textOf(n.values, KeyStatus) == StatusShutdown:
 		c.mark(n, Down, reasonShutdown, at)
+	case restartedUnnoticed:
+		c.events = append(c.events, event{target: n.target, liveness: Up, reason: reasonRestart})
 	case advanced && (direct || regular):
 		// Mark the node as up if the heartbeat came from the node itself, or soon after the previous one. A single
 		// heartbeat that another node relayed proves nothing: it may be an old one of a node that has long been dead.

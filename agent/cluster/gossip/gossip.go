@@ -308,7 +308,7 @@ func (g *Gossip) publishLocked() []event {
 
 func (g *Gossip) logEvents(events []event) {
 	for _, e := range events {
-		if !e.first && g.opts.OnLiveness != nil {
+		if !e.first && e.reason != reasonRestart && g.opts.OnLiveness != nil {
 			g.opts.OnLiveness(e.target.Addr, e.liveness == Up, e.reason == reasonShutdown)
 		}
 		log := g.opts.Log.With("address", e.target.Addr.String(), "host_id", e.target.ID.String())
