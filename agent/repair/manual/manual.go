@@ -149,13 +149,13 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 		return fmt.Sprintf("%d incomplete lightweight transactions completed", sum.Finished)
 	case r.SkipPaxos:
 		return did + "; Paxos repair was skipped, so the ranges are not marked as repaired"
-	case r.Validate && sum.LostRows == 0:
-		return fmt.Sprintf("%d partitions compared: previously repaired data is in sync", sum.Partitions)
+	case r.Validate && sum.LostRows == 0: // scripts look for nodetool's sentences about being in sync
+		return fmt.Sprintf("%d partitions compared. Repaired data is in sync", sum.Partitions)
 	case r.Validate:
 		return fmt.Sprintf("%d partitions compared: replicas lack %d previously repaired rows. A disk may "+
 			"have lost SSTables, or old ones were imported; run ctl repair", sum.Partitions, sum.LostRows)
 	case r.Preview && sum.SentRows == 0:
-		return fmt.Sprintf("%d partitions compared: all replicas are in sync", sum.Partitions)
+		return fmt.Sprintf("%d partitions compared. Previewed data was in sync", sum.Partitions)
 	case r.Preview:
 		return fmt.Sprintf("%d partitions compared; a repair would send %d rows (%d bytes)", sum.Partitions,
 			sum.SentRows, sum.SentBytes)
