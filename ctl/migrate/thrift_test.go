@@ -6,7 +6,6 @@ import (
 	"strings"
 	"testing"
 
-	"helenus/agent/thrift"
 	"helenus/ctl/cli"
 	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
@@ -40,14 +39,7 @@ func TestThriftFamilies(t *testing.T) {
 	})
 	c.Must(t, nil, "system_add_keyspace", thrifttest.Keyspace("shop", 1))
 	c.Must(t, nil, "set_keyspace", "shop")
-	late := thrift.CfDef{Keyspace: "shop", Name: "Late", Comparator: "UTF8Type"}
-	for _, call := range []string{"system_add_column_family", "system_update_column_family"} {
-		c.Must(t, nil, call, late)
-		c.Must(t, nil, "insert", call, thrift.ColumnParent{Family: late.Name},
-			thrift.Column{Name: []byte("b"), Value: []byte("8 bytes."), Timestamp: new(int64(1))}, thrift.One)
-		late.Columns = []thrift.ColumnDef{{Name: []byte("b"), Validator: "LongType", IndexType: new(int32),
-			IndexName: "late_b"}}
-	}
+	late := c.DeclareLate(t, "shop")
 	g := thrifttest.NewGenerator(0)
 	for i := range 3000 {
 		if _, err := g.Write().Send(c); err != nil {

@@ -102,3 +102,17 @@ func (c Client) Receive(result any) error {
 	}
 	return err
 }
+
+// DeclareLate creates a dynamic family in the client's keyspace, and then declares and indexes its column b. It writes
+// that column before and after, and returns the final definition.
+func (c Client) DeclareLate(t testing.TB, keyspace string) thrift.CfDef {
+	def := thrift.CfDef{Keyspace: keyspace, Name: "Late", Comparator: "UTF8Type"}
+	for _, call := range []string{"system_add_column_family", "system_update_column_family"} {
+		c.Must(t, nil, call, def)
+		c.Must(t, nil, "insert", call, thrift.ColumnParent{Family: def.Name},
+			thrift.Column{Name: []byte("b"), Value: []byte("8 bytes."), Timestamp: new(int64(1))}, thrift.One)
+		def.Columns = []thrift.ColumnDef{{Name: []byte("b"), Validator: "LongType", IndexType: new(int32),
+			IndexName: "late_b"}}
+	}
+	return def
+}

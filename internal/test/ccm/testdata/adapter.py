@@ -28,7 +28,7 @@ LOG_LINES = {
     "DECOMMISSIONED": "this node has left the cluster",
     "JOINING:": "joining the cluster",
     "Compacting.+to_disable": "compacted.+to_disable",
-    "javax.net.ssl.SSLHandshakeException": "tls: ",
+    "javax.net.ssl.SSLHandshakeException": "tls: |TLS handshake failed",
     "Prepare completed": "streaming for movement started",
 }
 WRITTEN = re.compile("|".join(["is now", "DRAINED", *LOG_LINES.values()]))
