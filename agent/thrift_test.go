@@ -17,6 +17,7 @@ import (
 
 	"helenus"
 	"helenus/agent/thrift"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/thrifttest"
@@ -150,7 +151,7 @@ func TestCQLDeletesUndeclaredValues(t *testing.T) {
 
 // A column's tombstones from before it was declared hide a late write, but not a newer one.
 func TestThriftTombstonesOfUndeclaredColumns(t *testing.T) {
-	_, c := startThrift(t)
+	n, c := startThrift(t)
 	def := thrift.CfDef{Keyspace: "ks", Name: "f", Comparator: "AsciiType", Validator: "UTF8Type"}
 	c.Must(t, nil, "system_add_column_family", def)
 	c.Must(t, nil, "remove", "k", thrift.ColumnPath{Family: "f", Column: []byte("b")}, int64(4))
@@ -165,8 +166,20 @@ func TestThriftTombstonesOfUndeclaredColumns(t *testing.T) {
 	for name, timestamp := range writes {
 		wantText(t, insertColumn(c, "f", "k", name, "x", timestamp), noError)
 	}
-	wantText(t, readRow(c, "f", false), `["a" "x" 1, "d" "x" 5, "e" "x" 1]`)
-	wantText(t, readRow(c, "f", true), `["e" "x" 1, "d" "x" 5, "a" "x" 1]`)
+	check := func() {
+		t.Helper()
+		wantText(t, readRow(c, "f", false), `["a" "x" 1, "d" "x" 5, "e" "x" 1]`)
+		wantText(t, readRow(c, "f", true), `["e" "x" 1, "d" "x" 5, "a" "x" 1]`)
+	}
+	check()
+	n.cql("ALTER TABLE ks.f WITH gc_grace_seconds = 0", "UPDATE ks.f USING TTL 1 SET a = 'x' WHERE key = 0x00")
+	testagent.Eventually(t, "the next second", func() string { return n.cql("SELECT a FROM ks.f WHERE key = 0x00") })
+	check()
+	n.ask("/flush", "{}")
+	for range 2 {
+		n.ended(post[report.Job](n, "/compact", `{"keyspace": "ks", "tables": ["f"]}`))
+		check()
+	}
 }
 
 func TestThriftReadsDoNotMultiplyNames(t *testing.T) {

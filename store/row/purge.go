@@ -39,6 +39,7 @@ type Purger struct {
 	rows      purgedRow
 	u         Unfiltered
 	marker    Marker
+	guard     undeclaredGuard
 
 	// sampled is the command of a Response. Its full samples of dead cells are not purged, because they tell
 	// CheckSamples that there may be more. spared counts the cells that were kept only for that reason.
@@ -64,6 +65,7 @@ func (x *Purger) Reset(p Partition) Partition {
 	if x.staticRow = p.StaticRow(); x.staticRow != nil {
 		x.staticRow = x.row(x.staticRow, &x.static)
 	}
+	x.guard.reset(x, x.staticRow)
 	return x
 }
 
@@ -217,9 +219,14 @@ func (x *Purger) StaticRow() *Row {
 }
 
 // Next implements Partition.
-func (x *Purger) Next() (*Unfiltered, error) {
+func (x *Purger) Next() (u *Unfiltered, err error) {
+	guarded := len(x.guard.columns) > 0
 	for {
-		u, err := x.p.Next()
+		if guarded {
+			u, err = x.guard.next(x)
+		} else {
+			u, err = x.p.Next()
+		}
 		if u == nil || err != nil {
 			return nil, err
 		}
@@ -232,7 +239,12 @@ func (x *Purger) Next() (*Unfiltered, error) {
 			x.u = Unfiltered{Marker: &x.marker}
 			return &x.u, nil
 		}
+		gcBefore := x.gcBefore
+		if guarded && x.guard.keeps(u.Row) {
+			x.gcBefore = math.MinInt64
+		}
 		r := x.row(u.Row, &x.rows)
+		x.gcBefore = gcBefore
 		if r == u.Row {
 			return u, nil
 		}
