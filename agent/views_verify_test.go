@@ -476,7 +476,7 @@ func runController(ctx context.Context, o views.Options, c job.Controller) error
 
 func TestViewNeedsGracePeriod(t *testing.T) {
 	r := start(t, vfstest.NewMem())
-	const view = "CREATE MATERIALIZED VIEW ks.v AS SELECT * FROM ks.t WHERE k IS NOT NULL PRIMARY KEY (k)"
+	const view = "CREATE MATERIALIZED VIEW ks.v AS SELECT * FROM t WHERE k IS NOT NULL PRIMARY KEY (k)"
 	r.cql(keyspaceKS, "CREATE TABLE ks.t (k int PRIMARY KEY) WITH gc_grace_seconds = 0")
 	_, err := r.Query(t.Context(), view)
 	wantText(t, err, "with gc_grace_seconds of 0")

@@ -24,10 +24,9 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 	if err != nil {
 		return nil, err
 	}
+	// If the session has no keyspace, an unqualified base table is in that of the view.
 	switch of, err := c.KeyspaceOf(s.Select.From); {
-	case err != nil:
-		return nil, err
-	case of != ks:
+	case err == nil && of != ks:
 		return nil, helenus.Invalid("Cannot create a materialized view on a table in a different keyspace")
 	case s.View.CompactStorage:
 		return nil, helenus.Invalid("Cannot use 'COMPACT STORAGE' when defining a materialized view")
