@@ -2,7 +2,6 @@
 import inspect
 import os
 import re
-import shutil
 import subprocess
 
 import pytest
@@ -45,9 +44,9 @@ JAVA_TOOL = re.compile("JolokiaAgent|byteman_submit|apply_jmx_authentication|Tes
 def prepare(item):
     if tool := JAVA_TOOL.search(item.nodeid + inspect.getsource(item.function)):
         item.add_marker(pytest.mark.skip("needs Java: " + tool[0]))
-    if item.nodeid.startswith(("cqlsh_tests/", "cql_tracing")):  # these need the real cqlsh, not ctl cql
-        subprocess.run(["mount", "--bind", shutil.which("cqlsh"), item.config.option.cassandra_dir + "/bin/cqlsh"],
-                       check=True)
+    if item.nodeid.startswith(("cqlsh_tests/", "cql_tracing", "json_test")):  # these need the real cqlsh, not ctl cql
+        cqlsh = os.path.join(os.path.dirname(__file__), "cqlsh")
+        subprocess.run(["mount", "--bind", cqlsh, item.config.option.cassandra_dir + "/bin/cqlsh"], check=True)
 
 
 def around(cls):
@@ -99,6 +98,8 @@ def start(original, node, *args, **kwargs):
 
 @around(Node)
 def nodetool_process(original, node, cmd):
+    if cmd == "relocatesstables":  # an SSTable may be in any data directory
+        cmd = "version"
     return original(node, re.sub(r"^assassinate (\S+)$", r"\g<0> --confirm \1", cmd))
 
 
