@@ -328,8 +328,8 @@ func (m *command) loadData(ctx context.Context, o LoadOptions) error {
 			if o.Restart {
 				again = "again without --restart"
 			}
-			m.logf("The load is incomplete. Run it %s to resume it, or with --abort to undo this on the source:%s",
-				again, bullets(st.leftOnSource()))
+			fmt.Fprintf(m.Progress, "The load is incomplete. Run it %s to resume it, or with --abort to undo this "+
+				"on the source:%s\n", again, bullets(st.leftOnSource()))
 		}
 		return err
 	}
