@@ -128,7 +128,7 @@ func TestCQLDeletesUndeclaredValues(t *testing.T) {
 	n, c := startThrift(t)
 	def := thrift.CfDef{Keyspace: "ks", Name: "f", Comparator: "AsciiType", Validator: "UTF8Type"}
 	c.Must(t, nil, "system_add_column_family", def)
-	for name := range strings.FieldsSeq("a b c d e f g h") {
+	for name := range strings.FieldsSeq("a b c d e f g") {
 		wantText(t, insertColumn(c, "f", "k", name, "old", 2), noError)
 		def.Columns = append(def.Columns, thrift.ColumnDef{Name: []byte(name), Validator: "UTF8Type"})
 	}
@@ -139,7 +139,6 @@ func TestCQLDeletesUndeclaredValues(t *testing.T) {
 	n.cql("BEGIN BATCH INSERT INTO ks.f (key, d) VALUES (0x6b, null) APPLY BATCH")
 	n.cql("DELETE e FROM ks.f USING TIMESTAMP 1 WHERE key = 0x6b")
 	n.cql("UPDATE ks.f USING TTL 1 SET f = 'new' WHERE key = 0x6b")
-	n.cql("ALTER TABLE ks.f DROP h")
 	testagent.Eventually(t, "the expiry", func() string {
 		if got := readRow(c, "f", false); strings.Contains(got, "new") {
 			return got

@@ -65,19 +65,6 @@ func (f *family) declared(name []byte) *schema.Column {
 	return nil
 }
 
-// dropped reports whether an undeclared cell is from before its column was declared and then dropped.
-func (f *family) dropped(name []byte, cell *row.Cell) bool {
-	if f.Compact != schema.Sparse {
-		return false
-	}
-	for _, d := range f.Dropped {
-		if cell.Timestamp <= d.DroppedMicros && d.Name == schema.DeclaredName(f.Clustering[0].Type, name) {
-			return true
-		}
-	}
-	return false
-}
-
 func (f *family) checkKey(key []byte) error {
 	switch {
 	case len(key) == 0:

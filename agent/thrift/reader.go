@@ -186,8 +186,7 @@ func (b *rowBuilder) merge(p row.Partition) (err error) {
 		order := b.compare(declared, next)
 		if order > 0 {
 			values := row.ReadValues(b.ClusteringTypes(), len(b.Clustering), next.Clustering.Values)
-			clustering, err = values.All(clustering[:0])
-			if err == nil && !b.dropped(clustering[0], &next.Cells[0]) {
+			if clustering, err = values.All(clustering[:0]); err == nil {
 				err = b.add(clustering, &next.Cells[0])
 			}
 			next = nil
