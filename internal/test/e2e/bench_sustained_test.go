@@ -45,7 +45,8 @@ func TestBenchSustained(t *testing.T) {
 		t.Run(one.name, func(t *testing.T) {
 			b, s := &bench{t: t, size: size, plan: nodePlan(size)}, one.launch(t, one.name)
 			b.setup(s, awake())
-			fmt.Fprintf(&w, "| %s | %s | %s |\n", s.name, b.sustainedWrites(s, data, costs), b.coldReads(s, data, costs))
+			fmt.Fprintf(&w, "| %s | %s | %s |\n", s.name, b.sustainedWrites(s, data, costs),
+				b.coldReads(s, data, costs))
 			t.Log(strings.Join(s.notes, "\n"))
 		})
 	}
