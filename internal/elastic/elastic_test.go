@@ -29,6 +29,8 @@ func read(s *Scheduler, reads int, eachStep func(*Task)) (steps []int, sum int) 
 	var all sync.WaitGroup
 	for i := range steps {
 		all.Go(func() {
+			// Reads whose turns ended at the same instant would join the queue in a random order.
+			time.Sleep(time.Duration(i))
 			task := s.NewTask()
 			defer task.End()
 			for task.Yield(); time.Now().Before(end); task.Yield() {
