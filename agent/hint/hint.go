@@ -124,11 +124,15 @@ func Open(opts Options) (*Hints, error) {
 	if err := opts.FS.MkdirAll(opts.Dir); err != nil {
 		return nil, fmt.Errorf("hint: %w", err)
 	}
-	if err := h.readNotes(); err != nil {
+	hasNotes, err := h.readNotes()
+	if err != nil {
 		return nil, err
 	}
 	if err := h.findSegments(); err != nil {
 		return nil, err
+	}
+	if !hasNotes {
+		h.discardPossiblyTruncated()
 	}
 	return h, nil
 }
@@ -333,10 +337,21 @@ func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 		}
 	}
 	// Persist the truncation now. Otherwise the discarded hints would be delivered after a crash.
-	if err := h.writeNotes(h.opts.ReserveFS); err != nil && hasHints {
-		return fmt.Errorf("hint: record a truncation: %w; repair the hints directory, or run ctl truncatehints", err)
+	if err := h.writeNotes(h.opts.ReserveFS); err != nil && (hasHints || h.mayHaveSegments()) {
+		return fmt.Errorf("hint: record a truncation: %w; make %s writable, or restart with an empty "+
+			"hints_directory and repair all nodes", err, h.opts.Dir)
 	}
 	return nil
+}
+
+// mayHaveSegments reports whether a restart could find hints. The queues do not show that, because they omit the
+// discarded segments that could not be removed.
+func (h *Hints) mayHaveSegments() bool {
+	names, err := h.opts.FS.List(h.opts.Dir)
+	return err != nil || slices.ContainsFunc(names, func(name string) bool {
+		_, _, ok := parseSegmentName(name)
+		return ok
+	})
 }
 
 // Repaired records that a node has received all writes to a table from before the given time. If the node has missed no

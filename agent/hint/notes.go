@@ -36,32 +36,41 @@ type queueNote struct {
 	Missed    map[schema.TableID]int64
 }
 
-// readNotes loads the hint state file, if it exists. It is the first step of Open.
-func (h *Hints) readNotes() error {
+// readNotes loads the hint state file, and reports whether it exists. It is the first step of Open.
+func (h *Hints) readNotes() (exists bool, err error) {
 	name := h.opts.Dir + "/" + notesName
 	b, err := vfs.ReadFile(h.opts.FS, name, notesEnvelope.MaxBytes)
 	if errors.Is(err, fs.ErrNotExist) {
-		// The file may have been lost. The metadata has the truncations too, though by another node's clock.
-		for _, t := range h.opts.States.State().Truncations {
-			h.truncated[t.Table] = min(t.Millis, h.opts.Now().UnixMilli())
-		}
-		return nil
+		return false, nil
 	}
 	if err != nil {
-		return fmt.Errorf("hint: %w", err)
+		return true, fmt.Errorf("hint: %w", err)
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err := h.parseNotesLocked(b); err != nil {
-		return fmt.Errorf("hint: %s is corrupt: %w; remove it (all hints are then delivered again) and "+
-			"repair all nodes", name, err)
+		return true, fmt.Errorf("hint: %s is corrupt: %w; remove it, and repair all nodes", name, err)
 	}
 	for _, q := range h.queues {
 		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
 		// clears the record that the node needs a repair.
 		q.lastMissed = h.opts.Now().UnixMilli()
 	}
-	return nil
+	return true, nil
+}
+
+// discardPossiblyTruncated handles a lost state file. Only that file says which hints predate a truncation by this
+// node's clock. So all stored hints are skipped for each table that was ever truncated, and their nodes need a repair.
+func (h *Hints) discardPossiblyTruncated() {
+	truncations, now := h.opts.States.State().Truncations, h.opts.Now()
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, q := range h.queues {
+		for _, t := range truncations {
+			h.truncated[t.Table] = max(h.truncated[t.Table], now.UnixMilli(), q.oldest, q.newest)
+			h.markLocked(q, t.Table, now)
+		}
+	}
 }
 
 // encodeNotesLocked returns the contents of the file.
@@ -100,8 +109,8 @@ func (h *Hints) parseNotesLocked(file []byte) error {
 	return nil
 }
 
-// saveNotes is writeNotes for callers that can try again later.
-func (h *Hints) saveNotes() {
+// tryWriteNotes is writeNotes for callers that can try again later. It logs an error instead of returning it.
+func (h *Hints) tryWriteNotes() {
 	if err := h.writeNotes(h.opts.FS); err != nil {
 		h.opts.Log.Error("cannot save the state of hint delivery", "file", h.opts.Dir+"/"+notesName, "error", err)
 	}

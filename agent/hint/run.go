@@ -21,7 +21,7 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 		h.updateQueues()
 		h.each(h.flush)
 		h.each(h.collect)
-		h.saveNotes()
+		h.tryWriteNotes()
 		h.lowerRepairs(ctx)
 		h.deliverAll(ctx, &deliveries)
 		select {
@@ -37,14 +37,14 @@ func (h *Hints) Run(ctx context.Context, w wire.Caller) error {
 	h.mu.Unlock()
 	h.each(h.flush)
 	h.each(h.collect)
-	h.saveNotes()
+	h.tryWriteNotes()
 	h.each(h.closeFile)
 	return nil
 }
 
 // Close writes the hint state file once more. If a hint was refused after Run ended, its node was marked as needing a
 // repair, and that mark has not been saved yet. Store must not be called after Close.
-func (h *Hints) Close() { h.saveNotes() }
+func (h *Hints) Close() { h.tryWriteNotes() }
 
 // each calls f for every queue, without the lock.
 func (h *Hints) each(f func(*queue)) {

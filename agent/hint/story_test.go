@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"math/rand/v2"
@@ -13,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -636,6 +638,61 @@ func TestTruncateDoesNotWaitForThrottle(t *testing.T) {
 		go func() { _ = d.throttle(ctx, 0, time.Hour) }()
 		if err := h.Truncated(ctx, s.State().Schema.Find("ks", "u").ID); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+// TestTruncateWithUnwritableDirectory: hints that were discarded, but are still on disk, would return after a restart.
+func TestTruncateWithUnwritableDirectory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.cluster(2, "")
+		s.dead[hostID(1)] = true
+		m, id := s.all[0], s.State().Schema.Find("ks", "t").ID
+		defer m.end()
+		defer s.all[1].end()
+		synctest.Wait()
+		m.hints.opts.ReserveFS = vfstest.NewFaulty(m.fs, func(vfstest.Op) vfstest.Fault {
+			return vfstest.Fault{Err: syscall.EROFS}
+		})
+		if err := m.hints.Truncated(t.Context(), id); err != nil {
+			t.Errorf("without hints: %v", err)
+		}
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+		synctest.Wait()
+		m.hints.Forget()
+		if err := m.hints.Truncated(t.Context(), id); !errors.Is(err, syscall.EROFS) {
+			t.Errorf("with a segment on disk: %v", err)
+		}
+	})
+}
+
+// TestLostNotesAfterTruncate: the time of a truncation in the metadata is that of another node's clock.
+func TestLostNotesAfterTruncate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &story{t: t}
+		s.cluster(2, "")
+		s.dead[hostID(1)] = true
+		m, id := s.all[0], s.State().Schema.Find("ks", "t").ID
+		defer m.end()
+		defer s.all[1].end()
+		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), 0)
+		s.apply(meta.Truncate{Table: id, Millis: s.now().Add(-time.Second).UnixMilli()})
+		m.end()
+		if err := m.fs.Remove("/hints/" + notesName); err != nil {
+			t.Fatal(err)
+		}
+		s.dead[hostID(1)] = false
+		m.start()
+		time.Sleep(time.Second)
+		m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), 0)
+		time.Sleep(5 * time.Second)
+		if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
+			t.Errorf("%d hints were delivered, want only the new one", got)
+		}
+		missed := m.hints.Hosts()[0].Missed
+		if !slices.ContainsFunc(missed, func(x MissedTable) bool { return x.Table == id }) {
+			t.Errorf("the tables that need repair are %v, want %v", missed, id)
 		}
 	})
 }
