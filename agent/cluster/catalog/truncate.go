@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"slices"
+	"strings"
 
 	"helenus/internal/meta"
 	"helenus/internal/vfs"
@@ -30,12 +31,8 @@ func (c *Catalog) recoverTruncations() error {
 	done, err := truncationsEnvelope.ReadInt(c.opts.FS, c.opts.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, vfs.ErrCorrupt):
-		hasTruncatedData := func(t store.TableInfo) bool {
-			return state.TruncatedAt(t.Table.ID) > 0 && (t.Files > 0 || t.Partitions > 0)
-		}
-		if errors.Is(err, vfs.ErrCorrupt) || slices.ContainsFunc(c.opts.Store.Tables(), hasTruncatedData) {
-			c.opts.Log.Warn("the record of the last TRUNCATE is corrupt or missing; repeat any TRUNCATE issued while "+
-				"this node was down", "file", c.opts.File)
+		if err := c.checkLostRecord(state); err != nil {
+			return err
 		}
 		return c.saveTruncated(state.LastTruncation())
 	case err != nil:
@@ -43,6 +40,38 @@ func (c *Catalog) recoverTruncations() error {
 	}
 	c.truncated = meta.Epoch(done)
 	return c.applyTruncations(state)
+}
+
+// keepWord is what an operator writes into a lost record to confirm that this node has missed no truncation.
+const keepWord = "keep"
+
+// checkLostRecord returns an error unless this node may assume that it has carried out all truncations in state. That
+// is so for its own metadata, but metadata from other members may have truncations that it never saw. Skipping those
+// would resurrect rows, and repeating the others would lose writes.
+func (c *Catalog) checkLostRecord(state *meta.State) error {
+	var tables []string
+	for _, t := range c.opts.Store.Tables() {
+		if state.TruncatedAt(t.Table.ID) > 0 && (t.Files > 0 || t.Partitions > 0) {
+			tables = append(tables, t.Table.QualifiedName())
+		}
+	}
+	if len(tables) == 0 {
+		return nil
+	}
+	lostMetadata, err := c.opts.Cluster.Abstains()
+	if err != nil {
+		return err
+	}
+	text, _ := vfs.ReadFile(c.opts.FS, c.opts.File, truncationsEnvelope.MaxBytes) // unreadable means unconfirmed
+	if lostMetadata && strings.TrimSpace(string(text)) != keepWord {
+		return fmt.Errorf("this node has lost both its metadata and its record of the last TRUNCATE, so it may still "+
+			"have truncated rows of %s; replace it, using empty directories and replace_address_first_boot, or, if "+
+			"no TRUNCATE was issued while it was down, write the word %q into %s", strings.Join(tables, ", "),
+			keepWord, c.opts.File)
+	}
+	c.opts.Log.Warn("the record of the last TRUNCATE is corrupt or missing; repeat any TRUNCATE that was running "+
+		"when this node stopped", "file", c.opts.File)
+	return nil
 }
 
 func (c *Catalog) saveTruncated(e meta.Epoch) error {

@@ -133,7 +133,7 @@ func (p *loop) begin() (err error) {
 	if p.entry.promise, err = p.l.readPromise(); err != nil {
 		return err
 	}
-	if p.abstains, err = p.l.readAbstain(); err != nil {
+	if p.abstains, err = p.l.Abstains(); err != nil {
 		return err
 	}
 	p.mu.Lock()
