@@ -272,3 +272,39 @@ func TestAttackerPoisonsWrites(t *testing.T) {
 		wantText(t, errorOf(t, n.Conn, c.text), c.want)
 	}
 }
+
+// The creator of a function keeps ALTER on it when somebody else replaces it and makes it a mask.
+func TestAttackerPlantsMask(t *testing.T) {
+	n, ann := withFunctions(t)
+	n.cql("GRANT CREATE ON ALL FUNCTIONS TO ann", "GRANT SELECT ON ks.t TO ann")
+	reveal := textFunction("hide", "text", "v")
+	wantText(t, errorOf(t, ann, reveal), noError)
+	n.cql(textFunction("hide", "text", `"hidden"`), "ALTER TABLE ks.t ADD v text MASKED WITH ks.hide()",
+		"INSERT INTO ks.t (k, v) VALUES (1, 'secret')",
+		"CREATE MATERIALIZED VIEW ks.by_v AS SELECT k, v FROM ks.t WHERE k IS NOT NULL AND v IS NOT NULL "+
+			"PRIMARY KEY (v, k)")
+	wantText(t, errorOf(t, ann, reveal), "no ALTER permission on <table ks.t>")
+	n.cql("GRANT ALTER ON ALL FUNCTIONS TO ann")
+	wantText(t, errorOf(t, ann, textFunction("hide", "ascii", "v")), "no ALTER permission on <table ks.t>")
+	wantHidden(t, ann)
+	n.cql("GRANT ALTER ON ks.t TO ann")
+	wantText(t, errorOf(t, ann, reveal), noError)
+}
+
+// An overload that is created in advance must not take the place of the function that was meant as the mask.
+func TestAttackerPlantsOverloadOfMask(t *testing.T) {
+	n, ann := withFunctions(t)
+	n.cql("GRANT CREATE ON ALL FUNCTIONS TO ann", "GRANT SELECT ON ks.t TO ann")
+	const create = "CREATE FUNCTION ks.%s CALLED ON NULL INPUT RETURNS %s LANGUAGE java AS 'return %s;'"
+	for _, c := range []struct{ planted, returns, meant, mask, want string }{
+		{"f (v ascii)", "ascii", "f (v text)", "f()", "is ambiguous"},
+		{"g (v ascii, n int)", "ascii", "g (v ascii, n bigint)", "g(1)", "is ambiguous"},
+		{"hide (v ascii)", "text", "hide (v text)", "hide()", noError},
+	} {
+		wantText(t, errorOf(t, ann, fmt.Sprintf(create, c.planted, c.returns, "v")), noError)
+		n.cql(fmt.Sprintf(create, c.meant, "ascii", `"hidden"`), "ALTER TABLE ks.t ADD IF NOT EXISTS v ascii")
+		wantText(t, errorOf(t, n.Conn, "ALTER TABLE ks.t ALTER v MASKED WITH ks."+c.mask), c.want)
+	}
+	n.cql("INSERT INTO ks.t (k, v) VALUES (1, 'secret')")
+	wantHidden(t, ann)
+}

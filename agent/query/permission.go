@@ -111,7 +111,11 @@ func (x *execution) checkPermissions(s statement) error {
 		if s.Missing(x.state) {
 			return nil // see finishUnauthorized
 		}
-		return x.checkPermission(p, on)
+		err := x.checkPermission(p, on)
+		for _, t := range s.MaskedTables(x.state) {
+			err = cmp.Or(err, x.checkPermission(meta.MayAlter, t))
+		}
+		return err
 	case *useStatement, *description, noOperation, roleStatement: // a roleStatement authorizes itself
 		return nil
 	}

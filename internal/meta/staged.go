@@ -151,7 +151,8 @@ func (c Publish) apply(s *State) (*State, error) {
 			}
 		}
 	}
-	if n.Schema, err = n.Merged(keyspaces); err != nil {
+	// At level 1 the result must be that of release 0.3.0, so only the proposer checks the functions.
+	if n.Schema, err = n.merged(keyspaces, s.Level >= Level2); err != nil {
 		return nil, err
 	}
 	n.addDrop(Drop{Millis: c.Millis}, s.Schema.Sorted()...)
@@ -165,11 +166,15 @@ func (c Publish) apply(s *State) (*State, error) {
 }
 
 // Merged returns the schema that publishing the keyspaces would result in.
-func (s *State) Merged(keyspaces []*schema.Keyspace) (_ *schema.Schema, err error) {
+func (s *State) Merged(keyspaces []*schema.Keyspace) (*schema.Schema, error) {
+	return s.merged(keyspaces, true)
+}
+
+func (s *State) merged(keyspaces []*schema.Keyspace, checkFunctions bool) (_ *schema.Schema, err error) {
 	c := s.catalog()
 	c.Schema = s.Schema.WithStaged(nil)
 	for _, ks := range keyspaces {
-		if c.Schema, err = c.Merge(ks); err == nil && s.Level >= Level2 {
+		if c.Schema, err = c.Merge(ks); err == nil && checkFunctions {
 			err = ddl.CheckMergedFunctions(s.Schema.Keyspaces[ks.Name], c.Schema.Keyspaces[ks.Name], ks)
 		}
 		if err != nil {

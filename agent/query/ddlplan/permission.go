@@ -1,6 +1,7 @@
 package ddlplan
 
 import (
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
 	"helenus/internal/meta/ddl"
 )
@@ -27,6 +28,29 @@ func (d *Definition) Permission(s *meta.State) (meta.Permissions, meta.Resource)
 func (d *Definition) overloadsMask(s *meta.State) bool {
 	ks := s.Schema.Keyspaces[d.Event.Keyspace]
 	return ks != nil && !d.Function.Exists(s) && len(ddl.MaskedWith(ks, d.Event.Name)) > 0
+}
+
+// MaskedTables returns the tables whose masks the statement could change by replacing or overloading a function. It
+// needs ALTER on each, because whoever has created the function keeps ALTER on it when it becomes a mask. The tables
+// of a running restore are included.
+func (d *Definition) MaskedTables(s *meta.State) (tables []meta.Resource) {
+	if d.Function == "" || d.Event.Change == "DROPPED" {
+		return nil
+	}
+	if !d.orReplace && d.Function.Exists(s) {
+		return nil // the statement fails or does nothing
+	}
+	for _, ks := range []*schema.Keyspace{s.Schema.Keyspaces[d.Event.Keyspace], s.Schema.Staged[d.Event.Keyspace]} {
+		if ks == nil {
+			continue
+		}
+		for _, name := range ddl.MaskedWith(ks, d.Event.Name) {
+			if ks.Tables[name].View == nil { // a view has the masks of its base table
+				tables = append(tables, meta.TableResource(ks.Name, name))
+			}
+		}
+	}
+	return tables
 }
 
 // baseOfView returns the base table of the view that a definition creates, alters or drops, or "".

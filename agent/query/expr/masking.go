@@ -2,6 +2,7 @@ package expr
 
 import (
 	"errors"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -52,6 +53,11 @@ func (c *Compiler) Mask(keyspace, table, column string, t *types.Type, call *par
 			"Masking functions can only be attached to table columns if they return the same data type as "+
 			"the masked column.", text, f.Ret, column, t)
 	}
+	if fit := c.fittingMasks(with, t); len(fit) > 1 { // the best fit may have been created by another role
+		return nil, helenus.Invalid("Masking function %s is ambiguous for column %s (can be matched by following "+
+			"signatures: %s): drop the other overloads, or use a function with another name", text, column,
+			strings.Join(signatures(fit, ""), ", "))
+	}
 	args, err := c.Arguments(with, f, nil)
 	if err != nil {
 		return nil, err
@@ -77,6 +83,13 @@ func (c *Compiler) Mask(keyspace, table, column string, t *types.Type, call *par
 		return nil, helenus.Invalid("The mask %s of column %s cannot be stored: %v", text, column, err)
 	}
 	return m, nil
+}
+
+// fittingMasks returns the user-defined overloads that accept the arguments of a call and return the type t.
+func (c *Compiler) fittingMasks(call *parse.Call, t *types.Type) []*Function {
+	return slices.DeleteFunc(c.userFunctions(call, nil), func(f *Function) bool {
+		return matchTypes(f.Ret, t) != exact || c.CheckArguments(f.name, f, call.Args, nil) != nil
+	})
 }
 
 func (c *Compiler) texts(list []parse.Expr) (out []string) {
@@ -149,7 +162,7 @@ func (c *Compiler) masking(col *schema.Column, x Expr) (Expr, error) {
 		call.Args = append(call.Args, given(col.Name, value, c.currentType(col.Mask.Types[i])))
 	}
 	before := len(c.Used)
-	f, err := c.Resolve(call, nil, nil)
+	f, err := c.Resolve(call, col.Type, nil) // as in Mask, or another overload could be chosen
 	for i := before; i < len(c.Used); i++ {
 		c.Used[i].Mask = true
 	}

@@ -70,8 +70,8 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 	}
 	for _, f := range in.SortedFunctions() {
 		for _, table := range MaskedWith(in, f.Name) {
-			// While a function masks the live table, it can change only with the permission to alter it.
-			trusted, now := slices.Contains(MaskedWith(before, f.Name), table), after.Functions[f.Signature()]
+			// While a function masks the live columns, it can change only with the permission to alter their table.
+			trusted, now := stillMasks(f, in.Tables[table], before.Tables[table]), after.Functions[f.Signature()]
 			fits := now != nil && now.Returns.String() == f.Returns.String()
 			if !fits || !trusted && !slices.Equal(overloads(after, f.Name), overloads(in, f.Name)) {
 				return invalid("Cannot add table %s.%s: function %s, which masks a column, exists with another "+
@@ -80,6 +80,20 @@ func CheckMergedFunctions(before, after, in *schema.Keyspace) error {
 		}
 	}
 	return nil
+}
+
+// stillMasks reports whether each column of t that is masked with an overload of f has a mask in the table live that
+// calls the same overload. live may be nil.
+func stillMasks(f *schema.Function, t, live *schema.Table) bool {
+	called := func(c *schema.Column) string {
+		if c == nil || c.Mask == nil || c.Mask.Keyspace != t.Keyspace || c.Mask.Name != f.Name {
+			return ""
+		}
+		return strings.Join(TypeTexts(append([]*types.Type{c.Type}, c.Mask.Types...)), ", ")
+	}
+	return live != nil && !slices.ContainsFunc(t.AllColumns(), func(c *schema.Column) bool {
+		return called(c) != "" && called(c) != called(live.Column(c.Name))
+	})
 }
 
 // overloads returns the CREATE statements of the functions and aggregates with a name.

@@ -15,6 +15,7 @@ import (
 	"helenus/internal/adminapi/report"
 	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
+	"helenus/internal/meta"
 	"helenus/internal/test/testenv"
 	"helenus/internal/vfs"
 	"helenus/store"
@@ -415,6 +416,38 @@ func TestRestoreRoles(t *testing.T) {
 	})
 }
 
+// Whoever has created a function under the name of a restored mask must not be able to change it afterwards.
+func TestRestoreOfPlantedMask(t *testing.T) {
+	inSecuredCluster(t, func(s *secured) {
+		r := restoring{s.testCluster}
+		const hide = "CREATE OR REPLACE FUNCTION ks.hide (x int) CALLED ON NULL INPUT RETURNS int LANGUAGE java " +
+			"AS 'return %s;'"
+		annDefines := func(result string) (err error) {
+			s.as("ann", r.nodes[0], func(c *client.Conn) error {
+				_, err = c.Query(context.Background(), fmt.Sprintf(hide, result))
+				return nil
+			})
+			return err
+		}
+		s.administer(fmt.Sprintf(hide, "0"), "CREATE TABLE ks.m (k int PRIMARY KEY, v int MASKED WITH ks.hide())",
+			"GRANT CREATE ON ALL FUNCTIONS TO ann")
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		at := r.point()
+		s.administer("DROP TABLE ks.m", "DROP FUNCTION ks.hide")
+		if err := annDefines("0"); err != nil {
+			t.Fatal(err)
+		}
+		r.Objects.Latency = time.Second
+		r.start(report.RestoreRequest{Keyspace: "ks", Table: "m", Time: at})
+		r.await("/restore", "staged", func(report.Restore) bool { return r.nodes[0].State().Staging != nil })
+		const refusal = "no ALTER permission on <table ks.m>"
+		s.wantError("replacing the mask of a staged table", annDefines("x"), refusal)
+		r.ends("/restore", report.Done, "")
+		s.wantError("replacing the mask of a restored table", annDefines("x"), refusal)
+	})
+}
+
 func TestRestoreOfChangedType(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		r.define("CREATE TYPE ks.u (a int, b int)", "CREATE TABLE ks.first (k int PRIMARY KEY, v u)")
@@ -428,12 +461,18 @@ func TestRestoreOfChangedType(t *testing.T) {
 }
 
 func TestRestoreOfChangedFunction(t *testing.T) {
+	for _, level := range []meta.Level{meta.Level1, meta.Level2} {
+		t.Run(fmt.Sprint("level", level), func(t *testing.T) { restoreChangedFunction(t, level) })
+	}
+}
+
+func restoreChangedFunction(t *testing.T, level meta.Level) {
 	on := map[string]string{"user_defined_functions_enabled": "true", "dynamic_data_masking_enabled": "true"}
 	function := func(head, returns, value string) string {
 		return fmt.Sprintf("CREATE OR REPLACE FUNCTION ks.%s CALLED ON NULL INPUT RETURNS %s LANGUAGE java AS "+
 			"'return %s;'", head, returns, value)
 	}
-	inRestoring(t, Layout{Nodes: 3, Settings: on}, "", func(r restoring) {
+	inRestoring(t, Layout{Nodes: 3, Settings: on, FeatureLevel: level}, "", func(r restoring) {
 		r.define(function("m(x int)", "int", "0"), function("step(s int, x int)", "int", "x"),
 			"CREATE AGGREGATE ks.newest(int) SFUNC step STYPE int",
 			"CREATE TABLE ks.masked (k int PRIMARY KEY, v int MASKED WITH ks.m())")
@@ -441,6 +480,8 @@ func TestRestoreOfChangedFunction(t *testing.T) {
 		one := report.RestoreRequest{Keyspace: "ks", Table: "masked", Time: all.Time}
 		r.define(function("m(x int)", "int", "x"))
 		r.adminContains(r.nodes[0], "/restore/plan", jsonOf(one), "ks.masked")
+		r.define("ALTER TABLE ks.masked ALTER v DROP MASKED", "ALTER TABLE ks.masked ADD w int MASKED WITH ks.m()")
+		r.wantRefused(one, "which masks a column")
 		r.define("DROP TABLE ks.masked", "DROP AGGREGATE ks.newest", "DROP FUNCTION ks.step")
 		r.wantRefused(one, "which masks a column")
 		r.define("DROP FUNCTION ks.m", function("step(s int, x int)", "text", "null"))
