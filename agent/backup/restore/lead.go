@@ -185,9 +185,7 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	}
 	if j.Asked.Roles {
 		change.Roles = src.state.Roles.Export(j.Caller)
-		if src.state.ClusterID == s.ClusterID {
-			omitReusedNames(change.Roles, src.state.Schema, after, change.Keyspaces)
-		}
+		omitReusedNames(change.Roles, s.Roles, src.state.Schema, after, j.Mask)
 	}
 	return r.update(ctx, j, func(set meta.SetJob) meta.Change {
 		change.Job = set
@@ -195,24 +193,29 @@ func (r *Restorer) publish(ctx context.Context, s *meta.State, j *run) error {
 	}, func(c *cursor) { c.Step++ })
 }
 
-// omitReusedNames removes the grants on those tables of a backup whose names now belong to unrelated tables.
-func omitReusedNames(in *meta.RoleImport, backup, after *schema.Schema, restored []*schema.Keyspace) {
+// omitReusedNames removes the grants on those tables of a backup whose names belong to other tables after the restore.
+// The imported roles replace the live ones, so a permission stays if the live role has it too. A table that an earlier
+// restore has published counts as another table, because nothing records where it came from.
+func omitReusedNames(in *meta.RoleImport, live *meta.Roles, backup, after *schema.Schema, m mask) {
 	reused := map[meta.Resource]bool{}
 	for _, ks := range backup.Sorted() {
 		for _, t := range ks.Tables {
 			now := after.Find(ks.Name, t.Name)
-			reused[meta.TableResource(ks.Name, t.Name)] = now != nil && now.ID != t.ID && !now.Published
-		}
-	}
-	for _, ks := range restored {
-		for name := range ks.Tables {
-			delete(reused, meta.TableResource(ks.Name, name))
+			same := now != nil && (now.ID == t.ID || now.ID == m.apply(t.ID))
+			reused[meta.TableResource(ks.Name, t.Name)] = !same && !meta.IsSystemKeyspace(ks.Name)
 		}
 	}
 	for i, shared := range in.Roles {
-		role := *shared
-		role.Grants = slices.DeleteFunc(slices.Clone(role.Grants),
-			func(g meta.Grant) bool { return reused[g.Resource] })
+		role, current := *shared, cmp.Or(live.Find(shared.Name), &meta.Role{})
+		role.Grants = nil
+		for _, g := range shared.Grants {
+			if reused[g.Resource] {
+				g.Permissions &= current.Permissions(g.Resource)
+			}
+			if g.Permissions != 0 {
+				role.Grants = append(role.Grants, g)
+			}
+		}
 		in.Roles[i] = &role
 	}
 }

@@ -16,10 +16,12 @@ func TestOmitReusedNames(t *testing.T) {
 		}
 		return schema.New(map[string]*schema.Keyspace{"ks": ks})
 	}
-	grants := []meta.Grant{{Resource: "data/ks/reused"}, {Resource: "data/ks/kept"}, {Resource: "data/ks/restored"}}
+	const both = meta.MaySelect | meta.MayModify
+	grants := []meta.Grant{{Resource: "data/ks/reused", Permissions: both},
+		{Resource: "data/ks/kept", Permissions: both}, {Resource: "data/ks/restored", Permissions: both}}
 	in := &meta.RoleImport{Roles: []*meta.Role{{Grants: grants}}}
-	omitReusedNames(in, tables(map[string]byte{"kept": 1, "reused": 2, "restored": 3}),
-		tables(map[string]byte{"kept": 1, "reused": 4, "restored": 5}), tables(map[string]byte{"restored": 5}).Sorted())
+	omitReusedNames(in, nil, tables(map[string]byte{"kept": 1, "reused": 2, "restored": 3}),
+		tables(map[string]byte{"kept": 1, "reused": 4, "restored": 3 ^ 9}), mask{9})
 	if got := in.Roles[0].Grants; !slices.Equal(got, grants[1:]) {
 		t.Errorf("got %v", got)
 	}

@@ -416,6 +416,45 @@ func TestRestoreRoles(t *testing.T) {
 	})
 }
 
+// An old grant must not apply to a table that only has the name of the one that it was given on.
+func TestRestoreRolesSkipsUnrelatedTables(t *testing.T) {
+	wantGrants := func(r restoring, tables ...string) {
+		t.Helper()
+		var want []meta.Grant
+		for _, name := range tables {
+			want = append(want, meta.Grant{Resource: meta.TableResource("ks", name), Permissions: meta.MaySelect})
+		}
+		if got := r.nodes[0].State().Roles.Find("ann").Grants; !slices.Equal(got, want) {
+			t.Errorf("ann has the grants %v, want %v", got, want)
+		}
+	}
+	var objects *ObjectStore
+	var at int64
+	inSecuredCluster(t, func(s *secured) {
+		r := restoring{s.testCluster}
+		for _, name := range []string{"kept", "earlier", "now", "replaced"} {
+			s.administer("CREATE TABLE ks."+name+" (k int PRIMARY KEY)", "GRANT SELECT ON ks."+name+" TO ann")
+		}
+		s.administer("GRANT MODIFY ON ks.replaced TO ann")
+		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, restoreURL))
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		objects, at = r.Objects, r.point()
+		s.administer("DROP TABLE ks.earlier", "DROP TABLE ks.now", "REVOKE SELECT ON ks.kept FROM ann",
+			"REVOKE MODIFY ON ks.replaced FROM ann")
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "replaced", Time: at})
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "r", As: "earlier", Time: at})
+		r.restore(report.RestoreRequest{Keyspace: "ks", Table: "r", As: "now", Time: at, Roles: true})
+		wantGrants(r, "kept", "replaced")
+	})
+	inCluster(t, 2, Layout{Nodes: 3}, func(other *testCluster) {
+		r := restoring{other}
+		r.Objects = objects
+		r.define("CREATE TABLE ks.kept (k int PRIMARY KEY)")
+		r.restore(report.RestoreRequest{From: restoreURL, Keyspace: "ks", Table: "now", Time: at, Roles: true})
+		wantGrants(r, "now")
+	})
+}
+
 // Whoever has created a function under the name of a restored mask must not be able to change it afterwards.
 func TestRestoreOfPlantedMask(t *testing.T) {
 	inSecuredCluster(t, func(s *secured) {
