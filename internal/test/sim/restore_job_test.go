@@ -559,6 +559,32 @@ func TestRestoreFailsIfStagedDataIsLost(t *testing.T) {
 	})
 }
 
+// The directories that remain look complete, so only their number shows that staged SSTables are gone.
+func TestRestoreFailsIfDataDirectoryIsRemoved(t *testing.T) {
+	twoDirs := map[string]string{"data_file_directories": "/data,/data2"}
+	inRestoring(t, Layout{Nodes: 3, Settings: twoDirs}, "", func(r restoring) {
+		n := r.nodes[1]
+		n.SetDiskDelay(20 * time.Millisecond)
+		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
+		r.await("/restore", "merging", func(x report.Restore) bool { return x.Phase == report.RestoreMerge })
+		r.die(n)
+		// Do what an operator does to start a node without a lost disk.
+		const path = "/data/directory_list"
+		list, err := vfs.ReadFile(n.Disk(), path, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		lines := slices.DeleteFunc(strings.SplitAfter(string(list), "\n"),
+			func(line string) bool { return strings.Contains(line, "/data2") })
+		if err := vfs.WriteFile(n.Disk(), path, []byte(strings.Join(lines, ""))); err != nil {
+			t.Fatal(err)
+		}
+		n.cfg.DataDirectories = n.cfg.DataDirectories[:1]
+		r.restart(n)
+		r.ends("/restore", report.Failed, "a data directory is gone")
+	})
+}
+
 func TestLatestOfDisabledBackup(t *testing.T) {
 	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
 		q := report.RestoreRequest{Keyspace: "ks", Time: r.point()}
