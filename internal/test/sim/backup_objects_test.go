@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -263,6 +264,27 @@ func TestRestoreAfterPurgeOfFutureTombstone(t *testing.T) {
 		r.must(r.nodes[0], helenus.All, "INSERT INTO ks.t (k, v) VALUES (-1, 1)")
 		r.RunFor(30 * time.Second)
 		r.wantRestored(report.RestoreRequest{}, r.lines(allRows))
+	})
+}
+
+// A restore orders a backdated write and a tombstone by their timestamps, even if the cluster has purged the tombstone
+// in between. Dropping the tombstones of the base backup instead would bring back row -1, which was never visible.
+func TestRestoreKeepsTombstoneOverBackdatedWrite(t *testing.T) {
+	inRestoring(t, Layout{Nodes: 3}, "", func(r restoring) {
+		const backdated = "INSERT INTO ks.t (k, v) VALUES (%d, 1) USING TIMESTAMP 10"
+		neither := r.lines(allRows)
+		r.must(r.nodes[0], helenus.All, "DELETE FROM ks.t USING TIMESTAMP 20 WHERE k IN (-1, -2)")
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.must(r.nodes[0], helenus.All, fmt.Sprintf(backdated, -1))
+		r.define("ALTER TABLE ks.t WITH gc_grace_seconds = 0")
+		r.RunFor(3 * time.Second)
+		r.purge(r.nodes...)
+		r.must(r.nodes[0], helenus.All, fmt.Sprintf(backdated, -2))
+		r.wantRows("SELECT k FROM ks.t WHERE k IN (-1, -2)", []string{"-2"})
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, neither)
+
+		r.runJob(r.nodes[0], "/backup/now", "{}", "")
+		r.wantRestored(report.RestoreRequest{Time: r.point()}, r.lines(allRows))
 	})
 }
 
