@@ -70,11 +70,17 @@ const (
 	wideTable = "(k int, c int, s int static, v int, tags set<int>, PRIMARY KEY (k, c))"
 )
 
-// createFeed creates the feed f for some tables of ks, and returns its consumer.
-func (r *testCluster) createFeed(q report.FeedSettings, tables ...string) *consumer {
+// newConsumer returns a consumer of the events that are published from now on.
+func (r *testCluster) newConsumer() *consumer {
 	c := &consumer{r: r, now: time.Now, latest: map[string]*feedEvent{}, writes: map[int64]*feedWrite{},
 		scanBegan: map[int]time.Time{}}
 	r.Objects.Stored = c.stored
+	return c
+}
+
+// createFeed creates the feed f for some tables of ks, and returns its consumer.
+func (r *testCluster) createFeed(q report.FeedSettings, tables ...string) *consumer {
+	c := r.newConsumer()
 	q.Name, q.URL, q.Lanes, q.IntervalMillis = "f", feedURL, feedLanes, cmp.Or(q.IntervalMillis, 500)
 	for _, name := range tables {
 		q.Tables = append(q.Tables, "ks."+name)

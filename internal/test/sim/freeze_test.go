@@ -34,6 +34,7 @@ func TestFreeze(t *testing.T) {
 		f.writeRound(0)
 		f.maintain()
 		f.backUp()
+		f.interruptFeed()
 		f.crash()
 		if !t.Failed() {
 			f.save(base)
@@ -124,10 +125,12 @@ func (f *freezing) maintain() {
 	f.awaitJob(first, repair, "")
 	f.operate(first, "/snapshots", `{"name": "frozen", "tables": ["ks.counters"]}`)
 	f.operate(first, "/settings/persist", `{"name": "max_hint_window", "value": "5h"}`)
+	f.operate(first, "/balance/goal", `{"budget_bytes": 47110000}`)
 	f.JoinToken = admin[report.JoinToken](f.testCluster, first, "/join-tokens", `{"uses": 1, "ttl_seconds": 3600}`)
 	f.Responses = map[string][]string{
 		"/jobs/" + repair.ID:   {`"done"`},
 		"/compactions/history": {`"indexed"`},
+		"/balance/goal":        {"47110000"},
 		"/events":              {"frozen"},
 		"/snapshots":           {"frozen"},
 		"/hints/settings":      {fmt.Sprint((5 * time.Hour).Milliseconds())},
@@ -143,6 +146,16 @@ func (f *freezing) backUp() {
 	f.Restore = report.RestoreRequest{Keyspace: "ks", As: "restored", Time: f.point(), Key: private}
 	f.RestoredRows = f.results(f.Restore.As)
 	f.RunFor(2 * time.Minute) // until the history and the repair hashes are saved
+}
+
+// interruptFeed leaves a paused changefeed that has published one row, but not the next.
+func (f *freezing) interruptFeed() {
+	f.exec("INSERT INTO ks.fed (k) VALUES (4710)")
+	f.createFeed(report.FeedSettings{}, "fed").wantEqual("fed")
+	f.RunFor(time.Minute) // until the cursors are saved
+	f.feedCtl("pause f", 0)
+	f.exec("INSERT INTO ks.fed (k) VALUES (4711)")
+	f.Events = map[string]int{`"key":{"k":4710}`: 0, `"key":{"k":4711}`: 1}
 }
 
 // crash drains the third node, and kills the others while they have hints for it, unflushed writes, a running job, an
@@ -180,7 +193,9 @@ func (f *freezing) save(base string) {
 		err = errors.Join(err, archiveTree(w, n, "/"))
 	}
 	for _, url := range slices.Sorted(maps.Keys(f.Objects.objects)) {
-		err = errors.Join(err, archiveFile(w, "backup"+strings.TrimPrefix(url, restoreURL), f.Objects.objects[url]))
+		if name, ok := strings.CutPrefix(url, restoreURL); ok {
+			err = errors.Join(err, archiveFile(w, "backup"+name, f.Objects.objects[url]))
+		}
 	}
 	text, jsonErr := json.MarshalIndent(f.release, "", "\t")
 	if err = errors.Join(err, jsonErr, w.Close(), compressed.Close()); err == nil {

@@ -54,6 +54,8 @@ type release struct {
 	// Restore restores the backup under another name, after which the queries of RestoredRows have those results.
 	Restore      report.RestoreRequest
 	RestoredRows map[string][]string
+	// Events has the number of events with each text that the paused feed f must publish. Release 0.3.0 has no feed.
+	Events map[string]int
 }
 
 // nextPage is a paging state that the release has given to a client, and the rows that follow it.
@@ -81,6 +83,7 @@ func TestReleasedClusters(t *testing.T) {
 				time.Sleep(time.Until(want.Crashed) + time.Minute)
 				r := restoring{loadRelease(t, archive)}
 				r.checkRecovery(&want)
+				r.checkFeed(&want)
 				r.checkEachReplica(&want)
 				r.checkCredentials(&want)
 				r.restore(want.Restore)
@@ -162,6 +165,19 @@ func (r *testCluster) checkRecovery(want *release) {
 				r.t.Errorf("%s: %s", n.name, line)
 			}
 		}
+	}
+}
+
+// checkFeed checks that a changefeed continues where the release has stopped it.
+func (r *testCluster) checkFeed(want *release) {
+	if len(want.Events) == 0 {
+		return
+	}
+	c := r.newConsumer()
+	r.feedCtl("resume f", 0)
+	c.awaitResolved()
+	for text, count := range want.Events {
+		c.wantEvents(text, count)
 	}
 }
 

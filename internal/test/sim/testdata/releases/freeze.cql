@@ -10,6 +10,9 @@ CREATE TABLE ks.wide (k text, j int, c int, d text, s int STATIC, v int CHECK v 
   AND compression = {'class': 'ZstdCompressor'} AND compaction = {'class': 'LeveledCompactionStrategy'};
 CREATE TABLE ks.counters (k int PRIMARY KEY, n counter) WITH compression = {'enabled': false};
 CREATE TABLE ks.pending (k text PRIMARY KEY);
+CREATE TABLE ks.fed (k int PRIMARY KEY);
+CREATE TABLE ks.super (key blob, column1 text, column2 text, value blob, PRIMARY KEY (key, column1, column2))
+  WITH thrift = {'layout': 'super'};
 CREATE TABLE ks.indexed (k int, c int, n int, s text, word text, m map<text, int>, v vector<float, 3>,
   PRIMARY KEY (k, c));
 CREATE INDEX ON ks.indexed (s);
@@ -56,6 +59,7 @@ DELETE FROM ks.wide WHERE k = 'deleted' AND j = $ - 1;
 INSERT INTO ks.wide (k, j, c, d, v) VALUES ('conditional', 1, $, 'a', $) IF NOT EXISTS;
 UPDATE ks.counters SET n = n + 1$ WHERE k = 0;
 UPDATE ks.counters SET n = n - 7 WHERE k = $;
+INSERT INTO ks.super (key, column1, column2, value) VALUES (0x00, 'a', 'b$', 0x0$);
 UPDATE ks.indexed SET n = 10$, s = 's1' WHERE k = 1 AND c = 1;
 
 == interrupted
@@ -66,6 +70,8 @@ BEGIN BATCH INSERT INTO ks.pending (k) VALUES ('batch1') INSERT INTO ks.pending 
 SELECT * FROM ks.types;
 SELECT k, j, c, d, s, v, old, writetime(v), ttl(v) / 86400 FROM ks.wide;
 SELECT * FROM ks.counters;
+SELECT * FROM ks.super;
+SELECT extensions FROM system_schema.tables WHERE keyspace_name = 'ks' AND table_name = 'super';
 SELECT * FROM ks.indexed;
 SELECT * FROM ks.by_n;
 SELECT c FROM ks.indexed WHERE s = 's1';
