@@ -321,7 +321,7 @@ func (t *table) openInTransaction(
 
 // Import adds the SSTables in the given directories to a table, which stays readable and writable. They may have been
 // written by Cassandra, and are converted if necessary. Each directory is imported atomically; those that fail are
-// listed in a *transfer.ImportError.
+// listed in a *transfer.ImportError. If the directories hold an incomplete snapshot, none is imported.
 func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
@@ -346,11 +346,15 @@ func (s *Store) Import(ctx context.Context, id schema.TableID, dirs []string, o 
 			return helenus.Invalid("Directory %s holds %s", dir, owner.describeLiveData())
 		}
 	}
+	listings, err := snapshot.CheckComplete(s.opts.FS, dirs)
+	if err != nil {
+		return helenus.Invalid("Nothing was imported: %v", err)
+	}
 	var failed transfer.ImportError
 	for _, dir := range dirs {
 		sets, err := transfer.List(s.opts.FS, dir)
 		if err == nil {
-			err = t.importSSTables(ctx, sets, o)
+			err = t.importSSTables(ctx, sets, listings, o)
 		}
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -388,7 +392,7 @@ func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.Impor
 	}
 	sets, err := t.unknownSSTables(ctx)
 	if err == nil {
-		err = t.importSSTables(ctx, sets, transfer.ImportOptions{NoVerify: true, From: o.From, Admit: o.Admit})
+		err = t.importSSTables(ctx, sets, nil, transfer.ImportOptions{NoVerify: true, From: o.From, Admit: o.Admit})
 	}
 	if err != nil {
 		return fmt.Errorf("store: refresh %s: %w", t.def.Load().QualifiedName(), err)
@@ -439,8 +443,10 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 	}), nil
 }
 
-// importSSTables adds SSTables to the table: all or none.
-func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o transfer.ImportOptions) error {
+// importSSTables adds SSTables to the table: all or none. If listings is not nil, sets are those of one directory.
+func (t *table) importSSTables(
+	ctx context.Context, sets []transfer.Location, listings snapshot.Listings, o transfer.ImportOptions,
+) error {
 	s := t.store
 	if len(sets) == 0 {
 		return nil
@@ -482,8 +488,10 @@ func (t *table) importSSTables(ctx context.Context, sets []transfer.Location, o 
 	if o.Copy {
 		return nil
 	}
-	for _, x := range sets {
-		err = errors.Join(err, transfer.Remove(s.opts.FS, x))
+	if err = listings.Unlist(s.opts.FS, sets[0].Dir); err == nil {
+		for _, x := range sets {
+			err = errors.Join(err, transfer.Remove(s.opts.FS, x))
+		}
 	}
 	if err != nil {
 		return fmt.Errorf("all SSTables were imported, but the originals could not be removed: %w", err)

@@ -15,6 +15,7 @@ import (
 	"io"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -30,6 +31,7 @@ import (
 	"helenus/internal/token"
 	"helenus/internal/vfs"
 	"helenus/store/cache"
+	"helenus/store/snapshot"
 	"helenus/store/sstable"
 	"helenus/store/transfer"
 )
@@ -110,6 +112,10 @@ func tableOf(dir string) (keyspace, table string) {
 // Prepare lists the SSTables in some directories, given by their absolute paths, and checks that their tables can be
 // loaded into.
 func (l *Loader) Prepare(ctx context.Context, dirs []string) error {
+	tableDirs := slices.DeleteFunc(slices.Clone(dirs), indexPath.MatchString)
+	if _, err := snapshot.CheckComplete(l.FS, tableDirs); err != nil {
+		return cli.Errorf("cannot load: %w", err)
+	}
 	var name []any
 	for _, dir := range dirs {
 		if indexPath.MatchString(dir) {

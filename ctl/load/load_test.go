@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -132,5 +133,21 @@ func TestConvertedLoadResumes(t *testing.T) {
 	}
 	if int64(uploads) != original.Keys() {
 		t.Errorf("got %d uploads, want one for each of %d partitions", uploads, original.Keys())
+	}
+}
+
+func TestIncompleteSnapshotIsRejected(t *testing.T) {
+	dir := t.TempDir()
+	if err := cmp.Or(os.CopyFS(dir, os.DirFS("../../store/sstable/testdata/oa_deletions")),
+		os.WriteFile(dir+"/manifest.json", []byte(`{"files":["oa-99-big-Data.db"]}`), 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	l := &Loader{FS: vfs.NewReal(), Warnings: io.Discard, Node: operation.Handlers{
+		operation.LoadPlan.By(func(context.Context, report.LoadPlanRequest) (report.LoadPlan, error) {
+			return report.LoadPlan{Partitioner: "Murmur3Partitioner"}, nil
+		}),
+	}}
+	if err := l.Prepare(t.Context(), []string{dir}); err == nil || !strings.Contains(err.Error(), "oa-99-big-Data.db") {
+		t.Errorf("got %v, want the name of the missing SSTable", err)
 	}
 }
