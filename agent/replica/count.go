@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/binary"
 	"errors"
+	"hash/fnv"
 	"time"
 
 	"helenus"
@@ -101,8 +102,12 @@ func (c *Count) startRead() {
 // Partitions implements ReadOwner.
 func (c *Count) Partitions(ps row.Partitions) error {
 	id := c.r.opts.Store.CounterID(c.Self, c.State.Partitioner.Token(c.Key().Bytes))
-	// A TRUNCATE starts new shards, because the import of a snapshot may bring back any version of the old ones.
-	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^uint64(c.State.TruncatedAt(c.Table().ID)))
+	// A new table and a TRUNCATE start new shards, because the import of a snapshot may bring back any version of the
+	// old ones. The table id is hashed so that a difference between two ids cannot cancel one between two epochs.
+	table, hash := c.Table().ID, fnv.New64a()
+	_, _ = hash.Write(table[:]) // cannot fail
+	incarnation := hash.Sum64() ^ uint64(c.State.TruncatedAt(table))
+	binary.BigEndian.PutUint64(id[:], binary.BigEndian.Uint64(id[:])^incarnation)
 	update, err := c.update.Append(nil, ps, id, c.Now.UnixMicro())
 	c.Counted = row.AppendMutation(nil, update)
 	return err

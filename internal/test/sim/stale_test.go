@@ -312,3 +312,24 @@ func TestCounterImportAfterTruncate(t *testing.T) {
 		r.wantsCounter("k", 1001)
 	})
 }
+
+func TestCounterImportIntoRecreatedTable(t *testing.T) {
+	for _, keepID := range []bool{false, true} {
+		inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+			n, create := r.nodes[0], "CREATE TABLE ks.n (k text PRIMARY KEY, n counter)"
+			r.define(create)
+			id := n.State().Schema.Find("ks", "n").ID
+			r.must(n, helenus.All, "UPDATE ks.n SET n = n + 1000 WHERE k = 'k'")
+			r.operate(n, "/snapshots", `{"name": "saved", "keyspaces": ["ks"]}`)
+			r.define("DROP TABLE ks.n")
+			if keepID {
+				create += fmt.Sprintf(" WITH ID = %x-%x-%x-%x-%x", id[:4], id[4:6], id[6:8], id[8:10], id[10:])
+			}
+			r.define(create)
+			r.must(n, helenus.All, "UPDATE ks.n SET n = n + 1 WHERE k = 'k'")
+			r.runJob(n, "/import", fmt.Sprintf(`{"keyspace": "ks", "table": "n", "directories": `+
+				`["/data/ks/n-%x/snapshots/saved"]}`, id[:]), "")
+			r.wantsCounter("k", 1001)
+		})
+	}
+}
