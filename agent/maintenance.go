@@ -48,6 +48,7 @@ func newMaintenance(r *platform.Resources, c *cluster.Cluster, d *dataPath, serv
 		Throttle:  c.ThrottleStream,
 		Waits:     r.Trouble.Raise,
 		UnitBytes: r.StreamUnitBytes,
+		Panics:    r.Panics,
 		Log:       log,
 	})
 	m.mover = movement.New(movement.Options{

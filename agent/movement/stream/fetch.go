@@ -70,8 +70,16 @@ type fetch struct {
 // Fetch streams a table's ranges from a node. It ingests them in token order, in units that are each atomic, so after
 // an error the first units remain. begin is called with each change of the total bytes, and progress with the bytes
 // received; both may be nil. After a broken connection it resumes where it stopped. If the source has lost the session,
-// it starts the unit again and reports negative progress.
+// it starts the unit again and reports negative progress. A panic fails the copy.
 func (s *Stream) Fetch(ctx context.Context, c Copy, begin, progress func(bytes int64)) (err error) {
+	defer func() {
+		if caught := new(assert.Panic); errors.As(err, &caught) {
+			s.opts.Panics.Note(caught, "stream")
+			// The Panic is not wrapped, so that the caller does not count it again.
+			err = fmt.Errorf("stream: copy %s from %s: %s", c.Table.QualifiedName(), c.From, caught.Error())
+		}
+	}()
+	defer assert.Recover(&err)
 	assert.That(len(c.Ranges) > 0, "stream: copy of %s has no ranges", c.Table.QualifiedName())
 	f := &fetch{
 		s:         s,
@@ -156,13 +164,19 @@ func isGone(err error) bool {
 }
 
 // unit fetches and ingests the first unit of f.left.
-func (f *fetch) unit(ctx context.Context, c Copy) error {
+func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	// Register the incoming data with the store before the source selects its SSTables. From then on, compaction keeps
 	// the tombstones that may be needed to shadow the data that is still to come.
 	in, err := f.s.opts.Store.NewIncoming(c.Table.ID, f.left)
 	if err != nil {
 		return err
 	}
+	ingested := false
+	defer func() {
+		if !ingested {
+			err = errors.Join(err, in.Discard())
+		}
+	}()
 	rest, err := f.fill(ctx, in, c)
 	got := token.Subtract(f.left, rest)
 	if in.Narrow(got); err == nil && c.Ingest != nil {
@@ -171,8 +185,9 @@ func (f *fetch) unit(ctx context.Context, c Copy) error {
 		err = f.s.opts.Store.Ingest(ctx, in)
 	}
 	if err != nil {
-		return errors.Join(err, in.Discard())
+		return err
 	}
+	ingested = true
 	f.left, f.kept = rest, f.bytes.Load()
 	if len(rest) == 0 || c.Checkpoint == nil {
 		return nil
@@ -256,13 +271,19 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 	if err != nil {
 		return err
 	}
+	defer to.Abort() // does nothing after Finish
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	type part struct {
 		block *wire.Block
 		err   error
 	}
 	var parts []chan part
+	defer func() {
+		cancel()
+		for _, rest := range parts {
+			<-rest
+		}
+	}()
 	for next := int64(0); next < one.Size || len(parts) > 0; {
 		for next < one.Size && len(parts) < depth {
 			r := readRequest{session, number, uint64(next), uint64(min(readBytes, one.Size-next))}
@@ -270,12 +291,8 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 			got := make(chan part, 1)
 			parts = append(parts, got)
 			go func() {
-				response, err := f.ask(ctx, verbRead, &r)
-				a, _ := response.(*wire.Block)
-				if err == nil && uint64(len(a.Bytes)) != r.Length {
-					err = fmt.Errorf("received %d bytes, requested %d", len(a.Bytes), r.Length)
-				}
-				got <- part{a, err}
+				block, err := f.readBlock(ctx, &r)
+				got <- part{block, err}
 			}()
 		}
 		p := <-parts[0]
@@ -288,15 +305,21 @@ func (f *fetch) file(ctx context.Context, in *store.Incoming, session, number ui
 		}
 		p.block.Release()
 		if p.err != nil {
-			cancel()
-			for _, rest := range parts {
-				<-rest
-			}
-			to.Abort()
 			return p.err
 		}
 	}
 	return to.Finish()
+}
+
+// readBlock fetches one piece of a file.
+func (f *fetch) readBlock(ctx context.Context, r *readRequest) (block *wire.Block, err error) {
+	defer assert.Recover(&err)
+	response, err := f.ask(ctx, verbRead, r)
+	block, _ = response.(*wire.Block)
+	if err == nil && uint64(len(block.Bytes)) != r.Length {
+		err = fmt.Errorf("received %d bytes, requested %d", len(block.Bytes), r.Length)
+	}
+	return block, err
 }
 
 // ask sends a request and retries with backoff, unless the source itself returns an error.

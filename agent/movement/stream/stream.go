@@ -16,6 +16,7 @@ import (
 
 	"helenus"
 	"helenus/agent/network/wire"
+	"helenus/internal/assert"
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
@@ -56,9 +57,11 @@ type Options struct {
 	UnitBytes int64
 	// Scheduler runs the receiving of SSTables. It may be nil.
 	Scheduler *elastic.Scheduler
+	// Panics counts and logs the panics that have failed a request or a Fetch. It may be nil.
+	Panics *assert.Panics
 }
 
-// Stream serves SSTables to other nodes and fetches theirs. Lock order: mu, then session.mu.
+// Stream serves SSTables to other nodes and fetches theirs. Lock order: mu or session.reads, then session.mu.
 type Stream struct {
 	opts Options
 	ctx  context.Context // for serving requests; cancelled by Close
@@ -175,7 +178,11 @@ func (s *Stream) work(response func(ctx context.Context, q *wire.Request) (wire.
 			defer s.wg.Done()
 			ctx, cancel := context.WithDeadline(s.ctx, q.Deadline())
 			defer cancel()
-			m, err := response(ctx, q)
+			m, err := func() (_ wire.Message, err error) {
+				defer assert.Recover(&err)
+				return response(ctx, q)
+			}()
+			s.opts.Panics.Note(err, "stream")
 			if corrupt := new(transfer.CorruptionError); errors.As(err, &corrupt) {
 				s.opts.Log.Warn("cannot stream corrupt SSTable", "file", corrupt.File, "to", q.From,
 					"error", corrupt.Err)
@@ -346,9 +353,8 @@ func (s *Stream) read(ctx context.Context, q *wire.Request) (wire.Message, error
 	}
 	response := wire.NewBlock(int(n))
 	one.reads[m.File].Lock()
-	_, err = f.ReadAt(response.Bytes, int64(m.Offset))
-	one.reads[m.File].Unlock()
-	if err != nil {
+	defer one.reads[m.File].Unlock()
+	if _, err := f.ReadAt(response.Bytes, int64(m.Offset)); err != nil {
 		return nil, helenus.Errorf(codeUnread, "stream: read %s: %v", f.Name(), err)
 	}
 	one.mu.Lock()

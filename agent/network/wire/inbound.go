@@ -12,6 +12,7 @@ import (
 
 	"helenus"
 	"helenus/internal/acceptor"
+	"helenus/internal/assert"
 	"helenus/internal/budget"
 	"helenus/internal/checked"
 )
@@ -80,6 +81,7 @@ func (w *Wire) accept(nc net.Conn) {
 // serveInbound identifies a new connection's protocol by its first bytes, and serves it.
 func (w *Wire) serveInbound(nc net.Conn) {
 	c, err := w.readHello(nc)
+	w.opts.Panics.Note(err, "wire")
 	w.idle.Remove(nc)
 	if c != nil {
 		if w.superseded(process{c.from, c.generation}) {
@@ -132,7 +134,8 @@ func (w *Wire) logRefusal(message string, from netip.AddrPort, cause error) {
 
 // readHello reads the first byte and the hello. It returns nil and no error if another package
 // takes the connection.
-func (w *Wire) readHello(socket net.Conn) (*inbound, error) {
+func (w *Wire) readHello(socket net.Conn) (_ *inbound, err error) {
+	defer assert.Recover(&err)
 	if err := socket.SetDeadline(time.Now().Add(w.opts.ConnectTimeout)); err != nil {
 		return nil, err
 	}

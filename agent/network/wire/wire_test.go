@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/internal/assert"
 	"helenus/internal/pause"
 	"helenus/internal/test/fakenet"
 )
@@ -139,6 +141,28 @@ func TestUnknownVerbAndBadBodies(t *testing.T) {
 		self.want(t, Failed)
 		if n := len(a.net.Dials()); n != 1 {
 			t.Errorf("%d connections: a bad message is no reason to cut one", n)
+		}
+	})
+}
+
+func TestPanicInHandshakeClosesConnection(t *testing.T) {
+	panics := &assert.Panics{Log: slog.New(slog.DiscardHandler)}
+	two(t, func(o *Options) {
+		o.Panics, o.OtherProtocol = panics, func(byte, net.Conn) bool { panic("injected") }
+	}, func(a, b *node) {
+		nc, err := a.net.Host(target(9).Addr.Addr()).Dial(t.Context(), a.self.Addr.String())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer nc.Close()
+		_, _ = nc.Write([]byte{FirstStream})
+		_, _ = io.ReadAll(nc) // returns when the node closes the connection
+		synctest.Wait()
+		if panics.Count() != 1 || len(a.accepted) != 0 {
+			t.Errorf("got %d panics and %d connections in the handshake", panics.Count(), len(a.accepted))
+		}
+		if _, err := Do(context.Background(), b, a.self, Call{Verb: verbEcho, Request: &text{}}); err != nil {
+			t.Error(err)
 		}
 	})
 }
