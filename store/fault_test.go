@@ -308,6 +308,9 @@ func (h *handles) count(f vfs.File, err error) (vfs.File, error) {
 
 func (h *handles) Create(name string) (vfs.File, error)   { return h.count(h.FS.Create(name)) }
 func (h *handles) OpenRead(name string) (vfs.File, error) { return h.count(h.FS.OpenRead(name)) }
+func (h *handles) CreateNew(name string) (vfs.File, error) {
+	return h.count(h.FS.CreateNew(name))
+}
 func (h *handles) OpenReadWrite(name string) (vfs.File, error) {
 	return h.count(h.FS.OpenReadWrite(name))
 }

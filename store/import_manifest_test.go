@@ -102,15 +102,25 @@ func TestImportOfSnapshotResumes(t *testing.T) {
 	}
 }
 
+// The owner of an imported directory can put a link in the place of the temporary file, also right after its removal.
 func TestImportDoesNotWriteManifestThroughLink(t *testing.T) {
-	mem := vfstest.NewMem()
-	snapshotOf(t, mem, "from", 1)
-	must(t, vfs.WriteFile(mem, "private", []byte("kept")))
-	must(t, mem.Link("private", "from/manifest.json.tmp"))
-	s, def := openTiny(t, mem, nil)
-	defer s.Close()
-	must(t, s.Import(t.Context(), def.ID, []string{"from"}, transfer.ImportOptions{}))
-	if got, err := vfs.ReadFile(mem, "private", 1<<10); string(got) != "kept" {
-		t.Errorf("got %q, %v", got, err)
+	const temporary = "from/manifest.json.tmp"
+	for _, races := range []bool{false, true} {
+		mem := vfstest.NewMem()
+		snapshotOf(t, mem, "from", 1)
+		must(t, vfs.WriteFile(mem, "private", []byte("kept")))
+		must(t, mem.Link("private", temporary))
+		s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
+			if races && op.Kind == vfstest.OpRemove && op.Name == temporary {
+				must(t, mem.Link("private", temporary))
+			}
+		}), nil)
+		if err := s.Import(t.Context(), def.ID, []string{"from"}, transfer.ImportOptions{}); (err != nil) != races {
+			t.Errorf("races=%t: the import returned %v", races, err)
+		}
+		if got, err := vfs.ReadFile(mem, "private", 1<<10); string(got) != "kept" {
+			t.Errorf("races=%t: got %q, %v", races, got, err)
+		}
+		must(t, s.Close())
 	}
 }

@@ -75,6 +75,11 @@ type confined struct{ fs FS }
 // Create implements FS.
 func (c confined) Create(name string) (File, error) { return confine("create", name, c.fs.Create) }
 
+// CreateNew implements FS.
+func (c confined) CreateNew(name string) (File, error) {
+	return confine("create", name, c.fs.CreateNew)
+}
+
 // OpenRead implements FS.
 func (c confined) OpenRead(name string) (File, error) {
 	return confine("open", name, c.fs.OpenRead)

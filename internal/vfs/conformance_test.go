@@ -31,6 +31,7 @@ var conformance = []struct {
 	{"Lock", testLock},
 	{"DiskUsage", testDiskUsage},
 	{"Whole", testWhole},
+	{"CreateNew", testCreateNew},
 }
 
 func TestConformance(t *testing.T) {
@@ -312,6 +313,24 @@ func testWhole(t *testing.T, fsys vfs.FS, d string) {
 	must(t, vfs.WriteFile(fsys, name, big))
 	if got := get(t, fsys, name); got != string(big) {
 		t.Fatal(len(got))
+	}
+}
+
+func testCreateNew(t *testing.T, fsys vfs.FS, d string) {
+	name := filepath.Join(d, "f")
+	put(t, fsys, name, "kept")
+	if _, err := fsys.CreateNew(name); !errors.Is(err, fs.ErrExist) || get(t, fsys, name) != "kept" {
+		t.Fatalf("got %v and the content %q", err, get(t, fsys, name))
+	}
+}
+
+func TestWriteFileDoesNotFollowSymlink(t *testing.T) {
+	fsys, d := vfs.NewReal(), t.TempDir()
+	put(t, fsys, d+"/private", "kept")
+	must(t, os.Symlink("private", d+"/f.tmp"))
+	must(t, vfs.WriteFile(fsys, d+"/f", []byte("new")))
+	if private, f := get(t, fsys, d+"/private"), get(t, fsys, d+"/f"); private != "kept" || f != "new" {
+		t.Errorf("got %q and %q", private, f)
 	}
 }
 

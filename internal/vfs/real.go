@@ -35,6 +35,11 @@ func (Real) Create(name string) (File, error) {
 	return openReal(name, os.O_RDWR|os.O_CREATE|os.O_TRUNC)
 }
 
+// CreateNew implements FS.
+func (Real) CreateNew(name string) (File, error) {
+	return openReal(name, os.O_RDWR|os.O_CREATE|os.O_EXCL)
+}
+
 // OpenRead implements FS. It refuses pipes and devices, which may be among the files of an import.
 func (Real) OpenRead(name string) (File, error) {
 	f, err := openReal(name, os.O_RDONLY|unix.O_NONBLOCK) // opening a pipe would wait for a writer

@@ -182,6 +182,9 @@ type reservedFS struct {
 // Create implements FS.
 func (s reservedFS) Create(name string) (File, error) { return s.open(name, s.FS.Create) }
 
+// CreateNew implements FS.
+func (s reservedFS) CreateNew(name string) (File, error) { return s.open(name, s.FS.CreateNew) }
+
 // OpenReadWrite implements FS.
 func (s reservedFS) OpenReadWrite(name string) (File, error) { return s.open(name, s.FS.OpenReadWrite) }
 

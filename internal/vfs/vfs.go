@@ -18,6 +18,8 @@ import (
 type FS interface {
 	// Create creates or truncates a file and opens it for reading and writing.
 	Create(name string) (File, error)
+	// CreateNew is like Create, but fails with fs.ErrExist if the name exists, even as a symbolic link.
+	CreateNew(name string) (File, error)
 	// OpenRead opens an existing file read-only.
 	OpenRead(name string) (File, error)
 	// OpenReadWrite opens an existing file without truncating it. Write appends to it.

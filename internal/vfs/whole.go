@@ -40,10 +40,16 @@ func ReadFileInto(buf []byte, fsys FS, name string, maxBytes int64) ([]byte, err
 }
 
 // WriteFile atomically and durably replaces the content of a file: after a crash it has either the old or the new
-// content. It writes name.tmp and renames it.
+// content. It writes name.tmp and renames it. It never opens an existing name.tmp, which the owner of the
+// directory may have made a link to another file.
 func WriteFile(fsys FS, name string, data []byte) error {
 	tmp := name + ".tmp"
-	f, err := fsys.Create(tmp)
+	f, err := fsys.CreateNew(tmp)
+	if errors.Is(err, fs.ErrExist) { // usually left by a crash
+		if err = fsys.Remove(tmp); err == nil {
+			f, err = fsys.CreateNew(tmp)
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -112,10 +112,6 @@ func (l Listings) Unlist(fsys vfs.FS, dir string) error {
 		}
 		moved := l[dir][manifestDir]
 		m.Files = slices.DeleteFunc(m.Files, func(name string) bool { return slices.Contains(moved, name) })
-		// Whoever has supplied the directory may have made the temporary file a link to one of this node's files.
-		if err := fsys.Remove(path + ".tmp"); err != nil && !errors.Is(err, fs.ErrNotExist) {
-			return err
-		}
 		if err := m.write(fsys, manifestDir); err != nil {
 			return err
 		}

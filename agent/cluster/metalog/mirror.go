@@ -41,6 +41,9 @@ func (m mirror) MkdirAll(dir string) error {
 // Create implements vfs.FS.
 func (m mirror) Create(name string) (vfs.File, error) { return m.open(name, m.FS.Create) }
 
+// CreateNew implements vfs.FS.
+func (m mirror) CreateNew(name string) (vfs.File, error) { return m.open(name, m.FS.CreateNew) }
+
 // OpenReadWrite implements vfs.FS.
 func (m mirror) OpenReadWrite(name string) (vfs.File, error) { return m.open(name, m.FS.OpenReadWrite) }
 

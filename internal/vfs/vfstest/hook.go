@@ -161,6 +161,10 @@ func (h *hooked) Create(name string) (vfs.File, error) {
 	return h.open(OpCreate, name, h.inner.Create)
 }
 
+func (h *hooked) CreateNew(name string) (vfs.File, error) {
+	return h.open(OpCreate, name, h.inner.CreateNew)
+}
+
 func (h *hooked) OpenRead(name string) (vfs.File, error) {
 	return h.open(OpOpenRead, name, h.inner.OpenRead)
 }

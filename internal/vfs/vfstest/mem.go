@@ -125,13 +125,21 @@ func (c nameChange) applyTo(names map[string]*node) {
 }
 
 // Create implements vfs.FS.
-func (m *Mem) Create(name string) (vfs.File, error) {
+func (m *Mem) Create(name string) (vfs.File, error) { return m.create(name, false) }
+
+// CreateNew implements vfs.FS.
+func (m *Mem) CreateNew(name string) (vfs.File, error) { return m.create(name, true) }
+
+func (m *Mem) create(name string, exclusive bool) (vfs.File, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if err := m.parentLocked("open", name); err != nil {
 		return nil, err
 	}
 	if n, ok := m.names[filepath.Clean(name)]; ok {
+		if exclusive {
+			return nil, memError("open", name, syscall.EEXIST)
+		}
 		if n.dir {
 			return nil, memError("open", name, syscall.EISDIR)
 		}
