@@ -159,6 +159,10 @@ func TestForgedDefinition(t *testing.T) {
 
 func TestDistinctKeysHaveDistinctText(t *testing.T) {
 	address, number := types.Native(types.Inet), types.Native(types.VarInt)
+	float, double := types.Native(types.Float), types.Native(types.Double)
+	pair := &types.Type{Kind: types.Tuple, Elems: []*types.Type{float, types.Native(types.Boolean)}}
+	pairOf := func(a, b string) string { return string(types.EncodeFields([][]byte{[]byte(a), []byte(b)})) }
+	const nan, otherNaN = "\x7f\xc0\x00\x00", "\x7f\xc0\x00\x01"
 	mapped := strings.Repeat("\x00", 10) + "\xff\xff\x01\x02\x03\x04"
 	for _, tt := range []struct {
 		column      schema.Column
@@ -169,10 +173,40 @@ func TestDistinctKeysHaveDistinctText(t *testing.T) {
 		{schema.Column{Kind: schema.PartitionKey, Type: number}, "\x01", "1"},
 		{schema.Column{Kind: schema.PartitionKey, Type: number}, "\x00\x01", "0x0001"},
 		{schema.Column{Kind: schema.Clustering, Type: number}, "\x00\x01", "1"},
+		{schema.Column{Kind: schema.PartitionKey, Type: float}, nan, "NaN"},
+		{schema.Column{Kind: schema.PartitionKey, Type: float}, otherNaN, "0x7fc00001"},
+		{schema.Column{Kind: schema.Clustering, Type: float}, otherNaN, "NaN"},
+		{schema.Column{Kind: schema.PartitionKey, Type: double}, "\x7f\xf8\x00\x00\x00\x00\x00\x00", "NaN"},
+		{schema.Column{Kind: schema.PartitionKey, Type: double}, "\xff\xf8\x00\x00\x00\x00\x00\x00",
+			"0xfff8000000000000"},
+		{schema.Column{Kind: schema.PartitionKey, Type: pair}, pairOf(nan, "\x01"), "(NaN, true)"},
+		{schema.Column{Kind: schema.PartitionKey, Type: pair}, pairOf(otherNaN, "\x01"),
+			"0x000000047fc000010000000101"},
+		{schema.Column{Kind: schema.PartitionKey, Type: pair}, pairOf(nan, "\x02"), "0x000000047fc000000000000102"},
+		{schema.Column{Kind: schema.PartitionKey, Type: pair}, pairOf(nan, ""), "0x000000047fc0000000000000"},
+		{schema.Column{Kind: schema.Clustering, Type: pair}, pairOf(otherNaN, "\x02"), "(NaN, true)"},
 	} {
 		got := appendKey(nil, []*schema.Column{&tt.column}, [][]byte{[]byte(tt.value)})
 		if string(got) != `{"":"`+tt.want+`"}` {
 			t.Errorf("%x: got %s, want %s", tt.value, got, tt.want)
+		}
+	}
+}
+
+func TestBooleanPartitionKeysAreDistinctAndMatchSchema(t *testing.T) {
+	table := (&schema.Table{Keyspace: "ks", Name: "t", NextColumnID: 1,
+		PartitionKey: []*schema.Column{{Name: "k", Kind: schema.PartitionKey, Type: types.Native(types.Boolean)}},
+	}).Finish()
+	all := newShapes(table, newSlotMap(token.Murmur3Partitioner{}), true)
+	for _, tt := range []struct{ key, want, kind string }{
+		{"\x00", "false", "boolean"}, {"\x02", `"0x02"`, "string"}, {"\xff", `"0xff"`, "string"},
+		{"\x01", "true", "boolean"},
+	} {
+		m := new(imager).image(all, []byte(tt.key), new(row.Row), 0)
+		field := `{"field":"k","type":"` + tt.kind + `"`
+		if string(m.key) != `{"k":`+tt.want+`}` || !strings.Contains(string(m.shape.keySchema), field) ||
+			!strings.Contains(string(m.shape.valueSchema), field) {
+			t.Errorf("%x: got %s with the schema %s, want %s", tt.key, m.key, m.shape.keySchema, tt.want)
 		}
 	}
 }

@@ -25,6 +25,23 @@ type shape struct {
 	keySchema, valueSchema []byte
 }
 
+// forKey returns the shape for the row with a primary key: s, unless appendKey sends a boolean of that key as a string.
+func (s *shape) forKey(parts [][]byte, values []*schema.Column) *shape {
+	if s.keySchema == nil {
+		return s
+	}
+	for i, v := range parts {
+		if c := s.keys[i]; c.Type.Kind == types.Boolean && isAmbiguous(c, v) {
+			other := *s
+			other.keys = slices.Clone(s.keys)
+			other.keys[i] = &schema.Column{Name: c.Name, Kind: c.Kind, Type: types.Native(types.Text)}
+			other.keySchema, other.valueSchema = connectSchemas(&other, values)
+			s = &other
+		}
+	}
+	return s
+}
+
 // shapes has the shapes of a table's rows, and of its static rows.
 type shapes struct {
 	rows, static shape
@@ -86,7 +103,8 @@ func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 		m.shape, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
 	}
 	x.text = appendKey(x.text[:0], m.shape.keys, x.parts)
-	m.key, x.live = bytes.Clone(x.text), x.live[:0]
+	columns := row.ColumnsOf(t, r.Static)
+	m.shape, m.key, x.live = m.shape.forKey(x.parts, columns), bytes.Clone(x.text), x.live[:0]
 	for i := range r.Cells {
 		if r.Cells[i].IsLive(now) {
 			x.live = append(x.live, r.Cells[i])
@@ -95,7 +113,6 @@ func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 	if len(x.live) == 0 && !r.Liveness.IsLive(now) {
 		return m
 	}
-	columns := row.ColumnsOf(t, r.Static)
 	if x.keysOnly || expansion(columns, x.live, x.expansionMax) > x.expansionMax {
 		m.after, m.unread = m.key, true
 		return m

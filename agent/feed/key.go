@@ -27,10 +27,10 @@ func appendKey(b []byte, columns []*schema.Column, values [][]byte) []byte {
 			v = canonical(c.Type, v)
 		}
 		switch b = appendName(b, c.Name); {
-		case len(v) > 0 && (isFloat(c.Type) || hasNonFinite(c.Type, v)):
-			b = types.AppendJSONString(b, c.Type.FormatLiteral(v))
 		case isAmbiguous(c, v):
 			b = types.Native(types.Blob).AppendJSON(b, v)
+		case len(v) > 0 && (isFloat(c.Type) || hasNonFinite(c.Type, v)):
+			b = types.AppendJSONString(b, c.Type.FormatLiteral(v))
 		default:
 			b = appendValue(b, c.Type, v)
 		}
@@ -48,11 +48,29 @@ func isExpandingKey(t *types.Type, v []byte) bool {
 	return err != nil
 }
 
-// isAmbiguous reports whether the JSON of a part of a key stands for another key, as that of an IPv4-mapped address or
-// of a padded varint does.
+// isAmbiguous reports whether the text of a part of a key stands for another key, as that of an IPv4-mapped address, a
+// padded varint, a NaN with a payload or the boolean 0x02 does.
 func isAmbiguous(c *schema.Column, v []byte) bool {
 	t := c.Type
-	if len(t.Elems) == 0 && !slices.Contains([]types.Kind{types.Inet, types.VarInt, types.Decimal}, t.Kind) {
+	switch {
+	case t.Kind == types.Boolean:
+		return c.Kind != schema.Clustering && len(v) > 0 && v[0] > 1
+	case isFloat(t):
+		if c.Kind == schema.Clustering || !hasNonFinite(t, v) {
+			return false
+		}
+		parsed, err := t.ParseBare(t.FormatLiteral(v))
+		return err == nil && !bytes.Equal(parsed, v)
+	case hasNonFinite(t, v): // the text is a CQL literal, which is ambiguous if that of an element is
+		for i, e := range elementsOf(t, v) {
+			element := &schema.Column{Kind: c.Kind, Type: t.Elems[i%len(t.Elems)]}
+			emptyPrintsAsNull := e != nil && len(e) == 0 && element.Type.FormatLiteral(e) == "null"
+			if emptyPrintsAsNull || isAmbiguous(element, e) {
+				return true
+			}
+		}
+		return false
+	case len(t.Elems) == 0 && !slices.Contains([]types.Kind{types.Inet, types.VarInt, types.Decimal}, t.Kind):
 		return false
 	}
 	var parsed []byte
