@@ -237,6 +237,7 @@ func TestBenchBacklog(t *testing.T) {
 	cfg := b.config(writes, b.s, b.crowd)
 	cfg.Duration, cfg.Retries = b.size.paced/10, 20
 	dir, seen := b.s.nodes[0].tableDir(t, "bench", "disk"), map[string]bool{}
+	admin, which := ctl.New(b.s.nodes[0].admin), report.TablesRequest{Keyspace: "bench", Tables: []string{"disk"}}
 	for period := 1; period <= 6; period++ {
 		row, scans := fmt.Sprint(period), make(chan float64, 1)
 		go func() { scans <- b.scan() }()
@@ -248,8 +249,12 @@ func TestBenchBacklog(t *testing.T) {
 				seen[name] = true
 			}
 			counts.add(row, "writes per second", res.Rate)
-			if counts.add(row, "SSTables", float64(len(files))); len(files) > sstablesMax {
-				t.Errorf("compaction has fallen behind: %d SSTables", len(files))
+			// The directory also has unfinished SSTables, and compacted ones that a scan still reads.
+			counts.add(row, "SSTables on disk", float64(len(files)))
+			live := must(operation.TableStats.Ask(t.Context(), admin, which)).Tables[0]
+			counts.add(row, "MiB", float64(live.LiveBytes>>20))
+			if counts.add(row, "live SSTables", float64(live.SSTables)); live.SSTables > sstablesMax {
+				t.Errorf("compaction has fallen behind: %d SSTables", live.SSTables)
 			}
 		}
 		counts.add(row, "SSTables seen so far", float64(len(seen)))
