@@ -281,7 +281,7 @@ func compareWithNodetool(t *testing.T, c *peer.Cassandra, login string, live fun
 	}
 	input := strings.ReplaceAll(login+strings.Join(tourReports(), "\n"+login), "~", "")
 	before, theirs, after := all(), strings.Split(c.Java(t, "testdata/cassandra/Nodetool.java", input), "\f"), all()
-	numbers := regexp.MustCompile(`(\d[\d.]*( bytes| KiB)?|NaN) *`)
+	numbers := regexp.MustCompile(` *(\d[\d.]*( bytes| KiB)?|NaN) *`) // the padding depends on the number
 	shape := func(line string) string { return numbers.ReplaceAllString(line, "#") }
 	decays := regexp.MustCompile(`latency|per slice|^(\d\d%|Min|Max) |^[A-Z_2]+ |^Message type`)
 	for i, line := range tourReports() {

@@ -64,7 +64,7 @@ func compareDumps(t *testing.T, c *peer.Cassandra, files []string) {
 	crashes := 0
 	for i, want := range c.ToolBatch(t, "SSTableExport", runs) {
 		code, got, errs := d.run(append([]string{"dump"}, runs[i]...)...)
-		got = zeroDuration.ReplaceAllString(got, "$1$2")
+		got, want = zeroDuration.ReplaceAllString(got, "$1$2"), controlCharacters.Replace(want)
 		switch diff := firstDifference(strings.TrimSpace(got), strings.TrimSpace(want)); {
 		case code != 0:
 			t.Errorf("%q: %s", runs[i], errs)
@@ -77,6 +77,9 @@ func compareDumps(t *testing.T, c *peer.Cassandra, files []string) {
 	}
 	t.Logf("compared %d dumps of %d SSTables; sstabledump failed on %d more", len(runs)-crashes, len(files), crashes)
 }
+
+// controlCharacters escapes those of the random values as dump does. sstabledump prints them raw.
+var controlCharacters = strings.NewReplacer("\t\n\x01", "\t"+`\u000a\u0001`, "\x7f", `\u007f`)
 
 var (
 	zeroDuration   = regexp.MustCompile(`(\W)0ns(\W)`) // which sstabledump prints as nothing

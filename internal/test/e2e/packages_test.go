@@ -183,13 +183,14 @@ func (c *packaged) administer() {
 }
 
 func (c *packaged) upgrade() {
-	command := c.commands("docs/operations/install.md", "Upgrade", 1)[0]
+	commands := c.commands("docs/operations/install.md", "Upgrade", 3)
+	upgrade, rollBack := commands[0], strings.Replace(commands[2], "BUILD", "old", 1)
 	c.laptop.Fail("ctl rolling upgrade --all", "already runs the installed build old")
-	for _, to := range [][2]string{{c.next, "next"}, {c.old, "old"}} {
+	for _, to := range [][3]string{{c.next, "next", upgrade}, {c.old, "old", rollBack}} {
 		for _, h := range c.nodes {
 			h.Copy(onlyFile(c.T, to[0], "*.deb"), "/home/ops/helenus.deb")
 		}
-		c.laptop.Run(command)
+		c.laptop.Run(to[2])
 		for _, h := range c.nodes {
 			h.Run("ctl version -v", to[1])
 		}
