@@ -31,8 +31,13 @@ func (c *Catalog) recoverTruncations() error {
 	done, err := truncationsEnvelope.ReadInt(c.opts.FS, c.opts.File)
 	switch {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, vfs.ErrCorrupt):
-		if err := c.checkLostRecord(state); err != nil {
+		atRisk := c.truncatedTablesWithData(state)
+		if err := c.checkLostRecord(atRisk); err != nil {
 			return err
+		}
+		if len(atRisk) > 0 || errors.Is(err, vfs.ErrCorrupt) { // a new node has no record either
+			c.opts.Log.Warn("the record of the last TRUNCATE is corrupt or missing; repeat any TRUNCATE that was "+
+				"running when this node stopped", "file", c.opts.File)
 		}
 		return c.saveTruncated(state.LastTruncation())
 	case err != nil:
@@ -45,16 +50,20 @@ func (c *Catalog) recoverTruncations() error {
 // keepWord is what an operator writes into a lost record to confirm that this node has missed no truncation.
 const keepWord = "keep"
 
-// checkLostRecord returns an error unless this node may assume that it has carried out all truncations in state. That
-// is so for its own metadata, but metadata from other members may have truncations that it never saw. Skipping those
-// would resurrect rows, and repeating the others would lose writes.
-func (c *Catalog) checkLostRecord(state *meta.State) error {
-	var tables []string
+// truncatedTablesWithData returns the names of the tables that were ever truncated and have data on this node.
+func (c *Catalog) truncatedTablesWithData(state *meta.State) (names []string) {
 	for _, t := range c.opts.Store.Tables() {
 		if state.TruncatedAt(t.Table.ID) > 0 && (t.Files > 0 || t.Partitions > 0) {
-			tables = append(tables, t.Table.QualifiedName())
+			names = append(names, t.Table.QualifiedName())
 		}
 	}
+	return names
+}
+
+// checkLostRecord returns an error unless this node may assume that it has carried out all truncations of the tables.
+// That is so for its own metadata, but metadata from other members may have truncations that it never saw. Skipping
+// those would resurrect rows, and repeating the others would lose writes.
+func (c *Catalog) checkLostRecord(tables []string) error {
 	if len(tables) == 0 {
 		return nil
 	}
@@ -69,8 +78,6 @@ func (c *Catalog) checkLostRecord(state *meta.State) error {
 			"no TRUNCATE was issued while it was down, write the word %q into %s", strings.Join(tables, ", "),
 			keepWord, c.opts.File)
 	}
-	c.opts.Log.Warn("the record of the last TRUNCATE is corrupt or missing; repeat any TRUNCATE that was running "+
-		"when this node stopped", "file", c.opts.File)
 	return nil
 }
 
