@@ -316,14 +316,11 @@ const missedMax = 1 << 16
 // flight.
 func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 	h.mu.Lock()
-	h.truncated[id], h.dirty = h.opts.Now().UnixMilli(), true
+	h.truncateLocked(id)
 	var sending []chan struct{}
 	hasHints := false
 	for _, q := range h.queues {
-		// After a clock correction, stored hints may have times in the future. They must be skipped too.
-		if q.bytes > 0 {
-			h.truncated[id], hasHints = max(h.truncated[id], q.oldest, q.newest), true
-		}
+		hasHints = hasHints || q.bytes > 0
 		if q.sending != nil {
 			sending = append(sending, q.sending)
 		}
@@ -342,6 +339,21 @@ func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 			"hints_directory and repair all nodes", err, h.opts.Dir)
 	}
 	return nil
+}
+
+// futureHints is a key of Hints.truncated that names no table. Its time is that of the newest hint that was stored
+// before the clock was set back. A restart could otherwise find it only by reading all segments.
+var futureHints schema.TableID
+
+// truncateLocked makes deliveries skip a table's hints up to now, and those that are stored with times in the future.
+func (h *Hints) truncateLocked(id schema.TableID) {
+	cutoff := h.opts.Now().UnixMilli()
+	for _, q := range h.queues {
+		if q.bytes > 0 {
+			cutoff = max(cutoff, q.oldest, q.newest, h.truncated[futureHints])
+		}
+	}
+	h.truncated[id], h.dirty = cutoff, true
 }
 
 // mayHaveSegments reports whether a restart could find hints. The queues do not show that, because they omit the

@@ -67,7 +67,7 @@ func (h *Hints) discardPossiblyTruncated() {
 	defer h.mu.Unlock()
 	for _, q := range h.queues {
 		for _, t := range truncations {
-			h.truncated[t.Table] = max(h.truncated[t.Table], now.UnixMilli(), q.oldest, q.newest)
+			h.truncateLocked(t.Table)
 			h.markLocked(q, t.Table, now)
 		}
 	}

@@ -3,6 +3,7 @@ package hint
 import (
 	"bytes"
 	"fmt"
+	"iter"
 	"slices"
 	"time"
 
@@ -22,7 +23,7 @@ type queue struct {
 	// and forwarded writes are queued long after they began.
 	earliest     int64
 	waitingSince int64 // when the first undelivered hint was stored, or slightly earlier
-	newest       int64 // time of the newest hint; after a restart it may be as early as the last segment's first hint
+	newest       int64 // time of the newest hint; a restart finds it in the last segment
 	bytes        int64 // undelivered bytes
 	added        int64 // bytes that this process has added, less those that it could not write
 
@@ -160,27 +161,38 @@ func (h *Hints) restoreQueue(q *queue) {
 		q.number = max(q.number, s.number)
 	}
 	q.bytes = max(0, q.bytes-(q.offset-segmentHeader))
-	q.oldest = h.timeAt(q, 0, q.offset)
-	q.newest, q.waitingSince = q.oldest, q.oldest
-	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
-	if last := len(q.segments) - 1; last > 0 {
-		q.newest = h.timeAt(q, last, segmentHeader)
+	q.oldest = h.opts.Now().UnixMilli() // if the first hint is unreadable
+	for created := range h.times(q.host, q.segments[0], q.offset) {
+		q.oldest = created
+		break
 	}
+	q.waitingSince = q.oldest
+	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
+	for i := len(q.segments) - 1; i >= 0 && q.newest == 0; i-- {
+		for created := range h.times(q.host, q.segments[i], segmentHeader) {
+			q.newest = max(q.newest, created)
+		}
+	}
+	q.newest = max(q.newest, q.oldest)
 }
 
-// timeAt returns the time of the hint at an offset in a segment. If the hint cannot be read, it returns the current
-// time, and leaves it to the delivery to report the error.
-func (h *Hints) timeAt(q *queue, segment int, offset int64) int64 {
-	now := h.opts.Now().UnixMilli()
-	r, err := h.openReader(q.host, q.segments[segment], offset, q.segments[segment].size)
-	if err != nil {
-		return now
+// times yields the times of a segment's hints from an offset on. It ends at a hint that cannot be read, and leaves it
+// to the delivery to report the error.
+func (h *Hints) times(host helenus.HostID, s *segment, offset int64) iter.Seq[int64] {
+	return func(yield func(int64) bool) {
+		r, err := h.openReader(host, s, offset, s.size)
+		if err != nil {
+			return
+		}
+		defer r.file.Close()
+		for {
+			rec, size, err := r.next()
+			if err != nil || !yield(rec.created) {
+				return
+			}
+			r.offset += int64(size)
+		}
 	}
-	defer r.file.Close()
-	if rec, _, err := r.next(); err == nil {
-		return rec.created
-	}
-	return now
 }
 
 // openReader opens a segment for reading from offset up to end.

@@ -593,15 +593,21 @@ func TestStoreSynced(t *testing.T) {
 	})
 }
 
-// A TRUNCATE saves the state file, which must not count a segment as delivered that is just being created.
-func TestTruncateDuringFirstFlush(t *testing.T) {
+// withAbsentNode runs f on a cluster of two nodes, of which node 0, m, keeps hints for node 1; id is that of table t.
+func withAbsentNode(t *testing.T, f func(t *testing.T, s *story, m *member, id schema.TableID)) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &story{t: t}
 		s.cluster(2, "")
-		s.dead[hostID(1)] = true
-		m := s.all[0]
-		defer m.end()
+		defer s.all[0].end()
 		defer s.all[1].end()
+		s.dead[hostID(1)] = true
+		f(t, s, s.all[0], s.State().Schema.Find("ks", "t").ID)
+	})
+}
+
+// A TRUNCATE saves the state file, which must not count a segment as delivered that is just being created.
+func TestTruncateDuringFirstFlush(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
 		m.hints.opts.FS = vfstest.NewFaulty(m.fs, func(op vfstest.Op) vfstest.Fault {
 			if op.Kind == vfstest.OpSync && strings.HasSuffix(op.Name, segmentSuffix) {
 				time.Sleep(time.Second)
@@ -644,13 +650,7 @@ func TestTruncateDoesNotWaitForThrottle(t *testing.T) {
 
 // TestTruncateWithUnwritableDirectory: hints that were discarded, but are still on disk, would return after a restart.
 func TestTruncateWithUnwritableDirectory(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &story{t: t}
-		s.cluster(2, "")
-		s.dead[hostID(1)] = true
-		m, id := s.all[0], s.State().Schema.Find("ks", "t").ID
-		defer m.end()
-		defer s.all[1].end()
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
 		synctest.Wait()
 		m.hints.opts.ReserveFS = vfstest.NewFaulty(m.fs, func(vfstest.Op) vfstest.Fault {
 			return vfstest.Fault{Err: syscall.EROFS}
@@ -669,13 +669,7 @@ func TestTruncateWithUnwritableDirectory(t *testing.T) {
 
 // TestLostNotesAfterTruncate: the time of a truncation in the metadata is that of another node's clock.
 func TestLostNotesAfterTruncate(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s := &story{t: t}
-		s.cluster(2, "")
-		s.dead[hostID(1)] = true
-		m, id := s.all[0], s.State().Schema.Find("ks", "t").ID
-		defer m.end()
-		defer s.all[1].end()
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
 		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), 0)
 		s.apply(meta.Truncate{Table: id, Millis: s.now().Add(-time.Second).UnixMilli()})
 		m.end()
@@ -695,4 +689,41 @@ func TestLostNotesAfterTruncate(t *testing.T) {
 			t.Errorf("the tables that need repair are %v, want %v", missed, id)
 		}
 	})
+}
+
+// TestTruncateAfterClockWasSetBack: hints that predate a truncation are skipped although their times are later, also if
+// a restart lies between them and the truncation.
+func TestTruncateAfterClockWasSetBack(t *testing.T) {
+	for name, laterHints := range map[string]int{"while stopped": 0, "several segments earlier": 100} {
+		t.Run(name, func(t *testing.T) {
+			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
+				store := func(n int) {
+					for i := range n {
+						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), 0, func(bool) {})
+						time.Sleep(time.Second)
+					}
+				}
+				store(1)
+				s.skew.Store(int64(time.Hour))
+				store(3)
+				if laterHints == 0 {
+					m.end()
+				}
+				s.skew.Store(0)
+				store(laterHints)
+				m.end()
+				m.start()
+				if err := m.hints.Truncated(t.Context(), id); err != nil {
+					t.Fatal(err)
+				}
+				s.mu.Lock()
+				s.dead[hostID(1)] = false
+				s.mu.Unlock()
+				time.Sleep(2 * time.Hour)
+				if got, left := s.all[1].hints.Stats().Received.Load(), m.hints.Hosts()[0].Bytes; got != 0 || left != 0 {
+					t.Errorf("%d hints were delivered and %d bytes are left, want none", got, left)
+				}
+			})
+		})
+	}
 }
