@@ -720,7 +720,8 @@ func TestTruncateAfterClockWasSetBack(t *testing.T) {
 				s.dead[hostID(1)] = false
 				s.mu.Unlock()
 				time.Sleep(2 * time.Hour)
-				if got, left := s.all[1].hints.Stats().Received.Load(), m.hints.Hosts()[0].Bytes; got != 0 || left != 0 {
+				got, left := s.all[1].hints.Stats().Received.Load(), m.hints.Hosts()[0].Bytes
+				if got != 0 || left != 0 {
 					t.Errorf("%d hints were delivered and %d bytes are left, want none", got, left)
 				}
 			})
