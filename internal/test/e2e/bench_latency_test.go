@@ -9,11 +9,13 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -24,7 +26,6 @@ import (
 	"helenus/internal/bucket"
 	"helenus/internal/cql/client"
 	"helenus/internal/test/testagent"
-	"helenus/stress"
 	"helenus/stress/preset"
 )
 
@@ -36,7 +37,7 @@ type latencyBench struct {
 	load benchLoad // half reads, half writes
 
 	p99, percentiles, work *figure
-	idleAlone              float64 // the machine's idle cores under the paced load alone
+	coresAlone             float64 // used by the servers and the client under the paced load alone
 }
 
 // eachServer calls measure for Helenus with its defaults, and for Cassandra with its own. Neither has a throttle.
@@ -78,6 +79,7 @@ func TestBenchLatency(t *testing.T) {
 		saturating := b.config(b.load, b.s, shape{3, 16})
 		saturating.Duration = b.size.cell
 		work.add("capacity, requests per second", b.s.name, b.run(b.s, saturating).Rate)
+		b.s.flush() // or the saturating load's data would be flushed during the next measurement
 		b.beside("alone", func() { wait(b.size.paced) })
 		if b.wants("idle-scans") {
 			work.add("scans per second, without the load", b.s.name, b.scan())
@@ -88,7 +90,12 @@ func TestBenchLatency(t *testing.T) {
 		}
 		if b.nodes > 1 {
 			b.beside("repair", func() { b.s.repair(true) })
-			b.beside("join", func() { b.s.join() })
+			nodes := b.s.nodes
+			b.beside("join", func() {
+				joined, _ := b.s.join()
+				b.s.nodes = append(nodes, joined) // its CPU time counts too
+			})
+			b.s.nodes = nodes // the new node is stopped before the others are cleaned up
 			return
 		}
 		b.beside("compaction", func() {
@@ -114,21 +121,25 @@ func (b *latencyBench) beside(name string, work func()) {
 		return
 	}
 	b.s.rest()
+	syscall.Sync() // what earlier steps wrote or deleted would delay the syncs of this one
 	cfg, stop := b.config(b.load, b.s, shape{3, 256}), make(chan struct{})
 	cfg.Rate, cfg.Duration, cfg.Stop = b.size.rates[0], time.Hour, stop
 	var load sync.WaitGroup
 	defer load.Wait()
 	defer close(stop)
+	cpu, stolen := b.s.cpu(), stolenSeconds()
 	load.Go(func() {
-		cpu, machine := b.s.cpu(), machineTimes()
 		res, err := preset.Run(b.t.Context(), cfg)
 		if err != nil {
 			b.t.Error(err)
 			return
 		}
-		b.recordWork(name, machine, res)
+		serverCores, clientCores := (b.s.cpu()-cpu).Seconds()/res.Seconds, res.ClientCPU*res.Rate/1e6
+		b.recordShare(name, serverCores+clientCores)
+		b.work.add("ms per second that the hypervisor stole", b.s.name, 1e3*(stolenSeconds()-stolen)/res.Seconds)
+		b.work.add("failed requests", b.s.name, float64(res.ErrorCount()))
 		line := fmt.Sprintf("%-10s %.1f s, %d errors, cores: server %.2f, client %.2f", name, res.Seconds,
-			res.ErrorCount(), (b.s.cpu()-cpu).Seconds()/res.Seconds, res.ClientCPU*res.Rate/1e6)
+			res.ErrorCount(), serverCores, clientCores)
 		for _, k := range res.Kinds {
 			line += fmt.Sprintf("; %s p50 %.2f, p99 %.2f, p99.9 %.2f ms", k.Kind, k.Latency.P50/1e3, k.Latency.P99/1e3,
 				k.Latency.P999/1e3)
@@ -143,27 +154,22 @@ func (b *latencyBench) beside(name string, work func()) {
 	work()
 }
 
-// machineTime is in seconds, summed over all cores.
-type machineTime struct{ idle, stolen float64 }
-
-func machineTimes() machineTime {
-	const idle, iowait, steal = 4, 5, 8 // see proc_stat(5)
+// stolenSeconds is the time that a hypervisor has stolen from all cores. It delays requests whatever the server does.
+func stolenSeconds() float64 {
+	const steal = 8 // see proc_stat(5)
 	fields := strings.Fields(string(must(os.ReadFile("/proc/stat"))))
-	seconds := func(i int) float64 { return must(strconv.ParseFloat(fields[i], 64)) / ticksPerSecond }
-	return machineTime{seconds(idle) + seconds(iowait), seconds(steal)}
+	return must(strconv.ParseFloat(fields[steal], 64)) / ticksPerSecond
 }
 
-// recordWork records how the machine has spent its time during a load. Time that a hypervisor steals delays requests
-// whatever the server does.
-func (b *latencyBench) recordWork(name string, before machineTime, res *stress.Result) {
-	now := machineTimes()
-	if idle := (now.idle - before.idle) / res.Seconds; name == "alone" {
-		b.idleAlone = idle
-	} else if b.idleAlone > 0 {
-		b.work.add(name+": percent used of the CPU time that was left", b.s.name, max(0, 100-100*idle/b.idleAlone))
+// recordShare records how much of the CPU time that the paced load leaves free was used by other work. The idle time
+// in /proc/stat cannot tell: it is sampled at timer ticks, which can keep step with the paced requests.
+func (b *latencyBench) recordShare(name string, cores float64) {
+	if name == "alone" {
+		b.coresAlone = cores
+	} else if b.coresAlone > 0 {
+		used, left := max(0, cores-b.coresAlone), float64(runtime.NumCPU())-b.coresAlone
+		b.work.add(name+": percent used of the CPU time that was left", b.s.name, 100*used/left)
 	}
-	b.work.add("ms per second that the hypervisor stole", b.s.name, 1e3*(now.stolen-before.stolen)/res.Seconds)
-	b.work.add("failed requests", b.s.name, float64(res.ErrorCount()))
 }
 
 func (b *latencyBench) connect() *client.Conn { return b.connectTo(b.s.nodes[0]) }

@@ -110,7 +110,7 @@ func (b *bench) store(s *server, data tableFiles) {
 
 // rest waits for compactions, however long they take.
 func (s *server) rest() {
-	eventually(s.t, "idle nodes", func() bool { return s.settle() <= behindMax })
+	eventually(s.t, "idle nodes", func() bool { return s.awaitQuiet() <= behindMax })
 }
 
 // launchRings starts the three clusters to compare.

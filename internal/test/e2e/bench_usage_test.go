@@ -121,6 +121,12 @@ func (s *server) settle() time.Duration {
 	if len(s.nodes) == 1 {
 		return 0
 	}
+	return s.awaitQuiet()
+}
+
+// awaitQuiet waits until the nodes use little CPU time, or for just over behindMax, and returns how long that took.
+func (s *server) awaitQuiet() time.Duration {
+	s.t.Helper()
 	began, used := time.Now(), s.cpu()
 	for {
 		behind := time.Since(began)
