@@ -78,9 +78,8 @@ func (Recover) Kind() string { return "recover" }
 //
 // Every node applies every logged change, so the result must depend on nothing but s and c.
 func Apply(s *State, c Change) (*State, error) {
-	if need := minLevel(c); s.Level < need {
-		return nil, helenus.Invalid("%s needs feature level %d, and some member is at %d: upgrade all members first",
-			c.Kind(), need, s.Level)
+	if err := s.checkMinLevel(c); err != nil {
+		return nil, err
 	}
 	next, err := s.transition(c)
 	if err != nil {

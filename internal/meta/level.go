@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 
+	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta/ddl"
 )
@@ -38,13 +39,22 @@ func (s *State) CheckLevel(build Level) error {
 }
 
 // leveled must be implemented by every Change type that was added after level 1, or that has gained a field since then.
-// Apply uses it to reject the change until all members have been upgraded.
+// CheckProposal and Apply reject the change until all members have been upgraded.
 //
 // Forgetting to implement it does not corrupt the metadata. Older nodes then fail to decode the change and stop
 // applying the log.
 type leveled interface {
 	// minLevel returns the lowest feature level at which a node can decode and apply this change.
 	minLevel() Level
+}
+
+// checkMinLevel returns an error if some member could not apply c.
+func (s *State) checkMinLevel(c Change) error {
+	if need := minLevel(c); s.Level < need {
+		return helenus.Invalid("%s needs feature level %d, and some member is at %d: upgrade all members first",
+			c.Kind(), need, s.Level)
+	}
+	return nil
 }
 
 func minLevel(c Change) Level {

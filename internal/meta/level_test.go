@@ -62,8 +62,11 @@ func TestLevel2FieldsAreRefused(t *testing.T) {
 		changes = append(changes, Stage{Keyspaces: keyspaces}, Publish{Keyspaces: keyspaces})
 	}
 	for _, c := range changes {
-		if _, err := Apply(s, c); err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
-			t.Errorf("%s: %v", c.Kind(), err)
+		_, applyErr := Apply(s, c)
+		for check, err := range map[string]error{"Apply": applyErr, "CheckProposal": CheckProposal(s, c)} {
+			if err == nil || !strings.Contains(err.Error(), "needs feature level 2") {
+				t.Errorf("%s of %s: %v", check, c.Kind(), err)
+			}
 		}
 	}
 }

@@ -93,8 +93,12 @@ func Warnings(old, new *State, c Change) []string {
 }
 
 // CheckProposal returns an error for a change that Apply accepts only because an earlier release may have logged it.
-// A node calls it before it proposes a change to s.
+// A node calls it before it proposes a change to s. It checks the feature level too, because the leader may run an
+// earlier release, which does not know what the change needs.
 func CheckProposal(s *State, c Change) error {
+	if err := s.checkMinLevel(c); err != nil {
+		return err
+	}
 	switch c := c.(type) {
 	case Creation:
 		return CheckProposal(s, c.Change)
