@@ -164,6 +164,7 @@ func TestLargeRowDuringUpgrade(t *testing.T) {
 	l := &largeRow{lab: &lab{t: t, binary: previous, more: "hinted_handoff_enabled: false\n"}}
 	current := testagent.Build(t)
 	l.begin(racks("dc1", 3)...)
+	l.awaitUp()
 	l.run(l.nodes[0], helenus.All,
 		"CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 3}")
 	l.run(l.nodes[0], helenus.All, "CREATE TABLE k.t (k int PRIMARY KEY, name int, parts map<int, blob>, z int)")
@@ -179,9 +180,7 @@ func TestLargeRowDuringUpgrade(t *testing.T) {
 		l.grow(1_000_000)
 		upgraded.binary = current
 		upgraded.start()
-		for _, p := range l.nodes[:2] {
-			eventually(t, "the node is up", func() bool { return p.sees(upgraded) && upgraded.sees(p) })
-		}
+		l.awaitUp()
 		by := l.nodes[min(2, 2*i)] // an old node at first, and then the new one
 		t.Log(by.awaitJob(by.startJob("/repair", map[string]any{"keyspace": "k"})))
 		rows := l.run(upgraded, helenus.One, "SELECT collection_count(parts) FROM k.t WHERE k = 0")

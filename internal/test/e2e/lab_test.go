@@ -281,6 +281,16 @@ func (p *process) sees(other *process) bool {
 	return false
 }
 
+// awaitUp waits until all nodes see each other as up.
+func (l *lab) awaitUp() {
+	l.t.Helper()
+	for _, p := range l.nodes {
+		for _, other := range l.nodes {
+			eventually(l.t, other.host+" to be up at "+p.host, func() bool { return p.sees(other) })
+		}
+	}
+}
+
 // awaitSchema waits for schema agreement, as drivers do after a schema change. A node that is partitioned earlier would
 // not know the new tables.
 func (l *lab) awaitSchema() {
