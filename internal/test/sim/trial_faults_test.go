@@ -391,8 +391,14 @@ func (x *trial) purge() {
 	if x.has(backedUp) && x.Rand().IntN(3) > 0 {
 		x.stalled = x.joinAndFindDonor()
 	}
-	x.insist(x.timeline.Thin)
-	x.RunFor(2 * skewMax)
+	// With periodic sync, a crash may lose the deletions on some replicas. Repair would not restore them, because it
+	// skips purgeable tombstones.
+	for maybeLost := true; maybeLost && !x.t.Failed(); {
+		crashes := x.crashes
+		x.insist(x.timeline.Thin)
+		x.RunFor(2 * skewMax)
+		maybeLost = x.has(periodicSync) && x.crashes > crashes
+	}
 	x.compactAll()
 	if x.has(backedUp) {
 		x.try(x.anyNode(), "/backup/now", "{}")
