@@ -2,6 +2,8 @@
 
 BIN         := bin
 export CGO_ENABLED ?= 0
+# All targets compile with the same flags, so that make test reuses the packages that make up has compiled.
+export GOFLAGS := $(filter-out -trimpath,$(shell go env GOFLAGS)) -trimpath
 VERSION     ?= $(shell sed -n 's/^const Version = "\(.*\)"/\1/p' helenus.go)
 BUILD       ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
 LDFLAGS     := -s -w -X main.version=$(BUILD)
@@ -24,7 +26,7 @@ down:
 
 build:
 	@mkdir -p $(BIN)
-	go build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/helenus-agent ./cmd/ctl
+	go build -ldflags '$(LDFLAGS)' -o $(BIN)/ ./cmd/helenus-agent ./cmd/ctl
 
 # The everyday tests. The output ends with the skipped tests and the reasons.
 test:
