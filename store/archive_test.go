@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
@@ -181,6 +182,43 @@ func TestListener(t *testing.T) {
 			t.Errorf("got %q, want %q", r.calls, want)
 		}
 	})
+}
+
+type panickingListener struct{ NopListener }
+
+func (panickingListener) Ingesting(*schema.Table, []token.Range) { panic("planted") }
+
+// A stream recovers from a panic in Ingest, so the table must remain usable.
+func TestFlushAfterPanicInIngest(t *testing.T) {
+	for _, empty := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s, def := openTiny(t, vfstest.NewMem(), func(o *Options) { o.Listener = panickingListener{} })
+			defer s.Close()
+			in, err := s.NewIncoming(def.ID, nil)
+			must(t, err)
+			if !empty {
+				must(t, put(t, s, def, 1, 1))
+				e, err := s.Export(t.Context(), def.ID, []token.Range{token.Whole()})
+				must(t, err)
+				defer e.Close()
+				receive(t, e, in)
+			}
+			ingest := func() (err error) {
+				defer assert.Recover(&err)
+				return s.Ingest(t.Context(), in)
+			}
+			if err := ingest(); !strings.Contains(fmt.Sprint(err), "planted") {
+				t.Fatalf("got %v, want the listener's panic", err)
+			}
+			must(t, in.Discard())
+			if !in.t.filesMutex.TryLock() {
+				t.Errorf("empty=%v: the table's SSTables are still locked", empty)
+			}
+			in.t.filesMutex.Unlock()
+			must(t, put(t, s, def, 2, 2))
+			must(t, s.Flush(t.Context(), def.ID))
+		})
+	}
 }
 
 // TestRetainedLogYieldsToFlushes writes more than the disk holds while nothing is archived.

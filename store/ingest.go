@@ -197,11 +197,7 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 	if sets := in.staging.Staged(); len(sets) > 0 {
 		err = in.t.ingest(ctx, in, sets)
 	} else {
-		// An empty copy matters too: it says that the ranges have no rows, whatever an earlier base backup has.
-		if err = in.t.filesMutex.LockContext(ctx); err == nil {
-			in.announceLocked()
-			in.t.filesMutex.Unlock()
-		}
+		err = in.announceEmpty(ctx)
 	}
 	if in.announced {
 		in.announced = false
@@ -215,6 +211,17 @@ func (s *Store) Ingest(ctx context.Context, in *Incoming) error {
 		s.opts.Log.Warn("cannot remove the staging directory of ingested SSTables, will retry at the next start",
 			"dirs", in.t.dirs, "error", err)
 	}
+	return nil
+}
+
+// announceEmpty reports a copy without SSTables to the Listener. It means that the ranges have no rows, whatever an
+// earlier base backup has.
+func (in *Incoming) announceEmpty(ctx context.Context) error {
+	if err := in.t.filesMutex.LockContext(ctx); err != nil {
+		return err
+	}
+	defer in.t.filesMutex.Unlock()
+	in.announceLocked()
 	return nil
 }
 
