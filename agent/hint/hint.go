@@ -341,16 +341,17 @@ func (h *Hints) Truncated(ctx context.Context, id schema.TableID) error {
 	return nil
 }
 
-// futureHints is a key of Hints.truncated that names no table. Its time is that of the newest hint that was stored
-// before the clock was set back. A restart could otherwise find it only by reading all segments.
-var futureHints schema.TableID
+// earlierSegments is a key of Hints.truncated that names no table. Only the last segment of a queue has hints that are
+// newer than its time. A restart could otherwise find the newest hint only by reading all segments, because replayed
+// writes and clock corrections put hints out of order.
+var earlierSegments schema.TableID
 
 // truncateLocked makes deliveries skip a table's hints up to now, and those that are stored with times in the future.
 func (h *Hints) truncateLocked(id schema.TableID) {
 	cutoff := h.opts.Now().UnixMilli()
 	for _, q := range h.queues {
 		if q.bytes > 0 {
-			cutoff = max(cutoff, q.oldest, q.newest, h.truncated[futureHints])
+			cutoff = max(cutoff, q.oldest, q.newest, h.truncated[earlierSegments])
 		}
 	}
 	h.truncated[id], h.dirty = cutoff, true

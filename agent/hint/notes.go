@@ -120,6 +120,11 @@ func (h *Hints) tryWriteNotes() {
 func (h *Hints) writeNotes(disk vfs.FS) error {
 	h.notesMu.Lock()
 	defer h.notesMu.Unlock()
+	return h.writeNotesLocked(disk)
+}
+
+// writeNotesLocked is writeNotes for callers that hold notesMu, but not mu.
+func (h *Hints) writeNotesLocked(disk vfs.FS) error {
 	h.mu.Lock()
 	dirty := h.dirty
 	h.dirty = false

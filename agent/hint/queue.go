@@ -168,9 +168,13 @@ func (h *Hints) restoreQueue(q *queue) {
 	}
 	q.waitingSince = q.oldest
 	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
-	for i := len(q.segments) - 1; i >= 0 && q.newest == 0; i-- {
-		for created := range h.times(q.host, q.segments[i], segmentHeader) {
+	_, bounded := h.truncated[earlierSegments]
+	for _, s := range slices.Backward(q.segments) {
+		for created := range h.times(q.host, s, segmentHeader) {
 			q.newest = max(q.newest, created)
+		}
+		if bounded && q.newest != 0 {
+			break
 		}
 	}
 	q.newest = max(q.newest, q.oldest)
@@ -300,7 +304,24 @@ func (h *Hints) write(q *queue, b []byte) error {
 	return err
 }
 
+// boundEarlierSegments saves the time of earlierSegments before a queue gets another segment. The caller holds notesMu.
+func (h *Hints) boundEarlierSegments(q *queue) error {
+	h.mu.Lock()
+	first := len(q.segments) == 0
+	if !first {
+		h.truncateLocked(earlierSegments)
+	}
+	h.mu.Unlock()
+	if first {
+		return nil
+	}
+	return h.writeNotesLocked(h.opts.FS)
+}
+
 func (h *Hints) createSegment(q *queue) error {
+	if err := h.boundEarlierSegments(q); err != nil {
+		return err
+	}
 	h.mu.Lock()
 	q.number++
 	s := &segment{number: q.number, size: segmentHeader}

@@ -73,9 +73,6 @@ func (h *Hints) clampTimes() {
 		q.waitingSince, q.lastMissed = min(q.waitingSince, millis), min(q.lastMissed, millis)
 		if q.bytes > 0 {
 			empty = false
-			if q.newest > max(millis, h.truncated[futureHints]) {
-				h.truncated[futureHints], h.dirty = q.newest, true
-			}
 		} else {
 			q.newest = min(q.newest, millis)
 		}

@@ -694,24 +694,38 @@ func TestLostNotesAfterTruncate(t *testing.T) {
 // TestTruncateAfterClockWasSetBack: hints that predate a truncation are skipped although their times are later, also if
 // a restart lies between them and the truncation.
 func TestTruncateAfterClockWasSetBack(t *testing.T) {
-	for name, laterHints := range map[string]int{"while stopped": 0, "several segments earlier": 100} {
+	for name, tt := range map[string]struct {
+		replayed, later int // hints of old writes before the clock is set back, and hints after it
+		losesNotes      bool
+	}{
+		"while stopped":            {},
+		"several segments earlier": {later: 100},
+		"after replayed writes":    {replayed: 100},
+		"without the state file":   {later: 100, losesNotes: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-				store := func(n int) {
+				store := func(n int, age time.Duration) {
 					for i := range n {
-						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), 0, func(bool) {})
+						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), age, func(bool) {})
 						time.Sleep(time.Second)
 					}
 				}
-				store(1)
+				store(1, 0)
 				s.skew.Store(int64(time.Hour))
-				store(3)
-				if laterHints == 0 {
+				store(3, 0)
+				store(tt.replayed, 5*time.Minute)
+				if tt.later == 0 {
 					m.end()
 				}
 				s.skew.Store(0)
-				store(laterHints)
+				store(tt.later, 0)
 				m.end()
+				if tt.losesNotes {
+					if err := m.fs.Remove(m.hints.opts.Dir + "/" + notesName); err != nil {
+						t.Fatal(err)
+					}
+				}
 				m.start()
 				if err := m.hints.Truncated(t.Context(), id); err != nil {
 					t.Fatal(err)
