@@ -125,6 +125,11 @@ func (l *lab) newNode(host int) *process {
 	}
 	l.t.Cleanup(func() {
 		if p.cmd != nil {
+			select {
+			case <-p.ended:
+				l.t.Logf("%s had already exited: %v", p.host, p.cmd.ProcessState)
+			default:
+			}
 			p.resume() // in case it is paused
 			p.kill()
 		}
