@@ -12,6 +12,9 @@ import (
 
 // writeError returns the client's error for a write that failed at this node.
 func writeError(err error, w *Write) error {
+	if replica.ReasonOf(err) == replica.ReasonTimeout {
+		return replica.WriteTimeout(w.Consistency, w.Type, 0, 1)
+	}
 	if isForClient(err) {
 		return err
 	}

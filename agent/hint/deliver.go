@@ -24,6 +24,7 @@ type delivery struct {
 	s      *segment
 	reader *segmentReader
 	grant  int
+	window int  // the most hints in the next batch; see adjustWindow
 	need   int  // the size of the next hint, if it exceeds the grant
 	waits  bool // the next hint must wait until a repair has ended
 	// forwards is set if all hints are forwarded, instead of being sent to this queue's node.
@@ -44,7 +45,7 @@ var errStopped = errors.New("stopped")
 
 // deliver sends a queue until it is empty, the delivery is stopped, or it fails.
 func (h *Hints) deliver(ctx context.Context, q *queue) error {
-	d := &delivery{h: h, q: q, ended: make(chan struct{}, 1)}
+	d := &delivery{h: h, q: q, window: windowMin, ended: make(chan struct{}, 1)}
 	give := d.send
 	if d.forwards = h.isGone(q.host); d.forwards {
 		give, d.grant = d.forwardBatch, h.opts.BatchBytes
@@ -152,15 +153,15 @@ func (d *delivery) skip(end int64, err error) {
 	h.dirty = true
 }
 
-// next reads as many hints as the grant allows. It leaves out those that must not be delivered, so the batch may be
-// empty. It returns nil after skipping a corrupt segment.
+// next reads as many hints as the grant and the window allow. It leaves out those that must not be delivered, so the
+// batch may be empty. It returns nil after skipping a corrupt segment.
 func (d *delivery) next() *batch {
 	h, r := d.h, d.reader
 	state, now := h.opts.States.State(), h.opts.Now()
 	b := &batch{Epoch: state.Epoch}
 	sum := 0
 	d.need, d.waits, d.moved, d.movedBytes = 0, false, nil, 0
-	for len(b.Hints) < batchHintsMax && d.movedBytes < h.opts.BatchBytes {
+	for len(b.Hints)+len(d.moved) < d.window && d.movedBytes < h.opts.BatchBytes {
 		rec, size, err := r.next()
 		if err != nil {
 			switch {
@@ -272,10 +273,12 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 	if !h.reachable(d.q.host) || ctx.Err() != nil {
 		return errStopped
 	}
+	began := time.Now()
 	if err := d.forward(ctx, d.moved); err != nil {
 		return err
 	}
 	if len(b.Hints) == 0 && d.need == 0 {
+		d.adjustWindow(b, time.Since(began))
 		d.advance(d.reader.offset) // there is nothing to send to this node
 		return d.throttle(ctx, d.movedBytes, 0)
 	}
@@ -284,6 +287,7 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 	if err != nil {
 		return err
 	}
+	d.adjustWindow(b, time.Since(began))
 	d.advance(d.reader.offset)
 	h.stats.Delivered.Add(uint64(len(b.Hints)))
 	d.grant = int(min(answer.Bytes, b.Want))
@@ -292,6 +296,24 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 		least = grantPause
 	}
 	return d.throttle(ctx, b.size()+d.movedBytes, least)
+}
+
+const (
+	windowMin = 4
+	// batchTimeTarget is above a round trip between continents, and half the default timeout of a forwarded hint.
+	batchTimeTarget = time.Second
+)
+
+// adjustWindow doubles the window after a full batch that was fast, and halves it after a slow one.
+//
+// A limit in bytes is not enough, because the hints for one partition of a table with views take one commit log sync
+// each. A batch of those could time out at every attempt, and each forwarded copy that times out becomes another hint.
+func (d *delivery) adjustWindow(b *batch, took time.Duration) {
+	if took > batchTimeTarget {
+		d.window = max(d.window/2, windowMin)
+	} else if len(b.Hints)+len(d.moved) == d.window {
+		d.window = min(2*d.window, batchHintsMax)
+	}
 }
 
 // throttle sleeps for the time that the rate limit requires for the given bytes. least is the minimum sleep time.

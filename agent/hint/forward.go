@@ -35,9 +35,11 @@ func (d *delivery) forwardBatch(ctx context.Context, b *batch) error {
 	for i, m := range b.Hints {
 		hints[i] = record{created: b.Began[i], mutation: m}
 	}
+	began := time.Now()
 	if err := d.forward(ctx, hints); err != nil {
 		return err
 	}
+	d.adjustWindow(b, time.Since(began))
 	d.advance(d.reader.offset)
 	d.grant = max(d.need, h.opts.BatchBytes)
 	return d.throttle(ctx, b.size(), 0)

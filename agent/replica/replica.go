@@ -42,8 +42,11 @@ type LocalWrite struct {
 	Stamp     Stamp
 	Essential bool // see store.PendingWrite
 	Durable   bool // see store.PendingWrite; Began implies it
-	Owner     WriteOwner
-	Err       error
+	// Deadline is when another node stops waiting for the write, or zero. It limits only the wait for the partition
+	// locks of a table with views, after which the write fails with ReasonTimeout; see lockDeadline.
+	Deadline time.Time
+	Owner    WriteOwner
+	Err      error
 
 	replica  *Replica
 	streamed bool  // the mutation comes from SSTables that are being ingested

@@ -10,7 +10,6 @@ import (
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
-	"helenus/internal/meta"
 	"helenus/store"
 	"helenus/store/row"
 )
@@ -20,8 +19,8 @@ import (
 // relayIfMoving adds a batch that relays an update of a base table, if a movement may take its partition from this
 // node. Otherwise a write that failed on all other replicas would remain in the views only.
 func (v *viewedWrite) relayIfMoving(base *schema.Table, key, update []byte) {
-	// Hints for such a node, and replayed batches, go to all replicas. The other two kinds come from a replica.
-	if v.w.Began != 0 || v.w.Repair != (meta.RepairID{}) || v.w.streamed {
+	// Hints for such a node, and replayed batches, go to all replicas. Repairs and streams come from a replica.
+	if v.w.isBackground() {
 		return
 	}
 	to := v.state.Placement(base.Keyspace).ReplicasWithout(v.r.opts.Self, v.state.Partitioner.Token(key))

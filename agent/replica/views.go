@@ -3,6 +3,7 @@ package replica
 import (
 	"encoding/binary"
 	"slices"
+	"time"
 
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
@@ -61,6 +62,29 @@ type viewedWrite struct {
 	update ViewUpdate
 	copies []rowCopy
 	stored store.PendingWrite
+
+	deadline time.Time // for acquiring the locks; zero if there is none
+}
+
+// lockWaitMax is how long a coordinator's own copy of a write waits for its partition locks. It is longer than the
+// usual write timeout, because a node stores no hints for itself.
+const lockWaitMax = 10 * time.Second
+
+// lockDeadline returns the time until which a write waits for its partition locks, or zero if there is no limit.
+//
+// A partition takes only one write per commit log sync. Without a limit, the queue of a hot partition would grow until
+// all its writes time out and return as hints. It would also stall the fence, and with that TRUNCATE and movements.
+// Replays, repairs and streams need none, because they limit their own writes in flight.
+func (w *LocalWrite) lockDeadline() time.Time {
+	if !w.Deadline.IsZero() || w.isBackground() {
+		return w.Deadline
+	}
+	return time.Now().Add(lockWaitMax)
+}
+
+// isBackground reports whether the write is a hint or a replayed batch, or comes from a repair or a stream.
+func (w *LocalWrite) isBackground() bool {
+	return w.Began != 0 || w.Repair != (meta.RepairID{}) || w.streamed
 }
 
 // viewedUpdate is one update of a table with views.
@@ -106,13 +130,18 @@ func (r *Replica) newViewedWrite(w *LocalWrite) (*viewedWrite, error) {
 	}
 	if v != nil {
 		slices.Sort(v.queues)
-		v.queues = slices.Compact(v.queues)
+		v.queues, v.deadline = slices.Compact(v.queues), w.lockDeadline()
 	}
 	return v, m.Err()
 }
 
 // enterQueues acquires the locks of all partitions, in ascending order to avoid deadlock.
 func (v *viewedWrite) enterQueues() {
+	if !v.deadline.IsZero() && time.Now().After(v.deadline) {
+		v.queues = v.queues[:v.at] // the locks that it holds
+		v.finish(Failed(ReasonTimeout, "timed out waiting for other writes to a partition with materialized views"))
+		return
+	}
 	if v.at == len(v.queues) {
 		v.at = 0
 		v.readStreamed()
