@@ -12,7 +12,9 @@ import (
 
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store"
 )
 
 // forced forces specific orders of events on a cluster of four nodes. Its key has three replicas: other (the metadata
@@ -355,7 +357,15 @@ func deletedLate(f *forced) {
 	f.stays.Hold(learning)
 	f.fresh.Hold()
 	f.await(meta.Switched, f.other, f.given)
-	f.do("operator", func(*Actor) error { return f.given.Agent().Mover().Clean(context.Background(), nil, 1, nil) })
+	// The final check alone would not notice: stays does not respond, so the abort copies the key back from fresh.
+	checkKept := func(t *schema.Table, r store.CleanupResult) {
+		if r.Freed > 0 {
+			f.Errorf("cleanup deleted %d bytes of %s before the movement ended", r.Freed, t.QualifiedName())
+		}
+	}
+	f.do("operator", func(*Actor) error {
+		return f.given.Agent().Mover().Clean(context.Background(), nil, 1, checkKept)
+	})
 	f.abort()
 	f.checkDurable()
 }

@@ -55,6 +55,10 @@ func trialSeeds(found string) (seeds []string) {
 // noDonors removes rule 13, which would otherwise make up for some violations of rule 8.
 var noDonors = edit{"internal/meta/movement.go", "after), donors...)", "after), donors[:0]...)"}
 
+// noReadFence removes rule 3 for reads.
+var noReadFence = edit{"agent/replica/replica.go",
+	"r.admit(planned, readersEpoch,", "r.admit(planned, func(*meta.State) meta.Epoch { return 0 },"}
+
 var plants = []plant{
 	{"writes reach their level among the readers only", "2", "writes need both quorums",
 		[]edit{{"agent/coord/replicatedwrite.go",
@@ -70,8 +74,11 @@ var plants = []plant{
 	{"replicas accept writes that were planned before", "3", "late writes are refused",
 		[]edit{{"agent/replica/fence.go",
 			"r.admit(w.Epoch, writersEpoch,", "r.admit(w.Epoch, func(*meta.State) meta.Epoch { return 0 },"}}},
-	{"replicas serve reads that were planned before", "3", "late reads are refused", []edit{{"agent/replica/replica.go",
-		"r.admit(planned, readersEpoch,", "r.admit(planned, func(*meta.State) meta.Epoch { return 0 },"}}},
+	{"replicas serve reads that were planned before", "3", "agent/coord:^TestReplanTimesOutWithoutMetadata$",
+		[]edit{noReadFence}},
+	// A former replica also rejects such a read because it no longer replicates the key, so remove both checks.
+	{"former replicas serve reads", "3", "late reads are refused", []edit{noReadFence,
+		{"agent/replica/replica.go", "return r.checkCommand(s, command)", "return nil"}}},
 	{"nothing is copied", "8", "data is copied",
 		[]edit{{"agent/movement/copy.go", "began, m.pieces(s))", "began, m.pieces(s)[:0])"}}},
 	{"any one replica is copied", "8", "data is copied", []edit{noDonors, {"agent/movement/copy.go",
@@ -146,11 +153,11 @@ var plants = []plant{
 		[]edit{{"agent/query/expr/typed.go",
 			"s == nil && !f.deterministic()", "s == nil && false"}},
 	},
-	{"a shorter name as a finish includes longer ones", "thrift", trials(127, "Thrift"),
+	{"a shorter name as a finish includes longer ones", "thrift", trials(175, "Thrift"),
 		[]edit{{"agent/thrift/family.go", "p.complete(s.end.prefix), 1}", "s.end.prefix, 1}"}}},
 	{"movements wait for lost nodes", "forced commands", trials(69, disasters), []edit{{"agent/movement/gap.go",
 		"return slices.Contains(s.Movement.Lost, id) && !alive(id)", "return false"}}},
-	{"clones are not fenced", "lineage", trials(455, disasters), []edit{{"agent/cluster/lineage/history.go",
+	{"clones are not fenced", "lineage", trials(136, disasters), []edit{{"agent/cluster/lineage/history.go",
 		"return have.sameProcess(m) && have.checkpoint >= m.checkpoint",
 		"return !have.sameProcess(m) && have.generation == m.generation || have.sameProcess(m) && have.checkpoint >= " +
 			"m.checkpoint"}}},
@@ -176,12 +183,12 @@ var plants = []plant{
 	},
 	{"a restore replays the log from before the base backup", "backup 6", trials(150, backedUp, "truncation"), []edit{
 		{"agent/backup/restore/download.go", "at.Compare(t.From) > 0 &&", ""}}},
-	{"a minority of the replicas is enough for a restore", "backup 12", trials(314, backedUp), []edit{
+	{"a minority of the replicas is enough for a restore", "backup 12", trials(325, backedUp), []edit{
 		{"agent/backup/chain/cover.go", "counted && count <= 0 &&", "counted && count < -1 &&"}}},
 	{
 		"a restore uses the chains of former replicas",
 		"backup 13",
-		trials(379, backedUp, "purge"),
+		trials(386, backedUp, "purge"),
 		[]edit{{"agent/backup/chain/plan.go",
 			"if slices.Contains(r.Replicas, uint16(n)) {", "if true {"}},
 	},
@@ -206,6 +213,10 @@ var plants = []plant{
 		{"agent/movement/copy.go", "case len(ranges) == 0:", "case len(ranges) >= 0:"}}},
 	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
 		{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
+	{"writes wait for a hot partition forever", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$",
+		[]edit{{"agent/replica/views.go", "if !v.deadline.IsZero() &&", "if false &&"}}},
+	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
+		[]edit{{"agent/hint/deliver.go", "len(d.moved) < d.window", "len(d.moved) < batchHintsMax"}}},
 
 	{
 		"a counter leader does not sync",
@@ -252,12 +263,15 @@ func TestPlantedFaults(t *testing.T) {
 					t.Fatalf("build: %v\n%s", err, out)
 				}
 			}
-			detects := func(seed string) bool {
+			run := func(seed, bug string) ([]byte, error) {
 				cmd := exec.Command(binary, "-test.failfast", "-test.cpu=1", "-test.run", pattern)
 				cmd.Dir = filepath.Join(root, pkg)
 				cmd.Env = append(os.Environ(), "HELENUS_SOAK=", "HELENUS_SEED="+seed, "HELENUS_SEEDS=",
-					plantVariable+"="+p.name)
-				out, err := cmd.CombinedOutput()
+					plantVariable+"="+bug)
+				return cmd.CombinedOutput()
+			}
+			detects := func(seed string) bool {
+				out, err := run(seed, p.name)
 				if err != nil {
 					t.Logf("detected:\n%.2000s", out)
 				}
@@ -268,6 +282,12 @@ func TestPlantedFaults(t *testing.T) {
 				t.Fatalf("%q did not detect the bug", p.found)
 			} else if i > 0 {
 				t.Logf("seed %s no longer detects the bug; name seed %s instead", seeds[0], seeds[i])
+			}
+			if seeds[i] == "" {
+				return // make test-long shows that the test passes without the bug, but it does not run all seeds
+			}
+			if out, err := run(seeds[i], ""); err != nil {
+				t.Errorf("seed %s also fails without the bug:\n%.2000s", seeds[i], out)
 			}
 		})
 	}
