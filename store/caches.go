@@ -1,12 +1,19 @@
 package store
 
-import "helenus/store/cache"
+import (
+	"sync/atomic"
+
+	"helenus/internal/assert"
+	"helenus/store/cache"
+)
 
 // Caches are the caches that all tables of a store share.
 type Caches struct {
 	blocks *cache.Cache
 	keys   *cache.Cache // positions of keys in SSTables; may be the same as blocks
 	rows   *rowCache    // nil: there is no row cache
+	// refs counts the open store and the live views. A read may still use cached blocks when the store is closed.
+	refs *atomic.Int64
 }
 
 func newCaches(o *Options) Caches {
@@ -15,7 +22,9 @@ func newCaches(o *Options) Caches {
 	if o.KeyCacheBytes > 0 {
 		keys = cache.New(o.Budget.Child("key cache", o.KeyCacheBytes))
 	}
-	return Caches{blocks, keys, newRowCache(o.Budget, o.RowCacheBytes)}
+	cs := Caches{blocks, keys, newRowCache(o.Budget, o.RowCacheBytes), new(atomic.Int64)}
+	cs.ref()
+	return cs
 }
 
 // CacheKind names one of the store's caches.
@@ -55,7 +64,15 @@ func (cs *Caches) of(k CacheKind) *cache.Cache {
 	return nil
 }
 
-func (cs *Caches) close() {
+func (cs *Caches) ref() { cs.refs.Add(1) }
+
+// unref frees the caches' memory with the last reference.
+func (cs *Caches) unref() {
+	refs := cs.refs.Add(-1)
+	assert.That(refs >= 0, "store: the caches were released twice")
+	if refs > 0 {
+		return
+	}
 	cs.blocks.Close()
 	cs.keys.Close()
 	if cs.rows != nil {

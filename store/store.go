@@ -169,6 +169,8 @@ type Store struct {
 	// flushedStalls is the number of commit log stalls that flushUnlogged has made up for.
 	flushedStalls atomic.Uint64
 	health        health
+
+	releaseCaches sync.Once // Close may be called twice
 }
 
 // tableSet is an immutable map of the tables that exist.
@@ -311,7 +313,7 @@ func (s *Store) startBackground(ctx context.Context) {
 }
 
 // Close stops background work and closes the commit log, after completing the writes in progress. It does not flush:
-// the next Open replays the log.
+// the next Open replays the log. Reads in progress remain valid, and keep their memory until they are closed.
 func (s *Store) Close() error {
 	s.stop()
 	s.memory.close()
@@ -341,7 +343,7 @@ func (s *Store) closeParts() error {
 	for _, t := range tables {
 		t.close()
 	}
-	s.Caches.close()
+	s.releaseCaches.Do(s.Caches.unref)
 	return errors.Join(append(errs, s.dirs.unlock())...)
 }
 

@@ -140,6 +140,7 @@ func newTable(s *Store, def *schema.Table) *table {
 	}
 	v := &view{t: t, active: t.newReplayMemtable(), runs: sstable.NewRuns(nil)}
 	v.refs.Store(1)
+	t.store.Caches.ref()
 	t.view.Store(v)
 	return t
 }
@@ -215,6 +216,7 @@ func (v *view) release() {
 		g.unref()
 	}
 	v.t.releaseFiles(v.files)
+	v.t.store.Caches.unref()
 }
 
 // replaceView publishes a new view of the table. The callback derives the new view from the current one, and runs with
@@ -230,6 +232,7 @@ func (t *table) replaceView(make func(old *view) *view) {
 	}
 	v.files = v.runs.Tables()
 	v.refs.Store(1)
+	t.store.Caches.ref()
 	v.active.ref()
 	for _, g := range v.flushing {
 		g.ref()
