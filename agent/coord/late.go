@@ -22,7 +22,9 @@ type lateWrite struct {
 
 // writeLate writes updates to their current replicas. It skips updates that are too old to be applied safely. See
 // writeToAllOrHint for when done is called.
-func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
+func (c *Coordinator) writeLate(
+	s *meta.State, updates [][]byte, origin writeOrigin, began time.Time, done func(error),
+) {
 	var wanted [][]byte
 	for _, update := range updates {
 		id, _, err := row.PeekUpdate(update)
@@ -35,13 +37,15 @@ func (c *Coordinator) writeLate(s *meta.State, updates [][]byte, began time.Time
 		}
 		wanted = append(wanted, update)
 	}
-	c.writeToAllOrHint(s, wanted, began.UnixMilli(), done)
+	c.writeToAllOrHint(s, wanted, origin, began.UnixMilli(), done)
 }
 
 // writeToAllOrHint writes updates to all their replicas, and stores a durable hint for each replica that is down. done
 // is called when every replica has either the updates or a hint, and must not start a write. late is the time at which
 // the original write started, in Unix milliseconds, or 0 for a view build.
-func (c *Coordinator) writeToAllOrHint(s *meta.State, updates [][]byte, late int64, done func(error)) {
+func (c *Coordinator) writeToAllOrHint(
+	s *meta.State, updates [][]byte, origin writeOrigin, late int64, done func(error),
+) {
 	l := &lateWrite{done: done}
 	updates, targets, err := targetsOf(s, updates)
 	if err != nil || len(updates) == 0 {
@@ -57,9 +61,7 @@ func (c *Coordinator) writeToAllOrHint(s *meta.State, updates [][]byte, late int
 		Done:        l,
 		late:        late,
 		settled:     l.settled,
-	}
-	if late == 0 {
-		l.write.origin = fromViewBuild
+		origin:      origin,
 	}
 	c.Write(&l.write)
 }
@@ -96,7 +98,7 @@ func (l *lateWrite) settled(reached bool) {
 
 func (l *lateWrite) finish(err error) { l.once.Do(func() { l.done(err) }) }
 
-// WriteLate writes a mutation to its current replicas. began is when the original write started, in Unix milliseconds.
+// WriteLate forwards a hint to its current replicas. began is when the original write started, in Unix milliseconds.
 // done is called once, with a nil error if every replica has either its updates or a durable hint. done must not start
 // a write.
 func (c *Coordinator) WriteLate(mutation []byte, began int64, done func(error)) {
@@ -105,5 +107,5 @@ func (c *Coordinator) WriteLate(mutation []byte, began int64, done func(error)) 
 		done(err)
 		return
 	}
-	c.writeLate(c.opts.States.State(), updates, time.UnixMilli(began), done)
+	c.writeLate(c.opts.States.State(), updates, fromHint, time.UnixMilli(began), done)
 }

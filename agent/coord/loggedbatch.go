@@ -83,7 +83,7 @@ type batchlogCluster struct{ peers }
 
 // WriteLate implements batchlog.Cluster.
 func (b batchlogCluster) WriteLate(s *meta.State, updates [][]byte, began time.Time, done func(error)) {
-	b.c.writeLate(s, updates, began, done)
+	b.c.writeLate(s, updates, fromClient, began, done)
 }
 
 // WriteTimeout implements batchlog.Cluster.

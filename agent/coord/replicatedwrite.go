@@ -70,6 +70,7 @@ type replicaCopy struct {
 	firstPart    [1]copiedPartition // storage for parts
 	payload      []byte             // the updates for this replica, encoded as a mutation
 	alive        bool
+	mustAck      bool // a failure fails the write, and is not hinted; see requireMovingReplicas
 	settled      bool // the outcome is known, although it may not have been counted in the tallies yet
 	counted      bool
 	failed       bool
@@ -169,11 +170,27 @@ func (op *replicatedWrite) planCopies() error {
 			op.addReplica(n, int32(i), secondSet)
 		}
 	}
+	if op.origin == fromHint {
+		op.requireMovingReplicas()
+	}
 	op.expectResponses()
 	if !op.isReplicaOfAll() && w.origin != fromTracing {
 		c.stats.RemoteWrites.Add(1)
 	}
 	return op.splitUpdates()
+}
+
+// requireMovingReplicas makes a forwarded hint depend on the live replicas that are gaining or losing a partition. New
+// hints for them would be forwarded to all replicas in turn, so two slow ones would double the hints in each round. If
+// one fails, the original hint stays in its queue instead.
+func (op *replicatedWrite) requireMovingReplicas() {
+	moves := func(p copiedPartition) bool {
+		return op.w.Targets[p.number].second != nil && p.sets != firstSet|secondSet
+	}
+	for i := range op.copies {
+		x := &op.copies[i]
+		x.mustAck = x.alive && slices.ContainsFunc(x.parts, moves)
+	}
 }
 
 // isReplicaOfAll reports whether this node is a replica of all partitions.
@@ -441,7 +458,7 @@ func (op *replicatedWrite) settleCopy(x *replicaCopy, err error) {
 	switch {
 	case known:
 		return
-	case err == nil || !mayApplyLater(err):
+	case err == nil, !mayApplyLater(err), x.mustAck:
 	case op.level == helenus.Any && replica.MustBeLaterBy(replica.ReasonOf(err)) == 0:
 		// At ANY a hint counts as an acknowledgement. The exception is a write that was rejected for its timestamp: its
 		// hint would lose to a conditional write, so the write must be resent with a later timestamp instead.
@@ -515,6 +532,16 @@ func (op *replicatedWrite) outcomeLocked() *Write {
 	if op.waitsForOwnCopy {
 		if x := op.ownCopy(); x != nil && !x.settled {
 			return nil
+		}
+	}
+	for i := range op.copies {
+		switch x := &op.copies[i]; {
+		case !x.mustAck:
+		case !x.counted:
+			return nil
+		case x.failed && x.reason != replica.ReasonSchema: // see mayApplyLater
+			w.Err, op.w = op.failureLocked(int(x.parts[0].number)), nil
+			return w
 		}
 	}
 	// The writes of writeToAllOrHint must reach every replica, and this node stores no hint for itself.

@@ -53,6 +53,7 @@ const (
 	fromViewBuild                        // rows for a new view, or for one that differs from its table
 	fromTracing                          // a trace; see WriteTrace
 	fromPaxosRepair                      // data that a Paxos round has found on only some replicas
+	fromHint                             // a hint that is forwarded to the current replicas
 )
 
 // isHinted reports whether replicas that miss the write get it later. A hint for a repair would carry old data past the
@@ -61,7 +62,7 @@ func (o writeOrigin) isHinted() bool { return o != fromTracing && o != fromPaxos
 
 // isDerived reports whether the write follows from something that has already happened and cannot be undone. It is
 // then sent even if too few replicas are alive.
-func (o writeOrigin) isDerived() bool { return o != fromClient }
+func (o writeOrigin) isDerived() bool { return o != fromClient && o != fromHint }
 
 // Target is a partition that a write changes.
 type Target struct {

@@ -115,7 +115,7 @@ func (c *Coordinator) Fill(ctx context.Context, read meta.Epoch, mutation []byte
 	}
 	done := make(chan error, 1)
 	s := c.opts.States.State() // first, so that replicas reject the write after a truncation that the filter misses
-	c.writeToAllOrHint(s, c.withoutTruncated(updates, read), 0, func(err error) { done <- err })
+	c.writeToAllOrHint(s, c.withoutTruncated(updates, read), fromViewBuild, 0, func(err error) { done <- err })
 	select {
 	case err := <-done:
 		if c.isStale(err) { // see truncated

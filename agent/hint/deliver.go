@@ -307,7 +307,7 @@ const (
 // adjustWindow doubles the window after a full batch that was fast, and halves it after a slow one.
 //
 // A limit in bytes is not enough, because the hints for one partition of a table with views take one commit log sync
-// each. A batch of those could time out at every attempt, and each forwarded copy that times out becomes another hint.
+// each. A batch of those could time out at every attempt.
 func (d *delivery) adjustWindow(b *batch, took time.Duration) {
 	if took > batchTimeTarget {
 		d.window = max(d.window/2, windowMin)

@@ -2,36 +2,48 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"regexp"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"helenus"
 	"helenus/internal/adminapi/report"
+	"helenus/internal/cql/client"
 )
 
 // A replica applies the writes to one partition of a table with views one sync at a time. With this disk that makes
-// about 10 per second.
+// about 6 per second.
 const hotDiskDelay = 100 * time.Millisecond
 
-// writeHotPartition sends many writes for one partition of ks.b at once. They may time out.
-func (r *testCluster) writeHotPartition(n *Node, count int) {
-	r.do("burst", func(a *Actor) error {
-		c, err := r.conn(context.Background(), a, n)
+// writeHotPartition sends many writes for one partition of ks.b at once, and returns how many have timed out.
+func (r *testCluster) writeHotPartition(n *Node, count int) int64 {
+	var timeouts atomic.Int64
+	r.do("burst", func(*Actor) error {
+		c, err := client.Connect(context.Background(), n.Address(), client.Config{Dial: n.Dial, InFlightMax: count})
 		if err != nil {
 			return err
 		}
-		var all sync.WaitGroup
+		defer c.Close()
+		var all errgroup.Group
 		for i := range count {
-			all.Go(func() {
-				_, _ = c.Query(context.Background(), fmt.Sprintf("UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d", i))
+			all.Go(func() error {
+				_, err := c.Query(context.Background(), fmt.Sprintf("UPDATE ks.b SET v = 1 WHERE k = 0 AND c = %d", i))
+				if e, ok := errors.AsType[*helenus.Error](err); ok && e.Code == helenus.CodeWriteTimeout {
+					timeouts.Add(1)
+					return nil
+				}
+				return err
 			})
 		}
-		all.Wait()
-		return nil
+		return all.Wait()
 	})
+	return timeouts.Load()
 }
 
 func (r *testCluster) awaitNoHints(within time.Duration) {
@@ -50,25 +62,33 @@ func (r *testCluster) awaitNoHints(within time.Duration) {
 // TestTruncateBesideHotViewPartition: a truncation waits for all running writes, and a node that cannot finish it stops
 // serving clients. So no write may wait for its partition without a limit.
 func TestTruncateBesideHotViewPartition(t *testing.T) {
-	inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
-		r.define(createBase, createView)
-		for _, n := range r.nodes {
-			n.SetDiskDelay(hotDiskDelay)
-		}
-		r.writeHotPartition(r.nodes[0], 1000)
-		r.must(r.nodes[1], helenus.All, "TRUNCATE ks.r")
-		for _, n := range r.nodes {
-			n.SetDiskDelay(0)
-		}
-		r.awaitNoHints(time.Minute)
-		r.awaitSameView()
-	})
+	settings := withSettings(roomyLog, "memory_limit", "1GiB")
+	for _, nodes := range []int{1, 2} {
+		t.Run(fmt.Sprint(nodes), func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: nodes, Replicas: nodes, Settings: settings}, func(r *testCluster) {
+				r.define(createBase, createView)
+				for _, n := range r.nodes {
+					n.SetDiskDelay(hotDiskDelay)
+				}
+				if r.writeHotPartition(r.nodes[0], 700) == 0 {
+					r.Errorf("no write has timed out")
+				}
+				r.must(r.nodes[0], helenus.All, "TRUNCATE ks.r")
+				for _, n := range r.nodes {
+					n.SetDiskDelay(0)
+				}
+				r.awaitNoHints(time.Minute)
+				r.awaitSameView()
+			})
+		})
+	}
 }
 
 // TestHintsOfHotViewPartition: applying all these hints takes far longer than the timeout of one request. During a
-// movement they go to all replicas, and each copy that times out becomes another hint.
+// movement each goes to both slow replicas, and the copies that time out must not become new hints.
 func TestHintsOfHotViewPartition(t *testing.T) {
-	const rows = 300
+	const rows = 150
+	hintsStored := regexp.MustCompile(`(?m)^helenus_hints_stored_total \d+`)
 	for name, moving := range map[string]bool{"stable ring": false, "movement": true} {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, 1, Layout{Nodes: 3, Settings: roomyLog}, func(r *testCluster) {
@@ -85,11 +105,15 @@ func TestHintsOfHotViewPartition(t *testing.T) {
 					r.define(alterTo(map[helenus.Datacenter]int{"dc1": 1}))
 					r.RunFor(10 * time.Second)
 				}
+				before := hintsStored.FindString(r.metricsOf(keeper))
 				for _, n := range others {
 					n.SetDiskDelay(hotDiskDelay)
 				}
 				r.operate(keeper, "/hints/settings", `{"paused": false}`)
-				r.awaitNoHints(3 * time.Minute)
+				r.awaitNoHints(10 * time.Minute)
+				if after := hintsStored.FindString(r.metricsOf(keeper)); after != before || before == "" {
+					r.Errorf("delivering hints has changed %q to %q", before, after)
+				}
 				if (keeper.State().Movement != nil) != moving {
 					r.Errorf("the movement has ended too early")
 				}
