@@ -112,3 +112,20 @@ func TestReadOfFormerPendingReplicaIsStale(t *testing.T) {
 		t.Errorf("got %v", o.err)
 	}
 }
+
+// A node may have given up a key and be about to get it back, so replicating the key is not enough.
+func TestReadOfEarlierReadersIsStale(t *testing.T) {
+	s := twoNodes(t)
+	s.ReadersEpoch = s.Epoch
+	r := New(Options{Self: helenus.HostID{1}, States: fixed{s}})
+	defer r.Close()
+	command := &row.Command{Table: s.Schema.Find("ks", "t"), Keys: []row.Key{{Bytes: []byte("a")}}}
+	if err := r.checkCommand(s, command); err != nil {
+		t.Fatal(err)
+	}
+	var o outcome
+	r.Read(s.Epoch-1, command, &o)
+	if ReasonOf(o.err) != ReasonStale {
+		t.Errorf("got %v, want a stale read", o.err)
+	}
+}

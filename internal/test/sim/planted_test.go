@@ -74,7 +74,7 @@ var plants = []plant{
 	{"replicas accept writes that were planned before", "3", "late writes are refused",
 		[]edit{{"agent/replica/fence.go",
 			"r.admit(w.Epoch, writersEpoch,", "r.admit(w.Epoch, func(*meta.State) meta.Epoch { return 0 },"}}},
-	{"replicas serve reads that were planned before", "3", "agent/coord:^TestReplanTimesOutWithoutMetadata$",
+	{"replicas serve reads that were planned before", "3", "agent/replica:^TestReadOfEarlierReadersIsStale$",
 		[]edit{noReadFence}},
 	// A former replica also rejects such a read because it no longer replicates the key, so remove both checks.
 	{"former replicas serve reads", "3", "late reads are refused", []edit{noReadFence,
@@ -194,7 +194,7 @@ var plants = []plant{
 	},
 	{"a restore does not warn of a late base backup", "backup", "internal/test/sim:^TestRestoreWarnsOfLateBaseBackup$",
 		[]edit{{"agent/backup/chain/plan.go", "v == nil || len(v.broken) > 0 {", "v == nil && x.sources[n] == nil {"}}},
-	{"a copy of the disks continues their backup", "backup 18", trials(356, "staging copy"), []edit{
+	{"a copy of the disks continues their backup", "backup 18", trials(46, "staging copy"), []edit{
 		{"agent/backup/chain/claim.go", "if err == nil && !own {", "if err == nil && !own && false {"},
 		{"agent/backup/chain/claim.go", "if !log.witness.Includes(last.Seen) {", "if false {"},
 		{"agent/backup/history.go", "err == nil && !own {", "err == nil && !own && false {"},
@@ -213,10 +213,14 @@ var plants = []plant{
 		{"agent/movement/copy.go", "case len(ranges) == 0:", "case len(ranges) >= 0:"}}},
 	{"base writes are not relayed", "15", "internal/test/sim:^TestViewsOfFailedWrites$", []edit{
 		{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
-	{"writes wait for a hot partition forever", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$",
+	{"writes wait for a hot partition forever", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$/2",
 		[]edit{{"agent/replica/views.go", "if !v.deadline.IsZero() &&", "if false &&"}}},
 	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
 		[]edit{{"agent/hint/deliver.go", "len(d.moved) < d.window", "len(d.moved) < batchHintsMax"}}},
+	{"forwarded hints multiply", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$/movement",
+		[]edit{{"agent/coord/replicatedwrite.go", "if op.origin == fromHint {", "if false {"}}},
+	{"the caches are freed under a read", "memory", "store:^TestReadOutlivesClose$",
+		[]edit{{"store/store.go", "s.releaseCaches.Do(s.Caches.unref)", "s.Caches.blocks.Close()"}}},
 
 	{
 		"a counter leader does not sync",
