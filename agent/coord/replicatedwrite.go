@@ -438,11 +438,23 @@ func (x *replicaCopy) CallDone(call *wire.Call) {
 func (o *ownCopyWrite) WriteDone(*replica.LocalWrite) {
 	op, err := o.op, o.local.Err
 	op.c.opts.Panics.Note(err, "store")
+	if h := op.c.opts.Hints; h != nil && err != nil && op.needsOwnRepair(replica.ReasonOf(err)) {
+		h.Store(op.c.opts.Self, op.state, op.copies[o.index].payload, op.age()) // only records the missed write
+	}
 	op.settleCopy(&op.copies[o.index], err)
 	op.mu.Lock()
 	op.writingOwnCopy = false
 	op.mu.Unlock()
 	op.endIfSettled()
+}
+
+// needsOwnRepair reports whether this node should be repaired soon after its own copy has failed. That is so if it has
+// dropped the write under load, or if a hint or batch is deleted once the other replicas have it.
+func (op *replicatedWrite) needsOwnRepair(reason uint16) bool {
+	if reason == replica.ReasonUnknown {
+		return op.late != 0
+	}
+	return reason == replica.ReasonTimeout
 }
 
 // settleCopy records the outcome of a copy, unless it already has one, and stores a hint if it failed. If that decides

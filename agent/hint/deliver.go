@@ -300,8 +300,9 @@ func (d *delivery) send(ctx context.Context, b *batch) error {
 
 const (
 	windowMin = 4
-	// batchTimeTarget is above a round trip between continents, and half the default timeout of a forwarded hint.
-	batchTimeTarget = time.Second
+	// batchTimeTarget is less than half the timeout of a batch. It exceeds the default write timeout, which a forwarded
+	// batch of any size takes while a replica is stalled.
+	batchTimeTarget = 3 * time.Second
 )
 
 // adjustWindow doubles the window after a full batch that was fast, and halves it after a slow one.

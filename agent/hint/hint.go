@@ -158,7 +158,7 @@ func (h *Hints) StoreSynced(
 
 func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration, done func(bool)) bool {
 	n := state.Node(to)
-	if n == nil || to == h.opts.Self {
+	if n == nil {
 		return false
 	}
 	graces := gcGraces(state, mutation)
@@ -172,6 +172,10 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q := h.queueLocked(to)
+	if to == h.opts.Self { // a node delivers no hints to itself
+		h.missedLocked(q, state, mutation, now)
+		return false
+	}
 	if !alive && q.downSince == 0 {
 		q.downSince, h.dirty = now.UnixMilli(), true
 	}

@@ -215,6 +215,8 @@ var plants = []plant{
 		{"agent/replica/viewmovement.go", "if to != nil {", "if false {"}}},
 	{"writes wait for a hot partition forever", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$/2",
 		[]edit{{"agent/replica/views.go", "if !v.deadline.IsZero() &&", "if false &&"}}},
+	{"a dropped own copy is not recorded", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$/2",
+		[]edit{{"agent/coord/replicatedwrite.go", "return reason == replica.ReasonTimeout", "return false"}}},
 	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
 		[]edit{{"agent/hint/deliver.go", "len(d.moved) < d.window", "len(d.moved) < batchHintsMax"}}},
 	{"forwarded hints multiply", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$/movement",

@@ -74,6 +74,9 @@ func TestTruncateBesideHotViewPartition(t *testing.T) {
 					r.Errorf("no write has timed out")
 				}
 				r.must(r.nodes[0], helenus.All, "TRUNCATE ks.r")
+				if nodes > 1 { // the other replica gets hints, but the coordinator needs a repair
+					r.adminContains(r.nodes[0], "/hints", "", r.nodes[0].HostID().String(), `"table":"ks.b"`)
+				}
 				for _, n := range r.nodes {
 					n.SetDiskDelay(0)
 				}
