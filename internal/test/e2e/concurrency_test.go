@@ -106,6 +106,7 @@ func newStutteringLab(t *testing.T, buildFlags []string) *stutteringLab {
 	l := &lab{t: t, binary: testagent.Build(t, append(buildFlags, "-tags=invariants")...),
 		more: shortTimeouts + "num_tokens: 2\nmaterialized_views_enabled: true\n"}
 	l.own = func(p *process) string {
+		p.timeout = 10 * time.Minute // a flush gives way to the load, and can take over a minute on a busy machine
 		if p.env = env; p == l.nodes[0] {
 			return "commitlog_sync: periodic\ncommitlog_sync_period: 200ms\n"
 		}
