@@ -57,9 +57,10 @@ lint:
 	go run $(GOLANGCI) run ./...
 	go run $(ACTIONLINT)
 
-# Known vulnerabilities in the dependencies; needs access to the Go vulnerability database.
+# Check the dependencies and the installed Go's standard library for known vulnerabilities. Needs access to the Go
+# vulnerability database, or a copy of it in VULNDB=file:///DIR.
 vuln:
-	go run $(GOVULNCHECK) ./...
+	go run $(GOVULNCHECK) $(if $(VULNDB),-db $(VULNDB)) ./...
 
 bench:
 	go test -run '^$$' -bench . -benchmem -count $(or $(COUNT),10) $(PKG)
@@ -136,8 +137,8 @@ freeze:
 	go test -count=1 -run '^TestReleased' $(FROZEN)
 
 # Build archives of both binaries for Linux and macOS, amd64 and arm64, in dist/. RELEASE=1 also requires a clean tree
-# whose tag matches the version.
-dist:
+# whose tag matches the version, and no known vulnerability.
+dist: $(if $(RELEASE),vuln)
 	$(if $(RELEASE),test "$(BUILD)" = "v$(VERSION)" || { echo "the build $(BUILD) is not release v$(VERSION)"; exit 1; })
 	VERSION=$(VERSION) BUILD=$(BUILD) go run $(GORELEASER) release $(if $(RELEASE),,--snapshot) --clean
 

@@ -17,6 +17,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true # with its security patches; go.mod names only the minimum
       # Root may create the network namespaces that some tests need. GitHub sets CI=true.
       - run: sudo --preserve-env env "PATH=$PATH" GOFLAGS=-buildvcs=false .ci/run

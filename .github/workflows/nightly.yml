@@ -18,7 +18,8 @@ jobs:
           fetch-depth: 0 # the upgrade tests build the previous release
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true # with its security patches; go.mod names only the minimum
       - uses: actions/setup-java@v5
         with:
           distribution: temurin

@@ -23,7 +23,8 @@ jobs:
           fetch-depth: 0
       - uses: actions/setup-go@v6
         with:
-          go-version-file: go.mod
+          go-version: "1.26"
+          check-latest: true # with its security patches; go.mod names only the minimum
       - run: |
           make dist RELEASE=1
           make packages ARCH=amd64
