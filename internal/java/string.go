@@ -202,7 +202,10 @@ func characterMethods() table {
 	}
 	for name, categories := range map[string][]*unicode.RangeTable{
 		"isLetter": {unicode.L}, "isLetterOrDigit": {unicode.L, unicode.Nd},
-		"isUpperCase": {unicode.Lu, unicode.Other_Uppercase}, "isLowerCase": {unicode.Ll, unicode.Other_Lowercase},
+		"isUpperCase": {unicode.Lu, unicode.Other_Uppercase},
+		// Unicode 17 no longer counts U+0295 as lower case.
+		"isLowerCase": {unicode.Ll, unicode.Other_Lowercase,
+			{R16: []unicode.Range16{{Lo: 0x295, Hi: 0x295, Stride: 1}}}},
 	} {
 		t["static boolean Character."+name+"(char)"] = func(c char) bool {
 			return unicode.In(stable(rune(c)), categories...)
@@ -216,7 +219,7 @@ func isDigit(c char) bool { return unicode.IsDigit(rune(c)) }
 // stable returns r if its Unicode properties are the same in Go and in Java 17, which implements Unicode 13. For a
 // character that was added or changed since then, it fails as unsupported.
 func stable(r rune) rune {
-	for _, block := range [][2]rune{{0x870, 0x8ff}, {0xc5d, 0xc5d}, {0xcdd, 0xcdd}, {0x10fc, 0x10fc}, {0x1700, 0x171f},
+	for _, block := range [][2]rune{{0x870, 0x8ff}, {0xc5c, 0xc5d}, {0xcdc, 0xcdd}, {0x10fc, 0x10fc}, {0x1700, 0x171f},
 		{0x1b4c, 0x1b4c}, {0x1c89, 0x1c8a}, {0x2c2f, 0x2c2f}, {0x2c5f, 0x2c5f}, {0x9ffd, 0x9fff}, {0xa7c0, 0xa7c1},
 		{0xa7cb, 0xa7f4}, {0xab69, 0xab69}, {0x10000, unicode.MaxRune}} {
 		if r >= block[0] && r <= block[1] && (r <= 0xffff || unicode.In(r, unicode.Lu, unicode.Ll)) {
@@ -226,7 +229,12 @@ func stable(r rune) rune {
 	return r
 }
 
-func mapChar(c char, to int) char { return char(stable(unicode.To(to, stable(rune(c))))) }
+func mapChar(c char, to int) char {
+	if c == 0x19b || c == 0x264 { // their capitals are newer than Java 17
+		return c
+	}
+	return char(stable(unicode.To(to, stable(rune(c)))))
+}
 
 // mapCase implements toUpperCase and toLowerCase in the root locale. Some mappings change the length or depend on the
 // context (SpecialCasing.txt). The only such mapping that is implemented is the one for U+00DF.
