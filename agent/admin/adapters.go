@@ -58,7 +58,7 @@ func (h *repairHost) Repaired(host helenus.HostID, table schema.TableID, before 
 func (h *repairHost) Missed() (out []schedule.Missed) {
 	for _, f := range h.s.Hints.Hosts() {
 		for _, m := range f.Missed {
-			out = append(out, schedule.Missed{Host: f.Host, Table: m.Table, Last: f.LastMissed})
+			out = append(out, schedule.Missed{Host: f.Host, Table: m.Table, Last: m.Last})
 		}
 	}
 	return out

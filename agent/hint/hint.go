@@ -295,6 +295,9 @@ func (h *Hints) missedLocked(q *queue, state *meta.State, mutation []byte, now t
 // markLocked marks a node as needing a repair of a table, or of all tables if id is zero.
 func (h *Hints) markLocked(q *queue, id schema.TableID, now time.Time) {
 	q.lastMissed = now.UnixMilli()
+	if id == (schema.TableID{}) {
+		q.lastLost = q.lastMissed
+	}
 	if _, ok := q.missed[id]; ok || len(q.missed) >= missedMax {
 		return
 	}
@@ -376,7 +379,7 @@ func (h *Hints) mayHaveSegments() bool {
 func (h *Hints) Repaired(host helenus.HostID, id schema.TableID, before time.Time) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if q := h.findLocked(host); q != nil && q.lastMissed < before.UnixMilli() {
+	if q := h.findLocked(host); q != nil && q.lastMissedOf(id) < before.UnixMilli() {
 		delete(q.missed, id)
 		h.dirty = true
 	}
@@ -408,14 +411,14 @@ type HostStats struct {
 	// Missed lists the tables that need a repair because the node missed a write for which there is no hint. The zero
 	// id stands for all tables.
 	Missed []MissedTable
-	// LastMissed is the time of the latest such write. It is not stored, so after a restart it is the start time.
-	LastMissed time.Time
 }
 
 // MissedTable is a table that needs a repair on a node, with the time of the first missed write.
 type MissedTable struct {
 	Table schema.TableID
 	Since time.Time
+	// Last is no earlier than the latest missed write. It is not stored, so after a restart it is the start time.
+	Last time.Time
 }
 
 // Hosts returns the state of all queues, sorted by host id.
@@ -435,11 +438,8 @@ func (h *Hints) Hosts() []HostStats {
 		if q.oldest != 0 {
 			f.Newest = milli(q.newest)
 		}
-		if len(q.missed) > 0 {
-			f.LastMissed = milli(q.lastMissed)
-		}
 		for id, since := range q.missed {
-			f.Missed = append(f.Missed, MissedTable{id, milli(since)})
+			f.Missed = append(f.Missed, MissedTable{id, milli(since), milli(q.lastMissedOf(id))})
 		}
 		slices.SortFunc(f.Missed, func(a, b MissedTable) int { return slices.Compare(a.Table[:], b.Table[:]) })
 		out = append(out, f)

@@ -55,6 +55,7 @@ func (h *Hints) readNotes() (exists bool, err error) {
 		// The time of the last missed write is not stored. Assume that it was just now, so that only a later repair
 		// clears the record that the node needs a repair.
 		q.lastMissed = h.opts.Now().UnixMilli()
+		q.lastLost = q.lastMissed
 	}
 	return true, nil
 }
@@ -159,7 +160,7 @@ func (h *Hints) forgetTruncationsLocked() {
 	oldest := h.opts.Now().UnixMilli()
 	for _, q := range h.queues {
 		if q.bytes > 0 {
-			oldest = min(oldest, q.oldest)
+			oldest = min(oldest, q.earliest)
 		}
 	}
 	for id, at := range h.truncated {

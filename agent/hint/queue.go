@@ -42,6 +42,7 @@ type queue struct {
 	retryAt    time.Time
 	missed     map[schema.TableID]int64
 	lastMissed int64 // time of the latest missed write to any table
+	lastLost   int64 // the same, but only of writes whose tables are unknown
 
 	number uint64 // number of the last segment
 	file   vfs.File
@@ -62,6 +63,14 @@ func (q *queue) windowExpired(now time.Time, window time.Duration) bool {
 	}
 	from := now.Add(-window).UnixMilli()
 	return q.downSince != 0 && q.downSince < from || q.oldest != 0 && q.waitingSince < from
+}
+
+// lastMissedOf returns the time after which a repair clears the entry of q.missed with the given id.
+func (q *queue) lastMissedOf(id schema.TableID) int64 {
+	if id == (schema.TableID{}) {
+		return q.lastLost
+	}
+	return q.lastMissed
 }
 
 // skipLocked discards all segments.

@@ -70,7 +70,8 @@ func (h *Hints) clampTimes() {
 		if q.downSince > millis {
 			q.downSince, h.dirty = millis, true
 		}
-		q.waitingSince, q.lastMissed = min(q.waitingSince, millis), min(q.lastMissed, millis)
+		q.waitingSince = min(q.waitingSince, millis)
+		q.lastMissed, q.lastLost = min(q.lastMissed, millis), min(q.lastLost, millis)
 		if q.bytes > 0 {
 			empty = false
 		} else {

@@ -31,6 +31,7 @@ import (
 	"helenus/internal/meta/ddl"
 	"helenus/internal/test/fakenet"
 	"helenus/internal/token"
+	"helenus/internal/vfs"
 	"helenus/internal/vfs/vfstest"
 	"helenus/store/row"
 )
@@ -741,4 +742,57 @@ func TestTruncateAfterClockWasSetBack(t *testing.T) {
 			})
 		})
 	}
+}
+
+// TestTruncationOutlivesOlderHints: the head of a queue does not show how old the hints behind it are.
+func TestTruncationOutlivesOlderHints(t *testing.T) {
+	for name, length := range map[string]int{"empty": 0, "header only": segmentHeader, "torn": segmentHeader + 5} {
+		t.Run(name, func(t *testing.T) {
+			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
+				m.end()
+				first := append(appendHeader(nil, hostID(1)), 0, 0, 0, 0, 0)[:length]
+				if err := vfs.WriteFile(m.fs, "/hints/"+segmentName(hostID(1), 1), first); err != nil {
+					t.Fatal(err)
+				}
+				m.start()
+				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+				time.Sleep(time.Second)
+				if err := m.hints.Truncated(t.Context(), id); err != nil {
+					t.Fatal(err)
+				}
+				m.end()
+				time.Sleep(2 * ageMax)
+				m.start()
+				m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), 0)
+				time.Sleep(time.Minute)
+				s.mu.Lock()
+				s.dead[hostID(1)] = false
+				s.mu.Unlock()
+				time.Sleep(2 * ageMax)
+				if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
+					t.Errorf("%d hints were delivered, want only the new one", got)
+				}
+				m.hints.mu.Lock()
+				defer m.hints.mu.Unlock()
+				if len(m.hints.truncated) > 0 {
+					t.Errorf("truncations are kept without any hint: %v", m.hints.truncated)
+				}
+			})
+		})
+	}
+}
+
+// TestRepairClearsLossDespiteDroppedWrites: a loss makes repairs due at once, so later overload must not renew it.
+func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
+		m.hints.NoteLoss()
+		repaired := s.now().Add(time.Second)
+		time.Sleep(time.Minute)
+		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), 0)
+		m.hints.Repaired(hostID(0), schema.TableID{}, repaired)
+		m.hints.Repaired(hostID(0), id, repaired)
+		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
+			t.Errorf("the tables that need repair are %v, want only %v", missed, id)
+		}
+	})
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // Missed records that a node has missed writes to a table for which there are no hints. If Host is the reporting node
-// itself, it has lost writes from its commit log.
+// itself, it has dropped writes to Table without acknowledging them or, if Table is zero, has lost acknowledged ones.
 type Missed struct {
 	Host  helenus.HostID
 	Table schema.TableID // zero: any table
@@ -43,7 +43,7 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 			if ready, err := operation.RepairReadiness.Ask(ctx, node, report.Empty{}); err == nil {
 				p.overloaded = ready.Overload != ""
 				if i := slices.IndexFunc(ready.Missed,
-					func(m report.RepairMissed) bool { return m.HostID == host.String() }); i >= 0 {
+					func(m report.RepairMissed) bool { return m.HostID == host.String() && !m.Dropped }); i >= 0 {
 					p.lostWritesAt = ready.Missed[i].Last
 				}
 				answers <- ready
@@ -96,9 +96,10 @@ func (s *Scheduler) readiness(context.Context, report.Empty) (report.RepairReadi
 		out.TombstonePressure = append(out.TombstonePressure, t.QualifiedName())
 	}
 	for _, m := range s.opts.Host.Missed() {
-		if name := m.Host.String(); !slices.ContainsFunc(out.Missed,
-			func(have report.RepairMissed) bool { return have.HostID == name }) {
-			out.Missed = append(out.Missed, report.RepairMissed{HostID: name, Last: m.Last})
+		one := report.RepairMissed{HostID: m.Host.String(), Last: m.Last,
+			Dropped: m.Host == s.opts.Self && m.Table != schema.TableID{}}
+		if !slices.Contains(out.Missed, one) { // a node's tables share their time
+			out.Missed = append(out.Missed, one)
 		}
 	}
 	return out, nil

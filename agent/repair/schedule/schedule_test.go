@@ -35,6 +35,7 @@ type cluster struct {
 	entries int
 	dead    map[helenus.HostID]bool
 	all     []*member
+	missed  []Missed // reported by every node
 	fails   atomic.Pointer[func(Work) error]
 }
 
@@ -407,6 +408,35 @@ func TestUndecodableSchedule(t *testing.T) {
 	})
 }
 
+// TestOnlyLostWritesAreRepairedAtOnce: a node that keeps dropping writes under load must not be repaired continuously.
+func TestOnlyLostWritesAreRepairedAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := found(t, 3, 1)
+		defer c.end()
+		time.Sleep(3 * time.Hour) // for the first repair
+		var repairs atomic.Int64
+		count := func(Work) error { repairs.Add(1); return nil }
+		c.fails.Store(&count)
+		for _, tt := range []struct {
+			name   string
+			table  schema.TableID
+			atOnce bool
+		}{{"dropped", schema.TableID{1}, false}, {"lost", schema.TableID{}, true}, {"both", schema.TableID{1}, false}} {
+			c.mu.Lock()
+			c.missed = append([]Missed{{Host: c.all[1].id, Table: tt.table, Last: time.Now()}}, c.missed...)
+			c.mu.Unlock()
+			time.Sleep(time.Hour)
+			if n := repairs.Swap(0); (n > 0) != tt.atOnce {
+				t.Errorf("%s: %d repairs within an hour", tt.name, n)
+			}
+		}
+		time.Sleep(24 * time.Hour)
+		if repairs.Load() == 0 {
+			t.Error("the dropped writes were not repaired within a day")
+		}
+	})
+}
+
 // run runs a member's controller until ctx is done.
 func (c *cluster) run(ctx context.Context, m *member) {
 	jobs, err := job.Open(job.Options{FS: vfstest.NewMem(), States: c, Leads: func() bool { return c.leader() == m.id },
@@ -436,6 +466,12 @@ type host struct {
 	measured atomic.Int64    // the calls of Bytes
 }
 
+func (h *host) Missed() []Missed {
+	h.c.mu.Lock()
+	defer h.c.mu.Unlock()
+	return h.c.missed
+}
+
 func (h *host) Bytes() map[schema.TableID]int64 {
 	h.measured.Add(1)
 	out := map[schema.TableID]int64{}
@@ -452,5 +488,4 @@ func (*host) LongestRequest() time.Duration                      { return 10 * t
 func (*host) CheckLoad() error                                   { return nil }
 func (*host) TombstonePressure() []*schema.Table                 { return nil }
 func (*host) HintWindow() time.Duration                          { return 3 * time.Hour }
-func (*host) Missed() []Missed                                   { return nil }
 func (*host) Repaired(helenus.HostID, schema.TableID, time.Time) {}

@@ -102,4 +102,7 @@ type RepairReadiness struct {
 type RepairMissed struct {
 	HostID string    `json:"host_id"`
 	Last   time.Time `json:"last"`
+	// Dropped is set if the reporting node itself has dropped the write without acknowledging it. Otherwise, a node
+	// that reports itself has lost acknowledged writes.
+	Dropped bool `json:"dropped,omitempty"`
 }

@@ -217,6 +217,8 @@ var plants = []plant{
 		[]edit{{"agent/replica/views.go", "if !v.deadline.IsZero() &&", "if false &&"}}},
 	{"a dropped own copy is not recorded", "views", "internal/test/sim:^TestTruncateBesideHotViewPartition$/2",
 		[]edit{{"agent/coord/replicatedwrite.go", "return reason == replica.ReasonTimeout", "return false"}}},
+	{"a restart forgets a truncation", "hints", "agent/hint:^TestTruncationOutlivesOlderHints$",
+		[]edit{{"agent/hint/notes.go", "min(oldest, q.earliest)", "min(oldest, q.oldest)"}}},
 	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
 		[]edit{{"agent/hint/deliver.go", "len(d.moved) < d.window", "len(d.moved) < batchHintsMax"}}},
 	{"forwarded hints multiply", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$/movement",
