@@ -338,9 +338,9 @@ func (op *replicatedWrite) hintCopy(x *replicaCopy) {
 }
 
 // hintFor returns the mutation to store for a replica, or nil if a TRUNCATE has made it obsolete. A truncation discards
-// only the hints of the writes that began before it, but a later write can carry rows that were read before it.
+// only the hints of the writes that began before it, but a later write can still be planned in the old epoch.
 func (op *replicatedWrite) hintFor(x *replicaCopy) []byte {
-	if !op.readEarlier {
+	if op.state.Epoch >= op.c.opts.Replica.LastTruncation() {
 		return x.payload
 	}
 	updates, _ := row.Updates(x.payload) // replicas report a malformed mutation
@@ -370,13 +370,17 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 		return
 	}
 	hint := op.hintFor(x)
+	var stored error // the outcome once the hint is durable
+	if len(hint) < len(x.payload) && !op.readEarlier {
+		stored = errStale // the client may have sent the write after the TRUNCATE
+	}
 	if hint == nil {
-		op.countAndComplete(x, nil)
+		op.countAndComplete(x, stored)
 		return
 	}
 	h.StoreSynced(x.node.HostID, op.state, hint, op.age(), func(kept bool) {
 		if kept {
-			err = nil
+			err = stored
 		}
 		op.countAndComplete(x, err)
 	})

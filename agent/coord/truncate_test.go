@@ -171,10 +171,13 @@ func TestTruncateDuringSlowReplay(t *testing.T) {
 			}
 			if test.rejected {
 				keyspace = "ks"
-				c.truncateAt(0)
 			}
 			for range 400 {
 				c.keepBatch(key, keyspace)
+			}
+			if test.rejected {
+				n.replica.Connect(n) // without the batchlog, which keeps its batches until the call below
+				c.truncateAt(0)
 			}
 			n.hints.off = true
 			c.isolate(1, true)
@@ -218,4 +221,55 @@ func TestTruncationErrorNamesTable(t *testing.T) {
 			c.Errorf("got %v", err)
 		}
 	})
+}
+
+// A node that has cleaned its batchlog must not accept the truncated rows from a leaving node that lags behind.
+func TestTruncateOvertakesHandOver(t *testing.T) {
+	run(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2", "other": "2"}}, func(c *nodes) {
+		finish := c.truncateAt(1)
+		for _, ks := range []string{"ks", "other"} {
+			w, _ := c.newWrite(helenus.One, ks, rowText(1, 5, "x"))
+			done := make(chan error, 1)
+			c.all[0].coord.batchlog.HandOver(w.Mutation, time.Now().UnixMilli(), func(err error) { done <- err })
+			<-done
+		}
+		finish()
+		if err := c.all[1].coord.batchlog.Replay(c.Context(), 0); err != nil {
+			c.Fatal(err)
+		}
+		if truncated, other := c.holders("ks", 1), c.holders("other", 1); truncated != "" || other != "0 1" {
+			c.Errorf("nodes %q have the truncated row, and nodes %q the other", truncated, other)
+		}
+	})
+}
+
+// A coordinator that is truncating still plans in the old epoch. Such a write counts as earlier than the TRUNCATE if a
+// replica accepts it, and is otherwise planned again.
+func TestWriteFromTruncatingCoordinator(t *testing.T) {
+	for name, tt := range map[string]struct {
+		level   helenus.Consistency
+		dead    []int
+		holders string
+	}{"accepted": {helenus.One, []int{2}, ""}, "only hinted": {helenus.Any, []int{1, 2}, "1 2"}} {
+		s := spec{places: "dc2/r1 dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "dc1:2"}, hinted: true}
+		check := func(c *nodes) {
+			for _, i := range tt.dead {
+				c.setDead(i, true)
+			}
+			finish := c.truncateAt(0)
+			w, owner := c.newWrite(tt.level, "ks", rowText(1, 5, "x"))
+			c.all[0].coord.Write(w)
+			time.Sleep(100 * time.Millisecond)
+			finish()
+			<-owner.done
+			for _, i := range tt.dead {
+				c.setDead(i, false)
+			}
+			time.Sleep(time.Minute)
+			if holders := c.holders("ks", 1); w.Err != nil || holders != tt.holders {
+				c.Errorf("nodes %q have the row, want %q; error: %v", holders, tt.holders, w.Err)
+			}
+		}
+		t.Run(name, func(t *testing.T) { run(t, s, check) })
+	}
 }

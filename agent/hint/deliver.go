@@ -5,6 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"syscall"
 	"time"
 
 	"helenus/agent/network/wire"
@@ -132,6 +134,9 @@ func (d *delivery) open() error {
 	}
 	d.close()
 	r, err := h.openReader(q.host, s, offset, size)
+	if mayOpenLater(err) {
+		return err
+	}
 	if err != nil {
 		d.s = s
 		d.skip(size, err)
@@ -139,6 +144,12 @@ func (d *delivery) open() error {
 	}
 	d.s, d.reader = s, r
 	return nil
+}
+
+// mayOpenLater reports whether a segment that failed to open is probably intact.
+func mayOpenLater(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM) ||
+		errors.Is(err, fs.ErrPermission)
 }
 
 // skip abandons the rest of an unreadable segment, and marks the node as needing a repair.

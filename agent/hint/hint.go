@@ -188,12 +188,16 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age
 		h.stats.Refused.Add(1)
 		h.missedLocked(q, state, mutation, now)
 		return false
-	case graces.least == graces.most:
+	case graces.least == graces.most && !h.predatesTruncationLocked(mutation, began):
 		h.appendLocked(q, record{began, graces.least, mutation}, now)
 	default:
 		kept = h.appendPartsLocked(q, state, record{began, 0, mutation}, now)
 	}
-	q.unwritten++
+	if kept {
+		q.unwritten++
+	} else {
+		h.stats.Refused.Add(1)
+	}
 	if done != nil && kept {
 		q.waiting = append(q.waiting, done)
 	}
@@ -206,8 +210,20 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age
 	return kept
 }
 
-// appendPartsLocked stores each update of a mutation as a separate hint, because their tables have different
-// gc_grace_seconds. Updates of tables whose gc_grace_seconds is 0 get no hint; the result is then false.
+// predatesTruncationLocked reports whether a delivery would skip a part of a write as truncated. The write may still be
+// newer than the TRUNCATE, which this node may have executed later than others.
+func (h *Hints) predatesTruncationLocked(mutation []byte, began int64) bool {
+	m := row.ReadMutation(mutation)
+	for update, ok := m.Next(); ok; update, ok = m.Next() {
+		if id, _, err := row.PeekUpdate(update); err == nil && began <= h.truncated[id] {
+			return true
+		}
+	}
+	return false
+}
+
+// appendPartsLocked stores each update of a mutation as a separate hint. An update gets no hint if its table's
+// gc_grace_seconds is 0, or if it would be skipped as truncated; the result is then false.
 func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now time.Time) (all bool) {
 	all = true
 	for m := row.ReadMutation(r.mutation); ; {
@@ -218,7 +234,7 @@ func (h *Hints) appendPartsLocked(q *queue, state *meta.State, r record, now tim
 		part := row.AppendMutation(nil, update)
 		switch g := gcGraces(state, part); {
 		case g.count == 0:
-		case g.least == 0:
+		case g.least == 0, h.predatesTruncationLocked(part, r.created):
 			h.missedLocked(q, state, part, now)
 			all = false
 		default:

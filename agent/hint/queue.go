@@ -83,21 +83,26 @@ func (q *queue) skipLocked() {
 	q.skips++
 }
 
+// shrinkLocked accounts for hints that have left the queue. An empty queue has no age, which would hold back repair
+// watermarks and close the hint window.
+func (q *queue) shrinkLocked(bytes int64) {
+	if q.bytes -= bytes; q.bytes == 0 {
+		q.oldest, q.earliest = 0, 0
+	}
+}
+
 // advanceLocked records that a segment has been delivered up to an offset; created is the time of the last delivered
 // hint. A fully delivered segment is removed, unless it is the last one and may still grow.
 func (q *queue) advanceLocked(s *segment, offset, created int64) {
 	if len(q.segments) == 0 || q.segments[0] != s || offset < q.offset {
 		return // the segment has been discarded meanwhile
 	}
-	q.bytes -= offset - q.offset
-	q.offset = offset
 	if created != 0 {
 		// Use the time of the last delivered hint as an estimate for the next one, which has not been read yet.
 		q.oldest, q.waitingSince = created, max(q.waitingSince, created)
 	}
-	if q.bytes == 0 {
-		q.oldest, q.earliest = 0, 0
-	}
+	q.shrinkLocked(offset - q.offset)
+	q.offset = offset
 	if offset >= s.size && len(q.segments) > 1 {
 		q.garbage = append(q.garbage, segmentName(q.host, s.number))
 		q.segments, q.offset = q.segments[1:], segmentHeader
@@ -169,7 +174,11 @@ func (h *Hints) restoreQueue(q *queue) {
 		q.bytes += max(0, s.size-segmentHeader)
 		q.number = max(q.number, s.number)
 	}
-	q.bytes = max(0, q.bytes-(q.offset-segmentHeader))
+	q.offset = min(q.offset, max(segmentHeader, q.segments[0].size)) // the file may have lost its end
+	if q.bytes -= q.offset - segmentHeader; q.bytes == 0 {
+		q.skipLocked()
+		return
+	}
 	q.oldest = h.opts.Now().UnixMilli() // if the first hint is unreadable
 	for created := range h.times(q.host, q.segments[0], q.offset) {
 		q.oldest = created
@@ -274,7 +283,7 @@ func (h *Hints) flushed(q *queue, buffer []byte, skips int, err error) (kept boo
 	case err != nil:
 		h.opts.Log.Error("cannot write hints; the node needs repair", "node", q.host.String(), "bytes", len(buffer),
 			"error", err)
-		q.bytes -= int64(len(buffer))
+		q.shrinkLocked(int64(len(buffer)))
 		q.added -= int64(len(buffer))
 		for b := buffer; len(b) > 0; {
 			r, size, _, err := parseRecord(b)

@@ -659,6 +659,7 @@ func TestTruncateWithUnwritableDirectory(t *testing.T) {
 		if err := m.hints.Truncated(t.Context(), id); err != nil {
 			t.Errorf("without hints: %v", err)
 		}
+		time.Sleep(time.Millisecond)
 		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
 		synctest.Wait()
 		m.hints.Forget()
@@ -795,4 +796,78 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 			t.Errorf("the tables that need repair are %v, want only %v", missed, id)
 		}
 	})
+}
+
+// TestHintBehindTruncationIsRefused: a node that truncates late cannot deliver a write that began between the TRUNCATE
+// and then, so it must not claim to have stored it.
+func TestHintBehindTruncationIsRefused(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
+		if err := m.hints.Truncated(t.Context(), id); err != nil {
+			t.Fatal(err)
+		}
+		for table, want := range map[string]bool{"t": false, "u": true} {
+			kept := make(chan bool, 1)
+			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, table), time.Minute, func(ok bool) { kept <- ok })
+			if got := <-kept; got != want {
+				t.Errorf("table %s: kept is %v", table, got)
+			}
+		}
+		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
+			t.Errorf("the tables that need repair are %v, want %v", missed, id)
+		}
+	})
+}
+
+// failOnce makes the disk fail the next operation of a kind on a segment.
+func (m *member) failOnce(kind vfstest.OpKind, err error) {
+	var failed atomic.Bool
+	synctest.Wait()
+	m.hints.notesMu.Lock()
+	defer m.hints.notesMu.Unlock()
+	m.hints.opts.FS = vfstest.NewFaulty(m.fs, func(op vfstest.Op) vfstest.Fault {
+		if op.Kind == kind && strings.HasSuffix(op.Name, segmentSuffix) && !failed.Swap(true) {
+			return vfstest.Fault{Err: err}
+		}
+		return vfstest.Fault{}
+	})
+}
+
+// TestEmptyQueueHasNoAge: the age of a queue holds back all repair watermarks, and closes the hint window.
+func TestEmptyQueueHasNoAge(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
+		check := func(after string) {
+			time.Sleep(time.Minute)
+			if f := m.hints.Hosts()[0]; !f.Oldest.IsZero() || f.Segments > 0 {
+				t.Errorf("after %s: %+v", after, f)
+			}
+		}
+		m.failOnce(vfstest.OpCreate, syscall.ENOSPC)
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+		check("a failed write")
+		m.end()
+		for _, number := range []uint64{5, 6} {
+			name := "/hints/" + segmentName(hostID(1), number)
+			if err := vfs.WriteFile(m.fs, name, appendHeader(nil, hostID(1))); err != nil {
+				t.Fatal(err)
+			}
+		}
+		m.start()
+		check("a start with empty segments")
+	})
+}
+
+func TestSegmentSurvivesFailedOpen(t *testing.T) {
+	for _, err := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES} {
+		withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
+			m.failOnce(vfstest.OpOpenRead, err)
+			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+			s.mu.Lock()
+			s.dead[hostID(1)] = false
+			s.mu.Unlock()
+			time.Sleep(time.Minute)
+			if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
+				t.Errorf("%v: %d hints were delivered, want 1", err, got)
+			}
+		})
+	}
 }

@@ -6,6 +6,7 @@ import (
 	"helenus/internal/assert"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/store/row"
 )
 
 // A TRUNCATE is recorded in the metadata (meta.Truncation). Each node removes the data before it starts to use the
@@ -76,16 +77,42 @@ func (r *Replica) CheckRead(planned meta.Epoch, id schema.TableID) error {
 	return nil
 }
 
-// checkTruncation refuses a write that was planned before one of its tables was truncated.
+// checkTruncation refuses a write that was planned before one of its tables was truncated. That includes the
+// tables of a batch that it adds to the batchlog, because the replay would use a newer epoch.
 func (r *Replica) checkTruncation(w *LocalWrite) (err error) {
 	if w.Epoch >= r.LastTruncation() {
 		return nil
 	}
-	eachPartition(w.Mutation, func(id schema.TableID, _ []byte) {
+	check := func(id schema.TableID, _ []byte) {
 		if r.TruncatedSince(id, w.Epoch) {
 			err = Failed(ReasonStale, "table %s was truncated after epoch %d, in which the write was planned", id,
 				w.Epoch)
 		}
-	})
+	}
+	eachPartition(w.Mutation, check)
+	eachBatchedPartition(r.truncations(), w.Mutation, check)
 	return err
+}
+
+// eachBatchedPartition visits the partitions of the batches that a mutation adds to system.batches. It skips malformed
+// updates, which the store reports.
+func eachBatchedPartition(s *meta.State, mutation []byte, visit func(id schema.TableID, key []byte)) {
+	t := s.Schema.Find("system", "batches")
+	m := row.ReadMutation(mutation)
+	for update, ok := m.Next(); ok && t != nil; update, ok = m.Next() {
+		var u row.Update
+		if id, _, err := row.PeekUpdate(update); err != nil || id != t.ID || u.Reset(update, t, s.Partitioner) != nil {
+			continue
+		}
+		for un, err := u.Next(); un != nil && err == nil; un, err = u.Next() {
+			if un.Row == nil {
+				continue
+			}
+			for _, cell := range un.Row.Cells {
+				if int(cell.Column) == t.Column("mutations").Position {
+					eachPartition(cell.Value, visit)
+				}
+			}
+		}
+	}
 }
