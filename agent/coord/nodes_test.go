@@ -168,23 +168,23 @@ type listedHints struct {
 }
 
 // Store implements Hints.
-func (h *listedHints) Store(to helenus.HostID, _ *meta.State, mutation []byte, age time.Duration) bool {
+func (h *listedHints) Store(to helenus.HostID, _ *meta.State, mutation []byte, began time.Time) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.off {
 		return false
 	}
 	h.count[to]++
-	h.ages = append(h.ages, age)
+	h.ages = append(h.ages, time.Since(began))
 	h.kept[to] = append(h.kept[to], append([]byte(nil), mutation...))
 	return true
 }
 
 // StoreSynced implements Hints.
 func (h *listedHints) StoreSynced(
-	to helenus.HostID, state *meta.State, mutation []byte, age time.Duration, done func(bool),
+	to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(bool),
 ) {
-	done(h.Store(to, state, mutation, age))
+	done(h.Store(to, state, mutation, began))
 }
 
 func (h *listedHints) of(id helenus.HostID) int {

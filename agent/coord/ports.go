@@ -19,12 +19,12 @@ type Liveness interface {
 // Hints store writes for replicas that are down (hinted handoff).
 type Hints interface {
 	// Store keeps a mutation until it can be delivered to a node. It returns false if the node has been down for too
-	// long, or if hints are disabled or full. age is the time since the write started. It dates the hint, so that the
+	// long, or if hints are disabled or full. began is when the write started. It dates the hint, so that the
 	// hint is refused if the table was truncated after that start. Store copies mutation and does not block.
-	Store(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration) bool
+	Store(to helenus.HostID, state *meta.State, mutation []byte, began time.Time) bool
 	// StoreSynced is like Store, but calls done once, when the hint is durable or has been refused. done may be called
 	// before StoreSynced returns, and must not block.
-	StoreSynced(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration, done func(kept bool))
+	StoreSynced(to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(kept bool))
 }
 
 // Proximity ranks nodes by their latency (the dynamic snitch).

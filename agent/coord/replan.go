@@ -87,6 +87,9 @@ func (c *Coordinator) retryWrite(w *Write, err error) bool {
 			w.finish(c)
 			return
 		}
+		if w.logged && w.State.Epoch < s.LastTruncation() {
+			w.logged, w.settled = false, nil // the truncation may have removed its rows from the batchlog
+		}
 		w.State = s
 		w.Trace.Event("Replanning the write: its replicas have changed")
 		c.startWrite(w)

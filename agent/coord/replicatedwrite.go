@@ -331,7 +331,8 @@ func (op *replicatedWrite) hintDead() {
 
 func (op *replicatedWrite) hintCopy(x *replicaCopy) {
 	if h := op.c.opts.Hints; h != nil && x.node.HostID != op.c.opts.Self && op.origin.isHinted() {
-		if hint := op.hintFor(x); hint != nil && h.Store(x.node.HostID, op.state, hint, op.age()) && op.trace != nil {
+		began, hint := op.startTime(), op.hintFor(x)
+		if hint != nil && h.Store(x.node.HostID, op.state, hint, began) && op.trace != nil {
 			op.trace.Event("Stored a hint for " + x.node.Endpoint.Addr().String())
 		}
 	}
@@ -354,12 +355,14 @@ func (op *replicatedWrite) hintFor(x *replicaCopy) []byte {
 	}
 }
 
-// age returns how long ago the write began.
-func (op *replicatedWrite) age() time.Duration {
+// startTime returns when the write began, by the node's clock. Call it before hintFor, so that a truncation which
+// hintFor has not seen is later than the hint.
+func (op *replicatedWrite) startTime() time.Time {
 	if op.late != 0 {
-		return op.c.opts.Clock.Now().Sub(time.UnixMilli(op.late))
+		return time.UnixMilli(op.late)
 	}
-	return op.c.deadlines.now() - op.began
+	age := op.c.deadlines.now() - op.began
+	return op.c.opts.Clock.Now().Add(-age)
 }
 
 // hintForAny stores a hint for a write at ANY, where a durable hint counts as an acknowledgement.
@@ -369,16 +372,16 @@ func (op *replicatedWrite) hintForAny(x *replicaCopy, err error) {
 		op.countAndComplete(x, err)
 		return
 	}
-	hint := op.hintFor(x)
+	began, hint := op.startTime(), op.hintFor(x)
 	var stored error // the outcome once the hint is durable
-	if len(hint) < len(x.payload) && !op.readEarlier {
-		stored = errStale // the client may have sent the write after the TRUNCATE
+	if !op.readEarlier && (len(hint) < len(x.payload) || op.c.isStale(err)) {
+		stored = errStale // the client may have sent the write after a TRUNCATE
 	}
 	if hint == nil {
 		op.countAndComplete(x, stored)
 		return
 	}
-	h.StoreSynced(x.node.HostID, op.state, hint, op.age(), func(kept bool) {
+	h.StoreSynced(x.node.HostID, op.state, hint, began, func(kept bool) {
 		if kept {
 			err = stored
 		}
@@ -443,7 +446,7 @@ func (o *ownCopyWrite) WriteDone(*replica.LocalWrite) {
 	op, err := o.op, o.local.Err
 	op.c.opts.Panics.Note(err, "store")
 	if h := op.c.opts.Hints; h != nil && err != nil && op.needsOwnRepair(replica.ReasonOf(err)) {
-		h.Store(op.c.opts.Self, op.state, op.copies[o.index].payload, op.age()) // only records the missed write
+		h.Store(op.c.opts.Self, op.state, op.copies[o.index].payload, op.startTime()) // only records the missed write
 	}
 	op.settleCopy(&op.copies[o.index], err)
 	op.mu.Lock()

@@ -273,3 +273,77 @@ func TestWriteFromTruncatingCoordinator(t *testing.T) {
 		t.Run(name, func(t *testing.T) { run(t, s, check) })
 	}
 }
+
+// A TRUNCATE removes a batch's rows from the batchlog, so a batch that is planned again needs a new entry.
+func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
+	run(t, spec{places: "dc2/r1 dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "dc1:1"}}, func(c *nodes) {
+		n, first, second := c.all[0], c.key(1), c.key(2)
+		n.hints.off = true
+		finish := c.truncateAt(1)
+		time.AfterFunc(100*time.Millisecond, func() {
+			if err := n.coord.batchlog.Truncated(c.Context(), c.table("ks").ID); err != nil {
+				c.Error(err)
+			}
+			c.isolate(2, true)
+			finish()
+		})
+		if err := c.batch(0, helenus.One, first, second); err == nil {
+			c.Fatal("the batch has reached an isolated replica")
+		}
+		time.Sleep(time.Minute) // until the connection has dropped the request
+		c.isolate(2, false)
+		time.Sleep(time.Minute)
+		if err := n.coord.batchlog.Replay(c.Context(), 0); err != nil {
+			c.Fatal(err)
+		}
+		if a, b := c.holders("ks", first), c.holders("ks", second); a != "1" || b != "2" {
+			c.Errorf("nodes %q have the first row, and nodes %q the second", a, b)
+		}
+	})
+}
+
+// The coordinator discards its hints when it catches up, so they must not acknowledge a write that replicas reject.
+func TestAnyFromCoordinatorThatMissedTruncate(t *testing.T) {
+	run(t, spec{places: "dc2/r1 dc1/r1", keyspaces: map[string]string{"ks": "dc1:1"}, hinted: true}, func(c *nodes) {
+		finish := c.truncateAt(1)
+		w, owner := c.newWrite(helenus.Any, "ks", rowText(1, 5, "x"))
+		c.all[0].coord.Write(w)
+		time.Sleep(100 * time.Millisecond)
+		finish()
+		<-owner.done
+		time.Sleep(time.Minute)
+		if holders := c.holders("ks", 1); w.Err != nil || holders != "1" {
+			c.Errorf("nodes %q have the row; error: %v", holders, w.Err)
+		}
+	})
+}
+
+// stalledHints calls stall before it stores a hint.
+type stalledHints struct {
+	Hints
+	stall func()
+}
+
+func (h stalledHints) Store(to helenus.HostID, s *meta.State, mutation []byte, began time.Time) bool {
+	h.stall()
+	return h.Hints.Store(to, s, mutation, began)
+}
+
+func TestTruncateOvertakesStoringOfHint(t *testing.T) {
+	s := three
+	s.hinted = true
+	run(t, s, func(c *nodes) {
+		n := c.all[0]
+		c.setDead(2, true)
+		n.coord.opts.Hints = stalledHints{n.kept, func() { c.truncateAt(0)() }}
+		commit, owner := c.newWrite(helenus.Quorum, "ks", rowText(1, 5, "x"))
+		commit.Type = helenus.WriteCAS // which is not planned again
+		n.coord.Write(commit)
+		<-owner.done
+		c.setDead(2, false)
+		time.Sleep(time.Minute)
+		if holders := c.holders("ks", 1); holders != "" {
+			c.Errorf("nodes %s have the row", holders)
+		}
+	})
+}

@@ -140,23 +140,23 @@ func Open(opts Options) (*Hints, error) {
 // Stats returns the live counters.
 func (h *Hints) Stats() *Stats { return &h.stats }
 
-// Store stores a hint for a node; age is the time since the write began. It copies mutation and does not block. If it
+// Store stores a hint for a node; began is when the write started. It copies mutation and does not block. If it
 // returns false the hint was not stored, and the node, if it is a member, is marked as needing a repair.
-func (h *Hints) Store(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration) bool {
-	return h.store(to, state, mutation, age, nil)
+func (h *Hints) Store(to helenus.HostID, state *meta.State, mutation []byte, began time.Time) bool {
+	return h.store(to, state, mutation, began.UnixMilli(), nil)
 }
 
 // StoreSynced is like Store, and calls done once when the hint is durable, or with false if it was not stored or
 // this node is leaving the cluster. done must not block.
 func (h *Hints) StoreSynced(
-	to helenus.HostID, state *meta.State, mutation []byte, age time.Duration, done func(kept bool),
+	to helenus.HostID, state *meta.State, mutation []byte, began time.Time, done func(kept bool),
 ) {
-	if !h.store(to, state, mutation, age, done) {
+	if !h.store(to, state, mutation, began.UnixMilli(), done) {
 		done(false)
 	}
 }
 
-func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age time.Duration, done func(bool)) bool {
+func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, began int64, done func(bool)) bool {
 	n := state.Node(to)
 	if n == nil {
 		return false
@@ -168,7 +168,6 @@ func (h *Hints) store(to helenus.HostID, state *meta.State, mutation []byte, age
 	s := h.opts.Settings()
 	alive := h.opts.Liveness.Alive(to)
 	now := h.opts.Now()
-	began := now.Add(-age).UnixMilli()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	q := h.queueLocked(to)

@@ -155,17 +155,19 @@ func (h *Hints) findSegments() error {
 		q.segments = append(q.segments, &segment{number: number, size: info.Size})
 	}
 	for _, q := range h.queues {
-		h.restoreQueue(q)
+		if err := h.restoreQueue(q); err != nil {
+			return fmt.Errorf("hint: %w; check the file's permissions and the limit on open files", err)
+		}
 	}
 	return nil
 }
 
 // restoreQueue computes a queue's size and hint times from its segment files when the node starts.
-func (h *Hints) restoreQueue(q *queue) {
+func (h *Hints) restoreQueue(q *queue) error {
 	noted := q.number
 	if len(q.segments) == 0 {
 		q.offset = segmentHeader
-		return
+		return nil
 	}
 	if q.segments[0].number != noted {
 		q.offset = segmentHeader
@@ -177,10 +179,13 @@ func (h *Hints) restoreQueue(q *queue) {
 	q.offset = min(q.offset, max(segmentHeader, q.segments[0].size)) // the file may have lost its end
 	if q.bytes -= q.offset - segmentHeader; q.bytes == 0 {
 		q.skipLocked()
-		return
+		return nil
 	}
 	q.oldest = h.opts.Now().UnixMilli() // if the first hint is unreadable
-	for created := range h.times(q.host, q.segments[0], q.offset) {
+	for created, err := range h.times(q.host, q.segments[0], q.offset) {
+		if err != nil {
+			return err
+		}
 		q.oldest = created
 		break
 	}
@@ -188,7 +193,10 @@ func (h *Hints) restoreQueue(q *queue) {
 	q.earliest = 1 // The earliest time is unknown without reading all hints, so assume the oldest possible one.
 	_, bounded := h.truncated[earlierSegments]
 	for _, s := range slices.Backward(q.segments) {
-		for created := range h.times(q.host, s, segmentHeader) {
+		for created, err := range h.times(q.host, s, segmentHeader) {
+			if err != nil {
+				return err
+			}
 			q.newest = max(q.newest, created)
 		}
 		if bounded && q.newest != 0 {
@@ -196,20 +204,24 @@ func (h *Hints) restoreQueue(q *queue) {
 		}
 	}
 	q.newest = max(q.newest, q.oldest)
+	return nil
 }
 
-// times yields the times of a segment's hints from an offset on. It ends at a hint that cannot be read, and leaves it
-// to the delivery to report the error.
-func (h *Hints) times(host helenus.HostID, s *segment, offset int64) iter.Seq[int64] {
-	return func(yield func(int64) bool) {
+// times yields the times of a segment's hints from an offset on. It ends silently at a damaged hint, as the delivery
+// will. It yields an error if the segment cannot be opened now, but could be delivered later.
+func (h *Hints) times(host helenus.HostID, s *segment, offset int64) iter.Seq2[int64, error] {
+	return func(yield func(int64, error) bool) {
 		r, err := h.openReader(host, s, offset, s.size)
 		if err != nil {
+			if mayOpenLater(err) {
+				yield(0, err)
+			}
 			return
 		}
 		defer r.file.Close()
 		for {
 			rec, size, err := r.next()
-			if err != nil || !yield(rec.created) {
+			if err != nil || !yield(rec.created, nil) {
 				return
 			}
 			r.offset += int64(size)

@@ -407,7 +407,7 @@ func (s *story) store(d *datadriven.TestData) string {
 	kept, from := 0, number(d, "from", 1)
 	to := number(d, "to", from)
 	for i := from; i <= to; i++ {
-		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.State(), s.mutation(i, tables...), age) {
+		if s.all[0].hints.Store(hostID(number(d, "for", 1)), s.State(), s.mutation(i, tables...), s.now().Add(-age)) {
 			kept++
 		}
 	}
@@ -486,10 +486,10 @@ func TestHintAfterShutdown(t *testing.T) {
 			m.end()
 		}
 		h := s.all[0].hints
-		if h.Store(hostID(1), s.State(), s.mutation(1, "t"), 0) {
+		if h.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now()) {
 			t.Error("it is taken")
 		}
-		h.StoreSynced(hostID(1), s.State(), s.mutation(2, "t"), 0, func(kept bool) {
+		h.StoreSynced(hostID(1), s.State(), s.mutation(2, "t"), s.now(), func(kept bool) {
 			if kept {
 				t.Error("it is kept")
 			}
@@ -520,7 +520,7 @@ func TestCrash(t *testing.T) {
 			for range 3 {
 				first := next
 				for range 1 + rng.IntN(30) {
-					s.all[0].hints.Store(hostID(1), s.State(), s.mutation(next, "t"), 0)
+					s.all[0].hints.Store(hostID(1), s.State(), s.mutation(next, "t"), s.now())
 					next++
 				}
 				if rng.IntN(2) == 0 {
@@ -573,7 +573,7 @@ func TestStoreSynced(t *testing.T) {
 		var told []bool
 		began := time.Now()
 		store := func(to int) {
-			s.all[0].hints.StoreSynced(hostID(to), s.State(), s.mutation(1, "t"), 0,
+			s.all[0].hints.StoreSynced(hostID(to), s.State(), s.mutation(1, "t"), s.now(),
 				func(kept bool) { told = append(told, kept) })
 			synctest.Wait()
 		}
@@ -616,7 +616,7 @@ func TestTruncateDuringFirstFlush(t *testing.T) {
 			return vfstest.Fault{}
 		})
 		kept := make(chan bool, 1)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(ok bool) { kept <- ok })
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(ok bool) { kept <- ok })
 		synctest.Wait()
 		if err := m.hints.Truncated(t.Context(), s.State().Schema.Find("ks", "u").ID); err != nil || !<-kept {
 			t.Errorf("the hint was not stored, or the truncation has failed: %v", err)
@@ -660,7 +660,7 @@ func TestTruncateWithUnwritableDirectory(t *testing.T) {
 			t.Errorf("without hints: %v", err)
 		}
 		time.Sleep(time.Millisecond)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 		synctest.Wait()
 		m.hints.Forget()
 		if err := m.hints.Truncated(t.Context(), id); !errors.Is(err, syscall.EROFS) {
@@ -672,7 +672,7 @@ func TestTruncateWithUnwritableDirectory(t *testing.T) {
 // TestLostNotesAfterTruncate: the time of a truncation in the metadata is that of another node's clock.
 func TestLostNotesAfterTruncate(t *testing.T) {
 	withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
-		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), 0)
+		m.hints.Store(hostID(1), s.State(), s.mutation(1, "t"), s.now())
 		s.apply(meta.Truncate{Table: id, Millis: s.now().Add(-time.Second).UnixMilli()})
 		m.end()
 		if err := m.fs.Remove("/hints/" + notesName); err != nil {
@@ -681,7 +681,7 @@ func TestLostNotesAfterTruncate(t *testing.T) {
 		s.dead[hostID(1)] = false
 		m.start()
 		time.Sleep(time.Second)
-		m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), 0)
+		m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now())
 		time.Sleep(5 * time.Second)
 		if got := s.all[1].hints.Stats().Received.Load(); got != 1 {
 			t.Errorf("%d hints were delivered, want only the new one", got)
@@ -709,7 +709,7 @@ func TestTruncateAfterClockWasSetBack(t *testing.T) {
 			withAbsentNode(t, func(t *testing.T, s *story, m *member, id schema.TableID) {
 				store := func(n int, age time.Duration) {
 					for i := range n {
-						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), age, func(bool) {})
+						m.hints.StoreSynced(hostID(1), s.State(), s.mutation(i, "t"), s.now().Add(-age), func(bool) {})
 						time.Sleep(time.Second)
 					}
 				}
@@ -756,7 +756,7 @@ func TestTruncationOutlivesOlderHints(t *testing.T) {
 					t.Fatal(err)
 				}
 				m.start()
-				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+				m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 				time.Sleep(time.Second)
 				if err := m.hints.Truncated(t.Context(), id); err != nil {
 					t.Fatal(err)
@@ -764,7 +764,7 @@ func TestTruncationOutlivesOlderHints(t *testing.T) {
 				m.end()
 				time.Sleep(2 * ageMax)
 				m.start()
-				m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), 0)
+				m.hints.Store(hostID(1), s.State(), s.mutation(2, "t"), s.now())
 				time.Sleep(time.Minute)
 				s.mu.Lock()
 				s.dead[hostID(1)] = false
@@ -789,7 +789,7 @@ func TestRepairClearsLossDespiteDroppedWrites(t *testing.T) {
 		m.hints.NoteLoss()
 		repaired := s.now().Add(time.Second)
 		time.Sleep(time.Minute)
-		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), 0)
+		m.hints.Store(hostID(0), s.State(), s.mutation(1, "t"), s.now())
 		m.hints.Repaired(hostID(0), schema.TableID{}, repaired)
 		m.hints.Repaired(hostID(0), id, repaired)
 		if missed := m.hints.Hosts()[0].Missed; len(missed) != 1 || missed[0].Table != id {
@@ -807,7 +807,8 @@ func TestHintBehindTruncationIsRefused(t *testing.T) {
 		}
 		for table, want := range map[string]bool{"t": false, "u": true} {
 			kept := make(chan bool, 1)
-			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, table), time.Minute, func(ok bool) { kept <- ok })
+			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, table), s.now().Add(-time.Minute),
+				func(ok bool) { kept <- ok })
 			if got := <-kept; got != want {
 				t.Errorf("table %s: kept is %v", table, got)
 			}
@@ -842,7 +843,7 @@ func TestEmptyQueueHasNoAge(t *testing.T) {
 			}
 		}
 		m.failOnce(vfstest.OpCreate, syscall.ENOSPC)
-		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 		check("a failed write")
 		m.end()
 		for _, number := range []uint64{5, 6} {
@@ -860,7 +861,7 @@ func TestSegmentSurvivesFailedOpen(t *testing.T) {
 	for _, err := range []error{syscall.EMFILE, syscall.ENFILE, syscall.ENOMEM, syscall.EACCES} {
 		withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
 			m.failOnce(vfstest.OpOpenRead, err)
-			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), 0, func(bool) {})
+			m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
 			s.mu.Lock()
 			s.dead[hostID(1)] = false
 			s.mu.Unlock()
@@ -870,4 +871,16 @@ func TestSegmentSurvivesFailedOpen(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A TRUNCATE needs the time of the newest hint, so the node must not start without having read it.
+func TestStartNeedsReadableSegments(t *testing.T) {
+	withAbsentNode(t, func(t *testing.T, s *story, m *member, _ schema.TableID) {
+		m.hints.StoreSynced(hostID(1), s.State(), s.mutation(1, "t"), s.now(), func(bool) {})
+		m.end()
+		m.failOnce(vfstest.OpOpenRead, syscall.EACCES)
+		if _, err := Open(m.hints.opts); !errors.Is(err, syscall.EACCES) {
+			t.Errorf("got %v", err)
+		}
+	})
 }

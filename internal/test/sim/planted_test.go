@@ -223,6 +223,8 @@ var plants = []plant{
 		[]edit{{"agent/replica/truncate.go", "eachPartition(cell.Value, visit)", ""}}},
 	{"a truncated hint acknowledges a write", "hints", "agent/coord:^TestWriteFromTruncatingCoordinator$",
 		[]edit{{"agent/coord/replicatedwrite.go", "stored = errStale", "stored = nil"}}},
+	{"a replanned batch is not logged", "hints", "agent/coord:^TestBatchIsLoggedAgainAfterTruncate$",
+		[]edit{{"agent/coord/replan.go", "w.logged, w.settled = false, nil", ""}}},
 	{"only bytes limit a batch of hints", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$",
 		[]edit{{"agent/hint/deliver.go", "len(d.moved) < d.window", "len(d.moved) < batchHintsMax"}}},
 	{"forwarded hints multiply", "hints", "internal/test/sim:^TestHintsOfHotViewPartition$/movement",
