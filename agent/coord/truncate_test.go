@@ -280,14 +280,16 @@ func TestBatchIsLoggedAgainAfterTruncate(t *testing.T) {
 		n, first, second := c.all[0], c.key(1), c.key(2)
 		n.hints.off = true
 		finish := c.truncateAt(1)
-		time.AfterFunc(100*time.Millisecond, func() {
-			if err := n.coord.batchlog.Truncated(c.Context(), c.table("ks").ID); err != nil {
-				c.Error(err)
-			}
-			c.isolate(2, true)
-			finish()
-		})
-		if err := c.batch(0, helenus.One, first, second); err == nil {
+		result := make(chan error, 1)
+		go func() { result <- c.batch(0, helenus.One, first, second) }()
+		time.Sleep(100 * time.Millisecond)
+		synctest.Wait()
+		if err := n.coord.batchlog.Truncated(c.Context(), c.table("ks").ID); err != nil {
+			c.Error(err)
+		}
+		c.isolate(2, true)
+		finish()
+		if <-result == nil {
 			c.Fatal("the batch has reached an isolated replica")
 		}
 		time.Sleep(time.Minute) // until the connection has dropped the request
