@@ -41,11 +41,12 @@ type group struct {
 type submission struct {
 	prop      *proposal
 	answer    func(*outcome)
-	confirmed bool // a ReadIndex request has been sent for it
+	firstRead uint64 // the number of the first ReadIndex request after its arrival
 }
 
+// readState is the last ReadIndex request that a quorum has confirmed.
 type readState struct {
-	asked, index uint64 // index is 0 until leadership is confirmed
+	asked, index uint64 // the request's number, and the commit index at its time
 }
 
 const (

@@ -2,6 +2,7 @@ package metalog
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 
@@ -15,15 +16,28 @@ var errTooManyProposals = helenus.Errorf(helenus.CodeOverloaded,
 	"%d metadata changes are already pending: try again later",
 	submissionsMax)
 
+// submit queues a proposal. A retry never adds to the queue: proposers retry because the queue is long, and their
+// copies would keep it long.
 func (g *group) submit(prop *proposal, answer func(*outcome)) {
+	queued := slices.IndexFunc(g.queue, func(s submission) bool { return s.prop.ID == prop.ID })
 	switch {
 	case g.node.BasicStatus().RaftState != raft.StateLeader:
 		answer(g.p.redirect())
+	case g.isCommitted(prop):
+		answer(g.p.outcomeOf(nil))
+	case queued >= 0:
+		g.queue[queued].answer(g.p.redirect()) // ends the request that has timed out
+		g.queue[queued].answer = answer
 	case len(g.queue) >= submissionsMax:
 		answer(g.p.outcomeOf(errTooManyProposals))
 	default:
-		g.queue = append(g.queue, submission{prop: prop, answer: answer})
+		g.queue = append(g.queue, submission{prop: prop, answer: answer, firstRead: g.asked + 1})
 	}
+}
+
+func (g *group) isCommitted(prop *proposal) bool {
+	_, found, _ := g.p.l.published.Load().history.find(prop.ID, prop.Base)
+	return found
 }
 
 // pump processes the queued proposals in order, until one of them has to wait for raft.
@@ -57,14 +71,13 @@ func (g *group) pump() {
 }
 
 // confirm reports whether raft has confirmed that this node was still the leader after the proposal arrived, and this
-// node has applied everything that was committed by then. The first call for a proposal sends the ReadIndex request and
-// returns false.
+// node has applied everything that was committed by then. It sends a ReadIndex request if none has been sent since that
+// arrival, so one request serves all proposals that are queued at the time.
 func (g *group) confirm(head *submission) bool {
-	if head.confirmed && g.read.asked == g.asked && g.read.index > 0 {
+	if g.read.asked >= head.firstRead {
 		return g.applied >= g.read.index
 	}
-	if !head.confirmed {
-		head.confirmed = true
+	if g.asked < head.firstRead {
 		g.asked++
 		g.node.ReadIndex(readContext(g.asked))
 	}
@@ -86,8 +99,7 @@ func (g *group) settleProposed() {
 		return
 	}
 	g.proposed = 0
-	_, found, _ := g.p.l.published.Load().history.find(g.queue[0].prop.ID, g.queue[0].prop.Base)
-	if found {
+	if g.isCommitted(g.queue[0].prop) {
 		g.answerFirst(g.p.outcomeOf(nil))
 	}
 	// Otherwise another leader has taken that epoch, and this node will soon step down.

@@ -33,7 +33,8 @@ type bubbleNet struct {
 	sent    func(from *port, m wire.Message)                         // is called for each request
 	trace   hash.Hash
 	traffic map[helenus.Endpoint]*traffic
-	quiet   bool // no random delays, which cost time with a thousand nodes
+	quiet   bool          // no random delays, which cost time with a thousand nodes
+	delay   time.Duration // added to the random delay of each message
 }
 
 type traffic struct{ calls, bytes int }
@@ -47,7 +48,7 @@ func (n *bubbleNet) latency() time.Duration {
 	if n.quiet {
 		return time.Millisecond
 	}
-	return time.Millisecond + time.Duration(n.rnd.IntN(1e6))
+	return n.delay + time.Millisecond + time.Duration(n.rnd.IntN(1e6))
 }
 
 // testNode is a node of a test: its disk, and its log while it runs.

@@ -142,6 +142,9 @@ func (l *Log) proposeTo(
 	l.NotifyEpoch(to, a.value.Epoch)
 	if a.value.Verdict == elsewhere {
 		t.lastResult[id] = "responds but knows no leader"
+		if a.value.Leader != (helenus.HostID{}) {
+			t.lastResult[id] = fmt.Sprintf("names %s as the leader", a.value.Leader)
+		}
 		t.mayCommit = true
 		t.hint = a.value.Leader
 		return outcome{}, false

@@ -154,7 +154,8 @@ func (p *process) call(path string, in, out any) error {
 	defer resp.Body.Close()
 	// Accepted means that a job has started
 	if resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusAccepted {
-		return fmt.Errorf("%s: %s", path, resp.Status)
+		reason, _ := io.ReadAll(resp.Body) // the status is worth reporting without it
+		return fmt.Errorf("%s: %s: %s", path, resp.Status, bytes.TrimSpace(reason))
 	}
 	return json.NewDecoder(resp.Body).Decode(out)
 }
