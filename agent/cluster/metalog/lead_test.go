@@ -64,9 +64,7 @@ func TestEarlierConfirmationIsNotReused(t *testing.T) {
 		change.IfNotExists = true
 		b.commit(leader, change)
 		b.commit(leader, change)
-		b.net.mu.Lock()
-		b.net.cut = func(_, _ helenus.Endpoint) bool { return true }
-		b.net.mu.Unlock()
+		b.net.set(func(_, _ helenus.Endpoint) bool { return true })
 		if _, err := b.nodes[leader].log.Commit(b.t.Context(), change); err == nil {
 			b.t.Error("the leader has responded without a quorum")
 		}
