@@ -198,7 +198,7 @@ func (r *largeReader) nearest() (n ref, isMark bool) {
 }
 
 // enterSlice seeks to the first row of the slice. If a range deletion extends into the slice, it returns the marker
-// that opened it.
+// that opened it. It may first return a marker that closes the deletion of the previous slice.
 func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	r.inside = true
 	near, _ := r.ends()
@@ -220,6 +220,12 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 		}
 	}
 	if edge != 0 && (r.lastMark == 0 || r.ahead(r.marks.order(r.lastMark), r.marks.order(edge))) {
+		if !r.open.IsLive() && r.nextMarker() != edge {
+			// The deletion that was open in the previous slice ends before edge. Left open, it would also cover the rows
+			// in between, and read repair would delete them. The next call enters the slice again.
+			r.inside = false
+			return r.closeOpenDeletion()
+		}
 		r.mark = r.step(r.marks, edge)
 		return r.applyMarker(edge)
 	}
@@ -297,19 +303,26 @@ func (r *largeReader) change(n ref, next row.Deletion) *row.Unfiltered {
 	return &r.u
 }
 
-// closeOpenDeletion is called after the last slice. If a range deletion is still open, it returns a marker that closes
-// it. The marker lies at the next marker node, not at the bound of the slice.
+// closeOpenDeletion is called after a slice. If a range deletion is still open, it returns a marker that closes it. The
+// marker lies at the next marker node, not at the bound of the slice.
 func (r *largeReader) closeOpenDeletion() (*row.Unfiltered, error) {
 	if r.open.IsLive() {
 		return nil, nil
 	}
-	for n := r.step(r.marks, r.lastMark); n != 0; n = r.step(r.marks, n) {
-		if r.exists(n) {
-			return r.change(n, row.Live()), nil
-		}
+	if n := r.nextMarker(); n != 0 {
+		return r.change(n, row.Live()), nil
 	}
 	r.open = row.Live()
 	return nil, nil
+}
+
+// nextMarker returns the first marker node after r.lastMark that has not been removed, or 0 if there is none.
+func (r *largeReader) nextMarker() ref {
+	n := r.step(r.marks, r.lastMark)
+	for n != 0 && !r.exists(n) {
+		n = r.step(r.marks, n)
+	}
+	return n
 }
 
 // Close implements row.Partition.

@@ -198,6 +198,16 @@ func comparePartition(
 		if p, err = m.Get(table, k, c.Filter); err != nil {
 			t.Fatal(err)
 		}
+		// A range tombstone that is too wide would delete other rows, if read repair wrote it to another replica.
+		got, _ = rowtest.Print(nil, table, row.Merge(reversed, merged(reversed), p))
+		p.Close()
+		if string(got) != string(want) {
+			t.Fatalf("seed %d, reversed %v: merging slices %x into the partition gives\n%s\nwant\n%s", seed, reversed,
+				c.Filter.Slices, got, want)
+		}
+		if p, err = m.Get(table, k, c.Filter); err != nil {
+			t.Fatal(err)
+		}
 		half := ks[len(ks)/2:]
 		var extra []row.Partition
 		for _, kept := range half {

@@ -430,7 +430,9 @@ func (p *partition) boundMarker(at []byte, before, after row.Deletion) *row.Unfi
 		return nil
 	}
 	const behind = 0x60 // the last byte of a bound that sorts after all rows with its prefix
-	p.marker = row.Marker{Bound: row.Clustering{Order: at}, Before: before, After: after,
+	// The bound has no clustering values. A Size of 0 would put it at the edge of the partition, and read repair would
+	// then delete all rows on that side.
+	p.marker = row.Marker{Bound: row.Clustering{Order: at}, Size: row.NoSize, Before: before, After: after,
 		AfterPrefix: len(at) > 0 && at[len(at)-1] == behind}
 	p.clip = row.Unfiltered{Marker: &p.marker}
 	return &p.clip

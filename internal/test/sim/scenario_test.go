@@ -157,6 +157,13 @@ func (r *testCluster) die(nodes ...*Node) {
 	r.RunFor(convicted)
 }
 
+// flush flushes keyspace ks on the given nodes.
+func (r *testCluster) flush(nodes ...*Node) {
+	for _, n := range nodes {
+		r.operate(n, "/flush", `{"keyspace": "ks"}`)
+	}
+}
+
 // stop shuts nodes down gracefully, which notifies their peers.
 func (r *testCluster) stop(nodes ...*Node) {
 	for _, n := range nodes {
