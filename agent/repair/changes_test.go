@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"strings"
 	"testing"
+	"time"
 
 	"helenus/internal/token"
 	"helenus/store/repairhash"
@@ -13,6 +14,10 @@ import (
 )
 
 const singleRows, singleBytes = 400, 3000 // enough for saved hashes
+
+// blockReadMax is what a repair of one row of a large partition may read from three replicas: the first block of each,
+// and the half of another.
+const blockReadMax = 3 * (rowsBytesMax + rowsBytesMax/2)
 
 // fillSingle gives all replicas the same file of table single, and repairs it.
 func (c *nodes) fillSingle() {
@@ -82,7 +87,7 @@ func TestMissedOverwrites(t *testing.T) {
 				}
 			}
 			got := c.repair(0, c.session())
-			if got.SentRows != missed || got.ReadBytes > missed*singleBytes*4 {
+			if got.SentRows != missed || got.ReadBytes > 2*missed*singleBytes*int64(len(c.all)) {
 				t.Errorf("round %d: %+v", round, got)
 			}
 			c.mustBeEqual(fmt.Sprint("round ", round))
@@ -106,7 +111,8 @@ func TestChangesOfManyRanges(t *testing.T) {
 		for k := range missed {
 			c.put(1, singleRow(k, 6))
 		}
-		if got := c.repair(0, s); got.SentRows != 2*missed || got.ReadBytes > missed*singleBytes*4 {
+		got := c.repair(0, s)
+		if got.SentRows != 2*missed || got.ReadBytes > 2*missed*singleBytes*int64(len(c.all)) {
 			t.Errorf("%+v", got)
 		}
 		c.mustBeEqual("after the repair")
@@ -178,7 +184,7 @@ func TestChangedLargePartition(t *testing.T) {
 		c.flush(0, 1, 2)
 		c.repair(0, c.session())
 		c.put(1, "partition 0\nrow 500 v=new@6")
-		if got := c.repair(0, c.session()); got.SentRows != 2 || got.ReadBytes > 3*rowsBytesMax {
+		if got := c.repair(0, c.session()); got.SentRows != 2 || got.ReadBytes > blockReadMax {
 			t.Errorf("%+v", got)
 		}
 		c.mustBeEqual("after the repair")
@@ -206,4 +212,43 @@ func TestServesRelease030(t *testing.T) {
 			t.Errorf("changes %+v, tokens %+v, leaves %+v", changes, tokens, leaves)
 		}
 	})
+}
+
+// A replica's data can change after it was hashed, as when a client's read repairs it. Other replicas that had the same
+// hashes must be repaired all the same.
+func TestReplicaChangesAfterHashing(t *testing.T) {
+	for _, c := range []struct {
+		name      string
+		rows      int  // of the partition; with many, it is compared by blocks
+		forgotten bool // the replica no longer has its hashes when the coordinator asks for the leaves
+	}{
+		{"rows", 1, false},
+		{"blocks", 100, false},
+		{"leaves", 1, true},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			run(t, 3, func(cluster *nodes) {
+				for i, n := range cluster.all {
+					n.repairs.blockBytes = 10
+					for at := range c.rows {
+						cluster.put(i, fmt.Sprintf("partition 1\nrow %d live=5 v=%s@5", at, strings.Repeat("x", 20_000)))
+					}
+				}
+				deletion := fmt.Sprintf("partition 1\nrow 0 del=6/%d", time.Now().Unix())
+				cluster.put(2, deletion)
+				// The replicas hash in turn, so replicas 0 and 1 have responded when replica 2 begins.
+				cluster.all[2].repairs.opts.CheckLoad = func() error {
+					cluster.put(0, deletion)
+					if c.forgotten {
+						cluster.all[0].repairs.recent.forget()
+					}
+					return nil
+				}
+				s := cluster.session()
+				s.Parallel = OneByOne
+				cluster.repair(0, s)
+				cluster.mustBeEqual("after the repair")
+			})
+		})
+	}
 }

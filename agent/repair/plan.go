@@ -133,50 +133,34 @@ func segments(ranges []token.Range, sizes []size) (out []segment) {
 	return out
 }
 
-// difference is a set of ranges in which the replicas disagree in the same way. For example, if replicas 0 and 2 have
-// the same data and replica 1 has other data, groups is {{0, 2}, {1}}. Only one replica of each group needs to be read.
+// difference is the set of ranges of a segment in which the replicas disagree.
 type difference struct {
 	ranges          []token.Range   // in token order
 	leaves          []int           // the number of leaves in each range
-	groups          [][]int         // indexes into session.to
 	repairedByBlock map[string]bool // keys of partitions that were repaired block by block
 }
 
-// differences compares the leaf hashes of the replicas, where hashes[i] holds eight bytes per leaf for replica i. It
-// returns one difference for each way in which leaves split the replicas into groups, and merges adjacent leaves into
-// one range. Replicas with equal data may share one slice of hashes.
-func differences(grids []repairhash.Grid, hashes [][]byte) (out []*difference) {
-	known := map[string]*difference{}
-	class := make([]byte, len(hashes))
-	from := 0
+// differingLeaves compares the leaf hashes of the replicas, where hashes[i] holds eight bytes per leaf for replica i. It
+// merges adjacent leaves into one range. Replicas with equal data may share one slice of hashes.
+func differingLeaves(grids []repairhash.Grid, hashes [][]byte) *difference {
+	d := &difference{}
+	first := 0 // the index in hashes of the grid's first leaf
 	for i := range grids {
 		g := &grids[i]
-		var last *difference
-		begun := 0
-		for leaf := 0; leaf <= g.Leaves; leaf++ {
-			if last == nil {
-				leaf += equalLeaves(hashes, from+leaf, from+g.Leaves)
+		for leaf := 0; leaf < g.Leaves; {
+			leaf += equalLeaves(hashes, first+leaf, first+g.Leaves)
+			from := leaf
+			for leaf < g.Leaves && equalLeaves(hashes, first+leaf, first+leaf+1) == 0 {
+				leaf++
 			}
-			var at *difference
-			if leaf < g.Leaves && classify(class, hashes, from+leaf) {
-				if at = known[string(class)]; at == nil {
-					at = &difference{groups: grouped(class)}
-					known[string(class)] = at
-					out = append(out, at)
-				}
+			if leaf > from {
+				d.ranges = append(d.ranges, g.Of(from, leaf))
+				d.leaves = append(d.leaves, leaf-from)
 			}
-			if at == last {
-				continue
-			}
-			if last != nil {
-				last.ranges = append(last.ranges, g.Of(begun, leaf))
-				last.leaves = append(last.leaves, leaf-begun)
-			}
-			last, begun = at, leaf
 		}
-		from += g.Leaves
+		first += g.Leaves
 	}
-	return out
+	return d
 }
 
 // equalLeaves returns the number of consecutive leaves in [from, to), starting at from, on which all replicas agree.
@@ -195,51 +179,19 @@ func equalLeaves(hashes [][]byte, from, to int) int {
 	return len(first) / 8
 }
 
-// classify sets class[i] to the group of replica i for one leaf, numbering the groups in order of appearance. It
-// reports whether there is more than one.
-func classify(class []byte, hashes [][]byte, leaf int) (differ bool) {
-	next := byte(0)
-	for i := range hashes {
-		own := binary.BigEndian.Uint64(hashes[i][8*leaf:])
-		class[i] = next
-		for k := range i {
-			if binary.BigEndian.Uint64(hashes[k][8*leaf:]) == own {
-				class[i] = class[k]
-				break
-			}
-		}
-		if class[i] == next {
-			next++
-		}
-	}
-	return next > 1
-}
-
-func grouped(class []byte) (out [][]int) {
-	for i, c := range class {
-		if int(c) == len(out) {
-			out = append(out, nil)
-		}
-		out[c] = append(out[c], i)
-	}
-	return out
-}
-
 // subdivide splits the differing ranges of s into segments with finer leaves. It is used when each leaf of s holds so
 // many partitions that repairing whole leaves would transfer far more rows than differ.
-func subdivide(s *segment, of []*difference, partitions int64) (out []segment) {
+func subdivide(s *segment, d *difference, partitions int64) (out []segment) {
 	each := partitions/int64(s.leaves) + 1
 	var open segment
-	for _, d := range of {
-		for i, r := range d.ranges {
-			n := each * int64(d.leaves[i])
-			if open.leaves > 0 && open.leaves+int(n*leavesPerPartition) > leavesMax/2 {
-				out = append(out, open)
-				open = segment{}
-			}
-			open.depth = s.depth + 1
-			open.add(r, n, 0)
+	for i, r := range d.ranges {
+		n := each * int64(d.leaves[i])
+		if open.leaves > 0 && open.leaves+int(n*leavesPerPartition) > leavesMax/2 {
+			out = append(out, open)
+			open = segment{}
 		}
+		open.depth = s.depth + 1
+		open.add(r, n, 0)
 	}
 	return append(out, open)
 }

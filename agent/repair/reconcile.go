@@ -22,15 +22,14 @@ const (
 	sendingMax = 8         // mutations in flight; one of several times sendBytes counts as several
 )
 
-// reconcile reads the rows of one replica from each group, merges them, and sends each group the data that it lacks.
-func (x *session) reconcile(ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions) error {
-	return x.r.opts.Scheduler.Do(elastic.Repair, func() error { return x.sendDifferences(ctx, t, groups, sources) })
+// reconcile merges the rows of sources, which has one source for each replica, and sends each replica the data that it
+// lacks.
+func (x *session) reconcile(ctx context.Context, t *schema.Table, sources []row.Partitions) error {
+	return x.r.opts.Scheduler.Do(elastic.Repair, func() error { return x.sendDifferences(ctx, t, sources) })
 }
 
-func (x *session) sendDifferences(
-	ctx context.Context, t *schema.Table, groups [][]int, sources []row.Partitions,
-) (err error) {
-	out := &sending{x: x, ctx: ctx, table: t, groups: groups, slots: semaphore.NewWeighted(sendingMax)}
+func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
+	out := &sending{x: x, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
 	defer func() {
 		if sent := out.writes.Wait(); err == nil {
 			err = sent
@@ -42,7 +41,7 @@ func (x *session) sendDifferences(
 	limit := min(sendBytes, x.r.opts.Store.MutationBytesMax()/16)
 	lacks := &out.lacks
 	lacks.SplitBytes, lacks.Sink = limit, out
-	lacks.Reset(t, &filter, len(groups))
+	lacks.Reset(t, &filter, len(sources))
 	ps := row.Resolve(x.r.opts.Partitioner.CompareTie, false, lacks, sources...)
 	for {
 		p, err := ps.Next()
@@ -73,34 +72,23 @@ func (x *session) sendDifferences(
 	return out.TakeDiff()
 }
 
-// reader returns the replica of a group to read from, preferring this node.
-func (x *session) reader(group []int) int {
-	for _, i := range group {
-		if x.to[i].ID == x.r.opts.Self {
-			return i
-		}
-	}
-	return group[0]
-}
-
 // sending tracks the mutations in flight to replicas.
 type sending struct {
 	x      *session
 	ctx    context.Context
 	table  *schema.Table
-	groups [][]int
-	lacks  row.RepairDiff // has one source for each group
+	lacks  row.RepairDiff // has one source for each replica
 	writes errgroup.Group
 	slots  *semaphore.Weighted
 	failed atomic.Bool // a write has failed, so send must stop
 }
 
-// TakeDiff implements row.DiffSink. It sends each group the data that it has been found to lack so far.
+// TakeDiff implements row.DiffSink. It sends each replica the data that it has been found to lack so far.
 func (s *sending) TakeDiff() error {
-	for i, group := range s.groups {
+	for i := range s.x.to {
 		rows := s.lacks.Rows(i)
 		for _, mutation := range s.lacks.TakeAll(i) {
-			if err := s.sendToGroup(group, mutation, rows); err != nil {
+			if err := s.send(i, mutation, rows); err != nil {
 				return err
 			}
 			rows = 0 // counted with the first mutation
@@ -110,26 +98,16 @@ func (s *sending) TakeDiff() error {
 	return nil
 }
 
-// sendToGroup sends a mutation to replicas that have the same data.
-func (s *sending) sendToGroup(group []int, mutation []byte, rows int) error {
-	old, err := s.x.countLostRows(s.table, mutation)
-	if err != nil {
-		return err
-	}
-	s.x.mu.Lock()
-	s.x.result.LostRows += old * int64(len(group))
-	s.x.mu.Unlock()
-	for _, to := range group {
-		if err := s.send(to, mutation, rows); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
 // send sends a mutation to one replica. It blocks while sendingMax are in flight.
 func (s *sending) send(to int, mutation []byte, rows int) error {
 	x, r := s.x, s.x.r
+	lost, err := x.countLostRows(s.table, mutation)
+	if err != nil {
+		return err
+	}
+	x.mu.Lock()
+	x.result.LostRows += lost
+	x.mu.Unlock()
 	if !x.receives(to) {
 		return nil
 	}

@@ -364,7 +364,7 @@ func TestRepairsLargePartitions(t *testing.T) {
 			t.Errorf("a second repair: %+v", again)
 		}
 		c.put(1, "partition 1\nrow 700 v=newer@7")
-		if got := c.repair(0, c.session()); got.SentRows != 2 || got.ReadBytes > 3<<20 {
+		if got := c.repair(0, c.session()); got.SentRows != 2 || got.ReadBytes > blockReadMax {
 			t.Errorf("one row of 4 MB is another: %+v", got)
 		}
 	})

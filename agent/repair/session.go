@@ -503,24 +503,19 @@ func (x *session) segment(ctx context.Context, table schema.TableID, s *segment,
 		return errNoTable
 	}
 	partitions := x.count(responses, s.depth == 0)
-	ones, like := bySum(responses)
-	if len(ones) == 1 {
+	if !slices.ContainsFunc(responses, func(a hashResponse) bool { return a.Sum != responses[0].Sum }) {
 		return nil
 	}
-	if !x.s.Full {
-		if err := x.askHashes(ctx, ones, table, s, withLeaves, responses); err != nil {
-			return err
-		}
+	hashes, err := x.leafHashes(ctx, table, s, responses)
+	if err != nil {
+		return err
 	}
-	hashes := make([][]byte, len(responses))
-	for i := range responses {
-		// Replicas whose first sums were equal share one list of leaves. Use that first grouping, because client writes
-		// may have changed the sums since.
-		hashes[i] = responses[like[i]].List
+	found := differingLeaves(s.grids, hashes)
+	if len(found.ranges) == 0 {
+		return nil
 	}
-	found := differences(s.grids, hashes)
 	if partitions <= leafPartitionsMax*int64(s.leaves) || s.depth == depthMax {
-		return x.repairDifferences(ctx, t, s, found, ones, like)
+		return x.repairDifference(ctx, t, s, found)
 	}
 	for _, part := range subdivide(s, found, partitions) {
 		responses, err := x.hashSegments(ctx, table, []segment{part})
@@ -549,36 +544,51 @@ func (x *session) askHashes(
 	})
 }
 
-// bySum groups the replicas by their hash sums, so that only one replica per group is asked for details. The first
-// result, ones, lists the first replica of each group. In the second result, like[i] is the first replica of the group
-// that contains replica i. For the sums A, B, A, ones is {0, 1} and like is {0, 1, 0}.
-func bySum(responses []hashResponse) (ones, like []int) {
-	for i := range responses {
-		at := slices.IndexFunc(responses, func(a hashResponse) bool { return a.Sum == responses[i].Sum })
-		if like = append(like, at); at == i {
-			ones = append(ones, i)
+// leafHashes returns the leaf hashes of each replica, and updates responses. Replicas with equal sums have equal leaves,
+// so it asks only one of them.
+func (x *session) leafHashes(
+	ctx context.Context, table schema.TableID, s *segment, responses []hashResponse,
+) ([][]byte, error) {
+	for {
+		// Leaves stand only for the sum that came with them. A replica that had to hash again may have received writes
+		// meanwhile, and its new leaves would hide what the other replicas with its old sum still lack.
+		bySum := map[uint64][]byte{}
+		for _, a := range responses {
+			if len(a.List) > 0 {
+				bySum[a.Sum] = a.List
+			}
+		}
+		hashes := make([][]byte, len(responses))
+		var toAsk []int
+		for i, a := range responses {
+			list, covered := bySum[a.Sum]
+			hashes[i] = list
+			if !covered {
+				bySum[a.Sum] = nil
+				toAsk = append(toAsk, i)
+			}
+		}
+		if len(toAsk) == 0 {
+			return hashes, nil
+		}
+		if err := x.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {
+			return nil, err
 		}
 	}
-	return ones, like
 }
 
-// repairDifferences repairs the differences of a segment.
-func (x *session) repairDifferences(
-	ctx context.Context, t *schema.Table, s *segment, found []*difference, ones, like []int,
-) error {
-	if err := x.repairLargePartitions(ctx, t, s, found, ones, like); err != nil {
+// repairDifference repairs the ranges of a segment in which the replicas differ.
+func (x *session) repairDifference(ctx context.Context, t *schema.Table, s *segment, d *difference) error {
+	if err := x.repairLargePartitions(ctx, t, s, d); err != nil {
 		return err
 	}
-	for _, d := range found {
-		sources := make([]row.Partitions, len(d.groups))
-		for i, group := range d.groups {
-			sources[i] = x.newSource(ctx, t, d, x.reader(group))
-		}
-		if err := x.reconcile(ctx, t, d.groups, sources); err != nil {
-			return err
-		}
+	// Read every replica, also those whose hashes were equal. A client's read may have repaired one of them since, and
+	// the others would then seem to lack nothing.
+	sources := make([]row.Partitions, len(x.to))
+	for i := range sources {
+		sources[i] = x.newSource(ctx, t, d, i)
 	}
-	return nil
+	return x.reconcile(ctx, t, sources)
 }
 
 // depthMax bounds how many times a segment is subdivided.
