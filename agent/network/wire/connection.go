@@ -85,15 +85,16 @@ func (l *link) connect() (net.Conn, error) {
 func (w *Wire) hello(lane Lane, to helenus.HostID) hello {
 	id := w.opts.Identity()
 	return hello{
-		min:     versionMin,
-		max:     versionMax,
-		lane:    lane,
-		lz4:     lane != Bulk && (w.opts.Uncompressed == nil || !w.opts.Uncompressed(to)),
-		feature: id.Feature,
-		cluster: id.Cluster,
-		from:    w.opts.Self.ID,
-		to:      to,
-		key:     id.Key,
+		min:      versionMin,
+		max:      versionMax,
+		lane:     lane,
+		lz4:      lane != Bulk && (w.opts.Uncompressed == nil || !w.opts.Uncompressed(to)),
+		since041: true,
+		feature:  id.Feature,
+		cluster:  id.Cluster,
+		from:     w.opts.Self.ID,
+		to:       to,
+		key:      id.Key,
 	}
 }
 

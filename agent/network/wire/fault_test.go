@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"errors"
 	"io"
 	"net"
@@ -354,6 +355,27 @@ func TestCallWhileClosingIdle(t *testing.T) {
 		w.want(t, 0)
 		if n := len(a.net.Dials()); n != 2 {
 			t.Errorf("%d connections", n)
+		}
+	})
+}
+
+// TestHandshakeNamesRelease checks that a node identifies itself as release 0.4.1 or later in both directions, also to a
+// peer of release 0.4.0.
+func TestHandshakeNamesRelease(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		fn := fakenet.New(0)
+		b := start(t, fn, 2, nil)
+		defer b.stop()
+		synctest.Wait()
+		own := b.hello(Small, target(9).ID)
+		if h, err := readHello(bytes.NewReader(appendHello(nil, &own)), 0); err != nil || !h.since041 {
+			t.Errorf("the node's hello is %+v, error %v", h, err)
+		}
+		nc := raw(t, fn, b)
+		defer nc.Close()
+		_, _ = nc.Write(appendHello(nil, &hello{min: 1, max: 1, lane: Small, cluster: testCluster, from: target(9).ID}))
+		if w, err := readWelcome(nc); err != nil || w.status != statusWelcome || !w.since041 {
+			t.Errorf("the node's welcome is %+v, error %v", w, err)
 		}
 	})
 }

@@ -36,6 +36,7 @@ type hello struct {
 	min, max uint8
 	lane     Lane
 	lz4      bool
+	since041 bool // see flagSince041
 	feature  uint32
 	cluster  ClusterID
 	from     helenus.HostID
@@ -62,13 +63,14 @@ const (
 
 // welcome is the response to a hello. It accepts or refuses the peer.
 type welcome struct {
-	status  status
-	version uint8
-	lz4     bool
-	feature uint32
-	from    helenus.HostID // zero in refusals, unless the peer already knows it
-	claim   string         // see Fence; only with statusWelcome and statusFenced
-	reason  string         // when refused
+	status   status
+	version  uint8
+	lz4      bool
+	since041 bool // see flagSince041
+	feature  uint32
+	from     helenus.HostID // zero in refusals, unless the peer already knows it
+	claim    string         // see Fence; only with statusWelcome and statusFenced
+	reason   string         // when refused
 }
 
 const (
@@ -78,12 +80,19 @@ const (
 	helloSum     = 4
 	// helloBytesMax is the longest body that is read. Later versions may append fields.
 	helloBytesMax = 2 << 10
-	flagLZ4       = 1
+)
+
+// The flags of a hello and a welcome. A reader ignores those that it does not know.
+const (
+	flagLZ4 byte = 1 << iota
+	// flagSince041 is set by release 0.4.1 and all later ones. Rolling upgrades to 0.5.0 can start only from 0.4.1,
+	// which has the same feature level as 0.4.0.
+	flagSince041
 )
 
 func appendHello(dst []byte, h *hello) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagOf(h.lz4))
+	dst = append(dst, FirstMessages, 0, 0, h.min, h.max, byte(h.lane), flagsOf(h.lz4, h.since041))
 	dst = binary.BigEndian.AppendUint32(dst, h.feature)
 	dst = append(dst, h.cluster[:]...)
 	dst = append(dst, h.from[:]...)
@@ -94,7 +103,7 @@ func appendHello(dst []byte, h *hello) []byte {
 
 func appendWelcome(dst []byte, w *welcome) []byte {
 	at := len(dst)
-	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagOf(w.lz4), 0)
+	dst = append(dst, FirstMessages, 0, 0, byte(w.status), w.version, flagsOf(w.lz4, w.since041), 0)
 	dst = binary.BigEndian.AppendUint32(dst, w.feature)
 	dst = appendClaim(append(dst, w.from[:]...), w.claim)
 	return endHello(append(dst, bounded(w.reason)...), at)
@@ -113,11 +122,14 @@ func cutClaim(b []byte) (claim string, rest []byte, err error) {
 	return string(b[:n]), b[n:], nil
 }
 
-func flagOf(set bool) byte {
-	if set {
-		return flagLZ4
+func flagsOf(lz4, since041 bool) (flags byte) {
+	if lz4 {
+		flags |= flagLZ4
 	}
-	return 0
+	if since041 {
+		flags |= flagSince041
+	}
+	return flags
 }
 
 func endHello(dst []byte, at int) []byte {
@@ -160,6 +172,7 @@ func readHello(r io.Reader, first byte) (hello, error) {
 		return hello{}, err
 	}
 	h := hello{min: b[0], max: b[1], lane: Lane(b[2]), lz4: b[3]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
+	h.since041 = b[3]&flagSince041 != 0
 	copy(h.cluster[:], b[8:])
 	copy(h.from[:], b[24:])
 	copy(h.to[:], b[40:])
@@ -174,6 +187,7 @@ func readWelcome(r io.Reader) (welcome, error) {
 		return welcome{}, err
 	}
 	w := welcome{status: status(b[0]), version: b[1], lz4: b[2]&flagLZ4 != 0, feature: binary.BigEndian.Uint32(b[4:])}
+	w.since041 = b[2]&flagSince041 != 0
 	copy(w.from[:], b[8:])
 	w.claim, b, err = cutClaim(b[welcomeBytes-2:])
 	w.reason = bounded(string(b))
@@ -214,7 +228,7 @@ func answerHello(me, h *hello, encrypted bool) welcome {
 		return refusal(statusCluster,
 			fmt.Sprintf("a node that has not joined a cluster may only use the %s lane", Urgent))
 	}
-	return welcome{version: version, lz4: me.lz4 && h.lz4, feature: me.feature, from: me.from}
+	return welcome{version: version, lz4: me.lz4 && h.lz4, since041: me.since041, feature: me.feature, from: me.from}
 }
 
 func refusal(s status, reason string) welcome { return welcome{status: s, reason: reason} }

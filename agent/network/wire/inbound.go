@@ -195,7 +195,8 @@ func (c *inbound) greet(h *hello) welcome {
 	}
 	from, err := w.checkClaim(h.from, h.claim, h.lane)
 	if err != nil {
-		answer = welcome{status: statusFenced, feature: me.feature, from: me.from, reason: err.Error()}
+		answer = welcome{status: statusFenced, since041: me.since041, feature: me.feature, from: me.from,
+			reason: err.Error()}
 	}
 	answer.claim = string(w.opts.Fence.Claim(h.from)) // lets a stale peer find out that it is stale
 	c.generation, c.lz4 = from.generation, answer.lz4
