@@ -42,6 +42,35 @@ func (s *Store) FlushTables(ctx context.Context, ids []schema.TableID) error {
 	return s.flushTables(ctx, tables)
 }
 
+// FlushTombstones flushes those of the given tables whose memtables have a tombstone or expiring data that was written
+// before the given Unix second. It skips the tables that do not exist.
+func (s *Store) FlushTombstones(ctx context.Context, ids []schema.TableID, before int64) error {
+	var tables []*table
+	for _, id := range ids {
+		if t := s.table(id); t != nil && t.oldestUnflushedTombstone() < before {
+			tables = append(tables, t)
+		}
+	}
+	if len(tables) == 0 {
+		return nil
+	}
+	return s.flushTables(ctx, tables)
+}
+
+// oldestUnflushedTombstone returns the least memtable.Stats.OldestTombstone of the table's memtables.
+func (t *table) oldestUnflushedTombstone() int64 {
+	oldest := int64(math.MaxInt64)
+	v := t.acquireView()
+	if v == nil {
+		return oldest
+	}
+	defer v.release()
+	for _, g := range v.memtables() {
+		oldest = min(oldest, g.memtable.Stats().OldestTombstone)
+	}
+	return oldest
+}
+
 // flushesMax is how many tables flushTables flushes concurrently. Flushing a small table mostly waits for syncs.
 const flushesMax = 16
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"math"
 	"time"
 
 	"helenus/internal/checked"
@@ -112,29 +113,46 @@ type Retention struct {
 }
 
 // Retention returns the Retention of a table. It reads nothing from disk.
-func (s *Store) Retention(id schema.TableID) (r Retention) {
+func (s *Store) Retention(id schema.TableID) Retention {
 	t := s.table(id)
 	if t == nil {
-		return r
+		return Retention{}
 	}
+	return t.retention(t.gcBefore(t.def.Load()))
+}
+
+// RetentionAt returns the Retention that a table would have with the given purge horizon.
+func (s *Store) RetentionAt(id schema.TableID, gcBefore token.Times) Retention {
+	t := s.table(id)
+	if t == nil {
+		return Retention{}
+	}
+	return t.retention(gcBefore)
+}
+
+func (t *table) retention(gcBefore token.Times) (r Retention) {
 	v := t.acquireView()
 	if v == nil {
 		return r
 	}
 	defer v.release()
-	def := t.def.Load()
-	options, _ := s.opts.compactionOptions(def) // Compactor.run logs this error
-	gcBefore, state := t.gcBefore(def), t.compactionState(v)
+	options, _ := t.store.opts.compactionOptions(t.def.Load()) // Compactor.run logs this error
+	state := t.compactionState(v)
 	r.Retention = compact.RetentionOf(v.compactionInfos(gcBefore, nil), state, options)
 	r.FileBytes, r.Windowed = compact.Bytes(v.files), options.Strategy == compact.TimeWindow
 	for _, g := range v.memtables() {
 		m := g.memtable.Stats()
-		switch latest := min(m.MaxLocalDeletionTime, state.Now); {
-		case m.Tombstones == 0:
-		case latest < gcBefore.Least(token.Whole()):
-			r.Purgeable += m.Tombstones
-		default:
-			r.Retained, r.Horizon = r.Retained+m.Tombstones, max(r.Horizon, latest+1)
+		if m.Tombstones == 0 {
+			continue
+		}
+		end := max(min(m.MaxLocalDeletionTime, state.Now), m.OldestTombstone) + 1
+		// A memtable has no histogram, so assume that its tombstones were written at an even rate.
+		share := float64(gcBefore.Least(token.Whole())-m.OldestTombstone) / float64(end-m.OldestTombstone)
+		purgeable := int64(math.Ceil(float64(m.Tombstones) * min(max(share, 0), 1)))
+		r.Purgeable += purgeable
+		if purgeable < m.Tombstones {
+			r.Retained += m.Tombstones - purgeable
+			r.Horizon = max(r.Horizon, end)
 		}
 	}
 	t.mu.Lock()

@@ -227,8 +227,8 @@ func (x *splitter) isPublished(id changeID) bool {
 		return false
 	}
 	t := x.update.Table()
-	purged := max(x.state.GCBefore(t, x.second).AtPrefix(x.update.Key().Prefix), min(t.PurgedBefore, x.second))
-	return since >= purged
+	purged := x.state.MayBePurgedBefore(t, x.second).AtPrefix(x.update.Key().Prefix)
+	return since >= max(purged, min(t.PurgedBefore, x.second))
 }
 
 // add adds a change of the current update, unless it is a copy.

@@ -90,10 +90,10 @@ func (r *read) selectRange(deletions []*change) {
 	r.command.Limits.Rows = pageRows
 }
 
-// purger drops what the replicas leave out of their responses.
+// purger drops what the replicas may leave out of their responses.
 func (r *read) purger() row.Purger {
 	t, now := r.command.Table, r.command.Now
-	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.GCBefore(t, now)}
+	return row.Purger{Table: t, Now: now, GCBefore: r.batch.state.MayBePurgedBefore(t, now)}
 }
 
 // includesDeletion reports whether the pages of a range show that its deletion has been applied. Replicas do not send

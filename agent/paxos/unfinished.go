@@ -177,7 +177,7 @@ func (l *Ledger) NewestRounds(
 		case t == nil, len(r.update) == 0, r.ballot() != r.accepted, r.planned < s.TruncatedAt(table),
 			r.accepted.Micros() <= s.PaxosFloorAt(table, at)*1e6,
 			!r.open() && which == OpenRounds,
-			!r.open() && min(r.accepted.Micros(), r.newest)/1e6 <= s.GCBefore(t, now).At(at):
+			!r.open() && min(r.accepted.Micros(), r.newest)/1e6 <= s.MayBePurgedBefore(t, now).At(at):
 			return true, nil
 		}
 		return true, visit(table, at, r.update)

@@ -13,11 +13,13 @@
 // The coordinator records the session in the metadata, and each replica waits for the writes that began before it. The
 // replicas then complete their unfinished Paxos rounds (rounds.go). One that has very little data first streams
 // SSTables (copy.go). The coordinator compares hashes, which the replicas get from store/repairhash (serve.go), and
-// merges the rows that differ (reconcile.go). After a pause of the longest request timeout, it records the success.
+// merges the rows that differ (reconcile.go). After a pause of the longest request timeout, the replicas flush the
+// tombstones that the repair releases, and the coordinator records the success.
 //
 // # Invariants
 //
 //   - Repaired rows keep their timestamps, and are durable on all replicas before the session succeeds.
+//   - A released tombstone is in an SSTable of every replica.
 //   - All replicas use one cutoff for purgeable tombstones, and leave these out of hashes and rows.
 //   - A replica rejects the writes of a repair that has ended, because they may be older than purged tombstones.
 //   - No time is recorded if the replicas have changed meanwhile.

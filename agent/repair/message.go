@@ -76,7 +76,8 @@ func (m *sizeResponse) Decode(b []byte) error {
 	return nil
 }
 
-// hashRequest asks for the hashes of a segment.
+// hashRequest asks for the hashes of a segment. One without grids ends a session, and asks the replica to flush the
+// tombstones that the repair releases.
 type hashRequest struct {
 	about
 	Grids []repairhash.Grid

@@ -17,6 +17,7 @@ import (
 	"helenus/internal/checked"
 	"helenus/internal/cql/schema"
 	"helenus/internal/elastic"
+	"helenus/internal/lock"
 	"helenus/internal/meta"
 	"helenus/internal/metrics"
 	"helenus/internal/token"
@@ -175,6 +176,8 @@ type Repairs struct {
 	hashing    *semaphore.Weighted // limits concurrent hash computations
 	comparing  *semaphore.Weighted // limits sessions to comparedMax
 	settling   *semaphore.Weighted // limits sessions to settlingMax
+	finishing  *semaphore.Weighted // limits the sessions that wait for their replicas to flush to comparedMax
+	flushing   lock.Mutex          // held by flushReleased
 	confirmed  atomic.Uint64       // the epoch up to which older writes are known to have completed; see admit
 	// complete hash results; a request for a sum is often followed by one for details
 	recent    recent[*repairhash.Hashes]
@@ -200,6 +203,7 @@ func New(opts Options) *Repairs {
 		hashing:    semaphore.NewWeighted(int64(2 * opts.window())),
 		comparing:  semaphore.NewWeighted(comparedMax),
 		settling:   semaphore.NewWeighted(settlingMax),
+		finishing:  semaphore.NewWeighted(comparedMax),
 		running:    map[meta.RepairID]bool{},
 		runs:       map[*session]time.Time{},
 		copying:    map[string]*copying{},

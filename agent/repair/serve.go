@@ -200,7 +200,7 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 	}
 	running := s.Repair(m.ID)
 	if running == nil {
-		return replica.Failed(replica.ReasonStale, "repair %s has finished or was cancelled", m.ID)
+		return errEnded(m.ID)
 	}
 	if meta.Epoch(r.confirmed.Load()) >= running.Began {
 		return nil
@@ -210,6 +210,10 @@ func (r *Repairs) admit(ctx context.Context, m *about) error {
 	}
 	r.confirmed.Store(uint64(running.Began))
 	return nil
+}
+
+func errEnded(id meta.RepairID) error {
+	return replica.Failed(replica.ReasonStale, "repair %s has finished or was cancelled", id)
 }
 
 func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error) {
@@ -232,6 +236,9 @@ func (r *Repairs) sizes(_ context.Context, q *wire.Request) (wire.Message, error
 // another replica's sum differs.
 func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, err error) {
 	m := q.Message.(*hashRequest)
+	if len(m.Grids) == 0 {
+		return &hashResponse{}, r.flushReleased(ctx, m.ID)
+	}
 	h := r.recent.take(m.name())
 	if h == nil || m.Mode != withLeaves { // only a follow-up may get the earlier result
 		if h, err = r.hash(ctx, m); err != nil {
@@ -245,6 +252,24 @@ func (r *Repairs) hashes(ctx context.Context, q *wire.Request) (_ wire.Message, 
 	}
 	response.List = h.Leaves
 	return wire.BlockOf(response), nil
+}
+
+// flushReleased writes to SSTables the tombstones that a repair is about to release. The other replicas may then purge
+// theirs, so a damaged commit log must not be able to take away this node's, and leave the rows that they delete.
+//
+// Only tombstones that are older than meta.PurgeMargin are released. So the many sessions that repair a table's ranges
+// cause one flush, and not one each.
+func (r *Repairs) flushReleased(ctx context.Context, id meta.RepairID) error {
+	running := r.opts.Metadata.State().Repair(id)
+	if running == nil {
+		return errEnded(id)
+	}
+	// Sessions that end together wait here, and then find that the first one's flush has left nothing to do.
+	if err := r.flushing.LockContext(ctx); err != nil {
+		return err
+	}
+	defer r.flushing.Unlock()
+	return r.opts.Store.FlushTombstones(ctx, running.Tables, running.Before-meta.PurgeMargin)
 }
 
 // hash hashes a segment in one of the hashing slots. It then makes the hashed rows durable: once the replicas agree,
@@ -306,8 +331,9 @@ func (r *Repairs) yield(ctx context.Context) error {
 }
 
 // gcBefore returns, for each token range, the time before which tombstones are purgeable. Such tombstones are left out
-// of the comparison. All replicas get the same result, because a range's repair time does not change while it is being
-// repaired.
+// of the comparison. All replicas get the same result, because they use the same time, and a range's repair time does
+// not change while it is being repaired. If they differ all the same, as a replica of release 0.4.0 does, the repair only
+// sends tombstones that it need not send.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 	return r.opts.Metadata.State().GCBefore(t, now)
 }

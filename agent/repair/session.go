@@ -80,11 +80,23 @@ func (r *Repairs) Run(ctx context.Context, s Session) (Result, error) {
 
 // settle waits until the reads that began before the comparison have finished. Their read repairs could still write old
 // data, so the ranges must not be marked as repaired earlier.
+//
+// It then has the replicas flush the tombstones that the repair releases. Doing so after the pause lets one flush cover
+// what all sessions have delivered meanwhile.
 func (x *session) settle(ctx context.Context) error {
 	if !pause.For(ctx, x.r.opts.LongestRequest()) {
 		return ctx.Err()
 	}
-	return nil
+	// A replica serves only servedMax requests at once, so the settling sessions must not all wait for its flush.
+	if err := x.r.finishing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer x.r.finishing.Release(1)
+	// The request covers all tables of the repair. It names one because release 0.4.0 expects that.
+	q := &hashRequest{about: x.of(x.s.Tables[0])}
+	return inParallel(len(x.to), func(i int) error {
+		return x.failed(i, ask(ctx, x.r, x.to[i], verbHash, q, new(hashResponse)))
+	})
 }
 
 // settleInBackground starts a goroutine that settles and concludes the session. Until then the repair stays in the
@@ -106,7 +118,9 @@ func (x *session) settleInBackground(ctx context.Context) error {
 	r.wg.Go(func() {
 		defer r.settling.Release(1)
 		defer r.opts.Panics.Contain("repair")
-		if err := x.conclude(true, x.settle(r.member)); err != nil {
+		ctx, cancel := x.whileAlive(r.member)
+		defer cancel()
+		if err := x.conclude(true, x.settle(ctx)); err != nil {
 			r.opts.Log.Warn("data was repaired, but the repair time was not recorded", "repair", x.about.ID,
 				"error", err)
 		}

@@ -23,7 +23,7 @@ func TestDiscardRepairTimes(t *testing.T) {
 	repair(4, future+60, arc(100, 200))
 	s = must(t, s, repairOf(5, now-10, arc(200, 300)))
 	table := s.Schema.Find("ks", "t")
-	if got := s.GCBefore(table, now).Most(); got > 0 {
+	if got := s.MayBePurgedBefore(table, now).Most(); got > 0 {
 		t.Errorf("tombstones before %d may go while a repair time is in the future", got)
 	}
 

@@ -12,9 +12,10 @@ import (
 // GCMode returns the rule that decides when a table's tombstones may be purged. The table option tombstone_gc selects
 // it.
 //
-// The default is schema.GCRepair, which purges a tombstone once a repair has ensured that all replicas have it.
-// Keyspaces with a single replica and system keyspaces cannot count on repairs, so they use schema.GCTimeout instead,
-// which waits for gc_grace_seconds. So does a table that sets gc_grace_seconds to 0 and does not set tombstone_gc.
+// The default is schema.GCRepair, which purges a tombstone once a repair has ensured that all replicas have it and
+// gc_grace_seconds have passed. Keyspaces with a single replica and system keyspaces cannot count on repairs, so they
+// use schema.GCTimeout instead, which waits only for gc_grace_seconds. So does a table that sets gc_grace_seconds to 0
+// and does not set tombstone_gc.
 func (s *State) GCMode(t *schema.Table) string {
 	mode := t.Options.GCMode()
 	switch {
@@ -41,14 +42,27 @@ func (s *State) replicated(keyspace string) bool {
 
 // GCBefore returns, for each token, the time in seconds before which a table's tombstones and expired cells may be
 // purged. Compaction, reads and repairs all use it.
+func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
+	before := s.MayBePurgedBefore(t, now)
+	if s.GCMode(t) == schema.GCRepair {
+		// A repair covers only the data that the replicas had. The grace period protects against old data that arrives
+		// later, from a restored file or a replayed write, for as long as it does in Cassandra.
+		return before.NoLaterThan(now - int64(t.Options.GCGraceSeconds))
+	}
+	return before
+}
+
+// MayBePurgedBefore is GCBefore without the grace period of the mode schema.GCRepair. A replica may lack any tombstone
+// that is older, because gc_grace_seconds may have been lower, and release 0.4.0 did not wait for it. Use it to decide
+// whether a tombstone can be missing, and never to purge one.
 //
 // If a repair time of the table is later than now, some clock is or was wrong, and no tombstone of the table may be
-// purged. Passing 0 for now skips this check.
-func (s *State) GCBefore(t *schema.Table, now int64) token.Times {
+// purged.
+func (s *State) MayBePurgedBefore(t *schema.Table, now int64) token.Times {
 	switch s.GCMode(t) {
 	case schema.GCRepair:
 		var watermark token.Times
-		if i, ok := s.findWatermark(t.ID); ok && (s.Watermarks[i].latest <= now || now == 0) {
+		if i, ok := s.findWatermark(t.ID); ok && s.Watermarks[i].latest <= now {
 			watermark = s.Watermarks[i].purgeable
 		}
 		watermark.Plus = -PurgeMargin
@@ -122,9 +136,9 @@ func (s *State) Late(table schema.TableID, t token.Token, began int64) Lateness 
 	return LateAccepted
 }
 
-// ReleasingRepairTime returns the earliest repair time that moves GCBefore of a table with the mode schema.GCRepair to
-// horizon. second is set if the table has yet to have its first repair, which releases nothing; the result then assumes
-// that this happens now. All times are in seconds.
+// ReleasingRepairTime returns the earliest repair time that moves MayBePurgedBefore of a table with the mode
+// schema.GCRepair to horizon. second is set if the table has yet to have its first repair, which releases nothing; the
+// result then assumes that this happens now. All times are in seconds.
 func (s *State) ReleasingRepairTime(table schema.TableID, horizon, now int64) (at int64, second bool) {
 	since := now
 	i, ok := s.findWatermark(table)
@@ -147,15 +161,9 @@ func graceWarning(old, new *State, keyspace, name string) []string {
 			"deleted row returns if any replica has missed the delete. To prevent that, set "+
 			"tombstone_gc = {'mode': 'repair'}", t.QualifiedName())}
 	}
-	if mode == schema.GCTimeout {
+	if mode == schema.GCTimeout || mode == schema.GCRepair {
 		return nil
 	}
-	text := fmt.Sprintf("gc_grace_seconds does not affect when tombstones of %s are purged, because its tombstone_gc "+
-		"mode is '%s'. ", t.QualifiedName(), mode)
-	if mode == schema.GCRepair {
-		text += fmt.Sprintf("They are purged after a repair that starts an hour or more after the delete: "+
-			"ctl repair --all %s %s. ", keyspace, name)
-	}
-	return []string{text + "To purge by age as Cassandra does, at the risk that deleted rows return, set " +
-		"tombstone_gc = {'mode': 'timeout'}"}
+	return []string{fmt.Sprintf("gc_grace_seconds does not affect when tombstones of %s are purged, because its "+
+		"tombstone_gc mode is '%s'. To restore the default, set tombstone_gc = {}", t.QualifiedName(), mode)}
 }

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 
@@ -70,12 +71,44 @@ func TestGCBefore(t *testing.T) {
 	}
 }
 
+// TestGCBeforeWaitsForGrace checks that the default mode purges by the earlier of the repair time and gc_grace_seconds,
+// and that imports are still checked against the repair time alone, by which release 0.4.0 has purged.
+func TestGCBeforeWaitsForGrace(t *testing.T) {
+	const repaired, day = 9_000_000, 86400
+	s := threeNodes(t, "3")
+	s = must(t, must(t, s, repairOf(2, repaired-RestoreTime-1, arc(0, 200))), EndRepair{RepairID{2}, true})
+	s = must(t, must(t, s, repairOf(1, repaired, arc(0, 200))), EndRepair{RepairID{1}, true})
+	at := token.FromInt64(100)
+	for _, c := range []struct{ grace, now, want int64 }{
+		{10 * day, repaired, repaired - 10*day},
+		{10 * day, repaired + 9*day, repaired - day},
+		{10 * day, repaired + 11*day, repaired - PurgeMargin},
+		{60, repaired, repaired - PurgeMargin},
+		{repaired, repaired, -PurgeMargin},
+		{2 * repaired, repaired, -repaired},
+	} {
+		next := must(t, s, ddl.AlterTableOptions{Keyspace: "ks", Table: "t",
+			Properties: []ddl.Property{{Name: "gc_grace_seconds", Text: fmt.Sprint(c.grace)}}})
+		table := next.Schema.Find("ks", "t")
+		if got := next.GCBefore(table, c.now).At(at); got != c.want {
+			t.Errorf("%+v: purges before %d", c, got)
+		}
+		if got := next.GCBefore(table, c.now).At(token.FromInt64(300)); got > 0 {
+			t.Errorf("%+v: purges before %d in a range that was never repaired", c, got)
+		}
+		if got := next.ImportableFrom(table).At(at); got != repaired {
+			t.Errorf("%+v: imports data from %d, want %d", c, got, repaired)
+		}
+	}
+}
+
 // Runbooks for Cassandra lower gc_grace_seconds, often to 0, which is the one value that changes the default mode.
 func TestGraceWarning(t *testing.T) {
 	for _, c := range []struct{ replicas, mode, grace, want string }{
-		{"3", "", "60", "does not affect"},
+		{"3", "", "60", ""},
+		{"3", "disabled", "60", "does not affect"},
 		{"3", "", "0", "no longer wait for a repair"},
-		{"3", "repair", "0", "does not affect"},
+		{"3", "repair", "0", ""},
 		{"3", "timeout", "0", ""},
 		{"1", "", "0", ""},
 	} {

@@ -17,9 +17,9 @@ import (
 
 // Repairs decide when tombstones may be purged. A successful repair of all replicas guarantees that each of them has
 // every write and tombstone from before a time T, which is shortly before the repair began. T is called the repair
-// watermark. From then on, replicas purge tombstones older than T minus PurgeMargin. They also refuse any write that
-// began before T, because it might resurrect deleted data. A repair has five steps, and docs/design/tombstones.md
-// explains why each is needed.
+// watermark. From then on, replicas purge the tombstones older than T minus PurgeMargin whose gc_grace_seconds have
+// passed. They also refuse any write that began before T, because it might resurrect deleted data. A repair has five
+// steps, and docs/design/tombstones.md explains why each is needed.
 //
 //  1. The node that runs the repair commits BeginRepair, with T set to the current time minus the longest request
 //     timeout. Every older write has either reached its replicas or is waiting in a hint or a batchlog. A node that
@@ -28,14 +28,14 @@ import (
 //
 //  2. Each replica confirms that it has reached the epoch Repair.Began (see Confirm in agent/replica), and from then on
 //     refuses hints and batches older than T. Only then does it read its data, including memtables. All replicas must
-//     skip the same purgeable tombstones, or they would appear to differ. So the result of GCBefore must not change
-//     during the repair, and for tables that use gc_grace_seconds, all replicas pass it the same current time.
+//     skip the same purgeable tombstones, or they would appear to differ. So the watermark must not change
+//     during the repair, and all replicas pass GCBefore the same current time.
 //
 //  3. Differences are streamed to the replicas that lack them. A replica accepts a stream only while the repair is
 //     listed in its latest State, so no data arrives after a repair was canceled.
 //
 //  4. Once everything is durable on all replicas, the node waits for the longest request timeout again, because a read
-//     repair may still be writing older rows.
+//     repair may still be writing older rows. The replicas then flush the tombstones that T releases.
 //
 //  5. The node commits EndRepair. After a success, RepairedAt is T or later for everything that was repaired.
 //

@@ -56,6 +56,8 @@ func (d derivedTimes) with(p RepairWatermark, times token.Times, since int64) Re
 
 // ImportableFrom returns, for each token of a table, the earliest write time in seconds that imported data may have. An
 // older row may have been deleted by a tombstone that is already purged, and importing it would bring it back.
+//
+// It does not allow for gc_grace_seconds, for the reasons that MayBePurgedBefore gives.
 func (s *State) ImportableFrom(t *schema.Table) token.Times {
 	if i, ok := s.findWatermark(t.ID); ok && s.GCMode(t) == schema.GCRepair && s.Watermarks[i].purges() {
 		return s.Watermarks[i].Times

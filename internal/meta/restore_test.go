@@ -34,8 +34,8 @@ func TestRestoreTime(t *testing.T) {
 		}
 		checkState(t, s)
 		table, at := s.Schema.Find("ks", "t"), token.FromInt64(150)
-		if takes, purges := s.ImportableFrom(table).At(at), s.GCBefore(table, 0).At(at); takes != step.takes ||
-			purges != step.purges {
+		takes, purges := s.ImportableFrom(table).At(at), s.GCBefore(table, 10*first).At(at)
+		if takes != step.takes || purges != step.purges {
 			t.Errorf("after %s: takes data from %d, want %d; purges before %d, want %d", step.what, takes, step.takes,
 				purges, step.purges)
 		}
@@ -56,7 +56,7 @@ func TestRestoreTimeEndsByRange(t *testing.T) {
 	s = must(t, s, EndRepair{s.Repairs[0].ID, true})
 	checkState(t, s)
 	for at, want := range map[int64]int64{100: 0, 101: late, 200: late, 201: 0} {
-		if got := s.GCBefore(s.Schema.Find("ks", "t"), 0).At(token.FromInt64(at)); got != want-PurgeMargin {
+		if got := s.GCBefore(s.Schema.Find("ks", "t"), 10*first).At(token.FromInt64(at)); got != want-PurgeMargin {
 			t.Errorf("at token %d tombstones from before %d may go, want %d", at, got, want-PurgeMargin)
 		}
 	}

@@ -15,6 +15,8 @@ import (
 type Times struct {
 	Steps []Step
 	Plus  int64
+
+	limit int64 // if not 0, no token's time is later; see NoLaterThan
 }
 
 // Step gives the time of one range of tokens. The range starts after Left and extends up to and including the Left of
@@ -22,6 +24,23 @@ type Times struct {
 type Step struct {
 	Left Token
 	Time int64
+}
+
+// NoLaterThan returns x with every time lowered to at most limit. It takes constant time. The result is only for
+// reading: it must not be stored, or passed to the methods that build a new Times.
+func (x Times) NoLaterThan(limit int64) Times {
+	if limit <= 0 {
+		return Times{Plus: min(limit, x.Plus)}
+	}
+	x.limit = x.limited(limit)
+	return x
+}
+
+func (x Times) limited(time int64) int64 {
+	if x.limit != 0 {
+		return min(time, x.limit)
+	}
+	return time
 }
 
 // timeAfter returns the time of the tokens immediately after t, without Plus.
@@ -40,21 +59,21 @@ func (x Times) after(t Token) int {
 // At returns the time of a token.
 func (x Times) At(t Token) int64 {
 	if len(x.Steps) == 0 {
-		return x.Plus
+		return x.limited(x.Plus)
 	}
 	if t.IsMin() { // the minimum token stands for the end of the ring; see Range
-		return x.Steps[len(x.Steps)-1].Time + x.Plus
+		return x.limited(x.Steps[len(x.Steps)-1].Time + x.Plus)
 	}
 	if i := sort.Search(len(x.Steps), func(i int) bool { return !x.Steps[i].Left.Less(t) }); i > 0 {
-		return x.Steps[i-1].Time + x.Plus
+		return x.limited(x.Steps[i-1].Time + x.Plus)
 	}
-	return x.Plus
+	return x.limited(x.Plus)
 }
 
 // AtPrefix returns the minimum time of all tokens whose Token.Prefix is p.
 func (x Times) AtPrefix(p uint64) int64 {
 	if len(x.Steps) == 0 {
-		return x.Plus
+		return x.limited(x.Plus)
 	}
 	t := Token{Prefix: p}
 	least := min(x.At(t), x.timeAfter(t)+x.Plus)
@@ -73,7 +92,7 @@ func (x Times) Least(r Range) int64 {
 			least = min(least, x.Steps[i].Time)
 		}
 	}
-	return least + x.Plus
+	return x.limited(least + x.Plus)
 }
 
 // LeastBetween returns the minimum time of the tokens with prefixes from first to last.
@@ -88,7 +107,7 @@ func (x Times) LeastBetween(first, last uint64) int64 {
 // MostBetween returns the maximum time of the tokens with prefixes from first to last.
 func (x Times) MostBetween(first, last uint64) int64 {
 	if len(x.Steps) == 0 {
-		return x.Plus
+		return x.limited(x.Plus)
 	}
 	from := sort.Search(len(x.Steps), func(i int) bool { return x.Steps[i].Left.Prefix >= first })
 	most := int64(0)
@@ -98,7 +117,7 @@ func (x Times) MostBetween(first, last uint64) int64 {
 	for i := from; i < len(x.Steps) && x.Steps[i].Left.Prefix <= last; i++ {
 		most = max(most, x.Steps[i].Time)
 	}
-	return most + x.Plus
+	return x.limited(most + x.Plus)
 }
 
 // Most returns the maximum time of any token.
@@ -107,7 +126,7 @@ func (x Times) Most() int64 {
 	for _, s := range x.Steps {
 		most = max(most, s.Time)
 	}
-	return most + x.Plus
+	return x.limited(most + x.Plus)
 }
 
 // With returns x with the time of every token in the ranges raised to at least the given time.
@@ -116,7 +135,7 @@ func (x Times) With(ranges []Range, time int64) Times { return x.WithInto(nil, r
 // WithInto is like With, but stores the result's steps in buffer if they fit. buffer must not overlap x.Steps.
 func (x Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
 	ranges, time = Normalize(ranges), time-x.Plus
-	out := Times{slices.Grow(buffer[:0], len(x.Steps)+2*len(ranges)), x.Plus}
+	out := Times{Steps: slices.Grow(buffer[:0], len(x.Steps)+2*len(ranges)), Plus: x.Plus}
 	old, was := x.Steps, int64(0) // the steps that are left, and the time before the first of them
 	// advance copies the steps before the token to, raised to floor. It then skips a step that starts exactly there.
 	advance := func(to Token, toEnd bool, floor int64) {
@@ -142,19 +161,23 @@ type TimesID struct {
 	first *Step
 	steps int
 	plus  int64
+	limit int64
 }
 
 // ID returns the identity of x.
 func (x Times) ID() TimesID {
 	if len(x.Steps) == 0 {
-		return TimesID{plus: x.Plus}
+		return TimesID{plus: x.Plus, limit: x.limit}
 	}
-	return TimesID{&x.Steps[0], len(x.Steps), x.Plus}
+	return TimesID{&x.Steps[0], len(x.Steps), x.Plus, x.limit}
 }
 
-// Equal reports whether x and y have the same steps and Plus. It takes constant time if they share their memory.
+// Equal reports whether x and y have the same steps, Plus and limit. It takes constant time if they share their memory.
 func (x Times) Equal(y Times) bool {
-	return x.ID() == y.ID() || x.Plus == y.Plus && slices.Equal(x.Steps, y.Steps)
+	if x.Plus != y.Plus || x.limit != y.limit {
+		return false
+	}
+	return x.ID() == y.ID() || slices.Equal(x.Steps, y.Steps)
 }
 
 // Parts divides r, which must not cross the end of the ring, wherever the time changes. It yields each part with its
@@ -167,12 +190,12 @@ func (x Times) Parts(r Range) iter.Seq2[Range, int64] {
 		}
 		left := r.Left
 		for ; i < len(x.Steps) && (r.Right.IsMin() || x.Steps[i].Left.Less(r.Right)); i++ {
-			if !yield(Range{Left: left, Right: x.Steps[i].Left}, time+x.Plus) {
+			if !yield(Range{Left: left, Right: x.Steps[i].Left}, x.limited(time+x.Plus)) {
 				return
 			}
 			left, time = x.Steps[i].Left, x.Steps[i].Time
 		}
-		yield(Range{Left: left, Right: r.Right}, time+x.Plus)
+		yield(Range{Left: left, Right: r.Right}, x.limited(time+x.Plus))
 	}
 }
 
@@ -183,7 +206,7 @@ func (x Times) LaterThan(time int64) Times {
 	if !slices.ContainsFunc(x.Steps, early) {
 		return x
 	}
-	out := Times{make([]Step, 0, len(x.Steps)), x.Plus}
+	out := Times{Steps: make([]Step, 0, len(x.Steps)), Plus: x.Plus}
 	for _, s := range x.Steps {
 		if early(s) {
 			s.Time = 0

@@ -23,7 +23,7 @@ func TestTimes(t *testing.T) {
 		var slow [size]int64
 		for range rng.IntN(6) {
 			ranges, time := []Range{someRange(), someRange()}, 1+rng.Int64N(3)
-			before := Times{slices.Clone(x.Steps), x.Plus}
+			before := Times{Steps: slices.Clone(x.Steps), Plus: x.Plus}
 			y := x.With(ranges, time)
 			if !slices.Equal(before.Steps, x.Steps) || !y.Valid() {
 				t.Fatalf("%v with %v at %d is %v", before, ranges, time, y)
@@ -35,7 +35,10 @@ func TestTimes(t *testing.T) {
 				}
 			}
 		}
+		limit := 1 + rng.Int64N(4) // 4 is later than all times
+		x = x.NoLaterThan(limit)
 		for i := range slow {
+			slow[i] = min(slow[i], limit)
 			if x.At(at(i)) != slow[i] {
 				t.Fatalf("%v at %v: %d, want %d", x, at(i), x.At(at(i)), slow[i])
 			}
@@ -49,7 +52,8 @@ func TestTimes(t *testing.T) {
 			// A step that begins at a key's own token counts for it: it may hold longer tokens.
 			if i >= first && i <= last {
 				between = min(between, slow[i], x.timeAfter(at(i)))
-				if most = max(most, x.timeAfter(at(i))); i > 0 { // no key has the token 0: it is the end of the ring
+				most = max(most, min(x.timeAfter(at(i)), limit))
+				if i > 0 { // no key has the token 0: it is the end of the ring
 					most = max(most, slow[i])
 				}
 			}

@@ -20,6 +20,9 @@ type Stats struct {
 	// is no such data.
 	MinLocalDeletionTime, MaxLocalDeletionTime int64
 	MinTTL, MaxTTL                             int32 // 0 when nothing expires
+	// OldestTombstone is the earliest second in which a tombstone or expiring data was written, which is the time that
+	// decides when it is purged. It is MaxInt64 if there is no such data.
+	OldestTombstone int64
 
 	Mapped int64 // bytes charged to the budget
 	Used   int64 // the part of Mapped that is allocated
@@ -28,14 +31,16 @@ type Stats struct {
 
 func emptyStats() Stats {
 	return Stats{MinTimestamp: math.MaxInt64, MaxTimestamp: math.MinInt64,
-		MinLocalDeletionTime: math.MaxInt64, MaxLocalDeletionTime: math.MinInt64}
+		MinLocalDeletionTime: math.MaxInt64, MaxLocalDeletionTime: math.MinInt64, OldestTombstone: math.MaxInt64}
 }
 
 func (s *Stats) timestamp(ts int64) {
 	s.MinTimestamp, s.MaxTimestamp = min(s.MinTimestamp, ts), max(s.MaxTimestamp, ts)
 }
 
-func (s *Stats) localTime(t int64) {
+// localTime records a local deletion time. ttl is that of expiring data, and 0 for a tombstone.
+func (s *Stats) localTime(t int64, ttl int32) {
+	s.OldestTombstone = min(s.OldestTombstone, t-int64(ttl))
 	s.MinLocalDeletionTime, s.MaxLocalDeletionTime = min(s.MinLocalDeletionTime, t), max(s.MaxLocalDeletionTime, t)
 }
 
@@ -50,7 +55,7 @@ func (s *Stats) deletion(d row.Deletion) {
 	if !d.IsLive() {
 		s.Tombstones++
 		s.timestamp(d.Timestamp)
-		s.localTime(d.LocalTime)
+		s.localTime(d.LocalTime, 0)
 	}
 }
 
@@ -60,7 +65,11 @@ func (s *Stats) row(r *row.Row) {
 	if l := r.Liveness; !l.IsEmpty() {
 		s.timestamp(l.Timestamp)
 		if l.TTL != 0 {
-			s.localTime(l.LocalTime)
+			if l.TTL == row.DeadTTL {
+				s.localTime(l.LocalTime, 0)
+			} else {
+				s.localTime(l.LocalTime, l.TTL)
+			}
 			s.ttl(l.TTL)
 		}
 	}
@@ -72,7 +81,7 @@ func (s *Stats) row(r *row.Row) {
 		c := &r.Cells[i]
 		s.timestamp(c.Timestamp)
 		if c.Flags&(row.Tombstone|row.Expiring) != 0 {
-			s.localTime(c.LocalTime)
+			s.localTime(c.LocalTime, c.WrittenTTL())
 		}
 		if c.Flags&row.Tombstone != 0 {
 			s.Tombstones++
@@ -92,6 +101,7 @@ func (s *Stats) add(o *Stats) {
 	s.MinTimestamp, s.MaxTimestamp = min(s.MinTimestamp, o.MinTimestamp), max(s.MaxTimestamp, o.MaxTimestamp)
 	s.MinLocalDeletionTime = min(s.MinLocalDeletionTime, o.MinLocalDeletionTime)
 	s.MaxLocalDeletionTime = max(s.MaxLocalDeletionTime, o.MaxLocalDeletionTime)
+	s.OldestTombstone = min(s.OldestTombstone, o.OldestTombstone)
 	if o.MaxTTL != 0 {
 		s.ttl(o.MinTTL)
 		s.ttl(o.MaxTTL)

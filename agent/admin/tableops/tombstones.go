@@ -10,6 +10,7 @@ import (
 	"helenus/internal/bytesize"
 	"helenus/internal/cql/schema"
 	"helenus/internal/meta"
+	"helenus/internal/token"
 	"helenus/store"
 	"helenus/store/compact"
 )
@@ -31,13 +32,27 @@ const (
 func (a *Admin) UnderTombstonePressure() (out []*schema.Table) {
 	state := a.opts.Members.State()
 	for _, info := range a.opts.Store.Tables() {
-		if t := info.Table; state.GCMode(t) == schema.GCRepair {
-			if r := a.opts.Store.Retention(t.ID); a.hasHeavyReads(&r) || wastes(r.Expired.Bytes, &r) {
-				out = append(out, t)
-			}
+		if t := info.Table; state.GCMode(t) == schema.GCRepair && a.repairWouldRelieve(t) {
+			out = append(out, t)
 		}
 	}
 	return out
+}
+
+// repairWouldRelieve reports whether a table is under tombstone pressure that a repair would reduce now. No repair
+// releases data whose gc_grace_seconds have not passed.
+func (a *Admin) repairWouldRelieve(t *schema.Table) bool {
+	r := a.opts.Store.Retention(t.ID)
+	heavyReads := a.hasHeavyReads(&r)
+	if !heavyReads && !wastes(r.Expired.Bytes, &r) {
+		return false
+	}
+	horizon := a.opts.Clock.Now().Unix() - max(int64(t.Options.GCGraceSeconds), meta.PurgeMargin)
+	repaired := a.opts.Store.RetentionAt(t.ID, token.Times{Plus: horizon})
+	if heavyReads && repaired.Retained < r.Retained {
+		return true
+	}
+	return wastes(r.Expired.Bytes, &r) && repaired.Expired.Bytes < r.Expired.Bytes
 }
 
 func (a *Admin) hasHeavyReads(r *store.Retention) bool {
@@ -76,11 +91,12 @@ func (a *Admin) retention(t *schema.Table) report.Retention {
 // horizonHold explains what keeps the purge horizon of a table from reaching r.Horizon.
 func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retention) (h report.Hold) {
 	mode, alter := state.GCMode(t), "ALTER TABLE "+t.QualifiedName()+" WITH "
+	repaired := state.MayBePurgedBefore(t, a.opts.Clock.Now().Unix()).Least(token.Whole()) >= r.Horizon
 	switch {
 	case r.Receiving:
 		return report.Hold{Why: "SSTables that are being streamed or imported may have the deleted rows",
 			Until: "the transfer ends", Release: "none; ctl netstats shows the progress"}
-	case mode == schema.GCRepair:
+	case mode == schema.GCRepair && !repaired:
 		return a.repairHold(state, t, r.Horizon)
 	case mode == schema.GCDisabled:
 		return report.Hold{Why: "tombstone_gc is 'disabled'", Until: "that option changes",
@@ -91,8 +107,8 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 	default:
 		grace := int64(t.Options.GCGraceSeconds)
 		h = report.Hold{Why: fmt.Sprintf("gc_grace_seconds is %d", grace), After: time.Unix(r.Horizon+grace, 0),
-			Release: alter + "gc_grace_seconds = SECONDS, then " + purgeCommand(t, r)}
-		if p := state.Placement(t.Keyspace); p != nil && p.Strategy.Factor() > 1 {
+			Release: lowerGrace(t, mode) + ", then " + purgeCommand(t, r)}
+		if p := state.Placement(t.Keyspace); mode == schema.GCTimeout && p != nil && p.Strategy.Factor() > 1 {
 			h.Release = command("repair", t) + ", so that deleted rows cannot return, then " + h.Release
 		}
 	}
@@ -101,12 +117,21 @@ func (a *Admin) horizonHold(state *meta.State, t *schema.Table, r *store.Retenti
 	return h
 }
 
-// repairHold explains which repair moves the purge horizon of a table to the given time.
+// lowerGrace returns the statement that makes a table with the given tombstone_gc mode purge sooner.
+func lowerGrace(t *schema.Table, mode string) string {
+	text := "ALTER TABLE " + t.QualifiedName() + " WITH gc_grace_seconds = SECONDS"
+	if mode == schema.GCRepair {
+		text += " (above 0, so that tombstones still wait for a repair)"
+	}
+	return text
+}
+
+// repairHold explains which repair moves the purge horizon of a table to the given time, and whether gc_grace_seconds
+// holds it back for longer.
 func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) report.Hold {
 	at, second := state.ReleasingRepairTime(t.ID, horizon, a.opts.Clock.Now().Unix())
 	h := report.Hold{
-		Why: "tombstone_gc is 'repair': gc_grace_seconds does not apply, and a repair must first confirm that all " +
-			"replicas have the deletes",
+		Why: "tombstone_gc is 'repair': a repair must first confirm that all replicas have the deletes",
 		// A repair records a time that is the longest request timeout before its start.
 		After:   time.Unix(at, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
 		Release: command("repair", t),
@@ -124,6 +149,13 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 	if down := a.downReplicas(state, t); len(down) > 0 {
 		h.Why += fmt.Sprintf(", which it cannot while %s is down", down[0])
 		h.Release = fmt.Sprintf("start or replace %s, then %s", strings.Join(down, ", "), h.Release)
+	}
+	grace := int64(t.Options.GCGraceSeconds)
+	if end := time.Unix(horizon+grace, 0).UTC(); end.After(h.After) && end.After(a.opts.Clock.Now()) {
+		h.After = end
+		h.Why = fmt.Sprintf("gc_grace_seconds is %d, and %s", grace, h.Why)
+		h.Until = end.Format(time.RFC3339) + " and " + h.Until
+		h.Release = lowerGrace(t, schema.GCRepair) + ", then " + h.Release
 	}
 	return h
 }

@@ -55,7 +55,7 @@ const TombstoneGC = "tombstone_gc"
 
 // The modes of tombstone_gc.
 const (
-	GCRepair    = "repair"    // purge a tombstone once a repair has put it on all replicas
+	GCRepair    = "repair"    // purge a tombstone after gc_grace_seconds, once a repair has put it on all replicas
 	GCTimeout   = "timeout"   // purge it after gc_grace_seconds
 	GCImmediate = "immediate" // purge it immediately
 	GCDisabled  = "disabled"  // never purge it

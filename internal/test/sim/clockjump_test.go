@@ -15,7 +15,8 @@ import (
 )
 
 const (
-	month       = 30 * 24 * time.Hour
+	day         = 24 * time.Hour
+	month       = 30 * day
 	stampsTable = "CREATE TABLE ks.stamps (k text PRIMARY KEY, v bigint)"
 )
 
@@ -67,6 +68,7 @@ func (r *testCluster) wantsPresentTimestamp(n *Node, condition string) {
 func TestDeletesAfterClockJump(t *testing.T) {
 	const rows = 30
 	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 5}, func(r *testCluster) {
+		r.purgeByRepairAlone()
 		r.jumpUntilRepaired(month / 2) // the first repair of a table purges nothing
 		r.jumpUntilRepaired(month)
 		r.eachKey(r.nodes, len(r.nodes), "DELETE FROM ks.r WHERE k = 'during%d'")
@@ -197,6 +199,7 @@ func TestClockJumps(t *testing.T) {
 
 // repairEarlier backdates a first repair of ks.r by three hours, so that later repairs allow purging tombstones.
 func (r *testCluster) repairEarlier() {
+	r.purgeByRepairAlone()
 	r.setClocks(-3 * time.Hour)
 	r.RunFor(2 * time.Second)
 	r.operate(r.nodes[0], "/repair", `{"keyspace": "ks"}`)

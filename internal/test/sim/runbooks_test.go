@@ -265,6 +265,7 @@ func TestTombstonePressureAdvancesRepair(t *testing.T) {
 		}
 		fails := func() bool { _, err := r.query(n, helenus.One, readQueue); return err != nil }
 		r.fillQueue()
+		r.define("ALTER TABLE shop.queue WITH gc_grace_seconds = 60")
 		r.jumpTo(11 * time.Minute)
 		if !r.RunUntil(3*time.Minute, func() bool { return repaired("shop", "queue") > 0 && repaired("ks", "r") > 0 }) {
 			r.Errorf("the new tables were not repaired")
@@ -289,6 +290,36 @@ func TestTombstonePressureAdvancesRepair(t *testing.T) {
 		}
 		if repaired("ks", "r") != first {
 			r.Errorf("a table without tombstones was repaired early")
+		}
+	})
+}
+
+// TestTombstonePressureWaitsForGrace checks that no repair starts early while it could release nothing.
+func TestTombstonePressureWaitsForGrace(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 3, Settings: lowThresholds}, func(r *testCluster) {
+		n := r.nodes[0]
+		repaired := func() int64 {
+			s := n.State()
+			return s.RepairedSince(s.Schema.Find("shop", "queue").ID, token.Whole())
+		}
+		// pressAt returns whether reads still fail, after they have failed at the given time.
+		pressAt := func(at time.Duration) (fails bool) {
+			r.jumpTo(at)
+			_, _ = r.query(n, helenus.One, readQueue)
+			r.jumpTo(at + 11*time.Minute) // the leader polls every ten minutes
+			r.RunFor(2 * time.Minute)
+			_, err := r.query(n, helenus.One, readQueue)
+			return err != nil
+		}
+		r.fillQueue()
+		r.define("ALTER TABLE shop.queue WITH gc_grace_seconds = 18000")
+		pressAt(0)
+		first := repaired()
+		if fails := pressAt(2 * time.Hour); first == 0 || repaired() != first || !fails {
+			r.Errorf("within gc_grace_seconds: repaired at %d and %d, reads fail: %t", first, repaired(), fails)
+		}
+		if fails := pressAt(5*time.Hour + 5*time.Minute); repaired() == first || fails {
+			r.Errorf("after gc_grace_seconds: repaired at %d and %d, reads fail: %t", first, repaired(), fails)
 		}
 	})
 }

@@ -131,6 +131,9 @@ func (x *trial) run(r *testCluster) {
 			f.start(x)
 		}
 	}
+	if x.has(clocksJumpAhead) && !x.t.Failed() {
+		x.purgeByRepairAlone()
+	}
 	x.startLoad()
 	x.suffer()
 	x.calmDown()
