@@ -114,10 +114,6 @@ func (a *Acceptor) prepare(q *wire.Request) {
 		q.Fail(replica.Failed(replica.ReasonSchema, "%s", err.Error()))
 		return
 	}
-	if err := a.opts.Replica.CheckRead(s.m.Epoch, s.command.Table.ID); err != nil {
-		q.Fail(err)
-		return
-	}
 	if s.m.Ballot == (Ballot{}) {
 		s.readAndRespond()
 		return

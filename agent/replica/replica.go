@@ -238,7 +238,7 @@ func (r *Replica) ReadStored(planned meta.Epoch, command *row.Command, c ReadOwn
 }
 
 func (r *Replica) read(planned meta.Epoch, command *row.Command, c ReadOwner, check func(*meta.State) error) {
-	if err := r.CheckRead(planned, command.Table.ID); err != nil {
+	if err := r.checkRead(planned, command.Table.ID); err != nil {
 		c.ReadDone(err)
 		return
 	}

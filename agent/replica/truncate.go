@@ -65,16 +65,21 @@ func (r *Replica) TruncatedSince(id schema.TableID, planned meta.Epoch) bool {
 	return s != nil && planned < s.LastTruncation() && planned < s.TruncatedAt(id)
 }
 
-// CheckRead rejects a read that was planned before its table was truncated. The read's coordinator may have missed the
+// checkRead rejects a read that was planned before its table was truncated. The read's coordinator may have missed the
 // truncation while it was down. It would then merge this node's response with rows of its own that should be gone.
-func (r *Replica) CheckRead(planned meta.Epoch, id schema.TableID) error {
+func (r *Replica) checkRead(planned meta.Epoch, id schema.TableID) error {
 	if r.opts.States == nil {
 		return nil
 	}
 	if s := r.opts.States.State(); planned < s.LastTruncation() && planned < s.TruncatedAt(id) {
-		return Failed(ReasonStale, "table %s was truncated after epoch %d, in which the read was planned", id, planned)
+		return errTruncated(id, planned, "read")
 	}
 	return nil
+}
+
+// errTruncated returns the error for a request that was planned before a truncation. kind names the request.
+func errTruncated(id schema.TableID, planned meta.Epoch, kind string) error {
+	return Failed(ReasonStale, "table %s was truncated after epoch %d, in which the %s was planned", id, planned, kind)
 }
 
 // checkTruncation refuses a write that was planned before one of its tables was truncated. That includes the
@@ -85,8 +90,7 @@ func (r *Replica) checkTruncation(w *LocalWrite) (err error) {
 	}
 	check := func(id schema.TableID, _ []byte) {
 		if r.TruncatedSince(id, w.Epoch) {
-			err = Failed(ReasonStale, "table %s was truncated after epoch %d, in which the write was planned", id,
-				w.Epoch)
+			err = errTruncated(id, w.Epoch, "write")
 		}
 	}
 	eachPartition(w.Mutation, check)
