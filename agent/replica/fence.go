@@ -29,8 +29,11 @@ type fence struct {
 		atomic.Int64
 		_ [56]byte // pads each counter to its own cache line
 	}
-	waiter    atomic.Pointer[chan struct{}] // signalled when a counter drops to zero; nil if nobody waits
-	confirmer lock.Mutex                    // serializes calls of Confirm
+	waiter atomic.Pointer[chan struct{}] // signalled when a counter drops to zero; nil if nobody waits
+	begun  atomic.Uint64                 // the number of the latest drain that has begun to switch counters
+
+	confirmer lock.Mutex // serializes drains, and guards the field below
+	completed uint64     // the number of the latest drain that has succeeded
 }
 
 // enter registers a request. It must be called before the request reads the State, so that drain waits for every
@@ -58,11 +61,19 @@ func (f *fence) leave(counter uint8) {
 
 // drain waits until all requests that began before the call have ended. It switches and waits twice. A request may
 // choose its counter just before a switch and increment it just after, so an old request can be in either counter.
+//
+// Calls that queue up during one drain share the next.
 func (f *fence) drain(ctx context.Context) error {
+	earlier := f.begun.Load()
 	if err := f.confirmer.LockContext(ctx); err != nil {
 		return err
 	}
 	defer f.confirmer.Unlock()
+	// Only a drain that began after this call can stand for it. An earlier one may have missed the latest requests.
+	if f.completed > earlier {
+		return nil
+	}
+	number := f.begun.Add(1)
 	empty := make(chan struct{}, 1)
 	f.waiter.Store(&empty)
 	defer f.waiter.Store(nil)
@@ -76,6 +87,7 @@ func (f *fence) drain(ctx context.Context) error {
 			}
 		}
 	}
+	f.completed = number
 	return nil
 }
 
@@ -187,8 +199,9 @@ func (m *Confirmation) Decode(b []byte) error {
 	return r.Done("replica: decode confirmation")
 }
 
-// confirmationsMax limits how many other nodes may wait here for a confirmation.
-const confirmationsMax = 16
+// confirmationsMax limits how many Confirmation requests may wait here. They share their drains, so each costs only a
+// goroutine. All parked requests can resume at once, and to refuse one would fail a TRUNCATE that is already committed.
+const confirmationsMax = parkedMax
 
 // confirm serves a Confirmation from another node.
 func (r *Replica) confirm(q *wire.Request) {

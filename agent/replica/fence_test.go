@@ -41,6 +41,41 @@ func TestConfirmWaits(t *testing.T) {
 	})
 }
 
+// Calls that wait together share one drain, but never one that began before them.
+func TestDrainsAreShared(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const waiters = 40
+		f := fence{}
+		done := make(chan error, 1+waiters)
+		drain := func() { done <- f.drain(t.Context()) }
+		first := f.enter()
+		go drain()
+		synctest.Wait()
+		second := f.enter()
+		f.leave(first)
+		synctest.Wait()
+		third := f.enter() // in a counter that the running drain has already found empty
+		for range waiters {
+			go drain()
+		}
+		synctest.Wait()
+		f.leave(second)
+		synctest.Wait()
+		if len(done) != 1 {
+			t.Errorf("%d calls have returned while a request runs that only the first need not wait for", len(done))
+		}
+		f.leave(third)
+		for range 1 + waiters {
+			if err := <-done; err != nil {
+				t.Error(err)
+			}
+		}
+		if drains := f.current.Load() / 2; drains != 2 {
+			t.Errorf("got %d drains, want 2", drains)
+		}
+	})
+}
+
 // TestFenceUnderLoad: what enters before a change can be seen has left when drain
 // returns.
 func TestFenceUnderLoad(t *testing.T) {

@@ -1,7 +1,10 @@
 package sim
 
 import (
+	"context"
 	"fmt"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -142,5 +145,88 @@ func TestTruncateRightAfterAKill(t *testing.T) {
 		h.must(h.coordinator, helenus.Quorum, "TRUNCATE ks.h")
 		h.restart(h.absent)
 		h.wantHas("h", 0)
+	})
+}
+
+// start runs a statement on a connection of its own, and does not wait for it. done is called with the result.
+func (r *testCluster) start(name string, n *Node, text string, done func(result string, err error)) {
+	r.Go(name, func(a *Actor) {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		defer cancel()
+		c, err := a.Connect(ctx, n)
+		if err != nil {
+			done("", err)
+			return
+		}
+		defer c.Close()
+		req := c.QueryRequest(text)
+		req.Params.Consistency = helenus.Quorum
+		res, err := c.Do(ctx, req)
+		if err != nil {
+			done("", err)
+			return
+		}
+		done(linesOf(res))
+	})
+}
+
+// TestConditionalInsertsDuringTruncate stops all nodes after they have removed the rows, but before they publish the
+// epoch of the TRUNCATE. Whoever inserts the lock row has seen the empty table, so there must be exactly one winner.
+func TestConditionalInsertsDuringTruncate(t *testing.T) {
+	inHinting(t, nil, func(h *hinting) {
+		const insert = "INSERT INTO ks.h (k, v) VALUES ('lock', 'mine') IF NOT EXISTS"
+		var winners atomic.Int64
+		count := func(result string, _ error) {
+			if strings.HasPrefix(result, "true") {
+				winners.Add(1)
+			}
+		}
+		h.must(h.coordinator, helenus.All, insert)
+		for _, n := range h.nodes {
+			n.Hold("metadata/truncated")
+		}
+		h.start("truncater", h.coordinator, "TRUNCATE ks.h", func(_ string, err error) {
+			if err != nil {
+				h.Errorf("TRUNCATE: %v", err)
+			}
+		})
+		h.RunFor(time.Second)
+		for _, n := range h.nodes {
+			h.start("client of "+n.name, n, insert, count)
+			h.RunFor(100 * time.Millisecond)
+		}
+		for _, n := range h.nodes {
+			n.Hold()
+		}
+		h.RunFor(10 * time.Second)
+		count(h.query(h.coordinator, helenus.Quorum, insert))
+		if got := winners.Load(); got != 1 {
+			h.Errorf("%d clients have inserted the row", got)
+		}
+	})
+}
+
+// TestConcurrentTruncates checks that no TRUNCATE fails because of the others, even if a node confirms all of them at
+// once. They are committed, so a client's retry would delete later writes.
+func TestConcurrentTruncates(t *testing.T) {
+	inHinting(t, nil, func(h *hinting) {
+		const clients = 40
+		var succeeded atomic.Int64
+		h.absent.Hold(learning)
+		for i := range clients {
+			h.start(fmt.Sprint("truncater ", i), h.coordinator, "TRUNCATE ks.h", func(_ string, err error) {
+				if err != nil {
+					h.Errorf("TRUNCATE: %v", err)
+					return
+				}
+				succeeded.Add(1)
+			})
+		}
+		h.RunFor(5 * time.Second)
+		h.absent.Hold()
+		h.RunFor(time.Minute)
+		if got := succeeded.Load(); got != clients && !h.t.Failed() {
+			h.Errorf("%d of %d have succeeded", got, clients)
+		}
 	})
 }
