@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,12 +33,16 @@ type PendingWrite struct {
 	// Durable makes the write wait for a sync of the commit log even in periodic mode. Set it if another node will rely
 	// on this one not to forget the write.
 	Durable bool
-	Owner   WriteOwner
-	Err     error
+	// SkipDropped makes the store apply the other updates of a mutation if some are for tables that do not exist. The
+	// write then still ends with the error for such a table. Without it, nothing of that mutation is applied.
+	SkipDropped bool
+	Owner       WriteOwner
+	Err         error
 
 	store   *Store
-	durable bool // Durable is set, or a table has alwaysDurable
-	shard   int  // the memtable shard of the first update; set only if the store has workers
+	skipped error // set if an update was left out; see SkipDropped
+	durable bool  // Durable is set, or a table has alwaysDurable
+	shard   int   // the memtable shard of the first update; set only if the store has workers
 	targets []writeTarget
 	ids     []commitlog.TableID
 }
@@ -56,6 +61,7 @@ type writeTarget struct {
 func (s *Store) Apply(w *PendingWrite) {
 	w.store, w.durable, w.Err = s, w.Durable, nil
 	w.targets, w.ids = w.targets[:0], w.ids[:0]
+	w.skipped = nil
 	if err := w.findTargets(); err != nil {
 		w.notifyOwner(err)
 		return
@@ -121,7 +127,14 @@ func (w *PendingWrite) appendToLog() error {
 	for i := range w.targets {
 		x := &w.targets[i]
 		if x.memtable = x.t.pinMemtable(); x.memtable == nil {
-			return errDropped(x.t.id)
+			w.skipped = errDropped(x.t.id)
+		}
+	}
+	mutation := w.Mutation
+	if w.skipped != nil {
+		mutation = w.removeDropped()
+		if !w.SkipDropped || len(w.targets) == 0 {
+			return w.skipped
 		}
 	}
 	if s.opts.Workers > 1 && len(w.targets) > 0 {
@@ -130,9 +143,9 @@ func (w *PendingWrite) appendToLog() error {
 	}
 	var err error
 	if w.durable { // The branch is written out because storing either method in a variable would allocate.
-		_, err = s.log.AppendDurable(w.ids, w, w.Mutation)
+		_, err = s.log.AppendDurable(w.ids, w, mutation)
 	} else {
-		_, err = s.log.Append(w.ids, w, w.Mutation)
+		_, err = s.log.Append(w.ids, w, mutation)
 	}
 	if err != nil {
 		return s.health.logError(err)
@@ -140,11 +153,31 @@ func (w *PendingWrite) appendToLog() error {
 	return nil
 }
 
+// removeDropped removes the targets that have no memtable, and returns the mutation of the others. The commit log must
+// not get the removed updates, because a later table may have the same ID.
+func (w *PendingWrite) removeDropped() []byte {
+	w.targets = slices.DeleteFunc(w.targets, func(x writeTarget) bool { return x.memtable == nil })
+	w.ids = w.ids[:0]
+	var updates [][]byte
+	for _, x := range w.targets {
+		updates = append(updates, x.update)
+		w.addID(x.t.id)
+	}
+	return row.AppendMutation(nil, updates...)
+}
+
+func (w *PendingWrite) addID(id schema.TableID) {
+	if !slices.Contains(w.ids, commitlog.TableID(id)) {
+		w.ids = append(w.ids, commitlog.TableID(id))
+	}
+}
+
 func errDropped(id schema.TableID) error {
 	return helenus.Invalid("table with id %s does not exist; it may have been dropped", id)
 }
 
-// findTargets resolves the table of each update. It fails if writes are refused or a table does not exist.
+// findTargets resolves the table of each update. It fails if writes are refused, or if a table does not exist and
+// SkipDropped is not set.
 func (w *PendingWrite) findTargets() (err error) {
 	s := w.store
 	defer assert.Recover(&err)
@@ -164,14 +197,16 @@ func (w *PendingWrite) findTargets() (err error) {
 			return fmt.Errorf("store: apply: %w", err)
 		}
 		t := s.table(id)
+		if t == nil && w.SkipDropped {
+			w.skipped = errDropped(id)
+			continue
+		}
 		if t == nil {
 			return errDropped(id)
 		}
 		w.targets = append(w.targets, writeTarget{t: t, update: update, key: key})
 		w.durable = w.durable || t.alwaysDurable
-		if !slices.Contains(w.ids, commitlog.TableID(id)) {
-			w.ids = append(w.ids, commitlog.TableID(id))
-		}
+		w.addID(id)
 	}
 }
 
@@ -194,7 +229,7 @@ func (w *PendingWrite) Synced(err error) {
 		err = w.applyToMemtables()
 	}
 	w.unpinMemtables()
-	w.notifyOwner(err)
+	w.notifyOwner(cmp.Or(err, w.skipped))
 }
 
 func (w *PendingWrite) applyToMemtables() (err error) {

@@ -350,5 +350,8 @@ func (s *Store) closeParts() error {
 // table finds a table by its id. It returns nil if there is none, or it was dropped.
 func (s *Store) table(id schema.TableID) *table { return s.tables.Load().byID[id] }
 
+// HasTable reports whether the store has a table. It is false as soon as SetSchema has dropped it.
+func (s *Store) HasTable(id schema.TableID) bool { return s.table(id) != nil }
+
 // sortedTables returns all tables, sorted by id. The slice is shared: do not change it.
 func (s *Store) sortedTables() []*table { return s.tables.Load().sorted }

@@ -413,7 +413,7 @@ func (op *replicatedWrite) sendCopies(timeout time.Duration) {
 	op.mu.Unlock()
 	op.ownCopyWrite = ownCopyWrite{op: op, index: own, local: replica.LocalWrite{Owner: &op.ownCopyWrite,
 		Epoch: op.state.Epoch, Mutation: op.copies[own].payload, Began: op.late, Stamp: op.stamp,
-		Durable: op.durable}}
+		Durable: op.durable, SkipDropped: true}}
 	op.c.opts.Replica.Write(&op.ownCopyWrite.local)
 }
 
@@ -518,7 +518,7 @@ func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 }
 
 // mayApplyLater reports whether a replica that failed with err could apply the same mutation later, so that a hint is
-// worth storing.
+// worth storing. A replica that lacks one of the tables has applied the updates for the others.
 func mayApplyLater(err error) bool {
 	return replica.ReasonOf(err) != replica.ReasonSchema
 }

@@ -122,7 +122,8 @@ func (h *Hints) apply(q *wire.Request, m *batch, size int) {
 // WriteDone implements replica.WriteOwner.
 func (a *receivedBatch) WriteDone(w *replica.LocalWrite) {
 	var coded *helenus.Error
-	// CodeInvalid means that the table was dropped. The hint is then obsolete, which is not a failure.
+	// CodeInvalid means that a table was dropped. The updates for the other tables have been applied, and the rest of
+	// the hint is obsolete, which is not a failure.
 	if err := w.Err; err != nil && !(errors.As(err, &coded) && coded.Code == helenus.CodeInvalid) {
 		a.mu.Lock()
 		a.err = err

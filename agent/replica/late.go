@@ -15,6 +15,7 @@ import (
 // changed since w.Epoch, this node may no longer own the data. It then rejects the hint, and the sender looks up the
 // replicas again.
 func (r *Replica) ApplyHint(w *LocalWrite) {
+	w.SkipDropped = true
 	if !r.admitWrite(w) {
 		w.Owner.WriteDone(w)
 		return
@@ -57,6 +58,7 @@ func (r *Replica) applyWrite(w *LocalWrite) {
 	}
 	w.replica, w.stored.Mutation, w.stored.Owner = r, w.Mutation, w
 	w.stored.Essential, w.stored.Durable = w.Essential, w.mustBeDurable()
+	w.stored.SkipDropped = w.SkipDropped
 	r.opts.Store.Apply(&w.stored) // the store also reports a malformed mutation
 }
 

@@ -202,6 +202,7 @@ func (r *Replica) mutate(q *wire.Request) {
 	s.request, s.write.Epoch, s.write.Mutation, s.write.Began, s.write.Owner = q, r.plannedIn(m, q.From), m.Bytes,
 		m.Began, s
 	s.write.Stamp, s.write.Durable, s.write.Deadline = m.Stamp, m.Durable, q.Deadline()
+	s.write.SkipDropped = true
 	r.Write(&s.write)
 }
 

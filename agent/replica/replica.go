@@ -42,6 +42,10 @@ type LocalWrite struct {
 	Stamp     Stamp
 	Essential bool // see store.PendingWrite
 	Durable   bool // see store.PendingWrite; Began implies it
+	// SkipDropped is as in store.PendingWrite. Set it if other replicas get the same mutation, or if it is a hint.
+	// A DROP would otherwise cost this replica the updates for the other tables, which nobody sends again. The write
+	// still fails, with ReasonSchema, because its client may have meant a new table of the same name.
+	SkipDropped bool
 	// Deadline is when another node stops waiting for the write, or zero. It limits only the wait for the partition
 	// locks of a table with views, after which the write fails with ReasonTimeout; see lockDeadline.
 	Deadline time.Time

@@ -179,7 +179,9 @@ func (v *viewedWrite) Partitions(ps row.Partitions) (err error) {
 
 // ReadDone implements ReadOwner.
 func (v *viewedWrite) ReadDone(err error) {
-	if err != nil {
+	// A dropped table has no views to update. The store will skip its update, and apply those of the other tables.
+	skipped := err != nil && v.w.SkipDropped && !v.r.opts.Store.HasTable(v.parts[v.at].feed.Command().Table.ID)
+	if err != nil && !skipped {
 		v.finish(err)
 		return
 	}
@@ -271,6 +273,8 @@ func (c stagedWrite) WriteDone(w *store.PendingWrite) { c <- w.Err }
 // only their versions.
 func (v *viewedWrite) commit(staged bool) {
 	v.stored.Mutation, v.stored.Durable, v.stored.Owner = v.w.Mutation, v.w.mustBeDurable(), v
+	// If the store skips an update, the write fails, and batchlog replay sends the view updates of the others.
+	v.stored.SkipDropped = v.w.SkipDropped
 	if len(v.update.Batches) > 0 {
 		t, all := v.state.Schema.Find("system", "batches"), [][]byte{v.w.Mutation}
 		for _, b := range v.update.Batches {
