@@ -238,3 +238,19 @@ func TestBatchlogNodeRespondsInSecondHalf(t *testing.T) {
 		time.Sleep(2 * timeout)
 	})
 }
+
+// The time that a replay has waited for its rate limit must not postpone the next replay.
+func TestThrottledReplayDoesNotDelayNextOne(t *testing.T) {
+	s := spec{places: "dc1/r1", keyspaces: map[string]string{"ks": "1"}, change: func(_ int, o *Options) {
+		o.Timeouts = func() Timeouts { return Timeouts{Write: time.Second, BatchBytesPerSec: 1} }
+	}}
+	run(t, s, func(c *nodes) {
+		c.keepBatch(1, "ks")
+		time.Sleep(15 * time.Second)
+		c.keepBatch(2, "ks")
+		time.Sleep(3 * time.Minute) // the first batch has less than 100 bytes
+		if first, second := c.holders("ks", 1), c.holders("ks", 2); first != "0" || second != "0" {
+			c.Errorf("nodes %q have the first batch, and nodes %q the second", first, second)
+		}
+	})
+}

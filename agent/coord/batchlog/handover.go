@@ -36,7 +36,7 @@ func (c *Log) HandOver(mutation []byte, began int64, done func(error)) {
 // remain, because their base write has not been applied here.
 func (c *Log) HandOverAll(ctx context.Context) error {
 	var first error
-	err := c.eachPage(ctx, func(_ *meta.State, page []storedBatch) time.Duration {
+	_, err := c.eachPage(ctx, func(_ *meta.State, page []storedBatch) time.Duration {
 		ends := make([]chan error, len(page))
 		for i := range page {
 			if b := &page[i]; b.version != 0 {

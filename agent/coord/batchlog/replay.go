@@ -20,10 +20,12 @@ import (
 // removes the batch from its batchlog once every replica has its part or a durable hint for it.
 
 const (
-	// replayEvery is how often a node scans for batches to replay. If a scan is slow, the pause after it is longer: the
-	// scan's duration multiplied by replayPauses. This limits the share of time spent on replays.
-	replayEvery  = 10 * time.Second
-	replayPauses = 20
+	// replayEvery is how often a node scans for batches to replay. If the batchlog is slow to read, the pause is the
+	// time spent reading it multiplied by replayPauses. This limits the share of time spent on scans. The pause
+	// never exceeds replayPauseMax, because a batch stays partly applied until it is replayed.
+	replayEvery    = 10 * time.Second
+	replayPauses   = 20
+	replayPauseMax = time.Minute
 	// Limits of one page of batches, which are read and replayed together.
 	replayBatchesMax = 64
 	replayBytesMax   = 1 << 20
@@ -52,19 +54,30 @@ func (b *storedBatch) began() time.Time { return time.UnixMicro(types.TimeUUIDMi
 // until ctx is done.
 func (c *Log) Run(ctx context.Context) error {
 	for wait := replayEvery; pause.For(ctx, wait); {
-		began := time.Now()
-		if err := c.Replay(ctx, 2*c.cluster.WriteTimeout()); err != nil && ctx.Err() == nil {
+		scanTime, err := c.replayAll(ctx, 2*c.cluster.WriteTimeout())
+		if err != nil && ctx.Err() == nil {
 			c.opts.Log.Warn("batchlog replay failed, will retry", "error", err)
 		}
-		wait = max(replayEvery, replayPauses*time.Since(began))
+		wait = pauseAfter(scanTime)
 	}
 	return nil
 }
 
+// pauseAfter returns the time until the next scan, after one that has spent scanTime reading the batchlog.
+func pauseAfter(scanTime time.Duration) time.Duration {
+	return min(max(replayEvery, replayPauses*scanTime), replayPauseMax)
+}
+
 // Replay replays all batches in this node's batchlog that are at least ageMin old.
 func (c *Log) Replay(ctx context.Context, ageMin time.Duration) error {
+	_, err := c.replayAll(ctx, ageMin)
+	return err
+}
+
+// replayAll is Replay, and also returns the scan time of eachPage.
+func (c *Log) replayAll(ctx context.Context, ageMin time.Duration) (scanTime time.Duration, err error) {
 	var first error
-	err := c.eachPage(ctx, func(s *meta.State, page []storedBatch) time.Duration {
+	scanTime, err = c.eachPage(ctx, func(s *meta.State, page []storedBatch) time.Duration {
 		bytes := 0
 		ends := make(chan error, len(page))
 		waiting := 0
@@ -96,7 +109,7 @@ func (c *Log) Replay(ctx context.Context, ageMin time.Duration) error {
 		}
 		return 0
 	})
-	return errors.Join(err, first)
+	return scanTime, errors.Join(err, first)
 }
 
 // LowerRepairs protects the batches in this node's batchlog from running repairs. When a repair completes, its time
@@ -152,21 +165,30 @@ func (c *Log) scan(ctx context.Context, f func(*meta.State, []storedBatch)) erro
 }
 
 // eachPage is like scan, but holds replayMutex for each page. It then waits without the mutex for the delay from f.
-func (c *Log) eachPage(ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration)) error {
+// scanTime is the time spent reading the pages, which excludes f and all waits.
+func (c *Log) eachPage(
+	ctx context.Context, f func(*meta.State, []storedBatch) (delay time.Duration),
+) (scanTime time.Duration, err error) {
 	for from := (row.Bound{Open: true}); ctx.Err() == nil; {
 		if err := c.replayMutex.LockContext(ctx); err != nil {
-			return err
+			return scanTime, err
 		}
-		var delay time.Duration
-		next, err := c.page(from, func(s *meta.State, page []storedBatch) { delay = f(s, page) })
+		var delay, inCallback time.Duration
+		began := time.Now()
+		next, err := c.page(from, func(s *meta.State, page []storedBatch) {
+			called := time.Now()
+			delay = f(s, page)
+			inCallback = time.Since(called)
+		})
+		scanTime += time.Since(began) - inCallback
 		c.replayMutex.Unlock()
 		pause.For(ctx, delay)
 		if err != nil || next.Open {
-			return err
+			return scanTime, err
 		}
 		from = next
 	}
-	return ctx.Err()
+	return scanTime, ctx.Err()
 }
 
 func (c *Log) page(from row.Bound, f func(*meta.State, []storedBatch)) (next row.Bound, err error) {
