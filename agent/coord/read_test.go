@@ -126,7 +126,7 @@ func TestReadLevels(t *testing.T) {
 	}{
 		{spec: three, levels: map[helenus.Consistency]int{helenus.One: 1, helenus.LocalOne: 1, helenus.Two: 2,
 			helenus.Three:  3,
-			helenus.Quorum: 2, helenus.LocalQuorum: 2, helenus.All: 3, helenus.Serial: 2}},
+			helenus.Quorum: 2, helenus.LocalQuorum: 2, helenus.All: 3, helenus.Serial: 2, helenus.LocalSerial: 2}},
 		{spec: spec{places: "dc1/r1 dc1/r2 dc1/r3 dc2/r1 dc2/r2 dc2/r3",
 			keyspaces: map[string]string{"ks": "dc1:3 dc2:3"}},
 			levels: map[helenus.Consistency]int{helenus.One: 1, helenus.Two: 2, helenus.Three: 3, helenus.Quorum: 4,
@@ -156,11 +156,7 @@ func TestReadLevels(t *testing.T) {
 							continue
 						}
 						_, err := c.read(0, cl, cmd)
-						told := cl
-						if cl == helenus.Serial {
-							told = helenus.Quorum
-						}
-						c.wantError(err, helenus.CodeUnavailable, told, needed, live, false)
+						c.wantError(err, helenus.CodeUnavailable, cl, needed, live, false)
 					}
 				}
 			}

@@ -42,7 +42,8 @@ func countAliveIn(nodes []*Node, dc helenus.Datacenter, alive func(*Node) bool) 
 }
 
 // CheckLive returns an Unavailable error if too few replicas are alive for a consistency level. blockFor is the result
-// of BlockFor. As in Cassandra, the error reports SERIAL as QUORUM and LOCAL_SERIAL as LOCAL_QUORUM.
+// of BlockFor. The error names cl, also if it is serial: a driver's retry policy takes the level from the error, and
+// would retry a read that failed at QUORUM at a lower level.
 func CheckLive(
 	cl helenus.Consistency, s Strategy, local helenus.Datacenter, replicas []*Node, blockFor int,
 	alive func(*Node) bool,
@@ -50,13 +51,8 @@ func CheckLive(
 	if _, ok := s.(Local); ok { // the coordinator is the replica
 		return nil
 	}
-	switch cl {
-	case helenus.Any: // a hint on the coordinator is enough
+	if cl == helenus.Any { // a hint on the coordinator is enough
 		return nil
-	case helenus.Serial:
-		cl = helenus.Quorum
-	case helenus.LocalSerial:
-		cl = helenus.LocalQuorum
 	}
 	if network, ok := s.(*Network); ok && cl == helenus.EachQuorum {
 		return checkEach(network, replicas, alive)

@@ -54,7 +54,7 @@ func (c *Proposer) findParticipants(
 	if p == nil {
 		return e, helenus.Invalid("keyspace %s does not exist", keyspace)
 	}
-	quorum, local := quorumOf(serial), c.opts.Datacenter
+	local := c.opts.Datacenter
 	takesPart := func(n *ring.Node) bool { return serial != helenus.LocalSerial || n.Datacenter == local }
 	tok := c.opts.Partitioner.Token(key.Bytes)
 	e.sets = [2][]*ring.Node{p.Replicas(tok), p.SecondWriteSet(tok)}
@@ -64,8 +64,8 @@ func (c *Proposer) findParticipants(
 			// datacenter.
 			break
 		}
-		e.need[i] = ring.BlockFor(quorum, of.Strategy, local)
-		if err := ring.CheckLive(quorum, of.Strategy, local, e.sets[i], e.need[i], c.cluster.Alive); err != nil {
+		e.need[i] = ring.BlockFor(serial, of.Strategy, local)
+		if err := ring.CheckLive(serial, of.Strategy, local, e.sets[i], e.need[i], c.cluster.Alive); err != nil {
 			c.opts.Unavailable.Add(1)
 			return e, err
 		}

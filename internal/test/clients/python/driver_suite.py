@@ -2,7 +2,8 @@
 
 Run with a node's address in HELENUS_CQL (host:port). SUITE_RESTART, when
 set, is a shell command that kills and restarts the node; without it the
-reconnect test is skipped. The same suite passes against Apache Cassandra.
+reconnect test is skipped. The same suite passes against Apache Cassandra,
+except for the level in the Unavailable error of a conditional write.
 """
 import decimal
 import datetime
@@ -386,8 +387,9 @@ class Suite(unittest.TestCase):
             for level in (ConsistencyLevel.QUORUM, ConsistencyLevel.LOCAL_QUORUM):
                 for text, args in ((insert, (2, "two")), (f"SELECT * FROM {ks}.users WHERE id = 1", ())):
                     self.assertEqual(unavailable(lambda: at(text, level, args)), (level, 2, 1))
+            # A cluster of Cassandra names SERIAL too, but a single node names QUORUM.
             self.assertEqual(unavailable(lambda: at(insert + " IF NOT EXISTS", ConsistencyLevel.ONE, (3, "three"))),
-                             (ConsistencyLevel.QUORUM, 2, 1))
+                             (ConsistencyLevel.SERIAL, 2, 1))
             s.execute(f"ALTER KEYSPACE {ks} WITH replication = {{'class': 'SimpleStrategy', 'replication_factor': 1}}")
             for level in (ConsistencyLevel.ONE, ConsistencyLevel.QUORUM, ConsistencyLevel.LOCAL_QUORUM, ConsistencyLevel.ALL):
                 at(insert, level, (4, "four"))
