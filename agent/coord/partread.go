@@ -404,7 +404,7 @@ func (g *partRead) endLocked(err error) nextStep {
 
 // errNotEnough returns the error for a read that can no longer get enough responses.
 func (g *partRead) errNotEnough() error {
-	received, failed, overloaded, timedOut := 0, 0, 0, 0
+	var received, failed, overloaded int
 	e := &helenus.Error{Code: helenus.CodeReadTimeout, Consistency: g.x.r.Consistency, Required: g.contacts.blockFor}
 	for i := range g.responses {
 		v := &g.responses[i]
@@ -416,9 +416,6 @@ func (g *partRead) errNotEnough() error {
 			fallthrough
 		case v.failed:
 			failed++
-			if v.reason == replica.ReasonTimeout {
-				timedOut++
-			}
 			e.Failures = append(e.Failures, helenus.Failure{From: g.replicaCalls[i].node.Endpoint, Reason: v.reason})
 		case v.hasData || v.hasDigest && !g.full:
 			received++
@@ -427,8 +424,8 @@ func (g *partRead) errNotEnough() error {
 	}
 	e.Alive = received
 	switch {
-	case failed == timedOut:
-		e.Failures = nil
+	case !replica.AnyReported(e.Failures):
+		// Clients do not get the failures of a timeout, but needsSpare looks at them.
 		e.Message = fmt.Sprintf("Operation timed out - received only %d responses.", received)
 	case overloaded == failed:
 		return helenus.Errorf(helenus.CodeOverloaded,

@@ -790,9 +790,34 @@ func TestReadsAfterAFailure(t *testing.T) {
 			t.Errorf("it took %v", took)
 		}
 		_, err := c.read(0, helenus.All, c.command("ks", 1))
-		e := c.wantError(err, helenus.CodeReadFailure, helenus.All, 3, 0, false) // at once
+		e := c.wantError(err, helenus.CodeReadTimeout, helenus.All, 3, 0, false) // at once
 		if len(e.Failures) != 1 || e.Failures[0].From != n.target.Addr || e.Failures[0].Reason != 5 {
 			t.Errorf("failures %+v", e.Failures)
+		}
+	})
+}
+
+// Drivers act on the code of an error, so all kinds of requests must time out if they need a replica that has died.
+func TestUndetectedDeadReplicaIsTimeout(t *testing.T) {
+	runServing(t, spec{places: "dc1/r1 dc1/r2", keyspaces: map[string]string{"ks": "2"}}, func(c *nodes) {
+		c.all[1].stop()
+		synctest.Wait()
+		read := func(cl helenus.Consistency, keys ...int) error {
+			_, err := c.read(0, cl, c.command("ks", keys...))
+			return err
+		}
+		for name, tt := range map[string]struct {
+			err  error
+			want helenus.ErrorCode
+		}{
+			"read":        {read(helenus.Quorum, 1), helenus.CodeReadTimeout},
+			"range read":  {read(helenus.Quorum), helenus.CodeReadTimeout},
+			"serial read": {read(helenus.Serial, 1), helenus.CodeReadTimeout},
+			"write":       {c.put(0, helenus.Quorum, "ks", 1, 5, "x"), helenus.CodeWriteTimeout},
+		} {
+			if code, _ := codeOf(tt.err); code != tt.want {
+				t.Errorf("%s: got %v, want code %#x", name, tt.err, tt.want)
+			}
 		}
 	})
 }

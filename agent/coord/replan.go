@@ -127,10 +127,11 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 // needsSpare reports whether a read has failed because a replica is down, or has rejected its read repair as one with
 // a full disk does. The latter is reported as a timeout, but comes before the deadline.
 func (c *Coordinator) needsSpare(r *Read, err error) bool {
+	down := hasFailure(err, replica.ReasonNodeDown)
 	if e, ok := errors.AsType[*helenus.Error](err); ok && e.Code == helenus.CodeReadTimeout {
-		return e.DataPresent && c.deadlines.now() < r.deadline()
+		return (down || e.DataPresent) && c.deadlines.now() < r.deadline()
 	}
-	return hasFailure(err, replica.ReasonNodeDown)
+	return down
 }
 
 // retryRead plans a read again if that can help, and returns false if err is final. It helps if the replicas have

@@ -602,8 +602,7 @@ func (op *replicatedWrite) failureLocked(part int) error {
 		return errNotLater
 	}
 	t := &op.tallies[part]
-	reported := func(f helenus.Failure) bool { return !replica.IsNoResponse(f.Reason) }
-	if late || !slices.ContainsFunc(failures, reported) {
+	if late || !replica.AnyReported(failures) {
 		return replica.WriteTimeout(op.level, op.w.Type, t.ackCount(), t.blockFor)
 	}
 	err := writeFailure(op.level, op.w.Type, t.ackCount(), t.blockFor, failures)

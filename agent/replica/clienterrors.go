@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"helenus"
@@ -54,7 +55,14 @@ func ReasonName(reason uint16) string {
 	return "UNKNOWN"
 }
 
-// IsNoResponse reports whether a reason means that the replica did not respond at all.
+// AnyReported reports whether some replica has responded with its failure. If none has, the client gets a timeout
+// instead of a failure, as in Cassandra.
+func AnyReported(failures []helenus.Failure) bool {
+	return slices.ContainsFunc(failures, func(f helenus.Failure) bool { return !IsNoResponse(f.Reason) })
+}
+
+// IsNoResponse reports whether a reason means that the replica did not respond at all. Reads, writes and Paxos rounds
+// all use it to choose between a timeout and a failure.
 func IsNoResponse(reason uint16) bool {
 	return reason == ReasonTimeout || reason == ReasonNodeDown
 }
