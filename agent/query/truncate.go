@@ -40,11 +40,14 @@ func (t *truncation) current(state *meta.State) bool {
 	return state.Schema.Table(t.table.ID) == t.table
 }
 
-// truncateError returns the client's error. An error that names a failed replica is passed on unchanged.
+// truncateError returns the client's error. An error that names a failed replica is passed on unchanged. So is a
+// refusal before the commit: as a truncate error, drivers would retry it, and Thrift would show a timeout without text.
 func truncateError(err error) error {
-	var coded *helenus.Error
-	if errors.As(err, &coded) && coded.Code == helenus.CodeTruncate {
-		return coded
+	if coded, ok := errors.AsType[*helenus.Error](err); ok {
+		refused := coded.Code == helenus.CodeInvalid && errors.Unwrap(err) == nil // errors after the commit are wrapped
+		if refused || coded.Code == helenus.CodeTruncate {
+			return coded
+		}
 	}
 	return helenus.Errorf(helenus.CodeTruncate, "Error during truncate: %s", err.Error())
 }

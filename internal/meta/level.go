@@ -3,6 +3,7 @@ package meta
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"helenus"
 	"helenus/internal/cql/schema"
@@ -36,6 +37,24 @@ func (s *State) CheckLevel(build Level) error {
 			ErrLevel)
 	}
 	return nil
+}
+
+// CheckTruncation returns an error if a change would record a truncation while some member supports a higher feature
+// level than build, the level of this node's binary. That lets a later release change how tables are truncated, without
+// having to carry out this release's truncations in a running cluster. Apply does not check it, because 0.4.0 does not.
+func (s *State) CheckTruncation(c Change, build Level) error {
+	newer := slices.IndexFunc(s.Nodes, func(n *Node) bool { return n.Level > build })
+	if newer < 0 {
+		return nil
+	}
+	next, err := Apply(s, c)
+	if truncates := err == nil && next.LastTruncation() > s.Epoch; !truncates {
+		return nil // if the change is invalid, its commit reports that
+	}
+	n := s.Nodes[newer]
+	return helenus.Invalid("TRUNCATE and CREATE ... WITH id are not possible during an upgrade: node %s supports "+
+		"feature level %d, and others only level %d; finish the upgrade or roll it back first",
+		n.Broadcast.Addr(), n.Level, build)
 }
 
 // leveled must be implemented by every Change type that was added after level 1, or that has gained a field since then.

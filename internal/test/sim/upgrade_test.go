@@ -3,9 +3,11 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
+	"helenus"
 	"helenus/internal/meta"
 )
 
@@ -49,5 +51,43 @@ func TestRollingUpgradeAndRollback(t *testing.T) {
 		n.options.FeatureLevel = next
 		r.restart(n)
 		r.settle(false)
+	})
+}
+
+// TestNoTruncationBesideNewerMember checks that a node refuses everything that records a truncation while another
+// member runs a build of a higher feature level, and accepts it again after a rollback.
+func TestNoTruncationBesideNewerMember(t *testing.T) {
+	inHinting(t, nil, func(h *hinting) {
+		restartAt := func(level meta.Level) {
+			h.stop(h.absent)
+			h.absent.options.FeatureLevel = level
+			h.restart(h.absent)
+			h.RunFor(time.Second)
+		}
+		const withID = " WITH id = 11111111-1111-1111-1111-11111111111"
+		truncating := []string{
+			"TRUNCATE ks.h",
+			"CREATE TABLE ks.created (k int PRIMARY KEY)" + withID + "1",
+			"CREATE TABLE ks.copied LIKE ks.h" + withID + "2",
+			"CREATE MATERIALIZED VIEW ks.byv AS SELECT * FROM ks.h WHERE k IS NOT NULL AND v IS NOT NULL " +
+				"PRIMARY KEY (v, k)" + withID + "3",
+		}
+		restartAt(meta.CurrentLevel + 1)
+		for _, n := range []*Node{h.coordinator, h.other} {
+			for _, text := range truncating {
+				_, err := h.query(n, helenus.Quorum, text)
+				told, ok := errors.AsType[*helenus.Error](err)
+				if !ok || told.Code != helenus.CodeInvalid || !strings.Contains(told.Message, "feature level") {
+					t.Errorf("%s through %s: got %v, want a refusal", text, n.name, err)
+				}
+			}
+		}
+		if e := h.coordinator.State().LastTruncation(); e != 0 {
+			t.Fatalf("a table was truncated in epoch %d", e)
+		}
+		h.define("CREATE TABLE ks.plain (k int PRIMARY KEY)",
+			"CREATE TABLE IF NOT EXISTS ks.plain (k int PRIMARY KEY)"+withID+"4")
+		restartAt(meta.CurrentLevel)
+		h.define(truncating...)
 	})
 }
