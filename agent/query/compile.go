@@ -195,13 +195,22 @@ func (s *useStatement) execute(x *execution) {
 		x.fail(helenus.Invalid("USE statements prohibited. (see use_statements_enabled in cassandra.yaml)"))
 		return
 	}
-	if x.state.Schema.Keyspaces[s.keyspace] == nil {
-		x.fail(helenus.Invalid("Keyspace '%s' does not exist", s.keyspace))
+	if err := x.checkKeyspaceExists(s.keyspace); err != nil {
+		x.fail(err)
 		return
 	}
 	x.req.Session.Keyspace = s.keyspace
 	x.req.Result.Kind, x.req.Result.Keyspace = ResultSetKeyspace, s.keyspace
 	x.finish()
+}
+
+// checkKeyspaceExists checks the keyspace that a client chooses for its session or for one request. Clients match the
+// text of the error, which is Cassandra's.
+func (x *execution) checkKeyspaceExists(name string) error {
+	if x.state.Schema.Keyspaces[name] == nil {
+		return helenus.Invalid("Keyspace '%s' does not exist", name)
+	}
+	return nil
 }
 
 // functionCalls are the user functions that a statement calls.

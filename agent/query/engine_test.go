@@ -107,6 +107,31 @@ func TestKeyspaceOfRequest(t *testing.T) {
 	}
 }
 
+// Spring Data matches the text of this error.
+func TestUnknownKeyspaceOfRequest(t *testing.T) {
+	to := session(t)
+	const text = "INSERT INTO t (k) VALUES (1)"
+	for name, r := range map[string]*Request{
+		"query":     {Verb: VerbQuery, Text: text},
+		"qualified": {Verb: VerbQuery, Text: "SELECT * FROM q.t"},
+		"prepare":   {Verb: VerbPrepare, Text: text},
+	} {
+		r.Session = &to.session
+		r.Params = Params{Consistency: helenus.One, Keyspace: "nope"}
+		if _, res := to.execute(r); res.Err == nil || res.Err.Message != "Keyspace 'nope' does not exist" {
+			t.Errorf("%s: got %v", name, res.Err)
+		}
+	}
+}
+
+// As in Cassandra, an unqualified base table is in the keyspace of the view, not in that of the session.
+func TestBaseTableIsInKeyspaceOfView(t *testing.T) {
+	to := session(t)
+	open(t, to, "other")
+	mustRun(t, to, "CREATE MATERIALIZED VIEW q.byv AS SELECT * FROM t WHERE k IS NOT NULL AND v IS NOT NULL "+
+		"PRIMARY KEY (v, k)")
+}
+
 func TestPreparedStatementsAreBounded(t *testing.T) {
 	to := session(t)
 	first := mustPrepare(t, to, "SELECT * FROM t WHERE k = 0")

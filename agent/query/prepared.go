@@ -189,6 +189,13 @@ func (x *execution) compile(text string) (*compiler, error) {
 	if err := x.checkAccess(); err != nil {
 		return nil, err
 	}
+	// Only in protocol v5 does the client choose this keyspace. Thrift passes that of its session, which may have been
+	// dropped since.
+	if keyspace := x.req.Params.Keyspace; keyspace != "" && x.req.Session.Version >= 5 {
+		if err := x.checkKeyspaceExists(keyspace); err != nil {
+			return nil, err
+		}
+	}
 	c, err := x.engine.compileText(&x.Env, x.state, x.keyspace(), text)
 	if err == nil {
 		x.auditText(c.tree, text)

@@ -24,9 +24,9 @@ func (c *Planner) planCreateView(s *parse.CreateView) (*Definition, error) {
 	if err != nil {
 		return nil, err
 	}
-	// If the session has no keyspace, an unqualified base table is in that of the view.
-	switch of, err := c.KeyspaceOf(s.Select.From); {
-	case err == nil && of != ks:
+	// An unqualified base table is in the keyspace of the view, whatever the session's keyspace is.
+	switch of := s.Select.From.Keyspace; {
+	case of != "" && of != ks:
 		return nil, helenus.Invalid("Cannot create a materialized view on a table in a different keyspace")
 	case s.View.CompactStorage:
 		return nil, helenus.Invalid("Cannot use 'COMPACT STORAGE' when defining a materialized view")
