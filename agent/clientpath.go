@@ -13,6 +13,7 @@ import (
 	"helenus/agent/lifecycle"
 	"helenus/agent/platform"
 	"helenus/agent/query"
+	"helenus/agent/query/system"
 	"helenus/agent/security"
 	"helenus/agent/security/auth"
 	"helenus/agent/server"
@@ -67,6 +68,7 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		FullDisks:      func() map[helenus.HostID]bool { return c.Gossip.View().FullDisks() },
 	})
 	p.engine.Protect(r.Config.Guardrails.Protection)
+	d.tables.Register(map[string]func() []system.Record{"system.prepared_statements": p.preparedStatements})
 	p.memory = r.Budget.Child("native transport", r.Config.InFlightBytesMax)
 	p.server = server.New(server.Options{
 		Engine:          p.engine,
@@ -119,6 +121,18 @@ func newClientPath(r *platform.Resources, c *cluster.Cluster, d *dataPath) *clie
 		p.engine.SetKeyspaceFactor(cfg.DefaultKeyspaceRF)
 	})
 	return p
+}
+
+// preparedStatements returns the rows of system.prepared_statements.
+func (p *clientPath) preparedStatements() (out []system.Record) {
+	for _, s := range p.engine.ListPrepared() {
+		record := system.Record{"prepared_id": s.ID[:], "query_string": s.Text}
+		if s.Keyspace != "" {
+			record["logged_keyspace"] = s.Keyspace
+		}
+		out = append(out, record)
+	}
+	return out
 }
 
 func queryLimits(cfg *config.Config) query.Limits {

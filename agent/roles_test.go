@@ -159,6 +159,37 @@ func loggedIn(t *testing.T, settings ...string) (*running, *client.Conn) {
 	return n, ann
 }
 
+// system.prepared_statements lists the statements that can be executed, except those that may contain a password.
+func TestPreparedStatementsTable(t *testing.T) {
+	for _, authorizer := range []string{"AllowAllAuthorizer", "CassandraAuthorizer"} {
+		t.Run(authorizer, func(t *testing.T) {
+			n, ann := loggedIn(t, "authorizer="+authorizer)
+			if authorizer == "CassandraAuthorizer" {
+				n.cql("GRANT SELECT ON ALL KEYSPACES TO ann")
+			}
+			const list = "SELECT * FROM system.prepared_statements"
+			if _, err := ann.Prepare(t.Context(), "ALTER ROLE ann WITH PASSWORD = 'other'", ""); err != nil {
+				t.Fatal(err)
+			}
+			p, err := ann.Prepare(t.Context(), "SELECT * FROM t WHERE k = ?", "ks")
+			if err != nil {
+				t.Fatal(err)
+			}
+			want := fmt.Sprintf("0x%x 'ks' 'SELECT * FROM t WHERE k = ?'\n", p.ID)
+			n.wants(list, want)
+			n.wants(fmt.Sprintf("%s WHERE prepared_id = 0x%x", list, p.ID), want)
+
+			_, err = ann.Query(t.Context(), list)
+			if told, ok := errors.AsType[*helenus.Error](err); !ok || told.Code != helenus.CodeUnauthorized {
+				t.Errorf("a role that is no superuser got %v, want Unauthorized", err)
+			}
+
+			n.cql("DROP TABLE ks.t", "CREATE TABLE ks.t (k int PRIMARY KEY)")
+			n.wants(list, "")
+		})
+	}
+}
+
 // A revoked permission also stops working on open connections and in prepared statements.
 func TestRolesChangeAtOnce(t *testing.T) {
 	n, ann := loggedIn(t, "authorizer=CassandraAuthorizer")

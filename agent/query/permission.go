@@ -55,6 +55,8 @@ func (x *execution) checkLoginAndPermissions(s statement) error {
 	switch a := x.access(); {
 	case a.refused != nil:
 		return a.refused
+	case showsStatements(s) && !a.rights.Superuser():
+		return unauthorized("Only superusers can read system.prepared_statements")
 	case g.Authorizes():
 		return x.checkPermissions(s)
 	case showsHashes(s) && !a.rights.Superuser():
@@ -68,6 +70,14 @@ func (x *execution) checkLoginAndPermissions(s statement) error {
 func showsHashes(s statement) bool {
 	p, ok := s.(*selectPlan)
 	return ok && p.Table.Keyspace == "system_auth" && p.Table.Name == "roles"
+}
+
+// showsStatements reports whether a statement reads system.prepared_statements. No grant suffices for that table: the
+// literals of other roles' statements can be data of any table, including masked columns. To hide the literals would
+// not be enough, because whoever knows a statement's ID can get its text from a trace.
+func showsStatements(s statement) bool {
+	p, ok := s.(*selectPlan)
+	return ok && p.Table.Keyspace == "system" && p.Table.Name == "prepared_statements"
 }
 
 // checkPermissions checks the permissions that a statement needs. Any kind of statement that it does not handle

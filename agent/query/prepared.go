@@ -83,6 +83,26 @@ func (e *Engine) PreparedText(id []byte) string {
 	return ""
 }
 
+// ListedStatement is a row of system.prepared_statements.
+type ListedStatement struct {
+	ID       [16]byte
+	Keyspace string // "" if the statement does not depend on one
+	Text     string
+}
+
+// ListPrepared returns the prepared statements that are valid for the current schema, in no particular order. It leaves
+// out statements about roles: their text may contain a password, and their ID is an unsalted hash of that text.
+func (e *Engine) ListPrepared() (out []ListedStatement) {
+	state := e.opts.Metadata.State()
+	for _, element := range e.prepared.byID.Range {
+		p := element.(*list.Element).Value.(*Prepared)
+		if _, aboutRoles := p.statement.(roleStatement); !aboutRoles && p.statement.current(state) {
+			out = append(out, ListedStatement{ID: p.ID, Keyspace: p.keyspace, Text: p.text})
+		}
+	}
+	return out
+}
+
 func (c *preparedCache) put(p *Prepared) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
