@@ -58,9 +58,9 @@ func founded(t testing.TB) *State {
 // testdata/ddl.txt is a statement, a line "----" and the result. The results were recorded by running the statements in
 // order on a single node in datacenter1. The test also encodes and decodes every Change and State.
 //
-// The recording was edited in two ways. Cassandra's advice to repair after raising a replication factor is left out,
-// because Helenus copies the data itself. And the unknown strategy class has another name, because Helenus supports
-// EverywhereStrategy.
+// The recording was edited in three ways. Cassandra's advice to repair after raising a replication factor is left out,
+// because Helenus copies the data itself. The unknown strategy class has another name, because Helenus supports
+// EverywhereStrategy. And transient replication and the types without a CQL name are refused as unsupported.
 func TestDDLMatchesCassandra(t *testing.T) {
 	raw, err := os.ReadFile("testdata/ddl.txt")
 	if err != nil {

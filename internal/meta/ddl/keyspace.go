@@ -262,7 +262,8 @@ func unknownOption(option, class, keyspace string) error {
 
 func checkFactor(rf string) error {
 	if strings.Contains(rf, "/") {
-		return config("Transient replication is not enabled on this node")
+		return config("Transient replication is not supported, whatever transient_replication_enabled says; use a " +
+			"whole number as the replication factor")
 	}
 	n, err := strconv.ParseInt(rf, 10, 32)
 	if err != nil {

@@ -2,7 +2,9 @@ package ddl
 
 import (
 	"slices"
+	"strings"
 
+	"helenus"
 	"helenus/internal/cql/schema"
 	"helenus/internal/cql/types"
 )
@@ -20,6 +22,17 @@ func resolve(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 		r = r.Freeze()
 	}
 	return r, nil
+}
+
+// errCustomType returns the error for a class that is no CQL type. Cassandra's own classes are unsupported, and others
+// get Cassandra's error for a class that does not exist.
+func errCustomType(class string) error {
+	name, _, _ := strings.Cut(strings.TrimPrefix(class, "org.apache.cassandra.db.marshal."), "(")
+	switch name {
+	case "CompositeType", "DynamicCompositeType", "LexicalUUIDType":
+		return helenus.Unsupported("the type " + name + ", which has no CQL name; use a tuple or a blob")
+	}
+	return syntax("Error setting type %s: Unable to find abstract-type class '%s'", class, class)
 }
 
 // lookUp replaces the names of user-defined types in t with their definitions. It freezes the elements of tuples, as
@@ -41,7 +54,7 @@ func lookUp(t *types.Type, ks *schema.Keyspace) (*types.Type, error) {
 	if t.Kind == types.Custom {
 		known, _, err := types.ParseClass(t.Name)
 		if err != nil || known.Kind == types.Custom {
-			return nil, syntax("Error setting type %s: Unable to find abstract-type class '%s'", t.Name, t.Name)
+			return nil, errCustomType(t.Name)
 		}
 		return known, nil
 	}
