@@ -464,3 +464,13 @@ func BenchmarkRecord(b *testing.B) {
 			Operation: "INSERT INTO shop.orders (id, customer, total) VALUES (?, ?, ?)"})
 	}
 }
+
+// A failed TLS handshake has no role, so its warning would say nothing without the reason.
+func TestLoginWarningHasReason(t *testing.T) {
+	f := open(t, vfstest.NewMem())
+	f.Record(Record{Type: LoginError, Source: caller, Operation: "TLS handshake", Error: "certificate has expired"})
+	f.close()
+	if logged := f.logged.String(); !strings.Contains(logged, "certificate has expired") {
+		t.Errorf("the log lacks the reason: %s", logged)
+	}
+}

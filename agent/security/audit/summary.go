@@ -71,7 +71,7 @@ func partyOf(r *Record) party {
 func (s *summary) add(r *Record) {
 	if s.admit(r) && r.Type == LoginError {
 		s.to.log.opts.Log.Warn("login failed; further failures in this minute are only in the audit log",
-			"interface", r.Interface.String(), "client", r.Source.Addr(), "role", r.User)
+			"interface", r.Interface.String(), "client", r.Source.Addr(), "role", r.User, "error", r.Error)
 	}
 }
 
