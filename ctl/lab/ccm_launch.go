@@ -1,6 +1,7 @@
 package lab
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -61,9 +62,11 @@ func launchForCCM(c *cli.Context, args []string) error {
 	// ccm shows only what this process prints, and would wait for minutes for a node that has exited.
 	check := exec.Command(args[0], append(flags, "--check")...)
 	check.Dir, check.Env = agent.Dir, agent.Env
-	if out, err := check.CombinedOutput(); err != nil {
-		_, _ = log.Write(out) // the error has it too
-		return cli.Errorf("%s: %w: %s", args[0], err, out)
+	var problems bytes.Buffer
+	check.Stderr = &problems // the standard output lists all settings, which would bury the cause
+	if err := check.Run(); err != nil {
+		_, _ = log.Write(problems.Bytes()) // the error has it too
+		return cli.Errorf("%s: %w: %s", args[0], err, bytes.TrimSpace(problems.Bytes()))
 	}
 	if err := agent.Start(); err != nil {
 		return err

@@ -75,3 +75,28 @@ func TestCCMDirOverwritesOnlyItsOwnFiles(t *testing.T) {
 		}
 	}
 }
+
+// The check of the configuration prints all settings, which would bury its error.
+func TestCCMLaunchReportsOnlyErrors(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "node1")
+	for name, text := range map[string]string{
+		"conf/cassandra-env.sh": `JMX_PORT="7100"`,
+		"conf/cassandra.yaml":   "rpc_address: 127.0.0.1\n",
+		"logs/system.log":       "",
+		"agent":                 "#!/bin/sh\necho all settings\necho the cause >&2\nexit 1\n",
+	} {
+		if err := replaceFile(filepath.Join(dir, name), text); err != nil {
+			t.Fatal(err)
+		}
+	}
+	agent := filepath.Join(dir, "agent")
+	if err := os.Chmod(agent, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	env := map[string]string{"CASSANDRA_CONF": filepath.Join(dir, "conf")}
+	c := &cli.Context{Env: cli.Env{Getenv: func(name string) string { return env[name] }}}
+	err := launchForCCM(c, []string{agent, "-p", filepath.Join(dir, "pid")})
+	if err == nil || !strings.Contains(err.Error(), "the cause") || strings.Contains(err.Error(), "all settings") {
+		t.Errorf("got %v", err)
+	}
+}
