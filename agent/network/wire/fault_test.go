@@ -365,7 +365,7 @@ func TestHandshakeNamesRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fn := fakenet.New(0)
 		b := start(t, fn, 2, nil)
-		defer b.stop()
+		defer b.end(t)
 		synctest.Wait()
 		own := b.hello(Small, target(9).ID)
 		if h, err := readHello(bytes.NewReader(appendHello(nil, &own)), 0); err != nil || !h.since041 {
