@@ -75,6 +75,10 @@ func (b buildingNode) Commit(context.Context, meta.Change) (*meta.State, error) 
 	return b.State(), nil
 }
 
+func (b buildingNode) Confirm(ctx context.Context, e meta.Epoch) error {
+	return b.replica.Confirm(ctx, e)
+}
+
 func (b buildingNode) ReadStored(planned meta.Epoch, command *row.Command, owner replica.ReadOwner) {
 	b.replica.ReadStored(planned, command, owner)
 	time.Sleep(time.Millisecond)

@@ -50,9 +50,14 @@ const conflictWritesMax = 16
 // in which the SSTables differ from this node's data are written first. Writes that arrive after that comparison has
 // begun compare themselves with the SSTables.
 func (r *Replica) Ingest(ctx context.Context, t *schema.Table, in *store.Incoming) error {
+	// Look for views inside the fence, as a write does. The build of a view that is created meanwhile then waits for
+	// the SSTables, instead of scanning the table without them.
+	counter := r.fence.enter()
 	if len(r.opts.States.State().Schema.ViewsOf(t)) == 0 {
+		defer r.fence.leave(counter)
 		return r.opts.Store.Ingest(ctx, in)
 	}
+	r.fence.leave(counter) // the drain below would wait for it
 	// Each source's rows must be compared with those of the sources before it.
 	if err := r.ingestionMutex.LockContext(ctx); err != nil {
 		return err

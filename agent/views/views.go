@@ -43,6 +43,8 @@ type Options struct {
 // Reader reads this node's own data.
 type Reader interface {
 	ReadStored(planned meta.Epoch, command *row.Command, c replica.ReadOwner)
+	// Confirm waits for the writes that were admitted before epoch e.
+	Confirm(ctx context.Context, e meta.Epoch) error
 }
 
 // Builder builds this node's share of views.
@@ -66,6 +68,11 @@ func (b *Builder) buildNext(ctx context.Context, s *meta.State) error {
 		return nil
 	}
 	began := b.opts.Now()
+	// A write that was admitted before the view existed derives no view update. If the scan passed its row first, the
+	// view would lack that row, or keep its old version, for good.
+	if err := b.opts.Replica.Confirm(ctx, s.Epoch); err != nil {
+		return fmt.Errorf("build materialized view %s: wait for running writes: %w", view.QualifiedName(), err)
+	}
 	rows, err := b.build(ctx, view)
 	if err == nil && b.opts.Metadata.State().WritersEpoch != s.WritersEpoch {
 		return nil // the node may have received rows that the scan had passed, so the next step starts over

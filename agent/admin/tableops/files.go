@@ -122,10 +122,13 @@ func (a *Admin) importOptions(
 		o.From = func() token.Times { return a.opts.Members.State().ImportableFrom(t) }
 	}
 	o.Admit = func(ingest func() error) error {
-		if _, err := a.importTable(t.Keyspace, t.Name); err != nil {
-			return err // it has got a view meanwhile
-		}
-		err := a.opts.Replica.AsWrite(planned, ingest)
+		err := a.opts.Replica.AsWrite(planned, func() error {
+			// The table may have got a view meanwhile. If it gets one after this check, the build waits for AsWrite.
+			if _, err := a.importTable(t.Keyspace, t.Name); err != nil {
+				return err
+			}
+			return ingest()
+		})
 		if err != nil && replica.ReasonOf(err) == replica.ReasonStale {
 			return errReplicasChanged()
 		}

@@ -1,12 +1,14 @@
 package sim
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 
 	"helenus"
@@ -230,5 +232,48 @@ func TestViewBuildSkipsLeftovers(t *testing.T) {
 		r.must(r.nodes[0], helenus.All, setValues(2, 2))
 		r.define(createView)
 		r.awaitSameView()
+	})
+}
+
+// TestViewBuildWaitsForWrites: a write was admitted before the view existed, and still waits for the commit log.
+func TestViewBuildWaitsForWrites(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		n := r.nodes[0]
+		r.define(createBase)
+		n.Hold(commits)
+		r.Go("writer", func(a *Actor) {
+			if err := a.Exec(context.Background(), n, "INSERT INTO ks.b (k, c, v) VALUES (1, 2, 3)"); err != nil {
+				r.Errorf("%v", err)
+			}
+		})
+		r.RunFor(100 * time.Millisecond)
+		r.define(createView)
+		n.Hold()
+		r.RunFor(time.Minute)
+		r.wants(n, helenus.One, "SELECT v, k, c FROM ks.byv", "3 1 2")
+	})
+}
+
+// TestViewBuildWaitsForIngestion: a node began to ingest streamed SSTables before the view existed. If its build
+// finished first, it would never have seen their rows.
+func TestViewBuildWaitsForIngestion(t *testing.T) {
+	inCluster(t, 1, withoutHints(Layout{Nodes: 2, Replicas: 2}), func(r *testCluster) {
+		source, receiver := r.nodes[0], r.nodes[1]
+		r.define(createBase)
+		r.writeOnlyTo(source, setValues(1, 1))
+		receiver.Hold("_txn_stream_")
+		rebuild := admin[report.Job](r, receiver, "/rebuild", `{"keyspace": "ks"}`)
+		r.RunFor(10 * time.Second)
+		r.define(createView)
+		r.RunFor(10 * time.Second)
+		if s := source.State(); !s.Builds(s.Schema.Find("ks", "byv").ID, receiver.HostID()) {
+			r.Errorf("the build has finished before the ingestion")
+		}
+		receiver.Hold()
+		r.awaitJob(receiver, rebuild, "")
+		r.awaitSameView()
+		if builds := source.State().ViewBuilds; len(builds) > 0 {
+			r.Errorf("unfinished builds: %v", builds)
+		}
 	})
 }
