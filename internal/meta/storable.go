@@ -37,6 +37,12 @@ func checkStorable(old, next *schema.Schema) error {
 			if before == t {
 				continue
 			}
+			// A node of release 0.4.0 cannot flush such a table, and then refuses all writes.
+			hadInfiniteRatio := before != nil && before.Options.HasInfiniteRatio()
+			if t.Options.HasInfiniteRatio() && !hadInfiniteRatio {
+				return helenus.Errorf(helenus.CodeConfig, "Invalid value for %s of %s: it must be a finite number",
+					schema.CompressRatio, t.QualifiedName())
+			}
 			if err := checkFlushable(ks, t); err != nil && (before == nil || checkFlushable(was, before) == nil) {
 				return err
 			}
