@@ -31,6 +31,10 @@ func (in *Incoming) Open() (*Received, error) {
 		if err != nil {
 			return nil, err
 		}
+		if err := in.t.checkFields(files); err != nil {
+			in.t.releaseFiles(files)
+			return nil, err
+		}
 		in.received = &Received{in: in, reads: semaphore.NewWeighted(receivedReadsMax), files: files}
 	}
 	return in.received, nil

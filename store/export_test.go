@@ -12,6 +12,7 @@ import (
 	"testing"
 
 	"helenus/internal/cql/schema"
+	"helenus/internal/cql/types"
 	"helenus/internal/test/testenv"
 	"helenus/internal/token"
 	"helenus/internal/vfs/vfstest"
@@ -266,4 +267,39 @@ func TestIngestRemovesStagingDirectories(t *testing.T) {
 	if got := fmt.Sprint(values(t, s, def)); got != "map[1:1]" {
 		t.Fatal(got)
 	}
+}
+
+// TestIngestWithOlderType: a node that has missed an ALTER TYPE accepts SSTables with the new field only once it has
+// caught up.
+func TestIngestWithOlderType(t *testing.T) {
+	ctx := context.Background()
+	withFields := func(s *Store, def *schema.Table, epoch uint64, names ...string) {
+		u := &types.Type{Kind: types.UDT, Keyspace: def.Keyspace, Name: "u", Frozen: true, FieldNames: names,
+			Elems: slices.Repeat([]*types.Type{types.Native(types.Int)}, len(names))}
+		next := *def
+		next.Regulars = append(slices.Clone(def.Regulars),
+			&schema.Column{ID: 100, Name: "z", Kind: schema.Regular, Type: types.SetOf(u, false)})
+		must(t, s.SetSchema(schemaOf(next.Finish()), epoch))
+	}
+	from, def := openTiny(t, vfstest.NewMem(), nil)
+	defer from.Close()
+	to, _ := openTiny(t, vfstest.NewMem(), nil)
+	defer to.Close()
+	withFields(from, def, 3, "a", "b")
+	withFields(to, def, 2, "a")
+	must(t, put(t, from, def, 1, 1))
+	e, err := from.Export(ctx, def.ID, []token.Range{token.Whole()})
+	must(t, err)
+	in, err := to.NewIncoming(def.ID, nil)
+	must(t, err)
+	receive(t, e, in)
+	e.Close()
+	if _, err := in.Open(); !strings.Contains(fmt.Sprint(err), "more fields") {
+		t.Errorf("Open: %v", err)
+	}
+	if err := to.Ingest(ctx, in); !strings.Contains(fmt.Sprint(err), "more fields") {
+		t.Fatalf("Ingest: %v", err)
+	}
+	withFields(to, def, 3, "a", "b")
+	must(t, to.Ingest(ctx, in))
 }

@@ -255,6 +255,9 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 			err = f.SetSchema(t.def.Load()) // the table may have been altered since f was opened
 		}
 	}
+	if err == nil {
+		err = t.checkFields(fresh)
+	}
 	for _, x := range sets {
 		if err == nil && t.keepsBackups() {
 			err = snapshot.Backup(s.opts.FS, x.Dir, x.Descriptor)
@@ -284,6 +287,21 @@ func (t *table) ingest(ctx context.Context, in *Incoming, sets []transfer.Locati
 	})
 	s.Caches.rows.clear(t)
 	s.Compactor.wake()
+	return nil
+}
+
+// checkFields returns an error if received SSTables were written with a newer user-defined type than the table has.
+// Reads and compactions would merge their rows and elements if they differ only in the new fields.
+func (t *table) checkFields(files []*sstable.Table) error {
+	def := t.def.Load()
+	if def.Staged {
+		return nil // the definition is that of a backup, and no retry would find a newer one
+	}
+	for _, f := range files {
+		if err := f.CheckFields(def); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 

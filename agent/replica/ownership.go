@@ -48,7 +48,11 @@ func placementOf(s *meta.State, t *schema.Table) *ring.Placement {
 
 // checkKey returns an error if this node does not replicate a partition.
 func (r *Replica) checkKey(s *meta.State, id schema.TableID, key []byte) error {
-	t := s.Schema.Table(id)
+	return r.checkKeyOf(s, s.Schema.Table(id), key)
+}
+
+// checkKeyOf is like checkKey, but takes the table, which is nil if s does not have it.
+func (r *Replica) checkKeyOf(s *meta.State, t *schema.Table, key []byte) error {
 	p := placementOf(s, t)
 	if p == nil {
 		return nil
@@ -59,14 +63,26 @@ func (r *Replica) checkKey(s *meta.State, id schema.TableID, key []byte) error {
 	return nil
 }
 
-// checkMutation returns an error if this node does not replicate every partition of a mutation.
-func (r *Replica) checkMutation(s *meta.State, mutation []byte) (err error) {
-	eachPartition(mutation, func(id schema.TableID, key []byte) {
-		if err == nil {
-			err = r.checkKey(s, id, key)
+// checkMutation returns an error if this node does not replicate every partition of a mutation, or if a value
+// has more fields than its type in s.
+func (r *Replica) checkMutation(s *meta.State, mutation []byte) error {
+	m := row.ReadMutation(mutation)
+	for update, ok := m.Next(); ok; update, ok = m.Next() {
+		id, key, err := row.PeekUpdate(update)
+		t := s.Schema.Table(id)
+		if err != nil || t == nil {
+			continue // the store reports malformed updates and unknown tables
 		}
-	})
-	return err
+		if err := r.checkKeyOf(s, t, key); err != nil {
+			return err
+		}
+		// A repair or a Paxos commit can carry values that are newer than its epoch. The memtable would merge them into
+		// other rows, and once the write is in the commit log, it is too late to reject it.
+		if err := row.CheckFields(update, t); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // checkCommand returns an error if this node does not replicate everything that a command reads.

@@ -121,6 +121,9 @@ func (p *responsePartition) begin(b []byte, c *Command, by token.Partitioner) er
 	}
 	if flags&responseStatic != 0 && cur.OK() {
 		u, rest, err := p.e.Read(cur.Peek(), &p.statics)
+		if err == nil && c.Table.HasUserTypes() {
+			err = checkFields(c.Table, u)
+		}
 		switch {
 		case err != nil:
 			return err
@@ -180,6 +183,10 @@ func (p *responsePartition) next() (*Unfiltered, error) {
 		return p.edge()
 	}
 	u, rest, err := p.e.Read(p.rest, &p.scratch)
+	if err == nil && p.e.Table.HasUserTypes() {
+		// The replica may have a newer type. Its row would be merged with another, and a repair would write the result.
+		err = checkFields(p.e.Table, u)
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,42 @@ func (t *Table) CheckSchema() error {
 	return nil
 }
 
+// CheckFields returns an error if a user-defined type has more fields in the SSTable than in def. That is the case if
+// the SSTable comes from a node that has applied a later ALTER TYPE. Unlike CheckSchema, it accepts other differences.
+func (t *Table) CheckFields(def *schema.Table) error {
+	if !def.HasUserTypes() {
+		return nil
+	}
+	h := &t.meta.header
+	columns := slices.Concat(h.statics, h.regulars)
+	for i, c := range def.Clustering {
+		columns = append(columns, headerColumn{c.Name, h.clustering[i]})
+	}
+	for _, hc := range columns {
+		c := def.Column(hc.name)
+		if c == nil || c.DroppedMicros >= t.meta.MaxTimestamp {
+			continue // no cell of the file is visible in this column
+		}
+		if ct, _, err := types.ParseClass(hc.class); err == nil && hasMoreFields(ct, c.Type) {
+			return t.schemaMismatch(def, "the type of column %s has more fields in the file; retry when all nodes "+
+				"have applied the latest ALTER TYPE", c.Name)
+		}
+	}
+	return nil
+}
+
+func hasMoreFields(file, table *types.Type) bool {
+	if table.Kind == types.UDT && len(file.Elems) > len(table.Elems) {
+		return true
+	}
+	for i := range min(len(file.Elems), len(table.Elems)) {
+		if hasMoreFields(file.Elems[i], table.Elems[i]) {
+			return true
+		}
+	}
+	return false
+}
+
 func (t *Table) checkKey(def *schema.Table) error {
 	key, err := types.ParseKeyClass(t.meta.header.key)
 	if err != nil {

@@ -73,6 +73,27 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 	return f
 }
 
+// checkFields returns an error if an update in f has a value with more fields than its type in t. Merging it with rows
+// or with another update would confuse keys that differ only in those fields. row.ResponseReader checks f.rows.
+func (f *roundSummary) checkFields(t *schema.Table) error {
+	if !t.HasUserTypes() {
+		return nil
+	}
+	updates, err := row.Updates(f.future...)
+	if err != nil {
+		return err
+	}
+	if len(f.update) > 0 {
+		updates = append(updates, f.update)
+	}
+	for _, update := range updates {
+		if err := row.CheckFields(update, t); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // sizeBytes returns the size of the rows and the update.
 func (f *roundSummary) sizeBytes() int {
 	n := len(f.update)

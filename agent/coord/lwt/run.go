@@ -132,7 +132,11 @@ func (r *paxosRun) prepare() (*roundSummary, error) {
 		answers, stale, refused := r.promises(poll)
 		switch {
 		case r.hasMajority():
-			return summarize(answers), nil
+			f := summarize(answers)
+			if err := f.checkFields(r.command.Table); err != nil {
+				return nil, err
+			}
+			return f, nil
 		case stale:
 			if !r.waitForNewerState() {
 				return nil, r.errTimeout()

@@ -111,6 +111,7 @@ type Table struct {
 	// clusteringTypes and clusteringReversed are cached in the form that types.AppendClustering takes.
 	clusteringTypes    []*types.Type
 	clusteringReversed []bool
+	hasUserTypes       bool
 	withDropped        *Table // the result of WithDropped, or nil if that is the table itself
 }
 

@@ -14,6 +14,7 @@ import (
 // modify the original.
 func (t *Table) Finish() *Table {
 	t.HasMasks = false
+	t.hasUserTypes = false
 	t.byName = make(map[string]*Column)
 	ids := 0 // the size of byID; NextColumnID can be much larger after a metadata recovery
 	for _, c := range slices.Concat(t.PartitionKey, t.Clustering, t.Statics, t.Regulars) {
@@ -43,6 +44,7 @@ func (t *Table) Finish() *Table {
 			c.Position = i
 			c.DroppedMicros = math.MinInt64
 			t.HasMasks = t.HasMasks || c.Mask != nil
+			t.hasUserTypes = t.hasUserTypes || c.Type.HasUserType()
 			c.internal = t.Compact == Sparse && (c.Kind == Clustering || c.Kind == Regular) ||
 				t.Compact == Dense && c.Type.Kind == types.Empty
 			c.folds, c.analysis = [3]fold.Rules{}, fold.Analysis{}
@@ -90,6 +92,9 @@ func (t *Table) WithDropped() *Table {
 	}
 	return t.withDropped
 }
+
+// HasUserTypes reports whether the type of any column contains a user-defined type. Dropped columns do not count.
+func (t *Table) HasUserTypes() bool { return t.hasUserTypes }
 
 // Column finds a column by name; nil when there is none.
 func (t *Table) Column(name string) *Column { return t.byName[name] }

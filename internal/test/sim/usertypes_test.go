@@ -1,0 +1,70 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"helenus"
+)
+
+// TestIndexesAfterAlterType: indexes find the rows that use a new field, before and after the next flush.
+func TestIndexesAfterAlterType(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1, Replicas: 1}, func(r *testCluster) {
+		const value = "{city: 'Oslo', zip: 150}"
+		n := r.nodes[0]
+		r.define("CREATE TYPE ks.addr (city text)", "CREATE TYPE ks.person (home frozen<addr>)",
+			"CREATE TABLE ks.t (k int PRIMARY KEY, a frozen<addr>, s set<frozen<addr>>, m map<int, frozen<addr>>, "+
+				"p frozen<person>)",
+			"CREATE INDEX ON ks.t (a)", "CREATE INDEX ON ks.t (s) USING 'sai'", "CREATE INDEX ON ks.t (entries(m))",
+			"CREATE INDEX ON ks.t (p)")
+		insert := "INSERT INTO ks.t (k, a, s, m, p) VALUES (%d, %s, {%[2]s}, {1: %[2]s}, {home: %[2]s})"
+		r.must(n, helenus.One, fmt.Sprintf(insert, 1, "{city: 'Oslo'}"), "ALTER TYPE ks.addr ADD zip int",
+			fmt.Sprintf(insert, 2, value))
+		for range 2 {
+			for _, where := range []string{"a = %s", "s CONTAINS %s", "m[1] = %s", "p = {home: %s}"} {
+				r.wants(n, helenus.One, "SELECT k FROM ks.t WHERE "+fmt.Sprintf(where, value), "2")
+				r.wants(n, helenus.One, "SELECT k FROM ks.t WHERE "+fmt.Sprintf(where, "{city: 'Oslo'}"), "1")
+			}
+			r.operate(n, "/flush", "{}")
+			r.RunFor(time.Second)
+		}
+	})
+}
+
+// TestCoordinatorWithOlderType: to a node that has missed an ALTER TYPE, the clustering keys {a: 1} and {a: 1, b: 1}
+// look the same. Its requests must fail instead of merging the two rows.
+func TestCoordinatorWithOlderType(t *testing.T) {
+	const insert = "INSERT INTO ks.t (k, c, v) VALUES (1, {a: 1, b: 1}, 'new')"
+	for _, test := range []struct{ name, write, request string }{
+		{"read repair", insert, "SELECT v FROM ks.t WHERE k = 1 ORDER BY c DESC LIMIT 1"},
+		{"Paxos", insert + " IF NOT EXISTS", "UPDATE ks.t SET w = 1 WHERE k = 1 AND c = {a: 1} IF EXISTS"},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			inCluster(t, 1, withoutHints(Layout{Nodes: 3, Racks: 3}), func(r *testCluster) {
+				first, behind := r.nodes[0], r.nodes[2]
+				r.define("CREATE TYPE ks.u (a int)",
+					"CREATE TABLE ks.t (k int, c frozen<u>, v text, w int, PRIMARY KEY (k, c))")
+				r.must(first, helenus.All, "INSERT INTO ks.t (k, c, v) VALUES (1, {a: 1}, 'old')",
+					"INSERT INTO ks.t (k, c, v) VALUES (2, {a: 1}, 'old')")
+				behind.Hold(learning)
+				r.must(first, helenus.Quorum, "ALTER TYPE ks.u ADD b int", test.write,
+					"INSERT INTO ks.t (k, c, v) VALUES (2, {a: 1, b: null}, 'new')")
+				r.RunFor(5 * time.Second)
+				_, err := r.query(behind, helenus.Quorum, test.request)
+				if !strings.Contains(fmt.Sprint(err), "more fields than its type") {
+					t.Errorf("the request through the node with the older type: %v", err)
+				}
+				// A new field that is null does not change a value.
+				r.wants(behind, helenus.Quorum, "SELECT v FROM ks.t WHERE k = 2", "'new'")
+				behind.Hold()
+				r.RunFor(10 * time.Second)
+				got, err := r.query(behind, helenus.All, "SELECT c.b, v FROM ks.t WHERE k = 1")
+				if want := "null 'old'\n1 'new'"; err != nil || got != want {
+					t.Errorf("got %q, %v; want %q", got, err, want)
+				}
+			})
+		})
+	}
+}
