@@ -50,7 +50,8 @@ func (l *loader) readImageEnv() {
 }
 
 // readJVMOptions takes the node to replace from the variables in which Cassandra's runbooks and its image pass it.
-// Ignoring it would add a node to the ring and leave the dead one there.
+// Ignoring it would add a node to the ring and leave the dead one there. It refuses the other options that change how
+// a node joins: an operator would take the node for one that owns no data, and discard it.
 func (l *loader) readJVMOptions() {
 	for _, pair := range l.src.Env {
 		variable, options, _ := strings.Cut(pair, "=")
@@ -58,9 +59,20 @@ func (l *loader) readJVMOptions() {
 			continue
 		}
 		for option := range strings.FieldsSeq(options) {
-			name, address, _ := strings.Cut(option, "=")
-			if name == "-Dcassandra.replace_address" || name == "-Dcassandra.replace_address_first_boot" {
-				l.set("replace_address_first_boot", value{text: address}, variable)
+			name, text, _ := strings.Cut(option, "=")
+			isTrue := strings.EqualFold(text, "true") // Java reads anything else as false
+			switch {
+			case name == "-Dcassandra.replace_address" || name == "-Dcassandra.replace_address_first_boot":
+				l.set("replace_address_first_boot", value{text: text}, variable)
+			case name == "-Dcassandra.join_ring" && !isTrue:
+				l.fail(variable, "%s is not supported, because every node owns data; remove it. To keep clients "+
+					"away from a member, set start_native_transport: false", option)
+			case name == "-Dcassandra.write_survey" && isTrue:
+				l.fail(variable, "%s is not supported, because every node owns data; remove it. To try nodes "+
+					"with live writes, start them in a new datacenter and run ctl datacenter add", option)
+			case name == "-Dcassandra.replace_token":
+				l.fail(variable, "%s is not supported; set replace_address_first_boot to the address or host ID "+
+					"of the dead node instead", option)
 			}
 		}
 	}

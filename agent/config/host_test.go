@@ -41,6 +41,22 @@ func TestHostSettings(t *testing.T) {
 	}
 }
 
+func TestUnsupportedJVMOptions(t *testing.T) {
+	for variable, want := range map[string]string{
+		"JVM_OPTS=-Xmx1G -Dcassandra.join_ring=false":                        "start_native_transport",
+		"JVM_EXTRA_OPTS=-Dcassandra.join_ring=no":                            "start_native_transport",
+		"JVM_EXTRA_OPTS=-Dcassandra.write_survey=TRUE":                       "ctl datacenter add",
+		"JVM_EXTRA_OPTS=-Dcassandra.replace_token=42":                        "replace_address_first_boot",
+		"JVM_OPTS=-Dcassandra.join_ring=True -Dcassandra.write_survey=false": "",
+		"OTHER=-Dcassandra.join_ring=false":                                  "",
+	} {
+		_, err := Load(Sources{Env: []string{variable}})
+		if (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", variable, err, want)
+		}
+	}
+}
+
 func TestReplaceAddressInJVMOptions(t *testing.T) {
 	for variable, want := range map[string]string{
 		"JVM_OPTS=-Xmx1G -Dcassandra.replace_address_first_boot=10.0.0.7 -ea": "10.0.0.7",

@@ -31,8 +31,6 @@ var (
 	jmxPort = regexp.MustCompile(`(?m)^\s*JMX_PORT="?(\d+)`)
 	// Cassandra's distributed tests set this for every node. Helenus has no such check, and rejects the setting.
 	tombstoneCheck = regexp.MustCompile(`(?m)^corrupted_tombstone_strategy:.*$`)
-	// Ignoring one of these would start another kind of node than the caller wants.
-	unsupportedOption = regexp.MustCompile(`(?i)-Dcassandra\.(join_ring=false|write_survey=true|replace_token=\S+)`)
 )
 
 // launchForCCM does what Cassandra's bin/cassandra does: it starts a node in the background, and writes its process ID
@@ -43,9 +41,6 @@ func launchForCCM(c *cli.Context, args []string) error {
 		return cli.Usagef("bin/cassandra needs CASSANDRA_CONF and -p FILE; start the node with ccm")
 	}
 	options := c.Getenv("JVM_EXTRA_OPTS") + " " + strings.Join(args[1:], " ")
-	if option := unsupportedOption.FindString(options); option != "" {
-		return cli.Errorf("Helenus does not support %s", option)
-	}
 	n := &ccmNode{dir: filepath.Dir(conf)}
 	flags, err := n.configure(c)
 	if err != nil {
@@ -57,7 +52,7 @@ func launchForCCM(c *cli.Context, args []string) error {
 	}
 	defer log.Close()
 	agent := exec.Command(args[0], flags...)
-	agent.Env = append(os.Environ(), "JVM_EXTRA_OPTS="+options) // where the agent looks for a node to replace
+	agent.Env = append(os.Environ(), "JVM_EXTRA_OPTS="+options) // the agent reads or refuses some of them
 	agent.Dir, agent.Stdout, agent.Stderr, agent.SysProcAttr = n.dir, log, log, &syscall.SysProcAttr{Setsid: true}
 	// ccm shows only what this process prints, and would wait for minutes for a node that has exited.
 	check := exec.Command(args[0], append(flags, "--check")...)
