@@ -20,6 +20,13 @@ func (l *Log) StorageError() error {
 	return nil
 }
 
+// Failed reports whether this node stores no more metadata changes until it restarts. Lack of space does not count,
+// because the log recovers from it. Neither does a halted voter, which still follows the log.
+func (l *Log) Failed() bool {
+	err := l.unwritable.Load()
+	return err != nil && !vfs.ResourceExhausted(*err)
+}
+
 // fail makes the log refuse changes after a failed write. The caller holds writeMu.
 func (l *Log) fail(what string, cause error) {
 	err := fmt.Errorf("cluster: no more changes until a restart, %s: %w", what, cause)

@@ -3,6 +3,7 @@ package health
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -24,9 +25,16 @@ const (
 )
 
 // WatchReadiness suspends the serving of clients while this node cannot connect to most of its peers, or cannot
-// apply the metadata.
+// store or apply the metadata.
 func (m *Monitor) WatchReadiness(ctx context.Context) error {
 	for failed := 0; pause.For(ctx, reachPeriod); {
+		// The node would serve dropped tables and roles, and acknowledge writes that no other replica accepts. The
+		// failure lasts until a restart, so there is no reason to check again first.
+		if m.opts.Cluster.Failed() {
+			m.opts.Service.Suspend(ctx, errors.New("serves no clients, because it cannot store the cluster's "+
+				"metadata; check its disk and restart it"))
+			continue
+		}
 		err := cmp.Or(m.opts.States.CheckCurrent(), m.checkReachability())
 		if failed++; err == nil {
 			failed = 0
