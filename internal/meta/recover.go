@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -99,6 +100,8 @@ type Divergence struct {
 	Dropped []string
 	// Conflicts names the columns and types whose data would be misread under the recovered schema.
 	Conflicts []string
+	// RingDiffers reports that some token of a keyspace has other replicas in the recovered history.
+	RingDiffers bool
 }
 
 // DivergenceFrom returns what a node at State s would lose by switching to later, a State from after a recovery. It
@@ -114,6 +117,9 @@ func (s *State) DivergenceFrom(later *State) *Divergence {
 	}
 	d := &Divergence{Recovery: later.Recoveries[shared]}
 	for _, ks := range s.Schema.Sorted() {
+		if replicasDiffer(s.Placement(ks.Name), later.Placement(ks.Name)) {
+			d.RingDiffers = true
+		}
 		for _, t := range ks.SortedTables() {
 			if other := later.Schema.Table(t.ID); other == nil {
 				d.Dropped = append(d.Dropped, "table "+t.QualifiedName())
@@ -129,6 +135,15 @@ func (s *State) DivergenceFrom(later *State) *Divergence {
 		}
 	}
 	return d
+}
+
+// replicasDiffer reports whether two placements of a keyspace have different current or pending replicas for any token.
+// It reports false if either is nil, because one history lacks the keyspace.
+func replicasDiffer(a, b *ring.Placement) bool {
+	if a == nil || b == nil {
+		return false
+	}
+	return !ring.SameReplicas(a, b) || !ring.SameReplicas(cmp.Or(a.OtherRing(), a), cmp.Or(b.OtherRing(), b))
 }
 
 // compareColumns compares the columns of two versions of a table both by ID and by name, because the commit log and

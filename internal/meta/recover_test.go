@@ -37,7 +37,7 @@ func TestDivergence(t *testing.T) {
 			"[] [column ks.t.a]"},
 		{"truncation", []Change{Truncate{Table: base.Schema.Find("ks", "t").ID}}, []Change{recoverOn(1)}, "[] []"},
 		{"movement", []Change{BeginMovement{Leaving: []helenus.HostID{{3}}, Force: true}}, []Change{recoverOn(1)},
-			"[] []"},
+			"[] [] other ring"},
 		{"role", []Change{CreateRole{Name: "r"}}, []Change{recoverOn(1)}, "[] []"},
 	} {
 		states := [2]*State{base, base}
@@ -53,6 +53,9 @@ func TestDivergence(t *testing.T) {
 		got := "none"
 		if d := states[0].DivergenceFrom(states[1]); d != nil {
 			got = fmt.Sprint(d.Dropped, d.Conflicts)
+			if d.RingDiffers {
+				got += " other ring"
+			}
 		}
 		if got != test.want || states[0].Epoch >= states[1].Epoch {
 			t.Errorf("%s: epochs %d and %d, divergence %s, want %s", test.name, states[0].Epoch, states[1].Epoch, got,

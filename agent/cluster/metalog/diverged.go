@@ -23,7 +23,10 @@ func (l *Log) checkHistory(have, recovered *meta.State) error {
 		return nil
 	}
 	code := hex.EncodeToString(d.Recovery.Group[:4])
-	if len(d.Conflicts) == 0 && l.cfg.AcceptDiverged == code {
+	// Under another ring, rows would be read from nodes that never received them or have cleaned them up, and no repair
+	// would find the copies on the other nodes.
+	acceptable := len(d.Conflicts) == 0 && !d.RingDiffers
+	if acceptable && l.cfg.AcceptDiverged == code {
 		l.cfg.Log.Warn("following the recovered metadata as accept_stale_data allows; run a full repair",
 			"epoch", have.Epoch, "recovered", recovered.Epoch, "dropped", strings.Join(d.Dropped, ", "))
 		return nil
@@ -38,7 +41,13 @@ func (l *Log) checkHistory(have, recovered *meta.State) error {
 	}
 	if len(d.Conflicts) > 0 {
 		effect += " The two histories disagree about " + abridge(d.Conflicts) + "."
-	} else {
+	}
+	if d.RingDiffers {
+		effect += " The two histories have different rings, so this node may hold the only copies of some rows."
+		follow = "copy this node's SSTables elsewhere, " + follow + " (or let it join as a new node, if that " +
+			"history does not list it), and restore the copy with ctl load"
+	}
+	if acceptable {
 		follow += ", or start it with accept_stale_data=" + code + " and run ctl repair --full"
 	}
 	return fmt.Errorf("cluster: %w: ctl metadata recover was run on a copy of epoch %d (its voters are now %s), "+
