@@ -409,20 +409,61 @@ func (s *Store) ImportBytes(dirs []string) (n int64) {
 }
 
 // Refresh adds SSTables that an operator has copied into the table's own directories while the node was running. It
-// uses only From and Admit of the options.
+// uses only Owned, From and Admit of the options.
 func (s *Store) Refresh(ctx context.Context, id schema.TableID, o transfer.ImportOptions) error {
 	t := s.table(id)
 	if t == nil {
 		return errDropped(id)
 	}
-	sets, err := t.unknownSSTables(ctx)
-	if err == nil {
-		err = t.importSSTables(ctx, sets, nil, transfer.ImportOptions{NoVerify: true, From: o.From, Admit: o.Admit})
-	}
-	if err != nil {
+	o = transfer.ImportOptions{NoVerify: true, Owned: o.Owned, From: o.From, Admit: o.Admit}
+	if err := t.refresh(ctx, o); err != nil {
 		return fmt.Errorf("store: refresh %s: %w", t.def.Load().QualifiedName(), err)
 	}
 	return nil
+}
+
+func (t *table) refresh(ctx context.Context, o transfer.ImportOptions) error {
+	for _, dir := range t.dirs {
+		if err := sstable.CheckNames(t.store.opts.FS, dir); err != nil {
+			return err
+		}
+	}
+	sets, err := t.unknownSSTables(ctx)
+	if err != nil {
+		return err
+	}
+	return t.importSSTables(ctx, sets, nil, o)
+}
+
+// SetAsideUnknown moves the SSTables that Refresh would add into a snapshot named refused-<ms>, and returns its
+// directories. It returns none if there are no such SSTables.
+func (s *Store) SetAsideUnknown(ctx context.Context, id schema.TableID) (dirs []string, err error) {
+	t := s.table(id)
+	if t == nil {
+		return nil, nil // the table was dropped, so no start will load them
+	}
+	sets, err := t.unknownSSTables(ctx)
+	if err != nil {
+		return nil, err
+	}
+	tag := fmt.Sprintf("refused-%d", s.opts.Now().UnixMilli())
+	for _, x := range sets {
+		err := s.Snapshots.catalog.AddFiles(x.Dir, tag, func(dir string) error {
+			dirs = append(dirs, dir)
+			return transfer.Link(s.opts.FS, x, transfer.Location{Dir: dir, Descriptor: x.Descriptor}, false)
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	// The originals go only now that all links are durable, so that a crash cannot leave the operator without a
+	// complete copy.
+	for _, x := range sets {
+		if err := transfer.Remove(s.opts.FS, x); err != nil {
+			return nil, err
+		}
+	}
+	return slices.Compact(dirs), nil
 }
 
 // unknownSSTables returns the SSTables in the table's directories that the table does not use.
@@ -440,9 +481,6 @@ func (t *table) unknownSSTables(ctx context.Context) (out []transfer.Location, e
 		return nil, err
 	}
 	for _, dir := range t.dirs {
-		if err := sstable.CheckNames(fsys, dir); err != nil {
-			return nil, err
-		}
 		sets, _, err := sstable.List(fsys, dir)
 		if err != nil {
 			return nil, err

@@ -26,7 +26,7 @@ func importCmd(c *cli.Context) *cobra.Command {
 		}
 		r.Keyspace, r.Table = args[0], args[1]
 		r.Directories, err = absolutePaths(args[2:])
-		r.NoVerify, r.AnyTokens = r.NoVerify || quick, r.AnyTokens || quick
+		r.NoVerify = r.NoVerify || quick
 		return r, err
 	})
 	f := cmd.Flags()
@@ -35,10 +35,10 @@ func importCmd(c *cli.Context) *cobra.Command {
 	f.BoolVarP(&r.NoVerify, "no-verify", "v", false,
 		"Skip verification (SSTables not written by Helenus are always verified)")
 	f.BoolVarP(&r.Rows, "extended-verify", "e", false, "Also read every row during verification")
-	f.BoolVarP(&r.AnyTokens, "no-tokens", "t", false, "Accept partitions that this node is not a replica of")
 	f.BoolVar(&r.BringBackDeleted, "bring-back-deleted", false, cli.BringBackDeletedHelp)
-	f.BoolVarP(&quick, "quick", "q", false, "Same as --no-verify --no-tokens")
+	f.BoolVarP(&quick, "quick", "q", false, "Same as --no-verify (tokens are always checked)")
 	acceptAlways(cmd, "no-index-validation", "", "index files are not read, but built from the rows (-niv)")
+	reject(cmd, "no-tokens", "t", "rows of other nodes would never reach their replicas; use ctl load")
 	reject(cmd, "require-index-components", "", "index files are never imported, but built from the rows")
 	reject(cmd, "keep-repaired", "r", "only a repair in this cluster shows that its replicas have the imported rows")
 	reject(cmd, "no-invalidate-caches", "c", "the row cache would return stale rows")

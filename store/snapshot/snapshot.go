@@ -312,6 +312,18 @@ func (s *Catalog) Take(ctx context.Context, tag string, tables []Table, ttl time
 	return nil
 }
 
+// AddFiles creates a snapshot without a manifest in one directory of a table, unless it exists, and calls add to put
+// files into it. The catalog is locked meanwhile, because Expire removes an empty snapshot.
+func (s *Catalog) AddFiles(tableDir, tag string, add func(dir string) error) error {
+	s.lock(exclusive)
+	defer s.unlock(exclusive)
+	dir := tableDir + "/" + DirName + "/" + tag
+	if err := s.opts.FS.MkdirAll(dir); err != nil {
+		return err
+	}
+	return add(dir)
+}
+
 // exists reports whether the table has a snapshot with this tag.
 func (s *Catalog) exists(t Table, tag string) bool {
 	return slices.ContainsFunc(snapshotDirs(t.Dirs, tag), func(dir string) bool {

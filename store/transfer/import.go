@@ -268,8 +268,8 @@ func checkImported(t Table, dir string, d sstable.Descriptor, o ImportOptions) e
 			return err
 		}
 		if inside < f.DataBytes() {
-			return errors.New("it has partitions that this node is no replica of; import it with --no-tokens, " +
-				"then run cleanup")
+			return errors.New("it has partitions that this node does not replicate; send the SSTables of all nodes " +
+				"to their replicas with ctl load")
 		}
 	}
 	if o.From != nil {

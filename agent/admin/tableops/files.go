@@ -5,6 +5,7 @@ import (
 	"errors"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync/atomic"
 
 	"helenus/agent/job"
@@ -62,6 +63,10 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	if err != nil {
 		return err
 	}
+	if r.AnyTokens {
+		return report.Errorf(report.Unsupported, "import --no-tokens is not supported: rows of other nodes would "+
+			"never reach their replicas; use ctl load")
+	}
 	if len(r.Directories) == 0 {
 		return report.Errorf(report.Invalid, "import requires at least one directory")
 	}
@@ -76,11 +81,7 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 		return err
 	}
 	o.KeepLevel, o.Copy, o.NoVerify, o.Rows, o.Progress = r.KeepLevel, r.Copy, r.NoVerify, r.Rows, p.Add
-	if placement := s.Placement(r.Keyspace); !r.AnyTokens && placement.Strategy != nil {
-		if _, local := placement.Strategy.(ring.Local); !local {
-			o.Owned = append([]token.Range{}, movement.Owned(placement, a.opts.Members.Self())...)
-		}
-	}
+	o.Owned = a.importableRanges(s, t)
 	p.Begin(a.opts.Store.ImportBytes(r.Directories), "bytes")
 	err = a.opts.Store.Import(ctx, t.ID, r.Directories, o)
 	var failed *transfer.ImportError
@@ -90,18 +91,55 @@ func (a *Admin) importFiles(ctx context.Context, r report.ImportRequest, p *job.
 	return err
 }
 
-// refresh imports the SSTables that were placed in the table's own directory.
+// importableRanges returns transfer.ImportOptions.Owned for a table. A row outside these ranges would be invisible to
+// reads and deletions, until a cleanup removes it or a movement brings it back.
+func (a *Admin) importableRanges(s *meta.State, t *schema.Table) []token.Range {
+	placement := s.Placement(t.Keyspace)
+	if placement.Strategy == nil {
+		return nil
+	}
+	if _, local := placement.Strategy.(ring.Local); local {
+		return nil
+	}
+	return append([]token.Range{}, movement.Owned(placement, a.opts.Members.Self())...)
+}
+
+// refresh imports the SSTables that were placed in the table's own directory. If that fails, it moves them away,
+// because the next start would load them without any check.
 func (a *Admin) refresh(ctx context.Context, r report.RefreshRequest) (report.Empty, error) {
-	t, err := a.importTable(r.Keyspace, r.Table)
+	t, err := a.oneTable(r.Keyspace, r.Table)
 	if err != nil {
 		return report.Empty{}, err
+	}
+	refusal := a.tryRefresh(ctx, r)
+	if refusal == nil {
+		return report.Empty{}, nil
+	}
+	dirs, err := a.opts.Store.SetAsideUnknown(context.WithoutCancel(ctx), t.ID)
+	switch {
+	case err != nil:
+		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. Remove the new SSTables from the table's "+
+			"directory, or the next start will load them unchecked; moving them failed: %v", refusal, err)
+	case len(dirs) > 0:
+		return report.Empty{}, report.Errorf(report.KindOf(refusal), "%v. The new SSTables were moved to %s so that "+
+			"the next start does not load them; to try again, use ctl import or ctl load from there",
+			refusal, strings.Join(dirs, " and "))
+	}
+	return report.Empty{}, refusal
+}
+
+func (a *Admin) tryRefresh(ctx context.Context, r report.RefreshRequest) error {
+	t, err := a.importTable(r.Keyspace, r.Table)
+	if err != nil {
+		return err
 	}
 	s := a.opts.Members.State()
 	o, err := a.importOptions(s, t, s.Epoch, r.BringBackDeleted)
 	if err != nil {
-		return report.Empty{}, err
+		return err
 	}
-	return report.Empty{}, a.opts.Store.Refresh(ctx, t.ID, o)
+	o.Owned = a.importableRanges(s, t)
+	return a.opts.Store.Refresh(ctx, t.ID, o)
 }
 
 // importOptions returns the options for an import into t. Unless bringBackDeleted is set, they make the store reject

@@ -35,7 +35,7 @@ func (a *Admin) verifyOwnership(ctx context.Context, t *schema.Table) error {
 		return err
 	}
 	remedy := "if the other nodes have them, remove them with ctl cleanup; " +
-		"otherwise take a snapshot first and import it on their replicas"
+		"otherwise take a snapshot first and send it to their replicas with ctl load"
 	switch {
 	case a.opts.Members.State().WritersEpoch != s.WritersEpoch:
 		remedy = "the ring changed during the check; run it again"

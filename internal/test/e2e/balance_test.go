@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
-	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
@@ -17,6 +15,9 @@ import (
 	"time"
 
 	"helenus"
+	"helenus/ctl"
+	"helenus/ctl/adminclient"
+	"helenus/internal/adminapi/operation"
 	"helenus/internal/adminapi/report"
 	"helenus/internal/test/testenv"
 	"helenus/stress"
@@ -93,33 +94,28 @@ func (l *lab) fill(data tableFiles) {
 	if err := preset.Setup(context.Background(), cfg, "{'class': 'NetworkTopologyStrategy', 'dc1': 3}"); err != nil {
 		l.t.Fatal(err)
 	}
-	var cleanups []report.Job
-	for _, p := range l.nodes {
-		p.load(data.linked(l.t), false)
-		cleanups = append(cleanups, p.startJob("/cleanup", report.TablesRequest{Keyspace: data.Keyspace}))
-	}
-	for i, p := range l.nodes {
-		p.awaitJob(cleanups[i])
-	}
-}
-
-// linked returns hard links to the files in a new directory.
-func (f tableFiles) linked(t *testing.T) tableFiles {
-	out := tableFiles{f.Table, t.TempDir()}
-	eachFile(t, f.dir, func(file string, _ int64) {
-		if err := os.Link(file, filepath.Join(out.dir, filepath.Base(file))); err != nil {
-			t.Fatal(err)
-		}
+	p := l.nodes[0] // it may be in a network namespace
+	node := adminclient.New(net.JoinHostPort(p.operator, strconv.Itoa(p.admin))).With(adminclient.Options{
+		Dial: func(ctx context.Context, address string) (net.Conn, error) { return p.dialAdmin(ctx, "tcp", address) },
 	})
-	return out
+	var out strings.Builder
+	env := ctl.Env{
+		Args: []string{"load", "--keyspace", data.Keyspace, "--table", data.Name, data.dir},
+		Out:  &out,
+		Err:  &out,
+		Dial: func(string) operation.Node { return node },
+	}
+	if ctl.Run(l.t.Context(), env) != 0 {
+		l.t.Fatalf("ctl load: %s", &out)
+	}
 }
 
-// load imports all files of a table, or a copy of them.
-func (p *process) load(data tableFiles, copied bool) {
+// load imports a copy of all files of a table. The node must replicate all their partitions.
+func (p *process) load(data tableFiles) {
 	p.t.Helper()
 	p.awaitJob(p.startJob("/import",
-		report.ImportRequest{Keyspace: data.Keyspace, Table: data.Name, Directories: []string{data.dir}, Copy: copied,
-			NoVerify: true, AnyTokens: true}))
+		report.ImportRequest{Keyspace: data.Keyspace, Table: data.Name, Directories: []string{data.dir}, Copy: true,
+			NoVerify: true}))
 }
 
 // tableBytes returns the size of the keyspace bench on a node.

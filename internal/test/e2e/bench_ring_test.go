@@ -151,7 +151,7 @@ func newHelenusNodes(b *bench, name, more string, own func(p *process) string) *
 	s.repair = func(full bool) string { return l.nodes[0].repair(report.RepairRequest{Keyspace: "bench", Full: full}) }
 	s.load = func(data tableFiles) {
 		for _, p := range l.nodes {
-			p.load(data, true)
+			p.load(data)
 		}
 	}
 	s.bulkLoad = func(dir string) {

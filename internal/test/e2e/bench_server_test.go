@@ -231,7 +231,7 @@ func newHelenus(t *testing.T, name, more string, starts int) *server {
 	}
 	s := &server{t: t, name: name, nodes: []serverNode{p.node()}, flush: p.flush, compact: p.compactDisk, kill: p.kill,
 		restart: p.startTimed}
-	s.load = func(data tableFiles) { p.load(data, true) }
+	s.load = p.load
 	s.compacting = func() bool {
 		var stats report.CompactionStats
 		if err := p.call("/compactions", nil, &stats); err != nil {

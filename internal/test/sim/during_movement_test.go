@@ -29,8 +29,7 @@ func (r *testCluster) snapshotOf(n *Node, into string) string {
 	r.operate(n, "/snapshots", `{"name": "kept", "keyspaces": ["large"]}`)
 	for _, name := range everyFile(r.t.(*testing.T), n.Disk(), "/data/large") {
 		if dir, _, ok := strings.Cut(name, "/snapshots/kept/"); ok && strings.Contains(dir, "/t-") {
-			return fmt.Sprintf(
-				`{"keyspace": "large", "table": %q, "directories": [%q], "copy": true, "any_tokens": true}`, into,
+			return fmt.Sprintf(`{"keyspace": "large", "table": %q, "directories": [%q], "copy": true}`, into,
 				dir+"/snapshots/kept")
 		}
 	}
