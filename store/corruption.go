@@ -76,7 +76,7 @@ func errStartStopped(err error) error {
 // onCorruption is called once per SSTable, when corruption is first detected in it.
 func (t *table) onCorruption(f *sstable.Table, err error) {
 	t.store.opts.Log.Error("corrupt SSTable: reads of the corrupt part will fail and compactions will skip it; "+
-		"run ctl scrub to recover the readable rows",
+		"replace this node if the table has other replicas, or run ctl scrub, which can bring deleted rows back",
 		"table", t.def.Load().QualifiedName(), "file", f.Path(), "error", err)
 	t.store.Compactor.wake() // a compaction may be able to rewrite the SSTable
 	t.store.health.opts.Listener.HealthChanged()
@@ -127,9 +127,10 @@ type ScrubResult struct {
 // String summarizes the result for operators.
 func (r ScrubResult) String() string {
 	text := fmt.Sprintf("%d of %d SSTables corrupt; ", r.Corrupt, r.Files)
-	advice := "; the originals are in a snapshot; repair the table"
-	if r.noSnapshot {
-		advice = "; repair the table"
+	advice := "; deleted rows may return, and a repair would spread them. If the table has other replicas, stop this " +
+		"node and replace it; repair instead only if the table never had deletions, nulls or TTLs"
+	if !r.noSnapshot {
+		advice = "; the originals are in a snapshot" + advice
 	}
 	switch {
 	case r.Unknown > 0:
@@ -150,8 +151,8 @@ type ScrubOptions struct {
 }
 
 // Scrub reads every row of a table's SSTables. It snapshots each corrupt SSTable and rewrites it with the readable
-// partitions. The table needs a repair afterwards, because dropping a partition can uncover older data in other
-// SSTables. done is called with the size of each SSTable.
+// partitions. Dropping a partition can uncover older data in other SSTables, which a repair corrects only while the
+// other replicas have not purged its tombstones. done is called with the size of each SSTable.
 func (s *Store) Scrub(
 	ctx context.Context, id schema.TableID, o ScrubOptions, done func(bytes int64),
 ) (sum ScrubResult, err error) {

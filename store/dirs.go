@@ -29,7 +29,7 @@ const (
 )
 
 // markerEnvelope is the checksummed format of a marker file. Each line of the marker list has an envelope of its own,
-// so that an operator can delete the line of a lost directory without invalidating the others.
+// so that an operator can delete the line of one directory without invalidating the others.
 var markerEnvelope = vfs.Envelope{Kind: "directory", Version: 1, MaxBytes: 1 << 20}
 
 // directories holds the locks on the data and commit log directories.
@@ -139,9 +139,7 @@ func (d *directories) survey() (markers []marker, list []byte, err error) {
 		if dir, missing := where[mark]; missing {
 			return nil, nil, helenus.Misconfigured(fmt.Errorf("the directory that was at %s is missing, and it holds "+
 				"SSTables or the commit log. List it in data_file_directories or commitlog_directory "+
-				"and check that its disk is mounted. "+
-				"If it is permanently lost or its files were moved, remove its line from %s/%s", dir, d.opts.DataDir,
-				markerListName))
+				"and check that its disk is mounted. %s", dir, d.adviceIfLost(dir)))
 		}
 	}
 	return markers, list, nil
@@ -177,12 +175,32 @@ func (d *directories) readMarker(dir string, where map[string]string) (marker, e
 		}
 		if at == dir {
 			return marker{}, helenus.Misconfigured(fmt.Errorf("directory %s had data of this node, but its marker "+
-				"file %s is missing: is its disk mounted? If the marker or the directory is permanently lost, remove "+
-				"its line from %s/%s. The commit log directory may be emptied only after ctl drain", dir, markerName,
-				d.opts.DataDir, markerListName))
+				"file %s is missing: is its disk mounted? %s", dir, markerName, d.adviceIfLost(dir)))
 		}
 	}
 	return marker{dir: dir}, nil
+}
+
+// adviceIfLost tells the operator what to do about a listed directory that cannot be brought back.
+//
+// A row and its tombstone can be in different data directories. A node that continues without one therefore serves
+// deleted rows, and a repair spreads them, along with counter shards that have gone back to older values.
+func (d *directories) adviceIfLost(dir string) string {
+	removeLine := fmt.Sprintf("remove its line from %s/%s", d.opts.DataDir, markerListName)
+	isData := slices.Contains(d.opts.dataDirs(), dir)
+	ifLog := removeLine + " to start without the writes that were not flushed"
+	if dir == d.opts.LogDir && !isData {
+		return "If the commit log is permanently lost, " + ifLog + ". It may be emptied only after ctl drain"
+	}
+	advice := fmt.Sprintf("If its SSTables are permanently lost, replace this node: empty its data, commit log and "+
+		"hints directories, and start it with replace_address_first_boot=%s and other members as seeds. Starting "+
+		"without them would hide rows, bring deleted rows back and reset counters, on all replicas. Only if all its "+
+		"SSTables were moved to another data directory, or if this node has a keyspace's only replica, %s instead",
+		d.opts.HostID, removeLine)
+	if !isData { // it is no longer configured, so what it held is unknown
+		advice += ". If it held only the commit log, " + ifLog
+	}
+	return advice
 }
 
 // OwnerOf returns the host id in a directory's marker, or zero if there is no readable marker.

@@ -85,7 +85,7 @@ func (r *replayer) warnOfLogCorruption(stats *commitlog.ReplayStats) {
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
 		default:
 			log.Warn("acknowledged writes are lost: skipped an unreadable part of the commit log; "+
-				"run a repair to restore them from other replicas",
+				"reads from this node can miss them until automatic repair has restored them",
 				"file", file, "segment", d.Segment, "from", d.From, "to", d.To, "reason", d.Reason)
 			r.s.stats.LogCorruptions.Add(1)
 		}

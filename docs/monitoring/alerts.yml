@@ -35,7 +35,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.file }} of {{ $labels.keyspace }}.{{ $labels.table }} at {{ $labels.instance }} is corrupt"
-          do: Run ctl scrub to salvage the readable rows, then ctl repair to restore the rest.
+          do: Replace the node if the table has other replicas. ctl scrub can bring deleted rows back.
       - alert: HelenusRepairLate
         expr: helenus_repair_time_left_seconds < 86400
         for: 1h

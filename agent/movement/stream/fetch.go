@@ -146,7 +146,8 @@ type corruptError struct {
 }
 
 func (e *corruptError) Error() string {
-	return fmt.Sprintf("file %s of %s is corrupt on %s: run ctl scrub there, and ctl repair when the data has moved",
+	return fmt.Sprintf("file %s of %s is corrupt on %s: abort the movement and replace that node, or run ctl scrub "+
+		"there, which can bring deleted rows back",
 		e.cause.Reason, e.copy.Table.QualifiedName(), e.copy.From.Addr.Addr())
 }
 

@@ -152,8 +152,9 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 	case r.Validate && sum.LostRows == 0: // scripts look for nodetool's sentences about being in sync
 		return fmt.Sprintf("%d partitions compared. Repaired data is in sync", sum.Partitions)
 	case r.Validate:
-		return fmt.Sprintf("%d partitions compared: replicas lack %d previously repaired rows. A disk may "+
-			"have lost SSTables, or old ones were imported; run ctl repair", sum.Partitions, sum.LostRows)
+		return fmt.Sprintf("%d partitions compared: replicas lack %d previously repaired rows. Either a node has "+
+			"lost SSTables, or it has old ones with deleted rows, which a repair would spread. Run ctl repair pause, "+
+			"replace the node whose SSTables were lost or copied in, and run ctl repair resume", sum.Partitions, sum.LostRows)
 	case r.Preview && sum.SentRows == 0:
 		return fmt.Sprintf("%d partitions compared. Previewed data was in sync", sum.Partitions)
 	case r.Preview:
