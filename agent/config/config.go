@@ -36,7 +36,7 @@ type Config struct {
 	Partitioner      string
 	Snitch           string
 	Seeds            []string
-	// AutoBootstrap, if false, lets a new node join without streaming the data of its ranges.
+	// AutoBootstrap, if false, lets a new node join without streaming, provided that it takes no ranges of user tables.
 	AutoBootstrap bool
 	// ReplaceAddress identifies the dead member that a new node replaces, by address, host name or host ID. It is
 	// ignored once the node is a member.

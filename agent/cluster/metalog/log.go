@@ -55,7 +55,7 @@ type Config struct {
 	// Allocate chooses the given number of tokens for a new node. If it is nil, they are random.
 	Allocate func(*meta.State, meta.Node, int) []token.Token
 	// JoinWithoutData lets a new node own its tokens immediately, without streaming, even if the cluster has tables
-	// (auto_bootstrap: false). The node then lacks the rows of its ranges until it is rebuilt.
+	// (auto_bootstrap: false). The join is refused if the node would become a replica of one of them.
 	JoinWithoutData bool
 	// Replaces is the dead member that a new node replaces, or zero. It is ignored once the node is a member.
 	Replaces Replacement

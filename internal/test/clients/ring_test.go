@@ -52,7 +52,7 @@ func newRing(t *testing.T, nodes int, datacenter string) *ring {
 	testagent.PortsAt(t, address(1), &r.cql, &r.storage, &r.admin)
 	t.Cleanup(r.end)
 	for range nodes {
-		r.add(true)
+		r.add()
 	}
 	return r
 }
@@ -63,7 +63,7 @@ func address(number int) string {
 }
 
 // add writes the configuration of one more agent; the first three are the seeds.
-func (r *ring) add(bootstrap bool) *member {
+func (r *ring) add() *member {
 	r.t.Helper()
 	m := &member{r: r, number: len(r.members) + 1}
 	m.host = address(m.number)
@@ -81,9 +81,8 @@ func (r *ring) add(bootstrap bool) *member {
 		"%[2]s\nadmin_address: %[1]s\nnative_transport_port: %[3]d\n"+
 		"storage_port: %[4]d\nadmin_port: %[5]d\ndata_file_directories: [%[6]s/data]\ncommitlog_directory: "+
 		"%[6]s/commitlog\nhints_directory: %[6]s/hints\n"+
-		"endpoint_snitch: GossipingPropertyFileSnitch\nmemory_limit: 256MiB\nauto_bootstrap: %[7]t\nseed_provider: "+
-		"%[8]q\n%[9]s",
-		m.host, m.native, r.cql, r.storage, r.admin, dir, bootstrap, strings.Join(seeds, ","), testagent.LongTimeouts)
+		"endpoint_snitch: GossipingPropertyFileSnitch\nmemory_limit: 256MiB\nseed_provider: %[7]q\n%[8]s",
+		m.host, m.native, r.cql, r.storage, r.admin, dir, strings.Join(seeds, ","), testagent.LongTimeouts)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		r.t.Fatal(err)
 	}

@@ -331,7 +331,7 @@ func (c *threeNodes) stop(t *testing.T) {
 
 // fourth adds a node whose CQL address differs from its internode address. The drivers must discover and use it.
 func (c *threeNodes) fourth(t *testing.T) {
-	m := c.add(false) // without bootstrap, so no data moves
+	m := c.add()
 	c.start(m)
 	c.events.want(t, "NEW_NODE 4", "UP 4")
 	c.events.open(m)

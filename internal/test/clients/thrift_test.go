@@ -107,7 +107,7 @@ func thriftRing(t *testing.T) (r *ring, addresses []string) {
 	testagent.PortsAt(t, address(1), &port)
 	r.oneAddress, r.settings = true, fmt.Sprintf("start_rpc: true\nrpc_port: %d\ncommitlog_sync: periodic\n", port)
 	for range 5 {
-		addresses = append(addresses, net.JoinHostPort(r.add(true).native, fmt.Sprint(port)))
+		addresses = append(addresses, net.JoinHostPort(r.add().native, fmt.Sprint(port)))
 	}
 	r.start(r.members...)
 	r.awaitAllUp()

@@ -95,16 +95,14 @@ func TestUnresolvedSeeds(t *testing.T) {
 
 		// A new node joins through the seed that it can reach.
 		fourth, err := r.NewNode(Options{Name: "n4", Address: "10.0.1.4", Seeds: []string{"gone", "one"},
-			Datacenter: "dc1", Rack: "rack1",
-			Settings: map[string]string{"auto_bootstrap": "false"}})
+			Datacenter: "dc1", Rack: "rack1"})
 		if err != nil {
 			t.Fatal(err)
 		}
 		r.restart(fourth)
 		// Without a reachable seed, it waits and logs why.
 		fifth, err := r.NewNode(Options{Name: "n5", Address: "10.0.1.5", Seeds: []string{"gone", "10.0.1.5"},
-			Datacenter: "dc1", Rack: "rack1",
-			Settings: map[string]string{"auto_bootstrap": "false"}})
+			Datacenter: "dc1", Rack: "rack1"})
 		if err != nil {
 			t.Fatal(err)
 		}

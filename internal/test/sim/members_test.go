@@ -155,8 +155,7 @@ func TestEventsOfARestart(t *testing.T) {
 			r.RunFor(10 * time.Second)
 			wants("changes", "CREATED TABLE ks e", "UPDATED TABLE ks e", "DROPPED TABLE ks e")
 			fourth, err := r.NewNode(Options{Name: "n4", Address: address(3),
-				Seeds: []string{address(0), address(1), address(2)}, Datacenter: "dc1", Rack: "rack1",
-				Settings: map[string]string{"auto_bootstrap": "false"}})
+				Seeds: []string{address(0), address(1), address(2)}, Datacenter: "dc1", Rack: "rack1"})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -77,20 +77,27 @@ func (r *testCluster) verifyOwnership(keyspace string) {
 	}
 }
 
-// TestVerifyReportsForeignPartitions: a node that joins without streaming leaves the others with
-// partitions that they no longer replicate. ctl verify reports them until ctl cleanup has run.
+// TestVerifyReportsForeignPartitions: a node whose SSTables from before a join are put back has partitions that it no
+// longer replicates. ctl verify reports them until ctl cleanup has run.
 func TestVerifyReportsForeignPartitions(t *testing.T) {
-	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1, Settings: map[string]string{"auto_bootstrap": "false"}},
+	inCluster(t, testenv.SeedList(1)[0], Layout{Nodes: 1},
 		func(r *testCluster) {
 			first := r.nodes[0]
-			for i := range 40 {
-				r.must(first, helenus.One, fmt.Sprintf("INSERT INTO ks.r (k, v) VALUES ('k%d', 1)", i))
-			}
+			r.insertKeys("ks.r", 40)
 			r.verifyOwnership("ks")
+			r.mustCtl(first, "flush ks r")
+			old := r.liveFiles(first, "r")
 			second := r.add()
-			r.RunUntil(time.Minute, second.Up) // otherwise restart would start it a second time
-			r.restart(second)
-			moved := 40 - r.count(first, helenus.One, "SELECT k FROM ks.r")
+			r.awaitStable(time.Minute)
+			r.stop(first)
+			r.putFiles(first, old)
+			r.restart(first)
+			s, moved := first.State(), 0
+			for i := range 40 {
+				if s.Placement("ks").Replicates(second.HostID(), s.Partitioner.Token(fmt.Append(nil, "k", i))) {
+					moved++
+				}
+			}
 			r.awaitJob(first, admin[report.Job](r, first, "/verify", `{"keyspace":"ks"}`),
 				fmt.Sprintf("table ks.r has %d partitions outside this node's token ranges", moved))
 			r.awaitJob(first, admin[report.Job](r, first, "/cleanup", `{"keyspace":"ks"}`), "")

@@ -568,17 +568,7 @@ func TestRestoreFailsIfDataDirectoryIsRemoved(t *testing.T) {
 		r.start(report.RestoreRequest{Keyspace: "ks", Table: "t", Time: r.point()})
 		r.await("/restore", "merging", func(x report.Restore) bool { return x.Phase == report.RestoreMerge })
 		r.die(n)
-		// Do what an operator does to start a node without a lost disk.
-		const path = "/data/directory_list"
-		list, err := vfs.ReadFile(n.Disk(), path, 1<<20)
-		if err != nil {
-			t.Fatal(err)
-		}
-		lines := slices.DeleteFunc(strings.SplitAfter(string(list), "\n"),
-			func(line string) bool { return strings.Contains(line, "/data2") })
-		if err := vfs.WriteFile(n.Disk(), path, []byte(strings.Join(lines, ""))); err != nil {
-			t.Fatal(err)
-		}
+		r.withoutLine(n, "/data2") // as an operator does to start a node without a lost disk
 		n.cfg.DataDirectories = n.cfg.DataDirectories[:1]
 		r.restart(n)
 		r.ends("/restore", report.Failed, "a data directory is gone")

@@ -30,7 +30,7 @@ func TestPersistedSettingReachesAllNodes(t *testing.T) {
 		r.restart(r.nodes[2])
 		late, err := r.NewNode(Options{Name: "late", Address: address(3), Seeds: []string{address(0)},
 			Datacenter: "dc1", Rack: "rack1",
-			Settings: map[string]string{"auto_bootstrap": "false", "max_hint_window": "2h"}})
+			Settings: map[string]string{"max_hint_window": "2h"}})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -46,7 +46,7 @@ func TestPersistedSettingReachesAllNodes(t *testing.T) {
 func TestStartWithoutNativeTransport(t *testing.T) {
 	inCluster(t, 1, Layout{Nodes: 1, Racks: 1}, func(r *testCluster) {
 		n, err := r.NewNode(Options{Name: "off", Address: address(1), Seeds: []string{address(0)}, Datacenter: "dc1",
-			Rack: "rack1", Settings: map[string]string{"auto_bootstrap": "false", "start_native_transport": "false"}})
+			Rack: "rack1", Settings: map[string]string{"start_native_transport": "false"}})
 		if err != nil {
 			t.Fatal(err)
 		}

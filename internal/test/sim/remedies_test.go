@@ -1,0 +1,331 @@
+package sim
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"helenus"
+	"helenus/internal/adminapi/report"
+	"helenus/internal/vfs"
+)
+
+// The tests in this file provoke a refusal or a warning, and then do what its message advises.
+
+// mustCtl runs a nodetool command that must succeed, and returns its output.
+func (r *testCluster) mustCtl(n *Node, line string) string {
+	run := &scriptRun{testCluster: r, ctx: context.Background()}
+	if err := run.ctl(n, strings.Fields(line)); err != nil {
+		r.t.Fatalf("ctl %s: %v\n%s", line, err, run.out)
+	}
+	return run.out
+}
+
+// wantsAdvice ends the test unless a message contains all words.
+func (r *testCluster) wantsAdvice(message string, words ...string) {
+	r.t.Helper()
+	for _, w := range words {
+		if !strings.Contains(message, w) {
+			r.t.Fatalf("want %q in: %s", w, message)
+		}
+	}
+}
+
+// wantsKeys checks the number of rows in a table, through every node.
+func (r *testCluster) wantsKeys(table string, cl helenus.Consistency, want int) {
+	for _, n := range r.nodes {
+		if got := r.count(n, cl, "SELECT k FROM "+table); got != want {
+			r.Errorf("%s finds %d rows in %s, want %d", n.name, got, table, want)
+		}
+	}
+}
+
+func (r *testCluster) insertKeys(table string, count int) {
+	for i := range count {
+		r.must(r.nodes[0], helenus.All, fmt.Sprintf("INSERT INTO %s (k, v) VALUES ('k%d', 1)", table, i))
+	}
+}
+
+// wipeAndReplace empties a node's disk, and starts a node on its machine with the given replace_address_first_boot.
+func (r *testCluster) wipeAndReplace(old *Node, setting string) {
+	r.lose(old)
+	r.RunFor(convicted)
+	n := r.newReplacement(old, true)
+	r.set(n, "replace_address_first_boot", setting)
+	r.Restart(n)
+	r.nodes = append(r.nodes, n)
+	r.awaitStable(2 * time.Minute)
+	r.restart(n) // waits for its client port
+}
+
+// liveFiles returns the contents of the files directly in the first directory of ks.table, by path.
+func (r *testCluster) liveFiles(n *Node, table string) map[string][]byte {
+	t := r.t.(*testing.T)
+	dir := fmt.Sprintf("/data/ks/%s-%x", table, [16]byte(n.State().Schema.Find("ks", table).ID))
+	files := map[string][]byte{}
+	for _, name := range everyFile(t, n.Disk(), dir) {
+		if path.Dir(name) != dir {
+			continue
+		}
+		data, err := vfs.ReadFile(n.Disk(), name, 1<<20)
+		if err != nil {
+			t.Fatal(err)
+		}
+		files[name] = data
+	}
+	return files
+}
+
+// putFiles writes files to the disk of a node that is down.
+func (r *testCluster) putFiles(n *Node, files map[string][]byte) {
+	for name, data := range files {
+		if err := vfs.WriteFile(n.Disk(), name, data); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+}
+
+// After the ring has grown, an import would leave rows on nodes that no longer replicate them.
+func TestImportAfterRingChangeNamesLoad(t *testing.T) {
+	inLoading(t, Layout{Nodes: 1}, func(l *loading) {
+		first := l.nodes[0]
+		l.add()
+		l.awaitStable(time.Minute)
+		l.restart(l.nodes...)
+		id := first.State().Schema.Find("ks", "r").ID
+		request := report.ImportRequest{Keyspace: "ks", Table: "copy", Copy: true,
+			Directories: []string{fmt.Sprintf("/data/ks/r-%x/snapshots/kept", id[:])}}
+		for _, request.AnyTokens = range []bool{true, false} {
+			l.runJob(first, "/import", jsonOf(request), "ctl load")
+		}
+		l.wantsKeys("ks.copy", helenus.All, 0)
+		l.start()("")
+		l.wantsKeys("ks.copy", helenus.All, len(l.keys))
+	})
+}
+
+func TestJoinWithoutBootstrap(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 1}, func(r *testCluster) {
+		const rows = 20
+		r.insertKeys("ks.r", rows)
+
+		n := r.newNodeIn("dc1")
+		r.set(n, "auto_bootstrap", "false")
+		r.Restart(n)
+		err := r.exits(n)
+		r.wantsAdvice(fmt.Sprint(err), "keyspace ks", "remove auto_bootstrap: false")
+		if !helenus.IsMisconfigured(err) || len(r.nodes[0].State().Nodes) != 1 {
+			t.Fatalf("the node has joined, or its supervisor would start it again: %v", err)
+		}
+		r.set(n, "auto_bootstrap", "true")
+		r.nodes = append(r.nodes, n)
+		r.restart(n)
+		r.awaitStable(time.Minute)
+
+		// The setting has no effect on a member.
+		r.stop(n)
+		r.set(n, "auto_bootstrap", "false")
+		r.restart(n)
+		r.wantsKeys("ks.r", helenus.All, rows)
+
+		// A node of a new datacenter takes no ranges of ks.
+		remote := r.newNodeIn("dc2")
+		r.set(remote, "auto_bootstrap", "false")
+		r.nodes = append(r.nodes, remote)
+		r.restart(remote)
+		r.wantsKeys("ks.r", helenus.All, rows)
+	})
+}
+
+// Following a recovered history that lacks a join would hand the new node's ranges back to nodes that have cleaned them
+// up.
+func TestRecoveredHistoryWithAnotherRingIsRefused(t *testing.T) {
+	inCluster(t, 1, Layout{Nodes: 4, Racks: 3}, func(r *testCluster) {
+		const rows = 20
+		r.insertKeys("ks.r", rows)
+		recovered := r.nodes[3]
+		joined := r.newNodeIn("dc1")
+		r.cutOff(recovered, true)
+		r.RunFor(convicted)
+		r.operate(recovered, "/metadata/recover", "{}")
+		group := recovered.State().Group
+		r.forget(recovered)
+		r.nodes = append(r.nodes, joined)
+		r.restart(joined)
+		r.awaitStable(time.Minute)
+		r.cutOff(recovered, false)
+
+		for _, n := range r.nodes {
+			message := r.stopsDiverged([]*Node{n}).Error()
+			if strings.Contains(message, "accept_stale_data=") {
+				t.Fatalf("%s offers to follow another ring: %s", n.name, message)
+			}
+			r.wantsAdvice(message, "different rings", "stop all nodes that run with the recovered one")
+		}
+		first := r.nodes[0]
+		r.set(first, "accept_stale_data", hex.EncodeToString(group[:4]))
+		r.Restart(first)
+		r.stopsDiverged([]*Node{first}, "different rings")
+
+		id := recovered.HostID()
+		r.kill(recovered)
+		r.restart(r.nodes...)
+		r.wipeAndReplace(recovered, id.String())
+		r.wantsKeys("ks.r", helenus.All, rows)
+	})
+}
+
+// withoutLine removes the line of a directory from a node's directory_list.
+func (r *testCluster) withoutLine(n *Node, dir string) {
+	const name = "/data/directory_list"
+	list, err := vfs.ReadFile(n.Disk(), name, 1<<20)
+	if err != nil {
+		r.t.Fatal(err)
+	}
+	lines := slices.DeleteFunc(strings.SplitAfter(string(list), "\n"),
+		func(line string) bool { return strings.Contains(line, "\t"+dir) })
+	r.putFiles(n, map[string][]byte{name: []byte(strings.Join(lines, ""))})
+}
+
+func TestLostDirectory(t *testing.T) {
+	const rows = 12
+	// stopped runs a test on a node that is down, and has SSTables in two data directories.
+	stopped := func(name string, nodes int, test func(r *testCluster, n *Node)) {
+		t.Run(name, func(t *testing.T) {
+			twoDirs := map[string]string{"data_file_directories": "/data,/data2"}
+			inCluster(t, 1, Layout{Nodes: nodes, Settings: twoDirs}, func(r *testCluster) {
+				n := r.nodes[nodes-1]
+				for _, count := range []int{rows, 1} {
+					r.insertKeys("ks.r", count)
+					r.mustCtl(n, "flush ks r")
+				}
+				r.stop(n)
+				test(r, n)
+			})
+		})
+	}
+	remove := func(r *testCluster, n *Node, dir string) {
+		if err := vfs.RemoveAll(n.Disk(), dir); err != nil {
+			r.t.Fatal(err)
+		}
+	}
+	stopped("data", 3, func(r *testCluster, n *Node) {
+		remove(r, n, "/data2")
+		message := r.startFails(n).Error()
+		r.wantsAdvice(message, "replace this node", "replace_address_first_boot=")
+		r.wipeAndReplace(n, regexp.MustCompile(`replace_address_first_boot=([\w-]+)`).FindStringSubmatch(message)[1])
+		r.wantsKeys("ks.r", helenus.One, rows)
+	})
+	stopped("only replica", 1, func(r *testCluster, n *Node) {
+		remove(r, n, "/data2")
+		r.wantsAdvice(r.startFails(n).Error(), "only replica", "remove its line from /data/directory_list")
+		r.withoutLine(n, "/data2")
+		r.restart(n)
+		r.wants(n, helenus.One, "SELECT v FROM ks.r WHERE k = 'k0'", "1") // it is in both directories
+	})
+	stopped("moved", 1, func(r *testCluster, n *Node) {
+		for _, name := range everyFile(r.t.(*testing.T), n.Disk(), "/data2/ks") {
+			if err := n.Disk().Rename(name, strings.Replace(name, "/data2", "/data", 1)); err != nil {
+				r.t.Fatal(err)
+			}
+		}
+		r.set(n, "data_file_directories", "/data")
+		r.wantsAdvice(r.startFails(n).Error(), "were moved", "remove its line from /data/directory_list")
+		r.withoutLine(n, "/data2")
+		r.restart(n)
+		r.wantsKeys("ks.r", helenus.One, rows)
+	})
+	stopped("commit log", 1, func(r *testCluster, n *Node) {
+		remove(r, n, n.cfg.CommitLogDirectory)
+		r.wantsAdvice(r.startFails(n).Error(), "not flushed", "remove its line from /data/directory_list")
+		r.withoutLine(n, n.cfg.CommitLogDirectory)
+		r.restart(n)
+		r.wantsKeys("ks.r", helenus.One, rows)
+	})
+}
+
+// One replica has rows again that were deleted, and the others have no tombstones to delete them with. A repair would
+// spread those rows.
+func TestUncoveredRowsAreNotRepaired(t *testing.T) {
+	const rows = 10
+	// deleted runs a test after all rows of ks.t were deleted and repaired, and their tombstones have become purgeable.
+	// inserted are the victim's files from before the deletion.
+	deleted := func(name string, test func(r *testCluster, victim *Node, inserted map[string][]byte)) {
+		t.Run(name, func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3}, func(r *testCluster) {
+				r.define("CREATE TABLE ks.t (k text PRIMARY KEY, v int) WITH gc_grace_seconds = 60 AND compaction = " +
+					"{'class': 'SizeTieredCompactionStrategy', 'enabled': false}")
+				first, victim := r.nodes[0], r.nodes[2]
+				r.insertKeys("ks.t", rows)
+				r.mustCtl(first, "repair ks t")
+				r.mustCtl(victim, "flush ks t")
+				inserted := r.liveFiles(victim, "t")
+				for i := range rows {
+					r.must(first, helenus.All, fmt.Sprintf("DELETE FROM ks.t WHERE k = 'k%d'", i))
+				}
+				r.mustCtl(victim, "flush ks t")
+				r.jumpTo(3 * time.Hour)
+				r.mustCtl(first, "repair ks t")
+				r.RunFor(15 * time.Second)
+
+				r.mustCtl(first, "repair pause")
+				test(r, victim, inserted)
+				r.wipeAndReplace(victim, victim.options.Address)
+				r.mustCtl(first, "repair resume")
+				r.mustCtl(first, "repair ks t -full")
+				r.wantsKeys("ks.t", helenus.All, 0)
+			})
+		})
+	}
+	deleted("scrub", func(r *testCluster, victim *Node, inserted map[string][]byte) {
+		for name := range r.liveFiles(victim, "t") {
+			if inserted[name] == nil && strings.HasSuffix(name, "Data.db") {
+				corrupt(r.t.(*testing.T), victim.Disk(), name, "flipped", r.Rand())
+			}
+		}
+		r.wantsAdvice(r.mustCtl(victim, "scrub ks t"), "partitions lost", "replace it")
+	})
+	deleted("validate", func(r *testCluster, victim *Node, inserted map[string][]byte) {
+		r.mustCtl(victim, "compact ks t")
+		r.stop(victim)
+		r.putFiles(victim, inserted)
+		r.restart(victim)
+		r.wantsAdvice(r.mustCtl(r.nodes[0], "repair ks t -vd"), "ctl repair pause", "replace the node")
+	})
+}
+
+// A node that cannot store metadata changes would keep serving dropped tables, and acknowledge writes to them.
+func TestNodeThatCannotStoreMetadataRefusesClients(t *testing.T) {
+	for _, fault := range []syscall.Errno{syscall.EIO, syscall.ENOSPC} {
+		t.Run(fault.Error(), func(t *testing.T) {
+			inCluster(t, 1, Layout{Nodes: 3, Racks: 3}, func(r *testCluster) {
+				first, victim := r.nodes[0], r.nodes[1]
+				victim.failsOnly = "/metadata/"
+				victim.FailDisk(1<<20, fault)
+				_, _ = r.query(first, helenus.One, WorkloadTable("ks.added")) // the victim may have been the leader
+				r.RunFor(10 * time.Second)
+				r.must(first, helenus.One, "CREATE TABLE ks.later (k int PRIMARY KEY)")
+				r.RunFor(15 * time.Second)
+				serves := admin[report.Service](r, victim, "/native/status", "").Running
+				if want := fault == syscall.ENOSPC; serves != want {
+					t.Fatalf("the node serves clients: %t, want %t", serves, want)
+				}
+				victim.FailDisk(0, nil)
+				if !serves {
+					r.adminContains(first, "/status", "", "serves no clients", "restart")
+					r.die(victim)
+					r.restart(victim)
+				}
+				r.RunFor(10 * time.Second)
+				r.wants(victim, helenus.One, "SELECT k FROM ks.later", "")
+			})
+		})
+	}
+}
