@@ -100,7 +100,7 @@ func TestImport(t *testing.T) {
 	}
 	none := []token.Range{{Left: token.Token{Prefix: 1}, Right: token.Token{Prefix: 2}}}
 	if err := s.Import(ctx, def.ID, []string{"copied"}, transfer.ImportOptions{Copy: true, Owned: none}); err == nil ||
-		!strings.Contains(err.Error(), "no replica") {
+		!strings.Contains(err.Error(), "does not replicate") {
 		t.Error(err)
 	}
 }

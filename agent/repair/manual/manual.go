@@ -154,7 +154,8 @@ func repaired(r report.RepairRequest, sum *repair.Result) string {
 	case r.Validate:
 		return fmt.Sprintf("%d partitions compared: replicas lack %d previously repaired rows. Either a node has "+
 			"lost SSTables, or it has old ones with deleted rows, which a repair would spread. Run ctl repair pause, "+
-			"replace the node whose SSTables were lost or copied in, and run ctl repair resume", sum.Partitions, sum.LostRows)
+			"replace the node whose SSTables were lost or copied in, and run ctl repair resume",
+			sum.Partitions, sum.LostRows)
 	case r.Preview && sum.SentRows == 0:
 		return fmt.Sprintf("%d partitions compared. Previewed data was in sync", sum.Partitions)
 	case r.Preview:
