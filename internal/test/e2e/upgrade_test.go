@@ -13,25 +13,36 @@ import (
 
 	"helenus"
 	"helenus/agent/thrift"
+	"helenus/internal/adminapi/report"
 	"helenus/internal/cql/client"
+	"helenus/internal/meta"
 	"helenus/internal/test/history"
 	"helenus/internal/test/machine"
 	"helenus/internal/test/peer"
+	"helenus/internal/test/testagent"
 	"helenus/internal/test/testenv"
 	"helenus/internal/test/thrifttest"
 )
 
-// TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of the previous
-// release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. No request
-// may fail unless its own coordinator is stopping, no write may be lost, and times along the way must be restorable.
+// TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of each earlier
+// release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. If that has not
+// raised the feature level, it rolls back all five too. No request may fail unless its own coordinator is stopping, no
+// write may be lost, and times along the way must be restorable.
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
+	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040} {
+		t.Run(from.Build, func(t *testing.T) { testUpgrade(t, from) })
+	}
+}
+
+func testUpgrade(t *testing.T, from peer.Previous) {
 	steps := machine.Blocks(machine.Section(t, "../../../docs/operations/install.md", "Upgrade"))
 	if len(steps) != 3 {
 		t.Fatalf("the procedure has %d code blocks; update this test", len(steps))
 	}
-	upgradeAll, upgradeFour, rollBack := steps[0], steps[1], strings.Replace(steps[2], "BUILD", peer.PreviousBuild, 1)
-	s := newUpgradeSite(t)
+	upgradeAll, upgradeFour, rollBack := steps[0], steps[1], strings.Replace(steps[2], "BUILD", from.Build, 1)
+	raisesLevel := from.Level < int(meta.CurrentLevel)
+	s := newUpgradeSite(t, from)
 	finishRegisters := s.load(s.servers, true)
 	stopWriters := s.startWriters(func(err error) {
 		if !nodeIsGone(err) {
@@ -43,7 +54,9 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	s.roll("old/"+upgradeFour, "new", 4)
 	s.maintain()
 	s.checkCtl()
-	s.checkLevel2Refused()
+	if from.Level < int(meta.Level2) {
+		s.checkLevel2Refused()
+	}
 	mixed := markTime()
 	s.restore(before)
 
@@ -55,6 +68,11 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	s.desk.Run("ctl rolling restart --rack rack2 --dry-run")
 	s.checkLevel2Works()
 	after := markTime()
+	if !raisesLevel {
+		s.maintain()
+		s.roll("new/"+rollBack, "old", 0)
+		s.maintain()
+	}
 	stopWriters()
 	finishRegisters()
 	s.checkNothingLost()
@@ -62,7 +80,9 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 	for _, at := range []time.Time{before, mixed, during, after} {
 		s.restore(at)
 	}
-	s.checkNoWayBack(rollBack)
+	if raisesLevel {
+		s.checkNoWayBack(rollBack)
+	}
 	for _, m := range s.servers {
 		checkLog(&process{t: t, host: m.Address.String(), log: &m.Log})
 	}
@@ -72,15 +92,19 @@ func TestUpgradeFromPreviousRelease(t *testing.T) {
 // its rack, so it is a replica of everything while it alone runs the old release.
 type upgradeSite struct {
 	*backupSite
+	from     peer.Previous
 	restores int
 }
 
 // fakeSSH stands for "ssh HOST dpkg -i helenus.deb". The package is a link to the directory old or new.
 const fakeSSH = "#!/bin/sh\nln -f \"$4\"/* \"$1\"/\n"
 
-func newUpgradeSite(t *testing.T) *upgradeSite {
-	previous := peer.Previous(t)
-	s := &upgradeSite{backupSite: &backupSite{site: newSite(t, 5), timeline: history.NewTimeline("k", time.Now)}}
+func newUpgradeSite(t *testing.T, from peer.Previous) *upgradeSite {
+	previous := from.Programs(t)
+	s := &upgradeSite{
+		backupSite: &backupSite{site: newSite(t, 5), timeline: history.NewTimeline("k", time.Now)},
+		from:       from,
+	}
 	shared := t.TempDir()
 	if err := os.Chmod(shared, 0o755); err != nil {
 		t.Fatal(err)
@@ -122,7 +146,7 @@ func (s *upgradeSite) roll(command, release string, upgraded int) time.Time {
 	s.t.Logf("from %s to %s", began.Format(time.StampMilli), time.Now().UTC().Format(time.StampMilli))
 	for i, m := range s.servers {
 		out := s.desk.Run(ctlAt("new", m) + "version -v -o json")
-		if isOld := strings.Contains(out, `"`+peer.PreviousBuild+`"`); isOld != (i >= upgraded) {
+		if isOld := strings.Contains(out, `"`+s.from.Build+`"`); isOld != (i >= upgraded) {
 			s.t.Fatalf("%s runs the wrong release", m.Address)
 		}
 	}
@@ -261,4 +285,51 @@ func (s *upgradeSite) checkNoWayBack(rollBack string) {
 	m.StartAgent()
 	s.awaitRing(s.servers...)
 	s.checkNothingLost()
+}
+
+// TestUpgradeCuresStoredFaults lets release 0.4.0 store wrong index entries and a table that it cannot flush. This
+// release must cure both, also after a rollback.
+func TestUpgradeCuresStoredFaults(t *testing.T) {
+	testenv.NeedLong(t)
+	previous, current := peer.Helenus040.Programs(t)+"/helenus-agent", testagent.Build(t)
+	l := &largeRow{lab: &lab{t: t, binary: previous}}
+	l.begin(racks("dc1", 1)...)
+	l.awaitUp()
+	node := l.nodes[0]
+	run := func(text string) int { return len(l.run(node, helenus.One, text)) }
+	flush := func(table string) {
+		request := report.TablesRequest{Keyspace: "k", Tables: []string{table}}
+		if err := node.call("/flush", request, &report.Empty{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	restart := func(binary string) {
+		node.kill()
+		node.binary = binary
+		node.start()
+		l.awaitUp()
+	}
+	run("CREATE KEYSPACE k WITH replication = {'class': 'SimpleStrategy', 'replication_factor': 1}")
+	run("CREATE TYPE k.address (city text)")
+	run("CREATE TABLE k.indexed (k int PRIMARY KEY, a frozen<address>)")
+	run("CREATE INDEX ON k.indexed (a)")
+	flush("indexed")
+	run("ALTER TYPE k.address ADD zip int")
+	run("INSERT INTO k.indexed (k, a) VALUES (1, {city: 'Oslo', zip: 150})")
+	flush("indexed")
+	const byIndex = "SELECT k FROM k.indexed WHERE a = {city: 'Oslo', zip: 150}"
+	if run(byIndex) != 0 {
+		t.Fatal("release 0.4.0 has indexed the row correctly, so this test checks nothing")
+	}
+	run("CREATE TABLE k.unflushable (k int PRIMARY KEY) WITH compression = " +
+		"{'class': 'LZ4Compressor', 'min_compress_ratio': 'Infinity'}")
+	for upgrade := 1; upgrade <= 2; upgrade++ {
+		run(fmt.Sprintf("INSERT INTO k.unflushable (k) VALUES (%d)", upgrade))
+		restart(current)
+		flush("unflushable")
+		if indexed, flushed := run(byIndex), run("SELECT k FROM k.unflushable"); indexed != 1 || flushed != upgrade {
+			t.Errorf("after upgrade %d: %d indexed and %d flushed rows, want 1 and %[1]d", upgrade, indexed, flushed)
+		}
+		restart(previous)
+	}
 }
