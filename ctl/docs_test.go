@@ -200,8 +200,7 @@ func testsThere(args []string) error {
 
 // TestLinksInDocs checks that every relative link and anchor in the docs resolves.
 func TestLinksInDocs(t *testing.T) {
-	all := pages(t)
-	for path, text := range all {
+	for path, text := range pages(t) {
 		for _, m := range links.FindAllStringSubmatch(text, -1) {
 			to := path
 			if m[1] != "" {
@@ -210,7 +209,11 @@ func TestLinksInDocs(t *testing.T) {
 			if _, err := os.Stat(to); err != nil {
 				t.Errorf("%s: %v", path, err)
 			}
-			if m[2] != "" && !slices.Contains(anchors(all[to]), m[2]) {
+			if m[2] == "" {
+				continue
+			}
+			target, _ := os.ReadFile(to) // a missing file is reported above
+			if !slices.Contains(anchors(string(target)), m[2]) {
 				t.Errorf("%s: %s has no part %s", path, to, m[2])
 			}
 		}
