@@ -228,10 +228,11 @@ func TestReplicaChangesAfterHashing(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			run(t, 3, func(cluster *nodes) {
+				value := strings.Repeat("x", 20_000)
 				for i, n := range cluster.all {
 					n.repairs.blockBytes = 10
 					for at := range c.rows {
-						cluster.put(i, fmt.Sprintf("partition 1\nrow %d live=5 v=%s@5", at, strings.Repeat("x", 20_000)))
+						cluster.put(i, fmt.Sprintf("partition 1\nrow %d live=5 v=%s@5", at, value))
 					}
 				}
 				deletion := fmt.Sprintf("partition 1\nrow 0 del=6/%d", time.Now().Unix())

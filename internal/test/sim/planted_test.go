@@ -167,6 +167,40 @@ var plants = []plant{
 		{"agent/cluster/metalog/diverged.go", "if d == nil {", "if true {"}}},
 	{"a replacement does not inherit the vote", "metadata", "internal/test/sim:^TestReplacementInheritsVote$", []edit{
 		{"internal/meta/voters.go", "if s.Level < Level2 ||", "if true ||"}}},
+	{"a trimmed range tombstone reaches the partition's edge", "reads",
+		"internal/test/sim:^TestIndexReadOfRangeDeletionKeepsOtherRows$/SSTable",
+		[]edit{{"store/sstable/partition.go", "Size: row.NoSize, ", ""}}},
+	{"a range tombstone stays open between slices", "reads", "internal/test/sim:^TestIndexReadsBesideRangeDeletions$",
+		[]edit{{"store/memtable/largeread.go", "if !r.open.IsLive() && r.nextMarker() != edge {", "if false {"}}},
+	{
+		"later leaves stand for an earlier sum",
+		"repair 3",
+		"agent/repair:^TestReplicaChangesAfterHashing$/leaves",
+		[]edit{
+			{
+				"agent/repair/session.go",
+				"if err := x.askHashes(ctx, toAsk, table, s, withLeaves, responses); err != nil {",
+				"sum := responses[0].Sum\nerr := x.askHashes(ctx, toAsk, table, s, withLeaves, responses)\n" +
+					"if responses[0].Sum = sum; err != nil {",
+			},
+		},
+	},
+	{
+		"tombstones are purged within gc_grace_seconds",
+		"tombstones",
+		"internal/test/sim:^TestGraceProtectsAgainstOldWrites$",
+		[]edit{{"internal/meta/purge.go", "before.NoLaterThan(now - int64(t.Options.GCGraceSeconds))", "before"}},
+	},
+	{"released tombstones stay in memtables", "tombstones 3", "agent/repair:^TestReleasedTombstonesAreFlushed$",
+		[]edit{{"agent/repair/serve.go", "running.Tables, running.Before", "nil, running.Before"}}},
+	{
+		"pressure starts repairs that release nothing",
+		"tombstones",
+		"internal/test/sim:^TestTombstonePressureWaitsForGrace$",
+		[]edit{{"agent/admin/tableops/tombstones.go", "heavyReads && repaired.Retained < r.Retained", "heavyReads"}},
+	},
+	{"a purged tombstone counts as lost", "tombstones", "agent/repair:^TestReplicasDisagreeAboutPurging$",
+		[]edit{{"agent/repair/validate.go", "state.MayBePurgedBefore(", "state.GCBefore("}}},
 	{"repair times in the future count", "clocks", "internal/test/sim:^TestClockJumps$", []edit{
 		{"internal/meta/discard.go", "latest = max(latest, s.Watermarks[i].latest)", "_ = i"},
 		{"internal/meta/discard.go", "latest = max(latest, s.Repairs[i].Before)", "_ = i"},
