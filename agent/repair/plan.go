@@ -140,8 +140,8 @@ type difference struct {
 	repairedByBlock map[string]bool // keys of partitions that were repaired block by block
 }
 
-// differingLeaves compares the leaf hashes of the replicas, where hashes[i] holds eight bytes per leaf for replica i. It
-// merges adjacent leaves into one range. Replicas with equal data may share one slice of hashes.
+// differingLeaves compares the leaf hashes of the replicas, where hashes[i] holds eight bytes per leaf for replica i.
+// It merges adjacent leaves into one range. Replicas with equal data may share one slice of hashes.
 func differingLeaves(grids []repairhash.Grid, hashes [][]byte) *difference {
 	d := &difference{}
 	first := 0 // the index in hashes of the grid's first leaf

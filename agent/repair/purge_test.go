@@ -85,8 +85,8 @@ func (m withoutGrace) State() *meta.State {
 	return s
 }
 
-// A replica of release 0.4.0 leaves out tombstones that the others still keep. Repairs must finish all the same, deliver
-// the other differences, and report no loss.
+// A replica of release 0.4.0 leaves out tombstones that the others still keep. Repairs must finish all the same,
+// deliver the other differences, and report no loss.
 func TestReplicasDisagreeAboutPurging(t *testing.T) {
 	run(t, 3, func(c *nodes) {
 		now := time.Now()

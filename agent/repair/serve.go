@@ -332,8 +332,8 @@ func (r *Repairs) yield(ctx context.Context) error {
 
 // gcBefore returns, for each token range, the time before which tombstones are purgeable. Such tombstones are left out
 // of the comparison. All replicas get the same result, because they use the same time, and a range's repair time does
-// not change while it is being repaired. If they differ all the same, as a replica of release 0.4.0 does, the repair only
-// sends tombstones that it need not send.
+// not change while it is being repaired. If they differ all the same, as a replica of release 0.4.0 does, the repair
+// only sends tombstones that it need not send.
 func (r *Repairs) gcBefore(t *schema.Table, now int64) token.Times {
 	return r.opts.Metadata.State().GCBefore(t, now)
 }

@@ -558,8 +558,8 @@ func (x *session) askHashes(
 	})
 }
 
-// leafHashes returns the leaf hashes of each replica, and updates responses. Replicas with equal sums have equal leaves,
-// so it asks only one of them.
+// leafHashes returns the leaf hashes of each replica, and updates responses. Replicas with equal sums have equal
+// leaves, so it asks only one of them.
 func (x *session) leafHashes(
 	ctx context.Context, table schema.TableID, s *segment, responses []hashResponse,
 ) ([][]byte, error) {

@@ -330,8 +330,8 @@ func loadImbalance(c *Cluster) (out []report.Finding) {
 					Problem: fmt.Sprintf("The node stores %s, but its ownership explains only %s.",
 						bytesize.Format(*n.LoadBytes), bytesize.Format(int64(expected))),
 					Why: "It may keep data that it no longer owns, be behind on compaction, or have huge partitions.",
-					Fix: "On the node: ctl snapshot, because rows that it does not own may be their only copies, then " +
-						"ctl cleanup. If that removes nothing, compare ctl tablestats between nodes.",
+					Fix: "On the node: ctl snapshot, because rows that it does not own may be their only copies, " +
+						"then ctl cleanup. If that removes nothing, compare ctl tablestats between nodes.",
 				})
 			}
 		}

@@ -221,8 +221,8 @@ func (r *largeReader) enterSlice() (*row.Unfiltered, error) {
 	}
 	if edge != 0 && (r.lastMark == 0 || r.ahead(r.marks.order(r.lastMark), r.marks.order(edge))) {
 		if !r.open.IsLive() && r.nextMarker() != edge {
-			// The deletion that was open in the previous slice ends before edge. Left open, it would also cover the rows
-			// in between, and read repair would delete them. The next call enters the slice again.
+			// The deletion that was open in the previous slice ends before edge. Left open, it would also cover the
+			// rows in between, and read repair would delete them. The next call enters the slice again.
 			r.inside = false
 			return r.closeOpenDeletion()
 		}

@@ -359,8 +359,8 @@ func TestCallWhileClosingIdle(t *testing.T) {
 	})
 }
 
-// TestHandshakeNamesRelease checks that a node identifies itself as release 0.4.1 or later in both directions, also to a
-// peer of release 0.4.0.
+// TestHandshakeNamesRelease checks that a node identifies itself as release 0.4.1 or later in both directions, also to
+// a peer of release 0.4.0.
 func TestHandshakeNamesRelease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		fn := fakenet.New(0)

@@ -25,9 +25,9 @@ import (
 )
 
 // TestUpgradeFromPreviousRelease runs the commands of docs/operations/install.md on five secured nodes of each earlier
-// release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. If that has not
-// raised the feature level, it rolls back all five too. No request may fail unless its own coordinator is stopping, no
-// write may be lost, and times along the way must be restorable.
+// release, under load and with backup on. It upgrades four nodes, rolls them back, and upgrades all five. If that has
+// not raised the feature level, it rolls back all five too. No request may fail unless its own coordinator is stopping,
+// no write may be lost, and times along the way must be restorable.
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
 	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040} {

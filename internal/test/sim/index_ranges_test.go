@@ -50,8 +50,8 @@ const (
 	rangesA, rangesB = 30, 8 // how many values the clustering columns have
 )
 
-// insertRangesRow returns an INSERT for a rangesTable. The row is so large that a memtable keeps a few of them in a skip
-// list, which reads only the requested slices.
+// insertRangesRow returns an INSERT for a rangesTable. The row is so large that a memtable keeps a few of them in a
+// skip list, which reads only the requested slices.
 func insertRangesRow(table string, a, b int) string {
 	return fmt.Sprintf("INSERT INTO %s (p, a, b, s, v) VALUES (1, %d, %d, 1, '%s')", table, a, b,
 		strings.Repeat("v", 500))
