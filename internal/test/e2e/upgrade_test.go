@@ -30,7 +30,7 @@ import (
 // no write may be lost, and times along the way must be restorable.
 func TestUpgradeFromPreviousRelease(t *testing.T) {
 	testenv.NeedLong(t)
-	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040} {
+	for _, from := range []peer.Previous{peer.Helenus030, peer.Helenus040, peer.Helenus041} {
 		t.Run(from.Build, func(t *testing.T) { testUpgrade(t, from) })
 	}
 }

@@ -20,6 +20,7 @@ type Previous struct {
 var (
 	Helenus030 = Previous{Build: "0.3.0", Commit: "dc3a6c761a7de57d12aff3ca453176b4613007e6", Level: 1}
 	Helenus040 = Previous{Build: "0.4.0", Commit: "255cd33f792fc2ffa891692bfeff868716330775", Level: 2}
+	Helenus041 = Previous{Build: "0.4.1", Commit: "8c4fe334b1dc04fbdf8d4802049536b3375995f7", Level: 2}
 )
 
 // Programs returns a directory with helenus-agent and ctl of the release. It builds them from the repository's history
