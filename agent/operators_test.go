@@ -129,7 +129,8 @@ func (r *running) send(role, method, target, body string, headers ...string) *ht
 		req.SetBasicAuth(role, "secret")
 	}
 	for i := 0; i < len(headers); i += 2 {
-		if req.Header.Set(headers[i], headers[i+1]); headers[i] == "From" {
+		req.Header.Set(headers[i], headers[i+1])
+		if headers[i] == "From" {
 			req.RemoteAddr = headers[i+1]
 		}
 	}

@@ -80,7 +80,8 @@ func (g ddlGenerator) expand(text string) string {
 func (g ddlGenerator) value(t *types.Type) string {
 	var parts []string
 	for i, e := range t.Elems {
-		if parts = append(parts, g.value(e)); t.Kind == types.UDT {
+		parts = append(parts, g.value(e))
+		if t.Kind == types.UDT {
 			parts[i] = types.QuoteName(t.FieldNames[i]) + ": " + g.pick(parts[i], parts[i], "null")
 		}
 	}

@@ -108,7 +108,8 @@ func TestSnapshotRecreatesCluster(t *testing.T) {
 	roles := fresh.State().Roles
 	for _, want := range state.Roles.Sorted() {
 		got := *roles.Find(want.Name)
-		if got.Generation = want.Generation; want.Name == "cassandra" {
+		got.Generation = want.Generation
+		if want.Name == "cassandra" {
 			got.Hash = want.Hash // an existing role keeps its password
 		}
 		if !reflect.DeepEqual(&got, want) {

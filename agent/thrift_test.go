@@ -258,7 +258,8 @@ func TestThriftStatements(t *testing.T) {
 	n.wants(`SELECT * FROM ks."Composite" WHERE key = 0x31`, "0x31 'a' null null 0x76\n")
 	n.wants(`SELECT JSON column2 FROM ks."Composite" WHERE key = 0x31`, `'{"column2": null}'`+"\n")
 	var splits []thrift.CfSplit
-	if c.Must(t, &splits, "describe_splits_ex", "Composite", "0", "0", int32(20)); len(splits) < 4 {
+	c.Must(t, &splits, "describe_splits_ex", "Composite", "0", "0", int32(20))
+	if len(splits) < 4 {
 		t.Errorf("got the splits %v", splits)
 	}
 }
@@ -274,7 +275,8 @@ func deflated(text string) []byte {
 // The Thrift port is closed by default, is independent of the CQL port, and closes with a drain.
 func TestThriftSwitch(t *testing.T) {
 	n := start(t, vfstest.NewMem())
-	if n.cql(keyspaceKS); n.ThriftAddress() != "" {
+	n.cql(keyspaceKS)
+	if n.ThriftAddress() != "" {
 		t.Fatal("the port is open")
 	}
 	for _, closing := range []string{"/thrift/switch", "/drain"} {
@@ -285,7 +287,8 @@ func TestThriftSwitch(t *testing.T) {
 			n.ask("/native/switch", "{}")
 			c.Must(t, nil, "describe_cluster_name")
 		}
-		if n.ask(closing, "{}"); c.Call(nil, "describe_version") == nil || n.ThriftAddress() != "" {
+		n.ask(closing, "{}")
+		if c.Call(nil, "describe_version") == nil || n.ThriftAddress() != "" {
 			t.Errorf("Thrift is served after %s", closing)
 		}
 	}

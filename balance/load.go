@@ -191,7 +191,8 @@ func (m *Model) limitByReplicas(g *Goal, c *Circle, perWeight float64, worst *li
 				fewest = max(0, min(p.Factor, len(c.Nodes))-len(c.Nodes)+len(nodes))
 			}
 			if p.RackAware && wholeRack {
-				if highest = min(highest, max(1, p.Factor-len(racks)+1)); p.Factor >= len(racks) {
+				highest = min(highest, max(1, p.Factor-len(racks)+1))
+				if p.Factor >= len(racks) {
 					fewest = max(fewest, 1)
 				}
 			}
@@ -245,7 +246,8 @@ func (m *Model) limitByPartitions(g *Goal, c *Circle, perWeight float64, worst *
 		// Some node has many of the largest copies. And the nodes that have none, or few, must share the rest.
 		n := len(c.Nodes)
 		worst.raise(float64(i/n+1)*amount/largest-1, cause)
-		if rest -= amount; i+1 < n {
+		rest -= amount
+		if i+1 < n {
 			worst.raise(1-rest/float64(n-i-1)/smallest, cause)
 		}
 	}

@@ -65,7 +65,8 @@ func (s Disks) MountInstanceStore(ctx context.Context, parent string) (dirs []st
 		if err != nil {
 			return nil, err
 		}
-		if labeled[label] = true; label == "" {
+		labeled[label] = true
+		if label == "" {
 			blank = append(blank, device)
 		}
 	}

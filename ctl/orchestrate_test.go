@@ -66,7 +66,8 @@ func (o *orchestrated) query(level helenus.Consistency, format string, args ...a
 	request.Params.Consistency, request.Params.PageSize = level, 1000
 	if strings.HasPrefix(format, "SELECT") {
 		for _, err := range o.conn.Rows(o.t.Context(), request) {
-			if rows++; err != nil {
+			rows++
+			if err != nil {
 				return 0, err
 			}
 		}

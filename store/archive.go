@@ -108,7 +108,8 @@ func (t *table) base(ctx context.Context, flush bool) (b *Base, files []*sstable
 func (a *Archive) SetLimit(r LogReader, limit int64) (retains bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.limits[r] = limit; limit == 0 {
+	a.limits[r] = limit
+	if limit == 0 {
 		a.released[r] = commitlog.Position{}
 	}
 	limit = slices.Max(a.limits[:])

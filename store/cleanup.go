@@ -69,7 +69,8 @@ func (s *Store) Cleanup(
 			continue // cancelled by pauseCompactions
 		}
 		if errors.Is(err, sstable.ErrCorrupt) {
-			if c.files[0].ReportCorruption(err); c.files[0].Corruption() != nil {
+			c.files[0].ReportCorruption(err)
+			if c.files[0].Corruption() != nil {
 				continue // skip the corrupt SSTable
 			}
 		}
@@ -169,7 +170,8 @@ func (t *table) nextCleanupStep(
 	if err := c.reserveSpace(); err != nil {
 		return step, err
 	}
-	if step.busy = nil; t.registerCompaction(c, claimed) {
+	step.busy = nil
+	if t.registerCompaction(c, claimed) {
 		step.c = c
 	}
 	return step, nil

@@ -328,7 +328,8 @@ func (c *compaction) runSteps(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if rest = withoutFiles(rest, inputs); splitAt != nil {
+		rest = withoutFiles(rest, inputs)
+		if splitAt != nil {
 			rest = append(rest, outputs...)
 			c.progress.total.Add(dataBytesOf(outputs))
 		} else {

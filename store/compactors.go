@@ -49,10 +49,12 @@ func (c *Compactor) hasWorkerFor(bytes int64) bool {
 // are borrowed. A compaction that an operator has requested brings its own first worker.
 func (c *Compactor) usedLocked() (all, large, borrowed int) {
 	for _, r := range c.running {
-		if borrowed += r.borrowed; r.requested {
+		borrowed += r.borrowed
+		if r.requested {
 			continue
 		}
-		if all++; r.bytes >= largeCompaction {
+		all++
+		if r.bytes >= largeCompaction {
 			large++
 		}
 	}
@@ -106,7 +108,8 @@ func dataDirOf(dir string) string { return path.Dir(path.Dir(dir)) }
 // more than half of the free space, they are smaller, at the cost of first splitting the inputs that span many others.
 func (c *compaction) reserveSpace() error {
 	s, inputs := c.t.store, filesNamed(c.files, c.task.Inputs)
-	if c.spaceBytes = compact.Bytes(inputs); len(inputs) == 0 {
+	c.spaceBytes = compact.Bytes(inputs)
+	if len(inputs) == 0 {
 		return nil
 	}
 	if shard := cmp.Or(s.opts.shardBytes, shardBytes); c.spaceBytes > 2*shard {

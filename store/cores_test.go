@@ -61,7 +61,8 @@ func TestThroughputGrowsWithWorkers(t *testing.T) {
 			must(t, s.log.Sync(synced))
 			must(t, <-synced)
 			took := time.Since(began)
-			if owner.Wait(); time.Since(began) != took {
+			owner.Wait()
+			if time.Since(began) != took {
 				t.Error("a sync completed before the writes that precede it")
 			}
 			speedup := float64(writes*applyCost) / float64(took)

@@ -281,7 +281,8 @@ func (t *table) writeParts(g *tableMemtable, o sstable.WriterOptions, txn *sstab
 				defer func() { <-t.store.flusher.slots }()
 			}
 			var meta *sstable.Meta
-			if t.store.opts.Scheduler.Run(elastic.Flush, func() { meta, err = sstable.Write(o, ps) }); meta == nil {
+			t.store.opts.Scheduler.Run(elastic.Flush, func() { meta, err = sstable.Write(o, ps) })
+			if meta == nil {
 				outputs[i] = sstable.Descriptor{}
 			}
 			return err

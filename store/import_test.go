@@ -170,7 +170,8 @@ func TestRefresh(t *testing.T) {
 	var def *schema.Table
 	watching, ops := false, 0
 	s, def := openTiny(t, vfstest.NewTraced(mem, nil, func(op vfstest.Op) {
-		if ops++; !watching {
+		ops++
+		if !watching {
 			return
 		}
 		s, err := Open(tiny(mem.Crash(images), commitlog.Group, images), schemaOf(def), 1)

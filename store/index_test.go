@@ -179,7 +179,8 @@ func TestReadsByIndex(t *testing.T) {
 		h.redefine()
 		for i := range 150 {
 			h.step()
-			if found += h.compare(); t.Failed() {
+			found += h.compare()
+			if t.Failed() {
 				t.Fatalf("seed %d, step %d", seed, i)
 			}
 		}

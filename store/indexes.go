@@ -138,7 +138,8 @@ func (r *indexRead) Next() (row.Partition, error) {
 	}
 	for r.err == nil {
 		k, ok, err := r.cursor.Next(&r.filter)
-		if r.err = err; !ok {
+		r.err = err
+		if !ok {
 			break
 		}
 		if r.open, r.err = r.gatherFiltered(k); r.open != nil {

@@ -539,7 +539,8 @@ func (t *table) importSSTables(
 				"file", b.Sources[0].Descriptor.File(sstable.Data), "rows", hiddenRows)
 		}
 	}
-	if ingest := func() error { return s.Ingest(ctx, in) }; err == nil && o.Admit != nil {
+	ingest := func() error { return s.Ingest(ctx, in) }
+	if err == nil && o.Admit != nil {
 		err = o.Admit(ingest)
 	} else if err == nil {
 		err = ingest()

@@ -52,7 +52,8 @@ func (l largeRows) flush() { must(l.t, l.s.Flush(l.t.Context(), l.def.ID)) }
 func (l largeRows) read(rowBytesMax int, change func(*row.Command, *row.ResponseOptions)) error {
 	pool, c, o := budget.NewPool(budget.New("responses", 1<<20)), everything(l.def), row.ResponseOptions{Data: true}
 	pool.RowBytesMax, c.Memory = rowBytesMax, new(budget.Claim)
-	if c.Memory.SetPool(pool); change != nil {
+	c.Memory.SetPool(pool)
+	if change != nil {
 		change(c, &o)
 	}
 	ps, err := l.s.Read(c, Blocking)
@@ -69,7 +70,8 @@ func (l largeRows) allocates(what string, bytesMax int, do func()) {
 	do()
 	runtime.ReadMemStats(&after)
 	n := after.TotalAlloc - before.TotalAlloc
-	if l.t.Logf("%s allocated %d bytes", what, n); n > uint64(bytesMax) {
+	l.t.Logf("%s allocated %d bytes", what, n)
+	if n > uint64(bytesMax) {
 		l.t.Errorf("%s: want at most %d bytes", what, bytesMax)
 	}
 }
@@ -180,7 +182,8 @@ func TestPagesOfLargeRow(t *testing.T) {
 		}
 		c.Filter.AfterCell, decodedKiB, *work = last, decodedKiB+int(*work), 0 // a KiB counts as a row
 	}
-	if t.Logf("decoded about %d MiB", decodedKiB>>10); next != elements || decodedKiB>>10 > 3*sizeMiB {
+	t.Logf("decoded about %d MiB", decodedKiB>>10)
+	if next != elements || decodedKiB>>10 > 3*sizeMiB {
 		t.Errorf("read %d elements", next)
 	}
 }

@@ -52,7 +52,8 @@ func (l liveDirs) owner(name string) (*table, error) {
 				return d.table, nil
 			}
 		}
-		if name, child = path.Dir(place.Path), path.Base(place.Path); name == place.Path {
+		name, child = path.Dir(place.Path), path.Base(place.Path)
+		if name == place.Path {
 			return nil, nil
 		}
 	}

@@ -125,7 +125,8 @@ func (m *LoadMeter) noteRequest(t *table, key []byte) {
 func (m *LoadMeter) adjustLocked() (total float64) {
 	for name, samples := range m.requests {
 		sum := token.Total(samples)
-		if total += sum; sum < 0.01 { // the keyspace is idle or was dropped
+		total += sum
+		if sum < 0.01 { // the keyspace is idle or was dropped
 			delete(m.requests, name)
 		}
 	}

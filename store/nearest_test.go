@@ -124,7 +124,8 @@ func TestNearest(t *testing.T) {
 			if r.IntN(3) == 0 {
 				all.Start = row.KeyBound(row.Key{Prefix: murmur.Prefix(number(7)), Bytes: number(7)}, true)
 			}
-			if k := number(r.IntN(40)); all.Start.Open && r.IntN(3) == 0 {
+			k := number(r.IntN(40))
+			if all.Start.Open && r.IntN(3) == 0 {
 				all.End = row.KeyBound(row.Key{Prefix: murmur.Prefix(k), Bytes: k}, r.IntN(2) == 0)
 			}
 			near := *all

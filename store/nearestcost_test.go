@@ -38,7 +38,8 @@ func newVectorLoad(t *testing.T, def *schema.Table, clusters, files, rowsPerFile
 	}
 	o := roomy(vfstest.NewFaulty(vfstest.NewMem(), func(op vfstest.Op) vfstest.Fault {
 		if op.Kind == vfstest.OpRead {
-			if l.bytesRead.Add(op.Size); strings.Contains(op.Name, "/near-") {
+			l.bytesRead.Add(op.Size)
+			if strings.Contains(op.Name, "/near-") {
 				l.indexBytesRead.Add(op.Size)
 			}
 		}

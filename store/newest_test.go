@@ -68,7 +68,8 @@ func (h *settling) write() {
 			fmt.Fprintf(&b, "\nstatic s=%d@%d", h.r.IntN(9), ts())
 		}
 		fmt.Fprintf(&b, "\nrow%s", c)
-		switch at := ts(); h.r.IntN(6) {
+		at := ts()
+		switch h.r.IntN(6) {
 		case 0:
 		case 1:
 			fmt.Fprintf(&b, " live=%d!60/%d", at, storeSecond+h.r.IntN(3)-1)
@@ -101,7 +102,8 @@ func (h *settling) compare() {
 		if regulars != nil {
 			regulars = regulars[:len(h.def.Regulars)]
 		}
-		if all.Filter.Regulars = regulars; i >= len(masks) {
+		all.Filter.Regulars = regulars
+		if i >= len(masks) {
 			all.Filter.Statics = make([]bool, len(h.def.Statics))
 		}
 		want := h.read(all)

@@ -419,7 +419,8 @@ func (r *rangeRead) Close() error {
 	if r.gathering {
 		err = r.abandon(err)
 	}
-	if e := r.ps.Close(); err == nil {
+	e := r.ps.Close()
+	if err == nil {
 		err = e
 	}
 	r.noteLength()

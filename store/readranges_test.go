@@ -93,8 +93,9 @@ func keysOfRanges(t *testing.T, s *Store, def *schema.Table, ranges []token.Rang
 			}
 			return keys
 		}
-		if keys = append(keys,
-			string(p.Key().Bytes)); !ranges[ps.Done()].Contains(s.opts.Partitioner.Token(p.Key().Bytes)) {
+		keys = append(keys,
+			string(p.Key().Bytes))
+		if !ranges[ps.Done()].Contains(s.opts.Partitioner.Token(p.Key().Bytes)) {
 			t.Fatalf("%d of %v are done at key %x", ps.Done(), ranges, p.Key().Bytes)
 		}
 	}

@@ -50,7 +50,8 @@ func (s *Store) replay() error {
 	if s.dirs.drain != nil && stats.Records == 0 {
 		stats.Corruptions, stats.Catalog = nil, "" // whatever is missing from the log of a drained store was flushed
 	}
-	if r.warnOfLogCorruption(&stats); s.stats.LogCorruptions.Load() > 0 {
+	r.warnOfLogCorruption(&stats)
+	if s.stats.LogCorruptions.Load() > 0 {
 		if err := s.RenewCounterID(); err != nil {
 			return err
 		}

@@ -31,7 +31,8 @@ func valueAt(s *Store, def *schema.Table, key int, mode ReadMode) (string, error
 		return "", err
 	}
 	text, err := rowtest.PrintAll(nil, def, row.Visible(ps, c, true, nil))
-	if closeErr := ps.Close(); err == nil {
+	closeErr := ps.Close()
+	if err == nil {
 		err = closeErr
 	}
 	_, v, _ := strings.Cut(string(text), " v=")

@@ -168,7 +168,8 @@ func TestSavedHashesMatchRows(t *testing.T) {
 			h := newHashed(t, seed)
 			w := &words{r: h.r, ordered: seed%2 == 0, filler: 200}
 			for i := range 200 {
-				if did := h.step(w); h.r.IntN(3) > 0 {
+				did := h.step(w)
+				if h.r.IntN(3) > 0 {
 					h.check(fmt.Sprintf("step %d, %s", i, did))
 				}
 			}

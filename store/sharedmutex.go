@@ -19,7 +19,8 @@ func newSharedMutex() *sharedMutex { return &sharedMutex{changed: sync.NewCond(n
 
 // TryRLock takes the mutex for reading, unless a writer has it or waits for it.
 func (m *sharedMutex) TryRLock() bool {
-	if m.readers.Add(1); !m.exclusive.Load() {
+	m.readers.Add(1)
+	if !m.exclusive.Load() {
 		return true
 	}
 	m.RUnlock()

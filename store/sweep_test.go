@@ -208,7 +208,8 @@ func (w *sweep) damaged(m *vfstest.Mem, name, what string) {
 	s := w.open(m, logger)
 	inLog := strings.HasPrefix(name, "log/")
 	failed, lost := w.check(s, what, inLog)
-	if w.cases++; failed > 0 {
+	w.cases++
+	if failed > 0 {
 		w.failing++
 	}
 	if lost > 0 {

@@ -227,7 +227,8 @@ func (t *table) replaceView(make func(old *view) *view) {
 	old := t.view.Load()
 	v := make(old)
 	v.t = t
-	if v.runs = old.runs; !slices.Equal(v.files, old.files) {
+	v.runs = old.runs
+	if !slices.Equal(v.files, old.files) {
 		v.runs = sstable.NewRuns(v.files)
 	}
 	v.files = v.runs.Tables()

@@ -77,7 +77,8 @@ func (t *table) stats(v *view) TableStats {
 		out.Partitions += int64(m.Partitions)
 	}
 	options, _ := t.store.opts.compactionOptions(def) // Compactor.run logs this error
-	if out.Windowed = options.Strategy == compact.TimeWindow; options.Strategy == compact.Leveled {
+	out.Windowed = options.Strategy == compact.TimeWindow
+	if options.Strategy == compact.Leveled {
 		out.Fanout = options.Fanout
 	}
 	gcBefore := t.gcBefore(def)

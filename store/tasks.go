@@ -228,7 +228,8 @@ func (o VerifyOptions) check(f *sstable.Table) (err error) {
 	}
 	switch {
 	case err != nil:
-		if f.ReportCorruption(err); o.Unrepair && f.RepairedAt() != 0 {
+		f.ReportCorruption(err)
+		if o.Unrepair && f.RepairedAt() != 0 {
 			err = errors.Join(err, f.SetRepairedAt(0))
 		}
 	case o.Version && !f.Descriptor().Version.Native():

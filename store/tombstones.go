@@ -40,7 +40,8 @@ func (h *heavyReads) note(r HeavyRead) (report bool, suppressed int) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := &h.warnings
-	if h.latest = r; r.Failed {
+	h.latest = r
+	if r.Failed {
 		last = &h.failures
 	}
 	if r.At.Sub(last.at).Abs() < heavyReadPause {

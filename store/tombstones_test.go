@@ -91,7 +91,8 @@ func TestLargestPartitions(t *testing.T) {
 		must(t, err)
 		got := ""
 		for i, p := range list {
-			if got += fmt.Sprint(p.Key[len(p.Key)-1] & 15); p.Bytes != all[i].Bytes {
+			got += fmt.Sprint(p.Key[len(p.Key)-1] & 15)
+			if p.Bytes != all[i].Bytes {
 				t.Errorf("partition %d has %d bytes, want %d", i, p.Bytes, all[i].Bytes)
 			}
 		}

@@ -253,7 +253,8 @@ func (u *uploader) uploadRound(ctx context.Context, w *chain.Writer, due []schem
 			}
 		}
 		if err != nil {
-			if u.failed(ctx, err, id); isBucketFailure(err) {
+			u.failed(ctx, err, id)
+			if isBucketFailure(err) {
 				break
 			}
 		}
@@ -479,7 +480,8 @@ func (u *uploader) status(out *report.BackupNode) {
 	if u.writer != nil {
 		out.Archived, out.OldestBase = timeOf(u.writer.Progress().Archived), timeOf(oldest)
 	}
-	if now, _ := u.opts.Clock.Second(); u.diverged != nil && !hasHistories(s) {
+	now, _ := u.opts.Clock.Second()
+	if u.diverged != nil && !hasHistories(s) {
 		out.Problem = u.diverged.Error() + ", because the cluster was rolled back or cloned; choose another URL, " +
 			"or finish the upgrade and start a new history"
 	} else if problem != nil {

@@ -33,7 +33,8 @@ func destinationOf(settings report.BackupSettings) destination {
 // ViewerOf returns how a cluster with the given settings is related to the backup at a URL.
 func ViewerOf(settings report.BackupSettings, url string) (v chain.Viewer) {
 	if url == settings.URL {
-		if v.History = destinationOf(settings).history; settings.Diverged != nil {
+		v.History = destinationOf(settings).history
+		if settings.Diverged != nil {
 			v.Diverged = settings.Diverged.Since.Unix()
 		}
 	}
@@ -192,7 +193,8 @@ func (b *Backup) confirm(ctx context.Context, r report.BackupConfirm, last lastC
 		if results[i].Diverged {
 			return divergedError{n.Broadcast.Addr().String()}
 		}
-		if surplus[n.Datacenter]--; errs[i] == nil {
+		surplus[n.Datacenter]--
+		if errs[i] == nil {
 			surplus[n.Datacenter] += 2
 		}
 	}

@@ -126,7 +126,8 @@ func (b *Backup) inspect(ctx context.Context, settings report.BackupSettings, ho
 	if err != nil {
 		return inspection{}, err
 	}
-	if m.found = found; relist {
+	m.found = found
+	if relist {
 		m.catalog, m.opened, m.changed = catalog, time.Now(), changed
 	}
 	return found, nil
@@ -247,7 +248,8 @@ func (b *Backup) pruneIfDue(ctx context.Context, s *meta.State) error {
 		return nil
 	}
 	first := b.monitor.pruned.IsZero()
-	if b.monitor.pruned = time.Now(); first { // the nodes may only just have started
+	b.monitor.pruned = time.Now()
+	if first { // the nodes may only just have started
 		return nil
 	}
 	if _, _, err := b.prune(ctx, settings); err != nil && ctx.Err() == nil {
@@ -270,7 +272,8 @@ func (b *Backup) prune(ctx context.Context, settings report.BackupSettings) (hor
 		err = catalog.Refresh(ctx)
 	}
 	// A copy of the cluster would take the nodes that have joined its original for former members.
-	if u := b.current(); err == nil && hasHistories(s) {
+	u := b.current()
+	if err == nil && hasHistories(s) {
 		err = b.checkClaims(ctx, to, aMajority)
 	} else if err == nil && u != nil {
 		err = u.divergence()

@@ -115,8 +115,9 @@ func (b *Backup) nodes(ctx context.Context, settings report.BackupSettings, down
 		out[i], err = operation.BackupNode.Ask(ctx, n, report.Empty{})
 		return err
 	}, failDown) {
-		if out[i].HostID, out[i].Address = members[i].HostID.String(),
-			members[i].Broadcast.Addr().String(); err != nil {
+		out[i].HostID, out[i].Address = members[i].HostID.String(),
+			members[i].Broadcast.Addr().String()
+		if err != nil {
 			out[i].Problem = errors.Unwrap(err).Error()
 		}
 	}
@@ -180,7 +181,8 @@ func (b *Backup) now(ctx context.Context, _ report.BackupJobRequest, p *job.Prog
 			if n.Problem != "" {
 				problem = cmp.Or(problem, fmt.Errorf("%s: %s", n.Address, n.Problem))
 			}
-			if pending += n.PendingBytes; n.OldestBase == nil || n.OldestBase.Unix() < requested {
+			pending += n.PendingBytes
+			if n.OldestBase == nil || n.OldestBase.Unix() < requested {
 				done = false
 			} else {
 				newestBase = max(newestBase, n.OldestBase.Unix())
@@ -276,7 +278,8 @@ func (b *Backup) list(ctx context.Context, r report.BackupListRequest) (out repo
 		for _, w := range h.Windows {
 			one.Windows = append(one.Windows, report.BackupWindow{From: *timeOf(w.From), To: *timeOf(w.To)})
 		}
-		if out.Histories = append(out.Histories, one); h.Number == out.History {
+		out.Histories = append(out.Histories, one)
+		if h.Number == out.History {
 			catalog, out.Cluster, out.Windows = h.Catalog, h.Catalog.Cluster.Name, one.Windows
 		}
 	}
@@ -395,7 +398,8 @@ func verifyObjects(
 	for _, o := range objects {
 		g.Go(func() error {
 			err := cmp.Or(ctx.Err(), catalog.Verify(ctx, o.Name))
-			if p.Add(o.Size); !chain.IsLost(err) {
+			p.Add(o.Size)
+			if !chain.IsLost(err) {
 				return err
 			}
 			mu.Lock()

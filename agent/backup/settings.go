@@ -133,7 +133,8 @@ func (b *Backup) enable(ctx context.Context, c report.BackupChange) (next report
 	// Other changes must work while the bucket is full, because a shorter retention is one remedy for that.
 	old, history, began := SettingsOf(s), next.History, int64(0)
 	if c.NewHistory {
-		if began = b.opts.Clock.Now().Unix(); old.URL == next.URL && old.Diverged != nil {
+		began = b.opts.Clock.Now().Unix()
+		if old.URL == next.URL && old.Diverged != nil {
 			began = old.Diverged.Since.Unix()
 		}
 	}
@@ -245,7 +246,8 @@ func (b *Backup) disable(ctx context.Context, _ report.Empty) (next report.Backu
 	err = b.record.Update(ctx, func(settings *report.BackupSettings, _ *cursor) error {
 		wasEnabled := settings.Enabled
 		settings.Enabled = false
-		if next = *settings; !wasEnabled {
+		next = *settings
+		if !wasEnabled {
 			return job.ErrUnchanged
 		}
 		return nil

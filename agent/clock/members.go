@@ -92,7 +92,8 @@ func (c *Clock) Run(ctx context.Context, w wire.Caller, members func() []wire.Ta
 func (c *Clock) setRunning(on bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.running = on; !on && c.requested != nil {
+	c.running = on
+	if !on && c.requested != nil {
 		close(c.requested)
 		c.requested = nil
 	}
@@ -185,7 +186,8 @@ func (c *Clock) choose(members []wire.Target, tick int) (out []wire.Target, s *s
 		known := c.findLocked(to.ID) >= 0
 		refreshes, fillsSlot := known && all, !known && free > 0
 		if i < turns || refreshes || fillsSlot {
-			if out = append(out, to); !known {
+			out = append(out, to)
+			if !known {
 				free--
 			}
 		}
@@ -210,7 +212,8 @@ func (c *Clock) responded(s *survey) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.surveying == s.done {
-		if c.surveying = nil; c.requested == nil {
+		c.surveying = nil
+		if c.requested == nil {
 			c.setBack.Store(false)
 		}
 	}
@@ -305,7 +308,8 @@ func (c *Clock) compareLocked() {
 		return
 	}
 	c.loggedOffset = offset
-	if ahead := time.Duration(-offset) * time.Microsecond; offset != 0 {
+	ahead := time.Duration(-offset) * time.Microsecond
+	if offset != 0 {
 		c.log.Warn("clock is skewed from most members; using their time for timestamps until it is corrected",
 			"ahead", ahead.Round(time.Millisecond))
 	} else {

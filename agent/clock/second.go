@@ -34,7 +34,8 @@ func (c *Clock) Hear(second int64) {
 			return
 		}
 		next := *old
-		if next.second = second; c.second.CompareAndSwap(old, &next) {
+		next.second = second
+		if c.second.CompareAndSwap(old, &next) {
 			return
 		}
 	}

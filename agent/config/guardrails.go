@@ -159,7 +159,8 @@ func featureFlag(name string, set *query.Guardrails, feature query.Guardrails, i
 		if err := parse(v); err != nil {
 			return err
 		}
-		if *set &^= feature; on == inSetIf {
+		*set &^= feature
+		if on == inSetIf {
 			*set |= feature
 		}
 		return nil

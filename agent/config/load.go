@@ -209,7 +209,8 @@ func (l *loader) check() {
 	}
 	for i, dir := range c.DataDirectories {
 		dir = withoutParents(dir)
-		if c.DataDirectories[i] = dir; slices.Contains(c.DataDirectories[:i], dir) {
+		c.DataDirectories[i] = dir
+		if slices.Contains(c.DataDirectories[:i], dir) {
 			l.fail(from("data_file_directories"), "data_file_directories lists %s twice", dir)
 		}
 	}

@@ -50,7 +50,8 @@ func newNames(c *Config) names {
 			}
 			for _, entry := range strings.Fields(line) {
 				name, old, wasRenamed := strings.Cut(entry, "=")
-				if n.ignored[name] = strings.Join(reason, " "); wasRenamed {
+				n.ignored[name] = strings.Join(reason, " ")
+				if wasRenamed {
 					n.old[old] = renamed{name: name}
 				}
 			}

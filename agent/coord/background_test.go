@@ -10,7 +10,8 @@ func TestGoRacesWithWait(t *testing.T) {
 			go g.Go(func() {})
 			done = true
 		})
-		if g.Wait(); !done {
+		g.Wait()
+		if !done {
 			t.Fatal("Wait returned early")
 		}
 	}

@@ -112,7 +112,8 @@ func TestBatchlogOfStalledCoordinatorTimesOut(t *testing.T) {
 		if coded, ok := errors.AsType[*helenus.Error](err); !ok || coded.WriteType != helenus.WriteBatchLog {
 			t.Errorf("got %v, want a timeout of the batchlog", err)
 		}
-		if time.Sleep(2 * time.Minute); c.kept(0) > 0 {
+		time.Sleep(2 * time.Minute)
+		if c.kept(0) > 0 {
 			t.Error("the batch remains in the batchlog")
 		}
 	})
@@ -232,7 +233,8 @@ func TestBatchlogNodeRespondsInSecondHalf(t *testing.T) {
 		time.AfterFunc(timeout*5/8, c.all[1].disk.pause())
 		defer c.all[2].disk.pause()()
 		go func() { _ = c.batch(0, helenus.Quorum, 1, 2) }()
-		if time.Sleep(timeout * 7 / 8); c.stored(0, "ks", 1) == "" {
+		time.Sleep(timeout * 7 / 8)
+		if c.stored(0, "ks", 1) == "" {
 			t.Error("the batch still waits for the second batchlog node")
 		}
 		time.Sleep(2 * timeout)

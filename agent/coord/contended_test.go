@@ -214,7 +214,8 @@ func TestCountedInOrder(t *testing.T) {
 			func(n *nodes) {
 				c := &counters{nodes: n, k: n.key(seed % 3), start: time.Now(), failures: map[string]int{}}
 				c.underFaults(rand.New(rand.NewPCG(uint64(seed), 19)))
-				if c.judge(); c.Failed() {
+				c.judge()
+				if c.Failed() {
 					t.Fatalf(": seed %d", seed)
 				}
 				t.Logf("seed %d: %d responses, %d unknown, %v", seed, len(c.told), c.unknown, c.failures)

@@ -311,7 +311,8 @@ func (c *Coordinator) passComputed(r *Read) (err error) {
 	ps, err := c.opts.Tables.Read(r.Command)
 	if err == nil {
 		err = r.Done.Partitions(ps)
-		if closeErr := ps.Close(); err == nil {
+		closeErr := ps.Close()
+		if err == nil {
 			err = closeErr
 		}
 	}

@@ -161,7 +161,8 @@ func (l *countingLoad) underFaults(r *rand.Rand) {
 		if got == 0 {
 			continue // no replica
 		}
-		if holders++; got < l.acknowledged.Load() || got > l.attempted.Load() {
+		holders++
+		if got < l.acknowledged.Load() || got > l.attempted.Load() {
 			l.Errorf("node %d has %d of %d attempts, %d of them acknowledged", i, got, l.attempted.Load(),
 				l.acknowledged.Load())
 		}

@@ -102,7 +102,8 @@ func TestLastResponseRacesWithIntermediateTimeout(t *testing.T) {
 		var both sync.WaitGroup
 		both.Go(op.intermediateTimeout)
 		both.Go(func() { op.copies[0].CallDone(new(wire.Call)) })
-		if both.Wait(); ends.Load() != 1 || op.queue != nil {
+		both.Wait()
+		if ends.Load() != 1 || op.queue != nil {
 			t.Fatalf("the write has ended %d times; still queued: %v", ends.Load(), op.queue != nil)
 		}
 	}

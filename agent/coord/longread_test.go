@@ -80,7 +80,8 @@ func TestLongReadsLeaveTheConnection(t *testing.T) {
 				c.Errorf("%s: the short read returned %q, %v", cl, text, err)
 			}
 			close(o.resume)
-			if <-o.done; r.Err != nil || o.rows != longRows {
+			<-o.done
+			if r.Err != nil || o.rows != longRows {
 				c.Errorf("%s: the long read returned %d rows, %v", cl, o.rows, r.Err)
 			}
 		})
@@ -94,7 +95,8 @@ func TestLongReadsStop(t *testing.T) {
 			c.applyLong(1)
 			var abandoned atomic.Bool
 			r, o := c.startStalled(helenus.One, &abandoned)
-			if abandoned.Store(disconnect); !disconnect {
+			abandoned.Store(disconnect)
+			if !disconnect {
 				time.Sleep(c.all[0].coord.timeouts().Read)
 			}
 			close(o.resume)
@@ -153,7 +155,8 @@ func TestSlowReadIsReported(t *testing.T) {
 			r, o := c.startStalled(helenus.One, nil)
 			time.Sleep(c.all[0].coord.timeouts().Read * time.Duration(tenths) / 10)
 			close(o.resume)
-			if <-o.done; r.Err != nil || r.Slow != want {
+			<-o.done
+			if r.Err != nil || r.Slow != want {
 				c.Errorf("after %d tenths of the timeout: slow is %v, error %v", tenths, r.Slow, r.Err)
 			}
 		})
@@ -203,7 +206,8 @@ func TestLargeRowsWaitOnReplicas(t *testing.T) {
 			c.Errorf("a row of %d bytes has arrived", n)
 		}
 		other.Close()
-		if <-o.done; r.Err != nil || strings.Count(o.text, value) != 30 || received.Load() == 0 {
+		<-o.done
+		if r.Err != nil || strings.Count(o.text, value) != 30 || received.Load() == 0 {
 			c.Errorf("the read returned %d bytes, %v", len(o.text), r.Err)
 		}
 	})

@@ -144,7 +144,8 @@ func (g *partRead) prepareCallLocked(i int, data bool) *replicaCall {
 	g.responses[i] = replicaResponse{waiting: true, expectsData: data}
 	g.openCalls++
 	s := g.replicaCalls[i]
-	if s.trace = g.x.r.Trace; data {
+	s.trace = g.x.r.Trace
+	if data {
 		s.trace.Sent("Reading data from", s.node.Endpoint)
 	} else {
 		s.trace.Sent("Reading digest from", s.node.Endpoint)
@@ -268,7 +269,8 @@ func (s *replicaCall) noteLocked(call *wire.Call, claimed bool) {
 	if !m.HasData {
 		return
 	}
-	if n := int64(len(m.Data)); !claimed && g.c.opts.Memory != nil {
+	if !claimed && g.c.opts.Memory != nil {
+		n := int64(len(m.Data))
 		if !g.c.opts.Memory.Charge(n) {
 			v.failed, v.overloaded, v.hasDigest = true, true, false
 			return

@@ -58,7 +58,8 @@ func TestClaimCoversAllParts(t *testing.T) {
 	withLargeRows(t, func(c *nodes) {
 		memory := budget.New("responses", 64<<20)
 		r, o := c.startClaimedRead(budget.NewPool(memory), 0, 1, 2, 3)
-		if <-o.done; r.Err != nil || memory.Used() < 3*400<<10 {
+		<-o.done
+		if r.Err != nil || memory.Used() < 3*400<<10 {
 			t.Errorf("a read of 400 KiB has claimed %d bytes: %v", memory.Used(), r.Err)
 		}
 	})
@@ -75,11 +76,13 @@ func TestRowsLargerThanTheirShare(t *testing.T) {
 		}
 		for _, keys := range [][]int{{0, 1, 2, 3, 4, 5}, nil} {
 			r, o := c.startClaimedRead(budget.NewPool(budget.New("responses", 1<<20)), keys...)
-			if <-o.done; r.Err != nil || o.rows != partitions || !r.oneByOne {
+			<-o.done
+			if r.Err != nil || o.rows != partitions || !r.oneByOne {
 				t.Errorf("keys %v: %d rows, %v; one part at a time: %t", keys, o.rows, r.Err, r.oneByOne)
 			}
 		}
-		if synctest.Wait(); memory.Used() != 0 {
+		synctest.Wait()
+		if memory.Used() != 0 {
 			t.Errorf("%d bytes are still charged", memory.Used())
 		}
 	})
@@ -114,7 +117,8 @@ func TestWaitForMemoryIsCanceled(t *testing.T) {
 			synctest.Wait()
 			cancel(r, &other)
 			var e *helenus.Error
-			if <-o.done; !errors.As(r.Err, &e) || e.Code != helenus.CodeReadTimeout {
+			<-o.done
+			if !errors.As(r.Err, &e) || e.Code != helenus.CodeReadTimeout {
 				t.Errorf("%s: the read ended with %v", name, r.Err)
 			}
 		})

@@ -631,7 +631,8 @@ func readsWaitForMemory(t *testing.T, level helenus.Consistency) {
 			r := &Read{State: c.state, Consistency: level, Command: o.c, Done: o, Memory: &claim}
 			c.all[0].coord.Read(r)
 			<-o.done
-			if claim.Close(); r.Err == nil && o.rows != rows {
+			claim.Close()
+			if r.Err == nil && o.rows != rows {
 				r.Err = fmt.Errorf("%d rows", o.rows)
 			}
 			results <- r.Err
@@ -647,7 +648,8 @@ func readsWaitForMemory(t *testing.T, level helenus.Consistency) {
 			for range readers {
 				go read()
 			}
-			if time.Sleep(100 * time.Millisecond); len(results) > 0 {
+			time.Sleep(100 * time.Millisecond)
+			if len(results) > 0 {
 				t.Errorf("a read ended although pool %d was taken: %v", i, <-results)
 				go read()
 			}

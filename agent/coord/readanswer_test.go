@@ -52,7 +52,8 @@ func TestJudgeResponses(t *testing.T) {
 		votes := make([]replicaResponse, 1+r.IntN(5))
 		for i := range votes {
 			v := &votes[i]
-			switch v.expectsData = r.IntN(2) == 0; r.IntN(4) {
+			v.expectsData = r.IntN(2) == 0
+			switch r.IntN(4) {
 			case 0:
 				v.waiting = true
 			case 1:

@@ -115,7 +115,8 @@ func (c *Coordinator) truncated(w *Write, now *meta.State) bool {
 	m := row.ReadMutation(w.Mutation)
 	for update, ok := m.Next(); ok; update, ok = m.Next() {
 		if id, _, err := row.PeekUpdate(update); err == nil && w.State.Epoch < now.TruncatedAt(id) {
-			if w.Err = nil; w.late != 0 || w.origin == fromCounterLeader || w.origin == fromViewBuild {
+			w.Err = nil
+			if w.late != 0 || w.origin == fromCounterLeader || w.origin == fromViewBuild {
 				w.Err = errStale
 			}
 			return true
@@ -198,7 +199,8 @@ func (c *Coordinator) retryLargeRow(r *Read) bool {
 		r.Trace.Event("Repeating the read with fewer columns: those for its read repair are too large")
 	case limit > 0 && limit < c.opts.RowBytesMax:
 		r.Trace.Event("Repeating the read with memory for a large row")
-		if r.Command.RowBytesMax = c.opts.RowBytesMax; !r.Memory.Cover(2 * limit) {
+		r.Command.RowBytesMax = c.opts.RowBytesMax
+		if !r.Memory.Cover(2 * limit) {
 			return c.retryRead(r, budget.ErrNoMemory)
 		}
 	default:

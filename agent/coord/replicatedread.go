@@ -466,7 +466,8 @@ func (x *replicatedRead) pace() {
 func (x *replicatedRead) deliverRows(mayWait bool) error {
 	x.reader.begin(x, mayWait)
 	err := x.r.passPartitions(&x.reader)
-	if closeErr := x.reader.end(!errors.Is(err, errMoreNeeded)); err == nil {
+	closeErr := x.reader.end(!errors.Is(err, errMoreNeeded))
+	if err == nil {
 		err = closeErr
 	}
 	return err
@@ -475,7 +476,8 @@ func (x *replicatedRead) deliverRows(mayWait bool) error {
 // finish completes the read once its blocking repairs have been acknowledged.
 func (x *replicatedRead) finish(err error) {
 	x.mu.Lock()
-	if x.ended = true; err != nil {
+	x.ended = true
+	if err != nil {
 		x.err = err
 	}
 	x.notifyOwnerAndUnlock()

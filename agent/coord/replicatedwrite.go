@@ -508,7 +508,8 @@ func (op *replicatedWrite) countCopy(x *replicaCopy, err error) *Write {
 		}
 	}
 	for _, part := range x.parts {
-		if t := &op.tallies[part.number]; err == nil {
+		t := &op.tallies[part.number]
+		if err == nil {
 			t.noteAck(x.node.Datacenter, part.sets)
 		} else {
 			t.noteFailure(x.node.Datacenter, part.sets)

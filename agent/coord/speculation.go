@@ -186,7 +186,8 @@ func (t *tableLatencies) of(table *schema.Table, policy string, state *meta.Stat
 		}
 	}
 	l := next[table.ID]
-	if old := l; l == nil || l.text != policy {
+	if l == nil || l.text != policy {
+		old := l
 		l = &latencies{text: policy, policy: parseSpeculation(policy)}
 		if old != nil {
 			l.retries.Store(old.retries.Load())

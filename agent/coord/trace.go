@@ -35,7 +35,8 @@ func (op *replicatedWrite) traceCopies() {
 	op.trace.Event("Determining replicas for mutation")
 	for i := range op.copies {
 		x := &op.copies[i]
-		switch x.served = 0; {
+		x.served = 0
+		switch {
 		case !x.alive:
 			op.trace.Event("Replica " + x.node.Endpoint.Addr().String() + " is down")
 		case x.forwarded:

@@ -41,7 +41,8 @@ func TestTraceNamesReplicas(t *testing.T) {
 		w, written := c.newWrite(helenus.All, "ks", "partition 1\nrow 1 live=5 v=x@5")
 		w.Trace = trace
 		c.all[0].coord.Write(w)
-		if <-written.done; w.Err != nil {
+		<-written.done
+		if w.Err != nil {
 			t.Fatal(w.Err)
 		}
 		var wanted []string
@@ -56,7 +57,8 @@ func TestTraceNamesReplicas(t *testing.T) {
 		o := &shownRows{c: c.command("ks", 1), done: make(chan struct{}, 2)}
 		r := &Read{State: c.state, Consistency: helenus.All, Command: o.c, Done: o, Trace: trace}
 		c.all[0].coord.Read(r)
-		if <-o.done; r.Err != nil {
+		<-o.done
+		if r.Err != nil {
 			t.Fatal(r.Err)
 		}
 		trace.Flush()

@@ -126,7 +126,8 @@ func (c *nodes) compareViews(cl helenus.Consistency) (rows int, ok bool) {
 	ok = true
 	compare := func(view, need string, columns ...string) {
 		want, got := c.show(cl, "t", need, columns...), c.show(cl, view, need, columns...)
-		if rows += len(want); !slices.Equal(want, got) {
+		rows += len(want)
+		if !slices.Equal(want, got) {
 			ok = false
 			c.Errorf("view %s has\n  %s\nits table\n  %s", view, strings.Join(got, "\n  "), strings.Join(want, "\n  "))
 		}
@@ -181,7 +182,8 @@ func TestViewsUnderFaults(t *testing.T) {
 				}
 				c.changeRows(seed, round)
 				n, ok := c.compareViews(helenus.All)
-				if rows += n; !ok {
+				rows += n
+				if !ok {
 					t.Fatalf("seed %d, round %d", seed, round)
 				}
 			}

@@ -121,7 +121,8 @@ func (c *Coordinator) findReplicas(w *Write) error {
 // locate finds the replicas of one partition, and checks that enough of them are alive.
 func (c *Coordinator) locate(s *meta.State, cl helenus.Consistency, t *Target) error {
 	p := s.Placement(t.Keyspace)
-	if t.placement = p; p == nil {
+	t.placement = p
+	if p == nil {
 		return helenus.Invalid("keyspace %s does not exist", t.Keyspace)
 	}
 	tok := c.opts.Partitioner.Token(t.Key.Bytes)

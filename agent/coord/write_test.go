@@ -120,7 +120,8 @@ func TestNewerEpoch(t *testing.T) {
 		time.Sleep(time.Second)
 		c.all[1].states.publish(next)
 		synctest.Wait()
-		if <-owner.done; w.Err != nil {
+		<-owner.done
+		if w.Err != nil {
 			t.Errorf("behind the change: %v", w.Err)
 		}
 		// It never learns: the coordinator's time is over, and so is the request.
@@ -369,7 +370,8 @@ func BenchmarkQuorumWrite(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		c.all[0].coord.Write(w)
-		if <-owner.done; w.Err != nil {
+		<-owner.done
+		if w.Err != nil {
 			b.Fatal(w.Err)
 		}
 	}

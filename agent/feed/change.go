@@ -141,7 +141,8 @@ func (x *splitter) addUpdate(t *schema.Table, update []byte) error {
 			continue
 		}
 		start := last
-		if x.arena.Marker(&last, item.Marker); !last.Before.IsLive() {
+		x.arena.Marker(&last, item.Marker)
+		if !last.Before.IsLive() {
 			x.add(deletedRow(last.Before, false), &span{start, last})
 		}
 	}
@@ -235,7 +236,8 @@ func (x *splitter) isPublished(id changeID) bool {
 func (x *splitter) add(r *row.Row, s *span) {
 	id := x.hasher.hash(x.update.Table(), x.update.Key(), r, s)
 	if c := x.byID[id]; c != nil || x.isPublished(id) {
-		if x.copies++; c != nil && !slices.Contains(c.reporters, x.from) {
+		x.copies++
+		if c != nil && !slices.Contains(c.reporters, x.from) {
 			c.reporters = append(c.reporters, x.from)
 		}
 		return

@@ -154,7 +154,8 @@ func (x *encoder) appendEnvelope(b []byte, e event, version string, now time.Tim
 	if !x.withSchema {
 		b = append(append(b, `,"key":`...), m.key...)
 	}
-	if b = append(b, `,"change":`...); e.change == nil || e.noChange {
+	b = append(b, `,"change":`...)
+	if e.change == nil || e.noChange {
 		b = append(b, "null"...)
 	} else {
 		x.change = appendChange(x.change[:0], m.shape.table, &e.change.written)

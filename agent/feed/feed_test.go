@@ -142,7 +142,8 @@ func FuzzReport(f *testing.F) {
 		}
 		_ = x.addReport(helenus.HostID{1}, updates)
 		count := len(x.changes)
-		if _ = x.addReport(helenus.HostID{2}, updates); len(x.changes) != count {
+		_ = x.addReport(helenus.HostID{2}, updates)
+		if len(x.changes) != count {
 			t.Errorf("a copy of %d changes has added %d", count, len(x.changes)-count)
 		}
 	})

@@ -58,7 +58,8 @@ func newShapes(t *schema.Table, slots slotMap, withSchema bool) *shapes {
 		s.rows.part, s.static.part = "dynamic", ""
 	}
 	for _, one := range []*shape{&s.rows, &s.static} {
-		if one.topic = strings.TrimSuffix(t.QualifiedName()+"."+one.part, "."); withSchema {
+		one.topic = strings.TrimSuffix(t.QualifiedName()+"."+one.part, ".")
+		if withSchema {
 			one.keySchema, one.valueSchema = connectSchemas(one, row.ColumnsOf(t, one == &s.static))
 		}
 	}
@@ -99,7 +100,8 @@ type imager struct {
 func (x *imager) image(all *shapes, key []byte, r *row.Row, now int64) image {
 	t := all.rows.table
 	m := image{shape: &all.static, hash: crc32.ChecksumIEEE(key), slot: all.slots.slotOf(key)}
-	if x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey)); !r.Static {
+	x.parts = types.SplitKey(x.parts[:0], key, len(t.PartitionKey))
+	if !r.Static {
 		m.shape, x.parts = &all.rows, appendClustering(x.parts, t, len(t.Clustering), r.Clustering)
 	}
 	x.text = appendKey(x.text[:0], m.shape.keys, x.parts)
@@ -134,13 +136,15 @@ func expansion(columns []*schema.Column, cells []row.Cell, limit int) (n int) {
 		if len(cells) == 0 || n > limit {
 			return
 		}
-		if n += len(c.Name); !canExpand(c.Type) {
+		n += len(c.Name)
+		if !canExpand(c.Type) {
 			return
 		}
 		v := valueOf(c, cells)
 		meter := expr.Meter{BytesMax: limit + usualFactor*len(v)}
 		size, err := meter.TextBytes(c.Type, v)
-		if n += max(0, size-usualFactor*len(v)); err != nil {
+		n += max(0, size-usualFactor*len(v))
+		if err != nil {
 			n = limit + 1
 		}
 	})
@@ -230,7 +234,8 @@ func expiryOf(columns []*schema.Column, live []row.Cell, marker row.Liveness, no
 		if !slices.ContainsFunc(cells, expires) {
 			return
 		}
-		if b = appendName(b, c.Name); !c.IsComplex() {
+		b = appendName(b, c.Name)
+		if !c.IsComplex() {
 			b = appendExpiry(b, cells[0].LocalTime)
 			return
 		}
@@ -293,7 +298,8 @@ func appendChange(b []byte, t *schema.Table, r *row.Row) []byte {
 	for i := range r.Cells {
 		at, ttl = max(at, r.Cells[i].Timestamp), max(ttl, r.Cells[i].WrittenTTL())
 	}
-	if b = strconv.AppendInt(append(b, `{"timestamp":`...), at, 10); ttl > 0 {
+	b = strconv.AppendInt(append(b, `{"timestamp":`...), at, 10)
+	if ttl > 0 {
 		b = strconv.AppendInt(appendName(b, "ttl"), int64(ttl), 10)
 	}
 	if !r.Deletion.IsLive() {
@@ -326,7 +332,8 @@ func appendColumnChange(b []byte, c *schema.Column, cells []row.Cell, cleared bo
 	default:
 		return appendValue(b, c.Type, valueOf(c, cells))
 	}
-	if b = append(b, '{'); cleared {
+	b = append(b, '{')
+	if cleared {
 		b = append(b, `"clear":true`...)
 	}
 	added := slices.DeleteFunc(slices.Clone(cells), isDead)

@@ -26,7 +26,8 @@ func appendKey(b []byte, columns []*schema.Column, values [][]byte) []byte {
 		if c.Kind == schema.Clustering { // partitions differ whenever their bytes do
 			v = canonical(c.Type, v)
 		}
-		switch b = appendName(b, c.Name); {
+		b = appendName(b, c.Name)
+		switch {
 		case isAmbiguous(c, v):
 			b = types.Native(types.Blob).AppendJSON(b, v)
 		case len(v) > 0 && (isFloat(c.Type) || hasNonFinite(c.Type, v)):

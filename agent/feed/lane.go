@@ -112,7 +112,8 @@ func (l *lane) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		reported := l.serveReports(ctx)
 		scanned := l.continueScan(ctx)
-		if l.publishResolved(ctx); !reported && !scanned {
+		l.publishResolved(ctx)
+		if !reported && !scanned {
 			sleep(ctx, time.Minute, l.wake)
 		}
 	}
@@ -127,7 +128,8 @@ func (l *lane) attempt(ctx context.Context, t *trouble, work func() error) (dela
 	defer func() {
 		l.opts.Panics.Note(err, "feed")
 		before := t.current()
-		if delay = t.record(err); before == nil && t.current() != nil && ctx.Err() == nil {
+		delay = t.record(err)
+		if before == nil && t.current() != nil && ctx.Err() == nil {
 			l.opts.Log.Warn("changefeed cannot publish; retrying", "feed", l.def.Name, "lane", l.id.Lane, "error", err)
 		}
 	}()
@@ -265,7 +267,8 @@ func (l *lane) publishResolved(ctx context.Context) {
 		b.events = []event{{control: &control{Op: "resolved", Resolved: resolved}}}
 		return b.flush(ctx)
 	})
-	if l.resolveAt = time.Now().Add(resolvedInterval); err == nil {
+	l.resolveAt = time.Now().Add(resolvedInterval)
+	if err == nil {
 		l.resolved = resolved
 	}
 }
@@ -336,7 +339,8 @@ func (l *lane) encode(events []event) (*payload, error) {
 				return nil, l.errOversize(one, e.image, errors.New(cause+bytesize.Format(limits.EventBytesMax)))
 			}
 			e.noChange = true
-			if one = l.encoder.encode(e, now); !fits() {
+			one = l.encoder.encode(e, now)
+			if !fits() {
 				e.keyOnly, p.oversized = true, p.oversized+1
 				one = l.encoder.encode(e, now)
 			}

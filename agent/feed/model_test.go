@@ -235,7 +235,8 @@ func (m model) wrong(s *state) string {
 		return ""
 	}
 	for i := range members(v.old) {
-		if table |= s.has[i]; s.log[i]|s.unapplied[i] != 0 {
+		table |= s.has[i]
+		if s.log[i]|s.unapplied[i] != 0 {
 			return ""
 		}
 	}
@@ -276,36 +277,42 @@ func (m model) writes(s state, emit func(state, event)) {
 		me := uint8(1) << i
 		for c := range members(m.cells &^ s.has[i] &^ s.unapplied[i]) {
 			t, cell := s, uint8(1)<<c
-			if m.record(&t, i, cell); m.fault == tooEarly {
+			m.record(&t, i, cell)
+			if m.fault == tooEarly {
 				t.unapplied[i] |= cell
 			} else {
 				t.has[i] |= cell
 			}
 			emit(t, event{"$n logs $c", me, cell, 0})
-			if t = s; s.may.notes > 0 && v.old == v.next {
+			t = s
+			if s.may.notes > 0 && v.old == v.next {
 				t.may.notes--
 				t.has[i] |= cell
 				t.noted |= me
 				emit(t, event{"$n imports $c", me, cell, 0})
 			}
 		}
-		if t := s; s.unapplied[i] != 0 {
+		if s.unapplied[i] != 0 {
+			t := s
 			t.has[i], t.unapplied[i] = s.has[i]|s.unapplied[i], 0
 			emit(t, event{"$n applies $c", me, s.unapplied[i], 0})
 		}
-		if t := s; s.may.notes > 0 && s.log[i] != 0 {
+		if s.may.notes > 0 && s.log[i] != 0 {
+			t := s
 			t.may.notes--
 			t.log[i] = 0
 			t.noted |= me
 			emit(t, event{"$n drops its retained log", me, 0, 0})
 		}
-		if t := s; s.noted&me != 0 {
+		if s.noted&me != 0 {
+			t := s
 			t.noted &^= me
 			t.scanWanted = s.scanWanted || m.fault != noNoteScan
 			emit(t, event{"the cursor of $n passes its note", me, 0, 0})
 		}
 	}
-	if t := s; s.may.truncates > 0 {
+	if s.may.truncates > 0 {
+		t := s
 		t.may.truncates--
 		t.commit(v)
 		for i := range members(v.old | v.next) {
@@ -318,7 +325,8 @@ func (m model) writes(s state, emit func(state, event)) {
 
 func (m model) topology(s state, emit func(state, event)) {
 	v := s.now()
-	if t := s; s.may.takeovers > 0 {
+	if s.may.takeovers > 0 {
+		t := s
 		t.may.takeovers--
 		t.commit(view{v.old, v.next, 1})
 		t.publishers[1].knows = t.epoch
@@ -339,7 +347,8 @@ func (m model) topology(s state, emit func(state, event)) {
 				t.has[i], t.log[i], t.knows[i], t.noted = 0, 0, 0, s.noted&^me
 				emit(t, event{"$n is lost", me, 0, 0})
 			}
-			if t = s; s.lost&me != 0 || s.may.moves > 0 && s.lost&v.old == 0 {
+			t = s
+			if s.lost&me != 0 || s.may.moves > 0 && s.lost&v.old == 0 {
 				if s.lost&me == 0 {
 					t.may.moves--
 				}
@@ -376,7 +385,8 @@ func (m model) topology(s state, emit func(state, event)) {
 
 // begin lets an idle publisher drop a duplicate, or plan a read.
 func (m model) begin(s state, p int, emit func(state, event)) {
-	if t := s; s.publishers[p].knows < s.epoch {
+	if s.publishers[p].knows < s.epoch {
+		t := s
 		t.publishers[p].knows = s.epoch
 		emit(t, event{"$p learns the newest metadata", 0, 0, p})
 	}
@@ -425,7 +435,8 @@ func (m model) readSets(v view, alive, reporter uint8, all bool) (sets []uint8) 
 	if m.fault == oldOnly {
 		v.next = v.old
 	}
-	if reporter &= v.old | v.next; m.fault == anyMajority {
+	reporter &= v.old | v.next
+	if m.fault == anyMajority {
 		reporter = 0
 	}
 	enough := func(set uint8) bool { return set&reporter == reporter && majority(set, v.old) && majority(set, v.next) }
@@ -483,7 +494,8 @@ func (m model) work(s state, p int, emit func(state, event)) {
 		return
 	}
 	// All replicas confirm in one step. Epochs only grow, so each could have done so when the first did.
-	if t := s; b.toConfirm != 0 {
+	if b.toConfirm != 0 {
+		t := s
 		t.publishers[p].toConfirm = 0
 		emit(t, event{"$n confirm the read of $p", b.toConfirm, 0, p})
 		return
@@ -496,7 +508,8 @@ func (m model) work(s state, p int, emit func(state, event)) {
 	if uint8(p) >= s.copyTerm || m.fenced || m.fault == lastWins {
 		t.copy, t.copyTerm = b.row, uint8(p)
 	}
-	if t.told, t.scanned = s.told|b.change, s.scanned || b.scan; m.once {
+	t.told, t.scanned = s.told|b.change, s.scanned || b.scan
+	if m.once {
 		t.twice |= s.told & b.change
 	}
 	if b.row&b.change != 0 || m.fault == blindWindow {

@@ -207,7 +207,8 @@ func (f *Feeds) Adopt(ctx context.Context, from *meta.State, restored []*schema.
 				continue
 			}
 			err := cmp.Or(d.checkSettings(), checkLimits(d.Limits))
-			if d.Paused = byRestore; !d.hasNodes(s) {
+			d.Paused = byRestore
+			if !d.hasNodes(s) {
 				d.Datacenter = string(self.Datacenter)
 			}
 			if err == nil {

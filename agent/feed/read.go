@@ -67,7 +67,8 @@ func (r *read) selectRows(changes []*change) {
 	first := 0
 	for i, c := range changes {
 		if i == 0 || compareRows(changes[first], c) != 0 {
-			if first, r.targets = i, append(r.targets, new(target)); !c.written.Static {
+			first, r.targets = i, append(r.targets, new(target))
+			if !c.written.Static {
 				command.Filter.Slices = append(command.Filter.Slices, row.RowSlice(c.table, c.written.Clustering))
 			}
 		}
@@ -108,7 +109,8 @@ func (r *read) includesDeletion() bool {
 func (r *read) nextPage() {
 	p, c := &r.page, &r.command
 	r.keysOnly, c.Filter, c.Limits.Rows = false, row.Filter{Slices: c.Filter.Slices}, pageRows
-	if c.After, c.AfterValues, r.covered = p.after.Order, p.after.Values, p.coverage; c.Keys == nil {
+	c.After, c.AfterValues, r.covered = p.after.Order, p.after.Values, p.coverage
+	if c.Keys == nil {
 		c.Start = row.KeyBound(p.key, c.After != nil)
 	}
 }
@@ -148,7 +150,8 @@ func (r *read) ReadDone(result *coord.Read) {
 func (r *read) Partitions(ps row.Partitions) error {
 	r.batch.size.Add(int64(-r.size))
 	scratch := imager{keysOnly: r.keysOnly, expansionMax: r.batch.def.expansionMax()}
-	if r.size = 0; r.targets != nil {
+	r.size = 0
+	if r.targets != nil {
 		return (&targetReader{read: r, left: r.targets, scratch: scratch}).readAll(ps)
 	}
 	r.page = page{coverage: r.covered}
@@ -157,7 +160,8 @@ func (r *read) Partitions(ps row.Partitions) error {
 
 // charge counts the memory for events.
 func (r *read) charge(n int) error {
-	if r.size += n; r.batch.size.Add(int64(n)) > batchBytes && r.batch.limited {
+	r.size += n
+	if r.batch.size.Add(int64(n)) > batchBytes && r.batch.limited {
 		return errFull
 	}
 	return nil
@@ -275,7 +279,8 @@ func oldestTombstone(current *row.Row, covering row.Deletion, now int64) int64 {
 			oldest = min(oldest, d.LocalTime)
 		}
 	}
-	if add(covering); current == nil {
+	add(covering)
+	if current == nil {
 		return oldest
 	}
 	add(current.Deletion)
@@ -341,7 +346,8 @@ func (r *pageReader) readPartition(p row.Partition) error {
 			}
 			return err
 		case item.Row != nil:
-			if err = r.add(p, item.Row); len(t.Clustering) > 0 {
+			err = r.add(p, item.Row)
+			if len(t.Clustering) > 0 {
 				r.endIfFull(p, item.Row.Clustering)
 			}
 		case r.deletion != nil:

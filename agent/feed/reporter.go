@@ -157,7 +157,8 @@ func (c *chunk) add(a *commitlog.Archived, laneOf func(schema.TableID, []byte) i
 	if c.size >= chunkBytes {
 		return errFull
 	}
-	switch c.end.Position = a.Pos; a.Kind {
+	c.end.Position = a.Pos
+	switch a.Kind {
 	case commitlog.Mark:
 		c.end.Second = a.Second
 	case commitlog.Gap:
@@ -209,7 +210,8 @@ func (r *reporter) send(ctx context.Context, c *chunk) (err error) {
 	defer stop()
 	callAll(ctx, r.opts.Wire, verbReport, calls)
 	for _, one := range calls {
-		if i := one.request.Lane.Lane; one.err == nil {
+		i := one.request.Lane.Lane
+		if one.err == nil {
 			c.updates[i] = nil
 		} else {
 			err = fmt.Errorf("report to the publisher of lane %d: %w", i, one.err)

@@ -160,7 +160,8 @@ func (b *batch) scanPage(x *scan, reason string) error {
 	if err := b.runAlone(r); err != nil {
 		return err
 	}
-	switch b.addPage(r); {
+	b.addPage(r)
+	switch {
 	case r.page.more:
 		r.nextPage()
 		x.start, x.after, x.Token = c.Start, r.page.after, p.Format(p.Token(r.page.key.Bytes))

@@ -59,7 +59,8 @@ func (f *Feeds) expireTailsLocked() {
 func (f *Feeds) tailOf(name string) (*tail, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.expireTailsLocked(); f.tails[name] == nil || f.view.Load().byName(name) == nil {
+	f.expireTailsLocked()
+	if f.tails[name] == nil || f.view.Load().byName(name) == nil {
 		return nil, report.Errorf(report.NotFound, "the temporary feed %q has ended: it was dropped, its node has "+
 			"restarted, or its events were not fetched for %v", name, tailExpiry)
 	}

@@ -121,7 +121,8 @@ func (all *topicOwners) claim(v *view, self sink.Producers, topics []sink.Topic)
 		if isNew {
 			kept = ownedTopic{t.ID, t.Partitions}
 		}
-		switch c.partitions[t.Name] = kept.Partitions; {
+		c.partitions[t.Name] = kept.Partitions
+		switch {
 		case !known:
 		case owner.Producers == self && !isNew:
 			continue

@@ -45,7 +45,8 @@ func (w *workers) reconcile(ctx context.Context, s *meta.State) error {
 	}
 	unclaimed := false
 	w.eachOwnLane(s, v.feeds, func(d *feed, i int) {
-		if r := w.reporterOf(d.ID); !w.hasClaimed(&d.lanes[i]) {
+		r := w.reporterOf(d.ID)
+		if !w.hasClaimed(&d.lanes[i]) {
 			unclaimed = true
 		} else if r != nil {
 			l := w.laneOf(d.laneID(i))
@@ -154,7 +155,8 @@ func (t *trouble) record(err error) time.Duration {
 	if t.err == nil {
 		t.since, t.failures = time.Now(), 0
 	}
-	if t.err, t.last = err, time.Now(); err == nil {
+	t.err, t.last = err, time.Now()
+	if err == nil {
 		return 0
 	}
 	t.failures++

@@ -380,7 +380,8 @@ type grantReceiver struct {
 
 // CallDone implements wire.CallOwner.
 func (a *grantReceiver) CallDone(c *wire.Call) {
-	if a.d.err = c.Err; c.Err == nil {
+	a.d.err = c.Err
+	if c.Err == nil {
 		*a.answer = *c.Response.(*grant)
 	}
 	a.d.ended <- struct{}{}

@@ -136,7 +136,8 @@ func TestLocalJobResumesFromCursor(t *testing.T) {
 		for start := range 3 {
 			r := open(t, fs)
 			handler := HandleResumable(r, operation.Cleanup, work)
-			if r.Resume(); start == 0 {
+			r.Resume()
+			if start == 0 {
 				if _, err := handler.Run(t.Context(), report.CleanupRequest{}); err != nil {
 					t.Fatal(err)
 				}

@@ -126,7 +126,8 @@ func (s *Service) Serve(ctx context.Context, peers Advertiser) error {
 		g.Go(func() error { return l.run(ctx, peers, s.opts.Log) })
 	}
 	g.Go(func() error {
-		if err := s.start(ctx, peers); ctx.Err() == nil { // otherwise the node is shutting down
+		err := s.start(ctx, peers)
+		if ctx.Err() == nil { // otherwise the node is shutting down
 			return err
 		}
 		return nil
@@ -148,7 +149,8 @@ func (s *Service) start(ctx context.Context, peers Advertiser) error {
 			return err
 		}
 	}
-	if s.begun.Store(true); s.cql.StartsOff {
+	s.begun.Store(true)
+	if s.cql.StartsOff {
 		peers.Advertise()
 		s.opts.Log.Info("not serving clients, because start_native_transport is false; use ctl enablebinary")
 	}

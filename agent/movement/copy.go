@@ -206,7 +206,8 @@ func (m *Mover) round(ctx context.Context, o copyParams, pieces []piece) (left [
 				done = append(done, pieces[i].copy.Range)
 			}
 		}
-		if err = errors.Join(err, r.err); r.err == nil {
+		err = errors.Join(err, r.err)
+		if r.err == nil {
 			err = errors.Join(err, o.cursor.add(r.origin(), r.ranges, done))
 		}
 		if ctx.Err() == nil {

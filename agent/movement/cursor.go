@@ -99,7 +99,8 @@ func (c *cursor) add(o origin, arrived, complete []token.Range) error {
 			delete(sources, from)
 		}
 	}
-	if c.partial[o.table] = sources; len(sources) == 0 {
+	c.partial[o.table] = sources
+	if len(sources) == 0 {
 		delete(c.partial, o.table)
 	}
 	if c.name == "" {

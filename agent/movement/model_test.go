@@ -131,7 +131,8 @@ func (s *search) relay(m moment, n int, emit emit) {
 	m.relays &^= 1 << n
 	for _, ring := range s.entries[m.plan].writers {
 		for to := range nodesMax {
-			if t := m; !ring.has(n) && ring.has(to) && s.passes(&m, to, m.plan, true) {
+			if !ring.has(n) && ring.has(to) && s.passes(&m, to, m.plan, true) {
+				t := m
 				t.data |= 1 << to
 				emit(t, "$a relays the write to $b", n, to)
 			}
@@ -464,7 +465,8 @@ func TestProtocol(t *testing.T) {
 		}
 		s := search{newHistory(t, rules{}, sc)}
 		steps, n := s.run()
-		if t.Logf("%s: %d states", sc.name, n); steps != nil {
+		t.Logf("%s: %d states", sc.name, n)
+		if steps != nil {
 			t.Errorf("%s: a write is lost:\n%s", sc.name, strings.Join(steps, "\n"))
 		}
 	}
@@ -517,12 +519,14 @@ func TestRules(t *testing.T) {
 		}
 		s := search{newHistory(t, without.rules, without.scene)}
 		steps, n := s.run()
-		if t.Logf("%s: %d states", without.what, n); steps == nil {
+		t.Logf("%s: %d states", without.what, n)
+		if steps == nil {
 			t.Errorf("without rule %s no write is lost", without.what)
 		}
 		run := fmt.Sprintf("Without rule %s.\n%s:\n\n    %s\n\n", without.what, without.scene.name,
 			strings.Join(steps, "\n    "))
-		if text.WriteString(run); !strings.Contains(string(want), run) && !rewrite {
+		text.WriteString(run)
+		if !strings.Contains(string(want), run) && !rewrite {
 			t.Errorf("%s does not contain this run:\n%s", file, run)
 		}
 	}

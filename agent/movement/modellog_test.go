@@ -268,7 +268,8 @@ func (h *history) expand(e *entry) {
 	}
 	abort := h.add(e, "epoch #a: the movement is aborted", s)
 	e.abort = int(abort.path[len(abort.path)-1])
-	if abort.aborts++; s.Movement == nil {
+	abort.aborts++
+	if s.Movement == nil {
 		abort.moves--
 	}
 }

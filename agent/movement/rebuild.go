@@ -75,14 +75,16 @@ func (m *Mover) rebuild(ctx context.Context, r Rebuild, streamed map[string]bool
 	defer m.progress.end()
 	// No report function is needed, because the rebuild's job reports its errors.
 	o := copyParams{epoch: s.Epoch, operation: stream.Rebuild, corrupt: map[origin]bool{}, report: func(error) {}}
-	if o.cursor = (&cursor{fs: m.opts.FS, job: r.Job}); r.Job != "" {
+	o.cursor = (&cursor{fs: m.opts.FS, job: r.Job})
+	if r.Job != "" {
 		o.cursor.name = m.opts.Cursor + "-again"
 	}
 	pieces = m.remaining(o.cursor, s.WritersEpoch, pieces)
 	for fruitless := 0; len(pieces) > 0; {
 		before := m.progress.done.Load()
 		left, err := m.round(ctx, o, pieces)
-		if fruitless++; len(left) < len(pieces) || m.progress.done.Load() > before {
+		fruitless++
+		if len(left) < len(pieces) || m.progress.done.Load() > before {
 			fruitless = 0
 		}
 		if pieces = left; len(pieces) == 0 {
@@ -146,7 +148,8 @@ func (m *Mover) settle(ctx context.Context) (streamed map[string]bool, err error
 		case <-wait.C:
 		case <-ctx.Done():
 		}
-		if wait.Stop(); ctx.Err() != nil {
+		wait.Stop()
+		if ctx.Err() != nil {
 			return streamed, ctx.Err()
 		}
 	}

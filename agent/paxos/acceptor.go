@@ -288,7 +288,8 @@ func (s *prepareOp) readTrackingNewest(c *row.Command, mode store.ReadMode, cons
 	seen := row.WatchNewest(ps, s.horizon())
 	err = consume(seen)
 	s.reply.Newest, s.future = max(s.reply.Newest, seen.Timestamp), s.future || seen.Future
-	if closeErr := s.a.opts.Store.Finish(ps, err); err == nil {
+	closeErr := s.a.opts.Store.Finish(ps, err)
+	if err == nil {
 		err = closeErr
 	}
 	return err

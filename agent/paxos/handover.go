@@ -136,7 +136,8 @@ func (a *Acceptor) scan(m *Range) (*Records, error) {
 		return nil, err
 	}
 	out, err := l.collect(ps)
-	if closeErr := a.opts.Store.Finish(ps, err); err == nil {
+	closeErr := a.opts.Store.Finish(ps, err)
+	if err == nil {
 		err = closeErr
 	}
 	return out, err

@@ -319,7 +319,8 @@ func (c *modelCase) run(t *testing.T) (best []string) {
 		m := &model{rules: c.rules, plan: parsePlan(t, text), code: code}
 		n, story := m.search(seed)
 		t.Logf("%s: %d states", text, n)
-		if states += n; story != nil && (best == nil || len(story) < len(best)) {
+		states += n
+		if story != nil && (best == nil || len(story) < len(best)) {
 			best = story
 		}
 	}
@@ -398,7 +399,8 @@ func TestAgreementRules(t *testing.T) {
 			t.Errorf("when %s, every promise is kept", c.what)
 		}
 		run := fmt.Sprintf("When %s:\n\n    %s\n\n", c.what, strings.Join(story, "\n    "))
-		if text.WriteString(run); !strings.Contains(string(want), run) && !rewrite {
+		text.WriteString(run)
+		if !strings.Contains(string(want), run) && !rewrite {
 			t.Errorf("%s has another run than this:\n%s", file, run)
 		}
 	}

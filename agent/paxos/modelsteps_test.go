@@ -272,7 +272,8 @@ func (m *model) repair(s *modelState, i, r int, emit modelEmit) {
 	}
 	n, what, returned := *s, "finds no later round at $r", -1
 	o, q := &n.o[i], &n.r[r]
-	if q.answered[i] = true; o.phase == repairs {
+	q.answered[i] = true
+	if o.phase == repairs {
 		q.data, what = q.data.with(o.data), "repairs $r"
 		q.disk.data = q.data
 	}

@@ -98,7 +98,8 @@ func (l *Ledger) read(s *store.Store, c *row.Command, mode store.ReadMode, r *re
 		return err
 	}
 	err = l.find(ps, r)
-	if closeErr := s.Finish(ps, err); err == nil {
+	closeErr := s.Finish(ps, err)
+	if err == nil {
 		err = closeErr
 	}
 	return err

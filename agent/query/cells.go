@@ -247,7 +247,8 @@ func (r *cellsRun) GCBefore() token.Times { return r.State.GCBefore(r.Command.Ta
 func (r *cellsRun) ReadDone(read *Read) {
 	x := r.x
 	defer x.engine.rescue(x, x.generation)
-	if x.took = read.Took; read.Err != nil {
+	x.took = read.Took
+	if read.Err != nil {
 		x.fail(read.Err)
 		return
 	}

@@ -63,7 +63,8 @@ func (p *selectPlan) bindFilters(x *execution, out []row.Predicate) ([]row.Predi
 		}
 		out = append(out, b)
 	}
-	if lead := p.leadingFilter; len(out) > 0 {
+	if len(out) > 0 {
+		lead := p.leadingFilter
 		out[0], out[lead] = out[lead], out[0]
 	}
 	return out, nil

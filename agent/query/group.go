@@ -256,7 +256,8 @@ func (r *selectRun) openGroup(x *execution) error {
 	for i, e := range r.plan.Firsts {
 		held := x.ChargedBytes()
 		v, err := e.Eval(&x.Env, &r.view)
-		if x.Release(held); err == nil {
+		x.Release(held)
+		if err == nil {
 			err = x.Retain(len(v.Bytes))
 		}
 		if err != nil {

@@ -421,7 +421,8 @@ func (m *modifyRun) evaluateTimes(x *execution, p *modifyPlan) error {
 
 // setTimestamp sets a timestamp that the client has chosen.
 func (m *modifyRun) setTimestamp(micros int64) error {
-	if m.timestamp = micros; micros == row.NoTimestamp {
+	m.timestamp = micros
+	if micros == row.NoTimestamp {
 		return helenus.Invalid("Out of bound timestamp, must be in [%d, %d]", row.NoTimestamp+1, int64(1<<63-1))
 	}
 	return m.x.guardTimestamp(m.plan.table.Name, micros)

@@ -131,7 +131,8 @@ func (p *pair) count(number *int) {
 	k := p.known
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if *number++; number == &k.sum.ran && k.sum.ran%progress == 0 {
+	*number++
+	if number == &k.sum.ran && k.sum.ran%progress == 0 {
 		p.t.Logf("%v; seeds below %d", k.sum, k.seed)
 	}
 }

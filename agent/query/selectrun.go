@@ -114,7 +114,8 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	}
 	f := &r.command.Filter
 	f.Reversed, f.Statics, f.Regulars = p.reversed, p.wantStatics, p.wantRegulars
-	if f.Elements = nil; p.collections && x.state.Level >= meta.Level2 {
+	f.Elements = nil
+	if p.collections && x.state.Level >= meta.Level2 {
 		f.Elements = p.ElementRanges(&x.Env)
 	}
 	var keys []row.Key
@@ -126,7 +127,8 @@ func (r *selectRun) prepare(x *execution, p *selectPlan) error {
 	if r.slices, err = p.where.rowSlices(x, r.slices[:0]); err != nil {
 		return err
 	}
-	if f.Slices = r.slices; p.Table.Compact == schema.Sparse {
+	f.Slices = r.slices
+	if p.Table.Compact == schema.Sparse {
 		f.Slices = nil // its rows are undeclared Thrift columns, which CQL does not show
 	}
 	if err := r.tokenRange(x); err != nil {

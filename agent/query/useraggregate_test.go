@@ -36,7 +36,8 @@ func TestGrowingAggregateStateIsLinear(t *testing.T) {
 		})
 	}
 	few, many := allocations(100), allocations(400)
-	if t.Logf("%v allocations for 100 rows, %v for 400", few, many); many > 6*few {
+	t.Logf("%v allocations for 100 rows, %v for 400", few, many)
+	if many > 6*few {
 		t.Error("four times the rows take more than six times the allocations")
 	}
 }

@@ -131,7 +131,8 @@ func TestLostFileIsRepaired(t *testing.T) {
 		c.loseFile(0)
 		c.put(0, "partition 7\nrow w=third@7")
 		c.repair(0, c.session())
-		if c.mustBeEqual("after the repair"); !strings.Contains(c.content(0), "second") {
+		c.mustBeEqual("after the repair")
+		if !strings.Contains(c.content(0), "second") {
 			t.Error("the lost cell has not come back")
 		}
 	})

@@ -22,7 +22,8 @@ func (r *Repairs) DiscardFutureTimes(ctx context.Context, trusted func() bool) e
 	for pause.For(ctx, discardPeriod) {
 		latest := r.opts.Metadata.State().LatestRepairTime()
 		if latest != found {
-			if found = 0; latest <= r.opts.Now().Unix() || !trusted() {
+			found = 0
+			if latest <= r.opts.Now().Unix() || !trusted() {
 				continue
 			}
 			// Read the clock again, because trusted may have taken a while to compare clocks with other nodes.

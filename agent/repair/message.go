@@ -277,7 +277,8 @@ func (m *rowsRequest) Decode(b []byte) error {
 	m.Offset = r.Uvint()
 	if m.Paged = r.Len() > 0; m.Paged && r.Flags(1) != 0 {
 		after := readCellPosition(&r)
-		if m.AfterCell = &after; len(m.Key) == 0 {
+		m.AfterCell = &after
+		if len(m.Key) == 0 {
 			r.Failf("a page of a row needs a key")
 		}
 	}

@@ -289,7 +289,8 @@ func (c *nodes) write(i int, mutation []byte) {
 	w := &written{done: make(chan struct{})}
 	w.Epoch, w.Mutation, w.Owner = c.State().Epoch, mutation, w
 	c.all[i].replica.Write(&w.LocalWrite)
-	if <-w.done; w.Err != nil {
+	<-w.done
+	if w.Err != nil {
 		c.Fatal(w.Err)
 	}
 }

@@ -45,7 +45,8 @@ func (p *cellPosition) resume(f *row.Filter, t *schema.Table) error {
 	if at < 0 {
 		return errors.New("a column was dropped during the transfer of a large row: repair again")
 	}
-	if f.AfterCell = (&row.Cell{Column: int32(at), PathOrder: p.PathOrder}); p.Static {
+	f.AfterCell = (&row.Cell{Column: int32(at), PathOrder: p.PathOrder})
+	if p.Static {
 		f.Slices = nil
 	}
 	return nil

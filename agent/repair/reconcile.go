@@ -31,7 +31,8 @@ func (x *session) reconcile(ctx context.Context, t *schema.Table, sources []row.
 func (x *session) sendDifferences(ctx context.Context, t *schema.Table, sources []row.Partitions) (err error) {
 	out := &sending{x: x, ctx: ctx, table: t, slots: semaphore.NewWeighted(sendingMax)}
 	defer func() {
-		if sent := out.writes.Wait(); err == nil {
+		sent := out.writes.Wait()
+		if err == nil {
 			err = sent
 		}
 	}()

@@ -325,7 +325,8 @@ func TestPanicFailsCopy(t *testing.T) {
 	})
 	defer r.Close()
 	one := r.copyOf(&copyRequest{})
-	if <-one.ended; one.err == nil || r.opts.Panics.Count() != 1 {
+	<-one.ended
+	if one.err == nil || r.opts.Panics.Count() != 1 {
 		t.Errorf("error %v, %d panics", one.err, r.opts.Panics.Count())
 	}
 }
@@ -392,7 +393,8 @@ func TestRepairsLargePartitionsUnderWrites(t *testing.T) {
 			}
 			return nil
 		}
-		if c.repair(0, c.session()); !wrote || c.content(0) != c.content(1) {
+		c.repair(0, c.session())
+		if !wrote || c.content(0) != c.content(1) {
 			t.Errorf("written meanwhile: %v, and the replicas differ", wrote)
 		}
 	})
@@ -516,7 +518,8 @@ func TestParallelism(t *testing.T) {
 		s.Slots.TryAcquire(1)
 		ended := make(chan Result, 1)
 		go func() { ended <- c.repair(0, s) }()
-		if pause.For(c.Context(), time.Minute); len(ended) > 0 {
+		pause.For(c.Context(), time.Minute)
+		if len(ended) > 0 {
 			t.Error("the session ran without a slot")
 		}
 		s.Slots.Release(1)

@@ -394,7 +394,8 @@ func (x *session) tables(ctx context.Context) error {
 	x.progress(0, total)
 	for _, one := range plan {
 		x.traceTable(one.id, one.held.totals(), len(one.parts))
-		if x.held = one.held; x.s.Preview {
+		x.held = one.held
+		if x.s.Preview {
 			x.held = nil
 		}
 		for parts := range slices.Chunk(one.parts, x.r.opts.window()) {

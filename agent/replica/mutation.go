@@ -105,7 +105,8 @@ func (m *Mutation) Decode(b []byte) error {
 		r.Failf("invalid combination of flags %#x", flags)
 	}
 	if flags&mutationAcked != 0 {
-		if m.AckTo, m.ID = r.ID(), r.Uint64(); m.AckTo == (helenus.HostID{}) {
+		m.AckTo, m.ID = r.ID(), r.Uint64()
+		if m.AckTo == (helenus.HostID{}) {
 			r.Failf("missing host id of the coordinator")
 		}
 	}

@@ -82,7 +82,8 @@ func TestMisroutedRequests(t *testing.T) {
 	}
 	for name, request := range requests {
 		var o outcome
-		if request(&o); o.err == nil || !strings.Contains(o.err.Error(), "is not a replica of token") {
+		request(&o)
+		if o.err == nil || !strings.Contains(o.err.Error(), "is not a replica of token") {
 			t.Errorf("%s: got %v", name, o.err)
 		}
 	}

@@ -272,11 +272,13 @@ func TestPurgeRules(t *testing.T) {
 		without.rule.width, without.rule.code = 1, code
 		x := &purgeSearch{r: &without.rule}
 		story := x.run()
-		if t.Logf("%s: %d moments", without.what, len(x.moments)); story == nil {
+		t.Logf("%s: %d moments", without.what, len(x.moments))
+		if story == nil {
 			t.Errorf("when %s, no row returns", without.what)
 		}
 		run := fmt.Sprintf("When %s:\n\n    %s\n\n", without.what, strings.Join(story, "\n    "))
-		if text.WriteString(run); !strings.Contains(string(want), run) && !rewrite {
+		text.WriteString(run)
+		if !strings.Contains(string(want), run) && !rewrite {
 			t.Errorf("%s has another run than this:\n%s", file, run)
 		}
 	}

@@ -252,7 +252,8 @@ func (r *rule) steps(s moment, emit emitter) {
 // batch whose coordinator died nobody may have anything yet.
 func (r *rule) write(s moment, p int, emit emitter) {
 	text := r.say("the ", names[p], " is written to ")
-	if s.wrote = s.wrote || p == 0; p == 1 {
+	s.wrote = s.wrote || p == 0
+	if p == 1 {
 		s.del = true
 		if r.behind && s.repair != idle {
 			s.stamp = 1
@@ -312,7 +313,8 @@ func (r *rule) arrivals(s moment, emit emitter) {
 		t = s
 		switch l.where {
 		case inFlight:
-			if t.late[k].where = held; l.age == settled {
+			t.late[k].where = held
+			if l.age == settled {
 				t.late[k].age = young
 			}
 			emit(t, "the slow request to $a times out and becomes a hint", to, 0)
@@ -357,11 +359,13 @@ func (r *rule) local(s moment, i int, emit emitter) {
 		t.unsure[i] = false
 		emit(t, "$a hears of it", i, 0)
 	}
-	if t = s; h >= oldDW {
+	t = s
+	if h >= oldDW {
 		t.has[i] = h - (oldDW - oldD)
 		emit(t, "$a compacts row and delete together", i, 0)
 	}
-	if t = s; r.may(&s, i) && !r.holds(&s, i) && (h < oldDW || r.noOverlap) {
+	t = s
+	if r.may(&s, i) && !r.holds(&s, i) && (h < oldDW || r.noOverlap) {
 		t.has[i] = uint8(bit(h >= oldDW)) // the row that was underneath
 		emit(t, "$a purges the delete", i, 0)
 	}
@@ -401,7 +405,8 @@ func (r *rule) bring(s moment, i int, emit emitter) {
 func (r *rule) move(s moment, emit emitter) {
 	if s.moving > 0 {
 		t, i := s, int(s.moving-1)
-		if t.moving, t.cargo, t.both = 0, 0, false; s.both {
+		t.moving, t.cargo, t.both = 0, 0, false
+		if s.both {
 			t.has[i] = empty
 		} else if r.resumed {
 			s.cargo = max(s.cargo, view(s.has[(i+1)%3]), view(s.has[(i+2)%3]))
@@ -468,8 +473,10 @@ func (r *rule) repair(s moment, emit emitter) {
 			}
 		}
 		for i := range 3 {
-			if t = s; s.saw[i] == nothing {
-				if t.saw[i] = sawEmpty + r.shows(s.has[i]); !r.whole && r.may(&s, i) {
+			t = s
+			if s.saw[i] == nothing {
+				t.saw[i] = sawEmpty + r.shows(s.has[i])
+				if !r.whole && r.may(&s, i) {
 					t.saw[i] = sawEmpty
 				}
 				t.compare()
@@ -478,13 +485,15 @@ func (r *rule) repair(s moment, emit emitter) {
 		}
 	case streaming:
 		for i, p := range s.saw {
-			if t = s; p != nothing {
+			t = s
+			if p != nothing {
 				t.saw[i] = nothing
 				t.put(i, p-sawEmpty)
 				emit(t, r.say("the repair brings the ", names[p-sawRow], " to $a"), i, 0)
 			}
 		}
-		if t = s; s.saw == [3]uint8{} {
+		t = s
+		if s.saw == [3]uint8{} {
 			t.repair = settling
 			for k, l := range s.late {
 				if l.travels() && l.age == young && !r.hasty {
@@ -512,7 +521,8 @@ func (r *rule) begin(s moment, emit emitter) {
 	}
 	emit(s, "a repair begins", 0, 0)
 	for i := range 3 {
-		if t := s; r.force {
+		if r.force {
+			t := s
 			t.saw[i] = absent
 			emit(t, "a repair begins without $a, which is down", i, 0)
 		}
@@ -529,7 +539,8 @@ func (s *moment) compare() {
 		best = max(best, p%absent)
 	}
 	for i, p := range s.saw {
-		if s.saw[i] = best; p == absent || p == best {
+		s.saw[i] = best
+		if p == absent || p == best {
 			s.saw[i] = nothing
 		}
 	}

@@ -346,7 +346,8 @@ func (r *Replica) readStore(command *row.Command, c ReadOwner, mode store.ReadMo
 		return err
 	}
 	err = passPartitions(ps, c)
-	if closeErr := r.opts.Store.Finish(ps, err); err == nil {
+	closeErr := r.opts.Store.Finish(ps, err)
+	if err == nil {
 		err = closeErr
 	}
 	return err

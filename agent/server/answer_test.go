@@ -257,7 +257,8 @@ func TestEvents(t *testing.T) {
 		}
 		want := []string{"SCHEMA_CHANGE CREATED TABLE ks a", "SCHEMA_CHANGE CREATED TABLE ks b",
 			"SCHEMA_CHANGE DROPPED TABLE ks a", "SCHEMA_CHANGE DROPPED TABLE ks b"}
-		if slices.Sort(got); !slices.Equal(got, want) {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
 			h.Errorf("events %q,\nwant %q", got, want)
 		}
 		if n := len(other.Events()); n != 0 {

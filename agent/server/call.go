@@ -259,7 +259,8 @@ func (k *call) abandon(err *helenus.Error) {
 // shared goroutine such as the commit log's.
 func (k *call) send(op proto.Opcode) {
 	c, large := k.conn, k.memory.Covers(pooledReadBytes)
-	if c.deliver(k, op, k.response, &k.extras); !large {
+	c.deliver(k, op, k.response, &k.extras)
+	if !large {
 		k.release(&c.server.calls)
 	}
 }
@@ -270,7 +271,8 @@ func (c *conn) deliver(k *call, op proto.Opcode, answer []byte, x *proto.Extras)
 	defer c.mu.Unlock()
 	c.inFlight--
 	c.bodies -= k.cost
-	if c.queued.Add(k.memory.End()); c.closed {
+	c.queued.Add(k.memory.End())
+	if c.closed {
 		c.queued.Release()
 	}
 	c.appendLocked(proto.Header{Version: c.version, Response: true, Stream: k.stream, Op: op}, answer, x)

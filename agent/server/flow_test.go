@@ -190,7 +190,8 @@ func TestResponsesAreHeldUntilWritten(t *testing.T) {
 		for _, reads := range []bool{true, false} {
 			nc := h.raw("10.0.0.1")
 			send(nc, queries(2, "rows 1 1000000"))
-			if synctest.Wait(); responses.Used() < 1_000_000 {
+			synctest.Wait()
+			if responses.Used() < 1_000_000 {
 				h.Errorf("unread results hold %d bytes", responses.Used())
 			}
 			if reads {
@@ -198,7 +199,8 @@ func TestResponsesAreHeldUntilWritten(t *testing.T) {
 			} else {
 				nc.Close()
 			}
-			if synctest.Wait(); responses.Used() != 0 {
+			synctest.Wait()
+			if responses.Used() != 0 {
 				h.Errorf("client reads: %t; %d bytes are still held", reads, responses.Used())
 			}
 			nc.Close()

@@ -108,7 +108,8 @@ func (c *conn) serveFramed() {
 			response := l.handler.Refuse(request, refused)
 			c.chargeBuffers(0)
 			c.endOverdraft()
-			if c.tooBig = true; l.respond(response) == nil {
+			c.tooBig = true
+			if l.respond(response) == nil {
 				c.linger()
 			}
 			return
@@ -227,7 +228,8 @@ func (l *Link) run(request []byte) (response []byte, failed bool) {
 	}
 	l.cost = callBytes + len(request) + l.handler.Cost(request)
 	_, refused := c.enter(len(request), l.cost)
-	if c.endOverdraft(); refused != nil {
+	c.endOverdraft()
+	if refused != nil {
 		return l.handler.Refuse(request, refused), true
 	}
 	c.mu.Lock()

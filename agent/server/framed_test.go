@@ -35,7 +35,8 @@ func TestFramedConnectionsCountInShares(t *testing.T) {
 		newConn(s, &scripted{sent: strings.NewReader("\x00\x00\x00\x01x")}).serveFramed()
 	}
 	other := timeSlice{role: "other"}
-	if s.queue.shares.renew(now.Add(time.Second), &other, 1); other.length != connections*framedCost {
+	s.queue.shares.renew(now.Add(time.Second), &other, 1)
+	if other.length != connections*framedCost {
 		t.Errorf("the other role gets %v per round, want %v", other.length, connections*framedCost)
 	}
 }

@@ -153,13 +153,15 @@ func TestPoolStaysSmall(t *testing.T) {
 	for name, k := range map[string]*call{"body": {body: make([]byte, bodyMax+1)},
 		"values": {values: make([]query.Value, valuesMax+1)}} {
 		var pool checked.Pool
-		if k.release(&pool); pool.Get() != nil {
+		k.release(&pool)
+		if pool.Get() != nil {
 			t.Errorf("pooled with a large %s", name)
 		}
 	}
 	var pool checked.Pool
 	k := &call{response: make([]byte, bodyMax+1)}
-	if k.release(&pool); k.response != nil {
+	k.release(&pool)
+	if k.response != nil {
 		t.Error("pooled with a large answer")
 	}
 }

@@ -77,7 +77,8 @@ func (q *queue) refuses(now time.Time, waited time.Duration, t *timeSlice, reque
 		q.mu.Unlock()
 		overloaded = overloaded || began
 	}
-	if refuse = waited >= q.waitLimit(); overloaded {
+	refuse = waited >= q.waitLimit()
+	if overloaded {
 		t.finish(now)
 		if t.second != now.Unix() {
 			q.shares.renew(now, t, cmp.Or(q.processors, runtime.GOMAXPROCS(0)))

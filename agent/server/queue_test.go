@@ -111,7 +111,8 @@ func (m *crowd) arrive(until time.Duration) {
 		if m.pick != nil {
 			r = &m.readers[m.pick()]
 		}
-		if r.came = append(r.came, m.next); !r.ready {
+		r.came = append(r.came, m.next)
+		if !r.ready {
 			r.ready = true
 			m.fifo = append(m.fifo, r)
 		}
@@ -125,7 +126,8 @@ func (m *crowd) turn() (now time.Duration) {
 		p = 1
 	}
 	now = m.free[p]
-	if m.arrive(now); len(m.fifo) == 0 {
+	m.arrive(now)
+	if len(m.fifo) == 0 {
 		now = m.next
 		m.arrive(now)
 	}
@@ -144,7 +146,8 @@ func (m *crowd) turn() (now time.Duration) {
 			to, took = &m.refused, refuseTime
 		}
 		if now += took; now > crowdBegin {
-			if *to = append(*to, now-at); !refuse {
+			*to = append(*to, now-at)
+			if !refuse {
 				r.worked += took
 			}
 		}
@@ -213,7 +216,8 @@ func TestGreedyClient(t *testing.T) {
 			end = m.turn()
 		}
 		got := float64(m.readers[0].worked+m.readers[1].worked) / 2 / float64(end-crowdBegin)
-		if t.Logf("%s: offers %.2f of the node, gets %.2f", c.name, c.offers, got); got < c.gets || got > 0.6 {
+		t.Logf("%s: offers %.2f of the node, gets %.2f", c.name, c.offers, got)
+		if got < c.gets || got > 0.6 {
 			t.Errorf("%s: want %.2f", c.name, c.gets)
 		}
 	}

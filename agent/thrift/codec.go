@@ -159,7 +159,8 @@ func appendValue(b []byte, v reflect.Value) []byte {
 	case typeDouble:
 		return binary.BigEndian.AppendUint64(b, math.Float64bits(v.Float()))
 	case typeBinary:
-		if b = appendSize(b, v.Len()); t.Kind() == reflect.String {
+		b = appendSize(b, v.Len())
+		if t.Kind() == reflect.String {
 			return append(b, v.String()...)
 		}
 		return append(b, v.Bytes()...)
@@ -194,7 +195,8 @@ type decoder struct {
 }
 
 func (d *decoder) fail(format string, args ...any) {
-	if d.rest = nil; d.err == nil {
+	d.rest = nil
+	if d.err == nil {
 		d.err = fmt.Errorf("cannot decode the Thrift message: "+format, args...)
 	}
 }
@@ -317,7 +319,8 @@ func (d *decoder) value(v reflect.Value) {
 	case typeDouble:
 		v.SetFloat(math.Float64frombits(d.number(8)))
 	case typeBinary:
-		if b := d.take(d.size()); t.Kind() == reflect.String {
+		b := d.take(d.size())
+		if t.Kind() == reflect.String {
 			v.SetString(string(b))
 		} else {
 			v.SetBytes(b)

@@ -222,7 +222,8 @@ func (def *CfDef) shape() (*shape, error) {
 // nameColumns gives the columns the names that Cassandra does: key, key2, …, column1, column2, … and value.
 func (h *shape) nameColumns(keyAlias string) {
 	for i, c := range h.key {
-		if c.Name = cmp.Or(keyAlias, "key"); i > 0 {
+		c.Name = cmp.Or(keyAlias, "key")
+		if i > 0 {
 			c.Name = fmt.Sprint("key", i+1)
 		}
 		for slices.ContainsFunc(h.declared, func(d *schema.Column) bool { return d.Name == c.Name }) {

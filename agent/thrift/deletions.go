@@ -27,7 +27,8 @@ func (d *undeclaredDeletions) Next() (*row.Unfiltered, error) {
 	case u == nil || err != nil:
 	case u.Marker != nil:
 		d.advance(u.Marker.Bound.Order)
-		if d.open = u.Marker.After; d.r.reversed {
+		d.open = u.Marker.After
+		if d.r.reversed {
 			d.open = u.Marker.Before
 		}
 	case d.advance(u.Row.Clustering.Order):

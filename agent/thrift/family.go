@@ -104,7 +104,8 @@ func (s *session) parent(p ColumnParent) (parent, error) {
 
 // parent returns a super column or, if super is nil, the row.
 func (f *family) parent(super []byte) (p parent, err error) {
-	switch p.family = f; {
+	p.family = f
+	switch {
 	case super == nil:
 	case !f.super:
 		err = helenus.Invalid("supercolumn parameter is invalid for standard CF %s", f.Name)
@@ -190,7 +191,8 @@ func spanOf(prefix [][]byte) span { return span{position{prefix, -1}, position{p
 
 // span decodes the bounds of a slice.
 func (p parent) span(start, finish []byte, reversed bool) (s span, err error) {
-	if s = spanOf(p.prefix); reversed {
+	s = spanOf(p.prefix)
+	if reversed {
 		start, finish = finish, start
 	}
 	if len(start) > 0 {

@@ -58,7 +58,8 @@ const batchCells = 1000
 // setLimits tells the replicas how much to send at first. The coordinator fetches more if the reader continues.
 func (r *reader) setLimits() {
 	l := &r.command.Limits
-	if l.PerPartition = max(1, r.count); r.ofSuperColumns() {
+	l.PerPartition = max(1, r.count)
+	if r.ofSuperColumns() {
 		l.PerPartition = max(l.PerPartition, batchCells)
 	}
 	if keys := len(r.command.Keys); keys > 0 {
@@ -133,7 +134,8 @@ func (r *reader) readPartition(key []byte) error {
 		return err
 	}
 	if r.accept != nil {
-		if r.sizeBytes = before; !r.accept(b.out) {
+		r.sizeBytes = before
+		if !r.accept(b.out) {
 			return nil
 		}
 		b.out = nil
@@ -260,7 +262,8 @@ func (b *rowBuilder) add(clustering [][]byte, cell *row.Cell) error {
 		return b.addSubcolumn(clustering, cell)
 	}
 	b.taken++
-	if b.done = b.taken == b.count; b.onlyCounts {
+	b.done = b.taken == b.count
+	if b.onlyCounts {
 		return nil
 	}
 	c, err := b.column(clustering, cell)
@@ -290,7 +293,8 @@ func (b *rowBuilder) addSubcolumn(clustering [][]byte, cell *row.Cell) error {
 		b.sizeBytes += columnBytes + len(b.superName)
 	}
 	c, err := b.column(clustering, cell)
-	switch group := b.out[len(b.out)-1]; {
+	group := b.out[len(b.out)-1]
+	switch {
 	case c.Counter != nil:
 		group.CounterSuper.Columns = append(group.CounterSuper.Columns, *c.Counter)
 	case c.Column != nil:

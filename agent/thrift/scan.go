@@ -70,7 +70,8 @@ func (s *session) tokenRange(start, end string) (token.Range, error) {
 func (s *session) tokenSpans(startToken, endToken string) ([]keySpan, error) {
 	r, err := s.tokenRange(startToken, endToken)
 	start, end := row.RangeBounds(r)
-	if open := (row.Bound{Open: true}); r.TrulyWraps() {
+	open := (row.Bound{Open: true})
+	if r.TrulyWraps() {
 		return []keySpan{{start, open}, {open, end}}, err
 	}
 	return []keySpan{{start, end}}, err

@@ -200,13 +200,15 @@ func (s *session) dispatch(h Header, body []byte) (result any, err error) {
 		return nil, applicationError{protocolError, err}
 	}
 	asked := s.nextTrace != nil
-	if s.trace, s.nextTrace = s.nextTrace, nil; !asked && s.link.LoggedIn() && s.opts.Tracer.Sampled() {
+	s.trace, s.nextTrace = s.nextTrace, nil
+	if !asked && s.link.LoggedIn() && s.opts.Tracer.Sampled() {
 		s.trace = s.beginTrace(s.call)
 	}
 	s.trace.Event(s.call)
 	defer endTrace(s.trace, asked)
 	out := method.Call(args)
-	if err, _ = out[len(out)-1].Interface().(error); len(out) > 1 {
+	err, _ = out[len(out)-1].Interface().(error)
+	if len(out) > 1 {
 		result = out[0].Interface()
 	}
 	return result, err
@@ -270,7 +272,8 @@ func endTrace(t *tracing.Trace, wait bool) {
 		return
 	}
 	stored := make(chan struct{})
-	if t.End(func() { close(stored) }); wait {
+	t.End(func() { close(stored) })
+	if wait {
 		<-stored
 	}
 }

@@ -197,7 +197,8 @@ func (w *writer) change(p parent, name []byte, c query.Change) error {
 	case clustering[len(clustering)-1] == nil && w.s.state.Level < meta.Level2:
 		return helenus.Invalid("Composite names must have all their components until every node has been upgraded")
 	}
-	if c.Key, c.Column = w.key, w.declared(name); c.Column == nil {
+	c.Key, c.Column = w.key, w.declared(name)
+	if c.Column == nil {
 		c.Column, c.Clustering = w.value, clustering
 	}
 	w.changes = append(w.changes, c)

@@ -78,7 +78,8 @@ func (b *Builder) Verify(
 	add := func(sign uint64) func(*viewRow) error {
 		return func(s *viewRow) error {
 			sums[s.group()] += sign * s.hash()
-			if progress(1); sign == 1 {
+			progress(1)
+			if sign == 1 {
 				rows++
 			}
 			return nil
@@ -239,7 +240,8 @@ func (b *Builder) differingRows(ctx context.Context, v *schema.Table, differ map
 		maps.DeleteFunc(found, func(at uint64, d difference) bool {
 			return d.hashes == 0 || look > 1 && d != before[at]
 		})
-		if before = found; len(found) == 0 || look == confirmPasses {
+		before = found
+		if len(found) == 0 || look == confirmPasses {
 			for _, at := range slices.Sorted(maps.Keys(found)) {
 				out = append(out, kept[at])
 			}

@@ -219,7 +219,8 @@ func (p *page) begin(t *schema.Table, now int64) {
 		Filter: row.Filter{Slices: row.AllRows()},
 		Limits: row.Limits{Rows: pageRows},
 	}
-	if f := &p.command.Filter; t.View == nil {
+	if t.View == nil {
+		f := &p.command.Filter
 		if p.building != nil {
 			f.PieceBytes = row.PieceBytes
 		}

@@ -100,7 +100,8 @@ func describeMachines(r *balance.Ring, load *report.RingLoad, g *balance.Goal) (
 			if g.By == balance.MeasureTraffic && g.Headroom == "" {
 				m.FreeBytes -= int64(trafficHeadroom * float64(m.CapacityBytes))
 			}
-			if n.DiskFree = big.NewInt(max(0, m.FreeBytes)); g.By != balance.MeasureTokens {
+			n.DiskFree = big.NewInt(max(0, m.FreeBytes))
+			if g.By != balance.MeasureTokens {
 				n.Weight = weightAmong(sizes[n.DC], size(m))
 			}
 		}

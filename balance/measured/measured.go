@@ -157,7 +157,8 @@ func (p *problem) isWorthwhile(o outcome) bool {
 			change = max(change, math.Abs(o.loads[v]-now.loads[v])/ideal)
 		}
 	}
-	switch gain := now.penalty() - o.penalty; {
+	gain := now.penalty() - o.penalty
+	switch {
 	case now.worst() <= p.tolerance:
 		return false
 	case o.worst <= p.tolerance:

@@ -97,7 +97,8 @@ func (q *sequence) add(a balance.Action) {
 	q.commit(a)
 	q.acts = append(q.acts, a)
 	for _, t := range q.transfers {
-		if q.growth[t.node] += float64(t.sign * t.bytes()); t.sign > 0 {
+		q.growth[t.node] += float64(t.sign * t.bytes())
+		if t.sign > 0 {
 			q.Bytes += t.bytes()
 		} else {
 			q.lost[t.node] = append(q.lost[t.node], t)

@@ -44,7 +44,8 @@ func newProblem(t *balance.Task) *problem {
 	if t.Goal.BytesMax != "" {
 		p.bytesMax = t.Goal.BytesMax.Float()
 	}
-	if p.moveCost = 0.001; t.Goal.MovesFirst() {
+	p.moveCost = 0.001
+	if t.Goal.MovesFirst() {
 		p.moveCost = 0.01
 	}
 	r := balance.NewReplay(m)
@@ -70,7 +71,8 @@ func newProblem(t *balance.Task) *problem {
 			total, weights = total+loads[v].Float(), weights+float64(m.Ring.Nodes[v].Weight.Value())
 		}
 		for _, v := range c.Nodes {
-			if p.ideal[v] = total * float64(m.Ring.Nodes[v].Weight.Value()) / weights; total > 0 {
+			p.ideal[v] = total * float64(m.Ring.Nodes[v].Weight.Value()) / weights
+			if total > 0 {
 				p.movable = append(p.movable, v)
 			}
 		}
@@ -144,7 +146,8 @@ func newCurve(bytes, load []balance.Sample) *curve {
 	cumulate := func(samples []balance.Sample) []float64 {
 		sums := make([]float64, len(c.at)+1)
 		for i, at := range c.at {
-			if sums[i+1] = sums[i]; len(samples) > 0 && samples[0].At == at {
+			sums[i+1] = sums[i]
+			if len(samples) > 0 && samples[0].At == at {
 				sums[i+1], samples = sums[i]+float64(samples[0].Amount), samples[1:]
 			}
 		}

@@ -149,7 +149,8 @@ func (s *search) step(v, i int, to balance.Position) {
 	a := balance.Action{Kind: balance.MoveToken, Node: v, From: s.from[:], To: s.to[:]}
 	penalty, bytes := s.try(a), 0.0
 	for _, c := range s.changes {
-		if bytes += c.received; c.received > 0 && !s.fits(c.node, s.received[c.node]+c.received) {
+		bytes += c.received
+		if c.received > 0 && !s.fits(c.node, s.received[c.node]+c.received) {
 			return
 		}
 	}

@@ -53,7 +53,8 @@ func TestDiskSpaceLimits(t *testing.T) {
 					best.Summary.Bytes)
 			}
 		}
-		if t.Logf("%d nodes, RF %d: %d", c.nodes, c.rf, found); found < c.least {
+		t.Logf("%d nodes, RF %d: %d", c.nodes, c.rf, found)
+		if found < c.least {
 			t.Errorf("%d nodes, RF %d: another plan for %d rings of %d", c.nodes, c.rf, found, c.rings)
 		}
 	}

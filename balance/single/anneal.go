@@ -196,7 +196,8 @@ func (a *annealer) buildSpots(p *problem, acts []balance.Action) {
 	slices.SortStableFunc(all, func(x, y token) int { return x.at.Compare(y.at) })
 	for k, t := range all {
 		a.at = append(a.at, t.at)
-		switch m := &a.moves[t.spot.move]; {
+		m := &a.moves[t.spot.move]
+		switch {
 		case int(t.spot.move) == len(acts):
 		case t.spot.isTarget:
 			m.to = int32(k)
@@ -297,7 +298,8 @@ func (a *annealer) run(tries int) {
 		allowance := float64(heat * a.exponential())
 		a.round++
 		a.affected = a.affected[:0]
-		if move := int32(a.rnd.IntN(n)); a.rnd.IntN(3) > 0 {
+		move := int32(a.rnd.IntN(n))
+		if a.rnd.IntN(3) > 0 {
 			a.tryReschedule(move, allowance)
 		} else {
 			a.trySwap(move, allowance)

@@ -114,7 +114,8 @@ func TestLargeNearBest(t *testing.T) {
 		}
 		above += off / float64(rounds)
 	}
-	if t.Logf("%.2f %% above the best on average", 100*above); above > 0.01 {
+	t.Logf("%.2f %% above the best on average", 100*above)
+	if above > 0.01 {
 		t.Errorf("%.2f %% above the best on average", 100*above)
 	}
 }
@@ -145,7 +146,8 @@ func TestSampledRotationBound(t *testing.T) {
 		}
 		for range 200 {
 			will := p.rotatedIntervals(&was, rnd.Float64())
-			if p.matchMoversIn(&ring, &was, &will); ring.minBytes < all*(1-2e-4) {
+			p.matchMoversIn(&ring, &was, &will)
+			if ring.minBytes < all*(1-2e-4) {
 				t.Errorf("seed %d, %d nodes: at least %.6g bytes, and %.6g do", seed, n, all, ring.minBytes)
 			}
 		}

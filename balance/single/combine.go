@@ -77,7 +77,8 @@ func (w *Planner) mergeLists(lists [][]balance.Action, out []balance.Action) (_ 
 		p := a.To[0]
 		far := uint64(0)
 		for taken[p] || final[p] {
-			if p, far = balance.Advance(p, balance.At(1), w.Model.Size), far+1; far > uint64(len(taken)+len(final)) {
+			p, far = balance.Advance(p, balance.At(1), w.Model.Size), far+1
+			if far > uint64(len(taken)+len(final)) {
 				return out, farthest // no token is free; verification will reject the plan
 			}
 		}

@@ -126,7 +126,8 @@ func (a *axis) last(data *big.Int) balance.Position {
 		return end
 	}
 	way := new(big.Int).Sub(data, a.sums[i])
-	if way.Quo(way, a.rates[i]); way.Cmp(end.Sub(a.cuts[i]).Big()) >= 0 {
+	way.Quo(way, a.rates[i])
+	if way.Cmp(end.Sub(a.cuts[i]).Big()) >= 0 {
 		return end
 	}
 	return a.cuts[i].Add(balance.PositionOf(way))
@@ -145,7 +146,8 @@ func (a *axis) split(from, to balance.Position, num, den uint64) balance.Positio
 	}
 	d, total := a.c.Measure(a.m, from, to).Big(), a.total.Big()
 	d.Mul(d, new(big.Int).SetUint64(num)).Quo(d, new(big.Int).SetUint64(den))
-	if d.Add(d, a.upTo(from)); d.Cmp(total) >= 0 {
+	d.Add(d, a.upTo(from))
+	if d.Cmp(total) >= 0 {
 		d.Sub(d, total)
 	}
 	return a.last(d)

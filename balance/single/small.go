@@ -181,7 +181,8 @@ func (s *small) bestOf(shapes []shape) (best outcome) {
 // better. It skips the search if the shape's rack score or lower bound shows that it cannot be better.
 func (s *small) try(x *shape, moves int, best *outcome) {
 	limit := math.Inf(1)
-	if goal := s.p.goal; best.found {
+	if best.found {
+		goal := s.p.goal
 		bytesBeforeRacks := slices.Index(goal.Objective, balance.ByBytes) < slices.Index(goal.Objective, balance.ByRack)
 		switch {
 		case bytesBeforeRacks, goal.RacksFirst(), x.score == best.RackScore:

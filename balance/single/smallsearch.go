@@ -177,7 +177,8 @@ func (g *searchSpace) holdings(state *smallState, out []uint64) {
 			used, again, got := uint32(0), pl.Factor-rackCount, 0
 			for j := 0; j < count && got < want; j++ {
 				v := seq[(i+j)%count]
-				if r := uint32(1) << s.rackIx[v]; pl.RackAware && rackCount > 1 {
+				if pl.RackAware && rackCount > 1 {
+					r := uint32(1) << s.rackIx[v]
 					if used&r != 0 {
 						if again <= 0 {
 							continue

@@ -123,7 +123,8 @@ func (s *shifter) gain(i int, forward bool) (way, worth, bytes float64) {
 	limit, want := s.maxShift(i, forward), 0.0
 	for _, e := range s.effect[i] {
 		rate := e.rate * sign
-		switch held := s.held[e.node]; {
+		held := s.held[e.node]
+		switch {
 		case rate == 0:
 		case rate > 0:
 			if held >= s.hi[e.node] {

@@ -106,7 +106,8 @@ func (c *Client) describe(ctx context.Context, region string, by ...compute.Filt
 				out = append(out, machineOf(&r.Instances[i]))
 			}
 		}
-		if request.NextToken = page.NextToken; aws.ToString(page.NextToken) == "" {
+		request.NextToken = page.NextToken
+		if aws.ToString(page.NextToken) == "" {
 			return out, nil
 		}
 	}
@@ -163,7 +164,8 @@ func (c *Client) Groups(ctx context.Context, region, cluster string) (out []clou
 			}
 			out = append(out, group)
 		}
-		if request.NextToken = page.NextToken; aws.ToString(page.NextToken) == "" {
+		request.NextToken = page.NextToken
+		if aws.ToString(page.NextToken) == "" {
 			return out, nil
 		}
 	}

@@ -41,7 +41,8 @@ func serve(t *testing.T, exchanges ...exchange) *Client {
 		_, _ = io.WriteString(w, e.response)
 	}))
 	t.Cleanup(func() {
-		if server.Close(); len(pending) > 0 {
+		server.Close()
+		if len(pending) > 0 {
 			t.Errorf("%d requests are missing", len(pending))
 		}
 	})

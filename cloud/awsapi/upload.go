@@ -87,7 +87,8 @@ func (b *Bucket) putParts(ctx context.Context, name string, upload *string, data
 			}
 			return err
 		})
-		if parts = append(parts, part); err == nil {
+		parts = append(parts, part)
+		if err == nil {
 			data, err = readPart(rest, data, b.limits.partBytes(len(parts)))
 		}
 	}

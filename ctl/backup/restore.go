@@ -114,12 +114,14 @@ func parseTime(text string, now time.Time) (int64, error) {
 	if err != nil {
 		t, err = time.ParseInLocation(time.DateTime, text, now.Location())
 	}
-	if ago := strings.TrimSpace(strings.TrimSuffix(text, "ago")); err != nil {
+	if err != nil {
+		ago := strings.TrimSpace(strings.TrimSuffix(text, "ago"))
 		var d time.Duration
 		if d, err = time.ParseDuration(ago); err != nil {
 			d, err = cli.ParseDuration(ago, "d")
 		}
-		if t = now.Add(-d); d < 0 {
+		t = now.Add(-d)
+		if d < 0 {
 			t = time.Time{}
 		}
 	}

@@ -471,7 +471,8 @@ func fill(p *balance.Plan, v *balance.Verdict) {
 	}
 	for i := range p.Steps {
 		s := &p.Steps[i]
-		if s.N = i + 1; s.Bytes == "" {
+		s.N = i + 1
+		if s.Bytes == "" {
 			s.Bytes = v.Steps[i].Bytes
 		}
 	}

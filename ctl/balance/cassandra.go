@@ -84,7 +84,8 @@ func measureCassandra(ctx context.Context, n operation.Node, r *balance.Ring, g 
 		return nil
 	}
 	// A node's size says next to nothing about any one of its vnodes.
-	if r.Estimated = true; vnodes(r) || g.NeedsTokenShares() {
+	r.Estimated = true
+	if vnodes(r) || g.NeedsTokenShares() {
 		return nil
 	}
 	switch err := orchestrate.Measure(ctx, n, r); {

@@ -40,13 +40,15 @@ unless it has a weight.`,
 			if given("tolerance") {
 				fraction, _ := parseFraction(tolerance)
 				value, err := strconv.ParseFloat(string(fraction), 64)
-				if change.Tolerance = &value; err != nil || value == 0 {
+				change.Tolerance = &value
+				if err != nil || value == 0 {
 					return cli.Usagef("--tolerance %q is not a fraction above 0, such as 5%% or 0.05", tolerance)
 				}
 			}
 			for _, w := range weights {
 				node, weight, _ := cutLast(w, "=")
-				if change.Weights[node] = weight; weight == "" {
+				change.Weights[node] = weight
+				if weight == "" {
 					return cli.Usagef("--weight %q is not node=number or node=auto", w)
 				}
 			}
@@ -102,7 +104,8 @@ for some time. There is at most one run per day. It waits for topology changes a
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			change := report.BalanceGoalChange{Automatic: new(true)}
 			if cmd.Flags().Changed("after") {
-				if change.AfterSeconds = new(int64(after / time.Second)); after < time.Second {
+				change.AfterSeconds = new(int64(after / time.Second))
+				if after < time.Second {
 					return cli.Usagef("--after must be at least 1s")
 				}
 			}

@@ -43,7 +43,8 @@ func withSingleLines(v reflect.Value) reflect.Value {
 		return v
 	}
 	out := reflect.New(v.Type()).Elem()
-	switch out.Set(v); v.Kind() {
+	out.Set(v)
+	switch v.Kind() {
 	case reflect.String:
 		out.SetString(SingleLine(v.String()))
 	case reflect.Interface:

@@ -75,7 +75,8 @@ func (o *TLSOptions) Config(getenv func(string) string) (*tls.Config, error) {
 		if err != nil {
 			return nil, Usagef("%s: %s contains no certificate", cmp.Or(o.FlagName, "--certfile"), CAFile)
 		}
-		if c.RootCAs = trust.Pool; !o.VerifyName && o.ServerName == "" {
+		c.RootCAs = trust.Pool
+		if !o.VerifyName && o.ServerName == "" {
 			// Like cqlsh, verify the chain but not the name, because a node is often reached through several addresses.
 			c.InsecureSkipVerify, c.VerifyConnection = true, trust.VerifyServer
 		}

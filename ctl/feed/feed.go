@@ -69,7 +69,8 @@ func createCmd(c *cli.Context) *cobra.Command {
 		Long: consumerAdvice,
 		Args: oneArg,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch q.Name, q.IntervalMillis = args[0], interval.Milliseconds(); {
+			q.Name, q.IntervalMillis = args[0], interval.Milliseconds()
+			switch {
 			case len(q.Tables) == 0 || q.URL == "":
 				return cli.Usagef("a feed needs --tables and --to")
 			case q.Lanes == 0, q.IntervalMillis == 0 && cmd.Flags().Changed("interval"):
@@ -102,7 +103,8 @@ func limitFlags(cmd *cobra.Command, l *report.FeedLimits) {
 	size := func(to *int64) func(string) error {
 		return func(text string) error {
 			n, ok := bytesize.Parse(text)
-			if *to = n; !ok || n <= 0 {
+			*to = n
+			if !ok || n <= 0 {
 				return errors.New("use a positive size such as 512KiB or 4GiB")
 			}
 			return nil

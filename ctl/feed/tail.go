@@ -31,7 +31,8 @@ rows, TRUNCATE, imports or restores.`,
 				return err
 			}
 			fmt.Fprintf(c.Err, "Waiting for changes of %s. Press Ctrl-C to stop.\n", args[0])
-			if err = follow(ctx, c, n, name, count); ctx.Err() != nil {
+			err = follow(ctx, c, n, name, count)
+			if ctx.Err() != nil {
 				err = nil
 			}
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), dropTimeout)
@@ -56,7 +57,8 @@ func follow(ctx context.Context, c *cli.Context, n operation.Node, name report.F
 		}
 		problem = next.Problem
 		for _, text := range next.Events {
-			if printed++; c.Output == "yaml" {
+			printed++
+			if c.Output == "yaml" {
 				text = "--- " + text
 			} else if c.Output != "json" {
 				text = summarize(text)

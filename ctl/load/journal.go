@@ -74,7 +74,8 @@ func (j *Journal) Close(complete bool) {
 	if j.file == nil {
 		return
 	}
-	if _ = j.file.Close(); complete {
+	_ = j.file.Close()
+	if complete {
 		_ = j.fs.Remove(j.path)
 	}
 }

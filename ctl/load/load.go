@@ -191,7 +191,8 @@ func (l *Loader) add(s source, plan report.LoadPlan) (err error) {
 
 // Run uploads the SSTables, and stops at the first error. If it returns nil, all rows are durable on all replicas.
 func (l *Loader) Run(ctx context.Context) error {
-	if l.limiter = rate.NewLimiter(rate.Inf, throttleBytes); l.BytesPerSec > 0 {
+	l.limiter = rate.NewLimiter(rate.Inf, throttleBytes)
+	if l.BytesPerSec > 0 {
 		l.limiter.SetLimit(rate.Limit(l.BytesPerSec))
 	}
 	noCache := cache.New(budget.New("load", 0))

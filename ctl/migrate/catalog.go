@@ -189,7 +189,8 @@ func (t *table) setColumns(rows []row, masks map[string][]row) {
 		if len(t.clustering) < 2 {
 			t.clustering = append(t.clustering, column{name: "column2", typ: m.Elems[0].String(), position: 1})
 		}
-		if value := (column{name: "value", typ: m.Elems[1].String()}); !t.has("dense") || len(t.others) == 0 {
+		value := (column{name: "value", typ: m.Elems[1].String()})
+		if !t.has("dense") || len(t.others) == 0 {
 			if slices.ContainsFunc(t.others, func(declared column) bool { return declared.typ != value.typ }) {
 				value.typ = "blob"
 			}

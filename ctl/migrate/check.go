@@ -397,8 +397,10 @@ func (m *Migration) classify(ctx context.Context, s *survey, st *state) error {
 		}
 		f := TableFinding{Name: t.String(), Bytes: s.stats.sum(s.ring.local, t.name, storedBytes), Pause: reasons,
 			State: st.describe(t)}
-		if s.Tables, s.pause[t.name] = append(s.Tables, f), reasons; len(reasons) > 0 && !known.Done {
-			if newBytes += f.Bytes; known.isBaseUsable(t, time.Now()) {
+		s.Tables, s.pause[t.name] = append(s.Tables, f), reasons
+		if len(reasons) > 0 && !known.Done {
+			newBytes += f.Bytes
+			if known.isBaseUsable(t, time.Now()) {
 				newBytes -= min(known.BaseBytes, f.Bytes)
 			}
 		}

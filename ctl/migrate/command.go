@@ -283,7 +283,8 @@ again to load the data. Tables that need a pause are loaded into hidden copies; 
 			if o.DualWriters, err = parsePrefixes(dualWriters); err != nil {
 				return err
 			}
-			if o.Files, o.BytesPerSec = m.files, int64(throttleMiB)<<20; snapshotDir != "" {
+			o.Files, o.BytesPerSec = m.files, int64(throttleMiB)<<20
+			if snapshotDir != "" {
 				o.Files = Directory{FS: m.FS, Root: snapshotDir}
 			}
 			return m.loadData(ctx, o)
@@ -352,7 +353,8 @@ func (m *command) verifyCmd() *cobra.Command {
 if everything is equal or was fixed, and 2 otherwise. --fix changes only rows.`,
 		RunE: m.runE(func(ctx context.Context) (err error) {
 			o.Consistency, err = helenus.ParseConsistency(consistency)
-			switch o.TargetIsPrimary = primary == "target"; {
+			o.TargetIsPrimary = primary == "target"
+			switch {
 			case err != nil:
 				return cli.Usagef("--consistency: %v", err)
 			case primary != "source" && primary != "target":
@@ -385,7 +387,8 @@ func (m *command) verify(ctx context.Context, o VerifyOptions) error {
 	var all []Comparison
 	unequal := 0
 	if err := m.Verify(ctx, o, func(c Comparison) {
-		if all = append(all, c); !c.Equal() {
+		all = append(all, c)
+		if !c.Equal() {
 			unequal++
 		}
 		if m.c.Output == "text" { // a large table takes long, so each is printed when it is done

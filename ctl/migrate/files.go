@@ -119,7 +119,8 @@ func (run Shell) Read(
 			return err
 		}
 		err = untar(output, batch, visit)
-		if _ = output.Close(); err != nil { // the result is known from the output
+		_ = output.Close()
+		if err != nil { // the result is known from the output
 			return err
 		}
 	}

@@ -55,7 +55,8 @@ func (v *verifier) fix(ctx context.Context, s *suspect) error {
 		f := &fixer{projection: v.projection, key: s.key, overwrite: overwrite, now: time.Now().UnixMicro()}
 		f.fixRow(p, secondary, v.IgnoreWriteTime)
 		for _, q := range f.out {
-			if q.level = v.Consistency; err == nil {
+			q.level = v.Consistency
+			if err == nil {
 				err = v.sides[secondary].exec(ctx, q)
 			}
 		}

@@ -174,7 +174,8 @@ func (l *loader) reconcile(ctx context.Context) error {
 			known.Loaded, known.Snapshot = true, nil
 			continue
 		}
-		if known.Pause = l.pause[t.name]; known.Version != "" && version != known.Version {
+		known.Pause = l.pause[t.name]
+		if known.Version != "" && version != known.Version {
 			// The table was truncated or recreated, so the rows in the snapshot and in a copy have been deleted since.
 			known.forget()
 			known.Partial = known.StagedVersion != ""
@@ -319,7 +320,8 @@ func (l *loader) loadTables(ctx context.Context) error {
 				return err
 			}
 		}
-		if known.Partial, known.Loaded = false, len(known.Pause) == 0; !known.Loaded {
+		known.Partial, known.Loaded = false, len(known.Pause) == 0
+		if !known.Loaded {
 			known.Base, known.BaseBytes = known.Snapshot.Began, bytes
 		}
 		if known.Loaded || !l.Final {
@@ -379,7 +381,8 @@ func (l *loader) finish(ctx context.Context) error {
 			l.result.Waiting = append(l.result.Waiting, t.String())
 			continue
 		}
-		if l.result.Loaded = append(l.result.Loaded, t.String()); known.Done {
+		l.result.Loaded = append(l.result.Loaded, t.String())
+		if known.Done {
 			continue
 		}
 		if err := l.rebuildViews(ctx, t); err != nil {

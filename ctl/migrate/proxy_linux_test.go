@@ -93,7 +93,8 @@ func startProxy(t *testing.T, program string, host, operator *machine.Machine, p
 	}
 	stop = sync.OnceFunc(func() {
 		_ = cmd.Process.Kill() // it may have exited
-		if _ = cmd.Wait(); t.Failed() {
+		_ = cmd.Wait()
+		if t.Failed() {
 			t.Logf("zdm-proxy:\n%s", &log)
 		}
 	})

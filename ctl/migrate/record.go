@@ -48,14 +48,16 @@ func projections(t *table, source *catalog) (out []*projection) {
 			timed := c.typ != "counter" && (native || source.release >= 5) && !t.has("super")
 			p.cells, p.timed = append(p.cells, c), append(p.timed, timed)
 			p.width++
-			if p.selection += ", " + types.QuoteName(c.name); timed {
+			p.selection += ", " + types.QuoteName(c.name)
+			if timed {
 				p.selection += fmt.Sprintf(", writetime(%s), ttl(%[1]s)", types.QuoteName(c.name))
 				p.width += 2
 			} else if c.typ != "counter" {
 				p.valuesOnly = append(p.valuesOnly, c.name)
 			}
 		}
-		if p.selection += " FROM " + t.quoted(); !static || len(p.cells) > 0 {
+		p.selection += " FROM " + t.quoted()
+		if !static || len(p.cells) > 0 {
 			out = append(out, p)
 		}
 	}
@@ -128,7 +130,8 @@ func (p *projection) records(ctx context.Context, s *session, q query) iter.Seq2
 			}
 			for _, values := range page.rows {
 				for _, r := range p.recordsIn(values, columnTypes) {
-					if r.sent, r.received = page.sent, page.received; p.exists(r) && !yield(r, nil) {
+					r.sent, r.received = page.sent, page.received
+					if p.exists(r) && !yield(r, nil) {
 						return
 					}
 				}
@@ -150,7 +153,8 @@ func (p *projection) decode(values [][]byte, columnTypes []*types.Type) *record 
 	for i := range r.cells {
 		c := &r.cells[i]
 		c.typ, c.value = columnTypes[at], values[at]
-		if at++; p.timed[i] {
+		at++
+		if p.timed[i] {
 			c.writeTimes, c.ttls = integers(columnTypes[at], values[at]), integers(columnTypes[at+1], values[at+1])
 			if len(c.ttls) == 0 {
 				c.ttls = make([]int64, len(c.writeTimes))
@@ -274,7 +278,8 @@ func (v *verifier) digest(p pair) uint64 {
 	h := fnv.New64a()
 	for side, r := range p {
 		for i := 0; r != nil && i < len(r.cells); i++ {
-			if c := r.cells[i]; p[1-side] == nil || p.difference(i, v.IgnoreWriteTime) != "" {
+			c := r.cells[i]
+			if p[1-side] == nil || p.difference(i, v.IgnoreWriteTime) != "" {
 				fmt.Fprintf(h, "%d %d %x %d\n", side, i, c.value, c.writeTimes)
 			}
 		}

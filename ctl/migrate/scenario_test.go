@@ -241,7 +241,8 @@ func (r *rig) wantSource(uncompacted ...string) {
 			}
 		}
 		snapshots := ask(r, operation.ListSnapshots, n, report.Empty{}).Snapshots
-		if slices.Sort(got); !slices.Equal(got, uncompacted) || slices.ContainsFunc(snapshots,
+		slices.Sort(got)
+		if !slices.Equal(got, uncompacted) || slices.ContainsFunc(snapshots,
 			func(s report.Snapshot) bool { return strings.HasPrefix(s.Name, snapshotPrefix) }) {
 			r.t.Errorf("a source node has compaction disabled for %v, want %v; its snapshots: %v", got, uncompacted,
 				snapshots)
@@ -264,7 +265,8 @@ func (w *workload) step(write func(...string)) {
 	w.steps++
 	n := w.steps
 	k, c := n*7%23, n%3
-	if key := fmt.Sprint(k, " ", c); n%5 == 0 {
+	key := fmt.Sprint(k, " ", c)
+	if n%5 == 0 {
 		write(fmt.Sprintf("DELETE FROM shop.orders WHERE k = %d AND c = %d", k, c))
 		delete(w.orders, key)
 	} else {
@@ -311,7 +313,8 @@ func (w *workload) check(conn *client.Conn) {
 	}
 	got := slices.DeleteFunc(w.r.read(conn, "SELECT k, c, v FROM shop.orders"),
 		func(row string) bool { return strings.HasSuffix(row, "null null") }) // a partition with only a static value
-	if slices.Sort(orders); !slices.Equal(got, orders) {
+	slices.Sort(orders)
+	if !slices.Equal(got, orders) {
 		w.r.t.Errorf("orders:\n got %q\nwant %q", got, orders)
 	}
 	w.r.want(conn, "SELECT k, owner FROM shop.locks", owners...)
@@ -349,7 +352,8 @@ func (r *rig) createSource(replication string) *workload {
 	}
 	w := &workload{r: r, orders: map[string]int{}, owners: map[int]int{}}
 	for i := range 30 {
-		if w.step(func(statements ...string) { r.on(r.source, statements...) }); i == 15 {
+		w.step(func(statements ...string) { r.on(r.source, statements...) })
+		if i == 15 {
 			r.flush()
 		}
 	}
@@ -426,7 +430,8 @@ func (r *rig) checkTargetSchema(w *workload) {
 		r.fatalf("the migrated role cannot log in: %v", err)
 	}
 	defer app.Close()
-	if r.on(app, "SELECT * FROM shop.hits"); r.hasFunctions() {
+	r.on(app, "SELECT * FROM shop.hits")
+	if r.hasFunctions() {
 		r.want(r.target, "SELECT shop.total(owner) FROM shop.locks WHERE k IN (2, 3)", "5")
 		r.on(app, "SELECT shop.plus(k, k) FROM shop.hits")
 	}

@@ -162,7 +162,8 @@ func (s *session) pages(ctx context.Context, q query) iter.Seq2[*page, error] {
 				p.rows, err = result.All()
 				return err
 			})
-			if failures++; err == nil {
+			failures++
+			if err == nil {
 				failures = 0
 			} else if p.received.IsZero() && failures < readAttempts && isTransient(err) &&
 				pause.For(ctx, pause.Backoff{Min: time.Second, Max: 10 * time.Second}.Delay(failures)) {

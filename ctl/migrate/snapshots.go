@@ -176,7 +176,8 @@ func (m *Migration) Abort(ctx context.Context) error {
 	}
 	staged := false
 	for _, t := range st.Tables {
-		if t.Snapshot = nil; t.StagedVersion != "" && !t.Loaded {
+		t.Snapshot = nil
+		if t.StagedVersion != "" && !t.Loaded {
 			staged = true
 			t.forget()
 			t.Partial = true // until the copy has been discarded

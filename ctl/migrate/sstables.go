@@ -214,7 +214,8 @@ func (l *loader) transfer(ctx context.Context, t *table) (snapshotBytes int64, e
 	var total int64
 	count := 0
 	for _, b := range interleave(byNode) {
-		if snapshotBytes += b.bytes(); !journal.Has(b.id) {
+		snapshotBytes += b.bytes()
+		if !journal.Has(b.id) {
 			todo, total, count = append(todo, b), total+b.bytes(), count+len(b.sstables)
 		}
 	}

@@ -195,7 +195,8 @@ func (t *table) objects(existing *table) []object {
 		if class := options["class_name"]; class != "" {
 			delete(options, "target")
 			delete(options, "class_name")
-			if kind, using = "CUSTOM ", " USING "+schema.Literal(class); len(options) > 0 {
+			kind, using = "CUSTOM ", " USING "+schema.Literal(class)
+			if len(options) > 0 {
 				using += " WITH OPTIONS = " + schema.MapLiteral(options)
 			}
 		} else {

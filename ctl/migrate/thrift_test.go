@@ -77,7 +77,8 @@ func TestThriftFamilies(t *testing.T) {
 			t.Fatalf("line %d:\nHelenus:   %s\nCassandra: %s", i, got[i], want[i])
 		}
 	}
-	if t.Logf("pycassa printed %d lines", len(want)); len(want) < 500 {
+	t.Logf("pycassa printed %d lines", len(want))
+	if len(want) < 500 {
 		t.Error("too few cells were written")
 	}
 

@@ -101,7 +101,8 @@ func (m *Migration) Verify(ctx context.Context, o VerifyOptions, report func(Com
 		default:
 			err = m.compare(ctx, o, s, t, &c)
 		}
-		if slices.Sort(c.Examples); err != nil {
+		slices.Sort(c.Examples)
+		if err != nil {
 			c.Error = err.Error()
 		}
 		report(c)
@@ -119,7 +120,8 @@ func (m *Migration) compare(ctx context.Context, o VerifyOptions, s *survey, t *
 		c.ValuesOnly = append(c.ValuesOnly, p.valuesOnly...)
 		err = cmp.Or(err, v.run(ctx, m.Parallel))
 	}
-	if c.Rows = rows.Load(); o.Overwrite && !o.TargetIsPrimary && c.Fixed > 0 && len(c.ValuesOnly) > 0 {
+	c.Rows = rows.Load()
+	if o.Overwrite && !o.TargetIsPrimary && c.Fixed > 0 && len(c.ValuesOnly) > 0 {
 		m.warnf("the values of %s that were overwritten in %s have no TTL, because the source cannot report it",
 			strings.Join(c.ValuesOnly, ", "), c.Table)
 	}
@@ -190,7 +192,8 @@ func (v *verifier) compareRange(ctx context.Context, r token.Range) (err error) 
 				advance(side)
 			}
 		}
-		if v.rows.Add(1); v.difference(p) == "" {
+		v.rows.Add(1)
+		if v.difference(p) == "" {
 			continue
 		}
 		key := cmp.Or(p[0], p[1]).cloneKey()
@@ -271,8 +274,11 @@ func (v *verifier) record(s *suspect) {
 	defer v.mu.Unlock()
 	if s.difference == "" {
 		v.result.Fixed++
-	} else if v.result.Different++; len(v.result.Examples) < examplesMax {
-		v.result.Examples = append(v.result.Examples, v.keyText(s.key)+": "+s.difference)
+	} else {
+		v.result.Different++
+		if len(v.result.Examples) < examplesMax {
+			v.result.Examples = append(v.result.Examples, v.keyText(s.key)+": "+s.difference)
+		}
 	}
 }
 

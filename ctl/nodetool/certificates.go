@@ -152,7 +152,8 @@ func rotateCACmd(c *cli.Context) *cobra.Command {
 	var file string
 	var finish bool
 	cmd := call(c, operation.RotateCA.Verified(), func(args []string) (r report.RotateCARequest, err error) {
-		if r.Finish = finish; file == "" {
+		r.Finish = finish
+		if file == "" {
 			return r, cli.CheckMaxArgs(args, 0)
 		}
 		if finish {

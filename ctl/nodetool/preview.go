@@ -74,7 +74,8 @@ func printPreview(w io.Writer, p report.Preview) {
 	cli.WriteTable(w, []string{"node", "ranges", "receives (est.)", "free disk now", "free during", "free afterwards"},
 		rows)
 	took := "as fast as the disks and network allow"
-	switch long := overview.Long(time.Duration(p.Seconds) * time.Second); {
+	long := overview.Long(time.Duration(p.Seconds) * time.Second)
+	switch {
 	case p.AssumedBytesPerSec > 0:
 		took = fmt.Sprintf("in about %s at an assumed %s/s per node", long, bytesize.Format(p.AssumedBytesPerSec))
 	case p.Seconds > 0:

@@ -135,7 +135,8 @@ func withAddresses(ctx context.Context, hosts []string) []string {
 			continue
 		}
 		first := max(0, slices.IndexFunc(all, func(a netip.Addr) bool { return a.Unmap().Is4() }))
-		if hosts[i] = all[first].Unmap().String(); port != "" {
+		hosts[i] = all[first].Unmap().String()
+		if port != "" {
 			hosts[i] = net.JoinHostPort(hosts[i], port)
 		}
 	}

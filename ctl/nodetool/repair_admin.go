@@ -83,7 +83,8 @@ func summarizePendingCmd(c *cli.Context) *cobra.Command {
 				t.Add(one.Keyspace, one.Table, total)
 				// Pending SSTables come from a repair session that Cassandra started. Helenus never resumes those
 				// sessions, so the whole total goes in the "failed" column.
-				if none := pendingSize(report.RepairPending{}); verbose {
+				none := pendingSize(report.RepairPending{})
+				if verbose {
 					t.Extend(none, none, total)
 				}
 			}

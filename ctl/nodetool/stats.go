@@ -210,7 +210,8 @@ func fetchTables(ctx context.Context, c *cli.Context, args []string) (report.Tab
 	for _, arg := range args {
 		var r report.TablesRequest
 		keyspace, table, ok := strings.Cut(arg, ".")
-		if r.Keyspace = keyspace; ok {
+		r.Keyspace = keyspace
+		if ok {
 			r.Tables = []string{table}
 		}
 		some, err := operation.TableStats.Ask(ctx, c.Node(), r)

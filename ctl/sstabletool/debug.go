@@ -41,10 +41,12 @@ func (d *debugFormat) row(r *row.Row, position int64) {
 	if r.Liveness.TTL > 0 {
 		d.printf(" ttl=%d, let=%d", r.Liveness.TTL, r.Liveness.LocalTime)
 	}
-	if d.text("]"); !r.Deletion.IsLive() {
+	d.text("]")
+	if !r.Deletion.IsLive() {
 		d.text(" del=" + deletionText(r.Deletion))
 	}
-	if d.text(" ]: "); r.Static {
+	d.text(" ]: ")
+	if r.Static {
 		d.text("STATIC")
 	} else {
 		d.prefix(r.Clustering, len(d.def.Clustering), func(t *types.Type, b, v []byte) []byte {
@@ -63,7 +65,8 @@ func (d *debugFormat) row(r *row.Row, position int64) {
 		begin(c)
 		d.printf("del(%s)=%s", c.Name, deletionText(deletion))
 	}, func(c *schema.Column, cell *row.Cell) {
-		if begin(c); c.IsComplex() {
+		begin(c)
+		if c.IsComplex() {
 			d.text(", ")
 		}
 		d.cell(c, cell)
@@ -86,7 +89,8 @@ func (d *debugFormat) cell(c *schema.Column, cell *row.Cell) {
 	if pathType != nil {
 		d.b = append(pathType.AppendPlain(append(d.b, '['), path), ']')
 	}
-	switch d.text("="); {
+	d.text("=")
+	switch {
 	case cell.Flags&row.Tombstone != 0:
 		d.printf("<tombstone> ts=%d ldt=%d]", cell.Timestamp, cell.LocalTime)
 		return
@@ -95,7 +99,8 @@ func (d *debugFormat) cell(c *schema.Column, cell *row.Cell) {
 	default:
 		d.b = valueType.AppendPlain(d.b, cell.Value)
 	}
-	if d.printf(" ts=%d", cell.Timestamp); cell.Flags&row.Expiring != 0 {
+	d.printf(" ts=%d", cell.Timestamp)
+	if cell.Flags&row.Expiring != 0 {
 		d.printf(" ttl=%d ldt=%d", cell.TTL, cell.LocalTime)
 	}
 	d.text("]")

@@ -147,7 +147,8 @@ func (j *jsonFormat) instant(t, perSecond int64) {
 	}
 	if second != j.second || j.secondText == nil {
 		at := time.Unix(second, 0).UTC()
-		if j.second, j.secondText = second, j.secondText[:0]; at.Year() > 9999 {
+		j.second, j.secondText = second, j.secondText[:0]
+		if at.Year() > 9999 {
 			j.secondText = append(j.secondText, '+')
 		}
 		j.secondText = at.AppendFormat(j.secondText, time.RFC3339)
@@ -229,7 +230,8 @@ func (j *jsonFormat) clusteringField(c row.Clustering, size int) {
 	j.openInline('[')
 	values := j.clustering(c, size)
 	for i, column := range j.def.Clustering {
-		if j.next(); i < len(values) {
+		j.next()
+		if i < len(values) {
 			j.value(column.Type, values[i])
 		} else {
 			j.text(`"*"`)

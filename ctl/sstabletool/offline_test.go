@@ -405,7 +405,8 @@ func TestLostComponents(t *testing.T) {
 				t.Errorf("%s: verify: exit code %d: %s", c, code, errs)
 			}
 			d.expect("scrub /t --to /out", "no data was lost")
-			if d.ok("verify /out"); d.ok("dump /out -l") != intact {
+			d.ok("verify /out")
+			if d.ok("dump /out -l") != intact {
 				t.Errorf("%s: scrub has changed the data", c)
 			}
 		}

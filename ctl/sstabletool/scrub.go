@@ -93,7 +93,8 @@ func (s *scrubber) scrub(ctx context.Context, from transfer.Location) (*scrubbed
 		// An SSTable of another version is not repaired in place. Its conversion needs neither summary nor filter.
 		o := sstable.OpenOptions{Dir: to.Dir, Descriptor: to.Descriptor, ReadOnly: !to.Descriptor.Version.Native()}
 		err = s.withOptions(o, func(t *sstable.Table) error {
-			if r.Partitions = t.Keys(); !o.ReadOnly {
+			r.Partitions = t.Keys()
+			if !o.ReadOnly {
 				r.Rebuilt = t.Rebuilt()
 			}
 			return t.Verify(true)

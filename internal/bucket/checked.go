@@ -76,7 +76,8 @@ func (v *verifier) Read(p []byte) (int, error) {
 	if err == io.EOF && !bytes.Equal(rest, v.sum.Sum(nil)) { //nolint:errorlint // a wrapped io.EOF is a network failure
 		err = fmt.Errorf("read %s: %w: its checksum does not match", v.name, ErrCorrupt)
 	}
-	if v.err = err; err != nil {
+	v.err = err
+	if err != nil {
 		return 0, err
 	}
 	n, err := v.in.Read(p[:min(len(p), v.in.Buffered()-ChecksumBytes)])

@@ -60,7 +60,8 @@ func (d *Dir) Put(ctx context.Context, name string, r io.Reader) error {
 	}
 	temp, in := path.Join(d.root, tempDir, rand.Text()), &source{r: contextReader{ctx, r}}
 	defer func() { _ = d.fs.Remove(temp) }() // if this fails, removeStale tries again
-	if err = d.write(temp, in); in.err != nil {
+	err = d.write(temp, in)
+	if in.err != nil {
 		return in.err
 	}
 	if err == nil {

@@ -57,7 +57,8 @@ type Claim struct {
 
 // SetPool sets the Pool from which a new Claim grows.
 func (c *Claim) SetPool(p *Pool) {
-	if c.pool = p; p != nil {
+	c.pool = p
+	if p != nil {
 		c.rowBytesMax = p.RowBytesMax
 	}
 }
@@ -121,7 +122,8 @@ func (c *Claim) Wait(ctx context.Context) error {
 	p, size := c.pool, growth*c.wanted
 	held := c.detachLocked()
 	c.mu.Unlock()
-	if held.Release(); p == nil {
+	held.Release()
+	if p == nil {
 		return nil
 	}
 	if err := p.free.Acquire(ctx, p.cost(size)); err != nil {

@@ -47,14 +47,16 @@ func TestClaims(t *testing.T) {
 					}
 					size, starts = 0, starts+1
 				}
-				if note(i, 0); starts > 4 {
+				note(i, 0)
+				if starts > 4 {
 					t.Errorf("response %d was started %d times", i, starts)
 				}
 				held := c.End()
 				held.Release()
 			})
 		}
-		if all.Wait(); b.Used() != 0 {
+		all.Wait()
+		if b.Used() != 0 {
 			t.Errorf("%d bytes are left", b.Used())
 		}
 	})

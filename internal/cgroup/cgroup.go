@@ -45,7 +45,8 @@ func Memory(root fs.FS) (groups []Group) {
 		// process's group is not in that part, the top is the best guess.
 		g := Group{Mount: path.Clean(strings.TrimPrefix(mount[4], "/")), V1: v1}
 		below, inside := strings.CutPrefix(name+"/", strings.TrimSuffix(mount[3], "/")+"/")
-		if g.Dir = g.Mount; inside && fs.ValidPath(strings.TrimSuffix(below, "/")) {
+		g.Dir = g.Mount
+		if inside && fs.ValidPath(strings.TrimSuffix(below, "/")) {
 			g.Dir = path.Join(g.Mount, below)
 		}
 		groups = append(groups, g)

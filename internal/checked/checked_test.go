@@ -19,7 +19,8 @@ func TestPoolDetectsSecondRelease(t *testing.T) {
 
 func TestPoisonFollowsTheBuildTag(t *testing.T) {
 	b := make([]byte, 2)
-	if Poison(b[:1]); (b[1] == PoisonByte) != enabled {
+	Poison(b[:1])
+	if (b[1] == PoisonByte) != enabled {
 		t.Errorf("enabled=%v, buffer %x", enabled, b)
 	}
 }

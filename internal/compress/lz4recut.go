@@ -26,7 +26,8 @@ func (r *LZ4Recut) Next(chunk []byte) {
 		token := int(b[i])
 		var literals, n int
 		literals, i = lz4ReadLength(b, i+1, token>>4)
-		if i, at = i+literals, at+literals; i+2 > len(b) {
+		i, at = i+literals, at+literals
+		if i+2 > len(b) {
 			return
 		}
 		offset := binary.LittleEndian.Uint16(b[i:])

@@ -317,7 +317,8 @@ func clockSkew(n *Node) []report.Finding {
 func compactionBacklog(n *Node) []report.Finding {
 	total, worst := 0, report.PendingCompactions{}
 	for _, p := range n.Compactions.Pending {
-		if total += p.Tasks; p.Tasks > worst.Tasks {
+		total += p.Tasks
+		if p.Tasks > worst.Tasks {
 			worst = p
 		}
 	}

@@ -22,8 +22,10 @@ func eachTable(
 		for _, n := range c.responding() {
 			for i := range n.Tables {
 				t := &n.Tables[i]
-				if name := t.Keyspace + "." + t.Table; degree(t) > 0 {
-					if nodes[name] = append(nodes[name], n.Address); worst[name] == nil ||
+				name := t.Keyspace + "." + t.Table
+				if degree(t) > 0 {
+					nodes[name] = append(nodes[name], n.Address)
+					if worst[name] == nil ||
 						degree(t) > degree(worst[name]) {
 						worst[name] = t
 					}

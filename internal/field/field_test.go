@@ -29,7 +29,8 @@ func TestReader(t *testing.T) {
 		"trailing bytes":  func(r *Reader) { r.Byte() },
 	} {
 		r := Read(b)
-		if bad(&r); r.Done("test") == nil {
+		bad(&r)
+		if r.Done("test") == nil {
 			t.Errorf("%s was accepted", name)
 		}
 	}

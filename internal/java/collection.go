@@ -107,7 +107,8 @@ func (v view) iterator(f *frame) func() (any, bool) {
 	}
 	f.step(len(d.order))
 	rest, changes := d.live(), d.changes
-	if mask := uint32(len(d.buckets) - 1); d.hashed {
+	if d.hashed {
+		mask := uint32(len(d.buckets) - 1)
 		slices.SortStableFunc(rest, func(a, b *entry) int { return cmp.Compare(a.hash&mask, b.hash&mask) })
 	}
 	return func() (any, bool) {
@@ -192,7 +193,8 @@ func (f *frame) put(d *dict, key, value any) (old any) {
 			d.unordered = true
 		}
 	}
-	if d.changes++; len(d.index) > len(d.buckets)*3/4 {
+	d.changes++
+	if len(d.index) > len(d.buckets)*3/4 {
 		d.resize(2 * len(d.buckets))
 	}
 	return nil
@@ -205,10 +207,12 @@ func (d *dict) remove(key any) any {
 		return nil
 	}
 	delete(d.index, id)
-	if e.removed = true; d.hashed {
+	e.removed = true
+	if d.hashed {
 		*d.chain(e)--
 	}
-	if d.changes++; len(d.order) > 2*len(d.index) {
+	d.changes++
+	if len(d.order) > 2*len(d.index) {
 		d.order = d.live()
 	}
 	return e.value
@@ -308,7 +312,8 @@ func collectionMethods() table {
 
 		"static ArrayList<E> ArrayList.new()": func(f *frame) *list { f.allocate(48); return &list{} },
 		"static ArrayList<E> ArrayList.new(int)": func(f *frame, n int32) *list {
-			if f.allocate(48); n < 0 {
+			f.allocate(48)
+			if n < 0 {
 				throw("IllegalArgumentException", "Illegal Capacity: %d", n)
 			}
 			return &list{}

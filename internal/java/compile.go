@@ -325,7 +325,8 @@ func (c *compiler) branch() statement {
 	before := c.path
 	then, otherwise := c.statement(), sequence(nil)
 	after := c.path
-	if c.path = before; c.accept("else") {
+	c.path = before
+	if c.accept("else") {
 		otherwise = c.statement()
 	}
 	c.path = c.path.join(after)
@@ -367,7 +368,8 @@ func (c *compiler) whileLoop(test operand, update statement) statement {
 	}
 	before := c.path
 	body, breaks := c.loopBody()
-	if c.path = breaks; test.constant != true {
+	c.path = breaks
+	if test.constant != true {
 		c.path = breaks.join(before)
 	}
 	return func(f *frame) flow {
@@ -405,11 +407,13 @@ func (c *compiler) forLoop() statement {
 	} else if !c.is(";") {
 		first = c.effects()
 	}
-	if c.expect(";"); !c.is(";") {
+	c.expect(";")
+	if !c.is(";") {
 		test = c.assigned(c.expression(), tBoolean)
 	}
 	before := c.path
-	if c.expect(";"); !c.is(")") {
+	c.expect(";")
+	if !c.is(")") {
 		update = c.effects()
 	}
 	c.expect(")")
@@ -475,7 +479,8 @@ func (c *compiler) try() statement {
 		if override := finally(f); override != completed {
 			return override
 		}
-		if f.result = result; e != nil {
+		f.result = result
+		if e != nil {
 			raise(e)
 		}
 		return how
@@ -495,7 +500,8 @@ func (c *compiler) catches(body statement, before path) statement {
 			}
 			caught = append(caught, v.typ)
 		}
-		if v.name = c.name(); len(caught) > first+1 {
+		v.name = c.name()
+		if len(caught) > first+1 {
 			v.typ, v.final = "RuntimeException", true
 		}
 		c.expect(")")

@@ -187,7 +187,8 @@ func (f *frame) literal(t *types.Type, b []byte) string {
 		for i, elem := range t.Elems {
 			field, _ := it.Next()
 			f.allocate(len("NULL,")) // neither missing fields nor names take space in the value
-			if parts = append(parts, f.literal(elem, field)); t.Kind == types.UDT {
+			parts = append(parts, f.literal(elem, field))
+			if t.Kind == types.UDT {
 				f.allocate(len(t.FieldNames[i]))
 				parts[i] = types.QuoteName(t.FieldNames[i]) + ":" + parts[i]
 			}

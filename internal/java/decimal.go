@@ -124,7 +124,8 @@ func addDecimalMethods(t table) {
 	for name, op := range map[string]func(z, x, y *inf.Dec) *inf.Dec{"add": (*inf.Dec).Add, "subtract": (*inf.Dec).Sub,
 		"multiply": (*inf.Dec).Mul, "divide": (*inf.Dec).QuoExact} {
 		t["BigDecimal BigDecimal."+name+"(BigDecimal)"] = func(f *frame, x, y *inf.Dec) *inf.Dec {
-			if f.multiply(bounded(x), bounded(y)); name == "divide" {
+			f.multiply(bounded(x), bounded(y))
+			if name == "divide" {
 				if y.Sign() == 0 {
 					throw("ArithmeticException", "Division by zero")
 				}

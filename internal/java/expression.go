@@ -112,7 +112,8 @@ func (c *compiler) compound(to operand, op string, by operand, postfix bool) ope
 	return operand{typ: to.typ, effect: true, eval: func(f *frame) any {
 		at := to.place(f)()
 		f.vars[old] = *at
-		if *at = x.eval(f); postfix {
+		*at = x.eval(f)
+		if postfix {
 			return f.vars[old]
 		}
 		return *at
@@ -153,7 +154,8 @@ func (c *compiler) conditional() operand {
 	poly := x.poly || y.poly || t != t.unboxed() && (x.typ == tNull || y.typ == tNull)
 	x, y = converted(x, t), converted(y, t)
 	out := folded(t, func(f *frame) any {
-		if f.step(1); test.eval(f).(bool) {
+		f.step(1)
+		if test.eval(f).(bool) {
 			return x.eval(f)
 		}
 		return y.eval(f)
@@ -235,7 +237,8 @@ func (c *compiler) operator(op string, x, y operand) operand {
 	case a == tBoolean && b == tBoolean && (op == "&&" || op == "||"):
 		x, y := converted(x, a), converted(y, b)
 		return folded(a, func(f *frame) any {
-			if f.step(1); x.eval(f) == (op == "||") {
+			f.step(1)
+			if x.eval(f) == (op == "||") {
 				return op == "||"
 			}
 			return y.eval(f)
@@ -246,7 +249,8 @@ func (c *compiler) operator(op string, x, y operand) operand {
 	case equality || slices.Contains(levels[6], op):
 		return apply(tBoolean, promoted(a, b), promoted(a, b), calculated)
 	case slices.Contains(levels[7], op):
-		if t := promoted(a, a); a.integral() && b.integral() {
+		t := promoted(a, a)
+		if a.integral() && b.integral() {
 			return apply(t, t, t, calculated)
 		}
 	case a.integral() && b.integral() || strings.Contains("+-*/%", op):
@@ -288,12 +292,14 @@ func (c *compiler) unary() operand {
 		c.at++
 		return c.operator("*", c.unary(), constant(tInt, int32(1)))
 	case "-":
-		if c.at++; c.peek(0).kind == number {
+		c.at++
+		if c.peek(0).kind == number {
 			return c.operator("*", c.number(true), constant(tInt, int32(-1)))
 		}
 		return c.operator("*", c.unary(), constant(tInt, int32(-1)))
 	case "(":
-		if c.at++; c.atType() {
+		c.at++
+		if c.atType() {
 			return c.cast()
 		}
 		c.at--
@@ -351,7 +357,8 @@ func (c *compiler) primary() operand {
 	if class == "" {
 		c.unknown()
 	}
-	if c.expect("."); c.accept("class") {
+	c.expect(".")
+	if c.accept("class") {
 		return operand{typ: generic("Class", class.boxed()), eval: constant("", class).eval}
 	}
 	name := c.name()
@@ -404,7 +411,8 @@ func (c *compiler) creation() operand {
 	}
 	c.at++
 	length := c.assigned(c.expression(), tInt)
-	if c.expect("]"); c.is("[") || strings.Contains(string(t), "<") {
+	c.expect("]")
+	if c.is("[") || strings.Contains(string(t), "<") {
 		c.fail("creating a multidimensional or generic array is not supported")
 	}
 	return operand{typ: t + "[]", eval: func(f *frame) any {

@@ -40,7 +40,8 @@ func parseFormat(format str, args []typ) (out []directive) {
 			unsupported("the format %q without an argument for %s", format, m[0])
 		default:
 			d.verb, d.flags = m[4][0], m[1]
-			if d.width, _ = strconv.Atoi(m[2]); m[3] != "" {
+			d.width, _ = strconv.Atoi(m[2])
+			if m[3] != "" {
 				d.precision, _ = strconv.Atoi(m[3][1:])
 			}
 			if !d.accepts(args[0].unboxed()) {
@@ -79,12 +80,14 @@ func (f *frame) format(r *resolved, format str, args *list) str {
 	f.step(len(format))
 	out, rest := str{}, args.items
 	for _, d := range parseFormat(format, r.params[1:]) {
-		if out = f.print(out, d.text); d.verb == 0 {
+		out = f.print(out, d.text)
+		if d.verb == 0 {
 			continue
 		}
 		var s str
 		if v := rest[0]; v == nil || d.verb == 's' {
-			if s = f.text(v); d.precision >= 0 {
+			s = f.text(v)
+			if d.precision >= 0 {
 				s = s[:min(len(s), d.precision)]
 			}
 		} else {
@@ -147,7 +150,8 @@ func (f *frame) fixed(v any, precision int) string {
 		if math.IsNaN(x) || math.IsInf(x, 0) {
 			return f.floatText(x, 53)
 		}
-		if d, negative = new(inf.Dec), math.Signbit(x); x != 0 {
+		d, negative = new(inf.Dec), math.Signbit(x)
+		if x != 0 {
 			d = f.floatDigits(math.Abs(x), 53, true)
 		}
 	}

@@ -59,7 +59,8 @@ func Compile(body string, s Signature) (*Function, error) {
 			}
 			c.declare(variable{name: name, typ: t})
 		}
-		if p.body = c.statements(list[len(list)-1].text); c.path.reachable {
+		p.body = c.statements(list[len(list)-1].text)
+		if c.path.reachable {
 			c.fail("a body needs a return statement: write `return …;`")
 		}
 	})
@@ -83,7 +84,8 @@ func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 			out.allocated += len(b)
 		}
 		if state != nil {
-			if f.vars[0] = state.value; state.serialized != nil {
+			f.vars[0] = state.value
+			if state.serialized != nil {
 				f.vars[0] = f.fromCQL(state.typ, state.serialized)
 			}
 		}
@@ -95,7 +97,8 @@ func (p *Function) Call(env Env, state *Value, args [][]byte) (Value, error) {
 		}
 		out.size, out.allocated = state.size, out.allocated+state.allocated+env.Bytes-f.Bytes
 		if out.allocated > out.size {
-			if out.size, out.allocated = addSize(0, out.value), 0; out.size > sizeMax {
+			out.size, out.allocated = addSize(0, out.value), 0
+			if out.size > sizeMax {
 				raise(ErrBytes)
 			}
 		}

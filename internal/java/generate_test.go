@@ -204,7 +204,8 @@ func (g *generator) call(
 		if t == "Object" {
 			t = pick(g, pick(g, primitives...), pick(g, scalarTypes...), "Set<String>")
 		} else if bind != nil && !receiver && !literals && t.primitive() {
-			if t = g.narrower(t); name == "remove" {
+			t = g.narrower(t)
+			if name == "remove" {
 				t = t.unboxed()
 			}
 		}

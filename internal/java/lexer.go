@@ -162,7 +162,8 @@ func scanQuoted(src string, i int) (token, int, error) {
 	next := len(src) - len(rest) + 1
 	t := token{kind: quoted, text: src[i:next], value: value, start: i}
 	if quote == '\'' {
-		if t.kind = character; len(value) != 1 {
+		t.kind = character
+		if len(value) != 1 {
 			return token{}, 0, fmt.Errorf("a character literal has one character")
 		}
 	}

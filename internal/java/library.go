@@ -159,7 +159,8 @@ func (m *method) applicable(owner typ, args []operand, phase int) *resolved {
 func (c *compiler) resolve(owner typ, name string, static bool, args []operand) *resolved {
 	var overloads []*method
 	for class, _ := owner.split(); class != "" && !owner.primitive(); class = supertypes[class] {
-		if overloads = append(overloads, library[string(class)+"."+name]...); static {
+		overloads = append(overloads, library[string(class)+"."+name]...)
+		if static {
 			break
 		}
 	}
@@ -220,7 +221,8 @@ func (c *compiler) call(owner typ, name string, receiver *operand) operand {
 		args[i] = converted(args[i], r.params[i])
 	}
 	nullable := r.nullable
-	if n := len(r.method.params) - 1; r.variadic {
+	if r.variadic {
+		n := len(r.method.params) - 1
 		args = append(args[:n:n], arrayOf("", args[n:]))
 	}
 	if receiver != nil {
@@ -235,7 +237,8 @@ func checkConstants(r *resolved, args []operand) {
 	if len(args) == 0 || args[0].constant == nil {
 		return
 	}
-	switch first := args[0].constant; {
+	first := args[0].constant
+	switch {
 	case r.method.params[0] == "Regex":
 		checkRegex(r.signature, first.(str), args[len(args)-1].constant)
 	case r.method.params[0] == "Format":

@@ -134,7 +134,8 @@ func TestPeerCorners(t *testing.T) {
 	bodies, golden := readCorners(t)
 	var out strings.Builder
 	for i, want := range runOnJVM(t, bodies) {
-		if fmt.Fprintf(&out, "%s\n\t%s\n", bodies[i], want); want != golden[i] && !testenv.Rewrite() {
+		fmt.Fprintf(&out, "%s\n\t%s\n", bodies[i], want)
+		if want != golden[i] && !testenv.Rewrite() {
 			t.Errorf("%s: the file has %s, the JVM returns %s", bodies[i], golden[i], want)
 		}
 	}

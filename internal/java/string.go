@@ -142,7 +142,8 @@ func (f *frame) search(s, sub str, from int32, direction int) int32 {
 	}
 	for ; i >= 0 && i+len(sub) <= len(s); i += direction {
 		if len(sub) == 0 || s[i] == sub[0] {
-			if f.step(len(sub) / 16); slices.Equal(s[i:i+len(sub)], sub) {
+			f.step(len(sub) / 16)
+			if slices.Equal(s[i:i+len(sub)], sub) {
 				return int32(i)
 			}
 		}

@@ -83,7 +83,8 @@ func timeMethods() table {
 
 func plus(d date, n, unit int64) date {
 	sum := big.NewInt(n)
-	if sum.Add(sum.Mul(sum, big.NewInt(unit)), big.NewInt(int64(d))); !sum.IsInt64() {
+	sum.Add(sum.Mul(sum, big.NewInt(unit)), big.NewInt(int64(d)))
+	if !sum.IsInt64() {
 		unsupported("an Instant or interval outside the range of a timestamp")
 	}
 	return date(sum.Int64())
@@ -139,7 +140,8 @@ func (f *frame) addCalendar(c *calendar, field, amount int32) {
 		i = 2
 	}
 	v := timeFields(c.time(f))
-	if v[i] += int(amount); i < 2 {
+	v[i] += int(amount)
+	if i < 2 {
 		v[2] = min(v[2], time.Date(v[0], time.Month(v[1]+2), 0, 0, 0, 0, 0, time.UTC).Day())
 	}
 	c.fields = v

@@ -61,7 +61,8 @@ func (b *buffer) size() int {
 }
 
 func (b *buffer) get(i int32) int8 {
-	if checkIndex("IndexOutOfBoundsException", i, b.size()); b.wrapped != nil {
+	checkIndex("IndexOutOfBoundsException", i, b.size())
+	if b.wrapped != nil {
 		return b.wrapped.items[i].(int8)
 	}
 	return int8(b.bytes[i])

@@ -194,7 +194,8 @@ func decodeState(b []byte, local []*schema.Keyspace) (_ *State, err error) {
 	}
 	// A valid input is exactly what EncodeState would write. Encoding the decoded State and comparing the bytes
 	// therefore detects unsorted lists, duplicates, and stored values that contradict the derived ones.
-	if s.derive(nil); !bytes.Equal(EncodeState(nil, s), b) {
+	s.derive(nil)
+	if !bytes.Equal(EncodeState(nil, s), b) {
 		return nil, errors.New("it is inconsistent or not in its canonical form")
 	}
 	return s, nil

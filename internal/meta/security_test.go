@@ -47,7 +47,8 @@ func TestFormerMembersStayOut(t *testing.T) {
 	if s.ContentEpoch != s.Epoch || !s.Security.IsRevoked(leaving[0]) || len(security.Nodes) != 2 {
 		t.Errorf("the revocation must count as content and leave earlier States alone: %+v", s.Security)
 	}
-	if apply(Recover{helenus.HostID{1}, GroupID{1}}); len(s.Security.Tokens) > 0 {
+	apply(Recover{helenus.HostID{1}, GroupID{1}})
+	if len(s.Security.Tokens) > 0 {
 		t.Error("a join token has survived a recovery")
 	}
 }

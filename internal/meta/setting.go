@@ -42,8 +42,11 @@ func (c SetSetting) apply(s *State) (*State, error) {
 	maps.Copy(n.Settings, s.Settings)
 	if c.Value != nil {
 		n.Settings[c.Name] = Setting{*c.Value, s.Epoch + 1}
-	} else if delete(n.Settings, c.Name); len(n.Settings) == 0 {
-		n.Settings = nil
+	} else {
+		delete(n.Settings, c.Name)
+		if len(n.Settings) == 0 {
+			n.Settings = nil
+		}
 	}
 	return n, nil
 }

@@ -109,7 +109,8 @@ func (c Stage) apply(s *State) (*State, error) {
 			if s.Schema.Table(def.ID) != nil || ids[def.ID] {
 				return nil, helenus.Invalid("cannot stage table %s: its id %s is not free", def.QualifiedName(), def.ID)
 			}
-			if ids[def.ID] = true; def.View == nil {
+			ids[def.ID] = true
+			if def.View == nil {
 				t := *def
 				t.Staged, t.Published, t.Indexes = true, false, nil
 				bare.Tables[t.Name] = t.Finish()
@@ -194,7 +195,8 @@ func (s *State) unstage(in *schema.Keyspace) (*schema.Keyspace, error) {
 	ks.Replication, ks.Tables = staged.Replication, map[string]*schema.Table{}
 	for _, def := range in.SortedTables() {
 		t := *def
-		if from := staged.Tables[def.Name]; def.View == nil {
+		if def.View == nil {
+			from := staged.Tables[def.Name]
 			if from == nil || from.ID != def.ID {
 				return nil, helenus.Invalid("cannot publish table %s: it is not staged", def.QualifiedName())
 			}

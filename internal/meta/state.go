@@ -201,7 +201,8 @@ func (s *State) derive(old *State) {
 		}
 	} else {
 		before, after = s.rings()
-		if s.Topology = before; s.readsUseNewRing() {
+		s.Topology = before
+		if s.readsUseNewRing() {
 			s.Topology = after
 		}
 	}

@@ -173,7 +173,8 @@ func TestScrapeReadsSourceOnce(t *testing.T) {
 	}
 	for _, want := range []string{"helenus_b 1\n", "helenus_b 2\n"} {
 		page := httptest.NewRecorder()
-		if r.Handler().ServeHTTP(page, httptest.NewRequest("GET", "/", nil)); !strings.Contains(page.Body.String(),
+		r.Handler().ServeHTTP(page, httptest.NewRequest("GET", "/", nil))
+		if !strings.Contains(page.Body.String(),
 			want) {
 			t.Errorf("no %q after %d calls", want, calls)
 		}

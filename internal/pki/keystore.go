@@ -37,7 +37,8 @@ func unlock(store []byte, password string) ([]byte, error) {
 			write(&out, b.Type, content)
 			continue
 		}
-		if locked = true; password == "" {
+		locked = true
+		if password == "" {
 			return nil, errors.New("the private key is encrypted but no password is configured")
 		}
 		var err error

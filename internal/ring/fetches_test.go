@@ -46,7 +46,8 @@ func TestCopiesKeepQuorums(t *testing.T) {
 				holders, at = acknowledge(rnd, p, tok)
 			}
 			for range 1 + rnd.IntN(3) { // as one movement
-				switch i := rnd.IntN(len(nodes)); rnd.IntN(7) {
+				i := rnd.IntN(len(nodes))
+				switch rnd.IntN(7) {
 				case 0, 1:
 					join()
 				case 2, 3:
@@ -155,8 +156,11 @@ func stillFound(at []quorumScope, before Strategy, q *Placement, tok token.Token
 	for i, place := range at {
 		if place.all {
 			out[i].factor = q.Strategy.Factor()
-		} else if out[i].factor = q.Strategy.FactorIn(place.dc); len(place.nodesIn(q.Replicas(tok))) == 0 {
-			return quorumScopes(q.Strategy)
+		} else {
+			out[i].factor = q.Strategy.FactorIn(place.dc)
+			if len(place.nodesIn(q.Replicas(tok))) == 0 {
+				return quorumScopes(q.Strategy)
+			}
 		}
 	}
 	return out

@@ -58,7 +58,8 @@ func (h *Handover) CoveredBy(has func(*Node) bool) bool {
 		if !h.unchanged(g) {
 			return false
 		}
-		if short = true; n == 0 {
+		short = true
+		if n == 0 {
 			unreachable += len(g.Nodes)
 		}
 	}

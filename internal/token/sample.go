@@ -49,7 +49,8 @@ func mergeWhile(samples []Sample, joins func(first, next Sample, sum float64) bo
 	for len(samples) > 0 {
 		merged, largest, n := samples[0], samples[0].Amount, 1
 		for ; n < len(samples) && joins(samples[0], samples[n], merged.Amount); n++ {
-			if merged.Amount += samples[n].Amount; samples[n].Amount > largest {
+			merged.Amount += samples[n].Amount
+			if samples[n].Amount > largest {
 				largest, merged.Table = samples[n].Amount, samples[n].Table
 			}
 		}

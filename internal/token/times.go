@@ -140,7 +140,8 @@ func (x Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
 	// advance copies the steps before the token to, raised to floor. It then skips a step that starts exactly there.
 	advance := func(to Token, toEnd bool, floor int64) {
 		for ; len(old) > 0 && (toEnd || !to.Less(old[0].Left)); old = old[1:] {
-			if was = old[0].Time; toEnd || old[0].Left != to {
+			was = old[0].Time
+			if toEnd || old[0].Left != to {
 				out.add(Step{old[0].Left, max(was, floor)})
 			}
 		}
@@ -148,7 +149,8 @@ func (x Times) WithInto(buffer []Step, ranges []Range, time int64) Times {
 	for _, r := range ranges {
 		advance(r.Left, false, 0)
 		out.add(Step{r.Left, max(was, time)})
-		if advance(r.Right, r.Right.IsMin(), time); !r.Right.IsMin() {
+		advance(r.Right, r.Right.IsMin(), time)
+		if !r.Right.IsMin() {
 			out.add(Step{r.Right, was})
 		}
 	}

@@ -77,7 +77,8 @@ func (f *realFile) setDirect(on bool) error {
 	if err != nil {
 		return pathError("fcntl", f.Name(), err)
 	}
-	if flags &^= unix.O_DIRECT; on {
+	flags &^= unix.O_DIRECT
+	if on {
 		flags |= unix.O_DIRECT
 	}
 	if _, err = unix.FcntlInt(f.Fd(), unix.F_SETFL, flags); err != nil {
@@ -102,7 +103,8 @@ func (w *directWriter) Write(p []byte) (int, error) {
 		if w.filled += n; w.filled < directBytes {
 			break
 		}
-		if w.wg.Wait(); w.err != nil {
+		w.wg.Wait()
+		if w.err != nil {
 			return 0, w.err
 		}
 		w.filling, w.writing, w.filled = w.writing, w.filling, 0
@@ -129,7 +131,8 @@ func (w *directWriter) writeCached(b []byte) error {
 }
 
 func (w *directWriter) Sync() error {
-	if w.wg.Wait(); w.err == nil {
+	w.wg.Wait()
+	if w.err == nil {
 		w.err, w.filled = w.writeCached(w.filling[:w.filled]), 0
 	}
 	if w.err != nil {
@@ -139,7 +142,8 @@ func (w *directWriter) Sync() error {
 }
 
 func (w *directWriter) Close() error {
-	if w.wg.Wait(); w.filling != nil {
+	w.wg.Wait()
+	if w.filling != nil {
 		directBuffers.Put(w.filling)
 		directBuffers.Put(w.writing)
 		w.filling, w.writing = nil, nil

@@ -57,7 +57,8 @@ func WriteFile(fsys FS, name string, data []byte) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if closeErr := f.Close(); err == nil {
+	closeErr := f.Close()
+	if err == nil {
 		err = closeErr
 	}
 	if DiskFull(err) {

@@ -39,11 +39,13 @@ func set(m yaml.MapSlice, path []string, value any) yaml.MapSlice {
 	}
 	if len(path) > 1 {
 		inner, _ := m[i].Value.(yaml.MapSlice)
-		if inner, value = set(inner, path[1:], value), nil; len(inner) > 0 {
+		inner, value = set(inner, path[1:], value), nil
+		if len(inner) > 0 {
 			value = inner
 		}
 	}
-	if m[i].Value = value; value == nil {
+	m[i].Value = value
+	if value == nil {
 		return slices.Delete(m, i, i+1)
 	}
 	return m

@@ -59,7 +59,8 @@ func TestRandomOperations(t *testing.T) {
 			for range 20000 {
 				k := Key{r.Uint64N(3), r.Uint64N(300)}
 				held = append(held, pin{load(c, k), k})
-				if i := r.IntN(len(held)); len(held) > 8 {
+				i := r.IntN(len(held))
+				if len(held) > 8 {
 					check(t, &held[i].h, held[i].k)
 					held[i].h.Release()
 					held[i] = held[len(held)-1]

@@ -12,7 +12,8 @@ func insertWord(c *Cache, word uint64, size int, to *Shortcut) {
 	k := Key{File: 1, Block: word}
 	h := c.Reserve(k, size)
 	binary.LittleEndian.PutUint64(h.Bytes(), word)
-	if h = c.Insert(k, h); to != nil {
+	h = c.Insert(k, h)
+	if to != nil {
 		h.Link(to)
 	}
 	h.Release()

@@ -121,7 +121,8 @@ func (l *Log) appendForArchive(body []byte) (Position, int64, error) {
 	}
 	now := l.readClock()
 	if l.archive.on.Load() {
-		if l.putTimeLocked(g, now); body != nil {
+		l.putTimeLocked(g, now)
+		if body != nil {
 			l.putBodyLocked(g, body)
 		}
 	}
@@ -153,7 +154,8 @@ func (l *Log) putTimeLocked(g *group, now reading) {
 	a := &l.archive
 	gap := a.gap || now.jumps != a.last.jumps || now.second < a.last.second
 	var body [timeSize]byte
-	if pos := l.putBodyLocked(g, appendTime(body[:0], now.second, gap)); gap {
+	pos := l.putBodyLocked(g, appendTime(body[:0], now.second, gap))
+	if gap {
 		a.gapAt = pos
 	}
 	a.last, a.markDue, a.gap = now, false, false

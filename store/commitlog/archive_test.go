@@ -88,7 +88,8 @@ func (p *tap) read(stepwise bool) (out []string) {
 	stop, mark := errors.New("stop"), ""
 	for err = stop; errors.Is(err, stop); {
 		err = p.Read(p.after, end, func(a *commitlog.Archived) error {
-			switch text := strings.TrimSpace(string(a.Payload)); a.Kind {
+			text := strings.TrimSpace(string(a.Payload))
+			switch a.Kind {
 			case commitlog.Gap:
 				out, mark = append(out, "gap"), ""
 			case commitlog.Mark:
@@ -100,13 +101,15 @@ func (p *tap) read(stepwise bool) (out []string) {
 			case commitlog.Mutation:
 				out = append(out, text)
 			}
-			if p.after = a.Pos; stepwise {
+			p.after = a.Pos
+			if stepwise {
 				return stop
 			}
 			return nil
 		})
 	}
-	if must(p.t, err); p.after != end {
+	must(p.t, err)
+	if p.after != end {
 		p.t.Fatalf("reading ended at %s, want %s", p.after, end)
 	}
 	return out
@@ -168,7 +171,8 @@ func TestArchiveRetainsSegments(t *testing.T) {
 		for range 2 {
 			p.restart(func() {
 				l, records, _, err := replay(p.mem.Kill(), p.opts)
-				if must(t, errors.Join(err, l.Close())); len(records) > 0 {
+				must(t, errors.Join(err, l.Close()))
+				if len(records) > 0 {
 					t.Errorf("%d retained records were replayed", len(records))
 				}
 			})
@@ -336,7 +340,8 @@ func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 			update(func() { now.image = p.mem.Crash(images); crashes = append(crashes, now) })
 		}), p.opts)
 		for range 70 {
-			switch text := fmt.Sprintf("%d@%d", len(written), p.second.Load()); r.IntN(12) {
+			text := fmt.Sprintf("%d@%d", len(written), p.second.Load())
+			switch r.IntN(12) {
 			case 0, 1:
 				p.second.Add(1)
 			case 2, 3:
@@ -347,7 +352,8 @@ func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 				p.Archived(p.after)
 			default:
 				written = append(written, text)
-				if must(t, p.put(text, r.IntN(1500))); p.opts.Mode != commitlog.Periodic {
+				must(t, p.put(text, r.IntN(1500)))
+				if p.opts.Mode != commitlog.Periodic {
 					update(func() { now.durable = len(written) })
 				}
 			}
@@ -360,8 +366,11 @@ func TestArchiveCrashAfterEveryOperation(t *testing.T) {
 			for _, text := range again.read(false) {
 				if text[0] == '@' {
 					mark = text
-				} else if got = append(got, text); !strings.HasSuffix(text, mark) {
-					t.Fatalf("crash %d: %s follows the mark %s", i, text, mark)
+				} else {
+					got = append(got, text)
+					if !strings.HasSuffix(text, mark) {
+						t.Fatalf("crash %d: %s follows the mark %s", i, text, mark)
+					}
 				}
 			}
 			must(t, again.Close())

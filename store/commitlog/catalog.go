@@ -184,7 +184,8 @@ func (l *Log) writeCatalog(segments []*segment, firstLive uint64) error {
 	}
 	if l.catalogFile != nil {
 		err := l.catalogFile.Close()
-		if l.catalogFile = nil; err != nil {
+		l.catalogFile = nil
+		if err != nil {
 			return err
 		}
 	}

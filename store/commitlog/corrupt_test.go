@@ -350,7 +350,8 @@ func resum(t *testing.T, m *vfstest.Mem, name string, off int, at ...int) {
 	must(t, err)
 	b := data[off : off+512]
 	for _, i := range at {
-		if b[i] ^= 0xff; off == 0 && len(at) > 1 {
+		b[i] ^= 0xff
+		if off == 0 && len(at) > 1 {
 			b[i] = 0
 		}
 	}

@@ -352,7 +352,8 @@ func (l *Log) syncFound() error {
 		return err
 	}
 	err = f.Sync()
-	if closeErr := f.Close(); err == nil {
+	closeErr := f.Close()
+	if err == nil {
 		err = closeErr
 	}
 	return err

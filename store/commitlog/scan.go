@@ -150,7 +150,8 @@ func (s *scanner) bad(off uint32, block []byte) {
 	} else if h, _, ok := parseBlock(block); ok && h.segment != s.seg.id {
 		reason, solid = fmt.Sprintf("block belongs to segment %d", h.segment), false
 	}
-	if s.faulty = true; s.gap == nil {
+	s.faulty = true
+	if s.gap == nil {
 		s.openGap(off, off, reason)
 	}
 	if solid {

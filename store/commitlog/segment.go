@@ -71,7 +71,8 @@ func (l *Log) openSegment(seg *segment) error {
 	if l.active == nil || l.active.seg != seg {
 		if l.active != nil {
 			err := l.active.file.Close()
-			if l.active = nil; err != nil {
+			l.active = nil
+			if err != nil {
 				return err
 			}
 		}

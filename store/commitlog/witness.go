@@ -20,7 +20,8 @@ func (l *Log) findWitness() error {
 		return nil
 	}
 	_, err := l.fs.Stat(l.opts.Witness)
-	if l.witnessed = err == nil; errors.Is(err, fs.ErrNotExist) {
+	l.witnessed = err == nil
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err

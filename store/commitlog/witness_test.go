@@ -53,7 +53,8 @@ func TestWipedLog(t *testing.T) {
 	for _, how := range []string{"removed", "emptied", "zeroed behind the header"} {
 		m := killed.Kill()
 		for _, name := range names {
-			switch path := dir + "/" + name; {
+			path := dir + "/" + name
+			switch {
 			case how == "removed":
 				must(t, m.Remove(path))
 			case how == "emptied":

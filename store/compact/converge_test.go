@@ -143,7 +143,8 @@ func TestDisjointPartsAreNotMerged(t *testing.T) {
 	quarters := &Task{Borders: []uint64{math.MaxUint64 / 4, math.MaxUint64 / 2, math.MaxUint64 / 4 * 3}}
 	for i, want := range []int{4, 8, 12, 4} {
 		m.write(flush, 0, quarters)
-		if m.settle(10); len(m.tables) != want {
+		m.settle(10)
+		if len(m.tables) != want {
 			t.Errorf("%d SSTables after flush %d, want %d", len(m.tables), i, want)
 		}
 	}

@@ -203,7 +203,8 @@ func byTier(tables []Info, s State, o Options) []sized {
 	out := make([]sized, len(tables))
 	var owned ownedRanges
 	for i, t := range tables {
-		if out[i] = (sized{t, t.Bytes}); o.isShard(t) && t.Keys >= densityKeysMin {
+		out[i] = (sized{t, t.Bytes})
+		if o.isShard(t) && t.Keys >= densityKeysMin {
 			if owned == nil {
 				owned = ownedRangesOf(s)
 			}

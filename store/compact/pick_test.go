@@ -93,7 +93,8 @@ func TestPick(t *testing.T) {
 
 func retentionText(tables []Info, s State, o Options) (out string) {
 	for _, b := range ExpiryBlockers(tables, s, o) {
-		if out += fmt.Sprintf("%s is blocked by %s", b.ID.ID, names(b.By)); b.Memtable {
+		out += fmt.Sprintf("%s is blocked by %s", b.ID.ID, names(b.By))
+		if b.Memtable {
 			out += " and the memtable"
 		}
 		out += "\n"

@@ -213,7 +213,8 @@ func (j *Job) write(o sstable.WriterOptions, ps row.Partitions) (out []sstable.D
 		keysLeft -= w.Partitions()
 		o.Keys = min(o.Keys, keysLeft)
 		m, err := w.Finish()
-		if w = nil; m != nil {
+		w = nil
+		if m != nil {
 			out = append(out, o.Descriptor)
 		}
 		return err

@@ -73,7 +73,8 @@ func (w *bucketWriter) nextTerm() (row.Partition, error) {
 		return nil, err
 	}
 	if p == nil {
-		if w.level = 1; w.s.shape.levelFor(w.count) > 0 {
+		w.level = 1
+		if w.s.shape.levelFor(w.count) > 0 {
 			err = w.writeRun()
 		}
 		p, w.buffer, w.arena = newOneRow(w.x, endTerm, Entry{}, nil), nil, row.Arena{}

@@ -71,7 +71,8 @@ func New(t *schema.Table, x *schema.Index) *Index {
 		return nil
 	}
 	i := &Index{Declared: *x, column: col.ID, kind: col.Kind, at: col.Position, part: x.Part, folds: x.Folds()}
-	switch elems := col.Type.Elems; x.Part {
+	elems := col.Type.Elems
+	switch x.Part {
 	case "", "full":
 		i.types = []*types.Type{col.Type}
 	case "keys":
@@ -322,7 +323,8 @@ func (x *Index) Each(t *schema.Table, r *row.Row, scratch []byte, found func(ter
 			continue
 		}
 		var err error
-		switch v := orEmpty(c.Value); {
+		v := orEmpty(c.Value)
+		switch {
 		case x.frozen != nil:
 			scratch, err = x.eachOf(v, scratch, found)
 		case x.part == "entries":

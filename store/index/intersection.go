@@ -39,13 +39,15 @@ func (r *Cursor) findEntries(tokensSuffice bool) (entryIterator, error) {
 	if len(used) == 0 {
 		return nil, err
 	}
-	if r.x = used[0].x; len(used) == 1 && !tokensSuffice {
+	r.x = used[0].x
+	if len(used) == 1 && !tokensSuffice {
 		return used[0].findEntries()
 	}
 	out := &intersection{}
 	for _, f := range used {
 		list, err := f.entryList()
-		if out.lists = append(out.lists, list); err != nil {
+		out.lists = append(out.lists, list)
+		if err != nil {
 			return nil, errors.Join(err, out.close())
 		}
 	}
@@ -103,7 +105,8 @@ func (f *entryFinder) estimate() (entries, work float64, err error) {
 		var last uint64
 		n, last, err = c.sample()
 		density := float64(n) / (float64(last-min(last, f.r.firstToken())) + 1)
-		if entries += density; c.skipper != nil {
+		entries += density
+		if c.skipper != nil {
 			density /= skipsPerEntry
 		}
 		work += density
@@ -154,7 +157,8 @@ func (c *entryCursor) sample() (n int, last uint64, err error) {
 // seekToken advances to the first entry whose token is at or above the given one, and returns that entry's token.
 func (c *entryCursor) seekToken(least uint64) (uint64, error) {
 	for !c.ended && (c.head == nil || c.token < least) {
-		if c.head = nil; c.skipper != nil {
+		c.head = nil
+		if c.skipper != nil {
 			if next, _, ok := c.skipper.SkipBelow(least, math.MaxInt); ok {
 				return next, nil
 			}
@@ -240,7 +244,8 @@ func (c *intersection) next() (*Entry, error) {
 			}
 			differs := i > 0 && first.head.compare(c.least) != 0 || first.token != c.token
 			c.least.copyFrom(*first.head)
-			if c.token = first.token; differs {
+			c.token = first.token
+			if differs {
 				break
 			}
 			if i == len(c.lists)-1 {
@@ -262,7 +267,8 @@ func (c *intersection) commonToken() (found bool, err error) {
 		if !found {
 			return false, err
 		}
-		if agreed++; token != c.token {
+		agreed++
+		if token != c.token {
 			c.token, agreed = token, 1
 		}
 	}

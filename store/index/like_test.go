@@ -39,7 +39,8 @@ func TestLikeMissesNothing(t *testing.T) {
 		for range 20_000 {
 			value, p := text(40), row.Predicate{Column: table.Column("v"), Op: row.Like,
 				Values: [][]byte{[]byte(text(6))}}
-			switch all := []rune(value); r.IntN(4) {
+			all := []rune(value)
+			switch r.IntN(4) {
 			case 0:
 				p.Op, p.Values[0] = row.Equal, []byte(value)
 			case 1: // a part of the text, so that much is found

@@ -21,7 +21,8 @@ func TestNameIsOneFileName(t *testing.T) {
 		if strings.ContainsAny(got, "./\x00\n") || len(got) > 255 || seen[got] {
 			t.Errorf("index %q has the directory %q", name, got)
 		}
-		if seen[got] = true; name == "v_idx" && !strings.HasPrefix(got, "v_idx-") {
+		seen[got] = true
+		if name == "v_idx" && !strings.HasPrefix(got, "v_idx-") {
 			t.Errorf("the directory of an ordinary index has changed to %q", got)
 		}
 	}

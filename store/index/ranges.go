@@ -59,7 +59,8 @@ func (f *entryFinder) estimateScan(rows memtableSource) int {
 	for e, _ := scan.next(); e != nil; e, _ = scan.next() {
 		matches++
 	}
-	if _ = scan.close(); !sample.Long() {
+	_ = scan.close()
+	if !sample.Long() {
 		return 0 // the sample reached the end of the read
 	}
 	return min(cmp.Or(f.r.from.Command.Limits.Rows, memtableSortMax), memtableSortMax) * row.InlineRows / matches
@@ -210,7 +211,8 @@ func (c *runEntries) next() (e *Entry, err error) {
 
 func (c *runEntries) close() error {
 	open := c.open
-	if c.open = nil; open == nil {
+	c.open = nil
+	if open == nil {
 		return nil
 	}
 	return open.close()

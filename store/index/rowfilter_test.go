@@ -16,7 +16,8 @@ func TestRowFilter(t *testing.T) {
 		for i := range n + 10 {
 			k := row.Key{Prefix: r.Uint64()}
 			a, b := &Entry{k, []byte("a")}, &Entry{k, []byte("b")}
-			if want[a], want[b] = i < n, i < n && i%2 == 1; want[b] {
+			want[a], want[b] = i < n, i < n && i%2 == 1
+			if want[b] {
 				f.tags = append(f.tags, tagOf(Entry{Key: k}))
 			} else if want[a] {
 				f.tags = append(f.tags, tagOf(*a))

@@ -45,7 +45,8 @@ func (l *rowScan) next() (*Entry, error) {
 			return l.entry(l.p.Key(), order), nil
 		}
 		p := l.p
-		if l.p = nil; l.whole {
+		l.p = nil
+		if l.whole {
 			l.whole = false
 			return l.entry(p.Key(), nil), nil
 		}

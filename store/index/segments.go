@@ -77,7 +77,8 @@ func (w *segmentWriter) Next() (row.Partition, error) {
 	}
 	key, e := blockKey(w.segment, uint32(w.next)), Entry{}
 	block, added := w.builder.Block(w.next)
-	if w.next++; added >= 0 {
+	w.next++
+	if added >= 0 {
 		e = w.entries[added]
 	}
 	return newOneRow(w.x, key, e, block), nil
@@ -168,7 +169,8 @@ func (s segment) row(number uint32) (block *row.Row, err error) {
 
 func (r *segmentReader) unpin() error {
 	open := r.open
-	if r.open = nil; open == nil {
+	r.open = nil
+	if open == nil {
 		return nil
 	}
 	return open.Close()

@@ -89,7 +89,8 @@ func (c *Copy) Pieces(ps row.Partitions, bytesMax int) ([][]byte, error) {
 	// A build may find that the row has been deleted or truncated since.
 	if page := f.merger.Merge(versions, c.deletion); page != nil && (stored != nil || !c.build) {
 		// The known cells belong to all pages.
-		if page.Cells = row.CellsAfter(page.Cells, after); last != nil {
+		page.Cells = row.CellsAfter(page.Cells, after)
+		if last != nil {
 			page.Cells = page.Cells[:len(page.Cells)-len(row.CellsAfter(page.Cells, last))]
 		}
 		for _, v := range c.views {

@@ -142,7 +142,8 @@ func (x *search) tell(s *moment, told []record) {
 			u.other, u.value = written.other, written.other
 		}
 		if x.promote && s.settled && x.row(met) != at && now.key > x.repaired {
-			if u.deletion = max(u.deletion, x.repaired); now.purged().other != 0 {
+			u.deletion = max(u.deletion, x.repaired)
+			if now.purged().other != 0 {
 				u.other = max(u.other, x.repaired+1)
 			}
 		}
@@ -215,7 +216,8 @@ func (x *search) take(s *moment, r int, u cells, by uint8) bool {
 		x.tell(s, []record{{met, u, by}})
 		return true
 	}
-	if records[i] = (record{met, u, by}); x.forget && s.success&(1<<by) != 0 {
+	records[i] = (record{met, u, by})
+	if x.forget && s.success&(1<<by) != 0 {
 		records[i] = record{}
 	}
 	tidy(records)
@@ -311,7 +313,8 @@ func (x *search) succeed(s moment, by uint8, emit func(t moment, what string)) {
 		if len(told) < 2 {
 			continue
 		}
-		if t.success |= 1 << by; x.forget {
+		t.success |= 1 << by
+		if x.forget {
 			for r := range t.records {
 				if i := find(r); i >= 0 {
 					t.records[r][i] = record{}

@@ -149,7 +149,8 @@ func (r *largeReader) Next() (*row.Unfiltered, error) {
 		n, isMark := r.nearest()
 		if n == 0 {
 			r.inside = false
-			if r.slice++; r.reversed {
+			r.slice++
+			if r.reversed {
 				r.slice -= 2
 			}
 			continue

@@ -186,7 +186,8 @@ func (s *savedHashes) decode(text []byte) error {
 			sources: uint64(plain & (1<<plainSourceBits - 1)),
 			bytes:   plain >> plainSourceBits,
 		}
-		if rest = rest[entryHeadBytes:]; plain == 0 {
+		rest = rest[entryHeadBytes:]
+		if plain == 0 {
 			if rest, err = s.readDetails(rest, e); err != nil {
 				return err
 			}

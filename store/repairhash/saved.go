@@ -64,7 +64,8 @@ func (d hashDetails) of(e *savedHash) partitionHash {
 
 // set stores the hash p in e, adding details if it is not plain.
 func (d *hashDetails) set(e *savedHash, p *partitionHash) {
-	if e.sum = p.sum; p.partitions == 1 && p.expires|p.deleted == 0 && len(p.large) == 0 && p.bytes <= math.MaxUint32 {
+	e.sum = p.sum
+	if p.partitions == 1 && p.expires|p.deleted == 0 && len(p.large) == 0 && p.bytes <= math.MaxUint32 {
 		e.bytes, e.detail = uint32(p.bytes), plainHash
 		return
 	}
@@ -201,7 +202,8 @@ func (h *hashing) usablePieces(old []*savedHashes, next *savedHashes) (out []*sa
 		if both.first > rest.first {
 			out = append(out, &savedHashes{span: span{rest.first, both.first - 1}})
 		}
-		if out = append(out, o.within(both)); both.last == rest.last {
+		out = append(out, o.within(both))
+		if both.last == rest.last {
 			return out
 		}
 		rest.first = both.last + 1
@@ -270,7 +272,8 @@ func (h *hashing) carryOver(piece *savedHashes, files []*sstable.Table) ([]saved
 			added = addSource(added, prefixes, fileBit(i))
 		}
 	}
-	if entries = withSources(entries, added, staleHash); emptied {
+	entries = withSources(entries, added, staleHash)
+	if emptied {
 		entries = slices.DeleteFunc(entries, func(e savedHash) bool { return e.sources == 0 })
 	}
 	return entries, err
@@ -326,7 +329,8 @@ func withSources(entries []savedHash, added []tokenSources, detail uint32) []sav
 		}
 		if at < len(entries) && entries[at].prefix == a.prefix {
 			e := &entries[at]
-			if e.sources |= a.sources; detail == staleHash {
+			e.sources |= a.sources
+			if detail == staleHash {
 				e.detail = staleHash
 			}
 		} else {

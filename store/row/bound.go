@@ -120,7 +120,8 @@ func (c *Command) setAfterValues(slices []Slice) {
 		return
 	}
 	first, last := &slices[0], &slices[len(slices)-1]
-	switch n := len(c.Table.Clustering); {
+	n := len(c.Table.Clustering)
+	switch {
 	case c.Filter.Reversed && bytes.Equal(last.End, c.After):
 		last.EndValues, last.EndSize = c.AfterValues, n
 	case !c.Filter.Reversed && bytes.Equal(first.Start, c.After):

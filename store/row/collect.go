@@ -127,7 +127,8 @@ func (x *Collector) collect(to *collectedRow, r *Row) (*Row, error) {
 			if !isSelected && c.Value != nil {
 				c.Value = []byte{}
 			}
-			if arrival++; !isSelected && x.c.SampleSize > 0 && c.Path != nil {
+			arrival++
+			if !isSelected && x.c.SampleSize > 0 && c.Path != nil {
 				if c.IsLive(x.c.Now) {
 					to.bytes += x.live.add(&c, arrival, x.c.SampleSize)
 				} else {
@@ -270,7 +271,8 @@ func (s *checkedSamples) Next() (Partition, error) {
 	if p == nil || err != nil {
 		return nil, err
 	}
-	if s.part.Partition = p; s.part.isUndecided(p.StaticRow()) {
+	s.part.Partition = p
+	if s.part.isUndecided(p.StaticRow()) {
 		return nil, ErrUndecided
 	}
 	return &s.part, nil

@@ -121,7 +121,8 @@ func appendPredicates(dst []byte, c *Command) []byte {
 		if p.Element != nil {
 			op |= predicateElement
 		}
-		if dst = append(dst, op); p.Element != nil {
+		dst = append(dst, op)
+		if p.Element != nil {
 			dst = field.AppendBlock(dst, p.Element)
 		}
 		dst = types.AppendUnsignedVInt(dst, uint64(len(p.Values)))
@@ -272,7 +273,8 @@ func (r *CommandReader) readKeys(c *field.Reader, p token.Partitioner) {
 		}
 		r.keys = append(r.keys, Key{Prefix: p.Prefix(k), Bytes: k})
 	}
-	if r.command.Keys = r.keys; r.keys == nil {
+	r.command.Keys = r.keys
+	if r.keys == nil {
 		r.command.Keys = []Key{}
 	}
 }
@@ -292,7 +294,8 @@ func readRangeBound(c *field.Reader, p token.Partitioner) Bound {
 			b.Key.Prefix = binary.BigEndian.Uint64(prefix)
 		}
 	}
-	if b.Key.Bytes = c.Block(); b.HasKey && c.OK() {
+	b.Key.Bytes = c.Block()
+	if b.HasKey && c.OK() {
 		b.Key.Prefix = p.Prefix(b.Key.Bytes)
 	}
 	return b

@@ -75,7 +75,8 @@ func (f *futureParts) Next() (*Unfiltered, error) {
 			return nil, err
 		}
 		if u.Row != nil {
-			if f.filter(&f.row, u.Row); !f.row.isEmpty() {
+			f.filter(&f.row, u.Row)
+			if !f.row.isEmpty() {
 				f.next = Unfiltered{Row: &f.row}
 				return &f.next, nil
 			}

@@ -14,7 +14,8 @@ func stamped(r *rand.Rand, t testing.TB, count int, at func(w *write) int64) (wr
 	table := modelTable(t)
 	for range count {
 		w := randomWrite(r, table)
-		switch ts := at(&w); {
+		ts := at(&w)
+		switch {
 		case w.deletion != nil:
 			w.deletion.Timestamp = ts
 		case w.liveness != nil:

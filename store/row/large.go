@@ -60,7 +60,8 @@ func (c *Command) CoverRow(heldBytes, rowBytes int) error {
 func ContentBytes(cells []Cell, mask []bool) (n int) {
 	for i := range cells {
 		c := &cells[i]
-		if n += len(c.Path); wanted(mask, int(c.Column)) {
+		n += len(c.Path)
+		if wanted(mask, int(c.Column)) {
 			n += len(c.Value)
 		}
 	}

@@ -139,7 +139,8 @@ func (m *predicateFilter) next() (*Unfiltered, error) {
 			if !m.rows {
 				return u, nil
 			}
-			if m.open = u.Marker.After; m.c.Filter.Reversed {
+			m.open = u.Marker.After
+			if m.c.Filter.Reversed {
 				m.open = u.Marker.Before
 			}
 			m.tombstones++

@@ -130,7 +130,8 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		unchanged := len(m.consumed) == 1 && active.IsLive() && !m.normalize
 		if unchanged && (m.diff == nil || first.Row.Pieces == nil) { // see RepairDiff.diffPieces
 			if m.diff != nil {
-				if m.diff.row(m, first.Row, first.Row); m.diff.err != nil {
+				m.diff.row(m, first.Row, first.Row)
+				if m.diff.err != nil {
 					return nil, m.diff.err
 				}
 			}
@@ -142,7 +143,8 @@ func (m *Merger) Next() (*Unfiltered, error) {
 		}
 		r := m.rows.Merge(m.group, active)
 		if m.diff != nil {
-			if m.diff.row(m, first.Row, r); m.diff.err != nil {
+			m.diff.row(m, first.Row, r)
+			if m.diff.err != nil {
 				return nil, m.diff.err
 			}
 		}
@@ -190,7 +192,8 @@ func (m *Merger) applyMarkers() bool {
 	for _, i := range m.consumed {
 		in := &m.inputs[i]
 		mk := in.u.Marker
-		if in.open = mk.After; m.reversed {
+		in.open = mk.After
+		if m.reversed {
 			in.open = mk.Before
 		}
 		if bytes.Compare(mk.Bound.Values, at.Bound.Values) < 0 {

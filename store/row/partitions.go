@@ -78,7 +78,8 @@ func (m *partitionsMerger) Next() (Partition, error) {
 			return nil, err
 		}
 		m.consumed = m.consumed[:len(m.consumed)-1]
-		if m.current[i] = p; p != nil {
+		m.current[i] = p
+		if p != nil {
 			m.keys[i] = p.Key()
 			m.heap = pushHeap(m.heap, i, m.less)
 		}

@@ -46,7 +46,8 @@ func (r *Row) EachPiece(visit func(cells []Cell) error) error {
 // setPieces gives the row its Pieces, unless it would then have no content at all. It reads them only if the row has
 // neither a marker nor deletions. An error is left for the row's reader to find.
 func (r *Row) setPieces(p Pieces) {
-	if r.Pieces = nil; r.isEmpty() {
+	r.Pieces = nil
+	if r.isEmpty() {
 		p.Rewind()
 		if cells, err := p.Next(); len(cells) == 0 && err == nil {
 			return
@@ -114,7 +115,8 @@ type cellCursor struct {
 }
 
 func (c *cellCursor) rewind() {
-	if c.cells, c.more = c.row.Cells, c.row.Pieces != nil; c.more {
+	c.cells, c.more = c.row.Cells, c.row.Pieces != nil
+	if c.more {
 		c.row.Pieces.Rewind()
 	}
 }
@@ -200,7 +202,8 @@ func (p *mergedPieces) Next() ([]Cell, error) {
 		}
 		m := &p.cells
 		m.out.Cells, m.contexts = m.out.Cells[:0], m.contexts[:0]
-		if m.mergeCells(p.group, p.active); len(m.out.Cells) > 0 {
+		m.mergeCells(p.group, p.active)
+		if len(m.out.Cells) > 0 {
 			return m.out.Cells, nil
 		}
 	}

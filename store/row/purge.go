@@ -144,7 +144,8 @@ func (x *Purger) row(r *Row, buf *purgedRow) *Row {
 		}
 	}
 	buf.cells = x.appendCells(buf.cells[:0], r.Static, r.Cells)
-	if buf.out.Complex, buf.out.Cells = buf.complex, buf.cells; r.Pieces != nil {
+	buf.out.Complex, buf.out.Cells = buf.complex, buf.cells
+	if r.Pieces != nil {
 		buf.out.setPieces(&purgedPieces{Pieces: r.Pieces, x: x, static: r.Static})
 	}
 	if buf.out.isEmpty() {

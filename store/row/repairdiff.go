@@ -206,7 +206,8 @@ func (l *RepairDiff) diffPieces(merged *Row) error {
 				own.Cells = CellsAfter(version.Cells, last)
 			}
 			before := s.rows
-			if l.diff(s, piece, &own); counted[i] {
+			l.diff(s, piece, &own)
+			if counted[i] {
 				s.rows = before
 			}
 			counted[i] = counted[i] || s.rows > before
@@ -284,7 +285,8 @@ func (l *RepairDiff) applyMarkers(m *Merger, at *Marker, now Deletion) {
 			continue
 		}
 		l.close(s, m.reversed, at)
-		if s.need = need; !need.IsLive() {
+		s.need = need
+		if !need.IsLive() {
 			l.missingOpen++
 			if s.known = at.Size != NoSize; s.known {
 				s.start = Marker{

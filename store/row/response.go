@@ -183,7 +183,8 @@ func (a *Response) plan() {
 		}
 	}
 	a.singleRow = false
-	if n := len(t.Clustering); a.simpleColumns && len(f.Slices) == 1 {
+	if a.simpleColumns && len(f.Slices) == 1 {
+		n := len(t.Clustering)
 		s := &f.Slices[0]
 		a.singleRow = n == 0 || s.StartSize == n && s.EndSize == n && bytes.Equal(s.StartValues, s.EndValues)
 	}
@@ -383,7 +384,8 @@ func (a *Response) emit(u *Unfiltered, hashFrom int) bool {
 		a.enterSlice()
 	}
 	if m := u.Marker; m != nil {
-		if a.open = m.After; reversed {
+		a.open = m.After
+		if reversed {
 			a.open = m.Before
 		}
 		if inside {

@@ -21,7 +21,8 @@ type undeclaredGuard struct {
 
 // reset starts a partition, whose static row may be nil.
 func (g *undeclaredGuard) reset(x *Purger, static *Row) {
-	if g.columns = g.columns[:0]; static == nil || x.Table.Compact != schema.Sparse {
+	g.columns = g.columns[:0]
+	if static == nil || x.Table.Compact != schema.Sparse {
 		return
 	}
 	g.names, g.open, g.ahead = nil, Live(), nil
@@ -58,7 +59,8 @@ func (g *undeclaredGuard) keeps(r *Row) bool {
 // next reads the partition in either direction. Within a range tombstone that is being purged, it adds a row deletion
 // for each of the names.
 func (g *undeclaredGuard) next(x *Purger) (u *Unfiltered, err error) {
-	if u, g.ahead = g.ahead, nil; u == nil {
+	u, g.ahead = g.ahead, nil
+	if u == nil {
 		if u, err = x.p.Next(); u == nil || err != nil {
 			return nil, err
 		}

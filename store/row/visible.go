@@ -301,7 +301,8 @@ func (v *View) visiblePieces(r *Row, buf *visibleRow, selected []bool) *Row {
 	} else if v.c.Table.NeedsMarkers() {
 		return nil
 	}
-	if buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.c.Now}); buf.out.isEmpty() {
+	buf.out.setPieces(&livePieces{Pieces: r.Pieces, now: v.c.Now})
+	if buf.out.isEmpty() {
 		return nil
 	}
 	return &buf.out

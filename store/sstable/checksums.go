@@ -246,7 +246,8 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 		return span{at - n, at}
 	}
 	next := func(n int64) *decoder { // reads the next n bytes into d
-		if from := skip(n).from; d.err == nil {
+		from := skip(n).from
+		if d.err == nil {
 			d.all, d.at = make([]byte, n), 0
 			if got, err := r.ReadAt(d.all, from); got < len(d.all) {
 				d.err = &readError{string(Checksums), from, err}
@@ -275,10 +276,13 @@ func scanChecksums(r io.ReaderAt, size int64, paged *checksumsFile) (checksums, 
 		if paged != nil && (of == Data || of == Index) {
 			s.file, s.at = paged, skip(4*s.blocks()).from
 			paged.size = at
-		} else if next(4 * s.blocks()); d.err == nil {
-			s.sums = make([]uint32, s.blocks())
-			for i := range s.sums {
-				s.sums[i] = d.u32()
+		} else {
+			next(4 * s.blocks())
+			if d.err == nil {
+				s.sums = make([]uint32, s.blocks())
+				for i := range s.sums {
+					s.sums[i] = d.u32()
+				}
 			}
 		}
 		c[of] = s

@@ -202,7 +202,8 @@ func (w *dataWriter) padUncompressed(chunk []byte) []byte {
 }
 
 func (w *dataWriter) finish() (blockSums, error) {
-	if w.flushChunks(); len(w.pending) > 0 {
+	w.flushChunks()
+	if len(w.pending) > 0 {
 		w.writeChunk(w.codec, w.pending)
 	}
 	w.info.dataBytes = w.size()

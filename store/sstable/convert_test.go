@@ -128,7 +128,8 @@ func TestConvertGoldenTables(t *testing.T) {
 				var texts [2][]byte
 				for i, from := range []*Table{native, tab} {
 					p, err := from.Get(key, allRows(), ReadOptions{})
-					if w.must(err); p != nil {
+					w.must(err)
+					if p != nil {
 						texts[i], err = rowtest.Print(nil, w.table, p)
 						w.must(errors.Join(err, p.Close()))
 					}
@@ -157,7 +158,8 @@ func TestConvertRejectsCorruption(t *testing.T) {
 				}
 			}
 			b := w.read(d, Data)
-			if b[len(b)-3] ^= 1; keep == "" {
+			b[len(b)-3] ^= 1
+			if keep == "" {
 				b = b[:len(b)/2]
 			}
 			w.must(vfs.WriteFile(w.fs, path(dir, d, Data), b))

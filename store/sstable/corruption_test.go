@@ -78,8 +78,11 @@ func TestBitFlips(t *testing.T) {
 					damage(w, filepath.Join(dir, name), r, func(at int) {
 						if err := everything(w, d, ks, want); err == nil {
 							harmless[c]++
-						} else if noticed[c]++; !errors.Is(err, ErrCorrupt) && c != Checksums {
-							t.Fatalf("%s at %d: an error that does not say so: %v", name, at, err)
+						} else {
+							noticed[c]++
+							if !errors.Is(err, ErrCorrupt) && c != Checksums {
+								t.Fatalf("%s at %d: an error that does not say so: %v", name, at, err)
+							}
 						}
 					})
 				}

@@ -37,8 +37,11 @@ func Cut(tables []*Table, p token.Partitioner, ranges []token.Range, bytes int64
 			}
 			if size = EstimateBytes(tables, token.Range{Left: r.Left, Right: mid}); size < bytes {
 				search.Left = mid
-			} else if search.Right = mid; size <= bytes+slack {
-				break
+			} else {
+				search.Right = mid
+				if size <= bytes+slack {
+					break
+				}
 			}
 		}
 		return search.Right

@@ -160,7 +160,8 @@ func (w *ExcerptWriter) beginWhole(d *decoder) error {
 		}
 		w.files = append(w.files, incomingFile{c, size})
 	}
-	if d.end(); d.err != nil {
+	d.end()
+	if d.err != nil {
 		return d.err
 	}
 	if w.o.Txn != nil {
@@ -256,7 +257,8 @@ func (w *ExcerptWriter) beginBlocks(d *decoder) error {
 	stats, packing := d.block32(), d.block32()
 	w.block = int(d.u32())
 	w.o.Keys, w.left = d.i64(), d.i64()
-	if d.end(); d.err != nil {
+	d.end()
+	if d.err != nil {
 		return d.err
 	}
 	l, err := w.set.Version.layout()
@@ -392,7 +394,8 @@ func (w *ExcerptWriter) consumeBlock(stored []byte) error {
 // stored is copied without recompression.
 func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
 	to, before := w.w.data, w.dense
-	if w.dense = false; reusable && len(to.pending) == 0 {
+	w.dense = false
+	if reusable && len(to.pending) == 0 {
 		to.appendStored(stored, len(data))
 		return
 	}
@@ -404,7 +407,8 @@ func (w *ExcerptWriter) writeBlock(stored, data []byte, reusable bool) {
 		w.recut.Next(stored[:size])
 		w.recut.Tail, w.dense = len(to.pending), true
 	}
-	if to.pending = append(to.pending, data...); before && w.dense {
+	to.pending = append(to.pending, data...)
+	if before && w.dense {
 		to.flushChunksWith(&w.recut)
 	} else {
 		to.flushChunks()

@@ -76,13 +76,17 @@ func (p *partition) takeLarge(reader **largeRow, d *rowDecoder, h *head) (*row.U
 	d.row.Complex = append(d.row.Complex, l.d.row.Complex...)
 	if l.column == len(l.columns) {
 		d.row.Cells = append(d.row.Cells, cells...)
-	} else if d.row.Pieces = l; l.hasUnreadDeletions() {
-		if err := l.skipToLastDeletion(); err != nil {
-			return nil, err
+	} else {
+		d.row.Pieces = l
+		if l.hasUnreadDeletions() {
+			if err := l.skipToLastDeletion(); err != nil {
+				return nil, err
+			}
+			d.row.Complex = append(d.row.Complex[:0], l.d.row.Complex...)
 		}
-		d.row.Complex = append(d.row.Complex[:0], l.d.row.Complex...)
 	}
-	if d.u = (row.Unfiltered{Row: &d.row}); isEmpty(&d.row) {
+	d.u = (row.Unfiltered{Row: &d.row})
+	if isEmpty(&d.row) {
 		return nil, nil
 	}
 	return &d.u, nil
@@ -149,7 +153,8 @@ func (l *largeRow) Next() ([]row.Cell, error) {
 	if l.err == nil && !l.again {
 		l.err = l.readPiece()
 	}
-	if l.again = false; l.err != nil {
+	l.again = false
+	if l.err != nil {
 		return nil, l.err
 	}
 	return l.d.row.Cells, nil
@@ -262,7 +267,8 @@ func (l *largeRow) copyCell(f *fileColumn, withValue bool) ([]byte, error) {
 		c.uvint()
 	}
 	if flags&(cellDeleted|cellExpiring) != 0 && flags&cellRowTTL == 0 {
-		if c.uvint(); flags&cellExpiring != 0 {
+		c.uvint()
+		if flags&cellExpiring != 0 {
 			c.uvint()
 		}
 	}
@@ -432,7 +438,8 @@ func (w *Writer) encodePieces(r *row.Row, starts [][]byte) error {
 	err := r.EachPiece(func(cells []row.Cell) (err error) {
 		for i := range cells {
 			c := &cells[i]
-			if startColumns(int(c.Column) + 1); int(c.Column) < started-1 {
+			startColumns(int(c.Column) + 1)
+			if int(c.Column) < started-1 {
 				return fmt.Errorf("cells out of order at column %d", c.Column)
 			}
 			if w.data.pending, err = w.rows.appendCell(w.data.pending, &columns[c.Column], c, &r.Liveness); err != nil {

@@ -138,7 +138,8 @@ func (p *tidyPartition) hold(dst, r *row.Row) *row.Row {
 	head.Pieces = nil
 	p.arena.Row(dst, &head)
 	p.heldBytes += dst.Size() + (1+len(dst.Cells))*row.CellBytes
-	if dst.Pieces = r.Pieces; r.Pieces != nil {
+	dst.Pieces = r.Pieces
+	if r.Pieces != nil {
 		p.heldBytes += r.Pieces.(*largeRow).detach()
 	}
 	p.parts = append(p.parts, dst)

@@ -316,7 +316,8 @@ func (m *Meta) decodeStats(b []byte, l layout) error {
 	m.MinTTL, m.MaxTTL = d.i32(), d.i32()
 	m.CompressionRatio = d.float()
 	d.u32() // maximum number of bins
-	if n := d.u32(); l.longDeletionTime {
+	n := d.u32()
+	if l.longDeletionTime {
 		for range d.count(uint64(n), 12) {
 			m.DropTimes = append(m.DropTimes, DropTime{d.i64(), int64(d.i32())})
 		}

@@ -92,7 +92,8 @@ func (t loader) open() error {
 
 // openRows opens the components needed for a sequential scan. The SSTable is foreign if no checksums are loaded.
 func (t loader) openRows() (err error) {
-	if v := t.o.Descriptor.Version; t.o.ReadOnly {
+	v := t.o.Descriptor.Version
+	if t.o.ReadOnly {
 		t.layout, err = v.readOnlyLayout()
 	} else {
 		t.layout, err = v.layout()
@@ -276,7 +277,8 @@ func (t loader) openLookup(c Component, content []byte) (found bool, err error) 
 // rebuildLookup returns new contents for the filter, the summary or both, from one pass over Index.
 func (t loader) rebuildLookup(wanted []Component) (map[Component][]byte, error) {
 	var keys filterBuilder
-	if chance := t.meta.FilterChance; slices.Contains(wanted, Filter) {
+	if slices.Contains(wanted, Filter) {
+		chance := t.meta.FilterChance
 		keys.f = newFilter(min(t.meta.Partitions(), t.o.Limits.filterKeys(chance)), chance)
 	}
 	s, n, interval := &summaryBuilder{}, int64(0), intervalOf(t.o.Table)

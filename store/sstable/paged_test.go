@@ -79,7 +79,8 @@ func keyOf(i int) row.Key {
 func countFound(tab *Table, keys []row.Key) (n int, err error) {
 	for _, k := range keys {
 		p, getErr := tab.Get(k, allRows(), ReadOptions{})
-		if err = cmp.Or(err, getErr); p != nil {
+		err = cmp.Or(err, getErr)
+		if p != nil {
 			n++
 			err = cmp.Or(err, p.Close())
 		}

@@ -104,11 +104,13 @@ func (m *segmentBuilder) read(t *Table, at int) error {
 func (m *segmentBuilder) addNext(t *Table, from int64, c *byteCursor) error {
 	var key []byte
 	start := from + int64(c.at)
-	if n := c.take(2); !c.bad {
+	n := c.take(2)
+	if !c.bad {
 		key = c.take(uint64(n[0])<<8 | uint64(n[1]))
 	}
 	pos, size := c.uvint(), c.uvint()
-	if c.take(size); c.bad || pos >= uint64(t.data.size) {
+	c.take(size)
+	if c.bad || pos >= uint64(t.data.size) {
 		return t.index.corrupt(from+int64(c.at), errEntry)
 	}
 	return m.add(t, start, key, int64(pos), size > 0)
@@ -166,7 +168,8 @@ func rangesFrom(ranges []token.Range, prefix uint64) []token.Range {
 // appendEntryStarts appends the offset of each Index entry in b. It returns nil if b does not end at an entry boundary.
 func appendEntryStarts(dst []int32, b []byte) []int32 {
 	for at := 0; at != len(b); {
-		if dst = append(dst, int32(at)); at+2 > len(b) {
+		dst = append(dst, int32(at))
+		if at+2 > len(b) {
 			return nil
 		}
 		if at += 2 + int(binary.BigEndian.Uint16(b[at:])); at >= len(b) {
@@ -181,7 +184,8 @@ func appendEntryStarts(dst []int32, b []byte) []int32 {
 			continue
 		}
 		c := byteCursor{b: b, at: at}
-		if c.take(c.uvint()); c.bad {
+		c.take(c.uvint())
+		if c.bad {
 			return nil
 		}
 		at = c.at
@@ -271,7 +275,8 @@ func (t *Table) find(p *partition, at int, want pointLookup) (bool, error) {
 		// The segment holds no keys, so openAt compares the key with the one in Data. A mismatch means that another key
 		// has the same token prefix or, more rarely, that the SSTable is corrupt. Searching Index.db tells which.
 		err = p.openAt(want.view, &e, want.key.Prefix, want.filter)
-		if p.guessed = false; !errors.Is(err, errKey) {
+		p.guessed = false
+		if !errors.Is(err, errKey) {
 			return err == nil, err
 		}
 	}

@@ -242,7 +242,8 @@ func finishTransaction(t *testing.T, c *peer.Cassandra, tableDir string, commit 
 	n := 0
 	for _, f := range files {
 		d, _, ok := ParseFile(filepath.Base(f))
-		if n++; (ok && d != left) || strings.HasSuffix(f, ".log") {
+		n++
+		if (ok && d != left) || strings.HasSuffix(f, ".log") {
 			t.Fatalf("commit %v: left over: %v\n%s", commit, files, text)
 		}
 	}

@@ -24,7 +24,8 @@ func TestOnlyRunsArePrefetched(t *testing.T) {
 			}
 		}
 	}
-	if load(7, 8, 8, 9, 300, 301, 20, 19, 18, 17, 16); len(log) > 0 {
+	load(7, 8, 8, 9, 300, 301, 20, 19, 18, 17, 16)
+	if len(log) > 0 {
 		t.Fatalf("short and backward reads prefetched %v", log)
 	}
 	for i := int64(100); i*block < size; i++ {

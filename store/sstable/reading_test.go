@@ -317,7 +317,8 @@ func TestRangeReadIO(t *testing.T) {
 	w := newWorld(t, "k int | c int | v text")
 	reads, bytes := map[bool]int{}, map[bool]int64{} // keyed by whether the file is Data
 	w.fs = vfstest.NewFaulty(w.fs, func(op vfstest.Op) vfstest.Fault {
-		if data := strings.HasSuffix(op.Name, "Data.db"); op.Kind == vfstest.OpRead {
+		if op.Kind == vfstest.OpRead {
+			data := strings.HasSuffix(op.Name, "Data.db")
 			reads[data], bytes[data] = reads[data]+1, bytes[data]+op.Size
 		}
 		return vfstest.Fault{}
@@ -348,7 +349,8 @@ func TestRangeReadIO(t *testing.T) {
 			reads[false])
 	}
 	clear(reads)
-	if w.scan(tab, ReadOptions{Sequential: true}); reads[true] > 16 {
+	w.scan(tab, ReadOptions{Sequential: true})
+	if reads[true] > 16 {
 		t.Errorf("%d bytes took %d reads", tab.DataBytes(), reads[true])
 	}
 }

@@ -131,7 +131,8 @@ func (t loader) rebuildIndex() (err error) {
 	if err = t.writeIndex(out); err == nil {
 		t.files.sums[Index], err = out.finish()
 	}
-	if out.close(); err != nil {
+	out.close()
+	if err != nil {
 		return errors.Join(err, t.o.FS.Remove(name+".tmp"))
 	}
 	if err := t.o.FS.Rename(name+".tmp", name); err != nil {

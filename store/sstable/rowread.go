@@ -480,7 +480,8 @@ func (r *rowDecoder) readCell(c *byteCursor, f *fileColumn, keep bool) (err erro
 		out.Flags |= row.CounterCell
 	}
 	if f.complex {
-		if out.PathOrder = out.Path; !f.pathIsOrder {
+		out.PathOrder = out.Path
+		if !f.pathIsOrder {
 			from := len(r.bytes)
 			r.bytes = row.AppendPathOrder(r.bytes, f.column, out.Path)
 			out.PathOrder = r.bytes[from:len(r.bytes):len(r.bytes)]

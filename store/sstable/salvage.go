@@ -96,7 +96,8 @@ func (s *salvage) Next() (row.Partition, error) {
 		err := s.verify(key)
 		if err != nil && s.doubtsIndex && !s.withoutIndex && !s.skipped {
 			// The index entry may be what is corrupt, so try the partition that follows the previous one in Data.
-			if s.entry.dataPos = s.at; s.verify(nil) == nil {
+			s.entry.dataPos = s.at
+			if s.verify(nil) == nil {
 				key, err = nil, nil
 			}
 		}

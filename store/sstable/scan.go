@@ -114,7 +114,8 @@ var errIndexOrder = errors.New("keys out of order")
 func (r *tableRange) Next() (row.Partition, error) {
 	for r.err == nil && !r.done {
 		found, err := r.next()
-		if r.err = err; err == nil && found {
+		r.err = err
+		if err == nil && found {
 			return r.p, nil
 		}
 	}

@@ -58,7 +58,8 @@ func (t loader) openSummary(file *blockFile) (*summary, error) {
 	}
 	d = file.decoderAt(file.size-keyBytes, keyBytes)
 	s.first, s.last = d.block32(), d.block32()
-	if d.end(); d.err != nil {
+	d.end()
+	if d.err != nil {
 		return nil, file.invalid(file.size-keyBytes, d.err)
 	}
 	s.pages = make([]summaryPage, (s.count+pageSamples-1)/pageSamples)
@@ -149,7 +150,8 @@ func (s *summary) read(page int, nonBlocking bool, fn func(cache.Words)) error {
 	if err := s.decode(page, h.Bytes()); err != nil {
 		return err
 	}
-	if h = s.file.cache.Insert(k, h); s.file.resident != nil {
+	h = s.file.cache.Insert(k, h)
+	if s.file.resident != nil {
 		p.cached.Keep(h.Bytes())
 	}
 	h.Link(&p.cached)

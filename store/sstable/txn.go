@@ -409,7 +409,8 @@ func completeLog(fs vfs.FS, name string, text []byte, overwrite bool) error {
 	if err == nil {
 		err = f.Sync()
 	}
-	if closeErr := f.Close(); err == nil {
+	closeErr := f.Close()
+	if err == nil {
 		err = closeErr
 	}
 	return err

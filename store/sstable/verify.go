@@ -144,7 +144,8 @@ func (t *Table) readCRC() (blockSums, error) {
 	for range (len(b) - d.at) / 4 {
 		s.sums = append(s.sums, d.u32())
 	}
-	if d.end(); d.err != nil || int64(len(s.sums)) < s.blocks() {
+	d.end()
+	if d.err != nil || int64(len(s.sums)) < s.blocks() {
 		return s, t.files.corrupt(CRC, int64(len(b)), errShort)
 	}
 	return s, nil

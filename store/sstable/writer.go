@@ -429,7 +429,8 @@ func Write(o WriterOptions, ps row.Partitions) (meta *Meta, err error) {
 		p, err := ps.Next()
 		if err == nil && p != nil {
 			err = w.Append(p)
-			if cerr := p.Close(); err == nil {
+			cerr := p.Close()
+			if err == nil {
 				err = cerr
 			}
 		}

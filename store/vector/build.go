@@ -160,7 +160,8 @@ func (b *Builder) encode(centroids [][]byte) {
 			}
 			list, nearest, farthest = append(list, m.code...), min(nearest, m.radius), max(farthest, m.radius)
 		}
-		if lists = append(lists, list); len(pages) == 0 || len(pages[len(pages)-1]) >= pageBytes {
+		lists = append(lists, list)
+		if len(pages) == 0 || len(pages[len(pages)-1]) >= pageBytes {
 			pages = append(pages, nil)
 		}
 		page := &pages[len(pages)-1]

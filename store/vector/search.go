@@ -108,7 +108,8 @@ func (s *Search) Add(blocks Blocks) error {
 	if _, err := binary.Decode(b, binary.LittleEndian, &g.header); err != nil {
 		return fmt.Errorf("vector: read segment header: %w", err)
 	}
-	if s.segments = append(s.segments, g); g.TagMax < s.TagMin || g.TagMin > s.TagMax {
+	s.segments = append(s.segments, g)
+	if g.TagMax < s.TagMin || g.TagMin > s.TagMax {
 		return nil
 	}
 	stretch(s.stretched, s.point, s.stretchFor(&g.header))
@@ -158,7 +159,8 @@ func (s *Search) rounding(g *segment) float32 {
 
 // bound converts a lower bound on a squared distance to an upper bound on the score.
 func (s *Search) bound(g *segment, distance float32) (score float32) {
-	switch distance = max(distance, 0); s.similarity {
+	distance = max(distance, 0)
+	switch s.similarity {
 	case Cosine:
 		score = 1 - distance/4
 	case Euclidean:

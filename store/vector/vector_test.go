@@ -97,7 +97,8 @@ func (g *built) search(to []byte, n, from, upTo int) (found []result, err error)
 			return found, err
 		}
 		found = append(found, result{g.added[c.Block], c.Score})
-		if slices.SortFunc(found, byScore); len(found) >= n {
+		slices.SortFunc(found, byScore)
+		if len(found) >= n {
 			found, floor = found[:n], found[n-1].score
 		}
 	}

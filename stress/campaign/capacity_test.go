@@ -97,7 +97,8 @@ func TestCapacity(t *testing.T) {
 			}
 		})
 	}
-	if t.Logf("%d of %d intervals held %.0f a second", held, seeds, truth); held < seeds*9/10 {
+	t.Logf("%d of %d intervals held %.0f a second", held, seeds, truth)
+	if held < seeds*9/10 {
 		t.Errorf("the interval held the truth %d times of %d", held, seeds)
 	}
 }

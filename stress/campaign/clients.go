@@ -69,7 +69,8 @@ func (w *worker) send(message any) { _ = w.orders.Encode(message) }
 // receive returns the next reply, which is due within the given time.
 func (w *worker) receive(due time.Duration) (r reply, err error) {
 	timer := time.AfterFunc(due+silenceMax, func() { _ = w.conn.Close() })
-	if err = w.replies.Decode(&r); !timer.Stop() {
+	err = w.replies.Decode(&r)
+	if !timer.Stop() {
 		err = errors.New("it stopped reporting")
 	}
 	switch {
@@ -184,7 +185,8 @@ func (c *Campaign) collect(cfg *stress.Config, stop func()) ([]*stress.Result, e
 		if len(round) == 0 {
 			return results, nil
 		}
-		if merged = merged.Next(round); cfg.Progress != nil && cfg.Interval > 0 {
+		merged = merged.Next(round)
+		if cfg.Progress != nil && cfg.Interval > 0 {
 			cfg.Progress(merged)
 		}
 		if cfg.StopOnError && merged.Errors > 0 {

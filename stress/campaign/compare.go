@@ -191,7 +191,8 @@ func Interleaved(
 	}
 	lines[0].Own.HTML, lines[0].Own.JSON, lines[0].Own.CSV = own.HTML, own.JSON, own.CSV
 	both.runs = runs[:]
-	if both.reports(); len(both.unwritten) > 0 {
+	both.reports()
+	if len(both.unwritten) > 0 {
 		return runs, errors.Join(both.unwritten...)
 	}
 	err = alternate(ctx, cs, runs, rounds)

@@ -66,7 +66,8 @@ func (d *duringCommand) end(s *report.Series) error {
 	case <-d.done:
 	default:
 		d.stop()
-		if <-d.done; d.err != nil && d.mark.Text != "" {
+		<-d.done
+		if d.err != nil && d.mark.Text != "" {
 			d.err = errors.New("the command was still running when the load ended")
 		}
 	}

@@ -82,7 +82,8 @@ func processorTime(read func(string) ([]byte, error)) (busy, all float64) {
 		if err != nil {
 			return 0, 0
 		}
-		if all += v; i != 3 && i != 4 {
+		all += v
+		if i != 3 && i != 4 {
 			busy += v
 		}
 	}

@@ -116,7 +116,8 @@ func (c *Campaign) accept(ctx context.Context, a *assignment) (err error) {
 		return err
 	}
 	c.Nodes, c.Mode, c.Errors, c.Scratch, c.Population.Share = a.Nodes, a.Mode, a.Errors, a.Scratch, a.Share
-	if c.env.Err = io.Discard; a.Driver != "gocql" {
+	c.env.Err = io.Discard
+	if a.Driver != "gocql" {
 		c.env.Driver = nil
 	}
 	if err := c.readProfiles(); err != nil {

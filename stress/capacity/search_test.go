@@ -140,7 +140,8 @@ func TestSteadyRate(t *testing.T) {
 			if rate < 10_000*(0.95-2.5*noise) || rate > s.Estimate().Low {
 				t.Errorf("noise of %g: a steady run at %.0f, %+v", noise, rate, s.Estimate())
 			}
-			if s.RecordUnsteady(rate); s.Steady() > rate*stepDown {
+			s.RecordUnsteady(rate)
+			if s.Steady() > rate*stepDown {
 				t.Errorf("after %.0f a second failed, %.0f are tried", rate, s.Steady())
 			}
 		}

@@ -44,8 +44,9 @@ func pairs(shift float64, count int, seed uint64) (found int) {
 // differences of 5% are detected.
 func TestErrorRates(t *testing.T) {
 	equal, shifted := pairs(0, 200, 1), pairs(0.05, 100, 2)
-	if t.Logf("reported as different: %d of 200 equal pairs, %d of 100 that differ by 5 %%", equal,
-		shifted); equal > 17 ||
+	t.Logf("reported as different: %d of 200 equal pairs, %d of 100 that differ by 5 %%", equal,
+		shifted)
+	if equal > 17 ||
 		shifted < 90 {
 		t.Error("at most 17 and at least 90 should be")
 	}

@@ -82,7 +82,8 @@ func (c *checker) compare(n int) error {
 	}
 	current := c.rows.Revision
 	for range min(current, staleRevisionsMax) {
-		if c.rows.Revision--; c.difference(n) == nil {
+		c.rows.Revision--
+		if c.difference(n) == nil {
 			wrong.Kind, wrong.Text = stress.Stale, fmt.Sprintf("%s (revision %d)", wrong.Text, c.rows.Revision)
 			break
 		}

@@ -177,7 +177,8 @@ func (a *queryAction) begin() *proto.Request {
 	if a.check != nil {
 		a.check.rows.Partition(seed)
 	}
-	if a.row = a.o.step.Row; a.load.opt.Script == nil {
+	a.row = a.o.step.Row
+	if a.load.opt.Script == nil {
 		a.row = a.o.random.IntN(count)
 	}
 	a.generate(a.row)
@@ -199,7 +200,8 @@ func (a *queryAction) begin() *proto.Request {
 
 // bind sets a.values, for a partition of count rows. Only values of different rows have to be copied.
 func (a *queryAction) bind(count int) {
-	if a.values = a.values[:0]; a.query.SameRow {
+	a.values = a.values[:0]
+	if a.query.SameRow {
 		for _, at := range a.indexes {
 			a.values = append(a.values, proto.Value{Bytes: a.cells[at]})
 		}

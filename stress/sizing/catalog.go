@@ -69,7 +69,8 @@ func ParseCatalog(data []byte) (*Catalog, error) {
 	var machines, volume yaml.Node
 	err = decode(root, "source machines", fields{"source": &c.Source, "currency": &c.Currency, "machines": &machines,
 		"volume": &volume, "cross_zone_per_gib": &c.CrossZonePrice, "backup_per_gib_month": &c.BackupPrice})
-	if v := &c.Volume; err == nil && !volume.IsNull() {
+	v := &c.Volume
+	if err == nil && !volume.IsNull() {
 		err = decode(volume, "name max_gib max_iops max_mibps", fields{"name": &v.Name,
 			"max_gib": &v.Max.GiB, "max_iops": &v.Max.IOPS, "max_mibps": &v.Max.MiBps,
 			"included_iops": &v.Included.IOPS, "included_mibps": &v.Included.MiBps,

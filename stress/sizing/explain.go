@@ -158,7 +158,8 @@ func (n *node) arithmetic() (all []Figure) {
 	addFailure("Zone down", ZoneFailure)
 	add("Replace a node", "%v ÷ %v MiB/s of streaming = %v", size(n.bytes), n.streamBytesPerSec/mib,
 		duration(n.replaceSeconds()))
-	if c := n.cost(); n.catalog.priced() {
+	c := n.cost()
+	if n.catalog.priced() {
 		add("Monthly cost", "%v machines + %v volumes + %v for %v across zones + %v for %v of backups = %v %v",
 			c.Machines, c.Volumes, c.CrossZone, size(n.crossZoneBytes()), c.Backups, size(n.backupBytes()), c.Total,
 			n.catalog.Currency)

@@ -117,7 +117,8 @@ func Assess(o *Observation, need *Need) (all []*Assessment, err error) {
 	}
 	for _, name := range slices.Sorted(maps.Keys(datacenters)) {
 		a := &Assessment{Datacenter: name, Nodes: len(datacenters[name])}
-		if a.measure(datacenters[name], need); len(a.Resources) == 0 {
+		a.measure(datacenters[name], need)
+		if len(a.Resources) == 0 {
 			return nil, fmt.Errorf("no node of %s has a minute of history; try again later. %s", name,
 				strings.Join(a.Notes, " "))
 		}
@@ -194,7 +195,8 @@ func (a *Assessment) checkZones(o *Observation) {
 			if at.Datacenter != a.Datacenter {
 				continue
 			}
-			if replicas++; !down[at.HostID] {
+			replicas++
+			if !down[at.HostID] {
 				racks[at.Rack]++
 				up, largest = up+1, max(largest, racks[at.Rack])
 			}
@@ -241,7 +243,8 @@ func (a *Assessment) advise(horizon time.Duration) {
 	if a.AddPerZone > 0 && speed <= 1 {
 		a.Advice += ", or grow the disks by " + percent(space-1)
 	}
-	if a.Advice = sentence("For the next %v days, %v.", days(horizon), a.Advice); !known {
+	a.Advice = sentence("For the next %v days, %v.", days(horizon), a.Advice)
+	if !known {
 		a.Advice += " This ignores growth that is still unknown: disks need some hours of history, and traffic 14 days."
 	}
 }

@@ -134,7 +134,8 @@ func (n *node) predictDisk() (iops, throughput Resource) {
 	iops = Resource{Name: DiskIOPS, Unit: "IOPS", Demand: reads + sequential/sequentialIOBytes, risk: risk}
 	throughput = Resource{Name: DiskThroughput, Unit: "MiB/s", Demand: (reads*diskReadBytes + sequential) / mib,
 		risk: risk * diskReadBytes / mib}
-	if n.disk = n.machine.Disk; !n.machine.hasLocalDisk() {
+	n.disk = n.machine.Disk
+	if !n.machine.hasLocalDisk() {
 		n.disk = n.catalog.Volume.provision(Disk{n.requiredGiB(), n.required(iops) + n.syncs, n.required(throughput)})
 	}
 	iops.Capacity = min(n.disk.IOPS, n.machine.Disk.IOPS) - n.syncs
@@ -349,7 +350,8 @@ func (n *node) cost() Cost {
 		CrossZone: n.crossZoneBytes() / gib * n.catalog.CrossZonePrice,
 		Backups:   n.backupBytes() / gib * n.catalog.BackupPrice,
 	}
-	if v := &n.catalog.Volume; !n.machine.hasLocalDisk() {
+	if !n.machine.hasLocalDisk() {
+		v := &n.catalog.Volume
 		c.Volumes = n.nodes * (n.disk.GiB*v.Price.GiB + max(n.disk.IOPS-v.Included.IOPS, 0)*v.Price.IOPS +
 			max(n.disk.MiBps-v.Included.MiBps, 0)*v.Price.MiBps)
 	}

@@ -120,7 +120,8 @@ func (n *node) answer() Answer {
 	if !n.machine.hasLocalDisk() {
 		a.Volume = n.catalog.Volume.Name
 	}
-	if cost := n.cost(); n.catalog.priced() {
+	cost := n.cost()
+	if n.catalog.priced() {
 		a.Cost = &cost
 	}
 	for i, bias := range []float64{-1, 1} {

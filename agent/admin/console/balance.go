@@ -108,7 +108,8 @@ func (c *Console) load(ctx context.Context, by string) *ringLoad {
 	}
 	l := &ringLoad{goal: balance.Goal{By: by}}
 	l.Err = l.measure(ctx, c.opt.Node)
-	if l.At = c.opt.Now(); ctx.Err() == nil {
+	l.At = c.opt.Now()
+	if ctx.Err() == nil {
 		c.loads[key] = l
 	}
 	return l
@@ -177,7 +178,8 @@ func (c *Console) balance(ctx context.Context, r *http.Request, out *content) er
 		return err
 	}
 	if p.Load = c.load(ctx, p.By); p.Load.Shares != nil {
-		if p.Rings = rings(cluster, p.Load); p.Run.State.Over() {
+		p.Rings = rings(cluster, p.Load)
+		if p.Run.State.Over() {
 			p.Plan = c.plan(ctx, p.Load)
 		}
 	}

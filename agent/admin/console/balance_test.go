@@ -102,7 +102,8 @@ func TestViewersShareOnePlan(t *testing.T) {
 	if plansAfter(time.Minute) || !plansAfter(2*time.Minute) {
 		t.Error("a new goal must be planned for after a rest")
 	}
-	if s.run.State = report.BalanceRunning; plansAfter(time.Hour) {
+	s.run.State = report.BalanceRunning
+	if plansAfter(time.Hour) {
 		t.Error("planned during a run")
 	}
 }

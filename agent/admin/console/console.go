@@ -189,7 +189,8 @@ func (c *Console) page(name string, fill func(context.Context, *http.Request, *c
 			what.Role, what.LogOut = caller.Name, caller.Via == operation.ViaConsole
 		}
 		q.Del("span")
-		if what.Path = r.URL.Path + "?"; len(q) > 0 {
+		what.Path = r.URL.Path + "?"
+		if len(q) > 0 {
 			what.Path += q.Encode() + "&"
 		}
 		name, code := name, http.StatusOK

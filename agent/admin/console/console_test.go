@@ -259,7 +259,8 @@ func TestOverviewIsCached(t *testing.T) {
 	asked := 0
 	node := cluster()
 	for i := range node {
-		if run := node[i].Run; node[i].Name == operation.Ring.Name || node[i].Name == operation.Doctor.Name {
+		if node[i].Name == operation.Ring.Name || node[i].Name == operation.Doctor.Name {
+			run := node[i].Run
 			node[i].Run = func(ctx context.Context, q any) (any, error) { asked++; return run(ctx, q) }
 		}
 	}

@@ -135,7 +135,8 @@ func TestSessionsEnd(t *testing.T) {
 			if !s.works(cookie) || s.works(cookie+"x") || s.login("app") != "" {
 				t.Fatal("the login lets the wrong callers in")
 			}
-			if end(s, cookie); s.works(cookie) {
+			end(s, cookie)
+			if s.works(cookie) {
 				t.Error("the session goes on")
 			}
 		})

@@ -56,7 +56,8 @@ func TestGrowth(t *testing.T) {
 		t.Errorf("%d samples are kept", n)
 	}
 	now = now.Add(-time.Hour)
-	if a.Tick(); growth() != nil {
+	a.Tick()
+	if growth() != nil {
 		t.Error("the trend survived a clock that was set back")
 	}
 }

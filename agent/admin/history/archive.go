@@ -99,7 +99,8 @@ func (a *Archive) save(tables bool) {
 	if t, ok := a.recorder.trendAfter(a.trendSaved); ok && a.write(trendEnvelope, trendFile, codec.Append(nil, t)) {
 		a.trendSaved = t.Last
 	}
-	if subjects := a.recorder.subjects(); tables && a.write(seriesEnvelope, tablesFile, a.recorder.encode(true)) {
+	subjects := a.recorder.subjects()
+	if tables && a.write(seriesEnvelope, tablesFile, a.recorder.encode(true)) {
 		a.subjectsSaved = subjects
 	}
 }

@@ -231,7 +231,8 @@ func (t *tracks) activity() report.TableActivity {
 	// a part of it.
 	steps, known := float32(0), false
 	for p := range slices.Chunk(newest(t.short.values, int(time.Minute/shortStep)*tableColumns), tableColumns) {
-		if steps++; p[reads] == unknown {
+		steps++
+		if p[reads] == unknown {
 			continue
 		}
 		known = true

@@ -39,7 +39,8 @@ func TestSlow(t *testing.T) {
 	if !strings.Contains(log.String(), "suppressed=3") {
 		t.Error(log.String())
 	}
-	if now = now.Add(statementAge); len(s.Statements().Statements) != 0 {
+	now = now.Add(statementAge)
+	if len(s.Statements().Statements) != 0 {
 		t.Error("what was slow long ago is still shown")
 	}
 }

@@ -67,7 +67,8 @@ func (s *Server) loggedIn(
 	}
 	failure := report.Errorf(report.Unauthenticated, "%v", err)
 	if told := new(helenus.Error); errors.As(err, &told) {
-		if failure.Message = told.Message; told.Code == helenus.CodeOverloaded {
+		failure.Message = told.Message
+		if told.Code == helenus.CodeOverloaded {
 			failure.Kind = report.Overloaded
 		}
 	}
@@ -86,7 +87,8 @@ func (s *Server) refuse(r *http.Request, err error) error {
 // connection no longer counts against the limit on idle connections. A caller with a lower level could be any local
 // user, so its connection still counts.
 func as(r *http.Request, c operation.Caller) *http.Request {
-	if conn := connectionOf(r); c.Level > operation.Known {
+	conn := connectionOf(r)
+	if c.Level > operation.Known {
 		conn.idle.Remove(conn)
 	}
 	return r.WithContext(operation.WithCaller(r.Context(), c))

@@ -102,7 +102,8 @@ func (c *connection) negotiate() error {
 		return err
 	}
 	plain := acceptor.NewUnread(c.Conn, first[0])
-	if c.stream = plain; first[0] != tlsHandshake {
+	c.stream = plain
+	if first[0] != tlsHandshake {
 		return nil
 	}
 	if c.server.opt.TLS == nil {

@@ -55,7 +55,8 @@ func FuzzUnauthenticatedRequest(f *testing.F) {
 		}
 		r.RemoteAddr = "127.0.0.1:1"
 		w := httptest.NewRecorder()
-		if s.ServeHTTP(w, r); w.Code/100 == 2 && r.URL.Path != healthPath || len(s.sessions.all) > 0 {
+		s.ServeHTTP(w, r)
+		if w.Code/100 == 2 && r.URL.Path != healthPath || len(s.sessions.all) > 0 {
 			t.Errorf("%d %s", w.Code, w.Body)
 		}
 	})

@@ -170,7 +170,8 @@ func (s *Server) run(ctx context.Context, ln net.Listener, handler http.Handler)
 		if state == http.StateActive {
 			return
 		}
-		if idle.Remove(nc); state == http.StateNew || state == http.StateIdle {
+		idle.Remove(nc)
+		if state == http.StateNew || state == http.StateIdle {
 			idle.Add(nc)
 		}
 	}
@@ -215,7 +216,8 @@ func (s *Server) serve(op *operation.Spec) http.Handler {
 		}
 		// The server inspects the original request's Body to decide what to do with an unread rest, so use a copy.
 		decoded := *r
-		if decoded.Body = http.MaxBytesReader(w, r.Body, limit); op.Upload && !refused {
+		decoded.Body = http.MaxBytesReader(w, r.Body, limit)
+		if op.Upload && !refused {
 			decoded.Body = uploadBody{r.Body, http.NewResponseController(w)}
 		}
 		request, err := op.Decode(&decoded)

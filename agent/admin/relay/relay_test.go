@@ -110,7 +110,8 @@ func TestForwardsTheCaller(t *testing.T) {
 	if _, err := operation.Drain.Ask(t.Context(), n, report.Empty{}); err != nil || got.Via != operation.ViaSystem {
 		t.Errorf("background work: %+v, %v", got, err)
 	}
-	if r.execute(t.Context(), &request{Operation: "drain", Request: []byte("{}")}); got.Level != 0 {
+	r.execute(t.Context(), &request{Operation: "drain", Request: []byte("{}")})
+	if got.Level != 0 {
 		t.Errorf("a request without a caller ran as %+v", got)
 	}
 }

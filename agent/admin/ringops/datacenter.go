@@ -339,7 +339,8 @@ func (p *replicationPlan) withdraw(s *meta.State, ks *schema.Keyspace, datacente
 	if options[datacenter] == "" && s.PlacedBy(ks).Options[datacenter] == "" {
 		return nil
 	}
-	if delete(options, datacenter); len(options) == 0 {
+	delete(options, datacenter)
+	if len(options) == 0 {
 		if !system {
 			return report.Errorf(report.Conflict, "keyspace %s has replicas only in datacenter %s: add replicas "+
 				"elsewhere (ctl replication), or drop it", ks.Name, datacenter)

@@ -50,7 +50,8 @@ func (a *Admin) depart(ctx context.Context) error {
 	for err != nil && a.opts.Mover.CheckHandOff() == nil && pause.For(ctx, handoffRetryAfter) {
 		err = a.opts.Mover.HandOff(ctx)
 	}
-	if a.departureFailed.Store(err != nil); err != nil {
+	a.departureFailed.Store(err != nil)
+	if err != nil {
 		return report.Errorf(report.Conflict, "this node has left the ring, but may hold the only copy of some "+
 			"writes: %s. Keep it running and repeat ctl decommission; it loses access to the cluster 15 minutes "+
 			"after it has left", err.Error())

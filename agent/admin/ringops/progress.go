@@ -77,7 +77,8 @@ func (a *Admin) changeSelf(ctx context.Context, p *job.Progress, change func() e
 	})
 	err := a.changeRing(ctx, p, self, change)
 	cancel()
-	if wg.Wait(); err == nil {
+	wg.Wait()
+	if err == nil {
 		p.SetSummary(summary)
 	}
 	return err

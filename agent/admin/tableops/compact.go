@@ -100,7 +100,8 @@ func inclusiveRange(by token.Partitioner, start, end string) (*token.Range, erro
 	var ends [2]token.Token
 	for i, text := range [...]string{start, end} {
 		var err error
-		if ends[i], err = by.Parse(text); text == "" {
+		ends[i], err = by.Parse(text)
+		if text == "" {
 			ends[i] = token.Token{}
 		} else if err != nil {
 			return nil, fmt.Errorf("%s is not a token: %w", text, err)

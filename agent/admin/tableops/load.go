@@ -189,7 +189,8 @@ func (a *Admin) distribute(ctx context.Context, in *store.Incoming, t *schema.Ta
 	for i, n := range nodes {
 		// If this node replicates everything, it keeps the staged SSTable instead of streaming a copy to itself.
 		whole := n.HostID == self && len(token.Complement(ranges[i])) == 0
-		if keep = keep || whole; whole || len(exports[i].Files) == 0 {
+		keep = keep || whole
+		if whole || len(exports[i].Files) == 0 {
 			exports[i].Close()
 			continue
 		}

@@ -39,7 +39,8 @@ func stagedCopy(s *meta.State, live *schema.Table) *schema.Table {
 		return nil
 	}
 	t, want := ks.Tables[live.Name], *live
-	if want.ID = t.ID; want.CreateStatement(true) != t.CreateStatement(true) {
+	want.ID = t.ID
+	if want.CreateStatement(true) != t.CreateStatement(true) {
 		return nil
 	}
 	return t

@@ -136,7 +136,8 @@ func (a *Admin) repairHold(state *meta.State, t *schema.Table, horizon int64) re
 		After:   time.Unix(at, 0).Add(a.opts.Settings.LongestRequest()).UTC(),
 		Release: command("repair", t),
 	}
-	switch after := h.After.Format(time.RFC3339); {
+	after := h.After.Format(time.RFC3339)
+	switch {
 	case second:
 		h.Until = "the table's second repair, which must start an hour after its first and after " + after
 		h.Release += ", now and again after that time"

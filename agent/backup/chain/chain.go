@@ -150,7 +150,8 @@ func (c *chain) list(ctx context.Context, b bucket.Bucket, first, last uint64, v
 	prefix, done := sequencePrefix(c.host), errors.New("done")
 	err := b.List(ctx, prefix, prefix+numberText(first), func(o bucket.Object) error {
 		e, ok := parseEntry(strings.TrimPrefix(o.Name, prefix))
-		switch e.size = o.Size; {
+		e.size = o.Size
+		switch {
 		case !ok:
 			return nil // not ours; if it replaced an entry, that one counts as missing
 		case e.number > last:
@@ -188,7 +189,8 @@ func (c *chain) refresh(ctx context.Context, b bucket.Bucket, last uint64) error
 // arrives after it. Both are true, and the one from after the restart says at least as much.
 func (c *chain) add(e entry, m *manifest) {
 	if e.number > c.last+1 {
-		if c.hole = true; c.last > 0 {
+		c.hole = true
+		if c.last > 0 {
 			c.lost = append(c.lost, fmt.Sprintf("objects %s%s to %s are missing or corrupt", sequencePrefix(c.host),
 				numberText(c.last+1), numberText(e.number-1)))
 		}
@@ -250,12 +252,14 @@ func (c *chain) addChunk(e entry) {
 	case c.hole:
 		// The missing entry may have been a break or metadata from this chunk's stretch of the log, so the run that
 		// follows begins only at the chunk's end.
-		if c.hole = false; r != nil {
+		c.hole = false
+		if r != nil {
 			r.cutShort = true
 		}
 		c.runs = append(c.runs, run{e.end, e.end, e.seal, e.seal, e.number, e.number, e.after, false})
 	case r != nil && (e.after == r.end || e.after == r.lastAfter): // the second case repeats a chunk; see add
-		if r.last, r.lastAfter = e.number, e.after; e.end.Compare(r.end) > 0 {
+		r.last, r.lastAfter = e.number, e.after
+		if e.end.Compare(r.end) > 0 {
 			r.end, r.seal = e.end, e.seal
 		}
 	default:

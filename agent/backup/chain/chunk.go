@@ -163,7 +163,8 @@ func readChunk(r io.Reader, before int64, fn func(commitlog.Position, []byte) er
 		for records.OK() && records.Len() > 0 {
 			second := records.Uvint63()
 			at := commitlog.Position{Segment: records.Uvint(), Offset: uint32(records.UvintUpTo(1<<32 - 1))}
-			if mutation := records.Block(); records.OK() && second < before {
+			mutation := records.Block()
+			if records.OK() && second < before {
 				if err := fn(at, mutation); err != nil {
 					return err
 				}

@@ -68,7 +68,8 @@ func TestChunks(t *testing.T) {
 		err = c.chains[0].list(ctx, c.bucket, 0, 3, func(e entry) error {
 			return c.Replay(ctx, Point{Time: 109}, helenus.HostID{}, Chunk{Name: e.name()}, keys,
 				func(at commitlog.Position, mutation []byte) error {
-					if count++; !bytes.Equal(mutation, log[at.Offset-1].Payload) {
+					count++
+					if !bytes.Equal(mutation, log[at.Offset-1].Payload) {
 						t.Errorf("the mutation at %s differs", at)
 					}
 					return nil

@@ -84,7 +84,8 @@ func (l *ClaimLog) loadLocked() error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, vfs.ErrCorrupt) {
 		return err
 	}
-	if l.loaded = true; err != nil || codec.Decode(b, &l.recent) != nil {
+	l.loaded = true
+	if err != nil || codec.Decode(b, &l.recent) != nil {
 		l.recent = claimFile{}
 	}
 	return nil
@@ -198,7 +199,8 @@ func (c *Catalog) LastClaims(ctx context.Context, log *ClaimLog) (map[helenus.Ho
 				return err
 			}
 			last, err := readClaim(ctx, c.bucket, host, slices.Max(numbers))
-			if claims[i] = &last; errors.Is(err, bucket.ErrCorrupt) {
+			claims[i] = &last
+			if errors.Is(err, bucket.ErrCorrupt) {
 				last, err = claim{}, nil
 			}
 			return err
@@ -238,7 +240,8 @@ func (w *Writer) Claim(ctx context.Context, again bool) error {
 		return err
 	}
 	defer w.appending.Unlock()
-	if w.claims.required = true; w.claims.made && !again {
+	w.claims.required = true
+	if w.claims.made && !again {
 		return nil
 	}
 	return w.claimLocked(ctx)

@@ -70,7 +70,8 @@ func (c *Catalog) cut(ctx context.Context, time int64, epochMax meta.Epoch) (_ *
 	moments := map[helenus.HostID]moment{}
 	for _, one := range c.chains {
 		if m, ok := one.at(time, epochMax); ok {
-			if moments[one.host] = m; m.state.epoch > x.state.epoch {
+			moments[one.host] = m
+			if m.state.epoch > x.state.epoch {
 				x.state = m.state
 			}
 		}
@@ -155,8 +156,11 @@ func (x *cut) checkCovers(q Query) error {
 		for n, s := range x.sources {
 			if covers[n] = s.cover(t, x.layout); covers[n] == nil {
 				signature = append(signature, '-')
-			} else if signature = append(signature, '+'); covers[n].broken != nil {
-				signature = fmt.Append(signature, covers[n].broken)
+			} else {
+				signature = append(signature, '+')
+				if covers[n].broken != nil {
+					signature = fmt.Append(signature, covers[n].broken)
+				}
 			}
 		}
 		if checked[string(signature)] {
@@ -187,7 +191,8 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 			if p.PerDatacenter && !x.layout.includes(q, group(n)) {
 				continue
 			}
-			if surplus[group(n)]--; covers[n].knows(r.Range) {
+			surplus[group(n)]--
+			if covers[n].knows(r.Range) {
 				surplus[group(n)] += 2
 			}
 		}
@@ -221,7 +226,8 @@ func (x *cut) checkMajority(q Query, p *placement, covers []*cover) error {
 func (c *Catalog) boundaries() (out []int64) {
 	for _, one := range c.chains {
 		for i := range one.runs {
-			if r := &one.runs[i]; !one.misdated(i) {
+			r := &one.runs[i]
+			if !one.misdated(i) {
 				out = one.appendBoundaries(append(out, r.start, r.seal), r)
 			}
 		}
@@ -307,7 +313,8 @@ func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 		if err != nil && !IsLost(err) {
 			return n, err
 		}
-		if n.reach = max(n.reach, time); x != nil && !q.foundIn(x.layout) {
+		n.reach = max(n.reach, time)
+		if x != nil && !q.foundIn(x.layout) {
 			n.reach = 0
 		}
 		gap := x.checkCovers(q)
@@ -315,7 +322,8 @@ func (c *Catalog) newest(ctx context.Context, q Query) (n newestCut, _ error) {
 			n.cut = x
 			return n, nil
 		}
-		if n.laterCause = gap.Error(); x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
+		n.laterCause = gap.Error()
+		if x != nil && (newestWhy == "" || !found && q.foundIn(x.layout)) {
 			newestWhy, found = n.laterCause, q.foundIn(x.layout)
 		}
 	}

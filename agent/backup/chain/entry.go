@@ -91,7 +91,8 @@ func parseEntry(name string) (e entry, ok bool) {
 		n[i], _ = strconv.ParseUint(part, 10, 64) // the comparison below rejects what is not a number
 	}
 	position := func(i int) commitlog.Position { return commitlog.Position{Segment: n[i], Offset: uint32(n[i+1])} }
-	switch e.number, e.kind = n[0], entryKind(parts[1]); e.kind {
+	e.number, e.kind = n[0], entryKind(parts[1])
+	switch e.kind {
 	case chunkEntry:
 		e.after, e.end, e.start, e.seal = position(2), position(4), int64(n[6]), int64(n[7])
 	case stateEntry:

@@ -132,7 +132,8 @@ func (c *Catalog) CheckMembers(ctx context.Context, s *meta.State) error {
 func (c *Catalog) DeleteHistory(ctx context.Context) (sum Pruned, _ error) {
 	for _, host := range c.Hosts() {
 		pruned, err := c.PruneStopped(ctx, host, wholeHistory, false)
-		if sum.Objects, sum.Bytes = sum.Objects+pruned.Objects, sum.Bytes+pruned.Bytes; err != nil {
+		sum.Objects, sum.Bytes = sum.Objects+pruned.Objects, sum.Bytes+pruned.Bytes
+		if err != nil {
 			return sum, err
 		}
 	}
@@ -173,7 +174,8 @@ func (c *Catalog) ReadHistories(ctx context.Context, q Query, v Viewer) (out []H
 		if err != nil {
 			return nil, err
 		}
-		if one.lagMax = l.Settings.LagMax; one.Catalog.Archived() != 0 || h.Number == v.History {
+		one.lagMax = l.Settings.LagMax
+		if one.Catalog.Archived() != 0 || h.Number == v.History {
 			out = append(out, one)
 		}
 	}

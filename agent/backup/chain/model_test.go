@@ -105,7 +105,8 @@ func TestModel(t *testing.T) {
 	}
 	for _, scene := range scenes {
 		steps, states := scene.explore("")
-		if t.Logf("%s: %d states", scene, states); steps != nil {
+		t.Logf("%s: %d states", scene, states)
+		if steps != nil {
 			t.Errorf("%s: a restore is wrong:\n%s", scene, strings.Join(steps, "\n"))
 		}
 	}
@@ -135,7 +136,8 @@ func TestModelRules(t *testing.T) {
 	} {
 		for _, v := range group.violations {
 			steps, states := group.scene.explore(v)
-			if t.Logf("%s: %d states", v, states); steps == nil {
+			t.Logf("%s: %d states", v, states)
+			if steps == nil {
 				t.Errorf("no restore is wrong if %s", v)
 			}
 			fmt.Fprintf(&text, "The restore is wrong if %s.\n%s:\n\n    %s\n\n", v, group.scene,

@@ -79,7 +79,8 @@ func movementEpochs(from, to nodeSet) []modelEpoch {
 // withTruncation inserts a TRUNCATE after the given number of epochs.
 func withTruncation(epochs []modelEpoch, at int) (out []modelEpoch) {
 	truncation := modelEpoch{old: firstReplicas, new: firstReplicas}
-	if out = append(out, epochs[:at]...); at > 0 {
+	out = append(out, epochs[:at]...)
+	if at > 0 {
 		truncation = epochs[at-1]
 	}
 	truncation.text = "a TRUNCATE is committed"
@@ -153,7 +154,8 @@ func (c clusterScene) explore(v violation) ([]string, int) {
 				if next.afterT.has(i) {
 					continue
 				}
-				if next.backedUp[i] |= next.rows[i]; v != noteLate {
+				next.backedUp[i] |= next.rows[i]
+				if v != noteLate {
 					next.noted[i] = next.applied[i]
 				}
 			}
@@ -195,11 +197,13 @@ func (s *clusterState) newBase(i int) {
 
 func (m *clusterModel) onNode(s clusterState, i int, step successor[clusterState]) {
 	self := nodeSet(1) << i
-	if next := s; m.clocks {
+	if m.clocks {
+		next := s
 		next.afterT |= self
 		step(next, modelStep{text: "the clock of $a reaches T", a: self})
 	}
-	if next := s; s.applied[i] < s.head {
+	if s.applied[i] < s.head {
+		next := s
 		next.applied[i]++
 		was, now := m.epochs[s.applied[i]], m.epochs[next.applied[i]]
 		m.hear(&next, s.lateFrom != 0 && next.applied[i] >= s.lateFrom, self)
@@ -212,20 +216,24 @@ func (m *clusterModel) onNode(s clusterState, i int, step successor[clusterState
 		}
 		step(next, modelStep{text: text, a: self})
 	}
-	if next := s; m.violation == noteLate && !s.afterT.has(i) {
+	if m.violation == noteLate && !s.afterT.has(i) {
+		next := s
 		next.noted[i] = s.applied[i]
 		step(next, modelStep{text: "$a notes its epoch", a: self})
 	}
-	if next := s; m.purge {
+	if m.purge {
+		next := s
 		next.newBase(i)
 		step(next, modelStep{text: "$a makes a new base backup", a: self})
 	}
-	if next := s; s.repaired && s.rows[i]&theDelete != 0 {
+	if s.repaired && s.rows[i]&theDelete != 0 {
+		next := s
 		m.hear(&next, s.repairedLate, self)
 		next.rows[i] = 0
 		step(next, modelStep{text: "$a purges the delete, and the row with it", a: self})
 	}
-	if next := s; m.violation == shortChain && self == nodeA && !s.stopped {
+	if m.violation == shortChain && self == nodeA && !s.stopped {
+		next := s
 		next.stopped, next.lastRows = true, s.backedUp[i]
 		step(next, modelStep{text: "$a cannot reach the bucket any more", a: self})
 	}
@@ -234,14 +242,16 @@ func (m *clusterModel) onNode(s clusterState, i int, step successor[clusterState
 // commit appends the next entry to the metadata log, and acknowledges a TRUNCATE.
 func (m *clusterModel) commit(s clusterState, step successor[clusterState]) {
 	now := m.epochs[s.head]
-	if next := s; now.truncated && s.afterT == 0 && s.promised&theDelete == 0 {
+	if now.truncated && s.afterT == 0 && s.promised&theDelete == 0 {
+		next := s
 		var done nodeSet
 		for i, applied := range s.applied {
 			if m.epochs[applied].truncated {
 				done |= 1 << i
 			}
 		}
-		if next.promised |= theDelete; (done & now.old).isMajority() && (done & now.new).isMajority() {
+		next.promised |= theDelete
+		if (done & now.old).isMajority() && (done & now.new).isMajority() {
 			step(next, modelStep{text: "the TRUNCATE is acknowledged"})
 		}
 	}
@@ -249,16 +259,19 @@ func (m *clusterModel) commit(s clusterState, step successor[clusterState]) {
 		return
 	}
 	next, then, late := s, m.epochs[s.head+1], false
-	switch next.head++; {
+	next.head++
+	switch {
 	case then.truncated != now.truncated:
 		next.begun |= theRow | theDelete
 	case then.switched:
-		if late = s.afterT&then.new&^then.old != 0; !s.copied {
+		late = s.afterT&then.new&^then.old != 0
+		if !s.copied {
 			return
 		}
 	case now.switched:
 		confirmed := s.appliedBy(s.head) & now.old
-		if late, next.copied = !(confirmed &^ s.afterT).isMajority(), false; !confirmed.isMajority() {
+		late, next.copied = !(confirmed &^ s.afterT).isMajority(), false
+		if !confirmed.isMajority() {
 			return
 		}
 	}
@@ -298,7 +311,8 @@ func (m *clusterModel) write(s clusterState, step successor[clusterState]) {
 				continue
 			}
 			next := s
-			if next.store(nodes, w); s.afterT == 0 {
+			next.store(nodes, w)
+			if s.afterT == 0 {
 				next.promised |= w
 			}
 			next.begun |= w
@@ -344,7 +358,8 @@ func (m *clusterModel) wrong(s *clusterState) string {
 		epoch := m.epochs[m.epochAtT(s, reaching)]
 		for _, without := range [...]nodeSet{0, nodeA, nodeB, nodeC, nodeD} {
 			rows, ok := m.restore(s, reaching&^without, epoch)
-			switch chains := reaching &^ without; {
+			chains := reaching &^ without
+			switch {
 			case !ok:
 			case s.promised&theDelete != 0 && rows.visible()&theRow != 0:
 				return "the restore from the chains of " + chains.String() + " has the deleted row"
@@ -377,7 +392,8 @@ func (m *clusterModel) epochAtT(s *clusterState, chains nodeSet) uint8 {
 // restore merges the chains of an epoch's replicas. It reports false if they are too few.
 func (m *clusterModel) restore(s *clusterState, chains nodeSet, epoch modelEpoch) (rows rowSet, ok bool) {
 	used := chains & epoch.readers()
-	if ok = used.isMajority() || m.violation == oneChain && used != 0; m.violation == formerReplicas {
+	ok = used.isMajority() || m.violation == oneChain && used != 0
+	if m.violation == formerReplicas {
 		used = chains
 	}
 	for i := range modelNodes {

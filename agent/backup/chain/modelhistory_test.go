@@ -70,7 +70,8 @@ func (c historyScene) explore(v violation) ([]string, int) {
 		start.nodes[original][i] = claimant{up: c.running, admitted: c.running, claimed: c.running}
 	}
 	return exploreStates(start, func(s historyState, emit successor[historyState]) {
-		if next := s; !s.copied {
+		if !s.copied {
+			next := s
 			next.copied = true
 			for i, n := range s.nodes[original] {
 				next.nodes[theCopy][i].recorded = n.recorded
@@ -146,7 +147,8 @@ func (m *historyModel) onNode(s historyState, cluster, i int, step func(historyS
 			text += " and uploads"
 		}
 		change(text, func(next *historyState, n *claimant) {
-			if n.next, n.claimed = n.next+1, true; m.violation != recordLate {
+			n.next, n.claimed = n.next+1, true
+			if m.violation != recordLate {
 				n.recorded |= bit
 			}
 			next.claims[i], next.last[i] = n.next, bit

@@ -184,13 +184,15 @@ func (m *nodeModel) write(s nodeState, step nodeStep) {
 		return
 	}
 	for _, w := range []rowSet{theRow, theDelete, theNewRow} {
-		if next := s; s.acceptable(m.writes)&w != 0 && s.truncation != halfDone {
+		if s.acceptable(m.writes)&w != 0 && s.truncation != halfDone {
+			next := s
 			next.memtable, next.written = s.memtable|w, s.written|w
 			next.append(logRecord{write: w})
 			step(next, "$r is written", w)
 		}
 	}
-	if next := s; !s.afterT {
+	if !s.afterT {
+		next := s
 		next.afterT, next.endAtT, next.truncatedAtT = true, s.end, s.truncation == allDone
 		next.rowsAtT = s.memtable | s.files.rows() | s.noted
 		step(next, "T passes", 0)
@@ -198,26 +200,31 @@ func (m *nodeModel) write(s nodeState, step nodeStep) {
 }
 
 func (m *nodeModel) compact(s nodeState, step nodeStep) {
-	if next := s; s.memtable != 0 {
+	if s.memtable != 0 {
+		next := s
 		next.files, next.memtable, next.flushed = s.files.with(s.memtable), 0, s.end
 		step(next, "the memtable is flushed", 0)
 	}
-	if next := s; m.purge && s.files.rows()&theDelete != 0 && s.memtable&theRow == 0 {
+	if m.purge && s.files.rows()&theDelete != 0 && s.memtable&theRow == 0 {
+		next := s
 		next.files = fileSet(0).with(s.files.rows().visible())
 		next.written |= theRow // the node refuses a write that is older than a purged tombstone
 		step(next, "a compaction purges the delete, and the row with it", 0)
 	}
-	if next := s; m.reimport && s.files != 0 && !s.rewritten {
+	if m.reimport && s.files != 0 && !s.rewritten {
+		next := s
 		next.files, next.rewritten = fileSet(0).with(theRow|theNewRow), true
 		next.append(logRecord{write: theNewRow})
-		if next.flushed = next.end; !s.afterT {
+		next.flushed = next.end
+		if !s.afterT {
 			step(next, "a new row is written, flushed and compacted with the row", 0)
 		}
 	}
 }
 
 func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
-	if next := s; m.leave && s.ingestion == notStarted && !s.away && s.memtable == 0 {
+	if m.leave && s.ingestion == notStarted && !s.away && s.memtable == 0 {
+		next := s
 		next.away, next.files, next.written = true, 0, theRow|theDelete
 		step(next, "the range leaves the node; elsewhere the row is deleted and purged", 0)
 	}
@@ -226,7 +233,8 @@ func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 		arriving = theRow
 	}
 	next := s
-	switch next.ingestion++; {
+	next.ingestion++
+	switch {
 	case s.ingestion == allDone || s.ingestion == notStarted && arriving == 0 && !s.away:
 	case (s.ingestion == notStarted) == (m.violation == breakLate):
 		next.files, next.written, next.away = s.files.with(arriving), s.written|arriving, false
@@ -247,14 +255,16 @@ func (m *nodeModel) ingestFiles(s nodeState, step nodeStep) {
 // truncateTable follows the catalog, which removes the rows first and then notes the metadata.
 func (m *nodeModel) truncateTable(s nodeState, step nodeStep) {
 	next := s
-	switch next.truncation++; {
+	next.truncation++
+	switch {
 	case !m.truncate:
 	case s.truncation == notStarted && s.ingestion != halfDone:
 		next.noted, next.memtable, next.files, next.flushed = s.memtable|s.files.rows(), 0, 0, s.end
 		step(next, "a TRUNCATE removes all rows", 0)
 	case s.truncation == halfDone:
 		next.noted = 0
-		if empty := next; !s.ingestedWhileTruncating || m.violation == alwaysEmptyBase {
+		if !s.ingestedWhileTruncating || m.violation == alwaysEmptyBase {
+			empty := next
 			empty.append(logRecord{emptyBase: true})
 			step(empty, "the node notes the TRUNCATE, with an empty base backup", 0)
 		}
@@ -265,7 +275,8 @@ func (m *nodeModel) truncateTable(s nodeState, step nodeStep) {
 
 func (m *nodeModel) archive(s nodeState, step nodeStep) {
 	next := s
-	if next.archived = s.end; m.gaps {
+	next.archived = s.end
+	if m.gaps {
 		step(next, "the commit log drops the segments that are not archived", 0)
 	}
 	chunk := modelObject{kind: chunkObject, after: s.archived, end: s.end, sealed: s.afterT}
@@ -284,7 +295,8 @@ func (m *nodeModel) archive(s nodeState, step nodeStep) {
 		step(next, "the commit log is archived", 0)
 	}
 	for i, o := range s.sequence {
-		if next = s; m.loss && !s.lost && o.kind != noObject {
+		next = s
+		if m.loss && !s.lost && o.kind != noObject {
 			next.sequence[i], next.lost, next.wasCovered = modelObject{}, true, false
 			step(next, [...]string{baseObject: "the manifest of a base backup is lost",
 				notesObject: "the manifest with the break is lost", chunkObject: "a chunk is lost"}[o.kind], 0)
@@ -295,10 +307,12 @@ func (m *nodeModel) archive(s nodeState, step nodeStep) {
 func (m *nodeModel) backUp(s nodeState, step nodeStep) {
 	next := s
 	if s.capture == allDone {
-		if next.stored, next.uploaded = s.stored|s.pending.files, true; s.pending.files != 0 {
+		next.stored, next.uploaded = s.stored|s.pending.files, true
+		if s.pending.files != 0 {
 			step(next, "the SSTables that the bucket lacks are uploaded", 0)
 		}
-		if next = s; s.length < m.objects && (s.uploaded || s.pending.files == 0 || m.violation == manifestFirst) {
+		next = s
+		if s.length < m.objects && (s.uploaded || s.pending.files == 0 || m.violation == manifestFirst) {
 			next.upload(modelObject{kind: baseObject, base: s.pending})
 			next.capture, next.pending, next.uploaded = notStarted, modelBase{}, false
 			step(next, "the manifest is uploaded", 0)
@@ -324,7 +338,8 @@ func (m *nodeModel) backUp(s nodeState, step nodeStep) {
 	}
 	switch m.violation {
 	case positionEarly:
-		if next.pending.from = s.pending.from; s.flushed < s.pending.at {
+		next.pending.from = s.pending.from
+		if s.flushed < s.pending.at {
 			return
 		}
 		step(next, "the base backup takes the SSTables", 0)
@@ -356,7 +371,8 @@ func (m *nodeModel) pruneChain(s nodeState, step nodeStep) {
 	if m.violation != prunePending {
 		unused &^= s.pending.files
 	}
-	switch next = s; {
+	next = s
+	switch {
 	case m.violation == pruneUnlocked && s.doomed == 0:
 		next.doomed = unused &^ s.files
 		step(next, "pruning lists the SSTables to delete", 0)
@@ -390,7 +406,8 @@ func (m *nodeModel) firstNeeded(s *nodeState) int {
 	before := 0
 	for i, o := range s.sequence {
 		if o.kind == chunkObject && o.end <= from && !o.sealed {
-			if before = i; m.violation == pruneLastChunk {
+			before = i
+			if m.violation == pruneLastChunk {
 				before++
 			}
 		}

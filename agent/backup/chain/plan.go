@@ -344,7 +344,8 @@ func (m moment) chunks(ctx context.Context, b bucket.Bucket, from commitlog.Posi
 	reached, seal := from, int64(0)
 	err := m.list(ctx, b, m.run.first, m.run.last, func(e entry) error {
 		if e.kind == chunkEntry && !e.truncated() && e.start < m.time && e.after.Compare(reached) <= 0 {
-			if seal = max(seal, e.seal); e.end.Compare(reached) > 0 {
+			seal = max(seal, e.seal)
+			if e.end.Compare(reached) > 0 {
 				out, reached = append(out, Chunk{e.name(), e.size}), e.end
 			}
 		}

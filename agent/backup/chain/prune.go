@@ -39,7 +39,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 	keep, keepClaims := uint64(0), 1
 	if r := old.runAt(horizon); r == nil && w.departed {
 		// The last claim stays as long as the history, because it stops a copy of the node's disks.
-		if keep = old.last + 1; horizon == wholeHistory {
+		keep = old.last + 1
+		if horizon == wholeHistory {
 			keepClaims = 0
 		}
 	} else if r = cmp.Or(r, old.lastRun()); r != nil { // a member may continue its last run
@@ -64,7 +65,8 @@ func (w *Writer) Prune(ctx context.Context, horizon int64, pending []Base) (sum 
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(w.stored.sizes)) {
-		if size := w.stored.sizes[name]; !named[name] {
+		if !named[name] {
+			size := w.stored.sizes[name]
 			delete(w.stored.sizes, name) // a request that fails may still delete the object
 			if err := w.bucket.Delete(ctx, filesPrefix(old.host)+name); err != nil {
 				return sum, err
@@ -107,7 +109,8 @@ func (w *Writer) reload(ctx context.Context) (named map[string]bool, err error) 
 		complete := true
 		for _, f := range b.Files {
 			problem := stored.check(ctx, f)
-			if named[f.name()], complete = true, complete && problem == nil; !IsLost(problem) {
+			named[f.name()], complete = true, complete && problem == nil
+			if !IsLost(problem) {
 				failed = cmp.Or(failed, problem)
 			}
 		}
@@ -151,7 +154,8 @@ func (c *chain) runAt(horizon int64) (first *run) {
 			continue
 		}
 		// A run that is dated in the future is needed no longer once a later one spans the horizon.
-		if first = cmp.Or(first, r); !c.misdated(i) {
+		first = cmp.Or(first, r)
+		if !c.misdated(i) {
 			if r.start < horizon {
 				return r
 			}

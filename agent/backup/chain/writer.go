@@ -159,7 +159,8 @@ func (w *Writer) append(ctx context.Context, uploads ...upload) error {
 	}
 	defer w.appending.Unlock()
 	for _, u := range uploads {
-		if u.number = w.chain.last + 1; len(w.outbox) > 0 {
+		u.number = w.chain.last + 1
+		if len(w.outbox) > 0 {
 			u.number = w.outbox[len(w.outbox)-1].number + 1
 		}
 		w.outbox = append(w.outbox, u)

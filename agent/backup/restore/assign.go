@@ -192,7 +192,8 @@ func (q *request) addBatches(
 	from, sampled := 0, share(p, q.Sample.restrict([]token.Range{token.Whole()}))
 	for i, t := range tables {
 		z, r := e.tables[t.ID], all[t.Keyspace]
-		if collected += z.all; z.hasSeveralCopies() {
+		collected += z.all
+		if z.hasSeveralCopies() {
 			redundant += z.all
 		}
 		for n, host := range a.Nodes {
@@ -209,7 +210,8 @@ func (q *request) addBatches(
 		add := func(phase report.RestorePhase, bytes float64) {
 			a.Steps = append(a.Steps, step{phase, from, i + 1, int64(bytes)})
 		}
-		if add(report.RestoreCollect, collected); q.Sample != nil {
+		add(report.RestoreCollect, collected)
+		if q.Sample != nil {
 			add(report.RestoreCheck, collected)
 		} else {
 			add(report.RestoreMerge, math.Ceil(redundant))

@@ -161,7 +161,8 @@ func (w *worker) loadFile(ctx context.Context, src *source, part *chain.Part, t 
 			return err
 		}
 		if _, err := io.Copy(countingWriter{file, w.advanced}, object); err != nil {
-			if file.Abort(); vfs.DiskFull(err) {
+			file.Abort()
+			if vfs.DiskFull(err) {
 				return err
 			}
 			// The object's checksum is at its end, and shows whether the object is to blame.

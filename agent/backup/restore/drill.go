@@ -252,13 +252,15 @@ func (w *worker) check(ctx context.Context) error {
 
 // checkTable checks one table, and compares the covered ranges with the live table.
 func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []token.Range) error {
-	if w.saved.Tasks++; len(w.merges(t)) == 0 {
+	w.saved.Tasks++
+	if len(w.merges(t)) == 0 {
 		return nil
 	}
 	now := w.opts.Now().Unix()
 	before, partitions, err := w.digest(ctx, t, now)
 	live := w.job.Mask.apply(t.ID)
-	if w.saved.Partitions += partitions; err != nil || len(covered) == 0 ||
+	w.saved.Partitions += partitions
+	if err != nil || len(covered) == 0 ||
 		w.opts.Metadata.State().Schema.Table(live) == nil {
 		return err
 	}
@@ -285,7 +287,8 @@ func (w *worker) checkTable(ctx context.Context, t *schema.Table, covered []toke
 		return err
 	}
 	after, _, err := w.digest(ctx, t, now)
-	if w.saved.ComparedBytes += compared; err == nil && after != before {
+	w.saved.ComparedBytes += compared
+	if err == nil && after != before {
 		return fatalError{errors.New("the restored table lacks writes that this node had before the restore point; " +
 			"make a new base backup with ctl backup now")}
 	}

@@ -46,7 +46,8 @@ func (q *request) keyspaces(backup, live *meta.State, m mask) (out []*schema.Key
 		if err != nil {
 			return nil, nil, err
 		}
-		if ks.Replication = replication; warning != "" {
+		ks.Replication = replication
+		if warning != "" {
 			warnings = append(warnings, warning)
 		}
 		out = append(out, ks)
@@ -86,7 +87,8 @@ func (q *request) selected(all *schema.Schema, from *schema.Keyspace) *schema.Ke
 	use := func(name string) { used[name] = true }
 	ks.Functions, ks.Aggregates, ks.Types = map[string]*schema.Function{}, nil, maps.Clone(from.Types)
 	for _, c := range t.StoredColumns() {
-		if schema.Uses(c.Type, use); c.Mask == nil || c.Mask.Keyspace != from.Name {
+		schema.Uses(c.Type, use)
+		if c.Mask == nil || c.Mask.Keyspace != from.Name {
 			continue
 		}
 		for _, f := range from.FunctionsNamed(c.Mask.Name) {
@@ -124,7 +126,8 @@ func (q *request) renamed(from *schema.Keyspace, m mask) *schema.Keyspace {
 	for _, def := range from.Tables {
 		t := to.table(def)
 		t.ID = m.apply(def.ID)
-		if _, t.Name = q.target(from.Name, def.Name); def.View != nil {
+		_, t.Name = q.target(from.Name, def.Name)
+		if def.View != nil {
 			view := *def.View
 			view.Base, t.View = m.apply(view.Base), &view
 			if _, base := q.target(from.Name, q.Asked.Table); base == t.Name { // the table takes the name of its view
@@ -180,7 +183,8 @@ func (r rename) typ(t *types.Type) *types.Type {
 		return t
 	}
 	c := *t
-	if c.Elems = r.types(t.Elems); c.Kind == types.UDT {
+	c.Elems = r.types(t.Elems)
+	if c.Kind == types.UDT {
 		c.Keyspace = r.to
 	}
 	return &c
@@ -207,7 +211,8 @@ func replicationIn(live *meta.State, ks *schema.Keyspace) (_ schema.Replication,
 	factor := 0
 	for dc, text := range ks.Replication.Options {
 		n, _ := strconv.Atoi(text) // the backup's metadata has been validated
-		if factor = max(factor, n); !datacenters[dc] {
+		factor = max(factor, n)
+		if !datacenters[dc] {
 			missing = append(missing, dc)
 		}
 	}

@@ -36,7 +36,8 @@ func (r *Restorer) lead(ctx context.Context, s *meta.State) error {
 	if errors.Is(err, errSuperseded) {
 		err = nil
 	}
-	if r.setLeading(err); errors.Is(err, errMovement) {
+	r.setLeading(err)
+	if errors.Is(err, errMovement) {
 		return nil // it can take hours, and is no failure
 	}
 	return err
@@ -45,7 +46,8 @@ func (r *Restorer) lead(ctx context.Context, s *meta.State) error {
 func (r *Restorer) setLeading(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.leading = ""; err != nil {
+	r.leading = ""
+	if err != nil {
 		r.leading = explain(err)
 	}
 }

@@ -115,14 +115,16 @@ func (r *Restorer) status(s *meta.State, j *run) report.Restore {
 		case x.err != nil:
 			out.Waiting = append(out.Waiting, x.err.Error())
 		case j.isAt(x.Mask, x.Step):
-			if inStep += x.DoneBytes; x.Waiting != "" {
+			inStep += x.DoneBytes
+			if x.Waiting != "" {
 				out.Waiting = append(out.Waiting, fmt.Sprintf("node %s: %s", x.address, x.Waiting))
 			}
 		}
 	}
 	out.Waiting = out.Waiting[:min(len(out.Waiting), waitingMax)]
 	for i, st := range j.Steps {
-		if total += st.Bytes; i < j.Step {
+		total += st.Bytes
+		if i < j.Step {
 			done += st.Bytes
 		} else if i == j.Step {
 			done += min(max(inStep, 0), st.Bytes)

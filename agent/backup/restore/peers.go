@@ -100,7 +100,8 @@ func (r *Restorer) poll(s *meta.State, hosts []helenus.HostID, q pollRequest) []
 			p.err = fmt.Errorf("node %s has left the cluster", host)
 			continue
 		}
-		if p.address = n.Broadcast.Addr().String(); !r.opts.Members.Alive(host) {
+		p.address = n.Broadcast.Addr().String()
+		if !r.opts.Members.Alive(host) {
 			p.err = fmt.Errorf("node %s is down", p.address)
 			continue
 		}

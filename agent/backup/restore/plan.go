@@ -95,7 +95,8 @@ func (r *Restorer) findPoint(ctx context.Context, s *meta.State, d *draft) (err 
 	if src.Catalog, err = src.ChooseHistory(ctx, q.History, query, viewer); err != nil {
 		return err
 	}
-	if q.History = 0; src.History != chain.FirstHistory && s.Level < meta.Level2 { // the Point records the choice
+	q.History = 0
+	if src.History != chain.FirstHistory && s.Level < meta.Level2 { // the Point records the choice
 		return fmt.Errorf("restoring from history %d needs feature level 2; upgrade all nodes", src.History)
 	}
 	if d.plan, err = src.Plan(ctx, query); err != nil {
@@ -160,10 +161,13 @@ func (r *Restorer) describe(d *draft) error {
 		n := report.RestoreNode{Address: x.address, NeededBytes: e.disk[a.Nodes[i]]}
 		if x.err != nil {
 			d.warn("%v; the restore will wait for it", x.err)
-		} else if n.FreeBytes = &x.FreeBytes; n.NeededBytes > x.FreeBytes {
-			return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; free some space, "+
-				"add nodes, or restore fewer tables at a time", n.Address, bytesize.Format(n.NeededBytes),
-				bytesize.Format(x.FreeBytes))
+		} else {
+			n.FreeBytes = &x.FreeBytes
+			if n.NeededBytes > x.FreeBytes {
+				return fmt.Errorf("node %s needs about %s of disk space for this restore, and has %s; free some space, "+
+					"add nodes, or restore fewer tables at a time", n.Address, bytesize.Format(n.NeededBytes),
+					bytesize.Format(x.FreeBytes))
+			}
 		}
 		p.Nodes = append(p.Nodes, n)
 	}

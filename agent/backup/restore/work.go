@@ -94,7 +94,8 @@ func (r *Restorer) work(ctx context.Context, s *meta.State) error {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.progress.Mask, r.progress.Step, r.progress.Finished = j.Mask, j.Step, false; isFatal(err) {
+	r.progress.Mask, r.progress.Step, r.progress.Finished = j.Mask, j.Step, false
+	if isFatal(err) {
 		var lost lostChainError
 		errors.As(err, &lost)
 		r.progress.Failure, r.progress.Lost = explain(err), lost.host

@@ -133,7 +133,8 @@ func (c *Catalog) Run(ctx context.Context) error {
 		changed := c.opts.Cluster.Changed()
 		var again <-chan time.Time
 		err := c.Apply(c.opts.Cluster.State())
-		if c.failure.Store(&err); err != nil {
+		c.failure.Store(&err)
+		if err != nil {
 			c.opts.Log.Error("cannot apply the schema to the store; retrying", "error", err)
 			again = time.After(followRetry)
 		}

@@ -92,7 +92,8 @@ func (p *publisher) step(ctx context.Context, s *meta.State) error {
 		p.opts.Log.Info("created a new join token for EC2 instances")
 	}
 	wanted := p.wanted(s)
-	if p.written = nil; !bytes.Equal(stored.Data, wanted) {
+	p.written = nil
+	if !bytes.Equal(stored.Data, wanted) {
 		next := cloud.Object{Data: wanted, Version: stored.Version}
 		if err := p.opts.Cloud.Put(ctx, entryKey(p.opts.Cluster), next); err != nil {
 			return err

@@ -202,7 +202,8 @@ func abandoned(s *meta.State, survives func(helenus.HostID) bool) meta.Change {
 		case s.Movement == nil && gone(n.HostID):
 			return meta.Withdraw{Host: n.HostID}
 		case s.Movement != nil && s.Movement.Changes(n.HostID):
-			if joiners++; gone(n.HostID) {
+			joiners++
+			if gone(n.HostID) {
 				lost++
 			}
 		}

@@ -488,7 +488,8 @@ func TestKeyRotationSteps(t *testing.T) {
 		t.Fatal(err)
 	}
 	for step, want := range [][][]byte{{old, next}, {next, old}, {next}, {next}} { // the first key encrypts
-		if stepTowards(ring, next); !slices.EqualFunc(ring.GetKeys(), want, bytes.Equal) {
+		stepTowards(ring, next)
+		if !slices.EqualFunc(ring.GetKeys(), want, bytes.Equal) {
 			t.Errorf("step %d: keys %x, want %x", step, ring.GetKeys(), want)
 		}
 	}

@@ -32,7 +32,8 @@ func TestRandomHistories(t *testing.T) {
 		seen := make([]int, len(peers)) // the last event that each peer has seen; 0: none
 		for step := 0; step < 25 && len(running) > 0; step++ {
 			i := r.IntN(len(running))
-			switch p := running[i]; r.IntN(6) {
+			p := running[i]
+			switch r.IntN(6) {
 			case 0: // a restart
 				running[i] = start(p)
 			case 1: // a clone, or a snapshot that is restored later

@@ -365,7 +365,8 @@ func TestForeignHistoryIsRejected(t *testing.T) {
 				b.net.lie = nil
 				b.net.mu.Unlock()
 				pass(12 * time.Second)
-				if b.equal(); victim.Status().Problem != "" {
+				b.equal()
+				if victim.Status().Problem != "" {
 					t.Errorf("problem %q stays", victim.Status().Problem)
 				}
 			})
@@ -587,7 +588,8 @@ func TestRaftStateIsDurableBeforeSending(t *testing.T) {
 			b.start(lead)
 			pass(5 * time.Second)
 		}
-		if b.equal(); b.net.value(&votes) < 5 || b.net.value(&entries) < 10 {
+		b.equal()
+		if b.net.value(&votes) < 5 || b.net.value(&entries) < 10 {
 			t.Errorf("%d votes, %d entries", b.net.value(&votes), b.net.value(&entries))
 		}
 	})
@@ -614,7 +616,8 @@ func TestPartitionedSeedsFoundOneCluster(t *testing.T) {
 					}
 					b.net.set(func(from, to helenus.Endpoint) bool { return blocked[[2]helenus.Endpoint{from, to}] })
 					pass(time.Duration(r.IntN(4000)) * time.Millisecond)
-					if k := r.IntN(5); r.IntN(3) == 0 {
+					k := r.IntN(5)
+					if r.IntN(3) == 0 {
 						b.nodes[k].crash(r)
 						b.start(k)
 					}

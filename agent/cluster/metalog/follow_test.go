@@ -121,7 +121,8 @@ func TestChunkedSnapshot(t *testing.T) {
 		b.nodes[0].stop()
 		b.start(0, 1)
 		pass(10 * time.Second)
-		if b.equal(); b.net.value(&pieces) < 12 {
+		b.equal()
+		if b.net.value(&pieces) < 12 {
 			t.Errorf("%d pieces", b.net.value(&pieces))
 		}
 		b.commit(1, createKeyspace(999))

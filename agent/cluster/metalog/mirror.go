@@ -175,7 +175,8 @@ func validBytes(name string, b []byte) int {
 	case strings.HasSuffix(name, ".tmp"):
 		return -1
 	case strings.HasPrefix(name, logPrefix):
-		if header = logHeaderSize; !bytes.HasPrefix(b, []byte(logHeader)) {
+		header = logHeaderSize
+		if !bytes.HasPrefix(b, []byte(logHeader)) {
 			return 0
 		}
 	case strings.HasPrefix(name, raftPrefix):

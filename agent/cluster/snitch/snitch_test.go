@@ -30,7 +30,8 @@ func TestSnitch(t *testing.T) {
 		instance := map[string]string{}
 		var members []*ring.Node
 		for _, arg := range d.CmdArgs[1:] {
-			switch value := arg.Vals[0]; arg.Key {
+			value := arg.Vals[0]
+			switch arg.Key {
 			case "datacenter":
 				o.Datacenter = value
 			case "rack":

@@ -55,7 +55,8 @@ func (s *Settings) Applied(state *meta.State) {
 	if state.Epoch <= s.adopted {
 		return
 	}
-	if s.adopted = state.Epoch; maps.Equal(was.persisted, state.Settings) {
+	s.adopted = state.Epoch
+	if maps.Equal(was.persisted, state.Settings) {
 		return
 	}
 	changed := maps.Clone(was.changed)

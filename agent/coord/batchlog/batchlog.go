@@ -224,7 +224,8 @@ func (k *batchlogNode) CallDone(call *wire.Call) {
 
 // WriteDone implements replica.WriteOwner. It continues on a new goroutine, because WriteDone must not start a write.
 func (k *batchlogNode) WriteDone(w *replica.LocalWrite) {
-	if err := w.Err; k.done != nil {
+	if k.done != nil {
+		err := w.Err
 		k.c.opts.Go(func() {
 			defer k.c.opts.Panics.Contain("coord")
 			k.done(err)

@@ -101,7 +101,8 @@ func (r *paxosRun) attempt(op Write) (again bool, err error) {
 	}
 	r.proposesOwnUpdate = true
 	again, err = r.propose(f, update, newest)
-	if r.proposesOwnUpdate = false; again || err != nil || r.participants.onlyOne {
+	r.proposesOwnUpdate = false
+	if again || err != nil || r.participants.onlyOne {
 		return again, err
 	}
 	return false, r.waitForCommit(r.ballot, update, newest, op.Consistency)

@@ -134,7 +134,8 @@ func (t *leaseTable) release(name string, shouldEnd func(*leaseQueue) bool) {
 	l.timer.Stop()
 	for next == nil && len(l.waiting) > 0 {
 		q := l.waiting[0]
-		if l.waiting = l.waiting[1:]; q.Expired() {
+		l.waiting = l.waiting[1:]
+		if q.Expired() {
 			expired = append(expired, q)
 		} else {
 			next = q

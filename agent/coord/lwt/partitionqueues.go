@@ -155,7 +155,8 @@ func (r *paxosRun) acquireLease() {
 		l.contendedUntil = time.Time{}
 		return
 	}
-	if t.began, l.lease = time.Now(), t; t.response.Waited {
+	t.began, l.lease = time.Now(), t
+	if t.response.Waited {
 		l.contendedUntil = t.began.Add(contentionRemembered)
 	}
 }

@@ -66,7 +66,8 @@ func summarize(answers []*paxos.PrepareResponse) *roundSummary {
 			f.past = a.Past
 		}
 	}
-	if f.decided, f.applied = agree || known, agree && !f.partlyCommitted; f.applied {
+	f.decided, f.applied = agree || known, agree && !f.partlyCommitted
+	if f.applied {
 		// The rows already include the update. Merging it in again could bring back data that has been deleted since.
 		f.update = nil
 	}

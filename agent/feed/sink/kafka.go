@@ -158,7 +158,8 @@ func (s *kafka) recordsOf(events []Event) []record {
 	for _, e := range events {
 		t := s.topics[s.prefix+e.Topic]
 		r := &kgo.Record{Topic: t.Name, Key: e.Key, Value: e.Value, Partition: int32(int(e.Hash>>1) % t.partitionsUsed)}
-		if records = append(records, record{r, e.Version}); e.Deletes {
+		records = append(records, record{r, e.Version})
+		if e.Deletes {
 			// A tombstone lets Kafka's compaction drop the key.
 			tombstone := &kgo.Record{Topic: r.Topic, Key: r.Key, Partition: r.Partition}
 			records = append(records, record{tombstone, e.Version})

@@ -36,7 +36,8 @@ func (m *Monitor) WatchReadiness(ctx context.Context) error {
 			continue
 		}
 		err := cmp.Or(m.opts.States.CheckCurrent(), m.checkReachability())
-		if failed++; err == nil {
+		failed++
+		if err == nil {
 			failed = 0
 		}
 		if err == nil || failed >= reachRounds {

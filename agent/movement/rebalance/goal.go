@@ -48,7 +48,8 @@ func (b *Rebalancer) changeGoal(ctx context.Context, c report.BalanceGoalChange)
 	}
 	latest.Overwrite = true
 	err := latest.Update(ctx, func(g *report.BalanceGoal, seen *report.BalanceWatch) error {
-		if seen.Waiting = ""; c.By != nil || c.Tolerance != nil || len(c.Weights) > 0 {
+		seen.Waiting = ""
+		if c.By != nil || c.Tolerance != nil || len(c.Weights) > 0 {
 			seen.Skew = nil
 		}
 		set(&g.By, c.By)

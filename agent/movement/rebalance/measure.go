@@ -99,7 +99,8 @@ func (b *Rebalancer) measureNode(ctx context.Context, q report.NodeLoadRequest) 
 	machine := report.MachineLoad{HostID: me.HostID.String(), Cores: b.opts.Cores}
 	free, reserve, spaceErr := b.opts.Store.Space()
 	machine.CapacityBytes, err = meter.Capacity()
-	if machine.FreeBytes, err = free-reserve, cmp.Or(checkCaller(ctx, s), spaceErr, err); err != nil {
+	machine.FreeBytes, err = free-reserve, cmp.Or(checkCaller(ctx, s), spaceErr, err)
+	if err != nil {
 		return out, err
 	}
 	groups := slices.DeleteFunc(groupsOf(s), func(g *group) bool { return !g.includes(me.Datacenter) })

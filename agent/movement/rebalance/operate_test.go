@@ -90,7 +90,8 @@ func TestPauseDoesNotUndoConcurrentAbort(t *testing.T) {
 	var committed meta.SetJob
 	running := fixedState{stateWithRun(t, report.Balancing{State: report.BalanceRunning}), &committed}
 	b := New(Options{Metadata: &racingState{running, stateWithRun(t, report.Balancing{State: report.BalanceAborting})}})
-	if _, err := b.order(t.Context(), report.BalanceOrder{Order: "pause"}); committed.Job.Kind != "" {
+	_, err := b.order(t.Context(), report.BalanceOrder{Order: "pause"})
+	if committed.Job.Kind != "" {
 		t.Errorf("committed %+v: %v", committed, err)
 	}
 }

@@ -182,7 +182,8 @@ func (b *Rebalancer) settle(ctx context.Context, s *meta.State, step *report.Bal
 		ended := *run.Step
 		ended.Ended = &now
 		run.Moves, run.Bytes, run.Tries, run.Reason, run.Step = run.Moves+1, run.Bytes+ended.Bytes, 0, "", nil
-		if run.Next = run.Next[min(1, len(run.Next)):]; s.Level >= meta.Level2 {
+		run.Next = run.Next[min(1, len(run.Next)):]
+		if s.Level >= meta.Level2 {
 			run.LastMoved = &now
 		}
 		run.Done = append(run.Done, ended)

@@ -94,7 +94,8 @@ func (b *Rebalancer) findSkew(s *meta.State, v *view, previous *report.Skew) (*r
 		// Each new figure is committed to the metadata, so small changes are ignored.
 		same = math.Abs(math.Abs(worst)-math.Abs(previous.Ratio-1)) < 0.02 && k.Epoch == previous.Epoch &&
 			k.Exceeds == previous.Exceeds
-		if k.Since, k.Fixable = previous.Since, previous.Fixable; same {
+		k.Since, k.Fixable = previous.Since, previous.Fixable
+		if same {
 			k = *previous
 		}
 	}

@@ -86,7 +86,8 @@ func (c *modelCluster) place() {
 }
 
 func (c *modelCluster) must(err error) {
-	if c.t.Helper(); err != nil {
+	c.t.Helper()
+	if err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -240,14 +241,16 @@ func TestThirtyDays(t *testing.T) {
 						for i := range c.data {
 							c.data[i].Amount += 0.01 * 1e9 / 24
 						}
-						if heat(day, 1); day >= 10 {
+						heat(day, 1)
+						if day >= 10 {
 							heat(day-10, -1)
 						}
 					}
 					worst = max(worst, c.worst())
 					c.runFor(time.Hour)
 				}
-				if total += c.streamed; c.streamed > 3*token.Total(c.data)/10 || day > 30 && c.streamed > 0 {
+				total += c.streamed
+				if c.streamed > 3*token.Total(c.data)/10 || day > 30 && c.streamed > 0 {
 					t.Errorf("%.0f GB were streamed on day %d", c.streamed/1e9, day)
 				}
 			}
@@ -301,7 +304,8 @@ func TestReportsOfLargeCluster(t *testing.T) {
 	}
 	v, err := c.view(t.Context(), balance.Goal{})
 	c.must(err)
-	if t.Logf("the reports have %d bytes, and %d when merged", sum, size(v.load)); max(sum, size(v.load)) > 4<<20 {
+	t.Logf("the reports have %d bytes, and %d when merged", sum, size(v.load))
+	if max(sum, size(v.load)) > 4<<20 {
 		t.Fail()
 	}
 }

@@ -180,7 +180,8 @@ func (f *fetch) unit(ctx context.Context, c Copy) (err error) {
 	}()
 	rest, err := f.fill(ctx, in, c)
 	got := token.Subtract(f.left, rest)
-	if in.Narrow(got); err == nil && c.Ingest != nil {
+	in.Narrow(got)
+	if err == nil && c.Ingest != nil {
 		err = c.Ingest(in)
 	} else if err == nil {
 		err = f.s.opts.Store.Ingest(ctx, in)

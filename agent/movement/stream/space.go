@@ -31,7 +31,8 @@ func (f *fetch) awaitSpace(ctx context.Context, bytes int64, failIfFull bool) er
 		if failIfFull {
 			return err
 		}
-		if f.setWaiting(err); err == nil || !isFull(err) {
+		f.setWaiting(err)
+		if err == nil || !isFull(err) {
 			return err
 		}
 		if !pause.For(ctx, spaceCheckInterval) {

@@ -21,7 +21,8 @@ func TestBlocks(t *testing.T) {
 			}
 			pause.For(context.Background(), time.Second)
 			for i, w := range ws {
-				if w.want(t, 0); !bytes.Equal(w.body, bytes.Repeat(noise(i + sizes[i])[i:], 1<<10)) {
+				w.want(t, 0)
+				if !bytes.Equal(w.body, bytes.Repeat(noise(i + sizes[i])[i:], 1<<10)) {
 					t.Errorf("answer %d of %d KiB has other bytes", i, sizes[i])
 				}
 			}

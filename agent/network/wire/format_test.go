@@ -121,7 +121,8 @@ func FuzzFrames(f *testing.F) {
 		if got.String() != want {
 			t.Fatalf("got\n%swant\n%s", got.String(), want)
 		}
-		if r.release(); r.budget.Used() != 0 {
+		r.release()
+		if r.budget.Used() != 0 {
 			t.Fatal("something is still charged")
 		}
 	})

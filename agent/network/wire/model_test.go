@@ -66,7 +66,8 @@ func model(t *testing.T, seed uint64) {
 		for i := range m.nodes {
 			w := m.nodes[i].ask(target(1+(i+1)%3), verbEcho, []byte("healed"), 0)
 			time.Sleep(time.Second)
-			if w.want(t, 0); string(w.body) != "healed" {
+			w.want(t, 0)
+			if string(w.body) != "healed" {
 				t.Errorf("after healing: %q", w.body)
 			}
 		}

@@ -98,7 +98,8 @@ func (r *frameReader) next() (h header, body []byte, denied, ok bool, err error)
 func (r *frameReader) grow(size int) bool {
 	charged := int64(size)
 	if !r.budget.Charge(charged) {
-		if charged = 0; !r.takeTurn(size) {
+		charged = 0
+		if !r.takeTurn(size) {
 			return false
 		}
 	}

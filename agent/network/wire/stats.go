@@ -114,7 +114,8 @@ func (w *Wire) Stats() Stats {
 	for _, p := range order {
 		pf := PeerStats{Target: p.to, Feature: p.feature.Load(), Bytes: p.budget.Used()}
 		for i := range p.links {
-			if l := p.links[i].facts(now); i < int(laneCount) {
+			l := p.links[i].facts(now)
+			if i < int(laneCount) {
 				pf.Lanes = append(pf.Lanes, l)
 			} else {
 				pf.Lanes[Small].InFlight += l.InFlight

@@ -143,7 +143,8 @@ type messages struct {
 }
 
 func (s *messages) init(make func() Message) {
-	if s.make = make; make != nil {
+	s.make = make
+	if make != nil {
 		_, s.borrowed = make().(Borrowed)
 		_, s.blocks = make().(*Block)
 	}

@@ -54,7 +54,8 @@ func TestCall(t *testing.T) {
 func TestLocalCallSkipsEncoding(t *testing.T) {
 	two(t, nil, func(a, _ *node) {
 		w := a.ask(a.self, verbBorrow, []byte("x"), 0)
-		if w.want(t, 0); w.call.Response != w.call.Request {
+		w.want(t, 0)
+		if w.call.Response != w.call.Request {
 			t.Error("the echo is not the very request")
 		}
 		if len(a.net.Dials()) != 0 {

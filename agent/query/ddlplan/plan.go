@@ -311,7 +311,8 @@ func (c *Planner) planCreateTable(s *parse.CreateTable) (*Definition, error) {
 		if err != nil {
 			return nil, err
 		}
-		if m.Columns = append(m.Columns, def); hasRule(rule) {
+		m.Columns = append(m.Columns, def)
+		if hasRule(rule) {
 			m.Rules = append(m.Rules, rule)
 		}
 		if s.Columns[i].PrimaryKey && len(m.PartitionKey) == 0 {

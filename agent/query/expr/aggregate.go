@@ -116,7 +116,8 @@ func (a *aggregateState) Row(x *Env, view *Row) error {
 // retain tells the Meter the size of what the aggregate keeps from row to row.
 func (a *aggregateState) retain(x *Env, sizeBytes int) error {
 	grown := sizeBytes - a.retainedBytes
-	if a.retainedBytes = sizeBytes; grown == 0 {
+	a.retainedBytes = sizeBytes
+	if grown == 0 {
 		return nil
 	}
 	return x.Retain(grown)

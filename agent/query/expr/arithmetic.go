@@ -101,7 +101,8 @@ func (t table) casts() {
 	for _, a := range NumberKinds {
 		from := types.Native(a)
 		for _, b := range NumberKinds {
-			if to := types.Native(b); a != b && b != types.Counter {
+			to := types.Native(b)
+			if a != b && b != types.Counter {
 				t.add(castName(b), b, func(_ *Env, v [][]byte) ([]byte, error) { return types.Convert(from, to, v[0]) },
 					a)
 			}

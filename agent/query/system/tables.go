@@ -183,7 +183,8 @@ func parseType(s string) (t *types.Type, rest string, err error) {
 			return nil, "", fmt.Errorf("unclosed %q", s)
 		}
 		more := rest[0] == ','
-		if rest = rest[1:]; !more {
+		rest = rest[1:]
+		if !more {
 			break
 		}
 	}

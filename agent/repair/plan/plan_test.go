@@ -184,7 +184,8 @@ func (m *model) begin(s Session) {
 func (m *model) happen() {
 	for _, d := range m.downs {
 		n := m.c.Nodes[d.host]
-		if n.Alive = m.c.Now.Before(d.from) || !m.c.Now.Before(d.to); d.to.Equal(m.c.Now) {
+		n.Alive = m.c.Now.Before(d.from) || !m.c.Now.Before(d.to)
+		if d.to.Equal(m.c.Now) {
 			n.MissedWritesAt = m.c.Now
 		}
 		m.c.Nodes[d.host] = n

@@ -32,7 +32,8 @@ func (s *Scheduler) pollNodes(ctx context.Context, now time.Time) (news bool) {
 	answers := make(chan report.RepairReadiness, len(s.nodes))
 	var all sync.WaitGroup
 	for host, p := range s.nodes {
-		if p.overloaded = false; !p.downSince.IsZero() {
+		p.overloaded = false
+		if !p.downSince.IsZero() {
 			continue
 		}
 		all.Go(func() {
@@ -78,7 +79,8 @@ func (s *Scheduler) notePressure(names map[string]bool) (news bool) {
 		if len(names) == 0 || !names[t.QualifiedName()] {
 			continue
 		}
-		if s.underPressure[t.ID] = true; !before[t.ID] {
+		s.underPressure[t.ID] = true
+		if !before[t.ID] {
 			s.opts.Log.Info("repairing a table early to release its tombstones", "table", t.QualifiedName())
 			news = true
 		}

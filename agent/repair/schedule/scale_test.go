@@ -84,7 +84,8 @@ func TestPlanningOfLargeCluster(t *testing.T) {
 			f()
 			runtime.ReadMemStats(&after)
 			bytes := after.TotalAlloc - before.TotalAlloc
-			if t.Logf("%s: %.1f MB", name, float64(bytes)/1e6); bytes > 50e6 {
+			t.Logf("%s: %.1f MB", name, float64(bytes)/1e6)
+			if bytes > 50e6 {
 				t.Errorf("%s allocates too much", name)
 			}
 		}

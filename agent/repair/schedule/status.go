@@ -94,7 +94,8 @@ func tableOf(t *schema.Table, c *plan.Cluster, i int, r *plan.Review) report.Rep
 		Deadline:        &deadline,
 		Waits:           c.WhyWaiting(r.Next),
 	}
-	if since := r.Since.UTC(); !r.Since.IsZero() && r.Never == 0 {
+	if !r.Since.IsZero() && r.Never == 0 {
+		since := r.Since.UTC()
 		out.Since = &since
 	}
 	return out
@@ -112,7 +113,8 @@ func summary(v *view, c *plan.Cluster, reviews []plan.Review) string {
 		if r.Late == 0 {
 			continue
 		}
-		if late++; worst < 0 || c.Deadline(r.Next).Before(c.Deadline(reviews[worst].Next)) {
+		late++
+		if worst < 0 || c.Deadline(r.Next).Before(c.Deadline(reviews[worst].Next)) {
 			worst = i
 		}
 	}
@@ -215,7 +217,8 @@ func (s *Scheduler) prove(_ context.Context, r report.RepairQuery) (report.Repai
 			End:      v.state.Partitioner.Format(p.Range.Right),
 			Replicas: names[p.Replicas],
 		}
-		if since := p.RepairedAt.UTC(); !p.RepairedAt.IsZero() {
+		if !p.RepairedAt.IsZero() {
+			since := p.RepairedAt.UTC()
 			one.Since = &since
 		}
 		out.Ranges = append(out.Ranges, one)

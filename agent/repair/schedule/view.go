@@ -79,7 +79,8 @@ func newView(s *meta.State, previous *view, now time.Time) *view {
 			table := plan.Table{ID: t.ID, Ring: v.rings[p], RepairedAt: s.RepairedTimes(t.ID), Interval: interval,
 				Created: createdAt(s, t)}
 			if table.Created.IsZero() {
-				if table.FirstSeen = now; previous != nil && !previous.undated[t.ID].IsZero() {
+				table.FirstSeen = now
+				if previous != nil && !previous.undated[t.ID].IsZero() {
 					table.FirstSeen = previous.undated[t.ID]
 				}
 				v.undated[t.ID] = table.FirstSeen

@@ -394,7 +394,8 @@ func TestFullQueue(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := open(t, vfstest.NewMem(), "enabled=true", "max_queue_weight=64KiB", fmt.Sprint("block=", block))
 				resume := make(chan struct{})
-				if f.fail(vfstest.OpWrite); hangs {
+				f.fail(vfstest.OpWrite)
+				if hangs {
 					f.fault.Store(new(func(vfstest.Op) vfstest.Fault { <-resume; return vfstest.Fault{} }))
 				}
 				const statements = 200

@@ -130,7 +130,8 @@ func appendField(b []byte, start, value string, bytesMax int, truncated *bool) [
 		for n < most && value[n]-' ' < 0x7f-' ' && value[n] != '"' && value[n] != '\\' {
 			n++
 		}
-		if b, value = append(b, value[:n]...), value[n:]; value == "" {
+		b, value = append(b, value[:n]...), value[n:]
+		if value == "" {
 			break
 		}
 		c, size := utf8.DecodeRuneInString(value)

@@ -257,7 +257,8 @@ func (s *stream) report(err error) {
 	if err != nil {
 		s.writeErrors.Inc()
 	}
-	switch log := s.log.opts.Log; {
+	log := s.log.opts.Log
+	switch {
 	case err != nil && !s.failing:
 		log.Warn("cannot write the audit log; records are queued in memory", "log", s.files.name, "error", err)
 	case err == nil && s.failing:

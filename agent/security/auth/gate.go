@@ -194,7 +194,8 @@ func (g *gate) part(l *lane) {
 	defer g.mu.Unlock()
 	now := time.Now()
 	unused := func(_ laneKey, l *lane) bool { return l.users == 0 && !l.clear.After(now) }
-	if l.users--; unused(l.key, l) {
+	l.users--
+	if unused(l.key, l) {
 		delete(g.lanes, l.key)
 	}
 	if now.Sub(g.swept) >= sweepInterval {

@@ -157,7 +157,8 @@ func (m *Keeper) redeem(state *meta.State, s *meta.Security, r joinRequest, admi
 		if err := admit(state, s, key); err != nil {
 			return err
 		}
-		if r.Replace = ""; key.Replaces != (helenus.HostID{}) {
+		r.Replace = ""
+		if key.Replaces != (helenus.HostID{}) {
 			r.Replace = key.Replaces.String()
 		}
 	case token == nil:

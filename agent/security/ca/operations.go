@@ -77,7 +77,8 @@ func (m *Keeper) createToken(ctx context.Context, r report.JoinTokenRequest) (re
 		return report.JoinToken{}, err
 	}
 	out := describeToken(stored)
-	if out.Token = token.String(); state.Node(m.opts.Self) != nil {
+	out.Token = token.String()
+	if state.Node(m.opts.Self) != nil {
 		out.Address = state.Node(m.opts.Self).Broadcast.String()
 	}
 	return out, nil

@@ -72,7 +72,8 @@ const expiryWarning = 14 * 24 * time.Hour
 func Load(cfg *config.Config, read Files, managed Managed, log *slog.Logger) (*Set, error) {
 	s, clients, nodes := &Set{managed: managed}, cfg.ClientTLS.TLS, cfg.NodeTLS
 	admin, outbound := clients, nodes.TLS
-	if admin.ClientAuth = "false"; managed != nil || admin.Trust+admin.TrustFile != "" {
+	admin.ClientAuth = "false"
+	if managed != nil || admin.Trust+admin.TrustFile != "" {
 		admin.ClientAuth = "optional"
 	}
 	if nodes.OutboundKeyFile != "" {
@@ -282,7 +283,8 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 	}
 	optional := opt.ClientAuth == "optional"
 	if managed == nil {
-		if c.ClientCAs, c.ClientAuth = files.Pool, tls.RequireAndVerifyClientCert; optional {
+		c.ClientCAs, c.ClientAuth = files.Pool, tls.RequireAndVerifyClientCert
+		if optional {
 			c.ClientAuth = tls.VerifyClientCertIfGiven
 		}
 		return c, nil
@@ -290,7 +292,8 @@ func (read Files) forClients(opt *config.TLS, own *tls.Certificate, managed Mana
 	// A signature by the cluster's CA is not enough, because a removed node may still have the CA's key. ClientCAs is
 	// left empty because clients offer only certificates from the CAs listed there. A certificate that was issued
 	// before a CA rotation is still valid, and would not be offered.
-	if c.ClientAuth = tls.RequireAnyClientCert; optional {
+	c.ClientAuth = tls.RequireAnyClientCert
+	if optional {
 		c.ClientAuth = tls.RequestClientCert
 	}
 	c.VerifyConnection = func(s tls.ConnectionState) error {
@@ -330,7 +333,8 @@ func (read Files) toNodes(opt *config.TLS, own *tls.Certificate, verifyHost bool
 		return c, nil
 	}
 	trust, err := read.trusted(opt)
-	if c.RootCAs = trust.Pool; !verifyHost {
+	c.RootCAs = trust.Pool
+	if !verifyHost {
 		c.InsecureSkipVerify, c.VerifyConnection = true, trust.VerifyServer // skips only the name
 	}
 	return c, err

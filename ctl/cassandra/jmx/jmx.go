@@ -168,7 +168,8 @@ func (c *Client) acquire(ctx context.Context) (*session, error) {
 		}
 		check, cancel := context.WithTimeout(ctx, checkTimeout)
 		_, err := s.call(check, s.object.method(getConnectionID))
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return s, nil
 		}
 		_ = s.Close()

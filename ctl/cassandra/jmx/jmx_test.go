@@ -312,7 +312,8 @@ func TestEndlessResponses(t *testing.T) {
 		runtime.GC()
 		runtime.ReadMemStats(&after)
 		held := int64(after.HeapAlloc - before.HeapAlloc)
-		if t.Logf("%s: %d MiB", name, held>>20); d.err == nil || held > c.bytesMax {
+		t.Logf("%s: %d MiB", name, held>>20)
+		if d.err == nil || held > c.bytesMax {
 			t.Errorf("%s: %d bytes are in use: %v", name, held, d.err)
 		}
 		runtime.KeepAlive(v)

@@ -110,7 +110,8 @@ func isMissing(e *jmx.Exception) bool {
 // run runs the calls that were added since the last run, and returns the first error.
 func (b *batch) run(ctx context.Context) error {
 	steps := b.steps
-	if b.steps = nil; len(steps) == 0 {
+	b.steps = nil
+	if len(steps) == 0 {
 		return nil
 	}
 	calls := make([]jmx.Call, len(steps))

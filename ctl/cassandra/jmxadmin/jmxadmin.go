@@ -94,7 +94,8 @@ func (n *Node) Close() {
 	var wg sync.WaitGroup
 	for _, m := range all {
 		wg.Go(func() {
-			if m.jobs.stop(); m.server != nil {
+			m.jobs.stop()
+			if m.server != nil {
 				m.server.Close()
 			}
 		})
@@ -188,7 +189,8 @@ func (n *Node) locate(ctx context.Context) error {
 		if n.member != id && n.member != at.address && n.member != at.String() {
 			continue
 		}
-		if n.hostID = id; id == first.hostID {
+		n.hostID = id
+		if id == first.hostID {
 			n.server, n.address = first.server, first.address
 			return nil
 		}

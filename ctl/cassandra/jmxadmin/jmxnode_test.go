@@ -53,7 +53,8 @@ func (f *fake) Close()                                                      {}
 func (f *fake) Next(context.Context, time.Duration) ([]jmx.Notification, bool, error) {
 	if len(f.script) > 0 {
 		eventType, lost := f.script[0]()
-		if f.script = f.script[1:]; eventType < 0 {
+		f.script = f.script[1:]
+		if eventType < 0 {
 			return nil, lost, nil
 		}
 		return []jmx.Notification{{Source: "repair:7", Data: object{"type": eventType}}}, lost, nil

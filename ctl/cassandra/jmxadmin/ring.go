@@ -222,7 +222,8 @@ func countMembers(c *report.Cluster, members []report.Member) {
 		letters[state[0]]++
 		letters[state[1]]++
 		dc := datacenters[m.Datacenter]
-		if dc.Name, dc.Nodes = m.Datacenter, dc.Nodes+1; m.Liveness == report.Down {
+		dc.Name, dc.Nodes = m.Datacenter, dc.Nodes+1
+		if m.Liveness == report.Down {
 			dc.Down++
 		}
 		datacenters[m.Datacenter] = dc

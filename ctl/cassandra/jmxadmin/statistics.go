@@ -130,7 +130,8 @@ func (n *Node) pools(ctx context.Context, _ report.Empty) (report.Pools, error) 
 	}
 	for i, kind := range slices.Sorted(maps.Keys(dropped)) {
 		d := &out.Dropped[i]
-		if d.Kind, d.Count = kind, dropped[kind]; n.version >= v4_0 {
+		d.Kind, d.Count = kind, dropped[kind]
+		if n.version >= v4_0 {
 			d.Waited = new(report.Histogram)
 			b.histogram(d.Waited, "Messaging", kind+"-WaitLatency").onError(func(e *jmx.Exception) bool {
 				d.Waited = nil
@@ -177,7 +178,8 @@ func (n *Node) compactions(ctx context.Context, _ report.Empty) (report.Compacti
 	if limit := throughput().Amount; limit != nil {
 		s.ThroughputBytes = *limit
 	}
-	if s.Last15Minutes = recentPerSecond * 15 * 60; perSecond > 0 {
+	s.Last15Minutes = recentPerSecond * 15 * 60
+	if perSecond > 0 {
 		s.UptimeSeconds = float64(s.Completed) / perSecond
 	}
 	for _, keyspace := range slices.Sorted(maps.Keys(pending)) {

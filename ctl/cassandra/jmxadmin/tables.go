@@ -233,7 +233,8 @@ func (b *batch) compaction(t table, s *report.TableStats) func() {
 	b.get(&options, t.bean(), "CompactionParameters")
 	b.gauge(&longestMillis, t.metrics(), "MaxSSTableDuration").orNote(&s.Unmeasured, "twcs_max_duration")
 	return func() {
-		if s.AutoCompaction = !disabled; s.Levels == nil {
+		s.AutoCompaction = !disabled
+		if s.Levels == nil {
 			s.Fanout = 0
 		}
 		if strings.HasSuffix(options["class"], "TimeWindowCompactionStrategy") {

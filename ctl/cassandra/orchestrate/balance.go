@@ -91,7 +91,8 @@ func (c *Cluster) Balance(
 		}
 		move.Ended = new(now())
 		run.Moves, run.Bytes, run.Done = run.Moves+1, run.Bytes+move.Bytes, append(run.Done, move)
-		if steps = steps[1:]; ring.Sampled() {
+		steps = steps[1:]
+		if ring.Sampled() {
 			if steps, err = b.revise(ctx, &run, steps, limit); err != nil {
 				return run, resumable(ctx, err)
 			}
@@ -206,7 +207,8 @@ func (b *balancer) step(ctx context.Context, m *report.BalanceMove, s *balance.S
 		if failure == "" {
 			break
 		}
-		if b.say("move %d: failed: %s", m.N, failure); try == triesMax {
+		b.say("move %d: failed: %s", m.N, failure)
+		if try == triesMax {
 			return fmt.Errorf("%s did not get token %s in %d attempts", m.Node, m.To, triesMax)
 		}
 	}

@@ -263,7 +263,8 @@ func (n modelNode) move(r report.MoveRequest) report.Job {
 	}
 	n.moving = n.at
 	job, _ := n.background(time.Minute, func(bool) error {
-		if n.moving = -1; n.fails() {
+		n.moving = -1
+		if n.fails() {
 			return errors.New("stream failed")
 		}
 		auth := &model{factor: n.authFactor, tokens: n.tokens}
@@ -296,7 +297,8 @@ func (n modelNode) cleanup() report.Job {
 	n.cleaning[n.at] = true
 	works := slices.Equal(n.view(), n.tokens) && !n.dirty[n.at]
 	job, _ := n.background(n.cleanupTakes, func(bool) error {
-		if delete(n.cleaning, n.at); works {
+		delete(n.cleaning, n.at)
+		if works {
 			delete(n.stale, n.at)
 		}
 		return nil
@@ -419,7 +421,8 @@ func TestBalanceCleansUpExactlyTheChangedNodes(t *testing.T) {
 		if err := m.ctl(forever, balanceAll); err != nil {
 			m.t.Fatal(err)
 		}
-		if m.checkBalanced(); m.cleanups != m.changes {
+		m.checkBalanced()
+		if m.cleanups != m.changes {
 			m.t.Errorf("%d cleanups, want %d", m.cleanups, m.changes)
 		}
 	})
@@ -432,7 +435,8 @@ func TestBalanceResumesAfterKills(t *testing.T) {
 			runs := 1
 			for ; m.ctl(time.Duration(seconds)*time.Second, balanceAll) != nil && runs < 500; runs++ {
 			}
-			if m.checkBalanced(); runs < 3 {
+			m.checkBalanced()
+			if runs < 3 {
 				m.t.Errorf("only %d runs", runs)
 			}
 		})
@@ -500,7 +504,8 @@ func TestRepairResumesAfterKills(t *testing.T) {
 		runs := 1
 		for ; m.ctl(35*time.Minute, repairAll) != nil && runs < 100; runs++ {
 		}
-		if m.checkRepaired(); runs < 3 || runs == 100 ||
+		m.checkRepaired()
+		if runs < 3 || runs == 100 ||
 			!strings.Contains(m.out.String(), "another repair is running") {
 			m.t.Errorf("%d runs", runs)
 		}

@@ -19,7 +19,8 @@ func (m *model) banded(node int) (bytes int64) {
 	owned := m.owned(node)
 	for i := int64(-1000); i < 1000; i++ {
 		if slices.ContainsFunc(owned, func(r token.Range) bool { return r.Contains(token.FromInt64(i * 9.2e15)) }) {
-			if bytes += 1 << 20; i >= 100 && i < 200 {
+			bytes += 1 << 20
+			if i >= 100 && i < 200 {
 				bytes += 9 << 20
 			}
 		}

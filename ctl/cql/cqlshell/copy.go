@@ -160,7 +160,8 @@ func (s *Shell) exportRows(ctx context.Context, o *copyCommand, read *client.Pre
 			return n, errors.Join(err, out.Flush())
 		}
 		for i, v := range row {
-			if fields[i] = o.null; v != nil {
+			fields[i] = o.null
+			if v != nil {
 				fields[i] = fileValue(columns[i].Type, v)
 			}
 		}

@@ -68,7 +68,8 @@ func (c *Cluster) addLog() {
 				c.Log = append(c.Log, LogGroup{})
 			}
 			g := &c.Log[groups[k]]
-			if g.Count++; !r.Time.Before(g.Time) {
+			g.Count++
+			if !r.Time.Before(g.Time) {
 				g.LogRecord, g.Node = r, address
 			}
 			if len(g.Nodes) == 0 || g.Nodes[len(g.Nodes)-1] != address {

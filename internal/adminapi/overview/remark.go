@@ -105,7 +105,8 @@ func (c *Cluster) Remarks() []Remark {
 func (c *Cluster) diagnose() (trouble, warnings []Remark) {
 	known := doctor.Cluster{Now: c.At, Repairs: c.Repairs, Nodes: make([]doctor.Node, len(c.Nodes))}
 	for i := range c.Nodes {
-		if known.Nodes[i].Member = c.Nodes[i].Member; c.Nodes[i].Liveness != report.Up {
+		known.Nodes[i].Member = c.Nodes[i].Member
+		if c.Nodes[i].Liveness != report.Up {
 			known.Nodes[i].Error = doctor.Down
 		}
 	}

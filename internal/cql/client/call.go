@@ -172,7 +172,8 @@ func (c *Conn) dispatch(e proto.Envelope) error {
 		e.Body = call.buf
 	}
 	err := call.Response.Decode(e)
-	if call.Err = err; err == nil && call.Response.Err != nil {
+	call.Err = err
+	if err == nil && call.Response.Err != nil {
 		call.Err = call.Response.Err
 	}
 	call.Done(call)

@@ -54,7 +54,8 @@ func (p *parser) create() Statement {
 
 func (p *parser) createTable() Statement {
 	s := &CreateTable{IfNotExists: p.ifNotExists()}
-	if s.Table = p.table(); p.accept(kwLike) {
+	s.Table = p.table()
+	if p.accept(kwLike) {
 		return p.createTableLike(s)
 	}
 	p.expect(tokLParen)

@@ -90,7 +90,8 @@ func TestDecoderShrinks(t *testing.T) {
 	w := NewWriter()
 	w.Append(message{1, ""}.header(V4), make([]byte, 100<<10))
 	whole := w.Take(nil)
-	if d.Buffer(); d.BufferBytes() != 4<<10 {
+	d.Buffer()
+	if d.BufferBytes() != 4<<10 {
 		t.Errorf("%d bytes at first", d.BufferBytes())
 	}
 	all := func() int { return len(whole) }
@@ -101,7 +102,8 @@ func TestDecoderShrinks(t *testing.T) {
 		t.Errorf("%d bytes for %d", d.BufferBytes(), len(whole))
 	}
 	d.Rest()
-	if d.Buffer(); d.BufferBytes() != 4<<10 {
+	d.Buffer()
+	if d.BufferBytes() != 4<<10 {
 		t.Errorf("%d bytes at rest", d.BufferBytes())
 	}
 	if got, err := pour(&d, whole[:50<<10], all); len(got) != 0 || err != nil || !d.Partial() {
@@ -207,7 +209,8 @@ func (m mode) pair(v Version) (*Writer, *Decoder) {
 func body(r *rand.Rand, n int) string {
 	b := make([]byte, n)
 	for i := range b {
-		if b[i] = 'a'; i%97 < 40 {
+		b[i] = 'a'
+		if i%97 < 40 {
 			b[i] = byte(r.Uint32())
 		}
 	}
@@ -254,7 +257,8 @@ func TestConnection(t *testing.T) {
 					t.Fatalf("%+v: message %d (%d bytes) differs", m, i, len(want[i].body))
 				}
 			}
-			if d.Buffer(); d.BufferBytes() > 4<<20 {
+			d.Buffer()
+			if d.BufferBytes() > 4<<20 {
 				t.Errorf("%+v: %d bytes held", m, d.BufferBytes())
 			}
 		}

@@ -171,7 +171,8 @@ func (r *reader) columns(n int, global bool) []Column {
 			c.Keyspace, c.Table = r.string(), r.string()
 		}
 		c.Name = r.string()
-		if c.Type = r.option(0); r.err != nil {
+		c.Type = r.option(0)
+		if r.err != nil {
 			return nil
 		}
 		cols = append(cols, c)

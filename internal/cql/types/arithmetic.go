@@ -201,7 +201,8 @@ func remainder(x, y *inf.Dec) *inf.Dec {
 	times, rest := new(big.Int).QuoRem(rescaled(x, scale), rescaled(y, scale), new(big.Int))
 	ten, digit := big.NewInt(10), new(big.Int)
 	for ; scale > x.Scale(); scale-- {
-		if times.QuoRem(times, ten, digit); digit.Sign() != 0 {
+		times.QuoRem(times, ten, digit)
+		if digit.Sign() != 0 {
 			break
 		}
 		rest.Quo(rest, ten)

@@ -130,7 +130,8 @@ func compareVarInt(a, b []byte) int {
 		return 1
 	}
 	if len(a) != len(b) {
-		if c := cmp.Compare(len(a), len(b)); !negative {
+		if !negative {
+			c := cmp.Compare(len(a), len(b))
 			return c
 		}
 		return cmp.Compare(len(b), len(a))

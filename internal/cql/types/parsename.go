@@ -12,7 +12,8 @@ func ParseName(s string, udt func(keyspace, name string) (*Type, error)) (*Type,
 	p := nameParser{text: s, udt: udt}
 	t, err := p.parse(0)
 	if err == nil {
-		if p.space(); p.pos < len(s) {
+		p.space()
+		if p.pos < len(s) {
 			err = fmt.Errorf("unexpected %q", clip(s[p.pos:]))
 		}
 	}

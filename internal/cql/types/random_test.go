@@ -106,7 +106,8 @@ func randomScalar(r *rand.Rand, t *Type, rule lengthRule) []byte {
 func randomBytes(r *rand.Rand, n int, alphabet string) []byte {
 	b := make([]byte, n)
 	for i := range b {
-		if b[i] = byte(r.Uint32()); alphabet != "" {
+		b[i] = byte(r.Uint32())
+		if alphabet != "" {
 			b[i] = alphabet[r.IntN(len(alphabet))]
 		}
 	}

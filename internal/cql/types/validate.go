@@ -111,11 +111,13 @@ func javaUTF8(v []byte) bool {
 		case c >= 0xc2 && c < 0xe0:
 			more = 1
 		case c >= 0xe0 && c < 0xf0:
-			if more = 2; c == 0xe0 {
+			more = 2
+			if c == 0xe0 {
 				low = 0xa0
 			}
 		case c >= 0xf0 && c < 0xf8:
-			if more = 3; c == 0xf0 {
+			more = 3
+			if c == 0xf0 {
 				low = 0x90
 			}
 		default:

@@ -83,7 +83,8 @@ func checkFolding(col *schema.Column, x *schema.Index) error {
 		return invalid("Analysis options are not supported on primary key columns, but found %s", x.OptionsText())
 	}
 	typ := col.Type
-	switch elems := typ.Elems; x.Part {
+	elems := typ.Elems
+	switch x.Part {
 	case "keys":
 		typ = elems[0]
 	case "values":

@@ -196,7 +196,8 @@ func (c CopyTable) apply(s *Catalog) (*Catalog, error) {
 	if err != nil {
 		return nil, err
 	}
-	if t.Options = options; id != (schema.TableID{}) {
+	t.Options = options
+	if id != (schema.TableID{}) {
 		t.ID = id
 	}
 	if t.ID == (schema.TableID{}) || s.Schema.Table(t.ID) != nil {

@@ -152,7 +152,8 @@ func (s *Catalog) withUserType(def *types.Type) *Catalog {
 	old := s.Schema.Keyspaces[def.Keyspace]
 	ks := old.WithType(def)
 	for _, name := range slices.Sorted(maps.Keys(old.Types)) {
-		if t := old.Types[name]; name != def.Name {
+		if name != def.Name {
+			t := old.Types[name]
 			fields := slices.Clone(t.Elems)
 			for i := range fields {
 				fields[i] = replaceUserType(fields[i], def)

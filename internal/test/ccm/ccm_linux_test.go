@@ -84,7 +84,8 @@ func TestCommands(t *testing.T) {
 		t.Run("tokens="+tokens, func(t *testing.T) {
 			t.Parallel()
 			out, err := isolated(t, bin, "bash", "-exc", commands, dir, flag, tokens).CombinedOutput()
-			if t.Logf("%s", out); err != nil {
+			t.Logf("%s", out)
+			if err != nil {
 				t.Error(err)
 			}
 		})

@@ -95,7 +95,8 @@ func checkReport(t *testing.T, text []byte, refused map[string]string) {
 			t.Errorf("%s: want the error %q, got: %s", name, want, problem[max(0, len(problem)-700):])
 		}
 	}
-	if t.Log(counts); counts["passed"] < 100 || counts["refused"] != len(refused) {
+	t.Log(counts)
+	if counts["passed"] < 100 || counts["refused"] != len(refused) {
 		t.Error("some tests did not run")
 	}
 }
@@ -178,7 +179,8 @@ func TestThriftRandomCalls(t *testing.T) {
 			r.members[i%len(nodes)].flush()
 		}
 	}
-	if t.Logf("%d responses were exceptions", exceptions); testenv.Rewrite() {
+	t.Logf("%d responses were exceptions", exceptions)
+	if testenv.Rewrite() {
 		if err := os.WriteFile("../../../agent/testdata/thrift-responses.txt", recorded, 0o644); err != nil {
 			t.Fatal(err)
 		}
@@ -193,7 +195,8 @@ func useKeyspace(t *testing.T, name string, factor int, addresses ...string) (cl
 	clients[0].Must(t, nil, "system_add_keyspace", thrifttest.Keyspace(name, factor))
 	testagent.Eventually(t, "schema agreement", func() string {
 		var versions map[string][]string
-		if clients[0].Must(t, &versions, "describe_schema_versions"); len(versions) > 1 {
+		clients[0].Must(t, &versions, "describe_schema_versions")
+		if len(versions) > 1 {
 			return fmt.Sprint(versions)
 		}
 		return ""

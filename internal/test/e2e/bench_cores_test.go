@@ -93,7 +93,8 @@ func reportShares(t *testing.T, load, file string) {
 			t.Errorf("%s: one goroutine, in %s, has %.1f %% of the CPU time", load, functions[g], share)
 		}
 	}
-	if t.Log(text); len(busiest) == 0 {
+	t.Log(text)
+	if len(busiest) == 0 {
 		t.Errorf("%s: the trace has no CPU samples", load)
 	}
 }

@@ -29,7 +29,8 @@ func newFigure(t *testing.T, name, title string) *figure {
 			return
 		}
 		text := fmt.Sprintf("\nchart | %s | %s | %s", name, title, f)
-		if t.Log(text); *figuresFlag != "" && !t.Failed() {
+		t.Log(text)
+		if *figuresFlag != "" && !t.Failed() {
 			if err := os.WriteFile(*figuresFlag+"/"+name+".txt", []byte(text), 0o644); err != nil {
 				t.Error(err)
 			}

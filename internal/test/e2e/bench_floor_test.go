@@ -190,7 +190,8 @@ func (c *floorConn) write(done chan struct{}) {
 		}
 		c.mu.Lock()
 		b = c.out.Take(b[:0])
-		if c.mu.Unlock(); len(b) > 0 {
+		c.mu.Unlock()
+		if len(b) > 0 {
 			_, _ = c.Write(b) // the reader notices a closed connection
 		}
 	}

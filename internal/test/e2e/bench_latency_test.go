@@ -85,7 +85,8 @@ func TestBenchLatency(t *testing.T) {
 			work.add("scans per second, without the load", b.s.name, b.scan())
 		}
 		var scans float64
-		if b.beside("scans", func() { scans = b.scan() }); scans > 0 {
+		b.beside("scans", func() { scans = b.scan() })
+		if scans > 0 {
 			work.add("scans per second, beside the load", b.s.name, scans)
 		}
 		if b.nodes > 1 {
@@ -259,7 +260,8 @@ func TestBenchBacklog(t *testing.T) {
 			counts.add(row, "SSTables on disk", float64(len(files)))
 			live := must(operation.TableStats.Ask(t.Context(), admin, which)).Tables[0]
 			counts.add(row, "MiB", float64(live.LiveBytes>>20))
-			if counts.add(row, "live SSTables", float64(live.SSTables)); live.SSTables > sstablesMax {
+			counts.add(row, "live SSTables", float64(live.SSTables))
+			if live.SSTables > sstablesMax {
 				t.Errorf("compaction has fallen behind: %d SSTables", live.SSTables)
 			}
 		}

@@ -191,7 +191,8 @@ func (s *storm) listen(c *stormConn) {
 		s.mu.Lock()
 		s.taken[refused] = append(s.taken[refused], took{due, now - due})
 		s.mu.Unlock()
-		if s.pending.Add(-1); s.loop.Load() && !s.send(c, now) {
+		s.pending.Add(-1)
+		if s.loop.Load() && !s.send(c, now) {
 			return
 		}
 	}

@@ -50,7 +50,8 @@ func TestBenchProfile(t *testing.T) {
 					case preset.Slice:
 						operations /= 10
 					}
-					if b.setup(on, w); name == "view" {
+					b.setup(on, w)
+					if name == "view" {
 						b.createView(on, rows)
 					}
 					cfg := b.config(benchLoad{workload: w}, on, sh)

@@ -77,7 +77,8 @@ func (n serverNode) tableDir(t *testing.T, keyspace, table string) string {
 // awaitIdle waits until a single node has finished its compactions and index builds.
 func (s *server) awaitIdle() {
 	for before := s.cpu(); ; before = s.cpu() {
-		if wait(time.Second); s.cpu()-before < 100*time.Millisecond {
+		wait(time.Second)
+		if s.cpu()-before < 100*time.Millisecond {
 			return
 		}
 	}

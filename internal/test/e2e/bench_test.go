@@ -214,7 +214,8 @@ func (b *bench) reshape() {
 	}
 	for i := range b.loads {
 		if l := &b.loads[i]; len(shapes) > 0 && !l.compacting {
-			if l.shapes = shapes; *ratesFlag == "" {
+			l.shapes = shapes
+			if *ratesFlag == "" {
 				l.rates = nil
 			}
 		}

@@ -184,7 +184,8 @@ func deviceWritten() (bytes int64, ok bool) {
 func (s *server) written(how string, do func() int64) {
 	before, ok := deviceWritten()
 	size := do()
-	if after, _ := deviceWritten(); ok {
+	after, _ := deviceWritten()
+	if ok {
 		s.note("%.2f bytes written to disk per byte of data, for %d MiB, %s", float64(after-before)/float64(size),
 			size>>20, how)
 	}

@@ -258,7 +258,8 @@ func (l *largeRow) use(table string) {
 func (l *largeRow) restore() {
 	ctx, node := l.t.Context(), l.admin()
 	check := func(err error) {
-		if l.t.Helper(); err != nil {
+		l.t.Helper()
+		if err != nil {
 			l.t.Fatal(err)
 		}
 	}
@@ -275,7 +276,8 @@ func (l *largeRow) restore() {
 	for ; err == nil && r.State == report.Running; r, err = operation.RestoreStatus.Ask(ctx, node, report.RestoreJob{}) {
 		wait(250 * time.Millisecond)
 	}
-	if check(err); r.State != report.Done || r.Bytes < rowBytes {
+	check(err)
+	if r.State != report.Done || r.Bytes < rowBytes {
 		l.t.Fatalf("%+v", r)
 	}
 	l.awaitSchema()

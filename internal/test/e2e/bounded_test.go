@@ -276,7 +276,8 @@ func readLargeResponses(t *testing.T, nodes []*process) {
 				request.Params.Consistency, request.Params.PageSize = helenus.All, int32(load.pageRows)
 				rows := 0
 				for cells, err := range c.Rows(t.Context(), request) {
-					if rows++; err != nil || !bytes.Equal(cells[0], value[:load.valueBytes]) {
+					rows++
+					if err != nil || !bytes.Equal(cells[0], value[:load.valueBytes]) {
 						return cmp.Or(err, errors.New("wrong value"))
 					}
 				}

@@ -274,7 +274,8 @@ func (w *rowWorker) step() {
 		w.partitions = append(w.partitions, [rowsPerPartition]progress{}, [rowsPerPartition]progress{})
 	}
 	k := w.first + int32(len(w.partitions)) - 2
-	switch level := randomLevel(); rand.IntN(16) {
+	level := randomLevel()
+	switch rand.IntN(16) {
 	case 0, 1, 2:
 		w.read(level, k+rand.Int32N(2), 1)
 	case 3:
@@ -319,7 +320,8 @@ func (w *rowWorker) write(batch string, keys ...int32) {
 		return
 	}
 	for _, p := range rows {
-		if p.acked = p.tried; isMajority(level) {
+		p.acked = p.tried
+		if isMajority(level) {
 			p.quorum = p.tried
 		}
 	}
@@ -348,7 +350,8 @@ func (w *rowWorker) compare(rows [][][]byte, first, n int32, oldest func(*progre
 	found := map[[2]int32]int64{}
 	for _, r := range rows {
 		k, c := int32Of(r[0]), int32Of(r[1])
-		if found[[2]int32{k, c}] = w.numberOf(k, c, r[2]); k < first || k >= first+n {
+		found[[2]int32{k, c}] = w.numberOf(k, c, r[2])
+		if k < first || k >= first+n {
 			w.t.Errorf("a read of %d partitions from %#x has returned %#x", n, first, k)
 		}
 	}
@@ -386,7 +389,8 @@ func (w *counterWorker) step() {
 	level := randomLevel()
 	w.tried++
 	if _, ok := w.send(level, "UPDATE k.counters SET n = n + 1 WHERE k = ?", int32Value(w.key)); ok {
-		if w.acked++; isMajority(level) {
+		w.acked++
+		if isMajority(level) {
 			w.quorum++
 		}
 	}
@@ -431,7 +435,8 @@ func (w *conditionalWorker) step() {
 	}
 	_, ok := w.sendOn(c, level, text, int32Value(w.key), client.Bytes(taggedValue(w.key, 0, 1)))
 	for ; ok; p.tried++ {
-		if p.acked = p.tried; p.tried == 4 {
+		p.acked = p.tried
+		if p.tried == 4 {
 			break
 		}
 		var rows [][][]byte

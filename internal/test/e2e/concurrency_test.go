@@ -83,7 +83,8 @@ func runConcurrency(t *testing.T, buildFlags ...string) {
 	}
 	stop()
 
-	if s.checkLogs(); t.Failed() {
+	s.checkLogs()
+	if t.Failed() {
 		return
 	}
 	delivered(t, s.nodes)
@@ -107,7 +108,8 @@ func newStutteringLab(t *testing.T, buildFlags []string) *stutteringLab {
 		more: shortTimeouts + "num_tokens: 2\nmaterialized_views_enabled: true\n"}
 	l.own = func(p *process) string {
 		p.timeout = 10 * time.Minute // a flush gives way to the load, and can take over a minute on a busy machine
-		if p.env = env; p == l.nodes[0] {
+		p.env = env
+		if p == l.nodes[0] {
 			return "commitlog_sync: periodic\ncommitlog_sync_period: 200ms\n"
 		}
 		return ""
@@ -230,7 +232,8 @@ func (s *stutteringLab) await(what string, holds func() bool) {
 	s.t.Helper()
 	eventually(s.t, what, func() bool {
 		wait(250 * time.Millisecond)
-		if s.checkLogs(); s.t.Failed() {
+		s.checkLogs()
+		if s.t.Failed() {
 			s.t.FailNow()
 		}
 		return holds()
@@ -278,7 +281,8 @@ func checkProposals(p *process) {
 		return err == nil
 	})
 	for _, r := range rows {
-		if table, key, proposal := r[0], r[1], r[2]; proposal != nil &&
+		table, key, proposal := r[0], r[1], r[2]
+		if proposal != nil &&
 			!(bytes.Contains(proposal, table) && bytes.Contains(proposal, key)) {
 			p.t.Errorf("%s has accepted a foreign proposal for key %#x: %#x", p.host, key, proposal)
 		}

@@ -23,7 +23,8 @@ func TestFeedTopics(t *testing.T) {
 	brokers := kfake.MustCluster(kfake.NumBrokers(1), kfake.AllowAutoTopicCreation())
 	t.Cleanup(brokers.Close)
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -68,7 +69,8 @@ func TestFeedTopics(t *testing.T) {
 		return nil, nil, false
 	})
 	p.ctl("feed", "drop", "first")
-	if p.awaitResolved(); fenced.Load() != 2 {
+	p.awaitResolved()
+	if fenced.Load() != 2 {
 		t.Errorf("%d producers of the dropped feed were fenced, want 2", fenced.Load())
 	}
 	records := func(partition int32) int64 { return brokers.PartitionInfo(topic, partition).HighWatermark }

@@ -85,7 +85,8 @@ func TestAttackerFloodsPorts(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if open = append(open, nc); flood.tls {
+			open = append(open, nc)
+			if flood.tls {
 				nc = tls.Client(nc, &tls.Config{InsecureSkipVerify: true, CurvePreferences: []tls.CurveID{tls.X25519}})
 			}
 			_, _ = io.WriteString(nc, flood.payload) // the node may have closed it
@@ -117,7 +118,8 @@ func TestAttackerFloodsPorts(t *testing.T) {
 		t.Error("the node does not respond after a flood of packets")
 	}
 	logged, audited := len(p.log.String()), dirBytes(t, filepath.Join(p.dir, "data", "audit.logs"))
-	if t.Logf("%d bytes in the log, %d in the audit log", logged, audited); logged+int(audited) > logBytesMax {
+	t.Logf("%d bytes in the log, %d in the audit log", logged, audited)
+	if logged+int(audited) > logBytesMax {
 		t.Errorf("the logs have more than %d bytes", logBytesMax)
 	}
 }

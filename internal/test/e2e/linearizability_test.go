@@ -41,7 +41,8 @@ func TestLinearizability(t *testing.T) {
 		b := history.New("k.p", i*10, 4)
 		what := m.recordHistory(b, uint64(i))
 		err := b.Check()
-		if t.Logf("history %d, %s, %s: %s", i, ring.state, what, b); err != nil {
+		t.Logf("history %d, %s, %s: %s", i, ring.state, what, b)
+		if err != nil {
 			t.Fatal(err)
 		}
 		for _, kind := range []string{"applied", "refused", "failed", "unknown", "read"} {

@@ -26,7 +26,8 @@ func TestPackages(t *testing.T) {
 	t.Run("rpm and apk", func(t *testing.T) { checkContents(t, c.old) })
 	step := func(name string, do func()) {
 		t.Log(name)
-		if do(); t.Failed() {
+		do()
+		if t.Failed() {
 			t.FailNow()
 		}
 	}

@@ -212,7 +212,8 @@ func (s *backupSite) startWriters(failed func(error)) (stop func()) {
 			for ; !over.Load(); wait(time.Second) {
 				ctx, cancel := context.WithTimeout(context.Background(), loadTimeout)
 				c, err := s.connect(ctx, m)
-				if cancel(); err != nil {
+				cancel()
+				if err != nil {
 					continue
 				}
 				for ; !over.Load() && c.Err() == nil && !errors.Is(err, context.DeadlineExceeded); wait(writerPause) {
@@ -272,7 +273,8 @@ func (s *backupSite) check(keyspace string, at time.Time, wholeBatches bool) {
 			s.t.Fatal(err)
 		}
 		found, err := history.NewTimeline(keyspace, time.Now).Read(s.t.Context(), c, helenus.One)
-		if c.Close(); err != nil {
+		c.Close()
+		if err != nil {
 			s.t.Fatal(err)
 		}
 		if first == nil {
@@ -286,7 +288,8 @@ func (s *backupSite) check(keyspace string, at time.Time, wholeBatches bool) {
 	if err == nil && wholeBatches {
 		err = s.timeline.CheckBatches(first, expected)
 	}
-	if s.t.Logf("at %v: %d partitions, %d checked", at, len(first), required); err != nil || required < 50 {
+	s.t.Logf("at %v: %d partitions, %d checked", at, len(first), required)
+	if err != nil || required < 50 {
 		s.t.Errorf("the restore to %v is wrong, or the load too small: %v", at, err)
 	}
 }
@@ -295,7 +298,8 @@ func (s *backupSite) check(keyspace string, at time.Time, wholeBatches bool) {
 func (s *backupSite) checkMemory() {
 	for _, m := range s.members {
 		peak := peakBytes(s.t, m.PID())
-		if s.t.Logf("%s has used at most %d MiB", m.Address, peak>>20); peak > machine.MemoryLimit*11/10 {
+		s.t.Logf("%s has used at most %d MiB", m.Address, peak>>20)
+		if peak > machine.MemoryLimit*11/10 {
 			s.t.Errorf("that is more than its limit of %d MiB", machine.MemoryLimit>>20)
 		}
 	}

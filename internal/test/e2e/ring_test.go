@@ -142,7 +142,8 @@ func (l *ringLoad) work(w int) {
 			}
 			l.failed.Add(1)
 		}
-		if attempts = 0; err != nil {
+		attempts = 0
+		if err != nil {
 			l.mu.Lock()
 			l.why[err.Error()]++
 			l.mu.Unlock()

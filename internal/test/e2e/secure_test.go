@@ -141,7 +141,8 @@ func (s *site) loadNodes(nodes []*process, nodesStop bool) (finish func()) {
 	for _, r := range slices.Concat(l.rows...) {
 		r.mixed = true
 	}
-	if l.connectAttempts = 1; nodesStop {
+	l.connectAttempts = 1
+	if nodesStop {
 		l.connectAttempts, l.resend = len(nodes), true
 	}
 	l.begin()
@@ -156,7 +157,8 @@ func (s *site) loadNodes(nodes []*process, nodesStop bool) (finish func()) {
 		s.t.Helper()
 		progress()
 		end()
-		if s.t.Logf("load: %s", l); l.failed.Load() > 0 {
+		s.t.Logf("load: %s", l)
+		if l.failed.Load() > 0 {
 			s.t.Errorf("requests have failed: %s", l)
 		}
 		l.check(nodes[0], "at the end")

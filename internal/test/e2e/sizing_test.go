@@ -378,8 +378,11 @@ func (l *sizedLab) search(m sizedMachine, mix string, guess float64) (best float
 			res.ErrorCount(), cpu, disk)
 		if m.met(res) {
 			low, best = rate, rate
-		} else if high, limit = rate, sizing.CPU; disk > cpu {
-			limit = sizing.DiskIOPS
+		} else {
+			high, limit = rate, sizing.CPU
+			if disk > cpu {
+				limit = sizing.DiskIOPS
+			}
 		}
 	}
 	return best, limit

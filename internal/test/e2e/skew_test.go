@@ -150,7 +150,8 @@ func (l *skewedLab) read(keys [][]byte) {
 
 func (l *skewedLab) ctl(args ...string) []byte {
 	l.t.Helper()
-	if p := l.nodes[0]; !slices.Contains(args, "--contact") {
+	if !slices.Contains(args, "--contact") {
+		p := l.nodes[0]
 		args = append(args, "--host", p.host, "--port", strconv.Itoa(p.admin))
 	}
 	var out, problems bytes.Buffer

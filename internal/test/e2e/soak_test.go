@@ -347,7 +347,8 @@ func (s *soak) plot(minutes float64) {
 	}
 	var names []string
 	for n := range s.nodes {
-		if names = append(names, fmt.Sprint("node ", n+1)); n >= soakSteady {
+		names = append(names, fmt.Sprint("node ", n+1))
+		if n >= soakSteady {
 			names[n] += ", restarted"
 		}
 	}

@@ -253,7 +253,8 @@ func (s *upgradeSite) checkNothingLost() {
 	if err == nil {
 		_, err = s.timeline.Check(found, history.Expectation{At: time.Now()})
 	}
-	if s.t.Logf("acknowledged writes: %s", s.timeline); err != nil {
+	s.t.Logf("acknowledged writes: %s", s.timeline)
+	if err != nil {
 		s.t.Error(err)
 	}
 }

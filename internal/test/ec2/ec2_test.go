@@ -51,7 +51,8 @@ func (l *lab) boot(m machine) *instance {
 	testagent.Ports(l.t, &i.adminPort)
 	i.start()
 	l.t.Cleanup(func() {
-		if i.kill(); l.t.Failed() {
+		i.kill()
+		if l.t.Failed() {
 			l.t.Logf("%s at %s:\n%s", i.ID, i.Address, i.log())
 		}
 	})
@@ -140,7 +141,8 @@ func (l *lab) awaitPeers(c *client.Conn, peers ...*instance) {
 			want = append(want, p.Address+" "+p.Zone)
 		}
 		slices.Sort(got)
-		if slices.Sort(want); !slices.Equal(got, want) {
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
 			return fmt.Sprintf("the peers are %v, want %v", got, want)
 		}
 		return ""

@@ -197,7 +197,8 @@ func (c *Client) Do(ctx context.Context, conn *client.Conn, r *rand.Rand) (descr
 	case refused:
 		c.known[key] = a.value
 	case done:
-		if c.known[key] = a.value; q.write {
+		c.known[key] = a.value
+		if q.write {
 			c.known[key], _ = q.after(q.from)
 		}
 	}

@@ -25,7 +25,8 @@ func listHistory(r *rand.Rand, requests int, overlap int64, readsOneIn int) (ops
 		returned := 10*i + 1 + r.Int64N(10*overlap)
 		if q.write {
 			then, holds := q.after(list)
-			if a.outcome = refused; holds {
+			a.outcome = refused
+			if holds {
 				a = response{outcome: done}
 			}
 			if r.IntN(3) == 0 {
@@ -59,7 +60,8 @@ func TestShortcuts(t *testing.T) {
 			a.Call, a.Return, b.Call, b.Return = b.Call, b.Return, a.Call, a.Return
 		}
 		want := porcupine.CheckOperations(plain, ops)
-		if verdicts[want]++; linearizable(ops) != want {
+		verdicts[want]++
+		if linearizable(ops) != want {
 			t.Fatalf("seed %d: want %v for %+v", seed, want, ops)
 		}
 	}

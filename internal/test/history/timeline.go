@@ -447,7 +447,8 @@ func (l *Timeline) Check(found map[Place]Value, e Expectation) (required int, _ 
 			wrong = append(wrong, fmt.Sprintf("%v has %v after the writes %v", p, found[p], writes))
 		}
 	}
-	if slices.Sort(wrong); len(wrong) > 0 {
+	slices.Sort(wrong)
+	if len(wrong) > 0 {
 		return required, fmt.Errorf("%d partitions are wrong; the truncations were %v:\n%s", len(wrong), l.truncations,
 			strings.Join(wrong[:min(len(wrong), 10)], "\n"))
 	}
@@ -505,7 +506,8 @@ func (l *Timeline) String() string {
 	acked, all := map[string]int{}, map[string]int{}
 	for p, writes := range l.writes {
 		for _, w := range writes {
-			if all[p.Table]++; !w.acked.IsZero() {
+			all[p.Table]++
+			if !w.acked.IsZero() {
 				acked[p.Table]++
 			}
 		}

@@ -74,7 +74,8 @@ func New(t *testing.T, count int) (servers []*Machine, workstation *Machine) {
 			check(t, os.Link(filepath.Join(bin, name), filepath.Join(m.Programs, name)))
 		}
 		m.Shell = NewShell(t, host.Address.String(), m.Try)
-		if all = append(all, m); i < count {
+		all = append(all, m)
+		if i < count {
 			m.makeServer()
 		}
 	}

@@ -45,7 +45,8 @@ func (c *Cassandra) accessFile() string   { return filepath.Join(c.dir, "jmxremo
 
 func (c *Cassandra) configureJMX(t testing.TB) {
 	t.Helper()
-	if c.jmxPort = 7199; c.jmx.Local {
+	c.jmxPort = 7199
+	if c.jmx.Local {
 		testagent.Ports(t, &c.jmxPort)
 	}
 	for name, value := range map[string]string{c.passwordFile(): JMXPassword, c.accessFile(): "readwrite"} {

@@ -169,7 +169,8 @@ func runUntilEnd(t testing.TB, cmd *exec.Cmd, stop os.Signal) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if stopWith(cmd, stop); t.Failed() {
+		stopWith(cmd, stop)
+		if t.Failed() {
 			t.Logf("log of %s:\n%s", cmd, tail(log.Bytes()))
 		}
 	})

@@ -137,7 +137,8 @@ func prepare(t testing.TB, opt Options) *Cassandra {
 		c.heap = "512m"
 	}
 	c.lib, c.program = libraries(t, c.version), javaFor(t, c.version)
-	if c.address, c.start = opt.Address, opt.Launch; opt.Launch == nil {
+	c.address, c.start = opt.Address, opt.Launch
+	if opt.Launch == nil {
 		c.address, c.release = takeAddress(t)
 		c.start = (*exec.Cmd).Start
 	}

@@ -402,7 +402,8 @@ func (c *Generator) bytes(t *types.Type) []byte {
 				continue
 			}
 			known[string(key)] = true
-			if parts = append(parts, key); t.Kind == types.Map {
+			parts = append(parts, key)
+			if t.Kind == types.Map {
 				parts = append(parts, c.bytes(t.Elems[1]))
 			}
 		}

@@ -193,7 +193,8 @@ func (c *Generator) where() (text string, filtering bool) {
 			" >= ") + "token(" + strings.Join(values, ", ") + ")"
 	}
 	if c.Some(12) {
-		if filtering = !c.Some(5); text != "" {
+		filtering = !c.Some(5)
+		if text != "" {
 			text += " AND "
 		}
 		text += c.filter(c.any(schema.Regular, schema.Static, schema.Clustering))

@@ -162,7 +162,8 @@ func TestNewBackupURL(t *testing.T) {
 		r.operate(r.nodes[0], "/backup/enable", fmt.Sprintf(`{"url": %q}`, backupURL))
 		r.runJob(r.nodes[1], "/backup/now", "{}", "")
 		for _, name := range r.objectNames("nodes/") {
-			if fields := strings.Split(name, "-"); strings.Contains(name, "-log-") {
+			if strings.Contains(name, "-log-") {
+				fields := strings.Split(name, "-")
 				if start, _ := strconv.ParseInt(fields[len(fields)-2], 10, 64); start < enabled {
 					r.Errorf("%s is from before %d", name, enabled)
 				}

@@ -314,7 +314,8 @@ func TestCrashesDoNotStopBackup(t *testing.T) {
 					}
 					return nil
 				}
-				if r.Objects.Before, r.Objects.After = hook, nil; i/4%2 == 0 {
+				r.Objects.Before, r.Objects.After = hook, nil
+				if i/4%2 == 0 {
 					r.Objects.Before, r.Objects.After = nil, hook
 				}
 				r.insert(100+i, 101+i)

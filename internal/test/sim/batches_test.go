@@ -193,7 +193,8 @@ func (b *killedBatches) kill(round int) {
 	b.RunFor(time.Minute)
 	for i, keys := range batches {
 		have := b.count(b.nodes[1], helenus.Quorum, "SELECT v FROM one.b WHERE k IN ("+strings.Join(keys, ", ")+")")
-		if b.seen[have]++; have != batchParts && (have != 0 || results[i] == nil) {
+		b.seen[have]++
+		if have != batchParts && (have != 0 || results[i] == nil) {
 			b.Errorf("batch %d.%d: %d of %d partitions were written; the client got: %v", round, i, have, batchParts,
 				results[i])
 		}

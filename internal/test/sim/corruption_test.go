@@ -292,7 +292,8 @@ func TestTruncateWithCorruptBatchlog(t *testing.T) {
 				found = true
 			}
 		}
-		if r.restart(victim); !found {
+		r.restart(victim)
+		if !found {
 			r.Errorf("the batchlog has no SSTable")
 		}
 		r.define("TRUNCATE ks.r")
@@ -325,7 +326,8 @@ func TestTruncatedHintsStayDiscarded(t *testing.T) {
 				r.die(away)
 				r.must(holder, helenus.Quorum, "INSERT INTO ks.r (k, v) VALUES ('a', 1)")
 				r.RunFor(5 * time.Second)
-				if holder.SetDiskFull(fault == "full"); fault == "unwritable" {
+				holder.SetDiskFull(fault == "full")
+				if fault == "unwritable" {
 					holder.failsOnly = notes
 					holder.FailDisk(1000, syscall.EROFS)
 				}
@@ -333,7 +335,8 @@ func TestTruncatedHintsStayDiscarded(t *testing.T) {
 					r.Errorf("TRUNCATE: %v", err)
 				}
 				r.kill(holder)
-				if holder.SetDiskFull(false); fault == "lost" && holder.Disk().Remove(notes) != nil {
+				holder.SetDiskFull(false)
+				if fault == "lost" && holder.Disk().Remove(notes) != nil {
 					r.Errorf("there is no %s", notes)
 				}
 				r.restart(holder, away)

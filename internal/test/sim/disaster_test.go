@@ -86,7 +86,8 @@ func (x *trial) disasterOperation() topologyOperation {
 func (x *trial) sufferDisaster() {
 	op := x.disasterOperation()
 	x.t.Logf("the disaster strikes during: %s", op.name)
-	if x.calmDown(); x.t.Failed() {
+	x.calmDown()
+	if x.t.Failed() {
 		return
 	}
 	d := &disaster{trial: x, veterans: x.nodesIn("dc1"), earlierNodes: len(x.Sim.nodes)}
@@ -240,7 +241,8 @@ func (d *disaster) recover() {
 	d.throttle("0KiB/s")
 	s, dead := d.survey()
 	d.noteSurvivors(s)
-	switch first := d.nodes[0]; d.Rand().IntN(5) {
+	first := d.nodes[0]
+	switch d.Rand().IntN(5) {
 	case 0:
 		d.try(first, "/movement/abort", "{}")
 	case 1, 2:

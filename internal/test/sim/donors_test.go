@@ -36,7 +36,8 @@ func (r *testCluster) writeAlone(nodes ...*Node) (rows int) {
 	for _, n := range nodes {
 		r.cutOff(n, false)
 	}
-	if r.RunFor(convicted); rows == 0 {
+	r.RunFor(convicted)
+	if rows == 0 {
 		r.Errorf("no write was acknowledged")
 	}
 	return rows
@@ -177,7 +178,8 @@ func abortAfterLoss(t *testing.T, delay time.Duration, byRemoval bool) {
 		}
 		id := f.given.HostID()
 		r.lose(f.given)
-		if r.RunFor(delay); byRemoval {
+		r.RunFor(delay)
+		if byRemoval {
 			r.try(f.other, "/assassinate", fmt.Sprintf(`{"addresses": [%q]}`, receiver.options.Address))
 			r.RunUntil(time.Minute, func() bool { return f.other.State().Movement == nil })
 		} else {
@@ -212,7 +214,8 @@ func TestHandedOverHintsSurvive(t *testing.T) {
 				r.hintsFor(stays, order[0], "ks.r", helenus.Any)
 				for i, n := range order[:3] {
 					r.runJob(n, "/decommission", "{}", "")
-					if r.removed(n); i == 0 {
+					r.removed(n)
+					if i == 0 {
 						r.restart(stays)
 					}
 				}
@@ -238,7 +241,8 @@ func TestHandoffIsPaused(t *testing.T) {
 				j := admin[report.Job](r, leaves, "/decommission", "{}")
 				r.RunUntil(time.Minute, func() bool { return leaves.State().Movement != nil })
 				pause(true)
-				if r.RunFor(time.Minute); level == meta.Level1 {
+				r.RunFor(time.Minute)
+				if level == meta.Level1 {
 					r.awaitJob(leaves, j, "repeat ctl decommission")
 					pause(false)
 					j = admin[report.Job](r, leaves, "/decommission", "{}")

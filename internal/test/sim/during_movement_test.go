@@ -177,7 +177,8 @@ func TestRebuildCopiesTheRest(t *testing.T) {
 		r.do("operator", func(*Actor) error { return n.Flush(context.Background(), "large", "early") })
 		n.Hold("/large/t-")
 		job := admin[report.Job](r, n, "/rebuild", "{}")
-		if r.RunFor(3 * time.Second); files() != 3 {
+		r.RunFor(3 * time.Second)
+		if files() != 3 {
 			r.Errorf("large.early has %d SSTables, want its own and two copies", files())
 		}
 		r.kill(n)

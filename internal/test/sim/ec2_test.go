@@ -130,7 +130,8 @@ func (i *instance) DelayTermination(context.Context, string, string, string) err
 func (i *instance) AllowTermination(context.Context, string, string, string) error {
 	var refusal error
 	err := i.call(func() {
-		if i.released = !i.hookFails; i.hookFails {
+		i.released = !i.hookFails
+		if i.hookFails {
 			refusal = errors.New("AccessDenied")
 		}
 	})

@@ -121,7 +121,8 @@ func (c *consumer) stored(name string, data []byte) {
 }
 
 func (c *consumer) applyLocked(e *feedEvent) {
-	switch c.events = append(c.events, e); e.Op {
+	c.events = append(c.events, e)
+	switch e.Op {
 	case "u", "r", "d":
 		key := fmt.Sprint(e.Source.Table, e.Source.Part, e.Key)
 		if old := c.latest[key]; old == nil || old.Source.Version < e.Source.Version {
@@ -136,7 +137,8 @@ func (c *consumer) applyLocked(e *feedEvent) {
 }
 
 func (c *consumer) settleWritesLocked(e *feedEvent) {
-	switch lane := e.Source.Lane; {
+	lane := e.Source.Lane
+	switch {
 	case e.Change != "":
 		var change struct{ Timestamp int64 }
 		c.decode(e.Change, &change)
@@ -230,7 +232,8 @@ func (c *consumer) live(e *feedEvent) map[string]any {
 			out[name] = v
 		}
 		for i, at := range times {
-			if kept, _ := out[name].([]any); !expired(at) {
+			kept, _ := out[name].([]any)
+			if !expired(at) {
 				out[name] = append(kept, v.([]any)[i])
 			}
 		}
@@ -277,7 +280,8 @@ func (c *consumer) tableRows(table string) map[string]bool {
 		var columns map[string]any
 		c.decode(record.Text("[json]"), &columns)
 		static := columns["s"]
-		if delete(columns, "s"); static != nil {
+		delete(columns, "s")
+		if static != nil {
 			out[rowText(map[string]any{"k": columns["k"], "s": static})] = true
 		}
 		if static == nil || columns["c"] != nil {

@@ -116,7 +116,8 @@ func TestFeedCommands(t *testing.T) {
 		r.operate(n, "/feeds/tail", `{"table": "ks.t"}`) // nobody fetches its events
 		r.RunFor(time.Second)
 		r.must(n, helenus.One, "INSERT INTO ks.t (k, v) VALUES (2, 'b')")
-		if r.RunFor(35 * time.Second); len(tailed) == 0 {
+		r.RunFor(35 * time.Second)
+		if len(tailed) == 0 {
 			t.Error("ctl feed tail has not ended")
 		} else if err := <-tailed; err != nil {
 			t.Error(err)
@@ -153,7 +154,8 @@ func TestFeedNeedsNoScan(t *testing.T) {
 
 		r.importWide(r.nodes[1])
 		r.define("ALTER TABLE ks.t DROP v")
-		if c.wantEqual("t", "wide"); len(c.rows("wide")) == 0 {
+		c.wantEqual("t", "wide")
+		if len(c.rows("wide")) == 0 {
 			t.Error("no rows were imported")
 		}
 	})
@@ -196,7 +198,8 @@ func TestFeedPages(t *testing.T) {
 			}
 			r.feedCtl("status", 2, "is full", " "+bytesize.Format(0))
 			r.Objects.Full = false
-			if c.wantEqual("t", "wide"); len(c.matching("commit log has a gap")) == 0 {
+			c.wantEqual("t", "wide")
+			if len(c.matching("commit log has a gap")) == 0 {
 				t.Error("no scan was announced")
 			}
 
@@ -317,7 +320,8 @@ func TestAttackerExpandsEvents(t *testing.T) {
 			r.must(r.nodes[0], helenus.One, "INSERT INTO ks.t (k, c, v) VALUES "+values)
 		}
 		c.awaitResolved()
-		if runtime.ReadMemStats(&after); after.TotalAlloc-before.TotalAlloc > 100<<20 {
+		runtime.ReadMemStats(&after)
+		if after.TotalAlloc-before.TotalAlloc > 100<<20 {
 			t.Errorf("four events took %d MiB", (after.TotalAlloc-before.TotalAlloc)>>20)
 		}
 		c.wantEvents(`"oversize":true`, 1)

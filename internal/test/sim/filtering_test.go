@@ -109,7 +109,8 @@ func (f *filtering) one() string {
 		}
 		return "DELETE FROM " + f.table + where + fmt.Sprintf(" AND c >= %d", c)
 	case 2:
-		if row.v = 0; row.w == 0 && !row.marked {
+		row.v = 0
+		if row.w == 0 && !row.marked {
 			delete(f.rows, at)
 		}
 		return "DELETE v FROM " + f.table + where + fmt.Sprintf(" AND c = %d", c)

@@ -79,7 +79,8 @@ func (l *loading) start() (wait func(words string) load.Progress) {
 				return operation.LoadPlan.Ask(ctx, node, r)
 			}),
 			operation.Load.By(func(ctx context.Context, r report.LoadRequest) (report.Empty, error) {
-				if count := l.uploads; l.beforeUpload != nil {
+				if l.beforeUpload != nil {
+					count := l.uploads
 					done := make(chan struct{})
 					l.At(0, "upload", func() { l.beforeUpload(count); close(done) })
 					<-done

@@ -12,7 +12,8 @@ func TestMain(m *testing.M) {
 	debug.SetGCPercent(400) // as in the agent; at the default, collecting is a sixth of the cost of these tests
 	// Events run one at a time, so a second processor mostly wakes up and goes back to sleep. The long tests and the
 	// race detector in .ci/run keep all processors, for the goroutines that one event wakes together.
-	if flag.Parse(); testing.Short() && os.Getenv("GORACE") == "" {
+	flag.Parse()
+	if testing.Short() && os.Getenv("GORACE") == "" {
 		runtime.GOMAXPROCS(1)
 	}
 	m.Run()

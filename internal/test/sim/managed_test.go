@@ -250,7 +250,8 @@ func (x *intruder) reached(n *Node) (ids []wire.VerbID, refusal error) {
 func (x *intruder) wantRefused(what string, n *Node, words string) {
 	defer x.stop()
 	ids, refusal := x.reached(n)
-	if x.r.wantError(what, refusal, words); len(ids) > 0 {
+	x.r.wantError(what, refusal, words)
+	if len(ids) > 0 {
 		x.r.Errorf("%s: verbs %v are served", what, ids)
 	}
 	if text := fmt.Sprint(refusal); strings.Contains(text, n.HostID().String()) ||

@@ -200,7 +200,8 @@ func TestForcedRemovalKeepsTheLastCopy(t *testing.T) {
 				for i := range rows {
 					at := s.Partitioner.Token(fmt.Append(nil, "k", i))
 					owner := p.OtherRing().Replicas(at)[0].HostID
-					if owners[owner]++; p.Replicas(at)[0].HostID == n.HostID() {
+					owners[owner]++
+					if p.Replicas(at)[0].HostID == n.HostID() {
 						gains[owner] = true
 					}
 				}

@@ -198,7 +198,8 @@ func readScripts(t *testing.T) (out []script) {
 			}
 			line, s.fails = strings.CutPrefix(line, "fails ")
 			s.verb, s.text, _ = strings.Cut(line, " ")
-			switch s.args = strings.Fields(s.text); s.verb {
+			s.args = strings.Fields(s.text)
+			switch s.verb {
 			case "", "#":
 			case "==":
 				out = append(out, script{name: s.args[0], layout: layoutOf(s.args[1:])})
@@ -269,7 +270,8 @@ func (x *scriptRun) step(s step) (err error) {
 		return errors.New("no such node")
 	}
 	n, args := x.nodes[s.node], strings.Fields(x.expand(strings.Join(s.args, " ")))
-	switch x.out = ""; s.verb {
+	x.out = ""
+	switch s.verb {
 	case "ctl":
 		return x.ctl(n, args)
 	case "join":
@@ -353,7 +355,8 @@ func (x *scriptRun) ctl(n *Node, args []string) error {
 		if !x.RunUntil(3*time.Minute, ended.Load) {
 			return errors.New("it does not end")
 		}
-		if x.out = out.String(); code != 0 {
+		x.out = out.String()
+		if code != 0 {
 			return fmt.Errorf("exit code %d", code)
 		}
 		return nil

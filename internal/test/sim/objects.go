@@ -155,7 +155,8 @@ func (b *objectBucket) Put(ctx context.Context, name string, r io.Reader) error 
 		if b.store.objects == nil {
 			b.store.objects = map[string][]byte{}
 		}
-		if b.store.objects[b.root+name] = data; b.store.Stored != nil {
+		b.store.objects[b.root+name] = data
+		if b.store.Stored != nil {
 			b.store.Stored(b.root+name, data)
 		}
 		return nil

@@ -146,7 +146,8 @@ func (x *trial) checkBackup() {
 	x.RunFor(x.upTo(2 * time.Second))
 	x.copyBackup()
 	x.checkWindows()
-	if x.discard(x.nodes...); x.t.Failed() {
+	x.discard(x.nodes...)
+	if x.t.Failed() {
 		return
 	}
 	clusterIn(x.t, x.seed, Layout{Nodes: 3, Racks: 3, Settings: roomyLog}, func(target *testCluster) {
@@ -363,7 +364,8 @@ func (x *trial) awaitRestore(what string) {
 	var status report.Restore
 	for i := 0; i < 300 && !x.t.Failed() && (i == 0 || status.State == report.Running); i++ {
 		x.RunFor(time.Second)
-		if n := x.nodes[i%len(x.nodes)]; strings.Contains(strings.Join(status.Waiting, ""), "private key") {
+		if strings.Contains(strings.Join(status.Waiting, ""), "private key") {
+			n := x.nodes[i%len(x.nodes)]
 			x.try(n, "/restore/key", jsonOf(report.RestoreKey{Key: x.key}))
 		}
 		status = tryAdmin[report.Restore](x.testCluster, x.nodes[i%len(x.nodes)], "/restore", "")

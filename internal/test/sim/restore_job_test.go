@@ -105,7 +105,8 @@ func (r restoring) wantPlaced(keyspace, table string, partitions int) {
 	for _, n := range r.nodes {
 		if err := n.inspect(s, func(data *store.Store) error {
 			return eachLive(data, s.Schema.Find(keyspace, table), func(p partitionID) {
-				if stored++; !s.Placement(keyspace).Replicates(n.HostID(), s.Partitioner.Token([]byte(p.key))) {
+				stored++
+				if !s.Placement(keyspace).Replicates(n.HostID(), s.Partitioner.Token([]byte(p.key))) {
 					r.Errorf("%s stores partition %q, and is not its replica", n.name, p.key)
 				}
 			})

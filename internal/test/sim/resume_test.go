@@ -25,7 +25,8 @@ func TestJoinResumes(t *testing.T) {
 				r.RunFor(100 * time.Millisecond)
 				m = admin[report.DataMovement](r, n, "/movement", "")
 			}
-			if size, left = max(size, m.TotalBytes), m.TotalBytes; kill < kills {
+			size, left = max(size, m.TotalBytes), m.TotalBytes
+			if kill < kills {
 				received += m.DoneBytes
 				r.kill(n)
 				r.Restart(n)

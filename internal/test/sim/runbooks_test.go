@@ -59,7 +59,8 @@ func inRunbook(t *testing.T, title string, l Layout, test func(b *runbook)) {
 	inCluster(t, 1, l, func(r *testCluster) {
 		b.testCluster, b.at = r, r.nodes[0]
 		r.operate(b.at, "/repair/schedule", `{"paused": true}`) // so that the commands must do the work
-		if test(b); len(b.steps) > 0 && !t.Failed() {
+		test(b)
+		if len(b.steps) > 0 && !t.Failed() {
 			r.Errorf("not run: %s", b.steps[0].command)
 		}
 	})

@@ -133,7 +133,8 @@ func (w *world) recovered(image *vfstest.Mem) error {
 	}
 	synctest.Wait()
 	err = w.read(n, false)
-	if stopErr := n.Stop(); err == nil {
+	stopErr := n.Stop()
+	if err == nil {
 		err = stopErr
 	}
 	return err
@@ -237,7 +238,8 @@ func (w *world) settle() error {
 	}
 	synctest.Wait()
 	err = w.read(n, true)
-	if stopErr := n.Stop(); err == nil {
+	stopErr := n.Stop()
+	if err == nil {
 		err = stopErr
 	}
 	return err

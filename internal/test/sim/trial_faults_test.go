@@ -324,7 +324,8 @@ func (x *trial) lowerReplication() {
 			if j.ID != "" {
 				x.RunFor(time.Second)
 			}
-			if x.awaitStable(5 * time.Minute); x.factor("dc1") != factor {
+			x.awaitStable(5 * time.Minute)
+			if x.factor("dc1") != factor {
 				return fmt.Errorf("%+v", j)
 			}
 			return nil
@@ -412,7 +413,8 @@ func (x *trial) joinAndFindDonor() *Node {
 	x.calmDown()
 	donor, before := x.anyNode(), x.nodes[0].State()
 	x.addNode("dc1")
-	if x.awaitStable(5 * time.Minute); x.t.Failed() {
+	x.awaitStable(5 * time.Minute)
+	if x.t.Failed() {
 		return donor
 	}
 	x.calm = false

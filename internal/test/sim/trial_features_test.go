@@ -179,7 +179,8 @@ func (x *trial) checkView(found map[history.Place]history.Value) error {
 }
 
 func (x *trial) createLargeRows() {
-	if x.define(x.timeline.AddLargeTable()); x.has("views") {
+	x.define(x.timeline.AddLargeTable())
+	if x.has("views") {
 		x.define("CREATE MATERIALIZED VIEW ks.large_by_value AS SELECT * FROM ks.large " +
 			"WHERE v IS NOT NULL AND k IS NOT NULL PRIMARY KEY (k, v)")
 	}
@@ -269,7 +270,8 @@ func (x *trial) compareRows(
 			surplus[fmt.Sprint(p.Key, v.Number)]--
 		}
 	}
-	if maps.DeleteFunc(surplus, func(_ string, n int) bool { return n == 0 }); len(surplus) > 0 {
+	maps.DeleteFunc(surplus, func(_ string, n int) bool { return n == 0 })
+	if len(surplus) > 0 {
 		return fmt.Errorf("%s returns these rows more often (1) or less often (-1) than the table: %v", text, surplus)
 	}
 	return nil

@@ -39,14 +39,16 @@ func (x *trial) startFeed() {
 	x.consumer = x.createFeed(report.FeedSettings{IntervalMillis: 1000}, x.feedTables()...)
 	x.Objects.Unreachable = func(n *Node) bool { return x.Elapsed() < x.unreachable[n] }
 	c := x.consumer
-	if c.now = x.now; x.has(skewedClocks) {
+	c.now = x.now
+	if x.has(skewedClocks) {
 		c.clockError = skewMax
 	} else if x.has(wrongClocks) {
 		c.clockError = 1000 * 24 * time.Hour // checkFeed checks the writes when the clocks are right again
 	}
 	count := int64(0)
 	x.client("wide writer", time.Second, func(a *Actor, conn *client.Conn, n *Node) {
-		if count++; n.options.Datacenter == "dc1" {
+		count++
+		if n.options.Datacenter == "dc1" {
 			x.writeWide(a, conn, (count+a.Rand.Int64N(60))*1e6+2*count) // unique, and out of order
 		}
 	})
@@ -86,7 +88,8 @@ func (x *trial) writeWide(a *Actor, conn *client.Conn, timestamp int64) {
 	_, err := conn.Do(ctx, req)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if w.ended = time.Now(); err == nil {
+	w.ended = time.Now()
+	if err == nil {
 		w.acked = x.now()
 	}
 }
@@ -121,7 +124,8 @@ func (r *testCluster) importWide(n *Node) {
 // restoreInPlace takes ks.wide back by some seconds. Without a backup, it truncates it.
 func (x *trial) restoreInPlace() {
 	x.calmDown()
-	if x.awaitStable(5 * time.Minute); !x.has(backedUp) {
+	x.awaitStable(5 * time.Minute)
+	if !x.has(backedUp) {
 		x.insist(func(ctx context.Context, c *client.Conn) error {
 			_, err := c.Query(ctx, "TRUNCATE ks.wide")
 			return err

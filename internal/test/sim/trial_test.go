@@ -153,8 +153,9 @@ func (x *trial) run(r *testCluster) {
 	x.RunFor(max(archiveSeconds*time.Second, history.ShortTTL+2*skewMax+time.Second))
 	x.checkFeed()
 	x.checkCluster()
-	if x.t.Logf("%.0f seconds, %d events, %d crashes; %s; registers %+v", x.Elapsed().Seconds(), x.Events, x.crashes,
-		x.timeline, x.regs.Counts()); x.t.Failed() {
+	x.t.Logf("%.0f seconds, %d events, %d crashes; %s; registers %+v", x.Elapsed().Seconds(), x.Events, x.crashes,
+		x.timeline, x.regs.Counts())
+	if x.t.Failed() {
 		return
 	}
 	if x.has(backedUp) && x.forced == "" {
@@ -395,7 +396,8 @@ func (x *trial) addReplacement(lost *Node) *Node {
 }
 
 func (x *trial) enroll(n *Node, replaces string) *Node {
-	if x.setClock(n); x.has(managedCertificates) {
+	x.setClock(n)
+	if x.has(managedCertificates) {
 		x.retry("the join of "+n.name, func() error {
 			token := tryAdmin[report.JoinToken](x.testCluster, x.anyNode(), "/join-tokens",
 				`{"uses": 1, "ttl_seconds": 600}`)

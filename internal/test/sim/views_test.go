@@ -56,7 +56,8 @@ func TestViewsUnderFaults(t *testing.T) {
 				}
 				r.sameRows("SELECT v, k, c, w FROM ks.b", "SELECT v, k, c, w FROM ks.byv")
 				r.sameRows("SELECT k, c, w FROM ks.b", "SELECT k, c, w FROM ks.byc")
-				if t.Logf("%d changes", changes); changes < 100 {
+				t.Logf("%d changes", changes)
+				if changes < 100 {
 					r.Errorf("only %d changes succeeded", changes)
 				}
 			})
@@ -174,7 +175,8 @@ func TestViewsOfFailedWrites(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			inCluster(t, 1, withoutHints(Layout{Nodes: 3, Replicas: test.from}), func(r *testCluster) {
-				if r.define(createBase); !test.lateView {
+				r.define(createBase)
+				if !test.lateView {
 					r.define(createView)
 				}
 				for k := range 20 {
@@ -184,7 +186,8 @@ func TestViewsOfFailedWrites(t *testing.T) {
 				r.nodes[2].Hold("/ks/r-") // keeps the movement from ending, after ks.b has been streamed
 				r.define(alterTo(map[helenus.Datacenter]int{"dc1": test.to}))
 				r.RunFor(10 * time.Second)
-				if r.writeOnlyTo(r.nodes[0], setValues(1, 1)); test.lateView {
+				r.writeOnlyTo(r.nodes[0], setValues(1, 1))
+				if test.lateView {
 					r.define(createView)
 					r.RunFor(10 * time.Second)
 				}

@@ -79,7 +79,8 @@ func newChatter(t *testing.T, s *Sim, i int) *chatter {
 func (c *chatter) CallDone(call *wire.Call) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.asked++; call.Err != nil {
+	c.asked++
+	if call.Err != nil {
 		c.failed++
 	}
 }

@@ -133,7 +133,8 @@ func hostedZone(a *account, domain string) string {
 	var listed struct {
 		IDs []string `xml:"HostedZones>HostedZone>Id"`
 	}
-	if a.ask("route53", "/2013-04-01/hostedzonesbyname?dnsname="+domain, &listed); len(listed.IDs) == 0 {
+	a.ask("route53", "/2013-04-01/hostedzonesbyname?dnsname="+domain, &listed)
+	if len(listed.IDs) == 0 {
 		a.t.Fatalf("no hosted zone for %s", domain)
 	}
 	return filepath.Base(listed.IDs[0])

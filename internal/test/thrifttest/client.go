@@ -92,7 +92,8 @@ func (c Client) Receive(result any) error {
 	} else if result != nil {
 		fields = append(fields, thrift.Field{Value: result})
 	}
-	if err = thrift.ReadFields(body, fields...); h.Kind == thrift.KindException {
+	err = thrift.ReadFields(body, fields...)
+	if h.Kind == thrift.KindException {
 		return undeclared
 	}
 	for i, e := range declared {

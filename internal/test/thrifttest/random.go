@@ -267,7 +267,8 @@ func (g *Generator) deletion() *thrift.Deletion {
 
 // Next returns a read or a write.
 func (g *Generator) Next() Call {
-	if g.valid = false; g.some(40) {
+	g.valid = false
+	if g.some(40) {
 		return g.Write()
 	}
 	g.f = g.families[g.IntN(len(g.families))]
@@ -279,7 +280,8 @@ func (g *Generator) Next() Call {
 	case n == 0:
 		return call[thrift.ColumnOrSuperColumn]("get", g.key(), g.path(), level)
 	case n == 1 && parent.Super == nil:
-		if g.valid = true; p.Range != nil { // Cassandra does not validate the predicate
+		g.valid = true
+		if p.Range != nil { // Cassandra does not validate the predicate
 			p.Range.Start, p.Range.Finish = g.bound(nil), nil
 		}
 		return call[int32]("get_count", g.key(), parent, p, level)
@@ -317,7 +319,8 @@ func (g *Generator) path() thrift.ColumnPath {
 }
 
 func (g *Generator) keyRange() thrift.KeyRange {
-	if token := func() *string { return new(fmt.Sprint(int64(g.IntN(8)) << 61)) }; g.some(30) {
+	token := func() *string { return new(fmt.Sprint(int64(g.IntN(8)) << 61)) }
+	if g.some(30) {
 		return thrift.KeyRange{StartToken: token(), EndToken: token(), Count: g.count()}
 	}
 	r := thrift.KeyRange{StartKey: []byte{}, EndKey: []byte{}, Count: g.count()}

@@ -104,7 +104,8 @@ func CurrentFormats(src *Source, list string) (Formats, error) {
 			if pkg == nil || pkg.Scope().Lookup(name) == nil {
 				return nil, fmt.Errorf("tidy: %s.%s does not exist; update the list of formats", dir, name)
 			}
-			if t := pkg.Scope().Lookup(name).Type(); words[0] == "const" {
+			t := pkg.Scope().Lookup(name).Type()
+			if words[0] == "const" {
 				d.enums[t] = true
 			} else {
 				d.value(words[0], words[0]+" "+words[1], t, "")
